@@ -75,10 +75,10 @@ mod sleep;
 mod start;
 mod store;
 mod suspects;
+#[cfg(test)]
+mod tests;
 mod timers;
 mod undo;
-#[cfg(test)]
-mod vectors;
 mod vote;
 mod wait_leases;
 mod wake;
