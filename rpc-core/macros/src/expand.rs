@@ -157,6 +157,11 @@ fn method_schema(contract: &Contract, method: &Method) -> TokenStream {
         #[allow(non_upper_case_globals, reason = "named after the method")]
         const #constant: ::rpc_core::rpc::schema::MethodSchema = {
             #(#travels)*
+            // Without it, each crate that calls or serves the method would compile the tracing of its types.
+            #[inline(never)]
+            fn trace(shapes: ::rpc_core::rpc::schema::Shapes) -> ::rpc_core::rpc::schema::Shapes {
+                ::rpc_core::rpc::schema::trace::<#request, #result, #error>(shapes)
+            }
             ::rpc_core::rpc::schema::MethodSchema {
                 name: #name,
                 signature: ::rpc_core::rpc::schema::Signature::Written(#signature),
@@ -165,7 +170,7 @@ fn method_schema(contract: &Contract, method: &Method) -> TokenStream {
                 idempotent: #idempotent,
                 version: #version,
                 answer_traced: true,
-                trace: ::rpc_core::rpc::schema::trace::<#request, #result, #error>,
+                trace,
             }
         };
     }

@@ -61,7 +61,7 @@ pub fn encode_onto<T: Serialize + ?Sized>(value: &T, bytes: &mut Vec<u8>) -> Res
 pub fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, CodecError> {
     let (value, size) = decode_first(bytes)?;
     if size < bytes.len() {
-        return Err(CodecError(format!("{} bytes after the body", bytes.len() - size)));
+        return Err(CodecError::new(format_args!("{} bytes after the body", bytes.len() - size)));
     }
     Ok(value)
 }
@@ -95,7 +95,21 @@ pub fn decode_first<T: DeserializeOwned>(bytes: &[u8]) -> Result<(T, usize), Cod
 
 /// Reason why a body could not be encoded or decoded.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct CodecError(String);
+pub struct CodecError(
+    #[expect(
+        clippy::box_collection,
+        reason = "each field of each type returns one: a word takes the least code"
+    )]
+    Box<String>,
+);
+
+impl CodecError {
+    #[cold]
+    #[inline(never)]
+    fn new(message: impl fmt::Display) -> Self {
+        Self(Box::new(message.to_string()))
+    }
+}
 
 impl fmt::Display for CodecError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -107,13 +121,13 @@ impl std::error::Error for CodecError {}
 
 impl serde::ser::Error for CodecError {
     fn custom<T: fmt::Display>(message: T) -> Self {
-        Self(message.to_string())
+        Self::new(message)
     }
 }
 
 impl serde::de::Error for CodecError {
     fn custom<T: fmt::Display>(message: T) -> Self {
-        Self(message.to_string())
+        Self::new(message)
     }
 }
 

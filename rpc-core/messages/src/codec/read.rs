@@ -34,7 +34,12 @@ pub(super) enum Head {
 
 impl Head {
     fn unexpected<T>(self, expected: &str) -> Result<T, CodecError> {
-        Err(CodecError(format!("expected {expected}, found {self:?}")))
+        Err(self.mismatch(expected))
+    }
+
+    /// Not generic, so that it is compiled once.
+    fn mismatch(self, expected: &str) -> CodecError {
+        CodecError::new(format_args!("expected {expected}, found {self:?}"))
     }
 }
 
@@ -73,7 +78,7 @@ impl<'de> Reader<'de> {
             26 => Some(u64::from(u32::from_be_bytes(self.array()?))),
             27 => Some(u64::from_be_bytes(self.array()?)),
             INDEFINITE => None,
-            _ => return Err(CodecError(format!("byte {first:#04x} begins no item"))),
+            _ => return Err(CodecError::new(format_args!("byte {first:#04x} begins no item"))),
         };
         Ok(match (major, value) {
             (UNSIGNED, Some(value)) => Head::Unsigned(value),
@@ -84,7 +89,7 @@ impl<'de> Reader<'de> {
             (MAP, count) => Head::Map(count),
             (TAG, Some(tag)) => Head::Tag(tag),
             (UNSIGNED | NEGATIVE | TAG, None) => {
-                return Err(CodecError(format!("byte {first:#04x} begins no item")));
+                return Err(CodecError::new(format_args!("byte {first:#04x} begins no item")));
             }
             (_, None) => Head::Break,
             (_, Some(value)) => match info {
@@ -92,7 +97,7 @@ impl<'de> Reader<'de> {
                 26 => Head::Float(f64::from(f32::from_bits(value as u32))),
                 27 => Head::Float(f64::from_bits(value)),
                 24 if value < 32 => {
-                    return Err(CodecError(format!("simple value {value} in two bytes")));
+                    return Err(CodecError::new(format_args!("simple value {value} in two bytes")));
                 }
                 _ => Head::Simple(value as u8),
             },
@@ -141,7 +146,7 @@ impl<'de> Reader<'de> {
         let magnitude = bytes.iter().try_fold(0_u128, |magnitude, byte| {
             (magnitude <= u128::MAX >> 8).then_some(magnitude << 8 | u128::from(*byte))
         });
-        magnitude.ok_or_else(|| CodecError("integer of more than 128 bits".to_owned()))
+        magnitude.ok_or_else(|| CodecError::new("integer of more than 128 bits"))
     }
 
     fn visit_integer<V: Visitor<'de>>(&mut self, visitor: V) -> Result<V::Value, CodecError> {
@@ -153,7 +158,7 @@ impl<'de> Reader<'de> {
             (true, value) => match (i64::try_from(value), i128::try_from(value)) {
                 (Ok(value), _) => visitor.visit_i64(!value),
                 (_, Ok(value)) => visitor.visit_i128(!value),
-                _ => Err(CodecError("integer below -2^127".to_owned())),
+                _ => Err(CodecError::new("integer below -2^127")),
             },
         }
     }
@@ -197,7 +202,7 @@ impl<'de> Reader<'de> {
 
     /// Calls `read` one level deeper.
     fn nested<T>(&mut self, read: impl FnOnce(&mut Self) -> Result<T, CodecError>) -> Result<T, CodecError> {
-        self.depth = self.depth.checked_sub(1).ok_or_else(|| CodecError("nested too deeply".to_owned()))?;
+        self.depth = self.depth.checked_sub(1).ok_or_else(|| CodecError::new("nested too deeply"))?;
         let result = read(self);
         self.depth += 1;
         result
@@ -213,7 +218,7 @@ impl<'de> Reader<'de> {
             let mut elements = Elements { reader, left: count, ended: false };
             let result = read(&mut elements)?;
             if elements.more()? {
-                return Err(CodecError("more elements than expected".to_owned()));
+                return Err(CodecError::new("more elements than expected"));
             }
             Ok(result)
         })
@@ -401,7 +406,7 @@ impl<'de> de::Deserializer<'de> for &mut Reader<'de> {
         match head {
             Head::Map(count @ (Some(1) | None)) => self.elements(count, |elements| {
                 if !elements.more()? {
-                    return Err(CodecError("empty map in place of a variant".to_owned()));
+                    return Err(CodecError::new("empty map in place of a variant"));
                 }
                 visitor.visit_enum(Variant { reader: elements.reader, content: true })
             }),
@@ -506,7 +511,7 @@ struct Variant<'a, 'de> {
 
 impl Variant<'_, '_> {
     fn expect_content(&self) -> Result<(), CodecError> {
-        if self.content { Ok(()) } else { Err(CodecError("variant without its content".to_owned())) }
+        if self.content { Ok(()) } else { Err(CodecError::new("variant without its content")) }
     }
 }
 
@@ -550,9 +555,9 @@ impl<'de> de::VariantAccess<'de> for Variant<'_, 'de> {
 }
 
 fn truncated() -> CodecError {
-    CodecError("truncated".to_owned())
+    CodecError::new("truncated")
 }
 
 fn utf8(bytes: &[u8]) -> Result<&str, CodecError> {
-    std::str::from_utf8(bytes).map_err(|error| CodecError(error.to_string()))
+    std::str::from_utf8(bytes).map_err(CodecError::new)
 }

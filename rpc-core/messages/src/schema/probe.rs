@@ -15,8 +15,7 @@
 
 use serde::de::value::StrDeserializer;
 use serde::de::{
-    DeserializeOwned, DeserializeSeed, Deserializer, EnumAccess, Error as _, MapAccess, SeqAccess,
-    VariantAccess, Visitor,
+    DeserializeOwned, DeserializeSeed, Deserializer, EnumAccess, MapAccess, SeqAccess, VariantAccess, Visitor,
 };
 
 use super::shape::{Body, Content, Definition, Field, Shape, Shapes, Variant};
@@ -33,21 +32,22 @@ impl Shapes {
     /// Adds the shape of `T` to the roots.
     #[must_use]
     pub fn with<T: DeserializeOwned>(mut self) -> Self {
-        let root = shape_of::<T>(&mut self.definitions);
+        // Only the requests matter, not the result.
+        let root = shape_of(|probe| drop(T::deserialize(probe)), &mut self.definitions);
         self.roots.push(root);
         self
     }
 }
 
-/// Returns the shape of `T`. Adds structs and enums to `definitions` unless they are already there.
-fn shape_of<T: DeserializeOwned>(definitions: &mut Vec<Definition>) -> Shape {
+/// Returns the shape of the type that `pass` deserializes. Adds structs and enums to `definitions` unless they are
+/// already there.
+fn shape_of(pass: fn(Probe<'_, '_>), definitions: &mut Vec<Definition>) -> Shape {
     let mut root = Shape::Any;
     let mut tracer = Tracer::new(definitions);
     for _ in 0..PASSES_MAX {
         let before = tracer.news;
         let mut seen = Shape::Any;
-        // Only the requests matter, not the result.
-        let _ = T::deserialize(Probe { tracer: &mut tracer, seen: &mut seen });
+        pass(Probe { tracer: &mut tracer, seen: &mut seen });
         merge(&mut root, seen);
         if tracer.news == before {
             break;
@@ -101,6 +101,19 @@ struct Progress {
     settled: bool,
 }
 
+/// Visit of one variant of an enum.
+struct Visit {
+    definition: usize,
+    chosen: usize,
+    name: &'static str,
+    content: Content,
+    /// Number of findings before the visit.
+    before: usize,
+    within_itself: bool,
+    was_open: bool,
+}
+
+// What does not depend on a type stands outside of the generic functions, which are compiled again for each one.
 impl<'a> Tracer<'a> {
     fn new(definitions: &'a mut Vec<Definition>) -> Self {
         // Definitions of earlier types are known. They are traced again only to create values of this type.
@@ -162,6 +175,39 @@ impl<'a> Tracer<'a> {
         if within_itself { made.or(fresh) } else { fresh.or(made) }.unwrap_or(0)
     }
 
+    /// Begins a visit of the next variant of an enum. Fails if it has none.
+    fn begin_variant(&mut self, definition: usize, names: &[&'static str]) -> Result<Visit, Refused> {
+        let (chosen, before, within_itself) =
+            (self.choose(definition), self.news, self.stack.contains(&definition));
+        let name = *names.get(chosen).ok_or(Refused)?;
+        let open = |(_, progress): (_, &mut Progress)| std::mem::replace(&mut progress.open, true);
+        let was_open = self.variant(definition, chosen).is_some_and(open);
+        self.stack.push(definition);
+        Ok(Visit { definition, chosen, name, content: Content::Unknown, before, within_itself, was_open })
+    }
+
+    fn end_variant(&mut self, visit: Visit, is_made: bool) {
+        self.stack.pop();
+        let mut news = self.news;
+        if let Some((known, progress)) = self.variant(visit.definition, visit.chosen) {
+            if *known == Content::Unknown && visit.content != Content::Unknown {
+                news += 1;
+            }
+            merge_content(known, visit.content);
+            progress.open = visit.was_open;
+            if is_made {
+                progress.made.get_or_insert(visit.before);
+            }
+            // A finished variant counts as a finding, so that the next pass creates another one. A visit
+            // within the enum itself does not count, since it skips optional values.
+            if news == visit.before && !progress.settled && !visit.within_itself {
+                progress.settled = true;
+                news += 1;
+            }
+        }
+        self.news = news;
+    }
+
     fn variant(&mut self, definition: usize, variant: usize) -> Option<(&mut Content, &mut Progress)> {
         let Body::Enum(variants) = &mut self.definitions.get_mut(definition)?.body else { return None };
         Some((&mut variants.get_mut(variant)?.content, self.progress.get_mut(definition)?.get_mut(variant)?))
@@ -172,21 +218,21 @@ fn unknown_fields(names: &'static [&'static str]) -> Vec<Field> {
     names.iter().map(|name| Field { name, shape: Shape::Any }).collect()
 }
 
-/// Reason why a pass ended early.
+/// A pass ended early. The reason does not matter, and would take code for each field of each type.
 #[derive(Debug)]
-struct Refused(String);
+struct Refused;
 
 impl std::fmt::Display for Refused {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.write_str(&self.0)
+        f.write_str("the sample was refused")
     }
 }
 
 impl std::error::Error for Refused {}
 
 impl serde::de::Error for Refused {
-    fn custom<T: std::fmt::Display>(message: T) -> Self {
-        Self(message.to_string())
+    fn custom<T: std::fmt::Display>(_: T) -> Self {
+        Self
     }
 }
 
@@ -298,20 +344,9 @@ impl<'de> Deserializer<'de> for Probe<'_, '_> {
     ) -> Result<V::Value, Refused> {
         let definition = self.tracer.find_struct(name, names);
         *self.seen = Shape::Named(definition);
-        self.tracer.stack.push(definition);
         let mut fields = Fields::new(self.tracer, Some(definition), names);
         let value = visitor.visit_map(&mut fields);
-        let (seen, refused) = (fields.seen, fields.offered);
-        self.tracer.stack.pop();
-        if let (Err(_), Some(alias)) = (&value, refused) {
-            self.tracer.aliases.push((definition, alias));
-            self.tracer.news += 1;
-        }
-        if let Some(Definition { body: Body::Struct(known), .. }) =
-            self.tracer.definitions.get_mut(definition)
-        {
-            merge_fields(known, seen);
-        }
+        fields.end_struct(definition, value.is_ok());
         value
     }
 
@@ -323,39 +358,10 @@ impl<'de> Deserializer<'de> for Probe<'_, '_> {
     ) -> Result<V::Value, Refused> {
         let definition = self.tracer.find_enum(name, names);
         *self.seen = Shape::Named(definition);
-        let chosen = self.tracer.choose(definition);
-        let name =
-            *names.get(chosen).ok_or_else(|| Refused::custom("an enum without variants has no value"))?;
-        let before = self.tracer.news;
-        let within_itself = self.tracer.stack.contains(&definition);
-        let was_open = self
-            .tracer
-            .variant(definition, chosen)
-            .is_some_and(|(_, progress)| std::mem::replace(&mut progress.open, true));
-        self.tracer.stack.push(definition);
-        let mut content = Content::Unknown;
-        let variant = Chosen { tracer: &mut *self.tracer, name, content: &mut content };
-        let value = visitor.visit_enum(variant);
-        self.tracer.stack.pop();
-
-        let mut news = self.tracer.news;
-        if let Some((known, progress)) = self.tracer.variant(definition, chosen) {
-            if *known == Content::Unknown && content != Content::Unknown {
-                news += 1;
-            }
-            merge_content(known, content);
-            progress.open = was_open;
-            if value.is_ok() {
-                progress.made.get_or_insert(before);
-            }
-            // A finished variant counts as a finding, so that the next pass creates another one. A visit
-            // within the enum itself does not count, since it skips optional values.
-            if news == before && !progress.settled && !within_itself {
-                progress.settled = true;
-                news += 1;
-            }
-        }
-        self.tracer.news = news;
+        let mut visit = self.tracer.begin_variant(definition, names)?;
+        let value =
+            visitor.visit_enum(Chosen { tracer: self.tracer, name: visit.name, content: &mut visit.content });
+        self.tracer.end_variant(visit, value.is_ok());
         value
     }
 
@@ -389,7 +395,7 @@ fn descend<'de, S: DeserializeSeed<'de>>(
     seed: S,
 ) -> Result<S::Value, Refused> {
     if tracer.depth == DEPTH_MAX || tracer.steps == STEPS_MAX {
-        return Err(Refused::custom("too deep or too large to be traced"));
+        return Err(Refused);
     }
     tracer.depth += 1;
     tracer.steps += 1;
@@ -462,7 +468,34 @@ struct Fields<'t, 'a> {
 
 impl<'t, 'a> Fields<'t, 'a> {
     fn new(tracer: &'t mut Tracer<'a>, definition: Option<usize>, names: &'static [&'static str]) -> Self {
+        tracer.stack.extend(definition);
         Self { tracer, definition, names, seen: vec![Shape::Any; names.len()], next: 0, offered: None }
+    }
+
+    /// Returns the name of the next field.
+    fn offer(&mut self) -> Option<&'static str> {
+        let index = (self.next..self.names.len()).find(|&index| !self.is_alias(index))?;
+        (self.next, self.offered) = (index + 1, Some(index));
+        Some(self.names[index])
+    }
+
+    fn end_struct(self, definition: usize, is_made: bool) {
+        self.tracer.stack.pop();
+        if let Some(alias) = self.offered.filter(|_| !is_made) {
+            self.tracer.aliases.push((definition, alias));
+            self.tracer.news += 1;
+        }
+        if let Some(Definition { body: Body::Struct(known), .. }) =
+            self.tracer.definitions.get_mut(definition)
+        {
+            merge_fields(known, self.seen);
+        }
+    }
+
+    fn end_variant(self, content: &mut Content) {
+        let mut fields = unknown_fields(self.names);
+        merge_fields(&mut fields, self.seen);
+        *content = Content::Struct(fields);
     }
 
     fn is_alias(&self, index: usize) -> bool {
@@ -474,16 +507,11 @@ impl<'de> MapAccess<'de> for &mut Fields<'_, '_> {
     type Error = Refused;
 
     fn next_key_seed<S: DeserializeSeed<'de>>(&mut self, seed: S) -> Result<Option<S::Value>, Refused> {
-        let Some(index) = (self.next..self.names.len()).find(|&index| !self.is_alias(index)) else {
-            return Ok(None);
-        };
-        self.next = index + 1;
-        self.offered = Some(index);
-        seed.deserialize(StrDeserializer::new(self.names[index])).map(Some)
+        self.offer().map(|name| seed.deserialize(StrDeserializer::new(name))).transpose()
     }
 
     fn next_value_seed<S: DeserializeSeed<'de>>(&mut self, seed: S) -> Result<S::Value, Refused> {
-        let index = self.offered.take().ok_or_else(|| Refused::custom("a value without a key"))?;
+        let index = self.offered.take().ok_or(Refused)?;
         descend(self.tracer, &mut self.seen[index], seed)
     }
 }
@@ -534,10 +562,7 @@ impl<'de> VariantAccess<'de> for Chosen<'_, '_> {
     ) -> Result<V::Value, Refused> {
         let mut fields = Fields::new(self.tracer, None, names);
         let value = visitor.visit_map(&mut fields);
-        let seen = fields.seen;
-        let mut content = unknown_fields(names);
-        merge_fields(&mut content, seen);
-        *self.content = Content::Struct(content);
+        fields.end_variant(self.content);
         value
     }
 }
