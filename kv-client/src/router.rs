@@ -73,17 +73,6 @@ impl Router {
         }
     }
 
-    /// Returns the addresses of all endpoints in order, without duplicates.
-    pub(crate) fn addresses(&self) -> Vec<SocketAddr> {
-        let mut addresses = Vec::new();
-        for address in self.endpoints.iter().flatten() {
-            if !addresses.contains(address) {
-                addresses.push(*address);
-            }
-        }
-        addresses
-    }
-
     /// Returns true if an address of this endpoint is silent. Its name may then have another address.
     pub(crate) fn has_silent_address(&self, endpoint: usize) -> bool {
         let addresses = self.endpoints.get(endpoint).map_or(&[][..], Vec::as_slice);
@@ -93,12 +82,11 @@ impl Router {
     /// Returns the node to ask next. Excludes `busy`, which are already being asked. Returns `None` if there
     /// is none.
     pub(crate) fn choose(&self, now: Instant, busy: &[SocketAddr]) -> Option<SocketAddr> {
-        let mut candidates: Vec<_> = self.preferred.into_iter().collect();
-        candidates.extend(self.addresses());
-        candidates.retain(|address| !busy.contains(address));
-        let welcome = candidates.iter().find(|address| !self.is_avoided(**address, now));
+        let known = self.preferred.iter().chain(self.endpoints.iter().flatten());
+        let candidates = known.copied().filter(|address| !busy.contains(address));
+        let welcome = candidates.clone().find(|address| !self.is_avoided(*address, now));
         // If all nodes are avoided, uses the one whose time ends first.
-        welcome.or_else(|| candidates.iter().min_by_key(|address| self.avoided_until(**address))).copied()
+        welcome.or_else(|| candidates.min_by_key(|address| self.avoided_until(*address)))
     }
 
     /// Records that a node answered at `now`. It becomes the preferred node if there is none.

@@ -38,8 +38,9 @@ impl Sequences {
 
     /// Returns the next sequence, or `None` if the window above the floor is full.
     pub(crate) fn reserve(&mut self) -> Option<u64> {
-        let unknown = self.open.iter().find(|(_, state)| **state == State::Unknown);
-        if let Some((reused, _)) = unknown.filter(|_| plant::SEQUENCE_REUSED.is_planted()) {
+        if plant::SEQUENCE_REUSED.is_planted()
+            && let Some((reused, _)) = self.open.iter().find(|(_, state)| **state == State::Unknown)
+        {
             return Some(*reused);
         }
         let sequence = self.next;
