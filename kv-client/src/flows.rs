@@ -67,6 +67,7 @@ mod record;
 mod report;
 mod retention;
 mod run;
+mod saves;
 mod scan;
 mod schedule;
 mod scheduler;

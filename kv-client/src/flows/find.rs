@@ -176,7 +176,7 @@ pub(super) async fn show(store: &Store, id: &str) -> Result<Option<(FoundFlow, V
             Some((name, unpack::<StepRecord>(item).ok()?))
         })
         .collect();
-    steps.sort_by_key(|(_, step)| step.began);
+    steps.sort_unstable_by_key(|(_, step)| step.began);
     let mut steps: Vec<_> = steps.into_iter().map(|(name, step)| StepInfo::new(name, step)).collect();
     if flow.info.ended_ms.is_some() {
         return Ok(Some((flow, steps)));

@@ -90,7 +90,7 @@ impl Journal {
     pub(super) fn results(&self, horizon: u64) -> VecDeque<(u64, u64)> {
         let state = self.state();
         let mut steps: Vec<_> = state.steps.values().filter(|step| step.began <= horizon).collect();
-        steps.sort_by_key(|step| step.began);
+        steps.sort_unstable_by_key(|step| step.began);
         let mut known = BTreeSet::new();
         let results = steps.iter().flat_map(|step| step.seen.iter().map(move |result| (*result, step.began)));
         results.filter(|(result, _)| known.insert(*result)).collect()
@@ -181,10 +181,13 @@ impl Journal {
         if let Some(decision) = self.state().recorded.remove(name) {
             save = save.then(Operation::delete(decision));
         }
-        // If the flow ends first, it removes its timers, and their leases go with the last one.
-        let saved = self.store.client.commit_bound(save).await.committed();
-        let timer = lease.and_then(|lease| lease.answered(&saved));
-        saved?;
+        let mut timer = None;
+        if !self.store.saves.share(&save).await? {
+            // If the flow ends first, it removes its timers, and their leases go with the last one.
+            let saved = self.store.client.commit_bound(save).await.committed();
+            timer = lease.and_then(|lease| lease.answered(&saved));
+            saved?;
+        }
         let mut state = self.state();
         state.timers.extend(timer.map(|lease| (name.to_owned(), lease)));
         state.seen.retain(|result| !step.seen.contains(result));

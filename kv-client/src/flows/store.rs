@@ -11,6 +11,7 @@ use tokio::sync::Semaphore;
 
 use super::record::{Active, CANCELS, EndedFlow, FlowEnd, Keys, StepRecord, pack, unpack};
 use super::retention::Retention;
+use super::saves::Saves;
 use super::timers::Timers;
 use super::wait_leases::WaitLeases;
 use crate::api::{
@@ -25,6 +26,7 @@ pub(super) struct Store {
     pub(super) client: Client,
     pub(super) keys: Keys,
     pub(super) retention: Arc<Retention>,
+    pub(super) saves: Arc<Saves>,
     pub(super) timers: Arc<Timers>,
     pub(super) waits: Arc<WaitLeases>,
     /// One permit for each watch of a key that can begin at the same time.
@@ -51,6 +53,7 @@ impl Store {
             client: client.clone(),
             keys,
             retention,
+            saves: Arc::new(Saves::new(client.clone())),
             timers: Arc::default(),
             waits: Arc::default(),
             watches,

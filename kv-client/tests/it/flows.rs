@@ -1140,3 +1140,40 @@ fn parties_get_the_same_request_from_the_next_worker_after_a_race() {
         );
     });
 }
+
+#[test]
+fn steps_of_many_flows_share_a_write_and_each_keeps_its_fence() {
+    const COUNT: usize = 100;
+    simulate(1, |sim, [worker, caller]| async move {
+        let moment = sim.clock.now() + SECOND * 5;
+        let _worker = sim.serve(Flows::new(&worker), move |sim, flow, _| async move {
+            let first = |_| async {
+                sim.clock.sleep_until(moment).await;
+                StepResult::Ok(1)
+            };
+            flow.step("first", first).await?;
+            sim.calls.lock().unwrap().push(("after", flow.id().to_owned()));
+            pending().await
+        });
+        let flows = sim.start(&caller, 0).await;
+        for number in 2..=COUNT {
+            flows.start(TRIP, format!("t{number}"), 0).await.unwrap();
+        }
+        sim.clock.sleep_until(moment - SECOND).await;
+        // The worker does not notice this until it writes.
+        let fenced = caller.commit(Transaction::default().then(Operation::delete("flows/claims/t7"))).await;
+        let fenced = fenced.committed().unwrap().revision;
+        sim.clock.sleep_until(moment + SECOND / 10).await;
+
+        let (steps, _) = caller.read_all(KeyRange::of_prefix("flows/steps/"), Wanted::Keys).await.unwrap();
+        let mut saved = BTreeMap::<u64, usize>::new();
+        for step in steps.iter().filter(|step| step.modified > fenced) {
+            assert_ne!(step.key, "flows/steps/t7/first");
+            *saved.entry(step.modified).or_default() += 1;
+        }
+        assert_eq!((saved.len(), saved.values().sum::<usize>()), (3, COUNT - 1), "{saved:?}");
+        let calls = sim.calls.lock().unwrap().clone();
+        assert_eq!(calls.len(), COUNT - 1);
+        assert!(calls.iter().all(|(_, id)| id != "t7"));
+    });
+}
