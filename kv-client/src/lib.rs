@@ -71,7 +71,7 @@ pub use lease::KeptLease;
 pub use local::{LocalAnswer, LocalCall, LocalNode};
 pub use lock::{HeldLock, Lock};
 pub use outcome::{Committed, Outcome, Reason, Refusal, WriteError};
-pub use queue::{AcquireError, TTL_DEFAULT};
+pub use queue::{AcquireError, QueueStore, TTL_DEFAULT, wait_until_first};
 pub use rpc_core::driver::names::{Resolver, SystemNames};
 pub use store::{Changes, CommitOutcome};
 pub use token::{Token, TokenError};

@@ -1,7 +1,8 @@
 //! Queue of candidates, in which locks and elections take turns.
 //!
-//! The first candidate is that with the lowest create revision, and the others wait. Each of them watches
-//! only the key before its own, so the end of one lease wakes one candidate.
+//! The first candidate is that with the lowest create revision, and the others [wait].
+
+mod wait;
 
 use std::fmt;
 use std::future::Future;
@@ -12,11 +13,13 @@ use bytes::Bytes;
 use rpc_core::runtime::Task;
 use tokio::select;
 
-use crate::api::{At, Candidacy, Candidates, Item, KeyRange, KvError, Position, Wanted, check_key};
+pub use self::wait::{QueueStore, wait_until_first};
+use crate::api::{
+    At, Candidacy, Candidates, Change, Item, KeyRange, Position, ReadReply, ReadRequest, Wanted, check_key,
+};
 use crate::client::Client;
 use crate::lease::KeptLease;
 use crate::outcome::{Reason, Refusal, WriteError};
-use crate::pursuit::BACKOFF;
 
 /// Default time to live of the lease of a lock or an election.
 pub const TTL_DEFAULT: Duration = Duration::from_secs(30);
@@ -112,7 +115,7 @@ impl Queue {
     /// Adds a candidate and waits until it is the first one.
     pub(crate) async fn take(&self, value: Bytes) -> Result<Candidate, AcquireError> {
         let candidate = self.enter(value).await?;
-        candidate.turn().await?;
+        candidate.wait().await?;
         Ok(candidate)
     }
 
@@ -137,7 +140,7 @@ impl Queue {
         };
         select! {
             biased;
-            turn = candidate.turn() => turn.map(|()| Some(candidate)),
+            first = candidate.wait() => first.map(|()| Some(candidate)),
             () = &mut stop => {
                 let _ = runtime.timeout(LEAVE_PATIENCE, candidate.leave()).await;
                 Ok(None)
@@ -147,6 +150,23 @@ impl Queue {
 
     fn names(&self) -> Candidates {
         Candidates::of(&self.name)
+    }
+}
+
+impl QueueStore for Queue {
+    async fn read(&self, request: ReadRequest) -> Result<ReadReply, Refusal> {
+        self.client.read(request).await
+    }
+
+    async fn changes(&self, keys: KeyRange, after: &mut At) -> Result<Vec<Change>, Refusal> {
+        let mut followed = self.client.follow(keys, *after, false);
+        let changes = followed.next().await?;
+        *after = followed.at();
+        Ok(changes)
+    }
+
+    fn is_worth_waiting(&self, refusal: &Refusal) -> bool {
+        !refusal.is_final() && !self.fails_fast
     }
 }
 
@@ -175,42 +195,15 @@ impl Candidate {
 
     /// Waits until this candidate is the first one. Continues while no node answers, as long as the lease is
     /// not lost, unless the queue fails fast.
-    async fn turn(&self) -> Result<(), AcquireError> {
+    async fn wait(&self) -> Result<(), AcquireError> {
+        let names = self.queue.names();
         select! {
             biased;
             () = self.lease.lost() => Err(AcquireError::LeaseLost),
-            turn = self.wait() => turn,
-        }
-    }
-
-    async fn wait(&self) -> Result<(), AcquireError> {
-        let (runtime, mut pauses) = (self.client().runtime(), BACKOFF);
-        loop {
-            let removed = match self.queue.candidates(Wanted::Keys).await {
-                Ok((candidates, at)) => match self.candidacy.position(&candidates) {
-                    Position::First => return Ok(()),
-                    Position::Gone => return Err(AcquireError::LeaseLost),
-                    Position::After(key) => self.removed(key, at).await,
-                },
-                Err(refusal) => Err(refusal),
-            };
-            match removed {
-                Ok(()) => pauses = BACKOFF,
-                // The candidates are read again at a later revision.
-                Err(Refusal::Node(KvError::Compacted { .. })) => runtime.sleep(pauses.pause(runtime)).await,
-                Err(refusal) if refusal.is_final() || self.queue.fails_fast => {
-                    return Err(AcquireError::Read(refusal));
-                }
-                Err(_) => runtime.sleep(pauses.pause(runtime)).await,
+            first = wait_until_first(&self.queue, self.client().runtime(), &names, &self.candidacy) => {
+                first.map_err(AcquireError::Read)?.map(drop).ok_or(AcquireError::LeaseLost)
             }
         }
-    }
-
-    /// Waits until a key is removed.
-    async fn removed(&self, key: Bytes, after: At) -> Result<(), Refusal> {
-        let mut changes = self.client().follow(KeyRange::of_key(key), after, false);
-        while changes.next().await?.iter().all(|change| change.item.is_some()) {}
-        Ok(())
     }
 
     /// Removes the candidate. If this future is dropped, that happens in the background.

@@ -49,18 +49,7 @@ impl Client {
     /// Fails if a page was not served in time, or if the revision is no longer kept when a later page is
     /// read.
     pub async fn read_all(&self, keys: KeyRange, what: Wanted) -> Result<(Vec<Item>, At), Refusal> {
-        let (limit, consistency) = (PAGE_KEYS_MAX, Consistency::Linearizable);
-        let mut request = ReadRequest { keys, at: None, limit, what, consistency };
-        let mut items = Vec::new();
-        loop {
-            let page = self.read(request.clone()).await?;
-            let next = request.next(&page);
-            items.extend(page.items);
-            match next {
-                Some(next) => request = next,
-                None => return Ok((items, At { cluster: Some(page.cluster), revision: page.revision })),
-            }
-        }
+        read_pages(|page| self.read(page), keys, what).await
     }
 
     /// Returns the kept versions of a key, newest first.
@@ -284,6 +273,26 @@ impl From<CommitReply> for CommitOutcome {
             }
             CommitReply::RolledBack { revision } => Self::NotCommitted(Reason::RolledBack { revision }),
             CommitReply::Rejected { reason, .. } => Self::refused(KvError::Denied { reason }.into()),
+        }
+    }
+}
+
+/// Reads all keys of a range at one revision, page by page.
+pub(crate) async fn read_pages<F: Future<Output = Result<ReadReply, Refusal>>>(
+    read: impl Fn(ReadRequest) -> F,
+    keys: KeyRange,
+    what: Wanted,
+) -> Result<(Vec<Item>, At), Refusal> {
+    let (limit, consistency) = (PAGE_KEYS_MAX, Consistency::Linearizable);
+    let mut request = ReadRequest { keys, at: None, limit, what, consistency };
+    let mut items = Vec::new();
+    loop {
+        let page = read(request.clone()).await?;
+        let next = request.next(&page);
+        items.extend(page.items);
+        match next {
+            Some(next) => request = next,
+            None => return Ok((items, At { cluster: Some(page.cluster), revision: page.revision })),
         }
     }
 }

@@ -58,7 +58,7 @@ impl Candidates {
     /// revision.
     pub fn in_order(&self, mut items: Vec<Item>) -> Vec<Item> {
         items.retain(|item| item.key.strip_prefix(self.prefix.as_ref()).is_some_and(is_lease_id));
-        items.sort_by(|a, b| (a.created, &a.key).cmp(&(b.created, &b.key)));
+        items.sort_unstable_by(|a, b| (a.created, &a.key).cmp(&(b.created, &b.key)));
         items
     }
 }

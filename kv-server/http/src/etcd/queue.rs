@@ -1,18 +1,18 @@
 //! Queue of clients for a lock or an election.
 //!
-//! The key that was created first has the lock, and its create revision is the fencing token. The locks of
-//! `kv_client` follow the same rules ([`Candidates`], [`Candidacy`]).
+//! The key that was created first has the lock, and its create revision is the fencing token. It is the queue of
+//! `kv_client` ([`Candidates`], [`wait_until_first`]), with leases that the clients bring and renew.
 
+use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use kv_client::Refusal;
 use kv_client::api::{
-    At, Attach, Candidacy, Candidates, ChangesRequest, Item, KeyRange, KvError, Operation, OperationResult,
-    Position, RenewRequest, Transaction,
+    At, Attach, Candidacy, Candidates, Change, ChangesRequest, Item, KeyRange, Operation, OperationResult,
+    ReadReply, ReadRequest, RenewRequest, Transaction,
 };
-use rpc_core::runtime::Instant;
+use kv_client::{QueueStore, Refusal, wait_until_first};
 
 use super::call::{Identity, commit, finish, identity};
 use super::fault::{Code, Fault};
@@ -32,8 +32,8 @@ pub(crate) struct Place<S: Store> {
     name: Bytes,
     pub(crate) candidacy: Candidacy,
     pub(crate) lease: u64,
-    /// Last renewal, if the lease was granted for this place.
-    renewed: Option<Instant>,
+    /// The lease was granted for this place.
+    owns_lease: bool,
     /// The key is removed when the place is dropped.
     leaves: bool,
 }
@@ -56,10 +56,8 @@ impl<S: Store> Place<S> {
         value: Bytes,
     ) -> Result<Self, Fault> {
         let identity = identity(gateway).await?;
-        let (lease, renewed) = match lease {
-            0 => (grant(gateway).await?, Some(gateway.runtime.now())),
-            lease => (lease, None),
-        };
+        let owns_lease = lease == 0;
+        let lease = if owns_lease { grant(gateway).await? } else { lease };
         let names = Candidates::of(name);
         let entry = names.entry(lease, value.clone()).or_else(Operation::get(names.key(lease)));
         let performed = commit(gateway, entry).await?;
@@ -71,7 +69,7 @@ impl<S: Store> Place<S> {
         let leaves = found.is_none();
         let candidacy = Candidacy { key: names.key(lease), created };
         let (gateway, name) = (Arc::clone(gateway), name.clone());
-        let place = Self { gateway, identity, name, candidacy, lease, renewed, leaves };
+        let place = Self { gateway, identity, name, candidacy, lease, owns_lease, leaves };
         if found.is_some_and(|item| item.value.unwrap_or_default() != value) {
             let update = place.candidacy.update(value, Attach::To(lease));
             commit_guarded(&place.gateway, update).await?.ok_or_else(Fault::lease_not_found)?;
@@ -82,52 +80,41 @@ impl<S: Store> Place<S> {
     /// Waits until all earlier clients have left, however long that takes. Returns the revision at which this
     /// is so.
     pub(crate) async fn wait(mut self) -> Result<(Self, u64), Fault> {
+        let names = Candidates::of(&self.name);
+        let first = tokio::select! {
+            biased;
+            first = wait_until_first(&*self.gateway, &self.gateway.runtime, &names, &self.candidacy) => first?,
+            never = self.renew(), if self.owns_lease => match never {},
+        };
+        let revision = first.ok_or_else(Fault::lease_not_found)?;
+        self.leaves = false;
+        Ok((self, revision))
+    }
+
+    /// Extends the lease again and again.
+    async fn renew(&self) -> Infallible {
+        let request = RenewRequest { cluster: self.identity.cluster, lease: self.lease };
         loop {
-            let (clients, revision) = match clients(&self.gateway, &self.name).await {
-                Ok(clients) => clients,
-                Err(fault) if matches!(fault.code, Code::Unavailable | Code::ResourceExhausted) => {
-                    self.gateway.runtime.sleep(RETRY_PAUSE).await;
-                    continue;
-                }
-                Err(fault) => return Err(fault),
-            };
-            match self.candidacy.position(&clients) {
-                Position::After(earlier) => self.until_removed(earlier, revision).await?,
-                Position::First => {
-                    self.leaves = false;
-                    return Ok((self, revision));
-                }
-                // The lease has ended meanwhile.
-                Position::Gone => return Err(Fault::lease_not_found()),
+            self.gateway.runtime.sleep(RENEWAL_INTERVAL).await;
+            while self.gateway.store.renew(request.clone()).await.is_err() {
+                self.gateway.runtime.sleep(RETRY_PAUSE).await;
             }
         }
     }
+}
 
-    async fn until_removed(&mut self, key: Bytes, revision: u64) -> Result<(), Fault> {
-        let after = At { cluster: Some(self.identity.cluster), revision };
-        let keys = KeyRange::of_key(key);
-        let mut request = ChangesRequest { keys, after, wait_ms: WAIT_MS, previous: false };
-        loop {
-            match self.gateway.store.changes(request.clone()).await {
-                Ok(reply) if reply.changes.iter().any(|change| change.item.is_none()) => return Ok(()),
-                Ok(reply) => request.after.revision = request.after.revision.max(reply.revision),
-                Err(Refusal::Node(KvError::Compacted { .. })) => return Ok(()),
-                Err(refusal) if refusal.is_final() => return Err(refusal.into()),
-                Err(_) => self.gateway.runtime.sleep(RETRY_PAUSE).await,
-            }
-            self.renew().await;
-        }
+impl<S: Store> QueueStore for Gateway<S> {
+    async fn read(&self, request: ReadRequest) -> Result<ReadReply, Refusal> {
+        Self::read(self, request).await
     }
 
-    /// Extends the lease that was granted for this place. If that fails, it is tried again.
-    async fn renew(&mut self) {
-        let now = self.gateway.runtime.now();
-        if self.renewed.is_some_and(|renewed| now - renewed >= RENEWAL_INTERVAL) {
-            let request = RenewRequest { cluster: self.identity.cluster, lease: self.lease };
-            if self.gateway.store.renew(request).await.is_ok() {
-                self.renewed = Some(now);
-            }
-        }
+    async fn changes(&self, keys: KeyRange, after: &mut At) -> Result<Vec<Change>, Refusal> {
+        let reply = self
+            .store
+            .changes(ChangesRequest { keys, after: *after, wait_ms: WAIT_MS, previous: false })
+            .await?;
+        after.revision = after.revision.max(reply.revision);
+        Ok(reply.changes)
     }
 }
 
