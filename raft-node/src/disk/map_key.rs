@@ -49,12 +49,14 @@ impl<const SHORT: usize> Borrow<[u8]> for MapKey<SHORT> {
 }
 
 impl<const SHORT: usize> Ord for MapKey<SHORT> {
+    #[inline]
     fn cmp(&self, other: &Self) -> Ordering {
         match (self, other) {
-            // The compiler compares a fixed number of bytes without a call. The length decides only if the
-            // longer key is the shorter one with zeros behind it.
+            // Numbers are compared without a call. The length decides only if the longer key is the shorter one
+            // with zeros behind it.
             (Self::Short { length: one, bytes }, Self::Short { length: two, bytes: others }) => {
-                bytes.cmp(others).then(one.cmp(two))
+                let start = |bytes: &[u8; SHORT]| bytes.first_chunk().copied().map(u128::from_be_bytes);
+                start(bytes).cmp(&start(others)).then_with(|| bytes.cmp(others).then(one.cmp(two)))
             }
             _ => (**self).cmp(&**other),
         }

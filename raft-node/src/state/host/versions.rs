@@ -7,7 +7,7 @@
 
 mod copy;
 
-use std::cell::RefCell;
+use std::cell::{RefCell, RefMut};
 use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, VecDeque};
 use std::hint::black_box;
@@ -451,16 +451,46 @@ pub(super) struct RoundVersions<'a> {
     base: &'a Versions,
     changes: VersionChanges,
     old_size: u64,
-    /// Rows that were looked up, with their versions before the round. A command looks up the same row
-    /// several times, and each search in a large index waits for memory.
-    known: RefCell<BTreeMap<RowKey, Option<&'a Chain>>>,
+    known: RefCell<KnownRows<'a>>,
+}
+
+/// Rows that a round has looked up. A command looks up the same row several times, and each search in a large index
+/// waits for memory.
+#[derive(Default)]
+struct KnownRows<'a> {
+    rows: Vec<KnownRow<'a>>,
+    /// Position of each key in `rows`.
+    places: BTreeMap<RowKey, usize>,
+    /// Position of the row that was looked up last.
+    last: usize,
+}
+
+struct KnownRow<'a> {
+    key: RowKey,
+    /// Versions before the round.
+    before: Option<&'a Chain>,
+    added: Added,
+}
+
+/// New versions of a row with their values, oldest first.
+type Added = SmallVec<[(Kept, Bytes); 1]>;
+
+impl KnownRow<'_> {
+    /// Returns the version that was the newest at `revision`, which may be a removal.
+    fn at(&self, revision: u64) -> Option<Kept> {
+        self.own(revision).map(|(kept, _)| *kept).or_else(|| self.before?.at(revision).map(Record::kept))
+    }
+
+    /// Returns that version if this round has added it.
+    fn own(&self, revision: u64) -> Option<&(Kept, Bytes)> {
+        self.added.iter().rfind(|(kept, _)| kept.version.revision <= revision)
+    }
 }
 
 /// Changes of the versioned rows in a round.
 #[derive(Default)]
 pub(super) struct VersionChanges {
-    /// New versions with their values, oldest first.
-    added: BTreeMap<RowKey, SmallVec<[(Kept, Bytes); 1]>>,
+    added: Vec<(RowKey, Added)>,
     changes: Vec<ChangedRow>,
     /// Versions that are no longer kept.
     forgotten: Vec<(RowKey, u64)>,
@@ -476,45 +506,41 @@ impl<'a> RoundVersions<'a> {
 
     /// Returns the changes of the round.
     pub(super) fn into_changes(self) -> VersionChanges {
-        self.changes
+        let added = self.known.into_inner().rows.into_iter().map(|row| (row.key, row.added)).collect();
+        VersionChanges { added, ..self.changes }
     }
 
-    /// Returns the key of a row, and its versions before this round.
-    fn find(&self, key: &[u8]) -> (RowKey, Option<&'a Chain>) {
-        let mut known = self.known.borrow_mut();
-        if let Some((key, chain)) = known.get_key_value(key) {
-            return (key.clone(), *chain);
-        }
-        let (key, chain) = match self.base.find(key) {
-            Some((key, chain)) => (key.clone(), Some(chain)),
-            None => (RowKey::from(key), None),
-        };
-        known.insert(key.clone(), chain);
-        (key, chain)
+    fn row(&self, key: &[u8]) -> RefMut<'_, KnownRow<'a>> {
+        RefMut::map(self.known.borrow_mut(), |KnownRows { rows, places, last }| {
+            if rows.get(*last).is_none_or(|row| *row.key != *key) {
+                *last = places.get(key).copied().unwrap_or_else(|| {
+                    let (known, before) = self.base.find(key).unzip();
+                    let key = known.cloned().unwrap_or_else(|| key.into());
+                    places.insert(key.clone(), rows.len());
+                    rows.push(KnownRow { key, before, added: Added::new() });
+                    rows.len() - 1
+                });
+            }
+            &mut rows[*last]
+        })
     }
 
     /// Returns the version that was the newest at `revision`, which may be a removal.
     pub(super) fn at(&self, key: &[u8], revision: u64) -> Option<Kept> {
-        let before = || self.find(key).1?.at(revision).map(Record::kept);
-        self.own(key, revision).map(|(kept, _)| *kept).or_else(before)
+        self.row(key).at(revision)
     }
 
     /// Returns the value of that version, if it is in memory.
     pub(super) fn value(&self, key: &[u8], revision: u64) -> Option<Bytes> {
-        let before = || self.find(key).1?.at(revision)?.value();
-        self.own(key, revision).map(|(_, value)| value.clone()).or_else(before)
-    }
-
-    /// Returns the version of this round that was the newest at `revision`.
-    fn own(&self, key: &[u8], revision: u64) -> Option<&(Kept, Bytes)> {
-        let own = self.changes.added.get(key)?;
-        own.iter().rfind(|(kept, _)| kept.version.revision <= revision)
+        let row = self.row(key);
+        row.own(revision).map(|(_, value)| value.clone()).or_else(|| row.before?.at(revision)?.value())
     }
 
     /// Returns all versions of a row, newest first.
     pub(super) fn of(&self, key: &[u8]) -> Vec<Version> {
-        let own = self.changes.added.get(key).into_iter().flatten().rev().map(|(kept, _)| kept.version);
-        own.chain(self.base.of(key)).collect()
+        let row = self.row(key);
+        let own = row.added.iter().rev().map(|(kept, _)| kept.version);
+        own.chain(row.before.into_iter().flat_map(Chain::all)).collect()
     }
 
     /// Calls `each` with the rows of a range that existed at `revision`, ascending, until it breaks.
@@ -530,20 +556,27 @@ impl<'a> RoundVersions<'a> {
             let version = kept.map(|kept| kept.version).filter(|version| !version.is_removal());
             version.map_or(ControlFlow::Continue(()), |version| each(key, &version))
         };
-        let mut own = self.changes.added.range::<[u8], _>(bounds).map(|(key, _)| key).peekable();
+        // Collected, because `each` may look up rows.
+        let own: Vec<_> = {
+            let KnownRows { rows, places, .. } = &*self.known.borrow();
+            let known = places.range::<[u8], _>(bounds).map(|(_, place)| &rows[*place]);
+            known.map(|row| (row.key.clone(), row.at(revision))).collect()
+        };
+        let mut own = own.into_iter().peekable();
         for (key, chain) in self.base.range(from, to, revision) {
-            while let Some(before) = own.next_if(|own| *own < key) {
-                if visit(before, self.at(before, revision)).is_break() {
+            while let Some((before, kept)) = own.next_if(|(own, _)| own < key) {
+                if visit(&before, kept).is_break() {
                     return;
                 }
             }
-            let is_own = own.next_if(|own| *own == key).is_some();
-            let kept = if is_own { self.at(key, revision) } else { chain.at(revision).map(Record::kept) };
-            if visit(key, kept).is_break() {
+            let known = own.next_if(|(own, _)| own == key);
+            if visit(key, known.map_or_else(|| chain.at(revision).map(Record::kept), |(_, kept)| kept))
+                .is_break()
+            {
                 return;
             }
         }
-        own.any(|key| visit(key, self.at(key, revision)).is_break());
+        own.any(|(key, kept)| visit(&key, kept).is_break());
     }
 
     /// Returns the changes after `revision`, in order.
@@ -573,7 +606,7 @@ impl<'a> RoundVersions<'a> {
     ) -> Option<u128> {
         let VersionRow { version, clock_ms, .. } = *row;
         let revision = version.revision;
-        let (key, _) = self.find(key);
+        let key = self.row(key).key.clone();
         if let Some(Kept { version: before, .. }) = self.at(&key, revision) {
             if !before.is_removal() && before.revision < revision {
                 self.old_size += size_of(&key, &before);
@@ -586,7 +619,8 @@ impl<'a> RoundVersions<'a> {
             self.old_size += size_of(&key, &version);
         }
         let kept = Kept { version, hash };
-        let versions = self.changes.added.entry(key.clone()).or_default();
+        let KnownRows { rows, last, .. } = self.known.get_mut();
+        let versions = &mut rows[*last].added;
         if let Some(last) = versions.last_mut().filter(|(last, _)| last.version.revision == revision) {
             let (replaced, _) = mem::replace(last, (kept, value));
             // The last write determines the place of the change, as it does after a restart.
