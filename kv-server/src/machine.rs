@@ -263,7 +263,11 @@ impl CommandAnswer {
 
     /// Decodes the detail of a settled write. Returns `None` if it does not have this format.
     pub fn decode(detail: &[u8]) -> Option<Self> {
-        decode(detail)
+        match detail {
+            CREATED => Some(Self::Written { existed: false }),
+            REPLACED => Some(Self::Written { existed: true }),
+            _ => decode(detail),
+        }
     }
 }
 
@@ -526,7 +530,7 @@ fn encode_as<T: Serialize>(format: u8, value: &T, size: usize) -> Result<Bytes, 
 
 /// As [`encode_as`], after the bytes `head`.
 fn encode_after<T: Serialize>(head: &[u8], format: u8, value: &T, size: usize) -> Result<Bytes, CodecError> {
-    let mut bytes = Vec::with_capacity(head.len() + size + 32);
+    let mut bytes = Vec::with_capacity(head.len() + size + 64);
     bytes.extend_from_slice(head);
     bytes.push(format);
     codec::encode_onto(value, &mut bytes)?;
@@ -549,4 +553,4 @@ fn decode_transaction(command: &Bytes) -> Option<TransactionCommand> {
 }
 
 #[cfg(test)]
-mod tests;
+pub(crate) mod tests;

@@ -8,7 +8,7 @@ use super::*;
 
 mod transactions;
 mod users;
-mod versioned;
+pub(crate) mod versioned;
 mod work;
 
 /// Rows in memory.

@@ -262,3 +262,28 @@ const LOOKED_AT_MAX: usize = 10_000;
 /// Maximum size in bytes of the previous values in an answer. The changes of a revision are never split
 /// between two answers, and one revision can remove thousands of large values.
 const PREVIOUS_SIZE_MAX: usize = 4 << 20;
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::machine::tests::versioned::Versioned;
+
+    #[test]
+    fn a_watch_of_one_key_does_not_look_at_the_changes_of_others() {
+        let mut state = Versioned::new();
+        let mut put = |key: &[u8]| {
+            state.entry(|_, rows| {
+                raft_node::machine::VersionedRows::set(rows, &machine::row_key(key), Bytes::new(), 0)
+            });
+        };
+        put(b"awaited");
+        (0..LOOKED_AT_MAX).for_each(|number| put(&number.to_be_bytes()));
+        put(b"awaited");
+
+        let rows = rows_of(b"awaited", Some(b"awaited\0"));
+        let next =
+            next_in_history(&state, &rows, (0, false, usize::MAX), |changed| Ok(changed.version.revision));
+        let Next { changes, is_end, .. } = next.unwrap().unwrap();
+        assert_eq!((changes, is_end), (vec![1, LOOKED_AT_MAX as u64 + 2], true));
+    }
+}

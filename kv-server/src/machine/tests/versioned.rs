@@ -16,7 +16,7 @@ use crate::machine::{KvMachine, Row, keys, row_key};
 
 /// State of the machine, with the revisions and the clock of a host.
 #[derive(Default)]
-pub(super) struct Versioned {
+pub(crate) struct Versioned {
     /// Plain rows. Removed ones are kept as `None`: a disk also steps over them until it has saved the
     /// removal.
     plain: BTreeMap<Vec<u8>, Option<Bytes>>,
@@ -36,7 +36,7 @@ pub(super) struct Versioned {
 
 impl Versioned {
     /// Creates the state of a cluster that never had keys in plain rows.
-    pub(super) fn new() -> Self {
+    pub(crate) fn new() -> Self {
         Self { mark: keys::ALL_ADOPTED, ..Self::default() }
     }
 
@@ -48,7 +48,7 @@ impl Versioned {
     }
 
     /// Applies an entry with `change`.
-    pub(super) fn entry<T>(&mut self, change: impl FnOnce(&Moment, &mut Self) -> io::Result<T>) -> T {
+    pub(crate) fn entry<T>(&mut self, change: impl FnOnce(&Moment, &mut Self) -> io::Result<T>) -> T {
         self.moment.entry += 1;
         self.has_revision = false;
         self.writer = Bytes::new();
