@@ -18,7 +18,7 @@ use openraft::async_runtime::watch::WatchReceiver;
 use openraft::errors::{ClientWriteError, ForwardReason, ForwardToLeader, RaftError};
 use rpc_core::endpoint::Lane;
 use rpc_core::rpc::retry::{Attempts, Backoff};
-use rpc_core::rpc::{CallError, CallOutcome, Code};
+use rpc_core::rpc::{CallError, CallOutcome, Code, scope};
 use rpc_core::runtime::{Instant, Runtime};
 use tokio::sync::{Semaphore, SemaphorePermit};
 
@@ -203,8 +203,9 @@ impl<S: StateMachine> Proposals<S> {
             return Err(NodeRefusal::DiskFull { free: space.free, reserve: space.reserve() }.into());
         }
         // The node first receives the requests that have already arrived, and logs them together. Twice,
-        // because the first poll of a handler has no waker.
-        for _ in 0..2 {
+        // because the first poll of a handler has no waker. Requests from this process come in batches already.
+        if scope::is_in_handler() {
+            tokio::task::yield_now().await;
             tokio::task::yield_now().await;
         }
         let (wall_ms, clock_ms) = (self.life.runtime.wall_ms(), self.life.clock_ms(running));
