@@ -2,11 +2,11 @@
 
 use std::net::SocketAddr;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 
 use bytes::Bytes;
 use hyper::body::Incoming;
-use hyper::header::{ALLOW, HeaderValue, WWW_AUTHENTICATE};
+use hyper::header::{ALLOW, DATE, HeaderValue, WWW_AUTHENTICATE};
 use hyper::http::request::Parts;
 use hyper::{Method, Request, StatusCode};
 use kv_client::api::Caller;
@@ -181,7 +181,14 @@ impl<S: Store> Router<S> {
         let begun = self.gateway.runtime.now();
         let path = request.uri().path().to_owned();
         let form = Form::of(&request, &path);
-        let reply = self.serve(request, (form, &path), is_admitted).await;
+        let mut reply = self.serve(request, (form, &path), is_admitted).await;
+        // No client of gRPC reads the date, and each header takes time on both sides.
+        if !matches!(form, Form::Etcd(target) if target.is_grpc()) {
+            let now = SystemTime::UNIX_EPOCH + Duration::from_millis(self.gateway.runtime.wall_ms());
+            reply
+                .headers_mut()
+                .extend(HeaderValue::try_from(httpdate::fmt_http_date(now)).map(|date| (DATE, date)));
+        }
         let time = (!form.is_long(&path)).then(|| self.gateway.runtime.now() - begun);
         let status = reply.extensions().get().copied().unwrap_or_else(|| reply.status());
         self.gateway.traffic.count(form.name(), status, time);

@@ -287,6 +287,8 @@ impl<S: Store> Connections<S> {
             .http2()
             .timer(TokioTimer::new())
             .keep_alive_interval(PROBE_INTERVAL)
+            // The router adds it, except for gRPC.
+            .auto_date_header(false)
             .max_concurrent_streams(CONNECTION_REQUESTS_MAX)
             .initial_connection_window_size(CONNECTION_UNREAD_SIZE_MAX)
             .initial_stream_window_size(UNREAD_SIZE_MAX)

@@ -53,7 +53,8 @@ pub(crate) async fn range<S: Store>(
     let header = identity.header(present.unwrap_or_else(|| scan.revision()));
     if !is_complete {
         if scan.is_plain() {
-            return pages::send(gateway, encoding, scan, header).await;
+            // Boxed so that the frequent requests are small.
+            return Box::pin(pages::send(gateway, encoding, scan, header)).await;
         }
         finish(gateway, &mut scan).await?;
     }

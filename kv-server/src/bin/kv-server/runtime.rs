@@ -13,10 +13,17 @@ use crate::exit::Exit;
 /// what the writer of the log has finished. By default it is 31, and a task that polls a socket counts each
 /// time.
 const FOREIGN_TASK_INTERVAL: u32 = 2;
+/// Number of sockets that are taken up at once. With all that are ready, the HTTP port would read hundreds of
+/// requests before the node gets the first one, and the two threads would take turns instead of working side by side.
+const SOCKETS_AT_ONCE: usize = 16;
 
 /// Creates a runtime for the thread that will run it.
 pub(crate) fn single_thread() -> io::Result<runtime::Runtime> {
-    Builder::new_current_thread().enable_all().global_queue_interval(FOREIGN_TASK_INTERVAL).build()
+    Builder::new_current_thread()
+        .enable_all()
+        .global_queue_interval(FOREIGN_TASK_INTERVAL)
+        .max_io_events_per_tick(SOCKETS_AT_ONCE)
+        .build()
 }
 
 /// Runs `work` on its own runtime, whose threads end with it.
