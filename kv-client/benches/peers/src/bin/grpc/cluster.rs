@@ -75,10 +75,10 @@ impl Cluster {
         for node in 0..self.addresses.len() {
             let connection = Connection::open(&self.addresses[node]).await?;
             let status: StatusResponse =
-                connection.ask("Maintenance/Status", &StatusRequest::default()).await?;
+                connection.ask("/etcdserverpb.Maintenance/Status", &StatusRequest::default()).await?;
             if status.leader != 0 && status.header.is_some_and(|header| header.member_id == status.leader) {
                 let put = PutRequest { key: "started".into(), value: "".into() };
-                let _: Done = connection.ask("KV/Put", &put).await?;
+                let _: Done = connection.ask("/etcdserverpb.KV/Put", &put).await?;
                 self.addresses.swap(0, node);
                 return Ok(());
             }

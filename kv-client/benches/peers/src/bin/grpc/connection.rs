@@ -3,7 +3,9 @@
 use anyhow::{Context, Result, bail, ensure};
 use h2::client::{self, ResponseFuture, SendRequest};
 use h2::{RecvStream, SendStream};
-use http::{HeaderMap, Request};
+use http::header::{CONTENT_TYPE, TE};
+use http::uri::{Authority, PathAndQuery, Scheme};
+use http::{HeaderMap, HeaderValue, Request, Uri};
 use prost::Message;
 use prost::bytes::{Buf, BufMut, Bytes, BytesMut};
 use tokio::net::TcpStream;
@@ -12,7 +14,7 @@ use tokio::net::TcpStream;
 #[derive(Clone)]
 pub struct Connection {
     requests: SendRequest<Bytes>,
-    address: String,
+    authority: Authority,
 }
 
 impl Connection {
@@ -23,12 +25,12 @@ impl Connection {
         builder.initial_window_size(WINDOW_SIZE).initial_connection_window_size(WINDOW_SIZE);
         let (requests, connection) = builder.handshake(stream).await?;
         tokio::spawn(connection);
-        Ok(Self { requests, address: address.to_owned() })
+        Ok(Self { requests, authority: address.parse()? })
     }
 
     /// Sends a request with one answer, and returns that.
-    pub async fn ask<A: Message + Default>(&self, method: &str, request: &impl Message) -> Result<A> {
-        let (mut sending, mut answers) = self.stream(method).await?;
+    pub async fn ask<A: Message + Default>(&self, path: &'static str, request: &impl Message) -> Result<A> {
+        let (mut sending, mut answers) = self.stream(path).await?;
         sending.send_data(frame(request)?, true)?;
         let answer = answers.next().await?.context("there is no answer")?;
         ensure!(answers.next::<A>().await?.is_none(), "there is more than one answer");
@@ -36,10 +38,11 @@ impl Connection {
     }
 
     /// Begins a request with many messages and answers.
-    pub async fn stream(&self, method: &str) -> Result<(SendStream<Bytes>, Answers)> {
-        let request = Request::post(format!("http://{}/etcdserverpb.{method}", self.address))
-            .header("content-type", "application/grpc")
-            .header("te", "trailers")
+    pub async fn stream(&self, path: &'static str) -> Result<(SendStream<Bytes>, Answers)> {
+        let uri = Uri::builder().scheme(Scheme::HTTP).authority(self.authority.clone());
+        let request = Request::post(uri.path_and_query(PathAndQuery::from_static(path)).build()?)
+            .header(CONTENT_TYPE, HeaderValue::from_static("application/grpc"))
+            .header(TE, HeaderValue::from_static("trailers"))
             .body(())?;
         let (answer, sending) = self.requests.clone().ready().await?.send_request(request, false)?;
         Ok((sending, Answers { head: Some(answer), body: None, buffer: BytesMut::new() }))

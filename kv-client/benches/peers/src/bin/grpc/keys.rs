@@ -49,7 +49,7 @@ pub async fn fill(cluster: &Cluster, prefix: &'static str, count: u64, size: usi
                 };
                 let success = (begin..count.min(begin + chunk)).map(put).collect();
                 let request = TxnRequest { success, ..TxnRequest::default() };
-                let answer: TxnResponse = connection.ask("KV/Txn", &request).await?;
+                let answer: TxnResponse = connection.ask("/etcdserverpb.KV/Txn", &request).await?;
                 ensure!(answer.succeeded, "a transaction without a condition was not performed");
             }
         });

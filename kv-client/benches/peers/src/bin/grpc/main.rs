@@ -82,8 +82,7 @@ fn main() -> Result<()> {
                 let program = if server == Server::Ours { &options.kv_server } else { &options.etcd };
                 let folder = folder.path().join("cluster");
                 // The processes die with the thread that started them, which must be this one.
-                let runtime =
-                    tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build()?;
+                let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
                 let figures = runtime.block_on(async {
                     let cluster = Cluster::start(server, program, &folder, options.port).await?;
                     let figures = row.measure(&cluster, sizes).await;

@@ -29,7 +29,7 @@ impl Client for Putter {
     async fn ask(&mut self) -> Result<()> {
         let index = self.keys.next();
         let put = PutRequest { key: key(OBJECTS, index), value: value(index, OBJECT_SIZE) };
-        let _: Done = self.connection.ask("KV/Put", &put).await?;
+        let _: Done = self.connection.ask("/etcdserverpb.KV/Put", &put).await?;
         Ok(())
     }
 }
@@ -44,7 +44,7 @@ impl Client for Getter {
     async fn ask(&mut self) -> Result<()> {
         let index = self.keys.next();
         let request = RangeRequest { key: key(OBJECTS, index), ..RangeRequest::default() };
-        let answer: RangeResponse = self.connection.ask("KV/Range", &request).await?;
+        let answer: RangeResponse = self.connection.ask("/etcdserverpb.KV/Range", &request).await?;
         let found = answer.kvs.first().context("the key is not there")?;
         ensure!(found.value == value(index, OBJECT_SIZE), "a get returned another value");
         Ok(())
@@ -82,7 +82,7 @@ impl Client for Heart {
             success: vec![Operation { put: Some(put), ..Operation::default() }],
             failure: vec![Operation { range: Some(get), ..Operation::default() }],
         };
-        let answer: TxnResponse = self.connection.ask("KV/Txn", &request).await?;
+        let answer: TxnResponse = self.connection.ask("/etcdserverpb.KV/Txn", &request).await?;
         ensure!(answer.succeeded, "another client has changed the object of a node");
         *revision = answer.header.context("the answer has no header")?.revision;
         self.next = (self.next + 1) % self.nodes.len();

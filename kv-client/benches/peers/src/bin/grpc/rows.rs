@@ -111,7 +111,7 @@ async fn list(cluster: &Cluster) -> Result<Vec<Figure>> {
         let range_end = end_of(OBJECTS);
         let mut request = RangeRequest { key: OBJECTS.into(), range_end, limit: 500, revision: 0 };
         loop {
-            let page: RangeResponse = connection.ask("KV/Range", &request).await?;
+            let page: RangeResponse = connection.ask("/etcdserverpb.KV/Range", &request).await?;
             count += page.kvs.len() as u64;
             let Some(last) = page.kvs.last().filter(|_| page.more) else { break };
             ensure!(page.count as u64 == OBJECT_COUNT - count + page.kvs.len() as u64, "{} left", page.count);

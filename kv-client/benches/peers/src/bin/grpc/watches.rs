@@ -39,7 +39,7 @@ impl Watches {
     pub async fn open(cluster: &Cluster, streams: usize, each: u64) -> Result<Self> {
         let mut opened = Self { streams: Vec::new(), count: 0 };
         for connection in cluster.connect(streams).await? {
-            let (mut sending, mut answers) = connection.stream("Watch/Watch").await?;
+            let (mut sending, mut answers) = connection.stream("/etcdserverpb.Watch/Watch").await?;
             for _ in 0..each {
                 let prefix = prefix(opened.count);
                 let create = WatchCreate { range_end: end_of(&prefix), key: prefix.into() };
@@ -91,7 +91,7 @@ pub async fn watch(cluster: &Cluster, watches: Watches, puts_per_s: u64, time: D
         async move {
             let key = key(&prefix(number % watches.count), number);
             let put = PutRequest { key, value: value(stamp, OBJECT_SIZE) };
-            connection.ask::<Done>("KV/Put", &put).await
+            connection.ask::<Done>("/etcdserverpb.KV/Put", &put).await
         }
     };
     let mut ticks = interval(Duration::from_secs(1) / puts_per_s as u32);
