@@ -237,7 +237,7 @@ impl Table {
     async fn look_up(&self, name: &str) -> io::Result<Vec<SocketAddr>> {
         let found = self.resolver.resolve(name.to_owned()).await?;
         let mut found: Vec<_> = found.into_iter().map(canonical).collect();
-        found.sort();
+        found.sort_unstable();
         found.dedup();
         let (reachable, others): (Vec<_>, Vec<_>) =
             found.into_iter().partition(|address| can_reach(self.local, *address));

@@ -40,7 +40,7 @@ fn set_aside_inside(folder: &Path) -> io::Result<PathBuf> {
             names.push(name);
         }
     }
-    names.sort_by_key(|name| (name != IDENTITY, name.clone()));
+    names.sort_unstable_by_key(|name| (name != IDENTITY, name.clone()));
     for name in names {
         fs::rename(folder.join(&name), inside.join(&name))?;
         if name == IDENTITY {
@@ -80,7 +80,7 @@ mod tests {
             .unwrap()
             .map(|entry| entry.unwrap().file_name().into_string().unwrap())
             .collect();
-        names.sort();
+        names.sort_unstable();
         names
     }
 

@@ -45,7 +45,7 @@ impl Files for Directory {
         let names =
             fs::read_dir(&self.folder)?.map(|entry| Ok(entry?.file_name().to_string_lossy().into_owned()));
         let mut names: Vec<String> = names.collect::<io::Result<_>>()?;
-        names.sort();
+        names.sort_unstable();
         Ok(names)
     }
 

@@ -84,7 +84,7 @@ impl Journal {
             let file = files.open(number)?;
             newest_first.push((first_number(&file)?, file));
         }
-        newest_first.sort_by_key(|(first, file)| (u64::MAX - first, file.number));
+        newest_first.sort_unstable_by_key(|(first, file)| (u64::MAX - first, file.number));
         let unused = newest_first.iter().find(|(first, _)| *first == 0 || !is_kept);
         let unused = unused.map(|(_, file)| file.number);
         newest_first.truncate(UNSAVED_FILES_MAX);

@@ -85,7 +85,7 @@ async fn resolve(address: &str) -> io::Result<Vec<SocketAddr>> {
     let failed =
         |error: io::Error| io::Error::new(error.kind(), format!("cannot resolve {address}: {error}"));
     let mut found: Vec<_> = tokio::net::lookup_host(address).await.map_err(failed)?.map(canonical).collect();
-    found.sort();
+    found.sort_unstable();
     found.dedup();
     if found.is_empty() {
         return Err(failed(io::Error::new(io::ErrorKind::NotFound, "it has no address")));

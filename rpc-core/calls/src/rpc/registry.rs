@@ -302,7 +302,7 @@ impl Table {
             .filter(|served| !served.is_reserved())
             .map(|served| (served.name.to_string(), served.method.clone()))
             .collect();
-        methods.sort_by(|(one, _), (other, _)| one.cmp(other));
+        methods.sort_unstable_by(|(one, _), (other, _)| one.cmp(other));
         methods
     }
 }
