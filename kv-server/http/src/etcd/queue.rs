@@ -96,7 +96,7 @@ impl<S: Store> Place<S> {
         let request = RenewRequest { cluster: self.identity.cluster, lease: self.lease };
         loop {
             self.gateway.runtime.sleep(RENEWAL_INTERVAL).await;
-            while self.gateway.store.renew(request.clone()).await.is_err() {
+            while self.gateway.store.renew(request).await.is_err() {
                 self.gateway.runtime.sleep(RETRY_PAUSE).await;
             }
         }
