@@ -200,13 +200,19 @@ impl KeyCommand {
         Self::decode_put(bytes).or_else(|| decode(bytes))
     }
 
-    /// Decodes a put, without a search for its fields by their names. The result shares the memory of a large
-    /// value. Returns `None` for everything else.
+    /// Decodes a put or a cas, without a search for its fields by their names. The value shares the memory of
+    /// `bytes`. Returns `None` for everything else.
     fn decode_put(bytes: &Bytes) -> Option<Self> {
-        let fields = bytes.strip_prefix(b"\x01\xa1\x63Put\xa2\x63key")?;
+        let value = |field: &[u8]| codec::byte_string(&bytes.slice_ref(field.strip_prefix(b"\x65value")?));
+        if let Some(fields) = bytes.strip_prefix(b"\x01\xa1\x63Put\xa2\x63key") {
+            let (key, size) = codec::decode_first(fields).ok()?;
+            return Some(Self::Put { key, value: value(&fields[size..])? });
+        }
+        let fields = bytes.strip_prefix(b"\x01\xa1\x63Cas\xa3\x63key")?;
         let (key, size) = codec::decode_first(fields).ok()?;
-        let value = fields[size..].strip_prefix(b"\x65value")?;
-        Some(Self::Put { key, value: codec::decode_shared(&bytes.slice_ref(value)).ok()? })
+        let fields = fields[size..].strip_prefix(b"\x66expect")?;
+        let (expect, size) = codec::decode_first(fields).ok()?;
+        Some(Self::Cas { key, expect, value: value(&fields[size..])? })
     }
 
     /// Returns the number of conditions and changes.

@@ -166,10 +166,20 @@ fn the_largest_key_and_value_are_accepted() {
     assert_eq!(row(&machine.rows, &key).unwrap().unwrap().value, value);
 }
 
+/// Returns a put and each kind of cas.
+fn puts(key_size: usize, value_size: usize) -> impl Iterator<Item = KeyCommand> {
+    let (key, value) = (Bytes::from(vec![1; key_size]), Bytes::from(vec![2; value_size]));
+    let put = KeyCommand::Put { key: key.clone(), value: value.clone() };
+    let expected = [Expect::Absent, Expect::Revision(300), Expect::Value(bytes("old"))];
+    expected
+        .map(|expect| KeyCommand::Cas { key: key.clone(), expect, value: value.clone() })
+        .into_iter()
+        .chain([put])
+}
+
 #[test]
 fn both_decoders_of_a_put_agree() {
-    for size in [0, 1, 23, 24, 300, 70_000] {
-        let command = KeyCommand::Put { key: vec![1; size.min(1_000)].into(), value: vec![2; size].into() };
+    for command in [0, 1, 23, 24, 300, 70_000].into_iter().flat_map(|size| puts(size.min(1_000), size)) {
         let encoded = command.encode().unwrap();
         assert_eq!(
             (KeyCommand::decode_put(&encoded), decode(&encoded)),
@@ -184,9 +194,9 @@ fn both_decoders_of_a_put_agree() {
 /// Earlier versions have only the general decoder, and must apply the same.
 #[test]
 fn what_the_fast_decoder_of_a_put_accepts_is_decoded_alike() {
-    for size in [2, 1_100] {
-        let encoded = KeyCommand::Put { key: bytes("key"), value: vec![2; size].into() }.encode().unwrap();
-        for (place, byte) in (0..encoded.len().min(40)).flat_map(|at| (0..=u8::MAX).map(move |it| (at, it))) {
+    for command in puts(3, 2).chain(puts(3, 1_100)) {
+        let encoded = command.encode().unwrap();
+        for (place, byte) in (0..encoded.len().min(60)).flat_map(|at| (0..=u8::MAX).map(move |it| (at, it))) {
             let mut changed = encoded.to_vec();
             changed[place] = byte;
             let changed = Bytes::from(changed);

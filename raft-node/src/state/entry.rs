@@ -84,7 +84,7 @@ impl EntryContent {
         encode(format, clock_ms, order, size)
     }
 
-    /// Decodes the content of an entry. The body of a large write shares its memory.
+    /// Decodes the content of an entry. The body of a write shares its memory.
     pub(crate) fn decode(bytes: &Bytes) -> Result<Self, CodecError> {
         if bytes.first() == Some(&FORMAT_VERSION) {
             return Ok(Self { clock_ms: None, action: Action::Command(Command::decode(bytes)?) });
@@ -122,7 +122,7 @@ fn decode_write(item: &Bytes) -> Option<Command> {
     };
     let (session, sequence) = (number(b"\x61s")?, number(b"\x61q")?);
     let (floor, time_ms) = (number(b"\x61f")?, number(b"\x61t")?);
-    let body = codec::decode_shared(&item.slice_ref(remaining.strip_prefix(b"\x61b")?)).ok()?;
+    let body = codec::byte_string(&item.slice_ref(remaining.strip_prefix(b"\x61b")?))?;
     Some(Command::Write { session, sequence, floor, time_ms, body })
 }
 

@@ -34,20 +34,12 @@ impl Hasher {
     }
 
     /// Adds bytes. The result does not depend on how they are split into calls.
-    pub(crate) fn write(&mut self, mut bytes: &[u8]) {
-        while !self.size.is_multiple_of(8) {
-            let Some((&first, remaining)) = bytes.split_first() else { return };
-            self.push(first);
-            bytes = remaining;
-        }
-        while let Some((word, remaining)) = bytes.split_first_chunk() {
-            self.compress(u64::from_le_bytes(*word));
-            self.size += 8;
-            bytes = remaining;
-        }
-        for &byte in bytes {
-            self.push(byte);
-        }
+    #[inline]
+    pub(crate) fn write(&mut self, bytes: &[u8]) {
+        let (words, remaining) = bytes.as_chunks();
+        words.iter().for_each(|word| self.push(u64::from_le_bytes(*word), 8));
+        let last = remaining.iter().rev().fold(0, |word, byte| word << 8 | u64::from(*byte));
+        self.push(last, remaining.len() as u64);
     }
 
     /// Returns the hash of all bytes written.
@@ -62,12 +54,16 @@ impl Hasher {
         u128::from(low) | u128::from(high) << 64
     }
 
-    fn push(&mut self, byte: u8) {
-        self.tail |= u64::from(byte) << (8 * (self.size % 8));
-        self.size += 1;
-        if self.size.is_multiple_of(8) {
+    /// Adds the lowest `size` bytes of `word`. Its others are zero.
+    #[inline]
+    fn push(&mut self, word: u64, size: u64) {
+        let held = self.size % 8;
+        self.tail |= word << (8 * held);
+        self.size += size;
+        if held + size >= 8 {
             self.compress(self.tail);
-            self.tail = 0;
+            // In two steps, because a shift by 64 bits is not defined.
+            self.tail = word >> (56 - 8 * held) >> 8;
         }
     }
 

@@ -268,6 +268,10 @@ impl Sessions {
     fn touch(&mut self, session: u64, floor: u64, time_ms: u64) -> Option<&Session> {
         let found = self.table.get_mut(&session)?;
         self.changed.push(RowName { session, sequence: None });
+        // Writes that are sent together mostly have the same floor and time.
+        if time_ms <= found.last_use_ms && floor <= found.floor {
+            return Some(found);
+        }
         let before = found.hash(session);
         if time_ms > found.last_use_ms {
             self.by_use.remove(&(found.last_use_ms, session));

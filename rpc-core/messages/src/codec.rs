@@ -71,12 +71,16 @@ pub fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, CodecError> {
 pub fn decode_shared<T: DeserializeOwned + 'static>(body: &Bytes) -> Result<T, CodecError> {
     let mut shared = None::<T>;
     if let Some(shared) = (&mut shared as &mut dyn Any).downcast_mut::<Option<Bytes>>()
-        && let Some(head) = read::byte_string_head(body)
         && body.len() >= SHARED_FROM
     {
-        *shared = Some(body.slice(head..));
+        *shared = byte_string(body);
     }
     shared.map_or_else(|| decode(body), Ok)
+}
+
+/// Returns the content of an item that is one byte string of a stated length. It shares the memory of the item.
+pub fn byte_string(item: &Bytes) -> Option<Bytes> {
+    read::byte_string_head(item).map(|head| item.slice(head..))
 }
 
 /// Minimum size in bytes for sharing. Below it copying is cheaper, and the shared packet would be much larger
