@@ -1145,25 +1145,27 @@ fn parties_get_the_same_request_from_the_next_worker_after_a_race() {
 fn steps_of_many_flows_share_a_write_and_each_keeps_its_fence() {
     const COUNT: usize = 100;
     simulate(1, |sim, [worker, caller]| async move {
-        let moment = sim.clock.now() + SECOND * 5;
-        let _worker = sim.serve(Flows::new(&worker), move |sim, flow, _| async move {
-            let first = |_| async {
-                sim.clock.sleep_until(moment).await;
-                StepResult::Ok(1)
-            };
-            flow.step("first", first).await?;
-            sim.calls.lock().unwrap().push(("after", flow.id().to_owned()));
-            pending().await
+        let gate = Arc::new(tokio::sync::SetOnce::new());
+        let opened = Arc::clone(&gate);
+        let _worker = sim.serve(Flows::new(&worker), move |sim, flow, _| {
+            let opened = Arc::clone(&opened);
+            async move {
+                let first = |_| async { StepResult::Ok(*opened.wait().await) };
+                flow.step("first", first).await?;
+                sim.calls.lock().unwrap().push(("after", flow.id().to_owned()));
+                pending().await
+            }
         });
         let flows = sim.start(&caller, 0).await;
         for number in 2..=COUNT {
             flows.start(TRIP, format!("t{number}"), 0).await.unwrap();
         }
-        sim.clock.sleep_until(moment - SECOND).await;
+        sim.clock.sleep(SECOND).await;
         // The worker does not notice this until it writes.
         let fenced = caller.commit(Transaction::default().then(Operation::delete("flows/claims/t7"))).await;
         let fenced = fenced.committed().unwrap().revision;
-        sim.clock.sleep_until(moment + SECOND / 10).await;
+        gate.set(1).unwrap();
+        sim.clock.sleep(SECOND / 10).await;
 
         let (steps, _) = caller.read_all(KeyRange::of_prefix("flows/steps/"), Wanted::Keys).await.unwrap();
         let mut saved = BTreeMap::<u64, usize>::new();
