@@ -156,10 +156,10 @@ fn method_schema(contract: &Contract, method: &Method) -> TokenStream {
         #[doc(hidden)]
         #[allow(non_upper_case_globals, reason = "named after the method")]
         const #constant: ::rpc_core::rpc::schema::MethodSchema = {
-            #(#travels)*
             // Without it, each crate that calls or serves the method would compile the tracing of its types.
             #[inline(never)]
             fn trace(shapes: ::rpc_core::rpc::schema::Shapes) -> ::rpc_core::rpc::schema::Shapes {
+                #(#travels)*
                 ::rpc_core::rpc::schema::trace::<#request, #result, #error>(shapes)
             }
             ::rpc_core::rpc::schema::MethodSchema {
