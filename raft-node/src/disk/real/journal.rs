@@ -17,16 +17,18 @@
 //! from being read as a group.
 //!
 //! The files have their full size from the start and are reused. Once they have been written, a sync changes
-//! only their contents.
+//! only their contents. The first write of a page also changes the file system, which makes a sync take two or
+//! three times as long. So a small group is written with zeros behind it, for the next ones.
 
 use std::collections::BTreeMap;
 use std::fs::File;
 use std::io;
-use std::ops::RangeInclusive;
+use std::ops::{Range, RangeInclusive};
 use std::os::unix::fs::FileExt;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use rustix::fs::{Advice, fadvise};
 
 use super::super::plant;
 use super::journal_files::{JournalFile, JournalFiles, Kind, PAGE_SIZE, Position, allocate, damaged};
@@ -35,6 +37,11 @@ use super::journal_files::{JournalFile, JournalFiles, Kind, PAGE_SIZE, Position,
 pub(super) const GROUP_HEAD_SIZE: usize = 4 + 4 + 8;
 /// Number of bytes that are read at once when the journal is opened.
 const WINDOW_SIZE: usize = 1024 * 1024;
+/// Size in bytes up to which a group is followed by zeros. Above it, writing its pages twice would cost more than
+/// the changes of the file system.
+const SMALL_GROUP_SIZE_MAX: u64 = 32 * 1024;
+/// Number of these zeros.
+const ZEROS_SIZE: u64 = 256 * 1024;
 /// Number of files that can have groups that are not saved: the active one, the one before, and one that was
 /// about to become active.
 const UNSAVED_FILES_MAX: usize = 3;
@@ -48,6 +55,8 @@ pub(super) struct Journal {
     active: JournalFile,
     /// Position of the next group in that file.
     position: u64,
+    /// End of that file that is allocated, but was never written.
+    blank: Range<u64>,
     /// Number of the newest group.
     number: u64,
     /// Size in bytes at which a file is full. Its last group may extend beyond it.
@@ -82,7 +91,7 @@ impl Journal {
         let mut newest_first = Vec::new();
         for number in files.numbers(Kind::Groups) {
             let file = files.open(number)?;
-            newest_first.push((first_number(&file)?, file));
+            newest_first.push((number_at(&file, PAGE_SIZE)?, file));
         }
         newest_first.sort_unstable_by_key(|(first, file)| (u64::MAX - first, file.number));
         let unused = newest_first.iter().find(|(first, _)| *first == 0 || !is_kept);
@@ -110,7 +119,10 @@ impl Journal {
             (None, Some(unused)) => (files.open(unused)?, PAGE_SIZE, saved),
             (None, None) => (files.create(Kind::Groups, size)?, PAGE_SIZE, saved),
         };
-        let journal = Self { files, newest, active, position, number, size };
+        // The search has filled the kernel's cache with large pages, which make each write slower. This is a hint.
+        let _ = fadvise(&active.file, position, None, Advice::DontNeed);
+        let blank = blank_part(&active, position)?;
+        let journal = Self { files, newest, active, position, blank, number, size };
         Ok((journal, found.into_iter().map(|(.., group)| group).collect()))
     }
 
@@ -163,10 +175,17 @@ impl Journal {
         let size = pages(group.len());
         group.resize(size as usize, 0);
         file.write_all_at(group, self.position)?;
+        let end = self.position + size;
+        if end > self.blank.start {
+            let zeros = if size <= SMALL_GROUP_SIZE_MAX { self.blank.end.saturating_sub(end) } else { 0 };
+            let zeros = vec![0; zeros.min(ZEROS_SIZE) as usize];
+            file.write_all_at(&zeros, end)?;
+            self.blank.start = end + zeros.len() as u64;
+        }
         if !plant::NO_FDATASYNC.is_planted() {
             file.sync_data()?;
         }
-        self.position += size;
+        self.position = end;
         self.number += 1;
         self.newest.insert(*number, self.number);
         Ok(())
@@ -194,16 +213,22 @@ impl Journal {
         if is_cut && self.position < self.size {
             self.active.file.set_len(self.position)?;
         }
+        self.blank = blank_part(&next, PAGE_SIZE)?;
         (self.active, self.position) = (next, PAGE_SIZE);
         Ok(())
     }
 }
 
-/// Returns the number of the group at the beginning of a file, which is the first one since the file was
-/// last written from there; 0 if there is none.
-fn first_number(JournalFile { file, .. }: &JournalFile) -> io::Result<u64> {
+/// Returns the rest of a file from `position` on if that seems never to have been written, and else nothing.
+fn blank_part(file: &JournalFile, position: u64) -> io::Result<Range<u64>> {
+    let end = file.file.metadata()?.len();
+    Ok(if number_at(file, position)? == 0 { position..end } else { end..end })
+}
+
+/// Returns the number of the group at `position` in a file; 0 if nothing was written there.
+fn number_at(JournalFile { file, .. }: &JournalFile, position: u64) -> io::Result<u64> {
     let mut head = [0; GROUP_HEAD_SIZE];
-    match file.read_exact_at(&mut head, PAGE_SIZE) {
+    match file.read_exact_at(&mut head, position) {
         Ok(()) => Ok(u64_at(&head, 8)),
         Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => Ok(0),
         Err(error) => Err(error),
