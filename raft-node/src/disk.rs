@@ -163,8 +163,8 @@ pub(crate) fn log_piece_key(index: u64, piece: u32) -> [u8; 12] {
     key
 }
 
-/// Returns whether a tree is a queue: its items are removed soon, oldest first. A store need not move them to
-/// its long-term storage.
+/// Returns whether a tree is a queue: its items are removed soon, oldest first, so they need no space in the long
+/// run.
 fn is_queue(tree: &str) -> bool {
     tree.starts_with(LOG_TREE)
 }

@@ -2,13 +2,17 @@
 
 use std::borrow::Borrow;
 use std::cmp::Ordering;
+use std::collections::BTreeMap;
 use std::ops::Deref;
 use std::sync::Arc;
 
-/// Key of a map. A search compares about thirty keys. Those of up to `SHORT` bytes are stored inline, so they
-/// need not be fetched from other places in memory. The clones of a longer one share its memory.
+/// Maximum size in bytes of a key that is stored inline. A [`MapKey`] then takes 32 bytes.
+const SHORT: usize = 30;
+
+/// Key of a map. A search compares about thirty keys. Short ones are stored inline, so they need not be fetched
+/// from other places in memory. The clones of a longer one share its memory.
 #[derive(Clone, Debug)]
-pub(crate) enum MapKey<const SHORT: usize> {
+pub(crate) enum MapKey {
     /// The bytes after the first `length` ones are zero.
     Short {
         length: u8,
@@ -17,7 +21,14 @@ pub(crate) enum MapKey<const SHORT: usize> {
     Long(Arc<[u8]>),
 }
 
-impl<const SHORT: usize> From<&[u8]> for MapKey<SHORT> {
+impl MapKey {
+    /// Returns the item of `map` with this key. It finds a short one sooner than a search with a slice.
+    pub(crate) fn find<'a, V>(map: &'a BTreeMap<Self, V>, key: &[u8]) -> Option<(&'a Self, &'a V)> {
+        if key.len() <= SHORT { map.get_key_value(&Self::from(key)) } else { map.get_key_value(key) }
+    }
+}
+
+impl From<&[u8]> for MapKey {
     fn from(key: &[u8]) -> Self {
         let mut bytes = [0; SHORT];
         match bytes.get_mut(..key.len()) {
@@ -30,7 +41,7 @@ impl<const SHORT: usize> From<&[u8]> for MapKey<SHORT> {
     }
 }
 
-impl<const SHORT: usize> Deref for MapKey<SHORT> {
+impl Deref for MapKey {
     type Target = [u8];
 
     fn deref(&self) -> &[u8] {
@@ -42,13 +53,13 @@ impl<const SHORT: usize> Deref for MapKey<SHORT> {
 }
 
 /// Maps are searched with slices, so keys have the order of slices.
-impl<const SHORT: usize> Borrow<[u8]> for MapKey<SHORT> {
+impl Borrow<[u8]> for MapKey {
     fn borrow(&self) -> &[u8] {
         self
     }
 }
 
-impl<const SHORT: usize> Ord for MapKey<SHORT> {
+impl Ord for MapKey {
     #[inline]
     fn cmp(&self, other: &Self) -> Ordering {
         match (self, other) {
@@ -56,26 +67,27 @@ impl<const SHORT: usize> Ord for MapKey<SHORT> {
             // with zeros behind it.
             (Self::Short { length: one, bytes }, Self::Short { length: two, bytes: others }) => {
                 let start = |bytes: &[u8; SHORT]| bytes.first_chunk().copied().map(u128::from_be_bytes);
-                start(bytes).cmp(&start(others)).then_with(|| bytes.cmp(others).then(one.cmp(two)))
+                let end = |bytes: &[u8; SHORT]| bytes.last_chunk().copied().map(u128::from_be_bytes);
+                (start(bytes), end(bytes), one).cmp(&(start(others), end(others), two))
             }
             _ => (**self).cmp(&**other),
         }
     }
 }
 
-impl<const SHORT: usize> PartialOrd for MapKey<SHORT> {
+impl PartialOrd for MapKey {
     fn partial_cmp(&self, other: &Self) -> Option<Ordering> {
         Some(self.cmp(other))
     }
 }
 
-impl<const SHORT: usize> PartialEq for MapKey<SHORT> {
+impl PartialEq for MapKey {
     fn eq(&self, other: &Self) -> bool {
         self.cmp(other).is_eq()
     }
 }
 
-impl<const SHORT: usize> Eq for MapKey<SHORT> {}
+impl Eq for MapKey {}
 
 #[cfg(test)]
 mod tests {
@@ -84,17 +96,19 @@ mod tests {
     #[test]
     fn short_and_long_keys_have_the_order_of_their_bytes() {
         let mut keys = vec![Vec::new()];
-        for length in [1, 2, 3, 21, 22, 23, 100] {
+        for length in [1, 2, 3, 14, 15, 16, 17, SHORT - 1, SHORT, SHORT + 1, 100] {
             for (first, last) in [(0, 0), (0, 1), (1, 0), (1, 1), (0xff, 0), (0xff, 0xff)] {
                 let mut key = vec![first; length];
                 key[length - 1] = last;
                 keys.push(key);
             }
         }
+        let map: BTreeMap<MapKey, &Vec<u8>> = keys.iter().map(|key| (key[..].into(), key)).collect();
         for one in &keys {
-            let key = MapKey::<22>::from(&one[..]);
+            let key = MapKey::from(&one[..]);
+            assert_eq!(MapKey::find(&map, one), Some((&key, &one)));
             assert_eq!(*key, one[..]);
-            assert_eq!(matches!(key, MapKey::Short { .. }), one.len() <= 22);
+            assert_eq!(matches!(key, MapKey::Short { .. }), one.len() <= SHORT);
             for other in &keys {
                 let other_key = MapKey::from(&other[..]);
                 assert_eq!((key.cmp(&other_key), key == other_key), (one.cmp(other), one == other));

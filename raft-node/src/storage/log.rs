@@ -318,19 +318,24 @@ impl Log {
         log.vote_record = VoteRecord::loaded(log.vote);
         log.committed_written = log.committed;
         log.last = log.purged;
-        let first = log.purged.map_or(0, |purged| purged.index + 1);
         // A crash can leave purged entries, and pieces of unfinished entries.
-        record::remove_below(store, first)?;
-        for index in first.. {
-            let Some((entry, size)) = record::find(store, index)? else { break };
-            if log.last.is_some_and(|last| entry.log_id().leader_id < last.leader_id) {
-                return Err(record::damaged(index, "its leader is older than the one of the entry before"));
+        record::remove_below(store, count(log.purged))?;
+        loop {
+            let entries = record::read_from(store, count(log.last))?;
+            if entries.is_empty() {
+                break;
             }
-            log.push(entry, size);
+            for (entry, size) in entries {
+                if log.last.is_some_and(|last| entry.log_id().leader_id < last.leader_id) {
+                    return Err(record::damaged(
+                        entry.index(),
+                        "its leader is older than the one of the entry before",
+                    ));
+                }
+                log.push(entry, size);
+            }
         }
-        let end = log.last.map_or(0, |last| last.index + 1);
-        record::refuse_entries_from(store, end)?;
-        record::remove_pieces_from(store, end)?;
+        record::remove_pieces_from(store, count(log.last))?;
         log.check();
         Ok(log)
     }

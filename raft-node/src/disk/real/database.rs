@@ -37,10 +37,9 @@ const SAVED_KEY: &[u8] = b"last";
 /// Number of journal files that are kept for later although they could be removed, besides one for each that
 /// has values.
 const SPARE_FILES: usize = 4;
-/// Values stay in their journal file if they need at least this part of it. Fewer ones are copied, because it
-/// costs less to write the same files again: the first write of each page of a new one also changes the file
-/// system.
-const KEPT_PART_MIN: u64 = 8;
+/// Log entries and values stay in their journal file if they need at least this part of it. Fewer ones are
+/// copied, because it costs less to write the same files again than new ones.
+const KEPT_PART_MIN: u64 = 4;
 /// Number of journal files that may contain nothing but outdated data, if there are few values.
 const GARBAGE_FILES: u64 = 4;
 /// Marker for a size that is not known yet.

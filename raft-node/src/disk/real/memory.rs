@@ -14,7 +14,6 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
-use std::mem;
 use std::num::TryFromIntError;
 
 use bytes::Bytes;
@@ -33,8 +32,6 @@ const INSERT_FROM_LOG_IN_FILE: u8 = 4;
 const TAIL_SIZE_MIN: usize = 64;
 /// Number of bytes at the end of a value by which its place in a log entry is found.
 const PROBE_SIZE: usize = 16;
-/// Approximate size in bytes of an encoded removal besides its key.
-const REMOVAL_OVERHEAD: usize = 10;
 
 /// New places of values, by the file and the offset at which they were.
 pub(super) type MovedValues = BTreeMap<(u32, u32), Extents>;
@@ -120,10 +117,6 @@ fn too_long(_: TryFromIntError) -> io::Error {
     io::Error::new(io::ErrorKind::InvalidInput, "the name of a tree or an item is too long")
 }
 
-/// Key of an item. It takes 32 bytes. Those of the log, of sessions, and of versions whose keys have up to 20
-/// bytes are short.
-pub(super) type Key = MapKey<30>;
-
 /// Value of an item, and its places in the journal.
 #[derive(Clone, Debug)]
 pub(super) struct Value {
@@ -174,6 +167,8 @@ impl Value {
             }
             let begin = end - length;
             let extent = Extent { file, offset: offset + begin as u32, length: length as u32 };
+            // Most values have one part, and the first push would make room for four.
+            tail.reserve_exact(1);
             tail.push(Part { bytes: entry.slice(begin..end), extent });
             head = &head[..head.len() - length];
         }
@@ -270,7 +265,9 @@ pub(super) struct Tree {
     pub(super) removed: Ranges,
     /// Keys with their new values, or `None` if they were removed. They take precedence over the removed
     /// ranges.
-    pub(super) items: BTreeMap<Key, Option<Value>>,
+    pub(super) items: BTreeMap<MapKey, Option<Value>>,
+    /// The removals in `items` are among later changes too, and are saved with those.
+    pub(super) are_removals_carried: bool,
 }
 
 impl Tree {
@@ -311,45 +308,29 @@ impl Memory {
         }
     }
 
-    /// Removes and returns the items in queues, unless they exceed `size_max` bytes in total, or
-    /// `item_size_max` bytes on average. Removed keys stay.
-    pub(super) fn take_queues(&mut self, size_max: usize, item_size_max: usize) -> Self {
-        let mut taken = Self::default();
-        let queues = || self.trees.iter().filter(|(name, _)| is_queue(name));
-        let size_of = |(key, value): (&Key, &Option<Value>)| Some(key.len() + value.as_ref()?.len());
-        let sizes = || queues().flat_map(|(_, tree)| &tree.items).filter_map(size_of);
-        if sizes().sum::<usize>() > size_max.min(item_size_max.saturating_mul(sizes().count())) {
-            return taken;
-        }
-        for (name, tree) in self.trees.iter_mut().filter(|(name, _)| is_queue(name)) {
-            let gone = tree.items.extract_if(.., |_, value| value.is_none()).collect();
-            let items = mem::replace(&mut tree.items, gone);
-            taken.trees.insert(name.clone(), Tree { removed: Ranges::default(), items });
-        }
-        taken
-    }
-
-    /// Removes and returns the removals of single items outside of queues, unless they need more than
-    /// `size_max` bytes in the journal.
-    pub(super) fn take_removals(&mut self, size_max: usize) -> Self {
-        let mut taken = Self::default();
-        let trees = self.trees.iter().filter(|(name, _)| !is_queue(name));
-        let removals = trees.flat_map(|(_, tree)| &tree.items).filter(|(_, value)| value.is_none());
-        if removals.map(|(key, _)| key.len() + REMOVAL_OVERHEAD).sum::<usize>() > size_max {
-            return taken;
-        }
-        for (name, tree) in self.trees.iter_mut().filter(|(name, _)| !is_queue(name)) {
-            // Writes wait for this, and taking the items out of the map one by one would take longer.
-            let items = mem::take(&mut tree.items).into_iter();
-            let (removals, items): (Vec<_>, Vec<_>) = items.partition(|(_, value)| value.is_none());
-            tree.items = items.into_iter().collect();
+    /// Carries the removals of single items over, unless they need more than `size_max` bytes in the journal:
+    /// appends them to `group`, and returns them. A save of these changes then leaves them out.
+    pub(super) fn carry_removals(&mut self, size_max: usize, group: &mut Vec<u8>) -> io::Result<Self> {
+        let (mut carried, begin) = (Self::default(), group.len());
+        for (name, tree) in &self.trees {
+            let mut removals = Vec::new();
+            for (key, _) in tree.items.iter().filter(|(_, value)| value.is_none()) {
+                StoreChange::Remove(key).encode(name, group)?;
+                if group.len() - begin > size_max {
+                    group.truncate(begin);
+                    return Ok(Self::default());
+                }
+                removals.push((key.clone(), None));
+            }
             // A tree without removals may just have been dropped.
             if !removals.is_empty() {
-                let items = removals.into_iter().collect();
-                taken.trees.insert(name.clone(), Tree { removed: Ranges::default(), items });
+                carried
+                    .trees
+                    .insert(name.clone(), Tree { items: removals.into_iter().collect(), ..Tree::default() });
             }
         }
-        taken
+        self.trees.values_mut().for_each(|tree| tree.are_removals_carried = true);
+        Ok(carried)
     }
 
     /// Returns the size in bytes of the items that stay in the database, which excludes queues.
@@ -362,24 +343,6 @@ impl Memory {
     /// Returns the values of all items.
     pub(super) fn values(&self) -> impl Iterator<Item = &Value> {
         self.trees.values().flat_map(|tree| tree.items.values().flatten())
-    }
-
-    /// Encodes all items as changes that restore them. The group in `buffer` begins at `begin` in the journal,
-    /// where the values are from then on.
-    pub(super) fn encode(&mut self, buffer: &mut Vec<u8>, begin: Position) -> io::Result<()> {
-        for (name, tree) in &mut self.trees {
-            for (key, value) in &mut tree.items {
-                match value {
-                    Some(value) => {
-                        let bytes = value.bytes();
-                        let at = StoreChange::Insert(key, &bytes).encode(name, buffer)?;
-                        *value = Value::new(&bytes, begin.plus(at));
-                    }
-                    None => drop(StoreChange::Remove(key).encode(name, buffer)?),
-                }
-            }
-        }
-        Ok(())
     }
 
     /// Applies the changes of a group, which begin at `position` in the journal. Their values share its memory.

@@ -6,9 +6,8 @@
 //! group. sled, whose flushes wake all of its threads, receives each key once per journal file, however often
 //! it changed.
 //!
-//! Items of queues are carried over instead: they are written again at the beginning of the other file. They
-//! are removed too soon to be worth saving in the database. Removals of other items are carried over until
-//! there are many: then the database changes each of its pages once instead of several times.
+//! Removals of single items are carried over until there are many: they are written again at the beginning of the
+//! next file. Then the database changes each of its pages once instead of several times.
 //!
 //! Most values are written once: rows of the database refer to the journal, whose files stay until no row
 //! refers to them.
@@ -29,7 +28,7 @@ use bytes::Bytes;
 use rpc_core::runtime::{BoxFuture, panic_message};
 
 use super::super::{
-    LOG_PIECES_TREE, LOG_TREE, LogSource, Store, StoreChange, check_item, log_piece_key, plant,
+    LOG_PIECES_TREE, LOG_TREE, LogSource, MapKey, Store, StoreChange, check_item, log_piece_key, plant,
 };
 use super::database::{Database, Format};
 use super::journal::{GROUP_HEAD_SIZE, Journal};
@@ -46,9 +45,6 @@ const GROUP_SIZE_MAX: usize = 8 * 1024 * 1024;
 const UNSAVED_PAUSE: Duration = Duration::from_secs(2);
 /// Number of filled files after which the removals that wait are saved.
 const REMOVALS_PERIOD: u32 = 4;
-/// Average size in bytes up to which items of queues are carried over. Larger ones stay in their file, and the
-/// database has their places.
-const CARRIED_ITEM_SIZE_MAX: usize = 1024;
 /// Maximum memory in bytes that an unused group buffer keeps.
 const BUFFER_SIZE_MAX: usize = 256 * 1024;
 
@@ -95,7 +91,7 @@ struct Writer {
     spare: Vec<u8>,
     /// Changes that the last process did not save.
     unsaved: Option<Unsaved>,
-    /// Frozen changes with the number of their last group. They are saved once the group with the items that
+    /// Frozen changes with the number of their last group. They are saved once the group with the removals that
     /// were carried over is durable.
     frozen: Option<(Arc<Memory>, u64)>,
     /// Size of a journal file in bytes.
@@ -225,8 +221,8 @@ impl Writer {
             self.filled += u32::from(fills);
             // Removed items take space until their removal is saved.
             let removals_wait = !is_save_due && !self.filled.is_multiple_of(REMOVALS_PERIOD);
-            let carried_size_max = self.file_size as usize / 2;
-            (group, if fills { Some(view.freeze(carried_size_max, removals_wait)?) } else { None })
+            let carried_size_max = if removals_wait { self.file_size as usize / 2 } else { 0 };
+            (group, if fills { Some(view.freeze(carried_size_max)?) } else { None })
         };
         if is_written(&group) {
             self.journal.append(&mut group)?;
@@ -243,7 +239,7 @@ impl Writer {
         group.truncate(GROUP_HEAD_SIZE);
         group.shrink_to(BUFFER_SIZE_MAX);
         self.spare = group;
-        // The save waits until the items that were carried over are durable, and the next sync may be far
+        // The save waits until the removals that were carried over are durable, and the next sync may be far
         // off.
         if is_save_due { self.sync(shared) } else { Ok(()) }
     }
@@ -386,20 +382,11 @@ impl Shared {
 }
 
 impl View {
-    /// Freezes all changes. Items of queues are carried over to the next group, if they have at most
-    /// `size_max` bytes. If `removals_wait`, so are removals of other items that fit into the rest.
-    fn freeze(&mut self, size_max: usize, removals_wait: bool) -> io::Result<Arc<Memory>> {
+    /// Freezes all changes. Removals are carried over to the next group if they have at most `carried_size_max`
+    /// bytes.
+    fn freeze(&mut self, carried_size_max: usize) -> io::Result<Arc<Memory>> {
         assert!(self.saving.is_none(), "the changes before these are not saved yet");
-        let item_size_max = if self.can_refer { CARRIED_ITEM_SIZE_MAX } else { usize::MAX };
-        let mut carried = self.active.take_queues(size_max, item_size_max);
-        // Otherwise the buffer is copied each time it grows, and writes wait for that.
-        self.group.reserve(size_max);
-        carried.encode(&mut self.group, self.begin)?;
-        if removals_wait {
-            let mut removals = self.active.take_removals(size_max.saturating_sub(self.group.len()));
-            removals.encode(&mut self.group, self.begin)?;
-            carried.trees.append(&mut removals.trees);
-        }
+        let carried = self.active.carry_removals(carried_size_max, &mut self.group)?;
         let frozen = Arc::new(mem::replace(&mut self.active, carried));
         self.saving = Some(Arc::clone(&frozen));
         Ok(frozen)
@@ -415,7 +402,9 @@ impl View {
         if let (StoreChange::Insert(key, value), Some(LogSource { index, piece })) = (change, entry)
             && self.can_refer
         {
-            let item = |tree, key: &[u8]| self.layers(tree).find_map(|layer| layer.items.get(key))?.as_ref();
+            let item = |tree, key: &[u8]| {
+                self.layers(tree).find_map(|layer| MapKey::find(&layer.items, key))?.1.as_ref()
+            };
             let entries = match piece {
                 None => [item(LOG_TREE, &index.to_be_bytes()), None, None],
                 // Rows are cut at other places than entries, by up to a piece.
@@ -962,29 +951,22 @@ mod tests {
         assert_eq!((kept(&store), saved(&store)), (100, 100));
     }
 
-    /// A journal file is full after about 200 entries.
+    /// A sync of a page that was never written takes much longer.
     #[test]
-    fn a_queue_reaches_the_database_only_when_it_gets_long() {
-        let folder = tempfile::tempdir().unwrap();
-        let store = open(folder.path(), 1 << 20);
-        let saved = |tree: &str| {
-            store.0.writer.lock().unwrap().saver.finish().unwrap();
-            store.0.shared.database.range(tree, &[], None).unwrap().count()
-        };
-        for (kept, is_long) in [(20, false), (1_000, true), (20, false)] {
-            for number in 0..2_000u64 {
-                store.insert("log", &number.to_be_bytes(), &[1; 1_000]).unwrap();
-                store.insert("rows", &number.to_be_bytes(), &[2; 10]).unwrap();
-                store.remove_range("log", &[], Some(&number.saturating_sub(kept).to_be_bytes())).unwrap();
-                if number % 8 == 0 {
-                    store.0.sync_now().unwrap();
-                }
-            }
-            let first = store.range("log", &[], None, 1).unwrap().remove(0).0;
-            assert_eq!(first[..], (1_999 - kept).to_be_bytes());
-            assert_eq!(saved("log") > 0, is_long, "{kept} entries are kept");
-            assert!(saved("rows") > 1_000);
-            store.remove_range("log", &[], None).unwrap();
+    fn small_groups_write_the_pages_behind_them_within_their_file() {
+        const KIB: usize = 1024;
+        for (file_size, row_count, zeros_end) in [(1_024, 1, 264), (100, 1, 100), (1_024, 40, 0)] {
+            let folder = tempfile::tempdir().unwrap();
+            let store = open(folder.path(), (file_size * KIB) as u64);
+            let path = folder.path().join("JOURNAL.0");
+            let mut content = std::fs::read(&path).unwrap();
+            content[64 * KIB..].fill(0xff);
+            std::fs::write(&path, content).unwrap();
+            (0..row_count).for_each(|row| store.insert("rows", &[row], &[1; KIB]).unwrap());
+            store.0.sync_now().unwrap();
+            let content = std::fs::read(&path).unwrap();
+            let untouched = content.iter().rev().take_while(|byte| **byte == 0xff).count();
+            assert_eq!((content.len(), untouched), (file_size * KIB, (file_size - zeros_end.max(64)) * KIB));
         }
     }
 }

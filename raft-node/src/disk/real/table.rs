@@ -154,19 +154,32 @@ impl Table {
         usage: &mut Usage,
     ) -> sled::Result<()> {
         let mut packs = self.packs.as_ref().map(PackWriter::new);
+        // Removing a row that is not there costs a search in sled, and most items are in packs.
         for (from, to) in changes.removed.iter() {
-            for item in self.range(from, to.map(|to| &to[..]))? {
+            let to = to.map(|to| &to[..]);
+            let has_rows = self.rows.range(from, to).next().transpose()?.is_some();
+            for item in self.range(from, to)? {
                 let (key, _) = item?;
-                self.rows.set(&key, None, usage)?;
+                if has_rows {
+                    self.rows.set(&key, None, usage)?;
+                }
                 packs.iter_mut().try_for_each(|packs| packs.set(&key, None, usage))?;
             }
         }
         packs.iter_mut().try_for_each(|packs| packs.finish(usage))?;
-        for (key, value) in &changes.items {
+        let rowless = match packing {
+            Some(Packing { first, .. }) if !self.rows.has_prefix(first)? => Some(first),
+            _ => None,
+        };
+        for (key, value) in
+            changes.items.iter().filter(|(_, it)| it.is_some() || !changes.are_removals_carried)
+        {
             let packed =
                 value.as_ref().zip(packing).and_then(|(value, packing)| packing.store(key, value, moved));
             let row = value.as_ref().filter(|_| packed.is_none()).map(Value::bytes);
-            self.rows.set(key, row.as_deref(), usage)?;
+            if row.is_some() || rowless.is_none_or(|first| !key.starts_with(&[first])) {
+                self.rows.set(key, row.as_deref(), usage)?;
+            }
             packs.iter_mut().try_for_each(|packs| packs.set(key, packed.clone(), usage))?;
         }
         packs.iter_mut().try_for_each(|packs| packs.finish(usage))
@@ -192,6 +205,11 @@ impl Rows {
             None => self.tree.range(from..),
         }
         .fuse()
+    }
+
+    /// Returns whether the key of a row begins with the byte `first`.
+    fn has_prefix(&self, first: u8) -> sled::Result<bool> {
+        Ok(self.tree.scan_prefix([first]).next().transpose()?.is_some())
     }
 
     /// Sets or removes a row. Returns its earlier value.

@@ -25,16 +25,13 @@ use super::row::{CLASS_VERSION, CLASS_VERSION_VALUE, Row, VALUE_PIECE_SIZE, dama
 use crate::disk::MapKey;
 use crate::machine::{HistoryLimits, Version, VersionVisitor, WRITER_SIZE_MAX};
 
-/// Key of a versioned row. It takes 24 bytes.
-type RowKey = MapKey<22>;
-
 /// All kept versions of all versioned rows.
 #[derive(Debug, Default)]
 pub(super) struct Versions {
     /// Rows that exist.
-    rows: BTreeMap<RowKey, Chain>,
+    rows: BTreeMap<MapKey, Chain>,
     /// Rows that were removed, but have versions in the history. Reads of the newest state do not visit them.
-    removed: BTreeMap<RowKey, Chain>,
+    removed: BTreeMap<MapKey, Chain>,
     /// Revision of the last removal.
     last_removal: u64,
     /// All changes after the oldest revision, in the order in which they were made.
@@ -53,7 +50,7 @@ pub(super) struct Versions {
 #[derive(Clone, Debug)]
 pub(super) struct ChangedRow {
     pub(super) revision: u64,
-    pub(super) key: RowKey,
+    pub(super) key: MapKey,
     /// Cluster clock at the write.
     clock_ms: u64,
 }
@@ -171,8 +168,8 @@ fn bounds<'a>(from: &'a [u8], to: Option<&'a [u8]>) -> Option<Bounds<'a>> {
 
 impl Versions {
     /// Returns the kept versions of a row, with its key.
-    fn find(&self, key: &[u8]) -> Option<(&RowKey, &Chain)> {
-        self.rows.get_key_value(key).or_else(|| self.removed.get_key_value(key))
+    fn find(&self, key: &[u8]) -> Option<(&MapKey, &Chain)> {
+        MapKey::find(&self.rows, key).or_else(|| MapKey::find(&self.removed, key))
     }
 
     /// Returns the version that was the newest at `revision`, which may be a removal.
@@ -201,7 +198,7 @@ impl Versions {
         from: &[u8],
         to: Option<&[u8]>,
         revision: u64,
-    ) -> impl Iterator<Item = (&'a RowKey, &'a Chain)> + use<'a> {
+    ) -> impl Iterator<Item = (&'a MapKey, &'a Chain)> + use<'a> {
         let bounds = bounds(from, to);
         let removed = bounds.filter(|_| revision < self.last_removal);
         let rows = bounds.map(|bounds| self.rows.range::<[u8], _>(bounds)).into_iter().flatten();
@@ -274,7 +271,7 @@ impl Versions {
         let Self { rows, removed, changes, .. } = self;
         for ChangedRow { key, .. } in changes {
             // The first version of a row shares it already.
-            if let RowKey::Long(bytes) = key
+            if let MapKey::Long(bytes) = key
                 && Arc::strong_count(bytes) == 1
                 && let Some((known, _)) = rows.get_key_value(&**key).or_else(|| removed.get_key_value(&**key))
             {
@@ -298,7 +295,7 @@ impl Versions {
         }
     }
 
-    fn add(&mut self, key: RowKey, kept: Kept, value: &[u8], values_size_max: usize) {
+    fn add(&mut self, key: MapKey, kept: Kept, value: &[u8], values_size_max: usize) {
         let fits = value.len() <= VALUE_SIZE_KEPT && self.values_size + value.len() <= values_size_max;
         let value = if fits { value } else { &[] };
         self.values_size += value.len();
@@ -351,7 +348,7 @@ impl Versions {
     }
 
     /// Removes a version that is no longer kept. If it is the newest one, it is the removal of the row.
-    fn remove(&mut self, key: &[u8], revision: u64) {
+    fn remove(&mut self, key: &MapKey, revision: u64) {
         let chain = self.rows.get_mut(key).or_else(|| self.removed.get_mut(key));
         let version = match chain.and_then(|chain| chain.take_older(revision)) {
             Some(version) => {
@@ -374,7 +371,7 @@ pub(super) struct Loader {
     /// Changes of the last revision that was added, each with its place in the log entry.
     last: Vec<(u32, ChangedRow)>,
     /// Versions in the order of their keys in the tree, each with the key of its row.
-    found: Vec<(RowKey, Chain)>,
+    found: Vec<(MapKey, Chain)>,
     /// Number of versions, beginning with the first, whose values were removed from memory.
     valueless: usize,
     versions: Versions,
@@ -396,7 +393,7 @@ impl Loader {
         let hash = row.hash(key);
         let (VersionRow { version, clock_ms, .. }, value) = VersionRow::decode(key, value)?;
         let (revision, key) = parts_of_key(key).ok_or_else(|| damaged(key, "key of a version"))?;
-        let key = RowKey::from(key);
+        let key = MapKey::from(key);
         if revision > self.oldest {
             if self.last.first().is_some_and(|(_, last)| last.revision != revision) {
                 self.end_revision();
@@ -438,7 +435,7 @@ impl Loader {
             is_same
         });
         versions.keys_size = found.iter().map(|(key, _)| key.len()).sum();
-        let is_removed = |(_, chain): &mut (RowKey, Chain)| chain.newest().kept().version.is_removal();
+        let is_removed = |(_, chain): &mut (MapKey, Chain)| chain.newest().kept().version.is_removal();
         versions.removed = found.extract_if(.., is_removed).collect();
         versions.rows = found.into_iter().collect();
         versions.share_keys();
@@ -460,13 +457,30 @@ pub(super) struct RoundVersions<'a> {
 struct KnownRows<'a> {
     rows: Vec<KnownRow<'a>>,
     /// Position of each key in `rows`.
-    places: BTreeMap<RowKey, usize>,
+    places: BTreeMap<MapKey, usize>,
     /// Position of the row that was looked up last.
     last: usize,
 }
 
+impl<'a> KnownRows<'a> {
+    /// Returns a row, which is looked up in `base` the first time.
+    fn row(&mut self, base: &'a Versions, key: &[u8]) -> &mut KnownRow<'a> {
+        let Self { rows, places, last } = self;
+        if rows.get(*last).is_none_or(|row| *row.key != *key) {
+            *last = MapKey::find(places, key).map(|(_, place)| *place).unwrap_or_else(|| {
+                let (known, before) = base.find(key).unzip();
+                let key = known.cloned().unwrap_or_else(|| key.into());
+                places.insert(key.clone(), rows.len());
+                rows.push(KnownRow { key, before, added: Added::new() });
+                rows.len() - 1
+            });
+        }
+        &mut rows[*last]
+    }
+}
+
 struct KnownRow<'a> {
-    key: RowKey,
+    key: MapKey,
     /// Versions before the round.
     before: Option<&'a Chain>,
     added: Added,
@@ -490,10 +504,10 @@ impl KnownRow<'_> {
 /// Changes of the versioned rows in a round.
 #[derive(Default)]
 pub(super) struct VersionChanges {
-    added: Vec<(RowKey, Added)>,
+    added: Vec<(MapKey, Added)>,
     changes: Vec<ChangedRow>,
     /// Versions that are no longer kept.
-    forgotten: Vec<(RowKey, u64)>,
+    forgotten: Vec<(MapKey, u64)>,
     /// Number of changes, beginning with the oldest, that are no longer kept.
     forgotten_changes: usize,
 }
@@ -511,18 +525,7 @@ impl<'a> RoundVersions<'a> {
     }
 
     fn row(&self, key: &[u8]) -> RefMut<'_, KnownRow<'a>> {
-        RefMut::map(self.known.borrow_mut(), |KnownRows { rows, places, last }| {
-            if rows.get(*last).is_none_or(|row| *row.key != *key) {
-                *last = places.get(key).copied().unwrap_or_else(|| {
-                    let (known, before) = self.base.find(key).unzip();
-                    let key = known.cloned().unwrap_or_else(|| key.into());
-                    places.insert(key.clone(), rows.len());
-                    rows.push(KnownRow { key, before, added: Added::new() });
-                    rows.len() - 1
-                });
-            }
-            &mut rows[*last]
-        })
+        RefMut::map(self.known.borrow_mut(), |known| known.row(self.base, key))
     }
 
     /// Returns the version that was the newest at `revision`, which may be a removal.
@@ -619,8 +622,7 @@ impl<'a> RoundVersions<'a> {
             self.old_size += size_of(&key, &version);
         }
         let kept = Kept { version, hash };
-        let KnownRows { rows, last, .. } = self.known.get_mut();
-        let versions = &mut rows[*last].added;
+        let versions = &mut self.known.get_mut().row(self.base, &key).added;
         if let Some(last) = versions.last_mut().filter(|(last, _)| last.version.revision == revision) {
             let (replaced, _) = mem::replace(last, (kept, value));
             // The last write determines the place of the change, as it does after a restart.
@@ -673,7 +675,7 @@ impl<'a> RoundVersions<'a> {
 }
 
 /// Versions that are no longer kept, with their keys.
-pub(super) type Forgotten = Vec<(RowKey, Kept)>;
+pub(super) type Forgotten = Vec<(MapKey, Kept)>;
 
 /// Returns the size of a version, as the limit of the history counts it.
 fn size_of(key: &[u8], version: &Version) -> u64 {
@@ -693,7 +695,7 @@ const ROWS_FETCHED: usize = 32;
 /// Maximum size in bytes of a value that is kept in memory.
 const VALUE_SIZE_KEPT: usize = 4096;
 /// Approximate memory use of a row in the index besides its key and value, in bytes.
-const ROW_MEMORY: usize = 100;
+const ROW_MEMORY: usize = 110;
 /// Approximate memory use of an earlier version in bytes.
 const OLDER_MEMORY: usize = 100;
 
@@ -743,7 +745,7 @@ mod tests {
         let first_byte = |(revision, key)| versions.value(key, revision).map(|value| value[0]);
         assert_eq!(rows.map(first_byte), [None, None, Some(4), Some(5)]);
         assert_eq!((versions.values_size, versions.older_count), (200, 1));
-        let is_shared = |key: &RowKey| matches!(key, RowKey::Long(key) if Arc::strong_count(key) == 3);
+        let is_shared = |key: &MapKey| matches!(key, MapKey::Long(key) if Arc::strong_count(key) == 3);
         assert!(is_shared(&versions.changes[1].key) && is_shared(&versions.changes[3].key));
     }
 }

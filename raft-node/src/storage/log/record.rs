@@ -47,6 +47,10 @@ const IN_PIECES: u8 = 3;
 const HEADER_SIZE: usize = 4 + 1 + 1 + 8 + 8;
 /// Size of the fields for a payload in pieces: number of pieces, length, checksum and kind.
 const PIECES_SIZE: usize = 4 + 4 + 4 + 1;
+/// Maximum number of entries that [`read_from`] returns.
+const READ_COUNT_MAX: usize = 256;
+/// Size in bytes of their payloads at which it ends earlier.
+const READ_SIZE_FULL: usize = 4 * 1024 * 1024;
 
 /// Returns the error for a damaged entry.
 pub(crate) fn damaged(index: u64, what: &str) -> io::Error {
@@ -94,13 +98,34 @@ pub(crate) fn write(store: &dyn Store, entry: &mut EntryOf<TypeConfig>) -> io::R
 
 /// Reads and verifies the entry at `index`, which must exist. Also returns the size that [`write`] returned.
 pub(crate) fn read(store: &dyn Store, index: u64) -> io::Result<(EntryOf<TypeConfig>, usize)> {
-    find(store, index)?.ok_or_else(|| damaged(index, "it is missing"))
+    let record = store.get(HEAD_KEYS, &index.to_be_bytes())?;
+    decode(store, index, &record.ok_or_else(|| damaged(index, "it is missing"))?)
 }
 
-/// As [`read`], but returns `None` if there is no entry at `index`.
-pub(crate) fn find(store: &dyn Store, index: u64) -> io::Result<Option<(EntryOf<TypeConfig>, usize)>> {
-    let Some(record) = store.get(HEAD_KEYS, &index.to_be_bytes())? else { return Ok(None) };
-    let head = Head::open(index, &record)?;
+/// As [`read`], for some entries from `first` on; none at the end of the log. A crash cannot cause a gap, so an
+/// entry that is missing before others was lost.
+pub(crate) fn read_from(store: &dyn Store, first: u64) -> io::Result<Vec<(EntryOf<TypeConfig>, usize)>> {
+    let (mut entries, mut size) = (Vec::new(), 0);
+    for (index, (key, record)) in
+        (first..).zip(store.range(HEAD_KEYS, &first.to_be_bytes(), None, READ_COUNT_MAX)?)
+    {
+        let found = index_of(&key)?;
+        if found != index {
+            return Err(damaged(index, &format!("it is missing, while entry {found} is there")));
+        }
+        let (entry, payload_size) = decode(store, index, &record)?;
+        entries.push((entry, payload_size));
+        size += payload_size;
+        if size >= READ_SIZE_FULL {
+            break;
+        }
+    }
+    Ok(entries)
+}
+
+/// Verifies the item of an entry, and reads its pieces if it has any.
+fn decode(store: &dyn Store, index: u64, record: &Bytes) -> io::Result<(EntryOf<TypeConfig>, usize)> {
+    let head = Head::open(index, record)?;
     let (kind, payload) = match head.kind {
         IN_PIECES => read_pieces(store, index, &head.payload)?,
         kind => (kind, head.payload),
@@ -116,7 +141,7 @@ pub(crate) fn find(store: &dyn Store, index: u64) -> io::Result<Option<(EntryOf<
         other => return Err(damaged(index, &format!("its kind is {other}"))),
     };
     let log_id = LogId::new(LeaderId { term: head.term, node_id: head.node }, index);
-    Ok(Some((EntryOf::<TypeConfig>::new(log_id, payload), size)))
+    Ok((EntryOf::<TypeConfig>::new(log_id, payload), size))
 }
 
 /// Removes all entries below `first`.
@@ -132,17 +157,6 @@ pub(crate) fn remove_from(store: &dyn Store, end: u64) -> io::Result<()> {
     store.reach(CutPoint::Purge)?;
     store.remove_range(HEAD_KEYS, &end.to_be_bytes(), None)?;
     remove_pieces_from(store, end)
-}
-
-/// Fails if there are entries from `end` on. A crash cannot cause a gap, so the missing entry was lost.
-pub(crate) fn refuse_entries_from(store: &dyn Store, end: u64) -> io::Result<()> {
-    match store.range(HEAD_KEYS, &end.to_be_bytes(), None, 1)?.first() {
-        Some((key, _)) => {
-            let found = index_of(key)?;
-            Err(damaged(end, &format!("it is missing, while entry {found} is there")))
-        }
-        None => Ok(()),
-    }
 }
 
 /// Removes the pieces of entries from `end` on, whose heads were never written.

@@ -17,8 +17,8 @@ use std::io;
 use bytes::{Buf, Bytes};
 
 use super::super::chain::{Chain, Record};
-use super::{ChangedRow, RowKey, Versions};
-use crate::disk::Files;
+use super::{ChangedRow, Versions};
+use crate::disk::{Files, MapKey};
 
 /// Name of the file. It ends like those of unfinished files, which each start removes.
 const FILE: &str = "index.tmp";
@@ -115,8 +115,8 @@ impl Versions {
     }
 }
 
-fn take_row(remaining: &mut &[u8]) -> Option<(RowKey, Chain)> {
-    let key = RowKey::from(take(remaining)?);
+fn take_row(remaining: &mut &[u8]) -> Option<(MapKey, Chain)> {
+    let key = MapKey::from(take(remaining)?);
     let older = u32::from_be_bytes(*remaining.split_off(..4)?.first_chunk()?);
     let newest = Record::from_bytes(take(remaining)?);
     let older = (0..older).map(|_| take(remaining).map(Record::from_bytes)).collect::<Option<_>>()?;
