@@ -18,10 +18,11 @@ use openraft::async_runtime::watch::WatchReceiver;
 use openraft::errors::{ClientWriteError, ForwardReason, ForwardToLeader, RaftError};
 use rpc_core::endpoint::Lane;
 use rpc_core::rpc::retry::{Attempts, Backoff};
-use rpc_core::rpc::{CallError, CallOutcome, Code, scope};
+use rpc_core::rpc::{CallError, CallOutcome, Code};
 use rpc_core::runtime::{Instant, Runtime};
 use tokio::sync::{Semaphore, SemaphorePermit};
 
+use self::batches::Batches;
 use self::repeats::Repeats;
 use self::room::{Admitted, Room};
 use crate::command::{Reply, SMALL_BODY_SIZE_MAX};
@@ -40,6 +41,7 @@ use crate::status::Phase;
 use crate::types::{Proposal, TypeConfig};
 
 mod alone;
+mod batches;
 mod repeats;
 mod room;
 
@@ -48,6 +50,7 @@ pub(crate) struct Proposals<S: StateMachine> {
     life: Arc<Lifecycle<S>>,
     pub(crate) room: Room,
     repeats: Repeats,
+    batches: Batches,
     closed: AtomicBool,
     /// Permits for commands that are forwarded to another node.
     forwards: Semaphore,
@@ -56,8 +59,8 @@ pub(crate) struct Proposals<S: StateMachine> {
 impl<S: StateMachine> Proposals<S> {
     pub(crate) fn new(life: Arc<Lifecycle<S>>) -> Self {
         let room = Room::new(life.runtime.clone(), life.config.limits.clone());
-        let (repeats, closed) = (Repeats::default(), AtomicBool::new(false));
-        Self { life, room, repeats, closed, forwards: Semaphore::new(FORWARDS_MAX) }
+        let (repeats, batches, closed) = (Repeats::default(), Batches::default(), AtomicBool::new(false));
+        Self { life, room, repeats, batches, closed, forwards: Semaphore::new(FORWARDS_MAX) }
     }
 
     /// Refuses all later commands.
@@ -202,12 +205,7 @@ impl<S: StateMachine> Proposals<S> {
         {
             return Err(NodeRefusal::DiskFull { free: space.free, reserve: space.reserve() }.into());
         }
-        // The node first receives the requests that have already arrived, and logs them together. Twice,
-        // because the first poll of a handler has no waker. Requests from this process come in batches already.
-        if scope::is_in_handler() {
-            tokio::task::yield_now().await;
-            tokio::task::yield_now().await;
-        }
+        self.batches.join().await;
         let (wall_ms, clock_ms) = (self.life.runtime.wall_ms(), self.life.clock_ms(running));
         if matches!(command, ClientCommand::Submit { .. }) && clock_ms.is_none() {
             // This node has not applied the entry yet that allows such commands.

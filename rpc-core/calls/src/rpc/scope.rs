@@ -99,11 +99,6 @@ impl Scope {
     }
 }
 
-/// Returns whether a handler is being polled on this thread.
-pub fn is_in_handler() -> bool {
-    CURRENT.with_borrow(Option::is_some)
-}
-
 /// Returns the trace for calls made now: the trace of the call whose handler is being polled on this thread,
 /// with its method as the last hop. `None` if the call is not traced or no handler is being polled.
 pub fn trace() -> Option<Trace> {
