@@ -197,12 +197,12 @@ impl KeyCommand {
 
     /// Decodes the output of [`KeyCommand::encode`]. Returns `None` if the bytes do not have this format.
     fn decode(bytes: &Bytes) -> Option<Self> {
-        Self::decode_put(bytes).or_else(|| decode(bytes))
+        Self::decode_put_or_cas(bytes).or_else(|| decode(bytes))
     }
 
     /// Decodes a put or a cas, without a search for its fields by their names. The value shares the memory of
     /// `bytes`. Returns `None` for everything else.
-    fn decode_put(bytes: &Bytes) -> Option<Self> {
+    fn decode_put_or_cas(bytes: &Bytes) -> Option<Self> {
         let value = |field: &[u8]| codec::byte_string(&bytes.slice_ref(field.strip_prefix(b"\x65value")?));
         if let Some(fields) = bytes.strip_prefix(b"\x01\xa1\x63Put\xa2\x63key") {
             let (key, size) = codec::decode_first(fields).ok()?;

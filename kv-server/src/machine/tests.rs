@@ -182,13 +182,13 @@ fn both_decoders_of_a_put_agree() {
     for command in [0, 1, 23, 24, 300, 70_000].into_iter().flat_map(|size| puts(size.min(1_000), size)) {
         let encoded = command.encode().unwrap();
         assert_eq!(
-            (KeyCommand::decode_put(&encoded), decode(&encoded)),
+            (KeyCommand::decode_put_or_cas(&encoded), decode(&encoded)),
             (Some(command.clone()), Some(command))
         );
-        assert_eq!(KeyCommand::decode_put(&encoded.slice(..encoded.len() - 1)), None);
-        assert_eq!(KeyCommand::decode_put(&[&encoded[..], b"\0"].concat().into()), None);
+        assert_eq!(KeyCommand::decode_put_or_cas(&encoded.slice(..encoded.len() - 1)), None);
+        assert_eq!(KeyCommand::decode_put_or_cas(&[&encoded[..], b"\0"].concat().into()), None);
     }
-    assert_eq!(KeyCommand::decode_put(&delete("k").encode().unwrap()), None);
+    assert_eq!(KeyCommand::decode_put_or_cas(&delete("k").encode().unwrap()), None);
 }
 
 /// Earlier versions have only the general decoder, and must apply the same.
@@ -200,7 +200,7 @@ fn what_the_fast_decoder_of_a_put_accepts_is_decoded_alike() {
             let mut changed = encoded.to_vec();
             changed[place] = byte;
             let changed = Bytes::from(changed);
-            if let Some(command) = KeyCommand::decode_put(&changed) {
+            if let Some(command) = KeyCommand::decode_put_or_cas(&changed) {
                 assert_eq!(decode(&changed), Some(command), "byte {place} is {byte}");
             }
         }
