@@ -337,14 +337,30 @@ impl Client {
         }
     }
 
-    /// Returns the node at an address and a call of it, if it runs in this process.
-    fn local_call(&self, address: SocketAddr, answer_by: Instant) -> Option<(&dyn LocalNode, LocalCall)> {
-        // Nodes trace only calls that have come over the network.
-        let node = self.inner.local(address).filter(|_| self.trace.is_none())?;
-        let mut meta = Meta::default();
-        // `collect` would sort them in a vector first.
-        meta.extra.extend(self.extras());
-        Some((node, LocalCall { timeout: answer_by - self.runtime().now(), meta }))
+    /// As [`Client::remotely`], but `local` makes the attempts at a node in this process, if that can take them.
+    fn anywhere<C, R>(
+        &self,
+        call: impl Fn(&C) -> Call<R, KvError>,
+        local: impl Fn(&dyn LocalNode, LocalCall) -> Option<LocalAnswer<R>>,
+    ) -> impl Fn(SocketAddr, Instant) -> Attempt<R>
+    where
+        C: From<Remote>,
+        R: DeserializeOwned + Send + 'static,
+    {
+        let remote = self.remotely(call);
+        move |address, answer_by| {
+            // Nodes trace only calls that have come over the network.
+            let answer = self.inner.local(address).filter(|_| self.trace.is_none()).and_then(|node| {
+                let mut meta = Meta::default();
+                // `collect` would sort them in a vector first.
+                meta.extra.extend(self.extras());
+                local(node, LocalCall { timeout: answer_by - self.runtime().now(), meta })
+            });
+            match answer {
+                Some(answer) => Attempt::Local(answer, self.runtime().sleep_until(answer_by)),
+                None => Attempt::Remote(remote(address, answer_by)),
+            }
+        }
     }
 
     /// Returns the metadata that names the client for which the requests are made.
@@ -429,6 +445,21 @@ impl Client {
         R: DeserializeOwned + Send + 'static,
     {
         let answer = self.request(kind, self.deadline(), self.remotely(call)).await;
+        answer.map_err(|ledger| ledger.refusal(self.endpoints()))
+    }
+
+    /// As [`Client::ask`]. `local` gives the same request to a node in this process, if that can take it.
+    pub(crate) async fn ask_anywhere<C, R>(
+        &self,
+        kind: Kind,
+        call: impl Fn(&C) -> Call<R, KvError>,
+        local: impl Fn(&dyn LocalNode, LocalCall) -> Option<LocalAnswer<R>>,
+    ) -> Result<R, Refusal>
+    where
+        C: From<Remote>,
+        R: DeserializeOwned + Send + 'static,
+    {
+        let answer = self.request(kind, self.deadline(), self.anywhere(call, local)).await;
         answer.map_err(|ledger| ledger.refusal(self.endpoints()))
     }
 
@@ -543,14 +574,7 @@ impl Write {
             let floor = inner.sessions().floor(id).clamp(1, sequence);
             Names { cluster: id.cluster, session: id.session, sequence, floor }
         };
-        let remote = client.remotely(|node: &C| call(node, names()));
-        let call = |address, answer_by| {
-            let here = client.local_call(address, answer_by);
-            match here.and_then(|(node, call)| local(node, call, names())) {
-                Some(answer) => Attempt::Local(answer, inner.runtime().sleep_until(answer_by)),
-                None => Attempt::Remote(remote(address, answer_by)),
-            }
-        };
+        let call = client.anywhere(|node: &C| call(node, names()), |node, call| local(node, call, names()));
         let begun = inner.runtime().boot_time();
         self.is_unknown = true;
         let answer = client.request(Kind::Write, self.deadline, call).await;
@@ -636,8 +660,8 @@ impl Builder {
         self
     }
 
-    /// Gives writes for the first endpoint to its node directly, which runs in this process. That endpoint must be
-    /// an IP address.
+    /// Gives writes and [`Client::next_changes`] for the first endpoint to its node directly, which runs in this
+    /// process. That endpoint must be an IP address.
     #[must_use]
     pub fn local(mut self, node: Arc<dyn LocalNode>) -> Self {
         self.parts.local = Some(node);

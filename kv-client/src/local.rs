@@ -1,4 +1,4 @@
-//! Node in the process of its client, which takes writes without packets.
+//! Node in the process of its client, which takes writes and watches without packets.
 
 use std::pin::Pin;
 use std::task::{Context, Poll, ready};
@@ -9,7 +9,9 @@ use rpc_core::rpc::{CallError, CallOutcome, Calling, Code, RpcError};
 use rpc_core::runtime::BoxFuture;
 use serde::de::DeserializeOwned;
 
-use crate::api::{CommitAnswer, CommitRequest, KvError, Terms, WriteAnswer, WriteRequest};
+use crate::api::{
+    ChangesReply, ChangesRequest, CommitAnswer, CommitRequest, KvError, Terms, WriteAnswer, WriteRequest,
+};
 
 /// Node that runs in the process of a client, at its first endpoint ([`Builder::local`](crate::Builder::local)).
 ///
@@ -27,9 +29,14 @@ pub trait LocalNode: Send + Sync {
         request: CommitRequest,
         terms: Option<Terms>,
     ) -> Option<LocalAnswer<CommitAnswer>>;
+
+    /// As [`KvStore::changes`](crate::api::KvStore::changes).
+    fn changes(&self, _call: LocalCall, _request: ChangesRequest) -> Option<LocalAnswer<ChangesReply>> {
+        None
+    }
 }
 
-/// Answer of a [`LocalNode`]. The request continues if this is dropped.
+/// Answer of a [`LocalNode`]. A write continues if this is dropped.
 pub type LocalAnswer<R> = BoxFuture<Result<R, KvError>>;
 
 /// Parts of a call besides its request.
@@ -42,7 +49,7 @@ pub struct LocalCall {
     pub meta: Meta,
 }
 
-/// One attempt of a write.
+/// One attempt of a request.
 pub(crate) enum Attempt<R> {
     Remote(Calling<R, KvError>),
     /// The answer, and the end of the time for it.

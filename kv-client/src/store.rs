@@ -69,7 +69,8 @@ impl Client {
     pub async fn next_changes(&self, request: ChangesRequest) -> Result<ChangesReply, Refusal> {
         request.keys.check()?;
         let wait = Duration::from_millis(request.wait_ms.into());
-        self.ask(Kind::Waiting(wait), |node: &KvStoreClient| node.changes(request.clone())).await
+        let remote = |node: &KvStoreClient| node.changes(request.clone());
+        self.ask_anywhere(Kind::Waiting(wait), remote, |node, call| node.changes(call, request.clone())).await
     }
 
     /// Follows the changes of `keys` after a revision, with their metadata. With the revision of a read, no

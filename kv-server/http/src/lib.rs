@@ -11,7 +11,8 @@
 //! - connections: `server`, with `outbox`, `pace`, `tls`, `clients` and `certificates`
 //!
 //! This crate reaches the store through [`kv_client::Client`], as any other program does. Reads take a
-//! shorter way if there is one ([`Config::local_read`]), and so do writes ([`kv_client::LocalNode`]). It knows neither consensus nor storage.
+//! shorter way if there is one ([`Config::local_read`]), and so do writes and watches
+//! ([`kv_client::LocalNode`]). It knows neither consensus nor storage.
 
 mod body;
 mod certificates;

@@ -3,12 +3,12 @@
 //! They are served on the thread of the node, as those of all clients. Waking a task on another thread takes a
 //! system call each time. So requests and answers cross in batches.
 
-use std::iter;
-use std::sync::Arc;
+use std::mem;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 
 use kv_client::api::{
-    Caller, CommitAnswer, CommitRequest, Kv, KvError, ReadReply, ReadRequest, Terms, WriteAnswer,
-    WriteRequest,
+    Caller, ChangesReply, ChangesRequest, CommitAnswer, CommitRequest, Kv, KvError, KvStore, ReadReply,
+    ReadRequest, Terms, WriteAnswer, WriteRequest,
 };
 use kv_client::{LocalAnswer, LocalCall, LocalNode};
 use rpc_core::endpoint::CallId;
@@ -29,20 +29,37 @@ pub(super) struct Crossing {
 
 /// Work that one thread has for another one. It has no limit of its own: the port limits its requests.
 #[derive(Clone)]
-struct Queue(mpsc::UnboundedSender<Job>);
+struct Queue {
+    /// Gone with the tasks of the first thread.
+    batch: Weak<Mutex<Batch>>,
+    /// Tells the task that sends a batch that there is one.
+    begun: mpsc::UnboundedSender<()>,
+}
+
+/// Jobs that were not sent yet.
+struct Batch {
+    jobs: Vec<Job>,
+    to: mpsc::UnboundedSender<Vec<Job>>,
+}
 
 type Job = Box<dyn FnOnce() + Send>;
 
+/// Number of jobs that are sent without waiting for more. With larger batches, the two threads would take turns
+/// instead of working side by side.
+const BATCH_COUNT_MAX: usize = 16;
+
 impl Queue {
     fn start(from: &Runtime, to: &Runtime) -> Self {
-        let (sender, mut jobs) = mpsc::unbounded_channel::<Job>();
-        let (send_batch, mut batches) = mpsc::unbounded_channel::<Vec<Job>>();
+        let (begun, mut beginnings) = mpsc::unbounded_channel();
+        let (sender, mut batches) = mpsc::unbounded_channel();
+        let batch = Arc::new(Mutex::new(Batch { jobs: Vec::new(), to: sender }));
+        let queue = Self { batch: Arc::downgrade(&batch), begun };
         from.spawn("local sender", async move {
-            while let Some(first) = jobs.recv().await {
+            while beginnings.recv().await.is_some() {
                 // The other tasks that are ready add their jobs first.
                 tokio::task::yield_now().await;
-                let later = iter::from_fn(|| jobs.try_recv().ok());
-                let _ = send_batch.send(iter::once(first).chain(later).collect());
+                while beginnings.try_recv().is_ok() {}
+                lock(&batch).send();
             }
         });
         to.spawn("local receiver", async move {
@@ -50,13 +67,32 @@ impl Queue {
                 batch.into_iter().for_each(|job| job());
             }
         });
-        Self(sender)
+        queue
     }
 
     /// Adds a job. It is dropped if one of the threads has ended.
     fn push(&self, job: impl FnOnce() + Send + 'static) {
-        let _ = self.0.send(Box::new(job));
+        let Some(batch) = self.batch.upgrade() else { return };
+        let mut batch = lock(&batch);
+        batch.jobs.push(Box::new(job));
+        if batch.jobs.len() >= BATCH_COUNT_MAX {
+            batch.send();
+        } else if batch.jobs.len() == 1 {
+            let _ = self.begun.send(());
+        }
     }
+}
+
+impl Batch {
+    fn send(&mut self) {
+        if !self.jobs.is_empty() {
+            let _ = self.to.send(mem::take(&mut self.jobs));
+        }
+    }
+}
+
+fn lock(batch: &Mutex<Batch>) -> MutexGuard<'_, Batch> {
+    batch.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 impl Server {
@@ -152,5 +188,22 @@ impl LocalNode for Server {
                 move || async move { service.commit_on(&ctx, request, terms).await },
             ),
         )
+    }
+
+    fn changes(&self, call: LocalCall, request: ChangesRequest) -> Option<LocalAnswer<ChangesReply>> {
+        let (ctx, service) = (self.context(call)?, Arc::clone(&self.service));
+        // A node has a limited number of watches, so this one ends with its caller.
+        let (waits, has_left) = oneshot::channel::<()>();
+        let answer = self.on_node(KvError::Draining, move || async move {
+            tokio::select! {
+                biased;
+                answer = service.changes(ctx, request) => answer,
+                _ = has_left => Err(KvError::Deadline),
+            }
+        });
+        Some(Box::pin(async move {
+            let _waits = waits;
+            answer.await
+        }))
     }
 }

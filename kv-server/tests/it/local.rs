@@ -3,7 +3,9 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use kv_client::api::{Access, AuthError, Caller, Operation, Resolved, Transaction};
+use kv_client::api::{
+    Access, At, AuthError, Caller, ChangesRequest, KeyRange, Operation, Resolved, Transaction,
+};
 use kv_client::{Client, CommitOutcome, Outcome};
 use rpc_core::driver::fault::LinkPolicy;
 use rpc_core::sim::OBSERVER;
@@ -37,6 +39,28 @@ fn writes_need_no_packets_and_keep_the_rights_of_their_user() {
         }
         cluster.world.heal_links();
         assert_eq!((cluster.get(leader, "a2").await, cluster.get(leader, "b").await), (Some(key("y")), None));
+    });
+}
+
+#[test]
+fn watches_need_no_packets_and_keep_the_rights_of_their_user() {
+    on_cluster(3, 3, async |cluster: Cluster| {
+        let leader = cluster.leader(&ALL).await;
+        add(&cluster.library(), "alice", "a", Access::ReadWrite).await;
+        enable(&cluster.library()).await;
+        let node = others(leader)[0];
+        let alice = client_in(&cluster, node).await.acting_for(Caller::User("alice".to_owned()));
+        let Outcome::Committed { revision, .. } = alice.put("a", "old").await else { panic!("not written") };
+        cluster.world.set_link(OBSERVER, node, LinkPolicy { cut: true, ..LinkPolicy::default() });
+        let watch = |key: &'static str| {
+            let (keys, after) = (KeyRange::of_key(key), At { cluster: None, revision });
+            alice.next_changes(ChangesRequest { keys, after, wait_ms: 2_000, previous: false })
+        };
+        let (reply, _) = tokio::join!(biased; watch("a"), alice.put("a", "new"));
+        let values: Vec<_> = reply.unwrap().changes.into_iter().map(|change| change.item?.value).collect();
+        assert_eq!(values, [Some(key("new"))]);
+        let refusal = watch("b").await.unwrap_err().to_string();
+        assert!(refusal.contains("`alice` may not read `b`"), "{refusal}");
     });
 }
 

@@ -24,6 +24,7 @@ async fn values_are_raw_bytes_with_a_revision() {
     assert_eq!((read.text(), read.header("etag"), read.header("kv-version")), ("<b>1</b>", "\"1\"", "1"));
     assert_eq!(read.header("content-type"), "application/octet-stream");
     assert_eq!(read.header("x-content-type-options"), "nosniff");
+    assert!(httpdate::parse_http_date(read.header("date")).is_ok(), "{}", read.header("date"));
     let known = port.client().await.send("GET", "/kv/a/b/c", &[("if-none-match", "\"1\"")], "").await;
     assert_eq!((known.status.as_u16(), known.text()), (304, ""));
     for (headers, status) in [

@@ -16,7 +16,9 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use kv_client::api::{CommitAnswer, CommitRequest, KvError, Terms, WriteAnswer, WriteRequest};
+use kv_client::api::{
+    ChangesReply, ChangesRequest, CommitAnswer, CommitRequest, KvError, Terms, WriteAnswer, WriteRequest,
+};
 use kv_client::{Client, LocalAnswer, LocalCall, LocalNode, SystemNames};
 use kv_http::TlsError;
 use kv_server::server::Server;
@@ -169,7 +171,7 @@ impl HttpPort {
         let starting = Arc::new(AtomicBool::new(true));
         config.starting = Arc::clone(&starting);
         let entered = tokio.enter();
-        let local = Arc::new(NodeWrites(Arc::clone(&running)));
+        let local = Arc::new(OwnNode(Arc::clone(&running)));
         let client = client(runtime.clone(), (node, local), security).map_err(failed)?;
         let tls = config.tls.clone();
         let serving = kv_http::serve(config, client.clone(), async { drop(closing.await) });
@@ -233,10 +235,10 @@ impl kv_http::Compactions for NodeCompactions {
     }
 }
 
-/// Writes at the node, once it runs.
-struct NodeWrites(Arc<OnceLock<(Server, PathBuf)>>);
+/// Node of the port, which takes writes and watches once it runs.
+struct OwnNode(Arc<OnceLock<(Server, PathBuf)>>);
 
-impl LocalNode for NodeWrites {
+impl LocalNode for OwnNode {
     fn write(&self, call: LocalCall, request: WriteRequest) -> Option<LocalAnswer<WriteAnswer>> {
         self.0.get()?.0.write(call, request)
     }
@@ -248,6 +250,10 @@ impl LocalNode for NodeWrites {
         terms: Option<Terms>,
     ) -> Option<LocalAnswer<CommitAnswer>> {
         self.0.get()?.0.commit(call, request, terms)
+    }
+
+    fn changes(&self, call: LocalCall, request: ChangesRequest) -> Option<LocalAnswer<ChangesReply>> {
+        self.0.get()?.0.changes(call, request)
     }
 }
 
@@ -273,7 +279,7 @@ const CONNECTIONS_MIN: usize = 512;
 /// Creates a client of the node that listens on `node`.
 fn client(
     runtime: Runtime,
-    (node, local): (SocketAddr, Arc<NodeWrites>),
+    (node, local): (SocketAddr, Arc<OwnNode>),
     security: Security,
 ) -> io::Result<Client> {
     let transport = endpoint::Config { calls_max: kv_client::CALLS_MAX, ..endpoint::Config::default() };
