@@ -160,6 +160,10 @@ impl<S: StateMachine> Running<S> {
 
     /// Returns the leader that this node knows, if it is another node.
     pub(crate) fn other_leader(&self) -> Option<Hint> {
+        // Each answer of the leader asks this, and its own address would be copied in vain.
+        if self.leads() {
+            return None;
+        }
         let leader = self.leader().filter(|leader| leader.name != self.name)?;
         Some(Hint { id: leader.name.id, address: leader.address })
     }
@@ -226,6 +230,11 @@ impl<S: StateMachine> Lifecycle<S> {
     /// Returns a receiver for the phase of the node.
     pub(crate) fn phase(&self) -> watch::Receiver<Phase> {
         self.phase.subscribe()
+    }
+
+    /// Returns whether the node has stopped, or another one has replaced it.
+    pub(crate) fn has_left(&self) -> bool {
+        matches!(&*self.phase.borrow_watched(), Phase::Replaced { .. } | Phase::Stopped(_))
     }
 
     fn has_stopped(&self) -> bool {

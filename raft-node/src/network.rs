@@ -17,11 +17,14 @@ use rpc_core::rpc::{CallError, CallOutcome, Code, Remote, RpcError};
 use rpc_core::runtime::{Instant, Runtime};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
+use tokio::sync::oneshot;
 
 use self::addresses::Addresses;
-use self::messages::{Denied, Envelope, Header, KnownCommit, Supported, VERSION};
+use self::batch::Batch;
+use self::messages::{Denied, Envelope, Header, KnownCommit, ReadIndex, Supported, VERSION};
+use self::pace::Pace;
 use self::resolver::KnownAddresses;
-use self::rounds::{Rounds, Unconfirmed};
+use self::rounds::Rounds;
 use self::transfers::Transfers;
 use crate::config::Timers;
 use crate::consensus::acks::{Acks, Quorum};
@@ -33,14 +36,19 @@ use crate::storage::log::LogStore;
 use crate::types::{LogId, Member, TypeConfig};
 
 pub(crate) mod addresses;
+pub(crate) mod batch;
 pub(crate) mod client;
 pub(crate) mod messages;
+mod pace;
 pub mod resolver;
 mod rounds;
 pub(crate) mod transfers;
 
 /// Path of this crate's services.
 pub(crate) const SERVICE: &str = "raft";
+
+/// Number of pauses of a spare follower ([`pace`]) in the time between two heartbeats.
+const PAUSES_PER_HEARTBEAT: u32 = 5;
 
 /// Names of the methods below [`SERVICE`].
 pub(crate) mod method {
@@ -110,10 +118,13 @@ pub(crate) struct Network {
     metrics: OnceLock<Metrics>,
     streams: AtomicU64,
     acks: Acks,
+    /// Paces of appends and of heartbeats. A follower with a slow disk is slow for the first ones only.
+    appends: Pace,
+    heartbeats: Pace,
     /// Read index requests to the leader.
     pub(crate) rounds: Rounds,
-    /// Reads on this node while it is the leader.
-    pub(crate) unconfirmed: Unconfirmed,
+    /// Reads on this leader that wait until a quorum confirms it.
+    pub(crate) unconfirmed: Batch<oneshot::Sender<ReadIndex>>,
     /// Members that answer at another address than the one in the membership.
     pub(crate) addresses: Addresses,
     /// Snapshots that this node sends.
@@ -149,7 +160,8 @@ impl Network {
     ) -> Self {
         let (own, metrics, streams) = (OnceLock::new(), OnceLock::new(), AtomicU64::new(0));
         let (acks, rounds, addresses) = (Acks::default(), Rounds::default(), Addresses::default());
-        let (transfers, unconfirmed) = (Transfers::default(), Unconfirmed::default());
+        let (transfers, unconfirmed) = (Transfers::default(), Batch::default());
+        let [appends, heartbeats] = [timers.heartbeat / PAUSES_PER_HEARTBEAT; 2].map(Pace::new);
         Self {
             runtime,
             timers,
@@ -161,6 +173,8 @@ impl Network {
             metrics,
             streams,
             acks,
+            appends,
+            heartbeats,
             rounds,
             unconfirmed,
             addresses,
@@ -287,6 +301,23 @@ impl Network {
         self.streams.fetch_add(1, Ordering::Relaxed)
     }
 
+    /// Waits until a follower may get its next message. This node needs `own_time` to accept one itself.
+    async fn pause(&self, pace: &Pace, member: u64, own_time: Duration) {
+        let (Some(metrics), Some((_, own))) = (self.metrics.get(), self.own.get()) else { return };
+        let membership = metrics.borrow_watched().membership_config.clone();
+        let voters = membership.membership().get_joint_config();
+        if let Some(end) = pace.pause(member, self.runtime.now(), (own.id, own_time), voters) {
+            self.runtime.sleep_until(end).await;
+        }
+    }
+
+    /// Records that a follower serves a linearizable read, which waits for its entries and their commit.
+    pub(crate) fn reads_at(&self, member: u64) {
+        for pace in [&self.appends, &self.heartbeats] {
+            pace.reads(member, self.runtime.now());
+        }
+    }
+
     /// Returns the number of the last message to a follower.
     pub(crate) fn last_sent(&self) -> u64 {
         self.acks.last()
@@ -328,7 +359,10 @@ impl Network {
             Quorum::Answered(sent) => sent.at,
             Quorum::Missing => self.acks.term_begun()?,
         };
-        let now = self.runtime.now();
+        let (now, unheard) = (self.runtime.now(), self.runtime.boot_time().since(since));
+        if unheard < self.timers.heartbeat * 3 {
+            return None;
+        }
         let mut peers = self.peer.peers();
         peers.retain(|peer| now - peer.last_seen < self.timers.heartbeat * 3);
         let membership = metrics.borrow_watched().membership_config.clone();
@@ -338,7 +372,7 @@ impl Network {
         };
         let mut sets = membership.membership().get_joint_config().iter();
         let is_lost = sets.any(|voters| voters.iter().filter(is_heard).count() <= voters.len() / 2);
-        is_lost.then(|| self.runtime.boot_time().since(since))
+        is_lost.then_some(unheard)
     }
 
     /// Returns whether lease reads are enabled on this node.

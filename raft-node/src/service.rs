@@ -89,6 +89,7 @@ pub(crate) fn services<S: StateMachine>(life: &Arc<Lifecycle<S>>, proposals: &Ar
     });
     let methods = served.serve(methods, method::READ_INDEX, |ctx, called, ()| async move {
         let span = called.life.spans.begin(|| served_for(method::READ_INDEX, &ctx));
+        called.running.network.reads_at(called.header.from.id);
         let answer = reads::read_index(&called.running, &ctx.runtime, ctx.deadline).await;
         span.end(answer.word());
         Ok(answer)

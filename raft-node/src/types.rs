@@ -24,6 +24,14 @@ openraft::declare_raft_types!(
 #[derive(Clone, Serialize, Deserialize)]
 pub(crate) struct Proposal(pub(crate) Bytes);
 
+/// Returns the size in bytes of the command in an entry; 0 if it has none.
+pub(crate) fn command_size(entry: &openraft::alias::EntryOf<TypeConfig>) -> usize {
+    match &entry.payload {
+        openraft::EntryPayload::Normal(Proposal(command)) => command.len(),
+        _ => 0,
+    }
+}
+
 impl fmt::Debug for Proposal {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "Proposal({} bytes)", self.0.len())

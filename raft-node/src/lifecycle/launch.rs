@@ -11,7 +11,7 @@ use rpc_core::runtime::Task;
 use super::{Lifecycle, RaftHandle, Running};
 use crate::config::NodeConfig;
 use crate::machine::StateMachine;
-use crate::network::client::Clients;
+use crate::network::client::{APPEND_COUNT_MAX, Clients};
 use crate::status::Phase;
 use crate::storage::identity::Identity;
 use crate::types::Member;
@@ -99,7 +99,7 @@ pub(crate) fn raft_config(config: &NodeConfig) -> Result<Config, openraft::Confi
         // `Network::is_deaf` silences a leader that can send but not receive. openraft would also silence one
         // whose followers answer late.
         quorum_loss_probe_interval: None,
-        max_payload_entries: 1_024,
+        max_payload_entries: APPEND_COUNT_MAX as u64,
         max_append_entries: Some(4_096),
         api_channel_size: Some(8_192),
         // A background task of this crate purges the log.

@@ -36,10 +36,14 @@ use crate::consensus::freshness::Stamp;
 use crate::consensus::old_copy::MemberRecords;
 use crate::host::SnapshotSource;
 use crate::snapshot::SnapshotFile;
-use crate::types::{LogId, Member, TypeConfig};
+use crate::types::{LogId, Member, TypeConfig, command_size};
 
 /// Maximum number of appends in flight in one stream.
 const WINDOW: usize = 4;
+/// Maximum number of entries in an append.
+pub(crate) const APPEND_COUNT_MAX: usize = 1_024;
+/// Size in bytes of the commands from which on an append may have had no room for the next one.
+const APPEND_SIZE_FULL: usize = 128 * 1024;
 /// Number of consecutive unanswered heartbeats after which a warning is logged.
 const MISSES_UNTIL_WARNING: u32 = 10;
 /// Maximum number of parts of a snapshot in flight.
@@ -126,7 +130,9 @@ impl Line {
         place: Option<(u64, u64)>,
         request: AppendEntriesRequest<TypeConfig>,
     ) -> (u64, Answered) {
-        let term = request.vote.leader_id.term;
+        let (term, member, begun) =
+            (request.vote.leader_id.term, self.target.name.id, self.network.runtime.now());
+        let pace = if place.is_some() { &self.network.appends } else { &self.network.heartbeats };
         let append = Append {
             vote: request.vote.into(),
             previous: request.prev_log_id.map(Into::into),
@@ -146,7 +152,7 @@ impl Line {
             // An answer that takes longer than an election timeout no longer proves anything.
             None => self.call(method::HEARTBEAT, Lane::Control, timers.election_max, append).await,
         };
-        let (acks, member) = (&self.network.acks, self.target.name.id);
+        let acks = &self.network.acks;
         let answer = answer.and_then(|Stamped(appended, stamp)| {
             *self.stamp.lock().unwrap_or_else(PoisonError::into_inner) = Some(stamp);
             if !matches!(appended, Appended::HigherVote(_)) {
@@ -157,7 +163,8 @@ impl Line {
                 Appended::Matching(Some(_)) if !acks.proves_log(member, sent) => {
                     return Err(CallError::Method(Denied::StreamOver));
                 }
-                _ => {}
+                Appended::Matching(_) => pace.accepted(member, begun, self.network.runtime.now()),
+                Appended::HigherVote(_) => {}
             }
             Ok(appended)
         });
@@ -196,10 +203,14 @@ impl Client {
         &self,
         request: AppendEntriesRequest<TypeConfig>,
     ) -> Result<StreamAppendResult<TypeConfig>, Failed> {
-        let Line { network, .. } = &*self.line;
+        let Line { network, target, .. } = &*self.line;
+        // Slightly less than openraft waits.
+        let deadline = network.runtime.now() + network.timers.heartbeat * 9 / 10;
+        network.pause(&network.heartbeats, target.name.id, Duration::ZERO).await;
         let mut on_the_way = self.heartbeats.lock().await;
         let last = network.last_sent();
         if !network.is_deaf() {
+            network.heartbeats.send(target.name.id, network.runtime.now(), false);
             let line = Arc::clone(&self.line);
             on_the_way.push(Box::pin(async move { line.append(None, request).await }));
         }
@@ -220,8 +231,7 @@ impl Client {
             }
             heard.map_or(Poll::Pending, Poll::Ready)
         });
-        // Slightly less than openraft waits.
-        let answer = network.runtime.timeout(network.timers.heartbeat * 9 / 10, answered).await;
+        let answer = network.runtime.timeout_at(deadline, answered).await;
         let answer = answer.unwrap_or_else(|_| Err("no heartbeat was answered in time".to_owned()));
         self.notice(answer.as_ref().err().map(|error| error as &dyn fmt::Display));
         answer.map(append_result).map_err(|error| self.line.unreachable(&error).into())
@@ -319,10 +329,22 @@ impl RaftNetworkV2<TypeConfig> for Client {
         let line = &client.line;
         let stream = line.network.stream();
         let mut is_first = true;
-        let answers = input
-            // An append without entries only reports a higher commit index, which can wait for the next
-            // entries or a heartbeat. Otherwise, a put by a single client would need twice as many messages.
-            .filter(move |request| ready(mem::take(&mut is_first) || !request.entries.is_empty()))
+        // An append without entries only reports a higher commit index, which can wait for the next entries or a
+        // heartbeat. Otherwise, a put by a single client would need twice as many messages.
+        let input =
+            input.filter(move |request| ready(mem::take(&mut is_first) || !request.entries.is_empty()));
+        // openraft collects the entries of a request when it is taken, so the pause comes first.
+        let requests = futures_util::stream::unfold(input, move |mut input| async move {
+            let Line { network, target, .. } = &**line;
+            let sync_time = network.log.sync_time(network.runtime.now());
+            network.pause(&network.appends, target.name.id, sync_time).await;
+            let request = input.next().await?;
+            let size: usize = request.entries.iter().map(command_size).sum();
+            let is_full = size >= APPEND_SIZE_FULL || request.entries.len() >= APPEND_COUNT_MAX;
+            network.appends.send(target.name.id, network.runtime.now(), is_full);
+            Some((request, input))
+        });
+        let answers = requests
             .enumerate()
             .map(move |(sequence, request)| async move {
                 let (_, answer) = line.append(Some((stream, sequence as u64)), request).await;

@@ -2,9 +2,9 @@
 
 use std::future::Future;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::{Mutex, PoisonError};
 
-use tokio::sync::{Semaphore, oneshot};
+use tokio::sync::Semaphore;
 
 use super::messages::ReadIndex;
 
@@ -45,41 +45,13 @@ impl Rounds {
     }
 }
 
-/// Reads on the leader that wait until a quorum confirms it.
-#[derive(Default)]
-pub(crate) struct Unconfirmed(Mutex<Option<Vec<oneshot::Sender<ReadIndex>>>>);
-
-impl Unconfirmed {
-    /// Adds a read. Returns the channel for its answer, and whether the caller must start the task that
-    /// answers.
-    pub(crate) fn add(&self) -> (oneshot::Receiver<ReadIndex>, bool) {
-        let (sender, answer) = oneshot::channel();
-        let mut waiting = self.lock();
-        let is_first = waiting.is_none();
-        waiting.get_or_insert_default().push(sender);
-        (answer, is_first)
-    }
-
-    /// Returns the reads that were added since the last call.
-    pub(crate) fn take(&self) -> Vec<oneshot::Sender<ReadIndex>> {
-        self.lock().as_mut().map(std::mem::take).unwrap_or_default()
-    }
-
-    /// Returns whether no read waits. The next one starts a new task.
-    pub(crate) fn is_done(&self) -> bool {
-        self.lock().take_if(|waiting| waiting.is_empty()).is_some()
-    }
-
-    fn lock(&self) -> MutexGuard<'_, Option<Vec<oneshot::Sender<ReadIndex>>>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use std::future::ready;
     use std::pin::pin;
     use std::task::{Context, Poll, Waker};
+
+    use tokio::sync::oneshot;
 
     use super::*;
 
@@ -109,19 +81,5 @@ mod tests {
             assert_eq!(at(read.as_mut()), Some(10 + number as u64));
         }
         assert_eq!((at(third.as_mut()), at(fourth.as_mut())), (Some(20), Some(20)));
-    }
-
-    #[test]
-    fn reads_on_the_leader_share_the_confirmation_that_begins_after_them() {
-        let reads = Unconfirmed::default();
-        let ((mut first, starts), (mut second, starts_too)) = (reads.add(), reads.add());
-        assert_eq!((starts, starts_too), (true, false));
-        let asked = reads.take();
-        let (mut third, _) = reads.add();
-        asked.into_iter().for_each(|read| read.send(ReadIndex::At(7)).unwrap());
-        assert_eq!([first.try_recv(), second.try_recv()], [Ok(ReadIndex::At(7)), Ok(ReadIndex::At(7))]);
-        assert!(third.try_recv().is_err() && !reads.is_done());
-        assert_eq!(reads.take().len(), 1);
-        assert!(reads.is_done() && reads.add().1, "the next read starts a new task");
     }
 }

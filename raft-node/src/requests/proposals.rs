@@ -15,7 +15,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use openraft::ServerState;
 use openraft::async_runtime::watch::WatchReceiver;
-use openraft::errors::{ClientWriteError, ForwardReason, ForwardToLeader, RaftError};
+use openraft::errors::{ClientWriteError, ForwardReason, ForwardToLeader};
 use rpc_core::endpoint::Lane;
 use rpc_core::rpc::retry::{Attempts, Backoff};
 use rpc_core::rpc::{CallError, CallOutcome, Code};
@@ -37,8 +37,7 @@ use crate::spans::TraceStep;
 use crate::state::client_command::ClientCommand;
 use crate::state::entry::{EntryContent, Order};
 use crate::state::head::LARGE_LEVEL;
-use crate::status::Phase;
-use crate::types::{Proposal, TypeConfig};
+use crate::types::TypeConfig;
 
 mod alone;
 mod batches;
@@ -205,7 +204,6 @@ impl<S: StateMachine> Proposals<S> {
         {
             return Err(NodeRefusal::DiskFull { free: space.free, reserve: space.reserve() }.into());
         }
-        self.batches.join().await;
         let (wall_ms, clock_ms) = (self.life.runtime.wall_ms(), self.life.clock_ms(running));
         if matches!(command, ClientCommand::Submit { .. }) && clock_ms.is_none() {
             // This node has not applied the entry yet that allows such commands.
@@ -243,10 +241,10 @@ impl<S: StateMachine> Proposals<S> {
         deadline: Instant,
     ) -> Result<Reply, ProposeError> {
         let runtime = &self.life.runtime;
-        let mut written = pin!(running.raft.client_write(Proposal(bytes)));
+        let mut written = pin!(async { self.batches.propose(running, bytes).await.await });
         let written = loop {
             let look = deadline.min(runtime.now() + self.life.config.timers.election_max / 2);
-            let written = runtime.timeout_at(look, running.call(written.as_mut())).await;
+            let written = runtime.timeout_at(look, written.as_mut()).await;
             if written.is_ok() || look == deadline {
                 break written;
             }
@@ -257,8 +255,8 @@ impl<S: StateMachine> Proposals<S> {
             }
         };
         Err(match written {
-            Ok(Ok(response)) => return Ok(response.data),
-            Ok(Err(RaftError::APIError(ClientWriteError::ForwardToLeader(forward)))) => {
+            Ok(Ok(Ok(response))) => return Ok(response.data),
+            Ok(Ok(Err(ClientWriteError::ForwardToLeader(forward)))) => {
                 let elected_just_now = running.metrics.borrow_watched().last_quorum_acked.is_none();
                 ProposeError::Refused(match refusal(forward) {
                     // This node has just been elected, so its lease has not started yet.
@@ -269,7 +267,7 @@ impl<S: StateMachine> Proposals<S> {
             Err(_) if plant::LATE_MEANS_REFUSED.is_planted() => NodeRefusal::Deadline.into(),
             // The outcome is unknown: a removed entry may still exist on other nodes, a fatal error says
             // nothing about the entry, and a late proposal may still be committed.
-            Ok(Err(_)) | Err(_) => ProposeError::Lost,
+            Ok(Ok(Err(_)) | Err(_)) | Err(_) => ProposeError::Lost,
         })
     }
 
@@ -281,7 +279,7 @@ impl<S: StateMachine> Proposals<S> {
         if self.is_closed() {
             return Err(NodeRefusal::Draining);
         }
-        if matches!(*self.life.phase().borrow_watched(), Phase::Replaced { .. } | Phase::Stopped(_)) {
+        if self.life.has_left() {
             return Err(NodeRefusal::NotMember);
         }
         let Some(running) = self.life.running() else { return Ok(Route::Nowhere) };

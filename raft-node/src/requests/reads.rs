@@ -13,6 +13,7 @@ use rpc_core::endpoint::Lane;
 use rpc_core::rpc::CallError;
 use rpc_core::rpc::retry::Attempts;
 use rpc_core::runtime::{Instant, Runtime};
+use tokio::sync::oneshot;
 
 use crate::host::WaitError;
 use crate::lifecycle::{Lifecycle, Running, SILENCE_MAX};
@@ -36,8 +37,8 @@ pub(crate) async fn read_index<S: StateMachine>(
         let applied = running.metrics.borrow_watched().last_applied;
         return ReadIndex::At(applied.map_or(0, |id| id.index));
     }
-    let (answer, is_first) = running.network.unconfirmed.add();
-    if is_first {
+    let (sender, answer) = oneshot::channel();
+    if running.network.unconfirmed.add(sender) {
         running.network.runtime.spawn("read confirmation", confirm_all(running.clone()));
     }
     match runtime.timeout_at(deadline, answer).await {
@@ -185,6 +186,9 @@ async fn await_applied<S: StateMachine>(
     deadline: Instant,
 ) -> Result<(), ReadError> {
     let runtime = &life.runtime;
+    if life.host.applied().index() >= Some(index) {
+        return Ok(());
+    }
     // A leader needs no other node to apply an entry.
     let follower = || life.running().filter(|running| !running.leads());
     let silent_at = || follower().map(|_| life.freshness.led_at().unwrap_or(life.started) + SILENCE_MAX);

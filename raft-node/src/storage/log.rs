@@ -16,12 +16,13 @@ use std::io;
 use std::ops::{Bound, RangeBounds};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
+use std::time::Duration;
 
 use futures_util::Stream;
 use openraft::alias::{EntryOf, LogIdOf, VoteOf};
 use openraft::entry::RaftEntry;
 use openraft::storage::{IOFlushed, LogState, RaftLogReader, RaftLogStorage};
-use rpc_core::runtime::Runtime;
+use rpc_core::runtime::{Instant, Runtime};
 use tokio::sync::mpsc::error::TrySendError;
 use tokio::sync::{Notify, mpsc, oneshot};
 
@@ -92,6 +93,9 @@ struct Log {
     pushed_size: u64,
     /// Set while no entry was removed from the front of the tail.
     tail_is_all: bool,
+    /// Duration of the last sync, and the start of the one in progress.
+    sync_time: Duration,
+    syncing_since: Option<Instant>,
     events: Events,
 }
 
@@ -237,6 +241,12 @@ impl LogStore {
         };
         let kept = log.tail.iter().rev().take(count as usize).take_while(fits).count();
         log.last.map_or(0, |last| last.index + 1) - kept as u64
+    }
+
+    /// Returns the time that the next sync will probably take.
+    pub(crate) fn sync_time(&self, now: Instant) -> Duration {
+        let log = self.log();
+        log.sync_time.max(now - log.syncing_since.unwrap_or(now))
     }
 
     /// Returns the durable vote.
@@ -390,6 +400,7 @@ async fn write(shared: Arc<Shared>, runtime: Runtime, mut work: mpsc::Receiver<W
         let is_synced =
             !plant::ACK_BEFORE_SYNC.is_planted() || group.iter().any(|work| matches!(work, Work::Durable(_)));
         let begun = runtime.now();
+        shared.log().syncing_since = Some(begun);
         let synced = if is_synced {
             shared.log().vote_record.begin_sync();
             let synced = shared.disk.store.sync().await;
@@ -400,7 +411,11 @@ async fn write(shared: Arc<Shared>, runtime: Runtime, mut work: mpsc::Receiver<W
         } else {
             Ok(())
         };
-        shared.log().events.syncs.record(runtime.now() - begun);
+        {
+            let (mut log, time) = (shared.log(), runtime.now() - begun);
+            (log.sync_time, log.syncing_since) = (time, None);
+            log.events.syncs.record(time);
+        }
         shared.synced.notify_waiters();
         for work in group.drain(..) {
             match work {

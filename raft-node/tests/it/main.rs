@@ -26,3 +26,4 @@ mod replacement;
 mod sessions;
 mod slow_disks;
 mod snapshots;
+mod spare;

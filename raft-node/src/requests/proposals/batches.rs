@@ -1,63 +1,56 @@
-//! Batches of proposals. Each append costs every node a sync and some messages, however few entries it has. So a
+//! Batches of proposals. Each append costs the nodes a sync and some messages, however few entries it has. So a
 //! node first receives the requests that have already arrived, and logs them together.
 
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::Arc;
 
-use tokio::sync::Notify;
-use tokio::task::yield_now;
+use bytes::Bytes;
+use openraft::alias::{OneshotReceiverOf, WriteResponderOf};
+use openraft::impls::ProgressResponder;
+use openraft::raft::ClientWriteResult;
+
+use super::room::LARGE_SIZE_MIN;
+use crate::lifecycle::Running;
+use crate::machine::StateMachine;
+use crate::network::batch::Batch;
+use crate::types::{Proposal, TypeConfig};
 
 /// Proposals of one node that wait for their batch.
-#[derive(Default)]
-pub(super) struct Batches {
-    /// The next batch has its first proposal, which ends the wait of the others.
-    is_open: AtomicBool,
-    complete: Notify,
-}
+#[derive(Clone, Default)]
+pub(super) struct Batches(Arc<Batch<(Bytes, WriteResponderOf<TypeConfig>)>>);
 
 impl Batches {
-    /// Adds a proposal to the next batch, and waits until that is complete. No timer is involved.
-    pub(super) async fn join(&self) {
-        // Created first, so that no end of a batch is missed.
-        let complete = self.complete.notified();
-        if self.is_open.swap(true, Ordering::SeqCst) {
-            return complete.await;
+    /// Proposes an entry. Returns the channel for its result, which closes if openraft ends.
+    pub(super) async fn propose<S: StateMachine>(
+        &self,
+        running: &Running<S>,
+        entry: Bytes,
+    ) -> OneshotReceiverOf<TypeConfig, ClientWriteResult<TypeConfig>> {
+        let (responder, result) = ProgressResponder::complete_only();
+        if entry.len() >= LARGE_SIZE_MIN {
+            // A large write must not be logged after its turn has ended. Boxed so that the others are small.
+            Box::pin(hand_over(running, entry, responder)).await;
+        } else if self.0.add((entry, responder)) {
+            running.network.runtime.spawn("proposal batch", self.clone().propose_all(running.clone()));
         }
-        let _first = First(self);
-        // Twice, because the first poll of a handler has no waker.
-        yield_now().await;
-        yield_now().await;
+        result
     }
-}
 
-/// First proposal of a batch. Dropping it completes the batch, also if its caller has given up.
-struct First<'a>(&'a Batches);
-
-impl Drop for First<'_> {
-    fn drop(&mut self) {
-        self.0.is_open.store(false, Ordering::SeqCst);
-        self.0.complete.notify_waiters();
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use futures_util::FutureExt;
-
-    use super::*;
-
-    #[test]
-    fn proposals_wait_until_the_first_one_goes_on_or_gives_up() {
-        let batches = Batches::default();
-        for gives_up in [false, true] {
-            let [mut first, mut second] = [(); 2].map(|()| Box::pin(batches.join()));
-            assert!(first.as_mut().now_or_never().is_none());
-            assert!((0..5).all(|_| second.as_mut().now_or_never().is_none()));
-            if gives_up {
-                drop(first);
-            } else {
-                assert!((0..2).any(|_| first.as_mut().now_or_never().is_some()));
+    /// Proposes the waiting entries, until none is left. No timer is involved.
+    async fn propose_all<S: StateMachine>(self, running: Running<S>) {
+        tokio::task::yield_now().await;
+        while !self.0.is_done() {
+            for (entry, responder) in self.0.take() {
+                hand_over(&running, entry, responder).await;
             }
-            assert!(second.now_or_never().is_some());
         }
     }
+}
+
+async fn hand_over<S: StateMachine>(
+    running: &Running<S>,
+    entry: Bytes,
+    responder: WriteResponderOf<TypeConfig>,
+) {
+    // An error drops the responder, which tells the caller.
+    let _ = running.call(running.raft.client_write_ff(Proposal(entry), Some(responder))).await;
 }

@@ -15,9 +15,9 @@ use crate::requests::propose_error::ProposeError;
 /// Permanent identification of a write: session and sequence.
 type Name = (u64, u64);
 
-/// Writes that are being proposed.
+/// Writes that are being proposed, each with the reply that its repeats wait for, if there are any.
 #[derive(Debug, Default)]
-pub(crate) struct Repeats(Mutex<BTreeMap<Name, Arc<Settled>>>);
+pub(crate) struct Repeats(Mutex<BTreeMap<Name, Option<Arc<Settled>>>>);
 
 /// Reply that settled the first call; `None` if there was none.
 type Settled = SetOnce<Option<Reply>>;
@@ -34,9 +34,9 @@ impl Repeats {
     ) -> Result<Reply, ProposeError> {
         loop {
             let first = match self.lock().entry(name) {
-                Entry::Occupied(first) => Arc::clone(first.get()),
+                Entry::Occupied(first) => Arc::clone(first.into_mut().get_or_insert_default()),
                 Entry::Vacant(place) => {
-                    place.insert(Arc::default());
+                    place.insert(None);
                     break;
                 }
             };
@@ -52,7 +52,7 @@ impl Repeats {
         answer
     }
 
-    fn lock(&self) -> MutexGuard<'_, BTreeMap<Name, Arc<Settled>>> {
+    fn lock(&self) -> MutexGuard<'_, BTreeMap<Name, Option<Arc<Settled>>>> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
@@ -66,7 +66,7 @@ struct First<'a> {
 
 impl Drop for First<'_> {
     fn drop(&mut self) {
-        if let Some(waiting) = self.repeats.lock().remove(&self.name) {
+        if let Some(Some(waiting)) = self.repeats.lock().remove(&self.name) {
             // No other call sets it.
             let _ = waiting.set(self.settled.take());
         }

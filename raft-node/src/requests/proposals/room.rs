@@ -159,7 +159,7 @@ impl Turn<'_> {
 }
 
 /// Minimum size in bytes of a write that waits for its turn.
-const LARGE_SIZE_MIN: usize = 16 << 10;
+pub(super) const LARGE_SIZE_MIN: usize = 16 << 10;
 /// Maximum total size in bytes of large writes in the log. The log keeps as many bytes in memory for the
 /// followers.
 const LOG_SIZE_MAX: usize = 4 << 20;

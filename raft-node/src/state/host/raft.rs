@@ -17,7 +17,7 @@ use crate::command::Reply;
 use crate::machine::StateMachine;
 use crate::snapshot::{SnapshotFile, breathe, meta_of, on_thread};
 use crate::state::head::StateHead;
-use crate::types::{LogId, SnapshotMeta, StoredMembership, TypeConfig};
+use crate::types::{LogId, SnapshotMeta, StoredMembership, TypeConfig, command_size};
 
 impl<S: StateMachine> RaftStateMachine<TypeConfig> for Host<S> {
     type SnapshotData = SnapshotSource;
@@ -41,7 +41,7 @@ impl<S: StateMachine> RaftStateMachine<TypeConfig> for Host<S> {
             while batch.len() < ROUND_ENTRIES_MAX && size < BATCH_SIZE_FULL {
                 let Some(next) = entries.next().await else { break };
                 let (entry, responder) = next?;
-                size += size_of_entry(&entry);
+                size += command_size(&entry);
                 batch.push_back(entry);
                 responders.push_back(responder);
             }
@@ -104,13 +104,6 @@ impl<S: StateMachine> Host<S> {
             breathe().await;
         }
         Ok(())
-    }
-}
-
-fn size_of_entry(entry: &EntryOf<TypeConfig>) -> usize {
-    match &entry.payload {
-        openraft::EntryPayload::Normal(proposal) => proposal.0.len(),
-        _ => 0,
     }
 }
 

@@ -388,8 +388,7 @@ fn one_life(disk: &SimDisk, random: &mut SeededRandom, promised: Promised, seed:
             *shared.lock().unwrap() = state.clone();
         }
     });
-    let (observer, lifetime) =
-        (world.observer(), std::time::Duration::from_micros(random.between(100, 30_000)));
+    let (observer, lifetime) = (world.observer(), Duration::from_micros(random.between(100, 30_000)));
     world.run(async move { observer.sleep(lifetime).await });
     world.crash(1);
     kept.lock().unwrap().clone()
