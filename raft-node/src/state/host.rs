@@ -67,7 +67,7 @@ pub struct HostConfig {
     /// versioned rows, which then need not be read from the disk. Default: 256 MiB.
     pub snapshot_undo_bytes_max: usize,
     /// Approximate size in bytes of the changed rows at which they are written to the disk; 0 writes after
-    /// each round. Until then, they exist in memory and in the log. Default: 256 KiB.
+    /// each round. Until then, they exist in memory and in the log. Default: 1 MiB.
     pub unsaved_size_max: usize,
     /// Reads all rows at the start and compares them with the state hash. Otherwise, a damaged row is
     /// detected only when it is read. Default: false, since it takes as long as reading the whole state.
@@ -83,7 +83,7 @@ impl HostConfig {
 
 impl Default for HostConfig {
     fn default() -> Self {
-        Self { snapshot_undo_bytes_max: 256 * 1024 * 1024, unsaved_size_max: 256 * 1024, verify: false }
+        Self { snapshot_undo_bytes_max: 256 * 1024 * 1024, unsaved_size_max: 1024 * 1024, verify: false }
     }
 }
 

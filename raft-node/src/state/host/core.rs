@@ -21,8 +21,8 @@ use super::marks::{Mark, Marks};
 use super::overlay::{Changes, MergedChange, Overlay};
 use super::round::scan;
 use super::row::{
-    CLASS_HEAD, CLASS_SESSION, CLASS_USER, CLASS_VERSION, CLASS_VERSION_VALUE, Items, Origin, Row,
-    TREE_PREFIX, Tree, damaged, head_item, successor, user_key,
+    CLASS_HEAD, CLASS_SESSION, CLASS_USER, CLASS_VERSION, CLASS_VERSION_VALUE, Origin, Row, TREE_PREFIX,
+    Tree, damaged, head_item, successor, user_key,
 };
 use super::versioned_rows::read_version;
 use super::versions::{CopyOf, Loader, VersionChanges, VersionRow, Versions};
@@ -135,7 +135,7 @@ impl View {
     fn row_value(&self, key: &Bytes) -> io::Result<Option<Bytes>> {
         match self.overlay.get(key) {
             Some(change) => Ok(change.value()),
-            None => self.tree.get(key)?.map(|item| self.tree.item_value(key, &item)).transpose(),
+            None => self.tree.get(key)?.map(|item| self.tree.item_value(key, item)).transpose(),
         }
     }
 }
@@ -368,19 +368,15 @@ impl Core {
             return Err(io::Error::other("an entry could not be applied"));
         }
         writer.tree.pack(writer.head.level());
-        let sessions = writer.session_items();
+        let sessions = writer.session_rows();
         {
             let (mut cuts, view) = (locked(&self.cuts), self.view());
-            let keys = view.overlay.changes().keys().chain(sessions.iter().map(|(key, _)| key));
-            cuts.save(keys, self.config.snapshot_undo_bytes_max)?;
-        }
-        let mut items = self.view().overlay.items();
-        items.extend(sessions);
-        items.push(head_item(&writer.head)?);
-        if plant::APPLIED_AGAIN_AFTER_CRASH.is_planted() {
-            items.drain(..).try_for_each(|item| writer.tree.write(&vec![item]))?;
-        } else {
-            writer.tree.write(&items)?;
+            let rows = view.overlay.rows().chain(sessions.iter().map(|(key, row)| (key, row.as_ref())));
+            cuts.save(rows.clone().map(|(key, _)| key), self.config.snapshot_undo_bytes_max)?;
+            drop(cuts);
+            let mut items = view.overlay.pieces();
+            items.push(head_item(&writer.head)?);
+            writer.tree.write(&items, rows)?;
         }
         writer.sessions.set_saved(writer.head.revision());
         self.saved.store(entry_count(&writer.head), Ordering::Relaxed);
@@ -470,7 +466,7 @@ impl Core {
         let SessionsSummary { sessions, records, .. } = view.sessions;
         let (mut count, mut sum) = ((sessions + records) as u64, writer.sessions.hash());
         for (key, change) in view.overlay.changes() {
-            if let Some((row, _)) = &change.after {
+            if let Some(row) = &change.after {
                 sum = sum.wrapping_add(row.hash(key));
                 count += 1;
             }
@@ -482,8 +478,8 @@ impl Core {
                 let Some((last, _)) = rows.last() else { break };
                 from = successor(last);
                 for (key, item) in rows.into_iter().filter(|(key, _)| view.overlay.get(key).is_none()) {
-                    let row = Row::decode(&key, &item)?;
-                    if row != Row::of(row.origin, &writer.tree.value(&key, &row)?) {
+                    let row = Row::decode(&key, item)?;
+                    if row != Row::of(&key, row.origin(), &writer.tree.value(&key, &row)?) {
                         return Err(damaged(&key, "its value is not the one that it names"));
                     }
                     sum = sum.wrapping_add(row.hash(&key));
@@ -760,10 +756,8 @@ async fn load_rows(
     let (mut sessions, mut versions) = (Sessions::default(), Loader::new(oldest, values_size_max));
     let (mut rows, mut rows_hash): (u64, u128) = (0, 0);
     while let Some(row) = reader.next_row()? {
-        let stored = Row::of(Origin { index: row.index, n: row.n }, &row.value);
-        let mut items: Items = stored.piece_items(&row.value).collect();
-        items.push((row.key.clone(), Some(stored.encode(&row.key))));
-        tree.write(&items)?;
+        let stored = Row::of(&row.key, Origin { index: row.index, n: row.n }, &row.value);
+        tree.write(&stored.piece_items(&row.value).collect(), [(&row.key, Some(&stored))])?;
         if row.key[0] == CLASS_SESSION {
             sessions.load_row(&row.key[1..], &row.value).map_err(|what| damaged(&row.key, what))?;
         } else {

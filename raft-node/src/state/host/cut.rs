@@ -8,7 +8,7 @@ use std::io;
 
 use bytes::Bytes;
 
-use super::row::{CLASS_HEAD, CLASS_USER, CLASS_VERSION, CLASS_VERSION_VALUE, Row, Tree, successor};
+use super::row::{CLASS_HEAD, CLASS_USER, CLASS_VERSION, CLASS_VERSION_VALUE, Origin, Row, Tree, successor};
 use crate::snapshot::SnapshotRow;
 
 /// All cuts that are being read.
@@ -74,7 +74,7 @@ impl Cuts {
                 if *key < cut.cursor || cut.undo.contains_key(key) {
                     continue;
                 }
-                let row = cut.tree.get(key)?.map(|item| whole(&cut.tree, key.clone(), &item)).transpose()?;
+                let row = cut.tree.get(key)?.map(|item| whole(&cut.tree, key.clone(), item)).transpose()?;
                 cut.undo_size += undo_size(key, row.as_ref());
                 cut.undo.insert(key.clone(), row);
             }
@@ -105,7 +105,7 @@ impl Cuts {
             if cut.undo.first_key_value().is_some_and(|(saved, _)| *saved == key) {
                 rows.extend(cut.pop_saved());
             } else {
-                rows.push(whole(&cut.tree, key.clone(), &item)?);
+                rows.push(whole(&cut.tree, key.clone(), item)?);
             }
             cut.cursor = successor(&key);
             size += rows.last().map_or(0, SnapshotRow::size);
@@ -143,10 +143,10 @@ impl Cut {
 }
 
 /// Returns a row with its value.
-fn whole(tree: &Tree, key: Bytes, item: &Bytes) -> io::Result<SnapshotRow> {
+fn whole(tree: &Tree, key: Bytes, item: Bytes) -> io::Result<SnapshotRow> {
     let row = Row::decode(&key, item)?;
-    let value = tree.value(&key, &row)?;
-    Ok(SnapshotRow { key, index: row.origin.index, n: row.origin.n, value })
+    let (value, Origin { index, n }) = (tree.value(&key, &row)?, row.origin());
+    Ok(SnapshotRow { key, index, n, value })
 }
 
 /// Returns the approximate memory use of a copied row, in bytes.

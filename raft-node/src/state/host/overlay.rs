@@ -10,19 +10,15 @@ use std::collections::btree_map::Entry;
 
 use bytes::Bytes;
 
-use super::row::{CLASS_USER, Items, PieceSet, Row, VALUE_PIECE_SIZE};
+use super::row::{CLASS_USER, Items, PieceSet, Row};
 use crate::machine::Memo;
 
 /// All changes since the last save, by key in the tree.
-///
-/// The sizes are the sums over `changes`. `Overlay::check` states it.
 #[derive(Default)]
 pub(super) struct Overlay {
     changes: BTreeMap<Bytes, MergedChange>,
-    /// Approximate size in bytes of the items that a save writes, without pieces of values.
-    item_size: usize,
-    /// Size in bytes of the values in memory.
-    value_size: usize,
+    /// Approximate size in bytes of the changes.
+    size: usize,
     /// Number of entries whose changes are included.
     entry_count: usize,
     /// Values that are derived from the plain rows, with these changes.
@@ -38,21 +34,26 @@ pub(super) struct MergedChange {
     pub(super) is_stored: bool,
     /// Pieces that the item in the tree refers to.
     pub(super) stored_pieces: Option<PieceSet>,
-    /// Current row and its value; `None` if it was removed.
-    pub(super) after: Option<(Row, Bytes)>,
+    /// Current row; `None` if it was removed.
+    pub(super) after: Option<Row>,
+    /// Its value if that is stored in pieces, and else empty.
+    pub(super) large: Bytes,
 }
 
 impl MergedChange {
-    /// Returns the current value of the row.
-    pub(super) fn value(&self) -> Option<Bytes> {
-        self.after.as_ref().map(|(_, value)| value.clone())
+    /// Creates a change of a row that has no pieces, before or after.
+    pub(super) fn small(is_stored: bool, after: Option<Row>) -> Self {
+        Self { is_stored, stored_pieces: None, after, large: Bytes::new() }
     }
 
-    /// Returns the approximate size in bytes of the item that a save writes, and the size of the value in
-    /// memory.
-    fn sizes(&self, key: &Bytes) -> (usize, usize) {
-        let value_size = self.after.as_ref().map_or(0, |(_, value)| value.len());
-        (key.len() + value_size.min(VALUE_PIECE_SIZE) + ROW_OVERHEAD, value_size)
+    /// Returns the current value of the row.
+    pub(super) fn value(&self) -> Option<Bytes> {
+        self.after.as_ref().map(|row| row.value().unwrap_or_else(|| self.large.clone()))
+    }
+
+    /// Returns the approximate size in bytes.
+    fn size(&self, key: &Bytes) -> usize {
+        key.len() + self.after.as_ref().map_or(0, |row| row.item().len()) + self.large.len() + ROW_OVERHEAD
     }
 }
 
@@ -77,15 +78,11 @@ impl Overlay {
         for (key, mut change) in round {
             let place = self.changes.entry(key);
             if let Entry::Occupied(known) = &place {
-                let (item_size, value_size) = known.get().sizes(known.key());
-                self.item_size -= item_size;
-                self.value_size -= value_size;
+                self.size -= known.get().size(known.key());
                 (change.is_stored, change.stored_pieces) = (known.get().is_stored, known.get().stored_pieces);
             }
             if change.is_stored || change.after.is_some() {
-                let (item_size, value_size) = change.sizes(place.key());
-                self.item_size += item_size;
-                self.value_size += value_size;
+                self.size += change.size(place.key());
                 place.insert_entry(change);
             } else if let Entry::Occupied(known) = place {
                 known.remove();
@@ -93,12 +90,9 @@ impl Overlay {
         }
     }
 
-    /// Returns whether a save is due. `size_max` is the limit for the size of the items.
+    /// Returns whether a save is due. `size_max` is the limit for the size of the changes.
     pub(super) fn is_full(&self, size_max: usize) -> bool {
-        self.entry_count > 0
-            && (self.item_size >= size_max
-                || self.value_size >= VALUE_SIZE_FULL
-                || self.entry_count >= ENTRY_COUNT_FULL)
+        self.entry_count > 0 && (self.size >= size_max || self.entry_count >= ENTRY_COUNT_FULL)
     }
 
     /// Returns whether no entry was applied since the last save.
@@ -106,31 +100,26 @@ impl Overlay {
         self.entry_count == 0
     }
 
-    /// Returns the items that a save writes.
-    pub(super) fn items(&self) -> Items {
-        self.check();
-        let mut items = Items::with_capacity(self.changes.len() + 1);
-        for (key, MergedChange { stored_pieces, after, .. }) in &self.changes {
+    /// Returns the pieces that a save writes and removes.
+    pub(super) fn pieces(&self) -> Items {
+        debug_assert_eq!(self.size, self.changes.iter().map(|(key, change)| change.size(key)).sum::<usize>());
+        let mut items = Items::new();
+        for MergedChange { stored_pieces, after, large, .. } in self.changes.values() {
             items.extend(stored_pieces.iter().flat_map(PieceSet::keys).map(|key| (key, None)));
-            if let Some((row, value)) = after {
-                items.extend(row.piece_items(value));
+            if let Some(row) = after.as_ref().filter(|_| !large.is_empty()) {
+                items.extend(row.piece_items(large));
             }
-            items.push((key.clone(), after.as_ref().map(|(row, _)| row.encode(key))));
         }
         items
     }
 
-    /// Checks the sizes, which decide when a save is due.
-    fn check(&self) {
-        let sizes = || self.changes.iter().map(|(key, change)| change.sizes(key));
-        debug_assert_eq!(self.item_size, sizes().map(|(item, _)| item).sum::<usize>());
-        debug_assert_eq!(self.value_size, sizes().map(|(_, value)| value).sum::<usize>());
+    /// Returns the rows that a save writes and removes.
+    pub(super) fn rows(&self) -> impl Iterator<Item = (&Bytes, Option<&Row>)> + Clone {
+        self.changes.iter().map(|(key, change)| (key, change.after.as_ref()))
     }
 }
 
-/// Size in bytes of the values in memory at which a round ends and a save is due.
-pub(super) const VALUE_SIZE_FULL: usize = 4 * 1024 * 1024;
 /// Memory use of a row besides its key and value, in bytes.
 pub(super) const ROW_OVERHEAD: usize = 32;
 /// Number of entries after which a save is due. It limits the entries that are applied again after a start.
-const ENTRY_COUNT_FULL: usize = 4_096;
+const ENTRY_COUNT_FULL: usize = 1_024;

@@ -8,7 +8,7 @@ use bytes::Bytes;
 
 use super::chain::Kept;
 use super::history::RowChange;
-use super::overlay::{Changes, MergedChange, Overlay, ROW_OVERHEAD, VALUE_SIZE_FULL};
+use super::overlay::{Changes, MergedChange, Overlay, ROW_OVERHEAD};
 use super::row::{CLASS_USER, Origin, Row, Tree, VALUE_PIECE_SIZE, user_key};
 use super::versions::{
     RoundVersions, VersionChanges, Versions, may_be_apart, version_key, version_value_key,
@@ -32,10 +32,8 @@ pub(super) struct Round<'a> {
     pub(super) row_changes: Vec<RowChange>,
     /// Last row that was read from the tree. A command that reads a row often writes it next.
     last_read: RefCell<Option<(Bytes, Option<Bytes>)>>,
-    /// Approximate size in bytes of the changed items, without pieces of values.
-    item_size: usize,
-    /// Size in bytes of the values in memory.
-    value_size: usize,
+    /// Approximate size in bytes of the changes.
+    size: usize,
 }
 
 struct ChangedRow {
@@ -55,8 +53,7 @@ impl<'a> Round<'a> {
             version_hash: 0,
             row_changes: Vec::new(),
             last_read: RefCell::default(),
-            item_size: 0,
-            value_size: 0,
+            size: 0,
         }
     }
 
@@ -70,7 +67,7 @@ impl<'a> Round<'a> {
 
     /// Returns whether the round must end here.
     pub(super) fn is_full(&self) -> bool {
-        self.item_size >= ITEM_SIZE_FULL || self.value_size >= VALUE_SIZE_FULL
+        self.size >= SIZE_FULL
     }
 
     /// Sets or removes a row by its key in the tree.
@@ -89,13 +86,11 @@ impl<'a> Round<'a> {
     }
 
     /// Adds the row of a version, which is not in the tree yet. Returns its hash.
-    pub(super) fn add_version(&mut self, key: Bytes, origin: Origin, value: Bytes) -> u128 {
-        self.count(&key, value.len());
-        let row = Row::of(origin, &value);
+    pub(super) fn add_version(&mut self, key: Bytes, row: Row) -> u128 {
+        self.count(&key, row.item().len());
         let hash = row.hash(&key);
         self.version_hash = self.version_hash.wrapping_add(hash);
-        let change = MergedChange { is_stored: false, stored_pieces: None, after: Some((row, value)) };
-        self.version_rows.push((key, change));
+        self.version_rows.push((key, MergedChange::small(false, Some(row))));
         hash
     }
 
@@ -109,7 +104,7 @@ impl<'a> Round<'a> {
         let Version { revision, size, .. } = kept.version;
         self.version_hash = self.version_hash.wrapping_sub(kept.hash);
         // If the row is only in the overlay, its change there takes precedence.
-        let change = MergedChange { is_stored: true, stored_pieces: None, after: None };
+        let change = MergedChange::small(true, None);
         let row_key = version_key(revision, key);
         self.count(&row_key, 0);
         self.version_rows.push((row_key, change));
@@ -117,8 +112,7 @@ impl<'a> Round<'a> {
     }
 
     fn count(&mut self, key: &Bytes, value_size: usize) {
-        self.item_size += key.len() + value_size.min(VALUE_PIECE_SIZE) + ROW_OVERHEAD;
-        self.value_size += value_size;
+        self.size += key.len() + value_size + ROW_OVERHEAD;
     }
 
     /// Returns the changes for the overlay, the difference in the sum of the row hashes, modulo 2^128, and
@@ -128,20 +122,18 @@ impl<'a> Round<'a> {
         changes.reserve(self.changes.len());
         let mut hash_change = self.version_hash;
         for (key, ChangedRow { stored, after }) in self.changes {
-            let before = match &stored {
-                Some(item) => item.as_ref().map(|item| Row::decode(&key, item)).transpose()?,
-                None => None,
-            };
+            let before = stored.flatten().map(|item| Row::decode(&key, item)).transpose()?;
             let known = self.overlay.get(&key).and_then(|change| change.after.as_ref());
-            if let Some(row) = known.map(|(row, _)| row).or(before.as_ref()) {
+            if let Some(row) = known.or(before.as_ref()) {
                 hash_change = hash_change.wrapping_sub(row.hash(&key));
             }
-            let after = after.map(|(origin, value)| (Row::of(origin, &value), value));
-            if let Some((row, _)) = &after {
+            let (after, value) = after.map(|(origin, value)| (Row::of(&key, origin, &value), value)).unzip();
+            if let Some(row) = &after {
                 hash_change = hash_change.wrapping_add(row.hash(&key));
             }
+            let large = value.filter(|value| value.len() > VALUE_PIECE_SIZE).unwrap_or_default();
             let stored_pieces = before.as_ref().and_then(Row::pieces);
-            changes.push((key, MergedChange { is_stored: before.is_some(), stored_pieces, after }));
+            changes.push((key, MergedChange { is_stored: before.is_some(), stored_pieces, after, large }));
         }
         Ok((changes, hash_change, self.versions.into_changes()))
     }
@@ -166,7 +158,7 @@ impl<'a> Round<'a> {
         if let Some(change) = self.overlay.get(key) {
             return Ok(change.value());
         }
-        self.stored(key)?.map(|item| self.tree.item_value(key, &item)).transpose()
+        self.stored(key)?.map(|item| self.tree.item_value(key, item)).transpose()
     }
 }
 
@@ -275,5 +267,5 @@ fn user_end(to: Option<&[u8]>) -> Bytes {
 
 /// Maximum size of a row value in bytes before [`LARGE_LEVEL`].
 const SMALL_ROW_VALUE_SIZE_MAX: usize = ROW_VALUE_SIZE_MAX - 1024 * 1024;
-/// Size in bytes of the changed items at which a round ends. The entry that reaches it is the last one.
-const ITEM_SIZE_FULL: usize = 256 * 1024;
+/// Size in bytes of the changes at which a round ends. The entry that reaches it is the last one.
+const SIZE_FULL: usize = 1024 * 1024;

@@ -30,6 +30,7 @@ use bytes::{Buf, BufMut, Bytes, BytesMut};
 
 use crate::disk::{CutPoint, KEY_SIZE_MAX, LogSource, PIECE_SIZE_MAX, Store, StoreChange};
 use crate::machine::{ROW_KEY_SIZE_MAX, ROW_VALUE_SIZE_MAX, RowVisitor};
+use crate::plant;
 use crate::state::hash::{self, Hasher};
 use crate::state::head::{LARGE_LEVEL, LEVEL, PACKED_LEVEL, StateHead};
 
@@ -64,6 +65,8 @@ const BATCH_ROWS_FIRST: usize = 8;
 const BATCH_ROWS: usize = 128;
 /// Size of the fields before the value in a row item: version, kind, checksum, log index and n.
 const HEADER_SIZE: usize = 1 + 1 + 4 + 8 + 4;
+/// Position of the log index in a row item.
+const ORIGIN_AT: usize = 1 + 1 + 4;
 /// Size of the fields after the header if the value is stored in pieces: length and hash.
 const PIECES_HEAD_SIZE: usize = 4 + 16;
 
@@ -81,12 +84,9 @@ pub(super) fn head_item(head: &StateHead) -> io::Result<(Bytes, Option<Bytes>)> 
     Ok((Bytes::from_static(&[CLASS_HEAD]), Some(item.freeze())))
 }
 
-/// Decoded row item.
+/// Valid item of a row. It is encoded once, when the row is set.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Row {
-    pub(super) origin: Origin,
-    pub(super) content: Content,
-}
+pub(super) struct Row(Bytes);
 
 /// Write that created a row: the n-th change of a log entry.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -95,100 +95,71 @@ pub(super) struct Origin {
     pub(super) n: u32,
 }
 
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) enum Content {
-    Inline(Bytes),
-    Pieces { length: u32, hash: u128 },
-}
-
 impl Row {
     /// Creates the row for a value, which is stored inline if it fits into an item. The pieces of a larger
     /// value must be written separately.
-    pub(super) fn of(origin: Origin, value: &Bytes) -> Self {
-        let content = if value.len() <= VALUE_PIECE_SIZE {
-            Content::Inline(value.clone())
-        } else {
-            // ROW_VALUE_SIZE_MAX was checked when the value was set.
-            Content::Pieces { length: value.len() as u32, hash: hash::hash(value) }
-        };
-        Self { origin, content }
+    pub(super) fn of(key: &[u8], origin: Origin, value: &[u8]) -> Self {
+        if value.len() <= VALUE_PIECE_SIZE {
+            return Self::inline(key, origin, [value, &[]]);
+        }
+        // ROW_VALUE_SIZE_MAX was checked when the value was set.
+        let (length, hash) = (value.len() as u32, hash::hash(value));
+        Self::new(key, KIND_PIECES, origin, [&length.to_be_bytes(), &hash.to_be_bytes()])
     }
 
-    pub(super) fn encode(&self, key: &[u8]) -> Bytes {
-        let content_size = match &self.content {
-            Content::Inline(value) => value.len(),
-            Content::Pieces { .. } => PIECES_HEAD_SIZE,
-        };
-        let mut item = BytesMut::with_capacity(HEADER_SIZE + content_size);
-        item.put_u8(VERSION);
-        item.put_u8(KIND_INLINE);
-        item.put_u32(0);
-        item.put_u64(self.origin.index);
-        item.put_u32(self.origin.n);
-        match &self.content {
-            Content::Inline(value) => item.put_slice(value),
-            Content::Pieces { length, hash } => {
-                item[1] = KIND_PIECES;
-                item.put_u32(*length);
-                item.put_u128(*hash);
-            }
-        }
+    /// Creates the row for a value of two parts, which fits into an item.
+    pub(super) fn inline(key: &[u8], origin: Origin, value: [&[u8]; 2]) -> Self {
+        Self::new(key, KIND_INLINE, origin, value)
+    }
+
+    fn new(key: &[u8], kind: u8, Origin { index, n }: Origin, [first, second]: [&[u8]; 2]) -> Self {
+        let mut item = [&[VERSION, kind, 0, 0, 0, 0], &index.to_be_bytes()[..], &n.to_be_bytes(), first, second].concat();
         let crc = item_crc(key, &item);
-        item[2..6].copy_from_slice(&crc.to_be_bytes());
-        item.freeze()
+        item[2..ORIGIN_AT].copy_from_slice(&crc.to_be_bytes());
+        Self(item.into())
     }
 
-    /// Decodes an item. If it is damaged, the error is `InvalidData` and names the key.
-    pub(super) fn decode(key: &[u8], item: &Bytes) -> io::Result<Self> {
-        let damaged = |what: &str| damaged(key, what);
-        if item.len() < HEADER_SIZE {
-            return Err(damaged("item too short"));
-        }
-        if item[0] != VERSION {
-            return Err(damaged("unknown version"));
-        }
-        let mut remaining = item.slice(2..);
-        if remaining.get_u32() != item_crc(key, item) {
-            return Err(damaged("checksum"));
-        }
-        let origin = Origin { index: remaining.get_u64(), n: remaining.get_u32() };
-        let content = match item[1] {
-            KIND_INLINE => Content::Inline(remaining),
-            KIND_PIECES if remaining.len() == PIECES_HEAD_SIZE => {
-                Content::Pieces { length: remaining.get_u32(), hash: remaining.get_u128() }
-            }
-            _ => return Err(damaged("unknown kind")),
+    /// Checks an item. If it is damaged, the error is `InvalidData` and names the key.
+    pub(super) fn decode(key: &[u8], item: Bytes) -> io::Result<Self> {
+        let what = match item[..] {
+            _ if item.len() < HEADER_SIZE => "item too short",
+            [version, ..] if version != VERSION => "unknown version",
+            _ if item[2..ORIGIN_AT] != item_crc(key, &item).to_be_bytes() => "checksum",
+            [_, KIND_INLINE, ..] => return Ok(Self(item)),
+            [_, KIND_PIECES, ..] if item.len() == HEADER_SIZE + PIECES_HEAD_SIZE => return Ok(Self(item)),
+            _ => "unknown kind",
         };
-        Ok(Self { origin, content })
+        Err(damaged(key, what))
+    }
+
+    pub(super) fn item(&self) -> &Bytes {
+        &self.0
+    }
+
+    pub(super) fn origin(&self) -> Origin {
+        let mut origin = &self.0[ORIGIN_AT..];
+        Origin { index: origin.get_u64(), n: origin.get_u32() }
+    }
+
+    /// Returns the value, unless it is stored in pieces.
+    pub(super) fn value(&self) -> Option<Bytes> {
+        (self.0[1] == KIND_INLINE).then(|| self.0.slice(HEADER_SIZE..))
     }
 
     /// Returns the hash of this row, which is added to the state hash.
     pub(super) fn hash(&self, key: &[u8]) -> u128 {
+        let (length, item) = ((key.len() as u64).to_be_bytes(), &self.0[..]);
         let mut hasher = Hasher::new();
-        hasher.write(&(key.len() as u64).to_be_bytes());
-        hasher.write(key);
-        hasher.write(&self.origin.index.to_be_bytes());
-        hasher.write(&self.origin.n.to_be_bytes());
-        match &self.content {
-            Content::Inline(value) => {
-                hasher.write(&[KIND_INLINE]);
-                hasher.write(value);
-            }
-            Content::Pieces { length, hash } => {
-                hasher.write(&[KIND_PIECES]);
-                hasher.write(&length.to_be_bytes());
-                hasher.write(&hash.to_be_bytes());
-            }
+        for part in [&length, key, &item[ORIGIN_AT..HEADER_SIZE], &item[1..2], &item[HEADER_SIZE..]] {
+            hasher.write(part);
         }
         hasher.finish()
     }
 
     /// Returns the pieces of the value, if it is stored in pieces.
     pub(super) fn pieces(&self) -> Option<PieceSet> {
-        match self.content {
-            Content::Inline(_) => None,
-            Content::Pieces { length, .. } => Some(PieceSet { origin: self.origin, length }),
-        }
+        let length = || (&self.0[HEADER_SIZE..]).get_u32();
+        (self.0[1] == KIND_PIECES).then(|| PieceSet { origin: self.origin(), length: length() })
     }
 
     /// Returns the pieces of `value` as items, if it is stored in pieces.
@@ -212,7 +183,7 @@ fn entry_of(key: &[u8], item: &[u8]) -> Option<LogSource> {
             let piece = u32::from_be_bytes(*key.last_chunk()?);
             Some(LogSource { index: number(&key[1..])?, piece: Some(piece) })
         }
-        &CLASS_VERSION | &CLASS_USER => Some(LogSource { index: number(item.get(6..)?)?, piece: None }),
+        &CLASS_VERSION | &CLASS_USER => Some(LogSource { index: number(item.get(ORIGIN_AT..)?)?, piece: None }),
         _ => None,
     }
 }
@@ -220,7 +191,7 @@ fn entry_of(key: &[u8], item: &[u8]) -> Option<LogSource> {
 /// Returns the checksum of a row item. It covers the key, the kind, and everything after the checksum.
 fn item_crc(key: &[u8], item: &[u8]) -> u32 {
     let crc = crc32c::crc32c_append(crc32c::crc32c(key), &item[1..2]);
-    crc32c::crc32c_append(crc, &item[6..])
+    crc32c::crc32c_append(crc, &item[ORIGIN_AT..])
 }
 
 /// Pieces of one large value.
@@ -317,18 +288,26 @@ impl Tree {
         self.store.get(self.name_of(key), key)
     }
 
-    /// Sets and removes items atomically.
-    pub(super) fn write(&self, items: &Items) -> io::Result<()> {
-        let mut changes = Vec::with_capacity(items.len());
-        for (key, item) in items {
-            let change =
-                item.as_ref().map_or(StoreChange::Remove(key), |item| StoreChange::Insert(key, item));
-            changes.push((self.name_of(key), change));
-        }
-        if items.iter().any(|(_, item)| item.is_some()) {
+    /// Sets and removes items atomically: `rows`, and then `items`.
+    pub(super) fn write<'a>(
+        &self,
+        items: &'a Items,
+        rows: impl IntoIterator<Item = (&'a Bytes, Option<&'a Row>)>,
+    ) -> io::Result<()> {
+        let rows = rows.into_iter().map(|(key, row)| (key, row.map(Row::item)));
+        let (changes, entries): (Vec<_>, Vec<_>) = rows
+            .chain(items.iter().map(|(key, item)| (key, item.as_ref())))
+            .map(|(key, item)| match item {
+                Some(item) => ((self.name_of(key), StoreChange::Insert(key, item)), entry_of(key, item)),
+                None => ((self.name_of(key), StoreChange::Remove(key)), None),
+            })
+            .unzip();
+        if changes.iter().any(|(_, change)| matches!(change, StoreChange::Insert(..))) {
             self.store.reach(CutPoint::Apply)?;
         }
-        let entries: Vec<_> = items.iter().map(|(key, item)| entry_of(key, item.as_ref()?)).collect();
+        if plant::APPLIED_AGAIN_AFTER_CRASH.is_planted() {
+            return changes.iter().try_for_each(|change| self.store.write(&[*change]));
+        }
         self.store.write_from_log(&changes, &entries)
     }
 
@@ -344,16 +323,11 @@ impl Tree {
 
     /// Returns the value of a row.
     pub(super) fn value(&self, key: &[u8], row: &Row) -> io::Result<Bytes> {
-        match &row.content {
-            Content::Inline(value) => Ok(value.clone()),
-            Content::Pieces { length, .. } => {
-                self.read_pieces(key, PieceSet { origin: row.origin, length: *length })
-            }
-        }
+        row.pieces().map_or_else(|| Ok(row.value().unwrap_or_default()), |set| self.read_pieces(key, set))
     }
 
     /// Returns the value of an item in this tree.
-    pub(super) fn item_value(&self, key: &[u8], item: &Bytes) -> io::Result<Bytes> {
+    pub(super) fn item_value(&self, key: &[u8], item: Bytes) -> io::Result<Bytes> {
         self.value(key, &Row::decode(key, item)?)
     }
 
@@ -408,7 +382,7 @@ impl Tree {
                     }
                 }
                 if over.peek().is_none_or(|(over_key, _)| **over_key != key) {
-                    let value = self.item_value(&key, &item)?;
+                    let value = self.item_value(&key, item)?;
                     if each(key, value)?.is_break() {
                         return Ok(());
                     }
@@ -457,27 +431,26 @@ mod tests {
         let key = b"\x00key";
         for value in [Bytes::from_static(b"value"), Bytes::new(), Bytes::from(vec![7; VALUE_PIECE_SIZE + 1])]
         {
-            let row = Row::of(Origin { index: 9, n: 3 }, &value);
-            let item = row.encode(key);
-            assert_eq!(Row::decode(key, &item).unwrap(), row);
-            assert!(Row::decode(b"\x00kez", &item).is_err(), "an item under another key");
+            let row = Row::of(key, Origin { index: 9, n: 3 }, &value);
+            let item = row.item();
+            assert_eq!(Row::decode(key, item.clone()).unwrap(), row);
+            assert!(Row::decode(b"\x00kez", item.clone()).is_err(), "an item under another key");
             for bit in 0..item.len() * 8 {
                 let mut broken = item.to_vec();
                 broken[bit / 8] ^= 1 << (bit % 8);
-                let error = Row::decode(key, &broken.into()).unwrap_err();
+                let error = Row::decode(key, broken.into()).unwrap_err();
                 assert_eq!(error.kind(), io::ErrorKind::InvalidData);
                 assert!(error.to_string().contains("\\x00key"), "{error}");
             }
             for length in 0..item.len() {
-                assert!(Row::decode(key, &item.slice(..length)).is_err());
+                assert!(Row::decode(key, item.slice(..length)).is_err());
             }
         }
     }
 
     #[test]
     fn a_row_item_is_pinned() {
-        let row = Row::of(Origin { index: 1, n: 2 }, &Bytes::from_static(b"v"));
-        let item = row.encode(b"k");
+        let Row(item) = Row::of(b"k", Origin { index: 1, n: 2 }, b"v");
         assert_eq!(&item[..2], [1, 0]);
         assert_eq!(&item[6..], b"\0\0\0\0\0\0\0\x01\0\0\0\x02v");
     }

@@ -56,8 +56,9 @@ impl MachineRows<'_, '_> {
         let (clock_ms, wall_ms) = (self.moment.clock_ms, if is_change { self.moment.wall_ms } else { 0 });
         let writer = if is_change { self.writer.clone() } else { Bytes::new() };
         let row = VersionRow { version, clock_ms, wall_ms, writer };
-        let row_value = row.encode(&value);
-        let hash = self.round.add_version(version_key(version.revision, key), self.origin, row_value);
+        let row_key = version_key(version.revision, key);
+        let encoded = row.encode(&row_key, self.origin, &value);
+        let hash = self.round.add_version(row_key, encoded);
         self.origin.n += 1;
         let value_key = || version_value_key(version.revision, key);
         let large = row.is_apart().then(|| value.clone());

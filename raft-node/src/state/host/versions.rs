@@ -16,12 +16,12 @@ use std::mem;
 use std::ops::{Bound, ControlFlow};
 use std::sync::Arc;
 
-use bytes::{Buf, BufMut, Bytes, BytesMut};
+use bytes::{Buf, Bytes};
 use smallvec::SmallVec;
 
 pub(super) use self::copy::CopyOf;
 use super::chain::{Chain, Kept, Record};
-use super::row::{CLASS_VERSION, CLASS_VERSION_VALUE, Row, VALUE_PIECE_SIZE, damaged};
+use super::row::{CLASS_VERSION, CLASS_VERSION_VALUE, Origin, Row, VALUE_PIECE_SIZE, damaged};
 use crate::disk::MapKey;
 use crate::machine::{HistoryLimits, Version, VersionVisitor, WRITER_SIZE_MAX};
 
@@ -79,22 +79,21 @@ impl VersionRow {
         VERSION_HEADER_SIZE + writer_size + self.version.size as usize > VALUE_PIECE_SIZE
     }
 
-    /// Encodes the row, with the value if it is not in a row of its own.
-    pub(super) fn encode(&self, value: &Bytes) -> Bytes {
+    /// Encodes the row with this `key` in the tree, with the value if it is not in a row of its own.
+    pub(super) fn encode(&self, key: &[u8], origin: Origin, value: &[u8]) -> Row {
         let Version { created, number, tag, size, .. } = self.version;
-        let (kind, inline) = if self.is_apart() { (KIND_APART, &[][..]) } else { (KIND_INLINE, &value[..]) };
-        let mut row = BytesMut::with_capacity(VERSION_HEADER_SIZE + 1 + self.writer.len() + inline.len());
-        row.put_u8(if self.writer.is_empty() { kind } else { kind + KINDS_WITH_WRITER });
+        let (kind, inline) = if self.is_apart() { (KIND_APART, &[][..]) } else { (KIND_INLINE, value) };
+        let mut head = SmallVec::<[u8; 128]>::new();
+        head.push(if self.writer.is_empty() { kind } else { kind + KINDS_WITH_WRITER });
         for number in [created, number, tag, self.clock_ms, self.wall_ms] {
-            row.put_u64(number);
+            head.extend_from_slice(&number.to_be_bytes());
         }
-        row.put_u32(size);
+        head.extend_from_slice(&size.to_be_bytes());
         if !self.writer.is_empty() {
-            row.put_u8(self.writer.len() as u8);
-            row.put_slice(&self.writer);
+            head.push(self.writer.len() as u8);
+            head.extend_from_slice(&self.writer);
         }
-        row.put_slice(inline);
-        row.freeze()
+        Row::inline(key, origin, [&head, inline])
     }
 
     /// Decodes the row with this `key` in the tree. Also returns the value, if it is not in a row of its own.
@@ -144,11 +143,7 @@ pub(super) fn version_value_key(revision: u64, key: &[u8]) -> Bytes {
 }
 
 fn tree_key(class: u8, revision: u64, key: &[u8]) -> Bytes {
-    let mut bytes = BytesMut::with_capacity(9 + key.len());
-    bytes.put_u8(class);
-    bytes.put_u64(revision);
-    bytes.put_slice(key);
-    bytes.freeze()
+    [&[class], &revision.to_be_bytes()[..], key].concat().into()
 }
 
 /// Returns the revision and the machine's key of a key in the tree.
@@ -220,6 +215,12 @@ impl Versions {
         revision: u64,
         each: &mut VersionVisitor<'_>,
     ) {
+        if to.and_then(|to| to.strip_prefix(from)) == Some(&[0]) {
+            // A search for one key takes half as long as one for both ends of a range.
+            let version = self.at(from, revision).map(|kept| kept.version).filter(|it| !it.is_removal());
+            let _ = version.map(|version| each(from, &version));
+            return;
+        }
         let mut rows = self.range(from, to, revision);
         loop {
             let batch: SmallVec<[_; ROWS_FETCHED]> = rows.by_ref().take(ROWS_FETCHED).collect();
@@ -398,7 +399,7 @@ impl Loader {
             if self.last.first().is_some_and(|(_, last)| last.revision != revision) {
                 self.end_revision();
             }
-            self.last.push((row.origin.n, ChangedRow { revision, key: key.clone(), clock_ms }));
+            self.last.push((row.origin().n, ChangedRow { revision, key: key.clone(), clock_ms }));
         }
         let versions = &mut self.versions;
         versions.count_removal(&key, &version);
@@ -701,7 +702,6 @@ const OLDER_MEMORY: usize = 100;
 
 #[cfg(test)]
 mod tests {
-    use super::super::row::Origin;
     use super::*;
 
     #[test]
@@ -712,7 +712,7 @@ mod tests {
             let version = Version { revision: 7, created: 5, number: 2, tag: 1, size };
             let row = VersionRow { version, clock_ms: 8, wall_ms: 9, writer: writer.into() };
             let value = Bytes::from(vec![1; size as usize]);
-            let encoded = row.encode(&value);
+            let encoded = row.encode(&key, Origin { index: 1, n: 0 }, &value).value().unwrap();
             let inline = if row.is_apart() { 0 } else { value.len() };
             assert_eq!(encoded.len(), VERSION_HEADER_SIZE + header + inline);
             assert_eq!(
@@ -737,9 +737,9 @@ mod tests {
         for (revision, key) in rows {
             let version = Version { revision, created: revision, number: 1, tag: 0, size: 100 };
             let row = VersionRow { version, clock_ms: 0, wall_ms: 0, writer: Bytes::new() };
-            let value = row.encode(&vec![revision as u8; 100].into());
-            let row = Row::of(Origin { index: revision, n: 0 }, &value);
-            loader.add(&version_key(revision, key), &value, &row).unwrap();
+            let key = version_key(revision, key);
+            let row = row.encode(&key, Origin { index: revision, n: 0 }, &[revision as u8; 100]);
+            loader.add(&key, &row.value().unwrap(), &row).unwrap();
         }
         let versions = loader.finish();
         let first_byte = |(revision, key)| versions.value(key, revision).map(|value| value[0]);

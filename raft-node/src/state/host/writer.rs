@@ -13,8 +13,8 @@ use super::marks::is_common_end;
 use super::overlay::{Changes, Overlay};
 use super::round::{MachineRows, Round};
 use super::row::{
-    CLASS_HEAD, CLASS_SESSION, CLASS_VERSION, CLASS_VERSION_VALUE, Items, Origin, Row, Tree, damaged,
-    head_item, successor,
+    CLASS_HEAD, CLASS_SESSION, CLASS_VERSION, CLASS_VERSION_VALUE, Origin, Row, Tree, damaged, head_item,
+    successor,
 };
 use super::versions::{CopyOf, Loader, VersionChanges, Versions};
 use crate::command::{Command, DETAIL_SIZE_MAX, Record, Reply, Verdict};
@@ -54,7 +54,7 @@ impl Writer {
 
     /// Completes a state whose rows were loaded into `tree`, by writing its head.
     pub(super) fn loaded(tree: Tree, head: StateHead, sessions: Sessions) -> io::Result<Self> {
-        tree.write(&vec![head_item(&head)?])?;
+        tree.write(&vec![head_item(&head)?], [])?;
         Ok(Self::new(tree, head, sessions))
     }
 
@@ -137,15 +137,15 @@ impl Writer {
         Ok(reply)
     }
 
-    /// Returns the items of the session rows that have changed since the last save.
-    pub(super) fn session_items(&mut self) -> Items {
+    /// Returns the session rows that have changed since the last save.
+    pub(super) fn session_rows(&mut self) -> Vec<(Bytes, Option<Row>)> {
         let changes = self.sessions.unsaved_rows().into_iter();
-        let item = |(key, value): (Bytes, Option<Bytes>)| {
+        let row = |(key, value): (Bytes, Option<Bytes>)| {
             let key: Bytes = [&[CLASS_SESSION], key.as_ref()].concat().into();
-            let item = value.map(|value| Row::of(SESSION_ORIGIN, &value).encode(&key));
-            (key, item)
+            let row = value.map(|value| Row::of(&key, SESSION_ORIGIN, &value));
+            (key, row)
         };
-        changes.map(item).collect()
+        changes.map(row).collect()
     }
 
     /// Removes about as many sessions as one command may. Returns whether there were any.
@@ -380,7 +380,7 @@ fn load_versions(
         let Some((last, _)) = found.last() else { return Ok(versions.finish()) };
         from = successor(last);
         for (key, item) in found {
-            let row = Row::decode(&key, &item)?;
+            let row = Row::decode(&key, item)?;
             let value = tree.value(&key, &row)?;
             versions.add(&key, &value, &row)?;
         }
@@ -396,7 +396,7 @@ fn load_sessions(tree: &Tree) -> io::Result<Sessions> {
         let Some((last, _)) = found.last() else { return Ok(sessions) };
         from = successor(last);
         for (key, item) in found {
-            let value = tree.value(&key, &Row::decode(&key, &item)?)?;
+            let value = tree.item_value(&key, item)?;
             sessions.load_row(&key[1..], &value).map_err(|what| damaged(&key, what))?;
         }
     }

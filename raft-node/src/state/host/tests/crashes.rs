@@ -63,7 +63,7 @@ fn what_was_not_saved_is_applied_again() {
     let (disk, sights) = boundaries(1, usize::MAX);
     assert!(!disk.content().trees.contains_key("sm.0"), "nothing was saved");
     check_reopened(&disk, &sights, "nothing saved");
-    let (disk, sights) = boundaries(1, 3 * VALUE_PIECE_SIZE);
+    let (disk, sights) = boundaries(1, 4 * VALUE_PIECE_SIZE);
     let host = open(disk.handle()).unwrap();
     let saved = host.applied().index();
     assert!(Some(5) < saved && saved < Some(21), "{saved:?}");

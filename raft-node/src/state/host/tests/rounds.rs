@@ -160,7 +160,7 @@ fn large_batches_are_cut_into_rounds_and_answered_in_order() {
     let host = open(TestDisk::default().handle()).unwrap();
     host.apply_all([open_session(1, 1)]).unwrap();
     let entries: Vec<Entry> = (2..302)
-        .map(|index| write(index, 1, index - 1, &format!("put k{} 4000 {}", index % 40, index % 251)))
+        .map(|index| write(index, 1, index - 1, &format!("put k{} 16000 {}", index % 40, index % 251)))
         .collect();
     let mut batch: VecDeque<Entry> = entries.into_iter().collect();
     let first = host.core.apply_round(&Script, &mut batch).unwrap();
