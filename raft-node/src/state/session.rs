@@ -18,7 +18,7 @@ use bytes::{BufMut, Bytes, BytesMut};
 
 use crate::command::{EXPIRE_ROWS_MAX, RESOLVES_AHEAD_MAX, Record, Reply, SEQUENCE_WINDOW, Verdict};
 use crate::plant;
-use crate::state::hash::Hasher;
+use crate::state::hash::hash_all;
 
 pub(crate) mod lifetime;
 
@@ -342,14 +342,9 @@ impl Session {
 
     /// Returns the part of the state hash for the row of this session.
     fn hash(&self, id: u64) -> u128 {
-        let mut hasher = Hasher::new();
-        hasher.write(&id.to_be_bytes());
-        hasher.write(&self.nonce.to_be_bytes());
-        hasher.write(&self.floor.to_be_bytes());
-        hasher.write(&self.last_use_ms.to_be_bytes());
+        let [id, floor, last_use] = [id, self.floor, self.last_use_ms].map(u64::to_be_bytes);
         // No hashed record ends with this byte.
-        hasher.write(&[2]);
-        hasher.finish()
+        hash_all([&id, &self.nonce.to_be_bytes(), &floor, &last_use, &[2]])
     }
 
     fn to_row(&self) -> Bytes {
@@ -390,13 +385,14 @@ impl RowName {
 impl Record {
     /// Returns the part of the state hash for the row of this record.
     fn hash(&self, session: u64, sequence: u64) -> u128 {
-        let mut hasher = Hasher::new();
-        hasher.write(&session.to_be_bytes());
-        hasher.write(&sequence.to_be_bytes());
-        hasher.write(&self.revision.to_be_bytes());
-        hasher.write(&self.detail);
-        hasher.write(&[u8::from(self.verdict == Verdict::Applied)]);
-        hasher.finish()
+        let [session, sequence, revision] = [session, sequence, self.revision].map(u64::to_be_bytes);
+        hash_all([
+            &session,
+            &sequence,
+            &revision,
+            &self.detail,
+            &[u8::from(self.verdict == Verdict::Applied)],
+        ])
     }
 }
 

@@ -31,7 +31,7 @@ use bytes::{Buf, BufMut, Bytes, BytesMut};
 use crate::disk::{CutPoint, KEY_SIZE_MAX, LogSource, PIECE_SIZE_MAX, Store, StoreChange};
 use crate::machine::{ROW_KEY_SIZE_MAX, ROW_VALUE_SIZE_MAX, RowVisitor};
 use crate::plant;
-use crate::state::hash::{self, Hasher};
+use crate::state::hash;
 use crate::state::head::{LARGE_LEVEL, LEVEL, PACKED_LEVEL, StateHead};
 
 /// Rows of the state machine.
@@ -113,7 +113,9 @@ impl Row {
     }
 
     fn new(key: &[u8], kind: u8, Origin { index, n }: Origin, [first, second]: [&[u8]; 2]) -> Self {
-        let mut item = [&[VERSION, kind, 0, 0, 0, 0], &index.to_be_bytes()[..], &n.to_be_bytes(), first, second].concat();
+        let mut item =
+            [&[VERSION, kind, 0, 0, 0, 0], &index.to_be_bytes()[..], &n.to_be_bytes(), first, second]
+                .concat();
         let crc = item_crc(key, &item);
         item[2..ORIGIN_AT].copy_from_slice(&crc.to_be_bytes());
         Self(item.into())
@@ -149,11 +151,7 @@ impl Row {
     /// Returns the hash of this row, which is added to the state hash.
     pub(super) fn hash(&self, key: &[u8]) -> u128 {
         let (length, item) = ((key.len() as u64).to_be_bytes(), &self.0[..]);
-        let mut hasher = Hasher::new();
-        for part in [&length, key, &item[ORIGIN_AT..HEADER_SIZE], &item[1..2], &item[HEADER_SIZE..]] {
-            hasher.write(part);
-        }
-        hasher.finish()
+        hash::hash_all([&length, key, &item[ORIGIN_AT..HEADER_SIZE], &item[1..2], &item[HEADER_SIZE..]])
     }
 
     /// Returns the pieces of the value, if it is stored in pieces.
@@ -183,7 +181,9 @@ fn entry_of(key: &[u8], item: &[u8]) -> Option<LogSource> {
             let piece = u32::from_be_bytes(*key.last_chunk()?);
             Some(LogSource { index: number(&key[1..])?, piece: Some(piece) })
         }
-        &CLASS_VERSION | &CLASS_USER => Some(LogSource { index: number(item.get(ORIGIN_AT..)?)?, piece: None }),
+        &CLASS_VERSION | &CLASS_USER => {
+            Some(LogSource { index: number(item.get(ORIGIN_AT..)?)?, piece: None })
+        }
         _ => None,
     }
 }
