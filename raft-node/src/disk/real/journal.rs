@@ -17,8 +17,8 @@
 //! from being read as a group.
 //!
 //! The files have their full size from the start and are reused. Once they have been written, a sync changes
-//! only their contents. The first write of a page also changes the file system, which makes a sync take two or
-//! three times as long. So a small group is written with zeros behind it, for the next ones.
+//! only their contents. The first write of a page also changes the file system, which makes a sync take
+//! longer. So a small group is written with zeros behind it, for the next ones.
 
 use std::collections::BTreeMap;
 use std::fs::File;

@@ -14,11 +14,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
-use std::num::TryFromIntError;
 
-use bytes::Bytes;
+use bytes::{BufMut, Bytes};
 
-use super::super::{MapKey, StoreChange, is_queue, take_range};
+use super::super::{LOG_TREE, MapKey, StoreChange, is_queue, take_range};
 use super::journal_files::{Extent, Extents, Position, Reader};
 use super::ranges::Ranges;
 use super::usage::row_size;
@@ -37,23 +36,33 @@ const PROBE_SIZE: usize = 16;
 pub(super) type MovedValues = BTreeMap<(u32, u32), Extents>;
 
 impl StoreChange<'_> {
-    /// Appends the encoded change of `tree` to `buffer`. The name of a tree has at most 255 bytes, a key at
-    /// most 64 KiB - 1. Returns the index in `buffer` at which the value begins, if there is one.
-    pub(super) fn encode(&self, tree: &str, buffer: &mut Vec<u8>) -> io::Result<usize> {
+    /// Checks that the change can be encoded: the name of a tree has at most 255 bytes, a key at most 64 KiB - 1.
+    pub(super) fn check(&self, tree: &str) -> io::Result<()> {
+        let key_size = match *self {
+            Self::Insert(key, _) | Self::Remove(key) => key.len(),
+            Self::RemoveRange(from, to) => from.len().max(to.map_or(0, <[u8]>::len)),
+        };
+        if tree.len() > u8::MAX.into() || key_size > u16::MAX.into() {
+            return Err(io::Error::new(
+                io::ErrorKind::InvalidInput,
+                "the name of a tree or an item is too long",
+            ));
+        }
+        Ok(())
+    }
+
+    /// Appends the encoded change of `tree`, which was checked, to `buffer`. Returns the index in `buffer` at which
+    /// the value begins, if there is one.
+    pub(super) fn encode(&self, tree: &str, buffer: &mut Vec<u8>) -> usize {
         match *self {
-            Self::Insert(key, value) => {
-                put_head(INSERT, tree, key, buffer)?;
-                buffer.extend(u32::try_from(value.len()).map_err(too_long)?.to_be_bytes());
-                buffer.extend(value);
-                return Ok(buffer.len() - value.len());
-            }
-            Self::Remove(key) => put_head(REMOVE, tree, key, buffer)?,
+            Self::Insert(key, value) => return put_insert(INSERT, tree, key, value, buffer),
+            Self::Remove(key) => put_head(REMOVE, tree, key, buffer),
             Self::RemoveRange(from, to) => {
-                put_head(REMOVE_RANGE, tree, from, buffer)?;
-                put_key(to.unwrap_or_default(), buffer)?;
+                put_head(REMOVE_RANGE, tree, from, buffer);
+                put_key(to.unwrap_or_default(), buffer);
             }
         }
-        Ok(buffer.len())
+        buffer.len()
     }
 
     /// Decodes the next change from the front of `bytes`, which is the rest of `group`, and calls `apply` with
@@ -100,21 +109,24 @@ impl StoreChange<'_> {
     }
 }
 
+/// Appends an insertion with the bytes of its value. Returns the index at which they begin.
+fn put_insert(kind: u8, tree: &str, key: &[u8], value: &[u8], buffer: &mut Vec<u8>) -> usize {
+    put_head(kind, tree, key, buffer);
+    buffer.put_u32(value.len() as u32);
+    buffer.put_slice(value);
+    buffer.len() - value.len()
+}
+
 /// Appends kind, tree and first key of a change.
-fn put_head(kind: u8, tree: &str, key: &[u8], buffer: &mut Vec<u8>) -> io::Result<()> {
-    buffer.extend([kind, u8::try_from(tree.len()).map_err(too_long)?]);
-    buffer.extend(tree.as_bytes());
-    put_key(key, buffer)
+fn put_head(kind: u8, tree: &str, key: &[u8], buffer: &mut Vec<u8>) {
+    buffer.put_slice(&[kind, tree.len() as u8]);
+    buffer.put_slice(tree.as_bytes());
+    put_key(key, buffer);
 }
 
-fn put_key(key: &[u8], buffer: &mut Vec<u8>) -> io::Result<()> {
-    buffer.extend(u16::try_from(key.len()).map_err(too_long)?.to_be_bytes());
-    buffer.extend(key);
-    Ok(())
-}
-
-fn too_long(_: TryFromIntError) -> io::Error {
-    io::Error::new(io::ErrorKind::InvalidInput, "the name of a tree or an item is too long")
+fn put_key(key: &[u8], buffer: &mut Vec<u8>) {
+    buffer.put_u16(key.len() as u16);
+    buffer.put_slice(key);
 }
 
 /// Value of an item, and its places in the journal.
@@ -137,8 +149,7 @@ pub(super) struct Part {
 
 impl Value {
     fn new(bytes: &Bytes, position: Position) -> Self {
-        let place = u32::try_from(position.offset).ok().map(|offset| (position.file, offset));
-        Self { head: bytes.clone(), place, tail: Box::default() }
+        Self { head: bytes.clone(), place: place_of(position), tail: Box::default() }
     }
 
     /// Returns the whole value.
@@ -179,26 +190,16 @@ impl Value {
 
     /// Appends the change that sets `key` in `tree` to this value, which has a tail. The group in `buffer` begins
     /// at `begin` in the journal.
-    pub(super) fn encode_from_log(
-        &mut self,
-        tree: &str,
-        key: &[u8],
-        buffer: &mut Vec<u8>,
-        begin: Position,
-    ) -> io::Result<()> {
+    pub(super) fn encode_from_log(&mut self, tree: &str, key: &[u8], buffer: &mut Vec<u8>, begin: Position) {
         let other_file = self.tail.first().map(|part| part.extent.file).filter(|file| *file != begin.file);
         let kind = if other_file.is_some() { INSERT_FROM_LOG_IN_FILE } else { INSERT_FROM_LOG };
-        put_head(kind, tree, key, buffer)?;
-        buffer.extend(u32::try_from(self.head.len()).map_err(too_long)?.to_be_bytes());
-        self.place = Self::new(&self.head, begin.plus(buffer.len())).place;
-        buffer.extend_from_slice(&self.head);
-        buffer.push(u8::try_from(self.tail.len()).map_err(too_long)?);
+        self.place = place_of(begin.plus(put_insert(kind, tree, key, &self.head, buffer)));
+        buffer.put_u8(self.tail.len() as u8);
         buffer.extend(other_file.into_iter().flat_map(u32::to_be_bytes));
         for Part { extent: Extent { offset, length, .. }, .. } in &self.tail {
-            buffer.extend(offset.to_be_bytes());
-            buffer.extend(length.to_be_bytes());
+            buffer.put_u32(*offset);
+            buffer.put_u32(*length);
         }
-        Ok(())
     }
 
     /// Adds the parts at these places.
@@ -229,6 +230,11 @@ impl Value {
         let head = Extent { file, offset, length: self.head.len() as u32 };
         [head].into_iter().chain(self.tail.iter().map(|part| part.extent)).collect()
     }
+}
+
+/// Returns the file and the offset of a position, if a row can refer to it.
+fn place_of(Position { file, offset }: Position) -> Option<(u32, u32)> {
+    Some((file, offset.try_into().ok()?))
 }
 
 /// Returns the index in `entry` at which the end of `value` ends, if it seems to be there.
@@ -290,35 +296,34 @@ impl Tree {
 impl Memory {
     /// Applies one change of the tree `name`. `position` is that of its value in the journal.
     pub(super) fn apply(&mut self, name: &str, change: StoreChange<'_>, position: Position) {
-        // `entry` would copy the name each time.
-        if let Some(tree) = self.trees.get_mut(name) {
-            return tree.apply(change, position);
-        }
-        self.trees.entry(name.to_owned()).or_default().apply(change, position);
+        self.change(name, |tree| tree.apply(change, position));
     }
 
     /// Sets an item of the tree `name`.
     pub(super) fn insert(&mut self, name: &str, key: &[u8], value: Value) {
         self.files.extend(value.tail.iter().map(|part| part.extent.file));
-        if !self.trees.contains_key(name) {
-            self.trees.insert(name.to_owned(), Tree::default());
-        }
-        if let Some(tree) = self.trees.get_mut(name) {
-            tree.items.insert(key.into(), Some(value));
+        self.change(name, |tree| drop(tree.items.insert(key.into(), Some(value))));
+    }
+
+    fn change(&mut self, name: &str, change: impl FnOnce(&mut Tree)) {
+        // `entry` would copy the name each time.
+        match self.trees.get_mut(name) {
+            Some(tree) => change(tree),
+            None => change(self.trees.entry(name.to_owned()).or_default()),
         }
     }
 
     /// Carries the removals of single items over, unless they need more than `size_max` bytes in the journal:
     /// appends them to `group`, and returns them. A save of these changes then leaves them out.
-    pub(super) fn carry_removals(&mut self, size_max: usize, group: &mut Vec<u8>) -> io::Result<Self> {
+    pub(super) fn carry_removals(&mut self, size_max: usize, group: &mut Vec<u8>) -> Self {
         let (mut carried, begin) = (Self::default(), group.len());
         for (name, tree) in &self.trees {
             let mut removals = Vec::new();
             for (key, _) in tree.items.iter().filter(|(_, value)| value.is_none()) {
-                StoreChange::Remove(key).encode(name, group)?;
+                StoreChange::Remove(key).encode(name, group);
                 if group.len() - begin > size_max {
                     group.truncate(begin);
-                    return Ok(Self::default());
+                    return Self::default();
                 }
                 removals.push((key.clone(), None));
             }
@@ -330,7 +335,7 @@ impl Memory {
             }
         }
         self.trees.values_mut().for_each(|tree| tree.are_removals_carried = true);
-        Ok(carried)
+        carried
     }
 
     /// Returns the size in bytes of the items that stay in the database, which excludes queues.
@@ -338,6 +343,12 @@ impl Memory {
         let trees = self.trees.iter().filter(|(name, _)| !is_queue(name));
         let items = trees.flat_map(|(_, tree)| &tree.items);
         items.filter_map(|(key, value)| Some(row_size(key, value.as_ref()?.len()))).sum()
+    }
+
+    /// Returns the index of the last log entry.
+    pub(super) fn last_entry(&self) -> Option<u64> {
+        let (key, _) = self.trees.get(LOG_TREE)?.items.last_key_value()?;
+        key.first_chunk().copied().map(u64::from_be_bytes)
     }
 
     /// Returns the values of all items.

@@ -40,9 +40,9 @@ use super::table::Packing;
 /// Size in bytes at which a group is written immediately. Loading a snapshot, for example, calls sync only at
 /// its end.
 const GROUP_SIZE_MAX: usize = 8 * 1024 * 1024;
-/// Time after the start during which changes that the last process did not save stay in memory. After a power
-/// cut of all nodes, they elect a leader in this time, and need the processor and the disk for that.
-const UNSAVED_PAUSE: Duration = Duration::from_secs(2);
+/// Maximum time for which frozen changes wait for their save. After a power cut of all nodes, they elect a leader in
+/// this time, and need the processor and the disk for that.
+const FROZEN_TIME_MAX: Duration = Duration::from_secs(2);
 /// Number of filled files after which the removals that wait are saved.
 const REMOVALS_PERIOD: u32 = 4;
 /// Maximum memory in bytes that an unused group buffer keeps.
@@ -75,37 +75,38 @@ struct View {
     begin: Position,
     /// Values can refer to log entries, because programs that do not know this refuse the database.
     can_refer: bool,
+    /// Index of the newest log entry from which a value has come.
+    source: u64,
     /// Combined changes of the active journal file and the group.
     active: Memory,
     /// Combined changes of the other file, until the database has saved them.
     saving: Option<Arc<Memory>>,
 }
 
-/// State of the syncs. Changes that the database lacks are in one place besides the active file: `unsaved`,
-/// `frozen`, or the saver. [`Writer::check`] states it.
+/// State of the syncs. Changes that the database lacks are in one place besides the active file: `frozen`, or the
+/// saver.
 struct Writer {
     journal: Journal,
     mark: Mark,
     saver: Saver,
     /// Empty buffer for the next group.
     spare: Vec<u8>,
-    /// Changes that the last process did not save.
-    unsaved: Option<Unsaved>,
-    /// Frozen changes with the number of their last group. They are saved once the group with the removals that
-    /// were carried over is durable.
-    frozen: Option<(Arc<Memory>, u64)>,
+    frozen: Option<Frozen>,
     /// Size of a journal file in bytes.
     file_size: u64,
     /// Number of files that were filled.
     filled: u32,
 }
 
-/// Changes of the other journal file at the start of the process.
-struct Unsaved {
+/// Changes of the other journal file, whose save has not begun.
+struct Frozen {
     memory: Arc<Memory>,
     /// Number of their last group.
     number: u64,
-    /// Time from which on the next sync starts to save them. A full file starts it earlier.
+    /// Index of their last log entry. The state follows the log, and can refer only to entries in memory. So the save
+    /// waits until a value has come from a later one.
+    last_entry: u64,
+    /// Time from which on the save waits no longer. A full file ends the wait, too.
     due: Instant,
 }
 
@@ -156,15 +157,14 @@ impl JournaledStore {
         durable.map_err(|_| io::Error::other("the thread that syncs the journal panicked"))??;
         let unsaved = (unsaved_end > saved).then(|| Arc::new(unsaved));
         let (group, begin) = (vec![0; GROUP_HEAD_SIZE], journal.position_after(0));
-        let view = View { group, begin, can_refer: is_kept, active, saving: unsaved.clone() };
+        let view = View { group, begin, can_refer: is_kept, source: 0, active, saving: unsaved.clone() };
         let (is_save_due, counts_rows) = (AtomicBool::new(false), AtomicBool::new(false));
         let shared = Arc::new(Shared { database, view: RwLock::new(view), is_save_due, counts_rows });
         let saver = Saver::start(Arc::clone(&shared), saved)?;
-        let due = Instant::now() + UNSAVED_PAUSE;
-        let unsaved = unsaved.map(|memory| Unsaved { memory, number: unsaved_end, due });
+        let due = Instant::now() + FROZEN_TIME_MAX;
+        let frozen = unsaved.map(|memory| Frozen { memory, number: unsaved_end, last_entry: u64::MAX, due });
         let spare = vec![0; GROUP_HEAD_SIZE];
-        let (frozen, filled, file_size) = (None, 0, journal_size);
-        let writer = Writer { journal, mark, saver, spare, unsaved, frozen, file_size, filled };
+        let writer = Writer { journal, mark, saver, spare, frozen, file_size: journal_size, filled: 0 };
         Ok(Self(Arc::new(Inner { shared, writer: Mutex::new(writer) })))
     }
 }
@@ -184,18 +184,18 @@ impl Inner {
 impl Writer {
     fn sync(&mut self, shared: &Shared) -> io::Result<()> {
         // Other threads write until the group is taken, so this length only says how much is there at least.
-        let length = shared.read()?.group.len();
-        let is_save_due = self.frozen.is_none() && shared.is_save_due.swap(false, Ordering::Relaxed);
-        if length == GROUP_HEAD_SIZE && !is_save_due && self.frozen.is_none() {
-            // All earlier writes are durable: a sync in progress would hold the lock.
-            return Ok(());
-        }
+        let (length, source) = shared.read().map(|view| (view.group.len(), view.source))?;
+        let is_asked = shared.is_save_due.load(Ordering::Relaxed);
         // The other file is needed until the frozen changes are saved. Until then, this one may exceed its
         // size.
-        let fills = self.frozen.is_none() && (is_save_due || self.journal.is_filled_by(length));
-        let is_due = |unsaved: &mut Unsaved| fills || unsaved.due <= Instant::now();
-        if let Some(Unsaved { memory, number, .. }) = self.unsaved.take_if(is_due) {
-            self.save(memory, number)?;
+        let is_save_due =
+            is_asked && self.frozen.is_none() && shared.is_save_due.swap(false, Ordering::Relaxed);
+        let is_full = is_asked || self.journal.is_filled_by(length);
+        let fills = is_full && self.frozen.is_none();
+        let due = self.frozen.take_if(|it| is_full || it.last_entry < source || it.due <= Instant::now());
+        if length == GROUP_HEAD_SIZE && !is_asked && due.is_none() {
+            // All earlier writes are durable: a sync in progress would hold the lock.
+            return Ok(());
         }
         let mut can_refer = false;
         let next = if fills {
@@ -222,40 +222,33 @@ impl Writer {
             // Removed items take space until their removal is saved.
             let removals_wait = !is_save_due && !self.filled.is_multiple_of(REMOVALS_PERIOD);
             let carried_size_max = if removals_wait { self.file_size as usize / 2 } else { 0 };
-            (group, if fills { Some(view.freeze(carried_size_max)?) } else { None })
+            (group, if fills { Some(view.freeze(carried_size_max)) } else { None })
         };
         if is_written(&group) {
             self.journal.append(&mut group)?;
             self.mark.advance(self.journal.number())?;
         }
-        if let Some((frozen, number)) = self.frozen.take() {
-            self.save(frozen, number)?;
+        // The removals that were carried over are durable now.
+        if let Some(Frozen { memory, number, .. }) = due {
+            self.saver.save(Work {
+                memory,
+                number,
+                active: self.journal.active(),
+                file_size: self.file_size,
+            })?;
         }
-        if let Some((frozen, next)) = frozen.zip(next) {
-            self.frozen = Some((frozen, self.journal.number()));
+        if let Some((memory, next)) = frozen.zip(next) {
+            let last_entry = memory.last_entry().filter(|_| can_refer && !is_save_due);
+            let due = Instant::now() + last_entry.map_or(Duration::ZERO, |_| FROZEN_TIME_MAX);
+            let (number, last_entry) = (self.journal.number(), last_entry.unwrap_or_default());
+            self.frozen = Some(Frozen { memory, number, last_entry, due });
             self.journal.rotate(next, self.saver.saved, is_save_due)?;
         }
-        self.check();
         group.truncate(GROUP_HEAD_SIZE);
         group.shrink_to(BUFFER_SIZE_MAX);
         self.spare = group;
-        // The save waits until the removals that were carried over are durable, and the next sync may be far
-        // off.
-        if is_save_due { self.sync(shared) } else { Ok(()) }
-    }
-
-    /// Starts to save `memory`, which ends with group `number`.
-    fn save(&mut self, memory: Arc<Memory>, number: u64) -> io::Result<()> {
-        self.saver.save(Work { memory, number, active: self.journal.active(), file_size: self.file_size })
-    }
-
-    /// Checks that at most one file of the journal waits to be saved.
-    fn check(&self) {
-        let waiting = [self.unsaved.is_some(), self.frozen.is_some(), self.saver.saving.is_some()];
-        assert!(
-            waiting.into_iter().filter(|waits| *waits).count() <= 1,
-            "more than one file waits to be saved (unsaved, frozen, being saved: {waiting:?})"
-        );
+        // A save that was asked for takes up to three syncs, and the next one may be far off.
+        if is_asked { self.sync(shared) } else { Ok(()) }
     }
 }
 
@@ -384,24 +377,20 @@ impl Shared {
 impl View {
     /// Freezes all changes. Removals are carried over to the next group if they have at most `carried_size_max`
     /// bytes.
-    fn freeze(&mut self, carried_size_max: usize) -> io::Result<Arc<Memory>> {
+    fn freeze(&mut self, carried_size_max: usize) -> Arc<Memory> {
         assert!(self.saving.is_none(), "the changes before these are not saved yet");
-        let carried = self.active.carry_removals(carried_size_max, &mut self.group)?;
+        let carried = self.active.carry_removals(carried_size_max, &mut self.group);
         let frozen = Arc::new(mem::replace(&mut self.active, carried));
         self.saving = Some(Arc::clone(&frozen));
-        Ok(frozen)
+        frozen
     }
 
-    /// Appends a change to the group. The value may come from a log entry.
-    fn encode(
-        &mut self,
-        tree: &str,
-        change: &StoreChange<'_>,
-        entry: Option<LogSource>,
-    ) -> io::Result<Encoded> {
+    /// Adds a change to the group and to the memory. Its value may come from a log entry.
+    fn add(&mut self, tree: &str, change: StoreChange<'_>, entry: Option<LogSource>) {
         if let (StoreChange::Insert(key, value), Some(LogSource { index, piece })) = (change, entry)
             && self.can_refer
         {
+            self.source = self.source.max(index);
             let item = |tree, key: &[u8]| {
                 self.layers(tree).find_map(|layer| MapKey::find(&layer.items, key))?.1.as_ref()
             };
@@ -412,11 +401,12 @@ impl View {
                     .map(|piece| item(LOG_PIECES_TREE, &log_piece_key(index, piece?))),
             };
             if let Some(mut value) = Value::from_log(value, entries.into_iter().flatten()) {
-                value.encode_from_log(tree, key, &mut self.group, self.begin)?;
-                return Ok(Encoded::FromLog(value));
+                value.encode_from_log(tree, key, &mut self.group, self.begin);
+                return self.active.insert(tree, key, value);
             }
         }
-        Ok(Encoded::Whole(self.begin.plus(change.encode(tree, &mut self.group)?)))
+        let position = self.begin.plus(change.encode(tree, &mut self.group));
+        self.active.apply(tree, change, position);
     }
 
     /// Returns the size in bytes of the items that the database will get.
@@ -429,14 +419,6 @@ impl View {
         let memories = [Some(&self.active), self.saving.as_deref()];
         memories.map(|memory| memory.and_then(|memory| memory.trees.get(tree))).into_iter().flatten()
     }
-}
-
-/// Change in the group.
-enum Encoded {
-    /// The value is at this position, if there is one.
-    Whole(Position),
-    /// The end of this value is in a log entry.
-    FromLog(Value),
 }
 
 /// One layer of a tree, without the ranges that the layers above removed. Yields its items in ascending
@@ -507,29 +489,14 @@ impl Store for JournaledStore {
         changes: &[(&str, StoreChange<'_>)],
         entries: &[Option<LogSource>],
     ) -> io::Result<()> {
-        changes.iter().try_for_each(|(tree, change)| check_item(tree, change))?;
+        changes
+            .iter()
+            .try_for_each(|(tree, change)| check_item(tree, change).and_then(|()| change.check(tree)))?;
         self.0.shared.database.check()?;
         let mut view = self.0.shared.write()?;
-        let begin = view.group.len();
         // All changes are in one group, and a crash never splits a group.
-        let entries = entries.iter().copied().chain(iter::repeat(None));
-        let encoded =
-            changes.iter().zip(entries).map(|((tree, change), entry)| view.encode(tree, change, entry));
-        let encoded = match encoded.collect::<io::Result<Vec<Encoded>>>() {
-            Ok(encoded) => encoded,
-            Err(error) => {
-                view.group.truncate(begin);
-                return Err(error);
-            }
-        };
-        for ((tree, change), encoded) in changes.iter().zip(encoded) {
-            match (change, encoded) {
-                (StoreChange::Insert(key, _), Encoded::FromLog(value)) => {
-                    view.active.insert(tree, key, value)
-                }
-                (_, Encoded::FromLog(_)) => {}
-                (_, Encoded::Whole(position)) => view.active.apply(tree, *change, position),
-            }
+        for ((tree, change), entry) in changes.iter().zip(entries.iter().copied().chain(iter::repeat(None))) {
+            view.add(tree, *change, entry);
         }
         let is_full = view.group.len() >= GROUP_SIZE_MAX;
         drop(view);
@@ -725,13 +692,13 @@ mod tests {
         let saved = |store: &JournaledStore| store.0.shared.database.saved_record().unwrap().0;
         for number in 20..23 {
             let store = open(folder.path(), 64 << 10);
-            store.0.writer.lock().unwrap().unsaved.as_mut().unwrap().due += Duration::from_secs(3_600);
+            store.0.writer.lock().unwrap().frozen.as_mut().unwrap().due += Duration::from_secs(3_600);
             write(&store, number);
             assert_eq!(saved(&store), 0);
             assert_eq!(store.range("rows", &[], None, 100).unwrap().len(), usize::from(number) + 1);
         }
         let store = open(folder.path(), 64 << 10);
-        store.0.writer.lock().unwrap().unsaved.as_mut().unwrap().due = Instant::now();
+        store.0.writer.lock().unwrap().frozen.as_mut().unwrap().due = Instant::now();
         write(&store, 23);
         store.0.writer.lock().unwrap().saver.finish().unwrap();
         assert_eq!(saved(&store), 15);
@@ -900,6 +867,34 @@ mod tests {
             store.insert("rows", &[2], &[number; PIECE_SIZE_MAX]).unwrap();
             next_file(&store);
         }
+    }
+
+    /// A save that began with the full file would take the entries out of memory before their rows are written.
+    #[test]
+    fn a_full_file_is_saved_when_the_state_has_passed_its_entries() {
+        let folder = tempfile::tempdir().unwrap();
+        let store = open(folder.path(), 64 << 10);
+        store.keep_values("rows", 1);
+        store.insert("rows", &[0], b"value").unwrap();
+        store.reclaim();
+        store.0.sync_now().unwrap();
+        let value = Bytes::from(vec![7; PIECE_SIZE_MAX]);
+        // The third entry fills the file.
+        for index in 0..4u64 {
+            store.insert(LOG_TREE, &index.to_be_bytes(), &value).unwrap();
+            store.0.sync_now().unwrap();
+            store.0.writer.lock().unwrap().frozen.iter_mut().for_each(|it| it.due += FROZEN_TIME_MAX * 1_000);
+        }
+        let waits = [2, 3].map(|index| {
+            let source = Some(LogSource { index, piece: None });
+            store
+                .write_from_log(&[("rows", StoreChange::Insert(&[1, index as u8], &value))], &[source])
+                .unwrap();
+            assert!(store.0.shared.read().unwrap().group.len() < 100, "the value is written again");
+            store.0.sync_now().unwrap();
+            store.0.writer.lock().unwrap().frozen.is_some()
+        });
+        assert_eq!(waits, [true, false]);
     }
 
     /// One client with small values fills a page with each of them.
