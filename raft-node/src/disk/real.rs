@@ -33,6 +33,7 @@ mod pack;
 mod ranges;
 mod references;
 mod renewal;
+mod sizes;
 mod store;
 mod table;
 mod usage;
@@ -47,7 +48,7 @@ pub use self::error::OpenError;
 use self::folder::{missing_folders, parent, space, sync_new};
 use self::lock::Lock;
 pub use self::new_folder::NewFolder;
-use self::opening::{JOURNAL_SIZE, new_size, open_locked};
+use self::opening::{new_size, open_locked};
 use super::{Disk, Files};
 
 /// Opens the data folder `folder`. Creates it if it does not exist.
@@ -55,7 +56,7 @@ use super::{Disk, Files};
 /// # Errors
 /// See [`OpenError`]. On an error, at most the leftovers of an earlier crash were changed.
 pub fn open(folder: &Path) -> Result<Disk, OpenError> {
-    open_with(folder, JOURNAL_SIZE)
+    open_folder(folder, None)
 }
 
 /// As [`open`], but with journal files of `journal_size` bytes. A full file is saved to the database.
@@ -63,6 +64,10 @@ pub fn open(folder: &Path) -> Result<Disk, OpenError> {
 /// # Errors
 /// See [`OpenError`].
 pub fn open_with(folder: &Path, journal_size: u64) -> Result<Disk, OpenError> {
+    open_folder(folder, Some(journal_size))
+}
+
+fn open_folder(folder: &Path, journal_size: Option<u64>) -> Result<Disk, OpenError> {
     let unusable = |error: io::Error| OpenError::Unusable { folder: folder.to_owned(), error };
     let made = missing_folders(folder);
     fs::create_dir_all(folder).map_err(unusable)?;
@@ -84,7 +89,7 @@ pub fn open_with(folder: &Path, journal_size: u64) -> Result<Disk, OpenError> {
 /// Fails if the folder cannot be read.
 pub fn space_for_new(folder: &Path, nodes: u64) -> io::Result<(u64, u64)> {
     let space = space(folder)?;
-    Ok((space.free, nodes * new_size(JOURNAL_SIZE) + space.reserve()))
+    Ok((space.free, nodes * new_size(sizes::journal(space), space) + space.reserve()))
 }
 
 /// As [`open`], but refuses a folder that no node has used, and creates nothing in it.

@@ -11,10 +11,9 @@ use std::path::Path;
 use rustix::fs::{FallocateFlags, fallocate};
 
 use super::folder::private;
+use super::sizes;
 use crate::disk::Space;
 
-/// Size of the ballast in bytes: the free space that opening the database may need.
-pub(super) const SIZE: u64 = 64 * 1024 * 1024;
 /// Name of the ballast file.
 pub(super) const FILE: &str = "BALLAST";
 
@@ -22,20 +21,20 @@ pub(super) const FILE: &str = "BALLAST";
 /// that are still missing. They must stay free while the node runs, since otherwise a disk that fills up a
 /// second time could not be opened.
 pub(super) fn keep(folder: &Path, space: Space) -> u64 {
-    let path = folder.join(FILE);
+    let (path, size) = (folder.join(FILE), sizes::start(space));
     if path.exists() {
         return 0;
     }
-    if space.free < space.reserve() + SIZE {
-        return SIZE;
+    if space.free < space.reserve() + size {
+        return size;
     }
     let taken =
-        private().open(&path).and_then(|file| Ok(fallocate(&file, FallocateFlags::empty(), 0, SIZE)?));
+        private().open(&path).and_then(|file| Ok(fallocate(&file, FallocateFlags::empty(), 0, size)?));
     if let Err(error) = taken {
         tracing::warn!(file = %path.display(), %error, "no ballast: a full disk may be too full to be opened");
         // A file without allocated space would be useless.
         let _ = fs::remove_file(&path);
-        return SIZE;
+        return size;
     }
     0
 }
@@ -57,6 +56,7 @@ mod tests {
 
     #[test]
     fn what_the_ballast_lacks_stays_free() {
+        const SIZE: u64 = 40 << 20;
         let folder = tempfile::tempdir().unwrap();
         let space = |free| Space { free, total: 10 * SIZE };
         let taken = || folder.path().join(FILE).exists();

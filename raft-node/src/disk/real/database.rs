@@ -21,15 +21,13 @@ use super::memory::{Memory, MovedValues};
 use super::pack::{self, Stored};
 use super::table::{self, PACKS_PREFIX, Packing, Table};
 use super::usage::{self, Usage};
-use super::{ballast, cleaning, directory};
+use super::{ballast, cleaning, directory, sizes};
 
 /// Memory limit of sled's page cache in bytes. The state reads few old pages: its small values are in memory,
 /// and it writes at the end of its tree.
 const CACHE_SIZE: u64 = 16 * 1024 * 1024;
 /// Size in bytes of a new database after its first save.
 pub(super) const NEW_SIZE: u64 = 4 * SEGMENT_SIZE as u64;
-/// Space in bytes that must be free on the file system, in addition to the size of sled's newest snapshot.
-const SPACE_MIN: u64 = 64 * 1024 * 1024;
 
 /// Tree and key that contain the number of the newest journal group saved in the database.
 const SAVED_TREE: &str = "syncs";
@@ -553,8 +551,8 @@ fn check_space(sled: &Path) -> Result<(), OpenError> {
             snapshot_size = snapshot_size.max(entry.metadata().map_err(unusable)?.len());
         }
     }
-    let needed = snapshot_size + SPACE_MIN;
-    let mut free = space(sled).map_err(unusable)?.free;
+    let found = space(sled).map_err(unusable)?;
+    let (needed, mut free) = (snapshot_size + sizes::start(found), found.free);
     let folder = sled.parent().unwrap_or(sled);
     // The ballast exists for this.
     for make_space in [directory::remove_unfinished, ballast::drop] {

@@ -12,7 +12,7 @@ use super::super::Disk;
 use super::error::OpenError;
 use super::folder::{missing_folders, parent, sync_new};
 use super::lock::{self, Lock};
-use super::opening::{JOURNAL_SIZE, open_locked};
+use super::opening::open_locked;
 
 const FILE: &str = "UNFINISHED";
 
@@ -47,7 +47,7 @@ impl NewFolder {
         }
         let lock = Lock::take(folder)?;
         clear(folder).map_err(unusable)?;
-        Ok(Self { folder: folder.to_owned(), disk: open_locked(folder, lock, JOURNAL_SIZE)? })
+        Ok(Self { folder: folder.to_owned(), disk: open_locked(folder, lock, None)? })
     }
 
     /// Returns the disk to fill.

@@ -7,25 +7,22 @@ use std::path::Path;
 use std::sync::Arc;
 use std::thread;
 
-use super::super::Disk;
+use super::super::{Disk, Space};
 use super::database::{self, Database};
 use super::directory::Directory;
 use super::error::OpenError;
 use super::folder::{create_private_folder, space, sync_new};
 use super::lock::{self, Lock};
 use super::store::JournaledStore;
-use super::{ballast, journal_files, mark, renewal};
+use super::{ballast, journal_files, mark, renewal, sizes};
 
-/// Size of a journal file in bytes. One save writes this much to the database, and at most twice as much is
-/// held in memory.
-pub(super) const JOURNAL_SIZE: u64 = 16 * 1024 * 1024;
-
-/// Opens `folder`, whose `lock` is held.
-pub(super) fn open_locked(folder: &Path, lock: Lock, journal_size: u64) -> Result<Disk, OpenError> {
+/// Opens `folder`, whose `lock` is held. Without a `journal_size`, the size of the disk decides it.
+pub(super) fn open_locked(folder: &Path, lock: Lock, journal_size: Option<u64>) -> Result<Disk, OpenError> {
     let unusable = |error: io::Error| OpenError::Unusable { folder: folder.to_owned(), error };
-    let sled = folder.join("sled");
+    let (sled, found) = (folder.join("sled"), space(folder).map_err(unusable)?);
+    let journal_size = journal_size.unwrap_or_else(|| sizes::journal(found));
     if !sled.join("db").exists() {
-        check_size(folder, journal_size)?;
+        check_size(folder, journal_size, found)?;
     }
     renewal::renew_if_needed(folder, &lock)?;
     let database = Database::open(&sled, lock)?;
@@ -54,10 +51,8 @@ pub(super) fn open_locked(folder: &Path, lock: Lock, journal_size: u64) -> Resul
 
 /// Refuses to create a node's data if its initial files would leave no space for writes or for the next
 /// start. The refusal is permanent if the disk is too small, and temporary if it is full.
-fn check_size(folder: &Path, journal_size: u64) -> Result<(), OpenError> {
-    let unusable = |error: io::Error| OpenError::Unusable { folder: folder.to_owned(), error };
-    let space = space(folder).map_err(unusable)?;
-    let needed = new_size(journal_size) + space.reserve();
+fn check_size(folder: &Path, journal_size: u64, space: Space) -> Result<(), OpenError> {
+    let needed = new_size(journal_size, space) + space.reserve();
     if space.total < needed {
         return Err(OpenError::TooSmall { folder: folder.to_owned(), total: space.total, needed });
     }
@@ -68,8 +63,8 @@ fn check_size(folder: &Path, journal_size: u64) -> Result<(), OpenError> {
 }
 
 /// Returns the size in bytes of the initial files of a node.
-pub(super) fn new_size(journal_size: u64) -> u64 {
-    2 * journal_size + database::NEW_SIZE + ballast::SIZE
+pub(super) fn new_size(journal_size: u64, space: Space) -> u64 {
+    2 * journal_size + database::NEW_SIZE + sizes::start(space)
 }
 
 /// Removes the access of group and others from all files of the node in `folder`. sled creates files that
