@@ -138,6 +138,8 @@ impl<A> Pursuit<'_, A> {
             Kind::Watching(wait) if wait > HEARD_MAX && inner.is_connected(address) => deadline + wait,
             _ => deadline,
         };
+        // Most requests have one attempt, and the first push would make room for four.
+        self.open.reserve_exact(1);
         self.open.push(Asked { address, answer: call(address, answer_by), patience });
         self.attempts.require(ATTEMPT_TIME_MIN);
         None

@@ -232,7 +232,7 @@ impl Service {
                 self.requests.refused(method, &error);
                 tracing::debug!(node_id = self.config.node_id, method, client = %ctx.address, %error, "refused");
                 if let Some(audited) = audited {
-                    audited.end(self.runtime.wall_ms(), Err(&error)).await;
+                    Box::pin(audited.end(self.runtime.wall_ms(), Err(&error))).await;
                 }
                 return Err(error);
             }
@@ -301,8 +301,8 @@ struct Admitted<'a> {
     deadline: Instant,
     /// Held until the request is answered.
     permit: Option<Permit<'a>>,
-    /// `None` if there is no audit log.
-    audited: Option<Audited>,
+    /// `None` if there is no audit log. It and its end are boxed, because each request is moved with all that it holds.
+    audited: Option<Box<Audited>>,
 }
 
 impl Admitted<'_> {
@@ -364,7 +364,7 @@ impl Admitted<'_> {
                 Err(error) => error.kv().map(Err),
             };
             if let Some(end) = end {
-                audited.end(runtime.wall_ms(), end).await;
+                Box::pin(audited.end(runtime.wall_ms(), end)).await;
             }
         }
         result

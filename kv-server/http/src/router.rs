@@ -29,10 +29,6 @@ pub(crate) struct Router<S> {
     waiting: Semaphore,
 }
 
-/// Address of the client of a connection. Its requests carry it as an extension.
-#[derive(Clone, Copy)]
-pub(crate) struct ClientAddress(pub(crate) SocketAddr);
-
 /// Form of a request, which is also that of its errors.
 #[derive(Clone, Copy)]
 enum Form<'a> {
@@ -176,12 +172,17 @@ impl<S: Store> Router<S> {
         Self { gateway, requests, writes, streams, waiting: Semaphore::new(limits.waiting) }
     }
 
-    /// Answers a request, and counts it. `is_admitted` is false if there are too many connections.
-    pub(crate) async fn answer(&self, request: Request<Incoming>, is_admitted: bool) -> HttpReply {
+    /// Answers a request from `address`, and counts it. `is_admitted` is false if there are too many connections.
+    pub(crate) async fn answer(
+        &self,
+        request: Request<Incoming>,
+        address: SocketAddr,
+        is_admitted: bool,
+    ) -> HttpReply {
         let begun = self.gateway.runtime.now();
         let path = request.uri().path().to_owned();
         let form = Form::of(&request, &path);
-        let mut reply = self.serve(request, (form, &path), is_admitted).await;
+        let mut reply = self.serve(request, (form, &path), address, is_admitted).await;
         // No client of gRPC reads the date, and each header takes time on both sides.
         if !matches!(form, Form::Etcd(target) if target.is_grpc()) {
             let now = SystemTime::UNIX_EPOCH + Duration::from_millis(self.gateway.runtime.wall_ms());
@@ -199,11 +200,12 @@ impl<S: Store> Router<S> {
         &self,
         request: Request<Incoming>,
         (form, path): (Form<'_>, &str),
+        address: SocketAddr,
         is_admitted: bool,
     ) -> HttpReply {
         let (parts, body) = request.into_parts();
         let is_audited = self.gateway.site.users.as_ref().is_some_and(|users| users.are_audited());
-        let address = parts.extensions.get::<ClientAddress>().filter(|_| is_audited).map(|it| it.0);
+        let address = is_audited.then_some(address);
         let caller = match self.caller(&parts, form, path).await {
             Ok(caller) => caller,
             Err(denial) => {
@@ -311,7 +313,7 @@ mod tests {
             size_of::<F>()
         }
         let size = size_of_result(|(router, request): (&'static Router<kv_client::Client>, _)| {
-            router.answer(request, true)
+            router.answer(request, SocketAddr::from(([0; 4], 0)), true)
         });
         assert!(size <= 4_096, "{size} bytes");
     }

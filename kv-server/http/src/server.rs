@@ -32,7 +32,7 @@ use crate::limits::{
 };
 use crate::outbox::Outbox;
 use crate::pace::Paced;
-use crate::router::{ClientAddress, Router};
+use crate::router::Router;
 use crate::store::Store;
 use crate::tls::{self, ServedCertificate};
 
@@ -271,12 +271,11 @@ impl<S: Store> Connections<S> {
         is_admitted: bool,
     ) {
         let service = service_fn(|mut request: Request<Incoming>| {
-            request.extensions_mut().insert(ClientAddress(address));
             if let Some(certificate) = &certificate {
                 request.extensions_mut().insert(certificate.clone());
             }
             let router = Arc::clone(&self.router);
-            async move { Ok::<_, Infallible>(router.answer(request, is_admitted).await) }
+            async move { Ok::<_, Infallible>(router.answer(request, address, is_admitted).await) }
         });
         let mut builder = Builder::new(TokioExecutor::new());
         builder

@@ -44,7 +44,7 @@ impl Service {
         ctx: &Ctx,
         caller: Option<&Caller>,
         operation: &Operation<'_>,
-    ) -> Option<Audited> {
+    ) -> Option<Box<Audited>> {
         let log = Arc::clone(self.audit_log.get()?);
         let subject = match operation {
             Operation::Write(op) => Subject::Write((*op).clone()),
@@ -58,7 +58,13 @@ impl Service {
             (Some(Caller::Root), _) if !self.requires_users() => None,
             (caller, _) => caller.and_then(Caller::name).map(str::to_owned),
         };
-        Some(Audited { log, address: access::address_of(ctx), request: operation.method(), user, subject })
+        Some(Box::new(Audited {
+            log,
+            address: access::address_of(ctx),
+            request: operation.method(),
+            user,
+            subject,
+        }))
     }
 
     /// Adds an event for a request that the HTTP port in this process has refused.

@@ -205,7 +205,8 @@ const GRPC_MESSAGE: HeaderName = HeaderName::from_static("grpc-message");
 /// Returns the status of a request.
 pub(super) fn status(fault: Option<&Fault>) -> HeaderMap {
     let mut status = HeaderMap::with_capacity(2);
-    status.insert(GRPC_STATUS, HeaderValue::from(fault.map_or(0, |fault| fault.code as u32)));
+    status
+        .insert(GRPC_STATUS, fault.map_or(HeaderValue::from_static("0"), |fault| (fault.code as u32).into()));
     let message = fault.map(|fault| utf8_percent_encode(&fault.message, NOT_IN_MESSAGES).to_string());
     if let Some(message) = message.and_then(|message| HeaderValue::try_from(message).ok()) {
         status.insert(GRPC_MESSAGE, message);

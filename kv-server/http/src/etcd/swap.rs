@@ -70,9 +70,9 @@ impl Swap {
             Outcome::NotCommitted(Reason::ConditionFailed { revision, .. }) => {
                 let mut responses = Vec::new();
                 if let Some(query) = self.otherwise {
-                    // The state in which the comparison failed.
-                    let mut scan = Scan::at(query, revision);
-                    finish(gateway, &mut scan).await?;
+                    // The state in which the comparison failed. Boxed so that the frequent requests are small.
+                    let mut scan = Box::new(Scan::at(query, revision));
+                    Box::pin(finish(gateway, &mut scan)).await?;
                     let range = scan.response(at(revision));
                     responses.push(ResponseOp { response_range: Some(range), ..ResponseOp::default() });
                 }
