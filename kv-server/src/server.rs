@@ -28,6 +28,7 @@ use crate::memory::{MEMORY_FULL, MESSAGE_SIZE_MAX, Shares};
 use crate::service::access::tell_changes;
 use crate::service::{Running, Service, ServiceConfig, services};
 
+mod crossing;
 mod local;
 mod users;
 
@@ -85,7 +86,7 @@ pub struct Server {
     peer: Peer,
     service: Arc<Service>,
     /// Set if requests come from another thread.
-    crossing: Option<Arc<local::Crossing>>,
+    crossing: Option<Arc<crossing::Crossing<local::Inside>>>,
 }
 
 impl Server {
@@ -189,8 +190,7 @@ impl Server {
     /// refused. That removes nothing: the limits of the history decide how long earlier states are kept.
     /// Repeating a compaction of unknown outcome does no harm.
     pub fn compact(&self, revision: u64) -> BoxFuture<Result<(), KvError>> {
-        let service = Arc::clone(&self.service);
-        self.on_node(KvError::Draining, move || async move { service.compact(revision).await })
+        self.on_node(KvError::Draining, move |service| async move { service.compact(revision).await })
     }
 
     /// Returns whether the HTTP ports of all members know ids of events that name the cluster.

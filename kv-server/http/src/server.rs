@@ -275,7 +275,8 @@ impl<S: Store> Connections<S> {
                 request.extensions_mut().insert(certificate.clone());
             }
             let router = Arc::clone(&self.router);
-            async move { Ok::<_, Infallible>(router.answer(request, address, is_admitted).await) }
+            // hyper and tokio would copy these kilobytes several times.
+            Box::pin(async move { Ok::<_, Infallible>(router.answer(request, address, is_admitted).await) })
         });
         let mut builder = Builder::new(TokioExecutor::new());
         builder

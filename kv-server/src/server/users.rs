@@ -17,14 +17,12 @@ impl Server {
 
     /// Returns the user to whom a token was given. Fails with [`KvError::Denied`] if the token is not valid.
     pub fn user_of(&self, token: String) -> BoxFuture<Result<String, KvError>> {
-        let service = Arc::clone(&self.service);
-        self.on_node(KvError::Draining, move || async move { service.user_of(&token).await })
+        self.on_node(KvError::Draining, move |service| async move { service.user_of(&token).await })
     }
 
     /// Checks that a client may make requests of operators that the port serves itself.
     pub fn check_operator(&self, caller: Caller) -> BoxFuture<Result<(), KvError>> {
-        let service = Arc::clone(&self.service);
-        self.on_node(KvError::Draining, move || async move { service.check_operator(caller).await })
+        self.on_node(KvError::Draining, move |service| async move { service.check_operator(caller).await })
     }
 
     /// Returns the token of a write of unknown outcome as its client gets it. That of a user has a proof that the
