@@ -20,6 +20,11 @@ impl<T> Batch<T> {
         is_first
     }
 
+    /// Returns the number of requests that wait.
+    pub(crate) fn count(&self) -> usize {
+        self.lock().as_ref().map_or(0, Vec::len)
+    }
+
     /// Returns the requests that were added since the last call.
     pub(crate) fn take(&self) -> Vec<T> {
         self.lock().as_mut().map(std::mem::take).unwrap_or_default()
@@ -43,7 +48,7 @@ mod tests {
     fn one_task_serves_the_requests_until_none_is_left() {
         let batch = Batch::default();
         assert_eq!([batch.add(1), batch.add(2)], [true, false]);
-        assert_eq!(batch.take(), [1, 2]);
+        assert_eq!((batch.count(), batch.take(), batch.count()), (2, vec![1, 2], 0));
         assert!(!batch.add(3) && !batch.is_done());
         assert_eq!(batch.take(), [3]);
         assert!(batch.is_done() && batch.add(4), "the next request starts a new task");

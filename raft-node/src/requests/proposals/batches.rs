@@ -14,6 +14,10 @@ use crate::machine::StateMachine;
 use crate::network::batch::Batch;
 use crate::types::{Proposal, TypeConfig};
 
+/// Maximum number of entries that wait for the task. They outlast their callers, and would pile up while openraft
+/// takes none.
+const WAITING_MAX: usize = 1_024;
+
 /// Proposals of one node that wait for their batch.
 #[derive(Clone, Default)]
 pub(super) struct Batches(Arc<Batch<(Bytes, WriteResponderOf<TypeConfig>)>>);
@@ -26,8 +30,9 @@ impl Batches {
         entry: Bytes,
     ) -> OneshotReceiverOf<TypeConfig, ClientWriteResult<TypeConfig>> {
         let (responder, result) = ProgressResponder::complete_only();
-        if entry.len() >= LARGE_SIZE_MIN {
-            // A large write must not be logged after its turn has ended. Boxed so that the others are small.
+        if entry.len() >= LARGE_SIZE_MIN || self.0.count() >= WAITING_MAX {
+            // Here the entry is dropped with its caller: a large write must not be logged after its turn has ended.
+            // Boxed so that the others are small.
             Box::pin(hand_over(running, entry, responder)).await;
         } else if self.0.add((entry, responder)) {
             running.network.runtime.spawn("proposal batch", self.clone().propose_all(running.clone()));
