@@ -18,8 +18,8 @@ use super::Server;
 use super::crossing::Crossing;
 use crate::service::Service;
 
-/// What requests need on the thread of the node. Only that thread clones it, because two processors that count the
-/// same references wait for each other.
+/// Context of requests on the thread of the node. Only that thread clones its parts, because two processors that
+/// count the same references wait for each other.
 pub(super) struct Inside {
     service: Arc<Service>,
     /// The port as the caller of requests: a program with the cluster's key.
