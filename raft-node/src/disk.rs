@@ -6,20 +6,24 @@
 
 mod cut_point;
 mod map_key;
+mod merge;
 mod plant;
 pub mod real;
+mod sealed;
 pub mod sim;
 
 use std::borrow::Borrow;
 use std::collections::BTreeMap;
 use std::io;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use bytes::Bytes;
 use rpc_core::runtime::BoxFuture;
 
 pub use self::cut_point::CutPoint;
 pub(crate) use self::map_key::MapKey;
+pub(crate) use self::merge::merge;
+pub(crate) use self::sealed::{seal, unseal};
 
 /// Disk of one node: a store and a directory. Cheap to clone.
 #[derive(Clone)]
@@ -280,18 +284,32 @@ fn take_range<K: Ord + Borrow<[u8]>, V>(
 
 /// Checks the size limits of a change. Both adapters refuse the same items.
 fn check_item(tree: &str, change: &StoreChange<'_>) -> io::Result<()> {
-    let StoreChange::Insert(key, value) = change else { return Ok(()) };
-    if key.len() <= KEY_SIZE_MAX && value.len() <= PIECE_SIZE_MAX {
-        return Ok(());
-    }
-    Err(io::Error::new(
-        io::ErrorKind::InvalidInput,
+    let (key, key_max, value) = match *change {
+        StoreChange::Insert(key, value) => (key.len(), KEY_SIZE_MAX, value.len()),
+        // The journal has two bytes for the size of a key, and one for that of a tree's name.
+        StoreChange::Remove(key) => (key.len(), u16::MAX.into(), 0),
+        StoreChange::RemoveRange(from, to) => (from.len().max(to.map_or(0, <[u8]>::len)), u16::MAX.into(), 0),
+    };
+    let what = if tree.len() > u8::MAX.into() {
+        format!("name of a tree of {} bytes (at most 255)", tree.len())
+    } else if key > key_max || value > PIECE_SIZE_MAX {
         format!(
-            "item of tree {tree}: key of {} bytes (at most {KEY_SIZE_MAX}), value of {} (at most {PIECE_SIZE_MAX})",
-            key.len(),
-            value.len()
-        ),
-    ))
+            "item of tree {tree}: key of {key} bytes (at most {key_max}), value of {value} (at most {PIECE_SIZE_MAX})"
+        )
+    } else {
+        return Ok(());
+    };
+    Err(io::Error::new(io::ErrorKind::InvalidInput, what))
+}
+
+/// Returns the error for damaged data.
+pub(crate) fn damaged(what: impl Into<String>) -> io::Error {
+    io::Error::new(io::ErrorKind::InvalidData, what.into())
+}
+
+/// Locks a mutex, also after a panic under it. That has stopped the node, which may still be read.
+pub(crate) fn locked<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 #[cfg(test)]

@@ -12,17 +12,20 @@
 
 #![expect(
     clippy::disallowed_methods,
-    reason = "this is the driver of the disk: opening needs a thread to fail in"
+    reason = "this is the driver of the disk: it has threads, and knows the time"
 )]
 
 mod ballast;
 mod cleaning;
 mod database;
 mod directory;
+mod engine;
 mod error;
 mod folder;
+mod group;
 mod journal;
 mod journal_files;
+mod layers;
 mod limits;
 mod lock;
 mod mark;
@@ -35,6 +38,7 @@ mod references;
 mod renewal;
 mod sizes;
 mod store;
+mod syncer;
 mod table;
 mod usage;
 

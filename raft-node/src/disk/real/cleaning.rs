@@ -1,96 +1,99 @@
 //! Moves values to new files, if there are few in a journal file, so that it can be written again.
 
-use std::collections::BTreeSet;
-use std::io;
-use std::os::unix::fs::FileExt;
+use std::io::{self, BufWriter, Seek, SeekFrom, Write};
+
+use bytes::Bytes;
 
 use super::super::plant;
-use super::journal_files::{Extent, Extents, JournalFile, JournalFiles, Kind, PAGE_SIZE, Reader};
-use super::memory::{Memory, MovedValues};
-use super::pack::Stored;
-use super::table::{KEPT_SIZE_MIN, PACKS_PREFIX, Packs};
+use super::journal_files::{Extent, Extents, JournalFiles, Kind, Reader};
+use super::memory::Memory;
+use super::references::References;
+use super::table::{KEPT_SIZE_MIN, Table};
 use super::usage::Usage;
 
-/// Copies the values of `memory` to a new file and makes them durable there.
-pub(super) fn copy_values(files: &JournalFiles, memory: &Memory) -> io::Result<MovedValues> {
-    let mut new = NewFile::create(files)?;
-    let mut moved = MovedValues::new();
-    for value in memory.values().filter(|value| value.len() >= KEPT_SIZE_MIN) {
-        if let Some(place) = value.place() {
-            moved.insert(place, new.add(&value.bytes())?);
-        }
-    }
-    new.finish()?;
-    Ok(moved)
-}
-
-/// Moves all values in `sparse` files to which rows refer. They are durable in their new file before a row
-/// refers to them there. The next sync of the database makes the rows durable.
-pub(super) fn clean(
-    db: &sled::Db,
-    files: &JournalFiles,
-    sparse: &BTreeSet<u32>,
-    usage: &mut Usage,
-) -> sled::Result<()> {
-    let mut new = NewFile::create(files)?;
-    let mut reader = Reader::new(files);
-    let mut changed = Vec::new();
-    for name in db.tree_names() {
-        let name = String::from_utf8_lossy(&name).into_owned();
-        let Some(name) = name.strip_prefix(PACKS_PREFIX) else { continue };
-        let packs = Packs::open(db, name)?;
-        for pack in packs.all() {
-            let mut pack = pack?;
-            let is_sparse = |value: &Stored| value.extents().iter().any(|it| sparse.contains(&it.file));
-            let Some(values) = pack.values_if(is_sparse) else { continue };
-            for value in values.into_iter().filter(|value| is_sparse(value)) {
-                *value = Stored::InJournal(new.add(&reader.read(value.extents())?)?);
-            }
-            changed.push((packs.clone(), pack));
-        }
-    }
-    new.finish()?;
-    changed.into_iter().try_for_each(|(packs, pack)| pack.write(&packs, usage))
-}
-
-/// File that is being written.
-struct NewFile {
-    file: JournalFile,
-    /// Position of the next value.
-    end: u64,
-    /// Values before that position that are not written yet.
-    buffer: Vec<u8>,
-}
-
-impl NewFile {
-    fn create(files: &JournalFiles) -> io::Result<Self> {
-        Ok(Self { file: files.create(Kind::Values, 0)?, end: PAGE_SIZE, buffer: Vec::new() })
-    }
-
-    /// Adds a value. Returns its place.
-    fn add(&mut self, value: &[u8]) -> io::Result<Extents> {
-        let too_large = |_| io::Error::other("a journal file of more than 4 GiB");
-        let offset = u32::try_from(self.end).map_err(too_large)?;
-        self.buffer.extend_from_slice(value);
-        self.end += value.len() as u64;
-        if self.buffer.len() >= BUFFER_SIZE {
-            self.write()?;
-        }
-        Ok([Extent { file: self.file.number, offset, length: value.len() as u32 }].into_iter().collect())
-    }
-
-    fn write(&mut self) -> io::Result<()> {
-        self.file.file.write_all_at(&self.buffer, self.end - self.buffer.len() as u64)?;
-        self.buffer.clear();
-        Ok(())
-    }
-
-    /// Makes all values durable.
-    fn finish(&mut self) -> io::Result<()> {
-        self.write()?;
-        if plant::NO_FDATASYNC.is_planted() { Ok(()) } else { self.file.file.sync_all() }
-    }
-}
-
+/// Log entries and values stay in their journal file if they need at least this part of it. Fewer ones are
+/// copied, because it costs less to write the same files again than new ones.
+const KEPT_PART_MIN: u64 = 4;
+/// Number of journal files that may contain nothing but outdated data, if there are few values.
+const GARBAGE_FILES: u64 = 4;
 /// Size in bytes at which values are written.
 const BUFFER_SIZE: usize = 1024 * 1024;
+
+/// Moves the values of a full file, if there are few. Returns the changes with their new places.
+pub(super) fn move_few(files: &JournalFiles, memory: &Memory) -> io::Result<Option<Memory>> {
+    let values = memory.trees.values().flat_map(|tree| tree.items.values().flatten());
+    if values.map(|value| value.bytes.len() as u64).sum::<u64>() >= files.file_size / KEPT_PART_MIN {
+        return Ok(None);
+    }
+    let mut moved = memory.clone();
+    let values = moved.trees.values_mut().flat_map(|tree| tree.items.values_mut().flatten());
+    let values = values.filter(|value| value.bytes.len() >= KEPT_SIZE_MIN);
+    let is_moved = move_values(files, values.map(|value| (Ok(value.bytes.clone()), &mut value.extents)))?;
+    Ok(is_moved.then_some(moved))
+}
+
+/// Moves saved values out of files that have few others, if much space is in such files, or the disk `is_short` of
+/// it. The next sync of the database makes their rows durable.
+pub(super) fn clean(
+    tables: &[Table],
+    files: &JournalFiles,
+    usage: &mut Usage,
+    is_short: bool,
+) -> sled::Result<()> {
+    let packs = || tables.iter().flat_map(Table::packs);
+    let references = match &usage.references {
+        Some(references) => references,
+        None => {
+            let mut references = References::default();
+            packs().try_for_each(|pack| pack.map(|pack| references.add(&pack.items)))?;
+            usage.references.insert(references)
+        }
+    };
+    let (garbage_max, moved_max) = match is_short {
+        true => (files.file_size, files.file_size.min(files.space()?.free / 4)),
+        false => (references.length().max(GARBAGE_FILES * files.file_size), files.file_size),
+    };
+    let sparse = references.sparse(&files.sizes()?, garbage_max, moved_max);
+    if sparse.is_empty() {
+        return Ok(());
+    }
+    let is_sparse = |places: &[Extent]| places.iter().any(|place| sparse.contains(&place.file));
+    let mut changed = Vec::new();
+    for pack in packs() {
+        changed.extend(Some(pack?).filter(|pack| pack.items.iter().any(|(_, it)| is_sparse(it.extents()))));
+    }
+    let mut reader = Reader::new(files);
+    let places = changed.iter_mut().flat_map(|pack| pack.places()).filter(|places| is_sparse(places));
+    if move_values(files, places.map(|places| (reader.read(&[], places), places)))? {
+        changed.into_iter().try_for_each(|pack| pack.write(usage))?;
+        tracing::debug!(files = ?sparse, "values were moved out of files of the journal");
+    }
+    Ok(())
+}
+
+/// Writes values to a new file, makes them durable, and sets their places. Returns false if there is no space for
+/// them: then the places are invalid.
+fn move_values<'a>(
+    files: &JournalFiles,
+    values: impl Iterator<Item = (io::Result<Bytes>, &'a mut Extents)>,
+) -> io::Result<bool> {
+    let written = files.create(Kind::Values).and_then(|new| {
+        let (mut output, mut end) = (BufWriter::with_capacity(BUFFER_SIZE, &new.file), new.begin());
+        output.seek(SeekFrom::Start(end.offset))?;
+        for (value, places) in values {
+            let value = value?;
+            output.write_all(&value)?;
+            *places = [end.extent(0, value.len())][..].into();
+            end.offset += value.len() as u64;
+        }
+        output.flush()?;
+        if plant::NO_FDATASYNC.is_planted() { Ok(()) } else { new.file.sync_all() }
+    });
+    match written {
+        Err(error) if error.kind() == io::ErrorKind::StorageFull => {
+            tracing::warn!(%error, "no space to move values out of files of the journal");
+            Ok(false)
+        }
+        written => written.map(|()| true),
+    }
+}

@@ -2,7 +2,7 @@
 
 use std::fmt;
 use std::io;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 const MIB: u64 = 1024 * 1024;
 
@@ -52,6 +52,18 @@ pub enum OpenError {
         /// Description of the damage.
         what: String,
     },
+}
+
+impl OpenError {
+    /// Converts an error of the disk in `folder`: `InvalidData` means that the data is damaged.
+    pub(super) fn of(folder: &Path, error: io::Error) -> Self {
+        match error.kind() {
+            io::ErrorKind::InvalidData => {
+                Self::Damaged { folder: folder.to_owned(), what: error.to_string() }
+            }
+            _ => Self::Unusable { folder: folder.to_owned(), error },
+        }
+    }
 }
 
 impl fmt::Display for OpenError {

@@ -4,6 +4,7 @@ use std::fs::{DirBuilder, File, OpenOptions};
 use std::io;
 use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
 use std::path::Path;
+use std::thread;
 
 use super::super::{Space, plant};
 
@@ -52,4 +53,18 @@ pub(super) fn sync_new(paths: &[&Path]) -> io::Result<()> {
         return Ok(());
     }
     paths.iter().try_for_each(|path| File::open(path)?.sync_all())
+}
+
+/// Does `work` while another thread runs `sync`, which mostly waits for the disk.
+pub(super) fn while_syncing<T>(
+    sync: impl FnOnce() -> io::Result<()> + Send,
+    work: impl FnOnce() -> io::Result<T>,
+) -> io::Result<T> {
+    let (syncing, done) = thread::scope(|scope| {
+        let (syncing, done) = (scope.spawn(sync), work());
+        (syncing.join(), done)
+    });
+    done.and_then(|done| {
+        syncing.map_err(|_| io::Error::other("a thread that syncs panicked"))?.map(|()| done)
+    })
 }

@@ -17,16 +17,15 @@ use std::hash::{BuildHasher, RandomState};
 use std::io;
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::Mutex;
 
-use bytes::{Bytes, BytesMut};
+use bytes::Bytes;
 use rustix::fs::{FallocateFlags, fallocate};
 use smallvec::SmallVec;
 
-use super::super::Space;
+use super::super::{Space, damaged, locked, seal, unseal};
 use super::folder::{private, space, sync_new};
 
-const MAGIC: &[u8; 7] = b"raftjnl";
 const HEAD_SIZE: usize = 8 + 8 + 4;
 /// Alignment of all parts of a file: no two of them share a page, and therefore no sector.
 pub(super) const PAGE_SIZE: u64 = 4_096;
@@ -34,6 +33,8 @@ pub(super) const PAGE_SIZE: u64 = 4_096;
 const WINDOW_SIZE: u64 = 256 * 1024;
 /// Number of bytes between two values up to which they count as following each other.
 const GAP_SIZE_MAX: u64 = 32 * 1024;
+/// Maximum size in bytes at which a file is full. Positions have 32 bits.
+const FILE_SIZE_MAX: u64 = 1 << 30;
 const PREFIX: &str = "JOURNAL.";
 
 /// Position in the journal.
@@ -45,9 +46,9 @@ pub(super) struct Position {
 }
 
 impl Position {
-    /// Returns the position `count` bytes later.
-    pub(super) fn plus(self, count: usize) -> Self {
-        Self { offset: self.offset + count as u64, ..self }
+    /// Returns the place of `length` bytes that begin `distance` bytes later. No file reaches 4 GiB.
+    pub(super) fn extent(self, distance: usize, length: usize) -> Extent {
+        Extent { file: self.file, offset: (self.offset + distance as u64) as u32, length: length as u32 }
     }
 }
 
@@ -63,13 +64,19 @@ pub(super) struct Extent {
 }
 
 /// Places whose bytes together are a value.
-pub(super) type Extents = SmallVec<[Extent; 1]>;
+pub(super) type Extents = SmallVec<[Extent; 2]>;
 
 /// Contents of a journal file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Kind {
     Groups = 1,
     Values = 2,
+}
+
+impl Kind {
+    fn magic(self) -> Vec<u8> {
+        [b"raftjnl", &[self as u8][..]].concat()
+    }
 }
 
 /// Open journal file.
@@ -90,16 +97,15 @@ impl JournalFile {
 /// Journal files in one folder.
 pub(super) struct JournalFiles {
     folder: PathBuf,
+    /// Size in bytes at which a file with groups is full. Its last group may extend beyond it.
+    pub(super) file_size: u64,
     /// Kinds of the files, by number.
     kinds: Mutex<BTreeMap<u32, Kind>>,
 }
 
 impl JournalFiles {
-    /// Finds the journal files in `folder`.
-    ///
-    /// # Errors
-    /// `InvalidData` if the head of one cannot be read; otherwise the error of the disk.
-    pub(super) fn find(folder: &Path) -> io::Result<Self> {
+    /// Finds the journal files in `folder`. The error is `InvalidData` if the head of one cannot be read.
+    pub(super) fn find(folder: &Path, file_size: u64) -> io::Result<Self> {
         let mut kinds = BTreeMap::new();
         for path in paths(folder)? {
             let number = path.extension().and_then(|number| number.to_str()?.parse().ok());
@@ -108,7 +114,11 @@ impl JournalFiles {
                 kinds.insert(number, read_head(&File::open(&path)?, &path)?.0);
             }
         }
-        Ok(Self { folder: folder.to_owned(), kinds: Mutex::new(kinds) })
+        Ok(Self {
+            folder: folder.to_owned(),
+            file_size: file_size.min(FILE_SIZE_MAX),
+            kinds: Mutex::new(kinds),
+        })
     }
 
     /// Returns the space on their disk.
@@ -118,13 +128,13 @@ impl JournalFiles {
 
     /// Returns the numbers of all files of this kind, ascending.
     pub(super) fn numbers(&self, kind: Kind) -> Vec<u32> {
-        self.kinds().iter().filter(|(_, found)| **found == kind).map(|(number, _)| *number).collect()
+        locked(&self.kinds).iter().filter(|(_, found)| **found == kind).map(|(number, _)| *number).collect()
     }
 
     /// Returns the sizes of all files in bytes, by number.
     pub(super) fn sizes(&self) -> io::Result<BTreeMap<u32, u64>> {
         let size = |number: &u32| Ok((*number, self.path(*number).metadata()?.len()));
-        self.kinds().keys().map(size).collect()
+        locked(&self.kinds).keys().map(size).collect()
     }
 
     /// Opens a file for writing.
@@ -135,24 +145,18 @@ impl JournalFiles {
         Ok(JournalFile { number, file, salt })
     }
 
-    /// Creates a file with `size` bytes of allocated space. It gets its name only after its head is durable,
-    /// because a file without a head counts as damaged.
-    pub(super) fn create(&self, kind: Kind, size: u64) -> io::Result<JournalFile> {
-        let mut kinds = self.kinds();
+    /// Creates a file. It gets its name only after its head is durable, because a file without a head counts as
+    /// damaged.
+    pub(super) fn create(&self, kind: Kind) -> io::Result<JournalFile> {
+        let mut kinds = locked(&self.kinds);
         let number = (0..).find(|number| !kinds.contains_key(number)).unwrap_or(u32::MAX);
         let (path, made) = (self.path(number), self.folder.join(format!("{PREFIX}new")));
         let file = private().truncate(true).open(&made)?;
-        if size > 0 {
-            allocate(&file, size)?;
+        if kind == Kind::Groups {
+            self.allocate(&file)?;
         }
         let salt = RandomState::new().hash_one(&path);
-        let mut head = [0; HEAD_SIZE];
-        head[..7].copy_from_slice(MAGIC);
-        head[7] = kind as u8;
-        head[8..16].copy_from_slice(&salt.to_be_bytes());
-        let crc = crc32c::crc32c(&head[..16]);
-        head[16..].copy_from_slice(&crc.to_be_bytes());
-        file.write_all_at(&head, 0)?;
+        file.write_all_at(&seal(&kind.magic(), salt), 0)?;
         file.sync_all()?;
         fs::rename(&made, &path)?;
         sync_new(&[&self.folder])?;
@@ -160,19 +164,24 @@ impl JournalFiles {
         Ok(JournalFile { number, file, salt })
     }
 
+    /// Allocates the space of a full file, so that writes do not change its size. On a file system that does not
+    /// support this, or has no space, the file grows as it is written.
+    pub(super) fn allocate(&self, file: &File) -> io::Result<()> {
+        match fallocate(file, FallocateFlags::empty(), 0, self.file_size.max(PAGE_SIZE)) {
+            Err(rustix::io::Errno::OPNOTSUPP | rustix::io::Errno::NOSPC) => Ok(()),
+            allocated => Ok(allocated?),
+        }
+    }
+
     /// Removes a file to which no row refers.
     pub(super) fn remove(&self, number: u32) -> io::Result<()> {
         fs::remove_file(self.path(number))?;
-        self.kinds().remove(&number);
+        locked(&self.kinds).remove(&number);
         Ok(())
     }
 
     fn path(&self, number: u32) -> PathBuf {
         self.folder.join(format!("{PREFIX}{number}"))
-    }
-
-    fn kinds(&self) -> MutexGuard<'_, BTreeMap<u32, Kind>> {
-        self.kinds.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -188,54 +197,37 @@ pub(super) fn paths(folder: &Path) -> io::Result<Vec<PathBuf>> {
     Ok(paths)
 }
 
-/// Allocates space for a file, so that writes do not change its size. On a file system that does not support
-/// this, or has no space, the file grows as it is written.
-pub(super) fn allocate(file: &File, size: u64) -> io::Result<()> {
-    match fallocate(file, FallocateFlags::empty(), 0, size) {
-        Err(rustix::io::Errno::OPNOTSUPP | rustix::io::Errno::NOSPC) | Ok(()) => Ok(()),
-        Err(error) => Err(error.into()),
-    }
-}
-
 /// Returns the kind and the salt of a file.
 fn read_head(file: &File, path: &Path) -> io::Result<(Kind, u64)> {
     let mut head = [0; HEAD_SIZE];
-    let unreadable = || damaged(format!("the head of {} cannot be read", path.display()));
-    match file.read_exact_at(&mut head, 0) {
-        Ok(()) => {}
-        Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => return Err(unreadable()),
-        Err(error) => return Err(error),
-    }
-    let (content, crc) = head.split_at(16);
-    if content[..7] != MAGIC[..] || crc != crc32c::crc32c(content).to_be_bytes() {
-        return Err(unreadable());
-    }
-    let kind = [Kind::Groups, Kind::Values].into_iter().find(|kind| *kind as u8 == content[7]);
-    Ok((kind.ok_or_else(unreadable)?, u64::from_be_bytes(std::array::from_fn(|at| content[8 + at]))))
+    let length = file.read_at(&mut head, 0)?;
+    let read = |kind: Kind| Some((kind, unseal(&kind.magic(), &head[..length])?));
+    let found = read(Kind::Groups).or_else(|| read(Kind::Values));
+    found.ok_or_else(|| damaged(format!("the head of {} cannot be read", path.display())))
 }
 
-/// Reads values from journal files. Those that follow each other are read together.
+/// Reads parts of journal files. Those that follow each other are read together.
 pub(super) struct Reader<'a> {
     files: &'a JournalFiles,
     /// File of the last extent, with its number and size.
-    file: Option<(u32, File, u64)>,
+    file: Option<(u32, u64, File)>,
     /// Part of this file in memory, and its position.
-    window: (u64, Bytes),
+    window: (u64, Vec<u8>),
     /// End of the last extent.
     end: u64,
 }
 
 impl<'a> Reader<'a> {
     pub(super) fn new(files: &'a JournalFiles) -> Self {
-        Self { files, file: None, window: (0, Bytes::new()), end: 0 }
+        Self { files, file: None, window: (0, Vec::new()), end: 0 }
     }
 
-    /// Returns the value at `extents`. It does not share memory with others.
-    ///
-    /// # Errors
-    /// `InvalidData` if a file is missing or too short; otherwise the error of the disk.
-    pub(super) fn read(&mut self, extents: &[Extent]) -> io::Result<Bytes> {
-        let mut value = BytesMut::with_capacity(extents.iter().map(|extent| extent.length as usize).sum());
+    /// Returns the value that begins with `head` and continues at `extents`. It does not share memory with others.
+    /// The error is `InvalidData` if a file is missing or too short.
+    pub(super) fn read(&mut self, head: &[u8], extents: &[Extent]) -> io::Result<Bytes> {
+        let mut value =
+            Vec::with_capacity(extents.iter().fold(head.len(), |sum, it| sum + it.length as usize));
+        value.extend_from_slice(head);
         for extent in extents {
             value.extend_from_slice(self.part(*extent).map_err(|error| match error.kind() {
                 io::ErrorKind::NotFound | io::ErrorKind::UnexpectedEof => {
@@ -244,32 +236,25 @@ impl<'a> Reader<'a> {
                 _ => error,
             })?);
         }
-        Ok(value.freeze())
+        Ok(value.into())
     }
 
-    fn part(&mut self, Extent { file: number, offset, length }: Extent) -> io::Result<&[u8]> {
-        let (offset, length) = (u64::from(offset), u64::from(length));
-        let is_same = self.file.as_ref().is_some_and(|(known, ..)| *known == number);
-        let (begin, window) = &self.window;
-        if !is_same || offset < *begin || offset + length > begin + window.len() as u64 {
-            if !is_same {
-                let file = File::open(self.files.path(number))?;
-                let size = file.metadata()?.len();
-                self.file = Some((number, file, size));
-            }
-            let Some((_, file, size)) = &self.file else { return Err(io::ErrorKind::NotFound.into()) };
-            let follows = is_same && offset >= self.end && offset - self.end <= GAP_SIZE_MAX;
+    /// Returns the bytes at one place.
+    pub(super) fn part(&mut self, Extent { file: number, offset, length }: Extent) -> io::Result<&[u8]> {
+        let (offset, length, (begin, window)) = (u64::from(offset), u64::from(length), &mut self.window);
+        let same = self.file.take().filter(|(known, ..)| *known == number);
+        let follows = same.is_some() && (self.end..=self.end + GAP_SIZE_MAX).contains(&offset);
+        let is_read = same.is_some() && *begin <= offset && offset + length <= *begin + window.len() as u64;
+        let open =
+            || File::open(self.files.path(number)).and_then(|it| Ok((number, it.metadata()?.len(), it)));
+        let (_, size, file) = same.map_or_else(open, Ok)?;
+        if !is_read {
             let ahead = if follows { WINDOW_SIZE.min(size.saturating_sub(offset)) } else { 0 };
-            let mut window = vec![0; length.max(ahead) as usize];
-            file.read_exact_at(&mut window, offset)?;
-            self.window = (offset, window.into());
+            window.resize(length.max(ahead) as usize, 0);
+            file.read_exact_at(window, offset)?;
+            *begin = offset;
         }
-        self.end = offset + length;
-        let at = (offset - self.window.0) as usize;
-        Ok(&self.window.1[at..at + length as usize])
+        (self.file, self.end) = (Some((number, size, file)), offset + length);
+        Ok(&window[(offset - *begin) as usize..][..length as usize])
     }
-}
-
-pub(super) fn damaged(what: String) -> io::Error {
-    io::Error::new(io::ErrorKind::InvalidData, what)
 }

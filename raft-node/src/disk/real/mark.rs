@@ -19,6 +19,7 @@ use std::os::unix::fs::FileExt;
 use std::path::Path;
 use std::time::{Duration, Instant};
 
+use super::super::{damaged, seal, unseal};
 use super::folder::private;
 
 /// Maximum time for which the file stays unsynced while the store is being synced.
@@ -32,36 +33,31 @@ const SLOT_SIZE: u64 = 4_096;
 
 /// File with the number of the last sync.
 pub(super) struct Mark {
-    file: File,
+    pub(super) file: File,
     /// The file has a record that was not synced.
     is_behind: bool,
     synced_at: Option<Instant>,
 }
 
-/// Contents of the file.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Marked {
-    /// The file did not exist.
-    Nothing,
-    /// The file contains no readable record.
-    Unreadable,
-    /// At least this many syncs completed.
-    Number(u64),
-}
-
 impl Mark {
-    /// Opens or creates the file in `folder`, and returns its contents.
-    pub(super) fn open(folder: &Path) -> io::Result<(Self, Marked)> {
+    /// Opens or creates the file in `folder`, for a store that ends with sync `number`. The error is `InvalidData`
+    /// if the store has lost later ones, or the file cannot tell.
+    pub(super) fn open(folder: &Path, number: u64) -> io::Result<Self> {
         let path = folder.join(FILE);
-        let existed = path.exists();
+        let problem = if path.exists() { "cannot be read" } else { "is missing" };
         let file = private().open(path)?;
-        let numbers: Vec<u64> = [0, 1].into_iter().filter_map(|slot| read(&file, slot)).collect();
-        let marked = match numbers.into_iter().max() {
-            Some(number) => Marked::Number(number),
-            None if existed => Marked::Unreadable,
-            None => Marked::Nothing,
+        let read = |slot: u64| {
+            let mut record = [0; RECORD_SIZE];
+            file.read_exact_at(&mut record, slot * SLOT_SIZE).ok().and_then(|()| unseal(MAGIC, &record))
         };
-        Ok((Self { file, is_behind: false, synced_at: None }, marked))
+        match read(0).max(read(1)) {
+            Some(marked) if marked > number => Err(damaged(format!(
+                "the store ends at sync {number}, but sync {marked} was done: what came after is lost"
+            ))),
+            // The file is durable before the first sync is numbered.
+            None if number > 0 => Err(damaged(format!("the file {FILE} {problem}"))),
+            _ => Ok(Self { file, is_behind: false, synced_at: None }),
+        }
     }
 
     /// Writes `number` to both records and makes it durable. After the file was created, the folder must be
@@ -88,27 +84,6 @@ impl Mark {
     }
 
     fn write(&self, slot: u64, number: u64) -> io::Result<()> {
-        let mut record = [0; RECORD_SIZE];
-        record[..8].copy_from_slice(MAGIC);
-        record[8..16].copy_from_slice(&number.to_be_bytes());
-        let crc = crc32c::crc32c(&record[..16]);
-        record[16..].copy_from_slice(&crc.to_be_bytes());
-        self.file.write_all_at(&record, slot * SLOT_SIZE)
+        self.file.write_all_at(&seal(MAGIC, number), slot * SLOT_SIZE)
     }
-}
-
-#[cfg(test)]
-impl Mark {
-    /// Makes every sync fail from now on.
-    pub(super) fn fail_syncs(&mut self) {
-        self.file = private().open("/dev/null").unwrap();
-    }
-}
-
-fn read(file: &File, slot: u64) -> Option<u64> {
-    let mut record = [0; RECORD_SIZE];
-    file.read_exact_at(&mut record, slot * SLOT_SIZE).ok()?;
-    let (content, crc) = record.split_at(16);
-    (content[..8] == MAGIC[..] && crc == crc32c::crc32c(content).to_be_bytes())
-        .then(|| u64::from_be_bytes(std::array::from_fn(|byte| content[8 + byte])))
 }

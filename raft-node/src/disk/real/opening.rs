@@ -5,47 +5,34 @@ use std::io;
 use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 use std::sync::Arc;
-use std::thread;
 
 use super::super::{Disk, Space};
-use super::database::{self, Database};
 use super::directory::Directory;
+use super::engine::Engine;
 use super::error::OpenError;
-use super::folder::{create_private_folder, space, sync_new};
+use super::folder::{create_private_folder, space, sync_new, while_syncing};
+use super::limits::SEGMENT_SIZE;
 use super::lock::{self, Lock};
 use super::store::JournaledStore;
 use super::{ballast, journal_files, mark, renewal, sizes};
 
 /// Opens `folder`, whose `lock` is held. Without a `journal_size`, the size of the disk decides it.
 pub(super) fn open_locked(folder: &Path, lock: Lock, journal_size: Option<u64>) -> Result<Disk, OpenError> {
-    let unusable = |error: io::Error| OpenError::Unusable { folder: folder.to_owned(), error };
-    let (sled, found) = (folder.join("sled"), space(folder).map_err(unusable)?);
+    let failed = |error| OpenError::of(folder, error);
+    let (sled, files, found) = (folder.join("sled"), folder.join("files"), space(folder).map_err(failed)?);
     let journal_size = journal_size.unwrap_or_else(|| sizes::journal(found));
     if !sled.join("db").exists() {
         check_size(folder, journal_size, found)?;
     }
     renewal::renew_if_needed(folder, &lock)?;
-    let database = Database::open(&sled, lock)?;
-    let files = folder.join("files");
-    create_private_folder(&files).map_err(unusable)?;
-    let (store, durable) = thread::scope(|scope| {
-        // sled never syncs a directory. Without this, all of its files could be missing after a power
-        // failure.
-        let durable = scope.spawn(|| sync_new(&[&sled.join("db"), &sled.join("conf"), &sled, &files]));
-        (JournaledStore::open(database, folder, journal_size), durable.join())
-    });
-    let store = store.map_err(|error| match error.kind() {
-        io::ErrorKind::InvalidData => {
-            OpenError::Damaged { folder: folder.to_owned(), what: error.to_string() }
-        }
-        _ => unusable(error),
-    })?;
-    durable
-        .unwrap_or_else(|_| Err(io::Error::other("the thread that syncs the folder panicked")))
-        .map_err(unusable)?;
-    let kept_free = ballast::keep(folder, space(folder).map_err(unusable)?);
-    close_to_others(folder).map_err(unusable)?;
-    sync_new(&[folder]).map_err(unusable)?;
+    let engine = Engine::open(&sled, lock)?;
+    create_private_folder(&files).map_err(failed)?;
+    // sled never syncs a directory. Without this, all of its files could be missing after a power failure.
+    let durable = || sync_new(&[&sled.join("db"), &sled.join("conf"), &sled, &files]);
+    let store =
+        while_syncing(durable, || JournaledStore::open(engine, folder, journal_size)).map_err(failed)?;
+    let kept_free = ballast::keep(folder, space(folder).map_err(failed)?);
+    close_to_others(folder).and_then(|()| sync_new(&[folder])).map_err(failed)?;
     Ok(Disk { store: Arc::new(store), files: Arc::new(Directory { folder: files, kept_free }) })
 }
 
@@ -64,7 +51,8 @@ fn check_size(folder: &Path, journal_size: u64, space: Space) -> Result<(), Open
 
 /// Returns the size in bytes of the initial files of a node.
 pub(super) fn new_size(journal_size: u64, space: Space) -> u64 {
-    2 * journal_size + database::NEW_SIZE + sizes::start(space)
+    // sled has four segments after its first save.
+    2 * journal_size + 4 * SEGMENT_SIZE as u64 + sizes::start(space)
 }
 
 /// Removes the access of group and others from all files of the node in `folder`. sled creates files that

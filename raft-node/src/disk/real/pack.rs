@@ -6,10 +6,9 @@
 //!                   | file u32 | offset u32 | length u32 |, as often as the other bits say
 //! ```
 
-use std::io;
-
 use bytes::{Buf, BufMut, Bytes};
 
+use super::super::damaged;
 use super::journal_files::{Extent, Extents};
 
 /// Item of a pack: key and value.
@@ -50,24 +49,22 @@ pub(super) fn size_of((key, value): &Item) -> usize {
 }
 
 /// Encodes the items of a pack, whose keys have at most 64 KiB - 1 and values at most 32 KiB - 1.
-pub(super) fn encode<'a>(items: impl Iterator<Item = &'a Item>) -> Vec<u8> {
+pub(super) fn encode(items: &[Item]) -> Vec<u8> {
     let mut bytes = Vec::new();
     for (key, value) in items {
+        let (size, here) = match value {
+            Stored::Here(value) => (value.len() as u16, &value[..]),
+            Stored::InJournal(extents) => (IN_JOURNAL | extents.len() as u16, &[][..]),
+        };
         bytes.put_u16(key.len() as u16);
-        match value {
-            Stored::Here(value) => {
-                bytes.put_u16(value.len() as u16);
-                bytes.put_slice(key);
-                bytes.put_slice(value);
-            }
-            Stored::InJournal(extents) => {
-                bytes.put_u16(IN_JOURNAL | extents.len() as u16);
-                bytes.put_slice(key);
-                for Extent { file, offset, length } in extents {
-                    [file, offset, length].into_iter().for_each(|number| bytes.put_u32(*number));
-                }
-            }
-        }
+        bytes.put_u16(size);
+        bytes.put_slice(key);
+        bytes.put_slice(here);
+        value
+            .extents()
+            .iter()
+            .flat_map(|it| [it.file, it.offset, it.length])
+            .for_each(|it| bytes.put_u32(it));
     }
     bytes
 }
@@ -77,7 +74,9 @@ pub(super) fn decode(bytes: &[u8]) -> sled::Result<Vec<Item>> {
     let mut remaining = Bytes::copy_from_slice(bytes);
     let mut items = Vec::new();
     while !remaining.is_empty() {
-        items.push(take_item(&mut remaining).ok_or_else(damaged)?);
+        items.push(
+            take_item(&mut remaining).ok_or_else(|| damaged("a row with several items cannot be read"))?,
+        );
     }
     Ok(items)
 }
@@ -95,8 +94,4 @@ fn take_item(remaining: &mut Bytes) -> Option<Item> {
     }
     let extent = |_| Extent { file: value.get_u32(), offset: value.get_u32(), length: value.get_u32() };
     Some((key, Stored::InJournal((0..count).map(extent).collect())))
-}
-
-fn damaged() -> sled::Error {
-    sled::Error::Io(io::Error::new(io::ErrorKind::InvalidData, "a row with several items cannot be read"))
 }

@@ -5,8 +5,11 @@ use std::ops::Bound;
 
 use bytes::Bytes;
 
+/// First key of a range and, if it is bounded, its exclusive end.
+pub(super) type Range<'a> = (&'a [u8], Option<&'a [u8]>);
+
 /// Set of keys, as ranges that do not touch each other.
-#[derive(Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, Default)]
 pub(super) struct Ranges {
     /// Exclusive end of each range by its first key, or `None` if the range is unbounded.
     ends: BTreeMap<Bytes, Option<Bytes>>,
@@ -38,14 +41,21 @@ impl Ranges {
 
     /// Returns whether the set contains `key`.
     pub(super) fn holds(&self, key: &[u8]) -> bool {
-        self.end_of(key).is_some()
+        let before = self.ends.range::<[u8], _>((Bound::Unbounded, Bound::Included(key))).next_back();
+        before.is_some_and(|(_, end)| end.as_ref().is_none_or(|end| key < end))
     }
 
-    /// Returns the end of the range that contains `key`, if there is one: the next key outside of it, or
-    /// `None` if it is unbounded.
-    pub(super) fn end_of(&self, key: &[u8]) -> Option<Option<&Bytes>> {
-        let (_, end) = self.ends.range::<[u8], _>((Bound::Unbounded, Bound::Included(key))).next_back()?;
-        end.as_ref().is_none_or(|end| key < end).then_some(end.as_ref())
+    /// Returns the parts of a range that are not in the set, ascending.
+    pub(super) fn gaps<'a>(
+        &'a self,
+        from: &'a [u8],
+        to: Option<&'a [u8]>,
+    ) -> impl Iterator<Item = Range<'a>> {
+        let begins = [from].into_iter().chain(self.iter().filter_map(|(_, end)| end));
+        let ends = self.iter().map(|(begin, _)| Some(begin)).chain([None]);
+        let gaps =
+            begins.zip(ends).map(move |(begin, end)| (begin.max(from), end.into_iter().chain(to).min()));
+        gaps.filter(|(from, to)| to.is_none_or(|to| *from < to))
     }
 
     /// Returns whether the set contains every key.
@@ -53,9 +63,8 @@ impl Ranges {
         self.ends.get(&[][..]).is_some_and(Option::is_none)
     }
 
-    /// Returns the first key and, if it is bounded, the exclusive end of each range.
-    pub(super) fn iter(&self) -> impl Iterator<Item = (&Bytes, Option<&Bytes>)> {
-        self.ends.iter().map(|(from, to)| (from, to.as_ref()))
+    pub(super) fn iter(&self) -> impl Iterator<Item = Range<'_>> {
+        self.ends.iter().map(|(from, to)| (&from[..], to.as_deref()))
     }
 }
 
@@ -80,10 +89,17 @@ mod tests {
             let held: Vec<bool> = (0..20).map(|key| ranges.holds(&[key])).collect();
             assert_eq!(held, model, "{ranges:?}");
             assert!(!ranges.is_all() || held.iter().all(|held| *held), "{ranges:?}");
+            let is_gap = |key| {
+                ranges.gaps(&[3], Some(&[17])).any(|(from, to)| from <= &[key][..] && Some(&[key][..]) < to)
+            };
+            assert!(
+                (0..20).all(|key| is_gap(key) == ((3..17).contains(&key) && !held[key as usize])),
+                "{ranges:?}"
+            );
             let mut end = None;
             for (from, to) in ranges.iter() {
-                assert!(end < Some(from.clone()) && to.is_none_or(|to| from < to), "{ranges:?}");
-                end = Some(to.cloned().unwrap_or_else(|| Bytes::from_static(&[255])));
+                assert!(end < Some(from) && to.is_none_or(|to| from < to), "{ranges:?}");
+                end = Some(to.unwrap_or(&[255]));
             }
         }
     }

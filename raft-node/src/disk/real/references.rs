@@ -3,87 +3,58 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::journal_files::Extent;
 use super::pack::Item;
 
-/// References by file.
+/// Sum of the lengths of the extents in each file, by its number. Files without any are not in it.
 #[derive(Default)]
-pub(super) struct References {
-    /// Sum of the lengths of the extents in each file, by its number. Files without any are not in it.
-    /// `None` until they are counted.
-    lengths: Option<BTreeMap<u32, u64>>,
-}
+pub(super) struct References(BTreeMap<u32, u64>);
 
 impl References {
-    /// Returns whether they are counted.
-    pub(super) fn is_known(&self) -> bool {
-        self.lengths.is_some()
-    }
-
-    /// Begins the count with no references.
-    pub(super) fn begin(&mut self) {
-        self.lengths = Some(BTreeMap::new());
-    }
-
-    /// Forgets the count, because rows were removed without it.
-    pub(super) fn forget(&mut self) {
-        self.lengths = None;
-    }
-
-    /// Records that a row has the items `new` instead of `old`.
-    pub(super) fn change(&mut self, old: &[Item], new: &[Item]) {
-        let Some(lengths) = &mut self.lengths else { return };
-        let extents = |items: &'_ [Item]| -> Vec<Extent> {
-            items.iter().flat_map(|(_, value)| value.extents()).copied().collect()
-        };
-        for Extent { file, length, .. } in extents(new) {
-            *lengths.entry(file).or_default() += u64::from(length);
-        }
-        for Extent { file, length, .. } in extents(old) {
-            let left = lengths.get(&file).map_or(0, |sum| sum.saturating_sub(u64::from(length)));
-            if left > 0 {
-                lengths.insert(file, left)
-            } else {
-                lengths.remove(&file)
-            };
+    /// Adds the references of a pack with these items.
+    pub(super) fn add(&mut self, items: &[Item]) {
+        for extent in items.iter().flat_map(|(_, value)| value.extents()) {
+            *self.0.entry(extent.file).or_default() += u64::from(extent.length);
         }
     }
 
-    /// Returns the files to which rows refer, if they are known.
-    pub(super) fn files(&self) -> Option<BTreeSet<u32>> {
-        self.lengths.as_ref().map(|lengths| lengths.keys().copied().collect())
+    /// Removes the references of a pack that had these items.
+    pub(super) fn remove(&mut self, items: &[Item]) {
+        for extent in items.iter().flat_map(|(_, value)| value.extents()) {
+            match self.0.get_mut(&extent.file) {
+                Some(length) if *length > extent.length.into() => *length -= u64::from(extent.length),
+                _ => drop(self.0.remove(&extent.file)),
+            }
+        }
     }
 
-    /// Returns whether a row may refer to a file.
-    pub(super) fn may_include(&self, file: u32) -> bool {
-        self.lengths.as_ref().is_none_or(|lengths| lengths.contains_key(&file))
+    /// Returns whether a row refers to a file.
+    pub(super) fn contains(&self, file: u32) -> bool {
+        self.0.contains_key(&file)
     }
 
     /// Returns the sum of the lengths of all references in bytes.
     pub(super) fn length(&self) -> u64 {
-        self.lengths.iter().flatten().map(|(_, length)| length).sum()
+        self.0.values().sum()
     }
 
     /// Returns the number of files to which rows refer.
     pub(super) fn count(&self) -> usize {
-        self.lengths.as_ref().map_or(0, BTreeMap::len)
+        self.0.len()
     }
 
     /// Returns the files whose last values should be moved, so that at most `garbage_max` bytes, or as many as
     /// there are values, are in files without being used. `sizes` has the sizes of all files. The values to
-    /// move have about `moved_max` bytes.
+    /// move have at most `moved_max` bytes.
     pub(super) fn sparse(
         &self,
         sizes: &BTreeMap<u32, u64>,
         garbage_max: u64,
         moved_max: u64,
     ) -> BTreeSet<u32> {
-        let lengths = self.lengths.iter().flatten();
-        let mut files: Vec<(u64, u32, u64)> = lengths
-            .filter_map(|(file, length)| Some((*length, *file, sizes.get(file)?.saturating_sub(*length))))
-            .collect();
-        files.sort_unstable();
-        let mut garbage: u64 = files.iter().map(|(.., garbage)| garbage).sum();
+        let with_unused =
+            |(file, length): (&u32, &u64)| Some((*length, *file, sizes.get(file)?.saturating_sub(*length)));
+        let files: BTreeSet<(u64, u32, u64)> = self.0.iter().filter_map(with_unused).collect();
+        let mut garbage: u64 = files.iter().map(|(.., unused)| unused).sum();
         let (mut moved, mut sparse) = (0, BTreeSet::new());
         for (length, file, unused) in files {
             // A file that is mostly used would be copied for little.

@@ -11,13 +11,15 @@ use std::path::Path;
 
 use rustix::fs::{Advice, CWD, RenameFlags, fadvise, renameat_with};
 
-use super::database::Database;
+use super::engine::Engine;
 use super::error::OpenError;
 use super::folder::{space, sync_new};
 use super::lock::Lock;
 
 /// Folder of the new database until it replaces the old one, and of the old one afterwards.
 const FOLDER: &str = "sled.renewed";
+/// Number of bytes copied between two syncs of the new database.
+const COPIED_SIZE: usize = 16 * 1024 * 1024;
 
 /// Removes the remains of an interrupted renewal in `folder`, and renews the database if its last sync
 /// failed.
@@ -25,35 +27,46 @@ const FOLDER: &str = "sled.renewed";
 /// # Errors
 /// See [`OpenError`]. The old database is kept until the new one is durable.
 pub(super) fn renew_if_needed(folder: &Path, lock: &Lock) -> Result<(), OpenError> {
-    let unusable = |error| OpenError::Unusable { folder: folder.to_owned(), error };
+    let failed = |error| OpenError::of(folder, error);
     let (old, new) = (folder.join("sled"), folder.join(FOLDER));
     if new.exists() {
-        fs::remove_dir_all(&new).map_err(unusable)?;
+        fs::remove_dir_all(&new).map_err(failed)?;
     }
-    if !lock.has_failed_sync().map_err(unusable)? || !old.join("db").exists() {
-        return lock.set_failed_sync(false).map_err(unusable);
+    if !lock.has_failed_sync().map_err(failed)? || !old.join("db").exists() {
+        return lock.set_failed_sync(false).map_err(failed);
     }
     tracing::warn!(folder = %folder.display(), "the last sync of the database failed: it is written again");
-    let size = reread(&old.join("db")).map_err(unusable)?;
-    let free = space(folder).map_err(unusable)?.free;
+    let size = reread(&old.join("db")).map_err(failed)?;
+    let free = space(folder).map_err(failed)?.free;
     if free < size {
         // The next start tries again.
         tracing::warn!(free, needed = size, "no space for that: the database is used as the disk holds it");
         return Ok(());
     }
-    Database::open(&new, lock.clone())?.copy(&Database::open(&old, lock.clone())?).map_err(|error| {
-        match error.kind() {
-            io::ErrorKind::InvalidData => {
-                OpenError::Damaged { folder: folder.to_owned(), what: error.to_string() }
-            }
-            _ => unusable(error),
-        }
-    })?;
+    copy(&Engine::open(&old, lock.clone())?, &Engine::open(&new, lock.clone())?).map_err(failed)?;
     let exchanged = sync_new(&[&new.join("db"), &new.join("conf"), &new])
         .and_then(|()| Ok(renameat_with(CWD, &old, CWD, &new, RenameFlags::EXCHANGE)?))
         .and_then(|()| sync_new(&[folder]))
         .and_then(|()| fs::remove_dir_all(&new));
-    exchanged.and_then(|()| lock.set_failed_sync(false)).map_err(unusable)
+    exchanged.and_then(|()| lock.set_failed_sync(false)).map_err(failed)
+}
+
+/// Copies all rows of `old` into `new`, which is empty, and makes them durable.
+fn copy(old: &Engine, new: &Engine) -> io::Result<()> {
+    let mut size = 0;
+    for name in old.run(|db| Ok(db.tree_names()))? {
+        let (mut rows, tree) =
+            (old.run(|db| Ok(db.open_tree(&name)?.iter()))?, new.run(|db| db.open_tree(&name))?);
+        while let Some((key, value)) = old.run(|_| rows.next().transpose())? {
+            size += key.len() + value.len();
+            new.run(|_| tree.insert(key, value))?;
+            if size >= COPIED_SIZE {
+                new.sync()?;
+                size = 0;
+            }
+        }
+    }
+    new.sync()
 }
 
 /// Makes the kernel drop its cache of a file. Returns the size of the file in bytes.
@@ -101,10 +114,10 @@ mod tests {
         write(&*open_with(folder.path(), JOURNAL_SIZE).unwrap().store, 0..2_000);
         let before = fs::read(&path).unwrap();
 
-        let mut database =
-            Database::open(&folder.path().join("sled"), Lock::take(folder.path()).unwrap()).unwrap();
-        database.fail_syncs();
-        let store = Arc::new(JournaledStore::open(database, folder.path(), JOURNAL_SIZE).unwrap());
+        let mut engine =
+            Engine::open(&folder.path().join("sled"), Lock::take(folder.path()).unwrap()).unwrap();
+        engine.file = File::open("/dev/null").unwrap();
+        let store = Arc::new(JournaledStore::open(engine, folder.path(), JOURNAL_SIZE).unwrap());
         let durable = write(&*store, 2_000..4_000);
         assert!((2_001..4_000).contains(&durable), "{durable}");
         drop(store);

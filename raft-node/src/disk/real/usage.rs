@@ -7,7 +7,7 @@
 //! Rows are counted only when space is short, a part at a time. Changes of counted rows are added as they are
 //! saved.
 
-use std::collections::BTreeMap;
+use sled::IVec;
 
 use super::limits::SEGMENT_SIZE;
 use super::references::References;
@@ -16,65 +16,71 @@ use super::references::References;
 const ROW_OVERHEAD: usize = 32;
 /// Bytes of the file that sled uses for other purposes than rows.
 const FILE_OVERHEAD: u64 = 3 * SEGMENT_SIZE as u64;
+/// Number of rows that are counted at once.
+const COUNTED_ROWS: usize = 1_000;
 
-/// Sizes of the counted rows, and their references to the journal.
+/// Size of the counted rows, and the references of all rows to the journal.
 #[derive(Default)]
 pub(super) struct Usage {
-    pub(super) references: References,
-    /// Sizes in bytes, by tree.
-    sizes: BTreeMap<String, u64>,
+    /// `None` until they are counted.
+    pub(super) references: Option<References>,
+    /// Size of the counted rows in bytes.
+    size: u64,
     /// Tree and key of the next row to count. All rows before it have been counted.
-    next: (String, Vec<u8>),
+    next: (IVec, IVec),
     is_complete: bool,
+    /// Number of writes after which the next one fails.
+    #[cfg(test)]
+    pub(super) writes_left: Option<std::sync::Arc<std::sync::atomic::AtomicI64>>,
 }
 
 impl Usage {
-    /// Returns the tree and the key at which the count continues, unless it is complete.
-    pub(super) fn next(&self) -> Option<(&str, &[u8])> {
-        (!self.is_complete).then_some((&self.next.0, &self.next.1))
-    }
-
-    /// Adds the next rows of `tree`, with their keys and value sizes.
-    pub(super) fn count<'a>(&mut self, tree: &str, rows: impl Iterator<Item = (&'a [u8], usize)>) {
-        let size = self.sizes.entry(tree.to_owned()).or_default();
-        let mut last = None;
-        for (key, value_size) in rows {
-            *size += row_size(key, value_size);
-            last = Some(key);
+    /// Counts the next rows.
+    pub(super) fn count(&mut self, db: &sled::Db) -> sled::Result<()> {
+        let tree = db.tree_names().into_iter().filter(|name| *name >= self.next.0).min();
+        self.is_complete |= tree.is_none();
+        let Some(tree) = tree.filter(|_| !self.is_complete) else { return Ok(()) };
+        let from = if tree == self.next.0 { self.next.1.clone() } else { IVec::default() };
+        // If there are no rows, the tree ends here.
+        self.next = (successor(&tree), IVec::default());
+        for row in db.open_tree(&tree)?.range(from..).take(COUNTED_ROWS) {
+            let (key, value) = row?;
+            self.size += row_size(&key, value.len());
+            self.next = (tree.clone(), successor(&key));
         }
-        // If there are no rows, the tree ends here. The next possible name comes after it.
-        self.next = match last {
-            Some(key) => (tree.to_owned(), [key, &[0]].concat()),
-            None => (format!("{tree}\0"), Vec::new()),
-        };
+        Ok(())
     }
 
-    /// Ends the count: there are no more trees.
-    pub(super) fn complete(&mut self) {
-        self.is_complete = true;
-    }
-
-    /// Records that the size of the value of `key` in `tree` changed from `old` to `new` bytes. `None` means
-    /// that there is no such row.
-    pub(super) fn change(&mut self, tree: &str, key: &[u8], old: Option<usize>, new: Option<usize>) {
-        let is_counted = self.is_complete || (tree, key) < (&self.next.0, &self.next.1);
-        if !is_counted {
-            return;
+    /// Sets or removes a row, and counts the change. Returns its earlier value.
+    pub(super) fn set(
+        &mut self,
+        tree: &sled::Tree,
+        key: &[u8],
+        value: Option<&[u8]>,
+    ) -> sled::Result<Option<IVec>> {
+        #[cfg(test)]
+        tests::count_write(self)?;
+        let old = value.map_or_else(|| tree.remove(key), |value| tree.insert(key, value))?;
+        if self.is_complete || (&*tree.name(), key) < (&self.next.0, &self.next.1) {
+            let size = |value: Option<&[u8]>| value.map_or(0, |value| row_size(key, value.len()));
+            self.size = (self.size + size(value)).saturating_sub(size(old.as_deref()));
         }
-        let size_of = |value: Option<usize>| value.map_or(0, |size| row_size(key, size));
-        let before = self.sizes.get(tree).copied().unwrap_or(0);
-        self.sizes.insert(tree.to_owned(), (before + size_of(new)).saturating_sub(size_of(old)));
+        Ok(old)
     }
 
-    /// Records that `tree` was dropped.
-    pub(super) fn drop_tree(&mut self, tree: &str) {
-        self.sizes.remove(tree);
+    /// Forgets all counts, because rows were removed without them.
+    pub(super) fn forget(&mut self) {
+        (self.references, self.size, self.next, self.is_complete) = Default::default();
     }
 
     /// Returns the size of all rows in bytes, once they are counted.
     pub(super) fn size(&self) -> Option<u64> {
-        self.is_complete.then(|| self.sizes.values().sum())
+        self.is_complete.then_some(self.size)
     }
+}
+
+fn successor(key: &[u8]) -> IVec {
+    [key, &[0]].concat().into()
 }
 
 /// Returns the bytes that a row takes.
@@ -82,51 +88,69 @@ pub(super) fn row_size(key: &[u8], value_size: usize) -> u64 {
     (key.len() + value_size + ROW_OVERHEAD) as u64
 }
 
-/// Returns the number of bytes that new rows can use in a file of `file_size` bytes, if the existing rows
-/// have `rows_size` bytes.
-pub(super) fn spare(file_size: u64, rows_size: u64) -> u64 {
-    file_size.saturating_sub(2 * rows_size + FILE_OVERHEAD)
+/// Sizes in bytes of sled's file, of its rows if they are counted, and of the rows that it will get.
+#[derive(Clone, Copy)]
+pub(super) struct Sizes {
+    pub(super) file: u64,
+    pub(super) rows: Option<u64>,
+    pub(super) unsaved: u64,
 }
 
-/// Returns the number of bytes by which a file of `file_size` bytes may still grow when `unsaved_size` bytes
-/// of rows are saved. It already has `rows_size` bytes, if they are counted.
-pub(super) fn growth(file_size: u64, rows_size: Option<u64>, unsaved_size: u64) -> u64 {
-    let most = 2 * unsaved_size + FILE_OVERHEAD;
-    rows_size.map_or(most, |rows_size| (2 * rows_size + most).saturating_sub(file_size).min(most))
+impl Sizes {
+    /// Returns the number of bytes in the file that further rows can use; 0 until the rows are counted.
+    pub(super) fn spare(self) -> u64 {
+        self.rows.map_or(0, |rows| self.file.saturating_sub(2 * (rows + self.unsaved) + FILE_OVERHEAD))
+    }
+
+    /// Returns the number of bytes by which the file may still grow.
+    pub(super) fn growth(self) -> u64 {
+        let most = 2 * self.unsaved + FILE_OVERHEAD;
+        self.rows.map_or(most, |rows| (2 * rows + most).saturating_sub(self.file).min(most))
+    }
 }
 
 #[cfg(test)]
 mod tests {
+    use std::sync::atomic::Ordering;
+
     use super::*;
+
+    /// Fails if no write is left.
+    pub(super) fn count_write(usage: &Usage) -> std::io::Result<()> {
+        let is_over =
+            usage.writes_left.as_ref().is_some_and(|left| left.fetch_sub(1, Ordering::Relaxed) <= 0);
+        if is_over { Err(std::io::Error::other("the test stops the save")) } else { Ok(()) }
+    }
 
     #[test]
     fn a_file_grows_for_unsaved_rows_unless_it_has_room_for_them() {
-        let rows = 100 << 20;
-        assert_eq!(growth(rows, None, 10), FILE_OVERHEAD + 20, "its room is not known");
-        assert_eq!(growth(rows, Some(rows), 10), FILE_OVERHEAD + 20);
-        assert_eq!(growth(2 * rows + FILE_OVERHEAD, Some(rows), 10), 20);
-        assert_eq!(growth(2 * rows + FILE_OVERHEAD + 20, Some(rows), 10), 0);
+        let (size, growth) = (100 << 20, |file, rows| Sizes { file, rows, unsaved: 10 }.growth());
+        assert_eq!(growth(size, None), FILE_OVERHEAD + 20, "its room is not known");
+        assert_eq!(growth(size, Some(size)), FILE_OVERHEAD + 20);
+        assert_eq!(growth(2 * size + FILE_OVERHEAD, Some(size)), 20);
+        assert_eq!(growth(2 * size + FILE_OVERHEAD + 20, Some(size)), 0);
     }
 
     #[test]
     fn rows_that_change_during_the_count_are_counted_once() {
-        let mut usage = Usage::default();
-        assert_eq!(usage.next(), Some(("", &[][..])));
-        usage.change("a", b"1", None, Some(10));
-        usage.count("a", [(&b"1"[..], 10), (&b"3"[..], 30)].into_iter());
-        // One change before the row at which the count continues, and two after it.
-        usage.change("a", b"2", None, Some(20));
-        usage.change("a", b"3", Some(30), None);
-        usage.change("a", b"4", None, Some(40));
-        assert_eq!((usage.next(), usage.size()), (Some(("a", &b"3\0"[..])), None));
-        usage.count("a", [(&b"4"[..], 40)].into_iter());
-        usage.count("a", std::iter::empty());
-        usage.count("b", [(&b"1"[..], 5)].into_iter());
-        usage.complete();
-        let rows = |values: &[usize]| values.iter().map(|size| row_size(b"1", *size)).sum();
-        assert_eq!(usage.size(), Some(rows(&[10, 20, 40, 5])));
-        usage.drop_tree("a");
-        usage.change("c", b"9", None, Some(7));
-        assert_eq!(usage.size(), Some(rows(&[5, 7])));
+        let folder = tempfile::tempdir().unwrap();
+        let db = sled::open(folder.path()).unwrap();
+        let (tree, mut usage) = (db.open_tree("a").unwrap(), Usage::default());
+        let set = |usage: &mut Usage, key: u16, size: Option<usize>| {
+            usage.set(&tree, &key.to_be_bytes(), size.map(|size| vec![0; size]).as_deref()).unwrap();
+        };
+        (0..1_500).for_each(|key| set(&mut usage, key, Some(10)));
+        while usage.size == 0 {
+            usage.count(&db).unwrap();
+        }
+        // Changes before the row at which the count continues, and after it.
+        for (key, size) in [(1, None), (2, Some(30)), (1_200, None), (2_000, Some(50))] {
+            set(&mut usage, key, size);
+        }
+        while usage.size().is_none() {
+            usage.count(&db).unwrap();
+        }
+        set(&mut usage, 3, Some(0));
+        assert_eq!(usage.size(), Some(1_499 * row_size(b"12", 10) + 20 + 40 - 10));
     }
 }

@@ -1,0 +1,192 @@
+//! sled, used by the rules of [`super`]. Its first error poisons it.
+
+use std::fs::{self, File};
+use std::io;
+use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::path::{Path, PathBuf};
+use std::sync::{Once, OnceLock};
+use std::time::Duration;
+
+use super::super::{damaged, plant};
+use super::error::OpenError;
+use super::folder::{create_private_folder, space};
+use super::limits::SEGMENT_SIZE;
+use super::lock::Lock;
+use super::{ballast, directory, sizes};
+
+/// Memory limit of sled's page cache in bytes. The state reads few old pages: its small values are in memory,
+/// and it writes at the end of its tree.
+const CACHE_SIZE: u64 = 16 * 1024 * 1024;
+/// Time between two attempts to take sled's lock. All attempts take 10 s together.
+const LOCK_PAUSE: Duration = Duration::from_millis(10);
+const LOCK_TRIES_MAX: u32 = 1_000;
+
+/// Open database of sled.
+pub(super) struct Engine {
+    db: sled::Db,
+    /// Descriptor of the database file for `fdatasync`, which applies to the file, whichever descriptor it
+    /// was written through.
+    pub(super) file: File,
+    blobs: PathBuf,
+    blobs_report: Once,
+    /// Lock of the folder. It also records a failed sync.
+    lock: Lock,
+    /// First error, here or in the journal. Every later call fails with it.
+    poison: OnceLock<(io::ErrorKind, String)>,
+}
+
+impl Engine {
+    /// Opens or creates the database in the folder `sled`. The lock is held as long as it is in use.
+    pub(super) fn open(sled: &Path, lock: Lock) -> Result<Self, OpenError> {
+        let failed = |error| OpenError::of(sled, error);
+        let snapshot_size = create_private_folder(sled).and_then(|()| clean(sled)).map_err(failed)?;
+        check_space(sled, snapshot_size)?;
+        let db = open_sled(sled).map_err(failed)?;
+        let file = File::open(sled.join("db")).map_err(failed)?;
+        let (blobs_report, poison) = (Once::new(), OnceLock::new());
+        Ok(Self { db, file, blobs: sled.join("blobs"), blobs_report, lock, poison })
+    }
+
+    /// Runs an operation that reads or writes sled's pages. Damaged pages make sled panic, which becomes an
+    /// error.
+    pub(super) fn run<T>(&self, work: impl FnOnce(&sled::Db) -> sled::Result<T>) -> io::Result<T> {
+        self.check()?;
+        catching(|| work(&self.db)).map_err(|error| self.fail(error))
+    }
+
+    /// Makes all rows durable.
+    pub(super) fn sync(&self) -> io::Result<()> {
+        self.run(|db| db.flush())?;
+        if plant::NO_FDATASYNC.is_planted() || plant::NO_DATABASE_SYNC.is_planted() {
+            return Ok(());
+        }
+        self.sync_blobs().and_then(|()| self.sync_file()).map_err(|error| self.fail(error))
+    }
+
+    /// Returns an error if an earlier call failed.
+    pub(super) fn check(&self) -> io::Result<()> {
+        match self.poison.get() {
+            Some((kind, reason)) => Err(io::Error::new(*kind, format!("the disk failed: {reason}"))),
+            None => Ok(()),
+        }
+    }
+
+    /// Makes every later call fail. Returns the error for the caller.
+    pub(super) fn fail(&self, error: io::Error) -> io::Error {
+        let (kind, reason) = self.poison.get_or_init(|| {
+            // The process stops soon. If sled reported the error, this sync shows whether a sync had failed.
+            let _ = self.sync_file();
+            (error.kind(), error.to_string())
+        });
+        io::Error::new(*kind, reason.clone())
+    }
+
+    /// Syncs the database file. If that fails, records it for the next process. The descriptor is as old as
+    /// this store, so it also reports errors that sled's own syncs have encountered since then.
+    fn sync_file(&self) -> io::Result<()> {
+        self.file.sync_data().inspect_err(|_| {
+            if let Err(error) = self.lock.set_failed_sync(true) {
+                tracing::error!(%error, "the next start will not know that a sync failed");
+            }
+        })
+    }
+
+    /// Safeguard for rule 3: should sled create a blob in spite of all limits, it is synced before the data
+    /// that refers to it.
+    fn sync_blobs(&self) -> io::Result<()> {
+        let mut blobs = fs::read_dir(&self.blobs)?.peekable();
+        if blobs.peek().is_none() {
+            return Ok(());
+        }
+        let folder = self.blobs.display();
+        self.blobs_report.call_once(|| tracing::error!(%folder, "nodes of the tree outgrew their segment"));
+        for blob in blobs {
+            match File::open(blob?.path()) {
+                // sled has removed it in the meantime.
+                Err(error) if error.kind() == io::ErrorKind::NotFound => {}
+                file => file?.sync_all()?,
+            }
+        }
+        File::open(&self.blobs)?.sync_all()
+    }
+}
+
+impl Drop for Engine {
+    fn drop(&mut self) {
+        // sled also writes between two saves, and may have failed. Only the record of a failed sync matters
+        // here.
+        let _ = self.sync_file();
+    }
+}
+
+/// Calls sled, and converts its errors and panics.
+fn catching<T>(work: impl FnOnce() -> sled::Result<T>) -> io::Result<T> {
+    match catch_unwind(AssertUnwindSafe(work)) {
+        Ok(Ok(value)) => Ok(value),
+        // sled repeats an earlier error with the text for programmers.
+        Ok(Err(sled::Error::Io(error))) if error.kind() == io::ErrorKind::StorageFull => {
+            Err(rustix::io::Errno::NOSPC.into())
+        }
+        Ok(Err(sled::Error::Io(error))) => Err(error),
+        Ok(Err(error)) => Err(damaged(format!("the database is damaged: {error}"))),
+        Err(_) => Err(damaged("the database is damaged (sled panicked)")),
+    }
+}
+
+/// Removes incomplete snapshots that sled left, and returns the size of the largest other one in bytes. They sort
+/// last, so sled would open them as the newest. The previous snapshot still exists, because sled removes it only
+/// after the rename.
+fn clean(sled: &Path) -> io::Result<u64> {
+    let mut size = 0;
+    for entry in fs::read_dir(sled)? {
+        let entry = entry?;
+        match entry.file_name().to_string_lossy().strip_prefix("snap.") {
+            Some(name) if name.ends_with(".generating") && !plant::NO_CLEANING.is_planted() => {
+                fs::remove_file(entry.path())?;
+            }
+            Some(_) => size = size.max(entry.metadata()?.len()),
+            None => {}
+        }
+    }
+    Ok(size)
+}
+
+/// Checks that there is space for the snapshot that sled writes on opening. On a full disk, it would leave
+/// the incomplete file that prevents the next start.
+fn check_space(sled: &Path, snapshot_size: u64) -> Result<(), OpenError> {
+    let failed = |error| OpenError::of(sled, error);
+    let found = space(sled).map_err(failed)?;
+    let (needed, mut free) = (snapshot_size + sizes::start(found), found.free);
+    // The ballast exists for this.
+    for make_space in [directory::remove_unfinished, ballast::drop] {
+        if free < needed {
+            free = make_space(sled.parent().unwrap_or(sled)).and_then(|()| space(sled)).map_err(failed)?.free;
+        }
+    }
+    if free < needed { Err(OpenError::NoSpace { folder: sled.to_owned(), free, needed }) } else { Ok(()) }
+}
+
+/// Opens sled on a separate thread, because damaged data makes it panic.
+fn open_sled(sled: &Path) -> io::Result<sled::Db> {
+    let config = sled::Config::new()
+        .path(sled)
+        .cache_capacity(CACHE_SIZE)
+        .segment_size(SEGMENT_SIZE)
+        .mode(sled::Mode::HighThroughput)
+        .use_compression(false)
+        // Keeps sled's garbage collection running. Durability does not depend on it.
+        .flush_every_ms(Some(500));
+    let opening = std::thread::spawn(move || {
+        for _ in 0..LOCK_TRIES_MAX {
+            match catching(|| config.open()) {
+                // This process holds the lock of the folder. So sled's own lock is held by the threads of a store
+                // that it has just closed, which stop by themselves.
+                Err(error) if error.to_string().starts_with("could not acquire lock") => {}
+                opened => return opened,
+            }
+            std::thread::sleep(LOCK_PAUSE);
+        }
+        catching(|| config.open())
+    });
+    opening.join().unwrap_or_else(|_| Err(damaged("the database could not be read (sled panicked)")))
+}

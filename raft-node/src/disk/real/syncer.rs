@@ -1,0 +1,186 @@
+//! Moves changes down the layers: each sync appends a group to the journal, a full file freezes its changes, and a
+//! thread saves them to the database while new ones go to the next file.
+//!
+//! Thus the disk receives one short write and one sync per group. sled, whose flushes wake all of its threads,
+//! receives each key once per journal file, however often it changed. Removals of single items are carried over until
+//! there are many: they are written again at the beginning of the next file. Then the database changes each of its
+//! pages once instead of several times.
+
+use std::io;
+use std::mem;
+use std::panic::{self, AssertUnwindSafe};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::thread::{self, JoinHandle};
+use std::time::{Duration, Instant};
+
+use rpc_core::runtime::panic_message;
+
+use super::super::plant;
+use super::group::Group;
+use super::journal::Journal;
+use super::journal_files::Kind;
+use super::layers::Layers;
+use super::mark::Mark;
+use super::memory::Memory;
+use super::table::Format;
+
+/// Maximum time for which frozen changes wait for their save. After a power cut of all nodes, they elect a leader in
+/// this time, and need the processor and the disk for that.
+pub(super) const FROZEN_TIME_MAX: Duration = Duration::from_secs(2);
+/// Number of filled files after which the removals that wait are saved.
+const REMOVALS_PERIOD: u32 = 4;
+/// Maximum memory in bytes that an unused group buffer keeps.
+const BUFFER_SIZE_MAX: usize = 256 * 1024;
+
+/// State of the syncs. Changes that the database lacks are in one place besides the active file: `frozen`, or the
+/// `saver`.
+pub(super) struct Syncer {
+    layers: Arc<Layers>,
+    journal: Journal,
+    pub(super) mark: Mark,
+    /// Empty buffer for the next group.
+    spare: Vec<u8>,
+    pub(super) frozen: Option<Frozen>,
+    /// Thread of the last save, and the flag that ends its count of the rows.
+    saver: Option<(JoinHandle<()>, Arc<AtomicBool>)>,
+    /// Number of files that were filled.
+    filled: u32,
+    /// The disk was short of space, so the rows of the database are counted between saves.
+    counts_rows: bool,
+}
+
+/// Changes of a full journal file, whose save has not begun.
+pub(super) struct Frozen {
+    pub(super) memory: Arc<Memory>,
+    /// Number of their last group.
+    pub(super) number: u64,
+    /// Index of their last log entry. The state follows the log, and can refer only to entries in memory. So the save
+    /// waits until a value has come from a later one.
+    pub(super) last_entry: Option<u64>,
+    /// Time from which on the save waits no longer. A full file ends the wait, too.
+    pub(super) due: Instant,
+}
+
+impl Syncer {
+    pub(super) fn new(layers: Arc<Layers>, journal: Journal, mark: Mark, frozen: Option<Frozen>) -> Self {
+        Self { layers, journal, mark, spare: Vec::new(), frozen, saver: None, filled: 0, counts_rows: false }
+    }
+
+    /// Makes all changes durable.
+    pub(super) fn sync(&mut self) -> io::Result<()> {
+        // Other threads write until the group is taken, so this length only says how much is there at least.
+        let (length, source) = self.layers.read().map(|it| (it.group.bytes.len(), it.source))?;
+        let is_full = self.journal.is_filled_by(length);
+        if is_full && self.frozen.is_none() {
+            return self.change_file(false);
+        }
+        // While frozen changes wait, the active file may exceed its size.
+        self.append()?;
+        let is_due = |it: &mut Frozen| is_full || it.last_entry < Some(source) || it.due <= Instant::now();
+        self.frozen.take_if(is_due).map_or(Ok(()), |frozen| self.save(frozen, false))
+    }
+
+    /// As [`Syncer::sync`], and begins a save of all changes that gives back as much space as possible.
+    pub(super) fn reclaim(&mut self) -> io::Result<()> {
+        self.counts_rows = true;
+        self.append()?;
+        self.frozen.take().map_or(Ok(()), |frozen| self.save(frozen, false))?;
+        self.change_file(true)?;
+        self.frozen.take().map_or(Ok(()), |frozen| self.save(frozen, true))
+    }
+
+    /// Writes the group to the active file. Removals that were carried over are durable then, so frozen changes can be
+    /// saved.
+    fn append(&mut self) -> io::Result<()> {
+        let mut unsaved = self.layers.write()?;
+        let begin = self.journal.position_after(unsaved.group.bytes.len());
+        let group = mem::replace(&mut unsaved.group, Group { bytes: mem::take(&mut self.spare), begin });
+        drop(unsaved);
+        self.write(group)
+    }
+
+    /// Writes the group as the last one of the active file, and freezes the changes of that file.
+    fn change_file(&mut self, is_short: bool) -> io::Result<()> {
+        let is_forgotten = plant::GROUP_FORGOTTEN.is_planted() && self.layers.read()?.group.bytes.is_empty();
+        self.wait();
+        let (database, needed) = (&self.layers.database, self.layers.read()?.needed_files());
+        let next = self.journal.next_file(database.unused_files(Kind::Groups, &needed).first().copied())?;
+        self.filled += 1;
+        // Removed items take space until their removal is saved.
+        let removals_wait = !is_short && !self.filled.is_multiple_of(REMOVALS_PERIOD);
+        let mut unsaved = self.layers.write()?;
+        let empty = Group { bytes: mem::take(&mut self.spare), begin: next.begin() };
+        let group = mem::replace(&mut unsaved.group, empty);
+        let memory = unsaved.freeze(if removals_wait { database.journal.file_size as usize / 2 } else { 0 });
+        let last_entry = memory.last_entry().filter(|_| unsaved.can_refer);
+        drop(unsaved);
+        if !is_forgotten {
+            self.write(group)?;
+        }
+        let due = Instant::now() + FROZEN_TIME_MAX;
+        self.frozen = Some(Frozen { memory, number: self.journal.number, last_entry, due });
+        self.journal.rotate(next, is_short)
+    }
+
+    fn write(&mut self, Group { mut bytes, .. }: Group) -> io::Result<()> {
+        if !bytes.is_empty() {
+            self.journal.append(&mut bytes)?;
+            self.mark.advance(self.journal.number)?;
+        }
+        bytes.clear();
+        bytes.shrink_to(BUFFER_SIZE_MAX);
+        self.spare = bytes;
+        Ok(())
+    }
+
+    /// Begins a save. If it fails, the next call of the store fails with the reason, so the node stops.
+    pub(super) fn save(&mut self, Frozen { memory, number, .. }: Frozen, is_short: bool) -> io::Result<()> {
+        assert!(self.saver.is_none(), "group {number} is saved during another save");
+        let (layers, counts_rows) = (Arc::clone(&self.layers), Arc::new(AtomicBool::new(self.counts_rows)));
+        let flag = Arc::clone(&counts_rows);
+        let thread = thread::Builder::new().name("database".to_owned()).spawn(move || {
+            let work = || {
+                save(&layers, memory, number, is_short)?;
+                while counts_rows.load(Ordering::Relaxed) && layers.database.count_rows()? {}
+                Ok(())
+            };
+            let done = panic::catch_unwind(AssertUnwindSafe(work)).unwrap_or_else(|panic| {
+                Err(io::Error::other(format!(
+                    "the thread of the database panicked: {}",
+                    panic_message(&*panic)
+                )))
+            });
+            let _ = done.map_err(|error| layers.database.engine.fail(error));
+        })?;
+        self.saver = Some((thread, flag));
+        Ok(())
+    }
+
+    /// Waits for the save in progress, if any.
+    pub(super) fn wait(&mut self) {
+        if let Some((thread, counts_rows)) = self.saver.take() {
+            counts_rows.store(false, Ordering::Relaxed);
+            // The thread catches its panics.
+            let _ = thread.join();
+        }
+    }
+}
+
+impl Drop for Syncer {
+    fn drop(&mut self) {
+        self.wait();
+    }
+}
+
+/// Saves frozen changes, which end with group `number`. Their memory is freed here, not on a thread that waits for a
+/// sync.
+fn save(layers: &Layers, memory: Arc<Memory>, number: u64, is_short: bool) -> io::Result<()> {
+    let format = layers.database.save(&memory, number, is_short)?;
+    // No reader that knows rows from before the save is left then.
+    let mut unsaved = layers.write()?;
+    (unsaved.frozen, unsaved.can_refer) = (None, format == Format::Values);
+    let needed = unsaved.needed_files();
+    drop(unsaved);
+    layers.database.remove_unused_files(&needed, is_short)
+}
