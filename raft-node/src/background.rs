@@ -328,7 +328,7 @@ async fn shorten_log<S: StateMachine>(life: Arc<Lifecycle<S>>, running: Running<
         {
             return;
         }
-        life.host.set_log_purged(last);
+        life.host.snapshots.set_log_purged(last);
         if running.raft.trigger().purge_log(last).await.is_err() {
             return;
         }

@@ -573,7 +573,7 @@ impl<S: StateMachine> Node<S> {
     /// # Errors
     /// Fails with `NotFound` if newer snapshots have replaced it; otherwise with the error of the disk.
     pub fn read_backup(&self, name: &str, offset: u64, length: usize) -> std::io::Result<Bytes> {
-        self.life.host.read_snapshot(name, offset, length)
+        self.life.host.snapshots.read(name, offset, length)
     }
 
     /// Stops the node: refuses new requests, waits for open proposals and transfers leadership for at most

@@ -214,7 +214,7 @@ async fn restore_input<S: StateMachine>(
     founder: &Founder,
 ) -> Result<Founded, StartError> {
     let host = empty(runtime, disk, machine)?;
-    host.load(snapshot).await.map_err(StartError::from_io)?;
+    host.snapshots.load(snapshot.into()).await.map_err(StartError::from_io)?;
     establish(runtime, disk, host, founder, true).await.map_err(StartError::from_io)
 }
 
@@ -233,8 +233,8 @@ pub async fn import<S: StateMachine>(
     founder: &Founder,
 ) -> Result<Founded, StartError> {
     let mut host = empty(runtime, disk, machine)?;
-    host.begin_after(revision);
-    let raise = Order::Raise { level: host.level_max() };
+    host.begin_after(revision).map_err(StartError::from_io)?;
+    let raise = Order::Raise { level: host.machine.level_max() };
     let submit = |command: io::Result<Bytes>| command.map(|body| Order::Submit { wall_ms: 0, body });
     let orders = (1..).zip(std::iter::once(Ok(raise)).chain(commands.map(submit)));
     let entries = orders.map(|(index, order)| {
@@ -262,8 +262,8 @@ pub async fn recover<S: StateMachine>(
     let old = Storage::open_existing(runtime, old, Arc::clone(&machine))?;
     let mut host = empty(runtime, disk, machine)?;
     let copied = async {
-        let file = old.host.copy_state(&disk.files).await?;
-        host.load(file.clone()).await?;
+        let file = old.host.snapshots.cut()?.write(&disk.files).await?;
+        host.snapshots.load(file.clone().into()).await?;
         disk.files.remove(&file.offer().name)?;
         apply(&mut host, &old.log, old.log.bounds().committed_end()).await?;
         let committed = host.applied().revision;

@@ -67,7 +67,7 @@ pub(crate) fn services<S: StateMachine>(life: &Arc<Lifecycle<S>>, proposals: &Ar
             let life = asked.upgrade();
             async move {
                 let life = life.ok_or(Denied::NotRunning)?;
-                let (incarnation, level) = (life.identity().incarnation, life.host.level_max());
+                let (incarnation, level) = (life.identity().incarnation, life.host.machine.level_max());
                 Ok::<_, Denied>(Supported { incarnation, level })
             }
         })

@@ -85,8 +85,7 @@ impl<S: StateMachine> Storage<S> {
     ) -> Result<Self, StartError> {
         let log = LogStore::open(disk.clone(), runtime).map_err(StartError::from_io)?;
         let host = Host::open(disk.clone(), machine, runtime.clone(), host).map_err(StartError::from_io)?;
-        log.follow(host.saved());
-        host.follow(log.committed());
+        log.follow(host.follow(log.committed()));
         if host.cluster().is_some_and(|cluster| Some(cluster) != identity.cluster) {
             return Err(StartError::Damaged("state and identity belong to different clusters".to_owned()));
         }

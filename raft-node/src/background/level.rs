@@ -33,7 +33,7 @@ pub(crate) async fn keep_raised<S: StateMachine>(
         return;
     }
     let leads = |roles: &RaftServerMetrics<TypeConfig>| roles.state == ServerState::Leader;
-    let (mut roles, level_max) = (running.roles.clone(), life.host.level_max());
+    let (mut roles, level_max) = (running.roles.clone(), life.host.machine.level_max());
     while life.host.level() < level_max && roles.wait_until(leads).await.is_ok() {
         let mut intervals = Backoff::new(INTERVAL_MIN, INTERVAL_MAX);
         while life.host.level() < level_max && leads(&roles.borrow_watched()) {
@@ -48,7 +48,7 @@ pub(crate) async fn keep_raised<S: StateMachine>(
 
 async fn raise<S: StateMachine>(life: &Lifecycle<S>, running: &Running<S>, proposals: &Proposals<S>) {
     let supported = supported(running, life.runtime.now() + ANSWER_TIMEOUT).await;
-    let level = supported.iter().fold(life.host.level_max(), |level, (_, other)| level.min(*other));
+    let level = supported.iter().fold(life.host.machine.level_max(), |level, (_, other)| level.min(*other));
     // No member is added from here on. Those that were added in the meantime have not been asked.
     let Ok(_changed) = life.changed.try_lock() else { return };
     let asked = supported.into_iter().map(|(member, _)| member.name);

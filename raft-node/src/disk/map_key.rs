@@ -22,9 +22,9 @@ pub(crate) enum MapKey {
 }
 
 impl MapKey {
-    /// Returns the item of `map` with this key. It finds a short one sooner than a search with a slice.
-    pub(crate) fn find<'a, V>(map: &'a BTreeMap<Self, V>, key: &[u8]) -> Option<(&'a Self, &'a V)> {
-        if key.len() <= SHORT { map.get_key_value(&Self::from(key)) } else { map.get_key_value(key) }
+    /// Returns the value of this key in `map`. It finds a short one sooner than a search with a slice.
+    pub(crate) fn find<'a, V>(map: &'a BTreeMap<Self, V>, key: &[u8]) -> Option<&'a V> {
+        if key.len() <= SHORT { map.get(&Self::from(key)) } else { map.get(key) }
     }
 }
 
@@ -106,7 +106,7 @@ mod tests {
         let map: BTreeMap<MapKey, &Vec<u8>> = keys.iter().map(|key| (key[..].into(), key)).collect();
         for one in &keys {
             let key = MapKey::from(&one[..]);
-            assert_eq!(MapKey::find(&map, one), Some((&key, &one)));
+            assert_eq!(MapKey::find(&map, one), Some(&one));
             assert_eq!(*key, one[..]);
             assert_eq!(matches!(key, MapKey::Short { .. }), one.len() <= SHORT);
             for other in &keys {

@@ -34,7 +34,7 @@ impl<S: StateMachine> Lifecycle<S> {
             voters: other.and_then(|_| self.running()).map(voters),
             memory: self.memory(),
             seen_at,
-            installed: self.host.snapshot_installed(),
+            installed: self.host.snapshots.installed(),
         }
     }
 

@@ -56,7 +56,7 @@ impl<S: StateMachine> Lifecycle<S> {
         // A background task enables elections when the guard ends.
         config.enable_elect = self.guard.left(self.runtime.now()).is_zero() && self.may_stand();
         let clients = Clients(Arc::clone(network));
-        self.host.set_log_purged(self.log.bounds().purged.map_or(0, |purged| purged.index));
+        self.host.snapshots.set_log_purged(self.log.bounds().purged.map_or(0, |purged| purged.index));
         let raft =
             Raft::new(identity.id, Arc::new(config), clients, self.log.clone(), self.host.clone()).await;
         let raft: RaftHandle<S> = raft.map_err(io::Error::other)?;

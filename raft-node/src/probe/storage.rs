@@ -69,7 +69,7 @@ impl<S: StateMachine> StorageProbe<S> {
         let look = async {
             let state = log.get_log_state().await?;
             let vote = log.read_vote().await?.map(Vote::of);
-            let snapshot = host.newest_snapshot().await?.and_then(|(head, _)| head.last_applied);
+            let snapshot = host.snapshots.find(None).await?.and_then(|(head, _)| head.last_applied);
             Ok(StorageSight {
                 incarnation: identity.incarnation,
                 vote,
@@ -160,7 +160,7 @@ impl<S: StateMachine> StorageProbe<S> {
     pub async fn snapshot(&mut self) -> io::Result<()> {
         let runtime = self.runtime.clone();
         let host = &self.storage.host;
-        runtime.enter(async { host.snapshot_file(host.applied().index()).await.map(drop) }).await
+        runtime.enter(async { host.snapshots.file(host.applied().index()).await.map(drop) }).await
     }
 
     /// Replaces the state with a snapshot of itself, as if another node had sent it.
@@ -171,7 +171,7 @@ impl<S: StateMachine> StorageProbe<S> {
         let runtime = self.runtime.clone();
         let host = &mut self.storage.host;
         let install = async {
-            let (head, file) = host.snapshot_file(host.applied().index()).await?;
+            let (head, file) = host.snapshots.file(host.applied().index()).await?;
             host.install_snapshot(&meta_of(&head), file.into()).await
         };
         runtime.enter(install).await

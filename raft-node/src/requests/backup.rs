@@ -27,7 +27,7 @@ pub(crate) async fn take<S: StateMachine>(
     deadline: Instant,
 ) -> Result<Backup, ReadError> {
     reads::catch_up(life, proposals, deadline).await?;
-    let file = life.host.snapshot_file(life.host.applied().index());
+    let file = life.host.snapshots.file(life.host.applied().index());
     match life.runtime.timeout_at(deadline, file).await {
         Ok(Ok((head, file))) => {
             let index = head.last_applied.map_or(0, |last| last.index);

@@ -56,7 +56,7 @@ pub(crate) async fn learners_here<S: StateMachine>(
             let voter = membership.voter_ids().any(|voter| voter == *id);
             let transfer = running.network.transfers.of(*id, matched);
             let snapshot = transfer.map(|transfer| SnapshotProgress {
-                written: transfer.size.unwrap_or_else(|| life.host.snapshot_written()),
+                written: transfer.size.unwrap_or_else(|| life.host.snapshots.written()),
                 size: transfer.size,
                 received: transfer.received,
                 installed: 0,

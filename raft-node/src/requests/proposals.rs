@@ -200,7 +200,7 @@ impl<S: StateMachine> Proposals<S> {
         if let ClientCommand::Write { body, .. } = command
             && running.leads()
             && let Some(space) = self.life.space.shortage_for(body.len())
-            && !self.life.host.frees_space(body)
+            && !self.life.host.machine.frees_space(body)
         {
             return Err(NodeRefusal::DiskFull { free: space.free, reserve: space.reserve() }.into());
         }

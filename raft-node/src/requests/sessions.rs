@@ -25,7 +25,7 @@ use crate::state::session::{SessionUse, lifetime};
 
 /// Returns the nonce with which to open a session for a client's `nonce`, and the lifetime of that session.
 pub(crate) fn place<S: StateMachine>(host: &Host<S>, nonce: u128) -> (u128, Duration) {
-    let Some(minutes) = lifetime::shortened(host.sessions().sessions, host.sessions_max()) else {
+    let Some(minutes) = lifetime::shortened(host.sessions().sessions, host.machine.sessions_max()) else {
         return (nonce, longest(host));
     };
     // A client that repeats the request must get the session that it already has.
@@ -45,7 +45,9 @@ pub(crate) async fn keep<S: StateMachine>(
     while life.pause(LOOK_INTERVAL).await {
         let (host, now) = (&life.host, life.runtime.now());
         times.note(now, host.applied().time_ms);
-        if !running.leads() || lifetime::shortened(host.sessions().sessions, host.sessions_max()).is_none() {
+        if !running.leads()
+            || lifetime::shortened(host.sessions().sessions, host.machine.sessions_max()).is_none()
+        {
             continue;
         }
         let is_over = |session: &SessionUse| {
@@ -72,7 +74,7 @@ pub(crate) fn list<S: StateMachine>(life: &Lifecycle<S>, count: usize) -> Sessio
         outcomes: session.records as u64,
     };
     let longest_unused = host.look_at_sessions(|table| table.by_use().take(count).map(listed).collect());
-    let (sessions, sessions_max) = (host.sessions().sessions, host.sessions_max());
+    let (sessions, sessions_max) = (host.sessions().sessions, host.machine.sessions_max());
     let lifetime = lifetime::shortened(sessions, sessions_max).map_or(longest, of_minutes).min(longest);
     SessionTable {
         sessions: sessions as u64,

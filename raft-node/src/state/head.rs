@@ -1,5 +1,7 @@
 //! Replicated state except for its rows: the last part of a save, and the first part of a snapshot.
 
+use std::io;
+
 use bytes::Bytes;
 use rpc_core::rpc::codec;
 use serde::{Deserialize, Serialize};
@@ -133,8 +135,8 @@ impl StateHead {
     }
 
     /// Returns the bytes that the state hash covers. They are equal for equal heads.
-    pub(crate) fn to_bytes(&self) -> Result<Bytes, String> {
-        codec::encode(self).map_err(|error| error.to_string())
+    pub(crate) fn to_bytes(&self) -> io::Result<Bytes> {
+        codec::encode(self).map_err(io::Error::other)
     }
 
     /// Decodes the output of [`StateHead::to_bytes`].

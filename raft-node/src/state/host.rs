@@ -1,6 +1,6 @@
 //! Replicated state: applies committed entries in rounds, and serves reads at round boundaries.
 //!
-//! A round of entries is applied in memory, where it can be read immediately. After several rounds, one write
+//! A round of entries changes the state in memory, where it can be read immediately. After several rounds, one write
 //! saves all of their changes (rows, pieces of large values, and the state head), so a crash leaves the
 //! complete state of one save. Entries after that save are applied again from the log. Reads never wait for a
 //! sync of the disk, and return values and watermark of the same round boundary.
@@ -13,14 +13,17 @@ mod core;
 mod cut;
 mod history;
 mod marks;
-mod overlay;
+mod offline;
 mod raft;
-mod round;
+mod replica;
 mod row;
+mod snapshots;
 #[cfg(test)]
 mod tests;
-mod versioned_rows;
+mod tree;
+mod version_row;
 mod versions;
+mod view;
 mod waiters;
 mod watchers;
 mod writer;
@@ -30,33 +33,31 @@ use std::future::Future;
 use std::io;
 use std::ops::ControlFlow;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
-use std::time::Duration;
+use std::sync::atomic::AtomicU64;
 
-use bytes::Bytes;
-use rpc_core::rpc::retry::Backoff;
 use rpc_core::runtime::{Instant, Runtime};
 use tokio::sync::oneshot;
 
 use self::core::Core;
 pub use self::history::{Compacted, RowChange};
 pub(crate) use self::marks::Mark;
-use self::raft::HeldCut;
 pub use self::raft::{SnapshotBuilder, SnapshotSource};
+use self::snapshots::Snapshots;
+use self::view::View;
 use self::watchers::Place;
 pub use self::watchers::RowRange;
-use crate::disk::{Disk, Files};
+use crate::disk::{Disk, locked};
 use crate::machine::{HistoryLimits, RowsRead, StateMachine, VersionsRead};
-use crate::snapshot::{SnapshotFile, SnapshotInput, SnapshotOffer, SnapshotReceiver, on_thread};
-use crate::state::head::StateHead;
+use crate::snapshot::{SnapshotOffer, SnapshotReceiver, on_thread};
 use crate::state::session::Sessions;
-use crate::types::{LogId, Member, StoredMembership};
+use crate::types::{LogId, StoredMembership};
 
 /// Host of one state machine: implements openraft's state machine interface, and serves reads. Cheap to
 /// clone.
 pub struct Host<S> {
     core: Arc<Core>,
-    machine: Arc<S>,
+    pub(crate) snapshots: Arc<Snapshots>,
+    pub(crate) machine: Arc<S>,
 }
 
 /// Settings of a host. None of them may change the effect of a command.
@@ -146,10 +147,6 @@ impl fmt::Display for WaitError {
 
 impl std::error::Error for WaitError {}
 
-/// Pause before a failed snapshot is started again: the first one, and the longest one.
-const RETRY_PAUSE_MIN: Duration = Duration::from_secs(1);
-const RETRY_PAUSE_MAX: Duration = Duration::from_secs(60);
-
 /// Maximum number of calls that wait for an applied index. A further one fails with [`WaitError::Full`].
 pub const WAITERS_MAX: usize = 65_536;
 
@@ -162,71 +159,68 @@ impl<S: StateMachine> Host<S> {
     /// # Errors
     /// If the disk fails, or its data is damaged (`InvalidData`).
     pub fn open(disk: Disk, machine: Arc<S>, runtime: Runtime, config: HostConfig) -> io::Result<Self> {
-        Ok(Self { core: Arc::new(Core::open(disk, runtime, config)?), machine })
+        let core = Arc::new(Core::open(disk, runtime, config)?);
+        Ok(Self { snapshots: Arc::new(Snapshots::new(Arc::clone(&core))), core, machine })
     }
 
     /// Reads rows and watermark at the same round boundary. Does not wait for a sync of the disk. Rounds wait
     /// for `reader`, so keep it short.
     pub fn read<R>(&self, reader: impl FnOnce(&dyn RowsRead, &Applied) -> R) -> R {
-        self.core.read(|rows, applied| reader(rows, applied))
+        self.read_versions(|rows, applied| reader(rows, applied))
     }
 
     /// As [`Host::read`], with the versioned rows.
     pub fn read_versions<R>(&self, reader: impl FnOnce(&dyn VersionsRead, &Applied) -> R) -> R {
-        self.core.read(reader)
+        let replica = self.core.replica();
+        reader(&View::of(&replica), &replica.applied)
     }
 
     /// Returns the approximate memory use in bytes of the index of versioned rows, which grows with their
     /// keys.
     pub fn index_size(&self) -> usize {
-        self.core.index_size()
+        self.core.replica().versions.memory_size()
     }
 
     /// Returns the format level of the state.
     pub fn level(&self) -> u8 {
-        self.core.view().timeline.map_or(0, |timeline| timeline.level)
-    }
-
-    /// Returns the highest format level that this program supports.
-    pub(crate) fn level_max(&self) -> u8 {
-        self.machine.level_max()
+        self.core.replica().head.level()
     }
 
     /// Returns the limits of the history.
     pub(crate) fn history_limits(&self) -> HistoryLimits {
-        let set = self.core.view().timeline.and_then(|timeline| timeline.history);
-        set.unwrap_or_else(|| self.machine.history_limits())
+        writer::history_limits(&self.core.replica().head, &*self.machine)
     }
 
     /// Returns whether earlier states can be read.
     pub(crate) fn has_history(&self) -> bool {
-        self.core.view().has_history()
+        self.core.replica().versions.changes_after(0).next().is_some()
     }
 
     /// Returns the time of the cluster clock at which a tick has work, if there will be any.
     pub(crate) fn due_ms(&self) -> io::Result<Option<u64>> {
-        self.core.read(|rows, _| self.machine.due_ms(rows))
+        self.read_versions(|rows, _| self.machine.due_ms(rows))
     }
 
     /// Returns the watermark of the state.
     pub fn applied(&self) -> Applied {
-        self.core.view().applied
+        self.core.replica().applied
     }
 
     /// Waits until the entry at `index` is applied and can be read.
     pub fn wait_applied(&self, index: u64) -> impl Future<Output = Result<(), WaitError>> + Send + use<S> {
-        let waiting = self.core.wait_applied(index);
+        // A round first updates the watermark and then wakes the waiters. A call between these steps sees the new
+        // watermark.
+        let mut waiters = locked(&self.core.waiters);
+        let waiting = (self.applied().index() < Some(index)).then(|| waiters.add(index, WAITERS_MAX));
         async move {
-            match waiting? {
-                None => Ok(()),
-                Some(applied) => applied.await.map_err(|_| WaitError::Closed),
-            }
+            let Some(applied) = waiting else { return Ok(()) };
+            applied.ok_or(WaitError::Full)?.await.map_err(|_| WaitError::Closed)
         }
     }
 
     /// Saves all applied changes. Does not wait for a sync of the disk.
     pub(crate) fn save(&self) -> io::Result<()> {
-        HeldCut::begin(&self.core).map(drop)
+        self.core.save(&mut locked(&self.core.sessions))
     }
 
     /// Writes a copy of the index for the next start, unless there are unsaved changes or it takes until
@@ -234,11 +228,6 @@ impl<S: StateMachine> Host<S> {
     pub(crate) async fn copy_index(&self, deadline: Instant) -> io::Result<()> {
         let core = Arc::clone(&self.core);
         on_thread(&self.core.runtime, "index", async move { core.copy_index(deadline) }).await
-    }
-
-    /// Returns whether `command` only removes rows.
-    pub(crate) fn frees_space(&self, command: &Bytes) -> bool {
-        self.machine.frees_space(command)
     }
 
     /// Calls `each` with every change of the machine's rows after `revision`, in order, until it breaks.
@@ -252,142 +241,53 @@ impl<S: StateMachine> Host<S> {
         revision: u64,
         each: impl FnMut(&RowChange) -> ControlFlow<()>,
     ) -> Result<u64, Compacted> {
-        self.core.view().history.after(revision, each)
+        self.core.replica().history.after(revision, each)
     }
 
     /// Starts to wait for a change of `rows` after `revision`. A caller that then checks the
     /// [changes](Self::changes) and finds none will not miss any. Returns `None` if [`WATCHES_MAX`] watches
     /// are already waiting.
     pub fn watch(&self, rows: RowRange, revision: u64) -> Option<Watch<'_>> {
-        self.core.watch(rows, revision)
+        let (place, woken) = locked(&self.core.watchers).add(rows, revision, WATCHES_MAX)?;
+        Some(Watch { core: &self.core, place, woken })
     }
 
     /// Wakes every watch, so that it checks whether it can continue.
     pub(crate) fn wake_watches(&self) {
-        self.core.watchers().wake_all();
+        locked(&self.core.watchers).wake_all();
     }
 
     /// Returns the hashes of the state at the end of the latest rounds.
     pub(crate) fn marks(&self) -> Vec<Mark> {
-        self.core.marks()
+        locked(&self.core.marks).all()
     }
 
     /// Returns the id of the cluster, once [`crate::command::Command::Found`] has been applied.
     pub fn cluster(&self) -> Option<u128> {
-        self.core.view().cluster
+        self.core.replica().head.cluster
     }
 
     /// Returns a summary of the session table.
     pub fn sessions(&self) -> SessionsSummary {
-        self.core.view().sessions
+        self.core.replica().sessions
     }
 
     /// Calls `look` with the session table. Rounds wait for `look`, so keep it short and call this rarely.
     pub(crate) fn look_at_sessions<R>(&self, look: impl FnOnce(&Sessions) -> R) -> R {
-        self.core.look_at_sessions(look)
-    }
-
-    /// Returns the maximum number of sessions.
-    pub(crate) fn sessions_max(&self) -> usize {
-        self.machine.sessions_max()
+        look(&locked(&self.core.sessions))
     }
 
     /// Returns the last applied membership.
     pub(crate) fn membership(&self) -> StoredMembership {
-        self.core.view().membership.clone()
+        self.core.replica().head.membership.clone()
     }
 
-    /// Replaces the state with that of a snapshot. A file is not moved.
-    pub(crate) async fn load(&self, snapshot: impl Into<SnapshotInput>) -> io::Result<()> {
-        self.core.load(snapshot.into()).await.map(drop)
-    }
-
-    /// Writes the state to a snapshot file in `files`. The state must not change in the meantime.
-    pub(crate) async fn copy_state(&self, files: &Arc<dyn Files>) -> io::Result<SnapshotFile> {
-        let (cut, head) = self.core.begin_cut()?;
-        let written = self.core.write_cut(cut, &head, files).await;
-        self.core.end_cut(cut);
-        written?.ok_or_else(|| io::Error::other("the state changed while it was copied"))
-    }
-
-    /// Lets the revisions of an empty state begin after `revision`.
-    pub(crate) fn begin_after(&self, revision: u64) {
-        self.core.begin_after(revision);
-    }
-
-    /// Turns the state into that of a new cluster with one member. Returns the last log id in the state.
-    pub(crate) fn establish_anew(
-        &self,
-        cluster: u128,
-        revisions: u64,
-        founder: (u64, Member),
-    ) -> io::Result<LogId> {
-        self.core.establish_anew(cluster, revisions, founder)
-    }
-
-    /// Removes all earlier states, so that the present one is the oldest.
-    pub(crate) fn forget_history(&self) -> io::Result<()> {
-        self.core.forget_history()
-    }
-
-    /// Reads all rows and compares them with the state hash. Returns the number of rows.
-    pub(crate) fn verify_rows(&self) -> io::Result<u64> {
-        self.core.verify_rows()
-    }
-
-    /// Returns a snapshot file that contains the applied entry at `index`, with its state head. Writes one if
-    /// necessary.
-    pub(crate) async fn snapshot_file(&self, index: Option<u64>) -> io::Result<(StateHead, SnapshotFile)> {
-        let mut backoff = Backoff::new(RETRY_PAUSE_MIN, RETRY_PAUSE_MAX);
-        loop {
-            if let Some(current) = self.core.current_since(index) {
-                return Ok(current);
-            }
-            match SnapshotSource::State(HeldCut::begin(&self.core)?).file().await {
-                Err(error) if error.kind() == io::ErrorKind::Interrupted => {
-                    let pause = backoff.exact();
-                    tracing::warn!(?pause, %error, "it starts again");
-                    self.core.runtime.sleep(pause).await;
-                }
-                written => drop(written?),
-            }
-        }
-    }
-
-    /// Returns the newest valid snapshot file with its state head.
-    pub(crate) async fn newest_snapshot(&self) -> io::Result<Option<(StateHead, SnapshotFile)>> {
-        self.core.find_snapshot(None).await
-    }
-
-    /// Records that the log no longer contains entries up to `index`.
-    pub(crate) fn set_log_purged(&self, index: u64) {
-        self.core.set_log_purged(index);
-    }
-
-    /// Refuses to apply entries from `committed` on, which is the number of entries known to be committed.
-    pub(crate) fn follow(&self, committed: Arc<AtomicU64>) {
-        self.core.follow(committed);
-    }
-
-    /// Returns the number of entries, from the first one on, whose effects are saved. It grows with each save.
-    pub(crate) fn saved(&self) -> Arc<AtomicU64> {
-        self.core.saved()
-    }
-
-    /// Reads up to `length` bytes at `offset` of a finished snapshot. The error is `NotFound` if there is
-    /// none with this name.
-    pub(crate) fn read_snapshot(&self, name: &str, offset: u64, length: usize) -> io::Result<Bytes> {
-        self.core.read_snapshot(name, offset, length)
-    }
-
-    /// Returns the number of bytes written of the current or last snapshot.
-    pub(crate) fn snapshot_written(&self) -> u64 {
-        self.core.written.load(Ordering::Relaxed)
-    }
-
-    /// Returns the number of installed bytes of the snapshot that is being installed, if any.
-    pub(crate) fn snapshot_installed(&self) -> Option<u64> {
-        Some(self.core.installed.load(Ordering::Relaxed)).filter(|installed| *installed > 0)
+    /// Refuses to apply entries from `committed` on, which is the number of entries known to be committed. Returns
+    /// the number of entries, from the first one on, whose effects are saved. It grows with each save.
+    pub(crate) fn follow(&self, committed: Arc<AtomicU64>) -> Arc<AtomicU64> {
+        // Only the first log counts: a state belongs to one.
+        let _ = self.core.committed.set(committed);
+        Arc::clone(&self.core.saved)
     }
 
     /// Starts to receive a snapshot, or continues one that was started before.
@@ -395,7 +295,7 @@ impl<S: StateMachine> Host<S> {
     /// # Errors
     /// If the offer is not valid (`InvalidInput`), or the disk fails.
     pub fn receive_snapshot(&self, offer: SnapshotOffer) -> io::Result<SnapshotReceiver> {
-        self.core.receive_snapshot(offer)
+        SnapshotReceiver::open(Arc::clone(&self.core.disk.files), self.core.runtime.clone(), offer)
     }
 }
 
@@ -413,7 +313,7 @@ impl Watch<'_> {
         let woken = tokio::select! {
             biased;
             woken = &mut self.woken => woken.ok(),
-            () = end => self.core.watchers().remove(&self.place),
+            () = end => locked(&self.core.watchers).remove(&self.place),
         };
         // The watch may have been woken just before it was removed.
         woken.or_else(|| self.woken.try_recv().ok()).unwrap_or(0)
@@ -422,7 +322,7 @@ impl Watch<'_> {
 
 impl Drop for Watch<'_> {
     fn drop(&mut self) {
-        self.core.watchers().remove(&self.place);
+        locked(&self.core.watchers).remove(&self.place);
     }
 }
 
@@ -434,12 +334,13 @@ impl fmt::Debug for Watch<'_> {
 
 impl<S> Clone for Host<S> {
     fn clone(&self) -> Self {
-        Self { core: Arc::clone(&self.core), machine: Arc::clone(&self.machine) }
+        let Self { core, snapshots, machine } = self;
+        Self { core: Arc::clone(core), snapshots: Arc::clone(snapshots), machine: Arc::clone(machine) }
     }
 }
 
 impl<S> fmt::Debug for Host<S> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Host").field("applied", &self.core.view().applied).finish_non_exhaustive()
+        f.debug_struct("Host").field("applied", &self.core.replica().applied).finish_non_exhaustive()
     }
 }

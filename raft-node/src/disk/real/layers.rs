@@ -42,7 +42,7 @@ impl Layers {
     pub(super) fn get(&self, tree: &str, key: &[u8]) -> io::Result<Option<Bytes>> {
         let unsaved = self.read()?;
         for layer in unsaved.layers(tree) {
-            if let Some((_, value)) = MapKey::find(&layer.items, key) {
+            if let Some(value) = MapKey::find(&layer.items, key) {
                 return Ok(value.as_ref().map(|value| value.bytes.clone()));
             }
             if layer.removed.holds(key) {
@@ -127,8 +127,7 @@ impl Unsaved {
     /// Returns the places at which a log entry has the end of `value`, if it is in memory.
     fn tail_of(&mut self, value: &[u8], LogSource { index, piece }: LogSource) -> Extents {
         self.source = self.source.max(index);
-        let item =
-            |tree, key: &[u8]| self.layers(tree).find_map(|it| MapKey::find(&it.items, key))?.1.as_ref();
+        let item = |tree, key: &[u8]| self.layers(tree).find_map(|it| MapKey::find(&it.items, key))?.as_ref();
         let Some(piece) = piece else {
             return tail_in(value, item(LOG_TREE, &index.to_be_bytes()).into_iter());
         };

@@ -1,4 +1,4 @@
-//! Versions of a row in memory, each in one allocation of the necessary size: a node has one for each key.
+//! Versions of a row in memory. The newest is in one allocation of the necessary size: a node has one for each key.
 
 use std::collections::VecDeque;
 use std::mem;
@@ -24,7 +24,7 @@ pub(super) struct Kept {
 /// The numbers without a type are variable: seven bits in each byte, the lowest first, and the highest bit if
 /// more follow. Most versions need 24 bytes before the value.
 #[derive(Debug, Default)]
-pub(super) struct Record(Box<[u8]>);
+pub(super) struct Record(pub(super) Box<[u8]>);
 
 /// Kept versions of one row. It takes 16 bytes.
 #[derive(Debug)]
@@ -37,8 +37,8 @@ pub(super) enum Chain {
 #[derive(Debug)]
 pub(super) struct Many {
     newest: Record,
-    /// Earlier versions without their values, ascending. There is at least one.
-    older: VecDeque<Record>,
+    /// Earlier versions, ascending. There is at least one.
+    older: VecDeque<Kept>,
 }
 
 const _: () = assert!(size_of::<Chain>() == 16);
@@ -58,17 +58,8 @@ impl Record {
         Self([&head[..], value].concat().into())
     }
 
-    /// Creates a record from the bytes of another one.
-    pub(super) fn from_bytes(bytes: &[u8]) -> Self {
-        Self(bytes.into())
-    }
-
-    pub(super) fn as_bytes(&self) -> &[u8] {
-        &self.0
-    }
-
     /// Returns the version, and its value or nothing.
-    fn parts(&self) -> (Kept, &[u8]) {
+    pub(super) fn parts(&self) -> (Kept, &[u8]) {
         let (hash, mut remaining) = self.0.split_first_chunk().unwrap_or((&[0; 16], &[]));
         let [revision, age, number, tag, size] = std::array::from_fn(|_| take_number(&mut remaining));
         let version =
@@ -76,23 +67,11 @@ impl Record {
         (Kept { version, hash: u128::from_be_bytes(*hash) }, remaining)
     }
 
-    pub(super) fn kept(&self) -> Kept {
-        self.parts().0
-    }
-
-    /// Returns the first byte in memory.
-    pub(super) fn first_byte(&self) -> u8 {
-        self.0.first().copied().unwrap_or_default()
-    }
-
-    fn revision(&self) -> u64 {
-        take_number(&mut self.0.get(16..).unwrap_or_default())
-    }
-
-    /// Returns the value, if it is in memory.
-    pub(super) fn value(&self) -> Option<Bytes> {
+    /// Returns the value, if this is the version of `revision` and has it in memory.
+    pub(super) fn value(&self, revision: u64) -> Option<Bytes> {
         let (Kept { version, .. }, value) = self.parts();
-        (value.len() == version.size as usize).then(|| Bytes::copy_from_slice(value))
+        (version.revision == revision && value.len() == version.size as usize)
+            .then(|| Bytes::copy_from_slice(value))
     }
 
     /// Removes the value from memory. Returns its size.
@@ -120,14 +99,8 @@ fn take_number(bytes: &mut &[u8]) -> u64 {
 
 impl Chain {
     /// Creates a chain of the newest version and the earlier ones, ascending.
-    pub(super) fn new(newest: Record, older: VecDeque<Record>) -> Self {
+    pub(super) fn new(newest: Record, older: VecDeque<Kept>) -> Self {
         if older.is_empty() { Self::One(newest) } else { Self::Many(Box::new(Many { newest, older })) }
-    }
-
-    /// Returns the newest version and the earlier ones, ascending.
-    pub(super) fn records(&self) -> (&Record, impl ExactSizeIterator<Item = &Record>) {
-        static NONE: VecDeque<Record> = VecDeque::new();
-        (self.newest(), self.older().unwrap_or(&NONE).iter())
     }
 
     pub(super) fn newest(&self) -> &Record {
@@ -144,63 +117,54 @@ impl Chain {
         }
     }
 
-    fn older(&self) -> Option<&VecDeque<Record>> {
-        match self {
-            Self::One(_) => None,
-            Self::Many(many) => Some(&many.older),
-        }
+    /// Returns the earlier versions, ascending.
+    pub(super) fn older(&self) -> &VecDeque<Kept> {
+        static NONE: VecDeque<Kept> = VecDeque::new();
+        if let Self::Many(many) = self { &many.older } else { &NONE }
     }
 
     /// Returns the version that was the newest at `revision`, which may be a removal.
-    pub(super) fn at(&self, revision: u64) -> Option<&Record> {
-        if self.newest().revision() <= revision {
-            return Some(self.newest());
-        }
-        let older = self.older()?;
-        let count = older.partition_point(|record| record.revision() <= revision);
-        older.get(count.checked_sub(1)?)
+    pub(super) fn at(&self, revision: u64) -> Option<Version> {
+        let count = || self.older().partition_point(|kept| kept.version.revision <= revision);
+        let older = || self.older().get(count().checked_sub(1)?).map(|kept| kept.version);
+        Some(self.newest().parts().0.version).filter(|newest| newest.revision <= revision).or_else(older)
     }
 
-    /// Returns the first version after `revision`.
-    pub(super) fn after(&self, revision: u64) -> Option<&Record> {
-        let newest = Some(self.newest()).filter(|newest| newest.revision() > revision)?;
-        let older =
-            self.older().and_then(|older| older.get(older.partition_point(|it| it.revision() <= revision)));
-        older.or(Some(newest))
+    /// Returns the versions from `revision` on, ascending.
+    pub(super) fn since(&self, revision: u64) -> impl DoubleEndedIterator<Item = Version> {
+        let newest = Some(self.newest().parts().0.version).filter(|newest| newest.revision >= revision);
+        let first = self.older().partition_point(|kept| kept.version.revision < revision);
+        self.older().range(first..).map(|kept| kept.version).chain(newest)
     }
 
-    /// Adds a version. Returns the one that it replaces as the newest, and the size of its value, which is
-    /// removed from memory.
-    pub(super) fn push(&mut self, record: Record) -> (Version, usize) {
-        let mut before = mem::replace(self.newest_mut(), record);
-        let replaced = (before.kept().version, before.drop_value());
-        match self {
+    /// Adds a version. Returns the one that it replaces as the newest, which is kept without its value unless it has
+    /// the same revision.
+    pub(super) fn push(&mut self, record: Record) -> Record {
+        let revision = record.parts().0.version.revision;
+        let replaced = mem::replace(self.newest_mut(), record);
+        match (self, replaced.parts().0) {
+            (_, kept) if kept.version.revision == revision => {}
+            (Self::Many(many), kept) => many.older.push_back(kept),
             // Most rows have at most one earlier version, and a default deque has space for four.
-            Self::One(newest) => {
-                let newest = mem::take(newest);
-                *self = Self::Many(Box::new(Many { newest, older: VecDeque::from([before]) }));
-            }
-            Self::Many(many) => many.older.push_back(before),
+            (one, kept) => *one = Self::new(mem::take(one.newest_mut()), [kept].into()),
         }
         replaced
     }
 
-    /// Removes the version of `revision`, if it is not the newest one.
-    pub(super) fn take_older(&mut self, revision: u64) -> Option<Version> {
-        let Self::Many(many) = self else { return None };
-        let found = many.older.partition_point(|record| record.revision() < revision);
-        many.older.get(found).filter(|record| record.revision() == revision)?;
-        let taken = many.older.remove(found);
+    /// Removes the earlier versions that only the change at `revision`, which is the oldest, has needed: the one that
+    /// it replaced, and its own if that is a removal. An earlier removal went with its own revision.
+    pub(super) fn forget(&mut self, revision: u64) -> impl Iterator<Item = Kept> + use<> {
+        let Self::Many(many) = self else { return [None; 2].into_iter().flatten() };
+        let own = many.older.iter().take_while(|kept| kept.version.revision < revision).count();
+        let taken = [(Some(own), true), (own.checked_sub(1), false)].map(|(at, is_removal)| {
+            let at =
+                at.filter(|at| many.older.get(*at).is_some_and(|it| it.version.is_removal() == is_removal));
+            many.older.remove(at?)
+        });
         if many.older.is_empty() {
             *self = Self::One(mem::take(&mut many.newest));
         }
-        taken.map(|record| record.kept().version)
-    }
-
-    /// Returns the kept versions, newest first.
-    pub(super) fn all(&self) -> impl Iterator<Item = Version> {
-        let older = self.older().into_iter().flat_map(|older| older.iter().rev());
-        [self.newest()].into_iter().chain(older).map(|record| record.kept().version)
+        taken.into_iter().flatten()
     }
 }
 
@@ -215,10 +179,10 @@ mod tests {
             let version = Version { revision, created, number: created, tag: revision, size: 3 };
             let kept = Kept { version, hash: u128::MAX - u128::from(created) };
             let mut record = Record::new(kept, b"abc");
-            assert_eq!((record.kept(), record.revision()), (kept, revision));
-            assert_eq!(record.value(), Some(Bytes::from_static(b"abc")));
+            assert_eq!((record.parts().0, record.value(revision)), (kept, Some(Bytes::from_static(b"abc"))));
+            assert_eq!(record.value(revision ^ 1), None);
             assert_eq!((record.drop_value(), record.drop_value()), (3, 0));
-            assert_eq!((record.kept(), record.value()), (kept, None));
+            assert_eq!((record.parts().0, record.value(revision)), (kept, None));
         }
     }
 }

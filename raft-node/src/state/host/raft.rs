@@ -4,19 +4,18 @@ use std::collections::VecDeque;
 use std::fmt;
 use std::io;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use futures_util::{Stream, StreamExt};
 use openraft::RaftSnapshotBuilder;
 use openraft::entry::RaftEntry;
-use openraft::storage::{ApplyResponder, EntryResponder, RaftStateMachine};
-use openraft::type_config::alias::{EntryOf, SnapshotOf};
+use openraft::storage::{EntryResponder, RaftStateMachine};
+use openraft::type_config::alias::SnapshotOf;
 
 use super::Host;
-use super::core::Core;
-use crate::command::Reply;
+use super::snapshots::{HeldCut, Snapshots};
 use crate::machine::StateMachine;
 use crate::snapshot::{SnapshotFile, breathe, meta_of, on_thread};
-use crate::state::head::StateHead;
 use crate::types::{LogId, SnapshotMeta, StoredMembership, TypeConfig, command_size};
 
 impl<S: StateMachine> RaftStateMachine<TypeConfig> for Host<S> {
@@ -24,8 +23,8 @@ impl<S: StateMachine> RaftStateMachine<TypeConfig> for Host<S> {
     type SnapshotBuilder = SnapshotBuilder;
 
     async fn applied_state(&mut self) -> Result<(Option<LogId>, StoredMembership), io::Error> {
-        let head = self.core.head();
-        Ok((head.last_applied, head.membership))
+        let head = &self.core.replica().head;
+        Ok((head.last_applied, head.membership.clone()))
     }
 
     async fn apply<Strm>(&mut self, entries: Strm) -> Result<(), io::Error>
@@ -45,15 +44,22 @@ impl<S: StateMachine> RaftStateMachine<TypeConfig> for Host<S> {
                 batch.push_back(entry);
                 responders.push_back(responder);
             }
-            if batch.is_empty() {
-                return Ok(());
+            let Some(last) = batch.back().map(RaftEntry::index) else { return Ok(()) };
+            // An applied entry that another leader replaces would be lost.
+            let committed = self.core.committed.get().map_or(u64::MAX, |it| it.load(Ordering::Relaxed));
+            assert!(last < committed, "entry {last} is applied, but only {committed} entries are committed");
+            while !batch.is_empty() {
+                let replies = self.core.apply_round(self.machine.as_ref(), &mut batch)?;
+                self.core.runtime.trace(|| format!("applied {}", self.applied().index().unwrap_or(0)));
+                let answered = responders.drain(..replies.len()).zip(replies);
+                answered.filter_map(|(to, reply)| Some((to?, reply))).for_each(|(to, reply)| to.send(reply));
+                breathe().await;
             }
-            self.apply_batch(batch, responders).await?;
         }
     }
 
     async fn get_snapshot_builder(&mut self) -> SnapshotBuilder {
-        SnapshotBuilder(Arc::clone(&self.core))
+        SnapshotBuilder(Arc::clone(&self.snapshots))
     }
 
     async fn install_snapshot(
@@ -61,9 +67,9 @@ impl<S: StateMachine> RaftStateMachine<TypeConfig> for Host<S> {
         meta: &SnapshotMeta,
         snapshot: SnapshotSource,
     ) -> Result<(), io::Error> {
-        let snapshot = snapshot.file().await?;
-        let (core, runtime) = (Arc::clone(&self.core), self.core.runtime.clone());
-        on_thread(&runtime, "snapshot-install", async move { core.install(snapshot).await }).await?;
+        let (file, snapshots) = (snapshot.file().await?, Arc::clone(&self.snapshots));
+        on_thread(&self.core.runtime, "snapshot-install", async move { snapshots.install(file).await })
+            .await?;
         let (installed, membership) = self.applied_state().await?;
         if (installed, &membership) != (meta.last_log_id, &meta.last_membership) {
             return Err(io::Error::other("the snapshot holds another state than its sender said"));
@@ -74,47 +80,28 @@ impl<S: StateMachine> RaftStateMachine<TypeConfig> for Host<S> {
     async fn get_current_snapshot(
         &mut self,
     ) -> Result<Option<SnapshotOf<TypeConfig, SnapshotSource>>, io::Error> {
-        if let Some((head, file)) = self.core.useful_snapshot().await? {
+        if let Some((head, file)) = self.snapshots.useful().await? {
             return Ok(Some(SnapshotOf::<TypeConfig, _> { meta: meta_of(&head), snapshot: file.into() }));
         }
         let is_empty = self.applied().log_id.is_none();
-        Ok(if is_empty { None } else { Some(HeldCut::begin(&self.core)?.into_snapshot()) })
+        Ok(if is_empty { None } else { Some(present(&self.snapshots)?) })
     }
 }
 
-impl<S: StateMachine> Host<S> {
-    /// Applies a batch in rounds. Each reply is sent when its round can be read.
-    async fn apply_batch(
-        &self,
-        mut batch: VecDeque<EntryOf<TypeConfig>>,
-        mut responders: VecDeque<Option<ApplyResponder<TypeConfig>>>,
-    ) -> io::Result<()> {
-        if let Some(last) = batch.back() {
-            self.core.assert_committed(last.index());
-        }
-        while !batch.is_empty() {
-            let replies: Vec<Reply> = self.core.apply_round(self.machine.as_ref(), &mut batch)?;
-            self.core.runtime.trace(|| format!("applied {}", self.applied().log_id.map_or(0, |id| id.index)));
-            let answered = responders.drain(..replies.len());
-            for (reply, responder) in replies.into_iter().zip(answered) {
-                if let Some(responder) = responder {
-                    responder.send(reply);
-                }
-            }
-            breathe().await;
-        }
-        Ok(())
-    }
+/// Returns the present state as a snapshot.
+fn present(snapshots: &Arc<Snapshots>) -> io::Result<SnapshotOf<TypeConfig, SnapshotSource>> {
+    let cut = snapshots.cut()?;
+    Ok(SnapshotOf::<TypeConfig, _> { meta: meta_of(&cut.head), snapshot: SnapshotSource::State(cut) })
 }
 
 /// Builds snapshots. The state is saved first, so the log up to it may be purged.
-pub struct SnapshotBuilder(Arc<Core>);
+pub struct SnapshotBuilder(Arc<Snapshots>);
 
 impl RaftSnapshotBuilder<TypeConfig> for SnapshotBuilder {
     type SnapshotData = SnapshotSource;
 
     async fn build_snapshot(&mut self) -> Result<SnapshotOf<TypeConfig, SnapshotSource>, io::Error> {
-        Ok(HeldCut::begin(&self.0)?.into_snapshot())
+        present(&self.0)
     }
 }
 
@@ -139,19 +126,10 @@ impl SnapshotSource {
     /// If the disk fails, or with `Interrupted` if the state was overwritten too fast or replaced in the
     /// meantime. Building a newer snapshot may then succeed.
     pub async fn file(self) -> io::Result<SnapshotFile> {
-        let cut = match self {
-            Self::File(file) => return Ok(file),
-            Self::State(cut) => cut,
-        };
-        let runtime = cut.core.runtime.clone();
-        let written =
-            on_thread(
-                &runtime,
-                "snapshot-build",
-                async move { cut.core.write_snapshot(cut.id, &cut.head).await },
-            );
-        let lost = "the state was overwritten too fast, or replaced, while its snapshot was written";
-        written.await?.ok_or_else(|| io::Error::new(io::ErrorKind::Interrupted, lost))
+        match self {
+            Self::File(file) => Ok(file),
+            Self::State(cut) => cut.file().await,
+        }
     }
 }
 
@@ -167,31 +145,6 @@ impl fmt::Debug for SnapshotSource {
 impl From<SnapshotFile> for SnapshotSource {
     fn from(file: SnapshotFile) -> Self {
         Self::File(file)
-    }
-}
-
-/// Cut that ends when this is dropped.
-pub struct HeldCut {
-    core: Arc<Core>,
-    id: u64,
-    /// Boxed, because each command of openraft's core has space for a snapshot and is moved several times.
-    head: Box<StateHead>,
-}
-
-impl HeldCut {
-    pub(super) fn begin(core: &Arc<Core>) -> io::Result<Self> {
-        let (id, head) = core.begin_cut()?;
-        Ok(Self { core: Arc::clone(core), id, head: Box::new(head) })
-    }
-
-    fn into_snapshot(self) -> SnapshotOf<TypeConfig, SnapshotSource> {
-        SnapshotOf::<TypeConfig, _> { meta: meta_of(&self.head), snapshot: SnapshotSource::State(self) }
-    }
-}
-
-impl Drop for HeldCut {
-    fn drop(&mut self) {
-        self.core.end_cut(self.id);
     }
 }
 

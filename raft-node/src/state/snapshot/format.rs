@@ -66,7 +66,7 @@ impl SnapshotWriter {
         let compressed = vec![0; lz4_flex::block::get_maximum_output_size(BLOCK_SIZE_MAX)];
         let mut writer = Self { files, name, block, size: 0, rows: 0, crc: 0, block_crcs: 0, compressed };
         writer.append(&[MAGIC, &[VERSION + head.level()]].concat())?;
-        let head = head.to_bytes().map_err(io::Error::other)?;
+        let head = head.to_bytes()?;
         if head.len() > BLOCK_SIZE_MAX {
             return Err(io::Error::other(format!(
                 "state head of {} bytes exceeds {BLOCK_SIZE_MAX}",

@@ -92,12 +92,12 @@ fn a_save_that_failed_leaves_the_sessions_to_the_next_one() {
     let disk = TestDisk::default();
     let host = open_lazy(disk.handle(), usize::MAX).unwrap();
     host.apply_all([open_session(1, 7), write(2, 1, 1, "put a 10 1")]).unwrap();
-    let (cut, _) = host.core.begin_cut().unwrap();
+    let cut = host.snapshots.cut().unwrap();
     host.apply_all([write(3, 1, 2, "put a 10 2")]).unwrap();
     let (key, item) = (Bytes::from_static(b"\0a"), Bytes::from_static(b"damaged"));
     assert!(disk.content().trees.get_mut("sm.0").unwrap().insert(key, item).is_some());
     assert_eq!(host.save().unwrap_err().kind(), io::ErrorKind::InvalidData);
-    host.core.end_cut(cut);
+    drop(cut);
     host.save().unwrap();
     assert_eq!(open(disk.handle()).unwrap().sight(), host.sight());
 }

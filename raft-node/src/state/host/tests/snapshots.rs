@@ -44,7 +44,7 @@ async fn current(host: &Host<Script>) -> Option<(SnapshotMeta, SnapshotFile)> {
 
 /// Returns the last entry in the newest snapshot file, and the name of the file.
 async fn newest(host: &Host<Script>) -> Option<(Option<LogId>, String)> {
-    let found = host.newest_snapshot().await.unwrap();
+    let found = host.snapshots.find(None).await.unwrap();
     found.map(|(head, file)| (head.last_applied, file.offer().name.clone()))
 }
 
@@ -122,7 +122,11 @@ fn a_snapshot_of_text_is_compressed() {
 }
 
 fn host_files(host: &Host<Script>) -> Arc<dyn crate::disk::Files> {
-    host.core.files()
+    Arc::clone(&host.core.disk.files)
+}
+
+fn is_cutting(host: &Host<Script>) -> bool {
+    !host.core.cuts.lock().unwrap().open.is_empty()
 }
 
 #[test]
@@ -254,9 +258,9 @@ fn a_snapshot_that_is_overwritten_too_fast_is_given_up() {
         host.apply_all(churn(2, 500, 300, 1)).unwrap();
         let (_, source) = source(&host).await;
         host.apply_all(churn(502, 200, 300, 2)).unwrap();
-        assert!(!host.core.is_cutting(), "the cut is given up");
+        assert!(!is_cutting(&host), "the cut is given up");
         assert_eq!(source.file().await.unwrap_err().kind(), io::ErrorKind::Interrupted);
-        let (head, _) = host.snapshot_file(host.applied().index()).await.unwrap();
+        let (head, _) = host.snapshots.file(host.applied().index()).await.unwrap();
         assert_eq!(head.last_applied, host.applied().log_id, "the second attempt is of the later state");
     });
 }
@@ -267,9 +271,9 @@ fn a_snapshot_that_nobody_wants_costs_nothing() {
     with_host(&disk, |host| async move {
         host.apply_all(scenario()).unwrap();
         let snapshot = source(&host).await;
-        assert!(host.core.is_cutting());
+        assert!(is_cutting(&host));
         drop(snapshot);
-        assert!(!host.core.is_cutting());
+        assert!(!is_cutting(&host));
     });
     assert!(disk.content().files.is_empty());
 }
@@ -280,10 +284,10 @@ fn a_follower_gets_the_same_file_again_while_the_log_goes_on_behind_it() {
         host.apply_all(scenario().into_iter().take(12)).unwrap();
         let (meta, file) = current(&host).await.unwrap();
         host.apply_all(scenario().into_iter().skip(12)).unwrap();
-        host.set_log_purged(12);
+        host.snapshots.set_log_purged(12);
         let (again, same) = current(&host).await.unwrap();
         assert_eq!((again, same.offer()), (meta, file.offer()), "what was sent of it counts");
-        host.set_log_purged(13);
+        host.snapshots.set_log_purged(13);
         let (newer, _) = current(&host).await.unwrap();
         assert_eq!(newer.last_log_id, Some(log_id(21)));
     });
@@ -342,7 +346,7 @@ fn a_state_installed_meanwhile_takes_the_place_of_the_old_one() {
         host.apply_all(scenario().into_iter().take(8)).unwrap();
         let (_, source) = source(&host).await;
         install(&host, &meta, file.clone()).await.unwrap();
-        assert!(!host.core.is_cutting());
+        assert!(!is_cutting(&host));
         assert_eq!(source.file().await.unwrap().offer(), file.offer());
     });
 }

@@ -230,8 +230,29 @@ fn versions_have_writers_since_their_level() {
     assert_eq!(writers(b"b"), ["bob"]);
     assert_eq!(host.rows_at(3)[1].1.len(), large, "with its writer, it needs a row of its own");
     host.run(vec![submit(7, "remove b")], 1);
-    host.core.forget_history().unwrap();
+    host.forget_history().unwrap();
     assert_eq!(host.verify_rows().unwrap(), 0, "all rows of a version go with it");
+}
+
+/// The node stops after that, but not at once.
+#[test]
+fn no_reader_sees_a_part_of_a_command_that_failed() {
+    let host = host(&TestDisk::default(), ALL);
+    host.run(vec![raise(1), submit(2, "set a 1 1")], 1);
+    let entries = [submit(3, "set b 1 1"), submit(4, "set c 1 1;remove a;plain p;fail")];
+    host.core.apply_round(host.machine.as_ref(), &mut entries.into()).unwrap_err();
+    assert_eq!((host.applied().revision, host.changes_after(2)), (3, vec![(3, "b".to_owned(), false)]));
+    host.read_versions(|rows, _| {
+        let mut keys = Vec::new();
+        rows.each_row(b"", None, u64::MAX, &mut |key, _| {
+            keys.extend(key.to_vec());
+            ControlFlow::Continue(())
+        });
+        assert_eq!((&keys[..], rows.span().newest, rows.versions(b"a").len()), (&b"ab"[..], 3, 1));
+        assert_eq!((rows.version(b"c", u64::MAX), rows.next_version(b"a", 2)), (None, None));
+        assert!(rows.get(b"p").is_err() && rows.range(b"", None, 1).is_err());
+    });
+    assert!(host.save().is_err());
 }
 
 #[test]
@@ -408,7 +429,7 @@ fn an_installed_snapshot_has_the_whole_history() {
     let installed = {
         let (runtime, mut receiver) = (runtime.clone(), receiver.clone());
         world.run(async move {
-            let (head, file) = sender.snapshot_file(applied.index()).await?;
+            let (head, file) = sender.snapshots.file(applied.index()).await?;
             let meta = crate::snapshot::meta_of(&head);
             on_thread(&runtime, "test", async move { receiver.install_snapshot(&meta, file.into()).await })
                 .await

@@ -12,13 +12,17 @@
 //! The state head contains the hash of all rows. Therefore a copy with the same head belongs to the same
 //! rows, however old it is. The file is never synced: a copy that a crash has torn is not used.
 
+use std::collections::VecDeque;
 use std::io;
+use std::iter;
+use std::mem;
 
 use bytes::{Buf, Bytes};
+use itertools::Itertools;
 
 use super::super::chain::{Chain, Record};
 use super::{ChangedRow, Versions};
-use crate::disk::{Files, MapKey};
+use crate::disk::{self, Files, MapKey};
 
 /// Name of the file. It ends like those of unfinished files, which each start removes.
 const FILE: &str = "index.tmp";
@@ -29,46 +33,34 @@ const BLOCK_SIZE: usize = 1024 * 1024;
 /// Size of the checksum and the length before the items of a block.
 const BLOCK_HEAD_SIZE: usize = 4 + 4;
 
-/// State to which a copy belongs.
-#[derive(Clone, Copy, Debug)]
-pub(in super::super) struct CopyOf<'a> {
-    /// State head, as it is in the tree.
-    pub(in super::super) head: &'a [u8],
-    /// Limit of the values in memory, in bytes.
-    pub(in super::super) values_size_max: usize,
-}
-
 impl Versions {
-    /// Writes a copy to `files`, unless `is_late` returns true before it is complete.
+    /// Writes a copy to `files`, for the state whose `head` is this item, unless `is_late` returns true before it is
+    /// complete.
     pub(in super::super) fn write_copy(
         &self,
         files: &dyn Files,
-        of: CopyOf<'_>,
+        head: &[u8],
         is_late: &dyn Fn() -> bool,
     ) -> io::Result<()> {
         files.create(FILE)?;
-        let written = self.write_blocks(files, of, is_late);
-        if written.is_err() {
-            // It may have taken the last space.
-            files.remove(FILE)?;
-        }
-        written
+        // An incomplete copy may have taken the last space.
+        self.write_blocks(files, head, is_late).or_else(|error| files.remove(FILE).and(Err(error)))
     }
 
-    fn write_blocks(&self, files: &dyn Files, of: CopyOf<'_>, is_late: &dyn Fn() -> bool) -> io::Result<()> {
+    fn write_blocks(&self, files: &dyn Files, head: &[u8], is_late: &dyn Fn() -> bool) -> io::Result<()> {
         let Self { rows, removed, changes, .. } = self;
         let mut copy = Output { files, is_late, offset: 0, crc: 0, block: vec![0; BLOCK_HEAD_SIZE] };
-        let counts = [FORMAT, of.values_size_max, rows.len(), removed.len(), changes.len()];
+        let counts = [FORMAT, self.values_size_max, rows.len(), removed.len(), changes.len()];
         let sizes = [self.values_size, self.keys_size, self.older_count];
         let numbers = counts.into_iter().chain(sizes).map(|number| number as u64);
         copy.block.extend(numbers.chain([self.last_removal, self.old_size]).flat_map(u64::to_be_bytes));
-        copy.block.extend(of.head);
+        copy.block.extend(head);
         copy.end_block()?;
         for (key, chain) in rows.iter().chain(removed) {
-            let (newest, older) = chain.records();
             copy.put(key);
-            copy.block.extend((older.len() as u32).to_be_bytes());
-            [newest].into_iter().chain(older).for_each(|record| copy.put(record.as_bytes()));
+            copy.block.extend((chain.older().len() as u32).to_be_bytes());
+            copy.put(&chain.newest().0);
+            chain.older().iter().for_each(|kept| copy.put(&Record::new(*kept, &[]).0));
             copy.end_item()?;
         }
         for ChangedRow { revision, key, clock_ms } in changes {
@@ -79,27 +71,33 @@ impl Versions {
         copy.end_block()
     }
 
-    /// Reads the copy in `files`. Returns `None` if it belongs to another state.
-    ///
-    /// # Errors
-    /// `NotFound` if there is no copy, and `InvalidData` if it is damaged.
-    pub(in super::super) fn read_copy(files: &dyn Files, of: CopyOf<'_>) -> io::Result<Option<Self>> {
+    /// Reads the copy in `files`. Returns `None` if it belongs to another state or limit. The error is `NotFound` if
+    /// there is no copy, and `InvalidData` if it is damaged.
+    pub(in super::super) fn read_copy(
+        files: &dyn Files,
+        head: &[u8],
+        values_size_max: usize,
+    ) -> io::Result<Option<Self>> {
         let mut copy = Input { files, offset: 0, crc: 0, block: Bytes::new() };
-        let head = copy.item(|remaining| {
-            let mut numbers = [0; 10];
-            for number in &mut numbers {
-                *number = take_u64(remaining)?;
-            }
-            let is_same =
-                numbers[..2] == [FORMAT, of.values_size_max].map(|it| it as u64) && *remaining == of.head;
-            *remaining = &[];
-            Some(is_same.then_some(numbers))
-        })?;
-        let Some([_, _, rows, removed, changes, values_size, keys_size, older_count, last_removal, old_size]) =
-            head
-        else {
+        let numbers = copy
+            .item(|remaining| iter::repeat_with(|| remaining.try_get_u64().ok()).while_some().next_array())?;
+        let [
+            format,
+            size_max,
+            rows,
+            removed,
+            changes,
+            values_size,
+            keys_size,
+            older_count,
+            last_removal,
+            old_size,
+        ] = numbers;
+        if (format, size_max, &mem::take(&mut copy.block)[..])
+            != (FORMAT as u64, values_size_max as u64, head)
+        {
             return Ok(None);
-        };
+        }
         let mut versions = Self {
             rows: (0..rows).map(|_| copy.item(take_row)).collect::<io::Result<_>>()?,
             removed: (0..removed).map(|_| copy.item(take_row)).collect::<io::Result<_>>()?,
@@ -107,6 +105,7 @@ impl Versions {
             last_removal,
             old_size,
             values_size: values_size as usize,
+            values_size_max,
             keys_size: keys_size as usize,
             older_count: older_count as usize,
         };
@@ -116,25 +115,21 @@ impl Versions {
 }
 
 fn take_row(remaining: &mut &[u8]) -> Option<(MapKey, Chain)> {
-    let key = MapKey::from(take(remaining)?);
-    let older = u32::from_be_bytes(*remaining.split_off(..4)?.first_chunk()?);
-    let newest = Record::from_bytes(take(remaining)?);
-    let older = (0..older).map(|_| take(remaining).map(Record::from_bytes)).collect::<Option<_>>()?;
+    let (key, count) = (MapKey::from(take(remaining)?), remaining.try_get_u32().ok()?);
+    let mut record = || Some(Record(take(remaining)?.into()));
+    let (newest, mut older) = (record()?, VecDeque::with_capacity(count as usize));
+    (0..count).try_for_each(|_| record().map(|record| older.push_back(record.parts().0)))?;
     Some((key, Chain::new(newest, older)))
 }
 
 fn take_change(remaining: &mut &[u8]) -> Option<ChangedRow> {
-    let (revision, clock_ms) = (take_u64(remaining)?, take_u64(remaining)?);
+    let (revision, clock_ms) = (remaining.try_get_u64().ok()?, remaining.try_get_u64().ok()?);
     Some(ChangedRow { revision, key: take(remaining)?.into(), clock_ms })
-}
-
-fn take_u64(remaining: &mut &[u8]) -> Option<u64> {
-    Some(u64::from_be_bytes(*remaining.split_off(..8)?.first_chunk()?))
 }
 
 /// Takes bytes with their length from the front of `remaining`.
 fn take<'a>(remaining: &mut &'a [u8]) -> Option<&'a [u8]> {
-    let length = u16::from_be_bytes(*remaining.split_off(..2)?.first_chunk()?);
+    let length = remaining.try_get_u16().ok()?;
     remaining.split_off(..length.into())
 }
 
@@ -211,5 +206,5 @@ impl Input<'_> {
 }
 
 fn damaged() -> io::Error {
-    io::Error::new(io::ErrorKind::InvalidData, "the copy of the index is damaged")
+    disk::damaged("the copy of the index is damaged")
 }

@@ -1,0 +1,227 @@
+//! State of one node besides its sessions. Rounds change it in place, and readers see it between them.
+
+use std::io;
+use std::mem;
+use std::sync::atomic::{AtomicU64, Ordering};
+
+use bytes::Bytes;
+
+use super::history::{History, RowChange};
+use super::row::{
+    CLASS_HEAD, CLASS_SESSION, CLASS_VERSION, CLASS_VERSION_VALUE, CLASSES_END, Origin, Row, damaged,
+    decode_head, encode_head, key_of,
+};
+use super::tree::{BATCH_ROWS_MAX, Tree};
+use super::version_row::{may_be_apart, version_key};
+use super::versions::{Loader, Versions};
+use super::{Applied, HostConfig, SessionsSummary};
+use crate::disk::{self, Disk};
+use crate::machine::{HistoryLimits, Memo};
+use crate::plant;
+use crate::snapshot::{ROWS_PER_YIELD, SnapshotReader, SnapshotRow, breathe};
+use crate::state::hash;
+use crate::state::head::StateHead;
+use crate::state::session::Sessions;
+
+/// Rows, their index, and the state head.
+pub(super) struct Replica {
+    pub(super) tree: Tree,
+    pub(super) versions: Versions,
+    pub(super) head: StateHead,
+    /// Sum of the hashes of the machine's rows, modulo 2^128.
+    pub(super) machine_hash: u128,
+    /// Values that are derived from the plain rows.
+    pub(super) memo: Memo,
+    /// Changes of the plain rows: those of this round, and the earlier ones.
+    pub(super) row_changes: Vec<RowChange>,
+    pub(super) history: History,
+    /// Watermark and sessions at the end of the last round.
+    pub(super) applied: Applied,
+    pub(super) sessions: SessionsSummary,
+    /// Number of entries since the last save.
+    pub(super) unsaved_count: usize,
+    /// A round has begun and not ended. If that is seen from outside, an entry has failed, and only a part of its
+    /// changes may be there.
+    pub(super) is_torn: bool,
+}
+
+impl Replica {
+    /// Opens the state on `disk` as of the last save. A copy of its index may be among the files.
+    pub(super) fn open(disk: &Disk, config: &HostConfig) -> io::Result<(Self, Sessions)> {
+        let tree = Tree::open(&disk.store)?;
+        let item = tree.get(&[CLASS_HEAD])?;
+        let head = match (&item, tree.stored(&[], &[u8::MAX], 1)?.first()) {
+            (Some(item), _) => decode_head(item)?,
+            (None, Some((key, _))) => return Err(damaged(key, "there is no state head")),
+            (None, None) => StateHead::default(),
+        };
+        let copy = item.filter(|_| head.timeline.is_some() && !config.verify).and_then(|item| {
+            let copy = Versions::read_copy(&*disk.files, &item, config.values_size_max());
+            if let Some(error) = copy.as_ref().err().filter(|error| error.kind() != io::ErrorKind::NotFound) {
+                tracing::warn!(%error, "all keys are read instead");
+            }
+            copy.ok()?
+        });
+        let (mut loading, end) =
+            (Loading::new(&head, config), if copy.is_some() { CLASS_HEAD } else { CLASS_VERSION_VALUE });
+        for row in tree.rows(&[CLASS_SESSION], &[end], BATCH_ROWS_MAX) {
+            row.and_then(|(key, (row, value))| loading.add(&key, &row, &value))?;
+        }
+        let Loading { sessions, versions } = loading;
+        Ok((Self::new(tree, copy.unwrap_or_else(|| versions.finish()), head, &sessions)?, sessions))
+    }
+
+    /// Loads a snapshot into an empty `tree`, and saves it. `progress` gets the number of bytes that were read.
+    pub(super) async fn load(
+        mut tree: Tree,
+        mut reader: SnapshotReader,
+        head: StateHead,
+        config: &HostConfig,
+        progress: &AtomicU64,
+    ) -> io::Result<(Self, Sessions)> {
+        let (mut loading, mut sum, mut count) = (Loading::new(&head, config), 0u128, 0u64);
+        while let Some(SnapshotRow { key, index, n, value }) = reader.next_row()? {
+            let row = Row::of(&key, Origin { index, n }, &value);
+            sum = sum.wrapping_add(if key[0] == CLASS_SESSION { 0 } else { row.hash(&key) });
+            loading.add(&key, &row, &value)?;
+            tree.insert(&key, false, row, &value);
+            count += 1;
+            if count.is_multiple_of(ROWS_PER_YIELD) || tree.unsaved_size >= config.unsaved_size_max {
+                tree.write(&[], head.level())?;
+                tree = tree.saved();
+                progress.store(reader.offset(), Ordering::Relaxed);
+                breathe().await;
+            }
+        }
+        let Loading { mut sessions, versions } = loading;
+        if sum.wrapping_add(sessions.hash()) != head.rows_hash {
+            return Err(disk::damaged("the snapshot's rows are not those that its head hashed"));
+        }
+        if plant::SNAPSHOT_WITHOUT_SESSIONS.is_planted() {
+            sessions = Sessions::default();
+        }
+        tree.write(&[(key_of(CLASS_HEAD, &[]), Some(encode_head(&head)?))], head.level())?;
+        Ok((Self::new(tree.saved(), versions.finish(), head, &sessions)?, sessions))
+    }
+
+    fn new(tree: Tree, versions: Versions, head: StateHead, table: &Sessions) -> io::Result<Self> {
+        let (machine_hash, history) =
+            (head.rows_hash.wrapping_sub(table.hash()), History::new(head.revision()));
+        let (memo, row_changes, applied, sessions, unsaved_count, is_torn) = Default::default();
+        let mut replica = Self {
+            tree,
+            versions,
+            head,
+            machine_hash,
+            memo,
+            row_changes,
+            history,
+            applied,
+            sessions,
+            unsaved_count,
+            is_torn,
+        };
+        replica.end_round(table).map(|()| replica)
+    }
+
+    /// Fails if the state is torn. It is neither changed nor saved then.
+    pub(super) fn check(&self) -> io::Result<()> {
+        if self.is_torn { Err(io::Error::other("an entry could not be applied")) } else { Ok(()) }
+    }
+
+    /// Computes what readers see of the state as a whole.
+    pub(super) fn end_round(&mut self, sessions: &Sessions) -> io::Result<()> {
+        self.head.rows_hash = self.machine_hash.wrapping_add(sessions.hash());
+        let StateHead { last_applied: log_id, time_ms, session_lifetime_ms: lifetime_ms, .. } = self.head;
+        let (revision, state_hash) = (self.head.revision(), hash::hash(&self.head.to_bytes()?));
+        self.applied = Applied { log_id, revision, time_ms, state_hash };
+        let expiry_ms = sessions.oldest_use_ms().map(|used_ms| used_ms.saturating_add(lifetime_ms));
+        let (sessions, records) = (sessions.session_count(), sessions.record_count());
+        self.sessions = SessionsSummary { sessions, records, expiry_ms, lifetime_ms };
+        self.history.add(mem::take(&mut self.row_changes), revision);
+        self.is_torn = false;
+        Ok(())
+    }
+
+    /// Sets or removes a row by its key in the tree.
+    pub(super) fn set(&mut self, key: &[u8], after: Option<(Origin, &[u8])>) -> io::Result<()> {
+        let before = self.tree.get(key)?.map(|item| Row::decode(key, item)).transpose()?;
+        if let Some(row) = &before {
+            self.machine_hash = self.machine_hash.wrapping_sub(row.hash(key));
+            row.piece_keys().for_each(|piece| self.tree.change(&piece, true, None));
+        }
+        match after.map(|(origin, value)| (Row::of(key, origin, value), value)) {
+            Some((row, value)) => {
+                self.machine_hash = self.machine_hash.wrapping_add(row.hash(key));
+                self.tree.insert(key, before.is_some(), row, value);
+            }
+            None => self.tree.change(key, before.is_some(), None),
+        }
+        Ok(())
+    }
+
+    /// Removes the oldest revisions from the history while it exceeds `limits`, if there are any, until `count_max`
+    /// versions are removed. Returns their number, which is larger if the last revision had many.
+    pub(super) fn forget(&mut self, limits: Option<HistoryLimits>, count_max: usize) -> io::Result<usize> {
+        let mut count = 0;
+        while count < count_max
+            && limits.is_none_or(|limits| self.versions.is_over(&limits, self.head.time_ms))
+            && let Some((revision, forgotten)) = self.versions.forget_oldest()
+        {
+            self.head.timeline.iter_mut().for_each(|timeline| timeline.oldest = revision);
+            for (key, kept) in &forgotten {
+                self.machine_hash = self.machine_hash.wrapping_sub(kept.hash);
+                self.tree.change(&version_key(CLASS_VERSION, kept.version.revision, key), true, None);
+                if may_be_apart(kept.version.size) {
+                    self.set(&version_key(CLASS_VERSION_VALUE, kept.version.revision, key), None)?;
+                }
+            }
+            // A revision that only created rows has no version to remove.
+            count += forgotten.len().max(1);
+        }
+        Ok(count)
+    }
+
+    /// Reads all rows and compares them with the hash in the state head. Returns their number, with that of sessions
+    /// and records.
+    pub(super) fn verify(&self, sessions: &Sessions) -> io::Result<u64> {
+        let (mut count, mut sum) = (sessions.session_count() + sessions.record_count(), sessions.hash());
+        for row in self.tree.rows(&[], &[CLASSES_END], BATCH_ROWS_MAX) {
+            let (key, (row, value)) = row?;
+            if row != Row::of(&key, row.origin(), &value) {
+                return Err(damaged(&key, "its value is not the one that it names"));
+            }
+            if !key.starts_with(&[CLASS_SESSION]) {
+                (count, sum) = (count + 1, sum.wrapping_add(row.hash(&key)));
+            }
+        }
+        match sum == self.head.rows_hash {
+            true => Ok(count as u64),
+            false => Err(disk::damaged("the rows of the state are not those that its head hashed")),
+        }
+    }
+}
+
+/// What is kept in memory of the rows that were read so far.
+struct Loading {
+    sessions: Sessions,
+    versions: Loader,
+}
+
+impl Loading {
+    fn new(head: &StateHead, config: &HostConfig) -> Self {
+        let oldest = head.timeline.map_or(0, |timeline| timeline.oldest);
+        Self { sessions: Sessions::default(), versions: Loader::new(oldest, config.values_size_max()) }
+    }
+
+    /// Adds a row. Rows must be added in the order of their keys.
+    fn add(&mut self, key: &[u8], row: &Row, value: &Bytes) -> io::Result<()> {
+        match key {
+            [CLASS_SESSION, name @ ..] => {
+                self.sessions.load_row(name, value).map_err(|what| damaged(key, what))
+            }
+            [CLASS_VERSION, ..] => self.versions.add(key, value, row),
+            _ => Ok(()),
+        }
+    }
+}

@@ -1,0 +1,239 @@
+//! Snapshots of a host: they are written on demand, kept while they are useful, and installed.
+
+use std::io;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use bytes::Bytes;
+use rpc_core::rpc::retry::Backoff;
+
+use super::core::Core;
+use super::cut::Cut;
+use super::replica::Replica;
+use crate::disk::{Files, locked};
+use crate::plant;
+use crate::snapshot::{
+    self, SUFFIX_DONE, SnapshotFile, SnapshotInput, SnapshotName, SnapshotReader, SnapshotWriter, breathe,
+    on_thread,
+};
+use crate::state::head::StateHead;
+
+/// Pause before a failed snapshot is started again: the first one, and the longest one.
+const RETRY_PAUSE_MIN: Duration = Duration::from_secs(1);
+const RETRY_PAUSE_MAX: Duration = Duration::from_secs(60);
+
+/// Snapshot file with its state head.
+pub(crate) type Current = (StateHead, SnapshotFile);
+
+/// Snapshot files of one host.
+pub(crate) struct Snapshots {
+    core: Arc<Core>,
+    /// Newest file that this process wrote or installed.
+    current: Mutex<Option<Current>>,
+    /// Earlier files that are still being sent. If they were removed, a receiving member would have to start again,
+    /// and would never finish if new snapshots are written faster than one is sent.
+    replaced: Mutex<Vec<SnapshotFile>>,
+    /// Locked while a file is written.
+    writing: tokio::sync::Mutex<()>,
+    /// Last index that was purged from the log. A follower cannot continue from a snapshot that ends before.
+    log_purged: AtomicU64,
+    written: AtomicU64,
+    installed: AtomicU64,
+}
+
+impl Snapshots {
+    pub(super) fn new(core: Arc<Core>) -> Self {
+        let (current, replaced, writing, log_purged, written, installed) = Default::default();
+        Self { core, current, replaced, writing, log_purged, written, installed }
+    }
+
+    /// Starts a cut at the current round boundary. Saves the applied changes first, because the log may be purged after
+    /// a snapshot, and then the state on the disk must not depend on it.
+    pub(crate) fn cut(self: &Arc<Self>) -> io::Result<HeldCut> {
+        let mut sessions = locked(&self.core.sessions);
+        self.core.save(&mut sessions)?;
+        let (mut cuts, replica) = (locked(&self.core.cuts), self.core.replica());
+        Ok(HeldCut {
+            snapshots: Arc::clone(self),
+            id: cuts.begin(&replica.tree),
+            head: replica.head.clone().into(),
+        })
+    }
+
+    /// Returns a file that contains the applied entry at `index`. Writes one if necessary.
+    pub(crate) async fn file(self: &Arc<Self>, index: Option<u64>) -> io::Result<Current> {
+        let mut backoff = Backoff::new(RETRY_PAUSE_MIN, RETRY_PAUSE_MAX);
+        loop {
+            if let Some(current) = self.current_since(index) {
+                return Ok(current);
+            }
+            match self.cut()?.file().await {
+                Err(error) if error.kind() == io::ErrorKind::Interrupted => {
+                    let pause = backoff.exact();
+                    tracing::warn!(?pause, %error, "it starts again");
+                    self.core.runtime.sleep(pause).await;
+                }
+                written => drop(written?),
+            }
+        }
+    }
+
+    /// Returns the newest file if a follower can use it, or one that was received before a crash and is newer than the
+    /// state.
+    pub(super) async fn useful(&self) -> io::Result<Option<Current>> {
+        let applied = self.core.replica().applied.index();
+        match self.current_since(Some(self.log_purged.load(Ordering::Relaxed))) {
+            None => self.find(applied).await,
+            current => Ok(current),
+        }
+    }
+
+    /// Returns the newest valid file that ends after `index`.
+    pub(crate) async fn find(&self, index: Option<u64>) -> io::Result<Option<Current>> {
+        let files = &self.core.disk.files;
+        for name in snapshot::finished(files.as_ref())?.into_iter().filter(|name| Some(name.index()) > index)
+        {
+            let file = SnapshotFile::find(Arc::clone(files), name.with(SUFFIX_DONE)).await?;
+            match file.verify().await {
+                Err(error) if error.kind() == io::ErrorKind::InvalidData => {
+                    tracing::error!(name = file.offer().name, %error, "snapshot skipped");
+                }
+                verified => return verified.map(|(head, _)| Some((head, file))),
+            }
+        }
+        Ok(None)
+    }
+
+    /// Reads up to `length` bytes at `offset` of a finished snapshot. The error is `NotFound` if there is none with this
+    /// name.
+    pub(crate) fn read(&self, name: &str, offset: u64, length: usize) -> io::Result<Bytes> {
+        // Any other name could refer to another file.
+        SnapshotName::parse(name).ok_or(io::ErrorKind::NotFound)?;
+        self.core.disk.files.read(name, offset, length)
+    }
+
+    /// Records that the log no longer contains entries up to `index`.
+    pub(crate) fn set_log_purged(&self, index: u64) {
+        self.log_purged.store(index, Ordering::Relaxed);
+    }
+
+    /// Returns the number of bytes written of the current or last snapshot.
+    pub(crate) fn written(&self) -> u64 {
+        self.written.load(Ordering::Relaxed)
+    }
+
+    /// Returns the number of installed bytes of the snapshot that is being installed, if any.
+    pub(crate) fn installed(&self) -> Option<u64> {
+        Some(self.installed.load(Ordering::Relaxed)).filter(|installed| *installed > 0)
+    }
+
+    /// As [`Snapshots::load`], with a file that becomes the newest snapshot.
+    pub(super) async fn install(&self, file: SnapshotFile) -> io::Result<()> {
+        let files = &self.core.disk.files;
+        let file = if file.lies_in(files) { file } else { file.copy_to(files).await? };
+        let head = self.load(file.clone().into()).await;
+        self.installed.store(0, Ordering::Relaxed);
+        self.set_current(head?, file)
+    }
+
+    /// Replaces the state with that of a snapshot atomically: the new state is loaded beside the old one, and becomes
+    /// valid with a single insert. Returns its head.
+    pub(crate) async fn load(&self, snapshot: SnapshotInput) -> io::Result<StateHead> {
+        let (core, reader) = (&self.core, SnapshotReader::open(snapshot)?);
+        let (old, mut head) = (core.replica().head.clone(), reader.head().clone());
+        if old.last_applied > head.last_applied {
+            return Err(io::Error::other("the snapshot lies before what was applied"));
+        }
+        if old.cluster.is_some() && old.cluster != head.cluster {
+            return Err(io::Error::other("the snapshot belongs to another cluster"));
+        }
+        if plant::SNAPSHOT_WITHOUT_MEMBERSHIP.is_planted() {
+            head.membership = old.membership;
+        }
+        let tree = core.replica().tree.next()?;
+        let (replica, sessions) =
+            Replica::load(tree, reader, head.clone(), &core.config, &self.installed).await?;
+        core.disk.store.sync().await?;
+        replica.tree.switch()?;
+        if !plant::INSTALL_NOT_SYNCED.is_planted() {
+            core.disk.store.sync().await?;
+        }
+        core.replace(old.last_applied, (replica, sessions)).map(|()| head)
+    }
+
+    /// Returns the newest file that this process wrote or installed, if it contains the entry at `index`.
+    fn current_since(&self, index: Option<u64>) -> Option<Current> {
+        locked(&self.current)
+            .as_ref()
+            .filter(|(head, _)| head.last_applied.map(|id| id.index) >= index)
+            .cloned()
+    }
+
+    fn set_current(&self, head: StateHead, file: SnapshotFile) -> io::Result<()> {
+        let (mut current, mut replaced) = (locked(&self.current), locked(&self.replaced));
+        if current.as_ref().is_some_and(|(newest, _)| newest.last_applied > head.last_applied) {
+            // A newer state was installed while an older one was being written.
+            return Ok(());
+        }
+        let name = file.offer().name.clone();
+        replaced.extend(current.replace((head, file)).map(|(_, file)| file));
+        replaced.retain(SnapshotFile::is_shared);
+        snapshot::remove_old(self.core.disk.files.as_ref(), &name, &replaced)
+    }
+}
+
+/// Cut that ends when this is dropped.
+pub struct HeldCut {
+    snapshots: Arc<Snapshots>,
+    id: u64,
+    /// Boxed, because each command of openraft's core has space for a snapshot and is moved several times.
+    pub(super) head: Box<StateHead>,
+}
+
+impl HeldCut {
+    /// Returns the file that is the newest snapshot then. If several followers lack the same entries, they share the
+    /// file that the first one caused.
+    pub(super) async fn file(self) -> io::Result<SnapshotFile> {
+        let runtime = self.snapshots.core.runtime.clone();
+        let write = async move {
+            let (snapshots, disk) = (&self.snapshots, &self.snapshots.core.disk);
+            let _writing = snapshots.writing.lock().await;
+            if let Some((_, file)) = snapshots.current_since(self.head.last_applied.map(|id| id.index)) {
+                return Ok(file);
+            }
+            // After a crash, a file that is newer than the state is installed, which takes much longer than a sync.
+            disk.store.sync().await?;
+            let file = self.write(&disk.files).await?;
+            snapshots.set_current((*self.head).clone(), file.clone()).map(|()| file)
+        };
+        on_thread(&runtime, "snapshot-build", write).await
+    }
+
+    /// Writes a file in any directory. The error is `Interrupted` if the cut was lost in the meantime.
+    pub(crate) async fn write(&self, files: &Arc<dyn Files>) -> io::Result<SnapshotFile> {
+        let Snapshots { core, written, .. } = &*self.snapshots;
+        let name = SnapshotName::new(self.head.last_applied, core.runtime.random_u64());
+        let mut writer = SnapshotWriter::create(Arc::clone(files), name, &self.head)?;
+        loop {
+            let Some((rows, is_last)) =
+                locked(&core.cuts).open.get_mut(&self.id).map(Cut::chunk).transpose()?
+            else {
+                let lost = "the state was overwritten too fast, or replaced, while its snapshot was written";
+                return writer.abandon().and(Err(io::Error::new(io::ErrorKind::Interrupted, lost)));
+            };
+            rows.iter().try_for_each(|row| writer.row(row))?;
+            written.store(writer.size(), Ordering::Relaxed);
+            if is_last {
+                return writer.finish().await;
+            }
+            breathe().await;
+        }
+    }
+}
+
+impl Drop for HeldCut {
+    fn drop(&mut self) {
+        locked(&self.snapshots.core.cuts).open.remove(&self.id);
+    }
+}

@@ -1,0 +1,189 @@
+//! Rows of one generation of the state: those in the store, and the changes since the last save on top.
+//!
+//! The log keeps every entry until a save contains its effect. The store may therefore lag behind: after a start,
+//! Raft applies the entries since the last save again. A row that changes often is written only once per save.
+
+use std::collections::BTreeMap;
+use std::collections::btree_map::Entry;
+use std::io;
+use std::iter;
+use std::ops::Bound;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use itertools::Itertools;
+
+use super::row::{CLASS_HEAD, CLASS_PIECE, CLASS_VERSION, Key, Row, damaged, entry_of, successor};
+use crate::disk::{CutPoint, MapKey, Store, StoreChange, merge, seal, unseal};
+use crate::plant;
+use crate::state::head::{LARGE_LEVEL, PACKED_LEVEL};
+
+/// Prefix of the names of all state trees. The generation follows.
+const PREFIX: &str = "sm.";
+/// Tree and key of the generation that is valid, as a sealed number. It is 0 until a snapshot has been installed.
+const GENERATION: (&str, &[u8]) = ("meta", b"sm_generation");
+/// Memory use of a change besides its key and item, in bytes.
+const CHANGE_OVERHEAD: usize = 32;
+/// Maximum number of rows that are read from the store at once.
+pub(super) const BATCH_ROWS_MAX: usize = 1_024;
+
+/// One generation of the state.
+pub(super) struct Tree {
+    store: Arc<dyn Store>,
+    generation: u64,
+    /// Names of the store's trees for rows and for pieces.
+    names: [String; 2],
+    unsaved: BTreeMap<MapKey, Change>,
+    /// Approximate size in bytes of the unsaved changes, and of all changes so far.
+    pub(super) unsaved_size: usize,
+    pub(super) changed_size: usize,
+}
+
+/// Combined changes of one item.
+struct Change {
+    /// The store contains the item.
+    is_stored: bool,
+    /// `None` if it was removed.
+    item: Option<Bytes>,
+}
+
+impl Tree {
+    /// Opens the valid generation, and removes what a crash has left of others.
+    pub(super) fn open(store: &Arc<dyn Store>) -> io::Result<Self> {
+        let generation = store.get(GENERATION.0, GENERATION.1)?.map_or(Some(0), |item| unseal(&[], &item));
+        let tree = Self::new(store, generation.ok_or_else(|| damaged(GENERATION.1, "checksum"))?);
+        for other in
+            store.trees()?.iter().filter(|name| name.starts_with(PREFIX) && !tree.names.contains(name))
+        {
+            store.remove_range(other, &[], None)?;
+        }
+        Ok(tree)
+    }
+
+    fn new(store: &Arc<dyn Store>, generation: u64) -> Self {
+        let (store, names) =
+            (Arc::clone(store), ["", ".pieces"].map(|end| format!("{PREFIX}{generation}{end}")));
+        Self { store, generation, names, unsaved: BTreeMap::new(), unsaved_size: 0, changed_size: 0 }
+    }
+
+    /// Returns this generation without its unsaved changes.
+    pub(super) fn saved(&self) -> Self {
+        Self::new(&self.store, self.generation)
+    }
+
+    /// Returns the next generation, empty. An installation that failed without a restart may have left a part of it.
+    pub(super) fn next(&self) -> io::Result<Self> {
+        let next = Self::new(&self.store, self.generation + 1);
+        next.remove_all().map(|()| next)
+    }
+
+    /// Makes this generation the valid one.
+    pub(super) fn switch(&self) -> io::Result<()> {
+        self.store.reach(CutPoint::Switch)?;
+        self.store.insert(GENERATION.0, GENERATION.1, &seal(&[], self.generation))
+    }
+
+    /// Removes this generation from the store.
+    pub(super) fn remove_all(&self) -> io::Result<()> {
+        self.names.iter().try_for_each(|name| self.store.remove_range(name, &[], None))
+    }
+
+    /// Returns the item with this key.
+    pub(super) fn get(&self, key: &[u8]) -> io::Result<Option<Bytes>> {
+        MapKey::find(&self.unsaved, key)
+            .map_or_else(|| self.store.get(self.name_of(key), key), |it| Ok(it.item.clone()))
+    }
+
+    /// Returns the value of a row.
+    pub(super) fn value(&self, key: &[u8]) -> io::Result<Option<Bytes>> {
+        self.get(key)?.map(|item| Ok(self.decode(key, item)?.1)).transpose()
+    }
+
+    /// Checks the item of a row. Returns the row and its value.
+    pub(super) fn decode(&self, key: &[u8], item: Bytes) -> io::Result<(Row, Bytes)> {
+        let row = Row::decode(key, item)?;
+        row.value(key, |piece| self.get(piece)).map(|value| (row, value))
+    }
+
+    /// Returns the first saved items of a range, without pieces.
+    pub(super) fn stored(&self, from: &[u8], to: &[u8], limit: usize) -> io::Result<Vec<(Bytes, Bytes)>> {
+        self.store.range(&self.names[0], from, Some(to), limit)
+    }
+
+    /// Returns the rows of a range without the state head and pieces, ascending: each key with its row and value.
+    /// The store is asked for `count` rows at first, and for twice as many each time.
+    pub(super) fn rows<'a>(
+        &'a self,
+        from: &[u8],
+        to: &'a [u8],
+        mut count: usize,
+    ) -> impl Iterator<Item = io::Result<(Bytes, (Row, Bytes))>> + use<'a> {
+        let changes = self.unsaved.range::<[u8], _>((Bound::Included(from), Bound::Excluded(to.max(from))));
+        let changes = changes.map(|(key, change)| Ok((Bytes::copy_from_slice(key), change.item.clone())));
+        let mut next = Some(Bytes::copy_from_slice(from));
+        let batches = iter::from_fn(move || {
+            let batch = self.stored(&next.take()?, to, count);
+            next = batch.as_ref().ok().and_then(|batch| batch.get(count - 1)).map(|(key, _)| successor(key));
+            count = BATCH_ROWS_MAX.min(2 * count);
+            Some(batch)
+        });
+        let items = merge(changes, batches.flatten_ok());
+        let rows = items.filter_ok(|(key, _)| !matches!(key[..], [CLASS_HEAD | CLASS_PIECE, ..]));
+        rows.map(|row| row.and_then(|(key, item)| self.decode(&key, item).map(|decoded| (key, decoded))))
+    }
+
+    /// Sets a row, with the pieces of its `value` if it has any. `existed` tells whether the key had a row.
+    pub(super) fn insert(&mut self, key: &[u8], existed: bool, row: Row, value: &[u8]) {
+        row.piece_items(value).for_each(|(key, item)| self.change(&key, false, Some(item)));
+        self.change(key, existed, Some(row.0));
+    }
+
+    /// Sets or removes an item. `existed` tells whether the key had one.
+    pub(super) fn change(&mut self, key: &[u8], existed: bool, item: Option<Bytes>) {
+        let size = |item: &Option<Bytes>| key.len() + item.as_ref().map_or(0, Bytes::len) + CHANGE_OVERHEAD;
+        self.changed_size += size(&item);
+        let (place, mut is_stored) = (self.unsaved.entry(key.into()), existed);
+        if let Entry::Occupied(known) = &place {
+            self.unsaved_size -= size(&known.get().item);
+            is_stored = known.get().is_stored;
+        }
+        if is_stored || item.is_some() {
+            self.unsaved_size += size(&item);
+            place.insert_entry(Change { is_stored, item });
+        } else if let Entry::Occupied(known) = place {
+            known.remove();
+        }
+    }
+
+    /// Returns the keys of the rows that the next save changes.
+    pub(super) fn unsaved_keys(&self) -> impl Iterator<Item = &[u8]> + Clone {
+        self.unsaved.keys().map(|key| &key[..]).filter(|key| key[0] != CLASS_PIECE)
+    }
+
+    /// Writes the unsaved changes and then `others` atomically, as all members can read them at format level `level`.
+    pub(super) fn write(&self, others: &[(Key, Option<Bytes>)], level: u8) -> io::Result<()> {
+        if level >= LARGE_LEVEL {
+            self.store.keep_values(&self.names[0], CLASS_VERSION);
+            self.store.keep_values(&self.names[1], CLASS_PIECE);
+        } else if level >= PACKED_LEVEL {
+            self.store.pack(&self.names[0], CLASS_VERSION);
+        }
+        let unsaved = self.unsaved.iter().map(|(key, change)| (&key[..], &change.item));
+        let (changes, entries): (Vec<_>, Vec<_>) = unsaved
+            .chain(others.iter().map(|(key, item)| (&key[..], item)))
+            .map(|(key, item)| match item {
+                Some(item) => ((self.name_of(key), StoreChange::Insert(key, item)), entry_of(key, item)),
+                None => ((self.name_of(key), StoreChange::Remove(key)), None),
+            })
+            .unzip();
+        self.store.reach(CutPoint::Apply)?;
+        if plant::APPLIED_AGAIN_AFTER_CRASH.is_planted() {
+            return changes.iter().try_for_each(|change| self.store.write(&[*change]));
+        }
+        self.store.write_from_log(&changes, &entries)
+    }
+
+    fn name_of(&self, key: &[u8]) -> &str {
+        &self.names[usize::from(key.starts_with(&[CLASS_PIECE]))]
+    }
+}

@@ -1,0 +1,298 @@
+//! Rows of the machine, as a reader sees them, or the command of one entry with its own changes.
+
+use std::io;
+use std::ops::{ControlFlow, Deref};
+
+use bytes::Bytes;
+
+use super::chain::Kept;
+use super::history::RowChange;
+use super::replica::Replica;
+use super::row::{CLASS_USER, CLASS_VERSION, CLASS_VERSION_VALUE, Origin, damaged, key_of};
+use super::tree::Tree;
+use super::version_row::{VersionRow, version_key};
+use crate::machine::{
+    Memo, Moment, ROW_KEY_SIZE_MAX, ROW_VALUE_SIZE_MAX, RowVisitor, Rows, RowsRead, Span, Version,
+    VersionVisitor, VersionedRows, VersionsRead, WRITER_SIZE_MAX, Written,
+};
+use crate::plant;
+use crate::state::head::{LARGE_LEVEL, Timeline, WRITERS_LEVEL};
+
+/// Maximum size of a row value in bytes before [`LARGE_LEVEL`].
+const SMALL_ROW_VALUE_SIZE_MAX: usize = ROW_VALUE_SIZE_MAX - 1024 * 1024;
+/// Number of rows that a scan requests from the store at first. It is unknown how many it will need.
+const SCAN_ROWS_FIRST: usize = 8;
+
+/// Rows in a replica. `R` is a mutable reference for a command, and a shared one for a reader.
+pub(super) struct View<R> {
+    replica: R,
+    /// Before format level 1, it has only the revision. The changes of a command count when it has succeeded.
+    timeline: Timeline,
+    moment: Moment,
+    is_command: bool,
+    /// Origin of the command's next change.
+    origin: Origin,
+    /// The command has the revision in `timeline`. Otherwise its first change takes the next one.
+    has_revision: bool,
+    /// Writer of the next versions; empty if the command has named none.
+    writer: Bytes,
+}
+
+impl<'a> View<&'a Replica> {
+    /// Creates the view of a reader.
+    pub(super) fn of(replica: &'a Replica) -> Self {
+        Self::new(
+            replica,
+            replica.applied.revision,
+            Moment { clock_ms: replica.head.time_ms, ..Moment::default() },
+        )
+    }
+}
+
+impl<'a> View<&'a mut Replica> {
+    /// Lets the command of the entry at `index` change the rows. Before format level 1, each entry has a revision.
+    pub(super) fn change<T>(
+        replica: &'a mut Replica,
+        index: u64,
+        moment: Moment,
+        command: impl FnOnce(&mut dyn VersionedRows) -> io::Result<T>,
+    ) -> io::Result<T> {
+        let (origin, has_revision) = (Origin { index, n: 0 }, moment.level == 0);
+        let mut view =
+            Self { is_command: true, origin, has_revision, ..Self::new(replica, moment.entry, moment) };
+        let done = command(&mut view)?;
+        view.replica.head.timeline.iter_mut().for_each(|timeline| *timeline = view.timeline);
+        Ok(done)
+    }
+
+    /// Checks a row against the limits for machines.
+    fn check_size(&self, key: &[u8], value: &Bytes) -> io::Result<()> {
+        let size_max =
+            if self.timeline.level >= LARGE_LEVEL { ROW_VALUE_SIZE_MAX } else { SMALL_ROW_VALUE_SIZE_MAX };
+        let (key, value) = (key.len(), value.len());
+        if key > ROW_KEY_SIZE_MAX || value > size_max {
+            let what =
+                format!("row with a key of {key} bytes and a value of {value} bytes exceeds the limits");
+            return Err(io::Error::new(io::ErrorKind::InvalidInput, what));
+        }
+        Ok(())
+    }
+
+    /// Sets or removes a plain row. Watches learn of it if it `is_change`.
+    fn set_plain(&mut self, key: &[u8], value: Option<Bytes>, is_change: bool) -> io::Result<()> {
+        self.replica.memo = Memo::default();
+        self.replica.set(&key_of(CLASS_USER, &[key]), value.as_deref().map(|value| (self.origin, value)))?;
+        let change =
+            || RowChange { revision: self.timeline.revision, key: Bytes::copy_from_slice(key), value };
+        self.replica.row_changes.extend(is_change.then(change));
+        Ok(())
+    }
+
+    /// Writes the next version of a row; `None` removes it.
+    fn write(&mut self, key: &[u8], value: Option<Bytes>, tag: u64) -> io::Result<()> {
+        let revision = self.take_revision();
+        // A row that this revision has removed is created anew, and several writes at one revision count as one.
+        let present = self.version(key, revision);
+        let created = present.map_or(revision, |present| present.created);
+        let number = present.map_or(1, |present| present.number + u64::from(present.revision < revision));
+        let (number, value) = value.map_or((0, Bytes::new()), |value| (number, value));
+        self.add(key, Version { revision, created, number, tag, size: value.len() as u32 }, &value, true)
+    }
+
+    fn add(&mut self, key: &[u8], version: Version, value: &[u8], is_change: bool) -> io::Result<()> {
+        let (replica, clock_ms) = (&mut *self.replica, self.moment.clock_ms);
+        let (wall_ms, writer) =
+            if is_change { (self.moment.wall_ms, self.writer.clone()) } else { Default::default() };
+        let row = VersionRow { version, clock_ms, wall_ms, writer };
+        let row_key = version_key(CLASS_VERSION, version.revision, key);
+        let encoded = row.encode(&row_key, self.origin, value);
+        let hash = encoded.hash(&row_key);
+        replica.tree.insert(&row_key, false, encoded, &[]);
+        self.origin.n += 1;
+        let replaced =
+            replica.versions.add(key, Kept { version, hash }, value, is_change.then_some(clock_ms));
+        replica.machine_hash = replica.machine_hash.wrapping_add(hash).wrapping_sub(replaced.unwrap_or(0));
+        if replaced.is_some() || row.is_apart() {
+            let large = row.is_apart().then_some((self.origin, value));
+            replica.set(&version_key(CLASS_VERSION_VALUE, version.revision, key), large)?;
+            self.origin.n += u32::from(row.is_apart());
+        }
+        Ok(())
+    }
+}
+
+impl<R: Deref<Target = Replica>> View<R> {
+    fn new(replica: R, revision: u64, moment: Moment) -> Self {
+        let plain = || Timeline { revision, first: revision, oldest: revision, ..Timeline::default() };
+        let (timeline, (origin, writer)) = (replica.head.timeline.unwrap_or_else(plain), Default::default());
+        Self { replica, timeline, moment, is_command: false, origin, has_revision: false, writer }
+    }
+
+    /// Returns the last revision that may be seen: a command that has failed may have left a part of the next one.
+    fn end(&self) -> u64 {
+        if self.replica.is_torn && !self.is_command { self.timeline.revision } else { u64::MAX }
+    }
+
+    /// Returns the rows, unless a command that has failed may have changed some of them.
+    fn tree(&self) -> io::Result<&Tree> {
+        if self.is_command { Ok(()) } else { self.replica.check() }.map(|()| &self.replica.tree)
+    }
+
+    /// Reads the row of a version, and its value if that is in the same row.
+    fn read(&self, key: &[u8], version: &Version) -> io::Result<(VersionRow, Option<Bytes>)> {
+        let key = version_key(CLASS_VERSION, version.revision, key);
+        VersionRow::decode(
+            &key,
+            &self.tree()?.value(&key)?.ok_or_else(|| damaged(&key, "a version is missing"))?,
+        )
+    }
+}
+
+impl<R: Deref<Target = Replica>> RowsRead for View<R> {
+    fn get(&self, key: &[u8]) -> io::Result<Option<Bytes>> {
+        self.tree()?.value(&key_of(CLASS_USER, &[key]))
+    }
+
+    fn scan(&self, from: &[u8], to: Option<&[u8]>, each: &mut RowVisitor<'_>) -> io::Result<()> {
+        let to = to.map_or_else(|| key_of(CLASS_USER + 1, &[]), |to| key_of(CLASS_USER, &[to]));
+        for row in self.tree()?.rows(&key_of(CLASS_USER, &[from]), &to, SCAN_ROWS_FIRST) {
+            if row.and_then(|(key, (_, value))| each(key.slice(1..), value))?.is_break() {
+                break;
+            }
+        }
+        Ok(())
+    }
+}
+
+impl<R: Deref<Target = Replica>> VersionsRead for View<R> {
+    fn span(&self) -> Span {
+        let Timeline { first, oldest, revision: newest, .. } = self.timeline;
+        Span { first, oldest, newest }
+    }
+
+    fn next_kept(&self, revision: u64) -> u64 {
+        let (before, next) = self.replica.versions.changes_around(revision);
+        self.span().next_kept(revision, before, next)
+    }
+
+    fn clock_ms(&self) -> u64 {
+        self.moment.clock_ms
+    }
+
+    fn restored_ms(&self) -> u64 {
+        self.timeline.restored_ms
+    }
+
+    fn mark(&self) -> u8 {
+        self.timeline.mark
+    }
+
+    fn memo(&self) -> Option<&Memo> {
+        Some(&self.replica.memo)
+    }
+
+    fn version(&self, key: &[u8], revision: u64) -> Option<Version> {
+        self.replica.versions.at(key, revision.min(self.end()))
+    }
+
+    fn version_value(&self, key: &[u8], version: &Version) -> io::Result<Bytes> {
+        let known = self.replica.versions.find(key).and_then(|chain| chain.newest().value(version.revision));
+        if let Some(value) =
+            known.map_or_else(|| self.read(key, version).map(|(_, value)| value), |it| Ok(Some(it)))?
+        {
+            return Ok(value);
+        }
+        let key = version_key(CLASS_VERSION_VALUE, version.revision, key);
+        let value = self.tree()?.value(&key)?.filter(|value| value.len() == version.size as usize);
+        value.ok_or_else(|| damaged(&key, "the value of a version"))
+    }
+
+    fn version_time_ms(&self, key: &[u8], version: &Version) -> io::Result<u64> {
+        self.version_written(key, version).map(|written| written.time_ms)
+    }
+
+    fn version_written(&self, key: &[u8], version: &Version) -> io::Result<Written> {
+        // Wall clocks must not affect the state.
+        let row = (!self.is_command).then(|| self.read(key, version)).transpose()?;
+        Ok(row.map_or_else(Written::default, |(row, _)| Written { time_ms: row.wall_ms, writer: row.writer }))
+    }
+
+    fn each_row(&self, from: &[u8], to: Option<&[u8]>, revision: u64, each: &mut VersionVisitor<'_>) {
+        let revision = revision + u64::from(plant::PAST_WITH_NEXT.is_planted() && !self.is_command);
+        self.replica.versions.each_row(from, to, revision.min(self.end()), each);
+    }
+
+    fn versions(&self, key: &[u8]) -> Vec<Version> {
+        let all = self.replica.versions.find(key).into_iter().flat_map(|chain| chain.since(0).rev());
+        all.filter(|version| version.revision <= self.end()).collect()
+    }
+
+    fn next_version(&self, key: &[u8], revision: u64) -> Option<Version> {
+        let next = self.replica.versions.find(key)?.since(revision.checked_add(1)?).next();
+        next.filter(|version| version.revision <= self.end())
+    }
+
+    fn each_changed_key(&self, revision: u64, each: &mut dyn FnMut(&[u8], u64) -> ControlFlow<()>) {
+        let mut changes =
+            self.replica.versions.changes_after(revision).take_while(|it| it.revision <= self.end());
+        let _ = changes.try_for_each(|change| each(&change.key, change.revision));
+    }
+
+    fn each_change(&self, revision: u64, each: &mut VersionVisitor<'_>) {
+        self.each_changed_key(revision, &mut |key, revision| {
+            let version = self.replica.versions.find(key).and_then(|chain| chain.at(revision));
+            version.map_or(ControlFlow::Continue(()), |version| each(key, &version))
+        });
+    }
+}
+
+impl Rows for View<&mut Replica> {
+    fn put(&mut self, key: &[u8], value: Bytes) -> io::Result<()> {
+        self.check_size(key, &value)?;
+        self.set_plain(key, Some(value), self.has_revision)?;
+        self.origin.n += 1;
+        Ok(())
+    }
+
+    fn delete(&mut self, key: &[u8]) -> io::Result<()> {
+        self.set_plain(key, None, self.has_revision)
+    }
+}
+
+impl VersionedRows for View<&mut Replica> {
+    fn set(&mut self, key: &[u8], value: Bytes, tag: u64) -> io::Result<()> {
+        self.check_size(key, &value)?;
+        self.write(key, Some(value), tag)
+    }
+
+    fn remove(&mut self, key: &[u8]) -> io::Result<()> {
+        self.version(key, self.timeline.revision).map_or(Ok(()), |_| self.write(key, None, 0))
+    }
+
+    fn adopt(&mut self, key: &[u8], version: Version, value: Bytes) -> io::Result<()> {
+        self.check_size(key, &value)?;
+        self.set_plain(key, None, false)?;
+        self.add(key, version, &value, false)
+    }
+
+    fn take_revision(&mut self) -> u64 {
+        self.timeline.revision += u64::from(!self.has_revision);
+        self.has_revision = true;
+        self.timeline.revision
+    }
+
+    fn end_revision(&mut self) {
+        self.has_revision = false;
+    }
+
+    fn set_writer(&mut self, mut writer: Bytes) {
+        if self.timeline.level >= WRITERS_LEVEL {
+            writer.truncate(WRITER_SIZE_MAX);
+            self.writer = writer;
+        }
+    }
+
+    fn set_mark(&mut self, mark: u8) {
+        self.timeline.mark = mark;
+    }
+}
