@@ -63,14 +63,17 @@ pub trait Store: Send + Sync + 'static {
     /// Makes changes to trees in the given order. Either all of them take effect or none.
     fn write(&self, changes: &[(&str, StoreChange<'_>)]) -> io::Result<()>;
 
-    /// As [`write`](Store::write). `entries` has for each change the log entry from which its value comes, if
-    /// that is known. The store may refer to the entry instead of writing the value again.
-    fn write_from_log(
-        &self,
-        changes: &[(&str, StoreChange<'_>)],
-        _entries: &[Option<LogSource>],
-    ) -> io::Result<()> {
-        self.write(changes)
+    /// As [`write`](Store::write). The values of the first changes continue with the tails of `sources`, one for each.
+    /// The store may refer to their log entries instead of writing them again.
+    fn write_from_log(&self, changes: &[(&str, StoreChange<'_>)], sources: &[LogSource]) -> io::Result<()> {
+        let (mut changes, mut values) = (changes.to_vec(), vec![Bytes::new(); sources.len()]);
+        for (((_, change), source), value) in changes.iter_mut().zip(sources).zip(&mut values) {
+            if let StoreChange::Insert(key, head) = *change {
+                *value = join(head, &source.tail);
+                *change = StoreChange::Insert(key, value);
+            }
+        }
+        self.write(&changes)
     }
 
     /// Sets `key` in `tree`.
@@ -144,14 +147,21 @@ pub trait Store: Send + Sync + 'static {
     }
 }
 
-/// Part of a log entry that contains most of a value, at its end.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+/// End of a value, and the log entry that probably has these bytes.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct LogSource {
+    /// End of the value. The store may keep it without copying it.
+    pub tail: Bytes,
     /// Index of the entry.
     pub index: u64,
     /// Number of the piece of the entry in which the value begins. Values of which no piece is known are looked
     /// for in an entry of one item.
     pub piece: Option<u32>,
+}
+
+/// Returns the value that consists of these two parts.
+pub(crate) fn join(head: &Bytes, tail: &[u8]) -> Bytes {
+    if tail.is_empty() { head.clone() } else { [head, tail].concat().into() }
 }
 
 /// Tree with the entries of the log. Their keys are their indexes.
@@ -282,10 +292,10 @@ fn take_range<K: Ord + Borrow<[u8]>, V>(
     taken
 }
 
-/// Checks the size limits of a change. Both adapters refuse the same items.
-fn check_item(tree: &str, change: &StoreChange<'_>) -> io::Result<()> {
+/// Checks the size limits of a change, whose value has `tail_size` further bytes. Both adapters refuse the same items.
+fn check_item(tree: &str, change: &StoreChange<'_>, tail_size: usize) -> io::Result<()> {
     let (key, key_max, value) = match *change {
-        StoreChange::Insert(key, value) => (key.len(), KEY_SIZE_MAX, value.len()),
+        StoreChange::Insert(key, value) => (key.len(), KEY_SIZE_MAX, value.len() + tail_size),
         // The journal has two bytes for the size of a key, and one for that of a tree's name.
         StoreChange::Remove(key) => (key.len(), u16::MAX.into(), 0),
         StoreChange::RemoveRange(from, to) => (from.len().max(to.map_or(0, <[u8]>::len)), u16::MAX.into(), 0),

@@ -22,13 +22,13 @@ const BUFFER_SIZE: usize = 1024 * 1024;
 /// Moves the values of a full file, if there are few. Returns the changes with their new places.
 pub(super) fn move_few(files: &JournalFiles, memory: &Memory) -> io::Result<Option<Memory>> {
     let values = memory.trees.values().flat_map(|tree| tree.items.values().flatten());
-    if values.map(|value| value.bytes.len() as u64).sum::<u64>() >= files.file_size / KEPT_PART_MIN {
+    if values.map(|value| value.len() as u64).sum::<u64>() >= files.file_size / KEPT_PART_MIN {
         return Ok(None);
     }
     let mut moved = memory.clone();
     let values = moved.trees.values_mut().flat_map(|tree| tree.items.values_mut().flatten());
-    let values = values.filter(|value| value.bytes.len() >= KEPT_SIZE_MIN);
-    let is_moved = move_values(files, values.map(|value| (Ok(value.bytes.clone()), &mut value.extents)))?;
+    let values = values.filter(|value| value.len() >= KEPT_SIZE_MIN);
+    let is_moved = move_values(files, values.map(|value| (Ok(value.bytes()), &mut value.extents)))?;
     Ok(is_moved.then_some(moved))
 }
 
@@ -64,7 +64,7 @@ pub(super) fn clean(
     }
     let mut reader = Reader::new(files);
     let places = changed.iter_mut().flat_map(|pack| pack.places()).filter(|places| is_sparse(places));
-    if move_values(files, places.map(|places| (reader.read(&[], places), places)))? {
+    if move_values(files, places.map(|places| (reader.read(places), places)))? {
         changed.into_iter().try_for_each(|pack| pack.write(usage))?;
         tracing::debug!(files = ?sparse, "values were moved out of files of the journal");
     }

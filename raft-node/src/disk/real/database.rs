@@ -168,7 +168,7 @@ impl Database {
     fn value(&self, reader: &mut Reader<'_>, stored: Stored) -> io::Result<Bytes> {
         match stored {
             Stored::Here(value) => Ok(value),
-            Stored::InJournal(extents) => reader.read(&[], &extents).map_err(|error| self.engine.fail(error)),
+            Stored::InJournal(extents) => reader.read(&extents).map_err(|error| self.engine.fail(error)),
         }
     }
 

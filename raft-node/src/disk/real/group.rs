@@ -36,12 +36,18 @@ pub(super) struct Group {
 }
 
 impl Group {
-    /// Appends a change, which was checked. The end of its value is at `tail`, in one file, and is not written again.
-    /// Returns the places of the whole value.
-    pub(super) fn add(&mut self, tree: &str, change: StoreChange<'_>, mut tail: Extents) -> Extents {
+    /// Appends a change, which was checked. Its value continues with `tail`, whose end is at `places` in one file, and is
+    /// not written again. Returns the places of the whole value.
+    pub(super) fn add(
+        &mut self,
+        tree: &str,
+        change: StoreChange<'_>,
+        tail: &[u8],
+        mut places: Extents,
+    ) -> Extents {
         let (kind, key) = match change {
             StoreChange::Insert(key, _) => {
-                (if tail.is_empty() { INSERT } else { INSERT_FROM_LOG_IN_FILE }, key)
+                (if places.is_empty() { INSERT } else { INSERT_FROM_LOG_IN_FILE }, key)
             }
             StoreChange::Remove(key) => (REMOVE, key),
             StoreChange::RemoveRange(from, _) => (REMOVE_RANGE, from),
@@ -49,57 +55,53 @@ impl Group {
         let bytes = &mut self.bytes;
         bytes.resize(bytes.len().max(GROUP_HEAD_SIZE), 0);
         bytes.put_u8(kind);
-        put::<1>(bytes, tree.as_bytes());
-        put::<2>(bytes, key);
+        put::<1>(bytes, tree.as_bytes(), &[]);
+        put::<2>(bytes, key, &[]);
         match change {
-            StoreChange::Insert(_, value) => {
-                let length = tail.iter().fold(value.len(), |length, part| length - part.length as usize);
-                put::<4>(bytes, &value[..length]);
-                let head = self.begin.extent(bytes.len() - length, length);
-                if let Some(Extent { file, .. }) = tail.first() {
-                    bytes.put_u8(tail.len() as u8);
+            StoreChange::Insert(_, head) => {
+                let new =
+                    &tail[..places.iter().fold(tail.len(), |length, part| length - part.length as usize)];
+                let own = self.begin.extent(bytes.len() + 4, head.len() + new.len());
+                put::<4>(bytes, head, new);
+                if let Some(Extent { file, .. }) = places.first() {
+                    bytes.put_u8(places.len() as u8);
                     bytes.put_u32(*file);
-                    tail.iter().flat_map(|part| [part.offset, part.length]).for_each(|it| bytes.put_u32(it));
+                    places
+                        .iter()
+                        .flat_map(|part| [part.offset, part.length])
+                        .for_each(|it| bytes.put_u32(it));
                 }
-                tail.insert(0, head);
+                places.insert(0, own);
             }
             StoreChange::Remove(_) => {}
-            StoreChange::RemoveRange(_, to) => put::<2>(bytes, to.unwrap_or_default()),
+            StoreChange::RemoveRange(_, to) => put::<2>(bytes, to.unwrap_or_default(), &[]),
         }
-        tail
+        places
     }
 }
 
-/// Applies the changes of a group to `memory`. Values that are in the group as a whole share its memory.
+/// Applies the changes of a group to `memory`. Their values share its memory.
 pub(super) fn replay(group: &UnsavedGroup, memory: &mut Memory, reader: &mut Reader<'_>) -> io::Result<()> {
     let UnsavedGroup { begin, operations, .. } = group;
     let mut remaining = &operations[..];
     while !remaining.is_empty() {
-        let (kind, tree, [key, last], mut places) = decode(&mut remaining, begin.file)
+        let (kind, tree, [key, last], after, mut places) = decode(&mut remaining, begin.file)
             .ok_or_else(|| damaged("a group of the journal holds no changes"))?;
-        match kind {
-            REMOVE => memory.apply(tree, StoreChange::Remove(key), places),
-            REMOVE_RANGE => {
-                memory.apply(
-                    tree,
-                    StoreChange::RemoveRange(key, Some(last).filter(|to| !to.is_empty())),
-                    places,
-                );
-            }
-            _ => {
-                let value =
-                    if kind == INSERT { operations.slice_ref(last) } else { reader.read(last, &places)? };
-                let distance = GROUP_HEAD_SIZE + last.as_ptr().addr() - operations.as_ptr().addr();
-                places.insert(0, begin.extent(distance, last.len()));
-                memory.apply(tree, StoreChange::Insert(key, &value), places);
-            }
-        }
+        let (head, tail) = (operations.slice_ref(last), reader.read(&places)?);
+        let change = match kind {
+            REMOVE => StoreChange::Remove(key),
+            REMOVE_RANGE => StoreChange::RemoveRange(key, Some(last).filter(|to| !to.is_empty())),
+            _ => StoreChange::Insert(key, &head),
+        };
+        places.insert(0, begin.extent(GROUP_HEAD_SIZE + operations.len() - after - last.len(), last.len()));
+        memory.apply(tree, change, tail, places);
     }
     Ok(())
 }
 
-/// Kind of an operation, its tree, its key and the head of its value or the end of its range, and the tail of its value.
-type Operation<'a> = (u8, &'a str, [&'a [u8]; 2], Extents);
+/// Kind of an operation, its tree, its key, the head of its value or the end of its range, the number of bytes after that,
+/// and the places of the value's tail.
+type Operation<'a> = (u8, &'a str, [&'a [u8]; 2], usize, Extents);
 
 /// Takes an operation from the front of `bytes`, which are in the journal file `file`.
 fn decode<'a>(bytes: &mut &'a [u8], file: u32) -> Option<Operation<'a>> {
@@ -110,17 +112,18 @@ fn decode<'a>(bytes: &mut &'a [u8], file: u32) -> Option<Operation<'a>> {
         REMOVE_RANGE => take::<2>(bytes)?,
         _ => take::<4>(bytes)?,
     };
+    let after = bytes.len();
     let count = if kind >= INSERT_FROM_LOG { bytes.try_get_u8().ok()? } else { 0 };
     let mut number = || bytes.try_get_u32().ok();
     let file = if kind == INSERT_FROM_LOG_IN_FILE { number()? } else { file };
     let tail = (0..count).map(|_| Some(Extent { file, offset: number()?, length: number()? }));
-    Some((kind, tree, [key, last], tail.collect::<Option<_>>()?))
+    Some((kind, tree, [key, last], after, tail.collect::<Option<_>>()?))
 }
 
-/// Appends `part` after its length, which has `SIZE` bytes.
-fn put<const SIZE: usize>(bytes: &mut Vec<u8>, part: &[u8]) {
-    bytes.extend_from_slice(&(part.len() as u64).to_be_bytes()[8 - SIZE..]);
-    bytes.extend_from_slice(part);
+/// Appends two parts after their length, which has `SIZE` bytes.
+fn put<const SIZE: usize>(bytes: &mut Vec<u8>, first: &[u8], second: &[u8]) {
+    let length = ((first.len() + second.len()) as u64).to_be_bytes();
+    [&length[8 - SIZE..], first, second].into_iter().for_each(|part| bytes.extend_from_slice(part));
 }
 
 /// Takes what [`put`] has appended.

@@ -213,7 +213,7 @@ fn scan(files: &JournalFiles, file: u32, numbers: RangeInclusive<u64>) -> io::Re
         let mut taken = GROUP_HEAD_SIZE;
         // A group is never empty. A length of zero means that the page was never written.
         if (1..=remaining).contains(&(length as u64)) && numbers.contains(&number) {
-            let operations = reader.read(&[], &[begin.extent(GROUP_HEAD_SIZE, length)])?;
+            let operations = reader.read(&[begin.extent(GROUP_HEAD_SIZE, length)])?;
             if crc32c::crc32c_append(head_crc, &operations) == crc {
                 found.push(UnsavedGroup { number, begin, operations });
                 taken += length;

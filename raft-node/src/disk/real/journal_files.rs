@@ -222,12 +222,10 @@ impl<'a> Reader<'a> {
         Self { files, file: None, window: (0, Vec::new()), end: 0 }
     }
 
-    /// Returns the value that begins with `head` and continues at `extents`. It does not share memory with others.
+    /// Returns the value at `extents`. It does not share memory with others.
     /// The error is `InvalidData` if a file is missing or too short.
-    pub(super) fn read(&mut self, head: &[u8], extents: &[Extent]) -> io::Result<Bytes> {
-        let mut value =
-            Vec::with_capacity(extents.iter().fold(head.len(), |sum, it| sum + it.length as usize));
-        value.extend_from_slice(head);
+    pub(super) fn read(&mut self, extents: &[Extent]) -> io::Result<Bytes> {
+        let mut value = Vec::with_capacity(extents.iter().map(|extent| extent.length as usize).sum());
         for extent in extents {
             value.extend_from_slice(self.part(*extent).map_err(|error| match error.kind() {
                 io::ErrorKind::NotFound | io::ErrorKind::UnexpectedEof => {

@@ -14,7 +14,7 @@ use super::super::{LOG_PIECES_TREE, LOG_TREE, LogSource, MapKey, StoreChange, lo
 use super::database::Database;
 use super::group::Group;
 use super::journal_files::Extents;
-use super::memory::{Memory, Tree, tail_in};
+use super::memory::{Memory, Tree, Value, tail_in};
 use super::ranges::Range;
 
 /// All layers of one store.
@@ -43,7 +43,7 @@ impl Layers {
         let unsaved = self.read()?;
         for layer in unsaved.layers(tree) {
             if let Some(value) = MapKey::find(&layer.items, key) {
-                return Ok(value.as_ref().map(|value| value.bytes.clone()));
+                return Ok(value.as_ref().map(Value::bytes));
             }
             if layer.removed.holds(key) {
                 return Ok(None);
@@ -77,8 +77,8 @@ impl Layers {
         let changes = layer
             .items
             .range::<[u8], _>((Bound::Included(from), to.map_or(Bound::Unbounded, Bound::Excluded)));
-        let changes = changes
-            .map(|(key, it)| Ok((Bytes::copy_from_slice(key), it.as_ref().map(|it| it.bytes.clone()))));
+        let changes =
+            changes.map(|(key, it)| Ok((Bytes::copy_from_slice(key), it.as_ref().map(Value::bytes))));
         Box::new(merge(
             changes,
             layer.removed.gaps(from, to).flat_map(move |gap| self.items(below, tree, gap)),
@@ -112,20 +112,24 @@ impl Layers {
 }
 
 impl Unsaved {
-    /// Adds a change to the group and to the memory. Its value may come from a log entry.
-    pub(super) fn add(&mut self, tree: &str, change: StoreChange<'_>, entry: Option<LogSource>) {
-        let tail = match (change, entry) {
+    /// Adds a change to the group and to the memory. Its value may continue with bytes from a log entry.
+    pub(super) fn add(&mut self, tree: &str, change: StoreChange<'_>, source: Option<&LogSource>) {
+        let places = match (change, source) {
             // The journal would take its empty end for none.
             (StoreChange::RemoveRange(_, Some([])), _) => return,
-            (StoreChange::Insert(_, value), Some(entry)) if self.can_refer => self.tail_of(value, entry),
+            // Without a head, the place of the item itself would not count as a reference to its file.
+            (StoreChange::Insert(_, head), Some(source)) if self.can_refer && !head.is_empty() => {
+                self.find(source)
+            }
             _ => Extents::new(),
         };
-        let extents = self.group.add(tree, change, tail);
-        self.active.apply(tree, change, extents);
+        let tail = source.map(|source| source.tail.clone()).unwrap_or_default();
+        let extents = self.group.add(tree, change, &tail, places);
+        self.active.apply(tree, change, tail, extents);
     }
 
-    /// Returns the places at which a log entry has the end of `value`, if it is in memory.
-    fn tail_of(&mut self, value: &[u8], LogSource { index, piece }: LogSource) -> Extents {
+    /// Returns the places at which a log entry has the end of a value, if it is in memory.
+    fn find(&mut self, &LogSource { tail: ref value, index, piece }: &LogSource) -> Extents {
         self.source = self.source.max(index);
         let item = |tree, key: &[u8]| self.layers(tree).find_map(|it| MapKey::find(&it.items, key))?.as_ref();
         let Some(piece) = piece else {
@@ -144,7 +148,7 @@ impl Unsaved {
         for (name, tree) in &carried.trees {
             tree.items
                 .keys()
-                .for_each(|key| drop(self.group.add(name, StoreChange::Remove(key), Extents::new())));
+                .for_each(|key| drop(self.group.add(name, StoreChange::Remove(key), &[], Extents::new())));
         }
         if self.group.bytes.len() > carried_size_max {
             (carried, self.group.bytes) = Default::default();

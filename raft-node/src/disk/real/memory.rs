@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 
-use super::super::{LOG_TREE, MapKey, StoreChange, is_queue, take_range};
+use super::super::{LOG_TREE, MapKey, StoreChange, is_queue, join, take_range};
 use super::journal_files::{Extent, Extents};
 use super::ranges::Ranges;
 use super::usage::row_size;
@@ -38,13 +38,25 @@ pub(super) struct Tree {
 /// Value of an item, and its places in the journal: what was written for the item, and then parts of a log entry.
 #[derive(Clone)]
 pub(super) struct Value {
-    pub(super) bytes: Bytes,
+    pub(super) head: Bytes,
+    /// Bytes after `head`. Most share the memory of a log entry.
+    pub(super) tail: Bytes,
     pub(super) extents: Extents,
 }
 
+impl Value {
+    pub(super) fn len(&self) -> usize {
+        self.head.len() + self.tail.len()
+    }
+
+    pub(super) fn bytes(&self) -> Bytes {
+        join(&self.head, &self.tail)
+    }
+}
+
 impl Memory {
-    /// Applies one change of the tree `name`. Its value is at `extents`.
-    pub(super) fn apply(&mut self, name: &str, change: StoreChange<'_>, extents: Extents) {
+    /// Applies one change of the tree `name`. Its value continues with `tail`, and is at `extents`.
+    pub(super) fn apply(&mut self, name: &str, change: StoreChange<'_>, tail: Bytes, extents: Extents) {
         self.files.extend(extents.get(1).map(|part| part.file));
         // `entry` would copy the name each time.
         let tree = match self.trees.get_mut(name) {
@@ -52,8 +64,8 @@ impl Memory {
             None => self.trees.entry(name.to_owned()).or_default(),
         };
         match change {
-            StoreChange::Insert(key, bytes) => {
-                tree.items.insert(key.into(), Some(Value { bytes: bytes.clone(), extents }));
+            StoreChange::Insert(key, head) => {
+                tree.items.insert(key.into(), Some(Value { head: head.clone(), tail, extents }));
             }
             StoreChange::Remove(key) => drop(tree.items.insert(key.into(), None)),
             StoreChange::RemoveRange(from, to) => {
@@ -78,7 +90,7 @@ impl Memory {
     /// Returns the size in bytes of the items that stay in the database, which excludes queues.
     pub(super) fn size(&self) -> u64 {
         let items = self.trees.iter().filter(|(name, _)| !is_queue(name)).flat_map(|(_, tree)| &tree.items);
-        items.filter_map(|(key, value)| Some(row_size(key, value.as_ref()?.bytes.len()))).sum()
+        items.filter_map(|(key, value)| Some(row_size(key, value.as_ref()?.len()))).sum()
     }
 
     /// Returns the index of the last log entry.
@@ -91,9 +103,8 @@ impl Memory {
 /// Returns the places at which `entries` contain the end of `value`, all in one file. They are log entries, or adjacent
 /// pieces of one, the last one first. Returns none if they do not contain much of it.
 pub(super) fn tail_in<'a>(value: &[u8], entries: impl Iterator<Item = &'a Value>) -> Extents {
-    // The head is never empty: its place must count as a reference to its file.
-    let (mut head, mut tail) = (value.get(1..).unwrap_or_default(), Extents::new());
-    for Value { bytes: entry, extents } in entries {
+    let (mut head, mut tail) = (value, Extents::new());
+    for Value { head: entry, extents, .. } in entries {
         let [Extent { file, offset, .. }] = extents[..] else { continue };
         let end =
             tail.first().map_or_else(|| end_in(entry, head), |part| (part.file == file).then(|| entry.len()));
@@ -105,7 +116,7 @@ pub(super) fn tail_in<'a>(value: &[u8], entries: impl Iterator<Item = &'a Value>
         tail.insert(0, Extent { file, offset: offset + (end - length) as u32, length: length as u32 });
         head = &head[..head.len() - length];
     }
-    if value.len() - head.len() > TAIL_SIZE_MIN { tail } else { Extents::new() }
+    if value.len() - head.len() >= TAIL_SIZE_MIN { tail } else { Extents::new() }
 }
 
 /// Returns the index in `entry` at which the end of `value` ends, if it seems to be there.
@@ -134,7 +145,8 @@ mod tests {
     fn a_value_continues_with_what_its_log_entry_has() {
         let bytes: Vec<u8> = (0..300u32).flat_map(u32::to_be_bytes).collect();
         let pieces = [(&bytes[800..], 9_000), (&bytes[..800], 5_000)].map(|(part, offset)| Value {
-            bytes: Bytes::copy_from_slice(part),
+            head: Bytes::copy_from_slice(part),
+            tail: Bytes::new(),
             extents: [Extent { file: 3, offset, length: part.len() as u32 }][..].into(),
         });
         let tail = |value: &[u8]| -> Vec<_> {
@@ -143,7 +155,7 @@ mod tests {
         assert_eq!(tail(&[b"head", &bytes[100..1_100]].concat()), [(5_100, 700), (9_000, 300)]);
         assert_eq!(
             tail(&bytes[100..805]),
-            [(5_101, 699), (9_000, 5)],
+            [(5_100, 700), (9_000, 5)],
             "the last piece has a few bytes of it"
         );
         assert_eq!(tail(&bytes[100..150]), [], "an entry with little of the value is of no use");

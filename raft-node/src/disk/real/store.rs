@@ -4,7 +4,6 @@
 //! refers to them.
 
 use std::io;
-use std::iter;
 use std::path::Path;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, RwLock};
@@ -92,17 +91,18 @@ impl Store for JournaledStore {
         self.write_from_log(changes, &[])
     }
 
-    fn write_from_log(
-        &self,
-        changes: &[(&str, StoreChange<'_>)],
-        entries: &[Option<LogSource>],
-    ) -> io::Result<()> {
-        changes.iter().try_for_each(|(tree, change)| check_item(tree, change))?;
+    fn write_from_log(&self, changes: &[(&str, StoreChange<'_>)], sources: &[LogSource]) -> io::Result<()> {
+        let tail_size = |at: usize| sources.get(at).map_or(0, |source| source.tail.len());
+        changes
+            .iter()
+            .enumerate()
+            .try_for_each(|(at, (tree, change))| check_item(tree, change, tail_size(at)))?;
         let mut unsaved = self.layers.write()?;
         // All changes are in one group, and a crash never splits a group.
-        for ((tree, change), entry) in changes.iter().zip(entries.iter().copied().chain(iter::repeat(None))) {
-            unsaved.add(tree, *change, entry);
-        }
+        changes
+            .iter()
+            .enumerate()
+            .for_each(|(at, (tree, change))| unsaved.add(tree, *change, sources.get(at)));
         let is_full = unsaved.group.bytes.len() >= GROUP_SIZE_MAX;
         drop(unsaved);
         if is_full { self.sync_now() } else { Ok(()) }

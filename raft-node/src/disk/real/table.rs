@@ -68,9 +68,10 @@ pub(super) struct Packing {
 
 impl Packing {
     /// Returns the value as a pack stores it, or `None` if the item needs a row of its own.
-    fn store(self, key: &[u8], Value { bytes, extents }: &Value) -> Option<Stored> {
-        let is_kept = self.format == Format::Values && bytes.len() >= KEPT_SIZE_MIN;
-        let stored = if is_kept { Stored::InJournal(extents.clone()) } else { Stored::Here(bytes.clone()) };
+    fn store(self, key: &[u8], value: &Value) -> Option<Stored> {
+        let is_kept = self.format == Format::Values && value.len() >= KEPT_SIZE_MIN;
+        let stored =
+            if is_kept { Stored::InJournal(value.extents.clone()) } else { Stored::Here(value.bytes()) };
         let fits = key.starts_with(&[self.first]) && key.len() + stored.size() <= ITEM_SIZE_MAX;
         (fits && !key.array_windows().any(|bytes| *bytes == SLED_GAP)).then_some(stored)
     }
@@ -174,9 +175,9 @@ impl Table {
             while let Some((key, value)) = changes.next_if(|(key, _)| pack.takes(key)) {
                 let is_packed =
                     pack.set(key, value.zip(packing).and_then(|(value, it)| it.store(key, value)));
-                let row = value.filter(|_| !is_packed).map(|value| &value.bytes[..]);
+                let row = value.filter(|_| !is_packed).map(Value::bytes);
                 if row.is_some() || rowless.is_none_or(|first| !key.starts_with(&first)) {
-                    usage.set(&self.rows, key, row)?;
+                    usage.set(&self.rows, key, row.as_deref())?;
                 }
             }
             pack.write(usage)?;
@@ -323,7 +324,11 @@ mod tests {
         }
 
         fn save_items<'a>(&mut self, items: impl Iterator<Item = (&'a [u8], Option<usize>)>) {
-            let value = |size: usize| Value { bytes: vec![7; size].into(), extents: Extents::new() };
+            let value = |size: usize| Value {
+                tail: Bytes::new(),
+                head: vec![7; size].into(),
+                extents: Extents::new(),
+            };
             let items = items.map(|(key, size)| (key.into(), size.map(value))).collect();
             let changes = memory::Tree { items, ..memory::Tree::default() };
             self.table.save(&changes, false, Some(PACKING), &mut self.usage).unwrap();
@@ -415,7 +420,7 @@ mod tests {
     fn a_removed_range_whose_items_are_written_again_keeps_them() {
         let mut it = Fixture::new();
         it.save(0..100, Some(100));
-        let value = Some(Value { bytes: vec![7; 100].into(), extents: Extents::new() });
+        let value = Some(Value { tail: Bytes::new(), head: vec![7; 100].into(), extents: Extents::new() });
         let items = (0..100u16).map(|key| (key.to_be_bytes()[..].into(), value.clone()));
         let mut changes = memory::Tree { items: items.collect(), ..memory::Tree::default() };
         changes.removed.add(&[0], Some(&[1]));

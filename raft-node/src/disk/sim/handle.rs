@@ -88,7 +88,7 @@ fn parts<'a>(change: &StoreChange<'a>) -> (&'static str, &'a [u8], usize) {
 impl Store for Handle {
     fn write(&self, changes: &[(&str, StoreChange<'_>)]) -> io::Result<()> {
         let mut state = self.state()?;
-        changes.iter().try_for_each(|(tree, change)| check_item(tree, change))?;
+        changes.iter().try_for_each(|(tree, change)| check_item(tree, change, 0))?;
         state.store.write(changes);
         drop(state);
         for (tree, change) in changes {

@@ -321,11 +321,18 @@ impl Writer {
         loop {
             match random.below(100) {
                 draw if draw < writes => {
-                    let changes = self.next();
+                    let mut changes = self.next();
+                    // All bytes of a value but the first may be in the entry before.
+                    let index = entry_index(self.id as u8, self.number - 1);
+                    let source = |(.., change): &mut (_, _, Change)| match change {
+                        Change::Insert(value) if !value.is_empty() => {
+                            LogSource { tail: value.split_off(1), index, piece: None }
+                        }
+                        _ => LogSource::default(),
+                    };
+                    let entries: Vec<_> = changes.iter_mut().map(source).collect();
                     let changes: Vec<_> =
                         changes.iter().map(|(tree, key, change)| (tree.as_str(), change.at(key))).collect();
-                    let entry = LogSource { index: entry_index(self.id as u8, self.number - 1), piece: None };
-                    let entries = vec![Some(entry); changes.len()];
                     calls.add(self.id, self.number, || store.write_from_log(&changes, &entries).unwrap());
                 }
                 95.. => store.reclaim(),

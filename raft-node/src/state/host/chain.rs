@@ -29,7 +29,7 @@ pub(super) struct Record(pub(super) Box<[u8]>);
 /// Kept versions of one row. It takes 16 bytes.
 #[derive(Debug)]
 pub(super) enum Chain {
-    /// Newest version, if there is no other.
+    /// Newest version, if there is no other and its value is not shared.
     One(Record),
     Many(Box<Many>),
 }
@@ -37,7 +37,9 @@ pub(super) enum Chain {
 #[derive(Debug)]
 pub(super) struct Many {
     newest: Record,
-    /// Earlier versions, ascending. There is at least one.
+    /// Its value if that shares the memory of a log entry, and else empty.
+    shared: Bytes,
+    /// Earlier versions, ascending.
     older: VecDeque<Kept>,
 }
 
@@ -67,13 +69,6 @@ impl Record {
         (Kept { version, hash: u128::from_be_bytes(*hash) }, remaining)
     }
 
-    /// Returns the value, if this is the version of `revision` and has it in memory.
-    pub(super) fn value(&self, revision: u64) -> Option<Bytes> {
-        let (Kept { version, .. }, value) = self.parts();
-        (version.revision == revision && value.len() == version.size as usize)
-            .then(|| Bytes::copy_from_slice(value))
-    }
-
     /// Removes the value from memory. Returns its size.
     pub(super) fn drop_value(&mut self) -> usize {
         let size = self.parts().1.len();
@@ -98,9 +93,21 @@ fn take_number(bytes: &mut &[u8]) -> u64 {
 }
 
 impl Chain {
-    /// Creates a chain of the newest version and the earlier ones, ascending.
-    pub(super) fn new(newest: Record, older: VecDeque<Kept>) -> Self {
-        if older.is_empty() { Self::One(newest) } else { Self::Many(Box::new(Many { newest, older })) }
+    /// Creates a chain of the newest version with its `shared` value, and the earlier ones, ascending.
+    pub(super) fn new(newest: Record, shared: Bytes, older: VecDeque<Kept>) -> Self {
+        let is_one = older.is_empty() && shared.is_empty();
+        if is_one { Self::One(newest) } else { Self::Many(Box::new(Many { newest, shared, older })) }
+    }
+
+    /// Returns the value of the version at `revision`, if it is in memory.
+    pub(super) fn value(&self, revision: u64) -> Option<Bytes> {
+        match (self, self.newest().parts()) {
+            (_, (kept, _)) if kept.version.revision != revision => None,
+            (Self::Many(many), _) if !many.shared.is_empty() => Some(many.shared.clone()),
+            (_, (kept, value)) => {
+                (value.len() == kept.version.size as usize).then(|| Bytes::copy_from_slice(value))
+            }
+        }
     }
 
     pub(super) fn newest(&self) -> &Record {
@@ -137,18 +144,20 @@ impl Chain {
         self.older().range(first..).map(|kept| kept.version).chain(newest)
     }
 
-    /// Adds a version. Returns the one that it replaces as the newest, which is kept without its value unless it has
-    /// the same revision.
-    pub(super) fn push(&mut self, record: Record) -> Record {
+    /// Adds a version. Returns the one that it replaces as the newest, and the size of that one's value in memory. It is
+    /// kept without its value, unless it has the same revision.
+    pub(super) fn push(&mut self, record: Record, shared: Bytes) -> (Kept, usize) {
         let revision = record.parts().0.version.revision;
         let replaced = mem::replace(self.newest_mut(), record);
-        match (self, replaced.parts().0) {
-            (_, kept) if kept.version.revision == revision => {}
-            (Self::Many(many), kept) => many.older.push_back(kept),
+        let (kept, value) = replaced.parts();
+        let older = Some(kept).filter(|kept| kept.version.revision != revision);
+        let Self::Many(many) = self else {
             // Most rows have at most one earlier version, and a default deque has space for four.
-            (one, kept) => *one = Self::new(mem::take(one.newest_mut()), [kept].into()),
-        }
-        replaced
+            *self = Self::new(mem::take(self.newest_mut()), shared, older.as_slice().to_vec().into());
+            return (kept, value.len());
+        };
+        many.older.extend(older);
+        (kept, value.len() + mem::replace(&mut many.shared, shared).len())
     }
 
     /// Removes the earlier versions that only the change at `revision`, which is the oldest, has needed: the one that
@@ -162,7 +171,7 @@ impl Chain {
             many.older.remove(at?)
         });
         if many.older.is_empty() {
-            *self = Self::One(mem::take(&mut many.newest));
+            *self = Self::new(mem::take(&mut many.newest), mem::take(&mut many.shared), VecDeque::new());
         }
         taken.into_iter().flatten()
     }
@@ -178,11 +187,11 @@ mod tests {
         for (revision, created) in numbers.into_iter().flat_map(|one| numbers.map(|other| (one, other))) {
             let version = Version { revision, created, number: created, tag: revision, size: 3 };
             let kept = Kept { version, hash: u128::MAX - u128::from(created) };
-            let mut record = Record::new(kept, b"abc");
-            assert_eq!((record.parts().0, record.value(revision)), (kept, Some(Bytes::from_static(b"abc"))));
-            assert_eq!(record.value(revision ^ 1), None);
-            assert_eq!((record.drop_value(), record.drop_value()), (3, 0));
-            assert_eq!((record.parts().0, record.value(revision)), (kept, None));
+            let mut chain = Chain::One(Record::new(kept, b"abc"));
+            assert_eq!((chain.newest().parts().0, chain.value(revision)), (kept, Some("abc".into())));
+            assert_eq!(chain.value(revision ^ 1), None);
+            assert_eq!((chain.newest_mut().drop_value(), chain.newest_mut().drop_value()), (3, 0));
+            assert_eq!((chain.newest().parts().0, chain.value(revision)), (kept, None));
         }
     }
 }

@@ -22,7 +22,7 @@ use super::waiters::Waiters;
 use super::watchers::Watchers;
 use super::writer::Writer;
 use crate::command::Reply;
-use crate::disk::{Disk, locked};
+use crate::disk::{Disk, join, locked};
 use crate::machine::StateMachine;
 use crate::plant;
 use crate::snapshot;
@@ -121,7 +121,9 @@ impl Core {
         let row = |(name, value): (Bytes, Option<Bytes>)| {
             let key = key_of(CLASS_SESSION, &[&name]);
             // Rows of sessions are not created by a single write.
-            let item = value.map(|value| Row::of(&key, Origin::default(), &value).0);
+            let item = value
+                .map(|value| Row::of(&key, Origin::default(), &value))
+                .map(|Row(head, tail)| join(&head, &tail));
             (key, item)
         };
         let mut items: Vec<_> = sessions.unsaved_rows().into_iter().map(row).collect();

@@ -144,7 +144,7 @@ impl Replica {
     }
 
     /// Sets or removes a row by its key in the tree.
-    pub(super) fn set(&mut self, key: &[u8], after: Option<(Origin, &[u8])>) -> io::Result<()> {
+    pub(super) fn set(&mut self, key: &[u8], after: Option<(Origin, &Bytes)>) -> io::Result<()> {
         let before = self.tree.get(key)?.map(|item| Row::decode(key, item)).transpose()?;
         if let Some(row) = &before {
             self.machine_hash = self.machine_hash.wrapping_sub(row.hash(key));
@@ -188,7 +188,7 @@ impl Replica {
         let (mut count, mut sum) = (sessions.session_count() + sessions.record_count(), sessions.hash());
         for row in self.tree.rows(&[], &[CLASSES_END], BATCH_ROWS_MAX) {
             let (key, (row, value)) = row?;
-            if row != Row::of(&key, row.origin(), &value) {
+            if !row.0.starts_with(&Row::of(&key, row.origin(), &value).0) {
                 return Err(damaged(&key, "its value is not the one that it names"));
             }
             if !key.starts_with(&[CLASS_SESSION]) {

@@ -27,7 +27,7 @@ use std::io;
 use bytes::{Buf, Bytes};
 use smallvec::SmallVec;
 
-use crate::disk::{self, KEY_SIZE_MAX, LogSource, PIECE_SIZE_MAX};
+use crate::disk::{self, KEY_SIZE_MAX, LogSource, PIECE_SIZE_MAX, join};
 use crate::machine::{ROW_KEY_SIZE_MAX, ROW_VALUE_SIZE_MAX};
 use crate::state::hash;
 use crate::state::head::{LEVEL, StateHead};
@@ -97,9 +97,12 @@ pub(super) fn decode_head(item: &[u8]) -> io::Result<StateHead> {
     StateHead::from_bytes(head).map_err(|error| damaged(&error))
 }
 
-/// Valid item of a row. It is encoded once, when the row is set.
+/// Item in two parts: what the state has encoded, and then a value that shares the memory of its log entry.
+pub(super) type Parts = (Bytes, Bytes);
+
+/// Valid item of a row. It is encoded once, when the row is set. Only then it has a second part.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Row(pub(super) Bytes);
+pub(super) struct Row(pub(super) Bytes, pub(super) Bytes);
 
 /// Write that created a row: the n-th change of a log entry.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Default)]
@@ -111,27 +114,26 @@ pub(super) struct Origin {
 impl Row {
     /// Creates the row for a value, which is stored inline if it fits into an item. The pieces of a larger
     /// value must be written separately.
-    pub(super) fn of(key: &[u8], origin: Origin, value: &[u8]) -> Self {
+    pub(super) fn of(key: &[u8], origin: Origin, value: &Bytes) -> Self {
         if value.len() <= VALUE_PIECE_SIZE {
-            return Self::inline(key, origin, [value, &[]]);
+            return Self::inline(key, origin, &[], value.clone());
         }
         // ROW_VALUE_SIZE_MAX was checked when the value was set.
-        let (length, hash) = (value.len() as u32, hash::hash(value));
-        Self::new(key, KIND_PIECES, origin, [&length.to_be_bytes(), &hash.to_be_bytes()])
+        let head = [&(value.len() as u32).to_be_bytes()[..], &hash::hash(value).to_be_bytes()].concat();
+        Self::new(key, KIND_PIECES, origin, &head, Bytes::new())
     }
 
     /// Creates the row for a value of two parts, which fits into an item.
-    pub(super) fn inline(key: &[u8], origin: Origin, value: [&[u8]; 2]) -> Self {
-        Self::new(key, KIND_INLINE, origin, value)
+    pub(super) fn inline(key: &[u8], origin: Origin, head: &[u8], tail: Bytes) -> Self {
+        Self::new(key, KIND_INLINE, origin, head, tail)
     }
 
-    fn new(key: &[u8], kind: u8, Origin { index, n }: Origin, [first, second]: [&[u8]; 2]) -> Self {
+    fn new(key: &[u8], kind: u8, Origin { index, n }: Origin, head: &[u8], tail: Bytes) -> Self {
         let mut item =
-            [&[VERSION, kind, 0, 0, 0, 0], &index.to_be_bytes()[..], &n.to_be_bytes(), first, second]
-                .concat();
-        let crc = item_crc(key, &item);
+            [&[VERSION, kind, 0, 0, 0, 0], &index.to_be_bytes()[..], &n.to_be_bytes(), head].concat();
+        let crc = crc32c::crc32c_append(item_crc(key, &item), &tail);
         item[2..ORIGIN_AT].copy_from_slice(&crc.to_be_bytes());
-        Self(item.into())
+        Self(item.into(), tail)
     }
 
     /// Checks an item. If it is damaged, the error is `InvalidData` and names the key.
@@ -140,8 +142,10 @@ impl Row {
             _ if item.len() < HEADER_SIZE => "item too short",
             [version, ..] if version != VERSION => "unknown version",
             _ if item[2..ORIGIN_AT] != item_crc(key, &item).to_be_bytes() => "checksum",
-            [_, KIND_INLINE, ..] => return Ok(Self(item)),
-            [_, KIND_PIECES, ..] if item.len() == HEADER_SIZE + PIECES_HEAD_SIZE => return Ok(Self(item)),
+            [_, KIND_INLINE, ..] => return Ok(Self(item, Bytes::new())),
+            [_, KIND_PIECES, ..] if item.len() == HEADER_SIZE + PIECES_HEAD_SIZE => {
+                return Ok(Self(item, Bytes::new()));
+            }
             _ => "unknown kind",
         };
         Err(damaged(key, what))
@@ -155,7 +159,14 @@ impl Row {
     /// Returns the hash of this row, which is added to the state hash.
     pub(super) fn hash(&self, key: &[u8]) -> u128 {
         let (length, item) = ((key.len() as u64).to_be_bytes(), &self.0[..]);
-        hash::hash_all([&length, key, &item[ORIGIN_AT..HEADER_SIZE], &item[1..2], &item[HEADER_SIZE..]])
+        hash::hash_all([
+            &length,
+            key,
+            &item[ORIGIN_AT..HEADER_SIZE],
+            &item[1..2],
+            &item[HEADER_SIZE..],
+            &self.1,
+        ])
     }
 
     /// Returns the length of the value in bytes, if it is stored in pieces.
@@ -170,10 +181,10 @@ impl Row {
     }
 
     /// Returns the pieces of its `value` as items, if it is stored in pieces.
-    pub(super) fn piece_items(&self, value: &[u8]) -> impl Iterator<Item = (Key, Bytes)> {
+    pub(super) fn piece_items(&self, value: &Bytes) -> impl Iterator<Item = (Key, Parts)> {
         self.piece_keys().zip(value.chunks(VALUE_PIECE_SIZE)).map(|(key, bytes)| {
-            let item = [&piece_crc(&key, bytes), bytes].concat();
-            (key, item.into())
+            let crc = Bytes::copy_from_slice(&piece_crc(&key, bytes));
+            (key, (crc, value.slice_ref(bytes)))
         })
     }
 
@@ -183,7 +194,7 @@ impl Row {
         key: &[u8],
         get: impl Fn(&[u8]) -> io::Result<Option<Bytes>>,
     ) -> io::Result<Bytes> {
-        let Some(size) = self.large_size() else { return Ok(self.0.slice(HEADER_SIZE..)) };
+        let Some(size) = self.large_size() else { return Ok(join(&self.0.slice(HEADER_SIZE..), &self.1)) };
         let mut value = Vec::with_capacity(size.min(ROW_VALUE_SIZE_MAX));
         for piece in self.piece_keys() {
             let item = get(&piece)?.ok_or_else(|| damaged(key, "a piece is missing"))?;
@@ -194,20 +205,12 @@ impl Row {
     }
 }
 
-/// Returns the log entry that has most of the value in an item of the state.
-pub(super) fn entry_of(key: &[u8], item: &[u8]) -> Option<LogSource> {
-    let number = |bytes: &[u8]| Some(u64::from_be_bytes(*bytes.first_chunk()?));
-    match key.first()? {
-        // Other values of the same command may come first, but most commands have one.
-        &CLASS_PIECE => {
-            let piece = u32::from_be_bytes(*key.last_chunk()?);
-            Some(LogSource { index: number(&key[1..])?, piece: Some(piece) })
-        }
-        &CLASS_VERSION | &CLASS_USER => {
-            Some(LogSource { index: number(item.get(ORIGIN_AT..)?)?, piece: None })
-        }
-        _ => None,
-    }
+/// Returns the second part of an item of the machine, with the log entry that has it.
+pub(super) fn source_of(key: &[u8], (head, tail): &Parts) -> LogSource {
+    // Other values of the same command may come first, but most commands have one.
+    let piece = key.last_chunk().filter(|_| key[0] == CLASS_PIECE).map(|piece| u32::from_be_bytes(*piece));
+    let mut origin = if piece.is_some() { &key[1..] } else { &head[ORIGIN_AT..] };
+    LogSource { tail: tail.clone(), index: origin.get_u64(), piece }
 }
 
 /// Returns the checksum of a row item. It covers the key, the kind, and everything after the checksum.
@@ -240,8 +243,8 @@ mod tests {
         for value in [Bytes::from_static(b"value"), Bytes::new(), Bytes::from(vec![7; VALUE_PIECE_SIZE + 1])]
         {
             let row = Row::of(key, Origin { index: 9, n: 3 }, &value);
-            let item = &row.0;
-            assert_eq!(Row::decode(key, item.clone()).unwrap(), row);
+            let item = join(&row.0, &row.1);
+            assert_eq!(Row::decode(key, item.clone()).unwrap().hash(key), row.hash(key));
             assert!(Row::decode(b"\x00kez", item.clone()).is_err(), "an item under another key");
             for bit in 0..item.len() * 8 {
                 let mut broken = item.to_vec();
@@ -258,7 +261,8 @@ mod tests {
 
     #[test]
     fn a_row_item_is_pinned() {
-        let Row(item) = Row::of(b"k", Origin { index: 1, n: 2 }, b"v");
+        let Row(head, tail) = Row::of(b"k", Origin { index: 1, n: 2 }, &"v".into());
+        let item = join(&head, &tail);
         assert_eq!(&item[..2], [1, 0]);
         assert_eq!(&item[6..], b"\0\0\0\0\0\0\0\x01\0\0\0\x02v");
     }

@@ -13,8 +13,8 @@ use std::sync::Arc;
 use bytes::Bytes;
 use itertools::Itertools;
 
-use super::row::{CLASS_HEAD, CLASS_PIECE, CLASS_VERSION, Key, Row, damaged, entry_of, successor};
-use crate::disk::{CutPoint, MapKey, Store, StoreChange, merge, seal, unseal};
+use super::row::{CLASS_HEAD, CLASS_PIECE, CLASS_VERSION, Key, Parts, Row, damaged, source_of, successor};
+use crate::disk::{CutPoint, MapKey, Store, StoreChange, join, merge, seal, unseal};
 use crate::plant;
 use crate::state::head::{LARGE_LEVEL, PACKED_LEVEL};
 
@@ -44,7 +44,13 @@ struct Change {
     /// The store contains the item.
     is_stored: bool,
     /// `None` if it was removed.
-    item: Option<Bytes>,
+    item: Option<Parts>,
+}
+
+impl Change {
+    fn item(&self) -> Option<Bytes> {
+        self.item.as_ref().map(|(head, tail)| join(head, tail))
+    }
 }
 
 impl Tree {
@@ -91,7 +97,7 @@ impl Tree {
     /// Returns the item with this key.
     pub(super) fn get(&self, key: &[u8]) -> io::Result<Option<Bytes>> {
         MapKey::find(&self.unsaved, key)
-            .map_or_else(|| self.store.get(self.name_of(key), key), |it| Ok(it.item.clone()))
+            .map_or_else(|| self.store.get(self.name_of(key), key), |it| Ok(it.item()))
     }
 
     /// Returns the value of a row.
@@ -119,7 +125,7 @@ impl Tree {
         mut count: usize,
     ) -> impl Iterator<Item = io::Result<(Bytes, (Row, Bytes))>> + use<'a> {
         let changes = self.unsaved.range::<[u8], _>((Bound::Included(from), Bound::Excluded(to.max(from))));
-        let changes = changes.map(|(key, change)| Ok((Bytes::copy_from_slice(key), change.item.clone())));
+        let changes = changes.map(|(key, change)| Ok((Bytes::copy_from_slice(key), change.item())));
         let mut next = Some(Bytes::copy_from_slice(from));
         let batches = iter::from_fn(move || {
             let batch = self.stored(&next.take()?, to, count);
@@ -133,14 +139,16 @@ impl Tree {
     }
 
     /// Sets a row, with the pieces of its `value` if it has any. `existed` tells whether the key had a row.
-    pub(super) fn insert(&mut self, key: &[u8], existed: bool, row: Row, value: &[u8]) {
+    pub(super) fn insert(&mut self, key: &[u8], existed: bool, row: Row, value: &Bytes) {
         row.piece_items(value).for_each(|(key, item)| self.change(&key, false, Some(item)));
-        self.change(key, existed, Some(row.0));
+        self.change(key, existed, Some((row.0, row.1)));
     }
 
     /// Sets or removes an item. `existed` tells whether the key had one.
-    pub(super) fn change(&mut self, key: &[u8], existed: bool, item: Option<Bytes>) {
-        let size = |item: &Option<Bytes>| key.len() + item.as_ref().map_or(0, Bytes::len) + CHANGE_OVERHEAD;
+    pub(super) fn change(&mut self, key: &[u8], existed: bool, item: Option<Parts>) {
+        let size = |item: &Option<Parts>| {
+            item.iter().fold(key.len() + CHANGE_OVERHEAD, |sum, it| sum + it.0.len() + it.1.len())
+        };
         self.changed_size += size(&item);
         let (place, mut is_stored) = (self.unsaved.entry(key.into()), existed);
         if let Entry::Occupied(known) = &place {
@@ -168,19 +176,25 @@ impl Tree {
         } else if level >= PACKED_LEVEL {
             self.store.pack(&self.names[0], CLASS_VERSION);
         }
-        let unsaved = self.unsaved.iter().map(|(key, change)| (&key[..], &change.item));
-        let (changes, entries): (Vec<_>, Vec<_>) = unsaved
-            .chain(others.iter().map(|(key, item)| (&key[..], item)))
-            .map(|(key, item)| match item {
-                Some(item) => ((self.name_of(key), StoreChange::Insert(key, item)), entry_of(key, item)),
-                None => ((self.name_of(key), StoreChange::Remove(key)), None),
-            })
-            .unzip();
+        let source = |(key, it): (&MapKey, &Change)| {
+            it.item.as_ref().map(|item| source_of(key, item)).unwrap_or_default()
+        };
+        let sources = self.unsaved.iter().map(source).collect_vec();
+        let heads =
+            self.unsaved.iter().map(|(key, change)| (&key[..], change.item.as_ref().map(|(head, _)| head)));
+        let items = heads.chain(others.iter().map(|(key, item)| (&key[..], item.as_ref())));
+        let change = |(key, item): (_, Option<_>)| {
+            (self.name_of(key), item.map_or(StoreChange::Remove(key), |item| StoreChange::Insert(key, item)))
+        };
+        let changes = items.map(change).collect_vec();
         self.store.reach(CutPoint::Apply)?;
         if plant::APPLIED_AGAIN_AFTER_CRASH.is_planted() {
-            return changes.iter().try_for_each(|change| self.store.write(&[*change]));
+            let one = |at: usize| {
+                self.store.write_from_log(&changes[at..=at], sources.get(at..=at).unwrap_or_default())
+            };
+            return (0..changes.len()).try_for_each(one);
         }
-        self.store.write_from_log(&changes, &entries)
+        self.store.write_from_log(&changes, &sources)
     }
 
     fn name_of(&self, key: &[u8]) -> &str {

@@ -33,9 +33,10 @@ impl VersionRow {
     }
 
     /// Encodes the row with this `key` in the tree, with the value if it is not in a row of its own.
-    pub(super) fn encode(&self, key: &[u8], origin: Origin, value: &[u8]) -> Row {
+    pub(super) fn encode(&self, key: &[u8], origin: Origin, value: &Bytes) -> Row {
         let Version { created, number, tag, size, .. } = self.version;
-        let (kind, inline) = if self.is_apart() { (KIND_APART, &[][..]) } else { (KIND_INLINE, value) };
+        let (kind, inline) =
+            if self.is_apart() { (KIND_APART, Bytes::new()) } else { (KIND_INLINE, value.clone()) };
         let mut head = SmallVec::<[u8; 128]>::new();
         head.push(if self.writer.is_empty() { kind } else { kind + KINDS_WITH_WRITER });
         for number in [created, number, tag, self.clock_ms, self.wall_ms] {
@@ -46,7 +47,7 @@ impl VersionRow {
             head.push(self.writer.len() as u8);
             head.extend_from_slice(&self.writer);
         }
-        Row::inline(key, origin, [&head, inline])
+        Row::inline(key, origin, &head, inline)
     }
 
     /// Decodes the row with this `key` in the tree. Also returns the value, if it is not in a row of its own.

@@ -143,19 +143,21 @@ impl Versions {
         }
     }
 
-    /// Adds a version, with the cluster clock if it is a change. A second version of the same revision replaces the
+    /// Adds a version, with the cluster clock if it is a change. Its value is copied unless it `is_shared`.
+    /// A second version of the same revision replaces the
     /// first, whose hash is returned.
     pub(super) fn add(
         &mut self,
         key: &[u8],
         kept: Kept,
-        value: &[u8],
+        (value, is_shared): (&Bytes, bool),
         clock_ms: Option<u64>,
     ) -> Option<u128> {
         let fits = value.len() <= VALUE_SIZE_KEPT && self.values_size + value.len() <= self.values_size_max;
-        let value = if fits { value } else { &[] };
-        self.values_size += value.len();
-        let (record, revision) = (Record::new(kept, value), kept.version.revision);
+        self.values_size += if fits { value.len() } else { 0 };
+        let shared = if fits && is_shared { value.clone() } else { Bytes::new() };
+        let (record, revision) =
+            (Record::new(kept, if fits && !is_shared { value } else { &[] }), kept.version.revision);
         let (side, other) = match self.count_removal(key, &kept.version) {
             true => (&mut self.removed, &mut self.rows),
             false => (&mut self.rows, &mut self.removed),
@@ -163,18 +165,18 @@ impl Versions {
         let place = side.entry(key.into());
         let key = place.key().clone();
         let replaced = match place {
-            Entry::Occupied(known) => Some(known.into_mut().push(record)),
+            Entry::Occupied(known) => Some(known.into_mut().push(record, shared)),
             // The row comes from the other side, or is new.
             Entry::Vacant(place) => match other.remove(&key) {
-                Some(chain) => Some(place.insert(chain).push(record)),
+                Some(chain) => Some(place.insert(chain).push(record, shared)),
                 None => {
                     self.keys_size += key.len();
-                    place.insert(Chain::One(record));
+                    place.insert(Chain::new(record, shared, VecDeque::new()));
                     None
                 }
             },
         };
-        let first = replaced.and_then(|replaced| self.count_replaced(&key, &replaced, revision));
+        let first = replaced.and_then(|replaced| self.count_replaced(&key, replaced, revision));
         if first.is_some() {
             // The last write determines the place of the change, as it does after a restart.
             let mut own = self.changes.iter().rev().take_while(|change| change.revision == revision);
@@ -195,9 +197,9 @@ impl Versions {
     }
 
     /// Counts a version that one of `revision` has replaced as the newest. Returns its hash if it is not kept.
-    fn count_replaced(&mut self, key: &[u8], replaced: &Record, revision: u64) -> Option<u128> {
-        let (Kept { version, hash }, value) = replaced.parts();
-        self.values_size -= value.len();
+    fn count_replaced(&mut self, key: &[u8], replaced: (Kept, usize), revision: u64) -> Option<u128> {
+        let (Kept { version, hash }, value_size) = replaced;
+        self.values_size -= value_size;
         if version.revision == revision {
             self.old_size -= if version.is_removal() { size_of(key, &version) } else { 0 };
             return Some(hash);
@@ -304,7 +306,7 @@ impl Loader {
             if is_same {
                 let (revision, later) =
                     (later.newest().parts().0.version.revision, mem::take(later.newest_mut()));
-                versions.count_replaced(known, &chain.push(later), revision);
+                versions.count_replaced(known, chain.push(later, Bytes::new()), revision);
             }
             is_same
         });
@@ -348,11 +350,11 @@ mod tests {
             let version = Version { revision, created: revision, number: 1, tag: 0, size: 100 };
             let row = VersionRow { version, clock_ms: 0, wall_ms: 0, writer: Bytes::new() };
             let key = version_key(CLASS_VERSION, revision, key);
-            let row = row.encode(&key, Origin { index: revision, n: 0 }, &[revision as u8; 100]);
+            let row = row.encode(&key, Origin { index: revision, n: 0 }, &vec![revision as u8; 100].into());
             loader.add(&key, &row.value(&key, |_| Ok(None)).unwrap(), &row).unwrap();
         }
         let versions = loader.finish();
-        let first_byte = |(revision, key)| Some(versions.find(key)?.newest().value(revision)?[0]);
+        let first_byte = |(revision, key)| Some(versions.find(key)?.value(revision)?[0]);
         assert_eq!(rows.map(first_byte), [None, None, Some(4), Some(5)]);
         assert_eq!((versions.values_size, versions.older_count), (200, 1));
         let is_shared = |key: &MapKey| matches!(key, MapKey::Long(key) if Arc::strong_count(key) == 3);

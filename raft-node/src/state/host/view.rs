@@ -20,6 +20,8 @@ use crate::state::head::{LARGE_LEVEL, Timeline, WRITERS_LEVEL};
 
 /// Maximum size of a row value in bytes before [`LARGE_LEVEL`].
 const SMALL_ROW_VALUE_SIZE_MAX: usize = ROW_VALUE_SIZE_MAX - 1024 * 1024;
+/// Size in bytes from which on the index shares the memory of a value instead of copying it.
+const SHARED_SIZE_MIN: usize = 1024;
 /// Number of rows that a scan requests from the store at first. It is unknown how many it will need.
 const SCAN_ROWS_FIRST: usize = 8;
 
@@ -30,6 +32,8 @@ pub(super) struct View<R> {
     timeline: Timeline,
     moment: Moment,
     is_command: bool,
+    /// Size of the command in bytes.
+    command_size: usize,
     /// Origin of the command's next change.
     origin: Origin,
     /// The command has the revision in `timeline`. Otherwise its first change takes the next one.
@@ -53,13 +57,18 @@ impl<'a> View<&'a mut Replica> {
     /// Lets the command of the entry at `index` change the rows. Before format level 1, each entry has a revision.
     pub(super) fn change<T>(
         replica: &'a mut Replica,
-        index: u64,
+        (index, command_size): (u64, usize),
         moment: Moment,
         command: impl FnOnce(&mut dyn VersionedRows) -> io::Result<T>,
     ) -> io::Result<T> {
         let (origin, has_revision) = (Origin { index, n: 0 }, moment.level == 0);
-        let mut view =
-            Self { is_command: true, origin, has_revision, ..Self::new(replica, moment.entry, moment) };
+        let mut view = Self {
+            is_command: true,
+            command_size,
+            origin,
+            has_revision,
+            ..Self::new(replica, moment.entry, moment)
+        };
         let done = command(&mut view)?;
         view.replica.head.timeline.iter_mut().for_each(|timeline| *timeline = view.timeline);
         Ok(done)
@@ -81,7 +90,7 @@ impl<'a> View<&'a mut Replica> {
     /// Sets or removes a plain row. Watches learn of it if it `is_change`.
     fn set_plain(&mut self, key: &[u8], value: Option<Bytes>, is_change: bool) -> io::Result<()> {
         self.replica.memo = Memo::default();
-        self.replica.set(&key_of(CLASS_USER, &[key]), value.as_deref().map(|value| (self.origin, value)))?;
+        self.replica.set(&key_of(CLASS_USER, &[key]), value.as_ref().map(|value| (self.origin, value)))?;
         let change =
             || RowChange { revision: self.timeline.revision, key: Bytes::copy_from_slice(key), value };
         self.replica.row_changes.extend(is_change.then(change));
@@ -99,7 +108,7 @@ impl<'a> View<&'a mut Replica> {
         self.add(key, Version { revision, created, number, tag, size: value.len() as u32 }, &value, true)
     }
 
-    fn add(&mut self, key: &[u8], version: Version, value: &[u8], is_change: bool) -> io::Result<()> {
+    fn add(&mut self, key: &[u8], version: Version, value: &Bytes, is_change: bool) -> io::Result<()> {
         let (replica, clock_ms) = (&mut *self.replica, self.moment.clock_ms);
         let (wall_ms, writer) =
             if is_change { (self.moment.wall_ms, self.writer.clone()) } else { Default::default() };
@@ -107,10 +116,16 @@ impl<'a> View<&'a mut Replica> {
         let row_key = version_key(CLASS_VERSION, version.revision, key);
         let encoded = row.encode(&row_key, self.origin, value);
         let hash = encoded.hash(&row_key);
-        replica.tree.insert(&row_key, false, encoded, &[]);
+        replica.tree.insert(&row_key, false, encoded, value);
         self.origin.n += 1;
-        let replaced =
-            replica.versions.add(key, Kept { version, hash }, value, is_change.then_some(clock_ms));
+        // A value that keeps the memory of its command must be most of it.
+        let is_shared = value.len() >= SHARED_SIZE_MIN && self.command_size < value.len() + SHARED_SIZE_MIN;
+        let replaced = replica.versions.add(
+            key,
+            Kept { version, hash },
+            (value, is_shared),
+            is_change.then_some(clock_ms),
+        );
         replica.machine_hash = replica.machine_hash.wrapping_add(hash).wrapping_sub(replaced.unwrap_or(0));
         if replaced.is_some() || row.is_apart() {
             let large = row.is_apart().then_some((self.origin, value));
@@ -125,7 +140,16 @@ impl<R: Deref<Target = Replica>> View<R> {
     fn new(replica: R, revision: u64, moment: Moment) -> Self {
         let plain = || Timeline { revision, first: revision, oldest: revision, ..Timeline::default() };
         let (timeline, (origin, writer)) = (replica.head.timeline.unwrap_or_else(plain), Default::default());
-        Self { replica, timeline, moment, is_command: false, origin, has_revision: false, writer }
+        Self {
+            replica,
+            timeline,
+            moment,
+            is_command: false,
+            command_size: 0,
+            origin,
+            has_revision: false,
+            writer,
+        }
     }
 
     /// Returns the last revision that may be seen: a command that has failed may have left a part of the next one.
@@ -196,7 +220,7 @@ impl<R: Deref<Target = Replica>> VersionsRead for View<R> {
     }
 
     fn version_value(&self, key: &[u8], version: &Version) -> io::Result<Bytes> {
-        let known = self.replica.versions.find(key).and_then(|chain| chain.newest().value(version.revision));
+        let known = self.replica.versions.find(key).and_then(|chain| chain.value(version.revision));
         if let Some(value) =
             known.map_or_else(|| self.read(key, version).map(|(_, value)| value), |it| Ok(Some(it)))?
         {

@@ -21,6 +21,12 @@ fn open(folder: &Path, journal_size: u64) -> JournaledStore {
     JournaledStore::open(Engine::open(&folder.join("sled"), lock).unwrap(), folder, journal_size).unwrap()
 }
 
+/// Writes a row that has `value` from the log entry `index`, after four bytes of its own.
+fn write_row(store: &dyn Store, key: &[u8], index: u64, value: &[u8]) {
+    let source = LogSource { tail: Bytes::copy_from_slice(value), index, piece: None };
+    store.write_from_log(&[("rows", StoreChange::Insert(key, &"head".into()))], &[source]).unwrap();
+}
+
 /// Saves all changes, and waits for it.
 fn save(store: &JournaledStore) {
     store.reclaim();
@@ -176,9 +182,7 @@ fn files_of_the_journal_keep_values_as_long_as_there_are_enough() {
         let entry = [&value(number)[..], b"end"].concat();
         store.insert(LOG_TREE, &u64::from(number).to_be_bytes(), &entry).unwrap();
         store.sync_now().unwrap();
-        let row = Bytes::from([b"head", &value(number)[..]].concat());
-        let source = Some(LogSource { index: number.into(), piece: None });
-        store.write_from_log(&[("rows", StoreChange::Insert(&key(number), &row))], &[source]).unwrap();
+        write_row(&store, &key(number), number.into(), &value(number));
         store.remove_range(LOG_TREE, &[], Some(&u64::from(number).to_be_bytes())).unwrap();
         if let Some(old) = number.checked_sub(100).filter(|old| old % 50 > 0) {
             store.remove("rows", &key(old)).unwrap();
@@ -225,8 +229,7 @@ fn a_value_whose_entry_is_in_the_file_before_is_written_once() {
     let held = store.layers.database.packed.lock().unwrap();
     store.reclaim();
     store.sync_now().unwrap();
-    let source = Some(LogSource { index: 7, piece: None });
-    store.write_from_log(&[("rows", StoreChange::Insert(&[1], &value))], &[source]).unwrap();
+    write_row(&store, &[1], 7, &value);
     store.remove_range(LOG_TREE, &[], None).unwrap();
     store.sync_now().unwrap();
     let files = journal_files::paths(folder.path()).unwrap();
@@ -240,7 +243,7 @@ fn a_value_whose_entry_is_in_the_file_before_is_written_once() {
 
     let store = open(folder.path(), 64 << 10);
     for number in 0..10 {
-        assert_eq!(store.get("rows", &[1]).unwrap().as_deref(), Some(&value[..]), "after {number} files");
+        assert_eq!(store.get("rows", &[1]).unwrap().unwrap()[4..], value[..], "after {number} files");
         store.insert("rows", &[2], &[number; PIECE_SIZE_MAX]).unwrap();
         next_file(&store);
     }
@@ -263,8 +266,7 @@ fn a_full_file_is_saved_when_the_state_has_passed_its_entries() {
         store.syncer.lock().unwrap().frozen.iter_mut().for_each(|it| it.due += FROZEN_TIME_MAX * 1_000);
     }
     let waits = [2, 3].map(|index| {
-        let source = Some(LogSource { index, piece: None });
-        store.write_from_log(&[("rows", StoreChange::Insert(&[1, index as u8], &value))], &[source]).unwrap();
+        write_row(&store, &[1, index as u8], index, &value[4..]);
         assert!(store.layers.read().unwrap().group.bytes.len() < 100, "the value is written again");
         store.sync_now().unwrap();
         store.syncer.lock().unwrap().frozen.is_some()
@@ -359,8 +361,7 @@ fn write_round(store: &dyn Store, round: u32) {
     for number in 10 * round..10 * (round + 1) {
         let value = Bytes::from(number.to_be_bytes().repeat(if round.is_multiple_of(2) { 500 } else { 50 }));
         store.insert(LOG_TREE, &index(number), &value).unwrap();
-        let source = Some(LogSource { index: number.into(), piece: None });
-        store.write_from_log(&[("rows", StoreChange::Insert(&key(number), &value))], &[source]).unwrap();
+        write_row(store, &key(number), number.into(), &value);
     }
     for old in (0..10 * round).filter(|old| old % 10 > 0 && old % 3 == round % 3) {
         store.remove("rows", &key(old)).unwrap();

@@ -59,7 +59,8 @@ impl Versions {
         for (key, chain) in rows.iter().chain(removed) {
             copy.put(key);
             copy.block.extend((chain.older().len() as u32).to_be_bytes());
-            copy.put(&chain.newest().0);
+            let (newest, _) = chain.newest().parts();
+            copy.put(&Record::new(newest, &chain.value(newest.version.revision).unwrap_or_default()).0);
             chain.older().iter().for_each(|kept| copy.put(&Record::new(*kept, &[]).0));
             copy.end_item()?;
         }
@@ -119,7 +120,7 @@ fn take_row(remaining: &mut &[u8]) -> Option<(MapKey, Chain)> {
     let mut record = || Some(Record(take(remaining)?.into()));
     let (newest, mut older) = (record()?, VecDeque::with_capacity(count as usize));
     (0..count).try_for_each(|_| record().map(|record| older.push_back(record.parts().0)))?;
-    Some((key, Chain::new(newest, older)))
+    Some((key, Chain::new(newest, Bytes::new(), older)))
 }
 
 fn take_change(remaining: &mut &[u8]) -> Option<ChangedRow> {
