@@ -6,9 +6,10 @@ mod handle;
 mod store;
 #[cfg(test)]
 mod tests;
+mod unsynced;
 
 use std::io;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
 use rpc_core::random::SeededRandom;
@@ -18,7 +19,7 @@ use self::files::FilesState;
 use self::handle::Handle;
 use self::store::StoreState;
 pub use super::cut_point::CutPoint;
-use super::{Disk, Space};
+use super::{Disk, Space, locked};
 
 /// Settings of a simulated disk.
 #[derive(Clone, Copy, Debug)]
@@ -92,13 +93,9 @@ impl SimDisk {
     /// Returns a handle for a new process of the node, which uses `runtime`. Handles of earlier processes
     /// fail from now on.
     pub fn open(&self, runtime: &Runtime) -> Disk {
-        let life = {
-            let mut state = self.lock();
-            state.life += 1;
-            state.poison = None;
-            state.life
-        };
-        let handle = Handle { disk: self.clone(), life, runtime: runtime.clone() };
+        let mut state = self.lock();
+        (state.life, state.poison) = (state.life + 1, None);
+        let handle = Handle { disk: self.clone(), life: state.life, runtime: runtime.clone() };
         Disk { store: Arc::new(handle.clone()), files: Arc::new(handle) }
     }
 
@@ -202,7 +199,7 @@ impl SimDisk {
 
     /// Returns the number of operations on the store that a crash could lose now.
     pub fn unsynced_count(&self) -> usize {
-        self.lock().store.unsynced_count()
+        self.lock().store.undos.operations.len()
     }
 
     /// Returns the number of completed syncs of the store, over all processes of the node.
@@ -211,7 +208,7 @@ impl SimDisk {
     }
 
     fn lock(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        locked(&self.state)
     }
 }
 

@@ -14,7 +14,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use bytes::{BufMut, Bytes, BytesMut};
+use bytes::{Buf, Bytes};
+use smallvec::SmallVec;
 
 use crate::command::{EXPIRE_ROWS_MAX, RESOLVES_AHEAD_MAX, Record, Reply, SEQUENCE_WINDOW, Verdict};
 use crate::plant;
@@ -93,9 +94,7 @@ impl Sessions {
         if self.table.len() >= sessions_max {
             return Reply::SessionsFull;
         }
-        let session = Session { nonce, floor: 0, last_use_ms: time_ms, records: BTreeMap::new() };
-        self.hash = self.hash.wrapping_add(session.hash(index));
-        self.insert(index, session);
+        self.insert(index, Session { nonce, floor: 0, last_use_ms: time_ms, records: BTreeMap::new() });
         self.changed.push(RowName { session: index, sequence: None });
         Reply::Opened { session: index }
     }
@@ -120,8 +119,7 @@ impl Sessions {
     pub(crate) fn settle(&mut self, session: u64, sequence: u64, record: Record) {
         let Some(found) = self.table.get_mut(&session) else { return };
         let name = RowName { session, sequence: Some(sequence) };
-        let hash = record.hash(session, sequence);
-        self.hash = self.hash.wrapping_add(hash);
+        self.hash = self.hash.wrapping_add(record.hash(session, sequence));
         match found.records.insert(sequence, record) {
             Some(replaced) => {
                 self.hash = self.hash.wrapping_sub(replaced.hash(session, sequence));
@@ -247,12 +245,10 @@ impl Sessions {
     pub(crate) fn load_row(&mut self, key: &[u8], value: &[u8]) -> Result<(), &'static str> {
         let name = RowName::from_key(key).ok_or("a session key is 8 or 16 bytes long")?;
         let Some(sequence) = name.sequence else {
-            let session = Session::from_row(value).ok_or("a session row is 32 bytes long")?;
-            self.hash = self.hash.wrapping_add(session.hash(name.session));
-            self.insert(name.session, session);
+            self.insert(name.session, Session::from_row(value).ok_or("a session row is 32 bytes long")?);
             return Ok(());
         };
-        let record = record_from_row(value).ok_or("a record begins with 0 or 1 and a revision")?;
+        let record = Record::from_row(value).ok_or("a record begins with 0 or 1 and a revision")?;
         self.hash = self.hash.wrapping_add(record.hash(name.session, sequence));
         self.saved_revision = self.saved_revision.max(record.revision);
         let session = self.table.get_mut(&name.session).ok_or("a record stands behind its session")?;
@@ -264,36 +260,38 @@ impl Sessions {
         Ok(())
     }
 
-    /// Returns a session after updating its last use and floor. Every command of a session starts with this.
+    /// Updates the last use and the floor of a session, and returns it. Every command of a session starts with this.
     fn touch(&mut self, session: u64, floor: u64, time_ms: u64) -> Option<&Session> {
         let found = self.table.get_mut(&session)?;
         self.changed.push(RowName { session, sequence: None });
         // Writes that are sent together mostly have the same floor and time.
-        if time_ms <= found.last_use_ms && floor <= found.floor {
-            return Some(found);
+        if time_ms > found.last_use_ms || floor > found.floor {
+            let before = found.hash(session);
+            if time_ms > found.last_use_ms {
+                self.by_use.remove(&(found.last_use_ms, session));
+                self.by_use.insert((time_ms, session));
+            }
+            (found.last_use_ms, found.floor) = (found.last_use_ms.max(time_ms), found.floor.max(floor));
+            self.hash = self.hash.wrapping_sub(before).wrapping_add(found.hash(session));
+            let passed: SmallVec<[_; 2]> = found.records.extract_if(..floor, |_, _| true).collect();
+            self.forget(session, passed);
         }
-        let before = found.hash(session);
-        if time_ms > found.last_use_ms {
-            self.by_use.remove(&(found.last_use_ms, session));
-            self.by_use.insert((time_ms, session));
-            found.last_use_ms = time_ms;
-        }
-        if floor > found.floor {
-            found.floor = floor;
-            while let Some(first) = found.records.first_entry().filter(|first| *first.key() < floor) {
-                let (sequence, record) = first.remove_entry();
-                self.record_count -= 1;
-                self.hash = self.hash.wrapping_sub(record.hash(session, sequence));
-                if record.revision <= self.saved_revision {
-                    self.removed.push(RowName { session, sequence: Some(sequence) });
-                }
+        self.table.get(&session)
+    }
+
+    /// Counts records of a session as removed.
+    fn forget(&mut self, session: u64, records: impl IntoIterator<Item = (u64, Record)>) {
+        for (sequence, record) in records {
+            self.record_count -= 1;
+            self.hash = self.hash.wrapping_sub(record.hash(session, sequence));
+            if record.revision <= self.saved_revision {
+                self.removed.push(RowName { session, sequence: Some(sequence) });
             }
         }
-        self.hash = self.hash.wrapping_sub(before).wrapping_add(found.hash(session));
-        Some(found)
     }
 
     fn insert(&mut self, id: u64, session: Session) {
+        self.hash = self.hash.wrapping_add(session.hash(id));
         self.by_nonce.insert(session.nonce, id);
         self.by_use.insert((session.last_use_ms, id));
         self.table.insert(id, session);
@@ -304,24 +302,17 @@ impl Sessions {
         let Some(removed) = self.table.remove(&session) else { return 0 };
         self.by_nonce.remove(&removed.nonce);
         self.by_use.remove(&(removed.last_use_ms, session));
-        self.record_count -= removed.records.len();
         self.removed.push(RowName { session, sequence: None });
         self.hash = self.hash.wrapping_sub(removed.hash(session));
-        for (&sequence, record) in &removed.records {
-            self.hash = self.hash.wrapping_sub(record.hash(session, sequence));
-            if record.revision <= self.saved_revision {
-                self.removed.push(RowName { session, sequence: Some(sequence) });
-            }
-        }
-        1 + removed.records.len()
+        let count = 1 + removed.records.len();
+        self.forget(session, removed.records);
+        count
     }
 
     fn row(&self, name: RowName) -> Option<Bytes> {
         let session = self.table.get(&name.session)?;
-        match name.sequence {
-            None => Some(session.to_row()),
-            Some(sequence) => session.records.get(&sequence).map(record_to_row),
-        }
+        name.sequence
+            .map_or_else(|| Some(session.to_row()), |it| session.records.get(&it).map(Record::to_row))
     }
 }
 
@@ -348,37 +339,25 @@ impl Session {
     }
 
     fn to_row(&self) -> Bytes {
-        let mut row = BytesMut::with_capacity(32);
-        row.put_u128(self.nonce);
-        row.put_u64(self.floor);
-        row.put_u64(self.last_use_ms);
-        row.freeze()
+        [&self.nonce.to_be_bytes()[..], &self.floor.to_be_bytes(), &self.last_use_ms.to_be_bytes()]
+            .concat()
+            .into()
     }
 
-    fn from_row(row: &[u8]) -> Option<Self> {
-        let row: &[u8; 32] = row.try_into().ok()?;
-        let nonce = u128::from_be_bytes(*row.first_chunk()?);
-        let floor = u64::from_be_bytes(*row[16..].first_chunk()?);
-        let last_use_ms = u64::from_be_bytes(*row[24..].first_chunk()?);
+    fn from_row(mut row: &[u8]) -> Option<Self> {
+        let (nonce, floor, last_use_ms) =
+            (row.len() == 32).then(|| (row.get_u128(), row.get_u64(), row.get_u64()))?;
         Some(Self { nonce, floor, last_use_ms, records: BTreeMap::new() })
     }
 }
 
 impl RowName {
     fn key(self) -> Bytes {
-        let mut key = BytesMut::with_capacity(16);
-        key.put_u64(self.session);
-        if let Some(sequence) = self.sequence {
-            key.put_u64(sequence);
-        }
-        key.freeze()
+        [self.session].into_iter().chain(self.sequence).flat_map(u64::to_be_bytes).collect()
     }
 
-    fn from_key(key: &[u8]) -> Option<Self> {
-        let (session, remaining) = key.split_first_chunk()?;
-        let sequence =
-            if remaining.is_empty() { None } else { Some(u64::from_be_bytes(remaining.try_into().ok()?)) };
-        Some(Self { session: u64::from_be_bytes(*session), sequence })
+    fn from_key(mut key: &[u8]) -> Option<Self> {
+        matches!(key.len(), 8 | 16).then(|| Self { session: key.get_u64(), sequence: key.try_get_u64().ok() })
     }
 }
 
@@ -386,37 +365,19 @@ impl Record {
     /// Returns the part of the state hash for the row of this record.
     fn hash(&self, session: u64, sequence: u64) -> u128 {
         let [session, sequence, revision] = [session, sequence, self.revision].map(u64::to_be_bytes);
-        hash_all([
-            &session,
-            &sequence,
-            &revision,
-            &self.detail,
-            &[u8::from(self.verdict == Verdict::Applied)],
-        ])
+        let verdict = [u8::from(self.verdict == Verdict::Applied)];
+        hash_all([&session, &sequence, &revision, &self.detail, &verdict])
     }
-}
 
-fn record_to_row(record: &Record) -> Bytes {
-    let mut row = BytesMut::with_capacity(9 + record.detail.len());
-    row.put_u8(match record.verdict {
-        Verdict::Applied => 0,
-        Verdict::RolledBack => 1,
-    });
-    row.put_u64(record.revision);
-    row.put_slice(&record.detail);
-    row.freeze()
-}
+    fn to_row(&self) -> Bytes {
+        let verdict = [u8::from(self.verdict == Verdict::RolledBack)];
+        [&verdict[..], &self.revision.to_be_bytes(), &self.detail].concat().into()
+    }
 
-fn record_from_row(row: &[u8]) -> Option<Record> {
-    let (&verdict, remaining) = row.split_first()?;
-    let verdict = match verdict {
-        0 => Verdict::Applied,
-        1 => Verdict::RolledBack,
-        _ => return None,
-    };
-    let (revision, detail) = remaining.split_first_chunk()?;
-    let detail = Bytes::copy_from_slice(detail);
-    Some(Record { verdict, revision: u64::from_be_bytes(*revision), detail })
+    fn from_row(mut row: &[u8]) -> Option<Self> {
+        let verdict = *[Verdict::Applied, Verdict::RolledBack].get(usize::from(row.try_get_u8().ok()?))?;
+        Some(Self { verdict, revision: row.try_get_u64().ok()?, detail: Bytes::copy_from_slice(row) })
+    }
 }
 
 #[cfg(test)]

@@ -15,6 +15,7 @@ use std::sync::Arc;
 use std::task::Poll;
 
 use bytes::Bytes;
+use itertools::Itertools;
 use rpc_core::runtime::Runtime;
 use serde::{Deserialize, Serialize};
 use tokio::sync::oneshot;
@@ -23,7 +24,7 @@ pub(crate) use self::format::{SnapshotReader, SnapshotRow, SnapshotWriter};
 pub(crate) use self::input::SnapshotInput;
 pub use self::input::SnapshotStream;
 pub use self::receiver::SnapshotReceiver;
-use crate::disk::{CutPoint, Files};
+use crate::disk::{self, CutPoint, Files};
 use crate::state::head::StateHead;
 use crate::types::{LogId, SnapshotMeta};
 
@@ -92,9 +93,7 @@ impl SnapshotFile {
             offset += bytes.len() as u64;
             breathe().await;
         }
-        files.sync(&building).await?;
-        publish(&**files, &building, &self.offer.name)?;
-        files.sync_directory().await?;
+        publish(&**files, &building, &self.offer.name).await?;
         Ok(Self::new(Arc::clone(files), self.offer.clone()))
     }
 
@@ -164,20 +163,13 @@ impl SnapshotName {
 
 /// Returns the finished snapshots in a directory, newest first.
 pub(crate) fn finished(files: &dyn Files) -> io::Result<Vec<SnapshotName>> {
-    let mut names: Vec<_> = files.list()?.iter().filter_map(|name| SnapshotName::parse(name)).collect();
-    names.sort_unstable();
-    names.reverse();
-    Ok(names)
+    Ok(files.list()?.iter().filter_map(|name| SnapshotName::parse(name)).sorted().rev().collect())
 }
 
 /// Removes unfinished files of builders and receivers from an earlier run.
 pub(crate) fn remove_unfinished(files: &dyn Files) -> io::Result<()> {
-    for name in files.list()? {
-        if name.ends_with(SUFFIX_BUILDING) || name.ends_with(SUFFIX_RECEIVING) {
-            files.remove(&name)?;
-        }
-    }
-    Ok(())
+    let is_unfinished = |name: &String| name.ends_with(SUFFIX_BUILDING) || name.ends_with(SUFFIX_RECEIVING);
+    files.list()?.into_iter().filter(is_unfinished).try_for_each(|name| files.remove(&name))
 }
 
 /// Removes old finished snapshots. Keeps `current`, the newest ones before it ([`SNAPSHOTS_KEPT`] in total),
@@ -223,15 +215,17 @@ pub(crate) async fn breathe() {
     .await;
 }
 
-/// Gives a finished snapshot its name. The next sync of the directory makes it durable.
-fn publish(files: &dyn Files, building: &str, name: &str) -> io::Result<()> {
+/// Makes a finished snapshot durable under its name.
+async fn publish(files: &dyn Files, building: &str, name: &str) -> io::Result<()> {
+    files.sync(building).await?;
     files.reach(CutPoint::SnapshotRename)?;
-    files.rename(building, name)
+    files.rename(building, name)?;
+    files.sync_directory().await
 }
 
 /// Returns the error for a damaged snapshot file.
 pub(crate) fn damaged(name: &str, what: impl fmt::Display) -> io::Error {
-    io::Error::new(io::ErrorKind::InvalidData, format!("damaged snapshot {name}: {what}"))
+    disk::damaged(format!("damaged snapshot {name}: {what}"))
 }
 
 /// Number of finished snapshots kept in the directory: the current one, and one more that a client may still

@@ -8,38 +8,32 @@ use std::io;
 use bytes::Bytes;
 use rpc_core::random::SeededRandom;
 
+use super::unsynced::Unsynced;
+
 /// Names and contents of the files, and the changes that a crash can revert.
 #[derive(Default)]
 pub(super) struct FilesState {
     pub(super) names: BTreeMap<String, u64>,
     /// Names at the last sync of the directory.
     durable_names: BTreeMap<String, u64>,
-    /// Operations on names since then, starting with number `durable`.
-    journal: Vec<NameChange>,
-    durable: u64,
+    pub(super) name_changes: Unsynced<NameChange>,
     /// Contents by the number of the file.
     pub(super) contents: BTreeMap<u64, Content>,
     next: u64,
 }
 
-enum NameChange {
-    Create(String, u64),
-    /// Changes both names at once.
-    Rename(String, String, u64),
-    Remove(String),
-}
+/// Operation on names: one that is removed, and one that is given to a file. A renaming does both at once.
+pub(super) struct NameChange(Option<String>, Option<(String, u64)>);
 
 /// Content of one file.
 #[derive(Default)]
 pub(super) struct Content {
     pub(super) bytes: Vec<u8>,
     pub(super) durable_bytes: Vec<u8>,
-    /// Changes since then, starting with number `durable`.
-    journal: Vec<ContentChange>,
-    durable: u64,
+    pub(super) changes: Unsynced<ContentChange>,
 }
 
-enum ContentChange {
+pub(super) enum ContentChange {
     Empty,
     Write(u64, Bytes),
 }
@@ -62,7 +56,7 @@ impl FilesState {
         } else {
             self.next += 1;
             self.contents.insert(self.next, Content::default());
-            self.change_names(NameChange::Create(name.to_owned(), self.next));
+            self.change_names(NameChange(None, Some((name.to_owned(), self.next))));
         }
         Ok(())
     }
@@ -76,14 +70,14 @@ impl FilesState {
     /// Renames a file.
     pub(super) fn rename(&mut self, from: &str, to: &str) -> io::Result<()> {
         self.content(from)?;
-        self.change_names(NameChange::Rename(from.to_owned(), to.to_owned(), self.names[from]));
+        self.change_names(NameChange(Some(from.to_owned()), Some((to.to_owned(), self.names[from]))));
         Ok(())
     }
 
     /// Removes a file, if it exists.
     pub(super) fn remove(&mut self, name: &str) {
         if self.names.contains_key(name) {
-            self.change_names(NameChange::Remove(name.to_owned()));
+            self.change_names(NameChange(Some(name.to_owned()), None));
         }
     }
 
@@ -96,21 +90,12 @@ impl FilesState {
 
     fn change_names(&mut self, change: NameChange) {
         change.apply(&mut self.names);
-        self.journal.push(change);
-    }
-
-    /// Returns the number of operations on names so far.
-    pub(super) fn count(&self) -> u64 {
-        self.durable + self.journal.len() as u64
+        self.name_changes.operations.push(change);
     }
 
     /// Makes the first `count` operations on names durable.
     pub(super) fn directory_synced(&mut self, count: u64) {
-        let Some(done) = count.checked_sub(self.durable) else { return };
-        for change in self.journal.drain(..done as usize) {
-            change.apply(&mut self.durable_names);
-        }
-        self.durable = count;
+        self.name_changes.take(count).iter().for_each(|change| change.apply(&mut self.durable_names));
         self.forget_unnamed();
     }
 
@@ -122,11 +107,9 @@ impl FilesState {
 
     /// Reverts some of the operations that are not durable.
     pub(super) fn crash(&mut self, random: &mut SeededRandom) {
-        self.durable = self.count();
-        let keep = random.between(0, self.journal.len() as u64) as usize;
-        for change in self.journal.drain(..).take(keep) {
-            change.apply(&mut self.durable_names);
-        }
+        let changes = self.name_changes.take(u64::MAX);
+        let keep = random.between(0, changes.len() as u64) as usize;
+        changes[..keep].iter().for_each(|change| change.apply(&mut self.durable_names));
         self.names = self.durable_names.clone();
         for content in self.contents.values_mut() {
             content.crash(random);
@@ -137,42 +120,26 @@ impl FilesState {
 
 impl NameChange {
     fn apply(&self, names: &mut BTreeMap<String, u64>) {
-        match self {
-            Self::Create(name, file) => names.insert(name.clone(), *file),
-            Self::Rename(from, to, file) => {
-                names.remove(from);
-                names.insert(to.clone(), *file)
-            }
-            Self::Remove(name) => names.remove(name),
-        };
+        self.0.iter().for_each(|name| drop(names.remove_entry(name)));
+        names.extend(self.1.clone());
     }
 }
 
 impl Content {
     fn change(&mut self, change: ContentChange) {
         change.apply(&mut self.bytes, |_| true);
-        self.journal.push(change);
-    }
-
-    /// Returns the number of changes so far.
-    pub(super) fn count(&self) -> u64 {
-        self.durable + self.journal.len() as u64
+        self.changes.operations.push(change);
     }
 
     /// Makes the first `count` changes durable.
     pub(super) fn synced(&mut self, count: u64) {
-        let Some(done) = count.checked_sub(self.durable) else { return };
-        for change in self.journal.drain(..done as usize) {
-            change.apply(&mut self.durable_bytes, |_| true);
-        }
-        self.durable = count;
+        self.changes.take(count).iter().for_each(|change| change.apply(&mut self.durable_bytes, |_| true));
     }
 
     /// Simulates a crash: any of the unsynced writes may have reached the disk, each of their sectors
     /// independently.
     fn crash(&mut self, random: &mut SeededRandom) {
-        self.durable = self.count();
-        for change in self.journal.drain(..) {
+        for change in self.changes.take(u64::MAX) {
             match random.below(3) {
                 0 => {}
                 1 => change.apply(&mut self.durable_bytes, |_| true),

@@ -76,15 +76,6 @@ impl Handle {
     }
 }
 
-/// Returns the kind of a change, its key or first key, and the size of its value.
-fn parts<'a>(change: &StoreChange<'a>) -> (&'static str, &'a [u8], usize) {
-    match *change {
-        StoreChange::Insert(key, value) => ("insert", key, value.len()),
-        StoreChange::Remove(key) => ("remove", key, 0),
-        StoreChange::RemoveRange(from, _) => ("remove range", from, 0),
-    }
-}
-
 impl Store for Handle {
     fn write(&self, changes: &[(&str, StoreChange<'_>)]) -> io::Result<()> {
         let mut state = self.state()?;
@@ -92,8 +83,11 @@ impl Store for Handle {
         state.store.write(changes);
         drop(state);
         for (tree, change) in changes {
-            let (what, key, size) = parts(change);
-            self.trace(what, tree, key, size);
+            match *change {
+                StoreChange::Insert(key, value) => self.trace("insert", tree, key, value.len()),
+                StoreChange::Remove(key) => self.trace("remove", tree, key, 0),
+                StoreChange::RemoveRange(from, _) => self.trace("remove range", tree, from, 0),
+            }
         }
         Ok(())
     }
@@ -109,32 +103,24 @@ impl Store for Handle {
         to: Option<&[u8]>,
         limit: usize,
     ) -> io::Result<Vec<(Bytes, Bytes)>> {
-        if to.is_some_and(|to| to <= from) {
-            return Ok(Vec::new());
-        }
         let state = self.state()?;
         let Some(rows) = state.store.trees.get(tree) else { return Ok(Vec::new()) };
-        let bounds = (Bound::Included(from), to.map_or(Bound::Unbounded, Bound::Excluded));
+        let bounds = (Bound::Included(from), to.map_or(Bound::Unbounded, |to| Bound::Excluded(to.max(from))));
         let pairs = rows.range::<[u8], _>(bounds).take(limit);
         Ok(pairs.map(|(key, value)| (key.clone(), value.clone())).collect())
     }
 
     fn trees(&self) -> io::Result<Vec<String>> {
         let state = self.state()?;
-        Ok(state
-            .store
-            .trees
-            .iter()
-            .filter(|(_, rows)| !rows.is_empty())
-            .map(|(name, _)| name.clone())
-            .collect())
+        let full = state.store.trees.iter().filter(|(_, rows)| !rows.is_empty());
+        Ok(full.map(|(name, _)| name.clone()).collect())
     }
 
     fn sync(&self) -> BoxFuture<io::Result<()>> {
         // A sync covers the writes before this call, but not those made while it waits.
-        let count = self.disk.lock().store.count();
+        let count = self.disk.lock().store.undos.count();
         self.sync_with("store", Some(CutPoint::Sync), move |state| {
-            state.store.synced(count);
+            state.store.undos.take(count);
             state.switched = false;
             state.sync_count += 1;
             Ok(())
@@ -185,12 +171,12 @@ impl Files for Handle {
     }
 
     fn sync(&self, name: &str) -> BoxFuture<io::Result<()>> {
-        let counted = self.state().and_then(|mut state| Ok(state.files.content(name)?.count()));
+        let counted = self.state().and_then(|mut state| Ok(state.files.content(name)?.changes.count()));
         let name = name.to_owned();
         self.sync_with("file", None, move |state| {
             // A file that was removed or replaced in the meantime needs no sync.
             if let Ok(content) = state.files.content(&name) {
-                content.synced(counted?.min(content.count()));
+                content.synced(counted?);
             }
             Ok(())
         })
@@ -209,7 +195,7 @@ impl Files for Handle {
     }
 
     fn sync_directory(&self) -> BoxFuture<io::Result<()>> {
-        let count = self.disk.lock().files.count();
+        let count = self.disk.lock().files.name_changes.count();
         self.sync_with("directory", None, move |state| {
             state.files.directory_synced(count);
             Ok(())

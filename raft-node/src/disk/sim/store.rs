@@ -6,16 +6,15 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use rpc_core::random::SeededRandom;
 
+use super::unsynced::Unsynced;
 use crate::disk::{StoreChange, is_queue, take_range};
 
 /// Trees of the store, and the changes that a crash can revert.
 #[derive(Default)]
 pub(super) struct StoreState {
     pub(super) trees: BTreeMap<String, BTreeMap<Bytes, Bytes>>,
-    /// Changes that revert each write, starting with number `durable`.
-    journal: Vec<Vec<Undo>>,
-    /// Number of operations that survive any crash.
-    durable: u64,
+    /// Changes that revert each write.
+    pub(super) undos: Unsynced<Vec<Undo>>,
     /// Maximum size of the rows in bytes at the times when space was reclaimed, which corresponds to the file
     /// size of a real store.
     size_max: u64,
@@ -23,42 +22,24 @@ pub(super) struct StoreState {
     pub(super) spare: u64,
 }
 
-/// Change that reverts another one.
-enum Undo {
-    /// Previous value of a key.
-    Row(String, Bytes, Option<Bytes>),
-    /// Previous rows of a range.
-    Range(String, BTreeMap<Bytes, Bytes>),
-}
+/// Previous values of keys in a tree.
+type Undo = (String, Vec<(Bytes, Option<Bytes>)>);
 
 impl StoreState {
-    /// Returns the number of operations that a crash could revert now.
-    pub(super) fn unsynced_count(&self) -> usize {
-        self.journal.len()
-    }
-
-    /// Returns the number of operations so far.
-    pub(super) fn count(&self) -> u64 {
-        self.durable + self.journal.len() as u64
-    }
-
     /// Makes changes as one operation.
     pub(super) fn write(&mut self, changes: &[(&str, StoreChange<'_>)]) {
         let undo = |(tree, change): &(&str, StoreChange<'_>)| {
-            let name = (*tree).to_owned();
-            let rows = self.trees.entry(name.clone()).or_default();
-            match *change {
-                StoreChange::Insert(key, value) => {
-                    let key = Bytes::copy_from_slice(key);
-                    let before = rows.insert(key.clone(), Bytes::copy_from_slice(value));
-                    Undo::Row(name, key, before)
+            let (rows, copy) = (self.trees.entry((*tree).to_owned()).or_default(), Bytes::copy_from_slice);
+            let before = match *change {
+                StoreChange::Insert(key, value) => vec![(copy(key), rows.insert(copy(key), copy(value)))],
+                StoreChange::Remove(key) => vec![(copy(key), rows.remove(key))],
+                StoreChange::RemoveRange(from, to) => {
+                    take_range(rows, from, to).into_iter().map(|(key, value)| (key, Some(value))).collect()
                 }
-                StoreChange::Remove(key) => Undo::Row(name, Bytes::copy_from_slice(key), rows.remove(key)),
-                StoreChange::RemoveRange(from, to) => Undo::Range(name, take_range(rows, from, to)),
-            }
+            };
+            ((*tree).to_owned(), before)
         };
-        let undos = changes.iter().map(undo).collect();
-        self.journal.push(undos);
+        self.undos.operations.push(changes.iter().map(undo).collect());
     }
 
     /// Determines the space that the rows no longer need.
@@ -69,34 +50,21 @@ impl StoreState {
         self.spare = self.size_max - size;
     }
 
-    /// Makes the first `count` operations durable.
-    pub(super) fn synced(&mut self, count: u64) {
-        if let Some(done) = count.checked_sub(self.durable) {
-            self.journal.drain(..done as usize);
-            self.durable = count;
-        }
-    }
-
     /// Reverts some of the operations that are not durable, beginning with the last one.
     pub(super) fn crash(&mut self, random: &mut SeededRandom) {
-        let pending = self.journal.len() as u64;
+        let undos = self.undos.take(u64::MAX);
+        let pending = undos.len() as u64;
         let keep = match random.below(3) {
             0 => 0,
             1 => pending,
             _ => random.between(0, pending),
         };
-        for undo in self.journal.drain(keep as usize..).rev().flat_map(|undos| undos.into_iter().rev()) {
-            match undo {
-                Undo::Row(tree, key, Some(before)) => {
-                    self.trees.entry(tree).or_default().insert(key, before);
-                }
-                Undo::Row(tree, key, None) => {
-                    self.trees.entry(tree).or_default().remove(&key);
-                }
-                Undo::Range(tree, rows) => self.trees.entry(tree).or_default().extend(rows),
+        for (tree, before) in undos.into_iter().skip(keep as usize).flatten().rev() {
+            let rows = self.trees.entry(tree).or_default();
+            for (key, value) in before {
+                rows.remove(&key);
+                rows.extend(value.map(|value| (key, value)));
             }
         }
-        self.journal.clear();
-        self.durable += keep;
     }
 }

@@ -4,7 +4,9 @@
 use std::any::Any;
 use std::collections::BTreeMap;
 use std::io;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex};
+
+use crate::disk::locked;
 
 /// Derived values by name. The host drops all of them when a plain row changes, and may do so at any other time.
 #[derive(Debug, Default)]
@@ -24,21 +26,17 @@ impl Memo {
         derive: impl FnOnce() -> io::Result<T>,
     ) -> io::Result<Arc<T>> {
         let Some(memo) = memo else { return derive().map(Arc::new) };
-        let known = memo.lock().get(name).cloned();
+        let known = locked(&memo.0).get(name).cloned();
         if let Some(Ok(value)) = known.map(Arc::downcast) {
             return Ok(value);
         }
         let value = Arc::new(derive()?);
-        let mut values = memo.lock();
+        let mut values = locked(&memo.0);
         if values.len() >= VALUES_MAX {
             values.clear();
         }
         values.insert(name.into(), Arc::clone(&value) as _);
         Ok(value)
-    }
-
-    fn lock(&self) -> MutexGuard<'_, Values> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

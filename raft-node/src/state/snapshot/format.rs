@@ -68,10 +68,8 @@ impl SnapshotWriter {
         writer.append(&[MAGIC, &[VERSION + head.level()]].concat())?;
         let head = head.to_bytes()?;
         if head.len() > BLOCK_SIZE_MAX {
-            return Err(io::Error::other(format!(
-                "state head of {} bytes exceeds {BLOCK_SIZE_MAX}",
-                head.len()
-            )));
+            let size = head.len();
+            return Err(io::Error::other(format!("state head of {size} bytes exceeds {BLOCK_SIZE_MAX}")));
         }
         writer.append_block(&head)?;
         Ok(writer)
@@ -105,16 +103,10 @@ impl SnapshotWriter {
             let payload = self.block.split();
             self.append_block(&payload)?;
         }
-        let mut footer = BytesMut::with_capacity(FOOTER_SIZE);
-        footer.put_u32(0);
-        footer.put_u64(self.rows);
-        footer.put_u32(self.block_crcs);
-        footer.put_u32(crc32c::crc32c(&footer));
-        self.append(&footer)?;
-        let (building, done) = (self.name.with(SUFFIX_BUILDING), self.name.with(SUFFIX_DONE));
-        self.files.sync(&building).await?;
-        publish(&*self.files, &building, &done)?;
-        self.files.sync_directory().await?;
+        let footer = [&[0; 4], &self.rows.to_be_bytes()[..], &self.block_crcs.to_be_bytes()].concat();
+        self.append(&[&footer[..], &crc32c::crc32c(&footer).to_be_bytes()].concat())?;
+        let done = self.name.with(SUFFIX_DONE);
+        publish(&*self.files, &self.name.with(SUFFIX_BUILDING), &done).await?;
         let offer = SnapshotOffer { name: done, size: self.size, crc: self.crc };
         Ok(SnapshotFile::new(self.files, offer))
     }
@@ -131,14 +123,11 @@ impl SnapshotWriter {
             true => (&self.compressed[..size], COMPRESSED),
             false => (content, 0),
         };
-        let mut block = BytesMut::with_capacity(BLOCK_HEADER_SIZE + payload.len());
         // The payload has at most BLOCK_SIZE_MAX bytes.
-        block.put_u32(payload.len() as u32 | flag);
-        let crc = block_crc(&block, payload);
-        block.put_u32(crc);
-        block.put_slice(payload);
-        self.block_crcs = crc32c::crc32c_append(self.block_crcs, &crc.to_be_bytes());
-        self.append(&block)
+        let length = (payload.len() as u32 | flag).to_be_bytes();
+        let crc = block_crc(&length, payload).to_be_bytes();
+        self.block_crcs = crc32c::crc32c_append(self.block_crcs, &crc);
+        self.append(&[&length, &crc, payload].concat())
     }
 
     fn append(&mut self, bytes: &[u8]) -> io::Result<()> {
@@ -230,17 +219,13 @@ impl SnapshotReader {
     /// Reads blocks until `size` bytes of rows are available. Returns false if the rows end exactly between
     /// two of them.
     fn fill(&mut self, size: usize) -> io::Result<bool> {
-        while self.buffer.len() < size {
-            if self.done || !self.read_block()? {
-                self.done = true;
-                return if self.buffer.is_empty() {
-                    Ok(false)
-                } else {
-                    Err(self.damaged("it ends within a row"))
-                };
-            }
+        while self.buffer.len() < size && !self.done {
+            self.done = !self.read_block()?;
         }
-        Ok(true)
+        match self.buffer.len() {
+            length if (1..size).contains(&length) => Err(self.damaged("it ends within a row")),
+            length => Ok(length >= size),
+        }
     }
 
     /// Adds the next block to the buffer. Returns false if the footer follows instead.
@@ -313,6 +298,5 @@ const KEY_HEADER_SIZE_MAX: usize = 9;
 const BLOCK_SIZE_MAX: usize = 64 * 1024;
 /// Bit in the length of a block: its payload is compressed.
 const COMPRESSED: u32 = 1 << 31;
-const BLOCK_HEADER_SIZE: usize = 8;
 const ROW_HEADER_SIZE: usize = 18;
 const FOOTER_SIZE: usize = 20;

@@ -96,27 +96,16 @@ impl SnapshotReceiver {
         let lies_at = if self.finished { offer.name.clone() } else { part };
         let received =
             SnapshotFile::new(Arc::clone(&files), SnapshotOffer { name: lies_at.clone(), ..offer.clone() });
-        let head = match received.verify().await {
-            Ok((head, _)) => head,
-            Err(error) => {
-                if error.kind() == io::ErrorKind::InvalidData && !self.finished {
-                    files.remove(&lies_at)?;
-                }
-                return Err(error);
-            }
-        };
-        if !self.finished {
+        let verified = received.verify().await;
+        match &verified {
+            _ if self.finished => {}
+            Err(error) if error.kind() == io::ErrorKind::InvalidData => files.remove(&lies_at)?,
+            Err(_) => {}
+            Ok(_) if plant::INSTALL_NOT_SYNCED.is_planted() => files.rename(&lies_at, &offer.name)?,
             // A node installs the newest snapshot at its start, so this makes the installation durable.
-            let synced = !plant::INSTALL_NOT_SYNCED.is_planted();
-            if synced {
-                files.sync(&lies_at).await?;
-            }
-            publish(&*files, &lies_at, &offer.name)?;
-            if synced {
-                files.sync_directory().await?;
-            }
+            Ok(_) => publish(&*files, &lies_at, &offer.name).await?,
         }
-        Ok((meta_of(&head), SnapshotFile::new(files, offer)))
+        Ok((meta_of(&verified?.0), SnapshotFile::new(files, offer)))
     }
 }
 
