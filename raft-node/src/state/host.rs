@@ -1,8 +1,8 @@
 //! Replicated state: applies committed entries in rounds, and serves reads at round boundaries.
 //!
-//! A round of entries changes the state in memory, where it can be read immediately. After several rounds, one write
-//! saves all of their changes (rows, pieces of large values, and the state head), so a crash leaves the
-//! complete state of one save. Entries after that save are applied again from the log. Reads never wait for a
+//! A round of entries changes the state in place, in memory. After several rounds, one write saves all of their
+//! changes (rows, pieces of large values, and the state head), so a crash leaves the complete state of one save.
+//! Entries after that save are applied again from the log. Reads wait for a round in progress, but never for a
 //! sync of the disk, and return values and watermark of the same round boundary.
 //!
 //! This module knows nothing of networks and leadership, and does not interpret the rows of the state

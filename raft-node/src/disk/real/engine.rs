@@ -128,8 +128,8 @@ fn catching<T>(work: impl FnOnce() -> sled::Result<T>) -> io::Result<T> {
             Err(rustix::io::Errno::NOSPC.into())
         }
         Ok(Err(sled::Error::Io(error))) => Err(error),
-        Ok(Err(error)) => Err(damaged(format!("the database is damaged: {error}"))),
-        Err(_) => Err(damaged("the database is damaged (sled panicked)")),
+        Ok(Err(error)) => Err(damaged(format!("the database cannot be read: {error}"))),
+        Err(_) => Err(damaged("the database cannot be read (sled panicked)")),
     }
 }
 
@@ -188,5 +188,5 @@ fn open_sled(sled: &Path) -> io::Result<sled::Db> {
         }
         catching(|| config.open())
     });
-    opening.join().unwrap_or_else(|_| Err(damaged("the database could not be read (sled panicked)")))
+    opening.join().unwrap_or_else(|_| Err(damaged("the database cannot be read (sled panicked)")))
 }

@@ -36,8 +36,8 @@ pub(super) struct Group {
 }
 
 impl Group {
-    /// Appends a change, which was checked. Its value continues with `tail`, whose end is at `places` in one file, and is
-    /// not written again. Returns the places of the whole value.
+    /// Appends a change, which was checked. Its value continues with `tail`, whose end is at `places` in one
+    /// file, and is not written again. Returns the places of the whole value.
     pub(super) fn add(
         &mut self,
         tree: &str,
@@ -65,11 +65,8 @@ impl Group {
                 put::<4>(bytes, head, new);
                 if let Some(Extent { file, .. }) = places.first() {
                     bytes.put_u8(places.len() as u8);
-                    bytes.put_u32(*file);
-                    places
-                        .iter()
-                        .flat_map(|part| [part.offset, part.length])
-                        .for_each(|it| bytes.put_u32(it));
+                    let parts = places.iter().flat_map(|part| [part.offset, part.length]);
+                    bytes.extend([*file].into_iter().chain(parts).flat_map(u32::to_be_bytes));
                 }
                 places.insert(0, own);
             }
@@ -99,8 +96,8 @@ pub(super) fn replay(group: &UnsavedGroup, memory: &mut Memory, reader: &mut Rea
     Ok(())
 }
 
-/// Kind of an operation, its tree, its key, the head of its value or the end of its range, the number of bytes after that,
-/// and the places of the value's tail.
+/// Kind of an operation, its tree, its key, the head of its value or the end of its range, the number of bytes
+/// after that, and the places of the value's tail.
 type Operation<'a> = (u8, &'a str, [&'a [u8]; 2], usize, Extents);
 
 /// Takes an operation from the front of `bytes`, which are in the journal file `file`.

@@ -144,8 +144,8 @@ impl Chain {
         self.older().range(first..).map(|kept| kept.version).chain(newest)
     }
 
-    /// Adds a version. Returns the one that it replaces as the newest, and the size of that one's value in memory. It is
-    /// kept without its value, unless it has the same revision.
+    /// Adds a version. Returns the one that it replaces as the newest, and the size of that one's value in memory.
+    /// It is kept without its value, unless it has the same revision.
     pub(super) fn push(&mut self, record: Record, shared: Bytes) -> (Kept, usize) {
         let revision = record.parts().0.version.revision;
         let replaced = mem::replace(self.newest_mut(), record);

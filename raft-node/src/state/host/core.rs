@@ -193,7 +193,7 @@ impl Core {
         watchers.wake(&replica.history);
     }
 
-    /// Locks the state for reading. A panic under a lock stops the task that applies entries, and leaves the state torn.
+    /// Locks the state for reading. A panic in a round leaves it torn.
     pub(super) fn replica(&self) -> RwLockReadGuard<'_, Replica> {
         self.replica.read().unwrap_or_else(PoisonError::into_inner)
     }

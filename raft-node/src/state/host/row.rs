@@ -6,7 +6,7 @@
 //! 0x00 | the machine's key                   row
 //! 0x01 | session id u64 [| sequence u64]     row (value: session.rs)
 //! 0x02                                       version u8 = 3 + format level | crc32c u32 of the rest | state head (CBOR)
-//! 0x04 | revision u64 | the machine's key    row (value: versions.rs), since format level 1
+//! 0x04 | revision u64 | the machine's key    row (value: version_row.rs), since format level 1
 //! 0x05 | revision u64 | the machine's key    row: large value of such a version
 //!
 //! tree sm.<generation>.pieces

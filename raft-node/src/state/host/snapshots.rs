@@ -105,8 +105,8 @@ impl Snapshots {
         Ok(None)
     }
 
-    /// Reads up to `length` bytes at `offset` of a finished snapshot. The error is `NotFound` if there is none with this
-    /// name.
+    /// Reads up to `length` bytes at `offset` of a finished snapshot. The error is `NotFound` if there is none
+    /// with this name.
     pub(crate) fn read(&self, name: &str, offset: u64, length: usize) -> io::Result<Bytes> {
         // Any other name could refer to another file.
         SnapshotName::parse(name).ok_or(io::ErrorKind::NotFound)?;
