@@ -164,6 +164,8 @@ pub(crate) fn join(head: &Bytes, tail: &[u8]) -> Bytes {
     if tail.is_empty() { head.clone() } else { [head, tail].concat().into() }
 }
 
+/// Minimum size in bytes of what a value takes from a log entry.
+pub(crate) const TAIL_SIZE_MIN: usize = 64;
 /// Tree with the entries of the log. Their keys are their indexes.
 pub(crate) const LOG_TREE: &str = "log";
 /// Tree with the pieces of large entries. Their keys are index and piece, as returned by [`log_piece_key`].

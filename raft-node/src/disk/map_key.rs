@@ -6,13 +6,11 @@ use std::collections::BTreeMap;
 use std::ops::Deref;
 use std::sync::Arc;
 
-/// Maximum size in bytes of a key that is stored inline. A [`MapKey`] then takes 32 bytes.
-const SHORT: usize = 30;
-
 /// Key of a map. A search compares about thirty keys. Short ones are stored inline, so they need not be fetched
-/// from other places in memory. The clones of a longer one share its memory.
+/// from other places in memory. The clones of a longer one share its memory. `SHORT` is their maximum size, from 16
+/// to 32 bytes. A key takes two bytes more.
 #[derive(Clone, Debug)]
-pub(crate) enum MapKey {
+pub(crate) enum MapKey<const SHORT: usize = 30> {
     /// The bytes after the first `length` ones are zero.
     Short {
         length: u8,
@@ -21,14 +19,14 @@ pub(crate) enum MapKey {
     Long(Arc<[u8]>),
 }
 
-impl MapKey {
+impl<const SHORT: usize> MapKey<SHORT> {
     /// Returns the value of this key in `map`. It finds a short one sooner than a search with a slice.
     pub(crate) fn find<'a, V>(map: &'a BTreeMap<Self, V>, key: &[u8]) -> Option<&'a V> {
         if key.len() <= SHORT { map.get(&Self::from(key)) } else { map.get(key) }
     }
 }
 
-impl From<&[u8]> for MapKey {
+impl<const SHORT: usize> From<&[u8]> for MapKey<SHORT> {
     fn from(key: &[u8]) -> Self {
         let mut bytes = [0; SHORT];
         match bytes.get_mut(..key.len()) {
@@ -41,7 +39,7 @@ impl From<&[u8]> for MapKey {
     }
 }
 
-impl Deref for MapKey {
+impl<const SHORT: usize> Deref for MapKey<SHORT> {
     type Target = [u8];
 
     fn deref(&self) -> &[u8] {
@@ -53,13 +51,13 @@ impl Deref for MapKey {
 }
 
 /// Maps are searched with slices, so keys have the order of slices.
-impl Borrow<[u8]> for MapKey {
+impl<const SHORT: usize> Borrow<[u8]> for MapKey<SHORT> {
     fn borrow(&self) -> &[u8] {
         self
     }
 }
 
-impl Ord for MapKey {
+impl<const SHORT: usize> Ord for MapKey<SHORT> {
     #[inline]
     fn cmp(&self, other: &Self) -> Ordering {
         match (self, other) {
@@ -75,23 +73,25 @@ impl Ord for MapKey {
     }
 }
 
-impl PartialOrd for MapKey {
+impl<const SHORT: usize> PartialOrd for MapKey<SHORT> {
     fn partial_cmp(&self, other: &Self) -> Option<Ordering> {
         Some(self.cmp(other))
     }
 }
 
-impl PartialEq for MapKey {
+impl<const SHORT: usize> PartialEq for MapKey<SHORT> {
     fn eq(&self, other: &Self) -> bool {
         self.cmp(other).is_eq()
     }
 }
 
-impl Eq for MapKey {}
+impl<const SHORT: usize> Eq for MapKey<SHORT> {}
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    const SHORT: usize = 30;
 
     #[test]
     fn short_and_long_keys_have_the_order_of_their_bytes() {
@@ -105,7 +105,7 @@ mod tests {
         }
         let map: BTreeMap<MapKey, &Vec<u8>> = keys.iter().map(|key| (key[..].into(), key)).collect();
         for one in &keys {
-            let key = MapKey::from(&one[..]);
+            let key = <MapKey>::from(&one[..]);
             assert_eq!(MapKey::find(&map, one), Some(&one));
             assert_eq!(*key, one[..]);
             assert_eq!(matches!(key, MapKey::Short { .. }), one.len() <= SHORT);

@@ -43,7 +43,7 @@ impl Layers {
         let unsaved = self.read()?;
         for layer in unsaved.layers(tree) {
             if let Some(value) = MapKey::find(&layer.items, key) {
-                return Ok(value.as_ref().map(Value::bytes));
+                return Ok(value.as_deref().map(Value::bytes));
             }
             if layer.removed.holds(key) {
                 return Ok(None);
@@ -78,7 +78,7 @@ impl Layers {
             .items
             .range::<[u8], _>((Bound::Included(from), to.map_or(Bound::Unbounded, Bound::Excluded)));
         let changes =
-            changes.map(|(key, it)| Ok((Bytes::copy_from_slice(key), it.as_ref().map(Value::bytes))));
+            changes.map(|(key, it)| Ok((Bytes::copy_from_slice(key), it.as_deref().map(Value::bytes))));
         Box::new(merge(
             changes,
             layer.removed.gaps(from, to).flat_map(move |gap| self.items(below, tree, gap)),
@@ -131,7 +131,8 @@ impl Unsaved {
     /// Returns the places at which a log entry has the end of a value, if it is in memory.
     fn find(&mut self, &LogSource { tail: ref value, index, piece }: &LogSource) -> Extents {
         self.source = self.source.max(index);
-        let item = |tree, key: &[u8]| self.layers(tree).find_map(|it| MapKey::find(&it.items, key))?.as_ref();
+        let item =
+            |tree, key: &[u8]| self.layers(tree).find_map(|it| MapKey::find(&it.items, key))?.as_deref();
         let Some(piece) = piece else {
             return tail_in(value, item(LOG_TREE, &index.to_be_bytes()).into_iter());
         };

@@ -4,13 +4,13 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 
-use super::super::{LOG_TREE, MapKey, StoreChange, is_queue, join, take_range};
+use super::super::{LOG_TREE, MapKey, StoreChange, TAIL_SIZE_MIN, is_queue, join, take_range};
 use super::journal_files::{Extent, Extents};
 use super::ranges::Ranges;
 use super::usage::row_size;
 
-/// Minimum size in bytes of what a value takes from a log entry.
-const TAIL_SIZE_MIN: usize = 64;
+/// Size in bytes from which on the head of a value is shared. That takes an allocation too, so smaller ones are copied.
+const SHARED_SIZE_MIN: usize = 128;
 /// Number of bytes at the end of a value by which its place in a log entry is found.
 const PROBE_SIZE: usize = 16;
 
@@ -31,8 +31,8 @@ pub(super) struct Tree {
     /// Keys whose earlier values were removed.
     pub(super) removed: Ranges,
     /// Keys with their new values, or `None` if they were removed. They take precedence over the removed
-    /// ranges.
-    pub(super) items: BTreeMap<MapKey, Option<Value>>,
+    /// ranges. Values are boxed, because half of the map is empty space, and half of the rest are removals.
+    pub(super) items: BTreeMap<MapKey, Option<Box<Value>>>,
 }
 
 /// Value of an item, and its places in the journal: what was written for the item, and then parts of a log entry.
@@ -65,7 +65,9 @@ impl Memory {
         };
         match change {
             StoreChange::Insert(key, head) => {
-                tree.items.insert(key.into(), Some(Value { head: head.clone(), tail, extents }));
+                let head =
+                    if head.len() < SHARED_SIZE_MIN { Bytes::copy_from_slice(head) } else { head.clone() };
+                tree.items.insert(key.into(), Some(Box::new(Value { head, tail, extents })));
             }
             StoreChange::Remove(key) => drop(tree.items.insert(key.into(), None)),
             StoreChange::RemoveRange(from, to) => {

@@ -156,7 +156,7 @@ impl Table {
             self.change(keys.iter().map(|key| (&key[..], None)), packing, usage)?;
         }
         let items = changes.items.iter().filter(|(_, value)| value.is_some() || !are_carried);
-        self.change(items.map(|(key, value)| (&key[..], value.as_ref())), packing, usage)
+        self.change(items.map(|(key, value)| (&key[..], value.as_deref())), packing, usage)
     }
 
     /// Sets and removes items, whose keys ascend.
@@ -324,10 +324,8 @@ mod tests {
         }
 
         fn save_items<'a>(&mut self, items: impl Iterator<Item = (&'a [u8], Option<usize>)>) {
-            let value = |size: usize| Value {
-                tail: Bytes::new(),
-                head: vec![7; size].into(),
-                extents: Extents::new(),
+            let value = |size: usize| {
+                Box::new(Value { tail: Bytes::new(), head: vec![7; size].into(), extents: Extents::new() })
             };
             let items = items.map(|(key, size)| (key.into(), size.map(value))).collect();
             let changes = memory::Tree { items, ..memory::Tree::default() };
@@ -420,7 +418,8 @@ mod tests {
     fn a_removed_range_whose_items_are_written_again_keeps_them() {
         let mut it = Fixture::new();
         it.save(0..100, Some(100));
-        let value = Some(Value { tail: Bytes::new(), head: vec![7; 100].into(), extents: Extents::new() });
+        let value =
+            Some(Box::new(Value { tail: Bytes::new(), head: vec![7; 100].into(), extents: Extents::new() }));
         let items = (0..100u16).map(|key| (key.to_be_bytes()[..].into(), value.clone()));
         let mut changes = memory::Tree { items: items.collect(), ..memory::Tree::default() };
         changes.removed.add(&[0], Some(&[1]));

@@ -152,10 +152,13 @@ impl Chain {
         let (kept, value) = replaced.parts();
         let older = Some(kept).filter(|kept| kept.version.revision != revision);
         let Self::Many(many) = self else {
-            // Most rows have at most one earlier version, and a default deque has space for four.
             *self = Self::new(mem::take(self.newest_mut()), shared, older.as_slice().to_vec().into());
             return (kept, value.len());
         };
+        // Most rows have few earlier versions, and a deque would grow to four at once, and then double.
+        if many.older.len() == many.older.capacity() {
+            many.older.reserve_exact(1 + many.older.len() / 4);
+        }
         many.older.extend(older);
         (kept, value.len() + mem::replace(&mut many.shared, shared).len())
     }

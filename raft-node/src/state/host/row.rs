@@ -27,7 +27,7 @@ use std::io;
 use bytes::{Buf, Bytes};
 use smallvec::SmallVec;
 
-use crate::disk::{self, KEY_SIZE_MAX, LogSource, PIECE_SIZE_MAX, join};
+use crate::disk::{self, KEY_SIZE_MAX, LogSource, PIECE_SIZE_MAX, TAIL_SIZE_MIN, join};
 use crate::machine::{ROW_KEY_SIZE_MAX, ROW_VALUE_SIZE_MAX};
 use crate::state::hash;
 use crate::state::head::{LEVEL, StateHead};
@@ -129,8 +129,10 @@ impl Row {
     }
 
     fn new(key: &[u8], kind: u8, Origin { index, n }: Origin, head: &[u8], tail: Bytes) -> Self {
+        let (small, tail) =
+            if tail.len() < TAIL_SIZE_MIN { (tail, Bytes::new()) } else { (Bytes::new(), tail) };
         let mut item =
-            [&[VERSION, kind, 0, 0, 0, 0], &index.to_be_bytes()[..], &n.to_be_bytes(), head].concat();
+            [&[VERSION, kind, 0, 0, 0, 0], &index.to_be_bytes()[..], &n.to_be_bytes(), head, &small].concat();
         let crc = crc32c::crc32c_append(item_crc(key, &item), &tail);
         item[2..ORIGIN_AT].copy_from_slice(&crc.to_be_bytes());
         Self(item.into(), tail)

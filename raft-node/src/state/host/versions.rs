@@ -25,13 +25,16 @@ use super::version_row::{VersionRow, parts_of_key};
 use crate::disk::MapKey;
 use crate::machine::{HistoryLimits, Version, VersionVisitor};
 
+/// Key of a row. The index has one for each row and each change, so it is small.
+pub(super) type RowKey = MapKey<22>;
+
 /// All kept versions of all versioned rows.
 #[derive(Debug, Default)]
 pub(super) struct Versions {
     /// Rows that exist.
-    rows: BTreeMap<MapKey, Chain>,
+    rows: BTreeMap<RowKey, Chain>,
     /// Rows that were removed, but have versions in the history. Reads of the newest state do not visit them.
-    removed: BTreeMap<MapKey, Chain>,
+    removed: BTreeMap<RowKey, Chain>,
     /// Revision of the last removal.
     last_removal: u64,
     /// All changes after the oldest revision, in the order in which they were made.
@@ -51,18 +54,18 @@ pub(super) struct Versions {
 #[derive(Clone, Debug)]
 pub(super) struct ChangedRow {
     pub(super) revision: u64,
-    pub(super) key: MapKey,
+    pub(super) key: RowKey,
     /// Cluster clock at the write.
     clock_ms: u64,
 }
 
 /// Versions that are no longer kept, with their keys.
-pub(super) type Forgotten = SmallVec<[(MapKey, Kept); 2]>;
+pub(super) type Forgotten = SmallVec<[(RowKey, Kept); 2]>;
 
 impl Versions {
     /// Returns the kept versions of a row.
     pub(super) fn find(&self, key: &[u8]) -> Option<&Chain> {
-        MapKey::find(&self.rows, key).or_else(|| MapKey::find(&self.removed, key))
+        RowKey::find(&self.rows, key).or_else(|| RowKey::find(&self.removed, key))
     }
 
     /// Returns the version that a row had at `revision`, if it existed.
@@ -135,7 +138,7 @@ impl Versions {
         let Self { rows, removed, changes, .. } = self;
         for ChangedRow { key, .. } in changes {
             // The first version of a row shares it already.
-            if matches!(key, MapKey::Long(bytes) if Arc::strong_count(bytes) == 1)
+            if matches!(key, RowKey::Long(bytes) if Arc::strong_count(bytes) == 1)
                 && let Some((known, _)) = rows.get_key_value(key).or_else(|| removed.get_key_value(key))
             {
                 *key = known.clone();
@@ -246,7 +249,7 @@ pub(super) struct Loader {
     /// Changes of the last revision that was added, each with its place in the log entry.
     last: Vec<(u32, ChangedRow)>,
     /// Versions in the order of their keys in the tree, each with the key of its row.
-    found: Vec<(MapKey, Chain)>,
+    found: Vec<(RowKey, Chain)>,
     /// Number of versions, beginning with the first, whose values were removed from memory.
     valueless: usize,
     versions: Versions,
@@ -267,7 +270,7 @@ impl Loader {
         let hash = row.hash(key);
         let (VersionRow { version, clock_ms, .. }, value) = VersionRow::decode(key, value)?;
         let (revision, key) = parts_of_key(key).ok_or_else(|| damaged(key, "key of a version"))?;
-        let key = MapKey::from(key);
+        let key = RowKey::from(key);
         if revision > self.oldest {
             if self.last.first().is_some_and(|(_, last)| last.revision != revision) {
                 self.end_revision();
@@ -311,7 +314,7 @@ impl Loader {
             is_same
         });
         versions.keys_size = found.iter().map(|(key, _)| key.len()).sum();
-        let is_removed = |(_, chain): &mut (MapKey, Chain)| chain.newest().parts().0.version.is_removal();
+        let is_removed = |(_, chain): &mut (RowKey, Chain)| chain.newest().parts().0.version.is_removal();
         versions.removed = found.extract_if(.., is_removed).collect();
         versions.rows = found.into_iter().collect();
         versions.share_keys();
@@ -357,7 +360,7 @@ mod tests {
         let first_byte = |(revision, key)| Some(versions.find(key)?.value(revision)?[0]);
         assert_eq!(rows.map(first_byte), [None, None, Some(4), Some(5)]);
         assert_eq!((versions.values_size, versions.older_count), (200, 1));
-        let is_shared = |key: &MapKey| matches!(key, MapKey::Long(key) if Arc::strong_count(key) == 3);
+        let is_shared = |key: &RowKey| matches!(key, RowKey::Long(key) if Arc::strong_count(key) == 3);
         assert!(is_shared(&versions.changes[1].key) && is_shared(&versions.changes[3].key));
     }
 }

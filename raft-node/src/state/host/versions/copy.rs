@@ -21,8 +21,8 @@ use bytes::{Buf, Bytes};
 use itertools::Itertools;
 
 use super::super::chain::{Chain, Record};
-use super::{ChangedRow, Versions};
-use crate::disk::{self, Files, MapKey};
+use super::{ChangedRow, RowKey, Versions};
+use crate::disk::{self, Files};
 
 /// Name of the file. It ends like those of unfinished files, which each start removes.
 const FILE: &str = "index.tmp";
@@ -115,8 +115,8 @@ impl Versions {
     }
 }
 
-fn take_row(remaining: &mut &[u8]) -> Option<(MapKey, Chain)> {
-    let (key, count) = (MapKey::from(take(remaining)?), remaining.try_get_u32().ok()?);
+fn take_row(remaining: &mut &[u8]) -> Option<(RowKey, Chain)> {
+    let (key, count) = (RowKey::from(take(remaining)?), remaining.try_get_u32().ok()?);
     let mut record = || Some(Record(take(remaining)?.into()));
     let (newest, mut older) = (record()?, VecDeque::with_capacity(count as usize));
     (0..count).try_for_each(|_| record().map(|record| older.push_back(record.parts().0)))?;
