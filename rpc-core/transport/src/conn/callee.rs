@@ -156,7 +156,7 @@ impl Callee {
     pub(super) fn forget_below(&mut self, floor: u64) -> Option<(u64, Serving)> {
         if floor > self.floor {
             self.floor = floor;
-            self.taken.remove_below(floor.div_ceil(2));
+            self.taken.remove_below((floor - self.parity).div_ceil(2));
         }
         let call = self.calls.first().filter(|call| *call < self.floor)?;
         Some((call, self.remove(call)?))
@@ -187,6 +187,18 @@ const TABLE_MIN: usize = 1_024;
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    /// A copy of its request may arrive after its answer was acknowledged, and before the floor rises again.
+    #[test]
+    fn the_call_at_the_floor_stays_taken_on_both_sides() {
+        for (peer_is_initiator, call) in [(true, 4), (false, 3)] {
+            let mut callee = Callee::new(peer_is_initiator, 3);
+            callee.take(call, Serving::Running { lane: Lane::Normal }).unwrap();
+            assert!(callee.forget_below(call).is_none());
+            callee.remove(call);
+            assert_eq!(callee.admission(call), Ok(Admission::Forgotten), "call {call}");
+        }
+    }
 
     #[test]
     fn of_a_call_whose_answer_arrived_only_the_fact_is_kept_until_the_floor_passes_it() {
