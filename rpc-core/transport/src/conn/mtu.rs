@@ -4,8 +4,8 @@
 //! PADDING) was acknowledged. The first probe has the largest size that both sides allow, the next ones have
 //! the sizes of jumbo frames and of Ethernet, where the search ends on most paths. Below Ethernet, in a
 //! tunnel, each probe halves the remaining interval. A probe is sent only when there is more to send than one
-//! packet holds: a connection with small calls never needs one. Probes are acknowledged and count as in
-//! flight like other packets, but the loss of a probe is no sign of congestion.
+//! packet holds: a connection with small calls never needs one. One probe is in flight at a time. It counts
+//! as a packet of the present size, because it may exceed the whole window, and its loss is no sign of congestion.
 
 use std::time::Duration;
 

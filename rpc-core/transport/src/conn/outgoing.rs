@@ -137,8 +137,8 @@ impl Conn {
             self.new_path = Some(path);
             return Some(packed);
         }
-        let size = self.mtu.probe(now)?;
-        if self.recovery.probing() || !self.recovery.may_send(now, size as u64) {
+        let (size, counted) = (self.mtu.probe(now)?, self.mtu.current() as u64);
+        if self.recovery.probing() || !self.recovery.may_send(now, counted) {
             return None;
         }
         Header::Short { dcid: self.remote_id, pn_low: self.recovery.pn_next() as u32 }.put(buf);
@@ -148,7 +148,7 @@ impl Conn {
         let mut frames = self.recovery.frames();
         frames.push(SentFrame::MtuProbe { size: size as u32 });
         let ecn = self.recovery.ecn.mark();
-        self.recovery.on_sent(now, size as u64, frames);
+        self.recovery.on_sent(now, counted, frames);
         self.mtu.on_sent();
         Some(Packed { ecn, ..Packed::plain(self.remote) })
     }

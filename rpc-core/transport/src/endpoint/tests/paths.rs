@@ -59,6 +59,24 @@ fn jumbo_datagrams_are_found_up_to_the_configured_size() {
     assert_eq!(pair.at(Client).counters().mtu_lowered, 0);
 }
 
+/// Such calls never fill the first window, so it does not grow, and it is smaller than the first probe.
+#[test]
+fn calls_of_a_few_packets_find_larger_datagrams_too() {
+    for (mtu, largest) in [(15_000, 4_000..4_200), (1_452, 1_452..1_453)] {
+        let large = Config { datagram_size_max: 15_000, ..Config::default() };
+        let mut pair = Pair::with(large.clone(), large, 4);
+        let (client, _) = pair.connected();
+        pair.link.mtu = mtu;
+        for _ in 0..30 {
+            pair.exchange(Client, client, 4_000);
+        }
+        let sent = pair.sent.len();
+        pair.exchange(Client, client, 4_000);
+        let found = pair.sent[sent..].iter().map(|flight| flight.datagram.len()).max().unwrap();
+        assert!(largest.contains(&found), "{found} of {mtu}");
+    }
+}
+
 #[test]
 fn a_lost_probe_is_no_sign_of_congestion() {
     let transfer = |mtu| {
