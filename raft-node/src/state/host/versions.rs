@@ -1,9 +1,8 @@
 //! Index of the versioned rows in memory: the kept versions of each row, and the changes in order.
 //!
-//! The values are in the tree, one row per version, ordered by revision. A write therefore
-//! reads nothing from the disk and adds rows at the end of the tree. The index is built when the state is
-//! opened: from its copy in a file ([`copy`]), or from the rows ([`Loader`]). It also keeps small values, up
-//! to a limit.
+//! The values are in the tree, one row per version, ordered by revision. A write therefore reads nothing from
+//! the disk and adds rows at the end of the tree. The index is built when the state is opened: from its copy in a
+//! file ([`copy`]), or from the rows ([`Loader`]). It also keeps small values, up to a limit.
 
 mod copy;
 
@@ -147,8 +146,7 @@ impl Versions {
     }
 
     /// Adds a version, with the cluster clock if it is a change. Its value is copied unless it `is_shared`.
-    /// A second version of the same revision replaces the
-    /// first, whose hash is returned.
+    /// A second version of the same revision replaces the first, whose hash is returned.
     pub(super) fn add(
         &mut self,
         key: &[u8],
