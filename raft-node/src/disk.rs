@@ -63,8 +63,8 @@ pub trait Store: Send + Sync + 'static {
     /// Makes changes to trees in the given order. Either all of them take effect or none.
     fn write(&self, changes: &[(&str, StoreChange<'_>)]) -> io::Result<()>;
 
-    /// As [`write`](Store::write). The values of the first changes continue with the tails of `sources`, one for each.
-    /// The store may refer to their log entries instead of writing them again.
+    /// As [`write`](Store::write). The values of the first changes continue with the tails of `sources`, one
+    /// for each. The store may refer to their log entries instead of writing them again.
     fn write_from_log(&self, changes: &[(&str, StoreChange<'_>)], sources: &[LogSource]) -> io::Result<()> {
         let (mut changes, mut values) = (changes.to_vec(), vec![Bytes::new(); sources.len()]);
         for (((_, change), source), value) in changes.iter_mut().zip(sources).zip(&mut values) {
@@ -126,8 +126,8 @@ pub trait Store: Send + Sync + 'static {
     /// refuse the store then.
     fn pack(&self, _tree: &str, _first: u8) {}
 
-    /// As [`pack`](Store::pack), and the values may stay where they were first written. Programs before format
-    /// level 4 refuse the store then.
+    /// As [`pack`](Store::pack), and the values may stay where they were first written. Programs before
+    /// format level 4 refuse the store then.
     fn keep_values(&self, _tree: &str, _first: u8) {}
 
     /// Makes the space of removed items usable again, starting with the next [`Store::sync`]. This costs more
@@ -154,8 +154,8 @@ pub struct LogSource {
     pub tail: Bytes,
     /// Index of the entry.
     pub index: u64,
-    /// Number of the piece of the entry in which the value begins. Values of which no piece is known are looked
-    /// for in an entry of one item.
+    /// Number of the piece of the entry in which the value begins. Values of which no piece is known are
+    /// looked for in an entry of one item.
     pub piece: Option<u32>,
 }
 
@@ -179,8 +179,8 @@ pub(crate) fn log_piece_key(index: u64, piece: u32) -> [u8; 12] {
     key
 }
 
-/// Returns whether a tree is a queue: its items are removed soon, oldest first, so they need no space in the long
-/// run.
+/// Returns whether a tree is a queue: its items are removed soon, oldest first, so they need no space in the
+/// long run.
 fn is_queue(tree: &str) -> bool {
     tree.starts_with(LOG_TREE)
 }
@@ -294,7 +294,7 @@ fn take_range<K: Ord + Borrow<[u8]>, V>(
     taken
 }
 
-/// Checks the size limits of a change, whose value has `tail_size` further bytes. Both adapters refuse the same items.
+/// Checks the size limits of a change, whose value has `tail_size` further bytes. Both adapters call it.
 fn check_item(tree: &str, change: &StoreChange<'_>, tail_size: usize) -> io::Result<()> {
     let (key, key_max, value) = match *change {
         StoreChange::Insert(key, value) => (key.len(), KEY_SIZE_MAX, value.len() + tail_size),

@@ -6,9 +6,9 @@ use std::collections::BTreeMap;
 use std::ops::Deref;
 use std::sync::Arc;
 
-/// Key of a map. A search compares about thirty keys. Short ones are stored inline, so they need not be fetched
-/// from other places in memory. The clones of a longer one share its memory. `SHORT` is their maximum size, from 16
-/// to 32 bytes. A key takes two bytes more.
+/// Key of a map. A search compares about thirty keys. Short ones are stored inline, so they need not be
+/// fetched from other places in memory. The clones of a longer one share its memory. `SHORT` is their maximum
+/// size, from 16 to 32 bytes. A key takes two bytes more.
 #[derive(Clone, Debug)]
 pub(crate) enum MapKey<const SHORT: usize = 30> {
     /// The bytes after the first `length` ones are zero.
@@ -61,8 +61,8 @@ impl<const SHORT: usize> Ord for MapKey<SHORT> {
     #[inline]
     fn cmp(&self, other: &Self) -> Ordering {
         match (self, other) {
-            // Numbers are compared without a call. The length decides only if the longer key is the shorter one
-            // with zeros behind it.
+            // Numbers are compared without a call. The length decides only if the longer key is the shorter
+            // one with zeros behind it.
             (Self::Short { length: one, bytes }, Self::Short { length: two, bytes: others }) => {
                 let start = |bytes: &[u8; SHORT]| bytes.first_chunk().copied().map(u128::from_be_bytes);
                 let end = |bytes: &[u8; SHORT]| bytes.last_chunk().copied().map(u128::from_be_bytes);

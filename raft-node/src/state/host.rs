@@ -1,9 +1,9 @@
 //! Replicated state: applies committed entries in rounds, and serves reads at round boundaries.
 //!
-//! A round of entries changes the state in place, in memory. After several rounds, one write saves all of their
-//! changes (rows, pieces of large values, and the state head), so a crash leaves the complete state of one save.
-//! Entries after that save are applied again from the log. Reads wait for a round in progress, but never for a
-//! sync of the disk, and return values and watermark of the same round boundary.
+//! A round of entries changes the state in place, in memory. After several rounds, one write saves all of
+//! their changes (rows, pieces of large values, and the state head), so a crash leaves the complete state of
+//! one save. Entries after that save are applied again from the log. Reads wait for a round in progress, but
+//! never for a sync of the disk, and return values and watermark of the same round boundary.
 //!
 //! This module knows nothing of networks and leadership, and does not interpret the rows of the state
 //! machine.
@@ -208,8 +208,8 @@ impl<S: StateMachine> Host<S> {
 
     /// Waits until the entry at `index` is applied and can be read.
     pub fn wait_applied(&self, index: u64) -> impl Future<Output = Result<(), WaitError>> + Send + use<S> {
-        // A round first updates the watermark and then wakes the waiters. A call between these steps sees the new
-        // watermark.
+        // A round first updates the watermark and then wakes the waiters. A call between these steps sees the
+        // new watermark.
         let mut waiters = locked(&self.core.waiters);
         let waiting = (self.applied().index() < Some(index)).then(|| waiters.add(index, WAITERS_MAX));
         async move {
@@ -282,8 +282,8 @@ impl<S: StateMachine> Host<S> {
         self.core.replica().head.membership.clone()
     }
 
-    /// Refuses to apply entries from `committed` on, which is the number of entries known to be committed. Returns
-    /// the number of entries, from the first one on, whose effects are saved. It grows with each save.
+    /// Refuses to apply entries from `committed` on, which is the number of entries known to be committed.
+    /// Returns the number of entries, from the first one on, whose effects are saved. Each save raises it.
     pub(crate) fn follow(&self, committed: Arc<AtomicU64>) -> Arc<AtomicU64> {
         // Only the first log counts: a state belongs to one.
         let _ = self.core.committed.set(committed);

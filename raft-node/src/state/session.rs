@@ -25,8 +25,8 @@ pub(crate) mod lifetime;
 
 /// All open sessions.
 ///
-/// `by_nonce` and `by_use` have one entry for each session in `table`, and `record_count` is the number of all
-/// records in it. `Sessions::check` states it.
+/// `by_nonce` and `by_use` have one entry for each session in `table`, and `record_count` is the number of
+/// all records in it. `Sessions::check` states it.
 #[derive(Debug, Default)]
 pub(crate) struct Sessions {
     table: BTreeMap<u64, Session>,
@@ -260,7 +260,7 @@ impl Sessions {
         Ok(())
     }
 
-    /// Updates the last use and the floor of a session, and returns it. Every command of a session starts with this.
+    /// Updates the last use and the floor of a session, and returns it. Each of its commands starts here.
     fn touch(&mut self, session: u64, floor: u64, time_ms: u64) -> Option<&Session> {
         let found = self.table.get_mut(&session)?;
         self.changed.push(RowName { session, sequence: None });

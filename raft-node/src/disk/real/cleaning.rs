@@ -32,8 +32,8 @@ pub(super) fn move_few(files: &JournalFiles, memory: &Memory) -> io::Result<Opti
     Ok(is_moved.then_some(moved))
 }
 
-/// Moves saved values out of files that have few others, if much space is in such files, or the disk `is_short` of
-/// it. The next sync of the database makes their rows durable.
+/// Moves saved values out of files that have few others, if much space is in such files, or the disk
+/// `is_short` of it. The next sync of the database makes their rows durable.
 pub(super) fn clean(
     tables: &[Table],
     files: &JournalFiles,
@@ -71,8 +71,8 @@ pub(super) fn clean(
     Ok(())
 }
 
-/// Writes values to a new file, makes them durable, and sets their places. Returns false if there is no space for
-/// them: then the places are invalid.
+/// Writes values to a new file, makes them durable, and sets their places. Returns false if there is no space
+/// for them: then the places are invalid.
 fn move_values<'a>(
     files: &JournalFiles,
     values: impl Iterator<Item = (io::Result<Bytes>, &'a mut Extents)>,

@@ -74,9 +74,9 @@ impl Database {
         }
     }
 
-    /// Saves all of `memory`, which ends with group `number`, and makes it durable. Returns the format of the rows.
-    /// sled preserves a prefix of its operations, so after a crash the number is present only if everything
-    /// before it is. If the disk `is_short` of space, as much as possible is given back.
+    /// Saves all of `memory`, which ends with group `number`, and makes it durable. Returns the format of the
+    /// rows. sled preserves a prefix of its operations, so after a crash the number is present only if
+    /// everything before it is. If the disk `is_short` of space, as much as possible is given back.
     pub(super) fn save(&self, memory: &Memory, number: u64, is_short: bool) -> io::Result<Format> {
         let (usage, packed) = (&mut *locked(&self.usage), locked(&self.packed).clone());
         let (before, was) = self.saved()?;
@@ -116,8 +116,8 @@ impl Database {
             .collect()
     }
 
-    /// Removes unused journal files, except for some in which groups are written next. No reader may know rows from
-    /// before the last save.
+    /// Removes unused journal files, except for some in which groups are written next. No reader may know
+    /// rows from before the last save.
     pub(super) fn remove_unused_files(&self, needed: &BTreeSet<u32>, is_short: bool) -> io::Result<()> {
         let used = locked(&self.usage).references.as_ref().map_or(0, References::count);
         let groups = self.unused_files(Kind::Groups, needed).into_iter();
@@ -190,8 +190,8 @@ impl Database {
     }
 }
 
-/// Inverts bits in the checksum of the last save's number, others for each format. So earlier programs refuse the
-/// database before they change anything in it.
+/// Inverts bits in the checksum of the last save's number, others for each format. So earlier programs refuse
+/// the database before they change anything in it.
 fn marked(mut item: Vec<u8>, format: Format) -> Vec<u8> {
     item.iter_mut().skip(8).for_each(|byte| *byte ^= [0, 0xff, 0x55][format as usize]);
     item

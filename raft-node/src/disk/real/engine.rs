@@ -133,9 +133,9 @@ fn catching<T>(work: impl FnOnce() -> sled::Result<T>) -> io::Result<T> {
     }
 }
 
-/// Removes incomplete snapshots that sled left, and returns the size of the largest other one in bytes. They sort
-/// last, so sled would open them as the newest. The previous snapshot still exists, because sled removes it only
-/// after the rename.
+/// Removes incomplete snapshots that sled left, and returns the size of the largest other one in bytes. They
+/// sort last, so sled would open them as the newest. The previous snapshot still exists, because sled removes
+/// it only after the rename.
 fn clean(sled: &Path) -> io::Result<u64> {
     let mut size = 0;
     for entry in fs::read_dir(sled)? {
@@ -179,8 +179,8 @@ fn open_sled(sled: &Path) -> io::Result<sled::Db> {
     let opening = std::thread::spawn(move || {
         for _ in 0..LOCK_TRIES_MAX {
             match catching(|| config.open()) {
-                // This process holds the lock of the folder. So sled's own lock is held by the threads of a store
-                // that it has just closed, which stop by themselves.
+                // This process holds the lock of the folder. So sled's own lock is held by the threads of a
+                // store that it has just closed, which stop by themselves.
                 Err(error) if error.to_string().starts_with("could not acquire lock") => {}
                 opened => return opened,
             }

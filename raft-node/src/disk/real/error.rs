@@ -21,8 +21,8 @@ pub enum OpenError {
         /// Path of the folder.
         folder: PathBuf,
     },
-    /// The creation of the folder as a [`NewFolder`](super::NewFolder) was interrupted. It does not contain the
-    /// data of a node.
+    /// The creation of the folder as a [`NewFolder`](super::NewFolder) was interrupted. It does not contain
+    /// the data of a node.
     Unfinished {
         /// Path of the folder.
         folder: PathBuf,

@@ -9,8 +9,8 @@
 //!   4 insert:       | as 3, up to the number of parts | file u32 | offset u32 | length u32 | ..
 //! ```
 //!
-//! A value of kind 4 continues after its head with parts of log entries in the journal file with that number. Those
-//! of kind 3, which is only read, are in the same file.
+//! A value of kind 4 continues after its head with parts of log entries in the journal file with that number.
+//! Those of kind 3, which is only read, are in the same file.
 
 use std::io;
 
@@ -96,8 +96,8 @@ pub(super) fn replay(group: &UnsavedGroup, memory: &mut Memory, reader: &mut Rea
     Ok(())
 }
 
-/// Kind of an operation, its tree, its key, the head of its value or the end of its range, the number of bytes
-/// after that, and the places of the value's tail.
+/// Kind of an operation, its tree, its key, the head of its value or the end of its range, the number of
+/// bytes after that, and the places of the value's tail.
 type Operation<'a> = (u8, &'a str, [&'a [u8]; 2], usize, Extents);
 
 /// Takes an operation from the front of `bytes`, which are in the journal file `file`.

@@ -33,8 +33,8 @@ use super::journal_files::{JournalFile, JournalFiles, Kind, PAGE_SIZE, Position,
 
 /// Size of a group's header in bytes. The buffer of a group begins with space for it.
 pub(super) const GROUP_HEAD_SIZE: usize = 4 + 4 + 8;
-/// Size in bytes up to which a group is followed by zeros. Above it, writing its pages twice would cost more than
-/// the changes of the file system.
+/// Size in bytes up to which a group is followed by zeros. Above it, writing its pages twice would cost more
+/// than the changes of the file system.
 const SMALL_GROUP_SIZE_MAX: u64 = 32 * 1024;
 /// Number of these zeros.
 const ZEROS_SIZE: u64 = 256 * 1024;
@@ -64,8 +64,9 @@ pub(super) struct UnsavedGroup {
 
 impl Journal {
     /// Opens or creates the journal, and returns the groups after number `saved`. The next group is written
-    /// after the last of them, which is durable only after [`Journal::renew`]. If there is none, it is written
-    /// at the beginning of a file: one that was never written, if rows may refer to the others (`is_kept`).
+    /// after the last of them, which is durable only after [`Journal::renew`]. If there is none, it is
+    /// written at the beginning of a file: one that was never written, if rows may refer to the others
+    /// (`is_kept`).
     ///
     /// # Errors
     /// `InvalidData` if a header cannot be read or a group between two others is missing; otherwise the error
@@ -104,7 +105,7 @@ impl Journal {
             (None, Some((_, unused))) => (files.open(*unused)?, PAGE_SIZE),
             (None, None) => (files.create(Kind::Groups)?, PAGE_SIZE),
         };
-        // The search has filled the kernel's cache with large pages, which make each write slower. This is a hint.
+        // The search filled the kernel's cache with large pages, which slow down each write. This is a hint.
         let _ = fadvise(&active.file, position, None, Advice::DontNeed);
         let (blank, number) = (blank_part(&active, position)?, saved + found.len() as u64);
         Ok((Self { files, active, position, blank, number }, found))
@@ -162,8 +163,8 @@ impl Journal {
         Ok(())
     }
 
-    /// Returns the file in which writing continues when the active one is full: one that is `unused`, or else a new
-    /// one.
+    /// Returns the file in which writing continues when the active one is full: one that is `unused`, or else
+    /// a new one.
     pub(super) fn next_file(&self, unused: Option<u32>) -> io::Result<JournalFile> {
         let Some(number) = unused else { return self.files.create(Kind::Groups) };
         assert_ne!(number, self.active.number, "groups that are not saved would be overwritten");
@@ -201,8 +202,8 @@ fn number_at(JournalFile { file, .. }: &JournalFile, position: u64) -> io::Resul
     }
 }
 
-/// Returns the groups with these numbers in a file. Groups begin at page boundaries, so the search continues at the
-/// next page if there is none.
+/// Returns the groups with these numbers in a file. Groups begin at page boundaries, so the search continues
+/// at the next page if there is none.
 fn scan(files: &JournalFiles, file: u32, numbers: RangeInclusive<u64>) -> io::Result<Vec<UnsavedGroup>> {
     let (file, mut reader, mut found) = (files.open(file)?, Reader::new(files), Vec::new());
     let (size, mut begin) = (file.file.metadata()?.len(), file.begin());

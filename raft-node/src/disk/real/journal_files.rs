@@ -145,8 +145,8 @@ impl JournalFiles {
         Ok(JournalFile { number, file, salt })
     }
 
-    /// Creates a file. It gets its name only after its head is durable, because a file without a head counts as
-    /// damaged.
+    /// Creates a file. It gets its name only after its head is durable, because a file without a head counts
+    /// as damaged.
     pub(super) fn create(&self, kind: Kind) -> io::Result<JournalFile> {
         let mut kinds = locked(&self.kinds);
         let number = (0..).find(|number| !kinds.contains_key(number)).unwrap_or(u32::MAX);
@@ -164,8 +164,8 @@ impl JournalFiles {
         Ok(JournalFile { number, file, salt })
     }
 
-    /// Allocates the space of a full file, so that writes do not change its size. On a file system that does not
-    /// support this, or has no space, the file grows as it is written.
+    /// Allocates the space of a full file, so that writes do not change its size. On a file system that does
+    /// not support this, or has no space, the file grows as it is written.
     pub(super) fn allocate(&self, file: &File) -> io::Result<()> {
         match fallocate(file, FallocateFlags::empty(), 0, self.file_size.max(PAGE_SIZE)) {
             Err(rustix::io::Errno::OPNOTSUPP | rustix::io::Errno::NOSPC) => Ok(()),

@@ -1,5 +1,5 @@
-//! Layers in which an item lies, newest first: the changes of the active journal file, those of the file before it
-//! until they are saved, and the database. A change moves through them in this direction only.
+//! Layers in which an item lies, newest first: the changes of the active journal file, those of the file
+//! before it until they are saved, and the database. A change moves through them in this direction only.
 
 use std::collections::BTreeSet;
 use std::io;
@@ -141,8 +141,8 @@ impl Unsaved {
         tail_in(value, pieces.filter_map(|piece| item(LOG_PIECES_TREE, &log_piece_key(index, piece))))
     }
 
-    /// Freezes all changes, whose last group was just taken. Removals are carried over to the next group if they have
-    /// at most `carried_size_max` bytes.
+    /// Freezes all changes, whose last group was just taken. Removals are carried over to the next group if
+    /// they have at most `carried_size_max` bytes.
     pub(super) fn freeze(&mut self, carried_size_max: usize) -> Arc<Memory> {
         assert!(self.frozen.is_none() && self.group.bytes.is_empty(), "earlier changes would be lost");
         let mut carried = if carried_size_max > 0 { self.active.removals() } else { Memory::default() };

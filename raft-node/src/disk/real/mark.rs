@@ -40,8 +40,8 @@ pub(super) struct Mark {
 }
 
 impl Mark {
-    /// Opens or creates the file in `folder`, for a store that ends with sync `number`. The error is `InvalidData`
-    /// if the store has lost later ones, or the file cannot tell.
+    /// Opens or creates the file in `folder`, for a store that ends with sync `number`. The error is
+    /// `InvalidData` if the store has lost later ones, or the file cannot tell.
     pub(super) fn open(folder: &Path, number: u64) -> io::Result<Self> {
         let path = folder.join(FILE);
         let problem = if path.exists() { "cannot be read" } else { "is missing" };

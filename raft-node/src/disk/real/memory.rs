@@ -9,7 +9,7 @@ use super::journal_files::{Extent, Extents};
 use super::ranges::Ranges;
 use super::usage::row_size;
 
-/// Size in bytes from which on the head of a value is shared. That takes an allocation too, so smaller ones are copied.
+/// Minimum size in bytes of a shared head. Sharing takes an allocation too, so smaller ones are copied.
 const SHARED_SIZE_MIN: usize = 128;
 /// Number of bytes at the end of a value by which its place in a log entry is found.
 const PROBE_SIZE: usize = 16;
@@ -31,11 +31,11 @@ pub(super) struct Tree {
     /// Keys whose earlier values were removed.
     pub(super) removed: Ranges,
     /// Keys with their new values, or `None` if they were removed. They take precedence over the removed
-    /// ranges. Values are boxed, because half of the map is empty space, and half of the rest are removals.
+    /// ranges. Values are boxed, because empty slots and removals would take their size too.
     pub(super) items: BTreeMap<MapKey, Option<Box<Value>>>,
 }
 
-/// Value of an item, and its places in the journal: what was written for the item, and then parts of a log entry.
+/// Value of an item, and its places in the journal: its own bytes, and then parts of a log entry.
 #[derive(Clone)]
 pub(super) struct Value {
     pub(super) head: Bytes,
@@ -102,8 +102,8 @@ impl Memory {
     }
 }
 
-/// Returns the places at which `entries` contain the end of `value`, all in one file. They are log entries, or adjacent
-/// pieces of one, the last one first. Returns none if they do not contain much of it.
+/// Returns the places at which `entries` contain the end of `value`, all in one file. They are log entries,
+/// or adjacent pieces of one, the last one first. Returns none if they do not contain much of it.
 pub(super) fn tail_in<'a>(value: &[u8], entries: impl Iterator<Item = &'a Value>) -> Extents {
     let (mut head, mut tail) = (value, Extents::new());
     for Value { head: entry, extents, .. } in entries {

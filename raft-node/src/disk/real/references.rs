@@ -42,9 +42,9 @@ impl References {
         self.0.len()
     }
 
-    /// Returns the files whose last values should be moved, so that at most `garbage_max` bytes, or as many as
-    /// there are values, are in files without being used. `sizes` has the sizes of all files. The values to
-    /// move have at most `moved_max` bytes.
+    /// Returns the files whose last values should be moved, so that at most `garbage_max` bytes, or as many
+    /// as there are values, are in files without being used. `sizes` has the sizes of all files. The values
+    /// to move have at most `moved_max` bytes.
     pub(super) fn sparse(
         &self,
         sizes: &BTreeMap<u32, u64>,

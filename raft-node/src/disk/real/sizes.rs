@@ -6,14 +6,14 @@ const MIB: u64 = 1024 * 1024;
 /// Size in bytes below which a disk is small.
 const SMALL_DISK_SIZE: u64 = 4 * 1024 * MIB;
 
-/// Returns the size of a journal file in bytes. One save writes this much to the database, and at most twice as much
-/// is held in memory.
+/// Returns the size of a journal file in bytes. One save writes this much to the database, and at most twice
+/// as much is held in memory.
 pub(super) fn journal(space: Space) -> u64 {
     if space.total < SMALL_DISK_SIZE { 8 * MIB } else { 16 * MIB }
 }
 
-/// Returns the free space in bytes that a start may need besides sled's newest snapshot: for saving two journal
-/// files, and for new segments. It is the size of the ballast.
+/// Returns the free space in bytes that a start may need besides sled's newest snapshot: for saving two
+/// journal files, and for new segments. It is the size of the ballast.
 pub(super) fn start(space: Space) -> u64 {
     16 * MIB + 3 * journal(space)
 }

@@ -1,10 +1,10 @@
-//! Moves changes down the layers: each sync appends a group to the journal, a full file freezes its changes, and a
-//! thread saves them to the database while new ones go to the next file.
+//! Moves changes down the layers: each sync appends a group to the journal, a full file freezes its changes,
+//! and a thread saves them to the database while new ones go to the next file.
 //!
-//! Thus the disk receives one short write and one sync per group. sled, whose flushes wake all of its threads,
-//! receives each key once per journal file, however often it changed. Removals of single items are carried over until
-//! there are many: they are written again at the beginning of the next file. Then the database changes each of its
-//! pages once instead of several times.
+//! Thus the disk receives one short write and one sync per group. sled, whose flushes wake all of its
+//! threads, receives each key once per journal file, however often it changed. Removals of single items are
+//! carried over until there are many: they are written again at the beginning of the next file. Then the
+//! database changes each of its pages once instead of several times.
 
 use std::io;
 use std::mem;
@@ -25,16 +25,16 @@ use super::mark::Mark;
 use super::memory::Memory;
 use super::table::Format;
 
-/// Maximum time for which frozen changes wait for their save. After a power cut of all nodes, they elect a leader in
-/// this time, and need the processor and the disk for that.
+/// Maximum time for which frozen changes wait for their save. After a power cut of all nodes, they elect a
+/// leader in this time, and need the processor and the disk for that.
 pub(super) const FROZEN_TIME_MAX: Duration = Duration::from_secs(2);
 /// Number of filled files after which the removals that wait are saved.
 const REMOVALS_PERIOD: u32 = 4;
 /// Maximum memory in bytes that an unused group buffer keeps.
 const BUFFER_SIZE_MAX: usize = 256 * 1024;
 
-/// State of the syncs. Changes that the database lacks are in one place besides the active file: `frozen`, or the
-/// `saver`.
+/// State of the syncs. Changes that the database lacks are in one place besides the active file: `frozen`, or
+/// the `saver`.
 pub(super) struct Syncer {
     layers: Arc<Layers>,
     journal: Journal,
@@ -55,8 +55,8 @@ pub(super) struct Frozen {
     pub(super) memory: Arc<Memory>,
     /// Number of their last group.
     pub(super) number: u64,
-    /// Index of their last log entry. The state follows the log, and can refer only to entries in memory. So the save
-    /// waits until a value has come from a later one.
+    /// Index of their last log entry. The state follows the log, and can refer only to entries in memory. So
+    /// the save waits until a value has come from a later one.
     pub(super) last_entry: Option<u64>,
     /// Time from which on the save waits no longer. A full file ends the wait, too.
     pub(super) due: Instant,
@@ -90,8 +90,8 @@ impl Syncer {
         self.frozen.take().map_or(Ok(()), |frozen| self.save(frozen, true))
     }
 
-    /// Writes the group to the active file. Removals that were carried over are durable then, so frozen changes can be
-    /// saved.
+    /// Writes the group to the active file. Removals that were carried over are durable then, so frozen
+    /// changes can be saved.
     fn append(&mut self) -> io::Result<()> {
         let mut unsaved = self.layers.write()?;
         let begin = self.journal.position_after(unsaved.group.bytes.len());
@@ -173,8 +173,8 @@ impl Drop for Syncer {
     }
 }
 
-/// Saves frozen changes, which end with group `number`. Their memory is freed here, not on a thread that waits for a
-/// sync.
+/// Saves frozen changes, which end with group `number`. Their memory is freed here, not on a thread that
+/// waits for a sync.
 fn save(layers: &Layers, memory: Arc<Memory>, number: u64, is_short: bool) -> io::Result<()> {
     let format = layers.database.save(&memory, number, is_short)?;
     // No reader that knows rows from before the save is left then.

@@ -12,9 +12,9 @@
 //! holes.NAME    key of a pack            its removed items, in the same format without values
 //! ```
 //!
-//! An item in NAME takes precedence over one with the same key in a pack. A pack never gets further items, and
-//! ends before the next one: an item between those of a pack gets a row. A removed item becomes a hole. Once holes
-//! are half of the pack, it is written again without them, under the same key.
+//! An item in NAME takes precedence over one with the same key in a pack. A pack never gets further items,
+//! and ends before the next one: an item between those of a pack gets a row. A removed item becomes a hole.
+//! Once holes are half of the pack, it is written again without them, under the same key.
 //!
 //! Each write thus preserves all items that it does not concern. So readers need no lock, and a crash between
 //! two writes of a save loses nothing: the journal repeats the changes of that save.
@@ -143,7 +143,7 @@ impl Table {
         self.packs.iter().keys().map(|key| self.pack(key?))
     }
 
-    /// Makes the changes of a save, without the removals of single items if these `are_carried` over to a later one.
+    /// Makes the changes of a save, without the removals of single items if these `are_carried` over.
     pub(super) fn save(
         &self,
         changes: &memory::Tree,
@@ -256,7 +256,7 @@ impl<'a> Pack<'a> {
         is_there
     }
 
-    /// Returns the places of the values that were not removed, to change them. The pack is written again then.
+    /// Returns the places of the values that were not removed, to change them. The pack is then rewritten.
     pub(super) fn places(&mut self) -> impl Iterator<Item = &mut Extents> {
         self.changed_size = Some(0);
         self.items.iter_mut().filter_map(|(key, value)| match value {

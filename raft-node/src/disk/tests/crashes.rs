@@ -65,7 +65,8 @@ fn a_store_whose_process_is_killed_holds_a_prefix_of_its_writes_and_all_that_was
     assert!(writes > 0, "no process lived long enough to write");
 }
 
-/// Starts a process that uses the store in `folder`. Kills it when it asks for that, or after the time `early`.
+/// Starts a process that uses the store in `folder`. Kills it when it asks for that, or after the time
+/// `early`.
 fn live_and_die(folder: &Path, seed: u64, early: Option<Duration>) {
     let mut child = Command::new(std::env::current_exe().unwrap())
         .args(["--exact", "disk::tests::crashes::uses_a_store_until_it_is_killed", "--nocapture"])
@@ -112,8 +113,8 @@ fn uses_a_store_until_it_is_killed() {
     });
 }
 
-/// Opens the store in `folder` and compares it with the model. Returns the writers as they were after the last
-/// write that is there.
+/// Opens the store in `folder` and compares it with the model. Returns the writers as they were after the
+/// last write that is there.
 fn open(folder: &Path, seed: u64) -> (Arc<dyn Store>, Vec<Writer>) {
     let store = real::open_with(folder, JOURNAL_SIZE).unwrap().store;
     let writers: Vec<Writer> = (0..WRITERS).map(|id| Writer::after_crash(&*store, seed, id)).collect();

@@ -1,4 +1,4 @@
-//! Versions of a row in memory. The newest is in one allocation of the necessary size: a node has one for each key.
+//! Versions of a row in memory. The newest has one allocation of its size: a node has one for each key.
 
 use std::collections::VecDeque;
 use std::mem;
@@ -144,8 +144,8 @@ impl Chain {
         self.older().range(first..).map(|kept| kept.version).chain(newest)
     }
 
-    /// Adds a version. Returns the one that it replaces as the newest, and the size of that one's value in memory.
-    /// It is kept without its value, unless it has the same revision.
+    /// Adds a version. Returns the one that it replaces as the newest, and the size of that one's value in
+    /// memory. It is kept without its value, unless it has the same revision.
     pub(super) fn push(&mut self, record: Record, shared: Bytes) -> (Kept, usize) {
         let revision = record.parts().0.version.revision;
         let replaced = mem::replace(self.newest_mut(), record);
@@ -163,8 +163,8 @@ impl Chain {
         (kept, value.len() + mem::replace(&mut many.shared, shared).len())
     }
 
-    /// Removes the earlier versions that only the change at `revision`, which is the oldest, has needed: the one that
-    /// it replaced, and its own if that is a removal. An earlier removal went with its own revision.
+    /// Removes the earlier versions that only the change at `revision`, which is the oldest, has needed: the
+    /// one that it replaced, and its own if that is a removal. An earlier removal went with its own revision.
     pub(super) fn forget(&mut self, revision: u64) -> impl Iterator<Item = Kept> + use<> {
         let Self::Many(many) = self else { return [None; 2].into_iter().flatten() };
         let own = many.older.iter().take_while(|kept| kept.version.revision < revision).count();

@@ -1,7 +1,7 @@
 //! Shared part of all handles of a host: the state, its locks, and the order of round, save and wake-up.
 //!
-//! Locks are taken in this order, and never held across an await: `sessions` (for a round, a save, or the switch to an
-//! installed state), `cuts`, `waiters` or `watchers`, `replica` or `marks`.
+//! Locks are taken in this order, and never held across an await: `sessions` (for a round, a save, or the
+//! switch to an installed state), `cuts`, `waiters` or `watchers`, `replica` or `marks`.
 
 use std::collections::VecDeque;
 use std::io;

@@ -18,7 +18,7 @@ use crate::snapshot::SnapshotRow;
 #[derive(Default)]
 pub(super) struct Cuts {
     next_id: u64,
-    /// A cut that is removed before its end is lost: too many rows were overwritten, or the state was replaced.
+    /// A cut is removed early if too many rows were overwritten, or the state was replaced.
     pub(super) open: BTreeMap<u64, Cut>,
 }
 

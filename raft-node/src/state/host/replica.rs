@@ -40,8 +40,8 @@ pub(super) struct Replica {
     pub(super) sessions: SessionsSummary,
     /// Number of entries since the last save.
     pub(super) unsaved_count: usize,
-    /// A round has begun and not ended. If that is seen from outside, an entry has failed, and only a part of its
-    /// changes may be there.
+    /// A round has begun and not ended. If that is seen from outside, an entry has failed, and only a part of
+    /// its changes may be there.
     pub(super) is_torn: bool,
 }
 
@@ -71,7 +71,7 @@ impl Replica {
         Ok((Self::new(tree, copy.unwrap_or_else(|| versions.finish()), head, &sessions)?, sessions))
     }
 
-    /// Loads a snapshot into an empty `tree`, and saves it. `progress` gets the number of bytes that were read.
+    /// Loads a snapshot into an empty `tree`, and saves it. `progress` counts the bytes read.
     pub(super) async fn load(
         mut tree: Tree,
         mut reader: SnapshotReader,
@@ -160,8 +160,8 @@ impl Replica {
         Ok(())
     }
 
-    /// Removes the oldest revisions from the history while it exceeds `limits`, if there are any, until `count_max`
-    /// versions are removed. Returns their number, which is larger if the last revision had many.
+    /// Removes the oldest revisions from the history while it exceeds `limits`, if there are any, until
+    /// `count_max` versions are removed. Returns their number, which is larger if the last revision had many.
     pub(super) fn forget(&mut self, limits: Option<HistoryLimits>, count_max: usize) -> io::Result<usize> {
         let mut count = 0;
         while count < count_max
@@ -182,8 +182,8 @@ impl Replica {
         Ok(count)
     }
 
-    /// Reads all rows and compares them with the hash in the state head. Returns their number, with that of sessions
-    /// and records.
+    /// Reads all rows and compares them with the hash in the state head. Returns their number, with that of
+    /// sessions and records.
     pub(super) fn verify(&self, sessions: &Sessions) -> io::Result<u64> {
         let (mut count, mut sum) = (sessions.session_count() + sessions.record_count(), sessions.hash());
         for row in self.tree.rows(&[], &[CLASSES_END], BATCH_ROWS_MAX) {
@@ -202,7 +202,7 @@ impl Replica {
     }
 }
 
-/// What is kept in memory of the rows that were read so far.
+/// Sessions and index of the rows that were read so far.
 struct Loading {
     sessions: Sessions,
     versions: Loader,

@@ -31,8 +31,8 @@ pub(crate) struct Snapshots {
     core: Arc<Core>,
     /// Newest file that this process wrote or installed.
     current: Mutex<Option<Current>>,
-    /// Earlier files that are still being sent. If they were removed, a receiving member would have to start again,
-    /// and would never finish if new snapshots are written faster than one is sent.
+    /// Earlier files that are still being sent. If they were removed, a receiving member would have to start
+    /// again, and would never finish if new snapshots are written faster than one is sent.
     replaced: Mutex<Vec<SnapshotFile>>,
     /// Locked while a file is written.
     writing: tokio::sync::Mutex<()>,
@@ -48,8 +48,8 @@ impl Snapshots {
         Self { core, current, replaced, writing, log_purged, written, installed }
     }
 
-    /// Starts a cut at the current round boundary. Saves the applied changes first, because the log may be purged after
-    /// a snapshot, and then the state on the disk must not depend on it.
+    /// Starts a cut at the current round boundary. Saves the applied changes first, because the log may be
+    /// purged after a snapshot, and then the state on the disk must not depend on it.
     pub(crate) fn cut(self: &Arc<Self>) -> io::Result<HeldCut> {
         let mut sessions = locked(&self.core.sessions);
         self.core.save(&mut sessions)?;
@@ -79,8 +79,8 @@ impl Snapshots {
         }
     }
 
-    /// Returns the newest file if a follower can use it, or one that was received before a crash and is newer than the
-    /// state.
+    /// Returns the newest file if a follower can use it, or one that was received before a crash and is newer
+    /// than the state.
     pub(super) async fn useful(&self) -> io::Result<Option<Current>> {
         let applied = self.core.replica().applied.index();
         match self.current_since(Some(self.log_purged.load(Ordering::Relaxed))) {
@@ -105,8 +105,8 @@ impl Snapshots {
         Ok(None)
     }
 
-    /// Reads up to `length` bytes at `offset` of a finished snapshot. The error is `NotFound` if there is none
-    /// with this name.
+    /// Reads up to `length` bytes at `offset` of a finished snapshot. The error is `NotFound` if there is
+    /// none with this name.
     pub(crate) fn read(&self, name: &str, offset: u64, length: usize) -> io::Result<Bytes> {
         // Any other name could refer to another file.
         SnapshotName::parse(name).ok_or(io::ErrorKind::NotFound)?;
@@ -137,8 +137,8 @@ impl Snapshots {
         self.set_current(head?, file)
     }
 
-    /// Replaces the state with that of a snapshot atomically: the new state is loaded beside the old one, and becomes
-    /// valid with a single insert. Returns its head.
+    /// Replaces the state with that of a snapshot atomically: the new state is loaded beside the old one, and
+    /// becomes valid with a single insert. Returns its head.
     pub(crate) async fn load(&self, snapshot: SnapshotInput) -> io::Result<StateHead> {
         let (core, reader) = (&self.core, SnapshotReader::open(snapshot)?);
         let (old, mut head) = (core.replica().head.clone(), reader.head().clone());
@@ -192,8 +192,8 @@ pub struct HeldCut {
 }
 
 impl HeldCut {
-    /// Returns the file that is the newest snapshot then. If several followers lack the same entries, they share the
-    /// file that the first one caused.
+    /// Returns the file that is the newest snapshot then. If several followers lack the same entries, they
+    /// share the file that the first one caused.
     pub(super) async fn file(self) -> io::Result<SnapshotFile> {
         let runtime = self.snapshots.core.runtime.clone();
         let write = async move {
@@ -202,7 +202,7 @@ impl HeldCut {
             if let Some((_, file)) = snapshots.current_since(self.head.last_applied.map(|id| id.index)) {
                 return Ok(file);
             }
-            // After a crash, a file that is newer than the state is installed, which takes much longer than a sync.
+            // After a crash, a file that is newer than the state is installed, which is slower than a sync.
             disk.store.sync().await?;
             let file = self.write(&disk.files).await?;
             snapshots.set_current((*self.head).clone(), file.clone()).map(|()| file)

@@ -1,7 +1,8 @@
 //! Rows of one generation of the state: those in the store, and the changes since the last save on top.
 //!
-//! The log keeps every entry until a save contains its effect. The store may therefore lag behind: after a start,
-//! Raft applies the entries since the last save again. A row that changes often is written only once per save.
+//! The log keeps every entry until a save contains its effect. The store may therefore lag behind: after a
+//! start, Raft applies the entries since the last save again. A row that changes often is written only once
+//! per save.
 
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
@@ -20,7 +21,7 @@ use crate::state::head::{LARGE_LEVEL, PACKED_LEVEL};
 
 /// Prefix of the names of all state trees. The generation follows.
 const PREFIX: &str = "sm.";
-/// Tree and key of the generation that is valid, as a sealed number. It is 0 until a snapshot has been installed.
+/// Tree and key of the valid generation, as a sealed number. It is 0 until a snapshot is installed.
 const GENERATION: (&str, &[u8]) = ("meta", b"sm_generation");
 /// Memory use of a change besides its key and item, in bytes.
 const CHANGE_OVERHEAD: usize = 32;
@@ -77,7 +78,7 @@ impl Tree {
         Self::new(&self.store, self.generation)
     }
 
-    /// Returns the next generation, empty. An installation that failed without a restart may have left a part of it.
+    /// Returns the next generation, empty. A failed installation may have left a part of it.
     pub(super) fn next(&self) -> io::Result<Self> {
         let next = Self::new(&self.store, self.generation + 1);
         next.remove_all().map(|()| next)
@@ -116,8 +117,8 @@ impl Tree {
         self.store.range(&self.names[0], from, Some(to), limit)
     }
 
-    /// Returns the rows of a range without the state head and pieces, ascending: each key with its row and value.
-    /// The store is asked for `count` rows at first, and for twice as many each time.
+    /// Returns the rows of a range without the state head and pieces, ascending: each key with its row and
+    /// value. The store is asked for `count` rows at first, and for twice as many each time.
     pub(super) fn rows<'a>(
         &'a self,
         from: &[u8],
@@ -168,7 +169,7 @@ impl Tree {
         self.unsaved.keys().map(|key| &key[..]).filter(|key| key[0] != CLASS_PIECE)
     }
 
-    /// Writes the unsaved changes and then `others` atomically, as all members can read them at format level `level`.
+    /// Writes the unsaved changes and then `others` atomically, in the format of `level`.
     pub(super) fn write(&self, others: &[(Key, Option<Bytes>)], level: u8) -> io::Result<()> {
         if level >= LARGE_LEVEL {
             self.store.keep_values(&self.names[0], CLASS_VERSION);

@@ -1,8 +1,8 @@
 //! Index of the versioned rows in memory: the kept versions of each row, and the changes in order.
 //!
 //! The values are in the tree, one row per version, ordered by revision. A write therefore reads nothing from
-//! the disk and adds rows at the end of the tree. The index is built when the state is opened: from its copy in a
-//! file ([`copy`]), or from the rows ([`Loader`]). It also keeps small values, up to a limit.
+//! the disk and adds rows at the end of the tree. The index is built when the state is opened: from its copy
+//! in a file ([`copy`]), or from the rows ([`Loader`]). It also keeps small values, up to a limit.
 
 mod copy;
 
@@ -197,7 +197,7 @@ impl Versions {
         version.is_removal()
     }
 
-    /// Counts a version that one of `revision` has replaced as the newest. Returns its hash if it is not kept.
+    /// Counts a version that one of `revision` has replaced. Returns its hash if it is not kept.
     fn count_replaced(&mut self, key: &[u8], replaced: (Kept, usize), revision: u64) -> Option<u128> {
         let (Kept { version, hash }, value_size) = replaced;
         self.values_size -= value_size;
@@ -262,8 +262,8 @@ impl Loader {
         Self { last: Vec::new(), found: Vec::new(), valueless: 0, versions, oldest }
     }
 
-    /// Adds a version that was saved, with its row in the tree, whose value is `value`. Versions must be added
-    /// in the order of their keys in the tree.
+    /// Adds a version that was saved, with its row in the tree, whose value is `value`. Versions must be
+    /// added in the order of their keys in the tree.
     pub(super) fn add(&mut self, key: &[u8], value: &Bytes, row: &Row) -> io::Result<()> {
         let hash = row.hash(key);
         let (VersionRow { version, clock_ms, .. }, value) = VersionRow::decode(key, value)?;

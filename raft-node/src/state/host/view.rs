@@ -54,7 +54,7 @@ impl<'a> View<&'a Replica> {
 }
 
 impl<'a> View<&'a mut Replica> {
-    /// Lets the command of the entry at `index` change the rows. Before format level 1, each entry has a revision.
+    /// Lets the command of the entry at `index` change the rows. At format level 0, it has a revision.
     pub(super) fn change<T>(
         replica: &'a mut Replica,
         (index, command_size): (u64, usize),
@@ -100,7 +100,7 @@ impl<'a> View<&'a mut Replica> {
     /// Writes the next version of a row; `None` removes it.
     fn write(&mut self, key: &[u8], value: Option<Bytes>, tag: u64) -> io::Result<()> {
         let revision = self.take_revision();
-        // A row that this revision has removed is created anew, and several writes at one revision count as one.
+        // A row that this revision has removed is created anew. Its writes at one revision count as one.
         let present = self.version(key, revision);
         let created = present.map_or(revision, |present| present.created);
         let number = present.map_or(1, |present| present.number + u64::from(present.revision < revision));
@@ -152,7 +152,7 @@ impl<R: Deref<Target = Replica>> View<R> {
         }
     }
 
-    /// Returns the last revision that may be seen: a command that has failed may have left a part of the next one.
+    /// Returns the last revision that may be seen: a failed command may have left a part of the next one.
     fn end(&self) -> u64 {
         if self.replica.is_torn && !self.is_command { self.timeline.revision } else { u64::MAX }
     }

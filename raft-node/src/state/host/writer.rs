@@ -55,7 +55,7 @@ impl<S: StateMachine> Writer<'_, S> {
                 head.membership = StoredMembership::new(Some(log_id), membership)
             }
             EntryPayload::Normal(Proposal(bytes)) => {
-                // The node must stop, because its state would differ from that of the others if it skipped the entry.
+                // The node must stop: if it skipped the entry, its state would differ from the others.
                 let unreadable =
                     |error| damaged(format!("log entry {} cannot be applied: {error}", log_id.index));
                 reply = self.apply_action(log_id.index, EntryContent::decode(&bytes).map_err(unreadable)?)?;

@@ -1,5 +1,5 @@
-//! Values that a state machine derives from its plain rows, kept so that each request need not read and decode
-//! these rows again. They are no part of the state.
+//! Values that a state machine derives from its plain rows, kept so that each request need not read and
+//! decode these rows again. They are no part of the state.
 
 use std::any::Any;
 use std::collections::BTreeMap;
@@ -8,15 +8,15 @@ use std::sync::{Arc, Mutex};
 
 use crate::disk::locked;
 
-/// Derived values by name. The host drops all of them when a plain row changes, and may do so at any other time.
+/// Derived values by name. The host drops them when a plain row changes, and may do so at any other time.
 #[derive(Debug, Default)]
 pub struct Memo(Mutex<Values>);
 
 type Values = BTreeMap<Box<[u8]>, Arc<dyn Any + Send + Sync>>;
 
 impl Memo {
-    /// Returns the value with this name. If there is none, or no `memo`, `derive` makes it. Its result must depend
-    /// on nothing but the name and the plain rows to which the memo belongs, or nodes would differ.
+    /// Returns the value with this name. If there is none, or no `memo`, `derive` makes it. Its result must
+    /// depend on nothing but the name and the plain rows to which the memo belongs, or nodes would differ.
     ///
     /// # Errors
     /// Fails if `derive` does.

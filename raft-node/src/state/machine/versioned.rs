@@ -130,8 +130,8 @@ pub trait VersionsRead: RowsRead {
     /// in which they were made, until it breaks.
     fn each_change(&self, revision: u64, each: &mut VersionVisitor<'_>);
 
-    /// As [`VersionsRead::each_change`], with only the key and the revision of each change. That needs no search
-    /// in the index.
+    /// As [`VersionsRead::each_change`], with only the key and the revision of each change. That needs no
+    /// search in the index.
     fn each_changed_key(&self, revision: u64, each: &mut dyn FnMut(&[u8], u64) -> ControlFlow<()>) {
         self.each_change(revision, &mut |key, version| each(key, version.revision));
     }

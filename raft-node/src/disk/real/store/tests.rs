@@ -353,8 +353,8 @@ fn a_range_that_ends_at_the_empty_key_removes_nothing_after_a_restart_either() {
     assert!(open(folder.path(), 64 << 10).get("rows", b"key").unwrap().is_some());
 }
 
-/// Writes what a node writes between two saves: log entries and their versions, a plain row, and removals of all
-/// kinds. `round` counts the saves.
+/// Writes what a node writes between two saves: log entries and their versions, a plain row, and removals of
+/// all kinds. `round` counts the saves.
 fn write_round(store: &dyn Store, round: u32) {
     let key = |number: u32| [&[1], &number.to_be_bytes()[..]].concat();
     let index = |number: u32| u64::from(number).to_be_bytes();
@@ -372,7 +372,8 @@ fn write_round(store: &dyn Store, round: u32) {
     store.insert(&format!("other.{}", (round + 1) % 2), &[0], b"value").unwrap();
 }
 
-/// The folder has one of the earlier formats, or today's. Every save is one on a full disk, which moves values.
+/// The folder has one of the earlier formats, or today's. Every save is one on a full disk, which moves
+/// values.
 #[test]
 fn a_save_that_stops_after_any_write_is_repeated_in_folders_of_every_format() {
     let all = |store: &dyn Store| -> Vec<_> {

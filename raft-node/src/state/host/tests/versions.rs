@@ -15,8 +15,8 @@ use crate::state::entry::{EntryContent, Order};
 use crate::state::head::{LARGE_LEVEL, LEVEL, REVISION_STEP, WRITERS_LEVEL};
 
 /// State machine whose commands are steps separated by semicolons: `set KEY LENGTH SEED`, `remove KEY`,
-/// `plain KEY` (a plain row, which has no revision), `derive KEY` (sets it to the plain row `p`, as the memo has
-/// it), and `by WRITER`.
+/// `plain KEY` (a plain row, which has no revision), `derive KEY` (sets it to the plain row `p`, as the memo
+/// has it), and `by WRITER`.
 struct Steps {
     limits: HistoryLimits,
 }

@@ -34,8 +34,8 @@ const BLOCK_SIZE: usize = 1024 * 1024;
 const BLOCK_HEAD_SIZE: usize = 4 + 4;
 
 impl Versions {
-    /// Writes a copy to `files`, for the state whose `head` is this item, unless `is_late` returns true before it is
-    /// complete.
+    /// Writes a copy to `files`, for the state whose `head` is this item, unless `is_late` returns true
+    /// before it is complete.
     pub(in super::super) fn write_copy(
         &self,
         files: &dyn Files,
@@ -72,8 +72,8 @@ impl Versions {
         copy.end_block()
     }
 
-    /// Reads the copy in `files`. Returns `None` if it belongs to another state or limit. The error is `NotFound` if
-    /// there is no copy, and `InvalidData` if it is damaged.
+    /// Reads the copy in `files`. Returns `None` if it belongs to another state or limit. The error is
+    /// `NotFound` if there is no copy, and `InvalidData` if it is damaged.
     pub(in super::super) fn read_copy(
         files: &dyn Files,
         head: &[u8],
