@@ -14,6 +14,7 @@ from .key_file import read_key
 from .lease import AsyncLease, lease_id
 from .nodes import ENDPOINTS, Nodes, to_endpoints
 from .outcome import Committed, Compacted, NotCommitted, OutcomeLost, OutcomeUnknown, Unavailable
+from .pausing import never_paused
 from .pursuit import Pursuit, Tally, Unanswered
 from .session import Session, boot_ms
 from .token import Token
@@ -177,6 +178,7 @@ class AsyncClient:
         """Commits what `txn` cannot say. `meta`: the metadata of the call."""
         return await self._settle("commit", {"t": transaction.to_body()}, performed, token, timeout, meta)
 
+    @never_paused
     async def _settle(
         self,
         method: str,
@@ -376,6 +378,7 @@ class AsyncClient:
     def _asker(self, method: str, timeout: Optional[float], wait: float = 0) -> Callable[[Any], Any]:
         return lambda argument: self._ask(method, argument, self._deadline(timeout) + wait)
 
+    @never_paused
     async def _ask(self, method: str, argument: Any, deadline: float) -> Any:
         """Asks what may be asked any number of times. Raises Unavailable or Compacted."""
         tally = Tally()

@@ -9,8 +9,11 @@ import unittest
 from unittest import mock
 
 from kv_client import AsyncClient, flows
+from kv_client.asynchronous import BACKGROUND_MAX
 from kv_client.flows import worker as worker_module
-from kv_client.flows import Done, Failed, Flows, Stuck, Undone
+from kv_client.flows import Done, Failed, Flows, Stuck, Undone, losses, suspects
+from kv_client.flows.records import Losses, unpack
+from kv_client.flows.store import Store
 
 from .cluster import Cluster
 
@@ -268,6 +271,69 @@ class Worker(unittest.TestCase):
             store.claim.assert_awaited_once_with("order", 1)
 
         asyncio.run(asyncio.wait_for(change_twice(), PATIENCE))
+
+
+class Isolation(unittest.TestCase):
+    """A flow that may have ended earlier workers runs alone for a moment."""
+
+    @in_store
+    async def test_paused_flows_hold_up_no_request(self, kv):
+        store, worker = Store(kv, "paused", 60), suspects.Suspects()
+
+        async def busy(request):
+            while True:
+                await request()
+
+        async def pause_and_ask(requests):
+            paused = [asyncio.ensure_future(worker.guard("busy", lambda it=it: busy(it))) for it in requests]
+            await asyncio.sleep(0)  # Each has begun its first request.
+            await worker.isolate("suspect")
+            self.assertIsNone(await store.claim("suspect", 1))
+            self.assertTrue(worker.runs_alone("suspect"))
+            worker.release("suspect")
+            for task in paused:
+                task.cancel()
+            await asyncio.wait(paused)
+
+        with mock.patch.multiple(suspects, REST=0, ALONE_TIME_MAX=PATIENCE), mock.patch("kv_client.asynchronous.log"):
+            await pause_and_ask([lambda: kv.put("paused/key", "")])  # It opens the session.
+            await pause_and_ask([lambda: store.item(b"paused/key")] * BACKGROUND_MAX)
+            await pause_and_ask([lambda: store.claim("other", 1)] * BACKGROUND_MAX)
+
+    @in_store
+    async def test_the_others_continue_if_the_claim_of_a_suspect_is_late(self, kv):
+        store, worker = Store(kv, "late", 60), suspects.Suspects()
+        await Flows(kv, prefix="late").start("trip/1", "suspect")
+        claim = store.claim
+
+        async def late_claim(*arguments):
+            await asyncio.ensure_future(worker.guard("other", nothing))
+            return await claim(*arguments)
+
+        earlier = {"lease": 0, "progress": 0, "count": 1, "is_alone": False, "alone": []}
+        async with await kv.grant(PATIENCE) as lease:
+            with mock.patch.object(suspects, "ALONE_TIME_MAX", 0.05), mock.patch.object(store, "claim", late_claim):
+                with mock.patch.object(losses, "_losses", return_value=earlier), self.assertLogs("kv_client") as logs:
+                    self.assertTrue(await losses.take_over(store, worker, "suspect", lease.id, 30, asyncio.Semaphore()))
+        self.assertIn("flow suspect no longer runs alone", str(logs.output))
+        self.assertFalse(unpack(Losses, (await store.item(store.keys.losses("suspect"))).value)["is_alone"])
+
+    @in_store
+    async def test_a_worker_that_loses_its_lease_says_so(self, kv):
+        store = Store(kv, "lost", 60)
+
+        async def next_worker(*known):
+            while True:
+                for item in await store.items(store.keys.group("workers")):
+                    if item.lease not in known:
+                        return item.lease
+
+        with self.assertLogs("kv_client") as logs:
+            async with Flows(kv, prefix="lost").serve({}, ttl=3):
+                lease = await next_worker()
+                await kv._revoke(lease)
+                await next_worker(lease)
+        self.assertIn(f"this worker has lost its lease {lease:x}", str(logs.output))
 
 
 async def command(*arguments):

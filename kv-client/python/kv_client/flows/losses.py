@@ -7,6 +7,7 @@ the next one first runs it alone for a moment. If workers end again and again in
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import logging
 from typing import Optional
 
@@ -19,6 +20,7 @@ from .suspects import Suspects
 ALONE_MAX = 3  # workers that a flow may end while they run no other one
 TRIAL = 0.1  # seconds for which a flow first runs alone; twice as long after each worker that is lost later than that
 DOUBLED_MAX = 4  # times: a function must reach its saved steps in less time
+TRIAL_END_MAX = 1.0  # seconds for which the others wait until it is saved that a flow no longer runs alone
 
 log = logging.getLogger("kv_client")
 
@@ -40,13 +42,19 @@ async def take_over(
     if len(losses["alone"]) >= ALONE_MAX:
         await _give_up(store, id, lease, losses)
         return None
-    if losses["count"] > 0:
-        await suspects.isolate(id)
-        losses["is_alone"] = True
-    async with claims:
-        token = await store.claim(id, lease, pack(losses))
-    if token is not None and losses["is_alone"]:
+    if losses["count"] == 0:
+        async with claims:
+            return await store.claim(id, lease, pack(losses))
+    # All other flows wait for this claim, so it does not queue for `claims`.
+    await suspects.isolate(id)
+    token = await store.claim(id, lease, pack({**losses, "is_alone": True}))
+    if token is None:
+        return None
+    if suspects.runs_alone(id):
         shared(_end_trial(store, suspects, id, token, losses))
+    else:
+        # The claim came after the deadline. If this worker ends now, another flow may be the cause.
+        await _note_not_alone(store, id, token, losses)
     return token
 
 
@@ -64,13 +72,16 @@ async def _end_trial(store: Store, suspects: Suspects, id: str, token: int, loss
     """Lets the other flows run again after a moment."""
     await asyncio.sleep(TRIAL * 2 ** min(losses["count"] - 1, DOUBLED_MAX))
     if suspects.runs_alone(id):
-        record = put(store.keys.losses(id), pack({**losses, "is_alone": False}))
-        try:
-            # If this fails, a later end of this worker may count. One is not enough.
-            await asyncio.wait_for(store.commit(Transaction([store.fence(id, token)], [record])), 1)
-        except (*FAILURES, asyncio.TimeoutError):
-            pass
+        noted = shared(_note_not_alone(store, id, token, losses))
+        await asyncio.wait([noted], timeout=TRIAL_END_MAX)
         suspects.release(id)
+
+
+async def _note_not_alone(store: Store, id: str, token: int, losses: Losses) -> None:
+    record = put(store.keys.losses(id), pack({**losses, "is_alone": False}))
+    # If this fails, a later end of this worker may count. One is not enough.
+    with contextlib.suppress(*FAILURES):
+        await store.commit(Transaction([store.fence(id, token)], [record]))
 
 
 async def _losses(store: Store, id: str) -> Optional[Losses]:

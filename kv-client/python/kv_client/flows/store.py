@@ -11,6 +11,7 @@ from ..asynchronous import AsyncClient
 from ..contract import WATCH_WAIT_MS
 from ..nodes import shared
 from ..outcome import Compacted, NotCommitted, OutcomeLost, OutcomeUnknown, Unavailable
+from ..pausing import never_paused
 from ..transaction import (
     Operation,
     Performed,
@@ -77,6 +78,7 @@ class Store:
             items, at, keys = await self._page(keys, at, values)
             yield items, at
 
+    @never_paused
     async def _page(self, keys: Any, at: At = None, values: bool = True) -> Tuple[List[Item], At, Any]:
         """Some keys of a range, their revision, and the rest of the range."""
         request = {"k": keys, "r": at, "n": PAGE_KEYS, "w": "v" if values else "k", "c": "l"}
@@ -141,6 +143,7 @@ class Store:
 
     # --- writes ------------------------------------------------------------------------------------------------------
 
+    @never_paused
     async def commit(self, transaction: Transaction, meta: Optional[Mapping[int, Any]] = None) -> Performed:
         """Commits a transaction, also if the caller is cancelled. Its conditions protect it."""
         async with self.client._background_turn():

@@ -104,6 +104,12 @@ class Worker:
             work = lease.lost(), self._find_flows(lease.id), self._end_abandoned()
             tasks += map(asyncio.ensure_future, (*work, self._report.publish(self._store, lease.id)))
             done, _ = await asyncio.wait(tasks, return_when=asyncio.FIRST_COMPLETED)
+            if lease.is_lost:
+                log.warning(
+                    "this worker has lost its lease %x: it stops its %d flows, and registers again",
+                    lease.id,
+                    len(self._running),
+                )
             done.pop().result()
         finally:
             self._lease = None
