@@ -9,6 +9,7 @@ from typing import Any, Callable, Iterable, Mapping, Optional, Tuple, TypeVar, U
 
 from . import contract
 from .contract import Bytes, Change, Condition, Conditions, Entry, Found, Values
+from .environment import read_variable
 from .items import AsyncItems, Changes, Pages
 from .key_file import read_key
 from .lease import AsyncLease, lease_id
@@ -34,21 +35,26 @@ log = logging.getLogger("kv_client")
 class AsyncClient:
     """A client of one cluster, for asyncio. Many tasks of one event loop may share it.
 
-    `endpoints`: nodes as `host:port`, asked in this order; one that can be reached suffices.
-    `key_file`: the key that the cluster shares; everything is encrypted then. Needs the package `cryptography`.
+    `endpoints`: nodes as `host:port`, asked in this order; one that can be reached suffices. The default is the
+    environment variable `KV_ENDPOINTS`, or else the nodes of `kv-server dev`.
+    `key_file`: the key of a user or of the cluster; everything is encrypted then. Needs the package `cryptography`.
+    The default is the environment variable `KV_KEY_FILE`.
     `timeout`: seconds that a request may take, with all retries, unless it names its own.
     """
 
     def __init__(
         self,
-        endpoints: Union[str, Iterable[str]] = ENDPOINTS,
+        endpoints: Union[str, Iterable[str], None] = None,
         *,
         key_file: Union[str, os.PathLike[str], None] = None,
         timeout: float = TIMEOUT,
     ) -> None:
         self._timeout = _seconds(timeout)
-        self._endpoints = to_endpoints(endpoints)
-        self._key = None if key_file is None else read_key(key_file)
+        if endpoints is None:
+            self._endpoints = read_variable("KV_ENDPOINTS", to_endpoints) or to_endpoints(ENDPOINTS)
+        else:
+            self._endpoints = to_endpoints(endpoints)
+        self._key = read_variable("KV_KEY_FILE", read_key) if key_file is None else read_key(key_file)
         if self._key:
             try:
                 from .rpc import security  # noqa: F401
@@ -360,9 +366,9 @@ class AsyncClient:
         return None if ttl_ms is None else AsyncLease(self, cluster, lease, ttl_ms, begun_ms)
 
     async def _cluster(self, timeout: Optional[float]) -> int:
-        no_key = {"f": b"", "t": b"\0"}
-        request = {"k": no_key, "n": 1, "w": "k", "c": "l"}
-        return int((await self._ask("read", request, self._deadline(timeout)))["c"])
+        """Returns the id of the cluster, from a request that every user may make."""
+        request = {"f": 0, "n": 1, "k": False, "c": "l"}
+        return int((await self._ask("leases", request, self._deadline(timeout)))["r"]["c"])
 
     async def _renew(self, cluster: int, lease: int, timeout: Optional[float]) -> Optional[int]:
         """The time to live that the lease has again, in milliseconds; `None` if it has ended."""

@@ -12,7 +12,6 @@ from .asynchronous import TIMEOUT, AsyncClient
 from .contract import Bytes, Change, Condition, Conditions, Entry, Found, Values
 from .items import Items
 from .lease import Lease
-from .nodes import ENDPOINTS
 from .outcome import Committed
 
 T = TypeVar("T")
@@ -21,14 +20,16 @@ T = TypeVar("T")
 class Client:
     """A client of one cluster. Many threads may share it; each process needs its own.
 
-    `endpoints`: nodes as `host:port`, asked in this order; one that can be reached suffices.
-    `key_file`: the key that the cluster shares; everything is encrypted then. Needs the package `cryptography`.
+    `endpoints`: nodes as `host:port`, asked in this order; one that can be reached suffices. The default is the
+    environment variable `KV_ENDPOINTS`, or else the nodes of `kv-server dev`.
+    `key_file`: the key of a user or of the cluster; everything is encrypted then. Needs the package `cryptography`.
+    The default is the environment variable `KV_KEY_FILE`.
     `timeout`: seconds that a request may take, with all retries, unless it names its own.
     """
 
     def __init__(
         self,
-        endpoints: Union[str, Iterable[str]] = ENDPOINTS,
+        endpoints: Union[str, Iterable[str], None] = None,
         *,
         key_file: Union[str, os.PathLike[str], None] = None,
         timeout: float = TIMEOUT,

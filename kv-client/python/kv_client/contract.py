@@ -248,6 +248,8 @@ REFUSALS: Mapping[str, Tuple[str, Next, str]] = {
     "cp": ("compacted", Next.STOP, "changes are forgotten: only those after revision {r} are known"),
 }
 
+UNKNOWN_KEY = Refusal("denied", Next.STOP, "denied: permission denied: the key belongs to no user")
+
 
 def refusal(error: Any) -> Optional[Refusal]:
     """Reads the error of a method: `None` if it is not definite."""

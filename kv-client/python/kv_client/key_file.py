@@ -1,15 +1,33 @@
-"""The key that a cluster and its clients share, as `kv-server keygen` writes it."""
+"""Key files: the cluster's from `kv-server keygen`, and a user's from `kv-client user add` (CLIENT.md, section 7)."""
 
 from __future__ import annotations
 
 import os
 import string
-from typing import Union
+from dataclasses import dataclass
+from typing import Iterator, Union
 
 TITLE = "rpc-core shared key 1"
+USER_TITLE = "kv user key 1"
+PRIVATE_TITLE = "rpc-core node key 1"
 
 
-def read_key(path: Union[str, os.PathLike[str]]) -> bytes:
+@dataclass(frozen=True, repr=False)  # no secrets in tracebacks
+class UserKey:
+    """Keys with which one user connects."""
+
+    private: bytes
+    shared: bytes
+    """The same for all users of a cluster."""
+    cluster: bytes
+    """The public key of all nodes."""
+
+
+Key = Union[bytes, UserKey]
+"""The key of a cluster, or of one of its users."""
+
+
+def read_key(path: Union[str, os.PathLike[str]]) -> Key:
     """Raises OSError for a file that cannot be read, ValueError for one that others can use or that holds no key."""
     # Editors on Windows put a byte-order mark before the text.
     with open(os.fspath(path), encoding="utf-8-sig", errors="replace") as file:
@@ -19,12 +37,35 @@ def read_key(path: Union[str, os.PathLike[str]]) -> bytes:
         if os.name == "posix" and status.st_mode & 0o077 & ~group:
             mode = f"{status.st_mode & 0o777:03o}"
             raise ValueError(f"key file {path} can be read by other users (mode {mode}): chmod 600 {path}")
-        title, _, digits = file.read(4096).partition("\n")
-    digits = digits.rstrip()
-    if title.rstrip() != TITLE:
-        raise ValueError(f'key file {path} holds no key: the first line is not "{TITLE}"')
+        text = file.read(4096)
+    try:
+        return _parse(text)
+    except ValueError as error:
+        raise ValueError(f"key file {path} holds no key: {error}") from None
+
+
+def _parse(text: str) -> Key:
+    title, _, rest = text.partition("\n")
+    if title.rstrip() == TITLE:
+        return _digits(rest)
+    if title.rstrip() != USER_TITLE:
+        raise ValueError(f'the first line is not "{TITLE}" or "{USER_TITLE}"')
+    lines = iter(rest.split("\n"))
+    private = _titled(lines, PRIVATE_TITLE)
+    shared = _titled(lines, TITLE)
+    return UserKey(private, shared, cluster=_digits(next(lines, "")))
+
+
+def _titled(lines: Iterator[str], title: str) -> bytes:
+    if next(lines, "").rstrip() != title:
+        raise ValueError(f'the line "{title}" is missing')
+    return _digits(next(lines, ""))
+
+
+def _digits(line: str) -> bytes:
+    digits = line.rstrip()
     if len(digits) != 64 or not set(digits) <= set(string.hexdigits):
-        raise ValueError(f"key file {path} holds no key: it is not 64 hex digits")
+        raise ValueError("it is not 64 hex digits")
     if not digits.strip("0"):
-        raise ValueError(f"key file {path} holds no key: it is all zeros")
+        raise ValueError("it is all zeros")
     return bytes.fromhex(digits)

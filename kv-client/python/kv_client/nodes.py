@@ -6,6 +6,7 @@ import asyncio
 import socket
 from typing import Any, Iterable, Optional, Tuple, TypeVar, Union
 
+from .key_file import Key, UserKey
 from .rpc.connection import Address, Connection
 from .rpc.errors import RpcError
 from .rpc.peer import Peer
@@ -72,7 +73,7 @@ class Nodes:
     """The endpoints are asked in their order. A node that answered stays preferred; one that failed is avoided for a
     while; the leader that an answer names becomes the preferred node once it was reached from here."""
 
-    def __init__(self, endpoints: list[Endpoint], key: Optional[bytes]) -> None:
+    def __init__(self, endpoints: list[Endpoint], key: Optional[Key]) -> None:
         self.endpoints, self.key = endpoints, key
         self.peers: dict[int, asyncio.Task[Peer]] = {}  # by address family
         self.connections: dict[Address, asyncio.Task[Connection]] = {}
@@ -127,7 +128,8 @@ class Nodes:
 
     def follow(self, leader: Any) -> None:
         """Takes the leader that an answer named, if it was not the node that answered."""
-        if leader and is_over(self.following) and not self._is_nameless(leader["a"]):
+        # In the answer of `leases`, this field is a list.
+        if isinstance(leader, dict) and is_over(self.following) and not self._is_nameless(leader["a"]):
             self.following = asyncio.ensure_future(self._follow(leader["a"]))
 
     def _is_nameless(self, text: str) -> bool:
@@ -168,7 +170,7 @@ class Nodes:
         family, any_address = (socket.AF_INET, "0.0.0.0") if len(address) == 2 else (socket.AF_INET6, "::")
         task = self.peers.get(family)
         if not task or is_over(task) and result_of(task) is None:
-            task = self.peers[family] = shared(Peer(self.key).bind((any_address, 0), family))
+            task = self.peers[family] = shared(_peer(self.key).bind((any_address, 0), family))
         peer = await asyncio.shield(task)
         return await peer.connect(address)
 
@@ -202,6 +204,14 @@ class Nodes:
                 peer.close()
             else:
                 socket_of_family.cancel()
+
+
+def _peer(key: Optional[Key]) -> Peer:
+    if isinstance(key, UserKey):
+        from .rpc.client_peer import ClientPeer  # It needs `cryptography`, which is optional.
+
+        return ClientPeer(key.shared, key.private, key.cluster)
+    return Peer(key)
 
 
 def shared(work: Any) -> asyncio.Task[Any]:

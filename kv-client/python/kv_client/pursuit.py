@@ -11,7 +11,7 @@ import asyncio
 import random
 from typing import Any, Callable, Mapping, Optional, TypeVar, Union
 
-from .contract import Next, Refusal, refusal
+from .contract import UNKNOWN_KEY, Next, Refusal, refusal
 from .nodes import DETOUR, Nodes, result_of, shared
 from .rpc.connection import Address
 from .rpc.errors import Code, MethodError, Outcome, RpcError
@@ -24,6 +24,7 @@ ATTEMPT_TIME_MIN = 0.05  # seconds that must be left for another attempt: one th
 PAUSE_MIN, PAUSE_MAX = 0.01, 0.16  # seconds between refused attempts; an election takes a few times the longest
 LATE = 0.02  # seconds by which a look may be late and still say something about the node
 NAMES_PAUSE = 0.02  # seconds between looks at whether a name has an address by now
+NEW_KEY_TIME = 1.0  # seconds in which a node may not know the new key of a user yet
 NEVER = float("inf")
 
 ENTERS_LOG = {"open_session", "write", "commit", "resolve"}  # no other node can do more for them than one that reaches a quorum
@@ -83,6 +84,7 @@ class Pursuit:
         self.next_at, self.pause = self.loop.time(), PAUSE_MIN  # when another node is asked
         self.time_min, self.patience_first = ATTEMPT_TIME_MIN, PATIENCE_FIRST
         self.is_first, self.is_stopped = True, False
+        self.key_known_by = NEVER  # set by the first node that does not know the key
 
     async def run(self, read: Callable[[Any], T]) -> T:
         """What `read` makes of the answer. Raises Unanswered; `tally` has all that was heard then."""
@@ -179,6 +181,9 @@ class Pursuit:
                     self.nodes.follow(refused.fields.get("l"))
             else:
                 then, self.tally.maybe_executed = Next.AGAIN, True
+        elif (error.code, error.outcome) == (Code.UNAUTHORIZED, Outcome.NOT_EXECUTED):
+            self.tally.refusal, self.key_known_by = UNKNOWN_KEY, min(self.key_known_by, now + NEW_KEY_TIME)
+            then = Next.ELSEWHERE if now < self.key_known_by else Next.STOP
         else:
             self.tally.maybe_executed |= error.outcome != Outcome.NOT_EXECUTED
             if error.code not in SILENCE:

@@ -33,7 +33,10 @@ def reset_key(shared_key: bytes) -> bytes:
 
 
 class Noise:
-    """Modes 1 and 2: The Noise Protocol Framework, revision 34, sections 5.1 to 5.3."""
+    """Modes 1 and 2: The Noise Protocol Framework, revision 34, sections 5.1 to 5.3.
+
+    `expected`: the only public node key of the other side that is accepted.
+    """
 
     def __init__(
         self,
@@ -43,10 +46,11 @@ class Noise:
         prologue: bytes,
         static: Optional[X25519PrivateKey] = None,
         ephemeral: Optional[X25519PrivateKey] = None,
+        expected: Optional[bytes] = None,
     ) -> None:
         name, messages = PATTERNS[mode]
         self.messages = list(messages)
-        self.initiator, self.psk = initiator, psk
+        self.initiator, self.psk, self.expected = initiator, psk, expected
         self.own = {"s": static, "e": ephemeral or X25519PrivateKey.generate()}
         self.theirs: dict[str, X25519PublicKey] = {}
         self.hash = self.chain = name  # both names are as long as a hash
@@ -80,7 +84,10 @@ class Noise:
                     self._mix_key(public)
                 elif token == "s":
                     size = 48 if self.key else 32
-                    self.theirs["s"] = X25519PublicKey.from_public_bytes(self._decrypt_and_hash(message[:size]))
+                    public = self._decrypt_and_hash(message[:size])
+                    if self.expected not in (None, public):
+                        raise ValueError("another node key")
+                    self.theirs["s"] = X25519PublicKey.from_public_bytes(public)
                     message = message[size:]
                 else:
                     self._mix_secret(token)

@@ -1,0 +1,25 @@
+"""Environment variables that replace missing arguments of a client, as they replace the flags of `kv-client`."""
+
+from __future__ import annotations
+
+import os
+import string
+from typing import Callable, Optional, TypeVar
+
+T = TypeVar("T")
+
+
+def read_variable(name: str, parse: Callable[[str], T]) -> Optional[T]:
+    """Returns the parsed value; `None` if the variable is empty or not set. Errors name the variable."""
+    text = os.environ.get(name, "").strip(string.whitespace + "\ufeff")
+    if not text:
+        return None
+    if text[0] in "\"'":
+        raise ValueError(f"the value of {name} begins with a quote; write it without quotes")
+    source = f"(from the environment variable {name})"
+    try:
+        return parse(text)
+    except ValueError as error:
+        raise ValueError(f"{error} {source}") from None
+    except OSError as error:
+        raise OSError(error.errno, f"{error.strerror} {source}", error.filename) from None

@@ -1,0 +1,155 @@
+"""Clients with the key of a user, and settings from the environment."""
+
+import asyncio
+import json
+import os
+import subprocess
+import tempfile
+import unittest
+from unittest import mock
+
+from kv_client import AsyncClient, Client, NotCommitted, Unavailable
+from kv_client.flows import Done, Flows
+from kv_client.rpc.peer import Peer
+from kv_client.rpc.wire import SETUP_SIZE
+
+from .cluster import PROGRAMS, Cluster, until
+
+PATIENCE = 120  # seconds for what takes a few
+
+
+def setUpModule():
+    global cluster, folder
+    scratch = tempfile.TemporaryDirectory()
+    unittest.addModuleCleanup(scratch.cleanup)
+    folder = scratch.name
+    subprocess.run([f"{PROGRAMS}/kv-server", "keygen", "--out", key("cluster")], check=True, capture_output=True)
+    cluster = Cluster(1, "--key-file", key("cluster"), "--audit-file", f"{folder}/audit")
+    unittest.addModuleCleanup(cluster.close)
+    as_root("wait")
+    as_root("role", "add", "app")
+    as_root("role", "grant-permission", "app", "readwrite", "app/", "--prefix")
+    add_user("root", "root")
+    add_user("alice", "app")
+    as_root("auth", "enable")
+
+
+def key(name):
+    return f"{folder}/{name}.key"
+
+
+def as_root(*arguments):
+    command = [f"{PROGRAMS}/kv-client", "--endpoints", cluster.endpoints, "--key-file", key("cluster"), *arguments]
+    subprocess.run(command, check=True, capture_output=True, stdin=subprocess.DEVNULL)
+
+
+def add_user(name, role):
+    as_root("user", "add", name, "--new-key", key(name))
+    as_root("user", "grant-role", name, role)
+
+
+def changed_key(change):
+    """Returns a file with other lines than that of alice."""
+    with open(key("alice")) as file:
+        lines = change(file.read().splitlines())
+    with open(key("changed"), "w", opener=lambda path, flags: os.open(path, flags, 0o600)) as file:
+        file.write("\n".join(lines))
+    return key("changed")
+
+
+def as_alice(test):
+    """Gives a coroutine a client, and a limited time."""
+
+    def run(self):
+        async def with_client():
+            async with AsyncClient(cluster.endpoints, key_file=key("alice"), timeout=20) as kv:
+                await asyncio.wait_for(test(self, kv), PATIENCE)
+
+        asyncio.run(with_client())
+
+    return run
+
+
+class Keys(unittest.TestCase):
+    def test_a_user_has_her_own_keys_and_no_others(self):
+        with cluster.client(key_file=key("alice")) as kv:
+            changes = kv.watch("app/own/")
+            with kv.grant(PATIENCE) as lease:
+                kv.put("app/own/a", "1", lease=lease)
+                self.assertEqual(kv.keep(lease.id).id, lease.id)
+                self.assertEqual([entry.value for entry in kv.list("app/own/")], [b"1"])
+            self.assertEqual(next(changes).value, b"1")
+            for request, kind in ((lambda: kv.get("other"), Unavailable), (lambda: kv.put("other", ""), NotCommitted)):
+                with self.assertRaises(kind) as refused:
+                    request()
+                self.assertEqual(refused.exception.reason, "denied")
+
+        def first_writer():
+            with open(f"{folder}/audit") as file:
+                return next((json.loads(line)["by"] for line in file if "app/own/a" in line), None)
+
+        until(first_writer, "alice")
+
+    @as_alice
+    async def test_a_user_runs_flows(self, kv):
+        async def trip(flow, to):
+            return await flow.value("to", lambda: to)
+
+        flows = Flows(kv, prefix="app/flows")
+        async with flows.serve({"trip/1": trip}):
+            self.assertEqual(await flows.run("trip/1", "near", "sea"), Done("sea"))
+
+    def test_the_key_of_a_deleted_user_is_denied(self):
+        add_user("bob", "app")
+        as_root("user", "delete", "bob")
+        with cluster.client(key_file=key("bob")) as kv:
+            with self.assertRaisesRegex(NotCommitted, "the key belongs to no user") as refused:
+                kv.put("app/bob", "")
+        self.assertEqual(refused.exception.reason, "denied")
+
+    def test_a_node_with_another_public_key_is_refused(self):
+        with cluster.client(key_file=changed_key(lambda lines: [*lines[:5], "09" * 32]), timeout=0.5) as kv:
+            with self.assertRaisesRegex(Unavailable, "no node answered"):
+                kv.get("app/a")
+
+    def test_the_third_message_of_the_handshake_is_repeated(self):
+        transmit, lost = Peer.transmit, []
+
+        def lose_twice(peer, datagram, address):
+            is_third = datagram[0] & 0xC0 == 0xC0 and len(datagram) < SETUP_SIZE
+            if is_third and len(lost) < 2:
+                return lost.append(datagram)
+            transmit(peer, datagram, address)
+
+        with mock.patch.object(Peer, "transmit", lose_twice), cluster.client(key_file=key("alice")) as kv:
+            kv.put("app/third", "")
+        self.assertEqual(lost, [lost[0]] * 2)
+
+    def test_a_damaged_file_is_one_sentence(self):
+        for count, said in ((1, "node key 1. is missing"), (3, "shared key 1. is missing"), (5, "not 64 hex digits")):
+            with self.subTest(count), self.assertRaisesRegex(ValueError, f"holds no key: .*{said}"):
+                cluster.client(key_file=changed_key(lambda lines, count=count: lines[:count]))
+
+
+class Environment(unittest.TestCase):
+    def test_variables_replace_missing_arguments(self):
+        with mock.patch.dict(os.environ, KV_ENDPOINTS=f" {cluster.endpoints}\r", KV_KEY_FILE=key("alice")):
+            with Client(timeout=20) as kv:
+                kv.put("app/environment", "1")
+                self.assertRaises(Unavailable, kv.get, "other")
+        with mock.patch.dict(os.environ, KV_ENDPOINTS="wrong", KV_KEY_FILE="missing"):
+            with cluster.client(key_file=key("alice")) as kv:
+                self.assertEqual(kv.get("app/environment").value, b"1")
+
+    def test_an_empty_variable_is_not_set(self):
+        with mock.patch.dict(os.environ, KV_ENDPOINTS=" ", KV_KEY_FILE=""):
+            Client().close()
+
+    def test_an_error_names_its_variable(self):
+        for name, value, kind in (
+            ("KV_ENDPOINTS", "wrong", ValueError),
+            ("KV_ENDPOINTS", '"127.0.0.1:1"', ValueError),
+            ("KV_KEY_FILE", key("missing"), FileNotFoundError),
+        ):
+            with self.subTest(value), mock.patch.dict(os.environ, {name: value}), self.assertRaisesRegex(kind, name):
+                Client()
