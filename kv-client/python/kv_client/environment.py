@@ -4,12 +4,12 @@ from __future__ import annotations
 
 import os
 import string
-from typing import Callable, Optional, TypeVar
+from typing import Callable, TypeVar
 
 T = TypeVar("T")
 
 
-def read_variable(name: str, parse: Callable[[str], T]) -> Optional[T]:
+def read_variable(name: str, parse: Callable[[str], T]) -> T | None:
     """Returns the parsed value; `None` if the variable is empty or not set. Errors name the variable."""
     text = os.environ.get(name, "").strip(string.whitespace + "\ufeff")
     if not text:

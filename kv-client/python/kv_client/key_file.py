@@ -4,8 +4,9 @@ from __future__ import annotations
 
 import os
 import string
+from collections.abc import Iterator
 from dataclasses import dataclass
-from typing import Iterator, Union
+from typing import Union
 
 TITLE = "rpc-core shared key 1"
 USER_TITLE = "kv user key 1"
@@ -27,7 +28,7 @@ Key = Union[bytes, UserKey]
 """The key of a cluster, or of one of its users."""
 
 
-def read_key(path: Union[str, os.PathLike[str]]) -> Key:
+def read_key(path: str | os.PathLike[str]) -> Key:
     """Raises OSError for a file that cannot be read, ValueError for one that others can use or that holds no key."""
     # Editors on Windows put a byte-order mark before the text.
     with open(os.fspath(path), encoding="utf-8-sig", errors="replace") as file:

@@ -7,14 +7,16 @@ after two thirds of it. The last third is for the end of its work, and for clock
 from __future__ import annotations
 
 import asyncio
+import logging
 from typing import Any, Callable, Coroutine, Optional, Protocol, TypeVar
 
-from .outcome import Unavailable
+from .outcome import Unavailable, is_denial
 from .session import boot_ms
 
 PAUSE_MIN, PAUSE_MAX = 0.01, 1.0  # seconds between looks at the clock: a timer may stop while the machine is suspended
 
 T = TypeVar("T")
+log = logging.getLogger("kv_client")
 
 
 class LeaseClient(Protocol):
@@ -83,8 +85,9 @@ class AsyncLease:
                 left = (self._trusted_ms() - age_ms) / 1000
                 try:
                     ttl_ms = await self._client._renew(self._cluster, self.id, left)
-                except Unavailable:
-                    pass
+                except Unavailable as error:
+                    if is_denial(error):
+                        return log.warning("lease %x is no longer renewed: %s", self.id, error)
                 except RuntimeError:  # The client was closed.
                     return
                 else:

@@ -92,3 +92,12 @@ class Compacted(Failure):
         super().__init__(message)
         self.after = after
         """The asked node remembers all changes after this revision."""
+
+
+def is_denial(error: BaseException) -> bool:
+    """Returns whether a request was refused because of its user. Only an operator can change that.
+
+    The reason `denied` alone also covers what passes by itself, such as a member that runs an older version.
+    """
+    is_refused = isinstance(error, (NotCommitted, Unavailable)) and error.reason == "denied"
+    return is_refused and any(f"denied: {text}" in str(error) for text in ("permission denied", "user name is empty"))

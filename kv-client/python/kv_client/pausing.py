@@ -8,8 +8,9 @@ from __future__ import annotations
 
 import asyncio
 import functools
+from collections.abc import Coroutine
 from contextvars import ContextVar
-from typing import Any, Callable, Coroutine, TypeVar, cast
+from typing import Any, Callable, TypeVar, cast
 
 MAY_PAUSE: ContextVar[bool] = ContextVar("kv_client.may_pause", default=False)
 """True in a task that its worker may pause."""

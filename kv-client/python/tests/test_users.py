@@ -8,10 +8,11 @@ import tempfile
 import unittest
 from unittest import mock
 
-from kv_client import AsyncClient, Client, NotCommitted, Unavailable
-from kv_client.flows import Done, Flows
+from kv_client import AsyncClient, AsyncLease, Client, NotCommitted, Unavailable
+from kv_client.flows import Done, FlowError, Flows
 from kv_client.rpc.peer import Peer
 from kv_client.rpc.wire import SETUP_SIZE
+from kv_client.session import boot_ms
 
 from .cluster import PROGRAMS, Cluster, until
 
@@ -102,15 +103,15 @@ class Keys(unittest.TestCase):
     def test_the_key_of_a_deleted_user_is_denied(self):
         add_user("bob", "app")
         as_root("user", "delete", "bob")
-        with cluster.client(key_file=key("bob")) as kv:
-            with self.assertRaisesRegex(NotCommitted, "the key belongs to no user") as refused:
-                kv.put("app/bob", "")
+        kv = cluster.client(key_file=key("bob"))
+        with kv, self.assertRaisesRegex(NotCommitted, "the key belongs to no user") as refused:
+            kv.put("app/bob", "")
         self.assertEqual(refused.exception.reason, "denied")
 
     def test_a_node_with_another_public_key_is_refused(self):
-        with cluster.client(key_file=changed_key(lambda lines: [*lines[:5], "09" * 32]), timeout=0.5) as kv:
-            with self.assertRaisesRegex(Unavailable, "no node answered"):
-                kv.get("app/a")
+        kv = cluster.client(key_file=changed_key(lambda lines: [*lines[:5], "09" * 32]), timeout=0.5)
+        with kv, self.assertRaisesRegex(Unavailable, "no node answered"):
+            kv.get("app/a")
 
     def test_the_third_message_of_the_handshake_is_repeated(self):
         transmit, lost = Peer.transmit, []
@@ -131,15 +132,63 @@ class Keys(unittest.TestCase):
                 cluster.client(key_file=changed_key(lambda lines, count=count: lines[:count]))
 
 
+class Denials(unittest.TestCase):
+    """No request is repeated that the user may not make."""
+
+    @as_alice
+    async def test_waiting_for_an_outcome_ends(self, kv):
+        with self.assertRaisesRegex(FlowError, "permission denied"):
+            await Flows(kv).outcome("near")
+
+    @as_alice
+    async def test_a_denied_step_is_stuck(self, kv):
+        calls = []
+
+        async def call(once):
+            calls.append(once)
+            await kv.put("other", "")
+
+        flows = Flows(kv, prefix="app/denied")
+        async with flows.serve({"trip/1": lambda flow, _: flow.step("put", call)}):
+            with self.assertLogs("kv_client"):
+                stuck = await flows.run("trip/1", "trip")
+        self.assertEqual((stuck.step, len(calls)), ("put", 1))
+        self.assertIn("permission denied", stuck.reason)
+
+    @as_alice
+    async def test_a_worker_without_rights_rests(self, kv):
+        # With the second, it can register and search, but not claim.
+        as_root("role", "grant-permission", "app", "read", "part/", "--prefix")
+        as_root("role", "grant-permission", "app", "readwrite", "part/workers/", "--prefix")
+        async with AsyncClient(cluster.endpoints, key_file=key("cluster"), timeout=20) as root:
+            await Flows(root, prefix="part").start("trip/1", "trip")
+        for prefix in ("none", "part"):
+            with self.assertLogs("kv_client") as logs:
+                async with Flows(kv, prefix=prefix).serve({"trip/1": None}):
+                    while not logs.output:
+                        await asyncio.sleep(0.02)
+            self.assertRegex(logs.output[0], "this worker runs no flows for 60 s: .*permission denied")
+
+    @as_alice
+    async def test_a_denied_renewal_is_the_last(self, kv):
+        denied = Unavailable("denied", "denied: permission denied: `alice` may not write `other`")
+        with mock.patch.object(kv, "_renew", side_effect=denied) as renew, self.assertLogs("kv_client"):
+            lease = AsyncLease(kv, 1, 1, ttl_ms=600_000, begun_ms=boot_ms() - 200_000)
+            await lease._renewals
+        renew.assert_awaited_once()
+
+
 class Environment(unittest.TestCase):
     def test_variables_replace_missing_arguments(self):
         with mock.patch.dict(os.environ, KV_ENDPOINTS=f" {cluster.endpoints}\r", KV_KEY_FILE=key("alice")):
-            with Client(timeout=20) as kv:
-                kv.put("app/environment", "1")
-                self.assertRaises(Unavailable, kv.get, "other")
+            kv = Client(timeout=20)
+        with kv:
+            kv.put("app/environment", "1")
+            self.assertRaises(Unavailable, kv.get, "other")
         with mock.patch.dict(os.environ, KV_ENDPOINTS="wrong", KV_KEY_FILE="missing"):
-            with cluster.client(key_file=key("alice")) as kv:
-                self.assertEqual(kv.get("app/environment").value, b"1")
+            kv = cluster.client(key_file=key("alice"))
+        with kv:
+            self.assertEqual(kv.get("app/environment").value, b"1")
 
     def test_an_empty_variable_is_not_set(self):
         with mock.patch.dict(os.environ, KV_ENDPOINTS=" ", KV_KEY_FILE=""):

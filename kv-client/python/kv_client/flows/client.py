@@ -9,7 +9,7 @@ import os
 from typing import Any, AsyncIterator, Mapping, Optional
 
 from ..asynchronous import AsyncClient
-from ..outcome import NotCommitted
+from ..outcome import NotCommitted, Unavailable
 from ..transaction import Transaction, absent, get, put, to_ttl_ms
 from . import data
 from .outcome import Done, FlowError, Outcome, Stuck, Undone
@@ -106,9 +106,12 @@ class Flows:
 
     async def outcome(self, id: str) -> Outcome:
         """Waits until a flow has ended or is stuck. Continues while no node answers, and while there is no such
-        flow."""
+        flow. Raises FlowError if the user may not read it."""
         check_name(id)
-        ended = await self._store.until(self._store.keys.ended(id), lambda item: item and item.value)
+        try:
+            ended = await self._store.until(self._store.keys.ended(id), lambda item: item and item.value)
+        except Unavailable as error:
+            raise FlowError(f"the outcome of flow {id} cannot be read: {error}") from None
         try:
             ((how, what),) = unpack(EndedFlow, ended)["end"].items()
             if how in ("Done", "Undone"):

@@ -12,7 +12,7 @@ import logging
 from typing import Any, Awaitable, Callable, Iterator, NamedTuple, Optional, Set, Union
 
 from ..nodes import shared
-from ..outcome import NotCommitted
+from ..outcome import NotCommitted, is_denial
 from ..transaction import TTL_MS_MAX
 from . import data
 from .journal import Journal
@@ -65,6 +65,9 @@ class Asleep(NamedTuple):
 
 class Interrupted(NamedTuple):
     """A write is not known to be committed, so the worker must read the state again."""
+
+    cause: Optional[Exception] = None
+    """The request that failed."""
 
 
 class IsStuck(NamedTuple):
@@ -183,7 +186,7 @@ class Replay:
                     lease = await self._save(name, saved, int(seconds * 1000))
                 if lease and not is_short:
                     await self._stop(Asleep(name, lease))
-                await store.until(timer, lambda item: item is None or None)
+                await self._try(store.until(timer, lambda item: item is None or None))
                 saved = await self._finish(name, saved, "Ok", None)
             await self._result(name, saved)
 
@@ -313,9 +316,9 @@ class Replay:
                     reason, is_last = str(error), True
                 except Exception as error:
                     reason = str(error) if isinstance(error, _Unended) else repr(error)
-                    is_last = loop.time() + pause >= deadline
-                    if is_last:
-                        reason = f"no definite outcome in time: {reason}"
+                    is_last = is_denial(error)
+                    if not is_last and loop.time() + pause >= deadline:
+                        reason, is_last = f"no definite outcome in time: {reason}", True
                 step["failures"] += 1
                 step["trouble"] = shortened(reason)
                 if is_last:
@@ -338,16 +341,16 @@ class Replay:
         except NotCommitted as error:
             if error.reason in TOO_LARGE:
                 await self._stop(IsStuck(stuck(name, str(error))))
-            await self._stop(Interrupted())
-        except FAILURES:
-            await self._stop(Interrupted())
+            await self._stop(Interrupted(error))
+        except FAILURES as error:
+            await self._stop(Interrupted(error))
         return None
 
     async def _try(self, read: Awaitable[Any]) -> Any:
         try:
             return await read
-        except FAILURES:
-            return await self._stop(Interrupted())
+        except FAILURES as error:
+            return await self._stop(Interrupted(error))
 
 
 def _returned(running: asyncio.Future[Any], id: str) -> Result:

@@ -6,6 +6,7 @@ import asyncio
 import contextlib
 from typing import Dict, Iterator, List
 
+from ..outcome import is_denial
 from ..transaction import Transaction, delete, put
 from .records import Unsettled, pack, shortened
 from .store import FAILURES, Store
@@ -59,6 +60,8 @@ class Report:
             try:
                 await store.commit(Transaction(then=[put(key, pack(steps), lease) if steps else delete(key)]))
                 is_saved = bool(steps)
-            except FAILURES:
+            except FAILURES as error:
+                if is_denial(error):
+                    raise
                 self.changed.set()
             await asyncio.sleep(PAUSE)

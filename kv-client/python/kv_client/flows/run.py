@@ -6,6 +6,7 @@ import asyncio
 import logging
 from typing import Any, Awaitable, Callable, Optional
 
+from ..outcome import is_denial
 from ..transaction import KEPT, Transaction, delete, put
 from . import data
 from .flow import Flow
@@ -37,13 +38,14 @@ class Run:
         """It waits for a worker with other code, and no change of its keys comes from an operator."""
 
     async def until_over(self, token: int) -> None:
-        """Runs the flow until it has ended, sleeps, or another worker or an operator has taken it."""
+        """Runs the flow until it has ended, sleeps, or another worker or an operator has taken it. Raises a denial."""
         current: Optional[int] = token
         while current is not None:
             try:
                 return await self._proceed(current)
-            except (Halted, *FAILURES):
-                pass
+            except (Halted, *FAILURES) as error:
+                if is_denial(error):
+                    raise
             # The new token fences off every write that is still on its way.
             current = await self._claim_again()
 
@@ -52,8 +54,9 @@ class Run:
             await asyncio.sleep(RETRY_PAUSE)
             try:
                 return await self.store.claim_again(self.id, self.lease)
-            except FAILURES:
-                pass
+            except FAILURES as error:
+                if is_denial(error):
+                    raise
 
     async def _proceed(self, token: int) -> None:
         """Raises Halted or one of FAILURES if the state must be read again."""
@@ -67,6 +70,8 @@ class Run:
                 return await self.journal.leave_to_timer(halt.step, halt.lease)
             if isinstance(halt, Unknown):
                 return await self._leave(halt.reason)
+            if isinstance(halt, Interrupted) and halt.cause:
+                raise halt.cause from None
             if not isinstance(halt, IsStuck):
                 raise
             end = {"Stuck": halt.reason}

@@ -10,7 +10,7 @@ from typing import Any, AsyncIterator, Callable, Dict, List, Mapping, NamedTuple
 from ..asynchronous import AsyncClient
 from ..contract import WATCH_WAIT_MS
 from ..nodes import shared
-from ..outcome import Compacted, NotCommitted, OutcomeLost, OutcomeUnknown, Unavailable
+from ..outcome import Compacted, NotCommitted, OutcomeLost, OutcomeUnknown, Unavailable, is_denial
 from ..pausing import never_paused
 from ..transaction import (
     Operation,
@@ -102,7 +102,8 @@ class Store:
         return changes, {"c": reply["u"], "r": reply["r"]}
 
     async def until(self, key: bytes, check: Callable[[Optional[Item]], Optional[T]]) -> T:
-        """Waits until `check` returns a value for the state of a key. Continues while no node answers."""
+        """Waits until `check` returns a value for the state of a key. Continues while no node answers, and raises
+        Unavailable if the user may not read the key."""
         while True:
             try:
                 items, at, _ = await self._page(of_key(key))
@@ -112,7 +113,9 @@ class Store:
                 changes: List[ItemChange] = []
                 while not changes:
                     changes, at = await self.changes(of_key(key), at)
-            except FAILURES:
+            except FAILURES as error:
+                if is_denial(error):
+                    raise
                 await asyncio.sleep(RETRY_PAUSE)
 
     async def load(self, id: str) -> Optional[Saved]:

@@ -15,6 +15,7 @@ from enum import Enum
 from typing import Any, Dict, List, Mapping, Optional
 
 from ..lease import AsyncLease
+from ..outcome import is_denial
 from ..rpc import cbor
 from ..transaction import Transaction, put, revoke
 from .losses import take_over
@@ -32,6 +33,7 @@ SEARCH_PAUSE = 0.02  # seconds between two searches for flows without a worker
 SEARCH_SHARE = 20  # The next search without a signal comes after so many times the last one.
 TURN = 0.02  # seconds that each worker waits longer than the one before it
 ABANDONED_PAUSE = 60.0  # seconds between two looks whether an operator has ended a flow that only waits
+DENIED_PAUSE = 60.0  # seconds after which a worker without the rights for its flows looks whether it has them now
 
 log = logging.getLogger("kv_client")
 
@@ -64,6 +66,7 @@ class Worker:
         self._running: Dict[str, Running] = {}
         self._is_full = False  # It has left a flow to others, because it had too many.
         self._search = asyncio.Event()  # set if a flow may have no worker
+        self._denial: asyncio.Future[Exception]  # the first one with the present lease
         self._lease: Optional[int] = None
         self._lost: Optional[int] = None  # the last lease, until the store knows that this worker lives
         self._others: Dict[int, List[str]] = {}  # kinds of the other workers, by lease
@@ -78,7 +81,12 @@ class Worker:
                     self._lost = None
                 await self._work_with(await self._store.client.grant(self._ttl))
             except FAILURES as error:
-                log.warning("this worker cannot run flows yet: %s", error)
+                if is_denial(error):
+                    # No caller waits for this error, and the program must not need a restart after it got the rights.
+                    log.error("this worker runs no flows for %d s: %s", DENIED_PAUSE, error)
+                    await asyncio.sleep(DENIED_PAUSE)
+                else:
+                    log.warning("this worker cannot run flows yet: %s", error)
             except Exception:
                 if self._store.client._is_closed:
                     return log.error("this worker runs no flows any more, because its client was closed")
@@ -94,16 +102,18 @@ class Worker:
                 log.warning("other workers take over the flows later: %s", error)
 
     async def _work_with(self, lease: AsyncLease) -> None:
-        """Registers this worker, and runs flows until the lease is lost."""
-        tasks: List[asyncio.Task[Any]] = []
-        self._lost = lease.id
+        """Registers this worker, and runs flows until the lease is lost. Raises the first denial of a request."""
+        tasks: List[asyncio.Future[Any]] = []
+        self._lost, self._denial = lease.id, asyncio.get_running_loop().create_future()
         try:
             kinds = pack([*self._functions, CANCELS])
             await self._store.commit(Transaction(then=[put(self._store.keys.worker(lease.id), kinds, lease.id)]))
             self._lease = lease.id
             work = lease.lost(), self._find_flows(lease.id), self._end_abandoned()
             tasks += map(asyncio.ensure_future, (*work, self._report.publish(self._store, lease.id)))
-            done, _ = await asyncio.wait(tasks, return_when=asyncio.FIRST_COMPLETED)
+            done, _ = await asyncio.wait([self._denial, *tasks], return_when=asyncio.FIRST_COMPLETED)
+            if self._denial.done():
+                raise self._denial.result()
             if lease.is_lost:
                 log.warning(
                     "this worker has lost its lease %x: it stops its %d flows, and registers again",
@@ -142,6 +152,8 @@ class Worker:
                 now = loop.time()
                 await self._take_new(after, lease, now + max(self._ttl, SEARCH_SHARE * (now - begun)))
             except FAILURES as error:
+                if is_denial(error):
+                    raise
                 log.debug("the search for flows begins again: %s", error)
             await asyncio.sleep(SEARCH_PAUSE)
 
@@ -241,7 +253,9 @@ class Worker:
                 run = Run(self._store, id, lease, function, self._report, self._suspects, self._patience)
                 running.run = run
                 await run.until_over(token)
-        except FAILURES:
+        except FAILURES as error:
+            if is_denial(error) and not self._denial.done():
+                self._denial.set_result(error)
             self._search.set()
         except Exception:
             log.exception("flow %s is left to the next search", id)

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-from typing import List
 
 from cryptography.hazmat.primitives.asymmetric.x25519 import X25519PrivateKey
 
@@ -75,7 +74,7 @@ class ClientPeer(Peer):
     def first_payload(self) -> bytes:
         return b""
 
-    def handshake(self, initiator: bool, scid: int, versions: List[int]) -> Handshake:
+    def handshake(self, initiator: bool, scid: int, versions: list[int]) -> Handshake:
         start = prologue(VERSION, scid, versions)
         noise = Noise(self.mode, initiator, self._shared, start, static=self._private, expected=self._acceptor)
         return ClientHandshake(noise, self.params.write())
