@@ -13,7 +13,6 @@ use rpc_core::runtime::Instant;
 use crate::command::Command;
 use crate::config::{LOG_KEPT_SIZE_MAX, LogRetention};
 use crate::lifecycle::{Lifecycle, Running};
-use crate::machine::StateMachine;
 use crate::requests::membership::{has_last_leader_ended, is_half_changed, settle};
 use crate::requests::proposals::Proposals;
 use crate::requests::sessions;
@@ -27,7 +26,7 @@ mod state_check;
 mod ticks;
 
 /// Starts all tasks. They end with the node.
-pub(crate) fn start<S: StateMachine>(life: &Arc<Lifecycle<S>>, proposals: &Arc<Proposals<S>>) {
+pub(crate) fn start(life: &Arc<Lifecycle>, proposals: &Arc<Proposals>) {
     let (life, proposals) = (Arc::clone(life), Arc::clone(proposals));
     let runtime = life.runtime.clone();
     runtime.clone().spawn("duties", async move {
@@ -55,7 +54,7 @@ pub(crate) fn start<S: StateMachine>(life: &Arc<Lifecycle<S>>, proposals: &Arc<P
     });
 }
 
-async fn until_running<S: StateMachine>(life: &Lifecycle<S>) -> Option<Running<S>> {
+async fn until_running(life: &Lifecycle) -> Option<Running> {
     let mut phase = life.phase();
     loop {
         if let Some(running) = life.running() {
@@ -70,7 +69,7 @@ async fn until_running<S: StateMachine>(life: &Lifecycle<S>) -> Option<Running<S
 
 /// Starts an election after a restart, once the restart guard has ended. If no leader is left, as after a
 /// power failure of all nodes, it does so immediately.
-async fn stand<S: StateMachine>(life: Arc<Lifecycle<S>>, running: Running<S>) {
+async fn stand(life: Arc<Lifecycle>, running: Running) {
     let now = life.runtime.now();
     // Another member may know a later position of this node's log than the last leader does. In that case,
     // this node must not vote.
@@ -94,7 +93,7 @@ async fn stand<S: StateMachine>(life: Arc<Lifecycle<S>>, running: Running<S>) {
 /// Requests votes soon after this follower's promise to a silent leader has ended. openraft would wait for
 /// another election timeout. It starts with a pre-vote, so it does not depose a leader that the others still
 /// hear.
-async fn replace_silent_leader<S: StateMachine>(life: Arc<Lifecycle<S>>, running: Running<S>) {
+async fn replace_silent_leader(life: Arc<Lifecycle>, running: Running) {
     let timers = &life.config.timers;
     // The promises of the other members may end slightly later.
     let patience = timers.election_max + timers.heartbeat / 2;
@@ -122,12 +121,12 @@ async fn replace_silent_leader<S: StateMachine>(life: Arc<Lifecycle<S>>, running
 /// Returns the time that this node leaves to the other candidates before it requests votes. As the leader, a
 /// node with a full disk would refuse writes. It is still a candidate, because it may be the only one that has
 /// all committed entries.
-fn head_start<S: StateMachine>(life: &Lifecycle<S>) -> Duration {
+fn head_start(life: &Lifecycle) -> Duration {
     if life.space.shortage().is_some() { life.config.timers.heartbeat * 3 } else { Duration::ZERO }
 }
 
 /// Logs every change of role, term and leader. Stops the node when openraft has stopped.
-async fn report<S: StateMachine>(life: Arc<Lifecycle<S>>, running: Running<S>) {
+async fn report(life: Arc<Lifecycle>, running: Running) {
     let mut roles = running.roles.clone();
     let mut logged = None;
     loop {
@@ -160,7 +159,7 @@ async fn report<S: StateMachine>(life: Arc<Lifecycle<S>>, running: Running<S>) {
 
 /// Logs when this node has no leader that a quorum follows, and when it has one again. A single check may
 /// fall into an election, or into a moment in which the machine is busy.
-async fn report_silence<S: StateMachine>(life: Arc<Lifecycle<S>>, running: Running<S>) {
+async fn report_silence(life: Arc<Lifecycle>, running: Running) {
     let (mut was_led, mut is_logged) = (true, false);
     while life.pause(SILENCE_CHECK).await {
         let is_led = if running.leads() { !running.network.is_cut_off() } else { life.is_led() };
@@ -183,7 +182,7 @@ async fn report_silence<S: StateMachine>(life: Arc<Lifecycle<S>>, running: Runni
 /// Switches openraft's timer off while it is not needed: openraft checks a hundred times per second whether a
 /// heartbeat or an election is due. For a leader, this task sends the heartbeats instead. For a follower, the
 /// timer is off while it has heard from a leader within the minimum election timeout.
-async fn switch_timer<S: StateMachine>(life: Arc<Lifecycle<S>>, running: Running<S>) {
+async fn switch_timer(life: Arc<Lifecycle>, running: Running) {
     let mut roles = running.roles.clone();
     let timers = &life.config.timers;
     let patience = timers.election_min.saturating_sub(timers.heartbeat / 2);
@@ -210,11 +209,7 @@ async fn switch_timer<S: StateMachine>(life: Arc<Lifecycle<S>>, running: Running
 }
 
 /// Establishes the cluster in the log, if this node is its first leader. Nothing else is proposed before.
-async fn establish<S: StateMachine>(
-    life: Arc<Lifecycle<S>>,
-    running: Running<S>,
-    proposals: Arc<Proposals<S>>,
-) {
+async fn establish(life: Arc<Lifecycle>, running: Running, proposals: Arc<Proposals>) {
     let mut metrics = running.metrics.clone();
     while life.host.cluster().is_none() {
         if running.leads() {
@@ -241,7 +236,7 @@ async fn establish<S: StateMachine>(
 
 /// Removes expired sessions once a minute while this node is the leader, until format level 1. Then
 /// [`ticks`] does.
-async fn expire<S: StateMachine>(life: Arc<Lifecycle<S>>, running: Running<S>, proposals: Arc<Proposals<S>>) {
+async fn expire(life: Arc<Lifecycle>, running: Running, proposals: Arc<Proposals>) {
     while life.host.level() == 0 && life.pause(EXPIRE_INTERVAL).await {
         for _ in 0..EXPIRE_ROUNDS_MAX {
             let time_ms = life.runtime.wall_ms().max(life.host.applied().time_ms);
@@ -255,7 +250,7 @@ async fn expire<S: StateMachine>(life: Arc<Lifecycle<S>>, running: Running<S>, p
 
 /// Completes a membership change that an earlier leader left unfinished, unless this leader is making a
 /// change itself.
-async fn end_changes<S: StateMachine>(life: Arc<Lifecycle<S>>, running: Running<S>) {
+async fn end_changes(life: Arc<Lifecycle>, running: Running) {
     while life.pause(MEMBERS_INTERVAL).await {
         if !running.leads() || !is_half_changed(&running) {
             continue;
@@ -271,7 +266,7 @@ async fn end_changes<S: StateMachine>(life: Arc<Lifecycle<S>>, running: Running<
 }
 
 /// Wakes all watches while there is no leader, so that their clients can ask another node.
-async fn end_watches<S: StateMachine>(life: Arc<Lifecycle<S>>) {
+async fn end_watches(life: Arc<Lifecycle>) {
     while life.pause(WATCHES_INTERVAL).await {
         if !life.hears_leader() {
             life.host.wake_watches();
@@ -282,7 +277,7 @@ async fn end_watches<S: StateMachine>(life: Arc<Lifecycle<S>>) {
 /// Purges entries that the state contains, a few at a time. The newest entries are kept. A leader also keeps
 /// the entries that a member still lacks, up to a limit, and those that a member will need after the snapshot
 /// that it is receiving.
-async fn shorten_log<S: StateMachine>(life: Arc<Lifecycle<S>>, running: Running<S>) {
+async fn shorten_log(life: Arc<Lifecycle>, running: Running) {
     let LogRetention { entries, entries_max, bytes_max } = life.config.log;
     let step = entries / 2 + SHORTEN_COUNT;
     let mut metrics = running.metrics.clone();
@@ -335,12 +330,7 @@ async fn shorten_log<S: StateMachine>(life: Arc<Lifecycle<S>>, running: Running<
     }
 }
 
-async fn propose<S: StateMachine>(
-    life: &Lifecycle<S>,
-    running: &Running<S>,
-    proposals: &Proposals<S>,
-    command: Command,
-) {
+async fn propose(life: &Lifecycle, running: &Running, proposals: &Proposals, command: Command) {
     let deadline: Instant = life.runtime.now() + DUTY_TIMEOUT;
     match command.encode() {
         // The result does not matter: the next check looks at the state again.

@@ -34,11 +34,11 @@ use crate::consensus::formation::Formation;
 use crate::consensus::freshness::Freshness;
 use crate::consensus::lease::RestartGuard;
 use crate::disk::Disk;
-use crate::host::Host;
-use crate::machine::{HistoryLimits, StateMachine};
+use crate::machine::HistoryLimits;
 use crate::network::{Metrics, Network, Roles, Target};
 use crate::outcome::{Age, Hint};
 use crate::spans::Spans;
+use crate::state::any_machine::AnyHost;
 use crate::status::{Phase, StopReason};
 use crate::storage::Storage;
 use crate::storage::identity::{Identity, NodeName};
@@ -48,18 +48,18 @@ use crate::types::runtime::watch;
 use crate::types::{Member, TypeConfig};
 
 /// Handle of openraft.
-pub(crate) type RaftHandle<S> = Raft<TypeConfig, Host<S>>;
+pub(crate) type RaftHandle = Raft<TypeConfig, AnyHost>;
 
 /// Lifecycle of one node, with the parts that exist from its start to its end. Shared by everything that
 /// serves or uses the node.
-pub(crate) struct Lifecycle<S: StateMachine> {
+pub(crate) struct Lifecycle {
     pub(crate) runtime: Runtime,
     pub(crate) started: Instant,
     pub(crate) config: NodeConfig,
     pub(crate) disk: Disk,
     pub(crate) space: DiskSpace,
     pub(crate) log: LogStore,
-    pub(crate) host: Host<S>,
+    pub(crate) host: AnyHost,
     pub(crate) freshness: Arc<Freshness>,
     pub(crate) guard: RestartGuard,
     pub(crate) spans: Spans,
@@ -71,7 +71,7 @@ pub(crate) struct Lifecycle<S: StateMachine> {
     clock: ClusterClock,
     state: Mutex<State>,
     network: OnceLock<Arc<Network>>,
-    running: OnceLock<Running<S>>,
+    running: OnceLock<Running>,
     phase: watch::Sender<Phase>,
     /// Locked while the identity changes.
     identity_lock: tokio::sync::Mutex<()>,
@@ -86,8 +86,9 @@ struct State {
 }
 
 /// Node that is a member with a running Raft.
-pub(crate) struct Running<S: StateMachine> {
-    pub(crate) raft: RaftHandle<S>,
+#[derive(Clone)]
+pub(crate) struct Running {
+    pub(crate) raft: RaftHandle,
     pub(crate) metrics: Metrics,
     pub(crate) roles: Roles,
     pub(crate) cluster: u128,
@@ -97,21 +98,7 @@ pub(crate) struct Running<S: StateMachine> {
     ending: Arc<SetOnce<()>>,
 }
 
-impl<S: StateMachine> Clone for Running<S> {
-    fn clone(&self) -> Self {
-        Self {
-            raft: self.raft.clone(),
-            metrics: self.metrics.clone(),
-            roles: self.roles.clone(),
-            cluster: self.cluster,
-            name: self.name,
-            network: Arc::clone(&self.network),
-            ending: Arc::clone(&self.ending),
-        }
-    }
-}
-
-impl<S: StateMachine> Running<S> {
+impl Running {
     /// Returns the result of `call`, which waits for openraft, or [`Fatal::Stopped`] once openraft is about
     /// to end. openraft would log an error for each call that it leaves unanswered.
     pub(crate) async fn call<T, E: From<Fatal<TypeConfig>>>(
@@ -169,8 +156,8 @@ impl<S: StateMachine> Running<S> {
     }
 }
 
-impl<S: StateMachine> Lifecycle<S> {
-    pub(crate) fn new(runtime: Runtime, config: NodeConfig, disk: Disk, storage: Storage<S>) -> Self {
+impl Lifecycle {
+    pub(crate) fn new(runtime: Runtime, config: NodeConfig, disk: Disk, storage: Storage) -> Self {
         let Storage { identity, log, host } = storage;
         let members: BTreeMap<u64, String> = config.members.iter().cloned().collect();
         let formation = Formation::new(identity.name(), members, config.joining);
@@ -223,7 +210,7 @@ impl<S: StateMachine> Lifecycle<S> {
     }
 
     /// Returns the running Raft, once the node is a member.
-    pub(crate) fn running(&self) -> Option<&Running<S>> {
+    pub(crate) fn running(&self) -> Option<&Running> {
         self.running.get()
     }
 
@@ -304,7 +291,7 @@ impl<S: StateMachine> Lifecycle<S> {
     }
 
     /// Returns the cluster clock in milliseconds for a proposal of this leader; `None` before format level 1.
-    pub(crate) fn clock_ms(&self, running: &Running<S>) -> Option<u64> {
+    pub(crate) fn clock_ms(&self, running: &Running) -> Option<u64> {
         if self.host.level() == 0 {
             return None;
         }

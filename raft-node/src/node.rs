@@ -3,11 +3,15 @@
 //! The order of the steps at the start is a part of the API, because a node must know its identity before it
 //! sends its first datagram. [`Boot::open`] reads its identity or creates a durable one. [`Boot::services`]
 //! are merged into the services of the peer. The peer opens the socket. [`Boot::start`] starts the node.
+//!
+//! Only these two types name the state machine's type. Everything below them holds an `AnyMachine`, so
+//! Raft is compiled once, in this crate, and not again for each machine.
 
 use std::collections::BTreeSet;
 use std::fmt;
 use std::future::Future;
 use std::io::ErrorKind;
+use std::marker::PhantomData;
 use std::net::SocketAddr;
 use std::ops::ControlFlow;
 use std::sync::Arc;
@@ -56,8 +60,9 @@ use crate::storage::{StartError, Storage};
 
 /// Node that has read its identity and has not sent anything yet.
 pub struct Boot<S: StateMachine> {
-    life: Arc<Lifecycle<S>>,
-    proposals: Arc<Proposals<S>>,
+    life: Arc<Lifecycle>,
+    proposals: Arc<Proposals>,
+    machine: PhantomData<fn() -> S>,
 }
 
 impl<S: StateMachine> Boot<S> {
@@ -84,7 +89,7 @@ impl<S: StateMachine> Boot<S> {
             }
         });
         let proposals = Arc::new(Proposals::new(Arc::clone(&life)));
-        Ok(Self { life, proposals })
+        Ok(Self { life, proposals, machine: PhantomData })
     }
 
     /// Returns the methods for other nodes, below `raft`, which must be merged into the services of the
@@ -96,7 +101,7 @@ impl<S: StateMachine> Boot<S> {
     /// Starts the node. It takes part in its cluster as soon as it knows the cluster, which [`Node::status`]
     /// shows.
     pub fn start(self, peer: Peer, resolver: Arc<dyn KnownAddresses>) -> Node<S> {
-        let Self { life, proposals } = self;
+        let Self { life, proposals, machine } = self;
         for (_, address) in &life.config.members {
             // Starts the lookup, so that the addresses are known when they are needed.
             let _ = resolver.resolve(address);
@@ -111,14 +116,15 @@ impl<S: StateMachine> Boot<S> {
         let network = Network::new(life.runtime.clone(), timers, peer, resolver, freshness, log, lease);
         background::start(&life, &proposals);
         life.begin(Arc::new(network));
-        Node { life, proposals }
+        Node { life, proposals, machine }
     }
 }
 
 /// Running node. Cheap to clone.
 pub struct Node<S: StateMachine> {
-    life: Arc<Lifecycle<S>>,
-    proposals: Arc<Proposals<S>>,
+    life: Arc<Lifecycle>,
+    proposals: Arc<Proposals>,
+    machine: PhantomData<fn() -> S>,
 }
 
 impl<S: StateMachine> Node<S> {
@@ -168,7 +174,7 @@ impl<S: StateMachine> Node<S> {
         self.life.running().map(|running| running.cluster)
     }
 
-    fn describe(&self, running: &Running<S>, status: &mut Status) {
+    fn describe(&self, running: &Running, status: &mut Status) {
         // openraft names the last leader until it knows another one, however long that leader is silent.
         let leader = running.leader().filter(|leader| leader.name == running.name || self.life.is_led());
         let metrics = running.metrics.borrow_watched();
@@ -622,7 +628,7 @@ impl<S: StateMachine> Node<S> {
 
 impl<S: StateMachine> Clone for Node<S> {
     fn clone(&self) -> Self {
-        Self { life: Arc::clone(&self.life), proposals: Arc::clone(&self.proposals) }
+        Self { life: Arc::clone(&self.life), proposals: Arc::clone(&self.proposals), machine: PhantomData }
     }
 }
 
@@ -639,7 +645,7 @@ impl<S: StateMachine> fmt::Debug for Boot<S> {
 }
 
 /// Returns whether this node is the leader, and another voter could take over from it.
-fn leads_others<S: StateMachine>(running: &Running<S>) -> bool {
+fn leads_others(running: &Running) -> bool {
     let metrics = running.metrics.borrow_watched();
     metrics.state == ServerState::Leader && metrics.membership_config.voter_ids().nth(1).is_some()
 }

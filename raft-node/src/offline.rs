@@ -23,6 +23,7 @@ use crate::host::{Host, HostConfig};
 use crate::machine::StateMachine;
 pub use crate::snapshot::SnapshotStream;
 use crate::snapshot::{self, SUFFIX_DONE, SnapshotFile, SnapshotInput, SnapshotReader};
+use crate::state::any_machine::{AnyHost, AnyMachine};
 use crate::state::entry::{EntryContent, Order};
 pub use crate::state::head::REVISION_STEP;
 use crate::status::{LogPosition, Vote};
@@ -206,11 +207,11 @@ pub async fn restore_stream<S: StateMachine>(
     restore_input(runtime, snapshot, disk, machine, founder).await
 }
 
-async fn restore_input<S: StateMachine>(
+async fn restore_input(
     runtime: &Runtime,
     snapshot: impl Into<SnapshotInput>,
     disk: &Disk,
-    machine: Arc<S>,
+    machine: Arc<dyn StateMachine>,
     founder: &Founder,
 ) -> Result<Founded, StartError> {
     let host = empty(runtime, disk, machine)?;
@@ -259,6 +260,7 @@ pub async fn recover<S: StateMachine>(
     machine: Arc<S>,
     founder: &Founder,
 ) -> Result<Founded, StartError> {
+    let machine: Arc<dyn StateMachine> = machine;
     let old = Storage::open_existing(runtime, old, Arc::clone(&machine))?;
     let mut host = empty(runtime, disk, machine)?;
     let copied = async {
@@ -277,10 +279,10 @@ pub async fn recover<S: StateMachine>(
 
 /// Turns the state in `host` into that of a new cluster, and the disk into that of its founder. Both are
 /// durable when this returns.
-async fn establish<S: StateMachine>(
+async fn establish(
     runtime: &Runtime,
     disk: &Disk,
-    host: Host<S>,
+    host: AnyHost,
     founder: &Founder,
     keeps_history: bool,
 ) -> io::Result<Founded> {
@@ -308,14 +310,14 @@ fn least_revision(wall_ms: u64) -> u64 {
 }
 
 /// Applies the entries of `log` after the state and before `end`.
-async fn apply<S: StateMachine>(host: &mut Host<S>, log: &LogStore, end: u64) -> io::Result<()> {
+async fn apply(host: &mut AnyHost, log: &LogStore, end: u64) -> io::Result<()> {
     let next = host.applied().index().map_or(0, |index| index + 1);
     let mut log = log.clone();
     let tail = log.entries_stream(next..end.max(next)).await;
     host.apply(tail.map(|entry| entry.map(|entry| (entry, None)))).await
 }
 
-fn empty<S: StateMachine>(runtime: &Runtime, disk: &Disk, machine: Arc<S>) -> Result<Host<S>, StartError> {
+fn empty(runtime: &Runtime, disk: &Disk, machine: Arc<dyn StateMachine>) -> Result<AnyHost, StartError> {
     let trees = disk.store.trees().map_err(StartError::from_io)?;
     if !trees.is_empty() || !disk.files.list().map_err(StartError::Disk)?.is_empty() {
         return Err(StartError::Disk(io::Error::new(
@@ -323,10 +325,11 @@ fn empty<S: StateMachine>(runtime: &Runtime, disk: &Disk, machine: Arc<S>) -> Re
             "it is not empty, and nothing is overwritten",
         )));
     }
-    Host::open(disk.clone(), machine, runtime.clone(), HostConfig::default()).map_err(StartError::from_io)
+    Host::open(disk.clone(), AnyMachine::new(machine), runtime.clone(), HostConfig::default())
+        .map_err(StartError::from_io)
 }
 
-fn summary<S: StateMachine>(host: &Host<S>) -> io::Result<StateSummary> {
+fn summary(host: &AnyHost) -> io::Result<StateSummary> {
     let applied = host.applied();
     let membership = host.membership();
     let voters: Vec<u64> = membership.voter_ids().collect();

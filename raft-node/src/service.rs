@@ -46,7 +46,7 @@ use crate::types::{LogId, TypeConfig};
 
 /// Returns this crate's methods, below [`SERVICE`]. They hold weak references, so they do not keep the node
 /// alive.
-pub(crate) fn services<S: StateMachine>(life: &Arc<Lifecycle<S>>, proposals: &Arc<Proposals<S>>) -> Services {
+pub(crate) fn services(life: &Arc<Lifecycle>, proposals: &Arc<Proposals>) -> Services {
     let (life, proposals) = (Arc::downgrade(life), Arc::downgrade(proposals));
     let (streams, incoming) = (Arc::new(Streams::default()), Arc::new(Incoming::default()));
     let (served, asked) = (Served { life: life.clone() }, life.clone());
@@ -115,18 +115,18 @@ fn served_for(method: &str, ctx: &Ctx) -> TraceStep {
 }
 
 /// Node that serves the methods.
-struct Served<S: StateMachine> {
-    life: Weak<Lifecycle<S>>,
+struct Served {
+    life: Weak<Lifecycle>,
 }
 
 /// Checked call: the node that it reached, and its header.
-struct Called<S: StateMachine> {
-    life: Arc<Lifecycle<S>>,
-    running: Running<S>,
+struct Called {
+    life: Arc<Lifecycle>,
+    running: Running,
     header: Header,
 }
 
-impl<S: StateMachine> Called<S> {
+impl Called {
     /// Converts a vote request into openraft's type, once this node may answer it.
     async fn election(
         &self,
@@ -183,14 +183,14 @@ impl<S: StateMachine> Called<S> {
     }
 }
 
-impl<S: StateMachine> Served<S> {
+impl Served {
     /// Adds a method whose messages are sent in an envelope. `handler` is called after the envelope has been
     /// checked.
     fn serve<Q, R, F, Fut>(&self, services: Services, name: &str, handler: F) -> Services
     where
         Q: DeserializeOwned + Send + 'static,
         R: Serialize + Send + 'static,
-        F: Fn(Ctx, Called<S>, Q) -> Fut + Clone + Send + Sync + 'static,
+        F: Fn(Ctx, Called, Q) -> Fut + Clone + Send + Sync + 'static,
         Fut: Future<Output = Result<R, Denied>> + Send + 'static,
     {
         let life = self.life.clone();
@@ -298,10 +298,7 @@ impl<S: StateMachine> Served<S> {
 }
 
 /// Converts an append into openraft's type, and records the leader's commit index and quorum age.
-fn receive<S: StateMachine>(
-    life: &Lifecycle<S>,
-    append: Append,
-) -> Result<AppendEntriesRequest<TypeConfig>, Denied> {
+fn receive(life: &Lifecycle, append: Append) -> Result<AppendEntriesRequest<TypeConfig>, Denied> {
     let entries: Result<Vec<_>, Denied> = append.entries.into_iter().map(LogEntry::into_entry).collect();
     let leader_commit = append.commit.map(LogId::from);
     if !append.memory.is_empty() {
@@ -320,7 +317,7 @@ fn receive<S: StateMachine>(
 }
 
 /// Returns the answer to an append that arrived `at` this time, with a timestamp of this node's clock.
-fn stamped<S: StateMachine>(life: &Lifecycle<S>, at: Instant, appended: Appended) -> Stamped {
+fn stamped(life: &Lifecycle, at: Instant, appended: Appended) -> Stamped {
     if !matches!(appended, Appended::HigherVote(_)) {
         life.freshness.set_led(at);
     }

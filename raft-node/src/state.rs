@@ -2,6 +2,7 @@
 //!
 //! Nothing here knows leadership, networks or the log.
 
+pub(crate) mod any_machine;
 pub(crate) mod client_command;
 pub(crate) mod entry;
 pub(crate) mod hash;

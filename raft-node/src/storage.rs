@@ -15,6 +15,7 @@ use self::log::record::{decode_meta, encode_meta};
 use crate::disk::Disk;
 use crate::host::{Host, HostConfig};
 use crate::machine::StateMachine;
+use crate::state::any_machine::{AnyHost, AnyMachine};
 
 pub(crate) mod identity;
 pub(crate) mod log;
@@ -23,13 +24,13 @@ pub(crate) mod space;
 mod suite;
 
 /// Identity, log and state of one node, verified against each other.
-pub(crate) struct Storage<S> {
+pub(crate) struct Storage {
     pub(crate) identity: Identity,
     pub(crate) log: LogStore,
-    pub(crate) host: Host<S>,
+    pub(crate) host: AnyHost,
 }
 
-impl<S: StateMachine> Storage<S> {
+impl Storage {
     /// Opens the data on `disk`. An empty disk gets a new identity for node `configured`, which is durable
     /// when this returns.
     ///
@@ -38,7 +39,7 @@ impl<S: StateMachine> Storage<S> {
     pub(crate) async fn open(
         runtime: &Runtime,
         disk: &Disk,
-        machine: Arc<S>,
+        machine: Arc<dyn StateMachine>,
         configured: u64,
         host: HostConfig,
     ) -> Result<Self, StartError> {
@@ -61,7 +62,11 @@ impl<S: StateMachine> Storage<S> {
     ///
     /// # Errors
     /// Fails if the disk fails, is empty, or contains damaged data.
-    pub(crate) fn open_existing(runtime: &Runtime, disk: &Disk, machine: Arc<S>) -> Result<Self, StartError> {
+    pub(crate) fn open_existing(
+        runtime: &Runtime,
+        disk: &Disk,
+        machine: Arc<dyn StateMachine>,
+    ) -> Result<Self, StartError> {
         let missing = || StartError::Disk(io::Error::new(io::ErrorKind::NotFound, "there is no node's data"));
         let identity = Self::identity(disk)?.ok_or_else(missing)?;
         Self::open_as(runtime, disk, machine, identity, HostConfig::default())
@@ -79,12 +84,13 @@ impl<S: StateMachine> Storage<S> {
     fn open_as(
         runtime: &Runtime,
         disk: &Disk,
-        machine: Arc<S>,
+        machine: Arc<dyn StateMachine>,
         identity: Identity,
         host: HostConfig,
     ) -> Result<Self, StartError> {
         let log = LogStore::open(disk.clone(), runtime).map_err(StartError::from_io)?;
-        let host = Host::open(disk.clone(), machine, runtime.clone(), host).map_err(StartError::from_io)?;
+        let host = Host::open(disk.clone(), AnyMachine::new(machine), runtime.clone(), host)
+            .map_err(StartError::from_io)?;
         log.follow(host.follow(log.committed()));
         if host.cluster().is_some_and(|cluster| Some(cluster) != identity.cluster) {
             return Err(StartError::Damaged("state and identity belong to different clusters".to_owned()));

@@ -22,11 +22,7 @@ use crate::state::entry::Order;
 use crate::types::TypeConfig;
 
 /// Raises the format level while this node is the leader, until it is the highest one.
-pub(crate) async fn keep_raised<S: StateMachine>(
-    life: Arc<Lifecycle<S>>,
-    running: Running<S>,
-    proposals: Arc<Proposals<S>>,
-) {
+pub(crate) async fn keep_raised(life: Arc<Lifecycle>, running: Running, proposals: Arc<Proposals>) {
     // Nothing else may be in the log before the entry that establishes the cluster.
     let mut applied = running.raft.watch_apply_progress();
     if applied.wait_until(|_| life.host.cluster().is_some()).await.is_err() {
@@ -46,7 +42,7 @@ pub(crate) async fn keep_raised<S: StateMachine>(
     }
 }
 
-async fn raise<S: StateMachine>(life: &Lifecycle<S>, running: &Running<S>, proposals: &Proposals<S>) {
+async fn raise(life: &Lifecycle, running: &Running, proposals: &Proposals) {
     let supported = supported(running, life.runtime.now() + ANSWER_TIMEOUT).await;
     let level = supported.iter().fold(life.host.machine.level_max(), |level, (_, other)| level.min(*other));
     // No member is added from here on. Those that were added in the meantime have not been asked.
@@ -59,11 +55,7 @@ async fn raise<S: StateMachine>(life: &Lifecycle<S>, running: &Running<S>, propo
 }
 
 /// Returns the members that have not confirmed until `deadline` that they support a format level.
-pub(crate) async fn lagging<S: StateMachine>(
-    running: &Running<S>,
-    level: u8,
-    deadline: Instant,
-) -> Vec<Hint> {
+pub(crate) async fn lagging(running: &Running, level: u8, deadline: Instant) -> Vec<Hint> {
     let supported = supported(running, deadline).await;
     let lagging = supported.into_iter().filter(|(_, supported)| *supported < level);
     lagging.map(|(member, _)| Hint { id: member.name.id, address: member.address }).collect()
@@ -71,7 +63,7 @@ pub(crate) async fn lagging<S: StateMachine>(
 
 /// Returns the other members with the highest level that each supports: 0 if it has not answered until
 /// `deadline`.
-async fn supported<S: StateMachine>(running: &Running<S>, deadline: Instant) -> Vec<(Target, u8)> {
+async fn supported(running: &Running, deadline: Instant) -> Vec<(Target, u8)> {
     let members = running.others();
     let levels = join_all(members.iter().map(|member| running.network.level_of(member, deadline))).await;
     members.into_iter().zip(levels.into_iter().map(Option::unwrap_or_default)).collect()

@@ -14,12 +14,11 @@ use openraft::{ChangeMembers, ServerState};
 
 use crate::consensus::old_copy::MemberRecords;
 use crate::lifecycle::{Lifecycle, Running};
-use crate::machine::StateMachine;
 use crate::requests::membership::is_half_changed;
 use crate::types::Member;
 
 /// Keeps the records up to date until the node stops.
-pub(crate) async fn keep<S: StateMachine>(life: Arc<Lifecycle<S>>, running: Running<S>) {
+pub(crate) async fn keep(life: Arc<Lifecycle>, running: Running) {
     let mut sent = MemberRecords::default();
     while life.pause(INTERVAL).await {
         let (members, leads) = {
@@ -49,11 +48,7 @@ pub(crate) async fn keep<S: StateMachine>(life: Arc<Lifecycle<S>>, running: Runn
     }
 }
 
-async fn tell<S: StateMachine>(
-    life: &Arc<Lifecycle<S>>,
-    running: &Running<S>,
-    members: &BTreeMap<u64, Member>,
-) {
+async fn tell(life: &Arc<Lifecycle>, running: &Running, members: &BTreeMap<u64, Member>) {
     let others = members.iter().filter(|(id, _)| **id != running.name.id);
     let addresses = others.map(|(_, it)| running.network.addresses.of(it.incarnation, &it.address));
     let deadline = life.runtime.now() + ANSWER_TIMEOUT;
@@ -61,9 +56,9 @@ async fn tell<S: StateMachine>(
 }
 
 /// Returns the members that no longer answer at their address in the membership, with their new addresses.
-async fn moved<S: StateMachine>(
-    life: &Arc<Lifecycle<S>>,
-    running: &Running<S>,
+async fn moved(
+    life: &Arc<Lifecycle>,
+    running: &Running,
     members: &BTreeMap<u64, Member>,
 ) -> BTreeMap<u64, Member> {
     let addresses = &running.network.addresses;
@@ -100,11 +95,7 @@ async fn moved<S: StateMachine>(
     moved
 }
 
-async fn write_addresses<S: StateMachine>(
-    life: &Lifecycle<S>,
-    running: &Running<S>,
-    moved: BTreeMap<u64, Member>,
-) {
+async fn write_addresses(life: &Lifecycle, running: &Running, moved: BTreeMap<u64, Member>) {
     let Ok(_changed) = life.changed.try_lock() else { return };
     let listed = format!("{:?}", moved.iter().map(|(id, member)| (id, &member.address)).collect::<Vec<_>>());
     let change = running.call(running.raft.change_membership(ChangeMembers::SetNodes(moved), true));

@@ -12,18 +12,13 @@ use rpc_core::runtime::Instant;
 
 use super::{DUTY_TIMEOUT, ticks};
 use crate::lifecycle::{Lifecycle, Running};
-use crate::machine::StateMachine;
 use crate::requests::membership::{acknowledging, transfer_leadership};
 use crate::requests::proposals::Proposals;
 use crate::requests::space::{MemberDisk, disks_of};
 use crate::types::LogId;
 
 /// Checks the free space until the node stops. A new leader checks it immediately.
-pub(super) async fn watch<S: StateMachine>(
-    life: Arc<Lifecycle<S>>,
-    running: Running<S>,
-    proposals: Arc<Proposals<S>>,
-) {
+pub(super) async fn watch(life: Arc<Lifecycle>, running: Running, proposals: Arc<Proposals>) {
     let mut roles = running.roles.clone();
     // Last time at which a member of an earlier version was asked to lead. It may have no space either.
     let mut tried_at: Option<Instant> = None;
@@ -76,11 +71,7 @@ enum Successor {
     None,
 }
 
-async fn find_successor<S: StateMachine>(
-    life: &Lifecycle<S>,
-    running: &Running<S>,
-    tries_earlier: bool,
-) -> Successor {
+async fn find_successor(life: &Lifecycle, running: &Running, tries_earlier: bool) -> Successor {
     let patience = life.config.timers.election_max;
     let asked = acknowledging(running, patience);
     let mut disks = disks_of(running, asked, life.runtime.now() + patience).await;
@@ -110,7 +101,7 @@ fn choose(
     ready.map_or(Successor::Behind, |(id, disk)| Successor::Ready(*id, *disk))
 }
 
-async fn give_way<S: StateMachine>(life: &Lifecycle<S>, running: &Running<S>, successor: u64) {
+async fn give_way(life: &Lifecycle, running: &Running, successor: u64) {
     let deadline = life.runtime.now() + DUTY_TIMEOUT;
     match transfer_leadership(life, running, Some(successor), deadline).await {
         Ok(leader) => tracing::warn!(leader, "the disk is full: another member leads now"),
@@ -119,7 +110,7 @@ async fn give_way<S: StateMachine>(life: &Lifecycle<S>, running: &Running<S>, su
 }
 
 /// Makes the space of removed rows usable again.
-async fn reclaim<S: StateMachine>(life: &Lifecycle<S>) -> io::Result<()> {
+async fn reclaim(life: &Lifecycle) -> io::Result<()> {
     life.host.save()?;
     life.disk.store.reclaim();
     life.log.sync().await

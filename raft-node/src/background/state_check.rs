@@ -15,12 +15,11 @@ use rpc_core::endpoint::Lane;
 
 use crate::host::Mark;
 use crate::lifecycle::{Lifecycle, Running};
-use crate::machine::StateMachine;
 use crate::network::{Target, method};
 use crate::storage;
 
 /// Compares the state with that of the other members every [`COMPARE_INTERVAL`], until the node stops.
-pub(crate) async fn watch<S: StateMachine>(life: Arc<Lifecycle<S>>, running: Running<S>) {
+pub(crate) async fn watch(life: Arc<Lifecycle>, running: Running) {
     while life.pause(COMPARE_INTERVAL).await {
         let others = running.others();
         let voters: BTreeSet<u64> = running.metrics.borrow_watched().membership_config.voter_ids().collect();

@@ -5,18 +5,13 @@ use std::time::Duration;
 
 use crate::command::Reply;
 use crate::lifecycle::{Lifecycle, Running};
-use crate::machine::StateMachine;
 use crate::requests::proposals::Proposals;
 use crate::state::entry::Order;
 use crate::state::head::LARGE_LEVEL;
 
 /// Proposes a tick at least once per second while this node is the leader and anything can expire, and as
 /// soon as the machine has work.
-pub(crate) async fn keep<S: StateMachine>(
-    life: Arc<Lifecycle<S>>,
-    running: Running<S>,
-    proposals: Arc<Proposals<S>>,
-) {
+pub(crate) async fn keep(life: Arc<Lifecycle>, running: Running, proposals: Arc<Proposals>) {
     let mut wait = INTERVAL;
     while life.pause(wait).await {
         wait = INTERVAL;
@@ -43,7 +38,7 @@ pub(crate) async fn keep<S: StateMachine>(
 }
 
 /// Sets the limits of the cluster's history to those of this leader, if it has any.
-async fn limit_history<S: StateMachine>(life: &Lifecycle<S>, running: &Running<S>, proposals: &Proposals<S>) {
+async fn limit_history(life: &Lifecycle, running: &Running, proposals: &Proposals) {
     if let Some(limits) = life.history_limits.get()
         && life.host.level() >= LARGE_LEVEL
         && life.host.history_limits() != *limits
@@ -54,21 +49,12 @@ async fn limit_history<S: StateMachine>(life: &Lifecycle<S>, running: &Running<S
 }
 
 /// Removes the history, because the disk is full.
-pub(crate) async fn free_space<S: StateMachine>(
-    life: &Lifecycle<S>,
-    running: &Running<S>,
-    proposals: &Proposals<S>,
-) {
+pub(crate) async fn free_space(life: &Lifecycle, running: &Running, proposals: &Proposals) {
     while life.host.level() > 0 && life.host.has_history() && tick(life, running, proposals, true).await {}
 }
 
 /// Proposes a tick. Returns whether there is more work.
-async fn tick<S: StateMachine>(
-    life: &Lifecycle<S>,
-    running: &Running<S>,
-    proposals: &Proposals<S>,
-    frees_space: bool,
-) -> bool {
+async fn tick(life: &Lifecycle, running: &Running, proposals: &Proposals, frees_space: bool) -> bool {
     let order = Order::Tick { wall_ms: life.runtime.wall_ms(), frees_space };
     let reply = proposals.order(running, &order, life.runtime.now() + TIMEOUT).await;
     matches!(reply, Some(Reply::Expired { count }) if count > 0)

@@ -7,19 +7,18 @@ use openraft::async_runtime::watch::WatchReceiver;
 
 use super::{Lifecycle, Running};
 use crate::consensus::old_copy::Standing;
-use crate::machine::StateMachine;
 use crate::network::messages::{Denied, Header, VERSION};
 use crate::storage::identity::{Identity, NodeName};
 
-impl<S: StateMachine> Lifecycle<S> {
+impl Lifecycle {
     /// Checks the header of a message, and returns the member that received it. If the message names an empty
     /// node exactly, and the node has a reason to trust the sender, it first joins the sender's cluster.
-    pub(crate) async fn enter(self: &Arc<Self>, header: Header) -> Result<Running<S>, Denied> {
+    pub(crate) async fn enter(self: &Arc<Self>, header: Header) -> Result<Running, Denied> {
         self.enter_as(header, |identity, to| identity.name() == to).await
     }
 
     /// As [`Lifecycle::enter`], but an empty node takes the id in the header.
-    pub(crate) async fn assign(self: &Arc<Self>, header: Header) -> Result<Running<S>, Denied> {
+    pub(crate) async fn assign(self: &Arc<Self>, header: Header) -> Result<Running, Denied> {
         self.enter_as(header, |identity, to| identity.incarnation == to.incarnation).await
     }
 
@@ -27,7 +26,7 @@ impl<S: StateMachine> Lifecycle<S> {
         self: &Arc<Self>,
         header: Header,
         is_meant: impl Fn(&Identity, NodeName) -> bool + Send + Sync + 'static,
-    ) -> Result<Running<S>, Denied> {
+    ) -> Result<Running, Denied> {
         if header.version != VERSION {
             return Err(Denied::Version(VERSION));
         }
@@ -65,7 +64,7 @@ impl<S: StateMachine> Lifecycle<S> {
     }
 
     /// Checks the header of a message to a running member.
-    pub(super) fn check(&self, running: &Running<S>, header: &Header) -> Result<(), Denied> {
+    pub(super) fn check(&self, running: &Running, header: &Header) -> Result<(), Denied> {
         if self.has_stopped() || matches!(self.contacts.lock().standing, Standing::Asking(_)) {
             return Err(Denied::NotRunning);
         }

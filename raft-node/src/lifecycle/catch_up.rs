@@ -13,12 +13,11 @@ use super::contacts::OLD_COPY;
 use super::introduction::{MEET_PAUSE, MEET_TIMEOUT, voters};
 use super::{Lifecycle, Running};
 use crate::consensus::old_copy::{LogPlace, Progress, Standing, Voter};
-use crate::machine::StateMachine;
 use crate::status::Phase;
 use crate::storage::log::record::encode_meta;
 use crate::types::TypeConfig;
 
-impl<S: StateMachine> Lifecycle<S> {
+impl Lifecycle {
     /// Brings a node with an older copy of its data up to date, until it is a full member again.
     pub(super) async fn catch_up(self: Arc<Self>) {
         let own = self.identity().incarnation;
@@ -79,7 +78,7 @@ impl<S: StateMachine> Lifecycle<S> {
 
     /// Repeats the newest vote among the members as this node's vote, so that it accepts no older leader.
     /// Returns whether that succeeded.
-    async fn renew_vote(&self, running: &Running<S>, goal: Progress) -> bool {
+    async fn renew_vote(&self, running: &Running, goal: Progress) -> bool {
         running.raft.runtime_config().elect(false);
         if self.progress().vote < goal.vote {
             let vote = goal.vote.not_for(running.name.id).vote();
@@ -117,7 +116,7 @@ impl<S: StateMachine> Lifecycle<S> {
 
     /// Waits until every other voter has reported, since the start, what it knows of this node. Returns false
     /// if one has not done so by the end of the restart guard.
-    pub(crate) async fn hear_voters(&self, running: &Running<S>) -> bool {
+    pub(crate) async fn hear_voters(&self, running: &Running) -> bool {
         loop {
             let others = voters(running).members;
             let heard = self.contacts.lock().heard.clone();

@@ -9,12 +9,11 @@ use openraft::async_runtime::watch::{WatchReceiver, WatchSender};
 use super::{Lifecycle, Running};
 use crate::consensus::formation::{Introduction, NextStep};
 use crate::consensus::old_copy::{LogPlace, MemberRecords, Voter, Voters};
-use crate::machine::StateMachine;
 use crate::status::Phase;
 use crate::storage::identity::{Identity, NodeName};
 use crate::types::Member;
 
-impl<S: StateMachine> Lifecycle<S> {
+impl Lifecycle {
     /// Returns this node's introduction to the node that introduced itself as `other`.
     pub(crate) fn introduction(&self, other: Option<&Introduction>) -> Introduction {
         let identity = self.identity();
@@ -135,7 +134,7 @@ impl<S: StateMachine> Lifecycle<S> {
 }
 
 /// Returns the voters of the membership that a member knows.
-pub(super) fn voters<S: StateMachine>(running: &Running<S>) -> Voters {
+pub(super) fn voters(running: &Running) -> Voters {
     let metrics = running.metrics.borrow_watched();
     let membership = &metrics.membership_config;
     let voters = membership.voter_ids().filter_map(|id| {

@@ -10,13 +10,12 @@ use rpc_core::runtime::Task;
 
 use super::{Lifecycle, RaftHandle, Running};
 use crate::config::NodeConfig;
-use crate::machine::StateMachine;
 use crate::network::client::{APPEND_COUNT_MAX, Clients};
 use crate::status::Phase;
 use crate::storage::identity::Identity;
 use crate::types::Member;
 
-impl<S: StateMachine> Lifecycle<S> {
+impl Lifecycle {
     /// Changes the identity of this node with `change`, makes it durable, and starts Raft if `change` returns
     /// true. This happens in a separate task, which continues if the caller is dropped. Does nothing once
     /// Raft is running.
@@ -59,7 +58,7 @@ impl<S: StateMachine> Lifecycle<S> {
         self.host.snapshots.set_log_purged(self.log.bounds().purged.map_or(0, |purged| purged.index));
         let raft =
             Raft::new(identity.id, Arc::new(config), clients, self.log.clone(), self.host.clone()).await;
-        let raft: RaftHandle<S> = raft.map_err(io::Error::other)?;
+        let raft: RaftHandle = raft.map_err(io::Error::other)?;
         let metrics = raft.metrics();
         network.watch(metrics.clone());
         let running = Running {

@@ -12,11 +12,10 @@ use super::introduction::MEET_TIMEOUT;
 use super::{Lifecycle, Running};
 use crate::consensus::formation::Introduction;
 use crate::consensus::old_copy::Standing;
-use crate::machine::StateMachine;
 use crate::network::messages::{Denied, Header};
 use crate::status::{Phase, StopReason};
 
-impl<S: StateMachine> Lifecycle<S> {
+impl Lifecycle {
     /// Starts Raft once another member of the same cluster has answered or introduced itself, or after
     /// [`RECOGNITION`] without either. In the second case, there is no quorum that could be kept waiting. If
     /// a majority of the listed members belongs to another cluster, this data is in the wrong place and must
@@ -89,7 +88,7 @@ impl<S: StateMachine> Lifecycle<S> {
     /// accepted. Either node may have an older copy of its data without knowing it.
     pub(crate) async fn acquaint(
         self: &Arc<Self>,
-        running: &Running<S>,
+        running: &Running,
         header: &Header,
         ctx: &Ctx,
     ) -> Result<(), Denied> {

@@ -5,6 +5,7 @@
 
 use std::fmt;
 use std::io;
+use std::marker::PhantomData;
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -28,8 +29,9 @@ type Entry = openraft::alias::EntryOf<TypeConfig>;
 /// Identity, log and state of one node, controlled by a test. All entries are commands, and node 1 is the
 /// leader of every term.
 pub struct StorageProbe<S> {
-    storage: Storage<S>,
+    storage: Storage,
     runtime: Runtime,
+    machine: PhantomData<fn() -> S>,
 }
 
 /// Contents of the storage, except for entries and rows.
@@ -56,7 +58,7 @@ impl<S: StateMachine> StorageProbe<S> {
     /// As [`crate::Boot::open`].
     pub async fn open(runtime: Runtime, disk: Disk, machine: Arc<S>) -> Result<Self, StartError> {
         let storage = Storage::open(&runtime, &disk, machine, 1, HostConfig::default()).await?;
-        Ok(Self { storage, runtime })
+        Ok(Self { storage, runtime, machine: PhantomData })
     }
 
     /// Returns the contents of the storage.

@@ -3,7 +3,6 @@
 use rpc_core::runtime::Instant;
 
 use crate::lifecycle::Lifecycle;
-use crate::machine::StateMachine;
 use crate::outcome::ReadError;
 use crate::requests::proposals::Proposals;
 use crate::requests::reads;
@@ -21,9 +20,9 @@ pub struct Backup {
 }
 
 /// Returns a snapshot that contains every write that was answered before this call. Writes one if necessary.
-pub(crate) async fn take<S: StateMachine>(
-    life: &Lifecycle<S>,
-    proposals: &Proposals<S>,
+pub(crate) async fn take(
+    life: &Lifecycle,
+    proposals: &Proposals,
     deadline: Instant,
 ) -> Result<Backup, ReadError> {
     reads::catch_up(life, proposals, deadline).await?;

@@ -11,16 +11,15 @@ use rpc_core::endpoint::Lane;
 use rpc_core::runtime::Instant;
 
 use crate::lifecycle::{Lifecycle, Running};
-use crate::machine::StateMachine;
 use crate::network::{Target, method};
 use crate::outcome::NodeRefusal;
 use crate::requests::proposals::{Proposals, Route};
 
 /// Returns the progress of all members that receive the state. The leader, which may be another node,
 /// provides it.
-pub(crate) async fn learners<S: StateMachine>(
-    life: &Arc<Lifecycle<S>>,
-    proposals: &Proposals<S>,
+pub(crate) async fn learners(
+    life: &Arc<Lifecycle>,
+    proposals: &Proposals,
     deadline: Instant,
 ) -> Result<Vec<Learner>, NodeRefusal> {
     let learners = match proposals.route()? {
@@ -39,10 +38,7 @@ pub(crate) async fn learners<S: StateMachine>(
 }
 
 /// As [`learners`], if this node is the leader; otherwise returns `None`. Calls each of the members.
-pub(crate) async fn learners_here<S: StateMachine>(
-    life: &Arc<Lifecycle<S>>,
-    running: &Running<S>,
-) -> Option<Vec<Learner>> {
+pub(crate) async fn learners_here(life: &Arc<Lifecycle>, running: &Running) -> Option<Vec<Learner>> {
     let mut learners: Vec<(Target, Learner)> = {
         let metrics = running.metrics.borrow_watched();
         if metrics.state != ServerState::Leader {

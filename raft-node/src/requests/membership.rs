@@ -16,7 +16,6 @@ use rpc_core::runtime::Instant;
 
 use crate::config::CONFIGURED_ID_MAX;
 use crate::lifecycle::{Lifecycle, Running};
-use crate::machine::StateMachine;
 use crate::network::messages::{ReadIndex, Shortage};
 use crate::network::transfers::STALL_MAX;
 use crate::network::{Target, method};
@@ -31,9 +30,9 @@ type WriteError = RaftError<TypeConfig, ClientWriteError<TypeConfig>>;
 
 /// Makes a change on the leader, which may be another node. If there is no leader, or the leader stops before
 /// it has answered, waits for the next one.
-pub(crate) async fn change<S: StateMachine>(
-    life: &Arc<Lifecycle<S>>,
-    proposals: &Proposals<S>,
+pub(crate) async fn change(
+    life: &Arc<Lifecycle>,
+    proposals: &Proposals,
     change: MemberChange,
     deadline: Instant,
 ) -> Result<u64, ChangeError> {
@@ -73,9 +72,9 @@ pub(crate) async fn change<S: StateMachine>(
 
 /// Asks `leader` to make a change. Many changes end with another leader, so this gives up if another node is
 /// the leader and no answer follows soon.
-async fn ask_leader<S: StateMachine>(
-    life: &Lifecycle<S>,
-    running: &Running<S>,
+async fn ask_leader(
+    life: &Lifecycle,
+    running: &Running,
     leader: &Target,
     change: &MemberChange,
     deadline: Instant,
@@ -97,7 +96,7 @@ async fn ask_leader<S: StateMachine>(
 }
 
 /// Returns the address of the member that `change` removes, if this node knows the member.
-fn address_before<S: StateMachine>(life: &Lifecycle<S>, change: &MemberChange) -> Option<String> {
+fn address_before(life: &Lifecycle, change: &MemberChange) -> Option<String> {
     life.running()?.member(removed_by(change)?).map(|member| member.address)
 }
 
@@ -110,8 +109,8 @@ fn removed_by(change: &MemberChange) -> Option<u64> {
 }
 
 /// Returns the result of an earlier attempt that removed a member. `before` is the address of that member.
-async fn made_before<S: StateMachine>(
-    life: &Lifecycle<S>,
+async fn made_before(
+    life: &Lifecycle,
     change: &MemberChange,
     before: Option<String>,
     deadline: Instant,
@@ -133,8 +132,8 @@ async fn made_before<S: StateMachine>(
 }
 
 /// Makes a change if this node is the leader.
-pub(crate) async fn change_here<S: StateMachine>(
-    life: &Arc<Lifecycle<S>>,
+pub(crate) async fn change_here(
+    life: &Arc<Lifecycle>,
     change: MemberChange,
     deadline: Instant,
 ) -> Result<u64, ChangeError> {
@@ -160,12 +159,12 @@ pub(crate) async fn change_here<S: StateMachine>(
 }
 
 /// One change, on the leader.
-struct Work<S: StateMachine> {
-    life: Arc<Lifecycle<S>>,
-    running: Running<S>,
+struct Work {
+    life: Arc<Lifecycle>,
+    running: Running,
 }
 
-impl<S: StateMachine> Work<S> {
+impl Work {
     async fn run(&self, change: &MemberChange, deadline: Instant) -> Result<u64, ChangeError> {
         if !self.running.leads() {
             return Err(ChangeError::Refused(NodeRefusal::NotLeader { leader: None }));
@@ -534,7 +533,7 @@ fn is_ahead(now: &Learner, before: &Learner) -> bool {
 
 /// Completes a change of the voters whose leader stopped between its two steps. Until then, a majority of
 /// both the old and the new voters is needed, and removed members are still called.
-pub(crate) async fn settle<S: StateMachine>(running: &Running<S>) -> Result<(), WriteError> {
+pub(crate) async fn settle(running: &Running) -> Result<(), WriteError> {
     if is_half_changed(running) {
         // The blank entry commits the entries of an earlier leader.
         running.call(running.raft.write_blank()).await?;
@@ -547,7 +546,7 @@ pub(crate) async fn settle<S: StateMachine>(running: &Running<S>) -> Result<(), 
 }
 
 /// Returns whether a change of the voters is between its two steps.
-pub(crate) fn is_half_changed<S: StateMachine>(running: &Running<S>) -> bool {
+pub(crate) fn is_half_changed(running: &Running) -> bool {
     running.metrics.borrow_watched().membership_config.membership().get_joint_config().len() > 1
 }
 
@@ -573,9 +572,9 @@ const ROUNDS_MAX: u32 = 10;
 /// From the first attempt until another node is the leader, openraft refuses reads and writes, even if the
 /// successor has failed. Therefore the next responding voter is asked if the current one has not taken over
 /// within two heartbeats.
-pub(crate) async fn transfer_leadership<S: StateMachine>(
-    life: &Lifecycle<S>,
-    running: &Running<S>,
+pub(crate) async fn transfer_leadership(
+    life: &Lifecycle,
+    running: &Running,
     to: Option<u64>,
     deadline: Instant,
 ) -> Result<u64, NodeRefusal> {
@@ -618,11 +617,7 @@ pub(crate) async fn transfer_leadership<S: StateMachine>(
 
 /// Returns whether the last leader that this node followed reports that it is no longer the leader. Gives up
 /// at `deadline`.
-pub(crate) async fn has_last_leader_ended<S: StateMachine>(
-    life: &Lifecycle<S>,
-    running: &Running<S>,
-    deadline: Instant,
-) -> bool {
+pub(crate) async fn has_last_leader_ended(life: &Lifecycle, running: &Running, deadline: Instant) -> bool {
     let vote = life.log.vote_saved();
     if !vote.committed {
         // The vote may have been prepared for a candidate that did not win, while the node went on following
@@ -646,7 +641,7 @@ pub(crate) async fn has_last_leader_ended<S: StateMachine>(
 }
 
 /// Returns the members that have acknowledged this leader within the last `age`, including the leader.
-pub(crate) fn acknowledging<S: StateMachine>(running: &Running<S>, age: Duration) -> BTreeSet<u64> {
+pub(crate) fn acknowledging(running: &Running, age: Duration) -> BTreeSet<u64> {
     let metrics = running.metrics.borrow_watched();
     let now = running.network.runtime.now();
     let acks = metrics.heartbeat.iter().flatten();

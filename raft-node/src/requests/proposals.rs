@@ -45,8 +45,8 @@ mod repeats;
 mod room;
 
 /// Proposes commands on this node, or forwards them to the leader.
-pub(crate) struct Proposals<S: StateMachine> {
-    life: Arc<Lifecycle<S>>,
+pub(crate) struct Proposals {
+    life: Arc<Lifecycle>,
     pub(crate) room: Room,
     repeats: Repeats,
     batches: Batches,
@@ -55,8 +55,8 @@ pub(crate) struct Proposals<S: StateMachine> {
     forwards: Semaphore,
 }
 
-impl<S: StateMachine> Proposals<S> {
-    pub(crate) fn new(life: Arc<Lifecycle<S>>) -> Self {
+impl Proposals {
+    pub(crate) fn new(life: Arc<Lifecycle>) -> Self {
         let room = Room::new(life.runtime.clone(), life.config.limits.clone());
         let (repeats, batches, closed) = (Repeats::default(), Batches::default(), AtomicBool::new(false));
         Self { life, room, repeats, batches, closed, forwards: Semaphore::new(FORWARDS_MAX) }
@@ -174,7 +174,7 @@ impl<S: StateMachine> Proposals<S> {
     /// Proposes a command when it is its turn.
     async fn propose_in_turn(
         &self,
-        running: &Running<S>,
+        running: &Running,
         command: &ClientCommand,
         deadline: Instant,
     ) -> Result<Reply, ProposeError> {
@@ -191,7 +191,7 @@ impl<S: StateMachine> Proposals<S> {
     /// Encodes and proposes a command whose turn has come.
     async fn propose_now(
         &self,
-        running: &Running<S>,
+        running: &Running,
         command: &ClientCommand,
         deadline: Instant,
     ) -> Result<Reply, ProposeError> {
@@ -217,12 +217,7 @@ impl<S: StateMachine> Proposals<S> {
     }
 
     /// Proposes an order of the leader, once. Returns the reply if it was applied in time.
-    pub(crate) async fn order(
-        &self,
-        running: &Running<S>,
-        order: &Order,
-        deadline: Instant,
-    ) -> Option<Reply> {
+    pub(crate) async fn order(&self, running: &Running, order: &Order, deadline: Instant) -> Option<Reply> {
         let clock_ms = self.life.clock_ms(running).unwrap_or_default();
         match EntryContent::encode_order(order, clock_ms) {
             Ok(bytes) => self.propose_bytes(running, bytes, deadline).await.ok(),
@@ -236,7 +231,7 @@ impl<S: StateMachine> Proposals<S> {
     /// Proposes an encoded entry, once.
     pub(crate) async fn propose_bytes(
         &self,
-        running: &Running<S>,
+        running: &Running,
         bytes: Bytes,
         deadline: Instant,
     ) -> Result<Reply, ProposeError> {
@@ -275,7 +270,7 @@ impl<S: StateMachine> Proposals<S> {
     ///
     /// # Errors
     /// Fails if waiting for a leader would not help.
-    pub(crate) fn route(&self) -> Result<Route<S>, NodeRefusal> {
+    pub(crate) fn route(&self) -> Result<Route, NodeRefusal> {
         if self.is_closed() {
             return Err(NodeRefusal::Draining);
         }
@@ -333,25 +328,25 @@ impl<S: StateMachine> Proposals<S> {
     }
 }
 
-impl<S: StateMachine> fmt::Debug for Proposals<S> {
+impl fmt::Debug for Proposals {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("Proposals")
     }
 }
 
 /// Destination of a command.
-pub(crate) enum Route<S: StateMachine> {
+pub(crate) enum Route {
     /// This node, which is the leader.
     Here,
     /// Another node, which is the leader.
-    There(Running<S>, Target),
+    There(Running, Target),
     /// No leader is known.
     Nowhere,
 }
 
 /// Forwards a command to `leader`, until this node learns of another leader.
-async fn forward<S: StateMachine>(
-    running: &Running<S>,
+async fn forward(
+    running: &Running,
     leader: Target,
     command: &ClientCommand,
     deadline: Instant,

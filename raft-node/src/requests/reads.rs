@@ -17,7 +17,6 @@ use tokio::sync::oneshot;
 
 use crate::host::WaitError;
 use crate::lifecycle::{Lifecycle, Running, SILENCE_MAX};
-use crate::machine::StateMachine;
 use crate::network::messages::{Denied, ReadIndex};
 use crate::network::{Network, Target, method};
 use crate::outcome::{NodeRefusal, ReadError};
@@ -28,11 +27,7 @@ use crate::types::TypeConfig;
 
 /// Returns the index that a node must apply before it serves a linearizable read. Fails unless this node is
 /// the leader and a quorum confirms it.
-pub(crate) async fn read_index<S: StateMachine>(
-    running: &Running<S>,
-    runtime: &Runtime,
-    deadline: Instant,
-) -> ReadIndex {
+pub(crate) async fn read_index(running: &Running, runtime: &Runtime, deadline: Instant) -> ReadIndex {
     if plant::READ_WITHOUT_QUORUM.is_planted() {
         let applied = running.metrics.borrow_watched().last_applied;
         return ReadIndex::At(applied.map_or(0, |id| id.index));
@@ -49,7 +44,7 @@ pub(crate) async fn read_index<S: StateMachine>(
 }
 
 /// Answers the reads that wait for a confirmation, until none is left. Those that have arrived share one.
-async fn confirm_all<S: StateMachine>(running: Running<S>) {
+async fn confirm_all(running: Running) {
     let unconfirmed = &running.network.unconfirmed;
     loop {
         // The node first receives the requests that have already arrived.
@@ -71,7 +66,7 @@ async fn confirm_all<S: StateMachine>(running: Running<S>) {
 }
 
 /// Has a quorum confirm that this node is the leader, or uses its lease.
-async fn confirm<S: StateMachine>(running: &Running<S>) -> ReadIndex {
+async fn confirm(running: &Running) -> ReadIndex {
     let by_lease = plant::READ_BY_LEASE.is_planted();
     let policy = if by_lease { ReadPolicy::LeaseRead } else { ReadPolicy::ReadIndex };
     let asked = running.network.last_sent();
@@ -97,7 +92,7 @@ async fn confirm<S: StateMachine>(running: &Running<S>) -> ReadIndex {
 }
 
 /// Returns the index that a read must wait for, if lease reads are enabled and this node holds its lease.
-async fn read_by_lease<S: StateMachine>(running: &Running<S>) -> Option<Linearizer<TypeConfig>> {
+async fn read_by_lease(running: &Running) -> Option<Linearizer<TypeConfig>> {
     if !running.network.has_lease_reads() {
         return None;
     }
@@ -112,11 +107,7 @@ async fn read_by_lease<S: StateMachine>(running: &Running<S>) -> Option<Lineariz
 
 /// Returns whether this node reaches a leader that a quorum follows, so that the writes waiting here can be
 /// settled.
-pub(crate) async fn is_led<S: StateMachine>(
-    life: &Lifecycle<S>,
-    proposals: &Proposals<S>,
-    deadline: Instant,
-) -> bool {
+pub(crate) async fn is_led(life: &Lifecycle, proposals: &Proposals, deadline: Instant) -> bool {
     match proposals.route() {
         Ok(Route::Here) => life.running().is_some_and(|running| !running.network.is_cut_off()),
         Ok(Route::There(running, leader)) => {
@@ -129,9 +120,9 @@ pub(crate) async fn is_led<S: StateMachine>(
 }
 
 /// Waits until the applied state is fresh enough for a linearizable read that started now.
-pub(crate) async fn catch_up<S: StateMachine>(
-    life: &Lifecycle<S>,
-    proposals: &Proposals<S>,
+pub(crate) async fn catch_up(
+    life: &Lifecycle,
+    proposals: &Proposals,
     deadline: Instant,
 ) -> Result<(), ReadError> {
     let runtime = &life.runtime;
@@ -180,11 +171,7 @@ pub(crate) async fn catch_up<S: StateMachine>(
 
 /// Waits until this node has applied `index`. Refuses the read while no leader sends entries: a removed
 /// member, for example, would wait in vain.
-async fn await_applied<S: StateMachine>(
-    life: &Lifecycle<S>,
-    index: u64,
-    deadline: Instant,
-) -> Result<(), ReadError> {
+async fn await_applied(life: &Lifecycle, index: u64, deadline: Instant) -> Result<(), ReadError> {
     let runtime = &life.runtime;
     if life.host.applied().index() >= Some(index) {
         return Ok(());

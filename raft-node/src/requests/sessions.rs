@@ -14,17 +14,17 @@ use raft_types::{ListedSession, SessionTable, SessionsEnded};
 use rpc_core::runtime::Instant;
 
 use crate::command::Reply;
-use crate::host::Host;
 use crate::lifecycle::{Lifecycle, Running};
 use crate::machine::StateMachine;
 use crate::outcome::ReadError;
 use crate::requests::proposals::Proposals;
 use crate::requests::reads;
+use crate::state::any_machine::AnyHost;
 use crate::state::client_command::ClientCommand;
 use crate::state::session::{SessionUse, lifetime};
 
 /// Returns the nonce with which to open a session for a client's `nonce`, and the lifetime of that session.
-pub(crate) fn place<S: StateMachine>(host: &Host<S>, nonce: u128) -> (u128, Duration) {
+pub(crate) fn place(host: &AnyHost, nonce: u128) -> (u128, Duration) {
     let Some(minutes) = lifetime::shortened(host.sessions().sessions, host.machine.sessions_max()) else {
         return (nonce, longest(host));
     };
@@ -36,11 +36,7 @@ pub(crate) fn place<S: StateMachine>(host: &Host<S>, nonce: u128) -> (u128, Dura
 
 /// Closes sessions whose shortened lifetime has ended, while this node is the leader and the table is more
 /// than half full.
-pub(crate) async fn keep<S: StateMachine>(
-    life: Arc<Lifecycle<S>>,
-    running: Running<S>,
-    proposals: Arc<Proposals<S>>,
-) {
+pub(crate) async fn keep(life: Arc<Lifecycle>, running: Running, proposals: Arc<Proposals>) {
     let mut times = LogTimes::default();
     while life.pause(LOOK_INTERVAL).await {
         let (host, now) = (&life.host, life.runtime.now());
@@ -65,7 +61,7 @@ pub(crate) async fn keep<S: StateMachine>(
 
 /// Returns the size of the table and up to `count` sessions, starting with the one unused for the longest
 /// time.
-pub(crate) fn list<S: StateMachine>(life: &Lifecycle<S>, count: usize) -> SessionTable {
+pub(crate) fn list(life: &Lifecycle, count: usize) -> SessionTable {
     let (host, time_ms, longest) = (&life.host, log_time_ms(life), longest(&life.host));
     let listed = |session: SessionUse| ListedSession {
         session: session.session,
@@ -85,9 +81,9 @@ pub(crate) fn list<S: StateMachine>(life: &Lifecycle<S>, count: usize) -> Sessio
 }
 
 /// Ends the session with this id, if there is one, whichever client uses it.
-pub(crate) async fn end_one<S: StateMachine>(
-    life: &Lifecycle<S>,
-    proposals: &Proposals<S>,
+pub(crate) async fn end_one(
+    life: &Lifecycle,
+    proposals: &Proposals,
     session: u64,
     deadline: Instant,
 ) -> Result<SessionsEnded, ReadError> {
@@ -98,9 +94,9 @@ pub(crate) async fn end_one<S: StateMachine>(
 
 /// Ends the sessions that have not been used for `unused`, starting with the one unused for the longest time,
 /// until `deadline`.
-pub(crate) async fn end_unused<S: StateMachine>(
-    life: &Lifecycle<S>,
-    proposals: &Proposals<S>,
+pub(crate) async fn end_unused(
+    life: &Lifecycle,
+    proposals: &Proposals,
     unused: Duration,
     deadline: Instant,
 ) -> Result<SessionsEnded, ReadError> {
@@ -116,12 +112,7 @@ pub(crate) async fn end_unused<S: StateMachine>(
 }
 
 /// Ends `sessions`, several at a time.
-async fn end<S: StateMachine>(
-    life: &Lifecycle<S>,
-    proposals: &Proposals<S>,
-    sessions: &[u64],
-    deadline: Instant,
-) -> SessionsEnded {
+async fn end(life: &Lifecycle, proposals: &Proposals, sessions: &[u64], deadline: Instant) -> SessionsEnded {
     let mut ended = 0;
     for some in sessions.chunks(ENDS_AT_ONCE) {
         if life.runtime.now() + END_TIME_MIN >= deadline {
@@ -142,7 +133,7 @@ fn lifetime_of(nonce: u128, longest: Duration) -> Duration {
     lifetime::minutes(nonce).map_or(longest, of_minutes).min(longest)
 }
 
-fn longest<S: StateMachine>(host: &Host<S>) -> Duration {
+fn longest(host: &AnyHost) -> Duration {
     Duration::from_millis(host.sessions().lifetime_ms)
 }
 
@@ -150,7 +141,7 @@ fn of_minutes(minutes: u16) -> Duration {
     Duration::from_secs(u64::from(minutes) * 60)
 }
 
-fn log_time_ms<S: StateMachine>(life: &Lifecycle<S>) -> u64 {
+fn log_time_ms(life: &Lifecycle) -> u64 {
     let applied_ms = life.host.applied().time_ms;
     if life.host.level() > 0 { applied_ms } else { life.runtime.wall_ms().max(applied_ms) }
 }

@@ -8,7 +8,6 @@ use rpc_core::rpc::{CallError, Code};
 use rpc_core::runtime::Instant;
 
 use crate::lifecycle::Running;
-use crate::machine::StateMachine;
 use crate::network::messages::Shortage;
 use crate::network::method;
 
@@ -24,8 +23,8 @@ pub(crate) enum MemberDisk {
 }
 
 /// Asks other members for their space until `deadline`. Those that do not answer are missing in the result.
-pub(crate) async fn disks_of<S: StateMachine>(
-    running: &Running<S>,
+pub(crate) async fn disks_of(
+    running: &Running,
     members: impl IntoIterator<Item = u64>,
     deadline: Instant,
 ) -> BTreeMap<u64, MemberDisk> {

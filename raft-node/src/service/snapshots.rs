@@ -5,11 +5,10 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use tokio::sync::Mutex;
 
-use crate::host::Host;
-use crate::machine::StateMachine;
 use crate::network::client::SNAPSHOT_WINDOW;
 use crate::network::messages::{Denied, SnapshotPart};
 use crate::snapshot::{SnapshotFile, SnapshotOffer, SnapshotReceiver};
+use crate::state::any_machine::AnyHost;
 use crate::types::SnapshotMeta;
 
 /// Snapshot that is being received.
@@ -27,11 +26,7 @@ struct Current {
 
 impl Incoming {
     /// Starts or continues to receive a snapshot. Returns the number of bytes already received.
-    pub(super) async fn begin<S: StateMachine>(
-        &self,
-        host: &Host<S>,
-        offer: SnapshotOffer,
-    ) -> Result<u64, Denied> {
+    pub(super) async fn begin(&self, host: &AnyHost, offer: SnapshotOffer) -> Result<u64, Denied> {
         let mut current = self.current.lock().await;
         if let Some(current) = current.as_ref().filter(|current| current.name == offer.name) {
             return Ok(current.receiver.received());

@@ -8,12 +8,12 @@ use rpc_core::runtime::Instant;
 
 use super::Proposals;
 use crate::command::Reply;
-use crate::machine::{StateMachine, VersionsRead};
+use crate::machine::VersionsRead;
 use crate::outcome::NodeRefusal;
 use crate::requests::propose_error::ProposeError;
 use crate::state::client_command::ClientCommand;
 
-impl<S: StateMachine> Proposals<S> {
+impl Proposals {
     /// Proposes the write (session, sequence, floor) on this leader, once. `make` creates its body from the
     /// state to which it will be applied, except for small writes in between.
     pub(crate) async fn propose_alone(

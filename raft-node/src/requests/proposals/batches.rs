@@ -10,7 +10,6 @@ use openraft::raft::ClientWriteResult;
 
 use super::room::LARGE_SIZE_MIN;
 use crate::lifecycle::Running;
-use crate::machine::StateMachine;
 use crate::network::batch::Batch;
 use crate::types::{Proposal, TypeConfig};
 
@@ -24,9 +23,9 @@ pub(super) struct Batches(Arc<Batch<(Bytes, WriteResponderOf<TypeConfig>)>>);
 
 impl Batches {
     /// Proposes an entry. Returns the channel for its result, which closes if openraft ends.
-    pub(super) async fn propose<S: StateMachine>(
+    pub(super) async fn propose(
         &self,
-        running: &Running<S>,
+        running: &Running,
         entry: Bytes,
     ) -> OneshotReceiverOf<TypeConfig, ClientWriteResult<TypeConfig>> {
         let (responder, result) = ProgressResponder::complete_only();
@@ -41,7 +40,7 @@ impl Batches {
     }
 
     /// Proposes the waiting entries, until none is left. No timer is involved.
-    async fn propose_all<S: StateMachine>(self, running: Running<S>) {
+    async fn propose_all(self, running: Running) {
         tokio::task::yield_now().await;
         while !self.0.is_done() {
             for (entry, responder) in self.0.take() {
@@ -51,11 +50,7 @@ impl Batches {
     }
 }
 
-async fn hand_over<S: StateMachine>(
-    running: &Running<S>,
-    entry: Bytes,
-    responder: WriteResponderOf<TypeConfig>,
-) {
+async fn hand_over(running: &Running, entry: Bytes, responder: WriteResponderOf<TypeConfig>) {
     // An error drops the responder, which tells the caller.
     let _ = running.call(running.raft.client_write_ff(Proposal(entry), Some(responder))).await;
 }
