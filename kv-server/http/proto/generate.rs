@@ -1,5 +1,5 @@
 //! Makes `../src/etcd/message.rs` from `etcd.proto`. Run it after each change of that file:
-//! `cargo run -p kv-http-messages --example generate`. Its test fails if that was forgotten.
+//! `cargo run --example generate` in this folder. Its test fails if that was forgotten.
 //!
 //! The messages are read and written in two forms. For protocol buffers, the types have the numbers of their
 //! fields. For JSON, they get attributes of serde here, which depend only on the types of the fields.
@@ -137,7 +137,7 @@ mod tests {
     #[test]
     fn the_messages_are_those_of_the_description() {
         let present = std::fs::read_to_string(target()).unwrap();
-        let command = "cargo run -p kv-http-messages --example generate";
+        let command = "cargo run --example generate";
         assert!(present == generate().unwrap(), "run `{command}`, and commit its result");
     }
 }

@@ -22,6 +22,20 @@ async fn sigterm_stops_a_node_and_its_restart_keeps_the_data() {
     }
 }
 
+/// Two dependencies can each fill over 20 MB with tables that are never used. Cargo.toml prevents that with a
+/// feature of sled and a patch of base2histogram.
+#[tokio::test]
+async fn an_idle_node_needs_little_memory() {
+    let client = Client::start();
+    let (port, folder) = (free_ports(1), tempfile::tempdir().unwrap());
+    let node = single(port, folder.path()).spawn().unwrap();
+    client.put(port, "k", "v").await;
+    let status = std::fs::read_to_string(format!("/proc/{}/status", node.id().unwrap())).unwrap();
+    let anonymous = status.lines().find_map(|line| line.strip_prefix("RssAnon:")).unwrap();
+    let size_kib: u64 = anonymous.trim().trim_end_matches(" kB").parse().unwrap();
+    assert!(size_kib < 20 << 10, "{size_kib} KiB");
+}
+
 /// The allocator has read the variable that `/proc` shows.
 #[tokio::test]
 async fn a_node_with_little_memory_returns_what_is_free_to_the_system_soon() {
