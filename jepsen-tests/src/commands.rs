@@ -34,9 +34,9 @@ pub(crate) enum Exit {
 }
 
 impl Exit {
-    /// Prints the reason for this status, and returns the status.
+    /// Prints the reason for this status with its causes, and returns the status.
     fn because(self, why: impl fmt::Display) -> Self {
-        eprintln!("jepsen-tests: {why}");
+        eprintln!("jepsen-tests: {why:#}");
         self
     }
 }

@@ -3,14 +3,16 @@
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
+use anyhow::{Context as _, anyhow};
+
 const NAME: &str = "kv-server";
 
 /// Returns the path of the binary, or an error with the command that builds it.
 ///
 /// `cargo run` and `cargo test` set the variable `CARGO`. In that case the binary is built first, so that the
 /// test runs the current sources; without changes this takes a moment.
-pub(super) fn kv_server() -> Result<PathBuf, String> {
-    let own = std::env::current_exe().map_err(|error| format!("own path unknown: {error}"))?;
+pub(super) fn kv_server() -> anyhow::Result<PathBuf> {
+    let own = std::env::current_exe().context("own path unknown")?;
     let found = own.with_file_name(NAME);
     let is_release = own.parent().is_some_and(|folder| folder.ends_with("release"));
     if let Some(cargo) = std::env::var_os("CARGO") {
@@ -20,13 +22,13 @@ pub(super) fn kv_server() -> Result<PathBuf, String> {
         return Ok(found);
     }
     let profile = if is_release { " --release" } else { "" };
-    Err(format!(
+    Err(anyhow!(
         "there is no {}: build it with `cargo build{profile} -p {NAME} -p jepsen-tests`",
         found.display()
     ))
 }
 
-fn build(cargo: &Path, own: &Path, is_release: bool) -> Result<(), String> {
+fn build(cargo: &Path, own: &Path, is_release: bool) -> anyhow::Result<()> {
     let mut command = Command::new(cargo);
     for (name, _) in std::env::vars_os().filter(|(name, _)| describes_package(&name.to_string_lossy())) {
         command.env_remove(name);
@@ -44,8 +46,8 @@ fn build(cargo: &Path, own: &Path, is_release: bool) -> Result<(), String> {
     let status = command.stdin(Stdio::null()).stdout(Stdio::null()).status();
     match status {
         Ok(status) if status.success() => Ok(()),
-        Ok(status) => Err(format!("building {NAME} ended with {status}")),
-        Err(error) => Err(format!("{} did not start: {error}", cargo.display())),
+        Ok(status) => Err(anyhow!("building {NAME} ended with {status}")),
+        Err(error) => Err(anyhow!("{} did not start: {error}", cargo.display())),
     }
 }
 

@@ -1,6 +1,7 @@
 //! Options that fix parts of a simulation which its seed otherwise determines. All commands that run seeds
 //! share them.
 
+use anyhow::anyhow;
 use jepsen_tests::plan::FaultKind;
 use jepsen_tests::simulation::Simulation;
 use jepsen_tests::workload::Workload;
@@ -21,9 +22,9 @@ pub(crate) struct Chosen {
     lease_reads: bool,
 }
 
-fn simulated(name: &str) -> Result<FaultKind, String> {
-    let kind: FaultKind = name.parse()?;
-    if kind.is_simulated() { Ok(kind) } else { Err(format!("only real nodes have the fault `{kind}`")) }
+fn simulated(name: &str) -> anyhow::Result<FaultKind> {
+    let kind: FaultKind = name.parse().map_err(anyhow::Error::msg)?;
+    if kind.is_simulated() { Ok(kind) } else { Err(anyhow!("only real nodes have the fault `{kind}`")) }
 }
 
 impl Chosen {

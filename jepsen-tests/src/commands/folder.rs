@@ -4,6 +4,7 @@ use std::fs::{self, File};
 use std::io::{self, BufWriter};
 use std::path::{Path, PathBuf};
 
+use anyhow::Context as _;
 use jepsen_tests::history::{History, HistoryWriter};
 use jepsen_tests::plan::Plan;
 use jepsen_tests::report::{self, Facts};
@@ -16,10 +17,9 @@ pub(crate) struct Folder {
 
 impl Folder {
     /// Creates the folder, or uses an existing one.
-    pub(crate) fn new(path: &Path) -> Result<Self, String> {
+    pub(crate) fn new(path: &Path) -> anyhow::Result<Self> {
         let made = fs::create_dir_all(path).and_then(|()| path.canonicalize());
-        let path =
-            made.map_err(|error| format!("cannot write into the folder {}: {error}", path.display()))?;
+        let path = made.with_context(|| format!("cannot write into the folder {}", path.display()))?;
         Ok(Self { path })
     }
 
@@ -33,30 +33,30 @@ impl Folder {
     }
 
     /// Creates a temporary folder for the nodes' data. Dropping the value removes it.
-    pub(crate) fn data(&self) -> Result<TempDir, String> {
+    pub(crate) fn data(&self) -> anyhow::Result<TempDir> {
         let made = tempfile::Builder::new().prefix("data-").tempdir_in(&self.path);
-        made.map_err(|error| self.unwritable("data", &error))
+        made.with_context(|| self.unwritable("data"))
     }
 
-    pub(crate) fn write_plan(&self, plan: &Plan) -> Result<(), String> {
+    pub(crate) fn write_plan(&self, plan: &Plan) -> anyhow::Result<()> {
         self.write("plan.json", plan)
     }
 
-    pub(crate) fn write_summary(&self, summary: &impl Serialize) -> Result<(), String> {
+    pub(crate) fn write_summary(&self, summary: &impl Serialize) -> anyhow::Result<()> {
         self.write(SUMMARY, summary)
     }
 
     /// Writes the report. It uses the summary, which must be written first.
-    pub(crate) fn write_report(&self, history: &History) -> Result<(), String> {
+    pub(crate) fn write_report(&self, history: &History) -> anyhow::Result<()> {
         let path = self.path.join(SUMMARY);
-        let text = fs::read(&path).map_err(|error| format!("cannot read {}: {error}", path.display()))?;
+        let text = fs::read(&path).with_context(|| format!("cannot read {}", path.display()))?;
         let summary = serde_json::from_slice(&text)
-            .map_err(|error| format!("{} is no summary of a run: {error}", path.display()))?;
+            .with_context(|| format!("{} is no summary of a run", path.display()))?;
         let html = report::html(&Facts::of_summary(&summary), history);
-        fs::write(self.path.join(REPORT), html).map_err(|error| self.unwritable(REPORT, &error))
+        fs::write(self.path.join(REPORT), html).with_context(|| self.unwritable(REPORT))
     }
 
-    pub(crate) fn write_history(&self, history: &History) -> Result<(), String> {
+    pub(crate) fn write_history(&self, history: &History) -> anyhow::Result<()> {
         let write = || -> io::Result<()> {
             let file = File::create(self.history())?;
             let mut writer = HistoryWriter::new(BufWriter::new(file));
@@ -68,17 +68,17 @@ impl Folder {
             }
             writer.finish().map(|_| ())
         };
-        write().map_err(|error| self.unwritable(HISTORY, &error))
+        write().with_context(|| self.unwritable(HISTORY))
     }
 
-    fn write(&self, name: &str, value: &impl Serialize) -> Result<(), String> {
+    fn write(&self, name: &str, value: &impl Serialize) -> anyhow::Result<()> {
         let json = serde_json::to_string_pretty(value).map_err(io::Error::from);
         let written = json.and_then(|json| fs::write(self.path.join(name), json + "\n"));
-        written.map_err(|error| self.unwritable(name, &error))
+        written.with_context(|| self.unwritable(name))
     }
 
-    fn unwritable(&self, name: &str, error: &io::Error) -> String {
-        format!("cannot write {}: {error}", self.path.join(name).display())
+    fn unwritable(&self, name: &str) -> String {
+        format!("cannot write {}", self.path.join(name).display())
     }
 }
 

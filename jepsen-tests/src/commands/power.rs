@@ -60,7 +60,7 @@ pub(crate) fn run(args: &Args) -> Exit {
     cut.unwrap_or_else(|error| Exit::Inconclusive.because(error))
 }
 
-fn cut(args: &Args) -> Result<Exit, Box<dyn std::error::Error>> {
+fn cut(args: &Args) -> anyhow::Result<Exit> {
     let program = std::env::current_exe()?.display().to_string();
     let options = rig::Options {
         cuts: args.cuts,
@@ -97,7 +97,7 @@ fn cut(args: &Args) -> Result<Exit, Box<dyn std::error::Error>> {
     }
 }
 
-fn cut_operations(args: &Args) -> Result<Exit, Box<dyn std::error::Error>> {
+fn cut_operations(args: &Args) -> anyhow::Result<Exit> {
     let server = binary::kv_server()?;
     let (mut output, mut worst) = (std::io::stdout(), Exit::Linearizable);
     for operation in args.during.iter().copied() {

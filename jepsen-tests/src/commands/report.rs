@@ -4,6 +4,7 @@ use std::fs::File;
 use std::io::BufReader;
 use std::path::PathBuf;
 
+use anyhow::{Context as _, anyhow, bail};
 use jepsen_tests::history;
 
 use super::Exit;
@@ -26,15 +27,16 @@ pub(crate) fn run(args: &Args) -> Exit {
     }
 }
 
-fn write(args: &Args) -> Result<PathBuf, String> {
+fn write(args: &Args) -> anyhow::Result<PathBuf> {
     if !args.folder.is_dir() {
-        return Err(format!("{} is no folder", args.folder.display()));
+        bail!("{} is no folder", args.folder.display());
     }
     let folder = Folder::new(&args.folder)?;
     let path = folder.history();
-    let named = |error: &dyn std::fmt::Display| format!("{}: {error}", path.display());
-    let file = File::open(&path).map_err(|error| named(&error))?;
-    let history = history::read(BufReader::new(file)).map_err(|error| named(&error))?;
+    let file = File::open(&path).with_context(|| path.display().to_string())?;
+    // The text of this error includes its cause already.
+    let history =
+        history::read(BufReader::new(file)).map_err(|error| anyhow!("{}: {error}", path.display()))?;
     folder.write_report(&history)?;
     Ok(folder.path().join(REPORT))
 }

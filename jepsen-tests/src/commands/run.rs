@@ -318,10 +318,10 @@ enum FaultChoice {
 }
 
 impl FromStr for FaultChoice {
-    type Err = String;
+    type Err = anyhow::Error;
 
-    fn from_str(name: &str) -> Result<Self, String> {
-        if name == "all" { Ok(Self::All) } else { name.parse().map(Self::Kind) }
+    fn from_str(name: &str) -> anyhow::Result<Self> {
+        if name == "all" { Ok(Self::All) } else { name.parse().map(Self::Kind).map_err(anyhow::Error::msg) }
     }
 }
 
@@ -472,9 +472,9 @@ mod tests {
     #[test]
     fn times_have_units_and_limits() {
         let seconds = |text: &str| text.parse::<Time>().map(|time| time.duration.as_secs());
-        assert_eq!(seconds("30s"), Ok(30));
-        assert_eq!(seconds("2m"), Ok(120));
-        assert_eq!(seconds("1h"), Ok(3_600));
+        assert_eq!(seconds("30s").unwrap(), 30);
+        assert_eq!(seconds("2m").unwrap(), 120);
+        assert_eq!(seconds("1h").unwrap(), 3_600);
         for wrong in ["", "30", "s", "1.5m", "-3s", "30 s", "30sec", "4s", "25h", "99999999999999999999h"] {
             assert!(seconds(wrong).is_err(), "{wrong}");
         }

@@ -216,7 +216,7 @@ fn one(simulation: &Simulation, args: &Args, replay: &str) -> Exit {
 
 /// Writes the files of a seed into a folder, as `run` does.
 fn keep(path: &Path, simulation: &Simulation, simulated: &Simulated, replay: &str) -> Exit {
-    let write = || {
+    let write = || -> anyhow::Result<Folder> {
         let folder = Folder::new(path)?;
         let setup = Setup {
             cluster: "simulation".to_owned(),
@@ -246,7 +246,7 @@ fn keep(path: &Path, simulation: &Simulation, simulated: &Simulated, replay: &st
             eprintln!("report: {}", folder.path().join(REPORT).display());
             Exit::Linearizable
         }
-        Err::<_, String>(error) => Exit::Inconclusive.because(error),
+        Err(error) => Exit::Inconclusive.because(error),
     }
 }
 

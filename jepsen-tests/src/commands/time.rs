@@ -3,6 +3,8 @@
 use std::str::FromStr;
 use std::time::Duration;
 
+use anyhow::anyhow;
+
 /// Duration with its unit.
 #[derive(Clone, Debug)]
 pub(super) struct Time {
@@ -13,9 +15,9 @@ pub(super) struct Time {
 }
 
 impl FromStr for Time {
-    type Err = String;
+    type Err = anyhow::Error;
 
-    fn from_str(text: &str) -> Result<Self, String> {
+    fn from_str(text: &str) -> anyhow::Result<Self> {
         let digits = text.trim_end_matches(|c: char| !c.is_ascii_digit());
         let seconds = match &text[digits.len()..] {
             "s" => Some(1),
@@ -29,8 +31,8 @@ impl FromStr for Time {
             Some(seconds) if (TIME_MIN..=TIME_MAX).contains(&seconds) => {
                 Ok(Self { text: text.to_owned(), duration: Duration::from_secs(seconds) })
             }
-            Some(_) => Err(format!("a run takes from {TIME_MIN} s to {} h", TIME_MAX / 3_600)),
-            None => Err("a time is a whole number and s, m or h, as in 30s".to_owned()),
+            Some(_) => Err(anyhow!("a run takes from {TIME_MIN} s to {} h", TIME_MAX / 3_600)),
+            None => Err(anyhow!("a time is a whole number and s, m or h, as in 30s")),
         }
     }
 }

@@ -3,6 +3,7 @@
 use std::net::SocketAddr;
 use std::time::Duration;
 
+use anyhow::anyhow;
 use clap::{Args, Subcommand};
 use indicatif::{HumanBytes, HumanCount, HumanDuration};
 use kv_client::Refusal;
@@ -102,7 +103,8 @@ impl Sessions {
         let default = if self.end_unused.is_some() { TIMEOUT_ENDING } else { TIMEOUT_DEFAULT };
         let timeout = context.client_with_default(default).timeout();
         let deadline = context.runtime.now() + timeout;
-        let (endpoint, address) = nodes::first_address(context, deadline).await.map_err(unreachable)?;
+        let first = nodes::first_address(context, deadline).await;
+        let (endpoint, address) = first.map_err(|error| unreachable(format!("{error:#}")))?;
         let failed = |error: CallError<KvError>| match error {
             CallError::Method(error) => context.refused(&endpoint, &Refusal::Node(error)),
             CallError::Rpc(error) if error.code == Code::MethodNotFound => {
@@ -167,15 +169,15 @@ impl Sessions {
     }
 }
 
-fn peer_address(text: &str) -> Result<SocketAddr, String> {
-    text.parse().map_err(|_| "must be IP:PORT, as the list of connections shows it".to_owned())
+fn peer_address(text: &str) -> anyhow::Result<SocketAddr> {
+    text.parse().map_err(|_| anyhow!("must be IP:PORT, as the list of connections shows it"))
 }
 
 /// Parses the time of `--end-unused`. It is at least one second, because a session used within the last
 /// second is in use.
-fn unused(text: &str) -> Result<Duration, String> {
+fn unused(text: &str) -> anyhow::Result<Duration> {
     let time = input::duration(text)?;
-    if time < Duration::from_secs(1) { Err("must be at least 1s".to_owned()) } else { Ok(time) }
+    if time < Duration::from_secs(1) { Err(anyhow!("must be at least 1s")) } else { Ok(time) }
 }
 
 /// Ends sessions. One call ends as many as its time allows, so the call is repeated as needed.

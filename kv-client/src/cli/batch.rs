@@ -5,6 +5,7 @@ mod order;
 use std::collections::BTreeSet;
 use std::path::PathBuf;
 
+use anyhow::{Context as _, anyhow};
 use bytes::Bytes;
 use clap::Args;
 use futures_util::{StreamExt as _, stream};
@@ -134,28 +135,28 @@ impl Batch {
     }
 }
 
-fn parse(text: &str) -> Result<Vec<Request>, String> {
+fn parse(text: &str) -> anyhow::Result<Vec<Request>> {
     // Files that were joined have a byte-order mark in the middle.
     let lines = text.lines().map(|line| line.trim_start_matches('\u{feff}'));
     let lines = (1..).zip(lines).filter(|(_, line)| !line.trim().is_empty());
     let request = |(number, line)| {
         let parsed =
-            json::parse::<Object<Line>>(line).map_err(|mistake| mistake.on_line(number).to_string())?;
-        Request::try_from(parsed.0).map_err(|what| format!("line {number}: {what}"))
+            json::parse::<Object<Line>>(line).map_err(|mistake| anyhow!("{}", mistake.on_line(number)))?;
+        Request::try_from(parsed.0).with_context(|| format!("line {number}"))
     };
     lines.map(request).collect()
 }
 
 impl TryFrom<Line> for Request {
-    type Error = String;
+    type Error = anyhow::Error;
 
-    fn try_from(line: Line) -> Result<Self, String> {
-        let key = bytes("key", line.key, line.key_b64)?.ok_or("`key` or `key_b64` is missing")?;
+    fn try_from(line: Line) -> anyhow::Result<Self> {
+        let key = bytes("key", line.key, line.key_b64)?.context("`key` or `key_b64` is missing")?;
         let value = bytes("value", line.value, line.value_b64)?;
         match (line.op, value) {
             (Op::Put, Some(_)) if line.lease.is_some() => Ok(Self::Leased { key }),
             (Op::Put, Some(value)) => Ok(Self::Put { key, value }),
-            (Op::Put, None) => Err("`value` or `value_b64` is missing".to_owned()),
+            (Op::Put, None) => Err(anyhow!("`value` or `value_b64` is missing")),
             (Op::Delete, _) => Ok(Self::Delete { key }),
             (Op::Get, _) => Ok(Self::Get { key }),
         }
@@ -163,14 +164,14 @@ impl TryFrom<Line> for Request {
 }
 
 /// Returns the bytes of a field, given as text or as base 64.
-fn bytes(name: &str, text: Option<String>, base64: Option<String>) -> Result<Option<Bytes>, String> {
+fn bytes(name: &str, text: Option<String>, base64: Option<String>) -> anyhow::Result<Option<Bytes>> {
     match (text, base64) {
-        (Some(_), Some(_)) => Err(format!("give `{name}` or `{name}_b64`, not both")),
+        (Some(_), Some(_)) => Err(anyhow!("give `{name}` or `{name}_b64`, not both")),
         (text, None) => Ok(text.map(Bytes::from)),
-        (None, Some(base64)) => match from_base64(&base64) {
-            Ok(bytes) => Ok(Some(bytes.into())),
-            Err(error) => Err(format!("`{name}_b64` is not base 64: {error}")),
-        },
+        (None, Some(base64)) => {
+            let bytes = from_base64(&base64).with_context(|| format!("`{name}_b64` is not base 64"))?;
+            Ok(Some(bytes.into()))
+        }
     }
 }
 
@@ -365,11 +366,11 @@ mod tests {
         let listed = r#"{"op":"put","found":true,"key_b64":"/w==","value_b64":"AAr/","rev":9,"mod_rev":5,
             "create_rev":3,"version":2,"lease":null,"consistency":"linearizable","age_ms":null}"#;
         let put = Request::Put { key: b"\xff".as_slice().into(), value: b"\0\n\xff".as_slice().into() };
-        assert_eq!(parse(&listed.replace('\n', "")), Ok(vec![put]));
+        assert_eq!(parse(&listed.replace('\n', "")).unwrap(), vec![put]);
         let leased = r#"{"op":"put","key":"lock/1f","value":"","rev":9,"lease":"1f"}"#;
-        assert_eq!(parse(leased), Ok(vec![Request::Leased { key: "lock/1f".into() }]));
+        assert_eq!(parse(leased).unwrap(), vec![Request::Leased { key: "lock/1f".into() }]);
         let deleted = "\r\n\u{feff}{\"op\":\"delete\",\"event\":\"delete\",\"key\":\"k\",\"rev\":10}\r\n\r\n";
-        assert_eq!(parse(deleted), Ok(vec![Request::Delete { key: "k".into() }]));
+        assert_eq!(parse(deleted).unwrap(), vec![Request::Delete { key: "k".into() }]);
     }
 
     #[test]
@@ -404,6 +405,7 @@ mod tests {
         ];
         for (line, expected) in table {
             let said = parse(&format!("{{\"op\":\"get\",\"key\":\"k\"}}\n{line}")).unwrap_err();
+            let said = format!("{said:#}");
             assert!(said.contains(expected), "{line}: {said}");
         }
     }

@@ -13,6 +13,7 @@ use std::io::{self, IsTerminal as _};
 use std::sync::Arc;
 use std::time::Duration;
 
+use anyhow::Context as _;
 use clap::Args;
 use indicatif::{ProgressBar, ProgressStyle};
 use kv_client::api::{CHANGED_KEYS_MAX, KeyRange, Operation, Transaction, VALUE_SIZE_MAX};
@@ -86,10 +87,15 @@ impl Bench {
         }
         let connections = match Connections::open(context, self.connections) {
             Ok(connections) => connections,
-            Err(message) => return context.fail(Exit::Failure, "no_socket", message),
+            Err(error) => return context.fail(Exit::Failure, "no_socket", error.to_string()),
         };
         let exit = self.measure(context, &connections).await;
         connections.close(&context.runtime).await;
+        if cfg!(debug_assertions) && exit == Exit::Done && !context.quiet {
+            note(
+                "this build is not optimized; for real figures, build both programs with `cargo build --release`",
+            );
+        }
         exit
     }
 
@@ -195,10 +201,10 @@ async fn clean(context: &Context, keys: u64) {
     }
 }
 
-fn value_size(text: &str) -> Result<u32, String> {
+fn value_size(text: &str) -> anyhow::Result<u32> {
     let size = size::parse(text).and_then(|size| u32::try_from(size).ok());
     let size = size.filter(|size| *size as usize <= VALUE_SIZE_MAX);
-    size.ok_or_else(|| "must be a size of at most 2MiB, as in 100 or 4KiB".to_owned())
+    size.context("must be a size of at most 2MiB, as in 100 or 4KiB")
 }
 
 fn stop_on_interrupt(run: &Arc<Run>) {

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use anyhow::{anyhow, bail};
 use kv_client::api::{self, Attach, KeyRange, PAGE_KEYS_MAX, Relation, Test, Transaction};
 use serde::Deserialize;
 
@@ -74,11 +75,11 @@ pub(crate) struct OperationObject {
 }
 
 /// Returns the transaction. `put` and `delete` are short for operations in `then`.
-pub(crate) fn transaction(content: TxnFile) -> Result<Transaction, String> {
+pub(crate) fn transaction(content: TxnFile) -> anyhow::Result<Transaction> {
     let TxnFile { r#if: conditions, put: Pairs(put), delete, then, r#else: otherwise } = content;
     let then = match then {
         Some(_) if !put.is_empty() || !delete.is_empty() => {
-            return Err("give `then`, or `put` and `delete`, not both".to_owned());
+            bail!("give `then`, or `put` and `delete`, not both");
         }
         Some(then) => operations("then", then)?,
         None => {
@@ -89,25 +90,25 @@ pub(crate) fn transaction(content: TxnFile) -> Result<Transaction, String> {
     };
     let otherwise = otherwise.map(|otherwise| operations("else", otherwise)).transpose()?;
     if conditions.is_empty() && otherwise.is_some() {
-        return Err("`else` needs a condition in `if`".to_owned());
+        bail!("`else` needs a condition in `if`");
     }
     if conditions.is_empty() && then.is_empty() {
-        return Err("the transaction is empty: it needs `if` or `then`".to_owned());
+        bail!("the transaction is empty: it needs `if` or `then`");
     }
     let when = conditions.into_iter().map(|Object(condition)| condition.try_into());
     Ok(Transaction { when: when.collect::<Result<_, _>>()?, then, otherwise, grant_ms: None })
 }
 
 /// Converts the operations of a branch. Each key may be changed once.
-fn operations(branch: &str, operations: Vec<Object<OperationObject>>) -> Result<Vec<api::Operation>, String> {
+fn operations(branch: &str, operations: Vec<Object<OperationObject>>) -> anyhow::Result<Vec<api::Operation>> {
     let mut changed = BTreeSet::new();
     let operation = |(number, Object(operation)): (u32, Object<OperationObject>)| {
         if let Some(key) = operation.put.as_ref().or(operation.delete.as_ref())
             && !changed.insert(key.clone())
         {
-            return Err(format!("the key `{key}` is changed twice in `{branch}`"));
+            bail!("the key `{key}` is changed twice in `{branch}`");
         }
-        operation.try_into().map_err(|what| format!("operation {number} of `{branch}` {what}"))
+        operation.try_into().map_err(|what| anyhow!("operation {number} of `{branch}` {what}"))
     };
     (1..).zip(operations).map(operation).collect()
 }
@@ -147,9 +148,9 @@ impl TryFrom<OperationObject> for api::Operation {
 }
 
 impl TryFrom<Condition> for api::Condition {
-    type Error = String;
+    type Error = anyhow::Error;
 
-    fn try_from(condition: Condition) -> Result<Self, String> {
+    fn try_from(condition: Condition) -> anyhow::Result<Self> {
         let Condition { key, value, rev, absent, create_rev, version, lease, is } = condition;
         let tests = [
             value.map(|value| Test::Value(value.into())),
@@ -165,7 +166,7 @@ impl TryFrom<Condition> for api::Condition {
             (Some(test), None) => {
                 Ok(Self { key: key.into(), relation: is.map_or(Relation::Equal, Relation::from), test })
             }
-            _ => Err(format!(
+            _ => Err(anyhow!(
                 "the condition on `{key}` needs one of value, rev, create_rev, version, lease and \
                  \"absent\":true"
             )),
@@ -192,7 +193,7 @@ mod tests {
     fn parse(text: &str) -> Result<Transaction, String> {
         json::parse::<Object<TxnFile>>(text)
             .map_err(|mistake| mistake.to_string())
-            .and_then(|content| transaction(content.0))
+            .and_then(|content| transaction(content.0).map_err(|error| error.to_string()))
     }
 
     #[test]
@@ -229,7 +230,7 @@ mod tests {
             otherwise: Some(vec![api::Operation::delete("k"), api::Operation::Delete { keys }]),
             grant_ms: None,
         };
-        assert_eq!(parse(text), Ok(expected));
+        assert_eq!(parse(text).unwrap(), expected);
         let short = parse(r#"{"if":[{"key":"a","version":1}],"put":{"a":"2"},"delete":["b"]}"#).unwrap();
         assert_eq!(short.then, [api::Operation::put("a", "2"), api::Operation::delete("b")]);
     }

@@ -1,5 +1,6 @@
 //! Flags `--rev` and `--cluster`, for reads of an earlier state.
 
+use anyhow::anyhow;
 use clap::Args;
 use kv_client::api::At;
 
@@ -22,7 +23,7 @@ impl Earlier {
     }
 }
 
-pub(crate) fn cluster_id(text: &str) -> Result<u128, String> {
+pub(crate) fn cluster_id(text: &str) -> anyhow::Result<u128> {
     trace_id::parse_id(text)
-        .map_err(|_| "a cluster id is 32 hexadecimal digits, as `status` prints it".to_owned())
+        .map_err(|_| anyhow!("a cluster id is 32 hexadecimal digits, as `status` prints it"))
 }

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use anyhow::anyhow;
 use clap::Args;
 use kv_client::api;
 
@@ -27,7 +28,7 @@ impl Health {
         let (exit, reason) = match ask(context, timeout).await {
             Ok(health) if health.healthy => (Exit::Done, None),
             Ok(health) => (Exit::Failure, Some(health.reason.unwrap_or_else(|| "unhealthy".to_owned()))),
-            Err(why) => (Exit::NotApplied, Some(why)),
+            Err(why) => (Exit::NotApplied, Some(format!("{why:#}"))),
         };
         let printed = match (context.format, reason) {
             (Format::Json, reason) => print_json(&api::Health { healthy: exit == Exit::Done, reason }),
@@ -42,13 +43,13 @@ impl Health {
     }
 }
 
-async fn ask(context: &Context, timeout: Duration) -> Result<api::Health, String> {
+async fn ask(context: &Context, timeout: Duration) -> anyhow::Result<api::Health> {
     let deadline = context.runtime.now() + timeout;
     let (endpoint, node) = nodes::first(context, deadline).await?;
     node.health_local()
         .deadline(deadline)
         .await
-        .map_err(|_| format!("{endpoint} did not answer within {timeout:?}"))
+        .map_err(|_| anyhow!("{endpoint} did not answer within {timeout:?}"))
 }
 
 /// Default timeout: less than the health checks of containers usually allow.

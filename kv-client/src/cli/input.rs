@@ -11,6 +11,7 @@ use std::path::Path;
 use std::str::FromStr;
 use std::time::Duration;
 
+use anyhow::{Context as _, anyhow, bail};
 use bytes::Bytes;
 use clap::builder::{PossibleValue, TypedValueParser};
 use kv_client::api::{TTL_MS_MAX, TTL_MS_MIN, VALUE_SIZE_MAX};
@@ -49,13 +50,13 @@ pub(crate) fn trim(text: &str) -> &str {
 /// Returns a parser of whole numbers in `range`.
 pub(crate) fn number<T>(
     range: RangeInclusive<T>,
-) -> impl Fn(&str) -> Result<T, String> + Clone + Send + Sync + 'static
+) -> impl Fn(&str) -> anyhow::Result<T> + Clone + Send + Sync + 'static
 where
     T: FromStr + PartialOrd + Display + Clone + Send + Sync + 'static,
 {
     move |text| {
         let number = text.parse().ok().filter(|number| range.contains(number));
-        number.ok_or_else(|| format!("must be a whole number from {} to {}", range.start(), range.end()))
+        number.with_context(|| format!("must be a whole number from {} to {}", range.start(), range.end()))
     }
 }
 
@@ -64,26 +65,26 @@ where
 pub(crate) struct Endpoints(pub(crate) Vec<Endpoint>);
 
 impl FromStr for Endpoints {
-    type Err = String;
+    type Err = anyhow::Error;
 
-    fn from_str(text: &str) -> Result<Self, String> {
+    fn from_str(text: &str) -> anyhow::Result<Self> {
         let items: Vec<&str> = text.split(',').map(trim).filter(|item| !item.is_empty()).collect();
         if items.is_empty() {
-            return Err("must have at least one HOST:PORT".to_owned());
+            bail!("must have at least one HOST:PORT");
         }
         if items.iter().any(|item| item.contains(|it: char| it == ';' || it.is_whitespace())) {
-            return Err("must have commas between the addresses".to_owned());
+            bail!("must have commas between the addresses");
         }
         if items.iter().any(|item| item.matches(':').count() > 1 && !item.contains(['[', '/'])) {
-            return Err("must have IPv6 addresses in brackets, as in [::1]:7301".to_owned());
+            bail!("must have IPv6 addresses in brackets, as in [::1]:7301");
         }
         let endpoints: Result<_, BadEndpoint> = items.into_iter().map(str::parse).collect();
-        endpoints.map(Self).map_err(|error| error.to_string())
+        Ok(Self(endpoints?))
     }
 }
 
 /// Reads `500ms`, `5s`, `2m`, `1h`; a bare number is seconds.
-pub(crate) fn duration(text: &str) -> Result<Duration, String> {
+pub(crate) fn duration(text: &str) -> anyhow::Result<Duration> {
     let split = text.find(|digit: char| !digit.is_ascii_digit() && digit != '.').unwrap_or(text.len());
     let (number, unit) = text.split_at(split);
     let seconds_each = match unit {
@@ -91,20 +92,20 @@ pub(crate) fn duration(text: &str) -> Result<Duration, String> {
         "" | "s" => 1.0,
         "m" => 60.0,
         "h" => 3600.0,
-        _ => return Err("use a number and ms, s, m or h, as in 500ms".to_owned()),
+        _ => bail!("use a number and ms, s, m or h, as in 500ms"),
     };
-    let number: f64 = number.parse().map_err(|_| "use a number and ms, s, m or h, as in 500ms".to_owned())?;
+    let number: f64 = number.parse().map_err(|_| anyhow!("use a number and ms, s, m or h, as in 500ms"))?;
     match Duration::try_from_secs_f64(number * seconds_each) {
         Ok(duration) if !duration.is_zero() && duration <= DURATION_MAX => Ok(duration),
-        _ => Err("must be more than 0 and at most 24h".to_owned()),
+        _ => Err(anyhow!("must be more than 0 and at most 24h")),
     }
 }
 
 /// Reads the time to live of a lease: `30s`, `5m`, `2h`, `7d`; a bare number is seconds.
-pub(crate) fn ttl(text: &str) -> Result<Duration, String> {
-    let seconds = period::parse(text).ok_or_else(|| TTL_FORM.to_owned())?;
+pub(crate) fn ttl(text: &str) -> anyhow::Result<Duration> {
+    let seconds = period::parse(text).context(TTL_FORM)?;
     let is_allowed = (TTL_MS_MIN..=TTL_MS_MAX).contains(&seconds.saturating_mul(1_000));
-    if is_allowed { Ok(Duration::from_secs(seconds)) } else { Err("must be 1s to 400d".to_owned()) }
+    if is_allowed { Ok(Duration::from_secs(seconds)) } else { Err(anyhow!("must be 1s to 400d")) }
 }
 
 pub(crate) fn milliseconds(duration: Duration) -> u64 {
@@ -137,8 +138,9 @@ pub(crate) fn value(argument: OsString) -> Result<Bytes, Exit> {
 }
 
 /// Reads a key file. The error is a sentence that names the file.
-pub(crate) fn key(path: &Path) -> Result<Key, String> {
-    key_file::read_as(path).map_err(|error| error.to_string())
+pub(crate) fn key(path: &Path) -> anyhow::Result<Key> {
+    // The text of this error includes its cause already.
+    key_file::read_as(path).map_err(|error| anyhow!("{error}"))
 }
 
 /// Reads the text in `path`, `-` for stdin, of at most `limit` bytes. A byte-order mark is left out.
@@ -164,20 +166,20 @@ pub(crate) fn text(path: &Path, limit: u64) -> Result<String, Exit> {
 }
 
 /// Reports a mistake in the text of `path`.
-pub(crate) fn refused(path: &Path, mistake: &str) -> Exit {
+pub(crate) fn refused(path: &Path, mistake: &anyhow::Error) -> Exit {
     let place = if path.as_os_str() == "-" { String::new() } else { format!(" (in `{}`)", path.display()) };
-    Exit::Usage.because(format_args!("nothing was sent: {mistake}{place}"))
+    Exit::Usage.because(format_args!("nothing was sent: {mistake:#}{place}"))
 }
 
 /// Returns text without a byte-order mark, or the reason why it is invalid.
-fn utf8(bytes: Vec<u8>) -> Result<String, String> {
+fn utf8(bytes: Vec<u8>) -> anyhow::Result<String> {
     if text_file::is_utf16(&bytes) {
-        return Err("is UTF-16 text: save it as UTF-8".to_owned());
+        bail!("is UTF-16 text: save it as UTF-8");
     }
     let text = String::from_utf8(bytes).map_err(|error| {
         let valid = error.utf8_error().valid_up_to();
         let line = 1 + error.as_bytes()[..valid].iter().filter(|byte| **byte == b'\n').count();
-        format!("is not text in UTF-8: line {line} has another encoding")
+        anyhow!("is not text in UTF-8: line {line} has another encoding")
     })?;
     Ok(text.strip_prefix('\u{feff}').map(str::to_owned).unwrap_or(text))
 }
@@ -212,7 +214,7 @@ mod tests {
     fn durations_have_units() {
         let table = [("500ms", 500), ("5s", 5_000), ("5", 5_000), ("1.5s", 1_500), ("2m", 120_000)];
         for (text, ms) in table {
-            assert_eq!(duration(text), Ok(Duration::from_millis(ms)), "{text}");
+            assert_eq!(duration(text).unwrap(), Duration::from_millis(ms), "{text}");
         }
         for text in ["", "s", "5x", "-1s", "0s", "25h", "1e9s", "..s", "5 s"] {
             assert!(duration(text).is_err(), "{text}");
@@ -223,21 +225,21 @@ mod tests {
     fn a_time_to_live_is_one_second_to_400_days() {
         let table = [("30s", 30), ("30", 30), ("5m", 300), ("2h", 7_200), ("400d", 34_560_000)];
         for (text, seconds) in table {
-            assert_eq!(ttl(text), Ok(Duration::from_secs(seconds)), "{text}");
+            assert_eq!(ttl(text).unwrap(), Duration::from_secs(seconds), "{text}");
         }
         for text in ["0", "0s", "401d", "99999999999999999999s", "9999999999999999999d"] {
-            assert_eq!(ttl(text), Err("must be 1s to 400d".to_owned()), "{text}");
+            assert_eq!(ttl(text).unwrap_err().to_string(), "must be 1s to 400d", "{text}");
         }
         for text in ["", "s", "1.5s", "500ms", "-1s", "5 s", "5w"] {
-            assert_eq!(ttl(text), Err(TTL_FORM.to_owned()), "{text}");
+            assert_eq!(ttl(text).unwrap_err().to_string(), TTL_FORM, "{text}");
         }
     }
 
     #[test]
     fn a_list_of_endpoints_may_have_spaces_and_a_last_comma() {
         let read = |text: &str| text.parse::<Endpoints>().map(|list| list.0.len());
-        assert_eq!(read("a:1"), Ok(1));
-        assert_eq!(read("\u{feff} a:1 , b:2,\r\n"), Ok(2));
+        assert_eq!(read("a:1").unwrap(), 1);
+        assert_eq!(read("\u{feff} a:1 , b:2,\r\n").unwrap(), 2);
         let wrong = [
             ("", "at least one HOST:PORT"),
             (",", "at least one HOST:PORT"),
@@ -247,7 +249,7 @@ mod tests {
             ("::1:7301", "in brackets"),
         ];
         for (text, problem) in wrong {
-            let message = read(text).unwrap_err();
+            let message = read(text).unwrap_err().to_string();
             assert!(message.contains(problem), "{text:?}: {message}");
         }
     }
@@ -255,19 +257,26 @@ mod tests {
     #[test]
     fn a_number_outside_its_range_or_with_letters_is_told_the_range() {
         let read = number(1..=20_u8);
-        assert_eq!((read("1"), read("20")), (Ok(1), Ok(20)));
+        assert_eq!((read("1").unwrap(), read("20").unwrap()), (1, 20));
         for wrong in ["0", "21", "256", "-1", "1.5", "x", ""] {
-            assert_eq!(read(wrong), Err("must be a whole number from 1 to 20".to_owned()), "{wrong:?}");
+            assert_eq!(
+                read(wrong).unwrap_err().to_string(),
+                "must be a whole number from 1 to 20",
+                "{wrong:?}"
+            );
         }
     }
 
     #[test]
     fn text_may_have_a_byte_order_mark_and_must_be_utf8() {
         let read = |bytes: &[u8]| utf8(bytes.to_vec());
-        assert_eq!(read(b"\xef\xbb\xbf{}\r\n"), Ok("{}\r\n".to_owned()));
-        assert_eq!(read(b""), Ok(String::new()));
-        assert_eq!(read(b"{\0}\0").unwrap_err(), "is UTF-16 text: save it as UTF-8");
-        assert_eq!(read(b"a\nb\xe9").unwrap_err(), "is not text in UTF-8: line 2 has another encoding");
+        assert_eq!(read(b"\xef\xbb\xbf{}\r\n").unwrap(), "{}\r\n");
+        assert_eq!(read(b"").unwrap(), "");
+        assert_eq!(read(b"{\0}\0").unwrap_err().to_string(), "is UTF-16 text: save it as UTF-8");
+        assert_eq!(
+            read(b"a\nb\xe9").unwrap_err().to_string(),
+            "is not text in UTF-8: line 2 has another encoding"
+        );
     }
 
     #[test]
@@ -276,14 +285,17 @@ mod tests {
         let path = folder.path().join("key");
         let expected = SharedKey::new([7; 32]);
         key_file::write(&path, &expected).unwrap();
-        assert_eq!(key(&path), Ok(Key::Cluster(expected.clone())));
+        assert_eq!(key(&path).unwrap(), Key::Cluster(expected.clone()));
         let name = path.display();
         // The file keeps its mode.
         let utf16: Vec<u8> = expected.to_text().encode_utf16().flat_map(u16::to_be_bytes).collect();
         std::fs::write(&path, utf16).unwrap();
-        assert_eq!(key(&path), Err(format!("key file {name} is UTF-16 text: save it as UTF-8")));
+        assert_eq!(
+            key(&path).unwrap_err().to_string(),
+            format!("key file {name} is UTF-16 text: save it as UTF-8")
+        );
         std::fs::write(&path, "").unwrap();
-        assert!(key(&path).unwrap_err().starts_with(&format!("key file {name} holds no key: ")));
+        assert!(key(&path).unwrap_err().to_string().starts_with(&format!("key file {name} holds no key: ")));
     }
 
     #[test]

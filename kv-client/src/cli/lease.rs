@@ -254,7 +254,7 @@ mod tests {
     fn a_time_to_live_is_printed_as_it_is_typed() {
         for text in ["1s", "90s", "2m", "61m", "1h", "7d", "400d"] {
             let ttl = input::ttl(text).map(input::milliseconds);
-            assert_eq!(ttl.map(ttl_text), Ok(text.to_owned()));
+            assert_eq!(ttl_text(ttl.unwrap()), text);
         }
         assert_eq!(ttl_text(1_500), "1500ms", "another client may use parts of a second");
     }

@@ -3,6 +3,7 @@
 use std::fmt;
 use std::str::FromStr;
 
+use anyhow::Context as _;
 use kv_client::api::Attach;
 use serde::de::Error as _;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
@@ -18,12 +19,12 @@ impl From<LeaseId> for Attach {
 }
 
 impl FromStr for LeaseId {
-    type Err = String;
+    type Err = anyhow::Error;
 
-    fn from_str(text: &str) -> Result<Self, String> {
+    fn from_str(text: &str) -> anyhow::Result<Self> {
         let is_hex = text.len() <= 16 && text.bytes().all(|byte| byte.is_ascii_hexdigit());
         let id = is_hex.then(|| u64::from_str_radix(text, 16).ok()).flatten();
-        id.map(Self).ok_or_else(|| "a lease id is 1 to 16 hexadecimal digits".to_owned())
+        id.map(Self).context("a lease id is 1 to 16 hexadecimal digits")
     }
 }
 
@@ -52,10 +53,10 @@ mod tests {
     #[test]
     fn an_id_reads_back() {
         for (id, text) in [(0, "0"), (0x1f, "1f"), (u64::MAX, "ffffffffffffffff")] {
-            assert_eq!((LeaseId(id).to_string().as_str(), text.parse()), (text, Ok(LeaseId(id))));
+            assert_eq!((LeaseId(id).to_string().as_str(), text.parse().unwrap()), (text, LeaseId(id)));
         }
         assert_eq!((Attach::from(LeaseId(0)), LeaseId(1).into()), (Attach::None, Attach::To(1)));
-        assert_eq!("001F".parse(), Ok(LeaseId(0x1f)), "as etcdctl prints it");
+        assert_eq!("001F".parse::<LeaseId>().unwrap(), LeaseId(0x1f), "as etcdctl prints it");
         for wrong in ["", "0x1f", "+1", "1g", "-1", "10000000000000000"] {
             assert!(wrong.parse::<LeaseId>().is_err(), "{wrong}");
         }

@@ -3,6 +3,7 @@
 use std::net::SocketAddr;
 use std::time::Duration;
 
+use anyhow::{Context as _, anyhow};
 use kv_client::Client;
 use kv_client::api::{KvClient, Status};
 use rpc_core::rpc::{Call, Never};
@@ -45,7 +46,7 @@ pub(crate) async fn resolve(
     runtime: &Runtime,
     name: &str,
     deadline: Instant,
-) -> Result<KvClient, String> {
+) -> anyhow::Result<KvClient> {
     address(client, runtime, name, deadline).await.map(|address| client.node(address))
 }
 
@@ -54,19 +55,19 @@ async fn address(
     runtime: &Runtime,
     name: &str,
     deadline: Instant,
-) -> Result<SocketAddr, String> {
+) -> anyhow::Result<SocketAddr> {
     match runtime.timeout_at(deadline, client.addresses(name)).await {
-        Err(_) => Err("the name was not resolved in time".to_owned()),
-        Ok(Err(error)) => Err(format!("cannot resolve the name: {error}")),
+        Err(_) => Err(anyhow!("the name was not resolved in time")),
+        Ok(Err(error)) => Err(error).context("cannot resolve the name"),
         Ok(Ok(addresses)) => match addresses.first() {
             Some(address) => Ok(*address),
-            None => Err("the name has no address that can be reached from here".to_owned()),
+            None => Err(anyhow!("the name has no address that can be reached from here")),
         },
     }
 }
 
 /// Returns the first endpoint, for requests to exactly one node.
-pub(crate) async fn first(context: &Context, deadline: Instant) -> Result<(String, KvClient), String> {
+pub(crate) async fn first(context: &Context, deadline: Instant) -> anyhow::Result<(String, KvClient)> {
     let (endpoint, address) = first_address(context, deadline).await?;
     Ok((endpoint, context.client.node(address)))
 }
@@ -75,10 +76,10 @@ pub(crate) async fn first(context: &Context, deadline: Instant) -> Result<(Strin
 pub(crate) async fn first_address(
     context: &Context,
     deadline: Instant,
-) -> Result<(String, SocketAddr), String> {
-    let endpoint = context.client.endpoints().first().ok_or("no endpoint")?.to_string();
+) -> anyhow::Result<(String, SocketAddr)> {
+    let endpoint = context.client.endpoints().first().context("no endpoint")?.to_string();
     let address = address(&context.client, &context.runtime, &endpoint, deadline).await;
-    let address = address.map_err(|why| format!("{endpoint}: {why}"))?;
+    let address = address.with_context(|| endpoint.clone())?;
     Ok((endpoint, address))
 }
 
@@ -99,7 +100,7 @@ pub(crate) async fn ask<R: DeserializeOwned + Send + 'static>(
                 let deadline = begun + timeout;
                 let answer = match resolve(&client, &runtime, &name, deadline).await {
                     Ok(node) => call(&node).deadline(deadline).await.map_err(|_| "no answer".to_owned()),
-                    Err(why) => Err(why),
+                    Err(why) => Err(format!("{why:#}")),
                 };
                 let at = begun + (runtime.now() - begun) / 2;
                 NodeAnswer { name, answer, at }

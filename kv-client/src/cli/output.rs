@@ -54,7 +54,9 @@ pub(crate) fn json(object: &impl Serialize) -> Result<String, Exit> {
 
 /// Writes a sentence to stderr, without control characters. Errors are ignored.
 pub(crate) fn note(sentence: impl fmt::Display) {
-    let _ = writeln!(io::stderr(), "kv-client: {}", terminal::text(sentence.to_string().as_bytes()));
+    // The alternate form of an `anyhow::Error` includes its causes.
+    let sentence = format!("{sentence:#}");
+    let _ = writeln!(io::stderr(), "kv-client: {}", terminal::text(sentence.as_bytes()));
 }
 
 /// Form of keys and values in the lines on stdout.

@@ -159,7 +159,7 @@ async fn offered(context: &Context, deadline: Instant) -> Result<(KvClient, Snap
         let node = match nodes::resolve(&context.client, &context.runtime, name, deadline).await {
             Ok(node) => node,
             Err(why) => {
-                refused.push(format!("{name}: {why}"));
+                refused.push(format!("{name}: {why:#}"));
                 continue;
             }
         };

@@ -1,5 +1,6 @@
 //! Id of a trace, and the flag `--trace`.
 
+use anyhow::Context as _;
 use clap::Args;
 
 /// Flag of the commands whose requests can be traced.
@@ -16,10 +17,10 @@ pub(crate) fn id_text(id: u128) -> String {
 }
 
 /// Parses the output of [`id_text`].
-pub(crate) fn parse_id(text: &str) -> Result<u128, String> {
+pub(crate) fn parse_id(text: &str) -> anyhow::Result<u128> {
     let is_hex = text.len() == 32 && text.bytes().all(|byte| byte.is_ascii_hexdigit());
     let id = is_hex.then(|| u128::from_str_radix(text, 16).ok()).flatten();
-    id.ok_or_else(|| "a trace id is 32 hexadecimal digits".to_owned())
+    id.context("a trace id is 32 hexadecimal digits")
 }
 
 #[cfg(test)]
@@ -28,7 +29,7 @@ mod tests {
 
     #[test]
     fn an_id_reads_back() {
-        assert_eq!(parse_id(&id_text(u128::MAX - 7)), Ok(u128::MAX - 7));
+        assert_eq!(parse_id(&id_text(u128::MAX - 7)).unwrap(), u128::MAX - 7);
         for wrong in ["", "12", "+0000000000000000000000000000007", &"g".repeat(32)] {
             assert!(parse_id(wrong).is_err(), "{wrong}");
         }

@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 use std::path::PathBuf;
 
+use anyhow::{anyhow, bail};
 use clap::Args;
 use kv_client::api::{self, Expect, WriteOp};
 
@@ -43,15 +44,15 @@ impl Txn {
 
 /// Parses the content. Without anything that only newer versions have, it becomes an operation of all
 /// versions.
-fn parse(text: &str) -> Result<Request, String> {
+fn parse(text: &str) -> anyhow::Result<Request> {
     let text = if text.trim().is_empty() { "{}" } else { text };
-    let Object(content) = json::parse::<Object<TxnFile>>(text).map_err(|mistake| mistake.to_string())?;
+    let Object(content) = json::parse::<Object<TxnFile>>(text).map_err(|mistake| anyhow!("{mistake}"))?;
     if content.has_branches() {
         return branches::transaction(content).map(Request::Transaction);
     }
     let TxnFile { r#if: conditions, put: Pairs(put), delete, .. } = content;
     if conditions.is_empty() && put.is_empty() && delete.is_empty() {
-        return Err("the transaction is empty: it needs `if`, `put` or `delete`".to_owned());
+        bail!("the transaction is empty: it needs `if`, `put` or `delete`");
     }
     let mut txn = api::Txn::default();
     for Object(Condition { key, value, rev, absent, .. }) in conditions {
@@ -59,17 +60,17 @@ fn parse(text: &str) -> Result<Request, String> {
             (Some(value), None, false) => Expect::Value(value.into()),
             (None, Some(revision), false) => written_at(revision),
             (None, None, true) => Expect::Absent,
-            _ => return Err(format!("the condition on `{key}` needs one of value, rev and \"absent\":true")),
+            _ => bail!("the condition on `{key}` needs one of value, rev and \"absent\":true"),
         };
         txn = txn.when(key, expect);
     }
     let mut deleted = BTreeSet::new();
     for key in &delete {
         if put.contains_key(key) {
-            return Err(format!("the key `{key}` is in both `put` and `delete`"));
+            bail!("the key `{key}` is in both `put` and `delete`");
         }
         if !deleted.insert(key) {
-            return Err(format!("the key `{key}` is given twice in `delete`"));
+            bail!("the key `{key}` is given twice in `delete`");
         }
     }
     txn = put.into_iter().fold(txn, |txn, (key, value)| txn.put(key, value));
@@ -94,10 +95,10 @@ mod tests {
             .when("c", Expect::Absent)
             .put("a", "2")
             .delete("b");
-        assert_eq!(parse(text), Ok(Request::Op(WriteOp::Txn(txn))));
+        assert_eq!(parse(text).unwrap(), Request::Op(WriteOp::Txn(txn)));
         // As with `then` and `else`, all numbers of a key that does not exist are 0.
         let absent = api::Txn::default().when("a", Expect::Absent);
-        assert_eq!(parse(r#"{"if":[{"key":"a","rev":0}]}"#), Ok(Request::Op(WriteOp::Txn(absent))));
+        assert_eq!(parse(r#"{"if":[{"key":"a","rev":0}]}"#).unwrap(), Request::Op(WriteOp::Txn(absent)));
     }
 
     #[test]
@@ -118,7 +119,7 @@ mod tests {
             (r#"{"delete":["a","b","a"]}"#, "`a` is given twice"),
         ];
         for (text, what) in table {
-            let error = parse(text).expect_err(text);
+            let error = parse(text).expect_err(text).to_string();
             assert!(error.contains(what), "{text}: {error}");
         }
     }

@@ -159,7 +159,8 @@ fn default_file(name: &str, context: &Context) -> Result<Option<PathBuf>, Exit> 
 /// Creates the key of a user, and writes it to a new file.
 fn create(file: &Path, context: &Context) -> Result<UserKey, Exit> {
     let usage = |why: String| Exit::Usage.because(why);
-    let cluster = context.key_file.as_deref().map(input::key).transpose().map_err(usage)?;
+    let cluster = context.key_file.as_deref().map(input::key).transpose();
+    let cluster = cluster.map_err(|error| Exit::Usage.because(error))?;
     let Some(Key::Cluster(cluster)) = cluster else {
         return Err(usage("a key for a user needs the cluster's key: pass it with --key-file".to_owned()));
     };

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use anyhow::anyhow;
 use futures_util::{StreamExt as _, stream};
 use kv_client::Client;
 use kv_client::api::{Consistency, KeyRange, RangeRequest};
@@ -19,8 +20,8 @@ pub(super) struct Connections {
 }
 
 impl Connections {
-    /// Opens the sockets, without sending anything. Returns an error message if there cannot be so many.
-    pub(super) fn open(context: &Context, count: u32) -> Result<Self, String> {
+    /// Opens the sockets, without sending anything. Fails if there cannot be so many.
+    pub(super) fn open(context: &Context, count: u32) -> anyhow::Result<Self> {
         let mut others = Vec::new();
         for opened in 1..count {
             let connection = context.connect().map_err(|error| {
@@ -28,7 +29,7 @@ impl Connections {
                     Some(TOO_MANY_FILES) => format!("; `ulimit -n {}` allows them", count + OTHER_FILES),
                     _ => String::new(),
                 };
-                format!("cannot open {count} UDP sockets, only {opened}: {error}{advice}")
+                anyhow!("cannot open {count} UDP sockets, only {opened}: {error}{advice}")
             })?;
             others.push(connection);
         }

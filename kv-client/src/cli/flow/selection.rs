@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use anyhow::Context as _;
 use clap::Args;
 use kv_client::flows::{FlowFilter, FlowStatus};
 use kv_client::period;
@@ -50,9 +51,7 @@ impl Selection {
     }
 }
 
-fn age(text: &str) -> Result<Duration, String> {
+fn age(text: &str) -> anyhow::Result<Duration> {
     let seconds = period::parse(text);
-    seconds
-        .map(Duration::from_secs)
-        .ok_or_else(|| "use a whole number and s, m, h or d, as in 12h".to_owned())
+    seconds.map(Duration::from_secs).context("use a whole number and s, m, h or d, as in 12h")
 }

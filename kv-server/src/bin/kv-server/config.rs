@@ -574,7 +574,10 @@ mod tests {
         let many: Vec<String> =
             (1..=values::MEMBERS_MAX + 1).map(|id| format!("{id}=host{id}:7301")).collect();
         assert!(
-            values::members(&many.join(",")).unwrap_err().contains("has 16 members, at most 15 are allowed")
+            values::members(&many.join(","))
+                .unwrap_err()
+                .to_string()
+                .contains("has 16 members, at most 15 are allowed")
         );
     }
 }

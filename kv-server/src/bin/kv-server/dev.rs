@@ -12,6 +12,7 @@ use std::pin::pin;
 use std::process::ExitStatus;
 use std::time::Duration;
 
+use anyhow::anyhow;
 use kv_client::shell::{self, quote};
 use rpc_core::runtime::Runtime;
 use rpc_core::security::Security;
@@ -91,7 +92,7 @@ async fn run_cluster(runtime: Runtime, args: DevArgs) -> Result<(), Exit> {
     let key_file = args.key_file(&runtime, &folder)?;
     let security = match &key_file {
         Some(file) => {
-            let named = |problem: String| format!("= `{}` {problem}", file.display());
+            let named = |problem: anyhow::Error| format!("= `{}` {problem:#}", file.display());
             let key = values::key(file).map_err(|problem| ConfigError::new("key_file", &named(problem)));
             Security::shared_key(key?)
         }
@@ -130,6 +131,9 @@ async fn run_cluster(runtime: Runtime, args: DevArgs) -> Result<(), Exit> {
     let urls: Vec<String> = urls.collect();
     if !urls.is_empty() {
         say(&format!("HTTP  {}", urls.join("  ")));
+    }
+    if cfg!(debug_assertions) {
+        say("this build is not optimized; for full speed, use `cargo run --release --bin kv-server -- dev`");
     }
 
     let ready = readiness::first_write(&runtime, &addresses, security);
@@ -170,7 +174,7 @@ async fn run_cluster(runtime: Runtime, args: DevArgs) -> Result<(), Exit> {
                         let url = urls.first().map(String::as_str);
                         announce(&client, url, runtime.now() - started, folder.is_temporary());
                     }
-                    Err(problem) => say(&format!("cannot check whether the cluster serves: {problem}")),
+                    Err(problem) => say(&format!("cannot check whether the cluster serves: {problem:#}")),
                 }
             }
             () = &mut patience, if !is_ready && !is_late => {
@@ -231,7 +235,9 @@ fn client(program: &Path, addresses: &[SocketAddr], key_file: Option<&Path>) -> 
     let client = if client.is_file() {
         quote(&client.display().to_string())
     } else if program.components().any(|folder| folder.as_os_str() == "target") {
-        "cargo run --release -p kv-client --".to_owned()
+        // With the same profile and packages as the server, most of the client is compiled already.
+        let profile = if cfg!(debug_assertions) { "" } else { " --release" };
+        format!("cargo run{profile} --bin kv-client --")
     } else {
         "kv-client".to_owned()
     };
@@ -311,13 +317,13 @@ impl DevArgs {
 }
 
 /// Parses a port. [`addresses`] checks whether enough ports follow it.
-fn port(text: &str) -> Result<u16, String> {
-    text.parse().map_err(|_| format!("must be a port from 1 to {}", u16::MAX))
+fn port(text: &str) -> anyhow::Result<u16> {
+    text.parse().map_err(|_| anyhow!("must be a port from 1 to {}", u16::MAX))
 }
 
 /// Parses a number of nodes. [`addresses`] checks its range.
-fn node_count(text: &str) -> Result<usize, String> {
-    text.parse().map_err(|_| format!("must be from 1 to {MEMBERS_MAX}"))
+fn node_count(text: &str) -> anyhow::Result<usize> {
+    text.parse().map_err(|_| anyhow!("must be from 1 to {MEMBERS_MAX}"))
 }
 
 /// Returns the addresses of `count` nodes, with ports from `first` on. `setting` is the source of `first`.

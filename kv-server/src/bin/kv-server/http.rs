@@ -16,6 +16,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
+use anyhow::{Context as _, anyhow, bail};
 use kv_client::api::{
     ChangesReply, ChangesRequest, CommitAnswer, CommitRequest, KvError, Terms, WriteAnswer, WriteRequest,
 };
@@ -64,7 +65,7 @@ const SESSIONS_TIME_MAX: Duration = Duration::from_millis(500);
 /// Returns the configuration of the port, or `None` if there is none. `path` parses a path.
 pub(crate) fn load(
     settings: &mut Settings,
-    path: impl Fn(&str) -> Result<PathBuf, String>,
+    path: impl Fn(&str) -> anyhow::Result<PathBuf>,
 ) -> Result<Option<HttpConfig>, ConfigError> {
     let Some(listen) = settings.optional("http", |text| socket_address(text, "127.0.0.1:2379"))? else {
         // Variables and files may serve several nodes. An option that has no effect is a mistake.
@@ -112,20 +113,20 @@ pub(crate) fn load(
 }
 
 /// Parses the URL of a port. Returns it without a slash at its end, and its host.
-fn url(text: &str) -> Result<(String, String), String> {
+fn url(text: &str) -> anyhow::Result<(String, String)> {
     let url = text.trim().trim_end_matches('/');
     let address = url.strip_prefix("http://").or_else(|| url.strip_prefix("https://"));
-    let address = address.ok_or("must be a URL with a port, as in http://node1:2379")?;
-    let address = member_address(address).map_err(|problem| format!("has an address that {problem}"))?;
+    let address = address.context("must be a URL with a port, as in http://node1:2379")?;
+    let address = member_address(address).map_err(|problem| anyhow!("has an address that {problem}"))?;
     let host = address.rsplit_once(':').map_or("", |(host, _)| host);
     Ok((url.to_owned(), host.to_owned()))
 }
 
-fn token(file: &Path) -> Result<String, String> {
+fn token(file: &Path) -> anyhow::Result<String> {
     let text = String::from_utf8(text_file::read(file, Content::Secret)?);
     let token = text.map(|text| text.trim().to_owned()).unwrap_or_default();
     if token.is_empty() || !token.bytes().all(|byte| byte.is_ascii_graphic()) {
-        return Err("must be a file with one word of visible ASCII characters".to_owned());
+        bail!("must be a file with one word of visible ASCII characters");
     }
     Ok(token)
 }

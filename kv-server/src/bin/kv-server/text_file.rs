@@ -3,10 +3,11 @@
 //! Errors continue a sentence that begins with the file's name.
 
 use std::fs::File;
-use std::io::{self, Read};
+use std::io::Read;
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 
+use anyhow::{Context as _, bail};
 use rpc_core::driver::text_file::{is_private, is_utf16};
 
 /// Maximum number of bytes read from a file.
@@ -23,24 +24,23 @@ pub(crate) enum Content {
 }
 
 /// Reads a file, without its byte-order mark. Refuses UTF-16, which its parser would call a wrong character.
-pub(crate) fn read(path: &Path, content: Content) -> Result<Vec<u8>, String> {
-    let failed = |error: io::Error| format!("cannot be read: {error}");
-    let file = File::open(path).map_err(failed)?;
-    let metadata = file.metadata().map_err(failed)?;
+pub(crate) fn read(path: &Path, content: Content) -> anyhow::Result<Vec<u8>> {
+    let file = File::open(path).context("cannot be read")?;
+    let metadata = file.metadata().context("cannot be read")?;
     if metadata.is_dir() {
-        return Err("is a folder: name a file in it".to_owned());
+        bail!("is a folder: name a file in it");
     }
     let mode = metadata.mode() & 0o777;
     if content == Content::Secret && !is_private(mode, metadata.uid()) {
-        return Err(format!("can be read by other users (mode {mode:03o}): set its mode to 0600"));
+        bail!("can be read by other users (mode {mode:03o}): set its mode to 0600");
     }
     let mut bytes = Vec::new();
-    file.take(SIZE_MAX + 1).read_to_end(&mut bytes).map_err(failed)?;
+    file.take(SIZE_MAX + 1).read_to_end(&mut bytes).context("cannot be read")?;
     if bytes.len() as u64 > SIZE_MAX {
-        return Err(format!("is larger than {SIZE_MAX} bytes"));
+        bail!("is larger than {SIZE_MAX} bytes");
     }
     if is_utf16(&bytes) {
-        return Err("is UTF-16 text: save it as UTF-8".to_owned());
+        bail!("is UTF-16 text: save it as UTF-8");
     }
     if bytes.starts_with(BYTE_ORDER_MARK) {
         bytes.drain(..BYTE_ORDER_MARK.len());
@@ -63,13 +63,16 @@ mod tests {
             read(&path, Content::Public)
         };
         for (saved, text) in [(&b""[..], &b""[..]), (b"a\r\n", b"a\r\n"), (b"\xef\xbb\xbfa", b"a")] {
-            assert_eq!(read_back(saved).as_deref(), Ok(text));
+            assert_eq!(read_back(saved).unwrap(), text);
         }
-        assert_eq!(read_back(b"a\0b\0").unwrap_err(), "is UTF-16 text: save it as UTF-8");
-        let endless = read(Path::new("/dev/zero"), Content::Public).unwrap_err();
+        assert_eq!(read_back(b"a\0b\0").unwrap_err().to_string(), "is UTF-16 text: save it as UTF-8");
+        let endless = read(Path::new("/dev/zero"), Content::Public).unwrap_err().to_string();
         assert_eq!(endless, "is larger than 1048576 bytes");
         for content in [Content::Public, Content::Secret] {
-            assert_eq!(read(folder.path(), content).unwrap_err(), "is a folder: name a file in it");
+            assert_eq!(
+                read(folder.path(), content).unwrap_err().to_string(),
+                "is a folder: name a file in it"
+            );
         }
     }
 }

@@ -6,6 +6,7 @@ use std::fmt;
 use std::ops::Range;
 use std::path::Path;
 
+use anyhow::anyhow;
 use toml::{Spanned, Value};
 
 use crate::text_file::{self, Content};
@@ -31,25 +32,25 @@ impl fmt::Display for Place {
 }
 
 /// Reads all settings of the file. The error continues a sentence that begins with the file's name.
-pub(super) fn read(path: &Path) -> Result<Vec<Setting>, String> {
+pub(super) fn read(path: &Path) -> anyhow::Result<Vec<Setting>> {
     let bytes = text_file::read(path, Content::Public)?;
     let text = decode(&bytes)?;
     let table: BTreeMap<Spanned<String>, Spanned<Value>> =
-        toml::from_str(text).map_err(|error| syntax_error(text, &error))?;
+        toml::from_str(text).map_err(|error| anyhow!(syntax_error(text, &error)))?;
     let entries = table.into_iter().map(|(key, value)| {
         let (key, place) = (key.into_inner(), place(text, value.span()));
         match text_of(value.get_ref()) {
             Some(text) => Ok(Setting { key, text, place }),
-            None => Err(format!("is wrong at {place}: `{key}` must be a text, a number, a list or a table")),
+            None => Err(anyhow!("is wrong at {place}: `{key}` must be a text, a number, a list or a table")),
         }
     });
     entries.collect()
 }
 
-fn decode(bytes: &[u8]) -> Result<&str, String> {
+fn decode(bytes: &[u8]) -> anyhow::Result<&str> {
     std::str::from_utf8(bytes).map_err(|error| {
         let line = 1 + bytes[..error.valid_up_to()].iter().filter(|byte| **byte == b'\n').count();
-        format!("is not UTF-8 text: line {line} has another encoding")
+        anyhow!("is not UTF-8 text: line {line} has another encoding")
     })
 }
 

@@ -1,5 +1,6 @@
 //! Limits of the cluster's history.
 
+use anyhow::anyhow;
 use kv_client::{period, size};
 use raft_node::machine::HistoryLimits;
 
@@ -14,19 +15,19 @@ pub(super) fn load(settings: &mut Settings) -> Result<Option<HistoryLimits>, Con
     Ok((size.is_some() || age.is_some()).then_some(limits))
 }
 
-fn size_max(text: &str) -> Result<u64, String> {
+fn size_max(text: &str) -> anyhow::Result<u64> {
     match size::parse(text) {
-        None => Err("must be a size, as in 500MB or 2GiB".to_owned()),
-        Some(size) if !(SIZE_MIN..=SIZE_MAX).contains(&size) => Err("must be 1MiB to 64GiB".to_owned()),
+        None => Err(anyhow!("must be a size, as in 500MB or 2GiB")),
+        Some(size) if !(SIZE_MIN..=SIZE_MAX).contains(&size) => Err(anyhow!("must be 1MiB to 64GiB")),
         Some(size) => Ok(size),
     }
 }
 
 /// Parses the maximum age. Returns it in milliseconds.
-fn age_max(text: &str) -> Result<u64, String> {
+fn age_max(text: &str) -> anyhow::Result<u64> {
     match period::parse(text.trim()) {
-        None => Err("must be a number and s, m, h or d, as in 24h".to_owned()),
-        Some(seconds) if !(AGE_MIN_S..=AGE_MAX_S).contains(&seconds) => Err("must be 1m to 400d".to_owned()),
+        None => Err(anyhow!("must be a number and s, m, h or d, as in 24h")),
+        Some(seconds) if !(AGE_MIN_S..=AGE_MAX_S).contains(&seconds) => Err(anyhow!("must be 1m to 400d")),
         Some(seconds) => Ok(seconds * 1_000),
     }
 }
@@ -43,10 +44,10 @@ mod tests {
 
     #[test]
     fn limits_have_units_and_bounds() {
-        assert_eq!((size_max("2GiB"), age_max("7d")), (Ok(2 << 30), Ok(604_800_000)));
+        assert_eq!((size_max("2GiB").unwrap(), age_max("7d").unwrap()), (2 << 30, 604_800_000));
         for text in ["", "much", "1", "99999999999999999999GB"] {
             assert!(size_max(text).is_err() && age_max(text).is_err(), "{text}");
         }
-        assert_eq!(age_max("401d"), Err("must be 1m to 400d".to_owned()));
+        assert_eq!(age_max("401d").unwrap_err().to_string(), "must be 1m to 400d");
     }
 }

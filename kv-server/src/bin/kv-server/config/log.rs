@@ -1,5 +1,6 @@
 //! Filter of the log.
 
+use anyhow::{anyhow, bail};
 use tracing_subscriber::EnvFilter;
 use tracing_subscriber::filter::LevelFilter;
 
@@ -12,7 +13,7 @@ const TARGETS: [&str; 6] = ["kv_client", "kv_server", "openraft", "raft_node", "
 const LIBRARIES: [(&str, LevelFilter); 2] = [("openraft", LevelFilter::ERROR), ("sled", LevelFilter::WARN)];
 
 /// Parses a filter. The error continues a sentence that begins with the setting.
-pub(super) fn parse(text: &str) -> Result<String, String> {
+pub(super) fn parse(text: &str) -> anyhow::Result<String> {
     let directives = text.split(',').map(str::trim).filter(|directive| !directive.is_empty());
     let mut directives = directives.map(directive).collect::<Result<Vec<_>, _>>()?;
     let level = directives.iter().find_map(|directive| directive.parse::<LevelFilter>().ok());
@@ -24,13 +25,13 @@ pub(super) fn parse(text: &str) -> Result<String, String> {
     let filter = directives.join(",");
     match filter.parse::<EnvFilter>() {
         Ok(_) => Ok(filter),
-        Err(error) => Err(format!("is not a log filter ({error}), so `{DEFAULT}` is used")),
+        Err(error) => Err(anyhow!("is not a log filter ({error}), so `{DEFAULT}` is used")),
     }
 }
 
 /// Parses `level` or `target=level`. `EnvFilter` would accept a misspelt level as a target, and then log
 /// nothing else. It parses filters for spans, as in `[request{id=1}]=trace`, itself.
-fn directive(text: &str) -> Result<String, String> {
+fn directive(text: &str) -> anyhow::Result<String> {
     if text.contains('[') {
         return Ok(text.to_owned());
     }
@@ -39,7 +40,7 @@ fn directive(text: &str) -> Result<String, String> {
     let is_target = target.is_none() && level.split("::").next().is_some_and(|name| TARGETS.contains(&name));
     if level.parse::<LevelFilter>().is_err() && !is_target {
         let levels = "off, error, warn, info, debug, trace";
-        return Err(format!("has the unknown level `{level}` (known are {levels}), so `{DEFAULT}` is used"));
+        bail!("has the unknown level `{level}` (known are {levels}), so `{DEFAULT}` is used");
     }
     Ok(target.map_or_else(|| level.to_owned(), |target| format!("{}={level}", target.trim())))
 }
@@ -56,7 +57,7 @@ mod tests {
             ("debug,sled=info", "debug,sled=info,openraft=error"),
             ("openraft=debug,error", "openraft=debug,error,sled=error"),
         ] {
-            assert_eq!(parse(text).as_deref(), Ok(filter), "{text}");
+            assert_eq!(parse(text).unwrap(), filter, "{text}");
         }
     }
 
@@ -70,10 +71,10 @@ mod tests {
             ("[request{id=1}]=trace", "[request{id=1}]=trace"),
             ("info, [request]=trace", "info,[request]=trace,openraft=error,sled=warn"),
         ] {
-            assert_eq!(parse(text).as_deref(), Ok(filter), "{text}");
+            assert_eq!(parse(text).unwrap(), filter, "{text}");
         }
         for text in ["loud", "info,raft_node=loud", "warn,verbos"] {
-            let problem = parse(text).unwrap_err();
+            let problem = parse(text).unwrap_err().to_string();
             assert!(problem.contains("has the unknown level `"), "{text}: {problem}");
         }
     }

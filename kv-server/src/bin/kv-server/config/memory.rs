@@ -3,14 +3,15 @@
 use std::fs;
 use std::path::Path;
 
+use anyhow::anyhow;
 use kv_client::size;
 use kv_server::memory::{MEMORY_FULL, MEMORY_MIN};
 
 /// Parses the memory of a node. The error continues a sentence that begins with the setting.
-pub(super) fn parse(text: &str) -> Result<u64, String> {
+pub(super) fn parse(text: &str) -> anyhow::Result<u64> {
     match size::parse(text) {
-        None => Err("must be a size, as in 500MB or 2GiB".to_owned()),
-        Some(size) if size < MEMORY_MIN => Err(format!("must be at least {}MiB", MEMORY_MIN >> 20)),
+        None => Err(anyhow!("must be a size, as in 500MB or 2GiB")),
+        Some(size) if size < MEMORY_MIN => Err(anyhow!("must be at least {}MiB", MEMORY_MIN >> 20)),
         Some(size) => Ok(size),
     }
 }
@@ -65,9 +66,9 @@ mod tests {
 
     #[test]
     fn a_size_that_is_none_or_too_small_is_refused() {
-        assert_eq!(parse("512MiB"), Ok(512 << 20));
-        assert_eq!(parse("much"), Err("must be a size, as in 500MB or 2GiB".to_owned()));
-        assert_eq!(parse("100MB"), Err("must be at least 256MiB".to_owned()));
+        assert_eq!(parse("512MiB").unwrap(), 512 << 20);
+        assert_eq!(parse("much").unwrap_err().to_string(), "must be a size, as in 500MB or 2GiB");
+        assert_eq!(parse("100MB").unwrap_err().to_string(), "must be at least 256MiB");
     }
 
     #[test]

@@ -5,6 +5,8 @@ use std::error::Error;
 use std::fmt;
 use std::path::PathBuf;
 
+use anyhow::anyhow;
+
 use super::file::{self, Place};
 use super::values::path_of;
 
@@ -63,17 +65,17 @@ impl Settings {
         known: &[&'static str],
         home: Option<&str>,
     ) -> Result<(), ConfigError> {
-        let of_file = |problem: String| ConfigError {
+        let of_file = |problem: anyhow::Error| ConfigError {
             setting: "config".to_owned(),
             value: Some(path.to_owned()),
             origin: None,
-            problem,
+            problem: format!("{problem:#}"),
         };
         let file = path_of(path, home).map_err(of_file)?;
         for file::Setting { key, text, place } in file::read(&file).map_err(of_file)? {
             let Some(name) = known.iter().find(|name| **name == key) else {
                 let known = known.join(", ");
-                return Err(of_file(format!("has the unknown key `{key}` at {place}; known are {known}")));
+                return Err(of_file(anyhow!("has the unknown key `{key}` at {place}; known are {known}")));
             };
             self.0.insert(name, (text, Origin::File(file.clone(), place)));
         }
@@ -90,16 +92,16 @@ impl Settings {
     pub(crate) fn optional<T>(
         &mut self,
         name: &'static str,
-        parse: impl FnOnce(&str) -> Result<T, String>,
+        parse: impl FnOnce(&str) -> anyhow::Result<T>,
     ) -> Result<Option<T>, ConfigError> {
         let Some((text, _)) = self.0.get(name) else { return Ok(None) };
-        parse(text).map(Some).map_err(|problem| self.contradiction(name, &problem))
+        parse(text).map(Some).map_err(|problem| self.contradiction(name, &format!("{problem:#}")))
     }
 
     pub(super) fn required<T>(
         &mut self,
         name: &'static str,
-        parse: impl FnOnce(&str) -> Result<T, String>,
+        parse: impl FnOnce(&str) -> anyhow::Result<T>,
     ) -> Result<T, ConfigError> {
         self.optional(name, parse)?.ok_or_else(|| {
             let (flag, variable) = (flag_name(name), variable_name(name));

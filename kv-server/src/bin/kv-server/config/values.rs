@@ -5,6 +5,7 @@ use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use anyhow::{Context as _, anyhow, bail};
 use raft_node::config::CONFIGURED_ID_MAX;
 use rpc_core::driver::key_file;
 use rpc_core::security::SharedKey;
@@ -18,116 +19,117 @@ const ADDRESS_SIZE_MAX: usize = 260;
 
 /// Parses this node's id: a number, or a host name that ends with `-` and one, like those of the pods in a
 /// StatefulSet.
-pub(super) fn own_id(text: &str) -> Result<u64, String> {
+pub(super) fn own_id(text: &str) -> anyhow::Result<u64> {
     let name = text.trim().rsplit_once('-').filter(|(name, _)| !name.is_empty());
     let number = name.map_or(text, |(_, number)| number);
-    node_id(number).map_err(|problem| format!("{problem}, or a name that ends with `-` and one, as in kv-0"))
+    node_id(number).map_err(|problem| anyhow!("{problem}, or a name that ends with `-` and one, as in kv-0"))
 }
 
-fn node_id(text: &str) -> Result<u64, String> {
+fn node_id(text: &str) -> anyhow::Result<u64> {
     match text.trim().parse() {
         Ok(id) if id <= CONFIGURED_ID_MAX => Ok(id),
-        _ => Err(format!("must be a whole number from 0 to {CONFIGURED_ID_MAX}")),
+        _ => Err(anyhow!("must be a whole number from 0 to {CONFIGURED_ID_MAX}")),
     }
 }
 
-pub(super) fn members(text: &str) -> Result<Vec<(u64, String)>, String> {
+pub(super) fn members(text: &str) -> anyhow::Result<Vec<(u64, String)>> {
     let mut members = BTreeMap::new();
     for member in text.split(',').map(str::trim).filter(|member| !member.is_empty()) {
         let (id, address) =
-            member.split_once('=').ok_or_else(|| format!("has `{member}`, which must be ID=HOST:PORT"))?;
-        let id = node_id(id).map_err(|problem| format!("has the id `{id}`, which {problem}"))?;
+            member.split_once('=').with_context(|| format!("has `{member}`, which must be ID=HOST:PORT"))?;
+        let id = node_id(id).map_err(|problem| anyhow!("has the id `{id}`, which {problem}"))?;
         if address.trim().contains(|it: char| it == ';' || it.is_whitespace()) {
-            return Err("must have commas between the members".to_owned());
+            bail!("must have commas between the members");
         }
         let address = member_address(address)
-            .map_err(|problem| format!("has the address `{address}` for node {id}, which {problem}"))?;
+            .map_err(|problem| anyhow!("has the address `{address}` for node {id}, which {problem}"))?;
         if members.values().any(|other| *other == address) {
-            return Err(format!("has the address `{address}` twice"));
+            bail!("has the address `{address}` twice");
         }
         if members.insert(id, address).is_some() {
-            return Err(format!("has the id {id} twice"));
+            bail!("has the id {id} twice");
         }
     }
     match members.len() {
-        0 => Err("must hold at least one ID=HOST:PORT".to_owned()),
+        0 => Err(anyhow!("must hold at least one ID=HOST:PORT")),
         1..=MEMBERS_MAX => Ok(members.into_iter().collect()),
-        count => Err(format!("has {count} members, at most {MEMBERS_MAX} are allowed")),
+        count => Err(anyhow!("has {count} members, at most {MEMBERS_MAX} are allowed")),
     }
 }
 
 /// Checks `host:port`, and returns it without surrounding spaces.
-pub(crate) fn member_address(text: &str) -> Result<String, String> {
+pub(crate) fn member_address(text: &str) -> anyhow::Result<String> {
     let text = text.trim();
     if text.len() > ADDRESS_SIZE_MAX {
-        return Err(format!("has {} bytes, at most {ADDRESS_SIZE_MAX} are allowed", text.len()));
+        bail!("has {} bytes, at most {ADDRESS_SIZE_MAX} are allowed", text.len());
     }
     if let Ok(address) = text.parse::<SocketAddr>() {
         return match (address.port(), address.ip().is_unspecified()) {
-            (0, _) => Err("must have a port from 1 to 65535".to_owned()),
-            (_, true) => Err("must be an address that the other nodes reach".to_owned()),
+            (0, _) => Err(anyhow!("must have a port from 1 to 65535")),
+            (_, true) => Err(anyhow!("must be an address that the other nodes reach")),
             _ => Ok(text.to_owned()),
         };
     }
-    let (host, port) = text.rsplit_once(':').ok_or("must be HOST:PORT")?;
+    let (host, port) = text.rsplit_once(':').context("must be HOST:PORT")?;
     if !port.parse::<u16>().is_ok_and(|port| port > 0) {
-        return Err("must have a port from 1 to 65535".to_owned());
+        bail!("must have a port from 1 to 65535");
     }
     let valid = |byte: u8| byte.is_ascii_alphanumeric() || matches!(byte, b'-' | b'.' | b'_');
     if host.contains(':') && !host.contains(['[', '/']) {
-        return Err("must have an IPv6 address in brackets, as in [::1]:7301".to_owned());
+        bail!("must have an IPv6 address in brackets, as in [::1]:7301");
     }
     if host.is_empty() || !host.bytes().all(valid) {
-        return Err("must have a host name or an IP address before the port".to_owned());
+        bail!("must have a host name or an IP address before the port");
     }
     Ok(text.to_owned())
 }
 
 /// Parses an address to listen on. The error contains `example`.
-pub(crate) fn socket_address(text: &str, example: &str) -> Result<SocketAddr, String> {
+pub(crate) fn socket_address(text: &str, example: &str) -> anyhow::Result<SocketAddr> {
     match text.trim().parse::<SocketAddr>() {
         Ok(address) if address.port() > 0 => Ok(address),
-        _ => Err(format!("must be IP:PORT with a port from 1 to 65535, as in {example}")),
+        _ => Err(anyhow!("must be IP:PORT with a port from 1 to 65535, as in {example}")),
     }
 }
 
 /// Parses the longest round trip between two members.
-pub(super) fn round_trip(text: &str) -> Result<Duration, String> {
+pub(super) fn round_trip(text: &str) -> anyhow::Result<Duration> {
     let time = text.trim().strip_suffix("ms").and_then(|number| number.trim_end().parse().ok());
     match time {
         Some(time) if (1..=ROUND_TRIP_MS_MAX).contains(&time) => Ok(Duration::from_millis(time)),
-        _ => Err(format!("must be 1ms to {ROUND_TRIP_MS_MAX}ms")),
+        _ => Err(anyhow!("must be 1ms to {ROUND_TRIP_MS_MAX}ms")),
     }
 }
 
-pub(crate) fn boolean(text: &str) -> Result<bool, String> {
+pub(crate) fn boolean(text: &str) -> anyhow::Result<bool> {
     match text.trim() {
         "true" | "1" => Ok(true),
         "false" | "0" => Ok(false),
-        _ => Err("must be true or false".to_owned()),
+        _ => Err(anyhow!("must be true or false")),
     }
 }
 
 /// Parses a path. Expands `~/` to the home folder, because there may be no shell that does so.
-pub(super) fn path_of(text: &str, home: Option<&str>) -> Result<PathBuf, String> {
+pub(super) fn path_of(text: &str, home: Option<&str>) -> anyhow::Result<PathBuf> {
     match text.strip_prefix('~') {
         // A folder that was created with this name continues to be used.
         _ if text.starts_with(['~', '$']) && Path::new(text).exists() => Ok(PathBuf::from(text)),
         None if text.starts_with('$') => {
-            Err("begins with a variable, which only a shell replaces: write the whole path".to_owned())
+            Err(anyhow!("begins with a variable, which only a shell replaces: write the whole path"))
         }
         Some(remaining) if remaining.is_empty() || remaining.starts_with('/') => {
             let home = home.filter(|home| !home.is_empty());
-            let home = home.ok_or("begins with ~, but HOME is not set: write the whole path")?;
+            let home = home.context("begins with ~, but HOME is not set: write the whole path")?;
             Ok(Path::new(home).join(remaining.trim_start_matches('/')))
         }
-        Some(_) => Err("begins with ~ and a name: write the whole path".to_owned()),
-        None if text.is_empty() => Err("must not be empty".to_owned()),
+        Some(_) => Err(anyhow!("begins with ~ and a name: write the whole path")),
+        None if text.is_empty() => Err(anyhow!("must not be empty")),
         None => Ok(PathBuf::from(text)),
     }
 }
 
 /// Reads a key file.
-pub(crate) fn key(file: &Path) -> Result<SharedKey, String> {
-    key_file::read(file).map_err(|error| format!("cannot be used: {error}"))
+pub(crate) fn key(file: &Path) -> anyhow::Result<SharedKey> {
+    // The text of this error includes its cause already.
+    key_file::read(file).map_err(|error| anyhow!("cannot be used: {error}"))
 }

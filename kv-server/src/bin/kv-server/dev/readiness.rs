@@ -3,6 +3,7 @@
 use std::net::{Ipv4Addr, SocketAddr};
 use std::time::Duration;
 
+use anyhow::Context as _;
 use kv_client::api::{CloseRequest, KvClient, OpenRequest};
 use rpc_core::driver::udp::UdpSocket;
 use rpc_core::peer::Peer;
@@ -20,11 +21,11 @@ pub(super) async fn first_write(
     runtime: &Runtime,
     addresses: &[SocketAddr],
     security: Security,
-) -> Result<(), String> {
-    let socket = UdpSocket::bind((Ipv4Addr::LOCALHOST, 0).into())
-        .map_err(|error| format!("no UDP socket to ask the nodes with: {error}"))?;
+) -> anyhow::Result<()> {
+    let socket =
+        UdpSocket::bind((Ipv4Addr::LOCALHOST, 0).into()).context("no UDP socket to ask the nodes with")?;
     let peer = Peer::builder(runtime.clone()).security(security).start(socket);
-    let peer = peer.map_err(|error| error.to_string())?;
+    let peer = peer?;
     let nonce = runtime.random_u128();
     let nodes: Vec<KvClient> = addresses.iter().map(|address| KvClient::new(peer.remote(*address))).collect();
     'asking: loop {

@@ -3,6 +3,7 @@
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 
+use anyhow::anyhow;
 use kv_server::server::Server;
 use rpc_core::runtime::Runtime;
 use rpc_core::security::Security;
@@ -23,9 +24,9 @@ pub(crate) enum HttpPort {}
 /// Refuses the setting `http`.
 pub(crate) fn load(
     settings: &mut Settings,
-    _: impl Fn(&str) -> Result<PathBuf, String>,
+    _: impl Fn(&str) -> anyhow::Result<PathBuf>,
 ) -> Result<Option<HttpConfig>, ConfigError> {
-    settings.optional("http", |_| Err("needs a program that was built with the feature `http`".to_owned()))
+    settings.optional("http", |_| Err(anyhow!("needs a program that was built with the feature `http`")))
 }
 
 impl HttpPort {

@@ -26,9 +26,9 @@ impl ClientCa {
     /// # Errors
     /// Fails if it cannot be read or has no certificates. The text continues a sentence that begins with the
     /// name of the file.
-    pub(super) fn read(path: PathBuf) -> Result<Self, String> {
+    pub(super) fn read(path: PathBuf) -> anyhow::Result<Self> {
         let content = text_file::read(&path, Content::Public)?;
-        let authorities = Arc::new(ClientAuthorities::new(&content)?);
+        let authorities = Arc::new(ClientAuthorities::new(&content).map_err(anyhow::Error::msg)?);
         Ok(Self { path, content, authorities })
     }
 
@@ -47,7 +47,7 @@ impl ClientCa {
                 // SIGHUP asks for a look at once.
                 let is_asked = clock.timeout(INTERVAL, hangup.recv()).await.is_ok();
                 // The file is small and local, so that this thread can read it.
-                let found = text_file::read(&path, Content::Public);
+                let found = text_file::read(&path, Content::Public).map_err(|error| format!("{error:#}"));
                 if found == last && !is_asked {
                     continue;
                 }
