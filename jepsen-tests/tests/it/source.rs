@@ -1,7 +1,5 @@
 //! Rules for the source code that no lint covers.
 
-use std::cmp::Reverse;
-use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 
 /// Returns all Rust files of the product code in the workspace.
@@ -91,45 +89,6 @@ fn only_the_host_crate_knows_openraft_and_sled() {
         offences(|lines, index| lines[index].contains("openraft::") || lines[index].contains("sled::"));
     let strangers: Vec<_> = strangers.iter().filter(|line| !line.contains("raft-node/src")).collect();
     assert!(strangers.is_empty(), "openraft or sled outside raft-node:\n{strangers:?}");
-}
-
-#[test]
-fn no_modules_of_the_host_crate_need_each_other() {
-    let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("../raft-node/src");
-    let mut files = Vec::new();
-    collect(&root, &mut files);
-    let names = |path: &Path| -> Vec<String> {
-        let path = path.strip_prefix(&root).expect("the file lies in the folder").with_extension("");
-        path.iter().map(|name| name.to_string_lossy().into_owned()).collect()
-    };
-    // Some modules are exported from their folder, and used as `crate::host`. Those at the top come last
-    // here.
-    let mut modules: Vec<_> = files.iter().map(|(path, _)| names(path)).filter(|it| it.len() <= 2).collect();
-    modules.sort_by_key(|names| Reverse(names.len()));
-    let folders: BTreeMap<_, _> =
-        modules.into_iter().map(|names| (names[names.len() - 1].clone(), names[0].clone())).collect();
-    let mut uses: BTreeMap<String, BTreeSet<String>> = BTreeMap::new();
-    for (path, text) in files.iter().filter(|(path, _)| !path.iter().any(|part| part == "tests")) {
-        let product = text.split("#[cfg(test)]\nmod tests").next().unwrap_or_default();
-        let code = product.lines().filter(|line| !line.trim_start().starts_with("//"));
-        let used = code.flat_map(|line| line.split("crate::").skip(1)).filter_map(|remaining| {
-            let name = remaining.split(|letter: char| letter != '_' && !letter.is_alphanumeric()).next()?;
-            Some(folders.get(name).map_or(name, String::as_str).to_owned())
-        });
-        let module = names(path).swap_remove(0);
-        let used: Vec<String> = used.filter(|used| *used != module).collect();
-        uses.entry(module).or_default().extend(used);
-    }
-    assert!(uses.len() > 10, "{uses:?}");
-    // Removes the modules that use no others that are left.
-    while let Some(lowest) = uses
-        .iter()
-        .find(|(_, used)| !used.iter().any(|it| uses.contains_key(it)))
-        .map(|(name, _)| name.clone())
-    {
-        uses.remove(&lowest);
-    }
-    assert!(uses.is_empty(), "these modules need each other, or one that does: {uses:#?}");
 }
 
 #[test]

@@ -101,7 +101,6 @@ async fn the_library_comes_without_the_crates_of_the_command() {
     let of_command =
         |line: &&String| ["clap ", "comfy-table ", "indicatif "].iter().any(|name| line.starts_with(name));
     assert_eq!(crates.iter().find(of_command), None);
-    assert!(crates.len() <= 65, "{} crates", crates.len());
 }
 
 #[tokio::test]

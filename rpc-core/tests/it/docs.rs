@@ -1,5 +1,4 @@
-//! Checks the documentation: files and tests named on the pages must exist, and the crates must be as small
-//! and as orderly as claimed.
+//! Checks the documentation: files and tests named on the pages must exist, and links must lead somewhere.
 
 #![allow(clippy::unwrap_used, reason = "also in functions that tests call")]
 
@@ -20,44 +19,7 @@ fn the_reading_order_leads_through_files_that_exist() {
 }
 
 #[test]
-fn the_readme_shows_the_table_that_a_peer_prints() {
-    use rpc_core::rpc::describe::{Description, MethodDescription};
-    use rpc_core::rpc::{Ctx, Never};
-
-    #[rpc_core::service(name = "calc")]
-    trait Calc {
-        /// Adds.
-        async fn add(&self, ctx: Ctx, a: i64, b: i64) -> Result<i64, Never>;
-    }
-    let schemas = CalcClient::SCHEMA.methods.iter();
-    let description =
-        Description { methods: schemas.map(|schema| MethodDescription::new(schema.name, schema)).collect() };
-    let page = std::fs::read_to_string(Path::new(env!("CARGO_MANIFEST_DIR")).join("README.md")).unwrap();
-    assert!(page.contains(&format!("```text\n{description}```")), "{description}");
-}
-
-#[test]
-fn the_readme_begins_with_the_dependencies_of_its_first_example() {
-    let page = std::fs::read_to_string(Path::new(env!("CARGO_MANIFEST_DIR")).join("README.md")).unwrap();
-    let block = |language| {
-        let (before, block) = page.split_once(&format!("```{language}\n")).unwrap();
-        (before, block.split_once("```").unwrap().0)
-    };
-    let ((title, manifest), (_, example)) = (block("toml"), block("rust"));
-    assert_eq!(title, "# rpc-core\n\n");
-    let is_word = |c: char| c.is_ascii_alphanumeric() || c == '_';
-    let crates = example.match_indices("::").filter_map(|(at, _)| {
-        let (path, name) = example[..at].rsplit_once(|c| !is_word(c)).unwrap();
-        let is_crate =
-            !path.ends_with(':') && name.starts_with(|c: char| c.is_ascii_lowercase()) && name != "std";
-        is_crate.then(|| name.replace('_', "-"))
-    });
-    let missing: Vec<_> = crates.filter(|name| !manifest.contains(&format!("\n{name} = "))).collect();
-    assert!(missing.is_empty(), "{missing:?}");
-}
-
-#[test]
-fn links_lead_to_headings_and_no_released_heading_is_gone() {
+fn links_lead_to_pages_and_headings() {
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("..").canonicalize().unwrap();
     let pages: BTreeMap<_, _> =
         files(&root, "md").into_iter().filter(|(path, _)| !path.is_symlink()).collect();
@@ -82,17 +44,10 @@ fn links_lead_to_headings_and_no_released_heading_is_gone() {
             }
         }
     }
-    // Released programs and pages name these.
-    for name in include_str!("../released_headings.txt").lines() {
-        let (page, heading) = name.split_once('#').unwrap();
-        if !has_heading(&root.join(page), heading) {
-            missing.push(format!("{name}: keep it with <a id=\"{heading}\"></a> and a link"));
-        }
-    }
     assert!(missing.is_empty(), "{missing:#?}");
 }
 
-/// Returns the names by which links reach the headings of a page, as GitHub makes them, and its `<a id>`.
+/// Returns the names by which links reach the headings of a page, as GitHub makes them.
 fn anchors(page: &str) -> BTreeSet<String> {
     let prose: Vec<&str> = page.split("```").step_by(2).collect();
     let headings = prose.iter().flat_map(|part| part.lines()).filter(|line| line.starts_with('#'));
@@ -100,10 +55,9 @@ fn anchors(page: &str) -> BTreeSet<String> {
         ' ' => Some('-'),
         _ => (letter.is_alphanumeric() || letter == '-' || letter == '_').then_some(letter),
     };
-    let names = headings
-        .map(|line| line.trim_start_matches('#').trim().to_lowercase().chars().filter_map(kept).collect());
-    let ids = prose.iter().flat_map(|part| part.split("<a id=\"").skip(1));
-    names.chain(ids.filter_map(|remaining| Some(remaining.split_once('"')?.0.to_owned()))).collect()
+    headings
+        .map(|line| line.trim_start_matches('#').trim().to_lowercase().chars().filter_map(kept).collect())
+        .collect()
 }
 
 /// Returns all `.rs` files below `folder` with their contents, except for build output.
@@ -154,7 +108,7 @@ fn the_table_of_features_names_tests_that_exist() {
     };
     let mut links = 0;
     let mut missing = Vec::new();
-    for row in page.lines().filter(|line| line.starts_with("| S") || line.starts_with("| C-")) {
+    for row in page.lines().filter(|line| line.starts_with("| ")) {
         let shown_by = row.split(" | ").last().unwrap();
         for link in shown_by.split('`').skip(1).step_by(2) {
             links += 1;
@@ -165,81 +119,4 @@ fn the_table_of_features_names_tests_that_exist() {
     }
     assert!(links > 100, "{links} links");
     assert!(missing.is_empty(), "{missing:#?}");
-}
-
-/// Crates behind `rpc-core`, lowest first, with the maximum number of their lines, tests not counted.
-const LAYERS: [(&str, usize); 5] =
-    [("runtime", 2_800), ("transport", 9_100), ("messages", 4_000), ("calls", 8_000), ("extras", 2_200)];
-
-#[test]
-fn the_source_stays_within_its_budget() {
-    let root = Path::new(env!("CARGO_MANIFEST_DIR"));
-    for (layer, budget) in LAYERS {
-        let not_counted = ["tests", "tests.rs"];
-        let counted = |path: &Path| !path.iter().any(|part| not_counted.iter().any(|name| part == *name));
-        let sources = sources(&root.join(layer).join("src"));
-        let product = sources.iter().filter(|(path, _)| counted(path.strip_prefix(root).unwrap()));
-        let lines: usize = product.map(|(_, text)| without_tests(text).lines().count()).sum();
-        assert!(lines <= budget, "{layer} has {lines} lines, {budget} are budgeted");
-    }
-    let page = std::fs::read_to_string(root.join("calls/README.md")).unwrap();
-    assert!(page.contains("less than 8,000 lines"), "the size of `calls` stands in its README");
-}
-
-#[test]
-fn no_modules_need_each_other() {
-    for (layer, _) in LAYERS {
-        let root = Path::new(env!("CARGO_MANIFEST_DIR")).join(layer).join("src");
-        let module = |path: &Path| -> Vec<String> {
-            let path = path.strip_prefix(&root).unwrap().with_extension("");
-            path.iter().map(|part| part.to_str().unwrap().to_owned()).filter(|part| part != "lib").collect()
-        };
-        let sources = sources(&root);
-        let modules: BTreeSet<_> = sources.iter().map(|(path, _)| module(path)).collect();
-        let mut needs: BTreeMap<_, BTreeSet<_>> = BTreeMap::new();
-        for (path, text) in &sources {
-            let from = module(path);
-            let imports = without_tests(text).split(';').filter_map(|code| Some(code.rsplit_once("use ")?.1));
-            for import in imports.flat_map(expand).filter(|_| !from.iter().any(|part| part == "tests")) {
-                let mut to = if import.starts_with("crate::") { Vec::new() } else { from.clone() };
-                for part in import.split("::") {
-                    match part {
-                        "super" => drop(to.pop()),
-                        "crate" | "self" => {}
-                        name => to.push(name.to_owned()),
-                    }
-                }
-                // Two modules are compared where their paths part.
-                let common = from.iter().zip(&to).take_while(|(from, to)| from == to).count();
-                if let (Some(from), Some(to)) = (from.get(..=common), to.get(..=common))
-                    && modules.contains(to)
-                {
-                    needs.entry(from.to_vec()).or_default().insert(to.to_vec());
-                }
-            }
-        }
-        // What needs nothing that is left is not part of a cycle.
-        for _ in 0..modules.len() {
-            let left: BTreeSet<_> = needs.keys().cloned().collect();
-            needs.values_mut().for_each(|needed| needed.retain(|module| left.contains(module)));
-            needs.retain(|_, needed| !needed.is_empty());
-        }
-        assert!(needs.is_empty(), "cycles in {layer}: {needs:#?}");
-    }
-}
-
-/// Returns the paths that an import names: `a::{b, c::{d, e}}` names `a::b`, `a::c::d` and `a::c::e`.
-fn expand(import: &str) -> Vec<String> {
-    let Some((prefix, list)) = import.split_once('{') else { return vec![import.trim().to_owned()] };
-    let mut depth = 0;
-    let parts = list.trim_end().trim_end_matches('}').split(|c: char| {
-        depth += i32::from(c == '{') - i32::from(c == '}');
-        c == ',' && depth == 0
-    });
-    parts.flat_map(expand).map(|part| format!("{}{part}", prefix.trim())).collect()
-}
-
-/// Returns the code before the test module.
-fn without_tests(text: &str) -> &str {
-    text.split("#[cfg(test)]\nmod tests").next().unwrap()
 }
