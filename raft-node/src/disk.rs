@@ -1,8 +1,13 @@
 //! Interface to the disk: an ordered byte store and a directory of files.
 //!
-//! It is a low-level interface on purpose. All logic above it (pieces, checksums, purge order, generation
-//! switch, snapshot files, identity) is the same code on the real disk and the simulated one. The adapters
-//! below it are thin.
+//! All logic above it (pieces, checksums, purge order, generation switch, snapshot files, identity) is the
+//! same code on the real disk and the simulated one.
+//!
+//! The real store has two parts. The journal is the write-ahead log and the value log: it holds the Raft log
+//! and the values, which are most of the bytes. sled is the ordered index: it holds the keys, small rows, and
+//! the position of each value in the journal. A commit therefore costs one append and one sync, and a value is
+//! written once. sled alone could not do that: its flush is not durable, and it rewrites values with the tree
+//! nodes that contain them.
 
 mod cut_point;
 mod map_key;

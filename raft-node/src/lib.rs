@@ -1,4 +1,4 @@
-//! Host for any replicated state machine: openraft over [`rpc_core`], with log and state in sled.
+//! Host for any replicated state machine: openraft over [`rpc_core`], with log and state in a journal and sled.
 //!
 //! The layers, each of which depends only on earlier ones:
 //! - [`disk`]: real and simulated disks
