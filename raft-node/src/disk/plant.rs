@@ -7,6 +7,10 @@ pub(super) const NO_FDATASYNC: Bug =
     Bug::new("no-fdatasync", "neither the journal nor the database is synced");
 pub(super) const NO_DATABASE_SYNC: Bug =
     Bug::new("no-database-sync", "the journal is overwritten before the database has its contents durably");
+pub(super) const SEGMENT_REUSED_EARLY: Bug =
+    Bug::new("segment-reused-early", "sled overwrites a segment before its replacement is durable");
+pub(super) const FAILED_SYNC_FORGOTTEN: Bug =
+    Bug::new("failed-sync-forgotten", "the next start trusts the kernel's cache after a sync has failed");
 pub(super) const NO_DIRECTORY_SYNC: Bug = Bug::new("no-directory-sync", "directories are not synced");
 pub(super) const NO_FILE_SYNC: Bug = Bug::new("no-file-sync", "files beside the store are not synced");
 pub(super) const GROUP_FORGOTTEN: Bug =

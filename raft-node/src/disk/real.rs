@@ -1,6 +1,6 @@
 //! Real disk: sled behind a journal for the store, and a plain directory for the files.
 //!
-//! sled 0.34.7 is reliable only with these four rules. Each one prevents a failure that was reproduced
+//! sled 0.34.7 is reliable only with these five rules. Each one prevents a failure that was reproduced
 //! (docs/STORAGE.md):
 //! 1. Never use `apply_batch` or `transaction` (clippy rejects them): they take a process-wide lock, stall
 //!    and leak memory.
@@ -9,6 +9,8 @@
 //! 3. Never let a leaf outgrow a quarter of its segment: sled would move it to a file that it never syncs.
 //! 4. Clean and check the folder before opening: with a leftover temporary snapshot, the database cannot be
 //!    opened, and damaged data makes sled panic.
+//! 5. Make its writes synchronous: sled overwrites old segments as soon as it has written their replacement,
+//!    also in the middle of a save and from its own threads.
 
 #![expect(
     clippy::disallowed_methods,

@@ -41,10 +41,24 @@ impl Engine {
         let failed = |error| OpenError::of(sled, error);
         let snapshot_size = create_private_folder(sled).and_then(|()| clean(sled)).map_err(failed)?;
         check_space(sled, snapshot_size)?;
+        let path = sled.join("db");
+        if path.exists() {
+            // A killed process may have left writes in the kernel's cache. sled's recovery takes them for
+            // durable, and erases the segments that they replace.
+            File::open(&path).and_then(|file| sync_at_start(&file, &lock)).map_err(failed)?;
+        }
         let db = open_sled(sled).map_err(failed)?;
-        let file = File::open(sled.join("db")).map_err(failed)?;
-        let (blobs_report, poison) = (Once::new(), OnceLock::new());
-        Ok(Self { db, file, blobs: sled.join("blobs"), blobs_report, lock, poison })
+        let file = File::open(&path).map_err(failed)?;
+        // Covers what sled wrote before its descriptor was synchronous.
+        catching(|| db.flush()).and_then(|_| sync_at_start(&file, &lock)).map_err(failed)?;
+        Ok(Self {
+            db,
+            file,
+            blobs: sled.join("blobs"),
+            blobs_report: Once::new(),
+            lock,
+            poison: OnceLock::new(),
+        })
     }
 
     /// Runs an operation that reads or writes sled's pages. Damaged pages make sled panic, which becomes an
@@ -84,11 +98,7 @@ impl Engine {
     /// Syncs the database file. If that fails, records it for the next process. The descriptor is as old as
     /// this store, so it also reports errors that sled's own syncs have encountered since then.
     fn sync_file(&self) -> io::Result<()> {
-        self.file.sync_data().inspect_err(|_| {
-            if let Err(error) = self.lock.set_failed_sync(true) {
-                tracing::error!(%error, "the next start will not know that a sync failed");
-            }
-        })
+        self.file.sync_data().inspect_err(|_| record_failed_sync(&self.lock))
     }
 
     /// Safeguard for rule 3: should sled create a blob in spite of all limits, it is synced before the data
@@ -116,6 +126,20 @@ impl Drop for Engine {
         // sled also writes between two saves, and may have failed. Only the record of a failed sync matters
         // here.
         let _ = self.sync_file();
+    }
+}
+
+/// Syncs the database file while it is being opened. If that fails, records it for the next process.
+fn sync_at_start(file: &File, lock: &Lock) -> io::Result<()> {
+    file.sync_all().inspect_err(|_| record_failed_sync(lock))
+}
+
+fn record_failed_sync(lock: &Lock) {
+    if plant::FAILED_SYNC_FORGOTTEN.is_planted() {
+        return;
+    }
+    if let Err(error) = lock.set_failed_sync(true) {
+        tracing::error!(%error, "the next start will not know that a sync failed");
     }
 }
 
@@ -178,7 +202,7 @@ fn open_sled(sled: &Path) -> io::Result<sled::Db> {
         .flush_every_ms(Some(500));
     let opening = std::thread::spawn(move || {
         for _ in 0..LOCK_TRIES_MAX {
-            match catching(|| config.open()) {
+            match open_synchronous(&config) {
                 // This process holds the lock of the folder. So sled's own lock is held by the threads of a
                 // store that it has just closed, which stop by themselves.
                 Err(error) if error.to_string().starts_with("could not acquire lock") => {}
@@ -186,7 +210,64 @@ fn open_sled(sled: &Path) -> io::Result<sled::Db> {
             }
             std::thread::sleep(LOCK_PAUSE);
         }
-        catching(|| config.open())
+        open_synchronous(&config)
     });
     opening.join().unwrap_or_else(|_| Err(damaged("the database cannot be read (sled panicked)")))
+}
+
+/// Opens sled with synchronous writes (rule 5).
+///
+/// sled starts its collector before it returns, so nothing may delay the second step. The collector must fill
+/// more than two segments before it can overwrite one that it has emptied.
+fn open_synchronous(config: &sled::Config) -> io::Result<sled::Db> {
+    let db = catching(|| config.open())?;
+    // Synchronous writes would hide the first two bugs.
+    let bugs = [plant::NO_FDATASYNC, plant::NO_DATABASE_SYNC, plant::SEGMENT_REUSED_EARLY];
+    if !bugs.iter().any(|bug| bug.is_planted()) {
+        raft_sled_sync::make_writes_durable(&db)?;
+    }
+    Ok(db)
+}
+
+#[cfg(test)]
+mod tests {
+    use rustix::fs::OFlags;
+
+    use super::*;
+
+    /// Returns the flags of each descriptor through which this process can write to `path`.
+    fn flags_of_writers(path: &Path) -> Vec<OFlags> {
+        let mut writers = Vec::new();
+        for entry in fs::read_dir("/proc/self/fd").unwrap() {
+            let entry = entry.unwrap();
+            if !fs::read_link(entry.path()).is_ok_and(|target| target == path) {
+                continue;
+            }
+            let info = fs::read_to_string(Path::new("/proc/self/fdinfo").join(entry.file_name())).unwrap();
+            let octal = info.lines().find_map(|line| line.strip_prefix("flags:")).unwrap();
+            let flags = OFlags::from_bits_retain(u32::from_str_radix(octal.trim(), 8).unwrap());
+            if flags.intersects(OFlags::RDWR | OFlags::WRONLY) {
+                writers.push(flags);
+            }
+        }
+        writers
+    }
+
+    /// Only a power cut shows the damage without this, and that needs root.
+    #[test]
+    fn sled_writes_synchronously_and_keeps_its_lock() {
+        let folder = tempfile::tempdir().unwrap();
+        let sled = folder.path().canonicalize().unwrap().join("sled");
+        let lock = Lock::take(folder.path()).unwrap();
+        // A new database, then an existing one.
+        for previous in [None, Some("value".into())] {
+            let engine = Engine::open(&sled, lock.clone()).unwrap();
+            let writers = flags_of_writers(&sled.join("db"));
+            assert_eq!(writers.len(), 1, "{writers:?}");
+            assert!(writers[0].contains(OFlags::DSYNC | OFlags::CLOEXEC), "{writers:?}");
+            assert!(File::open(sled.join("db")).unwrap().try_lock().is_err(), "sled's lock is gone");
+            assert_eq!(engine.run(|db| db.insert("key", "value")).unwrap(), previous);
+            engine.sync().unwrap();
+        }
+    }
 }
