@@ -8,8 +8,8 @@ use bytes::Bytes;
 
 use super::record::{Active, StepRecord, last_open, pack};
 use super::store::Store;
-use crate::api::{Condition, Operation, Relation, Test, Transaction};
-use crate::outcome::WriteError;
+use crate::api::{Condition, KvError, Operation, Relation, Test, Transaction};
+use crate::outcome::{Refusal, WriteError};
 use crate::plant::WORKER_WITHOUT_FENCE;
 
 /// Steps of one flow during one claim. Each write has the condition that the claim still holds.
@@ -169,27 +169,21 @@ impl Journal {
         timer: Option<Duration>,
     ) -> Result<(), WriteError> {
         let mut save = Transaction::default().when(self.fence()).then(self.put(name, &step));
-        let lease = match timer {
-            Some(timer) => Some(self.store.timers.lease(self.store.runtime(), timer).await),
-            None => None,
-        };
-        if let Some(lease) = &lease {
-            let key = self.store.keys.timer(&self.id, name);
-            save.grant_ms = lease.grant_ms;
-            save = save.then(Operation::put_with(key, Bytes::new(), lease.attach));
-        }
         if let Some(decision) = self.state().recorded.remove(name) {
             save = save.then(Operation::delete(decision));
         }
-        let mut timer = None;
-        if !self.store.saves.share(&save).await? {
-            // If the flow ends first, it removes its timers, and their leases go with the last one.
-            let saved = self.store.client.commit_bound(save).await.committed();
-            timer = lease.and_then(|lease| lease.answered(&saved));
-            saved?;
+        let mut lease = None;
+        if let Some(time) = timer {
+            // A task, because other flows wait for the lease that it grants, and this function may be stopped.
+            let key = self.store.keys.timer(&self.id, name);
+            let saving = save_with_timer(self.store.clone(), save, key, time);
+            let saved = self.store.runtime().spawn("save of a timer", saving).await;
+            lease = saved.unwrap_or_else(|_| Err(Refusal::Node(KvError::Unknown).into()))?;
+        } else if !self.store.saves.share(&save).await? {
+            self.store.client.commit_bound(save).await.committed()?;
         }
         let mut state = self.state();
-        state.timers.extend(timer.map(|lease| (name.to_owned(), lease)));
+        state.timers.extend(lease.map(|lease| (name.to_owned(), lease)));
         state.seen.retain(|result| !step.seen.contains(result));
         state.steps.insert(name.to_owned(), step);
         Ok(())
@@ -198,4 +192,20 @@ impl Journal {
     fn state(&self) -> MutexGuard<'_, State> {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
+}
+
+/// Commits a save together with the timer `key`. Returns the lease of the timer.
+async fn save_with_timer(
+    store: Store,
+    save: Transaction,
+    key: Bytes,
+    time: Duration,
+) -> Result<Option<u64>, WriteError> {
+    let lease = store.timers.lease(store.runtime(), time).await;
+    let timer = Operation::put_with(key, Bytes::new(), lease.attach);
+    let save = Transaction { grant_ms: lease.grant_ms, ..save }.then(timer);
+    // If the flow ends first, it removes its timers, and their leases go with the last one.
+    let saved = store.client.commit_bound(save).await.committed();
+    let lease = lease.answered(&saved);
+    saved.map(|_| lease)
 }

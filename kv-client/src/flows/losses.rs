@@ -89,22 +89,29 @@ pub(super) async fn take_over(
         losses.is_alone = suspects.isolate(id).await;
     }
     let token = store.claim(id, lease, Some(pack(&losses))).await.ok()??;
-    if losses.count > 0 {
+    if losses.is_alone && !suspects.runs_alone(id) {
+        // The claim came after the deadline. If this worker ends now, another flow may be the cause.
+        note_not_alone(store, id, token, losses).await;
+    } else if losses.count > 0 {
         let time = TRIAL * 2_u32.pow((losses.count - 1).min(DOUBLED_MAX));
         let (store, suspects, id) = (store.clone(), Arc::clone(suspects), id.to_owned());
         drop(store.runtime().clone().spawn("end of a trial", async move {
             store.runtime().sleep(time).await;
             if suspects.runs_alone(&id) {
-                // If this fails, a later end of this worker may count. One is not enough.
-                let record =
-                    Operation::put(store.keys.losses(&id), pack(&Losses { is_alone: false, ..losses }));
-                let end = Transaction::default().when(store.fence(&id, token)).then(record);
-                let _ = store.client.with_timeout(TRIAL_END_MAX).commit(end).await;
+                note_not_alone(&store, &id, token, losses).await;
                 suspects.release(&id);
             }
         }));
     }
     Some(token)
+}
+
+/// Saves that a flow no longer runs alone.
+async fn note_not_alone(store: &Store, id: &str, token: u64, losses: Losses) {
+    let record = Operation::put(store.keys.losses(id), pack(&Losses { is_alone: false, ..losses }));
+    let end = Transaction::default().when(store.fence(id, token)).then(record);
+    // If this fails, a later end of this worker may count. One is not enough.
+    let _ = store.client.with_timeout(TRIAL_END_MAX).commit(end).await;
 }
 
 /// Returns the record for the next worker of a flow, or `None` if the flow has not lost one.

@@ -15,7 +15,7 @@ use super::saves::Saves;
 use super::timers::Timers;
 use super::wait_leases::WaitLeases;
 use crate::api::{
-    At, Attach, Condition, Item, KeyRange, Operation, Performed, Relation, Test, Transaction, Wanted,
+    At, Attach, Condition, Item, KeyRange, KvError, Operation, Performed, Relation, Test, Transaction, Wanted,
 };
 use crate::client::Client;
 use crate::outcome::{Refusal, WriteError};
@@ -78,9 +78,7 @@ impl Store {
     /// Waits until `check` returns a value for the state of a key. Continues while no node answers.
     pub(super) async fn until<T>(&self, key: &Bytes, mut check: impl FnMut(Option<Item>) -> Option<T>) -> T {
         loop {
-            let permit = self.watches.acquire().await;
-            let read = self.item(key).await;
-            drop(permit);
+            let read = self.item_to_watch(key).await;
             if let Ok((item, at)) = read {
                 if let Some(value) = check(item) {
                     return value;
@@ -92,6 +90,18 @@ impl Store {
             }
             self.runtime().sleep(RETRY_PAUSE).await;
         }
+    }
+
+    /// As [`Store::item`], once there is a permit to begin a watch.
+    async fn item_to_watch(&self, key: &Bytes) -> Result<(Option<Item>, At), Refusal> {
+        let store = self.clone();
+        let key = key.clone();
+        // A task, because a function that is stopped for a suspect would keep its permit.
+        let read = self.runtime().spawn("read of an awaited key", async move {
+            let _permit = store.watches.acquire().await;
+            store.item(&key).await
+        });
+        read.await.unwrap_or(Err(Refusal::Node(KvError::Deadline)))
     }
 
     /// Reads a flow. Returns `None` if it has ended, or if a later version wrote it.

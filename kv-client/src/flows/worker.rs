@@ -145,6 +145,10 @@ impl Worker {
                         never = self.report.publish(&self.store, lease.id()) => match never {},
                         never = self.suspects.watch() => match never {},
                     }
+                    tracing::warn!(
+                        lease = format_args!("{:x}", lease.id()),
+                        "this worker has lost its lease: it stops its flows, and registers again"
+                    );
                     let mut state = self.state();
                     (state.lease, state.lost) = (None, Some(lease.id()));
                 }
