@@ -288,7 +288,7 @@ impl Flows {
     /// no flow with this id.
     ///
     /// # Errors
-    /// Fails if the outcome cannot be read, because a later version wrote it.
+    /// Fails if the outcome cannot be read, because a later version wrote it, or the user may not read it.
     pub async fn ended(&self, id: &str) -> Result<FoundFlow, FlowError> {
         let ended = start::ended(&self.shared.worker.store, id).await?;
         Ok(FoundFlow::ended(id, ended))

@@ -159,10 +159,17 @@ async fn renew(client: Client, request: RenewRequest, shared: Arc<Shared>) {
         }
         if age >= ttl / 3 {
             let timeout = client.timeout().min(trusted(ttl) - age);
-            if let Ok(answer) = client.with_timeout(timeout).renew(request).await {
-                let now = runtime.boot_time();
-                shared.countdown().answered(now, begun, answer.ttl_ms);
-                shared.answered.notify_waiters();
+            match client.with_timeout(timeout).renew(request).await {
+                Ok(answer) => {
+                    let now = runtime.boot_time();
+                    shared.countdown().answered(now, begun, answer.ttl_ms);
+                    shared.answered.notify_waiters();
+                }
+                Err(refusal) if refusal.is_denial() => {
+                    tracing::warn!(lease = format_args!("{:x}", request.lease), %refusal, "the lease is no longer renewed");
+                    return;
+                }
+                Err(_) => {}
             }
         }
         runtime.sleep(pause(ttl)).await;

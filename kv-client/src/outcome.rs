@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-use crate::api::{KvError, WriteReply};
+use crate::api::{AuthError, KvError, WriteReply};
 use crate::token::Token;
 
 /// Outcome of a write. [`Outcome::committed`] converts it to a `Result`.
@@ -64,6 +64,11 @@ pub enum WriteError {
 }
 
 impl WriteError {
+    /// As [`Refusal::is_denial`].
+    pub(crate) fn is_denial(&self) -> bool {
+        matches!(self, Self::NotCommitted(Reason::Refused(refusal)) if refusal.is_denial())
+    }
+
     /// Returns whether the session of the write no longer exists, so that the write needs another one.
     pub(crate) fn is_session_gone(&self) -> bool {
         use KvError::{ForeignCluster, SessionExpired};
@@ -224,6 +229,16 @@ impl Refusal {
                 KvError::Unknown => "unknown",
             },
         }
+    }
+
+    /// Returns whether the request was refused because of its user, which only an operator can change.
+    /// [`KvError::Denied`] also covers what passes by itself, such as a member that runs an older version.
+    #[doc(hidden)]
+    pub fn is_denial(&self) -> bool {
+        let Self::Node(error @ KvError::Denied { reason }) = self else { return false };
+        let is_of_rights =
+            matches!(error.auth_error(), Some(AuthError::PermissionDenied | AuthError::UserEmpty));
+        is_of_rights || reason == "the key belongs to no user"
     }
 
     /// Returns whether the same request would be refused again, at any node and at any time.

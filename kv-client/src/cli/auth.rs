@@ -6,7 +6,7 @@ use kv_client::{Outcome, Refusal, WriteError};
 use serde::Serialize;
 
 use super::context::Context;
-use super::output::{print_json, print_line};
+use super::output::{note, print_json, print_line};
 use super::{Exit, Format, write};
 
 /// Turn authentication on and off: whether clients without the cluster's key need a user
@@ -35,7 +35,13 @@ struct StatusObject {
 impl Auth {
     pub(crate) async fn run(self, context: &Context) -> Exit {
         match self.verb {
-            Verb::Enable => change(AuthChange::Enable, "authentication is on", context).await,
+            Verb::Enable => {
+                let exit = change(AuthChange::Enable, "authentication is on", context).await;
+                if exit == Exit::Done {
+                    warn_if_open(context);
+                }
+                exit
+            }
             Verb::Disable => change(AuthChange::Disable, "authentication is off", context).await,
             Verb::Status => status(context).await.err().unwrap_or(Exit::Done),
         }
@@ -46,9 +52,21 @@ async fn status(context: &Context) -> Result<(), Exit> {
     let AuthAnswer::Status { enabled, revision } = ask(AuthQuestion::Status, context).await? else {
         return Err(foreign(context));
     };
+    if enabled {
+        warn_if_open(context);
+    }
     match context.format {
         Format::Json => print_json(&StatusObject { enabled, auth_rev: revision }),
         Format::Simple => print_line(if enabled { "authentication is on" } else { "authentication is off" }),
+    }
+}
+
+/// Says that users do not protect a cluster without a key file. A client without one reaches no other cluster.
+fn warn_if_open(context: &Context) {
+    if context.key_file.is_none() {
+        note(
+            "warning: UDP stays open: without a key file, every client that reaches a node over UDP is root. Users protect only the HTTP port; start the nodes with --key-file",
+        );
     }
 }
 

@@ -78,7 +78,7 @@ impl<'a> Pages<'a> {
                     .map(Page::from);
             }
             match self.client.read(ReadRequest { at, ..request.clone() }).await {
-                Err(Refusal::Node(KvError::Denied { .. })) if !is_fixed => {
+                Err(refusal @ Refusal::Node(KvError::Denied { .. })) if !is_fixed && !refusal.is_denial() => {
                     self.support = if at.is_some() { Support::Metadata } else { Support::Keys };
                 }
                 reply => return Ok(Page { reply: reply?, has_metadata: true }),
@@ -98,7 +98,7 @@ pub(crate) async fn key(
     let request =
         ReadRequest { keys: KeyRange::of_key(key.clone()), at, limit: 1, what: Wanted::Values, consistency };
     match client.read(request).await {
-        Err(Refusal::Node(KvError::Denied { .. })) if at.is_none() => {
+        Err(refusal @ Refusal::Node(KvError::Denied { .. })) if at.is_none() && !refusal.is_denial() => {
             key_without_metadata(client, key, consistency).await
         }
         reply => Ok(Page { reply: reply?, has_metadata: true }),

@@ -107,11 +107,22 @@ fn text(asked: &[NodeAnswer<api::Status>], learners: &[Learner], adding: impl Fn
             several => format!("WARNING: {} different clusters answered", several.len()),
         },
     );
+    notes.extend(open_udp(asked));
     notes.extend(quorum::loss(asked));
     notes.extend(history(asked));
     notes.extend(learners.iter().map(learners::sentence));
     notes.extend(disagreement(asked));
     format!("{}\n\n {}", table.trim_fmt(), notes.join("\n "))
+}
+
+/// Returns a warning if users are on, but a node has no key file.
+fn open_udp(asked: &[NodeAnswer<api::Status>]) -> Option<String> {
+    let has_users = |status: &api::Status| {
+        status.counters.iter().any(|(name, value)| name == "auth_enabled" && *value == 1)
+    };
+    let warning = "WARNING: authentication is on, but UDP stays open: without a key file, every\n \
+                   client that reaches a node over UDP is root. Start the nodes with --key-file";
+    answered(asked).any(|status| status.insecure && has_users(status)).then(|| warning.to_owned())
 }
 
 /// Returns how far back the cluster's keys can be read, if a node tells it.
@@ -406,6 +417,17 @@ mod tests {
         assert!(answered(&nodes).all(|status| !is_removed(status, &nodes)));
         let nodes = [asked(1, Role::Follower, 2, &[1, 2]), asked(3, Role::Follower, 2, &[1, 2, 3])];
         assert!(answered(&nodes).all(|status| !is_removed(status, &nodes)));
+    }
+
+    #[test]
+    fn users_without_a_key_file_leave_udp_open() {
+        for (insecure, enabled, is_open) in [(true, 1, true), (true, 0, false), (false, 1, false)] {
+            let mut nodes = [asked(1, Role::Leader, 2, &[1])];
+            let Ok(status) = &mut nodes[0].answer else { panic!("it answers") };
+            status.insecure = insecure;
+            status.counters = vec![("auth_enabled".to_owned(), enabled)];
+            assert_eq!(text(&nodes, &[], adding).contains("UDP stays open"), is_open);
+        }
     }
 
     #[test]

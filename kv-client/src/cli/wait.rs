@@ -3,7 +3,8 @@
 use std::time::Duration;
 
 use clap::Args;
-use kv_client::Refusal;
+use kv_client::api::{Consistency, KvError, LeasesRequest};
+use kv_client::{Client, Refusal};
 use serde::Serialize;
 use tokio::select;
 
@@ -42,15 +43,16 @@ async fn ready(context: &Context) -> Exit {
     let mut last: Option<Refusal> = None;
     loop {
         let left = deadline - context.runtime.now();
-        match context.client.with_timeout(left.min(TRY)).get(KEY).await {
-            Ok(reply) => {
+        match read_revision(&context.client.with_timeout(left.min(TRY))).await {
+            Ok(revision) => {
                 let printed = match context.format {
-                    Format::Json => print_json(&ReadyObject { ready: true, rev: reply.revision }),
+                    Format::Json => print_json(&ReadyObject { ready: true, rev: revision }),
                     Format::Simple if context.quiet => Ok(()),
-                    Format::Simple => print_line(&format!("ready at revision {}", reply.revision)),
+                    Format::Simple => print_line(&format!("ready at revision {revision}")),
                 };
                 return printed.err().unwrap_or(Exit::Done);
             }
+            Err(refusal) if refusal.is_final() => return context.refused("cannot wait", &refusal),
             // A node's refusal is more useful than the timeout of the last attempt.
             Err(refusal @ Refusal::Node(_)) => last = Some(refusal),
             Err(refusal) => last = last.or(Some(refusal)),
@@ -62,8 +64,20 @@ async fn ready(context: &Context) -> Exit {
     }
 }
 
+/// Returns the present revision, by a linearizable read that needs no right to any key.
+async fn read_revision(client: &Client) -> Result<u64, Refusal> {
+    let request = LeasesRequest { from: 0, limit: 1, keys: false, consistency: Consistency::Linearizable };
+    match client.leases(request).await {
+        // A version without leases has no users either.
+        Err(refusal @ Refusal::Node(KvError::Denied { .. })) if !refusal.is_denial() => {
+            Ok(client.get(KEY).await?.revision)
+        }
+        reply => Ok(reply?.at.revision),
+    }
+}
+
 const TIMEOUT_DEFAULT: Duration = Duration::from_secs(30);
 /// Time limit per attempt.
 const TRY: Duration = Duration::from_secs(1);
-/// Key to read. It need not exist.
+/// Key to read in clusters of older versions. It need not exist.
 const KEY: &[u8] = b"ready";

@@ -94,7 +94,9 @@ impl Feed for WatchFeed<'_> {
         let older = match &mut self.older {
             Some(older) => older,
             None => match self.changes.next().await {
-                Err(Refusal::Node(KvError::Denied { .. })) if self.can_be_older => {
+                Err(refusal @ Refusal::Node(KvError::Denied { .. }))
+                    if self.can_be_older && !refusal.is_denial() =>
+                {
                     self.older.insert(self.client.watch(self.keys.clone(), self.changes.at().revision))
                 }
                 next => return next.map(Some),

@@ -109,7 +109,7 @@ impl Flow {
                 // The timer does not end earlier, and need not be read.
                 store.runtime().sleep(time).await;
             }
-            store.until(&timer, |item| item.is_none().then_some(())).await;
+            store.until(&timer, |item| item.is_none().then_some(())).await?;
             Ok::<(), StepError<Never>>(())
         };
         let Ok(()) = self.pass.step(&name, Sort::Timer(time), is_over, Keep).await;
@@ -124,7 +124,9 @@ impl Flow {
             return self.pass.stuck(&name, error.to_string()).await;
         }
         let found = |_| async {
-            Ok::<Bytes, StepError<Never>>(self.pass.until_exists(&name, &key).await.value.unwrap_or_default())
+            Ok::<Bytes, StepError<Never>>(
+                self.pass.until_exists(&name, &key).await?.value.unwrap_or_default(),
+            )
         };
         let Ok(value) = self.pass.step(&name, Sort::Wait, found, Keep).await;
         value
@@ -179,7 +181,8 @@ impl Flow {
                 let ended = async {
                     let store = &pass.journal.store;
                     start::start(store, kind, &id, &input, None).await?.logged(kind, &id);
-                    let ended = start::outcome(&id, &pass.until_exists(&name, &store.keys.ended(&id)).await)?;
+                    let ended = pass.until_exists(&name, &store.keys.ended(&id)).await;
+                    let ended = start::outcome(&id, &ended.map_err(FlowError::Store)?)?;
                     let is_abandoned = matches!(ended.end, FlowEnd::Abandoned(_));
                     Ok::<_, FlowError>((start::decode(&id, ended)?, is_abandoned))
                 };

@@ -150,9 +150,10 @@ impl AttemptError for Refusal {
     }
 }
 
-/// A read that was not served is repeated.
+/// A read that was not served is repeated. If the user may not make it, the flow is stuck.
 impl<E> From<Refusal> for StepError<E> {
     fn from(refusal: Refusal) -> Self {
-        Self::Retry(refusal.to_string())
+        let reason = refusal.to_string();
+        if refusal.is_denial() { Self::Stuck(reason) } else { Self::Retry(reason) }
     }
 }

@@ -11,7 +11,7 @@ use rpc_core::rpc::{Ctx, Never, Services};
 use super::ballot::{Ballot, BallotRecord, Ballots, Decision, Vote, ballots_services};
 use super::record::{pack, unpack};
 use super::retention::KEEP_DEFAULT;
-use super::store::{RETRY_PAUSE, Store, Trouble};
+use super::store::{Store, Trouble, pause_after};
 use crate::api::{Condition, KeyRange, Operation, Test, Transaction};
 use crate::client::Client;
 use crate::outcome::Refusal;
@@ -163,11 +163,13 @@ impl<R: Resource> Participant<R> {
         C: Future<Output = Result<T, Trouble>>,
     {
         loop {
-            match action().await {
+            let error = match action().await {
                 Ok(value) => return value,
-                Err(error) => tracing::warn!(participant = self.name, %error, "ballot not certain yet"),
-            }
-            self.store.runtime().sleep(RETRY_PAUSE).await;
+                Err(error) => error,
+            };
+            tracing::warn!(participant = self.name, %error, "ballot not certain yet");
+            let pause = pause_after(&*error);
+            self.store.runtime().sleep(pause).await;
         }
     }
 

@@ -26,10 +26,11 @@ use super::record::{STEPS_MAX, StepEnd, StepRecord, Stuck, check_name, encode_re
 use super::report::{Report, Unsettled};
 use super::sleep::Alarms;
 use super::start::is_beyond_limits;
+use super::store::DENIED_PAUSE;
 use super::undo::Compensation;
 use super::wait_leases::PARKED_MAX;
 use crate::api::Item;
-use crate::outcome::{Reason, WriteError};
+use crate::outcome::{Reason, Refusal, WriteError};
 use crate::plant::RESULT_SAVED_LATE;
 
 /// Run of a function, with or without a goal.
@@ -200,7 +201,7 @@ impl Pass {
     }
 
     /// Waits in a step until a key exists, and returns it. The flow may leave its worker meanwhile.
-    pub(super) async fn until_exists(&self, step: &str, key: &Bytes) -> Item {
+    pub(super) async fn until_exists(&self, step: &str, key: &Bytes) -> Result<Item, Refusal> {
         let mut asleep = None;
         let found = self.journal.store.until(key, |item| {
             if item.is_none() && asleep.is_none() {
@@ -473,7 +474,13 @@ impl Pass {
             Err(WriteError::NotCommitted(Reason::Refused(refusal))) if is_beyond_limits(&refusal) => {
                 self.stuck(name, refusal.to_string()).await
             }
-            Err(_) => self.halt(Halt::Interrupted).await,
+            Err(error) => {
+                if error.is_denial() {
+                    tracing::error!(flow = self.journal.id, %error, "the step cannot be saved");
+                    self.journal.store.runtime().sleep(DENIED_PAUSE).await;
+                }
+                self.halt(Halt::Interrupted).await
+            }
         }
     }
 

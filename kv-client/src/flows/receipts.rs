@@ -13,7 +13,7 @@ use super::outcome::StepError;
 use super::record::{encode_result, pack, unpack};
 use super::retention::KEEP_DEFAULT;
 use super::start::is_beyond_limits;
-use super::store::{RETRY_PAUSE, Store};
+use super::store::{DENIED_PAUSE, RETRY_PAUSE, Store};
 use crate::api::{Condition, Item, Transaction};
 use crate::client::Client;
 use crate::outcome::{Reason, WriteError};
@@ -87,11 +87,15 @@ impl Receipts {
             match self.attempt(key, &mut effect).await {
                 Ok(value) => return Ok(value),
                 Err(StepError::Failed(error)) => return Err(error),
-                Err(StepError::Retry(reason) | StepError::Stuck(reason)) => {
+                Err(StepError::Retry(reason)) => {
                     tracing::warn!(service = self.name, reason, "effect not certain yet");
+                    self.store.runtime().sleep(RETRY_PAUSE).await;
+                }
+                Err(StepError::Stuck(reason)) => {
+                    tracing::warn!(service = self.name, reason, "effect not certain until an operator helps");
+                    self.store.runtime().sleep(DENIED_PAUSE).await;
                 }
             }
-            self.store.runtime().sleep(RETRY_PAUSE).await;
         }
     }
 
@@ -133,6 +137,7 @@ impl Receipts {
                 Err(WriteError::NotCommitted(Reason::Refused(refusal))) if is_beyond_limits(&refusal) => {
                     return Err(StepError::Stuck(refusal.to_string()));
                 }
+                Err(error) if error.is_denial() => return Err(StepError::Stuck(error.to_string())),
                 Err(error) => return Err(StepError::Retry(error.to_string())),
             }
             let pause = self.store.client.random_below(CONFLICT_PAUSE_MS_MAX);

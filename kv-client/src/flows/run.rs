@@ -21,7 +21,7 @@ use super::pass::{Goal, Halt, Pass};
 use super::record::{Active, EndedFlow, FlowEnd, StepRecord, Stuck, pack};
 use super::report::{Report, Unsettled};
 use super::sleep;
-use super::store::{RETRY_PAUSE, Saved, Store};
+use super::store::{DENIED_PAUSE, RETRY_PAUSE, Saved, Store};
 use super::suspects::Suspects;
 use crate::api::{Attach, Operation, Transaction};
 use crate::plant::CANCEL_WITHOUT_UNDO;
@@ -55,8 +55,10 @@ impl Run {
             // The new token fences off every write that is still on its way.
             token = loop {
                 self.store.runtime().sleep(RETRY_PAUSE).await;
-                if let Ok(claimed) = self.store.claim_again(&self.id, self.lease).await {
-                    break claimed?;
+                match self.store.claim_again(&self.id, self.lease).await {
+                    Ok(claimed) => break claimed?,
+                    Err(error) if error.is_denial() => self.store.runtime().sleep(DENIED_PAUSE).await,
+                    Err(_) => {}
                 }
             };
         }

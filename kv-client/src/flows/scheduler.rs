@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 use super::record::{check_name, pack, unpack};
 use super::schedule::Schedule;
 use super::start;
-use super::store::{RETRY_PAUSE, Store, Trouble};
+use super::store::{Store, Trouble, pause_after};
 use crate::api::{Condition, Operation, Test, Transaction};
 use crate::calendar::rfc3339;
 use crate::outcome::{Reason, Refusal, WriteError};
@@ -58,7 +58,8 @@ pub(super) async fn run(store: Store, name: &str, schedule: Schedule, delay: imp
             }
             Err(error) => {
                 tracing::warn!(schedule = name, %error, "the flows of the schedule are not started yet");
-                runtime.sleep(RETRY_PAUSE).await;
+                let pause = pause_after(&*error);
+                runtime.sleep(pause).await;
             }
         }
     }

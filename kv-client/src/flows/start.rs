@@ -7,7 +7,7 @@ use serde::de::DeserializeOwned;
 use super::fingerprint::fingerprint;
 use super::outcome::{FlowError, FlowOutcome};
 use super::record::{Active, DATA_SIZE_MAX, EndedFlow, FlowEnd, NAME_SIZE_MAX, check_name, pack, unpack};
-use super::store::{RETRY_PAUSE, Store};
+use super::store::{DENIED_PAUSE, RETRY_PAUSE, Store};
 use crate::api::{Attach, Condition, Item, KvError, Operation, OperationResult, Performed, Transaction};
 use crate::outcome::{Reason, Refusal, WriteError};
 
@@ -73,6 +73,7 @@ pub(super) async fn start(
                     // The lease has ended, or has no room for another key. Any worker may take the flow.
                     Some(_) => continue,
                     // An earlier attempt may have started it.
+                    None if is_unsure && refusal.is_denial() => runtime.sleep(DENIED_PAUSE).await,
                     None if is_unsure => {}
                     None => return Err(FlowError::Store(refusal)),
                 }
@@ -131,7 +132,7 @@ pub(super) async fn submit(store: &Store, kind: &str, id: &str, input: &Bytes) -
 
 /// Waits until a flow has ended or is stuck.
 pub(super) async fn ended(store: &Store, id: &str) -> Result<EndedFlow, FlowError> {
-    outcome(id, &store.until(&store.keys.ended(id), |item| item).await)
+    outcome(id, &store.until(&store.keys.ended(id), |item| item).await.map_err(FlowError::Store)?)
 }
 
 /// Returns the record in the key `ended` of a flow.

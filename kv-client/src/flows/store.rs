@@ -75,18 +75,27 @@ impl Store {
         Ok((items.into_iter().next(), at))
     }
 
-    /// Waits until `check` returns a value for the state of a key. Continues while no node answers.
-    pub(super) async fn until<T>(&self, key: &Bytes, mut check: impl FnMut(Option<Item>) -> Option<T>) -> T {
+    /// Waits until `check` returns a value for the state of a key. Continues while no node answers, and fails
+    /// if the user may not read the key.
+    pub(super) async fn until<T>(
+        &self,
+        key: &Bytes,
+        mut check: impl FnMut(Option<Item>) -> Option<T>,
+    ) -> Result<T, Refusal> {
         loop {
-            let read = self.item_to_watch(key).await;
-            if let Ok((item, at)) = read {
-                if let Some(value) = check(item) {
-                    return value;
+            let refusal = match self.item_to_watch(key).await {
+                Ok((item, at)) => {
+                    if let Some(value) = check(item) {
+                        return Ok(value);
+                    }
+                    let mut changes = self.client.follow(KeyRange::of_key(key.clone()), at, false);
+                    let Err(refusal) = changes.next().await else { continue };
+                    refusal
                 }
-                let mut changes = self.client.follow(KeyRange::of_key(key.clone()), at, false);
-                if changes.next().await.is_ok() {
-                    continue;
-                }
+                Err(refusal) => refusal,
+            };
+            if refusal.is_denial() {
+                return Err(refusal);
             }
             self.runtime().sleep(RETRY_PAUSE).await;
         }
@@ -247,6 +256,14 @@ impl Store {
     }
 }
 
+/// Returns the pause before a task in the background repeats a request that failed. After a denial it is long:
+/// such a task has no caller to tell, and must continue without a restart once its user has the rights.
+pub(super) fn pause_after(error: &(dyn Error + 'static)) -> Duration {
+    let is_denial = error.downcast_ref().is_some_and(Refusal::is_denial)
+        || error.downcast_ref().is_some_and(WriteError::is_denial);
+    if is_denial { DENIED_PAUSE } else { RETRY_PAUSE }
+}
+
 pub(super) fn exists(key: Bytes) -> Condition {
     Condition { key, relation: Relation::NotEqual, test: Test::Created(0) }
 }
@@ -254,6 +271,8 @@ pub(super) fn exists(key: Bytes) -> Condition {
 /// Maximum number of keys that are read at the same time in order to watch them. For each new watch, a node looks
 /// at all changes since that read. With thousands at once, a busy node would answer nothing else.
 const BEGUN_MAX: usize = 64;
+/// Pause after a request that the user may not make.
+pub(super) const DENIED_PAUSE: Duration = Duration::from_secs(60);
 /// Pause after a request that failed. No event announces that the store answers again. The client has already
 /// looked for a leader for the whole timeout of the request, or the store refused it.
 pub(super) const RETRY_PAUSE: Duration = Duration::from_millis(200);

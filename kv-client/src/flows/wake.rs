@@ -21,7 +21,7 @@ use tokio::sync::Notify;
 use super::cover::Cover;
 use super::record::{Wait, unpack};
 use super::scan::Scan;
-use super::store::{RETRY_PAUSE, Store, Trouble};
+use super::store::{DENIED_PAUSE, RETRY_PAUSE, Store, Trouble};
 use crate::api::{At, Condition, Item, KeyRange, Operation, TXN_KEYS_MAX, Test, Transaction, Wanted};
 use crate::outcome::Refusal;
 
@@ -46,6 +46,9 @@ pub(super) async fn run(store: &Store, delay: Delay<'_>, served: &Notify) -> Inf
             () = served.notified() => {}
             ended = period(store, delay) => if let Err(error) = ended {
                 tracing::debug!(%error, "the waits of flows are read again");
+                if error.is_denial() {
+                    store.runtime().sleep(DENIED_PAUSE).await;
+                }
             },
         }
         store.runtime().sleep(RETRY_PAUSE).await;

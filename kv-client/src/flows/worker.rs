@@ -24,7 +24,7 @@ use super::record::{Active, CANCELS, EndedFlow, Wait, pack, unpack};
 use super::report::Report;
 use super::run::{Recall, Run};
 use super::scan::{ClaimedFlows, Scan};
-use super::store::{RETRY_PAUSE, Saved, Store};
+use super::store::{DENIED_PAUSE, RETRY_PAUSE, Saved, Store};
 use super::suspects::Suspects;
 use super::wake;
 use crate::api::{
@@ -152,6 +152,10 @@ impl Worker {
                     let mut state = self.state();
                     (state.lease, state.lost) = (None, Some(lease.id()));
                 }
+                Err(error) if error.is_denial() => {
+                    tracing::error!(%error, pause = ?DENIED_PAUSE, "this worker may not run flows");
+                    self.store.runtime().sleep(DENIED_PAUSE).await;
+                }
                 Err(error) => tracing::warn!(%error, "this worker cannot run flows yet"),
             }
             self.store.runtime().sleep(RETRY_PAUSE).await;
@@ -185,9 +189,16 @@ impl Worker {
     async fn find_flows(self: &Arc<Self>, lease: &Arc<KeptLease>) -> Infallible {
         loop {
             let begun = self.store.runtime().now();
-            if let Ok(at) = self.take_all(lease).await {
-                let searched = self.store.runtime().now().saturating_since(begun);
-                self.take_new(at, lease, self.ttl.max(searched * SEARCH_SHARE)).await;
+            match self.take_all(lease).await {
+                Ok(at) => {
+                    let searched = self.store.runtime().now().saturating_since(begun);
+                    self.take_new(at, lease, self.ttl.max(searched * SEARCH_SHARE)).await;
+                }
+                Err(error) if error.is_denial() => {
+                    tracing::error!(%error, pause = ?DENIED_PAUSE, "this worker may not search for flows");
+                    self.store.runtime().sleep(DENIED_PAUSE).await;
+                }
+                Err(_) => {}
             }
             self.store.runtime().sleep(SEARCH_PAUSE).await;
         }

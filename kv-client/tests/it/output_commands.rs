@@ -93,6 +93,6 @@ async fn a_command_that_waits_ends_with_its_reader() {
 
     real.table.set(1, Manner::Refuse(KvError::NoQuorum));
     let wait = real.begin(&["wait", "--ready"]);
-    real.until_asked("get").await;
+    real.until_asked("leases").await;
     assert_eq!(code_without_reader(&real, wait).await, Some(141));
 }

@@ -103,6 +103,7 @@ async fn users_and_roles_are_changed_as_typed() {
             "{arguments:?}: {done:?}"
         );
     }
+    assert!(real.run(&["auth", "enable"]).await.stderr.contains("UDP stays open"));
     real.run(&["role", "add", "r"]).await.says(4, "role name already exists");
     real.run(&["user", "add", ""]).await.says(7, "user name is empty");
     real.run_with(&["user", "add", "bob"], "").await.says(7, "a password has 1 to 1024 bytes, not 0");
@@ -183,4 +184,13 @@ async fn a_new_key_is_written_and_registered() {
     let named = real.run(&["user", "add", "../eve", "--new-key", &bob, "--key-file", &cluster]).await;
     assert_eq!(named.code, Some(0), "{named:?}");
     assert!(std::path::Path::new(&bob).exists());
+}
+
+#[tokio::test]
+async fn wait_reads_no_key_and_repeats_no_denial() {
+    let real = Real::start_with_history();
+    assert_eq!(real.run(&["wait"]).await.code, Some(0));
+    real.table.set(1, crate::played::Manner::Refuse(AuthError::PermissionDenied.into()));
+    real.run(&["wait"]).await.says(7, "permission denied");
+    assert_eq!((real.table.calls(1, "leases"), real.table.calls(1, "get")), (2, 0));
 }

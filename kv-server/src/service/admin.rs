@@ -29,6 +29,7 @@ pub(super) async fn status(service: &Service, running: &Running, deadline: Insta
     let mut counters = service.counts.list();
     counters.extend(service.requests.load());
     counters.extend(history_counters(running));
+    counters.push(("auth_enabled".to_owned(), u64::from(service.requires_users())));
     counters.extend(running.node.space().ok().map(|space| ("disk_free_bytes".to_owned(), space.free)));
     counters.extend(transport_counters(&running.peer.counters()));
     counters.extend(service.usage.get().and_then(|read| read()).into_iter().flat_map(usage_counters));

@@ -236,3 +236,19 @@ fn a_result_of_a_mebibyte_is_saved() {
         assert_eq!(stuck.reason, reason);
     });
 }
+
+#[test]
+fn a_denial_ends_a_wait_and_lets_a_worker_rest() {
+    simulate(410, async |sim, [client]| {
+        sim.table.set(1, Manner::Refuse(kv_client::api::AuthError::PermissionDenied.into()));
+        let flows = sim.serve_parcels(&client);
+        let ended = sim.clock.timeout(SECOND, flows.ended("t1")).await;
+        assert!(matches!(ended, Ok(Err(FlowError::Store(_)))));
+        sim.clock.sleep(50 * SECOND).await;
+        let calls = sim.table.calls(1, "open_session");
+        assert!(calls <= 2, "{calls} attempts to register");
+        sim.table.heal();
+        sim.is_up.store(true, Relaxed);
+        assert_eq!(flows.run(TRIP, "t1", 0).await, Ok(FlowOutcome::Done(1)));
+    });
+}
