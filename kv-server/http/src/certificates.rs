@@ -1,5 +1,7 @@
 //! Certificates and keys in the forms that people have, and the algorithms for them.
 
+pub(crate) mod ec_key;
+
 use std::sync::Arc;
 
 use tokio_rustls::rustls::crypto::{CryptoProvider, ring};

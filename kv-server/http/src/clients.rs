@@ -4,24 +4,44 @@
 //! refusal is an answer with its reason, a client with a token may still be let in, and a resumed session is
 //! judged again.
 
-use std::sync::{Arc, PoisonError, RwLock};
+mod refusal_log;
+mod version_1;
+
+use std::io;
+use std::net::SocketAddr;
+use std::sync::{Arc, LazyLock, PoisonError, RwLock};
 use std::time::Duration;
 
 use tokio_rustls::rustls::client::danger::HandshakeSignatureValid;
 use tokio_rustls::rustls::pki_types::{CertificateDer, UnixTime};
-use tokio_rustls::rustls::server::WebPkiClientVerifier;
 use tokio_rustls::rustls::server::danger::{ClientCertVerified, ClientCertVerifier};
+use tokio_rustls::rustls::server::{ParsedCertificate, WebPkiClientVerifier};
 use tokio_rustls::rustls::{
     CertificateError, DigitallySignedStruct, DistinguishedName, Error, RootCertStore, SignatureScheme,
 };
 use x509_cert::Certificate;
 use x509_cert::der::Decode;
+use x509_cert::der::oid::db::{rfc4519, rfc5280};
+use x509_cert::ext::pkix::name::DirectoryString;
+use x509_cert::ext::pkix::{BasicConstraints, ExtendedKeyUsage};
 
+use self::refusal_log::RefusalLog;
+use self::version_1::as_version_3;
 use crate::certificates::{DAMAGED_CERTIFICATE, certificates, provider};
 
 /// Authorities that sign the certificates of clients. New ones count for new connections.
 #[derive(Debug)]
-pub struct ClientAuthorities(RwLock<Arc<dyn ClientCertVerifier>>);
+pub struct ClientAuthorities {
+    trusted: RwLock<Arc<Trusted>>,
+    refusals: RefusalLog,
+}
+
+/// Content of the file of authorities.
+#[derive(Debug)]
+struct Trusted {
+    listed: Vec<CertificateDer<'static>>,
+    verifier: Arc<dyn ClientCertVerifier>,
+}
 
 /// Certificate that the client of a connection has shown. Its requests carry it as an extension.
 #[derive(Clone, Debug)]
@@ -40,7 +60,7 @@ impl ClientAuthorities {
     /// Fails if the file has no certificate, or one that cannot be read. The text continues a sentence that
     /// begins with the name of the file.
     pub fn new(file: &[u8]) -> Result<Self, String> {
-        Ok(Self(RwLock::new(verifier(file)?)))
+        Ok(Self { trusted: RwLock::new(Trusted::read(file)?), refusals: RefusalLog::default() })
     }
 
     /// Trusts other authorities on new connections. Open ones are not judged again.
@@ -48,8 +68,8 @@ impl ClientAuthorities {
     /// # Errors
     /// As [`ClientAuthorities::new`]. The earlier authorities remain then.
     pub fn replace(&self, file: &[u8]) -> Result<(), String> {
-        let verifier = verifier(file)?;
-        *self.0.write().unwrap_or_else(PoisonError::into_inner) = verifier;
+        let trusted = Trusted::read(file)?;
+        *self.trusted.write().unwrap_or_else(PoisonError::into_inner) = trusted;
         Ok(())
     }
 
@@ -58,10 +78,10 @@ impl ClientAuthorities {
     pub(crate) fn judge(&self, chain: &[CertificateDer<'_>], wall_ms: u64) -> Option<ClientCertificate> {
         let (certificate, issuers) = chain.split_first()?;
         let now = UnixTime::since_unix_epoch(Duration::from_millis(wall_ms));
-        let Err(error) = self.verifier().verify_client_cert(certificate, issuers, now) else {
+        let Err(error) = self.trusted().verify(certificate, issuers, now) else {
             return Some(ClientCertificate::Trusted(common_name(certificate)));
         };
-        Some(ClientCertificate::Refused(match error {
+        let reason = match error {
             Error::InvalidCertificate(
                 CertificateError::Expired | CertificateError::ExpiredContext { .. },
             ) => "has expired",
@@ -74,30 +94,108 @@ impl ClientAuthorities {
             Error::InvalidCertificate(
                 CertificateError::InvalidPurpose | CertificateError::InvalidPurposeContext { .. },
             ) => "is not made for clients: its extendedKeyUsage must have clientAuth",
+            _ if is_authority(certificate) => {
+                "is that of an authority (CA:TRUE), and is not listed in --http-client-ca"
+            }
             _ => "cannot be verified: it or one of its issuers has a form that TLS cannot use here",
-        }))
+        };
+        if let Some(skipped) = self.refusals.admit(reason, wall_ms) {
+            // A stranger chooses the name.
+            let name: String =
+                common_name(certificate).unwrap_or_default().chars().take(NAME_SHOWN_MAX).collect();
+            tracing::warn!(?name, %error, skipped, "a client certificate is refused: it {reason}");
+        }
+        Some(ClientCertificate::Refused(reason))
     }
 
-    fn verifier(&self) -> Arc<dyn ClientCertVerifier> {
-        Arc::clone(&self.0.read().unwrap_or_else(PoisonError::into_inner))
+    fn trusted(&self) -> Arc<Trusted> {
+        Arc::clone(&self.trusted.read().unwrap_or_else(PoisonError::into_inner))
     }
 }
 
-/// Returns the common name in a certificate, if it has one.
+impl Trusted {
+    fn read(file: &[u8]) -> Result<Arc<Self>, String> {
+        let listed = certificates(file)?;
+        let mut roots = RootCertStore::empty();
+        for certificate in &listed {
+            roots.add(certificate.clone()).map_err(|_| DAMAGED_CERTIFICATE.to_owned())?;
+        }
+        let mut provider = Arc::unwrap_or_clone(provider());
+        provider.signature_verification_algorithms.all = version_1::algorithms();
+        let verifier = WebPkiClientVerifier::builder_with_provider(roots.into(), provider.into()).build();
+        let verifier = verifier.map_err(|error| format!("has certificates that cannot be used: {error}"))?;
+        Ok(Arc::new(Self { listed, verifier }))
+    }
+
+    fn verify(
+        &self,
+        certificate: &CertificateDer<'_>,
+        issuers: &[CertificateDer<'_>],
+        now: UnixTime,
+    ) -> Result<(), Error> {
+        let readable = as_version_3(certificate);
+        match self.verifier.verify_client_cert(&readable, issuers, now) {
+            Ok(_) => Ok(()),
+            // Its key can sign certificates with any name, so it may as well be used directly.
+            Err(_) if self.listed.iter().any(|listed| listed[..] == certificate[..]) => {
+                check_listed(&readable, now)
+            }
+            Err(error) => Err(error),
+        }
+    }
+}
+
+/// Checks the certificate of a client that is itself listed as an authority, and so needs no issuer.
+fn check_listed(certificate: &CertificateDer<'_>, now: UnixTime) -> Result<(), Error> {
+    // This refuses critical extensions that are not known.
+    ParsedCertificate::try_from(certificate)?;
+    let certificate = Certificate::from_der(certificate).map_err(|_| CertificateError::BadEncoding)?;
+    let validity = certificate.tbs_certificate().validity();
+    if now.as_secs() < validity.not_before.to_unix_duration().as_secs() {
+        return Err(CertificateError::NotValidYet.into());
+    }
+    if now.as_secs() > validity.not_after.to_unix_duration().as_secs() {
+        return Err(CertificateError::Expired.into());
+    }
+    match certificate.tbs_certificate().get_extension::<ExtendedKeyUsage>() {
+        Ok(None) => Ok(()),
+        Ok(Some((_, purposes))) if purposes.0.contains(&rfc5280::ID_KP_CLIENT_AUTH) => Ok(()),
+        _ => Err(CertificateError::InvalidPurpose.into()),
+    }
+}
+
+fn is_authority(certificate: &CertificateDer<'_>) -> bool {
+    let Ok(certificate) = Certificate::from_der(certificate) else { return false };
+    let constraints = certificate.tbs_certificate().get_extension::<BasicConstraints>();
+    matches!(constraints, Ok(Some((_, BasicConstraints { ca: true, .. }))))
+}
+
+/// Returns the common name in a certificate, if it has one. Of several, the last one counts, as in etcd: the
+/// others name folders of a directory, as in `DC=corp, CN=Users, CN=alice`.
 fn common_name(certificate: &CertificateDer<'_>) -> Option<Arc<str>> {
     let certificate = Certificate::from_der(certificate).ok()?;
-    let name = certificate.tbs_certificate().subject().common_name().ok()??;
+    let subject = certificate.tbs_certificate().subject();
+    let last = subject.iter().filter(|attribute| attribute.oid == rfc4519::COMMON_NAME).last()?;
+    let name = DirectoryString::try_from(&last.value).ok()?;
     Some(name.value()).filter(|name| !name.is_empty()).map(Into::into)
 }
 
-fn verifier(file: &[u8]) -> Result<Arc<dyn ClientCertVerifier>, String> {
-    let mut roots = RootCertStore::empty();
-    for certificate in certificates(file)? {
-        roots.add(certificate).map_err(|_| DAMAGED_CERTIFICATE.to_owned())?;
+/// Logs why a TLS handshake has failed. Connections that only break, as those of port checks do, are no refusals.
+pub(crate) fn log_failed_handshake(address: SocketAddr, error: &io::Error, wall_ms: u64) {
+    static REFUSALS: LazyLock<RefusalLog> = LazyLock::new(RefusalLog::default);
+    let reason = match error.get_ref().and_then(|inner| inner.downcast_ref::<Error>()) {
+        None => return tracing::debug!(%address, %error, "TLS handshake failed"),
+        Some(Error::InvalidCertificate(_)) => "the certificate of the client cannot be used",
+        Some(Error::AlertReceived(_)) => "the client ended it",
+        Some(_) => "the client does not speak TLS as this port does",
+    };
+    if let Some(skipped) = REFUSALS.admit(reason, wall_ms) {
+        tracing::warn!(%address, %error, skipped, "TLS handshake failed: {reason}");
     }
-    let verifier = WebPkiClientVerifier::builder_with_provider(roots.into(), provider()).build();
-    verifier.map_err(|error| format!("has certificates that cannot be used: {error}"))
 }
+
+/// Maximum number of characters of a common name in the log.
+const NAME_SHOWN_MAX: usize = 64;
 
 /// The part of the handshake. It only makes sure that the client has the key of its certificate.
 impl ClientCertVerifier for ClientAuthorities {
@@ -127,7 +225,7 @@ impl ClientCertVerifier for ClientAuthorities {
         certificate: &CertificateDer<'_>,
         signature: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
-        self.verifier().verify_tls12_signature(message, certificate, signature)
+        self.trusted().verifier.verify_tls12_signature(message, &as_version_3(certificate), signature)
     }
 
     fn verify_tls13_signature(
@@ -136,10 +234,10 @@ impl ClientCertVerifier for ClientAuthorities {
         certificate: &CertificateDer<'_>,
         signature: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
-        self.verifier().verify_tls13_signature(message, certificate, signature)
+        self.trusted().verifier.verify_tls13_signature(message, &as_version_3(certificate), signature)
     }
 
     fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
-        self.verifier().supported_verify_schemes()
+        self.trusted().verifier.supported_verify_schemes()
     }
 }

@@ -22,7 +22,7 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, watch};
 use tokio_rustls::TlsAcceptor;
 
-use crate::clients::{ClientAuthorities, ClientCertificate};
+use crate::clients::{ClientAuthorities, ClientCertificate, log_failed_handshake};
 use crate::config::Config;
 use crate::gateway::{Gateway, Site, closed};
 use crate::guard::Guard;
@@ -257,7 +257,7 @@ impl<S: Store> Connections<S> {
                     let certificate = self.authorities.as_ref().and_then(judge);
                     self.requests(stream, address, certificate, is_admitted).await;
                 }
-                Ok(Err(error)) => tracing::debug!(%error, "TLS handshake failed"),
+                Ok(Err(error)) => log_failed_handshake(address, &error, self.runtime.wall_ms()),
                 Err(_) => tracing::debug!("TLS handshake took too long"),
             },
         }

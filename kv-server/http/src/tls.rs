@@ -12,7 +12,7 @@ use tokio_rustls::rustls::server::{ClientHello, ParsedCertificate, ResolvesServe
 use tokio_rustls::rustls::sign::CertifiedKey;
 use tokio_rustls::rustls::{CertificateError, Error, InconsistentKeys, RootCertStore, ServerConfig};
 
-use crate::certificates::{DAMAGED_CERTIFICATE, certificates, private_key, provider};
+use crate::certificates::{DAMAGED_CERTIFICATE, certificates, ec_key, private_key, provider};
 use crate::clients::ClientAuthorities;
 
 /// Certificate chain and private key, as they stand in their files: in PEM format, or one each in DER format.
@@ -70,7 +70,9 @@ impl Tls {
     fn pair(&self) -> Result<CertifiedKey, TlsError> {
         let chain = certificates(&self.certificate).map_err(TlsError::Certificate)?;
         let key = private_key(&self.key).map_err(TlsError::Key)?;
-        let key = provider().key_provider.load_private_key(key).map_err(|_| {
+        let completed = chain.iter().filter_map(|certificate| ec_key::with_public_part(&key, certificate));
+        let mut forms = std::iter::once(key.clone_key()).chain(completed);
+        let key = forms.find_map(|form| provider().key_provider.load_private_key(form).ok()).ok_or_else(|| {
             let problem = "has no private key that TLS can use here: RSA with 2048 to 4096 bits, ECDSA with \
                            the curve P-256 or P-384, or Ed25519";
             TlsError::Key(problem.to_owned())

@@ -18,7 +18,7 @@ use tokio_rustls::rustls::{ClientConfig, HandshakeKind, RootCertStore};
 use super::grpc_client::GrpcClient;
 use super::{Client, Port};
 use crate::certificates::{certificates, provider};
-use crate::clients::ClientAuthorities;
+use crate::clients::{ClientAuthorities, ClientCertificate};
 use crate::etcd::message::{
     HealthCheckRequest, HealthCheckResponse, MemberListResponse, RangeRequest, RangeResponse,
 };
@@ -219,4 +219,35 @@ fn a_file_without_authorities_is_refused_and_the_earlier_ones_remain() {
         assert!(error.contains(problem), "{error:?} lacks {problem:?}");
     }
     assert_eq!(format!("{authorities:?}"), before);
+}
+
+/// `own.pem` is an authority with `CN=Users, CN=alice`. It has signed `client.v1.pem`, which has version 1.
+#[test]
+fn certificates_that_etcd_accepts_name_their_users() {
+    const OWN: &str = include_str!("own.pem");
+    const VERSION_1: &str = include_str!("client.v1.pem");
+    let judge = |listed: &str, certificate: &[u8], year: u64| {
+        let authorities = ClientAuthorities::new(listed.as_bytes()).unwrap();
+        match authorities.judge(&certificates(certificate).unwrap(), (year - 1970) * 31_556_952_000).unwrap()
+        {
+            ClientCertificate::Trusted(name) => name.unwrap().to_string(),
+            ClientCertificate::Refused(reason) => reason.to_owned(),
+        }
+    };
+    for (listed, certificate, year, expected) in [
+        (OWN, OWN, 2030, "alice"),
+        (OWN, OWN, 2020, "is not valid yet"),
+        (OWN, OWN, 2200, "has expired"),
+        (AUTHORITY, OWN, 2030, "is that of an authority"),
+        (OWN, VERSION_1, 2030, "bob"),
+        (OWN, VERSION_1, 2200, "has expired"),
+        (AUTHORITY, VERSION_1, 2030, "is not signed"),
+    ] {
+        let judged = judge(listed, certificate.as_bytes(), year);
+        assert!(judged.starts_with(expected), "{judged:?} instead of {expected:?}");
+    }
+    let mut changed = certificates(VERSION_1.as_bytes()).unwrap()[0].to_vec();
+    let name = changed.windows(3).position(|bytes| bytes == b"bob").unwrap();
+    changed[name] = b'r';
+    assert!(judge(OWN, &changed, 2030).starts_with("cannot be verified"));
 }

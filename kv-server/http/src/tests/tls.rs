@@ -29,6 +29,7 @@ fn certificates_and_keys_are_read_in_all_usual_forms() {
     for (form, pair) in [
         ("PKCS#8", tls(CERTIFICATE, PKCS8)),
         ("SEC1 after the parameters of the curve", tls(CERTIFICATE, SEC1)),
+        ("EC without its public part", tls(CERTIFICATE, include_str!("localhost.bare.key"))),
         ("PKCS#1", tls(RSA_CERTIFICATE, PKCS1)),
         ("lines of Windows", tls(CERTIFICATE.replace('\n', "\r\n"), PKCS8.replace('\n', "\r\n"))),
         ("byte-order marks", tls(format!("\u{feff}{CERTIFICATE}"), format!("\u{feff}{PKCS8}"))),

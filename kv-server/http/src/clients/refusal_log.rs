@@ -1,0 +1,51 @@
+//! Log of refused certificates and failed handshakes. Anyone who reaches the port can cause them, so each reason
+//! has a few lines in a minute. A flood with one reason hides no other one.
+
+use std::collections::BTreeMap;
+use std::sync::{Mutex, PoisonError};
+
+/// Lines of each reason.
+#[derive(Debug, Default)]
+pub(super) struct RefusalLog(Mutex<BTreeMap<&'static str, Minute>>);
+
+#[derive(Debug, Default)]
+struct Minute {
+    number: u64,
+    lines: u32,
+    /// Refusals without a line since the last one that had one.
+    skipped: u64,
+}
+
+impl RefusalLog {
+    /// Counts a refusal. If it gets a line, returns the number of those before it that had none.
+    pub(super) fn admit(&self, reason: &'static str, wall_ms: u64) -> Option<u64> {
+        let mut reasons = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let minute = reasons.entry(reason).or_default();
+        if minute.number != wall_ms / 60_000 {
+            minute.number = wall_ms / 60_000;
+            minute.lines = 0;
+        }
+        if minute.lines == LINES_MAX {
+            minute.skipped += 1;
+            return None;
+        }
+        minute.lines += 1;
+        Some(std::mem::take(&mut minute.skipped))
+    }
+}
+
+/// Maximum number of lines with one reason in a minute.
+const LINES_MAX: u32 = 5;
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_flood_is_counted_and_hides_no_other_reason() {
+        let log = RefusalLog::default();
+        assert_eq!((0..100).filter_map(|ms| log.admit("flood", ms)).count(), 5);
+        assert_eq!(log.admit("other", 100), Some(0));
+        assert_eq!(log.admit("flood", 60_000), Some(95));
+    }
+}
