@@ -15,6 +15,8 @@ use super::lock::{self, Lock};
 use super::opening::open_locked;
 
 const FILE: &str = "UNFINISHED";
+/// Folder that a new file system has at its top. It belongs to `fsck`.
+const LOST_AND_FOUND: &str = "lost+found";
 
 /// Data folder that is being created. [`open`](super::open) refuses it until [`NewFolder::finish`] has
 /// returned.
@@ -25,7 +27,7 @@ pub struct NewFolder {
 
 impl NewFolder {
     /// Starts to create a data folder at `folder`, which must not exist, be empty, or be left unfinished by
-    /// an earlier attempt.
+    /// an earlier attempt. A folder `lost+found` in it does not count, and is left as it is.
     ///
     /// # Errors
     /// See [`OpenError`]. [`OpenError::Unusable`] with `AlreadyExists` if the folder has any other contents:
@@ -35,7 +37,7 @@ impl NewFolder {
         let made = missing_folders(folder);
         fs::create_dir_all(folder).map_err(unusable)?;
         if !is_unfinished(folder) {
-            if fs::read_dir(folder).map_err(unusable)?.next().is_some() {
+            if !is_empty(folder).map_err(unusable)? {
                 let reason = "it is not empty, and nothing is overwritten";
                 return Err(unusable(io::Error::new(io::ErrorKind::AlreadyExists, reason)));
             }
@@ -71,13 +73,22 @@ pub(super) fn is_unfinished(folder: &Path) -> bool {
     folder.join(FILE).exists()
 }
 
+fn is_empty(folder: &Path) -> io::Result<bool> {
+    for entry in fs::read_dir(folder)? {
+        if entry?.file_name() != LOST_AND_FOUND {
+            return Ok(false);
+        }
+    }
+    Ok(true)
+}
+
 /// Removes everything that an earlier attempt left, except for the mark that it is unfinished and the lock
 /// file, which is in use.
 fn clear(folder: &Path) -> io::Result<()> {
     for entry in fs::read_dir(folder)? {
         let entry = entry?;
         let name = entry.file_name();
-        if name == FILE || name == lock::FILE {
+        if name == FILE || name == lock::FILE || name == LOST_AND_FOUND {
             continue;
         }
         if entry.file_type()?.is_dir() {
