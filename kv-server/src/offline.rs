@@ -12,7 +12,7 @@ use rpc_core::runtime::Runtime;
 
 use crate::machine::KvMachine;
 use crate::machine::import::Import;
-pub use crate::machine::import::{Imported, can_keep_lease};
+pub use crate::machine::import::{Imported, can_keep_lease, revision_for_lease};
 use crate::server::StartError;
 
 type Operation<'a, T> = Pin<Box<dyn Future<Output = Result<T, StartError>> + Send + 'a>>;

@@ -17,7 +17,7 @@ use super::{keys, lease, row_key};
 pub enum Imported {
     /// Lease with a time to live in milliseconds.
     Lease {
-        /// Id, which the store must be able to [keep](can_keep_lease).
+        /// Id, which the store must be able to [keep](can_keep_lease), or must have given itself.
         id: u64,
         /// Time to live in milliseconds.
         ttl_ms: u64,
@@ -48,6 +48,17 @@ impl Imported {
 /// Returns whether a lease with this id can exist beside those to which the store gives ids.
 pub fn can_keep_lease(id: u64) -> bool {
     lease::can_be_chosen(id)
+}
+
+/// Returns the revision that an import must at least have, so that the new cluster does not give the id of this
+/// lease again: it numbers its log entries from that revision on, and makes ids of these numbers.
+///
+/// The upper half of the ids that the store gives does not count. Only etcd puts ids there, by chance. A cluster
+/// that began there could run out of ids, and one that begins below needs more than a century to reach them.
+#[doc(hidden)]
+pub fn revision_for_lease(id: u64) -> u64 {
+    let lower_half = lease::GIVEN.start..lease::GIVEN.start.midpoint(lease::GIVEN.end);
+    if lower_half.contains(&id) { id - lease::GIVEN.start } else { 0 }
 }
 
 /// State machine that adds records to the state.

@@ -8,7 +8,7 @@ use std::sync::mpsc;
 
 use kv_client::api::{CHANGED_KEYS_MAX, KEY_SIZE_MAX, TTL_MS_MAX, TTL_MS_MIN, VALUE_SIZE_MAX};
 use kv_etcd_file::{KeyValue, Lease, Reader};
-use kv_server::offline::{self, Imported, can_keep_lease};
+use kv_server::offline::{self, Imported, revision_for_lease};
 use kv_server::server::StartError;
 use raft_node::disk::Disk;
 use raft_node::offline::{Founded, Founder};
@@ -21,7 +21,7 @@ use crate::exit::Exit;
 #[derive(Debug)]
 pub(super) struct Snapshot {
     reader: Reader,
-    /// Last revision.
+    /// Revision above which the new cluster begins.
     revision: u64,
 }
 
@@ -38,13 +38,15 @@ impl Snapshot {
             let what = "it has authentication on, and users and roles are not taken over: run `etcdctl auth disable` before the snapshot";
             problems.add(what, String::new);
         }
+        let mut least_revision = 0;
         reader.leases(&mut |Lease { id, ttl }| {
             let ttl_ms = u64::try_from(ttl).unwrap_or_default().saturating_mul(1_000);
-            if !(TTL_MS_MIN..=TTL_MS_MAX).contains(&ttl_ms) || !can_keep_lease(id.unsigned_abs()) || id < 0 {
+            if !(TTL_MS_MIN..=TTL_MS_MAX).contains(&ttl_ms) || id <= 0 {
                 problems.add("a lease has an id or a time to live that this store cannot keep", || {
                     format!("{id:x}")
                 });
             }
+            least_revision = least_revision.max(revision_for_lease(id.unsigned_abs()));
             keys_of_leases.insert(id, 0);
             Ok(())
         })?;
@@ -62,7 +64,7 @@ impl Snapshot {
             problems.add("a lease has more than 4,096 keys", || format!("{lease:x}"));
         }
         problems.result()?;
-        Ok(Self { reader, revision })
+        Ok(Self { reader, revision: revision.max(least_revision) })
     }
 
     /// Makes `disk` that of the first member of a new cluster with these keys and leases.
