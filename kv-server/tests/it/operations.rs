@@ -8,8 +8,12 @@ use std::time::Duration;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
-use kv_client::api::{At, Consistency, KeyRange, KvError, MemberChange, ReadRequest, SnapshotPart, Wanted};
+use kv_client::api::{
+    At, Consistency, KeyRange, KvError, LeasesRequest, MemberChange, ReadRequest, SnapshotPart, Transaction,
+    Wanted,
+};
 use kv_client::{Outcome, Refusal};
+use kv_etcd_file::{KeyValue, Lease, Writer};
 use tokio::io::AsyncWriteExt as _;
 use tokio::process::{Child, Command};
 
@@ -290,6 +294,94 @@ async fn keys_move_out_and_in_as_a_snapshot_of_etcd() {
         ReadRequest { keys: KeyRange::default(), at: Some(past), limit: 1, what: Wanted::Count, consistency };
     let refused = client.library(&[port]).read(read).await.unwrap_err();
     assert!(matches!(refused, Refusal::Node(KvError::Compacted { .. })), "{refused:?}");
+}
+
+/// Writes a snapshot in the format of etcd with the key `k`, which has this lease.
+fn write_etcd_snapshot(file: &Path, lease: i64) {
+    let mut writer = Writer::new(tempfile::tempfile().unwrap());
+    writer.lease(Lease { id: lease, ttl: 600 });
+    let key = KeyValue {
+        key: "k".into(),
+        value: "v".into(),
+        create_revision: 2,
+        mod_revision: 2,
+        version: 1,
+        lease,
+    };
+    writer.key(&key).unwrap();
+    writer.finish(2, &mut std::fs::File::create(file).unwrap()).unwrap();
+}
+
+#[tokio::test]
+async fn a_lease_with_an_id_of_the_store_is_restored_and_not_given_again() {
+    let client = Client::start();
+    let (port, folder) = (free_ports(1), tempfile::tempdir().unwrap());
+    let (file, data) = (folder.path().join("snapshot"), folder.path().join("new"));
+    // The number of its log entry is far above the revisions, and above what the clock adds at a restore.
+    let given = (1 << 62) + (1 << 48);
+    write_etcd_snapshot(&file, given);
+    let mut restore = offline("restore", &file);
+    restore.args(single(port, &data).as_std().get_args().skip(1));
+    printed(&client, restore).await;
+    let _node = single(port, &data).spawn().unwrap();
+    assert_eq!(client.get(port, "k").await, Some(bytes("v")));
+
+    let library = client.library(&[port]).with_timeout(crate::process::DEADLINE);
+    let consistency = Consistency::Linearizable;
+    let leases = async || {
+        let all = LeasesRequest { from: 0, limit: 10, keys: true, consistency };
+        library.leases(all).await.unwrap().leases
+    };
+    let grant =
+        Transaction { grant_ms: Some(600_000), otherwise: Some(Vec::new()), ..Transaction::default() };
+    let _ = library.commit(grant).await;
+    let [restored, new] = &leases().await[..] else { panic!("{:?}", leases().await) };
+    assert_eq!((restored.lease, &restored.keys[..]), (given.unsigned_abs(), &[bytes("k")][..]));
+    assert!(new.lease > restored.lease);
+}
+
+#[tokio::test]
+async fn a_new_disk_is_filled_with_the_settings_of_the_node() {
+    let client = Client::start();
+    let (port, folder) = (free_ports(1), tempfile::tempdir().unwrap());
+    let [snapshot, config, restored, recovered] =
+        ["snapshot", "node.toml", "restored", "recovered"].map(|name| folder.path().join(name));
+    write_etcd_snapshot(&snapshot, 7);
+    for (verb, from, data) in [("restore", &snapshot, &restored), ("recover", &restored, &recovered)] {
+        std::fs::create_dir_all(data.join("lost+found")).unwrap();
+        std::fs::write(data.join("lost+found/#12"), "found by fsck").unwrap();
+        let settings = format!("id = 1\nmembers = \"1={}\"\ndata = {data:?}\nlog = \"warn\"", address(port));
+        std::fs::write(&config, settings).unwrap();
+        let founding = || {
+            let mut command = offline(verb, from);
+            command.arg("--config").arg(&config);
+            command
+        };
+        std::fs::write(data.join("notes"), "mine").unwrap();
+        client.refused(founding(), 1, &["it is not empty"]).await;
+        std::fs::remove_file(data.join("notes")).unwrap();
+        printed(&client, founding()).await;
+        assert!(data.join("lost+found/#12").exists());
+        std::fs::write(&config, "id = 1").unwrap();
+        client.refused(founding(), 2, &["use --members, KV_MEMBERS or the file of --config"]).await;
+    }
+    let _node = single(port, &recovered).spawn().unwrap();
+    assert_eq!(client.get(port, "k").await, Some(bytes("v")));
+}
+
+#[tokio::test]
+async fn a_data_folder_of_etcd_is_refused_and_left_as_it_is() {
+    let client = Client::start();
+    let (port, around) = (free_ports(1), tempfile::tempdir().unwrap());
+    let data = around.path().join("default");
+    std::fs::create_dir_all(data.join("member/snap")).unwrap();
+    std::fs::write(data.join("member/snap/db"), "").unwrap();
+    for folder in [around.path(), &data, &data.join("member")] {
+        for command in [offline("inspect", folder), single(port, folder)] {
+            client.refused(command, 1, &["etcdctl snapshot save", "kv-server restore"]).await;
+        }
+        assert_eq!(std::fs::read_dir(folder).unwrap().count(), 1);
+    }
 }
 
 #[tokio::test]

@@ -275,18 +275,65 @@ impl RunConfig {
     }
 }
 
-/// Returns the first member of a new cluster, and the addresses of the others in `members`.
-pub(crate) fn founder(id: String, members: String) -> Result<(Founder, Vec<String>), ConfigError> {
-    let args = RunArgs { id: Some(id), members: Some(members), ..RunArgs::default() };
-    let mut settings = Settings::collect(None, args.into_flags(), |_| None)?;
-    let id = settings.required("id", own_id)?;
-    let members = settings.required("members", values::members)?;
-    let (own, others): (Vec<_>, Vec<_>) = members.into_iter().partition(|(member, _)| *member == id);
-    match own.into_iter().next() {
-        Some((id, address)) => {
-            Ok((Founder { id, address }, others.into_iter().map(|(_, address)| address).collect()))
-        }
-        None => Err(settings.contradiction("members", &format!("must hold the founder's id {id}"))),
+/// Flags for the first member of a new cluster.
+#[derive(Clone, Debug, clap::Args)]
+pub(crate) struct FounderArgs {
+    /// Id of the node that becomes the first member
+    #[arg(long, value_name = "N", required_unless_present = "config")]
+    id: Option<String>,
+    /// All members, as for `run`: 1=HOST:PORT,2=HOST:PORT,3=HOST:PORT
+    #[arg(long, value_name = "LIST", required_unless_present = "config")]
+    members: Option<String>,
+    /// Data folder to create; an existing one must be empty but for lost+found
+    #[arg(long, value_name = "DIR", required_unless_present = "config")]
+    data: Option<PathBuf>,
+    /// Key file that the new cluster will use, for the commands that are printed
+    #[arg(long, value_name = "FILE")]
+    key_file: Option<PathBuf>,
+    /// TOML file of `run`. With it, these four settings are found as `run` finds them
+    #[arg(long, value_name = "FILE")]
+    config: Option<String>,
+}
+
+/// Configuration of the first member of a new cluster.
+#[derive(Clone, Debug)]
+pub(crate) struct FounderConfig {
+    pub(crate) founder: Founder,
+    /// Addresses of the other members.
+    pub(crate) others: Vec<String>,
+    pub(crate) data: PathBuf,
+    pub(crate) key_file: Option<PathBuf>,
+}
+
+impl FounderConfig {
+    /// Takes the flags. With `--config`, combines all sources as [`RunConfig::load`] does.
+    pub(crate) fn load(args: FounderArgs) -> Result<Self, ConfigError> {
+        let FounderArgs { id, members, data, key_file, config } = args;
+        let has_config = config.is_some();
+        let environment =
+            |name: &str| Some(std::env::var_os(name).filter(|_| has_config)?.to_string_lossy().into_owned());
+        let home = environment("HOME");
+        let path = |text: &str| path_of(text, home.as_deref());
+        let flags = RunArgs { id, members, ..RunArgs::default() }.into_flags();
+        let mut settings = Settings::collect(config, flags, environment)?;
+        let id = settings.required("id", own_id)?;
+        let members = settings.required("members", values::members)?;
+        let (own, others): (Vec<_>, Vec<_>) = members.into_iter().partition(|(member, _)| *member == id);
+        let Some((id, address)) = own.into_iter().next() else {
+            return Err(settings.contradiction("members", &format!("must hold the founder's id {id}")));
+        };
+        Ok(Self {
+            founder: Founder { id, address },
+            others: others.into_iter().map(|(_, address)| address).collect(),
+            data: match data {
+                Some(data) => data,
+                None => settings.required("data", path)?,
+            },
+            key_file: match key_file {
+                Some(file) => Some(file),
+                None => settings.optional("key_file", path)?,
+            },
+        })
     }
 }
 

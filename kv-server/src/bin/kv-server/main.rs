@@ -12,6 +12,7 @@ mod aside;
 mod audit_file;
 mod config;
 mod dev;
+mod etcd_folder;
 mod exit;
 #[cfg_attr(not(feature = "http"), path = "http/absent.rs")]
 mod http;

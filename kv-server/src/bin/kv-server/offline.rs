@@ -12,7 +12,8 @@ use rpc_core::runtime::Runtime;
 use self::from_etcd::Snapshot;
 use self::report::Format;
 use self::source::Source;
-use crate::config::founder;
+use crate::config::{FounderArgs, FounderConfig};
+use crate::etcd_folder;
 use crate::exit::Exit;
 use crate::runtime::run;
 
@@ -41,26 +42,6 @@ pub(crate) struct VerifyArgs {
     output: Format,
 }
 
-/// Flags for the first member of a new cluster.
-#[derive(Clone, Debug, Args)]
-struct NewCluster {
-    /// Id of the node that becomes the first member
-    #[arg(long, value_name = "N")]
-    id: String,
-    /// All members, as for `run`: 1=HOST:PORT,2=HOST:PORT,3=HOST:PORT
-    #[arg(long, value_name = "LIST")]
-    members: String,
-    /// Data folder to create; an existing one must be empty
-    #[arg(long, value_name = "DIR")]
-    data: PathBuf,
-    /// Key file that the new cluster will use, for the commands that are printed
-    #[arg(long, value_name = "FILE")]
-    key_file: Option<PathBuf>,
-    /// Output format; docs/CONFIG.md describes the JSON
-    #[arg(long, value_enum, default_value_t = Format::Simple)]
-    output: Format,
-}
-
 /// Flags of `kv-server restore`.
 #[derive(Clone, Debug, Args)]
 pub(crate) struct RestoreArgs {
@@ -68,11 +49,15 @@ pub(crate) struct RestoreArgs {
     /// stdin. What comes from a pipe is first copied to the disk of the data folder, and verified there
     file: PathBuf,
     #[command(flatten)]
-    new: NewCluster,
+    new: FounderArgs,
+    /// Output format; docs/CONFIG.md describes the JSON
+    #[arg(long, value_enum, default_value_t = Format::Simple)]
+    output: Format,
 }
 
 /// Flags of `kv-server recover`.
 #[derive(Clone, Debug, Args)]
+#[command(mut_args = optional_in_dry_run)]
 pub(crate) struct RecoverArgs {
     /// Data folder of a member of the lost cluster; it is not changed
     #[arg(value_name = "DIR")]
@@ -80,21 +65,19 @@ pub(crate) struct RecoverArgs {
     /// Only show what would be recovered and what may be lost
     #[arg(long)]
     dry_run: bool,
-    /// Id of the node that becomes the first member
-    #[arg(long, value_name = "N", required_unless_present = "dry_run")]
-    id: Option<String>,
-    /// All members, as for `run`: 1=HOST:PORT,2=HOST:PORT,3=HOST:PORT
-    #[arg(long, value_name = "LIST", required_unless_present = "dry_run")]
-    members: Option<String>,
-    /// Data folder to create; an existing one must be empty
-    #[arg(long, value_name = "DIR", required_unless_present = "dry_run")]
-    data: Option<PathBuf>,
-    /// Key file that the new cluster will use, for the commands that are printed
-    #[arg(long, value_name = "FILE")]
-    key_file: Option<PathBuf>,
+    #[command(flatten)]
+    new: FounderArgs,
     /// Output format; docs/CONFIG.md describes the JSON
     #[arg(long, value_enum, default_value_t = Format::Simple)]
     output: Format,
+}
+
+/// Lets `recover --dry-run` do without the flags of a new cluster.
+fn optional_in_dry_run(flag: clap::Arg) -> clap::Arg {
+    match flag.get_id().as_str() {
+        "id" | "members" | "data" => flag.required_unless_present("dry_run"),
+        _ => flag,
+    }
 }
 
 /// Verifies a data folder and prints a summary of its content.
@@ -114,9 +97,8 @@ pub(crate) fn verify(args: VerifyArgs) -> Result<(), Exit> {
 
 /// Creates the data folder of the first member of a new cluster from a snapshot.
 pub(crate) fn restore(args: RestoreArgs) -> Result<(), Exit> {
-    let RestoreArgs { file, new } = args;
-    let NewCluster { id, members, data, key_file, output } = new;
-    let (founder, others) = founder(id, members)?;
+    let RestoreArgs { file, new, output } = args;
+    let FounderConfig { founder, others, data, key_file } = FounderConfig::load(new)?;
     let source = Source::open(&file)?.repeatable(&data)?;
     let founded = run(async |runtime| {
         // Verify first: a damaged snapshot must not leave a new folder behind.
@@ -140,12 +122,13 @@ pub(crate) fn restore(args: RestoreArgs) -> Result<(), Exit> {
 
 /// Creates the data folder of the first member of a new cluster from that of a member of a lost cluster.
 pub(crate) fn recover(args: RecoverArgs) -> Result<(), Exit> {
-    let RecoverArgs { from, dry_run, id, members, data, key_file, output } = args;
-    let (Some(id), Some(members), Some(data), false) = (id, members, data, dry_run) else {
+    let RecoverArgs { from, dry_run, new, output } = args;
+    if dry_run {
         let inspection = run(async |runtime| look(&runtime, &from).await)?;
         return report::recovery(&from, &inspection, output);
-    };
-    let (founder, others) = founder(id, members)?;
+    }
+    let FounderConfig { founder, others, data, key_file } = FounderConfig::load(new)?;
+    etcd_folder::refuse(&from)?;
     let founded = run(async |runtime| {
         let old = real::open_existing(&from).map_err(Exit::Disk)?;
         let made = NewFolder::make(&data).map_err(Exit::Disk)?;
@@ -163,6 +146,7 @@ async fn verified(source: &Source) -> Result<SnapshotSummary, Exit> {
 }
 
 async fn look(runtime: &Runtime, folder: &Path) -> Result<Inspection, Exit> {
+    etcd_folder::refuse(folder)?;
     let disk = real::open_existing(folder).map_err(Exit::Disk)?;
     let inspected = offline::inspect(runtime, &disk).await;
     inspected.map_err(|error| Exit::Start { folder: folder.to_owned(), error })

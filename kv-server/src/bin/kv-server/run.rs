@@ -21,6 +21,7 @@ use tokio::sync::oneshot;
 use crate::allocator::return_memory_soon;
 use crate::audit_file::AuditFile;
 use crate::config::{RunArgs, RunConfig};
+use crate::etcd_folder;
 use crate::exit::Exit;
 use crate::http::HttpPort;
 use crate::output;
@@ -46,6 +47,7 @@ pub(crate) fn run(args: RunArgs) -> Result<(), Exit> {
         return_memory_soon();
     }
     output::start_log(&config.log);
+    etcd_folder::refuse(&config.data)?;
     let open =
         |http| HttpPort::open(http, config.data.clone(), config.listen, config.server.security.clone());
     let http = config.http.take().map(open).transpose()?;

@@ -1,0 +1,43 @@
+//! Data folders of etcd. A node that started in one would serve an empty store, which clients such as Kubernetes
+//! take for a new cluster.
+
+use std::fs;
+use std::io;
+use std::path::{Path, PathBuf};
+
+use crate::exit::Exit;
+
+/// Refuses a folder that has the data of etcd, and none of a node.
+pub(crate) fn refuse(folder: &Path) -> Result<(), Exit> {
+    let Some(database) = database_in(folder) else { return Ok(()) };
+    if folder.join("sled").is_dir() {
+        // An earlier version has started here, and clients may have written since.
+        tracing::warn!(database = %database.display(), "the data folder also has data of etcd, which is not served");
+        return Ok(());
+    }
+    let advice = "it has the data of etcd, which must be imported into a new folder: run etcd, and type \
+                  `etcdctl snapshot save FILE`, then `kv-server restore FILE --id N --members LIST --data NEW`";
+    Err(Exit::Folder { folder: folder.to_owned(), error: io::Error::other(advice) })
+}
+
+/// Returns the path of etcd's database if `folder` is a data folder of etcd, the folder `member` in one, or the
+/// folder around one, as `/var/lib/etcd` is around `default`.
+fn database_in(folder: &Path) -> Option<PathBuf> {
+    let inside = fs::read_dir(folder).ok()?.flatten().map(|entry| entry.path().join("member"));
+    let mut members = [folder.join("member"), folder.to_owned()].into_iter().chain(inside);
+    // The write-ahead log may be elsewhere, and is all that is left if the database was removed.
+    let member =
+        members.find(|member| member.join("snap/db").is_file() || has_log(member) || is_closed(member))?;
+    Some(member.join("snap/db"))
+}
+
+fn has_log(member: &Path) -> bool {
+    let is_log = |entry: fs::DirEntry| entry.path().extension().is_some_and(|extension| extension == "wal");
+    fs::read_dir(member.join("wal")).is_ok_and(|entries| entries.flatten().any(is_log))
+}
+
+/// Returns whether this is a folder `member` of another user. etcd lets only its own user look inside.
+fn is_closed(member: &Path) -> bool {
+    let is_denied = |error: io::Error| error.kind() == io::ErrorKind::PermissionDenied;
+    member.ends_with("member") && member.is_dir() && fs::read_dir(member).is_err_and(is_denied)
+}
