@@ -11,14 +11,17 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use kv_client::api::{
-    Attach, AuthChange, AuthChanged, Caller, ChangesReply, ChangesRequest, Consistency, Expect, KeyRange,
-    KvError, Operation, ReadReply, ReadRequest, Resolved, Status, TTL_MS_MIN, Terms, Transaction, Wanted,
+    Attach, AuthChange, AuthChanged, Caller, ChangeError, Changed, ChangesReply, ChangesRequest, Consistency,
+    Expect, KeyRange, KvError, MemberChange, Operation, ReadReply, ReadRequest, Resolved, Status, TTL_MS_MIN,
+    Terms, Transaction, Wanted,
 };
 use kv_client::{CommitOutcome, Outcome, Refusal, Token, WriteError};
+use rpc_core::rpc::CallError;
 use rpc_core::runtime::{BoxFuture, Instant, Runtime};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, watch};
 
 use crate::config::{Compactions, DataSize, EventClusters, LocalRead, Metrics};
+use crate::deadline::Deadline;
 use crate::feeds::Feeds;
 use crate::guard::Guard;
 use crate::leader::Leader;
@@ -30,12 +33,15 @@ use crate::traffic::Traffic;
 use crate::users::Users;
 
 /// State of the requests of one client.
+#[derive(Clone)]
 pub(crate) struct Gateway<S> {
     /// Store, which decides what the client may do.
     pub(crate) store: S,
     pub(crate) caller: Caller,
     /// Address of the client, if the node has an audit log.
     address: Option<SocketAddr>,
+    /// Deadline of the request, if it is a call of gRPC.
+    pub(crate) deadline: Option<Deadline>,
     shared: Arc<Shared<S>>,
 }
 
@@ -111,13 +117,38 @@ impl<S: Store> Gateway<S> {
             closing,
         };
         let caller = Caller::Anyone;
-        Self { store: store.acting_for(&caller, None), caller, address: None, shared: Arc::new(shared) }
+        Self {
+            store: store.acting_for(&caller, None),
+            caller,
+            address: None,
+            deadline: None,
+            shared: Arc::new(shared),
+        }
     }
 
     /// Returns the state for another client.
     pub(crate) fn acting_for(&self, caller: Caller, address: Option<SocketAddr>) -> Self {
         let store = self.own.acting_for(&caller, address);
-        Self { store, caller, address, shared: Arc::clone(&self.shared) }
+        Self { store, caller, address, deadline: None, shared: Arc::clone(&self.shared) }
+    }
+
+    /// Returns the state for work that goes on after the request has ended.
+    pub(crate) fn without_deadline(&self) -> Self {
+        Self { deadline: None, ..self.clone() }
+    }
+
+    /// Returns the time for which a write that begins now is settled, or `None` if that is the default.
+    pub(crate) fn write_time(&self) -> Option<Duration> {
+        self.deadline?.time_left(self.runtime.now())
+    }
+
+    /// Changes the membership or the leader.
+    pub(crate) async fn change_members(
+        &self,
+        change: MemberChange,
+    ) -> Result<Changed, CallError<ChangeError>> {
+        let store = self.write_time().map(|time| self.store.with_timeout(time));
+        store.as_ref().unwrap_or(&self.store).member_change(change).await
     }
 
     /// Adds a request to the audit log of the node, if there is one, that this port has refused because of its client.
@@ -139,8 +170,7 @@ impl<S: Store> Gateway<S> {
 
     /// Changes users or roles.
     pub(crate) async fn change_auth(&self, change: AuthChange) -> Result<AuthChanged, WriteError> {
-        let store = self.store.clone();
-        self.settle(async move { store.change_auth(change).await }).await
+        self.write(move |store| async move { store.change_auth(change).await }).await
     }
 
     /// Checks that the client may make requests of operators that this port serves itself.
@@ -247,32 +277,27 @@ impl<S: Store> Gateway<S> {
     }
 
     pub(crate) async fn commit(&self, transaction: Transaction) -> CommitOutcome {
-        let store = self.store.clone();
-        self.settle(async move { store.commit(transaction).await }).await
+        self.write(move |store| async move { store.commit(transaction).await }).await
     }
 
     /// As [`Gateway::commit`], for a transaction that puts one key with a new lease, which belongs to the key.
     pub(crate) async fn commit_bound(&self, transaction: Transaction) -> CommitOutcome {
-        let store = self.store.clone();
-        self.settle(async move { store.commit_bound(transaction).await }).await
+        self.write(move |store| async move { store.commit_bound(transaction).await }).await
     }
 
     /// As [`Gateway::commit`], with terms.
     pub(crate) async fn commit_with(&self, transaction: Transaction, terms: Terms) -> CommitOutcome {
-        let store = self.store.clone();
-        self.settle(async move { store.commit_with(transaction, terms).await }).await
+        self.write(move |store| async move { store.commit_with(transaction, terms).await }).await
     }
 
     /// Sets a key, whether it exists or not.
     pub(crate) async fn put(&self, key: Bytes, value: Bytes) -> Outcome {
-        let store = self.store.clone();
-        self.settle(async move { store.put(key, value).await }).await
+        self.write(move |store| async move { store.put(key, value).await }).await
     }
 
     /// Sets a key if the condition holds.
     pub(crate) async fn replace(&self, key: Bytes, expect: Expect, value: Bytes) -> Outcome {
-        let store = self.store.clone();
-        self.settle(async move { store.replace(key, expect, value).await }).await
+        self.write(move |store| async move { store.replace(key, expect, value).await }).await
     }
 
     /// Gives a store without changes its first revisions. Clients of etcd watch from the revision of a read
@@ -295,6 +320,22 @@ impl<S: Store> Gateway<S> {
         if !self.settle(begun).await {
             tracing::debug!("the first revisions were not made");
         }
+    }
+
+    /// As [`Gateway::settle`], for a write to the store that may take until the deadline of the request.
+    fn write<F: Future<Output: Send + 'static> + Send>(
+        &self,
+        write: impl FnOnce(S) -> F + Send + 'static,
+    ) -> impl Future<Output = F::Output> + Send {
+        let (store, runtime, deadline) = (self.store.clone(), self.runtime.clone(), self.deadline);
+        self.settle(async move {
+            // The write has its place now, for which it may have waited.
+            let store = match deadline.and_then(|deadline| deadline.time_left(runtime.now())) {
+                Some(time) => store.with_timeout(time),
+                None => store,
+            };
+            write(store).await
+        })
     }
 
     /// Performs a write. It is settled even if the HTTP client disconnects.

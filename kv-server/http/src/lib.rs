@@ -4,7 +4,7 @@
 //! The layers, each of which depends only on earlier ones:
 //! - calls of the store: `store`, and its users: `users`
 //! - what is observed: `load`, `members`, `traffic`, `leader`
-//! - what all requests share: `gateway`, with `feeds`, `previous`, `settling` and `limits`
+//! - what all requests share: `gateway`, with `deadline`, `feeds`, `previous`, `settling` and `limits`
 //! - bodies of requests and answers: `body`, `reply`, `stall`
 //! - requests: `etcd`, `plain`, `health` and `page`. Their translation to the store's types has no I/O
 //! - choice of the request by its path: `router`, after the check in `guard`
@@ -18,6 +18,7 @@ mod body;
 mod certificates;
 mod clients;
 mod config;
+mod deadline;
 mod etcd;
 mod feeds;
 mod gateway;

@@ -12,6 +12,7 @@ use hyper::{Method, Request, StatusCode};
 use kv_client::api::Caller;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
+use crate::deadline::Deadline;
 use crate::gateway::{Gateway, Site};
 use crate::guard::{Denial, Proof, given_token};
 use crate::limits::{GRPC_SLOT_WAIT, Limits, SLOT_WAIT};
@@ -85,6 +86,10 @@ impl<'a> Form<'a> {
             Self::Health => Some("GET, HEAD, OPTIONS"),
             Self::Plain => plain::methods(path),
         }
+    }
+
+    fn is_grpc(self) -> bool {
+        matches!(self, Self::Etcd(target) if target.is_grpc())
     }
 
     /// Returns whether the request may take for ever.
@@ -184,7 +189,7 @@ impl<S: Store> Router<S> {
         let form = Form::of(&request, &path);
         let mut reply = self.serve(request, (form, &path), address, is_admitted).await;
         // No client of gRPC reads the date, and each header takes time on both sides.
-        if !matches!(form, Form::Etcd(target) if target.is_grpc()) {
+        if !form.is_grpc() {
             let now = SystemTime::UNIX_EPOCH + Duration::from_millis(self.gateway.runtime.wall_ms());
             reply
                 .headers_mut()
@@ -204,6 +209,7 @@ impl<S: Store> Router<S> {
         is_admitted: bool,
     ) -> HttpReply {
         let (parts, body) = request.into_parts();
+        let deadline = form.is_grpc().then(|| Deadline::of(&parts.headers, self.gateway.runtime.now()));
         let is_audited = self.gateway.site.users.as_ref().is_some_and(|users| users.are_audited());
         let address = is_audited.then_some(address);
         let caller = match self.caller(&parts, form, path).await {
@@ -240,10 +246,9 @@ impl<S: Store> Router<S> {
         let Some(slot) = self.slot(slots, form.patience()).await else {
             return form.busy("too many requests; try again later");
         };
-        let gateway = match (caller, address) {
-            (Caller::Anyone, None) => Arc::clone(&self.gateway),
-            (caller, address) => Arc::new(self.gateway.acting_for(caller, address)),
-        };
+        let mut gateway = self.gateway.acting_for(caller, address);
+        gateway.deadline = deadline;
+        let gateway = Arc::new(gateway);
         let serve = async {
             match form {
                 Form::Etcd(target) => etcd::serve(&gateway, target, request).await,

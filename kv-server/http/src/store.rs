@@ -22,6 +22,9 @@ pub(crate) trait Store: Clone + Send + Sync + 'static {
     /// client, if the store wants to know it.
     fn acting_for(&self, caller: &Caller, address: Option<SocketAddr>) -> Self;
 
+    /// Returns the same store with another time limit for each call, which includes its retries.
+    fn with_timeout(&self, timeout: Duration) -> Self;
+
     /// Reads a page of keys.
     fn read(&self, request: ReadRequest) -> impl Future<Output = Result<ReadReply, Refusal>> + Send;
 
@@ -102,6 +105,10 @@ impl Store for Client {
     fn acting_for(&self, caller: &Caller, address: Option<SocketAddr>) -> Self {
         let client = Self::acting_for(self, caller.clone());
         address.map_or_else(|| client.clone(), |address| client.acting_from(address))
+    }
+
+    fn with_timeout(&self, timeout: Duration) -> Self {
+        Self::with_timeout(self, timeout)
     }
 
     async fn read(&self, request: ReadRequest) -> Result<ReadReply, Refusal> {

@@ -18,6 +18,7 @@ mod page;
 mod plain;
 mod status;
 mod tls;
+mod unknown;
 mod watches;
 
 use std::io;

@@ -2,7 +2,8 @@
 //! compare.
 //!
 //! Clients repeat a write that failed with UNAVAILABLE or RESOURCE_EXHAUSTED. Therefore these two are used
-//! only for requests that certainly have no effect.
+//! only for requests that certainly have no effect. etcd's client for Go also repeats every call that a server
+//! answers with DEADLINE_EXCEEDED, so gRPC has UNKNOWN for a write that may be applied.
 
 use std::collections::BTreeMap;
 
@@ -59,11 +60,31 @@ pub(crate) struct Fault {
     token_text: Option<String>,
     /// Reason in the words of the store, if the message is a text of etcd that does not have it.
     pub(crate) reason: Option<String>,
+    /// The request may have an effect, now or later.
+    is_unknown: bool,
 }
 
 impl Fault {
     pub(crate) fn new(code: Code, message: impl Into<String>) -> Self {
-        Self { code, message: message.into(), token: None, token_text: None, reason: None }
+        Self { code, message: message.into(), token: None, token_text: None, reason: None, is_unknown: false }
+    }
+
+    /// Marks the error as that of a request which may have an effect. Its code and text are then those of JSON.
+    pub(crate) fn of_unknown_outcome(self) -> Self {
+        Self { is_unknown: true, ..self }
+    }
+
+    /// Returns the code and the text for gRPC.
+    pub(crate) fn grpc_status(&self) -> (Code, &str) {
+        if self.is_unknown {
+            return (Code::Unknown, "etcdserver: request timed out");
+        }
+        (self.code, &self.message)
+    }
+
+    /// Returns the token of the write as the client gets it, if its outcome is unknown.
+    pub(crate) fn token_text(&self) -> Option<String> {
+        self.token_text.clone().or_else(|| self.token.as_ref().map(ToString::to_string))
     }
 
     /// Creates an error for a request that is refused for its contents.
@@ -161,8 +182,7 @@ impl Fault {
 
     /// Returns the token and the reason in the forms of `google.rpc`.
     fn details(&self) -> Vec<Value> {
-        let info = |token: &Token| {
-            let token = self.token_text.clone().unwrap_or_else(|| token.to_string());
+        let info = |token: String| {
             json!({
                 "@type": "type.googleapis.com/google.rpc.ErrorInfo",
                 "reason": "OUTCOME_UNKNOWN",
@@ -171,7 +191,7 @@ impl Fault {
         };
         let debug =
             |reason: &String| json!({"@type": "type.googleapis.com/google.rpc.DebugInfo", "detail": reason});
-        self.token.as_deref().map(info).into_iter().chain(self.reason.iter().map(debug)).collect()
+        self.token_text().map(info).into_iter().chain(self.reason.iter().map(debug)).collect()
     }
 }
 
@@ -201,6 +221,7 @@ impl From<Token> for Fault {
     fn from(token: Token) -> Self {
         let message = format!("the outcome of the write is unknown until POST /resolve/{token}");
         Self { token: Some(Box::new(token)), ..Self::new(Code::DeadlineExceeded, message) }
+            .of_unknown_outcome()
     }
 }
 

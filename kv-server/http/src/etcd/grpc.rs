@@ -201,15 +201,23 @@ pub(super) fn refuse(fault: &Fault) -> HttpReply {
 const GRPC_ACCEPT_ENCODING: HeaderName = HeaderName::from_static("grpc-accept-encoding");
 const GRPC_STATUS: HeaderName = HeaderName::from_static("grpc-status");
 const GRPC_MESSAGE: HeaderName = HeaderName::from_static("grpc-message");
+const KV_TOKEN: HeaderName = HeaderName::from_static("kv-token");
 
 /// Returns the status of a request.
 pub(super) fn status(fault: Option<&Fault>) -> HeaderMap {
     let mut status = HeaderMap::with_capacity(2);
-    status
-        .insert(GRPC_STATUS, fault.map_or(HeaderValue::from_static("0"), |fault| (fault.code as u32).into()));
-    let message = fault.map(|fault| utf8_percent_encode(&fault.message, NOT_IN_MESSAGES).to_string());
-    if let Some(message) = message.and_then(|message| HeaderValue::try_from(message).ok()) {
+    let Some(fault) = fault else {
+        status.insert(GRPC_STATUS, HeaderValue::from_static("0"));
+        return status;
+    };
+    let (code, message) = fault.grpc_status();
+    status.insert(GRPC_STATUS, (code as u32).into());
+    if let Ok(message) = HeaderValue::try_from(utf8_percent_encode(message, NOT_IN_MESSAGES).to_string()) {
         status.insert(GRPC_MESSAGE, message);
+    }
+    // Clients compare the whole text, so the token cannot be a part of it.
+    if let Some(token) = fault.token_text().and_then(|token| HeaderValue::try_from(token).ok()) {
+        status.insert(KV_TOKEN, token);
     }
     status
 }

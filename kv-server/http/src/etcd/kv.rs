@@ -2,10 +2,11 @@
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::Bytes;
 use kv_client::Outcome;
-use kv_client::api::Item;
+use kv_client::api::{Item, KvError};
 
 use super::call::{check_revision, commit_with, finish, identity, step};
 use super::convert::or_zero;
@@ -27,6 +28,8 @@ use crate::store::Store;
 
 /// Maximum number of attempts to change a key that other clients change at the same time.
 const ATTEMPTS_MAX: usize = 8;
+/// Pause before a compaction of unknown outcome is repeated.
+const COMPACTION_PAUSE: Duration = Duration::from_millis(100);
 
 /// Returns the keys in a range. Large answers are sent while they are being read.
 pub(crate) async fn range<S: Store>(
@@ -192,6 +195,29 @@ pub(crate) async fn compaction<S: Store>(
     if (1..=gateway.compacted()).contains(&revision) {
         return Err(Fault::compacted());
     }
-    gateway.compact(revision).await?;
-    Ok(Done { header: identity.header(present) })
+    let compacted = match gateway.write_time() {
+        Some(time) => {
+            let settled = gateway.runtime.timeout(time, settle_compaction(gateway, revision)).await;
+            settled.unwrap_or(Err(KvError::Unknown))
+        }
+        None => gateway.compact(revision).await,
+    };
+    match compacted {
+        Ok(()) => Ok(Done { header: identity.header(present) }),
+        Err(error) if error.is_definite() => Err(error.into()),
+        Err(error) => Err(Fault::from(error).of_unknown_outcome()),
+    }
+}
+
+/// Compacts until the outcome is known. A compaction has no session, and repeating it does no harm.
+async fn settle_compaction<S: Store>(gateway: &Gateway<S>, revision: u64) -> Result<(), KvError> {
+    match gateway.compact(revision).await {
+        Err(error) if !error.is_definite() => {}
+        settled => return settled,
+    }
+    // The first attempt may still be applied, so no refusal of a later one is an answer.
+    while gateway.compact(revision).await.is_err() {
+        gateway.runtime.sleep(COMPACTION_PAUSE).await;
+    }
+    Ok(())
 }

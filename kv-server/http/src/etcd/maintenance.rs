@@ -83,7 +83,7 @@ pub(crate) async fn move_leader<S: Store>(
     let target =
         target.ok_or_else(|| Fault::new(Code::FailedPrecondition, "etcdserver: bad leader transferee"))?;
     let change = MemberChange::Lead { id: Some(target.id) };
-    match gateway.store.member_change(change).await {
+    match gateway.change_members(change).await {
         Ok(_) => done(gateway).await,
         Err(error) => Err(member::fault(error)),
     }

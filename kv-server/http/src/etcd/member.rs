@@ -37,7 +37,7 @@ pub(crate) async fn remove<S: Store>(
     MemberRequest { id }: MemberRequest,
 ) -> Result<MemberListResponse, Fault> {
     let id = find(&*gateway.status().await?, id)?.id;
-    gateway.store.member_change(MemberChange::Remove { id }).await.map_err(fault)?;
+    gateway.change_members(MemberChange::Remove { id }).await.map_err(fault)?;
     learn(gateway, |members| members.iter().all(|member| member.id != id)).await?;
     cluster::members(gateway, Empty {}).await
 }
@@ -59,16 +59,31 @@ pub(crate) async fn promote<S: Store>(
 /// Makes the node at an address a member, or goes on with that. Returns whether it votes.
 async fn take_in<S: Store>(gateway: &Gateway<S>, address: &str) -> Result<bool, Fault> {
     let change = MemberChange::Add { address: address.to_owned() };
-    let changed = gateway.runtime.timeout(ADDED_TIME_MAX, gateway.store.member_change(change)).await;
-    let is_voter = matches!(changed, Ok(Ok(_)));
+    let slow = async {
+        gateway.runtime.sleep(ADDED_TIME_MAX).await;
+        // A learner is an answer. Without one, the change goes on for as long as the caller waits.
+        while gateway.write_time().is_some() && !is_listed(gateway, address).await {
+            gateway.runtime.sleep(LEARNED_INTERVAL).await;
+        }
+    };
+    let changed = tokio::select! {
+        biased;
+        changed = gateway.change_members(change) => Some(changed),
+        () = slow => None,
+    };
+    let is_voter = matches!(changed, Some(Ok(_)));
     let is_done = |member: &Member| member.address == address && (member.voter || !is_voter);
     let is_member = learn(gateway, |members| members.iter().any(is_done)).await?;
     match changed {
-        Ok(Ok(_)) => Ok(true),
-        Ok(Err(CallError::Method(ChangeError::Unfinished { .. }))) | Err(_) if is_member => Ok(false),
-        Ok(Err(error)) => Err(fault(error)),
-        Err(_) => Err(Fault::new(Code::DeadlineExceeded, UNKNOWN)),
+        Some(Ok(_)) => Ok(true),
+        Some(Err(CallError::Method(ChangeError::Unfinished { .. }))) | None if is_member => Ok(false),
+        Some(Err(error)) => Err(fault(error)),
+        None => Err(unknown()),
     }
+}
+
+async fn is_listed<S: Store>(gateway: &Gateway<S>, address: &str) -> bool {
+    gateway.status().await.is_ok_and(|status| status.members.iter().any(|member| member.address == address))
 }
 
 /// Waits until the node of this port knows of a change that the leader has made. Returns whether it does.
@@ -79,7 +94,10 @@ async fn learn<S: Store>(gateway: &Gateway<S>, is_known: impl Fn(&[Member]) -> b
         }
         Ok(true)
     };
-    gateway.runtime.timeout(LEARNED_TIME_MAX, learned).await.unwrap_or(Ok(false))
+    // A call of gRPC that has reached its deadline is answered at once.
+    let is_due = gateway.deadline.is_some() && gateway.write_time().is_none();
+    let time = if is_due { LEARNED_INTERVAL } else { LEARNED_TIME_MAX };
+    gateway.runtime.timeout(time, learned).await.unwrap_or(Ok(false))
 }
 
 fn find(status: &Status, id: u64) -> Result<&Member, Fault> {
@@ -99,6 +117,9 @@ fn address(url: &str) -> Result<String, Fault> {
 /// Converts the error of a change to that of etcd.
 pub(super) fn fault(error: CallError<ChangeError>) -> Fault {
     let text = match error {
+        CallError::Method(ChangeError::Refused(error)) if !error.is_definite() => {
+            return Fault::from(error).of_unknown_outcome();
+        }
         CallError::Method(ChangeError::Refused(error)) => return error.into(),
         CallError::Method(ChangeError::UnknownMember { .. }) => {
             return Fault::new(Code::NotFound, "etcdserver: member not found");
@@ -110,20 +131,22 @@ pub(super) fn fault(error: CallError<ChangeError>) -> Fault {
         CallError::Method(error @ ChangeError::Unreachable { .. }) => {
             format!("{error}: start it with --join first")
         }
-        CallError::Method(ChangeError::Unfinished { .. }) => {
-            return Fault::new(Code::DeadlineExceeded, UNKNOWN);
-        }
+        CallError::Method(ChangeError::Unfinished { .. }) => return unknown(),
         CallError::Method(error) => error.to_string(),
         CallError::Rpc(error) if error.outcome == CallOutcome::NotExecuted => {
             return Fault::new(Code::Unavailable, format!("etcdserver: {}", error.message));
         }
-        CallError::Rpc(_) => return Fault::new(Code::DeadlineExceeded, UNKNOWN),
+        CallError::Rpc(_) => return unknown(),
     };
     Fault::new(Code::FailedPrecondition, format!("etcdserver: {text}"))
 }
 
-/// Text for a change that may have been made.
-const UNKNOWN: &str = "etcdserver: the change may be under way or done: see the list of members";
+/// Returns the error for a change that may have been made.
+fn unknown() -> Fault {
+    let text = "etcdserver: the change may be under way or done: see the list of members";
+    Fault::new(Code::DeadlineExceeded, text).of_unknown_outcome()
+}
+
 /// Time in which a new member becomes a voter before the answer. `etcdctl` waits for 5 s.
 const ADDED_TIME_MAX: Duration = Duration::from_secs(4);
 /// Time in which a node learns of a change.

@@ -124,7 +124,7 @@ impl<S: Store> Drop for Place<S> {
             return;
         }
         // A key that cannot be removed goes with its lease.
-        let (gateway, exit) = (Arc::clone(&self.gateway), self.candidacy.exit());
+        let (gateway, exit) = (self.gateway.without_deadline(), self.candidacy.exit());
         self.gateway.runtime.spawn("http queue", async move {
             let _ = gateway.commit(exit).await;
         });

@@ -5,7 +5,6 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use bytes::Bytes;
 use kv_client::api::KvError;
-use kv_client::{CommitOutcome, Token};
 use rpc_core::runtime::BoxFuture;
 use serde::Serialize;
 use serde_json::{Value, json};
@@ -298,16 +297,6 @@ async fn frames_that_cannot_be_read_are_refused() {
     let refused = Received::new(client.send("etcdserverpb.Watch/Watch", large.into()).await).end().await;
     let (code, text) = refused.unwrap_err();
     assert!(code == 3 && text.contains("4294967295 bytes"), "{code} {text}");
-}
-
-#[tokio::test]
-async fn an_unknown_outcome_is_told_with_its_token() {
-    let port = Port::open();
-    let client = GrpcClient::new(&port).await;
-    let token = Token { cluster: 1, session: 2, sequence: 3, expires_ms: 4 };
-    port.store.state().outcome = Some(CommitOutcome::Unknown(token));
-    let (code, text) = call::<Done>(&client, "KV/Put", &put("a", "1")).await.unwrap_err();
-    assert!(code == 4 && text.contains(&token.to_string()), "{code} {text}");
 }
 
 #[tokio::test]

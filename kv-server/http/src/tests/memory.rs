@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use std::sync::{Arc, Mutex, MutexGuard};
+use std::time::Duration;
 
 use bytes::Bytes;
 use kv_client::api::{
@@ -22,10 +23,15 @@ use super::keyspace::Keyspace;
 use crate::store::Store;
 
 pub(super) const CLUSTER: u128 = 0x77 << 64 | 0x0c;
+/// Token of the writes whose timeout is shorter than [`State::stall`].
+pub(super) const STALLED: Token = Token { cluster: CLUSTER, session: 2, sequence: 3, expires_ms: 4 };
 
 /// Store of one node. Clones share their state.
 #[derive(Clone)]
-pub(super) struct Memory(Arc<Shared>);
+pub(super) struct Memory {
+    shared: Arc<Shared>,
+    timeout: Duration,
+}
 
 struct Shared {
     state: Mutex<State>,
@@ -37,6 +43,8 @@ pub(super) struct State {
     revision: u64,
     /// Outcome of the next transaction, which then has no effect.
     pub(super) outcome: Option<CommitOutcome>,
+    /// Timeout that a write needs to get its outcome. No time passes.
+    pub(super) stall: Duration,
     /// Maximum number of keys in a page.
     pub(super) page: usize,
     pub(super) ready: bool,
@@ -64,6 +72,7 @@ impl Memory {
             keyspace: Keyspace::default(),
             revision: 0,
             outcome: None,
+            stall: Duration::ZERO,
             page: 1_000,
             ready: true,
             phase: "a phase",
@@ -76,11 +85,16 @@ impl Memory {
             leader: 1,
             members: vec![1, 1, 2],
         };
-        Self(Arc::new(Shared { state: Mutex::new(state), changed: Notify::new() }))
+        let shared = Arc::new(Shared { state: Mutex::new(state), changed: Notify::new() });
+        Self { shared, timeout: kv_client::TIMEOUT_DEFAULT }
+    }
+
+    fn is_stalled(&self) -> bool {
+        self.timeout < self.state().stall
     }
 
     pub(super) fn state(&self) -> MutexGuard<'_, State> {
-        self.0.state.lock().unwrap()
+        self.shared.state.lock().unwrap()
     }
 
     pub(super) fn put(&self, key: &str, value: &str) {
@@ -96,7 +110,7 @@ impl Memory {
     /// Waits until the state is as expected.
     pub(super) async fn until(&self, is_expected: impl Fn(&State) -> bool) {
         loop {
-            let changed = self.0.changed.notified();
+            let changed = self.shared.changed.notified();
             if is_expected(&self.state()) {
                 return;
             }
@@ -105,8 +119,11 @@ impl Memory {
     }
 
     fn commit_now(&self, transaction: Transaction, terms: Terms) -> CommitOutcome {
+        if self.is_stalled() {
+            return CommitOutcome::Unknown(STALLED);
+        }
         let outcome = self.state().commit(&transaction, &terms);
-        self.0.changed.notify_waiters();
+        self.shared.changed.notify_waiters();
         outcome
     }
 }
@@ -131,6 +148,10 @@ impl State {
 impl Store for Memory {
     fn acting_for(&self, _: &Caller, _: Option<SocketAddr>) -> Self {
         self.clone()
+    }
+
+    fn with_timeout(&self, timeout: Duration) -> Self {
+        Self { timeout, ..self.clone() }
     }
 
     async fn read(&self, request: ReadRequest) -> Result<ReadReply, Refusal> {
@@ -187,7 +208,7 @@ impl Store for Memory {
     async fn changes(&self, request: ChangesRequest) -> Result<ChangesReply, Refusal> {
         self.state().asked += 1;
         loop {
-            let changed = self.0.changed.notified();
+            let changed = self.shared.changed.notified();
             {
                 let state = self.state();
                 let reply = state.keyspace.changes(state.at(), &request)?;
@@ -225,6 +246,9 @@ impl Store for Memory {
     }
 
     async fn change_auth(&self, _: AuthChange) -> Result<AuthChanged, WriteError> {
+        if self.is_stalled() {
+            return Err(WriteError::Unknown(STALLED));
+        }
         Ok(AuthChanged::Refused(AuthError::RootUserMissing))
     }
 
@@ -237,6 +261,9 @@ impl Store for Memory {
     }
 
     async fn member_change(&self, change: MemberChange) -> Result<Changed, CallError<ChangeError>> {
+        if self.is_stalled() {
+            return Err(CallError::Method(ChangeError::Unfinished { step: "waiting".to_owned() }));
+        }
         let mut state = self.state();
         let id = match change {
             MemberChange::Lead { id } => {

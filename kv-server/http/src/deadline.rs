@@ -1,0 +1,83 @@
+//! Time for which a write is settled: as long as its gRPC call may take. This module has no I/O.
+//!
+//! A caller that is still waiting wants the outcome, and not an error that leaves it open. JSON and plain
+//! requests name no deadline, so their writes have the default timeout of the store's client.
+
+use std::time::Duration;
+
+use hyper::HeaderMap;
+use rpc_core::runtime::Instant;
+
+/// Time at which a gRPC call is answered, even if the outcome of its write is still unknown.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Deadline(Instant);
+
+impl Deadline {
+    /// Returns the deadline of a call with these headers that has arrived at `now`.
+    pub(crate) fn of(headers: &HeaderMap, now: Instant) -> Self {
+        let timeout = headers.get("grpc-timeout").and_then(|value| parse(value.to_str().ok()?));
+        let time = match timeout {
+            // The answer has the token of the write, and must arrive before the caller gives up.
+            Some(timeout) => timeout - (timeout / 10).min(WAY_BACK_MAX),
+            None => SETTLE_TIME_MAX,
+        };
+        Self(now + time.min(SETTLE_TIME_MAX))
+    }
+
+    /// Returns the time for a write that begins at `now`, or `None` if it is too short to be used as a timeout.
+    pub(crate) fn time_left(self, now: Instant) -> Option<Duration> {
+        Some(self.0 - now).filter(|left| *left >= SETTLE_TIME_MIN)
+    }
+}
+
+/// Parses the header `grpc-timeout`: a number, and a letter for its unit.
+fn parse(text: &str) -> Option<Duration> {
+    let (number, unit) = text.split_at_checked(text.len().checked_sub(1)?)?;
+    let unit = match unit {
+        "H" => Duration::from_secs(3_600),
+        "M" => Duration::from_secs(60),
+        "S" => Duration::from_secs(1),
+        "m" => Duration::from_millis(1),
+        "u" => Duration::from_micros(1),
+        "n" => Duration::from_nanos(1),
+        _ => return None,
+    };
+    unit.checked_mul(number.parse().ok()?)
+}
+
+/// Maximum time for which a write is settled. It holds one of the places for writes meanwhile.
+const SETTLE_TIME_MAX: Duration = Duration::from_secs(30);
+/// Minimum timeout of a write. One that is given up keeps its session from being reused, and a hasty caller would
+/// cause many of them. Its write is settled in the default time instead, and the call ends by its own deadline.
+const SETTLE_TIME_MIN: Duration = Duration::from_millis(400);
+/// Maximum time that is left for the answer to reach the caller.
+const WAY_BACK_MAX: Duration = Duration::from_millis(500);
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_write_ends_shortly_before_the_deadline_of_its_caller() {
+        for (timeout, expected_ms) in [
+            ("20S", Some(19_500)),
+            ("2000m", Some(1_800)),
+            ("1000000u", Some(900)),
+            ("1M", Some(30_000)),
+            ("99999999H", Some(30_000)),
+            ("99999999n", None),
+            ("0S", None),
+            // A header that cannot be read counts as missing.
+            ("", Some(30_000)),
+            ("S", Some(30_000)),
+            ("-1S", Some(30_000)),
+            ("5s", Some(30_000)),
+        ] {
+            let mut headers = HeaderMap::new();
+            headers.insert("grpc-timeout", timeout.parse().unwrap());
+            let now = Instant::from_nanos(7);
+            let left = Deadline::of(&headers, now).time_left(now);
+            assert_eq!(left, expected_ms.map(Duration::from_millis), "{timeout}");
+        }
+    }
+}
