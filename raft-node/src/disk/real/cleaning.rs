@@ -45,7 +45,11 @@ pub(super) fn clean(
         Some(references) => references,
         None => {
             let mut references = References::default();
-            packs().try_for_each(|pack| pack.map(|pack| references.add(&pack.items)))?;
+            for pack in packs() {
+                for extent in pack?.extents() {
+                    references.add(extent);
+                }
+            }
             usage.references.insert(references)
         }
     };
@@ -60,12 +64,17 @@ pub(super) fn clean(
     let is_sparse = |places: &[Extent]| places.iter().any(|place| sparse.contains(&place.file));
     let mut changed = Vec::new();
     for pack in packs() {
-        changed.extend(Some(pack?).filter(|pack| pack.items.iter().any(|(_, it)| is_sparse(it.extents()))));
+        let pack = pack?;
+        if pack.extents().any(|extent| sparse.contains(&extent.file)) {
+            changed.push(pack);
+        }
     }
     let mut reader = Reader::new(files);
-    let places = changed.iter_mut().flat_map(|pack| pack.places()).filter(|places| is_sparse(places));
+    let places = changed.iter_mut().flat_map(|pack| pack.extents_mut()).filter(|places| is_sparse(places));
     if move_values(files, places.map(|places| (reader.read(places), places)))? {
-        changed.into_iter().try_for_each(|pack| pack.write(usage))?;
+        for pack in changed {
+            pack.write(usage)?;
+        }
         tracing::debug!(files = ?sparse, "values were moved out of files of the journal");
     }
     Ok(())

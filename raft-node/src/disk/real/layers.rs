@@ -1,6 +1,8 @@
 //! Layers in which an item lies, newest first: the changes of the active journal file, those of the file
 //! before it until they are saved, and the database. A change moves through them in this direction only.
 
+mod in_log;
+
 use std::collections::BTreeSet;
 use std::io;
 use std::iter;
@@ -9,12 +11,14 @@ use std::ops::Bound;
 use std::sync::{Arc, RwLock, RwLockReadGuard, RwLockWriteGuard};
 
 use bytes::Bytes;
+use smallvec::SmallVec;
 
+use self::in_log::LogItem;
 use super::super::{LOG_PIECES_TREE, LOG_TREE, LogSource, MapKey, StoreChange, log_piece_key, merge};
 use super::database::Database;
 use super::group::Group;
 use super::journal_files::Extents;
-use super::memory::{Memory, Tree, Value, tail_in};
+use super::memory::{Memory, Tree, Value};
 use super::ranges::Range;
 
 /// All layers of one store.
@@ -27,12 +31,14 @@ pub(super) struct Layers {
 pub(super) struct Unsaved {
     /// Changes that the next sync writes. All of them are in `active` too.
     pub(super) group: Group,
+    /// Changes of the active journal file.
     pub(super) active: Memory,
+    /// Changes of the file before, until they are saved.
     pub(super) frozen: Option<Arc<Memory>>,
     /// Values can refer to log entries, because programs that do not know this refuse the database.
     pub(super) can_refer: bool,
     /// Index of the newest log entry from which a value has come.
-    pub(super) source: u64,
+    pub(super) last_source: u64,
 }
 
 type Items<'a> = Box<dyn Iterator<Item = io::Result<(Bytes, Bytes)>> + 'a>;
@@ -63,7 +69,8 @@ impl Layers {
         if to.is_some_and(|to| to <= from) {
             return Ok(Vec::new());
         }
-        self.items(&unsaved.layers(tree).collect::<Vec<_>>(), tree, (from, to)).take(limit).collect()
+        let layers: Vec<&Tree> = unsaved.layers(tree).collect();
+        self.items(&layers, tree, (from, to)).take(limit).collect()
     }
 
     /// Returns the items of a range in `layers` and the database below them. Removed ranges are not read.
@@ -74,21 +81,19 @@ impl Layers {
                 Err(error) => Box::new(iter::once(Err(error))),
             };
         };
-        let changes = layer
-            .items
-            .range::<[u8], _>((Bound::Included(from), to.map_or(Bound::Unbounded, Bound::Excluded)));
+        let bounds = (Bound::Included(from), to.map_or(Bound::Unbounded, Bound::Excluded));
+        let changes = layer.items.range::<[u8], _>(bounds);
         let changes =
-            changes.map(|(key, it)| Ok((Bytes::copy_from_slice(key), it.as_deref().map(Value::bytes))));
-        Box::new(merge(
-            changes,
-            layer.removed.gaps(from, to).flat_map(move |gap| self.items(below, tree, gap)),
-        ))
+            changes.map(|(key, value)| Ok((Bytes::copy_from_slice(key), value.as_deref().map(Value::bytes))));
+        let earlier = layer.removed.gaps(from, to).flat_map(move |gap| self.items(below, tree, gap));
+        Box::new(merge(changes, earlier))
     }
 
     /// Returns the names of all trees, including empty ones.
     pub(super) fn names(&self) -> io::Result<BTreeSet<String>> {
         // Under the lock, no tree moves from memory to the database between the two.
-        let (unsaved, mut names) = (self.read()?, self.database.names()?);
+        let unsaved = self.read()?;
+        let mut names = self.database.names()?;
         names.extend(unsaved.memories().flat_map(|memory| memory.trees.keys().cloned()));
         Ok(names)
     }
@@ -114,48 +119,74 @@ impl Layers {
 impl Unsaved {
     /// Adds a change to the group and to the memory. Its value may continue with bytes from a log entry.
     pub(super) fn add(&mut self, tree: &str, change: StoreChange<'_>, source: Option<&LogSource>) {
-        let places = match (change, source) {
-            // The journal would take its empty end for none.
-            (StoreChange::RemoveRange(_, Some([])), _) => return,
-            // Without a head, the place of the item itself would not count as a reference to its file.
-            (StoreChange::Insert(_, head), Some(source)) if self.can_refer && !head.is_empty() => {
-                self.find(source)
+        match change {
+            StoreChange::Insert(key, head) => self.insert(tree, key, head, source),
+            StoreChange::Remove(key) => {
+                self.group.remove(tree, key);
+                self.active.remove(tree, key);
+            }
+            // No key is in this range, and the journal would take its empty end for none.
+            StoreChange::RemoveRange(_, Some([])) => {}
+            StoreChange::RemoveRange(from, to) => {
+                self.group.remove_range(tree, from, to);
+                self.active.remove_range(tree, from, to);
+            }
+        }
+    }
+
+    fn insert(&mut self, tree: &str, key: &[u8], head: &Bytes, source: Option<&LogSource>) {
+        let in_log = match source {
+            // Without a head, the extent of the item itself would not count as a reference to its file.
+            Some(source) if self.can_refer && !head.is_empty() => {
+                self.last_source = self.last_source.max(source.index);
+                in_log::find(&source.tail, &self.log_items(source))
             }
             _ => Extents::new(),
         };
         let tail = source.map(|source| source.tail.clone()).unwrap_or_default();
-        let extents = self.group.add(tree, change, &tail, places);
-        self.active.apply(tree, change, tail, extents);
+        let extents = self.group.insert(tree, key, head, &tail, in_log);
+        self.active.insert(tree, key, Value { head: head.clone(), tail, extents });
     }
 
-    /// Returns the places at which a log entry has the end of a value, if it is in memory.
-    fn find(&mut self, &LogSource { tail: ref value, index, piece }: &LogSource) -> Extents {
-        self.source = self.source.max(index);
-        let item =
-            |tree, key: &[u8]| self.layers(tree).find_map(|it| MapKey::find(&it.items, key))?.as_deref();
-        let Some(piece) = piece else {
-            return tail_in(value, item(LOG_TREE, &index.to_be_bytes()).into_iter());
+    /// Returns the items of the log that may contain the bytes of `source`, as far as they are in memory.
+    fn log_items(&self, source: &LogSource) -> SmallVec<[LogItem<'_>; 3]> {
+        let Some(piece) = source.piece else {
+            return self.log_item(LOG_TREE, &source.index.to_be_bytes()).into_iter().collect();
         };
         // Rows are cut at other places than entries, by up to a piece.
-        let pieces = (piece.saturating_sub(1)..=piece + 1).rev();
-        tail_in(value, pieces.filter_map(|piece| item(LOG_PIECES_TREE, &log_piece_key(index, piece))))
+        let pieces = piece.saturating_sub(1)..=piece.saturating_add(1);
+        pieces
+            .filter_map(|piece| self.log_item(LOG_PIECES_TREE, &log_piece_key(source.index, piece)))
+            .collect()
+    }
+
+    fn log_item(&self, tree: &str, key: &[u8]) -> Option<LogItem<'_>> {
+        let value = self.layers(tree).find_map(|layer| MapKey::find(&layer.items, key))?.as_deref()?;
+        // An item that refers to another one is in several places. The log writes none of these.
+        let [extent] = value.extents[..] else { return None };
+        Some(LogItem { bytes: &value.head, extent })
     }
 
     /// Freezes all changes, whose last group was just taken. Removals are carried over to the next group if
     /// they have at most `carried_size_max` bytes.
     pub(super) fn freeze(&mut self, carried_size_max: usize) -> Arc<Memory> {
-        assert!(self.frozen.is_none() && self.group.bytes.is_empty(), "earlier changes would be lost");
+        assert!(self.frozen.is_none(), "the changes of the file before are not saved");
+        assert!(self.group.bytes.is_empty(), "the next group has changes that would be frozen");
         let mut carried = if carried_size_max > 0 { self.active.removals() } else { Memory::default() };
         for (name, tree) in &carried.trees {
-            tree.items
-                .keys()
-                .for_each(|key| drop(self.group.add(name, StoreChange::Remove(key), &[], Extents::new())));
+            for key in tree.items.keys() {
+                self.group.remove(name, key);
+            }
         }
         if self.group.bytes.len() > carried_size_max {
-            (carried, self.group.bytes) = Default::default();
+            // They are too many to wait, and are saved with the other changes.
+            self.group.bytes = Vec::new();
+            carried = Memory::default();
         }
         self.active.are_removals_carried = !carried.trees.is_empty();
-        Arc::clone(self.frozen.insert(Arc::new(mem::replace(&mut self.active, carried))))
+        let frozen = Arc::new(mem::replace(&mut self.active, carried));
+        self.frozen = Some(Arc::clone(&frozen));
+        frozen
     }
 
     /// Returns the journal files that the active changes need.

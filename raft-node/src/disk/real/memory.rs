@@ -4,15 +4,13 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 
-use super::super::{LOG_TREE, MapKey, StoreChange, TAIL_SIZE_MIN, is_queue, join, take_range};
-use super::journal_files::{Extent, Extents};
+use super::super::{LOG_TREE, MapKey, is_queue, join, take_range};
+use super::journal_files::Extents;
 use super::ranges::Ranges;
 use super::usage::row_size;
 
 /// Minimum size in bytes of a shared head. Sharing takes an allocation too, so smaller ones are copied.
 const SHARED_SIZE_MIN: usize = 128;
-/// Number of bytes at the end of a value by which its place in a log entry is found.
-const PROBE_SIZE: usize = 16;
 
 /// Combined effect of a series of changes.
 #[derive(Clone, Default)]
@@ -55,38 +53,57 @@ impl Value {
 }
 
 impl Memory {
-    /// Applies one change of the tree `name`. Its value continues with `tail`, and is at `extents`.
-    pub(super) fn apply(&mut self, name: &str, change: StoreChange<'_>, tail: Bytes, extents: Extents) {
-        self.files.extend(extents.get(1).map(|part| part.file));
-        // `entry` would copy the name each time.
-        let tree = match self.trees.get_mut(name) {
-            Some(tree) => tree,
-            None => self.trees.entry(name.to_owned()).or_default(),
-        };
-        match change {
-            StoreChange::Insert(key, head) => {
-                let head =
-                    if head.len() < SHARED_SIZE_MIN { Bytes::copy_from_slice(head) } else { head.clone() };
-                tree.items.insert(key.into(), Some(Box::new(Value { head, tail, extents })));
-            }
-            StoreChange::Remove(key) => drop(tree.items.insert(key.into(), None)),
-            StoreChange::RemoveRange(from, to) => {
-                // Items that are inserted and removed between two saves never reach the database.
-                take_range(&mut tree.items, from, to);
-                tree.removed.add(from, to);
-            }
+    /// Sets a key in the tree `name`.
+    pub(super) fn insert(&mut self, name: &str, key: &[u8], mut value: Value) {
+        debug_assert_eq!(
+            value.extents.iter().map(|extent| extent.length as usize).sum::<usize>(),
+            value.len(),
+            "the extents are those of the whole value"
+        );
+        // The first extent is in the group of the insertion. All others are in one file.
+        if let Some(in_log) = value.extents.get(1) {
+            self.files.insert(in_log.file);
         }
+        // Log entries are never copied: their values are recognized by the memory that they share.
+        if value.head.len() < SHARED_SIZE_MIN && !is_queue(name) {
+            value.head = Bytes::copy_from_slice(&value.head);
+        }
+        self.tree(name).items.insert(key.into(), Some(Box::new(value)));
     }
 
-    /// Returns the removals of single items, as changes of their own.
+    /// Removes a key from the tree `name`.
+    pub(super) fn remove(&mut self, name: &str, key: &[u8]) {
+        self.tree(name).items.insert(key.into(), None);
+    }
+
+    /// Removes the keys with `from <= key` and, if given, `key < to` from the tree `name`.
+    pub(super) fn remove_range(&mut self, name: &str, from: &[u8], to: Option<&[u8]>) {
+        let tree = self.tree(name);
+        // Items that are inserted and removed between two saves never reach the database.
+        take_range(&mut tree.items, from, to);
+        tree.removed.add(from, to);
+    }
+
+    fn tree(&mut self, name: &str) -> &mut Tree {
+        // `entry` would copy the name each time.
+        if !self.trees.contains_key(name) {
+            self.trees.insert(name.to_owned(), Tree::default());
+        }
+        self.trees.get_mut(name).expect("the tree is there or was just added")
+    }
+
+    /// Returns the removals of single items, as changes of their own. Trees without any are left out, because
+    /// they may just have been dropped.
     pub(super) fn removals(&self) -> Self {
-        let trees = self.trees.iter().map(|(name, tree)| {
-            let items =
-                tree.items.iter().filter(|(_, value)| value.is_none()).map(|(key, _)| (key.clone(), None));
-            (name.clone(), Tree { items: items.collect(), ..Tree::default() })
-        });
-        // A tree without removals may just have been dropped.
-        Self { trees: trees.filter(|(_, tree)| !tree.items.is_empty()).collect(), ..Self::default() }
+        let mut removals = Self::default();
+        for (name, tree) in &self.trees {
+            let removed = tree.items.iter().filter(|(_, value)| value.is_none());
+            let items: BTreeMap<_, _> = removed.map(|(key, _)| (key.clone(), None)).collect();
+            if !items.is_empty() {
+                removals.trees.insert(name.clone(), Tree { items, removed: Ranges::default() });
+            }
+        }
+        removals
     }
 
     /// Returns the size in bytes of the items that stay in the database, which excludes queues.
@@ -99,67 +116,5 @@ impl Memory {
     pub(super) fn last_entry(&self) -> Option<u64> {
         let (key, _) = self.trees.get(LOG_TREE)?.items.last_key_value()?;
         key.first_chunk().copied().map(u64::from_be_bytes)
-    }
-}
-
-/// Returns the places at which `entries` contain the end of `value`, all in one file. They are log entries,
-/// or adjacent pieces of one, the last one first. Returns none if they do not contain much of it.
-pub(super) fn tail_in<'a>(value: &[u8], entries: impl Iterator<Item = &'a Value>) -> Extents {
-    let (mut head, mut tail) = (value, Extents::new());
-    for Value { head: entry, extents, .. } in entries {
-        let [Extent { file, offset, .. }] = extents[..] else { continue };
-        let end =
-            tail.first().map_or_else(|| end_in(entry, head), |part| (part.file == file).then(|| entry.len()));
-        let Some(end) = end else { continue };
-        let length = common_end(head, &entry[..end]);
-        if length == 0 {
-            break;
-        }
-        tail.insert(0, Extent { file, offset: offset + (end - length) as u32, length: length as u32 });
-        head = &head[..head.len() - length];
-    }
-    if value.len() - head.len() >= TAIL_SIZE_MIN { tail } else { Extents::new() }
-}
-
-/// Returns the index in `entry` at which the end of `value` ends, if it seems to be there.
-fn end_in(entry: &[u8], value: &[u8]) -> Option<usize> {
-    let (_, probe) = value.split_last_chunk::<PROBE_SIZE>()?;
-    let found = entry.windows(PROBE_SIZE).rposition(|bytes| bytes == probe);
-    // Only the last few bytes may be in this piece of the entry.
-    let few = || (1..PROBE_SIZE.min(entry.len())).rev().find(|size| probe.ends_with(&entry[..*size]));
-    found.map(|begin| begin + PROBE_SIZE).or_else(few)
-}
-
-/// Returns the number of equal bytes at the end of both.
-fn common_end(one: &[u8], other: &[u8]) -> usize {
-    const BLOCK: usize = 64;
-    let blocks = one.rchunks_exact(BLOCK).zip(other.rchunks_exact(BLOCK));
-    let equal = BLOCK * blocks.take_while(|(one, other)| one == other).count();
-    let bytes = one[..one.len() - equal].iter().rev().zip(other[..other.len() - equal].iter().rev());
-    equal + bytes.take_while(|(one, other)| one == other).count()
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_value_continues_with_what_its_log_entry_has() {
-        let bytes: Vec<u8> = (0..300u32).flat_map(u32::to_be_bytes).collect();
-        let pieces = [(&bytes[800..], 9_000), (&bytes[..800], 5_000)].map(|(part, offset)| Value {
-            head: Bytes::copy_from_slice(part),
-            tail: Bytes::new(),
-            extents: [Extent { file: 3, offset, length: part.len() as u32 }][..].into(),
-        });
-        let tail = |value: &[u8]| -> Vec<_> {
-            tail_in(value, pieces.iter()).iter().map(|part| (part.offset, part.length)).collect()
-        };
-        assert_eq!(tail(&[b"head", &bytes[100..1_100]].concat()), [(5_100, 700), (9_000, 300)]);
-        assert_eq!(
-            tail(&bytes[100..805]),
-            [(5_100, 700), (9_000, 5)],
-            "the last piece has a few bytes of it"
-        );
-        assert_eq!(tail(&bytes[100..150]), [], "an entry with little of the value is of no use");
     }
 }

@@ -11,8 +11,12 @@ use bytes::{Buf, BufMut, Bytes};
 use super::super::damaged;
 use super::journal_files::{Extent, Extents};
 
-/// Item of a pack: key and value.
-pub(super) type Item = (Bytes, Stored);
+/// Item of a pack.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) struct Item {
+    pub(super) key: Bytes,
+    pub(super) value: Stored,
+}
 
 /// Value as the database stores it.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -24,6 +28,15 @@ pub(super) enum Stored {
 /// Highest bit of the size, for values in the journal.
 const IN_JOURNAL: u16 = 1 << 15;
 const EXTENT_SIZE: usize = 4 + 4 + 4;
+/// Size of the two sizes with which an item begins.
+const ITEM_HEAD_SIZE: usize = 2 + 2;
+
+impl Item {
+    /// Returns the size in bytes that it takes in a pack.
+    pub(super) fn size(&self) -> usize {
+        ITEM_HEAD_SIZE + self.key.len() + self.value.size()
+    }
+}
 
 impl Stored {
     /// Returns the size in bytes that it takes in a pack, besides the sizes.
@@ -43,28 +56,29 @@ impl Stored {
     }
 }
 
-/// Returns the size in bytes that an item takes in a pack.
-pub(super) fn size_of((key, value): &Item) -> usize {
-    4 + key.len() + value.size()
-}
-
-/// Encodes the items of a pack, whose keys have at most 64 KiB - 1 and values at most 32 KiB - 1.
+/// Encodes the items of a pack.
 pub(super) fn encode(items: &[Item]) -> Vec<u8> {
-    let mut bytes = Vec::new();
-    for (key, value) in items {
-        let (size, here) = match value {
-            Stored::Here(value) => (value.len() as u16, &value[..]),
-            Stored::InJournal(extents) => (IN_JOURNAL | extents.len() as u16, &[][..]),
-        };
+    debug_assert!(items.is_sorted_by(|one, next| one.key < next.key), "readers search the keys by halves");
+    let mut bytes = Vec::with_capacity(items.iter().map(Item::size).sum());
+    for Item { key, value } in items {
+        assert!(key.len() <= u16::MAX.into() && value.size() < IN_JOURNAL.into(), "too large for a pack");
         bytes.put_u16(key.len() as u16);
-        bytes.put_u16(size);
-        bytes.put_slice(key);
-        bytes.put_slice(here);
-        value
-            .extents()
-            .iter()
-            .flat_map(|it| [it.file, it.offset, it.length])
-            .for_each(|it| bytes.put_u32(it));
+        match value {
+            Stored::Here(value) => {
+                bytes.put_u16(value.len() as u16);
+                bytes.put_slice(key);
+                bytes.put_slice(value);
+            }
+            Stored::InJournal(extents) => {
+                bytes.put_u16(IN_JOURNAL | extents.len() as u16);
+                bytes.put_slice(key);
+                for extent in extents {
+                    bytes.put_u32(extent.file);
+                    bytes.put_u32(extent.offset);
+                    bytes.put_u32(extent.length);
+                }
+            }
+        }
     }
     bytes
 }
@@ -74,24 +88,27 @@ pub(super) fn decode(bytes: &[u8]) -> sled::Result<Vec<Item>> {
     let mut remaining = Bytes::copy_from_slice(bytes);
     let mut items = Vec::new();
     while !remaining.is_empty() {
-        items.push(
-            take_item(&mut remaining).ok_or_else(|| damaged("a row with several items cannot be read"))?,
-        );
+        let item = take_item(&mut remaining);
+        items.push(item.ok_or_else(|| damaged("a row with several items cannot be read"))?);
     }
     Ok(items)
 }
 
 fn take_item(remaining: &mut Bytes) -> Option<Item> {
-    let (key, size) = (usize::from(remaining.try_get_u16().ok()?), remaining.try_get_u16().ok()?);
-    let count = usize::from(size & !IN_JOURNAL);
-    let value_size = if size & IN_JOURNAL == 0 { count } else { count * EXTENT_SIZE };
-    if remaining.len() < key + value_size {
-        return None;
-    }
-    let (key, mut value) = (remaining.split_to(key), remaining.split_to(value_size));
+    let key_size = usize::from(remaining.try_get_u16().ok()?);
+    let size = remaining.try_get_u16().ok()?;
+    let key = take(remaining, key_size)?;
     if size & IN_JOURNAL == 0 {
-        return Some((key, Stored::Here(value)));
+        return Some(Item { key, value: Stored::Here(take(remaining, size.into())?) });
     }
-    let extent = |_| Extent { file: value.get_u32(), offset: value.get_u32(), length: value.get_u32() };
-    Some((key, Stored::InJournal((0..count).map(extent).collect())))
+    let mut extents = Extents::new();
+    for _ in 0..size & !IN_JOURNAL {
+        let mut number = || remaining.try_get_u32().ok();
+        extents.push(Extent { file: number()?, offset: number()?, length: number()? });
+    }
+    Some(Item { key, value: Stored::InJournal(extents) })
+}
+
+fn take(remaining: &mut Bytes, size: usize) -> Option<Bytes> {
+    (size <= remaining.len()).then(|| remaining.split_to(size))
 }

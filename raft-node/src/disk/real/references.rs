@@ -3,28 +3,32 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::pack::Item;
+use super::journal_files::Extent;
 
 /// Sum of the lengths of the extents in each file, by its number. Files without any are not in it.
 #[derive(Default)]
 pub(super) struct References(BTreeMap<u32, u64>);
 
 impl References {
-    /// Adds the references of a pack with these items.
-    pub(super) fn add(&mut self, items: &[Item]) {
-        for extent in items.iter().flat_map(|(_, value)| value.extents()) {
+    /// Counts a reference.
+    pub(super) fn add(&mut self, extent: Extent) {
+        if extent.length > 0 {
             *self.0.entry(extent.file).or_default() += u64::from(extent.length);
         }
     }
 
-    /// Removes the references of a pack that had these items.
-    pub(super) fn remove(&mut self, items: &[Item]) {
-        for extent in items.iter().flat_map(|(_, value)| value.extents()) {
-            match self.0.get_mut(&extent.file) {
-                Some(length) if *length > extent.length.into() => *length -= u64::from(extent.length),
-                _ => drop(self.0.remove(&extent.file)),
-            }
-        }
+    /// Takes back a reference that was counted.
+    ///
+    /// # Panics
+    /// If the file has fewer references. The counts are wrong then, and a file with values could be
+    /// overwritten.
+    pub(super) fn remove(&mut self, extent: Extent) {
+        let counted = self.0.get(&extent.file).copied().unwrap_or(0);
+        match counted.checked_sub(extent.length.into()) {
+            None => panic!("{extent:?} is released, but only {counted} bytes of its file are counted"),
+            Some(0) => self.0.remove(&extent.file),
+            Some(left) => self.0.insert(extent.file, left),
+        };
     }
 
     /// Returns whether a row refers to a file.
@@ -51,20 +55,46 @@ impl References {
         garbage_max: u64,
         moved_max: u64,
     ) -> BTreeSet<u32> {
-        let with_unused =
-            |(file, length): (&u32, &u64)| Some((*length, *file, sizes.get(file)?.saturating_sub(*length)));
-        let files: BTreeSet<(u64, u32, u64)> = self.0.iter().filter_map(with_unused).collect();
-        let mut garbage: u64 = files.iter().map(|(.., unused)| unused).sum();
-        let (mut moved, mut sparse) = (0, BTreeSet::new());
-        for (length, file, unused) in files {
+        let mut files = Vec::new();
+        for (&number, &used) in &self.0 {
+            if let Some(size) = sizes.get(&number) {
+                files.push(FileUse { used, number, garbage: size.saturating_sub(used) });
+            }
+        }
+        // The files that cost least come first.
+        files.sort_unstable_by_key(|file| (file.used, file.number));
+        let mut garbage: u64 = files.iter().map(|file| file.garbage).sum();
+        let mut moved = 0;
+        let mut sparse = BTreeSet::new();
+        for file in files {
             // A file that is mostly used would be copied for little.
-            if garbage <= garbage_max || moved + length > moved_max || unused < length {
+            if garbage <= garbage_max || moved + file.used > moved_max || file.garbage < file.used {
                 break;
             }
-            garbage -= unused;
-            moved += length;
-            sparse.insert(file);
+            garbage -= file.garbage;
+            moved += file.used;
+            sparse.insert(file.number);
         }
         sparse
+    }
+}
+
+/// Bytes of a file to which rows refer, and its other bytes.
+struct FileUse {
+    number: u32,
+    used: u64,
+    garbage: u64,
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    #[should_panic(expected = "only 10 bytes of its file are counted")]
+    fn a_count_that_would_become_negative_stops_the_save() {
+        let mut references = References::default();
+        references.add(Extent { file: 1, offset: 0, length: 10 });
+        references.remove(Extent { file: 1, offset: 0, length: 11 });
     }
 }

@@ -17,7 +17,7 @@ use super::database::Database;
 use super::engine::Engine;
 use super::folder::while_syncing;
 use super::group::{Group, replay};
-use super::journal::Journal;
+use super::journal::{Journal, UnsavedGroup};
 use super::journal_files::{JournalFiles, Reader};
 use super::layers::{Layers, Unsaved};
 use super::mark::Mark;
@@ -45,31 +45,46 @@ impl JournaledStore {
     /// `InvalidData` if the journal or the database lacks durable data.
     pub(super) fn open(engine: Engine, folder: &Path, file_size: u64) -> io::Result<Self> {
         let database = Database::new(engine, JournalFiles::find(folder, file_size)?)?;
-        let (saved, can_refer) = database.saved().map(|(saved, format)| (saved, format == Format::Values))?;
+        let (saved, format) = database.saved()?;
+        let can_refer = format == Format::Values;
         let (journal, groups) = Journal::open(Arc::clone(&database.journal), saved, can_refer)?;
-        let (mark, begin) = (Mark::open(folder, journal.number)?, journal.position_after(0));
+        let mark = Mark::open(folder, journal.number)?;
+
+        // Writing continues in the file of the newest group. The groups of earlier files are frozen again.
+        let begin = journal.position_after(0);
         let (earlier, newest) =
             groups.split_at(groups.partition_point(|group| group.begin.file != begin.file));
-        let load = |groups: &[_]| {
-            let (mut memory, mut reader) = (Memory::default(), Reader::new(&database.journal));
-            groups.iter().try_for_each(|group| replay(group, &mut memory, &mut reader)).map(|()| memory)
+        let make_durable = || {
+            if let Some(group) = newest.last() {
+                journal.renew(group)?;
+            }
+            mark.reset(journal.number)
         };
-        let durable =
-            || newest.last().map_or(Ok(()), |it| journal.renew(it)).and_then(|()| mark.reset(journal.number));
-        let (memory, active) = while_syncing(durable, || Ok((Arc::new(load(earlier)?), load(newest)?)))?;
-        let (last_entry, due) = (Some(u64::MAX), Instant::now() + FROZEN_TIME_MAX);
-        let waiting = earlier.last().map(|group| Frozen { memory, number: group.number, last_entry, due });
-        let frozen = waiting.as_ref().map(|waiting| Arc::clone(&waiting.memory));
-        let unsaved =
-            Unsaved { group: Group { bytes: Vec::new(), begin }, active, frozen, can_refer, source: 0 };
+        let load_both = || Ok((load(earlier, &database.journal)?, load(newest, &database.journal)?));
+        let (frozen, active) = while_syncing(make_durable, load_both)?;
+        let frozen = earlier.last().map(|group| Frozen {
+            memory: Arc::new(frozen),
+            number: group.number,
+            // No entry ends the wait, so that the save does not delay an election.
+            last_entry: Some(u64::MAX),
+            due: Instant::now() + FROZEN_TIME_MAX,
+        });
+
+        let unsaved = Unsaved {
+            group: Group { bytes: Vec::new(), begin },
+            active,
+            frozen: frozen.as_ref().map(|frozen| Arc::clone(&frozen.memory)),
+            can_refer,
+            last_source: 0,
+        };
         let layers = Arc::new(Layers { unsaved: RwLock::new(unsaved), database });
-        let syncer = Arc::new(Mutex::new(Syncer::new(Arc::clone(&layers), journal, mark, waiting)));
+        let syncer = Arc::new(Mutex::new(Syncer::new(Arc::clone(&layers), journal, mark, frozen)));
         Ok(Self { layers, syncer, is_save_due: Arc::default() })
     }
 
     fn sync_now(&self) -> io::Result<()> {
-        self.with_syncer(|it| {
-            if self.is_save_due.swap(false, Ordering::Relaxed) { it.reclaim() } else { it.sync() }
+        self.with_syncer(|syncer| {
+            if self.is_save_due.swap(false, Ordering::Relaxed) { syncer.reclaim() } else { syncer.sync() }
         })
     }
 
@@ -86,23 +101,31 @@ impl JournaledStore {
     }
 }
 
+/// Returns the combined changes of `groups`.
+fn load(groups: &[UnsavedGroup], files: &JournalFiles) -> io::Result<Memory> {
+    let mut memory = Memory::default();
+    let mut reader = Reader::new(files);
+    for group in groups {
+        replay(group, &mut memory, &mut reader)?;
+    }
+    Ok(memory)
+}
+
 impl Store for JournaledStore {
     fn write(&self, changes: &[(&str, StoreChange<'_>)]) -> io::Result<()> {
         self.write_from_log(changes, &[])
     }
 
     fn write_from_log(&self, changes: &[(&str, StoreChange<'_>)], sources: &[LogSource]) -> io::Result<()> {
-        let tail_size = |at: usize| sources.get(at).map_or(0, |source| source.tail.len());
-        changes
-            .iter()
-            .enumerate()
-            .try_for_each(|(at, (tree, change))| check_item(tree, change, tail_size(at)))?;
+        // All changes are checked before the first one is made.
+        for (index, (tree, change)) in changes.iter().enumerate() {
+            check_item(tree, change, sources.get(index).map_or(0, |source| source.tail.len()))?;
+        }
         let mut unsaved = self.layers.write()?;
         // All changes are in one group, and a crash never splits a group.
-        changes
-            .iter()
-            .enumerate()
-            .for_each(|(at, (tree, change))| unsaved.add(tree, *change, sources.get(at)));
+        for (index, (tree, change)) in changes.iter().enumerate() {
+            unsaved.add(tree, *change, sources.get(index));
+        }
         let is_full = unsaved.group.bytes.len() >= GROUP_SIZE_MAX;
         drop(unsaved);
         if is_full { self.sync_now() } else { Ok(()) }
@@ -123,8 +146,13 @@ impl Store for JournaledStore {
     }
 
     fn trees(&self) -> io::Result<Vec<String>> {
-        let if_full = |name: String| self.range(&name, &[], None, 1).map(|items| items.first().map(|_| name));
-        self.layers.names()?.into_iter().filter_map(|name| if_full(name).transpose()).collect()
+        let mut trees = Vec::new();
+        for name in self.layers.names()? {
+            if !self.range(&name, &[], None, 1)?.is_empty() {
+                trees.push(name);
+            }
+        }
+        Ok(trees)
     }
 
     fn sync(&self) -> BoxFuture<io::Result<()>> {

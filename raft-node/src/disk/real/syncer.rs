@@ -42,8 +42,7 @@ pub(super) struct Syncer {
     /// Empty buffer for the next group.
     spare: Vec<u8>,
     pub(super) frozen: Option<Frozen>,
-    /// Thread of the last save, and the flag that ends its count of the rows.
-    saver: Option<(JoinHandle<()>, Arc<AtomicBool>)>,
+    saver: Option<Saver>,
     /// Number of files that were filled.
     filled: u32,
     /// The disk was short of space, so the rows of the database are counted between saves.
@@ -62,6 +61,20 @@ pub(super) struct Frozen {
     pub(super) due: Instant,
 }
 
+/// Thread of the last save.
+struct Saver {
+    thread: JoinHandle<()>,
+    /// Cleared to end the work that the thread does after the save.
+    may_continue: Arc<AtomicBool>,
+}
+
+impl Frozen {
+    /// Returns whether the save need not wait any longer. A value has come from the entry `last_source`.
+    fn is_due(&self, last_source: u64, now: Instant) -> bool {
+        self.last_entry.is_none_or(|last_entry| last_entry < last_source) || self.due <= now
+    }
+}
+
 impl Syncer {
     pub(super) fn new(layers: Arc<Layers>, journal: Journal, mark: Mark, frozen: Option<Frozen>) -> Self {
         Self { layers, journal, mark, spare: Vec::new(), frozen, saver: None, filled: 0, counts_rows: false }
@@ -70,24 +83,37 @@ impl Syncer {
     /// Makes all changes durable.
     pub(super) fn sync(&mut self) -> io::Result<()> {
         // Other threads write until the group is taken, so this length only says how much is there at least.
-        let (length, source) = self.layers.read().map(|it| (it.group.bytes.len(), it.source))?;
-        let is_full = self.journal.is_filled_by(length);
+        let unsaved = self.layers.read()?;
+        let is_full = self.journal.is_filled_by(unsaved.group.bytes.len());
+        let last_source = unsaved.last_source;
+        drop(unsaved);
         if is_full && self.frozen.is_none() {
             return self.change_file(false);
         }
         // While frozen changes wait, the active file may exceed its size.
         self.append()?;
-        let is_due = |it: &mut Frozen| is_full || it.last_entry < Some(source) || it.due <= Instant::now();
-        self.frozen.take_if(is_due).map_or(Ok(()), |frozen| self.save(frozen, false))
+        if self.frozen.as_ref().is_some_and(|frozen| is_full || frozen.is_due(last_source, Instant::now())) {
+            self.save_frozen(false)?;
+        }
+        Ok(())
     }
 
     /// As [`Syncer::sync`], and begins a save of all changes that gives back as much space as possible.
     pub(super) fn reclaim(&mut self) -> io::Result<()> {
         self.counts_rows = true;
         self.append()?;
-        self.frozen.take().map_or(Ok(()), |frozen| self.save(frozen, false))?;
+        // Only one file can be frozen, so the one before is saved first.
+        self.save_frozen(false)?;
         self.change_file(true)?;
-        self.frozen.take().map_or(Ok(()), |frozen| self.save(frozen, true))
+        self.save_frozen(true)
+    }
+
+    /// Begins the save of the frozen changes, if there are any.
+    fn save_frozen(&mut self, is_short: bool) -> io::Result<()> {
+        match self.frozen.take() {
+            Some(frozen) => self.save(frozen, is_short),
+            None => Ok(()),
+        }
     }
 
     /// Writes the group to the active file. Removals that were carried over are durable then, so frozen
@@ -103,16 +129,23 @@ impl Syncer {
     /// Writes the group as the last one of the active file, and freezes the changes of that file.
     fn change_file(&mut self, is_short: bool) -> io::Result<()> {
         let is_forgotten = plant::GROUP_FORGOTTEN.is_planted() && self.layers.read()?.group.bytes.is_empty();
+        assert!(self.frozen.is_none(), "the file before is not saved");
+        // Only a finished save tells which files are unused.
         self.wait();
-        let (database, needed) = (&self.layers.database, self.layers.read()?.needed_files());
-        let next = self.journal.next_file(database.unused_files(Kind::Groups, &needed).first().copied())?;
+        let database = &self.layers.database;
+        let needed = self.layers.read()?.needed_files();
+        let unused = database.unused_files(Kind::Groups, &needed);
+        let next = self.journal.next_file(unused.first().copied())?;
         self.filled += 1;
         // Removed items take space until their removal is saved.
         let removals_wait = !is_short && !self.filled.is_multiple_of(REMOVALS_PERIOD);
+        let carried_size_max = if removals_wait { database.journal.file_size as usize / 2 } else { 0 };
+
+        // Under one lock, so that each change is either frozen and in this file, or neither.
         let mut unsaved = self.layers.write()?;
         let empty = Group { bytes: mem::take(&mut self.spare), begin: next.begin() };
         let group = mem::replace(&mut unsaved.group, empty);
-        let memory = unsaved.freeze(if removals_wait { database.journal.file_size as usize / 2 } else { 0 });
+        let memory = unsaved.freeze(carried_size_max);
         let last_entry = memory.last_entry().filter(|_| unsaved.can_refer);
         drop(unsaved);
         if !is_forgotten {
@@ -123,7 +156,8 @@ impl Syncer {
         self.journal.rotate(next, is_short)
     }
 
-    fn write(&mut self, Group { mut bytes, .. }: Group) -> io::Result<()> {
+    fn write(&mut self, Group { mut bytes, begin }: Group) -> io::Result<()> {
+        assert_eq!(begin, self.journal.position_after(0), "the extents of the group would be wrong");
         if !bytes.is_empty() {
             self.journal.append(&mut bytes)?;
             self.mark.advance(self.journal.number)?;
@@ -137,8 +171,9 @@ impl Syncer {
     /// Begins a save. If it fails, the next call of the store fails with the reason, so the node stops.
     pub(super) fn save(&mut self, Frozen { memory, number, .. }: Frozen, is_short: bool) -> io::Result<()> {
         assert!(self.saver.is_none(), "group {number} is saved during another save");
-        let (layers, counts_rows) = (Arc::clone(&self.layers), Arc::new(AtomicBool::new(self.counts_rows)));
-        let flag = Arc::clone(&counts_rows);
+        let layers = Arc::clone(&self.layers);
+        let may_continue = Arc::new(AtomicBool::new(self.counts_rows));
+        let counts_rows = Arc::clone(&may_continue);
         let thread = thread::Builder::new().name("database".to_owned()).spawn(move || {
             let work = || {
                 save(&layers, memory, number, is_short)?;
@@ -151,16 +186,18 @@ impl Syncer {
                     panic_message(&*panic)
                 )))
             });
-            let _ = done.map_err(|error| layers.database.engine.fail(error));
+            if let Err(error) = done {
+                layers.database.engine.fail(error);
+            }
         })?;
-        self.saver = Some((thread, flag));
+        self.saver = Some(Saver { thread, may_continue });
         Ok(())
     }
 
     /// Waits for the save in progress, if any.
     pub(super) fn wait(&mut self) {
-        if let Some((thread, counts_rows)) = self.saver.take() {
-            counts_rows.store(false, Ordering::Relaxed);
+        if let Some(Saver { thread, may_continue }) = self.saver.take() {
+            may_continue.store(false, Ordering::Relaxed);
             // The thread catches its panics.
             let _ = thread.join();
         }
@@ -179,7 +216,8 @@ fn save(layers: &Layers, memory: Arc<Memory>, number: u64, is_short: bool) -> io
     let format = layers.database.save(&memory, number, is_short)?;
     // No reader that knows rows from before the save is left then.
     let mut unsaved = layers.write()?;
-    (unsaved.frozen, unsaved.can_refer) = (None, format == Format::Values);
+    unsaved.frozen = None;
+    unsaved.can_refer = format == Format::Values;
     let needed = unsaved.needed_files();
     drop(unsaved);
     layers.database.remove_unused_files(&needed, is_short)

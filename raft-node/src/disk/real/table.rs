@@ -28,9 +28,9 @@ use itertools::Itertools;
 use sled::IVec;
 
 use super::super::{PIECE_SIZE_MAX, merge};
-use super::journal_files::Extents;
+use super::journal_files::{Extent, Extents};
 use super::memory::{self, Value};
-use super::pack::{self, Item, Stored, size_of};
+use super::pack::{self, Item, Stored};
 use super::usage::Usage;
 
 /// Size in bytes from which on a pack is complete.
@@ -73,7 +73,8 @@ impl Packing {
         let stored =
             if is_kept { Stored::InJournal(value.extents.clone()) } else { Stored::Here(value.bytes()) };
         let fits = key.starts_with(&[self.first]) && key.len() + stored.size() <= ITEM_SIZE_MAX;
-        (fits && !key.array_windows().any(|bytes| *bytes == SLED_GAP)).then_some(stored)
+        let has_gap = key.array_windows().any(|bytes| *bytes == SLED_GAP);
+        (fits && !has_gap).then_some(stored)
     }
 }
 
@@ -95,8 +96,10 @@ impl Table {
     /// Removes the tree with all items.
     pub(super) fn remove(self, db: &sled::Db, usage: &mut Usage) -> sled::Result<()> {
         usage.forget();
-        let names = [self.rows, self.holes, self.packs].map(|tree| tree.name());
-        names.iter().try_for_each(|name| db.drop_tree(name).map(drop))
+        for tree in [self.rows, self.holes, self.packs] {
+            db.drop_tree(tree.name())?;
+        }
+        Ok(())
     }
 
     /// Returns the value of `key`.
@@ -105,37 +108,41 @@ impl Table {
             return Ok(Some(Stored::Here(Bytes::copy_from_slice(&value))));
         }
         let Some(pack) = self.key_before(key)? else { return Ok(None) };
-        let item = self.pack(pack)?.into_items().find(|(item, _)| item == key);
-        Ok(item.map(|(_, value)| match value {
+        let item = self.pack(pack)?.into_items().find(|item| item.key == key);
+        Ok(item.map(|item| match item.value {
             // The value would keep the memory of the whole pack.
             Stored::Here(value) => Stored::Here(Bytes::copy_from_slice(&value)),
             kept => kept,
         }))
     }
 
-    /// Returns the items with `from <= key` and, if given, `key < to`, in ascending order. They are read on
-    /// demand. Those of a pack share its memory.
+    /// Returns the keys and values with `from <= key` and, if given, `key < to`, in ascending order. They are
+    /// read on demand. Those of a pack share its memory.
     pub(super) fn range(
         &self,
         from: &[u8],
         to: Option<&[u8]>,
-    ) -> sled::Result<impl Iterator<Item = sled::Result<Item>> + use<>> {
+    ) -> sled::Result<impl Iterator<Item = sled::Result<(Bytes, Stored)>> + use<>> {
         let end = to.map_or(Bound::Unbounded, Bound::Excluded);
         let rows = self.rows.range::<&[u8], _>((Bound::Included(from), end)).map_ok(|(key, value)| {
             (Bytes::copy_from_slice(&key), Some(Stored::Here(Bytes::copy_from_slice(&value))))
         });
+        // The first items of the range may be in a pack that begins before it.
         let first = self.key_before(from)?;
         let packs = self.packs.range::<&[u8], _>((Bound::Included(first.as_deref().unwrap_or(from)), end));
-        let (table, from, to, mut packs) =
-            (self.clone(), IVec::from(from), to.map(IVec::from), packs.keys().peekable());
+        let mut pack_keys = packs.keys().peekable();
+        let table = self.clone();
+        let from = IVec::from(from);
+        let to = to.map(IVec::from);
         let packed = iter::from_fn(move || {
-            let pack = packs.next()?.and_then(|key| table.pack(key));
+            let pack = pack_keys.next()?.and_then(|key| table.pack(key));
             // Earlier programs divided packs, and a crash may have left items in both parts.
-            let to = packs.peek().and_then(|next| next.as_ref().ok()).or(to.as_ref());
-            let is_inside = |(key, _): &Item| *key >= *from && to.is_none_or(|to| *key < **to);
+            let next_pack = pack_keys.peek().and_then(|next| next.as_ref().ok());
+            let end = next_pack.or(to.as_ref());
+            let is_inside = |item: &Item| *item.key >= *from && end.is_none_or(|end| *item.key < **end);
             Some(pack.map(|pack| pack.into_items().filter(is_inside).collect_vec()))
         });
-        Ok(merge(rows, packed.flatten_ok()))
+        Ok(merge(rows, packed.flatten_ok().map_ok(|item| (item.key, item.value))))
     }
 
     /// Returns all packs, ascending.
@@ -167,17 +174,20 @@ impl Table {
         usage: &mut Usage,
     ) -> sled::Result<()> {
         // Removing a row that is not there costs a search in sled, and most items are in packs.
-        let rowless =
-            packing.map(|it| [it.first]).filter(|first| self.rows.scan_prefix(first).next().is_none());
+        let rowless = packing.filter(|packing| self.rows.scan_prefix([packing.first]).next().is_none());
+        let may_have_row = |key: &[u8]| rowless.is_none_or(|packing| !key.starts_with(&[packing.first]));
         let mut changes = changes.peekable();
         while let Some((first, _)) = changes.peek() {
             let mut pack = self.pack_for(first)?;
+            assert!(pack.takes(first), "each pack takes at least one change");
             while let Some((key, value)) = changes.next_if(|(key, _)| pack.takes(key)) {
-                let is_packed =
-                    pack.set(key, value.zip(packing).and_then(|(value, it)| it.store(key, value)));
-                let row = value.filter(|_| !is_packed).map(Value::bytes);
-                if row.is_some() || rowless.is_none_or(|first| !key.starts_with(&first)) {
-                    usage.set(&self.rows, key, row.as_deref())?;
+                let stored = value.zip(packing).and_then(|(value, packing)| packing.store(key, value));
+                let is_packed = pack.set(key, stored);
+                match value {
+                    Some(value) if !is_packed => usage.set(&self.rows, key, Some(&value.bytes()))?,
+                    // An earlier row would hide the item in the pack, or outlast its removal.
+                    _ if may_have_row(key) => usage.set(&self.rows, key, None)?,
+                    _ => {}
                 }
             }
             pack.write(usage)?;
@@ -193,103 +203,161 @@ impl Table {
     fn pack(&self, key: IVec) -> sled::Result<Pack<'_>> {
         let read = |tree: &sled::Tree| pack::decode(&tree.get(&key)?.unwrap_or_default());
         // Holes disappear after the pack was written without them. So they must be read first.
-        let holes = read(&self.holes)?.into_iter().map(|(key, _)| key).collect();
-        Ok(Pack { holes, items: read(&self.packs)?, key: Some(key), ..Pack::new(self) })
+        let holes = read(&self.holes)?.into_iter().map(|hole| hole.key).collect();
+        let items = read(&self.packs)?;
+        Ok(Pack { holes, items, key: Some(key), ..Pack::new(self) })
     }
 
     /// Returns the pack between whose items `key` lies, or else a new one.
     fn pack_for(&self, key: &[u8]) -> sled::Result<Pack<'_>> {
-        let end = self.packs.get_gt(key)?.map(|(next, _)| next);
-        let before = self.key_before(key)?.map(|before| self.pack(before)).transpose()?;
-        Ok(Pack { end, ..before.filter(|pack| pack.takes(key)).unwrap_or_else(|| Pack::new(self)) })
+        let mut pack = match self.key_before(key)? {
+            Some(before) => self.pack(before)?,
+            None => Pack::new(self),
+        };
+        if !pack.takes(key) {
+            pack = Pack::new(self);
+        }
+        pack.end = self.packs.get_gt(key)?.map(|(next, _)| next);
+        Ok(pack)
     }
 }
 
 /// Pack that is being read or changed.
 pub(super) struct Pack<'a> {
     table: &'a Table,
-    /// `None` if it is new.
+    /// Key of its row; `None` if it is new.
     key: Option<IVec>,
     /// Key of the next pack, if there is one and this one is being changed.
     end: Option<IVec>,
-    /// All items, including the removed ones.
-    pub(super) items: Vec<Item>,
+    /// All items in ascending order, including the removed ones.
+    items: Vec<Item>,
+    /// Keys of the removed items.
     holes: BTreeSet<Bytes>,
-    has_new_holes: bool,
-    /// Size in bytes of the items that are new, or have new places.
-    changed_size: Option<usize>,
+    /// Size in bytes of the items of a new pack.
+    new_size: usize,
+    change: PackChange,
+    /// Extents to which its row refers in the database, once it is being changed.
+    counted: Vec<Extent>,
+}
+
+/// Part of a pack that differs from the database. Each variant includes the ones before.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum PackChange {
+    Nothing,
+    /// Items were removed.
+    Holes,
+    /// Items were added, or their values were moved.
+    Items,
 }
 
 impl<'a> Pack<'a> {
     fn new(table: &'a Table) -> Self {
-        let (key, end, items, holes, has_new_holes, changed_size) = Default::default();
-        Self { table, key, end, items, holes, has_new_holes, changed_size }
+        Self {
+            table,
+            key: None,
+            end: None,
+            items: Vec::new(),
+            holes: BTreeSet::new(),
+            new_size: 0,
+            change: PackChange::Nothing,
+            counted: Vec::new(),
+        }
+    }
+
+    /// Returns the extents to which it refers.
+    pub(super) fn extents(&self) -> impl Iterator<Item = Extent> {
+        self.items.iter().flat_map(|item| item.value.extents()).copied()
     }
 
     /// Returns the items that were not removed.
     fn into_items(self) -> impl Iterator<Item = Item> + use<> {
         let Self { items, holes, .. } = self;
-        items.into_iter().filter(move |(key, _)| !holes.contains(key))
+        items.into_iter().filter(move |item| !holes.contains(&item.key))
     }
 
     /// Returns whether a change of `key`, which is not before the earlier ones, belongs to this pack.
     fn takes(&self, key: &[u8]) -> bool {
         let has_room = match self.key {
-            Some(_) => self.items.last().is_some_and(|(last, _)| key <= last),
-            None => self.changed_size < Some(PACK_SIZE),
+            // A stored pack never grows at its end.
+            Some(_) => self.items.last().is_some_and(|last| key <= last.key),
+            None => self.new_size < PACK_SIZE,
         };
         has_room && self.end.as_ref().is_none_or(|end| *key < **end)
     }
 
-    /// Sets or removes an item. Returns whether the pack has the value now.
+    /// Sets an item, or removes it if there is no `value`. Returns whether the pack has the value now.
     fn set(&mut self, key: &[u8], value: Option<Stored>) -> bool {
         if self.key.is_none() {
-            let Some(item) = value.map(|value| (Bytes::copy_from_slice(key), value)) else { return false };
-            *self.changed_size.get_or_insert(0) += size_of(&item);
+            let Some(value) = value else { return false };
+            let item = Item { key: Bytes::copy_from_slice(key), value };
+            self.begin_change(PackChange::Items);
+            self.new_size += item.size();
             self.items.push(item);
             return true;
         }
-        let Ok(at) = self.items.binary_search_by(|(item, _)| item[..].cmp(key)) else { return false };
+        let Ok(index) = self.items.binary_search_by(|item| item.key[..].cmp(key)) else { return false };
+        if self.holes.contains(key) {
+            return false;
+        }
         // A save that is repeated finds its own items.
-        let is_there = value.as_ref() == Some(&self.items[at].1) && !self.holes.contains(key);
-        self.has_new_holes |= !is_there && self.holes.insert(self.items[at].0.clone());
-        is_there
+        if value.as_ref() == Some(&self.items[index].value) {
+            return true;
+        }
+        // A stored item is never changed. A new value gets a row.
+        self.begin_change(PackChange::Holes);
+        self.holes.insert(self.items[index].key.clone());
+        false
     }
 
-    /// Returns the places of the values that were not removed, to change them. The pack is then rewritten.
-    pub(super) fn places(&mut self) -> impl Iterator<Item = &mut Extents> {
-        self.changed_size = Some(0);
-        self.items.iter_mut().filter_map(|(key, value)| match value {
-            Stored::InJournal(places) if !self.holes.contains(key) => Some(places),
+    /// Returns the extents of the values that were not removed, to change them. The pack is then rewritten.
+    pub(super) fn extents_mut(&mut self) -> impl Iterator<Item = &mut Extents> {
+        self.begin_change(PackChange::Items);
+        self.items.iter_mut().filter_map(|item| match &mut item.value {
+            Stored::InJournal(extents) if !self.holes.contains(&item.key) => Some(extents),
             _ => None,
         })
     }
 
-    /// Writes the pack, if it has changed.
-    pub(super) fn write(self, usage: &mut Usage) -> sled::Result<()> {
-        let Self { table: Table { packs, holes, .. }, key, items, .. } = self;
-        let is_new = key.is_none();
-        let key = key.or_else(|| Some(items.first()?.0[..].into()));
-        let Some(key) = key.filter(|_| self.changed_size.is_some() || self.has_new_holes) else {
-            return Ok(());
-        };
-        let (removed, left): (Vec<_>, Vec<_>) =
-            items.into_iter().partition(|(key, _)| self.holes.contains(key));
-        let size = |items: &[Item]| items.iter().map(size_of).sum::<usize>();
-        if self.changed_size.is_none() && size(&removed) < size(&left) {
-            let removed = removed.into_iter().map(|(key, _)| (key, Stored::Here(Bytes::new()))).collect_vec();
-            return usage.set(holes, &key, Some(&pack::encode(&removed))).map(drop);
+    /// Notes a change that is about to be made.
+    fn begin_change(&mut self, change: PackChange) {
+        if self.change == PackChange::Nothing {
+            self.counted = self.extents().collect();
         }
-        if is_new {
-            // An earlier pack with this key may have left its holes.
+        self.change = self.change.max(change);
+    }
+
+    /// Writes the pack, if it has changed.
+    pub(super) fn write(mut self, usage: &mut Usage) -> sled::Result<()> {
+        if self.change == PackChange::Nothing {
+            return Ok(());
+        }
+        let Table { packs, holes, .. } = self.table;
+        let key = match &self.key {
+            Some(key) => key.clone(),
+            None => {
+                let first = self.items.first().expect("a new pack is changed only by adding an item");
+                // An earlier pack with this key may have left its holes.
+                usage.set(holes, &first.key, None)?;
+                first.key[..].into()
+            }
+        };
+        let (removed, left): (Vec<Item>, Vec<Item>) =
+            self.items.drain(..).partition(|item| self.holes.contains(&item.key));
+        let size = |items: &[Item]| items.iter().map(Item::size).sum::<usize>();
+        if self.change == PackChange::Holes && size(&removed) < size(&left) {
+            let without_value = |item: Item| Item { key: item.key, value: Stored::Here(Bytes::new()) };
+            let removed = removed.into_iter().map(without_value).collect_vec();
+            return usage.set(holes, &key, Some(&pack::encode(&removed)));
+        }
+        let row = (!left.is_empty()).then(|| pack::encode(&left));
+        usage.set(packs, &key, row.as_deref())?;
+        self.items = left;
+        usage.replace_references(&self.counted, self.extents());
+        // The holes go last: without them, a reader of the old row would see the removed items again.
+        if !self.holes.is_empty() {
             usage.set(holes, &key, None)?;
         }
-        let old = usage.set(packs, &key, (!left.is_empty()).then(|| pack::encode(&left)).as_deref())?;
-        if let Some(references) = &mut usage.references {
-            references.add(&left);
-            references.remove(&pack::decode(&old.unwrap_or_default())?);
-        }
-        if self.holes.is_empty() { Ok(()) } else { usage.set(holes, &key, None).map(drop) }
+        Ok(())
     }
 }
 
@@ -442,7 +510,7 @@ mod tests {
         let mut it = Fixture::new();
         it.save(0..20, Some(100));
         let items = it.table.packs().next().unwrap().unwrap().items;
-        it.table.packs.insert(&items[10].0, pack::encode(&items[10..])).unwrap();
+        it.table.packs.insert(&items[10].key, pack::encode(&items[10..])).unwrap();
         it.save([5, 15].into_iter(), None);
         assert_eq!(it.keys(), (0..20).filter(|key| key % 10 != 5).collect::<Vec<_>>());
     }

@@ -9,6 +9,7 @@
 
 use sled::IVec;
 
+use super::journal_files::Extent;
 use super::limits::SEGMENT_SIZE;
 use super::references::References;
 
@@ -26,56 +27,99 @@ pub(super) struct Usage {
     pub(super) references: Option<References>,
     /// Size of the counted rows in bytes.
     size: u64,
-    /// Tree and key of the next row to count. All rows before it have been counted.
-    next: (IVec, IVec),
-    is_complete: bool,
+    progress: Progress,
     /// Number of writes after which the next one fails.
     #[cfg(test)]
     pub(super) writes_left: Option<std::sync::Arc<std::sync::atomic::AtomicI64>>,
 }
 
+/// Part of the rows that is counted. Trees are counted in the order of their names.
+#[derive(Default)]
+enum Progress {
+    #[default]
+    Nothing,
+    /// All rows before this key of this tree.
+    Before {
+        tree: IVec,
+        key: IVec,
+    },
+    All,
+}
+
+impl Progress {
+    fn includes(&self, tree: &sled::Tree, key: &[u8]) -> bool {
+        match self {
+            Self::Nothing => false,
+            Self::Before { tree: next_tree, key: next_key } => (&*tree.name(), key) < (next_tree, next_key),
+            Self::All => true,
+        }
+    }
+}
+
 impl Usage {
     /// Counts the next rows.
     pub(super) fn count(&mut self, db: &sled::Db) -> sled::Result<()> {
-        let tree = db.tree_names().into_iter().filter(|name| *name >= self.next.0).min();
-        self.is_complete |= tree.is_none();
-        let Some(tree) = tree.filter(|_| !self.is_complete) else { return Ok(()) };
-        let from = if tree == self.next.0 { self.next.1.clone() } else { IVec::default() };
-        // If there are no rows, the tree ends here.
-        self.next = (successor(&tree), IVec::default());
+        let (next_tree, next_key) = match &self.progress {
+            Progress::Nothing => (IVec::default(), IVec::default()),
+            Progress::Before { tree, key } => (tree.clone(), key.clone()),
+            Progress::All => return Ok(()),
+        };
+        let Some(tree) = db.tree_names().into_iter().filter(|name| *name >= next_tree).min() else {
+            self.progress = Progress::All;
+            return Ok(());
+        };
+        let from = if tree == next_tree { next_key } else { IVec::default() };
+        let mut last_key = None;
         for row in db.open_tree(&tree)?.range(from..).take(COUNTED_ROWS) {
             let (key, value) = row?;
             self.size += row_size(&key, value.len());
-            self.next = (tree.clone(), successor(&key));
+            last_key = Some(key);
+        }
+        self.progress = match last_key {
+            Some(key) => Progress::Before { tree, key: successor(&key) },
+            // The tree ends here.
+            None => Progress::Before { tree: successor(&tree), key: IVec::default() },
+        };
+        Ok(())
+    }
+
+    /// Sets a row, or removes it if there is no `value`, and counts the change.
+    pub(super) fn set(&mut self, tree: &sled::Tree, key: &[u8], value: Option<&[u8]>) -> sled::Result<()> {
+        #[cfg(test)]
+        tests::count_write(self)?;
+        let old = match value {
+            Some(value) => tree.insert(key, value)?,
+            None => tree.remove(key)?,
+        };
+        if self.progress.includes(tree, key) {
+            let size = |value: Option<&[u8]>| value.map_or(0, |value| row_size(key, value.len()));
+            // The size is only an estimate: the number of the last save is written without being counted.
+            self.size = (self.size + size(value)).saturating_sub(size(old.as_deref()));
         }
         Ok(())
     }
 
-    /// Sets or removes a row, and counts the change. Returns its earlier value.
-    pub(super) fn set(
-        &mut self,
-        tree: &sled::Tree,
-        key: &[u8],
-        value: Option<&[u8]>,
-    ) -> sled::Result<Option<IVec>> {
-        #[cfg(test)]
-        tests::count_write(self)?;
-        let old = value.map_or_else(|| tree.remove(key), |value| tree.insert(key, value))?;
-        if self.is_complete || (&*tree.name(), key) < (&self.next.0, &self.next.1) {
-            let size = |value: Option<&[u8]>| value.map_or(0, |value| row_size(key, value.len()));
-            self.size = (self.size + size(value)).saturating_sub(size(old.as_deref()));
+    /// Counts that a pack refers to the extents `new` instead of `old`.
+    pub(super) fn replace_references(&mut self, old: &[Extent], new: impl Iterator<Item = Extent>) {
+        let Some(references) = &mut self.references else { return };
+        for extent in old {
+            references.remove(*extent);
         }
-        Ok(old)
+        for extent in new {
+            references.add(extent);
+        }
     }
 
     /// Forgets all counts, because rows were removed without them.
     pub(super) fn forget(&mut self) {
-        (self.references, self.size, self.next, self.is_complete) = Default::default();
+        self.references = None;
+        self.size = 0;
+        self.progress = Progress::Nothing;
     }
 
     /// Returns the size of all rows in bytes, once they are counted.
     pub(super) fn size(&self) -> Option<u64> {
-        self.is_complete.then_some(self.size)
+        matches!(self.progress, Progress::All).then_some(self.size)
     }
 }
 
