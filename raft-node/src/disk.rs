@@ -24,6 +24,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use bytes::Bytes;
 use rpc_core::runtime::BoxFuture;
+use rustix::io::Errno;
 
 pub use self::cut_point::CutPoint;
 pub(crate) use self::map_key::MapKey;
@@ -322,6 +323,12 @@ fn check_item(tree: &str, change: &StoreChange<'_>, tail_size: usize) -> io::Res
 /// Returns the error for damaged data.
 pub(crate) fn damaged(what: impl Into<String>) -> io::Error {
     io::Error::new(io::ErrorKind::InvalidData, what.into())
+}
+
+/// Returns whether a file could not be opened because the process or the system has too many open ones. That
+/// says nothing about the disk.
+pub(crate) fn is_out_of_descriptors(error: &io::Error) -> bool {
+    matches!(Errno::from_io_error(error), Some(Errno::MFILE | Errno::NFILE))
 }
 
 /// Locks a mutex, also after a panic under it. That has stopped the node, which may still be read.

@@ -283,6 +283,84 @@ fn a_journal_that_is_gone_is_reported_as_damage() {
     }
 }
 
+/// Returns a folder whose rows 0 to 199 are saved, and have their values in files of the journal.
+fn with_values_in_the_journal() -> tempfile::TempDir {
+    let folder = tempfile::tempdir().unwrap();
+    let store = real::open_with(folder.path(), 64 << 10).unwrap().store;
+    store.keep_values("rows", 1);
+    for number in 0..200u8 {
+        store.insert("rows", &[1, number], &[number; 4_000]).unwrap();
+        sync(&store);
+    }
+    store.reclaim();
+    sync(&store);
+    folder
+}
+
+/// Returns the paths and contents of the journal files.
+fn journal_files(folder: &Path) -> BTreeMap<PathBuf, Vec<u8>> {
+    let is_journal = |path: &PathBuf| path.file_stem().is_some_and(|stem| stem == "JOURNAL");
+    files_below(folder)
+        .into_iter()
+        .filter(is_journal)
+        .map(|path| (path.clone(), fs::read(path).unwrap()))
+        .collect()
+}
+
+#[test]
+fn a_journal_file_with_saved_values_that_is_missing_or_cut_is_named_at_the_start() {
+    let folder = with_values_in_the_journal();
+    let has_value = |(_, content): &(PathBuf, Vec<u8>)| content.windows(100).any(|bytes| bytes == [20; 100]);
+    let (path, content) = journal_files(folder.path()).into_iter().find(has_value).unwrap();
+    let name = path.file_name().unwrap().to_str().unwrap();
+    let refusal = || real::open(folder.path()).map(drop).unwrap_err().to_string();
+    fs::remove_file(&path).unwrap();
+    assert!(refusal().contains(&format!("is damaged: the file {name} is missing")), "{}", refusal());
+    fs::write(&path, &content[..5_000]).unwrap();
+    assert!(refusal().contains(&format!("is damaged: the file {name} is too short")), "{}", refusal());
+    fs::write(&path, content).unwrap();
+    let store = real::open(folder.path()).unwrap().store;
+    assert_eq!(store.get("rows", &[1, 20]).unwrap().unwrap(), vec![20; 4_000]);
+}
+
+#[test]
+fn crashes_in_the_first_write_of_several_fresh_files_are_no_damage() {
+    let folder = with_values_in_the_journal();
+    let write = |value: u8| {
+        let store = real::open_with(folder.path(), 64 << 10).unwrap().store;
+        store.insert("rows", b"new", &[value; 100]).unwrap();
+        sync(&store);
+    };
+    let mark = fs::read(folder.path().join("SYNCED")).unwrap();
+    for value in 240..245 {
+        write(value);
+        let has_value =
+            |(_, content): &(PathBuf, Vec<u8>)| content.windows(100).any(|bytes| bytes == [value; 100]);
+        damage(&journal_files(folder.path()).into_iter().find(has_value).unwrap().0, value);
+        fs::write(folder.path().join("SYNCED"), &mark).unwrap();
+    }
+    write(250);
+    let store = real::open_with(folder.path(), 64 << 10).unwrap().store;
+    assert_eq!(store.get("rows", b"new").unwrap().unwrap(), vec![250; 100]);
+}
+
+#[test]
+fn a_read_without_a_free_descriptor_fails_alone() {
+    use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
+    if !is_alone("a_read_without_a_free_descriptor_fails_alone") {
+        return;
+    }
+    let folder = with_values_in_the_journal();
+    let store = real::open(folder.path()).unwrap().store;
+    let limit = getrlimit(Resource::Nofile);
+    setrlimit(Resource::Nofile, Rlimit { current: Some(0), ..limit }).unwrap();
+    let read = store.get("rows", &[1, 20]);
+    setrlimit(Resource::Nofile, limit).unwrap();
+    assert!(read.is_err());
+    assert_eq!(store.get("rows", &[1, 20]).unwrap().unwrap(), vec![20; 4_000]);
+    sync(&store);
+}
+
 /// The incomplete newest group after a crash is not damage, whatever the pages contained before.
 #[test]
 fn a_torn_end_of_the_journal_is_no_damage() {

@@ -4,7 +4,7 @@ use std::io::{self, BufWriter, Seek, SeekFrom, Write};
 
 use bytes::Bytes;
 
-use super::super::plant;
+use super::super::{is_out_of_descriptors, plant};
 use super::journal_files::{Extent, Extents, JournalFiles, Kind, Reader};
 use super::memory::Memory;
 use super::references::References;
@@ -43,15 +43,7 @@ pub(super) fn clean(
     let packs = || tables.iter().flat_map(Table::packs);
     let references = match &usage.references {
         Some(references) => references,
-        None => {
-            let mut references = References::default();
-            for pack in packs() {
-                for extent in pack?.extents() {
-                    references.add(extent);
-                }
-            }
-            usage.references.insert(references)
-        }
+        None => usage.references.insert(References::of(tables.iter().flat_map(Table::extents), files)?),
     };
     let (garbage_max, moved_max) = match is_short {
         true => (files.file_size, files.file_size.min(files.space()?.free / 4)),
@@ -99,8 +91,8 @@ fn move_values<'a>(
         if plant::NO_FDATASYNC.is_planted() { Ok(()) } else { new.file.sync_all() }
     });
     match written {
-        Err(error) if error.kind() == io::ErrorKind::StorageFull => {
-            tracing::warn!(%error, "no space to move values out of files of the journal");
+        Err(error) if error.kind() == io::ErrorKind::StorageFull || is_out_of_descriptors(&error) => {
+            tracing::warn!(%error, "values cannot be moved out of files of the journal now");
             Ok(false)
         }
         written => written.map(|()| true),

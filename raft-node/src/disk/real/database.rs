@@ -8,7 +8,7 @@ use std::sync::{Arc, Mutex};
 
 use bytes::Bytes;
 
-use super::super::{damaged, locked, seal, unseal};
+use super::super::{damaged, is_out_of_descriptors, locked, seal, unseal};
 use super::cleaning;
 use super::engine::Engine;
 use super::journal_files::{JournalFiles, Kind, Reader};
@@ -42,14 +42,31 @@ pub(super) struct Database {
 }
 
 impl Database {
+    /// Opens the database. The error is `InvalidData` if the journal lacks a value to which a row refers.
     pub(super) fn new(engine: Engine, journal: JournalFiles) -> io::Result<Self> {
-        let (tables, packed, usage) = Default::default();
-        let database =
-            Self { engine, journal: Arc::new(journal), tables, packed, usage, rows_size: UNKNOWN.into() };
-        if database.saved()?.1 < Format::Values {
-            locked(&database.usage).references = Some(References::default());
-        }
+        let database = Self {
+            engine,
+            journal: Arc::new(journal),
+            tables: Mutex::default(),
+            packed: Mutex::default(),
+            usage: Mutex::default(),
+            rows_size: UNKNOWN.into(),
+        };
+        // This comes before any new file, which could get the number of a missing one.
+        let (_, format) = database.saved()?;
+        let references =
+            if format < Format::Values { References::default() } else { database.count_references()? };
+        locked(&database.usage).references = Some(references);
         Ok(database)
+    }
+
+    fn count_references(&self) -> io::Result<References> {
+        let tables = self.all_tables()?;
+        self.engine.run(|_| References::of(tables.iter().flat_map(Table::extents), &self.journal))
+    }
+
+    fn all_tables(&self) -> io::Result<Vec<Table>> {
+        self.names()?.iter().map(|name| self.table(name)).collect()
     }
 
     /// Returns the number of the newest journal group in the database, and the format of the rows.
@@ -98,7 +115,7 @@ impl Database {
                 self.engine.run(|_| table.save(changes, memory.are_removals_carried, packing, usage))?;
             }
         }
-        let tables = self.names()?.iter().map(|name| self.table(name)).collect::<io::Result<Vec<_>>>()?;
+        let tables = self.all_tables()?;
         self.engine.run(|_| cleaning::clean(&tables, &self.journal, usage, is_short))?;
         self.rows_size.store(usage.size().unwrap_or(UNKNOWN), Ordering::Relaxed);
         self.set_saved(number, format)?;
@@ -168,7 +185,10 @@ impl Database {
     fn value(&self, reader: &mut Reader<'_>, stored: Stored) -> io::Result<Bytes> {
         match stored {
             Stored::Here(value) => Ok(value),
-            Stored::InJournal(extents) => reader.read(&extents).map_err(|error| self.engine.fail(error)),
+            Stored::InJournal(extents) => reader.read(&extents).map_err(|error| {
+                // The next read may get a descriptor.
+                if is_out_of_descriptors(&error) { error } else { self.engine.fail(error) }
+            }),
         }
     }
 

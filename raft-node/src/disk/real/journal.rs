@@ -20,6 +20,7 @@
 //! only their contents. The first write of a page also changes the file system, which makes a sync take
 //! longer. So a small group is written with zeros behind it, for the next ones.
 
+use std::cmp::Reverse;
 use std::io;
 use std::ops::{Range, RangeInclusive};
 use std::os::unix::fs::FileExt;
@@ -76,38 +77,17 @@ impl Journal {
         saved: u64,
         is_kept: bool,
     ) -> io::Result<(Self, Vec<UnsavedGroup>)> {
-        while files.numbers(Kind::Groups).len() < 2 {
-            files.create(Kind::Groups)?;
-        }
-        let mut newest_first = Vec::new();
-        for number in files.numbers(Kind::Groups) {
-            newest_first.push((number_at(&files.open(number)?, PAGE_SIZE)?, number));
-        }
-        newest_first.sort_unstable_by_key(|(first, file)| (u64::MAX - first, *file));
-        let unused = newest_first.iter().find(|(first, _)| *first == 0 || !is_kept);
-        // Each group takes at least one page.
-        let number_max = saved.saturating_add(files.sizes()?.values().sum::<u64>() / PAGE_SIZE);
-        let mut found = Vec::new();
-        for (_, file) in newest_first.iter().take(UNSAVED_FILES_MAX) {
-            found.extend(scan(&files, *file, saved + 1..=number_max)?);
-        }
-        found.sort_by_key(|group| group.number);
-        if let Some((missing, group)) = (saved + 1..).zip(&found).find(|(due, group)| *due != group.number) {
-            let number = group.number;
-            return Err(damaged(format!(
-                "group {missing} of the journal is lost, and group {number} is there"
-            )));
-        }
-        let (active, position) = match (found.last(), unused) {
-            (Some(UnsavedGroup { begin, operations, .. }), _) => {
+        let found = find_unsaved(&files, saved)?;
+        let (active, position) = match found.last() {
+            Some(UnsavedGroup { begin, operations, .. }) => {
                 (files.open(begin.file)?, begin.offset + pages(GROUP_HEAD_SIZE + operations.len()))
             }
-            (None, Some((_, unused))) => (files.open(*unused)?, PAGE_SIZE),
-            (None, None) => (files.create(Kind::Groups)?, PAGE_SIZE),
+            None => (file_to_begin(&files, is_kept)?, PAGE_SIZE),
         };
         // The search filled the kernel's cache with large pages, which slow down each write. This is a hint.
         let _ = fadvise(&active.file, position, None, Advice::DontNeed);
-        let (blank, number) = (blank_part(&active, position)?, saved + found.len() as u64);
+        let blank = blank_part(&active, position)?;
+        let number = saved + found.len() as u64;
         Ok((Self { files, active, position, blank, number }, found))
     }
 
@@ -159,7 +139,8 @@ impl Journal {
         if !plant::NO_FDATASYNC.is_planted() {
             file.sync_data()?;
         }
-        (self.position, self.number) = (end, self.number + 1);
+        self.position = end;
+        self.number += 1;
         Ok(())
     }
 
@@ -182,8 +163,60 @@ impl Journal {
             self.active.file.set_len(self.position)?;
         }
         self.blank = blank_part(&next, PAGE_SIZE)?;
-        (self.active, self.position) = (next, PAGE_SIZE);
+        self.active = next;
+        self.position = PAGE_SIZE;
         Ok(())
+    }
+}
+
+/// File with groups, and the number at its beginning: 0 if it was never written. That group may be torn.
+struct FirstGroup {
+    file: u32,
+    number: u64,
+}
+
+/// Returns the files with groups, beginning with the one that was begun last.
+fn newest_first(files: &JournalFiles) -> io::Result<Vec<FirstGroup>> {
+    let mut firsts = Vec::new();
+    for file in files.numbers(Kind::Groups) {
+        firsts.push(FirstGroup { file, number: number_at(&files.open(file)?, PAGE_SIZE)? });
+    }
+    firsts.sort_unstable_by_key(|first| (Reverse(first.number), first.file));
+    Ok(firsts)
+}
+
+/// Returns the groups after number `saved`, in order.
+fn find_unsaved(files: &JournalFiles, saved: u64) -> io::Result<Vec<UnsavedGroup>> {
+    let firsts = newest_first(files)?;
+    // Each crash in the first write of a file leaves one more that seems to begin with an unsaved group. So
+    // all of these are searched, however many they are.
+    let searched = firsts.partition_point(|first| first.number > saved).max(UNSAVED_FILES_MAX);
+    // Each group takes at least one page.
+    let number_max = saved.saturating_add(files.sizes()?.values().sum::<u64>() / PAGE_SIZE);
+    let mut found = Vec::new();
+    for first in firsts.iter().take(searched) {
+        found.extend(scan(files, first.file, saved + 1..=number_max)?);
+    }
+    found.sort_by_key(|group| group.number);
+    for (expected, UnsavedGroup { number, .. }) in (saved + 1..).zip(&found) {
+        if *number != expected {
+            return Err(damaged(format!(
+                "group {expected} of the journal is lost, and group {number} is there"
+            )));
+        }
+    }
+    Ok(found)
+}
+
+/// Returns the file in which a journal without unsaved groups continues: one that was never written, if rows
+/// may refer to the others (`is_kept`).
+fn file_to_begin(files: &JournalFiles, is_kept: bool) -> io::Result<JournalFile> {
+    while files.numbers(Kind::Groups).len() < 2 {
+        files.create(Kind::Groups)?;
+    }
+    match newest_first(files)?.iter().find(|first| first.number == 0 || !is_kept) {
+        Some(unused) => files.open(unused.file),
+        None => files.create(Kind::Groups),
     }
 }
 

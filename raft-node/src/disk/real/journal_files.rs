@@ -15,15 +15,18 @@ use std::collections::BTreeMap;
 use std::fs::{self, File, OpenOptions};
 use std::hash::{BuildHasher, RandomState};
 use std::io;
+use std::mem;
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 use std::sync::Mutex;
+use std::thread;
+use std::time::Duration;
 
 use bytes::Bytes;
 use rustix::fs::{FallocateFlags, fallocate};
 use smallvec::SmallVec;
 
-use super::super::{Space, damaged, locked, seal, unseal};
+use super::super::{Space, damaged, is_out_of_descriptors, locked, seal, unseal};
 use super::folder::{private, space, sync_new};
 
 const HEAD_SIZE: usize = 8 + 8 + 4;
@@ -36,6 +39,9 @@ const GAP_SIZE_MAX: u64 = 32 * 1024;
 /// Maximum size in bytes at which a file is full. Positions have 32 bits.
 const FILE_SIZE_MAX: u64 = 1 << 30;
 const PREFIX: &str = "JOURNAL.";
+/// Time between two attempts to get a file descriptor for writing. All attempts take 30 s together.
+const DESCRIPTOR_PAUSE: Duration = Duration::from_millis(10);
+const DESCRIPTOR_TRIES_MAX: u32 = 3_000;
 
 /// Position in the journal.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -140,7 +146,7 @@ impl JournalFiles {
     /// Opens a file for writing.
     pub(super) fn open(&self, number: u32) -> io::Result<JournalFile> {
         let path = self.path(number);
-        let file = OpenOptions::new().read(true).write(true).open(&path)?;
+        let file = with_descriptor(|| OpenOptions::new().read(true).write(true).open(&path))?;
         let (_, salt) = read_head(&file, &path)?;
         Ok(JournalFile { number, file, salt })
     }
@@ -151,7 +157,7 @@ impl JournalFiles {
         let mut kinds = locked(&self.kinds);
         let number = (0..).find(|number| !kinds.contains_key(number)).unwrap_or(u32::MAX);
         let (path, made) = (self.path(number), self.folder.join(format!("{PREFIX}new")));
-        let file = private().truncate(true).open(&made)?;
+        let file = with_descriptor(|| private().truncate(true).open(&made))?;
         if kind == Kind::Groups {
             self.allocate(&file)?;
         }
@@ -159,7 +165,7 @@ impl JournalFiles {
         file.write_all_at(&seal(&kind.magic(), salt), 0)?;
         file.sync_all()?;
         fs::rename(&made, &path)?;
-        sync_new(&[&self.folder])?;
+        with_descriptor(|| sync_new(&[&self.folder]))?;
         kinds.insert(number, kind);
         Ok(JournalFile { number, file, salt })
     }
@@ -181,8 +187,25 @@ impl JournalFiles {
     }
 
     fn path(&self, number: u32) -> PathBuf {
-        self.folder.join(format!("{PREFIX}{number}"))
+        self.folder.join(name(number))
     }
+}
+
+/// Returns the name of the file with this number.
+pub(super) fn name(number: u32) -> String {
+    format!("{PREFIX}{number}")
+}
+
+/// Runs `work`, which opens a file, again while the process has no free descriptor. A write that fails would
+/// stop the node.
+fn with_descriptor<T>(work: impl Fn() -> io::Result<T>) -> io::Result<T> {
+    for _ in 0..DESCRIPTOR_TRIES_MAX {
+        match work() {
+            Err(error) if is_out_of_descriptors(&error) => thread::sleep(DESCRIPTOR_PAUSE),
+            done => return done,
+        }
+    }
+    work()
 }
 
 /// Returns the paths of all journal files in `folder`, finished or not.
@@ -209,17 +232,25 @@ fn read_head(file: &File, path: &Path) -> io::Result<(Kind, u64)> {
 /// Reads parts of journal files. Those that follow each other are read together.
 pub(super) struct Reader<'a> {
     files: &'a JournalFiles,
-    /// File of the last extent, with its number and size.
-    file: Option<(u32, u64, File)>,
-    /// Part of this file in memory, and its position.
-    window: (u64, Vec<u8>),
-    /// End of the last extent.
-    end: u64,
+    /// File of the last extent.
+    current: Option<ReadFile>,
+}
+
+/// File that is being read.
+struct ReadFile {
+    number: u32,
+    file: File,
+    size: u64,
+    /// Part of the file in memory, and its offset.
+    window: Vec<u8>,
+    window_offset: u64,
+    /// End of the last extent that was read, if there was one.
+    last_end: Option<u64>,
 }
 
 impl<'a> Reader<'a> {
     pub(super) fn new(files: &'a JournalFiles) -> Self {
-        Self { files, file: None, window: (0, Vec::new()), end: 0 }
+        Self { files, current: None }
     }
 
     /// Returns the value at `extents`. It does not share memory with others.
@@ -228,31 +259,60 @@ impl<'a> Reader<'a> {
         let mut value = Vec::with_capacity(extents.iter().map(|extent| extent.length as usize).sum());
         for extent in extents {
             value.extend_from_slice(self.part(*extent).map_err(|error| match error.kind() {
-                io::ErrorKind::NotFound | io::ErrorKind::UnexpectedEof => {
-                    damaged(format!("the journal lacks a value: {extent:?} ({error})"))
-                }
+                io::ErrorKind::NotFound => missing(extent.file),
+                io::ErrorKind::UnexpectedEof => too_short(extent.file),
                 _ => error,
             })?);
         }
         Ok(value.into())
     }
 
-    /// Returns the bytes at one place.
-    pub(super) fn part(&mut self, Extent { file: number, offset, length }: Extent) -> io::Result<&[u8]> {
-        let (offset, length, (begin, window)) = (u64::from(offset), u64::from(length), &mut self.window);
-        let same = self.file.take().filter(|(known, ..)| *known == number);
-        let follows = same.is_some() && (self.end..=self.end + GAP_SIZE_MAX).contains(&offset);
-        let is_read = same.is_some() && *begin <= offset && offset + length <= *begin + window.len() as u64;
-        let open =
-            || File::open(self.files.path(number)).and_then(|it| Ok((number, it.metadata()?.len(), it)));
-        let (_, size, file) = same.map_or_else(open, Ok)?;
-        if !is_read {
-            let ahead = if follows { WINDOW_SIZE.min(size.saturating_sub(offset)) } else { 0 };
-            window.resize(length.max(ahead) as usize, 0);
-            file.read_exact_at(window, offset)?;
-            *begin = offset;
-        }
-        (self.file, self.end) = (Some((number, size, file)), offset + length);
-        Ok(&window[(offset - *begin) as usize..][..length as usize])
+    /// Returns the bytes at one extent.
+    pub(super) fn part(&mut self, extent: Extent) -> io::Result<&[u8]> {
+        // Another file is closed first, so a reader never needs two descriptors.
+        let current = match self.current.take().filter(|current| current.number == extent.file) {
+            Some(current) => current,
+            None => {
+                let file = File::open(self.files.path(extent.file))?;
+                let size = file.metadata()?.len();
+                ReadFile {
+                    number: extent.file,
+                    file,
+                    size,
+                    window: Vec::new(),
+                    window_offset: 0,
+                    last_end: None,
+                }
+            }
+        };
+        self.current.insert(current).part(extent.offset.into(), extent.length.into())
     }
+}
+
+impl ReadFile {
+    fn part(&mut self, offset: u64, length: u64) -> io::Result<&[u8]> {
+        let window_end = self.window_offset + self.window.len() as u64;
+        if offset < self.window_offset || window_end < offset + length {
+            let follows = self.last_end.is_some_and(|end| (end..=end + GAP_SIZE_MAX).contains(&offset));
+            let ahead = if follows { WINDOW_SIZE.min(self.size.saturating_sub(offset)) } else { 0 };
+            // After an error, the window is empty.
+            let mut window = mem::take(&mut self.window);
+            window.resize(length.max(ahead) as usize, 0);
+            self.file.read_exact_at(&mut window, offset)?;
+            self.window = window;
+            self.window_offset = offset;
+        }
+        self.last_end = Some(offset + length);
+        Ok(&self.window[(offset - self.window_offset) as usize..][..length as usize])
+    }
+}
+
+/// Returns the error for a file that has values and is not there.
+pub(super) fn missing(number: u32) -> io::Error {
+    damaged(format!("the file {} is missing, and it has values that are in use", name(number)))
+}
+
+/// Returns the error for a file that ends before one of its values.
+pub(super) fn too_short(number: u32) -> io::Error {
+    damaged(format!("the file {} is too short for the values that it should have", name(number)))
 }

@@ -2,14 +2,30 @@
 //! written again.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::io;
 
-use super::journal_files::Extent;
+use super::journal_files::{self, Extent, JournalFiles};
 
 /// Sum of the lengths of the extents in each file, by its number. Files without any are not in it.
 #[derive(Default)]
 pub(super) struct References(BTreeMap<u32, u64>);
 
 impl References {
+    /// Counts the references of all rows. The error is `InvalidData` if a file lacks one of their values.
+    pub(super) fn of(
+        extents: impl Iterator<Item = sled::Result<Extent>>,
+        files: &JournalFiles,
+    ) -> sled::Result<Self> {
+        let sizes = files.sizes()?;
+        let mut references = Self::default();
+        for extent in extents {
+            let extent = extent?;
+            check(extent, sizes.get(&extent.file).copied())?;
+            references.add(extent);
+        }
+        Ok(references)
+    }
+
     /// Counts a reference.
     pub(super) fn add(&mut self, extent: Extent) {
         if extent.length > 0 {
@@ -76,6 +92,16 @@ impl References {
             sparse.insert(file.number);
         }
         sparse
+    }
+}
+
+/// Checks that an extent is within its file, which has `file_size` bytes if it exists.
+fn check(extent: Extent, file_size: Option<u64>) -> io::Result<()> {
+    let end = u64::from(extent.offset) + u64::from(extent.length);
+    match file_size {
+        None => Err(journal_files::missing(extent.file)),
+        Some(size) if size < end => Err(journal_files::too_short(extent.file)),
+        Some(_) => Ok(()),
     }
 }
 

@@ -150,6 +150,11 @@ impl Table {
         self.packs.iter().keys().map(|key| self.pack(key?))
     }
 
+    /// Returns the extents to which its packs refer.
+    pub(super) fn extents(&self) -> impl Iterator<Item = sled::Result<Extent>> {
+        self.packs().map_ok(|pack| pack.extents().collect_vec()).flatten_ok()
+    }
+
     /// Makes the changes of a save, without the removals of single items if these `are_carried` over.
     pub(super) fn save(
         &self,

@@ -34,6 +34,9 @@ impl Proposals {
         let blank = self.life.runtime.timeout_at(deadline, blank).await;
         let term = blank.map_err(|_| NodeRefusal::Deadline)?.map_err(|_| not_leader())?.log_id.leader_id;
         let body = self.life.host.read_versions(|rows, _| make(rows)).map_err(|error| {
+            if crate::disk::is_out_of_descriptors(&error) {
+                return NodeRefusal::Busy;
+            }
             match error.kind() {
                 io::ErrorKind::InvalidData => self.life.fail_damaged(error),
                 _ => self.life.fail(error),
