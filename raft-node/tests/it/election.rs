@@ -15,6 +15,7 @@ use tracing::Level;
 use crate::cluster::{Cluster, PATIENCE};
 use crate::counter::add;
 use crate::reads;
+use crate::seeds;
 
 #[test]
 fn three_nodes_elect_and_commit() {
@@ -64,7 +65,7 @@ fn a_leader_whose_followers_are_far_away_serves_after_a_pause() {
 
 #[test]
 fn members_on_other_continents_elect_a_leader_with_timers_for_them() {
-    for seed in 13..17 {
+    for seed in seeds::chosen(13..17) {
         let round_trip = Duration::from_millis(400);
         let mut cluster = Cluster::with(seed, 3, |config| {
             config.timers = Timers::for_round_trip(Duration::from_millis(400));
@@ -109,7 +110,7 @@ fn a_single_node_is_a_cluster() {
 
 #[test]
 fn the_first_write_is_committed_within_a_second_of_the_start() {
-    for seed in 0..20 {
+    for seed in seeds::chosen(0..20) {
         let mut cluster = Cluster::new(seed, 3);
         cluster.start_all();
         let mut session = cluster.open(1 + seed % 3, 7);
@@ -181,7 +182,7 @@ fn failover(seed: u64, lose: fn(&mut Cluster, u64)) -> Duration {
 
 #[test]
 fn a_restarted_follower_takes_the_first_write_of_a_quiet_cluster_at_once() {
-    for seed in 0..4 {
+    for seed in seeds::chosen(0..4) {
         let (mut cluster, leader) = Cluster::three(seed);
         let mut session = cluster.open(leader, 7);
         cluster.add(leader, &mut session, 1);

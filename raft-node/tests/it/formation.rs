@@ -6,6 +6,7 @@ use raft_node::StartError;
 use raft_node::status::{Phase, StopReason};
 
 use crate::cluster::Cluster;
+use crate::seeds;
 
 #[test]
 fn all_orders_and_gaps_of_starts_give_one_cluster() {
@@ -39,7 +40,7 @@ fn nothing_is_founded_while_a_member_is_missing() {
 
 #[test]
 fn power_cuts_while_it_forms_leave_one_cluster() {
-    for seed in 0..60 {
+    for seed in seeds::chosen(0..60) {
         let mut cluster = Cluster::new(seed, 3);
         cluster.start_all();
         cluster.pass(Duration::from_micros(seed * 150));

@@ -7,6 +7,7 @@ use raft_node::status::Role;
 use raft_node::{ChangeError, MemberChange};
 
 use crate::cluster::{Cluster, PATIENCE, Session};
+use crate::seeds;
 
 /// Free space below any reserve, but not zero.
 const LITTLE: u64 = 1 << 20;
@@ -26,7 +27,7 @@ fn outage(cluster: &Cluster, number: u64, session: &mut Session) -> Duration {
 
 #[test]
 fn one_full_disk_stops_writes_for_a_second_at_most_whatever_follows() {
-    for seed in 0..8 {
+    for seed in seeds::chosen(0..8) {
         let (mut cluster, full) = Cluster::three(seed);
         let [one, other] = cluster.others(full);
         let mut session = cluster.open(full, 7);

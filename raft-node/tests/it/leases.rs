@@ -13,6 +13,7 @@ use rpc_core::driver::fault::LinkPolicy;
 use crate::cluster::{Cluster, PATIENCE, Session, address};
 use crate::counter::add;
 use crate::reads::read;
+use crate::seeds;
 
 fn lease_reads(config: &mut NodeConfig) {
     config.lease_reads = true;
@@ -173,7 +174,7 @@ fn with_a_shorter_guard_reads_are_stale() {
 /// elected.
 #[test]
 fn no_read_is_stale_while_leadership_is_handed_over() {
-    for seed in 0..20 {
+    for seed in seeds::chosen(0..20) {
         let (cluster, leader, [successor, voter], session) = three(seed, lease_reads);
         for other in [successor, voter] {
             cluster.world.set_link(other, leader, LinkPolicy { cut: true, ..LinkPolicy::default() });

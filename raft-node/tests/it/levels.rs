@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use crate::cluster::{Cluster, LEVEL};
+use crate::seeds;
 
 #[test]
 fn the_cluster_has_the_highest_level_that_every_member_supports() {
@@ -42,7 +43,7 @@ fn a_new_cluster_reaches_the_last_level_at_once() {
 
 #[test]
 fn the_level_is_raised_as_soon_as_the_last_member_is_updated() {
-    for seed in 0..24 {
+    for seed in seeds::chosen(0..24) {
         let mut cluster = Cluster::new(seed, 3);
         for (number, level_max) in [(1, LEVEL), (2, LEVEL), (3, 1)] {
             cluster.level_max = level_max;

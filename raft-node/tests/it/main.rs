@@ -23,6 +23,7 @@ mod overload;
 mod reads;
 mod real;
 mod replacement;
+mod seeds;
 mod sessions;
 mod slow_disks;
 mod snapshots;

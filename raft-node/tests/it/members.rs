@@ -6,6 +6,7 @@ use raft_node::status::Phase;
 use raft_node::{ChangeError, MemberChange};
 
 use crate::cluster::{Cluster, PATIENCE, address};
+use crate::seeds;
 
 fn change(cluster: &Cluster, number: u64, change: MemberChange) -> Result<u64, ChangeError> {
     cluster.change(number, change, PATIENCE)
@@ -140,7 +141,7 @@ fn leadership_goes_to_whom_it_is_given_if_that_one_answers() {
 
 #[test]
 fn a_change_that_is_asked_for_when_the_leader_has_died_waits_for_the_next_one() {
-    for seed in 104..108 {
+    for seed in seeds::chosen(104..108) {
         let (mut cluster, leader) = and_one(seed, 4);
         let asked = (1..=3).find(|number| *number != leader).unwrap();
         cluster.until("all follow", |cluster| (1..=3).all(|number| cluster.status(number).is_ready()));

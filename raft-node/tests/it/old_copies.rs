@@ -5,6 +5,7 @@ use std::time::Duration;
 use raft_node::status::{Phase, StopReason};
 
 use crate::cluster::{Cluster, PATIENCE, Session};
+use crate::seeds;
 
 /// Returns three nodes after a few writes, and a session.
 fn three(seed: u64) -> (Cluster, u64, Session) {
@@ -18,7 +19,7 @@ fn three(seed: u64) -> (Cluster, u64, Session) {
 
 #[test]
 fn a_follower_with_an_older_copy_catches_up() {
-    for seed in 100..110 {
+    for seed in seeds::chosen(100..110) {
         let (mut cluster, leader, mut session) = three(seed);
         let follower = cluster.other_than(leader);
         let copy = cluster.copy_disk(follower);
@@ -42,7 +43,7 @@ fn a_follower_with_an_older_copy_catches_up() {
 
 #[test]
 fn a_former_leader_with_an_older_copy_catches_up() {
-    for seed in 110..115 {
+    for seed in seeds::chosen(110..115) {
         let (mut cluster, leader, mut session) = three(seed);
         let copy = cluster.copy_disk(leader);
         cluster.leader();
@@ -60,7 +61,7 @@ fn a_former_leader_with_an_older_copy_catches_up() {
 
 #[test]
 fn an_older_copy_elects_no_leader_that_lacks_what_it_had_acknowledged() {
-    for seed in 120..126 {
+    for seed in seeds::chosen(120..126) {
         let (mut cluster, leader) = Cluster::started(seed, 5, |_| {});
         let mut session = cluster.open(leader, 7);
         let others: [u64; 4] = cluster.others(leader);
@@ -92,7 +93,7 @@ fn an_older_copy_elects_no_leader_that_lacks_what_it_had_acknowledged() {
 
 #[test]
 fn an_older_copy_gives_no_early_vote_before_all_have_said_what_they_remember() {
-    for seed in 170..182 {
+    for seed in seeds::chosen(170..182) {
         let (mut cluster, leader) = Cluster::started(seed, 5, |_| {});
         let mut session = cluster.open(leader, 7);
         let [restored, witness, one, two] = cluster.others(leader);
@@ -150,7 +151,7 @@ fn an_older_copy_takes_no_part_while_a_member_is_missing_that_may_know_more() {
 
 #[test]
 fn members_that_were_all_restored_start_with_the_newest_copy() {
-    for seed in 150..154 {
+    for seed in seeds::chosen(150..154) {
         let (mut cluster, leader, mut session) = three(seed);
         // Each image is slightly newer than the previous one. None includes the last writes.
         let mut copies = Vec::new();

@@ -8,6 +8,7 @@ use raft_node::status::{SessionTable, SessionsEnded};
 use rpc_core::driver::fault::LinkPolicy;
 
 use crate::cluster::{Cluster, PATIENCE, value};
+use crate::seeds;
 
 fn settled(outcome: WriteOutcome) -> Record {
     match outcome {
@@ -88,7 +89,7 @@ fn what_was_never_proposed_resolves_to_rolled_back_for_ever() {
 
 #[test]
 fn a_write_without_a_quorum_is_unknown_and_resolves_after_healing() {
-    for seed in 26..36 {
+    for seed in seeds::chosen(26..36) {
         let (mut cluster, leader) = Cluster::three(seed);
         let session = cluster.open(leader, 7).id;
         for number in cluster.others::<2>(leader) {

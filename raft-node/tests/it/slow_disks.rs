@@ -7,6 +7,7 @@ use raft_node::config::SYNC_TIME_MAX;
 use raft_node::status::Role;
 
 use crate::cluster::{Cluster, Session};
+use crate::seeds;
 
 /// Sync times of a disk that is busy, of one that is about to fail, and the longest supported one.
 const SYNC_TIMES: [Duration; 3] = [Duration::from_millis(20), Duration::from_millis(400), SYNC_TIME_MAX];
@@ -62,7 +63,7 @@ fn one_slow_disk_delays_no_write() {
 
 #[test]
 fn a_leader_is_elected_although_every_vote_takes_long_to_sync() {
-    for seed in 0..8 {
+    for seed in seeds::chosen(0..8) {
         let (mut cluster, leader) = Cluster::three(seed);
         let mut session = cluster.open(leader, 7);
         for number in cluster.numbers() {
