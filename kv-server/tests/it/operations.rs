@@ -389,6 +389,9 @@ async fn after_the_loss_of_a_quorum_one_folder_becomes_a_new_cluster() {
     let client = Client::start();
     let (port, folder) = (free_ports(3), tempfile::tempdir().unwrap());
     let mut nodes = three(port, folder.path());
+    client.put(port + 2, "formed", "v").await;
+    // Without node 2, no write is answered before node 3 has it on its disk.
+    nodes.remove(1).kill().await.unwrap();
     for number in 0..10 {
         client.put(port, &format!("k{number}"), "v").await;
     }
