@@ -12,11 +12,12 @@
 //! load, while a worker opens the storage, and while it opens the storage after such a cut.
 //!
 //! [`load`] is the worker, and [`rig`] connects all parts. [`operations`] cuts the power during operator
-//! commands, on the same disks. Needs Linux and root.
+//! commands, on the same disks, and [`saves`] during large saves. Needs Linux and root.
 
 pub mod disk;
 mod fuse;
 pub mod load;
 pub mod operations;
 pub mod rig;
+pub mod saves;
 pub mod witness;

@@ -4,8 +4,10 @@ use std::io::Write;
 use std::path::PathBuf;
 use std::time::Instant;
 
+use clap::ValueEnum;
 use jepsen_tests::mounts;
 use jepsen_tests::power::operations::{self, Left, OperatorCommand};
+use jepsen_tests::power::saves::{self, SaveFault};
 use jepsen_tests::power::{load, rig};
 
 use super::{Exit, binary};
@@ -27,6 +29,9 @@ pub(crate) struct Args {
     /// unchanged, or refused with a helpful error
     #[arg(long, value_name = "LIST", value_delimiter = ',', conflicts_with = "plant")]
     during: Vec<OperatorCommand>,
+    /// Work during which the power is cut
+    #[arg(long, value_enum, default_value_t = Load::Node, conflicts_with = "during")]
+    load: Load,
     /// Bug to insert into the storage; requires the feature rpc-core/plant
     #[arg(long, value_name = "BUG")]
     plant: Option<String>,
@@ -35,14 +40,27 @@ pub(crate) struct Args {
     verbose: bool,
 }
 
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+enum Load {
+    /// Votes, log entries and snapshots of a node with a small state
+    Node,
+    /// Saves that span several segments of sled
+    Large,
+    /// As `large`, with a failed sync of sled and a restart before each cut
+    FailedSync,
+}
+
 /// Arguments of the process that writes to the disk.
 #[derive(Debug, clap::Args)]
 pub(crate) struct WorkerArgs {
     #[arg(long)]
     folder: PathBuf,
+    /// Run the load with large saves, which needs no seed and no life
     #[arg(long)]
+    large: bool,
+    #[arg(long, default_value_t = 0)]
     seed: u64,
-    #[arg(long)]
+    #[arg(long, default_value_t = 0)]
     life: u64,
 }
 
@@ -62,19 +80,23 @@ pub(crate) fn run(args: &Args) -> Exit {
 
 fn cut(args: &Args) -> anyhow::Result<Exit> {
     let program = std::env::current_exe()?.display().to_string();
-    let options = rig::Options {
-        cuts: args.cuts,
-        seed: args.seed,
-        worker: vec![program, "power-worker".to_owned()],
-        plant: args.plant.clone(),
-    };
+    let mut worker = vec![program, "power-worker".to_owned()];
+    if args.load != Load::Node {
+        worker.push("--large".to_owned());
+    }
+    let options = rig::Options { cuts: args.cuts, seed: args.seed, worker, plant: args.plant.clone() };
     #[expect(clippy::disallowed_methods, reason = "tells how many cuts a minute this machine makes")]
     let started = Instant::now();
-    let outcome = rig::run(&options, |line| {
+    let tell = |line: &str| {
         if args.verbose {
             eprintln!("{line}");
         }
-    })?;
+    };
+    let outcome = match args.load {
+        Load::Node => rig::run(&options, tell)?,
+        Load::Large => saves::run(&options, SaveFault::PowerCut, tell)?,
+        Load::FailedSync => saves::run(&options, SaveFault::FailedSync, tell)?,
+    };
     let seconds = started.elapsed().as_secs_f64();
     let line = format!(
         "{} cuts ({} while opening) in {seconds:.0} s, {:.0} a minute; {} acknowledgements, {} flushes",
@@ -126,7 +148,12 @@ fn cut_operations(args: &Args) -> anyhow::Result<Exit> {
 }
 
 pub(crate) fn work(args: &WorkerArgs) -> Exit {
-    match load::work(&args.folder, args.seed, args.life) {
+    let worked = if args.large {
+        saves::worker::work(&args.folder).map_err(|error| error.to_string())
+    } else {
+        load::work(&args.folder, args.seed, args.life)
+    };
+    match worked {
         Ok(()) => Exit::Linearizable,
         Err(what) => {
             eprintln!("{what}");

@@ -84,6 +84,18 @@ pub struct VolatileDisk {
     /// Number of operations before the power is cut; `None` for no limit.
     operation_count_max: Option<u64>,
     flush_count: u64,
+    flush_cut: Option<FlushCut>,
+    /// Bytes by which the next write that fails is recognized.
+    failing: Option<&'static [u8]>,
+}
+
+/// Power cut that comes instead of a flush, when the cache is at its fullest. Either condition suffices.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct FlushCut {
+    /// The cache holds this many bytes.
+    pub(super) cached: u64,
+    /// This many more bytes were written.
+    pub(super) written: u64,
 }
 
 impl VolatileDisk {
@@ -97,6 +109,8 @@ impl VolatileDisk {
             operation_count: 0,
             operation_count_max: None,
             flush_count: 0,
+            flush_cut: None,
+            failing: None,
         }
     }
 
@@ -120,6 +134,32 @@ impl VolatileDisk {
         self.operation_count_max = Some(self.operation_count + count);
     }
 
+    /// Cuts the power at the first flush that meets a condition of `cut`.
+    pub(super) fn lose_power_at_flush(&mut self, cut: FlushCut) {
+        self.flush_cut = Some(cut);
+    }
+
+    /// Makes the next write fail that has `content` near its start. The disk works again afterwards.
+    pub(super) fn fail_write_of(&mut self, content: &'static [u8]) {
+        self.failing = Some(content);
+    }
+
+    /// Returns whether the write for [`Self::fail_write_of`] has not come yet.
+    pub(super) fn awaits_failure(&self) -> bool {
+        self.failing.is_some()
+    }
+
+    /// Returns whether these bytes are the write that fails. Only one does.
+    pub(super) fn take_failure(&mut self, bytes: &[u8]) -> bool {
+        let start = &bytes[..bytes.len().min(SECTOR_SIZE)];
+        self.failing.take_if(|content| start.windows(content.len()).any(|part| part == *content)).is_some()
+    }
+
+    /// Returns the number of bytes written since the last flush.
+    pub(super) fn cached_size(&self) -> u64 {
+        self.volatile.iter().map(|(_, bytes)| bytes.len() as u64).sum()
+    }
+
     /// Returns the number of flushes.
     pub fn flush_count(&self) -> u64 {
         self.flush_count
@@ -138,6 +178,9 @@ impl VolatileDisk {
         self.begin_operation()?;
         self.current.write(offset, bytes);
         self.volatile.push((offset, bytes.into()));
+        if let Some(cut) = &mut self.flush_cut {
+            cut.written = cut.written.saturating_sub(bytes.len() as u64);
+        }
         Ok(())
     }
 
@@ -146,6 +189,8 @@ impl VolatileDisk {
     /// # Errors
     /// Fails if the power was cut. A false success would let the caller acknowledge data that is lost.
     pub fn flush(&mut self) -> Result<(), NoPower> {
+        self.is_dead |=
+            self.flush_cut.is_some_and(|cut| cut.written == 0 || self.cached_size() >= cut.cached);
         self.begin_operation()?;
         self.flush_count += 1;
         for (offset, bytes) in self.volatile.drain(..) {

@@ -135,10 +135,10 @@ impl Filesystem for Server {
         _: Option<LockOwner>,
         reply: ReplyWrite,
     ) {
-        match self.with(inode, |disk| disk.write(offset, data)) {
+        match self.with(inode, |disk| !disk.take_failure(data) && disk.write(offset, data).is_ok()) {
             // The kernel limits the length to a u32.
-            Ok(Ok(())) => reply.written(data.len() as u32),
-            Ok(Err(NoPower)) => reply.error(Errno::EIO),
+            Ok(true) => reply.written(data.len() as u32),
+            Ok(false) => reply.error(Errno::EIO),
             Err(error) => reply.error(error),
         }
     }

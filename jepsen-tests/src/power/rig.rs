@@ -46,6 +46,22 @@ pub struct Options {
     pub plant: Option<String>,
 }
 
+impl Options {
+    /// Returns the command for a worker in `folder`, with pipes for its output and its errors.
+    pub(super) fn worker_command(&self, folder: &Path) -> Result<Command, RigError> {
+        let Some((program, arguments)) = self.worker.split_first() else {
+            return Err(RigError("no command for the worker".to_owned()));
+        };
+        let mut command = Command::new(program);
+        command.args(arguments).arg("--folder").arg(folder);
+        command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped());
+        if let Some(plant) = &self.plant {
+            command.env(rpc_core::plant::VARIABLE, plant);
+        }
+        Ok(command)
+    }
+}
+
 /// Result of a run.
 #[derive(Clone, Debug, Default)]
 pub struct CutResults {
@@ -179,7 +195,12 @@ impl Rig {
 
     /// Returns a new disk with an ext4 file system.
     pub(super) fn format(&mut self) -> Result<Image, RigError> {
-        let (path, disk) = self.disks.add(VolatileDisk::new(Image::new(DISK_SIZE)));
+        self.format_with(DISK_SIZE)
+    }
+
+    /// As [`Rig::format`], with a disk of `size` bytes.
+    pub(super) fn format_with(&mut self, size: u64) -> Result<Image, RigError> {
+        let (path, disk) = self.disks.add(VolatileDisk::new(Image::new(size)));
         command(
             "mkfs.ext4",
             &["-q", "-F", "-J", "size=8", "-E", "lazy_itable_init=0,lazy_journal_init=0"],
@@ -288,15 +309,8 @@ impl Worker {
         life: u64,
         witness: Witness,
     ) -> Result<Self, RigError> {
-        let Some((program, arguments)) = options.worker.split_first() else {
-            return Err(RigError("no command for the worker".to_owned()));
-        };
-        let mut command = Command::new(program);
-        command.args(arguments).args(["--seed", &seed.to_string(), "--life", &life.to_string(), "--folder"]);
-        command.arg(folder).stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped());
-        if let Some(plant) = &options.plant {
-            command.env(rpc_core::plant::VARIABLE, plant);
-        }
+        let mut command = options.worker_command(folder)?;
+        command.args(["--seed", &seed.to_string(), "--life", &life.to_string()]);
         let mut child = command.spawn().map_err(broken("the worker"))?;
         let (Some(said), Some(cried)) = (child.stdout.take(), child.stderr.take()) else {
             return Err(RigError("the worker has no pipes".to_owned()));
