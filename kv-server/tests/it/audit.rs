@@ -44,6 +44,9 @@ async fn an_audit_file_has_changes_and_denied_requests_with_their_clients() {
         ("PUT", "/kv/a1", &*header, 200),
         ("DELETE", "/kv/b", &header, 403),
         ("GET", "/kv/b", &header, 403),
+        ("GET", "/kv/b", &header, 403),
+        ("GET", "/kv/b", &header, 403),
+        ("GET", "/kv/b", &header, 403),
         ("GET", "/kv/a", "", 401),
     ] {
         assert_eq!(request_with(&client, port, method, path, header, "v").await.0, status, "{method} {path}");
@@ -52,7 +55,12 @@ async fn an_audit_file_has_changes_and_denied_requests_with_their_clients() {
 
     let text = fs::read_to_string(&file).unwrap();
     assert!(!text.contains("secret") && !text.contains("pa55"), "{text}");
-    let lines: Vec<Value> = text.lines().map(|line| serde_json::from_str(line).unwrap()).collect();
+    let lines = text.lines().map(|line| serde_json::from_str::<Value>(line).unwrap());
+    let (folded, lines): (Vec<_>, Vec<_>) = lines.partition(|line| line["count"].is_u64());
+    // A period may end between two denials. Then the second one is not folded.
+    let reads = lines.iter().filter(|line| line["request"] == "read").count() as u64;
+    let repeated: u64 = folded.iter().map(|line| line["count"].as_u64().unwrap()).sum();
+    assert!(reads + repeated == 4 && repeated > 0, "{text}");
     let own = json!(address(client.local_port()).to_string());
     assert!(lines.iter().all(|line| line["time"].is_string() && line["address"].is_string()), "{text}");
     assert!(lines[..8].iter().all(|line| line["address"] == own), "{text}");
@@ -62,8 +70,9 @@ async fn an_audit_file_has_changes_and_denied_requests_with_their_clients() {
     assert!(lines[0]["rev"].is_u64(), "{text}");
     assert_eq!(lines[3]["change"], json!({ "event": "user add", "user": "alice" }));
     assert_eq!(lines[7]["change"], json!({ "event": "auth enable" }));
-    let rest: Vec<_> =
+    let mut rest: Vec<_> =
         lines[8..].iter().map(|line| (&line["event"], &line["by"], &line["request"])).collect();
+    rest.dedup();
     let (denied, alice) = (json!("denied"), json!("alice"));
     assert_eq!(
         rest,

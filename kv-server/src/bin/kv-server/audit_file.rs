@@ -3,11 +3,13 @@
 //! A thread of its own writes the lines. If it cannot keep up, requests wait for it. Lines that the disk refuses are
 //! lost, which the next line tells. The file may be renamed at any time: the thread then creates a new one.
 
+mod repeats;
+
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, Write};
 use std::os::unix::fs::{MetadataExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::thread;
 use std::time::Duration;
 
@@ -21,10 +23,14 @@ use serde::Serialize;
 use serde_json::{Value, json};
 use tokio::sync::{mpsc, oneshot};
 
+use self::repeats::{Folded, Repeats};
 use crate::exit::Exit;
 
 /// Open file.
-pub(crate) struct AuditFile(mpsc::Sender<Message>);
+pub(crate) struct AuditFile {
+    sender: mpsc::Sender<Message>,
+    repeats: Mutex<Repeats>,
+}
 
 enum Message {
     Line(String),
@@ -36,6 +42,8 @@ enum Message {
 const WAITING_MAX: usize = 256;
 /// Size in bytes at which lines are written without waiting for more.
 const WRITE_SIZE_FULL: usize = 1 << 20;
+/// Time for which repeated denials share a line.
+const FOLD_PERIOD: Duration = Duration::from_secs(10);
 /// Time limit for the last lines at the end of the process.
 const FLUSH_TIME_MAX: Duration = Duration::from_secs(2);
 
@@ -69,14 +77,39 @@ impl AuditFile {
             }
         };
         thread::Builder::new().name("audit".to_owned()).spawn(writing).map_err(failed)?;
-        Ok(Arc::new(Self(sender)))
+        Ok(Arc::new(Self { sender, repeats: Mutex::default() }))
+    }
+
+    /// Writes the lines of repeated denials after each period, as long as the runtime lives.
+    pub(crate) fn fold_denials(self: &Arc<Self>, runtime: &Runtime) {
+        let file = Arc::clone(self);
+        let clock = runtime.clone();
+        runtime.spawn("repeated denials", async move {
+            loop {
+                clock.sleep(FOLD_PERIOD).await;
+                file.end_period().await;
+            }
+        });
+    }
+
+    async fn end_period(&self) {
+        let folded = self.repeats().end_period();
+        for Folded { last, count } in folded {
+            // The thread only ends with the process.
+            let _ = self.sender.send(Message::Line(format!("{}\n", json(&last, Some(count))))).await;
+        }
+    }
+
+    fn repeats(&self) -> MutexGuard<'_, Repeats> {
+        self.repeats.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Waits until all events are in the file.
     pub(crate) async fn flush(&self, runtime: &Runtime) {
         let (done, flushed) = oneshot::channel();
         let flush = async {
-            if self.0.send(Message::Flush(done)).await.is_ok() {
+            self.end_period().await;
+            if self.sender.send(Message::Flush(done)).await.is_ok() {
                 let _ = flushed.await;
             }
         };
@@ -88,7 +121,11 @@ impl AuditFile {
 
 impl AuditLog for AuditFile {
     fn write(&self, event: Event) -> BoxFuture<()> {
-        let (sender, line) = (self.0.clone(), format!("{}\n", json(&event)));
+        if self.repeats().fold(&event) {
+            return Box::pin(async {});
+        }
+        let sender = self.sender.clone();
+        let line = format!("{}\n", json(&event, None));
         // The thread only ends with the process.
         Box::pin(async move { drop(sender.send(Message::Line(line)).await) })
     }
@@ -155,10 +192,13 @@ struct Line<'a> {
     request: &'a str,
     #[serde(flatten)]
     effect: Value,
+    /// Number of repeated denials that the line stands for.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    count: Option<u64>,
 }
 
 /// Returns an event as JSON.
-fn json(event: &Event) -> String {
+fn json(event: &Event, count: Option<u64>) -> String {
     let (name, effect) = match &event.effect {
         Effect::Changed { revision, changes } => {
             let changes: Vec<_> = changes.iter().map(key_change).collect();
@@ -176,6 +216,7 @@ fn json(event: &Event) -> String {
         address: event.address.to_string(),
         request: &event.request,
         effect,
+        count,
     };
     // Plain data always has an encoding.
     serde_json::to_string(&line).unwrap_or_default()

@@ -125,6 +125,7 @@ async fn run_node(runtime: Runtime, config: RunConfig, http: Option<HttpPort>) -
     }
     if let Some(file) = &audit_file {
         server.audit(Arc::clone(file) as _);
+        file.fold_denials(&runtime);
     }
     if let Some(http) = &http {
         server.tell_http_url(http.url().to_owned());
