@@ -1,9 +1,10 @@
 //! Server processes on loopback, and a client for them.
 
 use std::future::Future;
-use std::net::{Ipv4Addr, SocketAddr, UdpSocket};
+use std::net::{Ipv4Addr, SocketAddr, TcpListener, UdpSocket};
 use std::path::Path;
 use std::process::{ExitStatus, Output, Stdio};
+use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -23,18 +24,26 @@ pub(crate) const DEADLINE: Duration = Duration::from_secs(30);
 /// Time limit of one call.
 const CALL: Duration = Duration::from_secs(5);
 
-/// Returns the first of `count` consecutive UDP ports that are free now.
+/// Returns the first of `count` consecutive ports that are free now, for UDP and for TCP.
+///
+/// They lie below the range from which the kernel assigns ports, so no client socket takes one before its node
+/// has started. Each call gets a block of its own, and each process begins with another block.
 pub(crate) fn free_ports(count: u16) -> u16 {
-    let bind = |port| UdpSocket::bind((Ipv4Addr::LOCALHOST, port));
-    loop {
-        let first = bind(0).unwrap();
-        let port = first.local_addr().unwrap().port();
-        let rest: Result<Vec<UdpSocket>, _> =
-            (1..count).map(|offset| bind(port.saturating_add(offset))).collect();
-        if rest.is_ok() {
-            return port;
+    const FIRST_PORT: u16 = 10_000;
+    const BLOCK_SIZE: u16 = 20;
+    const BLOCKS: u32 = 500;
+    static CALLS: AtomicU32 = AtomicU32::new(0);
+
+    assert!(count <= BLOCK_SIZE);
+    let is_free = |port| UdpSocket::bind(address(port)).is_ok() && TcpListener::bind(address(port)).is_ok();
+    for _ in 0..BLOCKS {
+        let block = (std::process::id() * 7 + CALLS.fetch_add(1, Ordering::Relaxed)) % BLOCKS;
+        let first = FIRST_PORT + u16::try_from(block).unwrap() * BLOCK_SIZE;
+        if (first..first + count).all(is_free) {
+            return first;
         }
     }
+    panic!("no {count} consecutive ports are free");
 }
 
 pub(crate) fn address(port: u16) -> SocketAddr {
