@@ -136,9 +136,14 @@ pub trait Store: Send + Sync + 'static {
     /// format level 4 refuse the store then.
     fn keep_values(&self, _tree: &str, _first: u8) {}
 
-    /// Makes the space of removed items usable again, starting with the next [`Store::sync`]. This costs more
-    /// than a sync, so call it only while the disk is short of space, after items were removed.
+    /// Makes the space of removed items usable again, starting with the next [`Store::sync`]. This may copy
+    /// most values, so call it only if the disk is short of space, or much of it is unused.
     fn reclaim(&self) {}
+
+    /// Returns how the files with values are used. Does not wait for the disk. Fails if the store is poisoned.
+    fn value_space(&self) -> io::Result<ValueSpace> {
+        Ok(ValueSpace::default())
+    }
 
     /// Returns the number of bytes in the store's allocated space that new items can use. The result is 0
     /// until [`reclaim`](Store::reclaim) has been called, and for some time afterwards.
@@ -151,6 +156,17 @@ pub trait Store: Send + Sync + 'static {
     fn growth(&self) -> u64 {
         0
     }
+}
+
+/// Space in the files in which a store keeps values. Recent changes may not be counted yet.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct ValueSpace {
+    /// Size of the values in bytes.
+    pub(crate) used: u64,
+    /// Number of bytes that could be given back to the file system.
+    pub(crate) unused: u64,
+    /// The work that [`Store::reclaim`] and a sync have begun is not finished.
+    pub(crate) is_reclaiming: bool,
 }
 
 /// End of a value, and the log entry that probably has these bytes.

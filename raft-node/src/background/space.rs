@@ -25,6 +25,11 @@ pub(super) async fn watch(life: Arc<Lifecycle>, running: Running, proposals: Arc
     // Time of the last reclaim, and the last applied entry at that time.
     let mut reclaimed: Option<(Instant, Option<LogId>)> = None;
     loop {
+        // A store can fail in a save or a prepared vote, of which openraft learns nothing. Without a leader, it
+        // would never call the store again.
+        if let Err(error) = life.disk.store.value_space() {
+            return life.fail(error);
+        }
         let is_full = life.space.check();
         // `running.metrics` may say this later than `roles`, for which the task waits below.
         let leads = roles.borrow_watched().state == ServerState::Leader;

@@ -28,6 +28,22 @@ fn a_node_whose_disk_fails_stops_with_the_reason_and_the_others_go_on() {
     cluster.pass(Duration::from_millis(10));
 }
 
+/// They cannot vote any more, so there would never be a leader whose entries show them the failure.
+#[test]
+fn nodes_whose_disks_fail_during_an_election_stop() {
+    let (mut cluster, leader) = Cluster::three(95);
+    cluster.agree();
+    cluster.pass(Duration::from_secs(2));
+    cluster.crash(leader);
+    let others = cluster.others::<2>(leader);
+    cluster.pass(Duration::from_millis(50));
+    others.into_iter().for_each(|number| cluster.fail_disk(number));
+    let has_stopped = |cluster: &Cluster, number: &u64| {
+        matches!(cluster.status(*number).phase, Phase::Stopped(StopReason::Fatal(_)))
+    };
+    cluster.until("a node stopped", |cluster| others.iter().any(|number| has_stopped(cluster, number)));
+}
+
 /// Free space below any reserve, but not zero.
 const LITTLE: u64 = 1 << 20;
 

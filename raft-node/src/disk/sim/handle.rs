@@ -10,7 +10,7 @@ use bytes::Bytes;
 use rpc_core::runtime::{BoxFuture, Runtime};
 
 use super::{SimDisk, SimDiskOptions, State};
-use crate::disk::{CutPoint, Files, Space, Store, StoreChange, check_item};
+use crate::disk::{CutPoint, Files, Space, Store, StoreChange, ValueSpace, check_item};
 
 /// Disk as used by one process of its node.
 #[derive(Clone)]
@@ -133,6 +133,10 @@ impl Store for Handle {
 
     fn reclaim(&self) {
         self.disk.lock().store.reclaim();
+    }
+
+    fn value_space(&self) -> io::Result<ValueSpace> {
+        self.state().map(|_| ValueSpace::default())
     }
 
     fn spare(&self) -> u64 {
