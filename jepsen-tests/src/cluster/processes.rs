@@ -123,6 +123,13 @@ struct Node {
     hits: FaultHits,
 }
 
+impl Node {
+    /// Returns whether the process, whose end `words` describe, has ended because a fault filled its disk.
+    fn has_starved(&self, words: &str) -> bool {
+        self.was_full && words.contains(NO_SPACE)
+    }
+}
+
 /// Programs, folders and size of a cluster of processes.
 #[derive(Clone, Debug)]
 pub struct ProcessOptions {
@@ -403,7 +410,14 @@ impl ProcessCluster {
         let ended = self.inner.runtime.timeout(STOP_TIMEOUT, process.wait()).await;
         match ended {
             Ok(Ok(status)) if status.success() => self.count(FaultKind::Rolling, 1),
-            Ok(Ok(status)) => self.state().failures.push(obituary(id, status, &self.log(id))),
+            Ok(Ok(status)) => {
+                let words = obituary(id, status, &self.log(id));
+                let mut state = self.state();
+                // A stop writes to the disk, and reports it if that has no space.
+                if !state.nodes.get(&id).is_some_and(|node| node.has_starved(&words)) {
+                    state.failures.push(words);
+                }
+            }
             Ok(Err(error)) => return Err(ClusterError(format!("node {id} was not waited for: {error}"))),
             Err(_) => {
                 let late = format!("node {id} was asked to stop, and did not within {STOP_TIMEOUT:?}");
@@ -490,7 +504,7 @@ impl ProcessCluster {
         let words = obituary(id, status, &self.log(id));
         node.process = None;
         *hits_before += std::mem::take(&mut node.hits);
-        if node.was_full && words.contains(NO_SPACE) {
+        if node.has_starved(&words) {
             node.is_starved = true;
         } else if !state.is_refusal(id, status, &words) {
             state.failures.push(words);
