@@ -39,6 +39,11 @@ pub(super) fn keep(folder: &Path, space: Space) -> u64 {
     0
 }
 
+/// Returns the size of the ballast in bytes; 0 if there is none.
+pub(super) fn size(folder: &Path) -> u64 {
+    folder.join(FILE).metadata().map_or(0, |file| file.len())
+}
+
 /// Removes the ballast.
 pub(super) fn drop(folder: &Path) -> io::Result<()> {
     match fs::remove_file(folder.join(FILE)) {

@@ -11,6 +11,7 @@ use std::path::Path;
 
 use rustix::fs::{Advice, CWD, RenameFlags, fadvise, renameat_with};
 
+use super::ballast;
 use super::engine::Engine;
 use super::error::OpenError;
 use super::folder::{space, sync_new};
@@ -35,20 +36,29 @@ pub(super) fn renew_if_needed(folder: &Path, lock: &Lock) -> Result<(), OpenErro
     if !lock.has_failed_sync().map_err(failed)? || !old.join("db").exists() {
         return lock.set_failed_sync(false).map_err(failed);
     }
+    make_space(folder, old.join("db").metadata().map_err(failed)?.len())?;
     tracing::warn!(folder = %folder.display(), "the last sync of the database failed: it is written again");
-    let size = reread(&old.join("db")).map_err(failed)?;
-    let free = space(folder).map_err(failed)?.free;
-    if free < size {
-        // The next start tries again.
-        tracing::warn!(free, needed = size, "no space for that: the database is used as the disk holds it");
-        return Ok(());
-    }
+    reread(&old.join("db")).map_err(failed)?;
     copy(&Engine::open(&old, lock.clone())?, &Engine::open(&new, lock.clone())?).map_err(failed)?;
     let exchanged = sync_new(&[&new.join("db"), &new.join("conf"), &new])
         .and_then(|()| Ok(renameat_with(CWD, &old, CWD, &new, RenameFlags::EXCHANGE)?))
         .and_then(|()| sync_new(&[folder]))
         .and_then(|()| fs::remove_dir_all(&new));
     exchanged.and_then(|()| lock.set_failed_sync(false)).map_err(failed)
+}
+
+/// Checks that there is space for a copy of `needed` bytes, and gives up the ballast if that helps. Without the
+/// space, the folder is not opened: a power cut would destroy a database that continues in the old file.
+fn make_space(folder: &Path, needed: u64) -> Result<(), OpenError> {
+    let failed = |error| OpenError::of(folder, error);
+    let free = space(folder).map_err(failed)?.free;
+    if needed <= free {
+        return Ok(());
+    }
+    if needed <= free + ballast::size(folder) {
+        return ballast::drop(folder).map_err(failed);
+    }
+    Err(OpenError::NoSpace { folder: folder.to_owned(), free, needed })
 }
 
 /// Copies all rows of `old` into `new`, which is empty, and makes them durable.
@@ -69,13 +79,12 @@ fn copy(old: &Engine, new: &Engine) -> io::Result<()> {
     new.sync()
 }
 
-/// Makes the kernel drop its cache of a file. Returns the size of the file in bytes.
-fn reread(path: &Path) -> io::Result<u64> {
+/// Makes the kernel drop its cache of a file.
+fn reread(path: &Path) -> io::Result<()> {
     let file = File::open(path)?;
     // Only blocks that have been written can be dropped.
     file.sync_all()?;
-    fadvise(&file, 0, None, Advice::DontNeed)?;
-    Ok(file.metadata()?.len())
+    Ok(fadvise(&file, 0, None, Advice::DontNeed)?)
 }
 
 #[cfg(test)]
@@ -104,6 +113,26 @@ mod tests {
             }
         }
         numbers.end
+    }
+
+    #[test]
+    fn a_database_whose_sync_has_failed_is_not_used_without_space_for_its_copy() {
+        let folder = tempfile::tempdir().unwrap();
+        write(&*open_with(folder.path(), JOURNAL_SIZE).unwrap().store, 0..100);
+        let lock = Lock::take(folder.path()).unwrap();
+        lock.set_failed_sync(true).unwrap();
+        // The file is sparse, and only seems larger than its disk.
+        let file = File::options().write(true).open(folder.path().join("sled/db")).unwrap();
+        let size = file.metadata().unwrap().len();
+        file.set_len(2 * space(folder.path()).unwrap().free + (1 << 30)).unwrap();
+
+        let refused = renew_if_needed(folder.path(), &lock);
+        assert!(matches!(refused, Err(OpenError::NoSpace { .. })), "{refused:?}");
+        assert!(lock.has_failed_sync().unwrap());
+
+        file.set_len(size).unwrap();
+        renew_if_needed(folder.path(), &lock).unwrap();
+        assert!(!lock.has_failed_sync().unwrap());
     }
 
     /// The blocks of the failed sync never reach the disk, although the kernel considers them written.
