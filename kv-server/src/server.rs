@@ -193,6 +193,15 @@ impl Server {
         self.on_node(KvError::Draining, move |service| async move { service.compact(revision).await })
     }
 
+    /// Gives the space of deleted keys back to the file system, as [`Node::defragment`] does. The work goes on if
+    /// the future is dropped.
+    pub fn defragment(&self) -> BoxFuture<Result<(), KvError>> {
+        let node = self.node.clone();
+        self.on_node(KvError::Draining, move |_| async move {
+            node.defragment().await.map_err(|error| KvError::Disk { reason: error.to_string() })
+        })
+    }
+
     /// Returns whether the HTTP ports of all members know ids of events that name the cluster.
     pub fn names_event_clusters(&self) -> bool {
         self.service.names_event_clusters()

@@ -24,6 +24,7 @@ mod member_records;
 mod space;
 mod state_check;
 mod ticks;
+mod unused_space;
 
 /// Starts all tasks. They end with the node.
 pub(crate) fn start(life: &Arc<Lifecycle>, proposals: &Arc<Proposals>) {
@@ -50,7 +51,8 @@ pub(crate) fn start(life: &Arc<Lifecycle>, proposals: &Arc<Proposals>) {
         runtime.spawn("member records", member_records::keep(Arc::clone(&life), running.clone()));
         runtime.spawn("watches", end_watches(Arc::clone(&life)));
         runtime.spawn("agreement", state_check::watch(Arc::clone(&life), running.clone()));
-        runtime.spawn("shorten the log", shorten_log(life, running));
+        runtime.spawn("shorten the log", shorten_log(Arc::clone(&life), running));
+        runtime.spawn("unused space", unused_space::watch(life));
     });
 }
 

@@ -140,6 +140,10 @@ pub trait Store: Send + Sync + 'static {
     /// most values, so call it only if the disk is short of space, or much of it is unused.
     fn reclaim(&self) {}
 
+    /// As [`reclaim`](Store::reclaim), as far as that is cheap. [`value_space`](Store::value_space) then counts
+    /// the rest.
+    fn save_removals(&self) {}
+
     /// Returns how the files with values are used. Does not wait for the disk. Fails if the store is poisoned.
     fn value_space(&self) -> io::Result<ValueSpace> {
         Ok(ValueSpace::default())
@@ -165,7 +169,7 @@ pub struct ValueSpace {
     pub(crate) used: u64,
     /// Number of bytes that could be given back to the file system.
     pub(crate) unused: u64,
-    /// The work that [`Store::reclaim`] and a sync have begun is not finished.
+    /// The work that a sync has begun for [`Store::reclaim`] or [`Store::save_removals`] is not finished.
     pub(crate) is_reclaiming: bool,
 }
 

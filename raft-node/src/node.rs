@@ -43,6 +43,7 @@ use crate::outcome::{
 };
 use crate::plant;
 use crate::probe::{self, Probe, ProbedEntry};
+use crate::requests::defragment;
 use crate::requests::learners;
 use crate::requests::membership::{self, transfer_leadership};
 use crate::requests::proposals::Proposals;
@@ -223,6 +224,15 @@ impl<S: StateMachine> Node<S> {
     /// Fails if the system does not tell it.
     pub fn space(&self) -> std::io::Result<Space> {
         self.life.disk.space()
+    }
+
+    /// Gives the space of removed rows back to the file system, and returns when that is done. The node serves
+    /// meanwhile. It also does this by itself, but later.
+    ///
+    /// # Errors
+    /// Fails if the disk fails.
+    pub async fn defragment(&self) -> std::io::Result<()> {
+        defragment::run(&self.life).await
     }
 
     /// Returns the steps of traced requests on this node.

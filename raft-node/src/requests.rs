@@ -2,6 +2,7 @@
 //! the leader if necessary.
 
 pub mod backup;
+pub(crate) mod defragment;
 pub(crate) mod learners;
 pub(crate) mod membership;
 pub(crate) mod proposals;

@@ -32,6 +32,11 @@ pub trait Compactions: Send + Sync {
 
     /// Returns the revision of the last compaction, as far as the node knows; 0 if there was none.
     fn last(&self) -> u64;
+
+    /// Gives the space of deleted keys back to the file system of the node. By default, it does nothing.
+    fn defragment(&self) -> BoxFuture<Result<(), KvError>> {
+        Box::pin(std::future::ready(Ok(())))
+    }
 }
 
 /// Configuration of the HTTP port. [`Config::new`] sets everything but the address to its default.

@@ -2,7 +2,6 @@
 //! removes history on all nodes.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -12,6 +11,7 @@ use rpc_core::runtime::Instant;
 
 use super::{DUTY_TIMEOUT, ticks};
 use crate::lifecycle::{Lifecycle, Running};
+use crate::requests::defragment;
 use crate::requests::membership::{acknowledging, transfer_leadership};
 use crate::requests::proposals::Proposals;
 use crate::requests::space::{MemberDisk, disks_of};
@@ -50,7 +50,7 @@ pub(super) async fn watch(life: Arc<Lifecycle>, running: Running, proposals: Arc
         }
         if is_full && reclaimed.is_none_or(|(at, last)| applied > last && now >= at + RECLAIM_PAUSE) {
             reclaimed = Some((now, applied));
-            if let Err(error) = reclaim(&life).await {
+            if let Err(error) = defragment::begin(&life).await {
                 tracing::warn!(%error, "the space of deleted keys is not usable yet");
             }
         }
@@ -112,13 +112,6 @@ async fn give_way(life: &Lifecycle, running: &Running, successor: u64) {
         Ok(leader) => tracing::warn!(leader, "the disk is full: another member leads now"),
         Err(refusal) => tracing::warn!(%refusal, "the disk is full, and no other member took the lead"),
     }
-}
-
-/// Makes the space of removed rows usable again.
-async fn reclaim(life: &Lifecycle) -> io::Result<()> {
-    life.host.save()?;
-    life.disk.store.reclaim();
-    life.log.sync().await
 }
 
 /// Time between two checks of the disk space.

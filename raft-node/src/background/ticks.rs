@@ -23,7 +23,7 @@ pub(crate) async fn keep(life: Arc<Lifecycle>, running: Running, proposals: Arc<
             Ok(due_ms) => due_ms,
             Err(error) => return life.fail(error),
         };
-        if due_ms.is_none() && life.host.sessions().sessions == 0 {
+        if due_ms.is_none() && life.host.sessions().sessions == 0 && !life.host.has_excess_history() {
             continue;
         }
         let has_more = tick(&life, &running, &proposals, false).await;

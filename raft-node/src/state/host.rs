@@ -33,7 +33,7 @@ use std::future::Future;
 use std::io;
 use std::ops::ControlFlow;
 use std::sync::Arc;
-use std::sync::atomic::AtomicU64;
+use std::sync::atomic::{AtomicU64, Ordering};
 
 use rpc_core::runtime::{Instant, Runtime};
 use tokio::sync::oneshot;
@@ -194,6 +194,23 @@ impl<S: StateMachine> Host<S> {
     /// Returns whether earlier states can be read.
     pub(crate) fn has_history(&self) -> bool {
         self.core.replica().versions.changes_after(0).next().is_some()
+    }
+
+    /// Returns whether the history exceeds its limits, so that the next entries shorten it.
+    pub(crate) fn has_excess_history(&self) -> bool {
+        let replica = self.core.replica();
+        let limits = writer::history_limits(&replica.head, &*self.machine);
+        replica.versions.is_over(&limits, replica.head.time_ms)
+    }
+
+    /// Returns the approximate size in bytes of the rows that were removed from the store since the last reset.
+    pub(crate) fn removed_size(&self) -> u64 {
+        self.core.replica().removed_size.load(Ordering::Relaxed)
+    }
+
+    /// Counts the size of removed rows from 0 again.
+    pub(crate) fn reset_removed_size(&self) {
+        self.core.replica().removed_size.store(0, Ordering::Relaxed);
     }
 
     /// Returns the time of the cluster clock at which a tick has work, if there will be any.

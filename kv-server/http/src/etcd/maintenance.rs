@@ -47,9 +47,12 @@ pub(crate) async fn alarm<S: Store>(gateway: &Gateway<S>, request: AlarmRequest)
     done(gateway).await
 }
 
-/// Accepts a defragmentation. It has no effect, because the store reuses its space by itself.
+/// Gives the space of deleted keys back to the file system of this node, which serves meanwhile.
 pub(crate) async fn defragment<S: Store>(gateway: &Gateway<S>, _: Empty) -> Result<Done, Fault> {
     gateway.check_operator().await?;
+    if let Some(compactions) = &gateway.site.compactions {
+        compactions.defragment().await?;
+    }
     done(gateway).await
 }
 

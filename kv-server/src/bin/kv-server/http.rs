@@ -234,6 +234,13 @@ impl kv_http::Compactions for NodeCompactions {
     fn last(&self) -> u64 {
         self.0.get().map_or(0, |(server, _)| server.compacted())
     }
+
+    fn defragment(&self) -> BoxFuture<Result<(), KvError>> {
+        match self.0.get() {
+            Some((server, _)) => server.defragment(),
+            None => Box::pin(std::future::ready(Err(KvError::NoQuorum))),
+        }
+    }
 }
 
 /// Node of the port, which takes writes and watches once it runs.

@@ -40,6 +40,9 @@ pub(super) struct Replica {
     pub(super) sessions: SessionsSummary,
     /// Number of entries since the last save.
     pub(super) unsaved_count: usize,
+    /// Size in bytes of the versions that have left the history since it was reset. At first, it is not known
+    /// and has its maximum.
+    pub(super) removed_size: AtomicU64,
     /// A round has begun and not ended. If that is seen from outside, an entry has failed, and only a part of
     /// its changes may be there.
     pub(super) is_torn: bool,
@@ -105,21 +108,20 @@ impl Replica {
     }
 
     fn new(tree: Tree, versions: Versions, head: StateHead, table: &Sessions) -> io::Result<Self> {
-        let (machine_hash, history) =
-            (head.rows_hash.wrapping_sub(table.hash()), History::new(head.revision()));
-        let (memo, row_changes, applied, sessions, unsaved_count, is_torn) = Default::default();
         let mut replica = Self {
             tree,
             versions,
+            machine_hash: head.rows_hash.wrapping_sub(table.hash()),
+            history: History::new(head.revision()),
             head,
-            machine_hash,
-            memo,
-            row_changes,
-            history,
-            applied,
-            sessions,
-            unsaved_count,
-            is_torn,
+            memo: Memo::default(),
+            row_changes: Vec::new(),
+            applied: Applied::default(),
+            sessions: SessionsSummary::default(),
+            unsaved_count: 0,
+            // The last process may have removed any number of rows, and a snapshot replaces all.
+            removed_size: AtomicU64::new(u64::MAX),
+            is_torn: false,
         };
         replica.end_round(table).map(|()| replica)
     }
@@ -171,6 +173,8 @@ impl Replica {
             self.head.timeline.iter_mut().for_each(|timeline| timeline.oldest = revision);
             for (key, kept) in &forgotten {
                 self.machine_hash = self.machine_hash.wrapping_sub(kept.hash);
+                let removed_size = self.removed_size.get_mut();
+                *removed_size = removed_size.saturating_add(key.len() as u64 + u64::from(kept.version.size));
                 self.tree.change(&version_key(CLASS_VERSION, kept.version.revision, key), true, None);
                 if may_be_apart(kept.version.size) {
                     self.set(&version_key(CLASS_VERSION_VALUE, kept.version.revision, key), None)?;

@@ -1,0 +1,52 @@
+//! Space of removed rows on a node with few writes. A busy store uses that space again as it writes; a quiet one
+//! would keep it for ever.
+
+use std::io;
+use std::sync::Arc;
+use std::time::Duration;
+
+use crate::disk::ValueSpace;
+use crate::lifecycle::Lifecycle;
+use crate::requests::defragment;
+
+/// Gives unused space back whenever there is much of it and the node is quiet, until the node stops.
+pub(super) async fn watch(life: Arc<Lifecycle>) {
+    let mut appended = life.log.size_appended();
+    while life.pause(INTERVAL).await {
+        if life.log.size_appended() - appended < QUIET_SIZE_MAX
+            && let Err(error) = give_back(&life).await
+        {
+            tracing::warn!(%error, "the space of deleted keys was not given back");
+        }
+        appended = life.log.size_appended();
+    }
+}
+
+async fn give_back(life: &Lifecycle) -> io::Result<()> {
+    let space = life.disk.store.value_space()?;
+    if space.is_reclaiming {
+        return Ok(());
+    }
+    // The store learns what a removal frees only when it saves it.
+    if life.host.removed_size().min(space.used) >= GAIN_MIN {
+        defragment::save_removals(life).await?;
+    }
+    if is_worth_copying(life.disk.store.value_space()?) {
+        defragment::begin(life).await?;
+    }
+    Ok(())
+}
+
+/// Returns whether enough would be given back for the values that may have to be copied.
+fn is_worth_copying(space: ValueSpace) -> bool {
+    space.unused >= GAIN_MIN.max(space.used / COPIED_PER_GAINED_MAX)
+}
+
+/// Time between two checks.
+const INTERVAL: Duration = Duration::from_secs(15);
+/// Size in bytes of the log entries between two checks up to which a node is quiet.
+const QUIET_SIZE_MAX: u64 = 8 << 20;
+/// Number of bytes from which on space is given back.
+const GAIN_MIN: u64 = 16 << 20;
+/// Number of bytes that may be copied for one that is given back.
+const COPIED_PER_GAINED_MAX: u64 = 4;

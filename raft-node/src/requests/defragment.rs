@@ -1,0 +1,61 @@
+//! Giving the space of removed rows back to the file system of this node. No other node takes part.
+
+use std::io;
+use std::time::Duration;
+
+use crate::lifecycle::Lifecycle;
+
+/// Gives back the space of removed rows that is free without copying values, and returns when that is done.
+pub(crate) async fn save_removals(life: &Lifecycle) -> io::Result<()> {
+    save_state(life)?;
+    life.disk.store.save_removals();
+    life.log.sync().await?;
+    wait_for_store(life).await
+}
+
+/// Begins to give back all space of removed rows. The store goes on with it in the background.
+pub(crate) async fn begin(life: &Lifecycle) -> io::Result<()> {
+    save_state(life)?;
+    life.disk.store.reclaim();
+    life.log.sync().await
+}
+
+/// Gives back all space of removed rows, and returns when that is done or the node has stopped.
+pub(crate) async fn run(life: &Lifecycle) -> io::Result<()> {
+    wait_for_history(life).await;
+    begin(life).await?;
+    wait_for_store(life).await
+}
+
+/// Passes all removals to the store.
+fn save_state(life: &Lifecycle) -> io::Result<()> {
+    // In this order, a removal in between is counted once too often instead of never.
+    life.host.reset_removed_size();
+    life.host.save()
+}
+
+async fn wait_for_store(life: &Lifecycle) -> io::Result<()> {
+    while life.disk.store.value_space()?.is_reclaiming && life.pause(CHECK_PAUSE).await {}
+    Ok(())
+}
+
+/// Waits until the history is within its limits, which takes a moment after a large delete. Only a leader can
+/// shorten it, so the wait also ends when nothing is applied.
+async fn wait_for_history(life: &Lifecycle) {
+    let mut applied = life.host.applied().log_id;
+    let mut deadline = life.runtime.now() + SILENCE_MAX;
+    let end = life.runtime.now() + HISTORY_TIME_MAX;
+    while life.host.has_excess_history() && life.runtime.now() < deadline && life.pause(CHECK_PAUSE).await {
+        if applied < life.host.applied().log_id {
+            applied = life.host.applied().log_id;
+            deadline = end.min(life.runtime.now() + SILENCE_MAX);
+        }
+    }
+}
+
+/// Time between two checks whether a step is done.
+const CHECK_PAUSE: Duration = Duration::from_millis(20);
+/// Time without an applied entry after which the history stays as it is. A leader looks at it every second.
+const SILENCE_MAX: Duration = Duration::from_secs(2);
+/// Maximum time to wait for the history, which steady writes may keep just above its limits.
+const HISTORY_TIME_MAX: Duration = Duration::from_secs(30);
