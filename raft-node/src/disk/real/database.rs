@@ -10,11 +10,11 @@ use bytes::Bytes;
 
 use super::super::{damaged, is_out_of_descriptors, locked, seal, unseal};
 use super::cleaning;
-use super::engine::Engine;
 use super::journal_files::{JournalFiles, Kind, Reader};
 use super::memory::Memory;
 use super::pack::Stored;
 use super::references::References;
+use super::sled_db::Engine;
 use super::table::{self, Format, Packing, Table};
 use super::usage::{self, Usage};
 

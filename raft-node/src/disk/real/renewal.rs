@@ -12,10 +12,10 @@ use std::path::Path;
 use rustix::fs::{Advice, CWD, RenameFlags, fadvise, renameat_with};
 
 use super::ballast;
-use super::engine::Engine;
 use super::error::OpenError;
 use super::folder::{space, sync_new};
 use super::lock::Lock;
+use super::sled_db::Engine;
 
 /// Folder of the new database until it replaces the old one, and of the old one afterwards.
 const FOLDER: &str = "sled.renewed";

@@ -14,7 +14,6 @@ use rpc_core::runtime::BoxFuture;
 
 use super::super::{LOG_PIECES_TREE, LOG_TREE, LogSource, Store, StoreChange, check_item};
 use super::database::Database;
-use super::engine::Engine;
 use super::folder::while_syncing;
 use super::group::{Group, replay};
 use super::journal::{Journal, UnsavedGroup};
@@ -22,6 +21,7 @@ use super::journal_files::{JournalFiles, Reader};
 use super::layers::{Layers, Unsaved};
 use super::mark::Mark;
 use super::memory::Memory;
+use super::sled_db::Engine;
 use super::syncer::{FROZEN_TIME_MAX, Frozen, Syncer};
 use super::table::{Format, Packing};
 use super::usage::Sizes;
