@@ -1,6 +1,6 @@
 //! Moves values to new files, if there are few in a journal file, so that it can be written again.
 
-use std::io::{self, BufWriter, Seek, SeekFrom, Write};
+use std::io;
 
 use bytes::Bytes;
 
@@ -79,15 +79,20 @@ fn move_values<'a>(
     values: impl Iterator<Item = (io::Result<Bytes>, &'a mut Extents)>,
 ) -> io::Result<bool> {
     let written = files.create(Kind::Values).and_then(|new| {
-        let (mut output, mut end) = (BufWriter::with_capacity(BUFFER_SIZE, &new.file), new.begin());
-        output.seek(SeekFrom::Start(end.offset))?;
+        let mut buffer = Vec::new();
+        // Position at which the buffer will be written.
+        let mut position = new.begin();
         for (value, places) in values {
             let value = value?;
-            output.write_all(&value)?;
-            *places = [end.extent(0, value.len())][..].into();
-            end.offset += value.len() as u64;
+            *places = [position.extent(buffer.len(), value.len())][..].into();
+            buffer.extend_from_slice(&value);
+            if buffer.len() >= BUFFER_SIZE {
+                new.file.write_all_at(&buffer, position.offset)?;
+                position.offset += buffer.len() as u64;
+                buffer.clear();
+            }
         }
-        output.flush()?;
+        new.file.write_all_at(&buffer, position.offset)?;
         if plant::NO_FDATASYNC.is_planted() { Ok(()) } else { new.file.sync_all() }
     });
     match written {

@@ -10,11 +10,11 @@ use bytes::Bytes;
 
 use super::super::{damaged, is_out_of_descriptors, locked, seal, unseal};
 use super::cleaning;
+use super::engine::Engine;
 use super::journal_files::{JournalFiles, Kind, Reader};
 use super::memory::Memory;
 use super::pack::Stored;
 use super::references::References;
-use super::sled_db::Engine;
 use super::table::{self, Format, Packing, Table};
 use super::usage::{self, Usage};
 
@@ -71,7 +71,7 @@ impl Database {
 
     /// Returns the number of the newest journal group in the database, and the format of the rows.
     pub(super) fn saved(&self) -> io::Result<(u64, Format)> {
-        let item = self.engine.run(|db| db.open_tree(SAVED_TREE)?.get(SAVED_KEY))?;
+        let item = self.engine.run(|db| db.open(SAVED_TREE.as_bytes())?.get(SAVED_KEY))?;
         let Some(item) = item else { return Ok((0, Format::Rows)) };
         let read = |format| Some((unseal(&[], &marked(item.to_vec(), format))?, format));
         let found = [Format::Rows, Format::Packs, Format::Values].into_iter().find_map(read);
@@ -80,7 +80,7 @@ impl Database {
 
     fn set_saved(&self, number: u64, format: Format) -> io::Result<()> {
         let item = marked(seal(&[], number), format);
-        self.engine.run(|db| db.open_tree(SAVED_TREE)?.insert(SAVED_KEY, item).map(drop))
+        self.engine.run(|db| db.open(SAVED_TREE.as_bytes())?.set(SAVED_KEY, Some(&item)).map(drop))
     }
 
     /// Lets items of `tree` share rows, from the next save on.
@@ -154,7 +154,7 @@ impl Database {
     /// Returns the sizes from which the space in sled's file is estimated.
     pub(super) fn sizes(&self, unsaved: u64) -> usage::Sizes {
         // Without its size, the file counts as empty, which is the worst case.
-        let file = self.engine.file.metadata().map_or(0, |file| file.len());
+        let file = self.engine.file_size().unwrap_or(0);
         let rows = Some(self.rows_size.load(Ordering::Relaxed)).filter(|size| *size != UNKNOWN);
         usage::Sizes { file, rows, unsaved }
     }
@@ -194,9 +194,7 @@ impl Database {
 
     /// Returns the names of all trees, including empty ones.
     pub(super) fn names(&self) -> io::Result<BTreeSet<String>> {
-        let names =
-            self.engine.run(|db| Ok(db.tree_names().into_iter().filter(|name| *name != db.name()).collect()));
-        let names: Vec<_> = names?;
+        let names = self.engine.run(|db| Ok(db.names()))?;
         Ok(names.iter().map(|name| table::name_of(name)).filter(|name| name != SAVED_TREE).collect())
     }
 

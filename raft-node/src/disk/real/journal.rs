@@ -23,14 +23,12 @@
 use std::cmp::Reverse;
 use std::io;
 use std::ops::{Range, RangeInclusive};
-use std::os::unix::fs::FileExt;
 use std::sync::Arc;
 
 use bytes::{Buf, Bytes};
-use rustix::fs::{Advice, fadvise};
 
 use super::super::{damaged, plant};
-use super::journal_files::{JournalFile, JournalFiles, Kind, PAGE_SIZE, Position, Reader};
+use super::journal_files::{JournalFile, JournalFiles, Kind, Position, Reader};
 
 /// Size of a group's header in bytes. The buffer of a group begins with space for it.
 pub(super) const GROUP_HEAD_SIZE: usize = 4 + 4 + 8;
@@ -80,12 +78,12 @@ impl Journal {
         let found = find_unsaved(&files, saved)?;
         let (active, position) = match found.last() {
             Some(UnsavedGroup { begin, operations, .. }) => {
-                (files.open(begin.file)?, begin.offset + pages(GROUP_HEAD_SIZE + operations.len()))
+                (files.open(begin.file)?, begin.offset + pages(&files, GROUP_HEAD_SIZE + operations.len()))
             }
-            None => (file_to_begin(&files, is_kept)?, PAGE_SIZE),
+            None => (file_to_begin(&files, is_kept)?, files.page_size),
         };
-        // The search filled the kernel's cache with large pages, which slow down each write. This is a hint.
-        let _ = fadvise(&active.file, position, None, Advice::DontNeed);
+        // The search filled the kernel's cache with large pages, which slow down each write.
+        active.file.drop_cache(position);
         let blank = blank_part(&active, position)?;
         let number = saved + found.len() as u64;
         Ok((Self { files, active, position, blank, number }, found))
@@ -110,14 +108,14 @@ impl Journal {
     /// Returns the position of the next group in the active file, if one of `length` bytes, including its
     /// header, is written before; 0 if there is none.
     pub(super) fn position_after(&self, length: usize) -> Position {
-        Position { file: self.active.number, offset: self.position + pages(length) }
+        Position { file: self.active.number, offset: self.position + pages(&self.files, length) }
     }
 
     /// Writes the next group and makes it durable. Its operations follow the first [`GROUP_HEAD_SIZE`] bytes
     /// of `group`. The buffer is modified.
     pub(super) fn append(&mut self, group: &mut Vec<u8>) -> io::Result<()> {
         assert!(group.len() > GROUP_HEAD_SIZE, "an empty group would not be found again");
-        let (JournalFile { file, salt, .. }, size) = (&self.active, pages(group.len()));
+        let (JournalFile { file, salt, .. }, size) = (&self.active, pages(&self.files, group.len()));
         let end = self.position + size;
         if end > u32::MAX.into() {
             return Err(io::Error::other("a journal file of more than 4 GiB"));
@@ -151,8 +149,8 @@ impl Journal {
         assert_ne!(number, self.active.number, "groups that are not saved would be overwritten");
         let next = self.files.open(number)?;
         // Its end was cut off if the disk was short of space.
-        if next.file.metadata()?.len() < self.files.file_size {
-            self.files.allocate(&next.file)?;
+        if next.file.size()? < self.files.file_size {
+            self.files.allocate(&*next.file)?;
         }
         Ok(next)
     }
@@ -162,9 +160,9 @@ impl Journal {
         if is_cut && self.position < self.files.file_size {
             self.active.file.set_len(self.position)?;
         }
-        self.blank = blank_part(&next, PAGE_SIZE)?;
+        self.blank = blank_part(&next, self.files.page_size)?;
         self.active = next;
-        self.position = PAGE_SIZE;
+        self.position = self.files.page_size;
         Ok(())
     }
 }
@@ -179,7 +177,7 @@ struct FirstGroup {
 fn newest_first(files: &JournalFiles) -> io::Result<Vec<FirstGroup>> {
     let mut firsts = Vec::new();
     for file in files.numbers(Kind::Groups) {
-        firsts.push(FirstGroup { file, number: number_at(&files.open(file)?, PAGE_SIZE)? });
+        firsts.push(FirstGroup { file, number: number_at(&files.open(file)?, files.page_size)? });
     }
     firsts.sort_unstable_by_key(|first| (Reverse(first.number), first.file));
     Ok(firsts)
@@ -192,7 +190,7 @@ fn find_unsaved(files: &JournalFiles, saved: u64) -> io::Result<Vec<UnsavedGroup
     // all of these are searched, however many they are.
     let searched = firsts.partition_point(|first| first.number > saved).max(UNSAVED_FILES_MAX);
     // Each group takes at least one page.
-    let number_max = saved.saturating_add(files.sizes()?.values().sum::<u64>() / PAGE_SIZE);
+    let number_max = saved.saturating_add(files.sizes()?.values().sum::<u64>() / files.page_size);
     let mut found = Vec::new();
     for first in firsts.iter().take(searched) {
         found.extend(scan(files, first.file, saved + 1..=number_max)?);
@@ -222,7 +220,7 @@ fn file_to_begin(files: &JournalFiles, is_kept: bool) -> io::Result<JournalFile>
 
 /// Returns the rest of a file from `position` on if that seems never to have been written, and else nothing.
 fn blank_part(file: &JournalFile, position: u64) -> io::Result<Range<u64>> {
-    let end = file.file.metadata()?.len();
+    let end = file.file.size()?;
     Ok(if number_at(file, position)? == 0 { position..end } else { end..end })
 }
 
@@ -239,7 +237,7 @@ fn number_at(JournalFile { file, .. }: &JournalFile, position: u64) -> io::Resul
 /// at the next page if there is none.
 fn scan(files: &JournalFiles, file: u32, numbers: RangeInclusive<u64>) -> io::Result<Vec<UnsavedGroup>> {
     let (file, mut reader, mut found) = (files.open(file)?, Reader::new(files), Vec::new());
-    let (size, mut begin) = (file.file.metadata()?.len(), file.begin());
+    let (size, mut begin) = (file.file.size()?, file.begin());
     while let Some(remaining) = size.checked_sub(begin.offset + GROUP_HEAD_SIZE as u64) {
         let mut head = reader.part(begin.extent(0, GROUP_HEAD_SIZE))?;
         let head_crc = crc32c::crc32c_append(crc32c::crc32c(&file.salt.to_be_bytes()), &head[4..]);
@@ -253,12 +251,12 @@ fn scan(files: &JournalFiles, file: u32, numbers: RangeInclusive<u64>) -> io::Re
                 taken += length;
             }
         }
-        begin.offset += pages(taken);
+        begin.offset += pages(files, taken);
     }
     Ok(found)
 }
 
 /// Returns the size in bytes of the pages that `length` bytes occupy.
-fn pages(length: usize) -> u64 {
-    (length as u64).next_multiple_of(PAGE_SIZE)
+fn pages(files: &JournalFiles, length: usize) -> u64 {
+    (length as u64).next_multiple_of(files.page_size)
 }

@@ -12,26 +12,19 @@
 //! is not limited by that of descriptors.
 
 use std::collections::BTreeMap;
-use std::fs::{self, File, OpenOptions};
-use std::hash::{BuildHasher, RandomState};
+use std::fs;
 use std::io;
 use std::mem;
-use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
-use std::sync::Mutex;
-use std::thread;
-use std::time::Duration;
+use std::sync::{Arc, Mutex};
 
 use bytes::Bytes;
-use rustix::fs::{FallocateFlags, fallocate};
 use smallvec::SmallVec;
 
-use super::super::{Space, damaged, is_out_of_descriptors, locked, seal, unseal};
-use super::folder::{private, space, sync_new};
+use super::super::{Space, damaged, locked, seal, unseal};
+use super::seams::{Access, File, Folder};
 
 const HEAD_SIZE: usize = 8 + 8 + 4;
-/// Alignment of all parts of a file: no two of them share a page, and therefore no sector.
-pub(super) const PAGE_SIZE: u64 = 4_096;
 /// Number of bytes that are read at once if values follow each other.
 const WINDOW_SIZE: u64 = 256 * 1024;
 /// Number of bytes between two values up to which they count as following each other.
@@ -39,9 +32,6 @@ const GAP_SIZE_MAX: u64 = 32 * 1024;
 /// Maximum size in bytes at which a file is full. Positions have 32 bits.
 const FILE_SIZE_MAX: u64 = 1 << 30;
 const PREFIX: &str = "JOURNAL.";
-/// Time between two attempts to get a file descriptor for writing. All attempts take 30 s together.
-const DESCRIPTOR_PAUSE: Duration = Duration::from_millis(10);
-const DESCRIPTOR_TRIES_MAX: u32 = 3_000;
 
 /// Position in the journal.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -88,21 +78,24 @@ impl Kind {
 /// Open journal file.
 pub(super) struct JournalFile {
     pub(super) number: u32,
-    pub(super) file: File,
+    pub(super) file: Box<dyn File>,
     /// Unpredictable number, without which no value can look like a group.
     pub(super) salt: u64,
+    page_size: u64,
 }
 
 impl JournalFile {
     /// Returns the position of its first group.
     pub(super) fn begin(&self) -> Position {
-        Position { file: self.number, offset: PAGE_SIZE }
+        Position { file: self.number, offset: self.page_size }
     }
 }
 
 /// Journal files in one folder.
 pub(super) struct JournalFiles {
-    folder: PathBuf,
+    folder: Arc<dyn Folder>,
+    /// Alignment of all parts of a file, in bytes.
+    pub(super) page_size: u64,
     /// Size in bytes at which a file with groups is full. Its last group may extend beyond it.
     pub(super) file_size: u64,
     /// Kinds of the files, by number.
@@ -111,17 +104,17 @@ pub(super) struct JournalFiles {
 
 impl JournalFiles {
     /// Finds the journal files in `folder`. The error is `InvalidData` if the head of one cannot be read.
-    pub(super) fn find(folder: &Path, file_size: u64) -> io::Result<Self> {
+    pub(super) fn find(folder: Arc<dyn Folder>, file_size: u64) -> io::Result<Self> {
         let mut kinds = BTreeMap::new();
-        for path in paths(folder)? {
-            let number = path.extension().and_then(|number| number.to_str()?.parse().ok());
+        for name in folder.names()? {
             // Another ending belongs to a file that was not finished.
-            if let Some(number) = number {
-                kinds.insert(number, read_head(&File::open(&path)?, &path)?.0);
+            if let Some(number) = name.strip_prefix(PREFIX).and_then(|number| number.parse().ok()) {
+                kinds.insert(number, read_head(&*folder.open(&name, Access::Read)?, number)?.0);
             }
         }
         Ok(Self {
-            folder: folder.to_owned(),
+            page_size: folder.page_size(),
+            folder,
             file_size: file_size.min(FILE_SIZE_MAX),
             kinds: Mutex::new(kinds),
         })
@@ -129,7 +122,7 @@ impl JournalFiles {
 
     /// Returns the space on their disk.
     pub(super) fn space(&self) -> io::Result<Space> {
-        space(&self.folder)
+        self.folder.space()
     }
 
     /// Returns the numbers of all files of this kind, ascending.
@@ -139,16 +132,15 @@ impl JournalFiles {
 
     /// Returns the sizes of all files in bytes, by number.
     pub(super) fn sizes(&self) -> io::Result<BTreeMap<u32, u64>> {
-        let size = |number: &u32| Ok((*number, self.path(*number).metadata()?.len()));
+        let size = |number: &u32| Ok((*number, self.folder.size(&name(*number))?));
         locked(&self.kinds).keys().map(size).collect()
     }
 
     /// Opens a file for writing.
     pub(super) fn open(&self, number: u32) -> io::Result<JournalFile> {
-        let path = self.path(number);
-        let file = with_descriptor(|| OpenOptions::new().read(true).write(true).open(&path))?;
-        let (_, salt) = read_head(&file, &path)?;
-        Ok(JournalFile { number, file, salt })
+        let file = self.folder.open(&name(number), Access::Write)?;
+        let (_, salt) = read_head(&*file, number)?;
+        Ok(JournalFile { number, file, salt, page_size: self.page_size })
     }
 
     /// Creates a file. It gets its name only after its head is durable, because a file without a head counts
@@ -156,56 +148,36 @@ impl JournalFiles {
     pub(super) fn create(&self, kind: Kind) -> io::Result<JournalFile> {
         let mut kinds = locked(&self.kinds);
         let number = (0..).find(|number| !kinds.contains_key(number)).unwrap_or(u32::MAX);
-        let (path, made) = (self.path(number), self.folder.join(format!("{PREFIX}new")));
-        let file = with_descriptor(|| private().truncate(true).open(&made))?;
+        let unfinished = format!("{PREFIX}new");
+        let file = self.folder.open(&unfinished, Access::Replace)?;
         if kind == Kind::Groups {
-            self.allocate(&file)?;
+            self.allocate(&*file)?;
         }
-        let salt = RandomState::new().hash_one(&path);
+        let salt = self.folder.salt();
         file.write_all_at(&seal(&kind.magic(), salt), 0)?;
         file.sync_all()?;
-        fs::rename(&made, &path)?;
-        with_descriptor(|| sync_new(&[&self.folder]))?;
+        self.folder.rename(&unfinished, &name(number))?;
+        self.folder.sync()?;
         kinds.insert(number, kind);
-        Ok(JournalFile { number, file, salt })
+        Ok(JournalFile { number, file, salt, page_size: self.page_size })
     }
 
-    /// Allocates the space of a full file, so that writes do not change its size. On a file system that does
-    /// not support this, or has no space, the file grows as it is written.
-    pub(super) fn allocate(&self, file: &File) -> io::Result<()> {
-        match fallocate(file, FallocateFlags::empty(), 0, self.file_size.max(PAGE_SIZE)) {
-            Err(rustix::io::Errno::OPNOTSUPP | rustix::io::Errno::NOSPC) => Ok(()),
-            allocated => Ok(allocated?),
-        }
+    /// Allocates the space of a full file, if possible.
+    pub(super) fn allocate(&self, file: &dyn File) -> io::Result<()> {
+        file.allocate(self.file_size.max(self.page_size))
     }
 
     /// Removes a file to which no row refers.
     pub(super) fn remove(&self, number: u32) -> io::Result<()> {
-        fs::remove_file(self.path(number))?;
+        self.folder.remove(&name(number))?;
         locked(&self.kinds).remove(&number);
         Ok(())
-    }
-
-    fn path(&self, number: u32) -> PathBuf {
-        self.folder.join(name(number))
     }
 }
 
 /// Returns the name of the file with this number.
 pub(super) fn name(number: u32) -> String {
     format!("{PREFIX}{number}")
-}
-
-/// Runs `work`, which opens a file, again while the process has no free descriptor. A write that fails would
-/// stop the node.
-fn with_descriptor<T>(work: impl Fn() -> io::Result<T>) -> io::Result<T> {
-    for _ in 0..DESCRIPTOR_TRIES_MAX {
-        match work() {
-            Err(error) if is_out_of_descriptors(&error) => thread::sleep(DESCRIPTOR_PAUSE),
-            done => return done,
-        }
-    }
-    work()
 }
 
 /// Returns the paths of all journal files in `folder`, finished or not.
@@ -221,12 +193,12 @@ pub(super) fn paths(folder: &Path) -> io::Result<Vec<PathBuf>> {
 }
 
 /// Returns the kind and the salt of a file.
-fn read_head(file: &File, path: &Path) -> io::Result<(Kind, u64)> {
-    let mut head = [0; HEAD_SIZE];
-    let length = file.read_at(&mut head, 0)?;
-    let read = |kind: Kind| Some((kind, unseal(&kind.magic(), &head[..length])?));
+fn read_head(file: &dyn File, number: u32) -> io::Result<(Kind, u64)> {
+    let mut head = vec![0; file.size()?.min(HEAD_SIZE as u64) as usize];
+    file.read_exact_at(&mut head, 0)?;
+    let read = |kind: Kind| Some((kind, unseal(&kind.magic(), &head)?));
     let found = read(Kind::Groups).or_else(|| read(Kind::Values));
-    found.ok_or_else(|| damaged(format!("the head of {} cannot be read", path.display())))
+    found.ok_or_else(|| damaged(format!("the head of {} cannot be read", name(number))))
 }
 
 /// Reads parts of journal files. Those that follow each other are read together.
@@ -239,7 +211,7 @@ pub(super) struct Reader<'a> {
 /// File that is being read.
 struct ReadFile {
     number: u32,
-    file: File,
+    file: Box<dyn File>,
     size: u64,
     /// Part of the file in memory, and its offset.
     window: Vec<u8>,
@@ -273,8 +245,8 @@ impl<'a> Reader<'a> {
         let current = match self.current.take().filter(|current| current.number == extent.file) {
             Some(current) => current,
             None => {
-                let file = File::open(self.files.path(extent.file))?;
-                let size = file.metadata()?.len();
+                let file = self.files.folder.open(&name(extent.file), Access::Read)?;
+                let size = file.size()?;
                 ReadFile {
                     number: extent.file,
                     file,

@@ -13,14 +13,12 @@
 //! The file is synced on opening, and then at most every [`SYNC_PAUSE`], after the syncs that it counts were
 //! answered. A power failure can set it back by that time; a killed process loses nothing.
 
-use std::fs::File;
 use std::io;
-use std::os::unix::fs::FileExt;
-use std::path::Path;
-use std::time::{Duration, Instant};
+use std::sync::Arc;
+use std::time::Duration;
 
 use super::super::{damaged, seal, unseal};
-use super::folder::private;
+use super::seams::{Access, File, Folder, Scheduler};
 
 /// Maximum time for which the file stays unsynced while the store is being synced.
 const SYNC_PAUSE: Duration = Duration::from_millis(100);
@@ -33,19 +31,19 @@ const SLOT_SIZE: u64 = 4_096;
 
 /// File with the number of the last sync.
 pub(super) struct Mark {
-    pub(super) file: File,
+    pub(super) file: Box<dyn File>,
+    clock: Arc<dyn Scheduler>,
     /// The file has a record that was not synced.
     is_behind: bool,
-    synced_at: Option<Instant>,
+    synced_at: Option<Duration>,
 }
 
 impl Mark {
     /// Opens or creates the file in `folder`, for a store that ends with sync `number`. The error is
     /// `InvalidData` if the store has lost later ones, or the file cannot tell.
-    pub(super) fn open(folder: &Path, number: u64) -> io::Result<Self> {
-        let path = folder.join(FILE);
-        let problem = if path.exists() { "cannot be read" } else { "is missing" };
-        let file = private().open(path)?;
+    pub(super) fn open(folder: &dyn Folder, clock: Arc<dyn Scheduler>, number: u64) -> io::Result<Self> {
+        let problem = if folder.size(FILE).is_ok() { "cannot be read" } else { "is missing" };
+        let file = folder.open(FILE, Access::Create)?;
         let read = |slot: u64| {
             let mut record = [0; RECORD_SIZE];
             file.read_exact_at(&mut record, slot * SLOT_SIZE).ok().and_then(|()| unseal(MAGIC, &record))
@@ -56,7 +54,7 @@ impl Mark {
             ))),
             // The file is durable before the first sync is numbered.
             None if number > 0 => Err(damaged(format!("the file {FILE} {problem}"))),
-            _ => Ok(Self { file, is_behind: false, synced_at: None }),
+            _ => Ok(Self { file, clock, is_behind: false, synced_at: None }),
         }
     }
 
@@ -76,9 +74,10 @@ impl Mark {
 
     /// Syncs the file if it has a new record, unless that was done within the last [`SYNC_PAUSE`].
     pub(super) fn sync(&mut self) -> io::Result<()> {
-        if self.is_behind && self.synced_at.is_none_or(|at| at.elapsed() >= SYNC_PAUSE) {
+        if self.is_behind && self.synced_at.is_none_or(|at| self.clock.now() >= at + SYNC_PAUSE) {
             self.file.sync_data()?;
-            (self.is_behind, self.synced_at) = (false, Some(Instant::now()));
+            self.is_behind = false;
+            self.synced_at = Some(self.clock.now());
         }
         Ok(())
     }

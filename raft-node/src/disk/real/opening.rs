@@ -8,11 +8,11 @@ use std::sync::Arc;
 
 use super::super::{Disk, Space};
 use super::directory::Directory;
+use super::engine::Engine;
 use super::error::OpenError;
 use super::folder::{create_private_folder, space, sync_new, while_syncing};
 use super::limits::SEGMENT_SIZE;
 use super::lock::{self, Lock};
-use super::sled_db::Engine;
 use super::store::JournaledStore;
 use super::{ballast, journal_files, mark, renewal, sizes};
 

@@ -12,10 +12,10 @@ use std::path::Path;
 use rustix::fs::{Advice, CWD, RenameFlags, fadvise, renameat_with};
 
 use super::ballast;
+use super::engine::Engine;
 use super::error::OpenError;
 use super::folder::{space, sync_new};
 use super::lock::Lock;
-use super::sled_db::Engine;
 
 /// Folder of the new database until it replaces the old one, and of the old one afterwards.
 const FOLDER: &str = "sled.renewed";
@@ -64,12 +64,12 @@ fn make_space(folder: &Path, needed: u64) -> Result<(), OpenError> {
 /// Copies all rows of `old` into `new`, which is empty, and makes them durable.
 fn copy(old: &Engine, new: &Engine) -> io::Result<()> {
     let mut size = 0;
-    for name in old.run(|db| Ok(db.tree_names()))? {
+    for name in old.run(|db| Ok(db.names()))? {
         let (mut rows, tree) =
-            (old.run(|db| Ok(db.open_tree(&name)?.iter()))?, new.run(|db| db.open_tree(&name))?);
+            (old.run(|db| Ok(db.open(&name)?.range(&[], None)))?, new.run(|db| db.open(&name))?);
         while let Some((key, value)) = old.run(|_| rows.next().transpose())? {
             size += key.len() + value.len();
-            new.run(|_| tree.insert(key, value))?;
+            new.run(|_| tree.set(&key, Some(&value)))?;
             if size >= COPIED_SIZE {
                 new.sync()?;
                 size = 0;
@@ -96,6 +96,7 @@ mod tests {
     use futures_util::FutureExt;
 
     use super::super::open_with;
+    use super::super::sled_db::SledDb;
     use super::super::store::JournaledStore;
     use super::*;
     use crate::disk::Store;
@@ -143,9 +144,9 @@ mod tests {
         write(&*open_with(folder.path(), JOURNAL_SIZE).unwrap().store, 0..2_000);
         let before = fs::read(&path).unwrap();
 
-        let mut engine =
-            Engine::open(&folder.path().join("sled"), Lock::take(folder.path()).unwrap()).unwrap();
-        engine.file = File::open("/dev/null").unwrap();
+        let mut db = SledDb::open(&folder.path().join("sled"), Lock::take(folder.path()).unwrap()).unwrap();
+        db.file = File::open("/dev/null").unwrap();
+        let engine = Engine::new(Box::new(db));
         let store = Arc::new(JournaledStore::open(engine, folder.path(), JOURNAL_SIZE).unwrap());
         let durable = write(&*store, 2_000..4_000);
         assert!((2_001..4_000).contains(&durable), "{durable}");

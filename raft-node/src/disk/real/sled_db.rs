@@ -1,17 +1,21 @@
-//! sled, used by the rules of [`super`]. Its first error poisons it.
+//! sled, used by the rules of [`super`].
 
 use std::fs::{self, File};
 use std::io;
+use std::ops::Bound;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::{Path, PathBuf};
-use std::sync::{Once, OnceLock};
+use std::sync::{Arc, Once};
 use std::time::Duration;
+
+use sled::IVec;
 
 use super::super::{damaged, plant};
 use super::error::OpenError;
 use super::folder::{create_private_folder, space};
 use super::limits::SEGMENT_SIZE;
 use super::lock::Lock;
+use super::seams::{Db, RowIter, Rows, Trees};
 use super::{ballast, directory, sizes};
 
 /// Memory limit of sled's page cache in bytes. The state reads few old pages: its small values are in memory,
@@ -22,7 +26,7 @@ const LOCK_PAUSE: Duration = Duration::from_millis(10);
 const LOCK_TRIES_MAX: u32 = 1_000;
 
 /// Open database of sled.
-pub(super) struct Engine {
+pub(super) struct SledDb {
     db: sled::Db,
     /// Descriptor of the database file for `fdatasync`, which applies to the file, whichever descriptor it
     /// was written through.
@@ -31,11 +35,9 @@ pub(super) struct Engine {
     blobs_report: Once,
     /// Lock of the folder. It also records a failed sync.
     lock: Lock,
-    /// First error, here or in the journal. Every later call fails with it.
-    poison: OnceLock<(io::ErrorKind, String)>,
 }
 
-impl Engine {
+impl SledDb {
     /// Opens or creates the database in the folder `sled`. The lock is held as long as it is in use.
     pub(super) fn open(sled: &Path, lock: Lock) -> Result<Self, OpenError> {
         let failed = |error| OpenError::of(sled, error);
@@ -51,48 +53,7 @@ impl Engine {
         let file = File::open(&path).map_err(failed)?;
         // Covers what sled wrote before its descriptor was synchronous.
         catching(|| db.flush()).and_then(|_| sync_at_start(&file, &lock)).map_err(failed)?;
-        Ok(Self {
-            db,
-            file,
-            blobs: sled.join("blobs"),
-            blobs_report: Once::new(),
-            lock,
-            poison: OnceLock::new(),
-        })
-    }
-
-    /// Runs an operation that reads or writes sled's pages. Damaged pages make sled panic, which becomes an
-    /// error.
-    pub(super) fn run<T>(&self, work: impl FnOnce(&sled::Db) -> sled::Result<T>) -> io::Result<T> {
-        self.check()?;
-        catching(|| work(&self.db)).map_err(|error| self.fail(error))
-    }
-
-    /// Makes all rows durable.
-    pub(super) fn sync(&self) -> io::Result<()> {
-        self.run(|db| db.flush())?;
-        if plant::NO_FDATASYNC.is_planted() || plant::NO_DATABASE_SYNC.is_planted() {
-            return Ok(());
-        }
-        self.sync_blobs().and_then(|()| self.sync_file()).map_err(|error| self.fail(error))
-    }
-
-    /// Returns an error if an earlier call failed.
-    pub(super) fn check(&self) -> io::Result<()> {
-        match self.poison.get() {
-            Some((kind, reason)) => Err(io::Error::new(*kind, format!("the disk failed: {reason}"))),
-            None => Ok(()),
-        }
-    }
-
-    /// Makes every later call fail. Returns the error for the caller.
-    pub(super) fn fail(&self, error: io::Error) -> io::Error {
-        let (kind, reason) = self.poison.get_or_init(|| {
-            // The process stops soon. If sled reported the error, this sync shows whether a sync had failed.
-            let _ = self.sync_file();
-            (error.kind(), error.to_string())
-        });
-        io::Error::new(*kind, reason.clone())
+        Ok(Self { db, file, blobs: sled.join("blobs"), blobs_report: Once::new(), lock })
     }
 
     /// Syncs the database file. If that fails, records it for the next process. The descriptor is as old as
@@ -121,7 +82,78 @@ impl Engine {
     }
 }
 
-impl Drop for Engine {
+impl Db for SledDb {
+    fn trees(&self) -> &dyn Trees {
+        &self.db
+    }
+
+    fn flush(&self) -> sled::Result<()> {
+        self.db.flush().map(drop)
+    }
+
+    fn sync(&self) -> io::Result<()> {
+        self.sync_blobs()?;
+        self.sync_file()
+    }
+
+    fn file_size(&self) -> io::Result<u64> {
+        Ok(self.file.metadata()?.len())
+    }
+
+    fn record_failure(&self) {
+        // The process stops soon. If sled reported the error, this sync shows whether a sync had failed.
+        let _ = self.sync_file();
+    }
+}
+
+impl Trees for sled::Db {
+    fn names(&self) -> Vec<IVec> {
+        // sled's default tree is not used.
+        self.tree_names().into_iter().filter(|name| *name != self.name()).collect()
+    }
+
+    fn open(&self, name: &[u8]) -> sled::Result<Arc<dyn Rows>> {
+        Ok(Arc::new(SledRows(self.open_tree(name)?)))
+    }
+
+    fn remove(&self, name: &[u8]) -> sled::Result<()> {
+        self.drop_tree(name).map(drop)
+    }
+}
+
+struct SledRows(sled::Tree);
+
+impl Rows for SledRows {
+    fn name(&self) -> IVec {
+        self.0.name()
+    }
+
+    fn get(&self, key: &[u8]) -> sled::Result<Option<IVec>> {
+        self.0.get(key)
+    }
+
+    fn set(&self, key: &[u8], value: Option<&[u8]>) -> sled::Result<Option<IVec>> {
+        match value {
+            Some(value) => self.0.insert(key, value),
+            None => self.0.remove(key),
+        }
+    }
+
+    fn range(&self, from: &[u8], to: Option<&[u8]>) -> RowIter {
+        let end = to.map_or(Bound::Unbounded, Bound::Excluded);
+        Box::new(self.0.range::<&[u8], _>((Bound::Included(from), end)))
+    }
+
+    fn key_up_to(&self, key: &[u8]) -> sled::Result<Option<IVec>> {
+        self.0.range(..=key).keys().next_back().transpose()
+    }
+
+    fn key_after(&self, key: &[u8]) -> sled::Result<Option<IVec>> {
+        Ok(self.0.get_gt(key)?.map(|(next, _)| next))
+    }
+}
+
+impl Drop for SledDb {
     fn drop(&mut self) {
         // sled also writes between two saves, and may have failed. Only the record of a failed sync matters
         // here.
@@ -144,7 +176,7 @@ fn record_failed_sync(lock: &Lock) {
 }
 
 /// Calls sled, and converts its errors and panics.
-fn catching<T>(work: impl FnOnce() -> sled::Result<T>) -> io::Result<T> {
+pub(super) fn catching<T>(work: impl FnOnce() -> sled::Result<T>) -> io::Result<T> {
     match catch_unwind(AssertUnwindSafe(work)) {
         Ok(Ok(value)) => Ok(value),
         // sled repeats an earlier error with the text for programmers.
@@ -261,13 +293,14 @@ mod tests {
         let lock = Lock::take(folder.path()).unwrap();
         // A new database, then an existing one.
         for previous in [None, Some("value".into())] {
-            let engine = Engine::open(&sled, lock.clone()).unwrap();
+            let opened = SledDb::open(&sled, lock.clone()).unwrap();
             let writers = flags_of_writers(&sled.join("db"));
             assert_eq!(writers.len(), 1, "{writers:?}");
             assert!(writers[0].contains(OFlags::DSYNC | OFlags::CLOEXEC), "{writers:?}");
             assert!(File::open(sled.join("db")).unwrap().try_lock().is_err(), "sled's lock is gone");
-            assert_eq!(engine.run(|db| db.insert("key", "value")).unwrap(), previous);
-            engine.sync().unwrap();
+            assert_eq!(opened.db.insert("key", "value").unwrap(), previous);
+            opened.flush().unwrap();
+            opened.sync().unwrap();
         }
     }
 }

@@ -7,21 +7,21 @@ use std::io;
 use std::path::Path;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, RwLock};
-use std::time::Instant;
 
 use bytes::Bytes;
 use rpc_core::runtime::BoxFuture;
 
 use super::super::{LOG_PIECES_TREE, LOG_TREE, LogSource, Store, StoreChange, check_item};
 use super::database::Database;
-use super::folder::while_syncing;
+use super::engine::Engine;
 use super::group::{Group, replay};
 use super::journal::{Journal, UnsavedGroup};
 use super::journal_files::{JournalFiles, Reader};
 use super::layers::{Layers, Unsaved};
 use super::mark::Mark;
 use super::memory::Memory;
-use super::sled_db::Engine;
+use super::os::{OsFolder, OsScheduler};
+use super::seams::{Folder, Scheduler};
 use super::syncer::{FROZEN_TIME_MAX, Frozen, Syncer};
 use super::table::{Format, Packing};
 use super::usage::Sizes;
@@ -44,11 +44,21 @@ impl JournaledStore {
     /// Opens the store with the journal in `folder`, whose files are full at `file_size` bytes. The error is
     /// `InvalidData` if the journal or the database lacks durable data.
     pub(super) fn open(engine: Engine, folder: &Path, file_size: u64) -> io::Result<Self> {
-        let database = Database::new(engine, JournalFiles::find(folder, file_size)?)?;
+        Self::open_on(engine, Arc::new(OsFolder(folder.to_owned())), Arc::new(OsScheduler::new()), file_size)
+    }
+
+    /// As [`JournaledStore::open`], with any files and threads. The caller then syncs the folder.
+    pub(super) fn open_on(
+        engine: Engine,
+        folder: Arc<dyn Folder>,
+        scheduler: Arc<dyn Scheduler>,
+        file_size: u64,
+    ) -> io::Result<Self> {
+        let database = Database::new(engine, JournalFiles::find(Arc::clone(&folder), file_size)?)?;
         let (saved, format) = database.saved()?;
         let can_refer = format == Format::Values;
         let (journal, groups) = Journal::open(Arc::clone(&database.journal), saved, can_refer)?;
-        let mark = Mark::open(folder, journal.number)?;
+        let mark = Mark::open(&*folder, Arc::clone(&scheduler), journal.number)?;
 
         // Writing continues in the file of the newest group. The groups of earlier files are frozen again.
         let begin = journal.position_after(0);
@@ -60,14 +70,19 @@ impl JournaledStore {
             }
             mark.reset(journal.number)
         };
-        let load_both = || Ok((load(earlier, &database.journal)?, load(newest, &database.journal)?));
-        let (frozen, active) = while_syncing(make_durable, load_both)?;
+        let mut frozen = Memory::default();
+        let mut active = Memory::default();
+        scheduler.while_syncing(&make_durable, &mut || {
+            frozen = load(earlier, &database.journal)?;
+            active = load(newest, &database.journal)?;
+            Ok(())
+        })?;
         let frozen = earlier.last().map(|group| Frozen {
             memory: Arc::new(frozen),
             number: group.number,
             // No entry ends the wait, so that the save does not delay an election.
             last_entry: Some(u64::MAX),
-            due: Instant::now() + FROZEN_TIME_MAX,
+            due: scheduler.now() + FROZEN_TIME_MAX,
         });
 
         let unsaved = Unsaved {
@@ -78,7 +93,7 @@ impl JournaledStore {
             last_source: 0,
         };
         let layers = Arc::new(Layers { unsaved: RwLock::new(unsaved), database });
-        let syncer = Arc::new(Mutex::new(Syncer::new(Arc::clone(&layers), journal, mark, frozen)));
+        let syncer = Arc::new(Mutex::new(Syncer::new(Arc::clone(&layers), scheduler, journal, mark, frozen)));
         Ok(Self { layers, syncer, is_save_due: Arc::default() })
     }
 

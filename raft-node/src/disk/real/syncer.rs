@@ -11,8 +11,7 @@ use std::mem;
 use std::panic::{self, AssertUnwindSafe};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::thread::{self, JoinHandle};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use rpc_core::runtime::panic_message;
 
@@ -23,6 +22,7 @@ use super::journal_files::Kind;
 use super::layers::Layers;
 use super::mark::Mark;
 use super::memory::Memory;
+use super::seams::{Job, Scheduler};
 use super::table::Format;
 
 /// Maximum time for which frozen changes wait for their save. After a power cut of all nodes, they elect a
@@ -37,6 +37,7 @@ const BUFFER_SIZE_MAX: usize = 256 * 1024;
 /// the `saver`.
 pub(super) struct Syncer {
     layers: Arc<Layers>,
+    scheduler: Arc<dyn Scheduler>,
     journal: Journal,
     pub(super) mark: Mark,
     /// Empty buffer for the next group.
@@ -58,26 +59,43 @@ pub(super) struct Frozen {
     /// the save waits until a value has come from a later one.
     pub(super) last_entry: Option<u64>,
     /// Time from which on the save waits no longer. A full file ends the wait, too.
-    pub(super) due: Instant,
+    pub(super) due: Duration,
 }
 
 /// Thread of the last save.
 struct Saver {
-    thread: JoinHandle<()>,
+    /// Waits for its end.
+    join: Job,
     /// Cleared to end the work that the thread does after the save.
     may_continue: Arc<AtomicBool>,
 }
 
 impl Frozen {
     /// Returns whether the save need not wait any longer. A value has come from the entry `last_source`.
-    fn is_due(&self, last_source: u64, now: Instant) -> bool {
+    fn is_due(&self, last_source: u64, now: Duration) -> bool {
         self.last_entry.is_none_or(|last_entry| last_entry < last_source) || self.due <= now
     }
 }
 
 impl Syncer {
-    pub(super) fn new(layers: Arc<Layers>, journal: Journal, mark: Mark, frozen: Option<Frozen>) -> Self {
-        Self { layers, journal, mark, spare: Vec::new(), frozen, saver: None, filled: 0, counts_rows: false }
+    pub(super) fn new(
+        layers: Arc<Layers>,
+        scheduler: Arc<dyn Scheduler>,
+        journal: Journal,
+        mark: Mark,
+        frozen: Option<Frozen>,
+    ) -> Self {
+        Self {
+            layers,
+            scheduler,
+            journal,
+            mark,
+            spare: Vec::new(),
+            frozen,
+            saver: None,
+            filled: 0,
+            counts_rows: false,
+        }
     }
 
     /// Makes all changes durable.
@@ -92,7 +110,11 @@ impl Syncer {
         }
         // While frozen changes wait, the active file may exceed its size.
         self.append()?;
-        if self.frozen.as_ref().is_some_and(|frozen| is_full || frozen.is_due(last_source, Instant::now())) {
+        if self
+            .frozen
+            .as_ref()
+            .is_some_and(|frozen| is_full || frozen.is_due(last_source, self.scheduler.now()))
+        {
             self.save_frozen(false)?;
         }
         Ok(())
@@ -151,7 +173,7 @@ impl Syncer {
         if !is_forgotten {
             self.write(group)?;
         }
-        let due = Instant::now() + FROZEN_TIME_MAX;
+        let due = self.scheduler.now() + FROZEN_TIME_MAX;
         self.frozen = Some(Frozen { memory, number: self.journal.number, last_entry, due });
         self.journal.rotate(next, is_short)
     }
@@ -174,7 +196,7 @@ impl Syncer {
         let layers = Arc::clone(&self.layers);
         let may_continue = Arc::new(AtomicBool::new(self.counts_rows));
         let counts_rows = Arc::clone(&may_continue);
-        let thread = thread::Builder::new().name("database".to_owned()).spawn(move || {
+        let join = self.scheduler.spawn(Box::new(move || {
             let work = || {
                 save(&layers, memory, number, is_short)?;
                 while counts_rows.load(Ordering::Relaxed) && layers.database.count_rows()? {}
@@ -189,17 +211,16 @@ impl Syncer {
             if let Err(error) = done {
                 layers.database.engine.fail(error);
             }
-        })?;
-        self.saver = Some(Saver { thread, may_continue });
+        }))?;
+        self.saver = Some(Saver { join, may_continue });
         Ok(())
     }
 
     /// Waits for the save in progress, if any.
     pub(super) fn wait(&mut self) {
-        if let Some(Saver { thread, may_continue }) = self.saver.take() {
+        if let Some(Saver { join, may_continue }) = self.saver.take() {
             may_continue.store(false, Ordering::Relaxed);
-            // The thread catches its panics.
-            let _ = thread.join();
+            join();
         }
     }
 }

@@ -21,7 +21,7 @@
 
 use std::collections::BTreeSet;
 use std::iter;
-use std::ops::Bound;
+use std::sync::Arc;
 
 use bytes::Bytes;
 use itertools::Itertools;
@@ -31,6 +31,7 @@ use super::super::{PIECE_SIZE_MAX, merge};
 use super::journal_files::{Extent, Extents};
 use super::memory::{self, Value};
 use super::pack::{self, Item, Stored};
+use super::seams::{Rows, Trees};
 use super::usage::Usage;
 
 /// Size in bytes from which on a pack is complete.
@@ -81,23 +82,23 @@ impl Packing {
 /// Tree of the store. Cheap to clone.
 #[derive(Clone)]
 pub(super) struct Table {
-    rows: sled::Tree,
-    holes: sled::Tree,
-    packs: sled::Tree,
+    rows: Arc<dyn Rows>,
+    holes: Arc<dyn Rows>,
+    packs: Arc<dyn Rows>,
 }
 
 impl Table {
     /// Opens the tree `name`, or creates it.
-    pub(super) fn open(db: &sled::Db, name: &str) -> sled::Result<Self> {
-        let open = |prefix: &str| db.open_tree(format!("{prefix}{name}"));
+    pub(super) fn open(db: &dyn Trees, name: &str) -> sled::Result<Self> {
+        let open = |prefix: &str| db.open(format!("{prefix}{name}").as_bytes());
         Ok(Self { rows: open("")?, holes: open(HOLES_PREFIX)?, packs: open(PACKS_PREFIX)? })
     }
 
     /// Removes the tree with all items.
-    pub(super) fn remove(self, db: &sled::Db, usage: &mut Usage) -> sled::Result<()> {
+    pub(super) fn remove(self, db: &dyn Trees, usage: &mut Usage) -> sled::Result<()> {
         usage.forget();
         for tree in [self.rows, self.holes, self.packs] {
-            db.drop_tree(tree.name())?;
+            db.remove(&tree.name())?;
         }
         Ok(())
     }
@@ -123,14 +124,13 @@ impl Table {
         from: &[u8],
         to: Option<&[u8]>,
     ) -> sled::Result<impl Iterator<Item = sled::Result<(Bytes, Stored)>> + use<>> {
-        let end = to.map_or(Bound::Unbounded, Bound::Excluded);
-        let rows = self.rows.range::<&[u8], _>((Bound::Included(from), end)).map_ok(|(key, value)| {
+        let rows = self.rows.range(from, to).map_ok(|(key, value)| {
             (Bytes::copy_from_slice(&key), Some(Stored::Here(Bytes::copy_from_slice(&value))))
         });
         // The first items of the range may be in a pack that begins before it.
         let first = self.key_before(from)?;
-        let packs = self.packs.range::<&[u8], _>((Bound::Included(first.as_deref().unwrap_or(from)), end));
-        let mut pack_keys = packs.keys().peekable();
+        let packs = self.packs.range(first.as_deref().unwrap_or(from), to);
+        let mut pack_keys = packs.map_ok(|(key, _)| key).peekable();
         let table = self.clone();
         let from = IVec::from(from);
         let to = to.map(IVec::from);
@@ -147,7 +147,7 @@ impl Table {
 
     /// Returns all packs, ascending.
     pub(super) fn packs(&self) -> impl Iterator<Item = sled::Result<Pack<'_>>> {
-        self.packs.iter().keys().map(|key| self.pack(key?))
+        self.packs.range(&[], None).map(|row| self.pack(row?.0))
     }
 
     /// Returns the extents to which its packs refer.
@@ -179,7 +179,7 @@ impl Table {
         usage: &mut Usage,
     ) -> sled::Result<()> {
         // Removing a row that is not there costs a search in sled, and most items are in packs.
-        let rowless = packing.filter(|packing| self.rows.scan_prefix([packing.first]).next().is_none());
+        let rowless = packing.filter(|packing| !self.may_have_rows(packing.first));
         let may_have_row = |key: &[u8]| rowless.is_none_or(|packing| !key.starts_with(&[packing.first]));
         let mut changes = changes.peekable();
         while let Some((first, _)) = changes.peek() {
@@ -189,9 +189,9 @@ impl Table {
                 let stored = value.zip(packing).and_then(|(value, packing)| packing.store(key, value));
                 let is_packed = pack.set(key, stored);
                 match value {
-                    Some(value) if !is_packed => usage.set(&self.rows, key, Some(&value.bytes()))?,
+                    Some(value) if !is_packed => usage.set(&*self.rows, key, Some(&value.bytes()))?,
                     // An earlier row would hide the item in the pack, or outlast its removal.
-                    _ if may_have_row(key) => usage.set(&self.rows, key, None)?,
+                    _ if may_have_row(key) => usage.set(&*self.rows, key, None)?,
                     _ => {}
                 }
             }
@@ -200,16 +200,22 @@ impl Table {
         Ok(())
     }
 
+    /// Returns false if no key of a row begins with the byte `first`.
+    fn may_have_rows(&self, first: u8) -> bool {
+        let end = first.checked_add(1).map(|next| [next]);
+        self.rows.range(&[first], end.as_ref().map(|end| &end[..])).next().is_some()
+    }
+
     /// Returns the key of the only pack that can contain `key`.
     fn key_before(&self, key: &[u8]) -> sled::Result<Option<IVec>> {
-        self.packs.range(..=key).keys().next_back().transpose()
+        self.packs.key_up_to(key)
     }
 
     fn pack(&self, key: IVec) -> sled::Result<Pack<'_>> {
-        let read = |tree: &sled::Tree| pack::decode(&tree.get(&key)?.unwrap_or_default());
+        let read = |tree: &dyn Rows| pack::decode(&tree.get(&key)?.unwrap_or_default());
         // Holes disappear after the pack was written without them. So they must be read first.
-        let holes = read(&self.holes)?.into_iter().map(|hole| hole.key).collect();
-        let items = read(&self.packs)?;
+        let holes = read(&*self.holes)?.into_iter().map(|hole| hole.key).collect();
+        let items = read(&*self.packs)?;
         Ok(Pack { holes, items, key: Some(key), ..Pack::new(self) })
     }
 
@@ -222,7 +228,7 @@ impl Table {
         if !pack.takes(key) {
             pack = Pack::new(self);
         }
-        pack.end = self.packs.get_gt(key)?.map(|(next, _)| next);
+        pack.end = self.packs.key_after(key)?;
         Ok(pack)
     }
 }
@@ -336,7 +342,8 @@ impl<'a> Pack<'a> {
         if self.change == PackChange::Nothing {
             return Ok(());
         }
-        let Table { packs, holes, .. } = self.table;
+        let packs = &*self.table.packs;
+        let holes = &*self.table.holes;
         let key = match &self.key {
             Some(key) => key.clone(),
             None => {
@@ -413,7 +420,7 @@ mod tests {
 
         /// Returns the numbers of rows, packs and packs with holes.
         fn counts(&self) -> [usize; 3] {
-            [&self.table.rows, &self.table.packs, &self.table.holes].map(sled::Tree::len)
+            [&self.table.rows, &self.table.packs, &self.table.holes].map(|tree| tree.range(&[], None).count())
         }
 
         fn keys(&self) -> Vec<u16> {
@@ -479,7 +486,7 @@ mod tests {
         let mut it = Fixture::new();
         it.save(0..100, Some(100));
         let Table { rows, packs, holes } = it.table.clone();
-        let changes = [rows, packs, holes].map(|tree| tree.watch_prefix([]));
+        let changes = [rows, packs, holes].map(|tree| it.db.open_tree(tree.name()).unwrap().watch_prefix([]));
         it.save(0..100, Some(100));
         assert_eq!(it.keys(), (0..100).collect::<Vec<_>>());
         for mut changes in changes {
@@ -515,7 +522,7 @@ mod tests {
         let mut it = Fixture::new();
         it.save(0..20, Some(100));
         let items = it.table.packs().next().unwrap().unwrap().items;
-        it.table.packs.insert(&items[10].key, pack::encode(&items[10..])).unwrap();
+        it.table.packs.set(&items[10].key, Some(&pack::encode(&items[10..]))).unwrap();
         it.save([5, 15].into_iter(), None);
         assert_eq!(it.keys(), (0..20).filter(|key| key % 10 != 5).collect::<Vec<_>>());
     }
@@ -525,8 +532,8 @@ mod tests {
         let mut it = Fixture::new();
         it.save(1..11, Some(100));
         let packs = &it.table.packs;
-        let (key, items) = packs.first().unwrap().unwrap();
-        packs.insert(&key, &items[..items.len() - 1]).unwrap();
+        let (key, items) = packs.range(&[], None).next().unwrap().unwrap();
+        packs.set(&key, Some(&items[..items.len() - 1])).unwrap();
         assert!(it.table.get(&key).is_err());
         assert!(it.table.range(&[], None).unwrap().next().unwrap().is_err());
     }

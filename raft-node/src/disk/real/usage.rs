@@ -12,6 +12,7 @@ use sled::IVec;
 use super::journal_files::Extent;
 use super::limits::SEGMENT_SIZE;
 use super::references::References;
+use super::seams::{Rows, Trees};
 
 /// Bytes that sled adds to each row, on average.
 const ROW_OVERHEAD: usize = 32;
@@ -47,7 +48,7 @@ enum Progress {
 }
 
 impl Progress {
-    fn includes(&self, tree: &sled::Tree, key: &[u8]) -> bool {
+    fn includes(&self, tree: &dyn Rows, key: &[u8]) -> bool {
         match self {
             Self::Nothing => false,
             Self::Before { tree: next_tree, key: next_key } => (&*tree.name(), key) < (next_tree, next_key),
@@ -58,19 +59,19 @@ impl Progress {
 
 impl Usage {
     /// Counts the next rows.
-    pub(super) fn count(&mut self, db: &sled::Db) -> sled::Result<()> {
+    pub(super) fn count(&mut self, db: &dyn Trees) -> sled::Result<()> {
         let (next_tree, next_key) = match &self.progress {
             Progress::Nothing => (IVec::default(), IVec::default()),
             Progress::Before { tree, key } => (tree.clone(), key.clone()),
             Progress::All => return Ok(()),
         };
-        let Some(tree) = db.tree_names().into_iter().filter(|name| *name >= next_tree).min() else {
+        let Some(tree) = db.names().into_iter().filter(|name| *name >= next_tree).min() else {
             self.progress = Progress::All;
             return Ok(());
         };
         let from = if tree == next_tree { next_key } else { IVec::default() };
         let mut last_key = None;
-        for row in db.open_tree(&tree)?.range(from..).take(COUNTED_ROWS) {
+        for row in db.open(&tree)?.range(&from, None).take(COUNTED_ROWS) {
             let (key, value) = row?;
             self.size += row_size(&key, value.len());
             last_key = Some(key);
@@ -84,13 +85,10 @@ impl Usage {
     }
 
     /// Sets a row, or removes it if there is no `value`, and counts the change.
-    pub(super) fn set(&mut self, tree: &sled::Tree, key: &[u8], value: Option<&[u8]>) -> sled::Result<()> {
+    pub(super) fn set(&mut self, tree: &dyn Rows, key: &[u8], value: Option<&[u8]>) -> sled::Result<()> {
         #[cfg(test)]
         tests::count_write(self)?;
-        let old = match value {
-            Some(value) => tree.insert(key, value)?,
-            None => tree.remove(key)?,
-        };
+        let old = tree.set(key, value)?;
         if self.progress.includes(tree, key) {
             let size = |value: Option<&[u8]>| value.map_or(0, |value| row_size(key, value.len()));
             // The size is only an estimate: the number of the last save is written without being counted.
@@ -179,9 +177,9 @@ mod tests {
     fn rows_that_change_during_the_count_are_counted_once() {
         let folder = tempfile::tempdir().unwrap();
         let db = sled::open(folder.path()).unwrap();
-        let (tree, mut usage) = (db.open_tree("a").unwrap(), Usage::default());
+        let (tree, mut usage) = (db.open(b"a").unwrap(), Usage::default());
         let set = |usage: &mut Usage, key: u16, size: Option<usize>| {
-            usage.set(&tree, &key.to_be_bytes(), size.map(|size| vec![0; size]).as_deref()).unwrap();
+            usage.set(&*tree, &key.to_be_bytes(), size.map(|size| vec![0; size]).as_deref()).unwrap();
         };
         (0..1_500).for_each(|key| set(&mut usage, key, Some(10)));
         while usage.size == 0 {

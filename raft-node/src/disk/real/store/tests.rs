@@ -12,6 +12,7 @@ use rpc_core::sim::World;
 use super::super::journal_files::{self, Kind};
 use super::super::limits::SEGMENT_SIZE;
 use super::super::lock::Lock;
+use super::super::os::OsFile;
 use super::*;
 use crate::disk::PIECE_SIZE_MAX;
 use crate::disk::sim::{SimDisk, SimDiskOptions};
@@ -87,7 +88,7 @@ fn changes_that_a_process_did_not_save_are_loaded_at_once_and_saved_later() {
         assert_eq!(store.range("rows", &[], None, 100).unwrap().len(), usize::from(number) + 1);
     }
     let store = open(folder.path(), 64 << 10);
-    store.syncer.lock().unwrap().frozen.as_mut().unwrap().due = Instant::now();
+    store.syncer.lock().unwrap().frozen.as_mut().unwrap().due = Duration::ZERO;
     write(&store, 23);
     store.syncer.lock().unwrap().wait();
     assert_eq!(saved(&store), 15);
@@ -123,7 +124,7 @@ fn a_write_during_a_forced_save_is_in_the_journal_after_the_next_sync() {
 fn a_mark_that_cannot_be_synced_fails_the_store_after_the_answer() {
     let folder = tempfile::tempdir().unwrap();
     let store = open(folder.path(), 64 << 10);
-    store.syncer.lock().unwrap().mark.file = std::fs::File::create("/dev/null").unwrap();
+    store.syncer.lock().unwrap().mark.file = Box::new(OsFile(std::fs::File::create("/dev/null").unwrap()));
     store.insert("rows", b"key", b"value").unwrap();
     store.sync_now().unwrap();
     assert!(store.finish_sync().is_err());
@@ -139,7 +140,7 @@ fn a_store_whose_saving_thread_panics_fails_with_the_reason() {
     save(&store);
     let mut syncer = store.syncer.lock().unwrap();
     syncer
-        .save(Frozen { memory: Arc::default(), number: 0, last_entry: None, due: Instant::now() }, false)
+        .save(Frozen { memory: Arc::default(), number: 0, last_entry: None, due: Duration::ZERO }, false)
         .unwrap();
     syncer.wait();
     let error = store.get("rows", b"key").unwrap_err().to_string();
