@@ -221,7 +221,8 @@ impl<S: Store> Gateway<S> {
         if let Some(status) = self.known_status(STATUS_AGE_ASKED) {
             return Ok(status);
         }
-        let (begun, answer) = (self.runtime.now(), self.own.status().await);
+        let begun = self.runtime.now();
+        let answer = self.own.status().await;
         let mut known = self.status.lock().unwrap_or_else(PoisonError::into_inner);
         match (answer, known.as_ref()) {
             (Ok(mut status), last) => {
@@ -327,7 +328,9 @@ impl<S: Store> Gateway<S> {
         &self,
         write: impl FnOnce(S) -> F + Send + 'static,
     ) -> impl Future<Output = F::Output> + Send {
-        let (store, runtime, deadline) = (self.store.clone(), self.runtime.clone(), self.deadline);
+        let store = self.store.clone();
+        let runtime = self.runtime.clone();
+        let deadline = self.deadline;
         self.settle(async move {
             // The write has its place now, for which it may have waited.
             let store = match deadline.and_then(|deadline| deadline.time_left(runtime.now())) {
@@ -381,8 +384,13 @@ impl<S: Store> Gateway<S> {
     /// Reads the present revision.
     pub(crate) async fn present(&self) -> Result<ReadReply, Refusal> {
         // The cheapest request whose answer has it.
-        let (keys, consistency) = (KeyRange::of_key(&[0][..]), Consistency::Linearizable);
-        let request = ReadRequest { keys, at: None, limit: 1, what: Wanted::Count, consistency };
+        let request = ReadRequest {
+            keys: KeyRange::of_key(&[0][..]),
+            at: None,
+            limit: 1,
+            what: Wanted::Count,
+            consistency: Consistency::Linearizable,
+        };
         // Everyone may know the revision, which is in all answers.
         self.read_from(&self.own, &Caller::Root, request).await
     }
@@ -392,8 +400,8 @@ impl<S: Store> Gateway<S> {
         if !self.is_user() {
             return self.present().await;
         }
-        let (what, consistency) = (Wanted::Count, Consistency::Linearizable);
-        self.read(ReadRequest { keys, at: None, limit: 1, what, consistency }).await
+        let consistency = Consistency::Linearizable;
+        self.read(ReadRequest { keys, at: None, limit: 1, what: Wanted::Count, consistency }).await
     }
 
     /// Returns the next changes for a watch, or none after some time.

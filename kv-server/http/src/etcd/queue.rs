@@ -68,8 +68,15 @@ impl<S: Store> Place<S> {
         let created = found.as_ref().map_or(performed.revision, |item| item.created);
         let leaves = found.is_none();
         let candidacy = Candidacy { key: names.key(lease), created };
-        let (gateway, name) = (Arc::clone(gateway), name.clone());
-        let place = Self { gateway, identity, name, candidacy, lease, owns_lease, leaves };
+        let place = Self {
+            gateway: Arc::clone(gateway),
+            identity,
+            name: name.clone(),
+            candidacy,
+            lease,
+            owns_lease,
+            leaves,
+        };
         if found.is_some_and(|item| item.value.unwrap_or_default() != value) {
             let update = place.candidacy.update(value, Attach::To(lease));
             commit_guarded(&place.gateway, update).await?.ok_or_else(Fault::lease_not_found)?;
@@ -124,7 +131,8 @@ impl<S: Store> Drop for Place<S> {
             return;
         }
         // A key that cannot be removed goes with its lease.
-        let (gateway, exit) = (self.gateway.without_deadline(), self.candidacy.exit());
+        let gateway = self.gateway.without_deadline();
+        let exit = self.candidacy.exit();
         self.gateway.runtime.spawn("http queue", async move {
             let _ = gateway.commit(exit).await;
         });
