@@ -10,7 +10,7 @@
 //! of their operations, and clients of etcd's API can compact revisions (`compaction`). Since level 5, there are
 //! users and roles (`auth`), and a command names the client for which it was proposed (`sender`), whose rights are
 //! checked once more when it is applied (`rights`). Since level 6, versions have the name of that client, and users
-//! may have keys.
+//! may have keys. Since level 7, a password may have the hash of etcd.
 
 use std::io;
 
@@ -166,6 +166,8 @@ pub(crate) const LEVEL_LARGE: u8 = 4;
 pub(crate) const LEVEL_USERS: u8 = 5;
 /// Format level since which users have keys.
 pub(crate) const LEVEL_KEYS: u8 = 6;
+/// Format level since which a password may have a hash by bcrypt.
+pub(crate) const LEVEL_LOGINS: u8 = 7;
 /// Encoded answer to a put that created its key.
 const CREATED: &[u8] = b"\x01\xa1\x67Written\xa1\x67existed\xf4";
 /// Encoded answer to a put that replaced a value.

@@ -19,7 +19,8 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
 use super::{
-    CLASS_AUTH, CLASS_ROLE, CLASS_USER, CLASS_USER_KEY, FORMAT, LEVEL_KEYS, LEVEL_USERS, decode, encode_as,
+    CLASS_AUTH, CLASS_ROLE, CLASS_USER, CLASS_USER_KEY, FORMAT, LEVEL_KEYS, LEVEL_LOGINS, LEVEL_USERS,
+    decode, encode_as,
 };
 
 /// Command that changes users or roles. Part of the log format.
@@ -52,16 +53,31 @@ pub(crate) enum AuthCommand {
     GrantPermission(String, Permission),
     #[serde(rename = "rr")]
     RevokePermission(String, KeyRange),
+    /// Replaces a hash by bcrypt with another hash of the same password. Tokens stay valid. Since format level 7.
+    #[serde(rename = "uh")]
+    Rehash {
+        #[serde(rename = "n")]
+        name: String,
+        /// [`User::since`] when the password was checked.
+        #[serde(rename = "c")]
+        since: u64,
+        #[serde(rename = "p")]
+        password: Password,
+    },
 }
 
 impl AuthCommand {
     /// Returns the format level since which there is this command.
     pub(super) fn level(&self) -> u8 {
-        if matches!(self, Self::SetKey(..)) { LEVEL_KEYS } else { LEVEL_USERS }
+        match self {
+            Self::Rehash { .. } => LEVEL_LOGINS,
+            Self::SetKey(..) => LEVEL_KEYS,
+            _ => LEVEL_USERS,
+        }
     }
 }
 
-/// Password as it is stored: its hash by argon2id, with everything that is needed to compare another one.
+/// Password as it is stored: its hash by argon2id or bcrypt, with everything that is needed to compare another one.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Password {
     #[serde(rename = "s")]
@@ -74,6 +90,34 @@ pub(crate) struct Password {
     /// Number of passes over the memory.
     #[serde(rename = "p")]
     pub(crate) passes: u32,
+    /// True for a password that was imported from etcd. `hash` is then the text that bcrypt makes, which has the salt
+    /// and the cost, and the other fields are empty. Since format level 7.
+    #[serde(rename = "b", default, skip_serializing_if = "std::ops::Not::not")]
+    is_bcrypt: bool,
+}
+
+impl Password {
+    /// Creates a password with a hash by argon2id.
+    pub(crate) fn argon2(salt: Bytes, hash: Bytes, memory_kib: u32, passes: u32) -> Self {
+        Self { salt, hash, memory_kib, passes, is_bcrypt: false }
+    }
+
+    /// Creates a password from a text such as `$2a$10$...`. Returns `None` if the text is no hash by bcrypt, or if its
+    /// cost is above [`BCRYPT_COST_MAX`].
+    #[allow(dead_code, reason = "for the import of users")]
+    pub(crate) fn bcrypt(text: &[u8]) -> Option<Self> {
+        let parts: bcrypt::HashParts = str::from_utf8(text).ok()?.parse().ok()?;
+        if !(BCRYPT_COST_MIN..=BCRYPT_COST_MAX).contains(&parts.get_cost()) {
+            return None;
+        }
+        let hash = Bytes::copy_from_slice(text);
+        Some(Self { salt: Bytes::new(), hash, memory_kib: 0, passes: 0, is_bcrypt: true })
+    }
+
+    /// Returns the text of the hash if it is one by bcrypt.
+    pub(crate) fn as_bcrypt(&self) -> Option<&[u8]> {
+        self.is_bcrypt.then_some(&self.hash)
+    }
 }
 
 /// Row about all users.
@@ -198,6 +242,7 @@ pub(super) fn frees_space(command: &AuthCommand) -> bool {
         | AuthCommand::Disable
         | AuthCommand::AddUser(..)
         | AuthCommand::ChangePassword(..)
+        | AuthCommand::Rehash { .. }
         | AuthCommand::SetKey(..)
         | AuthCommand::GrantRole(..)
         | AuthCommand::AddRole(_)
@@ -262,6 +307,14 @@ fn perform(rows: &mut dyn VersionedRows, settings: &mut Settings, command: AuthC
             let user = user(rows, &name)?.ok_or(AuthError::UserNotFound)?;
             let user = User { password: Some(password), since: settings.revision, ..user };
             write(rows, &row_of_user(&name), &user)?;
+        }
+        AuthCommand::Rehash { name, since, password } => {
+            let user = user(rows, &name)?.ok_or(AuthError::UserNotFound)?;
+            // The password may have been changed meanwhile, or another login was faster.
+            if user.since != since || !user.password.as_ref().is_some_and(|stored| stored.is_bcrypt) {
+                return Err(Halt::Done);
+            }
+            write(rows, &row_of_user(&name), &User { password: Some(password), ..user })?;
         }
         AuthCommand::SetKey(name, key) => {
             let before = user(rows, &name)?.ok_or(AuthError::UserNotFound)?;
@@ -413,10 +466,15 @@ impl std::fmt::Debug for Password {
 /// Bit of the machine's mark that is set while authentication is on.
 const AUTH_ON: u8 = 2;
 /// Maximum number of users, and of roles. Part of the log format, as the limits below.
-const COUNT_MAX: u32 = 10_000;
+pub(crate) const COUNT_MAX: u32 = 10_000;
 /// Maximum number of roles of a user.
-const USER_ROLES_MAX: u32 = 100;
+pub(crate) const USER_ROLES_MAX: u32 = 100;
 /// Maximum number of permissions of a role.
-const PERMISSIONS_MAX: u32 = 1_000;
+pub(crate) const PERMISSIONS_MAX: u32 = 1_000;
 /// Maximum size in bytes of the keys in the permissions of a role, so that they fit into a row.
-const PERMISSIONS_SIZE_MAX: usize = 1 << 20;
+pub(crate) const PERMISSIONS_SIZE_MAX: usize = 1 << 20;
+/// Minimum cost that bcrypt defines.
+const BCRYPT_COST_MIN: u32 = 4;
+/// Maximum cost of a hash by bcrypt. etcd's default is 10. Each step doubles the time for which a login, right or wrong,
+/// takes a processor.
+pub(crate) const BCRYPT_COST_MAX: u32 = 14;

@@ -16,10 +16,10 @@ use rpc_core::runtime::Instant;
 
 use super::operation::Operation;
 use super::tokens::{self, Signer};
-use super::{Running, Service, requests};
+use super::{Running, Service, passwords, requests};
 use crate::machine::auth::{self, AuthCommand, Settings, User};
 use crate::machine::transaction::{Rejection, TransactionAnswer, TransactionCommand};
-use crate::machine::{LEVEL_KEYS, LEVEL_USERS};
+use crate::machine::{LEVEL_KEYS, LEVEL_LOGINS, LEVEL_USERS};
 use crate::{proposal, refusal};
 
 impl KvAuth for Service {
@@ -97,9 +97,32 @@ impl Service {
         let (settings, user) = read_user(running, &name, deadline).await?;
         let signer = Signer::new(&settings, running.cluster()?).ok_or(AuthError::NotEnabled)?;
         let stored = user.as_ref().and_then(|user| user.password.clone());
-        let is_right = self.passwords.is_right(&self.runtime, &name, password, stored, deadline).await?;
+        let needs_rehash = stored.as_ref().is_some_and(|stored| passwords::needs_rehash(&password, stored));
+        let is_right =
+            self.passwords.is_right(&self.runtime, &name, password.clone(), stored, deadline).await?;
         let user = user.filter(|_| is_right).ok_or(AuthError::Failed)?;
-        Ok(AuthToken { token: signer.token(&name, user.since, self.runtime.wall_ms()) })
+        let token = signer.token(&name, user.since, self.runtime.wall_ms());
+        if needs_rehash && let Err(error) = self.rehash(running, name, user.since, password, deadline).await {
+            // The next login tries again.
+            tracing::debug!(%error, "the imported hash of a password was not replaced");
+        }
+        Ok(AuthToken { token })
+    }
+
+    /// Replaces the imported hash of a password that was right for a user at [`User::since`].
+    async fn rehash(
+        &self,
+        running: &Running,
+        name: String,
+        since: u64,
+        password: String,
+        deadline: Instant,
+    ) -> Result<(), KvError> {
+        self.require_level(running, LEVEL_LOGINS, deadline).await?;
+        let password = self.passwords.store(&self.runtime, password, deadline).await?;
+        let command = TransactionCommand::Auth(AuthCommand::Rehash { name, since, password }).encode();
+        let command = command.map_err(|error| KvError::Disk { reason: error.to_string() })?;
+        proposal::settled(running.node.submit(command, deadline).await, &running.node).map(drop)
     }
 
     /// Returns whether requests need a user, as far as this node knows.

@@ -46,14 +46,10 @@ impl Passwords {
     ) -> Result<Password, KvError> {
         let mut salt = [0; SALT_SIZE];
         runtime.fill_random(&mut salt);
-        let empty = Password {
-            salt: Bytes::copy_from_slice(&salt),
-            hash: Bytes::new(),
-            memory_kib: MEMORY_KIB,
-            passes: PASSES,
-        };
-        let hash = self.hash(runtime, password, empty.clone(), deadline).await?;
-        Ok(Password { hash, ..empty })
+        let mut stored = Password::argon2(Bytes::copy_from_slice(&salt), Bytes::new(), MEMORY_KIB, PASSES);
+        let costs = stored.clone();
+        stored.hash = self.compute(runtime, deadline, move || argon2(password.as_bytes(), &costs)).await?;
+        Ok(stored)
     }
 
     /// Returns whether the password of a user is right. `stored` is `None` if the user does not exist or has no
@@ -73,9 +69,8 @@ impl Passwords {
         let guard = runtime.timeout_at(deadline, user_lock.lock_owned()).await;
         let mut wrong = guard.map_err(|_| KvError::Busy { retry_after_ms: PAUSE_MAX.as_millis() as u64 })?;
         let (has_password, stored) = (stored.is_some(), stored.unwrap_or_else(nobody));
-        let expected = stored.hash.clone();
-        let hash = self.hash(runtime, password, stored, deadline).await?;
-        if has_password && bool::from(hash.ct_eq(&expected)) {
+        let is_match = self.compute(runtime, deadline, move || matches(password.as_bytes(), &stored)).await?;
+        if has_password && is_match {
             *wrong = 0;
             return Ok(true);
         }
@@ -101,20 +96,19 @@ impl Passwords {
         Ok(Arc::clone(users.entry(name.to_owned()).or_default()))
     }
 
-    /// Computes the hash with the salt and the costs of `stored`.
-    async fn hash(
+    /// Runs `hash` beside the thread of the node.
+    async fn compute<T: Send + 'static>(
         &self,
         runtime: &Runtime,
-        password: String,
-        stored: Password,
         deadline: Instant,
-    ) -> Result<Bytes, KvError> {
+        hash: impl FnOnce() -> Option<T> + Send + 'static,
+    ) -> Result<T, KvError> {
         let busy = || KvError::Busy { retry_after_ms: HASH_TIME.as_millis() as u64 };
         let permit = runtime.timeout_at(deadline, Arc::clone(&self.hashes).acquire_owned()).await;
         let permit = permit.ok().and_then(Result::ok).ok_or_else(busy)?;
         let (sender, hashed) = oneshot::channel();
         runtime.spawn_thread("password", async move {
-            let hash = hash(password.as_bytes(), &stored);
+            let hash = hash();
             drop(permit);
             // The client may have disconnected.
             let _ = sender.send(hash);
@@ -127,8 +121,23 @@ impl Passwords {
     }
 }
 
-/// Returns the hash of a password, or `None` if the stored costs are not valid.
-fn hash(password: &[u8], stored: &Password) -> Option<Bytes> {
+/// Returns whether a password has the stored hash, or `None` if the stored costs are not valid.
+fn matches(password: &[u8], stored: &Password) -> Option<bool> {
+    match stored.as_bcrypt() {
+        Some(text) => bcrypt::verify(password, str::from_utf8(text).ok()?).ok(),
+        None => Some(argon2(password, stored)?.ct_eq(&stored.hash).into()),
+    }
+}
+
+/// Returns whether the stored hash of a right password should be replaced by one of ours.
+pub(super) fn needs_rehash(password: &str, stored: &Password) -> bool {
+    // bcrypt reads 72 bytes of the password, repeated with a byte 0 in between. So it also accepts passwords that
+    // differ from that of the user, and a hash of those would lock the user out.
+    stored.as_bcrypt().is_some() && password.len() < BCRYPT_READ_SIZE && !password.contains('\0')
+}
+
+/// Returns the hash of a password with the salt and the costs of `stored`, or `None` if they are not valid.
+fn argon2(password: &[u8], stored: &Password) -> Option<Bytes> {
     let params = Params::new(stored.memory_kib, stored.passes, 1, Some(HASH_SIZE)).ok()?;
     let mut hash = vec![0; HASH_SIZE];
     let argon2 = Argon2::new(Algorithm::Argon2id, Version::V0x13, params);
@@ -139,7 +148,7 @@ fn hash(password: &[u8], stored: &Password) -> Option<Bytes> {
 /// Returns what the password of a user that does not exist is compared with.
 fn nobody() -> Password {
     let salt = Bytes::from_static(&[0; SALT_SIZE]);
-    Password { salt, hash: Bytes::new(), memory_kib: MEMORY_KIB, passes: PASSES }
+    Password::argon2(salt, Bytes::new(), MEMORY_KIB, PASSES)
 }
 
 /// Returns the pause after a number of wrong passwords in a row.
@@ -152,6 +161,8 @@ const MEMORY_KIB: u32 = 19 * 1024;
 const PASSES: u32 = 2;
 const SALT_SIZE: usize = 16;
 const HASH_SIZE: usize = 32;
+/// Number of bytes of a password that bcrypt reads.
+const BCRYPT_READ_SIZE: usize = 72;
 /// Maximum number of hashes that are computed at the same time. Further ones wait.
 const HASHES_MAX: usize = 2;
 /// Approximate time of a hash.
@@ -173,6 +184,19 @@ mod tests {
     fn a_pause_doubles_up_to_its_limit() {
         let pauses = [1, 2, 3, 5, 6, 7, u32::MAX].map(|wrong| pause(wrong).as_millis());
         assert_eq!(pauses, [100, 200, 400, 1_600, 3_000, 3_000, 3_000]);
+    }
+
+    #[test]
+    fn a_hash_of_etcd_is_checked() {
+        // Made by crypt(3).
+        let stored =
+            Password::bcrypt(b"$2a$05$CCCCCCCCCCCCCCCCCCCCC.E5YPO9kmyuRGyh0XouQYb4YMJKvyOeW").unwrap();
+        assert_eq!((matches(b"U*U", &stored), matches(b"U*V", &stored)), (Some(true), Some(false)));
+        assert_eq!(matches(b"U*U\0U*U", &stored), Some(true));
+        let replaced =
+            ["U*U", "U*U\0U*U", &"long".repeat(18)].map(|password| needs_rehash(password, &stored));
+        assert_eq!(replaced, [true, false, false]);
+        assert!(!needs_rehash("U*U", &nobody()));
     }
 
     #[test]

@@ -78,7 +78,8 @@ pub(crate) struct Timeline {
 ///   seconds while the disk is full.
 /// - Level 5: nothing new in this crate, as level 2.
 /// - Level 6: versions may have the name of their writer.
-pub(crate) const LEVEL: u8 = 6;
+/// - Level 7: nothing new in this crate, as level 2.
+pub(crate) const LEVEL: u8 = 7;
 /// Format level from which on versions share rows of the database.
 pub(crate) const PACKED_LEVEL: u8 = 3;
 /// Format level from which on versions may have the name of their writer.

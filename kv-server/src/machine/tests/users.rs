@@ -72,7 +72,7 @@ impl Versioned {
 fn changes_have_the_rules_of_etcd() {
     let mut rows = rows();
     let (root, name) = (|| ROOT.to_owned(), |name: &str| name.to_owned());
-    let password = Password { salt: bytes("s"), hash: bytes("h"), memory_kib: 8, passes: 1 };
+    let password = Password::argon2(bytes("s"), bytes("h"), 8, 1);
     let (read, write) = (Access::Read, Access::Write);
     for (command, expected) in [
         (AuthCommand::Disable, Ok(())),
@@ -286,6 +286,33 @@ fn a_key_belongs_to_one_user() {
         (AuthCommand::DeleteUser("alice".to_owned()), Ok(()), [bob, None]),
     ] {
         assert_eq!((rows.auth(command.clone()), owners(&rows)), (answer, expected), "{command:?}");
+    }
+}
+
+#[test]
+fn a_hash_of_etcd_is_replaced_once_and_only_for_the_same_password() {
+    let text = |cost: &str| format!("$2a${cost}$CCCCCCCCCCCCCCCCCCCCC.E5YPO9kmyuRGyh0XouQYb4YMJKvyOeW");
+    let accepted =
+        ["03", "04", "14", "15", "xx"].map(|cost| Password::bcrypt(text(cost).as_bytes()).is_some());
+    assert_eq!(accepted, [false, true, true, false, false]);
+    let imported = Password::bcrypt(text("05").as_bytes()).unwrap();
+    let own = |hash: &str| Password::argon2(bytes("s"), bytes(hash), 8, 1);
+    let rehash = |since, hash| AuthCommand::Rehash { name: "alice".to_owned(), since, password: own(hash) };
+
+    let mut rows = rows();
+    rows.moment.level = LEVEL_KEYS;
+    let detail = rows.apply(&TransactionCommand::Auth(rehash(1, "early")));
+    assert_eq!(CommandAnswer::decode(&detail), Some(CommandAnswer::Refused));
+    rows.moment.level = LEVEL_LOGINS;
+    rows.auth(AuthCommand::AddUser("alice".to_owned(), Some(imported.clone()))).unwrap();
+    for (command, expected) in [
+        (rehash(0, "outdated"), imported),
+        (rehash(1, "first"), own("first")),
+        (rehash(1, "second"), own("first")),
+    ] {
+        rows.auth(command).unwrap();
+        let alice = auth::user(&rows, "alice").unwrap().unwrap();
+        assert_eq!((alice.password, alice.since), (Some(expected), 1));
     }
 }
 
