@@ -31,7 +31,7 @@ use crate::backup::{self, Backup};
 use crate::command::Reply;
 use crate::config::{CONFIGURED_ID_MAX, NodeConfig};
 use crate::disk::{Disk, Space};
-use crate::host::{Applied, Compacted, RowChange, RowRange, WaitError, Watch};
+use crate::host::{Applied, Compacted, Export, RowChange, RowRange, WaitError, Watch};
 use crate::lifecycle::supervisor::Supervisor;
 use crate::lifecycle::{Lifecycle, Running};
 use crate::machine::{HistoryLimits, RowsRead, StateMachine, VersionsRead};
@@ -581,6 +581,15 @@ impl<S: StateMachine> Node<S> {
     /// time, or if the disk failed.
     pub async fn backup(&self, deadline: Instant) -> Result<Backup, ReadError> {
         self.enter(backup::take(&self.life, &self.proposals, deadline)).await
+    }
+
+    /// Starts an export of the machine's rows that contains every write that was answered before this call.
+    ///
+    /// # Errors
+    /// Fails if no quorum confirmed the freshness of the state in time, or if the disk failed.
+    #[doc(hidden)]
+    pub async fn export(&self, deadline: Instant) -> Result<Export, ReadError> {
+        self.enter(backup::export(&self.life, &self.proposals, deadline)).await
     }
 
     /// Returns up to `length` bytes at `offset` of a snapshot that [`Node::backup`] returned. Returns no

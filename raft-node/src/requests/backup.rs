@@ -1,7 +1,8 @@
-//! Snapshots for backups: as fresh as a linearizable read, and transferred in parts.
+//! Snapshots for backups: as fresh as a linearizable read, and transferred in parts. Exports are as fresh.
 
 use rpc_core::runtime::Instant;
 
+use crate::host::Export;
 use crate::lifecycle::Lifecycle;
 use crate::outcome::ReadError;
 use crate::requests::proposals::Proposals;
@@ -35,4 +36,14 @@ pub(crate) async fn take(
         Ok(Err(error)) => Err(ReadError::Disk(error)),
         Err(_) => Err(ReadError::Deadline),
     }
+}
+
+/// Starts an export that contains every write that was answered before this call.
+pub(crate) async fn export(
+    life: &Lifecycle,
+    proposals: &Proposals,
+    deadline: Instant,
+) -> Result<Export, ReadError> {
+    reads::catch_up(life, proposals, deadline).await?;
+    life.host.snapshots.export().await.map_err(ReadError::Disk)
 }

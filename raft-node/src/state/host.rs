@@ -11,6 +11,8 @@
 mod chain;
 mod core;
 mod cut;
+mod export;
+mod held_export;
 mod history;
 mod marks;
 mod offline;
@@ -39,6 +41,8 @@ use rpc_core::runtime::{Instant, Runtime};
 use tokio::sync::oneshot;
 
 use self::core::Core;
+pub use self::export::ExportedRow;
+pub use self::held_export::Export;
 pub use self::history::{Compacted, RowChange};
 pub(crate) use self::marks::Mark;
 pub use self::raft::{SnapshotBuilder, SnapshotSource};

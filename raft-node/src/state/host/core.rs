@@ -147,7 +147,7 @@ impl Core {
         (mut new, table): (Replica, Sessions),
     ) -> io::Result<()> {
         let (mut sessions, revision) = (locked(&self.sessions), new.applied.revision);
-        locked(&self.cuts).open.clear();
+        locked(&self.cuts).clear();
         let mut replica = self.replica_mut();
         assert!(replica.head.last_applied == last, "an entry was applied while a snapshot was installed");
         if plant::WATCH_OVER_SNAPSHOT.is_planted() {

@@ -9,17 +9,20 @@ use std::mem;
 
 use bytes::Bytes;
 
+use super::export::ExportCursor;
 use super::row::{CLASS_HEAD, CLASSES_END, Origin, successor};
 use super::tree::Tree;
 use crate::disk::merge;
 use crate::snapshot::SnapshotRow;
 
-/// All cuts that are being read.
+/// All cuts and exports that are being read.
 #[derive(Default)]
 pub(super) struct Cuts {
     next_id: u64,
     /// A cut is removed early if too many rows were overwritten, or the state was replaced.
     pub(super) open: BTreeMap<u64, Cut>,
+    /// An export is removed early for the same reasons.
+    pub(super) exports: BTreeMap<u64, ExportCursor>,
 }
 
 pub(super) struct Cut {
@@ -40,8 +43,21 @@ impl Cuts {
         self.next_id
     }
 
-    /// Copies the rows with these `keys` before they are changed. A cut that then exceeds `size_max` bytes is
-    /// dropped.
+    /// Adds an export. Returns its id.
+    pub(super) fn add_export(&mut self, cursor: ExportCursor) -> u64 {
+        self.next_id += 1;
+        self.exports.insert(self.next_id, cursor);
+        self.next_id
+    }
+
+    /// Ends all cuts and exports.
+    pub(super) fn clear(&mut self) {
+        self.open.clear();
+        self.exports.clear();
+    }
+
+    /// Copies the rows with these `keys` before they are changed. A cut or an export that then exceeds `size_max`
+    /// bytes is dropped.
     pub(super) fn save<'a>(
         &mut self,
         keys: impl Iterator<Item = &'a [u8]> + Clone,
@@ -58,6 +74,12 @@ impl Cuts {
             }
         }
         self.open.retain(|_, cut| cut.undo_size <= size_max);
+        for export in self.exports.values_mut() {
+            for key in keys.clone() {
+                export.keep(key)?;
+            }
+        }
+        self.exports.retain(|_, export| export.queue_size() <= size_max);
         Ok(())
     }
 }

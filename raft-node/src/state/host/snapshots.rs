@@ -10,6 +10,7 @@ use rpc_core::rpc::retry::Backoff;
 
 use super::core::Core;
 use super::cut::Cut;
+use super::held_export::Export;
 use super::replica::Replica;
 use crate::disk::{Files, locked};
 use crate::plant;
@@ -59,6 +60,12 @@ impl Snapshots {
             id: cuts.begin(&replica.tree),
             head: replica.head.clone().into(),
         })
+    }
+
+    /// Starts an export of the present state.
+    pub(crate) async fn export(&self) -> io::Result<Export> {
+        let core = Arc::clone(&self.core);
+        on_thread(&self.core.runtime, "export", async move { Export::begin(core) }).await
     }
 
     /// Returns a file that contains the applied entry at `index`. Writes one if necessary.

@@ -110,6 +110,15 @@ impl Versions {
         self.changes.range(first..)
     }
 
+    /// Returns the keys and revisions of all versions that are not the newest of their rows, ascending.
+    pub(super) fn outdated(&self) -> Vec<(RowKey, u64)> {
+        let mut outdated = Vec::with_capacity(self.older_count);
+        for (key, chain) in self.rows.iter().merge_by(&self.removed, |one, other| one.0 <= other.0) {
+            outdated.extend(chain.older().iter().map(|kept| (key.clone(), kept.version.revision)));
+        }
+        outdated
+    }
+
     /// Returns the revisions of the last change up to `revision`, and of the first one after it.
     pub(super) fn changes_around(&self, revision: u64) -> (Option<u64>, Option<u64>) {
         let first = self.changes.partition_point(|change| change.revision <= revision);

@@ -7,6 +7,7 @@ use std::time::Duration;
 use openraft::storage::RaftStateMachine;
 use rpc_core::random::SeededRandom;
 
+use super::super::Export;
 use super::super::row::{CLASS_VERSION, VALUE_PIECE_SIZE};
 use super::*;
 use crate::machine::{HistoryLimits, Memo, Moment, VersionedRows};
@@ -541,4 +542,62 @@ fn a_recovered_state_without_its_history_is_whole() {
     check(&host_one, &model, "forgotten");
     drop(host_one);
     check(&host(&disk, ALL), &model, "forgotten and restarted");
+}
+
+/// Returns a host with a short history and `KEYS` rows, some of which have large values, earlier versions or removals.
+fn host_for_export(disk: &TestDisk, undo_size_max: usize) -> Host<Steps> {
+    let config =
+        HostConfig { unsaved_size_max: 0, snapshot_undo_bytes_max: undo_size_max, ..HostConfig::default() };
+    let limits = HistoryLimits { size_max: 20_000, ..ALL };
+    let host = Host::open(disk.handle(), Arc::new(Steps { limits }), runtime(), config).unwrap();
+    let mut steps: Vec<_> = (0..KEYS).map(|key| set_for_export(key, 1)).collect();
+    steps.extend(["plain p", "set k1 7 2", "remove k2", "remove k3", "set k3 7 2"].map(str::to_owned));
+    let entries = (2..).zip(&steps).map(|(index, steps)| submit(index, steps));
+    host.run([raise(1)].into_iter().chain(entries).collect(), 100);
+    host
+}
+
+fn set_for_export(key: u64, seed: u64) -> String {
+    format!("set k{key} {} {seed}", if key.is_multiple_of(100) { BIG } else { 1_000 })
+}
+
+const KEYS: u64 = 600;
+
+#[test]
+fn an_export_has_one_state_although_more_is_overwritten_than_fits_into_memory() {
+    let host = host_for_export(&TestDisk::default(), 150_000);
+    let revision = host.applied().revision;
+    let mut expected: Vec<_> =
+        host.rows_at(revision).into_iter().map(|(key, value, numbers)| (key, value, Some(numbers))).collect();
+    expected.push(("p".to_owned(), Bytes::from_static(b"plain"), None));
+
+    let mut export = Export::begin(Arc::clone(&host.core)).unwrap();
+    assert_eq!(export.revision(), revision);
+    host.run(vec![submit(1_000, "plain q;plain p")], 1);
+    let (mut found, mut index) = (Vec::new(), 1_000);
+    // The writes begin with the rows that the export reads last.
+    let mut keys = (0..KEYS).rev();
+    while let Some(rows) = export.next_rows().unwrap() {
+        for row in rows {
+            let numbers = row.version.map(|it| [it.created, it.revision, it.number, it.tag]);
+            found.push((String::from_utf8(row.key.to_vec()).unwrap(), row.value, numbers));
+        }
+        for key in keys.by_ref().take(60) {
+            index += 1;
+            let step = if key % 7 == 0 { format!("remove k{key}") } else { set_for_export(key, 3) };
+            host.run(vec![submit(index, &format!("{step};set new{key} 1 1"))], 1);
+        }
+    }
+    assert!(host.read_versions(|rows, _| rows.span().oldest) > revision + 300, "the history has moved on");
+    found.sort();
+    assert_eq!(found.len(), expected.len());
+    assert!(found == expected, "the export has other rows");
+}
+
+#[test]
+fn an_export_that_is_not_read_ends_before_it_takes_too_much_memory() {
+    let host = host_for_export(&TestDisk::default(), 150_000);
+    let mut export = Export::begin(Arc::clone(&host.core)).unwrap();
+    host.run((0..KEYS).map(|key| submit(1_000 + key, &set_for_export(key, 3))).collect(), 10);
+    assert_eq!(export.next_rows().unwrap_err().kind(), io::ErrorKind::Interrupted);
 }

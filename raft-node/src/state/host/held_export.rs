@@ -1,0 +1,64 @@
+//! Handle of an export, which its reader holds.
+
+use std::fmt;
+use std::io;
+use std::sync::Arc;
+
+use super::core::Core;
+use super::export::{ExportCursor, ExportedRow};
+use crate::disk::locked;
+
+/// Rows of the state machine at one revision, without history and sessions. The export ends when this is dropped.
+#[doc(hidden)]
+pub struct Export {
+    core: Arc<Core>,
+    id: u64,
+    revision: u64,
+}
+
+impl Export {
+    /// Saves the state and walks through its index, which blocks the thread.
+    pub(super) fn begin(core: Arc<Core>) -> io::Result<Self> {
+        // No entry is applied while the sessions are locked.
+        let mut sessions = locked(&core.sessions);
+        core.save(&mut sessions)?;
+        let cursor = ExportCursor::new(&core.replica());
+        let revision = core.replica().head.revision();
+        let id = locked(&core.cuts).add_export(cursor);
+        drop(sessions);
+        Ok(Self { core, id, revision })
+    }
+
+    /// Returns the revision of the exported state.
+    pub fn revision(&self) -> u64 {
+        self.revision
+    }
+
+    /// Returns some rows, possibly none, or `None` after the last one. Each row comes once, in no particular
+    /// order. Blocks on the disk.
+    ///
+    /// # Errors
+    /// Fails with `Interrupted` if the state was replaced, or the reader fell too far behind the writes; otherwise
+    /// with the error of the disk.
+    pub fn next_rows(&mut self) -> io::Result<Option<Vec<ExportedRow>>> {
+        match locked(&self.core.cuts).exports.get_mut(&self.id) {
+            Some(cursor) => cursor.chunk(),
+            None => {
+                let lost = "the state was replaced, or overwritten faster than it could be read";
+                Err(io::Error::new(io::ErrorKind::Interrupted, lost))
+            }
+        }
+    }
+}
+
+impl Drop for Export {
+    fn drop(&mut self) {
+        locked(&self.core.cuts).exports.remove(&self.id);
+    }
+}
+
+impl fmt::Debug for Export {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Export").field("revision", &self.revision).finish_non_exhaustive()
+    }
+}
