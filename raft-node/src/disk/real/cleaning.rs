@@ -1,5 +1,6 @@
 //! Moves values to new files, if there are few in a journal file, so that it can be written again.
 
+use std::collections::BTreeSet;
 use std::io;
 
 use bytes::Bytes;
@@ -8,7 +9,7 @@ use super::super::{is_out_of_descriptors, plant};
 use super::journal_files::{Extent, Extents, JournalFiles, Kind, Reader};
 use super::memory::Memory;
 use super::references::References;
-use super::table::{KEPT_SIZE_MIN, Table};
+use super::table::{KEPT_SIZE_MIN, Pack, Table};
 use super::usage::Usage;
 
 /// Log entries and values stay in their journal file if they need at least this part of it. Fewer ones are
@@ -32,44 +33,56 @@ pub(super) fn move_few(files: &JournalFiles, memory: &Memory) -> io::Result<Opti
     Ok(is_moved.then_some(moved))
 }
 
-/// Moves saved values out of files that have few others, if much space is in such files, or the disk
-/// `is_short` of it. The next sync of the database makes their rows durable.
-pub(super) fn clean(
-    tables: &[Table],
-    files: &JournalFiles,
-    usage: &mut Usage,
-    is_short: bool,
-) -> sled::Result<()> {
-    let packs = || tables.iter().flat_map(Table::packs);
+/// Moves saved values out of files that have few others, if much space is in such files. The next sync of the
+/// database makes their rows durable.
+pub(super) fn clean(tables: &[Table], files: &JournalFiles, usage: &mut Usage) -> sled::Result<()> {
     let references = match &usage.references {
         Some(references) => references,
         None => usage.references.insert(References::of(tables.iter().flat_map(Table::extents), files)?),
     };
-    let (garbage_max, moved_max) = match is_short {
-        true => (files.file_size, files.file_size.min(files.space()?.free / 4)),
-        false => (references.length().max(GARBAGE_FILES * files.file_size), files.file_size),
-    };
-    let sparse = references.sparse(&files.sizes()?, garbage_max, moved_max);
-    if sparse.is_empty() {
-        return Ok(());
+    let garbage_max = references.length().max(GARBAGE_FILES * files.file_size);
+    let sparse = references.sparse(&files.sizes()?, garbage_max, files.file_size.min(moved_size_max(files)?));
+    if !sparse.is_empty() {
+        move_out(&sparse, tables.iter().flat_map(Table::packs), files, usage)?;
     }
-    let is_sparse = |places: &[Extent]| places.iter().any(|place| sparse.contains(&place.file));
+    Ok(())
+}
+
+/// Returns the size in bytes of the values that may be moved at once. The database and the log need space too,
+/// and the node stops if they get none.
+pub(super) fn moved_size_max(files: &JournalFiles) -> io::Result<u64> {
+    Ok(files.space()?.free / 2)
+}
+
+/// Moves the values that `packs` have in the files `emptied`. Returns false if there is no space for them: then
+/// nothing has changed.
+pub(super) fn move_out<'a>(
+    emptied: &BTreeSet<u32>,
+    packs: impl Iterator<Item = sled::Result<Pack<'a>>>,
+    files: &JournalFiles,
+    usage: &mut Usage,
+) -> sled::Result<bool> {
     let mut changed = Vec::new();
-    for pack in packs() {
+    for pack in packs {
         let pack = pack?;
-        if pack.extents().any(|extent| sparse.contains(&extent.file)) {
+        if pack.extents().any(|extent| emptied.contains(&extent.file)) {
             changed.push(pack);
         }
     }
-    let mut reader = Reader::new(files);
-    let places = changed.iter_mut().flat_map(|pack| pack.extents_mut()).filter(|places| is_sparse(places));
-    if move_values(files, places.map(|places| (reader.read(places), places)))? {
-        for pack in changed {
-            pack.write(usage)?;
-        }
-        tracing::debug!(files = ?sparse, "values were moved out of files of the journal");
+    if changed.is_empty() {
+        return Ok(true);
     }
-    Ok(())
+    let mut reader = Reader::new(files);
+    let is_moved = |places: &[Extent]| places.iter().any(|place| emptied.contains(&place.file));
+    let places = changed.iter_mut().flat_map(|pack| pack.extents_mut()).filter(|places| is_moved(places));
+    if !move_values(files, places.map(|places| (reader.read(places), places)))? {
+        return Ok(false);
+    }
+    for pack in changed {
+        pack.write(usage)?;
+    }
+    tracing::debug!(files = ?emptied, "values were moved out of files of the journal");
+    Ok(true)
 }
 
 /// Writes values to a new file, makes them durable, and sets their places. Returns false if there is no space

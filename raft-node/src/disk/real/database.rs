@@ -1,5 +1,7 @@
 //! Database: the saved changes, in sled. They are durable here before the journal overwrites them.
 
+mod reclaiming;
+
 use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -8,7 +10,8 @@ use std::sync::{Arc, Mutex};
 
 use bytes::Bytes;
 
-use super::super::{damaged, is_out_of_descriptors, locked, seal, unseal};
+use self::reclaiming::Plan;
+use super::super::{ValueSpace, damaged, is_out_of_descriptors, locked, seal, unseal};
 use super::cleaning;
 use super::engine::Engine;
 use super::journal_files::{JournalFiles, Kind, Reader};
@@ -37,6 +40,10 @@ pub(super) struct Database {
     pub(super) packed: Mutex<BTreeMap<String, Packing>>,
     /// Locked during a save.
     pub(super) usage: Mutex<Usage>,
+    /// Locked after `usage`.
+    plan: Mutex<Plan>,
+    /// Use of the journal files, as it was last measured. Never locked while the disk is used.
+    pub(super) value_space: Mutex<ValueSpace>,
     /// Size of all rows in bytes at the last save, or [`UNKNOWN`] until they have been counted.
     rows_size: AtomicU64,
 }
@@ -50,6 +57,8 @@ impl Database {
             tables: Mutex::default(),
             packed: Mutex::default(),
             usage: Mutex::default(),
+            plan: Mutex::default(),
+            value_space: Mutex::default(),
             rows_size: UNKNOWN.into(),
         };
         // This comes before any new file, which could get the number of a missing one.
@@ -57,6 +66,7 @@ impl Database {
         let references =
             if format < Format::Values { References::default() } else { database.count_references()? };
         locked(&database.usage).references = Some(references);
+        database.measure()?;
         Ok(database)
     }
 
@@ -93,8 +103,8 @@ impl Database {
 
     /// Saves all of `memory`, which ends with group `number`, and makes it durable. Returns the format of the
     /// rows. sled preserves a prefix of its operations, so after a crash the number is present only if
-    /// everything before it is. If the disk `is_short` of space, as much as possible is given back.
-    pub(super) fn save(&self, memory: &Memory, number: u64, is_short: bool) -> io::Result<Format> {
+    /// everything before it is.
+    pub(super) fn save(&self, memory: &Memory, number: u64) -> io::Result<Format> {
         let (usage, packed) = (&mut *locked(&self.usage), locked(&self.packed).clone());
         let (before, was) = self.saved()?;
         assert!(before <= number, "group {number} is saved after group {before}");
@@ -108,6 +118,7 @@ impl Database {
             if changes.removed.is_all() {
                 let table = self.table(name)?;
                 locked(&self.tables).remove(name);
+                *locked(&self.plan) = Plan::default();
                 self.engine.run(|db| table.remove(db, usage))?;
             }
             if !changes.removed.is_all() || !changes.items.is_empty() {
@@ -116,10 +127,41 @@ impl Database {
             }
         }
         let tables = self.all_tables()?;
-        self.engine.run(|_| cleaning::clean(&tables, &self.journal, usage, is_short))?;
+        self.engine.run(|_| cleaning::clean(&tables, &self.journal, usage))?;
         self.rows_size.store(usage.size().unwrap_or(UNKNOWN), Ordering::Relaxed);
         self.set_saved(number, format)?;
         self.engine.sync().map(|()| format)
+    }
+
+    /// Plans to empty all journal files with more than a little outdated data. Call it after a save.
+    pub(super) fn plan_reclaiming(&self) -> io::Result<()> {
+        let usage = locked(&self.usage);
+        let references = usage.references.as_ref().expect("a save counts the references");
+        let tables = self.all_tables()?;
+        *locked(&self.plan) = self.engine.run(|_| Plan::new(tables, &self.journal, references))?;
+        Ok(())
+    }
+
+    /// Makes the next step of that plan, and makes it durable. Returns false if there was none.
+    pub(super) fn reclaim_next(&self) -> io::Result<bool> {
+        let mut usage = locked(&self.usage);
+        let mut plan = locked(&self.plan);
+        if plan.is_done() {
+            return Ok(false);
+        }
+        self.engine.run(|_| plan.step(&self.journal, &mut usage))?;
+        self.engine.sync().map(|()| true)
+    }
+
+    /// Measures how the journal files are used.
+    pub(super) fn measure(&self) -> io::Result<()> {
+        let used = locked(&self.usage).references.as_ref().map_or(0, References::length);
+        // The active file and the next one are always there.
+        let needed = used + 2 * self.journal.file_size;
+        let unused = self.journal.sizes()?.values().sum::<u64>().saturating_sub(needed);
+        let is_reclaiming = !locked(&self.plan).is_done();
+        *locked(&self.value_space) = ValueSpace { used, unused, is_reclaiming };
+        Ok(())
     }
 
     /// Returns the journal files of this kind to which no row refers, except for those that are `needed`.
@@ -133,13 +175,13 @@ impl Database {
             .collect()
     }
 
-    /// Removes unused journal files, except for some in which groups are written next. No reader may know
-    /// rows from before the last save.
-    pub(super) fn remove_unused_files(&self, needed: &BTreeSet<u32>, is_short: bool) -> io::Result<()> {
+    /// Removes unused journal files, except for those in which groups are written next: several if it
+    /// `keeps_spares`, else one. No reader may know rows from before the last sync.
+    pub(super) fn remove_unused_files(&self, needed: &BTreeSet<u32>, keeps_spares: bool) -> io::Result<()> {
         let used = locked(&self.usage).references.as_ref().map_or(0, References::count);
         let groups = self.unused_files(Kind::Groups, needed).into_iter();
         let mut unused = self.unused_files(Kind::Values, needed);
-        unused.extend(groups.skip(if is_short { 1 } else { SPARE_FILES + used }));
+        unused.extend(groups.skip(if keeps_spares { SPARE_FILES + used } else { 1 }));
         unused.into_iter().try_for_each(|number| self.journal.remove(number))
     }
 

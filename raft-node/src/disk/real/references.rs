@@ -62,6 +62,17 @@ impl References {
         self.0.len()
     }
 
+    /// Returns how each file is used to which rows refer. `sizes` has the sizes of all files.
+    pub(super) fn uses(&self, sizes: &BTreeMap<u32, u64>) -> Vec<FileUse> {
+        let mut files = Vec::new();
+        for (&number, &used) in &self.0 {
+            if let Some(size) = sizes.get(&number) {
+                files.push(FileUse { used, number, garbage: size.saturating_sub(used) });
+            }
+        }
+        files
+    }
+
     /// Returns the files whose last values should be moved, so that at most `garbage_max` bytes, or as many
     /// as there are values, are in files without being used. `sizes` has the sizes of all files. The values
     /// to move have at most `moved_max` bytes.
@@ -71,12 +82,7 @@ impl References {
         garbage_max: u64,
         moved_max: u64,
     ) -> BTreeSet<u32> {
-        let mut files = Vec::new();
-        for (&number, &used) in &self.0 {
-            if let Some(size) = sizes.get(&number) {
-                files.push(FileUse { used, number, garbage: size.saturating_sub(used) });
-            }
-        }
+        let mut files = self.uses(sizes);
         // The files that cost least come first.
         files.sort_unstable_by_key(|file| (file.used, file.number));
         let mut garbage: u64 = files.iter().map(|file| file.garbage).sum();
@@ -106,10 +112,11 @@ fn check(extent: Extent, file_size: Option<u64>) -> io::Result<()> {
 }
 
 /// Bytes of a file to which rows refer, and its other bytes.
-struct FileUse {
-    number: u32,
-    used: u64,
-    garbage: u64,
+pub(super) struct FileUse {
+    pub(super) number: u32,
+    /// Never 0.
+    pub(super) used: u64,
+    pub(super) garbage: u64,
 }
 
 #[cfg(test)]

@@ -5,13 +5,14 @@
 
 use std::io;
 use std::path::Path;
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, RwLock};
 
 use bytes::Bytes;
 use rpc_core::runtime::BoxFuture;
 
-use super::super::{LOG_PIECES_TREE, LOG_TREE, LogSource, Store, StoreChange, check_item};
+use super::super::{
+    LOG_PIECES_TREE, LOG_TREE, LogSource, Store, StoreChange, ValueSpace, check_item, locked,
+};
 use super::database::Database;
 use super::engine::Engine;
 use super::group::{Group, replay};
@@ -22,7 +23,7 @@ use super::mark::Mark;
 use super::memory::Memory;
 use super::os::{OsFolder, OsScheduler};
 use super::seams::{Folder, Scheduler};
-use super::syncer::{FROZEN_TIME_MAX, Frozen, Syncer};
+use super::syncer::{FROZEN_TIME_MAX, Frozen, Purpose, Syncer};
 use super::table::{Format, Packing};
 use super::usage::Sizes;
 
@@ -36,8 +37,8 @@ pub(super) struct JournaledStore {
     layers: Arc<Layers>,
     /// Locked during a sync.
     syncer: Arc<Mutex<Syncer>>,
-    /// The next sync starts a save, although the active file is not full.
-    is_save_due: Arc<AtomicBool>,
+    /// Save that the next sync starts, although the active file is not full.
+    due_save: Arc<Mutex<Option<Purpose>>>,
 }
 
 impl JournaledStore {
@@ -94,13 +95,22 @@ impl JournaledStore {
         };
         let layers = Arc::new(Layers { unsaved: RwLock::new(unsaved), database });
         let syncer = Arc::new(Mutex::new(Syncer::new(Arc::clone(&layers), scheduler, journal, mark, frozen)));
-        Ok(Self { layers, syncer, is_save_due: Arc::default() })
+        Ok(Self { layers, syncer, due_save: Arc::default() })
     }
 
     fn sync_now(&self) -> io::Result<()> {
         self.with_syncer(|syncer| {
-            if self.is_save_due.swap(false, Ordering::Relaxed) { syncer.reclaim() } else { syncer.sync() }
+            let due = locked(&self.due_save).take();
+            match due {
+                Some(purpose) => syncer.save_early(purpose),
+                None => syncer.sync(),
+            }
         })
+    }
+
+    fn request_save(&self, purpose: Purpose) {
+        let mut due = locked(&self.due_save);
+        *due = (*due).max(Some(purpose));
     }
 
     /// Runs an operation whose failure poisons the store.
@@ -192,7 +202,16 @@ impl Store for JournaledStore {
     }
 
     fn reclaim(&self) {
-        self.is_save_due.store(true, Ordering::Relaxed);
+        self.request_save(Purpose::Reclaim);
+    }
+
+    fn save_removals(&self) {
+        self.request_save(Purpose::Removals);
+    }
+
+    fn value_space(&self) -> io::Result<ValueSpace> {
+        self.layers.database.engine.check()?;
+        Ok(*locked(&self.layers.database.value_space))
     }
 
     fn spare(&self) -> u64 {

@@ -15,7 +15,7 @@ use std::time::Duration;
 
 use rpc_core::runtime::panic_message;
 
-use super::super::plant;
+use super::super::{locked, plant};
 use super::group::Group;
 use super::journal::Journal;
 use super::journal_files::Kind;
@@ -48,6 +48,17 @@ pub(super) struct Syncer {
     filled: u32,
     /// The disk was short of space, so the rows of the database are counted between saves.
     counts_rows: bool,
+}
+
+/// Reason for a save. Each one does what those before it do.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Purpose {
+    /// A journal file is full.
+    FullFile,
+    /// No removal waits any longer, and files without values are given back.
+    Removals,
+    /// Values are moved, so that the space between them is given back too.
+    Reclaim,
 }
 
 /// Changes of a full journal file, whose save has not begun.
@@ -106,7 +117,7 @@ impl Syncer {
         let last_source = unsaved.last_source;
         drop(unsaved);
         if is_full && self.frozen.is_none() {
-            return self.change_file(false);
+            return self.change_file(Purpose::FullFile);
         }
         // While frozen changes wait, the active file may exceed its size.
         self.append()?;
@@ -115,25 +126,27 @@ impl Syncer {
             .as_ref()
             .is_some_and(|frozen| is_full || frozen.is_due(last_source, self.scheduler.now()))
         {
-            self.save_frozen(false)?;
+            self.save_frozen(Purpose::FullFile)?;
         }
         Ok(())
     }
 
-    /// As [`Syncer::sync`], and begins a save of all changes that gives back as much space as possible.
-    pub(super) fn reclaim(&mut self) -> io::Result<()> {
-        self.counts_rows = true;
+    /// As [`Syncer::sync`], and begins a save of all changes, although the active file is not full.
+    pub(super) fn save_early(&mut self, purpose: Purpose) -> io::Result<()> {
+        self.counts_rows |= purpose == Purpose::Reclaim;
         self.append()?;
         // Only one file can be frozen, so the one before is saved first.
-        self.save_frozen(false)?;
-        self.change_file(true)?;
-        self.save_frozen(true)
+        self.save_frozen(Purpose::FullFile)?;
+        self.change_file(purpose)?;
+        // No save is running that could clear this. The next one does when its work is done.
+        locked(&self.layers.database.value_space).is_reclaiming = true;
+        self.save_frozen(purpose)
     }
 
     /// Begins the save of the frozen changes, if there are any.
-    fn save_frozen(&mut self, is_short: bool) -> io::Result<()> {
+    fn save_frozen(&mut self, purpose: Purpose) -> io::Result<()> {
         match self.frozen.take() {
-            Some(frozen) => self.save(frozen, is_short),
+            Some(frozen) => self.save(frozen, purpose),
             None => Ok(()),
         }
     }
@@ -149,7 +162,7 @@ impl Syncer {
     }
 
     /// Writes the group as the last one of the active file, and freezes the changes of that file.
-    fn change_file(&mut self, is_short: bool) -> io::Result<()> {
+    fn change_file(&mut self, purpose: Purpose) -> io::Result<()> {
         let is_forgotten = plant::GROUP_FORGOTTEN.is_planted() && self.layers.read()?.group.bytes.is_empty();
         assert!(self.frozen.is_none(), "the file before is not saved");
         // Only a finished save tells which files are unused.
@@ -160,7 +173,7 @@ impl Syncer {
         let next = self.journal.next_file(unused.first().copied())?;
         self.filled += 1;
         // Removed items take space until their removal is saved.
-        let removals_wait = !is_short && !self.filled.is_multiple_of(REMOVALS_PERIOD);
+        let removals_wait = purpose == Purpose::FullFile && !self.filled.is_multiple_of(REMOVALS_PERIOD);
         let carried_size_max = if removals_wait { database.journal.file_size as usize / 2 } else { 0 };
 
         // Under one lock, so that each change is either frozen and in this file, or neither.
@@ -175,7 +188,7 @@ impl Syncer {
         }
         let due = self.scheduler.now() + FROZEN_TIME_MAX;
         self.frozen = Some(Frozen { memory, number: self.journal.number, last_entry, due });
-        self.journal.rotate(next, is_short)
+        self.journal.rotate(next, purpose > Purpose::FullFile)
     }
 
     fn write(&mut self, Group { mut bytes, begin }: Group) -> io::Result<()> {
@@ -191,15 +204,19 @@ impl Syncer {
     }
 
     /// Begins a save. If it fails, the next call of the store fails with the reason, so the node stops.
-    pub(super) fn save(&mut self, Frozen { memory, number, .. }: Frozen, is_short: bool) -> io::Result<()> {
+    pub(super) fn save(&mut self, Frozen { memory, number, .. }: Frozen, purpose: Purpose) -> io::Result<()> {
         assert!(self.saver.is_none(), "group {number} is saved during another save");
         let layers = Arc::clone(&self.layers);
-        let may_continue = Arc::new(AtomicBool::new(self.counts_rows));
-        let counts_rows = Arc::clone(&may_continue);
+        let may_continue = Arc::new(AtomicBool::new(true));
+        let goes_on = Arc::clone(&may_continue);
+        let counts_rows = self.counts_rows;
         let join = self.scheduler.spawn(Box::new(move || {
             let work = || {
-                save(&layers, memory, number, is_short)?;
-                while counts_rows.load(Ordering::Relaxed) && layers.database.count_rows()? {}
+                save(&layers, memory, number, purpose)?;
+                // At least one step follows each save, so that the plan also ends on a busy node.
+                while reclaim_next(&layers)? && goes_on.load(Ordering::Relaxed) {}
+                layers.database.measure()?;
+                while counts_rows && goes_on.load(Ordering::Relaxed) && layers.database.count_rows()? {}
                 Ok(())
             };
             let done = panic::catch_unwind(AssertUnwindSafe(work)).unwrap_or_else(|panic| {
@@ -233,13 +250,25 @@ impl Drop for Syncer {
 
 /// Saves frozen changes, which end with group `number`. Their memory is freed here, not on a thread that
 /// waits for a sync.
-fn save(layers: &Layers, memory: Arc<Memory>, number: u64, is_short: bool) -> io::Result<()> {
-    let format = layers.database.save(&memory, number, is_short)?;
+fn save(layers: &Layers, memory: Arc<Memory>, number: u64, purpose: Purpose) -> io::Result<()> {
+    let format = layers.database.save(&memory, number)?;
     // No reader that knows rows from before the save is left then.
     let mut unsaved = layers.write()?;
     unsaved.frozen = None;
     unsaved.can_refer = format == Format::Values;
     let needed = unsaved.needed_files();
     drop(unsaved);
-    layers.database.remove_unused_files(&needed, is_short)
+    layers.database.remove_unused_files(&needed, purpose == Purpose::FullFile)?;
+    if purpose == Purpose::Reclaim { layers.database.plan_reclaiming() } else { Ok(()) }
+}
+
+/// Empties the next files that are planned, and removes them. Returns false if there were none.
+fn reclaim_next(layers: &Layers) -> io::Result<bool> {
+    if !layers.database.reclaim_next()? {
+        return Ok(false);
+    }
+    // The lock for writing waits for the readers that know the old places of the values.
+    let needed = layers.write()?.needed_files();
+    layers.database.remove_unused_files(&needed, false)?;
+    Ok(true)
 }

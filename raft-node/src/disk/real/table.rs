@@ -147,7 +147,12 @@ impl Table {
 
     /// Returns all packs, ascending.
     pub(super) fn packs(&self) -> impl Iterator<Item = sled::Result<Pack<'_>>> {
-        self.packs.range(&[], None).map(|row| self.pack(row?.0))
+        self.pack_keys().map(|key| self.pack(key?))
+    }
+
+    /// Returns the keys of all packs, ascending.
+    pub(super) fn pack_keys(&self) -> impl Iterator<Item = sled::Result<IVec>> + use<> {
+        self.packs.range(&[], None).map_ok(|(key, _)| key)
     }
 
     /// Returns the extents to which its packs refer.
@@ -211,7 +216,8 @@ impl Table {
         self.packs.key_up_to(key)
     }
 
-    fn pack(&self, key: IVec) -> sled::Result<Pack<'_>> {
+    /// Returns the pack with this key. It is empty if there is none.
+    pub(super) fn pack(&self, key: IVec) -> sled::Result<Pack<'_>> {
         let read = |tree: &dyn Rows| pack::decode(&tree.get(&key)?.unwrap_or_default());
         // Holes disappear after the pack was written without them. So they must be read first.
         let holes = read(&*self.holes)?.into_iter().map(|hole| hole.key).collect();
@@ -275,9 +281,10 @@ impl<'a> Pack<'a> {
         }
     }
 
-    /// Returns the extents to which it refers.
+    /// Returns the extents to which it refers. Those of removed items are never read again, and keep no file.
     pub(super) fn extents(&self) -> impl Iterator<Item = Extent> {
-        self.items.iter().flat_map(|item| item.value.extents()).copied()
+        let left = self.items.iter().filter(|item| !self.holes.contains(&item.key));
+        left.flat_map(|item| item.value.extents()).copied()
     }
 
     /// Returns the items that were not removed.
@@ -353,6 +360,7 @@ impl<'a> Pack<'a> {
                 first.key[..].into()
             }
         };
+        usage.replace_references(&self.counted, self.extents());
         let (removed, left): (Vec<Item>, Vec<Item>) =
             self.items.drain(..).partition(|item| self.holes.contains(&item.key));
         let size = |items: &[Item]| items.iter().map(Item::size).sum::<usize>();
@@ -363,8 +371,6 @@ impl<'a> Pack<'a> {
         }
         let row = (!left.is_empty()).then(|| pack::encode(&left));
         usage.set(packs, &key, row.as_deref())?;
-        self.items = left;
-        usage.replace_references(&self.counted, self.extents());
         // The holes go last: without them, a reader of the old row would see the removed items again.
         if !self.holes.is_empty() {
             usage.set(holes, &key, None)?;

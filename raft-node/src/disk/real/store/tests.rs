@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 use std::path::PathBuf;
-use std::sync::atomic::AtomicI64;
+use std::sync::atomic::{AtomicI64, Ordering};
 use std::thread;
 use std::time::Duration;
 
@@ -107,7 +107,7 @@ fn a_write_during_a_forced_save_is_in_the_journal_after_the_next_sync() {
         store.sync_now().unwrap();
         store.reclaim();
         let forced = scope.spawn(|| store.sync_now());
-        while store.is_save_due.load(Ordering::Relaxed) {
+        while store.due_save.lock().unwrap().is_some() {
             thread::yield_now();
         }
         store.insert("rows", b"vote", b"written in between").unwrap();
@@ -140,7 +140,10 @@ fn a_store_whose_saving_thread_panics_fails_with_the_reason() {
     save(&store);
     let mut syncer = store.syncer.lock().unwrap();
     syncer
-        .save(Frozen { memory: Arc::default(), number: 0, last_entry: None, due: Duration::ZERO }, false)
+        .save(
+            Frozen { memory: Arc::default(), number: 0, last_entry: None, due: Duration::ZERO },
+            Purpose::FullFile,
+        )
         .unwrap();
     syncer.wait();
     let error = store.get("rows", b"key").unwrap_err().to_string();
@@ -207,6 +210,92 @@ fn files_of_the_journal_keep_values_as_long_as_there_are_enough() {
     assert!(size < 1 << 20, "{size} bytes for {} values of 1 kB", rows.len());
     while store.layers.database.count_rows().unwrap() {}
     assert!(store.sizes().unwrap().rows.unwrap() < 100_000, "the database has the values");
+}
+
+/// Returns the key and the value of a row whose value stays in the journal.
+fn kept_row(number: u32) -> (Vec<u8>, Vec<u8>) {
+    ([&[1], &number.to_be_bytes()[..]].concat(), number.to_be_bytes().repeat(500))
+}
+
+/// Returns a store with 2,000 such rows in about 60 files.
+fn with_kept_rows(folder: &Path) -> JournaledStore {
+    let store = open(folder, 64 << 10);
+    store.keep_values("rows", 1);
+    for number in 0..2_000 {
+        let (key, value) = kept_row(number);
+        store.insert("rows", &key, &value).unwrap();
+        if number % 16 == 15 {
+            store.sync_now().unwrap();
+        }
+    }
+    store
+}
+
+/// Returns the size of the journal beyond its two empty files.
+fn journal_size(store: &JournaledStore) -> u64 {
+    store.layers.database.journal.sizes().unwrap().values().sum::<u64>() - 2 * (64 << 10)
+}
+
+/// Waits as a node does: without ending the work that follows a save.
+fn finish_reclaiming(store: &JournaledStore) {
+    store.sync_now().unwrap();
+    while store.value_space().unwrap().is_reclaiming {
+        thread::yield_now();
+    }
+}
+
+/// No file becomes empty, and fewer than half of the items of a pack may be removed.
+#[test]
+fn the_space_of_values_that_are_removed_evenly_is_given_back() {
+    for removed_of_ten in [2, 5, 9] {
+        let folder = tempfile::tempdir().unwrap();
+        let store = with_kept_rows(folder.path());
+        let (removed, left): (Vec<u32>, Vec<u32>) =
+            (0..2_000).partition(|number| number % 10 < removed_of_ten);
+        for number in removed {
+            store.remove("rows", &kept_row(number).0).unwrap();
+        }
+        let left_size = left.len() as u64 * 2_000;
+
+        store.save_removals();
+        finish_reclaiming(&store);
+        let space = store.value_space().unwrap();
+        assert_eq!((space.used, space.unused), (left_size, journal_size(&store) - left_size));
+
+        store.reclaim();
+        finish_reclaiming(&store);
+        // Each file has a head of 4 KiB.
+        let size = journal_size(&store);
+        assert!(size < left_size * 115 / 100, "{size} bytes for {left_size}");
+        drop(store);
+
+        let rows = open(folder.path(), 64 << 10).range("rows", &[], None, usize::MAX).unwrap();
+        let rows: Vec<_> = rows.into_iter().map(|(key, value)| (key.to_vec(), value.to_vec())).collect();
+        assert!(rows == left.into_iter().map(kept_row).collect::<Vec<_>>(), "{removed_of_ten} of ten");
+    }
+}
+
+/// Each full file interrupts the work, and each write leaves more outdated data.
+#[test]
+fn giving_space_back_ends_while_writes_go_on() {
+    let folder = tempfile::tempdir().unwrap();
+    let store = with_kept_rows(folder.path());
+    for number in (0..2_000).step_by(4) {
+        store.remove("rows", &kept_row(number).0).unwrap();
+    }
+    store.reclaim();
+    store.sync_now().unwrap();
+    let mut next = 2_000;
+    while store.value_space().unwrap().is_reclaiming {
+        assert!(next < 10_000, "it does not end");
+        let (key, value) = kept_row(next);
+        store.insert("rows", &key, &value).unwrap();
+        store.remove("rows", &kept_row(next - 1_500).0).unwrap();
+        let (key, value) = kept_row(1 + next % 100 * 4);
+        assert_eq!(store.get("rows", &key).unwrap().unwrap(), value);
+        store.sync_now().unwrap();
+        next += 1;
+    }
 }
 
 /// The state follows the log, so a file can become full between an entry and its row.
