@@ -5,6 +5,7 @@ use std::path::Path;
 use std::time::Duration;
 use std::{fmt, fs, io};
 
+use raft_node::disk::sim::SimDisk;
 use rpc_core::random::SeededRandom;
 use rpc_core::runtime::panic_message;
 use serde::{Deserialize, Serialize};
@@ -111,7 +112,8 @@ impl Simulation {
         let recorder = Recorder::new(world.observer(), "");
         let (planned, recording) = (plan.clone(), recorder.clone());
         let played = panic::catch_unwind(AssertUnwindSafe(|| {
-            let cluster = SimCluster::start(&world, nodes, self.lease_reads);
+            let new_disk = if has_journal(self.seed) { SimDisk::with_journal } else { SimDisk::new };
+            let cluster = SimCluster::start_on(&world, nodes, self.lease_reads, new_disk);
             let run = runner::run(cluster.clone(), planned, options, random, recording, |_| {});
             world.run(run).map_err(|error| {
                 let broken =
@@ -124,6 +126,12 @@ impl Simulation {
         world.end();
         Simulated { nodes, plan, run, seen: recorder.finish(), trace: world.trace_hash() }
     }
+}
+
+/// Returns whether the nodes of a seed run the journal, the packs and the cleaner of a real disk. The other seeds
+/// have a map as their store, which is faster, and can lose any suffix of the unsynced writes.
+fn has_journal(seed: u64) -> bool {
+    seed % 4 == 3
 }
 
 impl Simulated {

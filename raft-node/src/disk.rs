@@ -12,7 +12,7 @@
 mod cut_point;
 mod map_key;
 mod merge;
-mod plant;
+pub(crate) mod plant;
 pub mod real;
 mod sealed;
 pub mod sim;

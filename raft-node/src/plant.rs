@@ -31,6 +31,10 @@ pub const BUGS: [Bug; 24] = [
     GUARD_WITHOUT_KEY,
 ];
 
+/// Bugs of the real disk that the simulation finds.
+#[doc(hidden)]
+pub const JOURNAL_BUGS: &[Bug] = crate::disk::plant::SIMULATED;
+
 pub(crate) const ACK_BEFORE_SYNC: Bug =
     Bug::new("ack-before-fsync", "entries are acknowledged before they are durable");
 pub(crate) const VOTE_NOT_SAVED: Bug =

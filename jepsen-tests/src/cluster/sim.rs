@@ -89,8 +89,18 @@ impl SimCluster {
     /// Starts `count` nodes in `world`. Its seed determines all choices, including encryption and its key.
     /// With `lease_reads` leaders answer reads from their leases.
     pub fn start(world: &World, count: u64, lease_reads: bool) -> Self {
+        Self::start_on(world, count, lease_reads, SimDisk::new)
+    }
+
+    /// As [`SimCluster::start`], with disks from `new_disk`.
+    pub(crate) fn start_on(
+        world: &World,
+        count: u64,
+        lease_reads: bool,
+        new_disk: fn(SeededRandom, SimDiskOptions) -> SimDisk,
+    ) -> Self {
         let nodes: Vec<u64> = (1..=count).collect();
-        let disk = || SimDisk::new(world.fork_random(), SimDiskOptions::default());
+        let disk = || new_disk(world.fork_random(), SimDiskOptions::default());
         let disks = nodes.iter().map(|node| (*node, disk())).collect();
         let mut random = world.fork_random();
         let mut key = [0; 32];

@@ -32,7 +32,8 @@ pub(crate) struct Args {
 
 /// Returns the known bugs of all crates.
 fn bugs() -> Vec<Bug> {
-    [&plant::BUGS[..], &raft_node::plant::BUGS, &kv_client::plant::BUGS].concat()
+    [&plant::BUGS[..], &raft_node::plant::BUGS, raft_node::plant::JOURNAL_BUGS, &kv_client::plant::BUGS]
+        .concat()
 }
 
 pub(crate) fn run(args: &Args) -> Exit {

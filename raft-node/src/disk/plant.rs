@@ -1,7 +1,10 @@
-//! Bugs of the real disk that can be planted ([`rpc_core::plant`]). Only power cuts find them, except for
-//! [`GROUP_FORGOTTEN`], which killed processes find (`disk::tests::crashes`).
+//! Bugs of the real disk that can be planted ([`rpc_core::plant`]). The simulation finds [`SIMULATED`], killed
+//! processes find [`GROUP_FORGOTTEN`] (`disk::tests::crashes`), and only real power cuts find the others.
 
 use rpc_core::plant::Bug;
+
+/// Bugs in the code that also runs on simulated files.
+pub(crate) const SIMULATED: &[Bug] = &[NO_FDATASYNC, NO_DATABASE_SYNC];
 
 pub(super) const NO_FDATASYNC: Bug =
     Bug::new("no-fdatasync", "neither the journal nor the database is synced");

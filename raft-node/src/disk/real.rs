@@ -53,12 +53,15 @@ use std::path::Path;
 use std::sync::Arc;
 
 use self::directory::Directory;
+use self::engine::Engine;
 pub use self::error::OpenError;
 use self::folder::{missing_folders, parent, space, sync_new};
 use self::lock::Lock;
 pub use self::new_folder::NewFolder;
 use self::opening::{new_size, open_locked};
-use super::{Disk, Files};
+use self::seams::{Db, Folder, Scheduler};
+use self::store::JournaledStore;
+use super::{Disk, Files, Store};
 
 /// Opens the data folder `folder`. Creates it if it does not exist.
 ///
@@ -116,4 +119,17 @@ pub fn open_existing(folder: &Path) -> Result<Disk, OpenError> {
 /// Returns the files of `folder`, which must exist.
 pub fn files(folder: &Path) -> Arc<dyn Files> {
     Arc::new(Directory { folder: folder.to_owned(), kept_free: 0 })
+}
+
+/// Opens the store on other parts than those of this machine. Its journal files are full at `journal_size`
+/// bytes.
+pub(super) fn open_store(
+    db: Box<dyn Db>,
+    folder: Arc<dyn Folder>,
+    scheduler: Arc<dyn Scheduler>,
+    journal_size: u64,
+) -> io::Result<Arc<dyn Store>> {
+    let store = JournaledStore::open_on(Engine::new(db), Arc::clone(&folder), scheduler, journal_size)?;
+    folder.sync()?;
+    Ok(Arc::new(store))
 }

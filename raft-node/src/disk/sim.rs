@@ -1,8 +1,13 @@
 //! Simulated disk. It outlives the crashes of its node, and then contains one of the states that a real disk
 //! could have.
+//!
+//! Its store is either a map that does its worst within the promises of [`Store`], or the store of a real disk
+//! on simulated files.
 
 mod files;
 mod handle;
+mod journaled;
+mod journaled_handle;
 mod store;
 #[cfg(test)]
 mod tests;
@@ -17,9 +22,11 @@ use rpc_core::runtime::Runtime;
 
 use self::files::FilesState;
 use self::handle::Handle;
-use self::store::StoreState;
+use self::journaled::JournaledDisk;
+use self::journaled_handle::JournaledHandle;
+use self::store::{StoreState, TreeMap};
 pub use super::cut_point::CutPoint;
-use super::{Disk, Space, locked};
+use super::{Disk, Space, Store, locked};
 
 /// Settings of a simulated disk.
 #[derive(Clone, Copy, Debug)]
@@ -65,6 +72,8 @@ struct State {
     sync_count: u64,
     space: Space,
     store: StoreState,
+    /// If this is set, it has the items, and `store` stays empty.
+    journaled: Option<JournaledDisk>,
     files: FilesState,
 }
 
@@ -85,9 +94,20 @@ impl SimDisk {
             sync_count: 0,
             space: Space { free: DISK_SIZE, total: DISK_SIZE },
             store: StoreState::default(),
+            journaled: None,
             files: FilesState::default(),
         };
         Self { state: Arc::new(Mutex::new(state)) }
+    }
+
+    /// As [`SimDisk::new`], with the journal, the packs and the cleaner of a real disk. A process that ends
+    /// loses its unsynced writes, and [`SimDisk::unsynced_count`] does not count them.
+    #[doc(hidden)]
+    pub fn with_journal(mut random: SeededRandom, options: SimDiskOptions) -> Self {
+        let journaled = JournaledDisk::new(random.fork());
+        let disk = Self::new(random, options);
+        disk.lock().journaled = Some(journaled);
+        disk
     }
 
     /// Returns a handle for a new process of the node, which uses `runtime`. Handles of earlier processes
@@ -96,15 +116,22 @@ impl SimDisk {
         let mut state = self.lock();
         (state.life, state.poison) = (state.life + 1, None);
         let handle = Handle { disk: self.clone(), life: state.life, runtime: runtime.clone() };
-        Disk { store: Arc::new(handle.clone()), files: Arc::new(handle) }
+        let store: Arc<dyn Store> = match &mut state.journaled {
+            Some(journaled) => Arc::new(JournaledHandle::open(handle.clone(), journaled)),
+            None => Arc::new(handle.clone()),
+        };
+        Disk { store, files: Arc::new(handle) }
     }
 
     /// Loses what a power failure can lose.
     pub fn crash(&self) {
         let mut state = self.lock();
-        let State { random, store, files, life, .. } = &mut *state;
+        let State { random, store, journaled, files, life, .. } = &mut *state;
         *life += 1;
         store.crash(random);
+        if let Some(journaled) = journaled {
+            journaled.crash();
+        }
         files.crash(random);
         state.switched = false;
     }
@@ -114,6 +141,9 @@ impl SimDisk {
         let mut state = self.lock();
         state.life += 1;
         state.store = StoreState::default();
+        if let Some(journaled) = &mut state.journaled {
+            journaled.wipe();
+        }
         state.files = FilesState::default();
     }
 
@@ -124,6 +154,7 @@ impl SimDisk {
         let copy = Self::new(state.random.fork(), state.options);
         let mut copied = copy.lock();
         copied.store.trees.clone_from(&state.store.trees);
+        copied.journaled = state.journaled.as_ref().map(JournaledDisk::copy);
         copied.files = state.files.copy();
         drop(copied);
         copy
@@ -133,25 +164,11 @@ impl SimDisk {
     /// all files together, since otherwise most bits would be flipped in the few largest trees.
     pub fn flip_bit(&self) {
         let mut state = self.lock();
-        let State { random, store, files, .. } = &mut *state;
-        let mut trees: Vec<_> = store.trees.values_mut().filter(|rows| !rows.is_empty()).collect();
-        let mut files: Vec<_> = files.contents.values_mut().filter(|file| !file.bytes.is_empty()).collect();
-        let places = trees.len() + usize::from(!files.is_empty());
-        if places == 0 {
-            return;
-        }
-        let place = random.below(places as u64) as usize;
-        if let Some(rows) = trees.get_mut(place) {
-            let row = random.below(rows.len() as u64) as usize;
-            if let Some(value) = rows.values_mut().nth(row) {
-                let mut bytes = value.to_vec();
-                flip_bit(&mut bytes, random);
-                *value = bytes.into();
-            }
-        } else {
-            let file = random.below(files.len() as u64) as usize;
-            flip_bit(&mut files[file].bytes, random);
-            files[file].durable_bytes = files[file].bytes.clone();
+        let State { random, store, journaled, files, .. } = &mut *state;
+        match journaled {
+            // If the store does not open, the node will report that.
+            Some(journaled) => drop(journaled.change_values(|trees| flip_any_bit(trees, files, random))),
+            None => flip_any_bit(&mut store.trees, files, random),
         }
     }
 
@@ -224,6 +241,28 @@ impl State {
         }
         self.switched |= point == CutPoint::Switch;
         Ok(())
+    }
+}
+
+fn flip_any_bit(trees: &mut TreeMap, files: &mut FilesState, random: &mut SeededRandom) {
+    let mut trees: Vec<_> = trees.values_mut().filter(|rows| !rows.is_empty()).collect();
+    let mut files: Vec<_> = files.contents.values_mut().filter(|file| !file.bytes.is_empty()).collect();
+    let places = trees.len() + usize::from(!files.is_empty());
+    if places == 0 {
+        return;
+    }
+    let place = random.below(places as u64) as usize;
+    if let Some(rows) = trees.get_mut(place) {
+        let row = random.below(rows.len() as u64) as usize;
+        if let Some(value) = rows.values_mut().nth(row) {
+            let mut bytes = value.to_vec();
+            flip_bit(&mut bytes, random);
+            *value = bytes.into();
+        }
+    } else {
+        let file = random.below(files.len() as u64) as usize;
+        flip_bit(&mut files[file].bytes, random);
+        files[file].durable_bytes = files[file].bytes.clone();
     }
 }
 

@@ -34,7 +34,7 @@ pub(super) struct Content {
 }
 
 pub(super) enum ContentChange {
-    Empty,
+    Resize(u64),
     Write(u64, Bytes),
 }
 
@@ -52,7 +52,7 @@ impl FilesState {
     /// Creates a file, or truncates an existing one.
     pub(super) fn create(&mut self, name: &str) -> io::Result<()> {
         if self.names.contains_key(name) {
-            self.content(name)?.change(ContentChange::Empty);
+            self.content(name)?.change(ContentChange::Resize(0));
         } else {
             self.next += 1;
             self.contents.insert(self.next, Content::default());
@@ -126,7 +126,7 @@ impl NameChange {
 }
 
 impl Content {
-    fn change(&mut self, change: ContentChange) {
+    pub(super) fn change(&mut self, change: ContentChange) {
         change.apply(&mut self.bytes, |_| true);
         self.changes.operations.push(change);
     }
@@ -139,6 +139,13 @@ impl Content {
     /// Simulates a crash: any of the unsynced writes may have reached the disk, each of their sectors
     /// independently.
     fn crash(&mut self, random: &mut SeededRandom) {
+        self.fail_sync(random);
+        self.bytes = self.durable_bytes.clone();
+    }
+
+    /// Simulates a failed sync: the disk gets as much as in a crash. Reads still return all changes, but no later
+    /// sync writes the lost ones.
+    pub(super) fn fail_sync(&mut self, random: &mut SeededRandom) {
         for change in self.changes.take(u64::MAX) {
             match random.below(3) {
                 0 => {}
@@ -146,7 +153,6 @@ impl Content {
                 _ => change.apply(&mut self.durable_bytes, |_| random.chance(500_000)),
             }
         }
-        self.bytes = self.durable_bytes.clone();
     }
 }
 
@@ -155,7 +161,7 @@ impl ContentChange {
     /// applied.
     fn apply(&self, bytes: &mut Vec<u8>, mut reaches: impl FnMut(usize) -> bool) {
         match self {
-            Self::Empty => bytes.clear(),
+            Self::Resize(size) => bytes.resize(*size as usize, 0),
             Self::Write(offset, written) => {
                 let mut start = 0;
                 while start < written.len() {

@@ -22,7 +22,7 @@ pub(super) struct Handle {
 }
 
 impl Handle {
-    fn state(&self) -> io::Result<MutexGuard<'_, State>> {
+    pub(super) fn state(&self) -> io::Result<MutexGuard<'_, State>> {
         let state = self.disk.lock();
         if state.life != self.life {
             return Err(io::Error::other("this handle belongs to an earlier life of the node"));
@@ -35,6 +35,16 @@ impl Handle {
 
     fn trace(&self, what: &str, name: &str, key: &[u8], size: usize) {
         self.runtime.trace(|| format!("disk {what} {name} {:08x} {size}", crc32c::crc32c(key)));
+    }
+
+    pub(super) fn trace_changes(&self, changes: &[(&str, StoreChange<'_>)]) {
+        for (tree, change) in changes {
+            match *change {
+                StoreChange::Insert(key, value) => self.trace("insert", tree, key, value.len()),
+                StoreChange::Remove(key) => self.trace("remove", tree, key, 0),
+                StoreChange::RemoveRange(from, _) => self.trace("remove range", tree, from, 0),
+            }
+        }
     }
 
     /// Waits for the duration of a sync, passes `point`, and then calls `done` to mark the operations that
@@ -82,13 +92,7 @@ impl Store for Handle {
         changes.iter().try_for_each(|(tree, change)| check_item(tree, change, 0))?;
         state.store.write(changes);
         drop(state);
-        for (tree, change) in changes {
-            match *change {
-                StoreChange::Insert(key, value) => self.trace("insert", tree, key, value.len()),
-                StoreChange::Remove(key) => self.trace("remove", tree, key, 0),
-                StoreChange::RemoveRange(from, _) => self.trace("remove range", tree, from, 0),
-            }
-        }
+        self.trace_changes(changes);
         Ok(())
     }
 

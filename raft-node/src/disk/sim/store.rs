@@ -9,10 +9,13 @@ use rpc_core::random::SeededRandom;
 use super::unsynced::Unsynced;
 use crate::disk::{StoreChange, is_queue, take_range};
 
+/// Items of each tree, by its name.
+pub(super) type TreeMap = BTreeMap<String, BTreeMap<Bytes, Bytes>>;
+
 /// Trees of the store, and the changes that a crash can revert.
 #[derive(Default)]
 pub(super) struct StoreState {
-    pub(super) trees: BTreeMap<String, BTreeMap<Bytes, Bytes>>,
+    pub(super) trees: TreeMap,
     /// Changes that revert each write.
     pub(super) undos: Unsynced<Vec<Undo>>,
     /// Maximum size of the rows in bytes at the times when space was reclaimed, which corresponds to the file
