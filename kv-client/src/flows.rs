@@ -46,6 +46,7 @@ mod ballot;
 mod cancel;
 mod commit_error;
 mod cover;
+mod denials;
 mod find;
 mod fingerprint;
 mod flow;

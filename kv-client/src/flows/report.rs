@@ -12,7 +12,7 @@ use serde::{Deserialize, Serialize};
 use tokio::sync::Notify;
 
 use super::record::pack;
-use super::store::Store;
+use super::store::{DENIED_PAUSE, Store};
 use crate::api::{Attach, Operation, Transaction};
 
 /// Step that has no definite outcome, or whose compensation has none.
@@ -78,7 +78,8 @@ impl Report {
                 self.changed.notify_one();
             }
             is_saved = saved.is_err() || !steps.is_empty();
-            store.runtime().sleep(PAUSE).await;
+            let is_denied = saved.is_err_and(|error| error.is_denial());
+            store.runtime().sleep(if is_denied { DENIED_PAUSE } else { PAUSE }).await;
         }
     }
 

@@ -9,6 +9,7 @@ use rpc_core::rpc::codec::CodecError;
 use rpc_core::runtime::Runtime;
 use tokio::sync::Semaphore;
 
+use super::denials::Denials;
 use super::record::{Active, CANCELS, EndedFlow, FlowEnd, Keys, StepRecord, pack, unpack};
 use super::retention::Retention;
 use super::saves::Saves;
@@ -25,6 +26,7 @@ use crate::outcome::{Refusal, WriteError};
 pub(super) struct Store {
     pub(super) client: Client,
     pub(super) keys: Keys,
+    pub(super) denials: Arc<Denials>,
     pub(super) retention: Arc<Retention>,
     pub(super) saves: Arc<Saves>,
     pub(super) timers: Arc<Timers>,
@@ -52,6 +54,7 @@ impl Store {
         Self {
             client: client.clone(),
             keys,
+            denials: Arc::new(Denials::new(client.runtime().clone(), DENIED_PAUSE)),
             retention,
             saves: Arc::new(Saves::new(client.clone())),
             timers: Arc::default(),

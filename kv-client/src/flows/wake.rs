@@ -21,9 +21,9 @@ use tokio::sync::Notify;
 use super::cover::Cover;
 use super::record::{Wait, unpack};
 use super::scan::Scan;
-use super::store::{DENIED_PAUSE, RETRY_PAUSE, Store, Trouble};
+use super::store::{DENIED_PAUSE, RETRY_PAUSE, Store, Trouble, pause_after};
 use crate::api::{At, Condition, Item, KeyRange, Operation, TXN_KEYS_MAX, Test, Transaction, Wanted};
-use crate::outcome::Refusal;
+use crate::outcome::{Refusal, WriteError};
 
 /// Returns the time for which this worker leaves the flows of a kind to others; `None` if it does not serve it.
 pub(super) type Delay<'a> = &'a (dyn Fn(&str) -> Option<Duration> + Sync);
@@ -57,6 +57,7 @@ pub(super) async fn run(store: &Store, delay: Delay<'_>, served: &Notify) -> Inf
 
 /// Reads all waits, and wakes flows until the waits must be read again.
 async fn period(store: &Store, delay: Delay<'_>) -> Result<(), Refusal> {
+    store.denials.forget_old();
     let (runtime, mut cover) = (store.runtime(), Cover::new());
     let mut waits = Scan::new(&store.client, store.keys.group("waits"), Wanted::Values, None).await?;
     let (at, begun, missed) = (waits.at(), runtime.now(), Notify::new());
@@ -65,8 +66,9 @@ async fn period(store: &Store, delay: Delay<'_>) -> Result<(), Refusal> {
     }
     let has_waits = !cover.ranges.is_empty();
     let over = async {
-        while has_waits && wake_all(store, delay).await.is_err() {
-            runtime.sleep(PERIOD_MIN).await;
+        while has_waits && let Err(error) = wake_all(store, delay).await {
+            let pause = pause_after(&*error).max(PERIOD_MIN);
+            runtime.sleep(pause).await;
         }
         // A user without the right to follow a range finds its keys only here, in a part of the time.
         runtime.sleep(PERIOD_MIN.max(runtime.now().saturating_since(begun) * READ_SHARE)).await;
@@ -141,8 +143,9 @@ async fn drive(store: &Store, cover: &mut Cover<Follower>, missed: &Notify) -> I
 impl Follower {
     fn new(store: &Store, keys: &KeyRange, after: At, delay: Duration) -> Self {
         let (store, mut changes) = (store.clone(), store.client.follow(keys.clone(), after, false));
+        let keys = keys.clone();
         let round = async move {
-            match changes.poll().await {
+            let pause = match store.denials.unless_denied(&keys, changes.poll()).await {
                 Ok(changed) => {
                     let items = changed.into_iter().filter_map(|change| change.item);
                     let new = items.filter(|item| item.created == item.modified);
@@ -150,14 +153,15 @@ impl Follower {
                     if !new.is_empty() {
                         store.runtime().sleep(delay).await;
                     }
-                    if wake(&store, &new).await.is_ok() {
-                        return Ok(changes.at());
+                    match wake(&store, &new).await {
+                        Ok(()) => return Ok(changes.at()),
+                        Err(error) => pause_after(&*error),
                     }
                 }
                 Err(refusal) if refusal.is_final() => return Err(refusal),
-                Err(_) => {}
-            }
-            store.runtime().sleep(RETRY_PAUSE).await;
+                Err(_) => RETRY_PAUSE,
+            };
+            store.runtime().sleep(pause).await;
             Ok(after)
         };
         Self { after, delay, round: Box::pin(round) }
@@ -179,7 +183,10 @@ async fn wake_all(store: &Store, delay: Delay<'_>) -> Result<(), Trouble> {
         if keys.is_empty() {
             return Ok(());
         }
-        let reads = keys.into_iter().map(|key| store.client.read_all(KeyRange::of_key(key), Wanted::Keys));
+        let reads = keys.into_iter().map(|key| async move {
+            let key = KeyRange::of_key(key);
+            store.denials.unless_denied(&key, store.client.read_all(key.clone(), Wanted::Keys)).await
+        });
         let read = gather::all(reads.collect::<Vec<_>>()).await;
         // A key that this user must not read does not hold up the others.
         if let Some((_, refusal)) = read.failures().find(|(_, refusal)| !refusal.is_final()) {
@@ -195,14 +202,14 @@ async fn wake(store: &Store, keys: &[Bytes]) -> Result<(), Trouble> {
     for keys in keys.chunks(READS_MAX) {
         let woken = gather::all(keys.iter().map(|key| wake_for(store, key)).collect::<Vec<_>>()).await;
         if let Some((_, error)) = woken.failures().next() {
-            return Err(error.to_string().into());
+            return Err(error.clone().into());
         }
     }
     Ok(())
 }
 
 /// Removes the waits for a key, and the claims that were saved with them.
-async fn wake_for(store: &Store, key: &Bytes) -> Result<(), Trouble> {
+async fn wake_for(store: &Store, key: &Bytes) -> Result<(), WriteError> {
     let mut waits = Scan::new(&store.client, store.keys.waits(key), Wanted::Values, None).await?;
     let remove = |key: Bytes, revision| {
         let is_unchanged = Condition::equal(key.clone(), Test::Modified(revision));

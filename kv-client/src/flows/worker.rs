@@ -247,7 +247,14 @@ impl Worker {
                 () = self.search.notified() => return,
                 changed = self.store.runtime().timeout_at(end, changes.next()) => changed,
             };
-            let Ok(Ok(changed)) = changed else { return };
+            let changed = match changed {
+                Ok(Ok(changed)) => changed,
+                Ok(Err(error)) if error.is_denial() => {
+                    tracing::error!(%error, pause = ?DENIED_PAUSE, "this worker may not watch for flows");
+                    return self.store.runtime().sleep(DENIED_PAUSE).await;
+                }
+                Ok(Err(_)) | Err(_) => return,
+            };
             for change in changed {
                 let before = change.previous.and_then(|before| before.value).unwrap_or_default();
                 match (self.store.keys.split(&change.key), change.item) {

@@ -46,6 +46,10 @@ pub(crate) struct State {
     pub(crate) answers: BTreeMap<(u64, u64), CommitReply>,
     /// Refuses reads of earlier states, as long as a member of the cluster runs an older version.
     pub(crate) is_older: bool,
+    /// Key that the client may neither read nor watch.
+    pub(crate) hidden: Option<Bytes>,
+    /// Number of requests that were denied for it.
+    pub(crate) denied: u64,
     /// Number of times that each value was written.
     pub(crate) applied: BTreeMap<Bytes, u64>,
     /// Behaviour of each node. Nodes that are not listed serve normally.
@@ -110,6 +114,8 @@ impl Table {
             keyspace: Keyspace::default(),
             answers: BTreeMap::new(),
             is_older: false,
+            hidden: None,
+            denied: 0,
             applied: BTreeMap::new(),
             manners: BTreeMap::new(),
             leader: None,
@@ -151,6 +157,15 @@ impl Table {
 }
 
 impl State {
+    /// Denies a read of a range with the hidden key.
+    pub(crate) fn check_read(&mut self, keys: &kv_client::api::KeyRange) -> Result<(), KvError> {
+        if self.hidden.as_ref().is_some_and(|hidden| keys.contains(hidden)) {
+            self.denied += 1;
+            return Err(kv_client::api::AuthError::PermissionDenied.into());
+        }
+        Ok(())
+    }
+
     fn fate(&mut self, node: usize, method: &str) -> Fate {
         match self.manners.get(&node) {
             None => Fate::Serve,

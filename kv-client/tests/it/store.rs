@@ -66,6 +66,7 @@ impl Node {
 impl KvStore for Node {
     async fn read(&self, ctx: Ctx, request: ReadRequest) -> Result<ReadReply, KvError> {
         self.serve(&ctx, "read", |state, _| {
+            state.check_read(&request.keys)?;
             if state.is_older && request.at.is_some() {
                 return Err(KvError::Denied { reason: "a member runs an older version".to_owned() });
             }
@@ -84,7 +85,10 @@ impl KvStore for Node {
         let end = ctx.runtime.now() + Duration::from_millis(request.wait_ms.into());
         loop {
             let now = ctx.runtime.now();
-            let work = |state: &mut State, _| state.keyspace.changes(state.present(), &request);
+            let work = |state: &mut State, _| {
+                state.check_read(&request.keys)?;
+                state.keyspace.changes(state.present(), &request)
+            };
             let reply = self.serve(&ctx, "changes", work).await?;
             if !reply.changes.is_empty() || now >= end {
                 return Ok(reply);

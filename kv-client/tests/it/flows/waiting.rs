@@ -95,6 +95,29 @@ fn a_key_that_appears_while_its_flow_leaves_the_worker_is_not_missed() {
 }
 
 #[test]
+fn a_key_that_the_worker_may_not_read_is_asked_for_rarely_and_holds_up_no_other() {
+    simulate(459, async |sim, [client]| {
+        let flows = sim.serve_permit(&client, &Arc::new(()));
+        for (id, number) in [("t1", 1), ("t2", 2)] {
+            flows.start(TRIP, id, number).await.unwrap();
+            sim.until_parked(id).await;
+        }
+        sim.table.lock().hidden = Some("permits/1".into());
+        sim.clock.sleep(50 * SECOND).await;
+        let denied = sim.table.lock().denied;
+        assert!((1..=2).contains(&denied), "{denied} denied requests");
+        permit(&client, 2).await;
+        let outcome = sim.clock.timeout(3 * SECOND, flows.run(TRIP, "t2", 2)).await;
+        assert_eq!(outcome, Ok(Ok(FlowOutcome::Done(3))));
+
+        sim.table.lock().hidden = None;
+        permit(&client, 1).await;
+        let outcome = sim.clock.timeout(MINUTE, flows.run(TRIP, "t1", 1)).await;
+        assert_eq!(outcome, Ok(Ok(FlowOutcome::Done(3))));
+    });
+}
+
+#[test]
 fn a_key_that_appears_while_no_worker_runs_is_not_missed() {
     simulate(442, async |sim, [one, other, caller]| {
         let first = sim.serve_permit(&one, &Arc::new(()));
