@@ -38,8 +38,8 @@ pub use audit::{
 };
 pub use auth::{
     ADDRESS, Access, AuthAnswer, AuthChange, AuthChangeRequest, AuthChanged, AuthError, AuthQuestion,
-    AuthToken, CALLER, Caller, Credentials, KvAuth, KvAuthClient, NAME_SIZE_MAX, PASSWORD_SIZE_MAX,
-    Permission, ROOT, kv_auth_services,
+    AuthToken, CALLER, Caller, Credentials, KvAuth, KvAuthClient, LOGIN, Login, NAME_SIZE_MAX,
+    PASSWORD_SIZE_MAX, Permission, ROOT, kv_auth_services,
 };
 pub use candidates::{Candidacy, Candidates, Position};
 pub use error::{Hint, KvError, Limited};

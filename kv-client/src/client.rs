@@ -15,8 +15,8 @@ use rpc_core::runtime::{Instant, Runtime};
 use serde::de::DeserializeOwned;
 
 use crate::api::{
-    self, ADDRESS, CALLER, Caller, ChangeError, Changed, CloseRequest, Consistency, Expect, GetReply,
-    GetRequest, Hint, KvClient, KvError, MemberChange, OpenRequest, RangeReply, RangeRequest, ResolveRequest,
+    self, ADDRESS, Caller, ChangeError, Changed, CloseRequest, Consistency, Expect, GetReply, GetRequest,
+    Hint, KvClient, KvError, Login, MemberChange, OpenRequest, RangeReply, RangeRequest, ResolveRequest,
     Resolved, Txn, Version, WatchReply, WatchRequest, WriteAnswer, WriteOp, WriteReply, WriteRequest,
 };
 use crate::endpoint::{Endpoint, NoNames};
@@ -46,7 +46,7 @@ pub struct Client {
     timeout: Duration,
     trace: Option<u128>,
     /// Client for which the requests are made.
-    caller: Caller,
+    login: Login,
     /// Address of that client, if it is not this one.
     address: Option<SocketAddr>,
 }
@@ -83,7 +83,14 @@ impl Client {
     /// do. For a program that has the cluster's key and serves others, such as the HTTP port.
     #[must_use]
     pub fn acting_for(&self, caller: Caller) -> Self {
-        Self { caller, ..self.clone() }
+        self.acting_as(caller.into())
+    }
+
+    /// As [`Client::acting_for`], for a client whose requests must not count for a later user of the same name.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn acting_as(&self, login: Login) -> Self {
+        Self { login, ..self.clone() }
     }
 
     /// As [`Client::acting_for`], with the address of the other client for the audit logs of the nodes.
@@ -366,7 +373,7 @@ impl Client {
     /// Returns the metadata that names the client for which the requests are made.
     fn extras(&self) -> impl Iterator<Item = (u64, Bytes)> {
         let address = self.address.map(|address| (ADDRESS, address.to_string().into()));
-        self.caller.to_entry().map(|caller| (CALLER, caller)).into_iter().chain(address)
+        self.login.to_entries().chain(address)
     }
 
     pub(crate) fn deadline(&self) -> Instant {
@@ -677,7 +684,7 @@ impl Builder {
     /// Creates the client. It connects when it is first used.
     pub fn build(self) -> Client {
         let inner = Inner::start(self.parts);
-        Client { inner, timeout: self.timeout, trace: None, caller: Caller::Root, address: None }
+        Client { inner, timeout: self.timeout, trace: None, login: Caller::Root.into(), address: None }
     }
 }
 

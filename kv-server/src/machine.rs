@@ -10,12 +10,13 @@
 //! of their operations, and clients of etcd's API can compact revisions (`compaction`). Since level 5, there are
 //! users and roles (`auth`), and a command names the client for which it was proposed (`sender`), whose rights are
 //! checked once more when it is applied (`rights`). Since level 6, versions have the name of that client, and users
-//! may have keys. Since level 7, a password may have the hash of etcd.
+//! may have keys. Since level 7, a command names the login of its client, tokens in use are extended (`token_ends`),
+//! and a password may have the hash of etcd.
 
 use std::io;
 
 use bytes::{BufMut, Bytes, BytesMut};
-use kv_client::api::Caller;
+use kv_client::api::{Caller, Login};
 use raft_node::host::RowRange;
 use raft_node::machine::{ApplyContext, Moment, Rows, RowsRead, StateMachine, VersionedRows, VersionsRead};
 use rpc_core::rpc::codec::{self, CodecError};
@@ -30,6 +31,7 @@ pub(crate) mod keys;
 pub(crate) mod lease;
 pub(crate) mod rights;
 pub(crate) mod sender;
+pub(crate) mod token_ends;
 pub(crate) mod transaction;
 
 /// Maximum size of a key in bytes; the minimum is one byte. Part of the log format: a command beyond it is
@@ -155,6 +157,10 @@ const CLASS_USER: u8 = 9;
 const CLASS_ROLE: u8 = 10;
 /// First byte of the rows for the public keys of users.
 const CLASS_USER_KEY: u8 = 11;
+/// First byte of the rows of extended tokens.
+const CLASS_TOKEN: u8 = 12;
+/// First byte of the rows for the ends of extended tokens.
+const CLASS_TOKEN_END: u8 = 13;
 /// Format number of commands and answers since format level 1.
 const FORMAT_TRANSACTION: u8 = 2;
 /// Format level since which transactions may have terms.
@@ -166,7 +172,7 @@ pub(crate) const LEVEL_LARGE: u8 = 4;
 pub(crate) const LEVEL_USERS: u8 = 5;
 /// Format level since which users have keys.
 pub(crate) const LEVEL_KEYS: u8 = 6;
-/// Format level since which a password may have a hash by bcrypt.
+/// Format level since which commands name logins, tokens are extended, and a password may have a hash by bcrypt.
 pub(crate) const LEVEL_LOGINS: u8 = 7;
 /// Encoded answer to a put that created its key.
 const CREATED: &[u8] = b"\x01\xa1\x67Written\xa1\x67existed\xf4";
@@ -185,11 +191,11 @@ impl KeyCommand {
     /// # Errors
     /// Never fails in practice: plain data always has an encoding.
     pub fn encode(&self) -> Result<Bytes, CodecError> {
-        self.encode_for(&Caller::Root)
+        self.encode_for(&Caller::Root.into())
     }
 
     /// As [`KeyCommand::encode`], for a command of this client. Others than [`Caller::Root`] need format level 5.
-    pub(crate) fn encode_for(&self, sender: &Caller) -> Result<Bytes, CodecError> {
+    pub(crate) fn encode_for(&self, sender: &Login) -> Result<Bytes, CodecError> {
         let size = match self {
             Self::Put { key, value } | Self::Cas { key, value, .. } => key.len() + value.len(),
             Self::Delete { .. } | Self::Txn { .. } => 0,
@@ -243,11 +249,11 @@ impl TransactionCommand {
     /// # Errors
     /// Never fails in practice: plain data always has an encoding.
     pub(crate) fn encode(&self) -> Result<Bytes, CodecError> {
-        self.encode_for(&Caller::Root)
+        self.encode_for(&Caller::Root.into())
     }
 
     /// As [`KeyCommand::encode_for`].
-    pub(crate) fn encode_for(&self, sender: &Caller) -> Result<Bytes, CodecError> {
+    pub(crate) fn encode_for(&self, sender: &Login) -> Result<Bytes, CodecError> {
         encode_after(&sender::head(sender), FORMAT_TRANSACTION, self, 0)
     }
 }
@@ -346,7 +352,7 @@ impl StateMachine for KvMachine {
         command: &Bytes,
     ) -> io::Result<Bytes> {
         // Before, a command with a sender is refused, as by a program that does not know it.
-        let sent = if moment.level >= LEVEL_USERS { sender::split(command) } else { None };
+        let sent = sender::split(command).filter(|(sender, _)| moment.level >= sender::level(sender));
         let command = match &sent {
             None => command,
             Some((sender, command)) => match rights::check_command(rows, sender, command)? {
@@ -354,7 +360,7 @@ impl StateMachine for KvMachine {
                 Err(error) => return answer(&TransactionAnswer::Refused(Rejection::Denied(error))),
             },
         };
-        rows.set_writer(writer(rows, sent.as_ref().map_or(&Caller::Root, |(sender, _)| sender)));
+        rows.set_writer(writer(rows, sent.as_ref().map_or(&Caller::Root, |(sender, _)| &sender.caller)));
         let result = match decode_transaction(command) {
             Some(TransactionCommand::Transaction(transaction)) => {
                 transaction::perform(rows, moment, &transaction, None)?

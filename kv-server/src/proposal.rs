@@ -7,7 +7,7 @@ use std::io;
 
 use bytes::Bytes;
 use kv_client::api::{
-    Caller, Expect, KEY_SIZE_MAX, KvError, NAME_SIZE_MAX, ResolveRequest, Resolved, Txn, Unknowable,
+    Caller, Expect, KEY_SIZE_MAX, KvError, Login, NAME_SIZE_MAX, ResolveRequest, Resolved, Txn, Unknowable,
     VALUE_SIZE_MAX, WriteOp, WriteReply, WriteRequest,
 };
 use raft_node::Node;
@@ -17,7 +17,7 @@ use raft_node::outcome::WriteOutcome;
 use rpc_core::runtime::Instant;
 
 use crate::machine::transaction::{Rejection, TransactionAnswer, TransactionCommand};
-use crate::machine::{self, CommandAnswer, KeyCommand, KvMachine, LEVEL_USERS, keys};
+use crate::machine::{self, CommandAnswer, KeyCommand, KvMachine, LEVEL_LOGINS, LEVEL_USERS, keys};
 use crate::refusal;
 
 // A client that respects the window of the protocol also respects that of the log.
@@ -31,11 +31,11 @@ const _: () = assert!(ENTRY_OVERHEAD_MAX - KEY_SIZE_MAX - COMMAND_OVERHEAD > 16 
 pub(crate) async fn write(
     node: &Node<KvMachine>,
     request: WriteRequest,
-    sender: &Caller,
+    sender: &Login,
     deadline: Instant,
 ) -> Result<WriteReply, KvError> {
     let WriteRequest { session, sequence, floor, op, .. } = request;
-    let (names, sender) = ((session, sequence, floor), known(sender, node));
+    let (names, sender) = ((session, sequence, floor), &known(sender, node));
     let outcome = match op {
         WriteOp::Cas { key, expect: Expect::Value(expected), value }
             if !fits(node, &key, &expected, &value) =>
@@ -54,9 +54,13 @@ pub(crate) async fn write(
 }
 
 /// Returns the client that the log names for a command: before format level 5 only the one with the cluster's key.
-/// There are no users then.
-fn known<'a>(sender: &'a Caller, node: &Node<KvMachine>) -> &'a Caller {
-    if node.level() < LEVEL_USERS { &Caller::Root } else { sender }
+/// There are no users then. Before level 7, it names a user without the login.
+fn known(sender: &Login, node: &Node<KvMachine>) -> Login {
+    match node.level() {
+        ..LEVEL_USERS => Caller::Root.into(),
+        LEVEL_USERS..LEVEL_LOGINS => sender.caller.clone().into(),
+        LEVEL_LOGINS.. => sender.clone(),
+    }
 }
 
 /// Returns whether only the leader can propose a write.
@@ -85,7 +89,7 @@ fn shortened(
     key: Bytes,
     expected: &Bytes,
     value: Bytes,
-    sender: &Caller,
+    sender: &Login,
 ) -> io::Result<Bytes> {
     let revision = match keys::find(rows, &key, rows.span().newest)? {
         Some(found) if found.value(rows)? == *expected => found.version.revision,
@@ -104,10 +108,10 @@ pub(crate) async fn commit(
     node: &Node<KvMachine>,
     (session, sequence, floor): (u64, u64, u64),
     command: TransactionCommand,
-    sender: &Caller,
+    sender: &Login,
     deadline: Instant,
 ) -> Result<Record, KvError> {
-    let command = command.encode_for(known(sender, node));
+    let command = command.encode_for(&known(sender, node));
     let command = command.map_err(|error| KvError::Disk { reason: error.to_string() })?;
     settled(node.write(session, sequence, floor, command, deadline).await, node)
 }
@@ -139,7 +143,7 @@ pub(crate) async fn resolve(
 }
 
 /// Converts an operation from the protocol's type to that of the log. The two may change independently.
-fn command(op: WriteOp, sender: &Caller) -> Result<Bytes, KvError> {
+fn command(op: WriteOp, sender: &Login) -> Result<Bytes, KvError> {
     let command = match op {
         WriteOp::Put { key, value } => KeyCommand::Put { key, value },
         WriteOp::Delete { key } => KeyCommand::Delete { key },

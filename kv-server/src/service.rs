@@ -15,10 +15,10 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use kv_client::api::{
-    Caller, ChangeError, Changed, CloseRequest, Connections, ConnectionsRequest, FaultsReply, FaultsRequest,
-    GetReply, GetRequest, Health, Hint, Kv, KvError, KvQuorum, MemberChange, OpenRequest, Opened, PROTOCOL,
-    RangeReply, RangeRequest, ResolveRequest, Resolved, SnapshotBytes, SnapshotOffer, SnapshotPart, Status,
-    TraceRequest, Traced, Unknowable, Version, WatchReply, WatchRequest, WriteAnswer, WriteRequest,
+    ChangeError, Changed, CloseRequest, Connections, ConnectionsRequest, FaultsReply, FaultsRequest,
+    GetReply, GetRequest, Health, Hint, Kv, KvError, KvQuorum, Login, MemberChange, OpenRequest, Opened,
+    PROTOCOL, RangeReply, RangeRequest, ResolveRequest, Resolved, SnapshotBytes, SnapshotOffer, SnapshotPart,
+    Status, TraceRequest, Traced, Unknowable, Version, WatchReply, WatchRequest, WriteAnswer, WriteRequest,
 };
 use raft_node::Node;
 use raft_node::spans::TraceStep;
@@ -36,6 +36,7 @@ use crate::measure::Method;
 use crate::refusal;
 use access::Access;
 use audit::Audited;
+use extensions::Extensions;
 use operation::Operation;
 use owners::Owners;
 use passwords::Passwords;
@@ -47,10 +48,13 @@ mod admin;
 mod audit;
 mod auth;
 mod bound_leases;
+mod extensions;
+mod guesses;
 mod history;
 mod http;
 mod learners;
 mod leases;
+mod logins;
 mod operation;
 mod owners;
 mod passwords;
@@ -98,8 +102,9 @@ pub(crate) struct Service {
     requests: Requests,
     renewals: leases::Renewals,
     passwords: Passwords,
+    extensions: Extensions,
     owners: Owners,
-    /// Notified after users or roles have changed.
+    /// Notified after users or roles have changed, and every few minutes.
     pub(crate) auth_changed: Arc<Notify>,
     /// Reads the resource usage of this process. Not set in a simulation, which must not depend on the
     /// machine.
@@ -144,6 +149,7 @@ impl Service {
             requests: Requests::default(),
             renewals: leases::Renewals::default(),
             passwords: Passwords::default(),
+            extensions: Extensions::default(),
             owners: Owners::default(),
             auth_changed: Arc::default(),
             usage: OnceLock::new(),
@@ -213,15 +219,16 @@ impl Service {
     async fn admit<'a>(&'a self, ctx: &Ctx, operation: Operation<'_>) -> Result<Admitted<'a>, KvError> {
         let method = operation.method();
         let permit = Permit::new(&self.in_flight);
-        let caller = self.caller(ctx).await;
-        let audited = self.audited(ctx, caller.as_ref().ok(), &operation);
+        let login = self.login(ctx).await;
+        let audited = self.audited(ctx, login.as_ref().ok().map(|login| &login.caller), &operation);
+        let deadline = answer_by(self.runtime.now(), ctx.deadline);
         let decided = if permit.number > self.config.requests_max {
             Err(KvError::Busy { retry_after_ms: refusal::RETRY_AFTER_MS })
         } else if self.draining.initialized() && operation.is_client_work() {
             Err(KvError::Draining)
         } else {
-            match operation.check().and(caller) {
-                Ok(caller) => self.authorize(caller, access::is_direct(ctx), &operation).await,
+            match operation.check().and(login) {
+                Ok(login) => self.authorize(login, access::is_direct(ctx), &operation, deadline).await,
                 Err(error) => Err(error),
             }
         };
@@ -237,7 +244,7 @@ impl Service {
                 return Err(error);
             }
         };
-        let (address, deadline) = (ctx.address, answer_by(self.runtime.now(), ctx.deadline));
+        let address = ctx.address;
         let permit = Some(permit);
         Ok(Admitted { service: self, running, method, address, access, deadline, permit, audited })
     }
@@ -274,9 +281,10 @@ impl Service {
     /// `is_direct` is true for a user who is connected with its own key.
     async fn authorize(
         &self,
-        caller: Caller,
+        login: Login,
         is_direct: bool,
         operation: &Operation<'_>,
+        deadline: Instant,
     ) -> Result<(&Running, Access), KvError> {
         if matches!(operation, Operation::Faults) && self.faults.is_none() {
             return Err(KvError::Denied {
@@ -284,8 +292,14 @@ impl Service {
             });
         }
         let running = self.running.wait().await;
-        let access = Access::new(caller, is_direct, operation, &running.node);
-        access.check(&running.node)?;
+        let access = Access::new(login, is_direct, operation, &running.node);
+        let checked = access.check(&running.node);
+        if access.is_final(&checked, operation) {
+            return checked.map(|()| (running, access));
+        }
+        let deadline = deadline.min(self.runtime.now() + access::CONFIRM_TIME_MAX);
+        // Boxed because it is large, and few requests need it.
+        let access = Box::pin(access.confirm(&running.node, operation, deadline)).await?;
         Ok((running, access))
     }
 }
@@ -486,12 +500,12 @@ impl Kv for Service {
     async fn write(&self, ctx: Ctx, request: WriteRequest) -> Result<WriteAnswer, KvError> {
         let admitted = self.admit(&ctx, Operation::Write(&request.op)).await?;
         let (running, deadline) = (admitted.running, admitted.deadline);
-        let (caller, put) = (admitted.access.caller.clone(), access::put_key(&request.op));
+        let (login, put) = (admitted.access.login.clone(), access::put_key(&request.op));
         let owned = self.check_session(&admitted, request.session).await;
         let work = async {
             owned?;
-            let mut answer = write::write(self, running, request, &caller, deadline).await?;
-            access::hide_written(&running.node, &caller, put.as_ref(), &mut answer.reply);
+            let mut answer = write::write(self, running, request, &login, deadline).await?;
+            access::hide_written(&running.node, &login, put.as_ref(), &mut answer.reply);
             Ok(answer)
         };
         admitted.serve_as(work, |answer| requests::written(&answer.reply)).await

@@ -28,6 +28,10 @@ pub const CALLER: u64 = 65;
 /// is the address of the caller.
 pub const ADDRESS: u64 = 66;
 
+/// Key of the entry in the metadata of a call with [`Login::since`] of that client, as 8 bytes in big-endian order.
+#[doc(hidden)]
+pub const LOGIN: u64 = 67;
+
 /// Client for which a request is made.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Caller {
@@ -69,6 +73,39 @@ impl Caller {
     }
 }
 
+/// Client as it has proven who it is. A name alone does not tell: the user may be removed, and the name given to
+/// another one, while a stream or a request of the first is still open.
+#[doc(hidden)]
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Login {
+    /// Client.
+    pub caller: Caller,
+    /// Number of the change of users that had created the user, or last changed the password. `None` stands for every
+    /// user of this name, as a certificate does.
+    pub since: Option<u64>,
+}
+
+impl From<Caller> for Login {
+    fn from(caller: Caller) -> Self {
+        Self { caller, since: None }
+    }
+}
+
+impl Login {
+    /// Returns the entries for [`CALLER`] and [`LOGIN`].
+    pub fn to_entries(&self) -> impl Iterator<Item = (u64, Bytes)> + use<> {
+        let caller = self.caller.to_entry().map(|caller| (CALLER, caller));
+        let since = self.since.map(|since| (LOGIN, Bytes::copy_from_slice(&since.to_be_bytes())));
+        caller.into_iter().chain(since)
+    }
+
+    /// Returns the login that the entries for [`CALLER`] and [`LOGIN`] name. A malformed number belongs to no user.
+    pub fn of_entries(caller: Option<&Bytes>, since: Option<&Bytes>) -> Self {
+        let number = |entry: &Bytes| entry[..].try_into().map_or(0, u64::from_be_bytes);
+        Self { caller: Caller::of_entry(caller), since: since.map(number) }
+    }
+}
+
 /// Service for users and roles, below `kv` beside [`super::Kv`]. Nodes of earlier versions do not have it.
 #[rpc_core::service(name = "kv")]
 pub trait KvAuth {
@@ -80,7 +117,7 @@ pub trait KvAuth {
     /// until every member runs a version that supports it.
     async fn auth_change(&self, ctx: Ctx, request: AuthChangeRequest) -> Result<AuthChanged, KvError>;
 
-    /// Returns a token for a user with a password. It is valid for a day on every node.
+    /// Returns a token for a user with a password. It is valid on every node until it was not used for a day.
     #[rpc(idempotent)]
     async fn authenticate(&self, ctx: Ctx, credentials: Credentials) -> Result<AuthToken, KvError>;
 }

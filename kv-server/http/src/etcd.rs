@@ -128,6 +128,11 @@ impl<'a> Target<'a> {
         ["auth/authenticate", "cluster/member/list"].contains(&self.method)
     }
 
+    /// Returns whether the request has a password, for which it wants a token.
+    pub(crate) fn has_password(self) -> bool {
+        self.method == "auth/authenticate"
+    }
+
     /// Returns whether the request is for the state of the node, which needs no user in etcd.
     pub(crate) fn is_status(self) -> bool {
         self.method == "maintenance/status"
@@ -168,6 +173,11 @@ impl<'a> Target<'a> {
             *reply.status_mut() = StatusCode::FORBIDDEN;
         }
         reply
+    }
+
+    /// Returns the answer to a request that the node has refused.
+    pub(crate) fn refused(self, error: KvError) -> HttpReply {
+        self.encoding.refuse(&error.into())
     }
 
     /// Returns the answer to a request for which there is no place now.
@@ -357,10 +367,12 @@ impl<'a, S: Store> Call<'a, S> {
     {
         let (closing, needs_leader) = (self.gateway.closing(), self.needs_leader);
         let leaderless = needs_leader.then(|| self.gateway.leader.lost());
+        let removed = self.gateway.user_removed();
         let ending = async {
             tokio::select! {
                 biased;
                 () = closing => Fault::stopped(),
+                error = removed => error.into(),
                 Some(()) = OptionFuture::from(leaderless) => Fault::no_leader(),
             }
         };

@@ -9,7 +9,7 @@ use bytes::Bytes;
 use futures_util::FutureExt;
 use futures_util::future::{Shared, WeakShared};
 use kv_client::Refusal;
-use kv_client::api::{At, Caller, ChangesReply, ChangesRequest};
+use kv_client::api::{At, ChangesReply, ChangesRequest, Login};
 use rpc_core::runtime::{BoxFuture, Instant};
 
 use crate::previous;
@@ -27,7 +27,7 @@ struct Open {
 }
 
 /// Client, range of keys, and whether their previous values are requested.
-type Watched = (Caller, Bytes, Option<Bytes>, bool);
+type Watched = (Login, Bytes, Option<Bytes>, bool);
 type Fetched = Result<Arc<ChangesReply>, Refusal>;
 
 /// Open request. It ends when no watch waits for it.
@@ -45,12 +45,12 @@ impl Feeds {
     /// Returns the changes after a revision, or waits for some time. The answer may have no changes.
     pub(crate) async fn changes<S: Store>(
         &self,
-        (store, caller): (&S, &Caller),
+        (store, login): (&S, &Login),
         request: ChangesRequest,
         now: Instant,
     ) -> Result<ChangesReply, Refusal> {
         let own = request.after;
-        let (after, answer) = self.join((store, caller), &request, now);
+        let (after, answer) = self.join((store, login), &request, now);
         match answer.await {
             Ok(reply) if reply.revision >= own.revision => {
                 let mut reply = Arc::unwrap_or_clone(reply);
@@ -67,12 +67,12 @@ impl Feeds {
     /// begins. Sends `request` if there is none.
     fn join<S: Store>(
         &self,
-        (store, caller): (&S, &Caller),
+        (store, login): (&S, &Login),
         request: &ChangesRequest,
         now: Instant,
     ) -> (At, Shared<BoxFuture<Fetched>>) {
         let ChangesRequest { keys, after, previous, .. } = request.clone();
-        let watched = (caller.clone(), keys.from, keys.to, previous);
+        let watched = (login.clone(), keys.from, keys.to, previous);
         let mut open = self.lock();
         if let Some(feed) = open.feeds.get(&watched)
             && feed.after.cluster == after.cluster

@@ -12,8 +12,8 @@ use std::time::Duration;
 use bytes::Bytes;
 use kv_client::api::{
     Attach, AuthChange, AuthChanged, Caller, ChangeError, Changed, ChangesReply, ChangesRequest, Consistency,
-    Expect, KeyRange, KvError, MemberChange, Operation, ReadReply, ReadRequest, Resolved, Status, TTL_MS_MIN,
-    Terms, Transaction, Wanted,
+    Expect, KeyRange, KvError, Login, MemberChange, Operation, ReadReply, ReadRequest, Resolved, Status,
+    TTL_MS_MIN, Terms, Transaction, Wanted,
 };
 use kv_client::{CommitOutcome, Outcome, Refusal, Token, WriteError};
 use rpc_core::rpc::CallError;
@@ -32,13 +32,17 @@ use crate::store::Store;
 use crate::traffic::Traffic;
 use crate::users::Users;
 
+mod logins;
+
 /// State of the requests of one client.
 #[derive(Clone)]
 pub(crate) struct Gateway<S> {
     /// Store, which decides what the client may do.
     pub(crate) store: S,
-    pub(crate) caller: Caller,
-    /// Address of the client, if the node has an audit log.
+    pub(crate) login: Login,
+    /// Token with which the client has proven its login.
+    pub(crate) token: Option<Arc<str>>,
+    /// Address of the client, if the node has an audit log or the client logs in.
     address: Option<SocketAddr>,
     /// Deadline of the request, if it is a call of gRPC.
     pub(crate) deadline: Option<Deadline>,
@@ -116,10 +120,11 @@ impl<S: Store> Gateway<S> {
             watches_max: limits.watches,
             closing,
         };
-        let caller = Caller::Anyone;
+        let login = Login::from(Caller::Anyone);
         Self {
-            store: store.acting_for(&caller, None),
-            caller,
+            store: store.acting_for(&login, None),
+            login,
+            token: None,
             address: None,
             deadline: None,
             shared: Arc::new(shared),
@@ -127,9 +132,10 @@ impl<S: Store> Gateway<S> {
     }
 
     /// Returns the state for another client.
-    pub(crate) fn acting_for(&self, caller: Caller, address: Option<SocketAddr>) -> Self {
-        let store = self.own.acting_for(&caller, address);
-        Self { store, caller, address, deadline: None, shared: Arc::clone(&self.shared) }
+    pub(crate) fn acting_for(&self, login: impl Into<Login>, address: Option<SocketAddr>) -> Self {
+        let login = login.into();
+        let store = self.own.acting_for(&login, address);
+        Self { store, login, token: None, address, deadline: None, shared: Arc::clone(&self.shared) }
     }
 
     /// Returns the state for work that goes on after the request has ended.
@@ -154,7 +160,7 @@ impl<S: Store> Gateway<S> {
     /// Adds a request to the audit log of the node, if there is one, that this port has refused because of its client.
     pub(crate) async fn audit_refused(&self, request: &str, reason: &impl ToString) {
         if let (Some(users), Some(address)) = (&self.site.users, self.address) {
-            users.audit_refused((&self.caller, address), request.to_owned(), reason.to_string()).await;
+            users.audit_refused((&self.login.caller, address), request.to_owned(), reason.to_string()).await;
         }
     }
 
@@ -165,7 +171,7 @@ impl<S: Store> Gateway<S> {
 
     /// Returns whether the client is a user, who may not be allowed to do everything.
     pub(crate) fn is_user(&self) -> bool {
-        matches!(self.caller, Caller::User(_))
+        matches!(self.login.caller, Caller::User(_)) && self.requires_users()
     }
 
     /// Changes users or roles.
@@ -180,7 +186,8 @@ impl<S: Store> Gateway<S> {
     pub(crate) async fn check_operator(&self) -> Result<(), KvError> {
         match &self.site.users {
             Some(users) => {
-                let checked = users.check_operator(self.caller.clone()).await;
+                let checked =
+                    users.check_operator(self.login.caller.clone()).await.and_then(|()| self.check_login());
                 if let Err(error) = &checked {
                     self.audit_refused("operate", error).await;
                 }
@@ -193,7 +200,7 @@ impl<S: Store> Gateway<S> {
     /// Returns the token of a write of unknown outcome as the client gets it.
     pub(crate) fn write_token(&self, token: Token) -> String {
         match &self.site.users {
-            Some(users) => users.write_token(&self.caller, &token),
+            Some(users) => users.write_token(&self.login.caller, &token),
             None => token.to_string(),
         }
     }
@@ -254,7 +261,10 @@ impl<S: Store> Gateway<S> {
 
     /// Reads a page of keys.
     pub(crate) async fn read(&self, request: ReadRequest) -> Result<ReadReply, Refusal> {
-        self.read_from(&self.store, &self.caller, request).await
+        let reply = self.read_from(&self.store, &self.login.caller, request).await?;
+        // A read at the node of this port names only the user.
+        self.check_login()?;
+        Ok(reply)
     }
 
     async fn read_from(
@@ -400,13 +410,14 @@ impl<S: Store> Gateway<S> {
         if !self.is_user() {
             return self.present().await;
         }
+        self.check_token().await?;
         let consistency = Consistency::Linearizable;
         self.read(ReadRequest { keys, at: None, limit: 1, what: Wanted::Count, consistency }).await
     }
 
     /// Returns the next changes for a watch, or none after some time.
     pub(crate) async fn changes(&self, request: ChangesRequest) -> Result<ChangesReply, Refusal> {
-        self.feeds.changes((&self.store, &self.caller), request, self.runtime.now()).await
+        self.feeds.changes((&self.store, &self.login), request, self.runtime.now()).await
     }
 
     /// Returns whether a read at `revision` was refused because that revision does not exist yet.

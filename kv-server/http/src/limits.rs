@@ -7,7 +7,7 @@ use std::time::Duration;
 pub(crate) struct Limits {
     /// Connections. Requests on further ones are answered with status 503.
     pub(crate) connections: usize,
-    /// Requests that are being served, besides the two kinds below. Further ones wait for [`SLOT_WAIT`], and are then answered with status
+    /// Requests that are being served, besides the three kinds below. Further ones wait for [`SLOT_WAIT`], and are then answered with status
     /// 429.
     pub(crate) requests: usize,
     /// Requests that change keys. They wait for disks, and must not keep reads waiting. An apiserver has up to 200 at
@@ -16,6 +16,8 @@ pub(crate) struct Limits {
     /// Requests that may take for ever: watches, and those that wait for a lock or an election. As `requests`
     /// at the limit.
     pub(crate) streams: usize,
+    /// Requests with a password. They wait for a hash or a pause, and must not keep others waiting. As `requests` at the limit.
+    pub(crate) logins: usize,
     /// Requests that wait for their turn. Further ones are answered with status 429 at once.
     pub(crate) waiting: usize,
     /// Watches of all streams. Further ones are canceled.
@@ -24,7 +26,15 @@ pub(crate) struct Limits {
 
 impl Default for Limits {
     fn default() -> Self {
-        Self { connections: 512, requests: 128, writes: 256, streams: 8_192, waiting: 8_192, watches: 7_680 }
+        Self {
+            connections: 512,
+            requests: 128,
+            writes: 256,
+            streams: 8_192,
+            logins: 8_192,
+            waiting: 8_192,
+            watches: 7_680,
+        }
     }
 }
 

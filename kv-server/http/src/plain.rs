@@ -12,15 +12,15 @@ use std::io;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use futures_util::{StreamExt, stream};
+use futures_util::{FutureExt, StreamExt, future, stream};
 use hyper::body::Incoming;
 use hyper::header::{ETAG, HeaderName, HeaderValue, IF_MATCH, IF_NONE_MATCH};
 use hyper::http::request::Parts;
 use hyper::{Method, Request, StatusCode};
 use kv_client::Refusal;
 use kv_client::api::{
-    Age, At, Attach, ChangesRequest, Consistency, KeyRange, KvError, Operation, PAGE_KEYS_MAX, ReadReply,
-    ReadRequest, Transaction, Wanted, check_key,
+    Age, At, Attach, Caller, ChangesRequest, Consistency, KeyRange, KvError, Operation, PAGE_KEYS_MAX,
+    ReadReply, ReadRequest, Transaction, Wanted, check_key,
 };
 
 use self::outcome::{KV_REVISION, lease_id, refused, resolved, written};
@@ -253,8 +253,14 @@ async fn delete<S: Store>(
 
 /// Settles a write of unknown outcome.
 async fn resolve<S: Store>(gateway: &Gateway<S>, name: &str) -> Result<HttpReply, String> {
+    // The store does not check this client, and the node may not know yet that it needs a user.
+    if gateway.login.caller != Caller::Root
+        && let Err(error) = gateway.catch_up().await
+    {
+        return Ok(refused(&error.into()));
+    }
     let token = match &gateway.site.users {
-        Some(users) if users.are_required() => match users.own_write(&gateway.caller, name) {
+        Some(users) if users.are_required() => match users.own_write(&gateway.login.caller, name) {
             Ok(token) => token,
             Err(error) => {
                 gateway.audit_refused("resolve", &error).await;
@@ -297,7 +303,11 @@ async fn watch<S: Store>(
     let Some(place) = gateway.reserve_watch() else {
         return Ok(error(StatusCode::SERVICE_UNAVAILABLE, "busy", "too many watches; try again later"));
     };
-    let (gateway, closing) = (Arc::clone(gateway), gateway.closing());
+    let closing = gateway.closing();
+    let removed = gateway.user_removed();
+    // This keeps the token in use. The last event comes from the request for changes, which is denied as well.
+    let ending = future::select(Box::pin(closing), Box::pin(removed.then(|_| future::pending::<()>())));
+    let gateway = Arc::clone(gateway);
     let events = stream::unfold(Some((request, place)), move |state| {
         let gateway = Arc::clone(&gateway);
         async move {
@@ -321,7 +331,7 @@ async fn watch<S: Store>(
             Some((text.into(), Some((request, place))))
         }
     });
-    Ok(reply::stream(Type::Events, events.take_until(closing)))
+    Ok(reply::stream(Type::Events, events.take_until(ending)))
 }
 
 /// Returns the first request of a watch. Checks that the changes after the revision are known.

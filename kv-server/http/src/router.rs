@@ -7,18 +7,20 @@ use std::time::{Duration, SystemTime};
 use bytes::Bytes;
 use hyper::body::Incoming;
 use hyper::header::{ALLOW, DATE, HeaderValue, WWW_AUTHENTICATE};
-use hyper::http::request::Parts;
 use hyper::{Method, Request, StatusCode};
-use kv_client::api::Caller;
+use kv_client::api::{Caller, KvError};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
+use self::caller::{Identified, Unidentified};
 use crate::deadline::Deadline;
-use crate::gateway::{Gateway, Site};
-use crate::guard::{Denial, Proof, given_token};
+use crate::gateway::Gateway;
+use crate::guard::Denial;
 use crate::limits::{GRPC_SLOT_WAIT, Limits, SLOT_WAIT};
 use crate::reply::{self, Body, HttpReply, Type};
 use crate::store::Store;
 use crate::{etcd, health, page, plain};
+
+mod caller;
 
 /// Router of all requests. It limits how many are served at the same time.
 pub(crate) struct Router<S> {
@@ -26,6 +28,7 @@ pub(crate) struct Router<S> {
     requests: Arc<Semaphore>,
     writes: Arc<Semaphore>,
     streams: Arc<Semaphore>,
+    logins: Arc<Semaphore>,
     /// Places for requests that wait for one of the others.
     waiting: Semaphore,
 }
@@ -92,6 +95,11 @@ impl<'a> Form<'a> {
         matches!(self, Self::Etcd(target) if target.is_grpc())
     }
 
+    /// Returns whether the request has a password.
+    fn has_password(self) -> bool {
+        matches!(self, Self::Etcd(target) if target.has_password())
+    }
+
     /// Returns whether the request may take for ever.
     fn is_long(self, path: &str) -> bool {
         match self {
@@ -143,6 +151,14 @@ impl<'a> Form<'a> {
         }
     }
 
+    /// Returns the answer to a request of which the node cannot tell the user now.
+    fn unavailable(self, error: KvError) -> HttpReply {
+        match self {
+            Self::Etcd(target) => target.refused(error),
+            _ => plain::error(StatusCode::SERVICE_UNAVAILABLE, "no_quorum", &error.to_string()),
+        }
+    }
+
     fn denied(self, denial: &Denial) -> HttpReply {
         let mut reply = match (self, denial) {
             (Self::Etcd(target), _) => target.denied(denial),
@@ -174,7 +190,8 @@ impl<S: Store> Router<S> {
     pub(crate) fn new(gateway: Arc<Gateway<S>>, limits: Limits) -> Self {
         let [requests, writes, streams] =
             [limits.requests, limits.writes, limits.streams].map(|limit| Arc::new(Semaphore::new(limit)));
-        Self { gateway, requests, writes, streams, waiting: Semaphore::new(limits.waiting) }
+        let logins = Arc::new(Semaphore::new(limits.logins));
+        Self { gateway, requests, writes, streams, logins, waiting: Semaphore::new(limits.waiting) }
     }
 
     /// Answers a request from `address`, and counts it. `is_admitted` is false if there are too many connections.
@@ -211,10 +228,11 @@ impl<S: Store> Router<S> {
         let (parts, body) = request.into_parts();
         let deadline = form.is_grpc().then(|| Deadline::of(&parts.headers, self.gateway.runtime.now()));
         let is_audited = self.gateway.site.users.as_ref().is_some_and(|users| users.are_audited());
-        let address = is_audited.then_some(address);
-        let caller = match self.caller(&parts, form, path).await {
-            Ok(caller) => caller,
-            Err(denial) => {
+        let address = (is_audited || form.has_password()).then_some(address);
+        let Identified { login, token } = match self.caller(&parts, form, path).await {
+            Ok(identified) => identified,
+            Err(Unidentified::Unavailable(error)) => return form.unavailable(error),
+            Err(Unidentified::Denied(denial)) => {
                 let stranger = self.gateway.acting_for(Caller::Anyone, address);
                 stranger.audit_refused(&format!("{} {path}", parts.method), &denial).await;
                 return form.denied(&denial);
@@ -238,6 +256,8 @@ impl<S: Store> Router<S> {
         let (request, is_long) = (Request::from_parts(parts, body), form.is_long(path));
         let slots = if is_long {
             &self.streams
+        } else if form.has_password() {
+            &self.logins
         } else if form.is_write(request.method()) {
             &self.writes
         } else {
@@ -246,7 +266,8 @@ impl<S: Store> Router<S> {
         let Some(slot) = self.slot(slots, form.patience()).await else {
             return form.busy("too many requests; try again later");
         };
-        let mut gateway = self.gateway.acting_for(caller, address);
+        let mut gateway = self.gateway.acting_for(login, address);
+        gateway.token = token;
         gateway.deadline = deadline;
         let gateway = Arc::new(gateway);
         let serve = async {
@@ -266,33 +287,6 @@ impl<S: Store> Router<S> {
             serve.await
         };
         reply.map(|body: Body| body.hold(slot))
-    }
-
-    /// Returns the client of a request, or the reason why it is refused.
-    async fn caller(&self, parts: &Parts, form: Form<'_>, path: &str) -> Result<Caller, Denial> {
-        let Site { guard, users, .. } = &self.gateway.site;
-        let proof = guard.check(parts, form.is_open(path, guard.has_token()));
-        if proof == Ok(Proof::Token) {
-            return Ok(Caller::Root);
-        }
-        let Some(users) = users.as_ref().filter(|users| users.are_required()) else {
-            return proof.map(|_| Caller::Anyone);
-        };
-        match proof {
-            Err(denial @ (Denial::Host(_) | Denial::Origin(_))) => return Err(denial),
-            _ if !form.needs_user(path) => return proof.map(|_| Caller::Anyone),
-            _ => {}
-        }
-        // As in etcd, a token counts more than a certificate.
-        let token = given_token(parts);
-        if !token.is_empty() {
-            let user = users.of_token(token.to_owned()).await;
-            return user.map(Caller::User).map_err(|_| Denial::Token);
-        }
-        match proof? {
-            Proof::Certificate(Some(name)) => Ok(Caller::User(name.to_string())),
-            Proof::Certificate(None) | Proof::Token | Proof::None => Err(Denial::User),
-        }
     }
 
     /// Waits for its turn; returns `None` if that takes longer than `patience`, or if too many others wait.

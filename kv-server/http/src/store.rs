@@ -6,10 +6,10 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use kv_client::api::{
-    AuthAnswer, AuthChange, AuthChanged, AuthQuestion, AuthToken, Caller, ChangeError, Changed, ChangesReply,
+    AuthAnswer, AuthChange, AuthChanged, AuthQuestion, AuthToken, ChangeError, Changed, ChangesReply,
     ChangesRequest, Credentials, Expect, Health, HistoryReply, KvClient, KvHttpClient, LeasesReply,
-    LeasesRequest, MemberChange, ReadReply, ReadRequest, RenewRequest, Renewed, Resolved, Status, Terms,
-    Transaction, VersionsRequest,
+    LeasesRequest, Login, MemberChange, ReadReply, ReadRequest, RenewRequest, Renewed, Resolved, Status,
+    Terms, Transaction, VersionsRequest,
 };
 use kv_client::flows::{Flows, Settings};
 use kv_client::{Client, CommitOutcome, Endpoint, Outcome, Refusal, Token, WriteError};
@@ -20,7 +20,7 @@ use serde::de::DeserializeOwned;
 pub(crate) trait Store: Clone + Send + Sync + 'static {
     /// Returns the same store for requests of a client. The store decides what it may do. `address` is that of the
     /// client, if the store wants to know it.
-    fn acting_for(&self, caller: &Caller, address: Option<SocketAddr>) -> Self;
+    fn acting_for(&self, login: &Login, address: Option<SocketAddr>) -> Self;
 
     /// Returns the same store with another time limit for each call, which includes its retries.
     fn with_timeout(&self, timeout: Duration) -> Self;
@@ -102,8 +102,8 @@ pub(crate) trait Store: Clone + Send + Sync + 'static {
 const NODE_TIMEOUT: Duration = Duration::from_secs(2);
 
 impl Store for Client {
-    fn acting_for(&self, caller: &Caller, address: Option<SocketAddr>) -> Self {
-        let client = Self::acting_for(self, caller.clone());
+    fn acting_for(&self, login: &Login, address: Option<SocketAddr>) -> Self {
+        let client = self.acting_as(login.clone());
         address.map_or_else(|| client.clone(), |address| client.acting_from(address))
     }
 

@@ -18,6 +18,7 @@ use raft_node::machine::{Memo, RowsRead, VersionedRows, VersionsRead};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
+use super::token_ends::{self, Extension};
 use super::{
     CLASS_AUTH, CLASS_ROLE, CLASS_USER, CLASS_USER_KEY, FORMAT, LEVEL_KEYS, LEVEL_LOGINS, LEVEL_USERS,
     decode, encode_as,
@@ -64,13 +65,19 @@ pub(crate) enum AuthCommand {
         #[serde(rename = "p")]
         password: Password,
     },
+    /// As [`AuthCommand::ChangePassword`], but the open streams of the user go on. Since format level 7.
+    #[serde(rename = "un")]
+    NewPassword(String, Password),
+    /// Extends tokens that are in use. Since format level 7.
+    #[serde(rename = "te")]
+    ExtendTokens(Extension),
 }
 
 impl AuthCommand {
     /// Returns the format level since which there is this command.
     pub(super) fn level(&self) -> u8 {
         match self {
-            Self::Rehash { .. } => LEVEL_LOGINS,
+            Self::Rehash { .. } | Self::NewPassword(..) | Self::ExtendTokens(_) => LEVEL_LOGINS,
             Self::SetKey(..) => LEVEL_KEYS,
             _ => LEVEL_USERS,
         }
@@ -150,6 +157,17 @@ pub(crate) struct User {
     /// Public key for connections over UDP; empty if there is none.
     #[serde(rename = "k", default, skip_serializing_if = "Bytes::is_empty")]
     pub(crate) key: Bytes,
+    /// Value that `since` had before the first [`AuthCommand::NewPassword`]. Since format level 7.
+    #[serde(rename = "f", default, skip_serializing_if = "Option::is_none")]
+    first_since: Option<u64>,
+}
+
+impl User {
+    /// Returns whether a login that was made at this value of [`User::since`] is one of this user, and not of an earlier
+    /// or later one with the same name.
+    pub(crate) fn has_login(&self, since: u64) -> bool {
+        (self.first_since.unwrap_or(self.since)..=self.since).contains(&since)
+    }
 }
 
 /// Row of a role.
@@ -243,6 +261,8 @@ pub(super) fn frees_space(command: &AuthCommand) -> bool {
         | AuthCommand::AddUser(..)
         | AuthCommand::ChangePassword(..)
         | AuthCommand::Rehash { .. }
+        | AuthCommand::NewPassword(..)
+        | AuthCommand::ExtendTokens(_)
         | AuthCommand::SetKey(..)
         | AuthCommand::GrantRole(..)
         | AuthCommand::AddRole(_)
@@ -250,7 +270,7 @@ pub(super) fn frees_space(command: &AuthCommand) -> bool {
     }
 }
 
-/// End of a command that changes no row.
+/// End of a command that changes no user, no role and no setting.
 enum Halt {
     Refused(AuthError),
     Done,
@@ -291,7 +311,13 @@ fn perform(rows: &mut dyn VersionedRows, settings: &mut Settings, command: AuthC
                 return Err(AuthError::UserExists.into());
             }
             settings.users = one_more(settings.users, COUNT_MAX)?;
-            let user = User { password, since: settings.revision, roles: Vec::new(), key: Bytes::new() };
+            let user = User {
+                password,
+                since: settings.revision,
+                roles: Vec::new(),
+                key: Bytes::new(),
+                first_since: None,
+            };
             write(rows, &row_of_user(&name), &user)?;
         }
         AuthCommand::DeleteUser(name) => {
@@ -307,6 +333,16 @@ fn perform(rows: &mut dyn VersionedRows, settings: &mut Settings, command: AuthC
             let user = user(rows, &name)?.ok_or(AuthError::UserNotFound)?;
             let user = User { password: Some(password), since: settings.revision, ..user };
             write(rows, &row_of_user(&name), &user)?;
+        }
+        AuthCommand::NewPassword(name, password) => {
+            let user = user(rows, &name)?.ok_or(AuthError::UserNotFound)?;
+            let first_since = user.first_since.or(Some(user.since));
+            let user = User { password: Some(password), since: settings.revision, first_since, ..user };
+            write(rows, &row_of_user(&name), &user)?;
+        }
+        AuthCommand::ExtendTokens(extension) => {
+            token_ends::extend(rows, &extension)?;
+            return Err(Halt::Done);
         }
         AuthCommand::Rehash { name, since, password } => {
             let user = user(rows, &name)?.ok_or(AuthError::UserNotFound)?;

@@ -3,10 +3,11 @@
 //! Requests are checked before they are served, and writes once more when they are applied. Both use this module.
 
 use std::io;
+use std::sync::Arc;
 
 use bytes::Bytes;
 use kv_client::api::{
-    Access, Attach, AuthError, Caller, KeyRange, KvError, Operation, ROOT, Terms, Transaction, WriteOp,
+    Access, Attach, AuthError, Caller, KeyRange, KvError, Login, Operation, ROOT, Terms, Transaction, WriteOp,
 };
 use raft_node::machine::{Memo, VersionsRead};
 
@@ -105,24 +106,27 @@ impl Needs {
     }
 }
 
-/// Returns whether `caller` has the rights that a request needs.
+/// Returns whether a client has the rights that a request needs.
 ///
 /// # Errors
 /// Fails if the disk fails or a row is damaged. The inner error is that of the request.
 pub(crate) fn check(
     rows: &dyn VersionsRead,
-    caller: &Caller,
+    login: &Login,
     needs: &Needs,
 ) -> io::Result<Result<(), KvError>> {
-    let name = match caller {
+    let name = match &login.caller {
         Caller::Root => return Ok(Ok(())),
         _ if !auth::is_on(rows) || *needs == Needs::Nothing => return Ok(Ok(())),
         Caller::Anyone => return Ok(Err(AuthError::UserEmpty.into())),
         Caller::User(name) => name,
     };
     let denied = |what: String| Ok(Err(AuthError::PermissionDenied.because(format_args!("`{name}` {what}"))));
-    let granted = Memo::value(rows.memo(), &auth::row_of_user(name), || Granted::of(rows, name))?;
+    let granted = Granted::remembered(rows, name)?;
     let Some(granted) = &*granted else { return denied("is not a user".to_owned()) };
+    if login.since.is_some_and(|since| !granted.user.has_login(since)) {
+        return denied("is not the user that has logged in with this name".to_owned());
+    }
     if auth::has_role(&granted.user, ROOT) {
         return Ok(Ok(()));
     }
@@ -154,10 +158,19 @@ pub(crate) fn check(
     Ok(Ok(()))
 }
 
+/// Returns [`auth::User::since`] of a user, or `None` if there is none with this name.
+///
+/// # Errors
+/// Fails if the disk fails or a row is damaged.
+pub(crate) fn since_of(rows: &dyn VersionsRead, name: &str) -> io::Result<Option<u64>> {
+    let granted = Granted::remembered(rows, name)?;
+    Ok(Option::as_ref(&granted).map(|granted| granted.user.since))
+}
+
 /// As [`check`], for a command that is being applied.
 pub(super) fn check_command(
     rows: &dyn VersionsRead,
-    sender: &Caller,
+    sender: &Login,
     command: &Bytes,
 ) -> io::Result<Result<(), AuthError>> {
     if !auth::is_on(rows) {
@@ -176,6 +189,11 @@ struct Granted {
 }
 
 impl Granted {
+    /// As [`Granted::of`], but reads the rows only once.
+    fn remembered(rows: &dyn VersionsRead, name: &str) -> io::Result<Arc<Option<Self>>> {
+        Memo::value(rows.memo(), &auth::row_of_user(name), || Self::of(rows, name))
+    }
+
     /// Returns `None` if there is no such user.
     fn of(rows: &dyn VersionsRead, name: &str) -> io::Result<Option<Self>> {
         let Some(user) = auth::user(rows, name)? else { return Ok(None) };

@@ -1,43 +1,58 @@
 //! Client for which a command was proposed, as the beginning of the command since format level 5.
 //!
 //! ```text
-//! 3 | command                                  a client without a user
-//! 4 | length of the name u8 | name | command   a user
+//! 3 | command                                              a client without a user
+//! 4 | length of the name u8 | name | command               any user of this name
+//! 5 | login u64 | length of the name u8 | name | command   the user of this login, since format level 7
 //! ```
 //! A command without it was proposed for a client with the cluster's key.
 
 use bytes::Bytes;
-use kv_client::api::{Caller, NAME_SIZE_MAX};
+use kv_client::api::{Caller, Login, NAME_SIZE_MAX};
+
+use super::{LEVEL_LOGINS, LEVEL_USERS};
 
 // The length of a name has one byte.
 const _: () = assert!(NAME_SIZE_MAX <= u8::MAX as usize);
 
 const ANYONE: u8 = 3;
 const USER: u8 = 4;
+const LOGIN: u8 = 5;
+
+/// Returns the format level since which a command can name this client.
+pub(super) fn level(sender: &Login) -> u8 {
+    if sender.since.is_some() { LEVEL_LOGINS } else { LEVEL_USERS }
+}
 
 /// Returns the bytes before a command of this client. A name that no user can have is shortened.
-pub(crate) fn head(sender: &Caller) -> Vec<u8> {
-    match sender {
-        Caller::Root => Vec::new(),
-        Caller::Anyone => vec![ANYONE],
-        Caller::User(name) => {
-            let name = &name.as_bytes()[..name.len().min(u8::MAX.into())];
-            [&[USER, name.len() as u8], name].concat()
-        }
+pub(crate) fn head(sender: &Login) -> Vec<u8> {
+    let name = match &sender.caller {
+        Caller::Root => return Vec::new(),
+        Caller::Anyone => return vec![ANYONE],
+        Caller::User(name) => &name.as_bytes()[..name.len().min(u8::MAX.into())],
+    };
+    let length = name.len() as u8;
+    match sender.since {
+        None => [&[USER, length], name].concat(),
+        Some(since) => [&[LOGIN][..], &since.to_be_bytes(), &[length], name].concat(),
     }
 }
 
 /// Returns the client and its command. Returns `None` if the client has the cluster's key.
-pub(super) fn split(command: &Bytes) -> Option<(Caller, Bytes)> {
-    match *command.first()? {
-        ANYONE => Some((Caller::Anyone, command.slice(1..))),
-        USER => {
-            let end = 2 + usize::from(*command.get(1)?);
-            let name = command.get(2..end)?;
-            Some((Caller::User(String::from_utf8_lossy(name).into_owned()), command.slice(end..)))
+pub(super) fn split(command: &Bytes) -> Option<(Login, Bytes)> {
+    let (since, rest) = match command.split_first()? {
+        (&ANYONE, _) => return Some((Caller::Anyone.into(), command.slice(1..))),
+        (&USER, rest) => (None, rest),
+        (&LOGIN, rest) => {
+            let (since, rest) = rest.split_first_chunk()?;
+            (Some(u64::from_be_bytes(*since)), rest)
         }
-        _ => None,
-    }
+        _ => return None,
+    };
+    let (length, rest) = rest.split_first()?;
+    let (name, rest) = rest.split_at_checked(usize::from(*length))?;
+    let caller = Caller::User(String::from_utf8_lossy(name).into_owned());
+    Some((Login { caller, since }, command.slice_ref(rest)))
 }
 
 #[cfg(test)]
@@ -46,12 +61,17 @@ mod tests {
 
     #[test]
     fn a_command_names_its_sender() {
-        for sender in [Caller::Anyone, Caller::User("alice".to_owned())] {
-            let command = Bytes::from([&head(&sender)[..], b"\x01rest"].concat());
+        let al = |since| Login { caller: Caller::User("al".to_owned()), since };
+        for (sender, expected) in [
+            (Caller::Anyone.into(), &b"\x03"[..]),
+            (al(None), b"\x04\x02al"),
+            (al(Some(9)), b"\x05\0\0\0\0\0\0\0\x09\x02al"),
+        ] {
+            assert_eq!(head(&sender), expected);
+            let command = Bytes::from([expected, b"\x01rest"].concat());
             assert_eq!(split(&command), Some((sender, Bytes::from_static(b"\x01rest"))));
         }
-        assert_eq!(head(&Caller::User("al".to_owned())), b"\x04\x02al");
-        for command in [&b""[..], b"\x01rest", b"\x04", b"\x04\x09short"] {
+        for command in [&b""[..], b"\x01rest", b"\x04", b"\x04\x09short", b"\x05\x02al"] {
             assert_eq!(split(&Bytes::from_static(command)), None, "{command:?}");
         }
     }

@@ -1,14 +1,17 @@
 //! Requests from another thread of this process: that of the HTTP port. They are served on the thread of the node,
 //! as those of all clients.
 
+use std::net::SocketAddr;
 use std::sync::Arc;
+use std::time::Duration;
 
 use kv_client::api::{
-    Caller, ChangesReply, ChangesRequest, CommitAnswer, CommitRequest, Kv, KvError, KvStore, ReadReply,
-    ReadRequest, Terms, WriteAnswer, WriteRequest,
+    ADDRESS, AuthToken, Caller, ChangesReply, ChangesRequest, CommitAnswer, CommitRequest, Credentials, Kv,
+    KvAuth, KvError, KvStore, Login, ReadReply, ReadRequest, Terms, WriteAnswer, WriteRequest,
 };
 use kv_client::{LocalAnswer, LocalCall, LocalNode};
 use rpc_core::endpoint::CallId;
+use rpc_core::rpc::meta::Meta;
 use rpc_core::rpc::{Ctx, context};
 use rpc_core::runtime::{BoxFuture, Runtime};
 use rpc_core::security::Identity;
@@ -52,6 +55,22 @@ impl Server {
         self.node.other_leader().is_none().then(|| self.on_node(KvError::Draining, read))
     }
 
+    /// Returns a token for a client of the port at `address`. Returns `None` without [`Server::called_from`].
+    #[doc(hidden)]
+    pub fn log_in(
+        &self,
+        credentials: Credentials,
+        address: SocketAddr,
+    ) -> Option<BoxFuture<Result<AuthToken, KvError>>> {
+        let mut meta = Meta::default();
+        meta.extra.extend(Login::from(Caller::Anyone).to_entries());
+        meta.extra.insert(ADDRESS, address.to_string().into());
+        // No hash is computed for a client that has left.
+        self.call_while_awaited(LOGIN_TIME_MAX, meta, |service, ctx| async move {
+            service.authenticate(ctx, credentials).await
+        })
+    }
+
     /// Performs a request on the thread of the node. It fails with `stopped` if the node drops its tasks.
     pub(super) fn on_node<T, F>(
         &self,
@@ -73,7 +92,8 @@ impl Server {
     /// As [`Server::on_node`], with the context of a call. Returns `None` without [`Server::called_from`].
     fn call_on_node<T, F>(
         &self,
-        call: LocalCall,
+        timeout: Duration,
+        meta: Meta,
         stopped: KvError,
         request: impl FnOnce(Arc<Service>, Ctx) -> F + Send + 'static,
     ) -> Option<LocalAnswer<T>>
@@ -81,13 +101,38 @@ impl Server {
         T: Send + 'static,
         F: Future<Output = Result<T, KvError>> + Send + 'static,
     {
-        let deadline = self.runtime.now() + call.timeout;
+        let deadline = self.runtime.now() + timeout;
         let answer = self.crossing.as_ref()?.perform(move |Inside { service, caller }| {
             let mut ctx = Ctx::new(Arc::clone(caller), CallId(0), deadline);
-            ctx.meta = Some(Arc::new(call.meta));
+            ctx.meta = Some(Arc::new(meta));
             request(Arc::clone(service), ctx)
         });
         Some(or_else(answer, stopped))
+    }
+
+    /// As [`Server::call_on_node`], for a request that ends when its answer is dropped.
+    fn call_while_awaited<T, F>(
+        &self,
+        timeout: Duration,
+        meta: Meta,
+        request: impl FnOnce(Arc<Service>, Ctx) -> F + Send + 'static,
+    ) -> Option<LocalAnswer<T>>
+    where
+        T: Send + 'static,
+        F: Future<Output = Result<T, KvError>> + Send + 'static,
+    {
+        let (waits, has_left) = oneshot::channel::<()>();
+        let answer = self.call_on_node(timeout, meta, KvError::Draining, |service, ctx| async move {
+            tokio::select! {
+                biased;
+                answer = request(service, ctx) => answer,
+                _ = has_left => Err(KvError::Deadline),
+            }
+        })?;
+        Some(Box::pin(async move {
+            let _waits = waits;
+            answer.await
+        }))
     }
 }
 
@@ -101,11 +146,9 @@ fn or_else<T, E>(
 
 impl LocalNode for Server {
     fn write(&self, call: LocalCall, request: WriteRequest) -> Option<LocalAnswer<WriteAnswer>> {
-        self.call_on_node(
-            call,
-            KvError::Unknown,
-            |service, ctx| async move { service.write(ctx, request).await },
-        )
+        self.call_on_node(call.timeout, call.meta, KvError::Unknown, |service, ctx| async move {
+            service.write(ctx, request).await
+        })
     }
 
     fn commit(
@@ -114,24 +157,18 @@ impl LocalNode for Server {
         request: CommitRequest,
         terms: Option<Terms>,
     ) -> Option<LocalAnswer<CommitAnswer>> {
-        self.call_on_node(call, KvError::Unknown, |service, ctx| async move {
+        self.call_on_node(call.timeout, call.meta, KvError::Unknown, |service, ctx| async move {
             service.commit_on(&ctx, request, terms).await
         })
     }
 
     fn changes(&self, call: LocalCall, request: ChangesRequest) -> Option<LocalAnswer<ChangesReply>> {
         // A node has a limited number of watches, so this one ends with its caller.
-        let (waits, has_left) = oneshot::channel::<()>();
-        let answer = self.call_on_node(call, KvError::Draining, |service, ctx| async move {
-            tokio::select! {
-                biased;
-                answer = service.changes(ctx, request) => answer,
-                _ = has_left => Err(KvError::Deadline),
-            }
-        })?;
-        Some(Box::pin(async move {
-            let _waits = waits;
-            answer.await
-        }))
+        self.call_while_awaited(call.timeout, call.meta, |service, ctx| async move {
+            service.changes(ctx, request).await
+        })
     }
 }
+
+/// Maximum time of a login. Users with different passwords that log in at once wait for each other's hashes.
+const LOGIN_TIME_MAX: Duration = Duration::from_secs(30);

@@ -4,7 +4,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 
 use kv_client::Token;
-use kv_client::api::{AuthError, Caller, KvError};
+use kv_client::api::{AuthError, Caller, KvError, Login};
 use rpc_core::runtime::BoxFuture;
 
 use super::Server;
@@ -17,7 +17,45 @@ impl Server {
 
     /// Returns the user to whom a token was given. Fails with [`KvError::Denied`] if the token is not valid.
     pub fn user_of(&self, token: String) -> BoxFuture<Result<String, KvError>> {
-        self.on_node(KvError::Draining, move |service| async move { service.user_of(&token).await })
+        let login = self.identify(token);
+        Box::pin(async move {
+            match login.await {
+                Ok(Login { caller: Caller::User(name), .. }) => Ok(name),
+                Err(error) if error.auth_error().is_none() => Err(error),
+                _ => Err(AuthError::InvalidToken.into()),
+            }
+        })
+    }
+
+    /// Returns the client of a request with this token, which is empty if the request has none. Fails with
+    /// [`KvError::Denied`] if a user is needed and the token is not valid, and otherwise if the node cannot tell now.
+    #[doc(hidden)]
+    pub fn identify(&self, token: String) -> BoxFuture<Result<Login, KvError>> {
+        self.on_node(KvError::Draining, move |service| async move { service.identify(&token).await })
+    }
+
+    /// Waits until this node knows all changes of users that were answered before.
+    #[doc(hidden)]
+    pub fn catch_up(&self) -> BoxFuture<Result<(), KvError>> {
+        self.on_node(KvError::Draining, move |service| async move { service.catch_up().await })
+    }
+
+    /// Checks that the user of a login still exists, as far as this node knows.
+    ///
+    /// # Errors
+    /// [`KvError::Denied`] if it was removed, even if another user has its name now.
+    #[doc(hidden)]
+    pub fn check_login(&self, login: &Login) -> Result<(), KvError> {
+        self.service.check_login(login)
+    }
+
+    /// Waits until the user of a login is removed, and returns the reason for the client. Until then, `token` counts as
+    /// used.
+    #[doc(hidden)]
+    pub fn user_removed(&self, login: Login, token: Option<Arc<str>>) -> BoxFuture<KvError> {
+        // Not on the thread of the node, where it would go on after its stream has ended.
+        let service = Arc::clone(&self.service);
+        Box::pin(async move { service.user_removed(&login, token.as_deref()).await })
     }
 
     /// Checks that a client may make requests of operators that the port serves itself.

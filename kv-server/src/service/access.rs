@@ -3,32 +3,38 @@
 //! They are checked before the request is served. A read keeps them until it is answered, so that its answer obeys
 //! the rights at the revision that it shows, and one that waits for changes ends soon after it has lost them. A write
 //! is checked once more when it is applied.
+//!
+//! A node may not have applied the latest change of rights. So it catches up before it denies a request, and before it
+//! serves one that nothing else would check again.
 
+use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
 use kv_client::api::{
-    ADDRESS, AuthError, Branch, CALLER, Caller, CommitReply, KeyRange, KvError, Operation as Step,
-    OperationResult, Transaction, WriteOp, WriteReply,
+    ADDRESS, AuthError, Branch, CALLER, Caller, CommitReply, Consistency, KeyRange, KvError, LOGIN, Login,
+    Operation as Step, OperationResult, ReadRequest, Transaction, WriteOp, WriteReply,
 };
 use raft_node::Node;
 use raft_node::machine::VersionsRead;
+use raft_node::outcome;
 use rpc_core::peer::{Peer, PeerInfo};
 use rpc_core::rpc::Ctx;
-use rpc_core::runtime::Runtime;
+use rpc_core::runtime::{Instant, Runtime};
 use rpc_core::security::{Identity, PublicKey};
 use tokio::sync::Notify;
 
-use super::operation::Operation;
+use super::operation::{Confirmation, Operation};
 use super::{Running, Service};
 use crate::machine::rights::{self, Needs};
 use crate::machine::{KvMachine, auth};
+use crate::refusal;
 
 /// Client of a request, and the rights that the request needs.
 pub(super) struct Access {
-    pub(super) caller: Caller,
+    pub(super) login: Login,
     needs: Needs,
     /// The rights are needed until the request is answered.
     is_kept: bool,
@@ -38,22 +44,23 @@ pub(super) struct Access {
 
 impl Access {
     pub(super) fn new(
-        caller: Caller,
+        login: Login,
         is_direct: bool,
         operation: &Operation<'_>,
         node: &Node<KvMachine>,
     ) -> Self {
-        let is_kept = caller != Caller::Root && operation.is_read();
+        let is_root = login.caller == Caller::Root;
+        let is_kept = !is_root && operation.is_read();
         // While authentication is off, only requests that wait may see that it is turned on. Writes are checked
         // when they are applied.
-        let is_checked = is_kept || caller != Caller::Root && node.look(|rows, _| auth::is_on(rows));
+        let is_checked = is_kept || !is_root && node.look(|rows, _| auth::is_on(rows));
         let needs = if is_checked { operation.needs(is_direct) } else { Needs::Nothing };
-        Self { needs, caller, is_kept, is_direct }
+        Self { needs, login, is_kept, is_direct }
     }
 
     /// Returns the user who is connected with its own key, if the client is one.
     pub(super) fn direct_user(&self) -> Option<&str> {
-        self.caller.name().filter(|_| self.is_direct)
+        self.login.caller.name().filter(|_| self.is_direct)
     }
 
     /// Checks the rights in the state that this node has applied.
@@ -62,14 +69,59 @@ impl Access {
     /// [`KvError::Denied`] with the reason. [`KvError::NoQuorum`] if the node has had no leader for a second: the
     /// rights may have changed since.
     pub(super) fn check(&self, node: &Node<KvMachine>) -> Result<(), KvError> {
-        if self.caller == Caller::Root {
+        if self.login.caller == Caller::Root {
             return Ok(());
         }
         let (is_on, checked) =
-            node.look(|rows, _| (auth::is_on(rows), rights::check(rows, &self.caller, &self.needs)));
+            node.look(|rows, _| (auth::is_on(rows), rights::check(rows, &self.login, &self.needs)));
         checked.map_err(|error| KvError::Disk { reason: error.to_string() })??;
         if is_on && self.needs != Needs::Nothing && !node.hears_leader() {
             return Err(KvError::NoQuorum);
+        }
+        Ok(())
+    }
+
+    /// Returns whether the result of [`Access::check`] can be used even if the node is behind.
+    pub(super) fn is_final(&self, checked: &Result<(), KvError>, operation: &Operation<'_>) -> bool {
+        match checked {
+            Ok(()) => self.login.caller == Caller::Root || operation.confirmation() == Confirmation::None,
+            Err(error) => error.auth_error().is_none(),
+        }
+    }
+
+    /// Checks the rights again once the node has caught up.
+    ///
+    /// # Errors
+    /// As [`Access::check`] and [`catch_up`].
+    pub(super) async fn confirm(
+        self,
+        node: &Node<KvMachine>,
+        operation: &Operation<'_>,
+        deadline: Instant,
+    ) -> Result<Self, KvError> {
+        if operation.confirmation() != Confirmation::IfLed {
+            catch_up(node, deadline).await?;
+        } else if node.hears_leader() {
+            // If the leader was lost just now, the state of this node decides.
+            let _ = catch_up(node, deadline).await;
+        }
+        let access = Self::new(self.login, self.is_direct, operation, node);
+        access.check(node)?;
+        Ok(access)
+    }
+
+    /// Catches up before a linearizable read of an earlier revision. Its keys do not need that, but its rights do.
+    ///
+    /// # Errors
+    /// As [`catch_up`].
+    pub(super) async fn confirm_read(
+        &self,
+        node: &Node<KvMachine>,
+        request: &ReadRequest,
+        deadline: Instant,
+    ) -> Result<(), KvError> {
+        if self.is_kept && request.at.is_some() && request.consistency == Consistency::Linearizable {
+            Box::pin(catch_up(node, deadline)).await?;
         }
         Ok(())
     }
@@ -104,18 +156,26 @@ impl Access {
     }
 }
 
+/// Waits until the node has applied all changes that were answered before.
+///
+/// # Errors
+/// Fails if no quorum confirms that in time. Clients retry all of these errors.
+pub(super) async fn catch_up(node: &Node<KvMachine>, deadline: Instant) -> Result<(), KvError> {
+    let read = node.read_versions(outcome::Consistency::Linearizable, deadline, |_| Ok(())).await;
+    read.map(drop).map_err(|error| refusal::of_read(error, node))
+}
+
 impl Service {
     /// Returns the client for which a call is made.
     ///
     /// # Errors
     /// [`KvError::Denied`] if the call comes with the key of a user who does not exist any more.
-    pub(super) async fn caller(&self, ctx: &Ctx) -> Result<Caller, KvError> {
-        let Identity::Node(key) = ctx.identity else { return Ok(caller_of(ctx)) };
+    pub(super) async fn login(&self, ctx: &Ctx) -> Result<Login, KvError> {
+        let Identity::Node(key) = ctx.identity else { return Ok(login_of(ctx)) };
         let running = self.running.wait().await;
-        let found = running.node.look(|rows, _| auth::user_with_key(rows, &key.0));
-        let user = found.map_err(|error| KvError::Disk { reason: error.to_string() })?;
-        user.map(Caller::User)
-            .ok_or_else(|| AuthError::PermissionDenied.because("the key belongs to no user"))
+        let found = running.node.look(|rows, _| login_with_key(rows, &key));
+        let login = found.map_err(|error| KvError::Disk { reason: error.to_string() })?;
+        login.ok_or_else(|| AuthError::PermissionDenied.because("the key belongs to no user"))
     }
 
     /// Returns whether a user has this public key. A node that does not run yet asks later.
@@ -134,8 +194,16 @@ pub(super) fn is_direct(ctx: &Ctx) -> bool {
 }
 
 /// Returns the client for which a program with the cluster's key makes a call.
-pub(super) fn caller_of(ctx: &Ctx) -> Caller {
-    Caller::of_entry(ctx.meta.as_ref().and_then(|meta| meta.extra.get(&CALLER)))
+fn login_of(ctx: &Ctx) -> Login {
+    let entry = |key: u64| ctx.meta.as_ref().and_then(|meta| meta.extra.get(&key));
+    Login::of_entries(entry(CALLER), entry(LOGIN))
+}
+
+/// Returns the login of the user with this public key.
+fn login_with_key(rows: &dyn VersionsRead, key: &PublicKey) -> io::Result<Option<Login>> {
+    let Some(name) = auth::user_with_key(rows, &key.0)? else { return Ok(None) };
+    let since = rights::since_of(rows, &name)?;
+    Ok(Some(Login { caller: Caller::User(name), since }))
 }
 
 /// Returns the address of the client for which a call is made.
@@ -147,36 +215,36 @@ pub(super) fn address_of(ctx: &Ctx) -> SocketAddr {
 /// Removes from the outcome of a write whether a key existed that the user may not read. A delete tells it.
 pub(super) fn hide_written(
     node: &Node<KvMachine>,
-    caller: &Caller,
+    login: &Login,
     put: Option<&Bytes>,
     reply: &mut WriteReply,
 ) {
-    if let (Caller::User(_), Some(key), WriteReply::Committed { existed, .. }) = (caller, put, reply) {
-        *existed = *existed && node.look(|rows, _| may_read(rows, caller, key));
+    if let (Caller::User(_), Some(key), WriteReply::Committed { existed, .. }) = (&login.caller, put, reply) {
+        *existed = *existed && node.look(|rows, _| may_read(rows, login, key));
     }
 }
 
 /// As [`hide_written`], for the outcome of a transaction.
 pub(super) fn hide_committed(
     node: &Node<KvMachine>,
-    caller: &Caller,
+    login: &Login,
     transaction: &Transaction,
     reply: &mut CommitReply,
 ) {
     if let CommitReply::Committed(performed) = reply {
-        node.look(|rows, _| hide_in(rows, caller, transaction, &mut performed.branch));
+        node.look(|rows, _| hide_in(rows, login, transaction, &mut performed.branch));
     }
 }
 
-fn hide_in(rows: &dyn VersionsRead, caller: &Caller, transaction: &Transaction, branch: &mut Branch) {
+fn hide_in(rows: &dyn VersionsRead, login: &Login, transaction: &Transaction, branch: &mut Branch) {
     let steps = if branch.held { Some(&transaction.then) } else { transaction.otherwise.as_ref() };
     for (step, result) in steps.into_iter().flatten().zip(&mut branch.results) {
         match (step, result) {
             (Step::Put { key, .. }, OperationResult::Put { existed }) => {
-                *existed = *existed && may_read(rows, caller, key);
+                *existed = *existed && may_read(rows, login, key);
             }
             (Step::Nested(nested), OperationResult::Nested(branch)) => {
-                hide_in(rows, caller, nested, branch);
+                hide_in(rows, login, nested, branch);
             }
             _ => {}
         }
@@ -184,9 +252,9 @@ fn hide_in(rows: &dyn VersionsRead, caller: &Caller, transaction: &Transaction, 
 }
 
 /// Returns whether a client may read a key, and so learn whether it exists.
-fn may_read(rows: &dyn VersionsRead, caller: &Caller, key: &Bytes) -> bool {
+fn may_read(rows: &dyn VersionsRead, login: &Login, key: &Bytes) -> bool {
     let needs = Needs::read(KeyRange::of_key(key.clone()));
-    matches!(rights::check(rows, caller, &needs), Ok(Ok(())))
+    matches!(rights::check(rows, login, &needs), Ok(Ok(())))
 }
 
 /// Returns the key of a write whose answer tells whether the key existed, if it is not a delete.
@@ -201,13 +269,22 @@ pub(super) fn put_key(op: &WriteOp) -> Option<Bytes> {
 /// Notifies requests of changes of users and roles, and closes the connections of keys that belong to no user any
 /// more, until the node stops.
 pub(crate) async fn tell_changes(runtime: Runtime, node: Node<KvMachine>, peer: Peer, changed: Arc<Notify>) {
-    let mut logged = None;
+    let mut was_on = false;
+    let mut told = None;
     while runtime.timeout(INTERVAL, node.stopped()).await.is_err() {
         let revision = |rows: &dyn VersionsRead| auth::settings(rows).map(|settings| settings.revision);
         // The node notices a failed disk by itself.
-        let present = node.look(|rows, _| Some((auth::is_on(rows), revision(rows).unwrap_or_default())));
-        if present != logged {
-            logged = present;
+        let (is_on, revision) = node.look(|rows, _| (auth::is_on(rows), revision(rows).unwrap_or_default()));
+        if is_on && !was_on && !peer.security().is_encrypted() {
+            tracing::warn!(
+                "authentication is on, but UDP stays open: without a key file, every client that reaches this node \
+                 over UDP is root. Users protect only the HTTP port; start the nodes with --key-file"
+            );
+        }
+        was_on = is_on;
+        let present = Some((is_on, revision, runtime.wall_ms() / REMINDER_MS));
+        if present != told {
+            told = present;
             changed.notify_waiters();
             for PeerInfo { address, identity, .. } in peer.peers() {
                 if let Identity::Node(key) = identity
@@ -223,3 +300,7 @@ pub(crate) async fn tell_changes(runtime: Runtime, node: Node<KvMachine>, peer: 
 /// Time between two looks at the number of changes. Open requests must end within a second after they have lost
 /// their rights.
 const INTERVAL: Duration = Duration::from_millis(250);
+/// Time between two notifications without a change. Open streams then extend their tokens, without a timer for each.
+const REMINDER_MS: u64 = 600_000;
+/// Maximum time for which a request waits until its node has caught up. Its client then asks another node.
+pub(super) const CONFIRM_TIME_MAX: Duration = Duration::from_secs(1);

@@ -1,12 +1,11 @@
 //! Users and roles: requests for them, changes, and the passwords and tokens of users.
 
-use std::io;
-use std::time::Duration;
+use std::net::IpAddr;
 
 use bytes::Bytes;
 use kv_client::api::{
     AuthAnswer, AuthChange, AuthChangeRequest, AuthChanged, AuthError, AuthQuestion, AuthToken, Credentials,
-    KeyRange, KvAuth, KvError, Permission,
+    KeyRange, KvAuth, KvError, NAME_SIZE_MAX, PASSWORD_SIZE_MAX, Permission,
 };
 use raft_node::command::{Record, Verdict};
 use raft_node::machine::VersionsRead;
@@ -15,8 +14,9 @@ use rpc_core::rpc::Ctx;
 use rpc_core::runtime::Instant;
 
 use super::operation::Operation;
-use super::tokens::{self, Signer};
-use super::{Running, Service, passwords, requests};
+use super::passwords::Checked;
+use super::tokens::Signer;
+use super::{Running, Service, access, passwords, requests};
 use crate::machine::auth::{self, AuthCommand, Settings, User};
 use crate::machine::transaction::{Rejection, TransactionAnswer, TransactionCommand};
 use crate::machine::{LEVEL_KEYS, LEVEL_LOGINS, LEVEL_USERS};
@@ -32,7 +32,7 @@ impl KvAuth for Service {
     async fn auth_change(&self, ctx: Ctx, request: AuthChangeRequest) -> Result<AuthChanged, KvError> {
         let admitted = self.admit(&ctx, Operation::AuthChange(&request.change)).await?;
         let (running, deadline) = (admitted.running, admitted.deadline);
-        let sender = admitted.access.caller.clone();
+        let sender = admitted.access.login.clone();
         let owned = self.check_session(&admitted, request.session).await;
         let work = async {
             owned?;
@@ -40,7 +40,7 @@ impl KvAuth for Service {
             running.check_cluster(cluster)?;
             let has_key = matches!(change, AuthChange::SetKey { .. });
             self.require_level(running, if has_key { LEVEL_KEYS } else { LEVEL_USERS }, deadline).await?;
-            let command = TransactionCommand::Auth(self.command(change, deadline).await?);
+            let command = TransactionCommand::Auth(self.command(running, change, deadline).await?);
             let names = (session, sequence, floor);
             changed(&proposal::commit(&running.node, names, command, &sender, deadline).await?)
         };
@@ -48,15 +48,23 @@ impl KvAuth for Service {
     }
 
     async fn authenticate(&self, ctx: Ctx, credentials: Credentials) -> Result<AuthToken, KvError> {
-        let admitted = self.admit(&ctx, Operation::Authenticate(&credentials.name)).await?;
+        let mut admitted = self.admit(&ctx, Operation::Authenticate(&credentials.name)).await?;
+        // A login mostly waits, and each host may have a limited number of them.
+        drop(admitted.permit.take());
+        let address = access::address_of(&ctx).ip();
         let (running, deadline) = (admitted.running, admitted.deadline);
-        admitted.serve(self.log_in(running, credentials, deadline)).await
+        admitted.serve(self.log_in(running, credentials, address, deadline)).await
     }
 }
 
 impl Service {
     /// Converts a change from the protocol's type to that of the log, which has hashes instead of passwords.
-    async fn command(&self, change: AuthChange, deadline: Instant) -> Result<AuthCommand, KvError> {
+    async fn command(
+        &self,
+        running: &Running,
+        change: AuthChange,
+        deadline: Instant,
+    ) -> Result<AuthCommand, KvError> {
         let store = |password| self.passwords.store(&self.runtime, password, deadline);
         Ok(match change {
             AuthChange::Enable => {
@@ -70,6 +78,9 @@ impl Service {
                 AuthCommand::AddUser(name, Some(store(password).await?))
             }
             AuthChange::DeleteUser(name) => AuthCommand::DeleteUser(name),
+            AuthChange::ChangePassword { name, password } if running.node.level() >= LEVEL_LOGINS => {
+                AuthCommand::NewPassword(name, store(password).await?)
+            }
             AuthChange::ChangePassword { name, password } => {
                 AuthCommand::ChangePassword(name, store(password).await?)
             }
@@ -91,19 +102,26 @@ impl Service {
     async fn log_in(
         &self,
         running: &Running,
-        Credentials { name, password }: Credentials,
+        credentials: Credentials,
+        address: IpAddr,
         deadline: Instant,
     ) -> Result<AuthToken, KvError> {
-        let (settings, user) = read_user(running, &name, deadline).await?;
+        // No user has such a name or password, and they must not stay in memory.
+        if credentials.name.len() > NAME_SIZE_MAX || credentials.password.len() > PASSWORD_SIZE_MAX {
+            return Err(AuthError::Failed.into());
+        }
+        let (settings, user) = read_user(running, &credentials.name, deadline).await?;
         let signer = Signer::new(&settings, running.cluster()?).ok_or(AuthError::NotEnabled)?;
-        let stored = user.as_ref().and_then(|user| user.password.clone());
-        let needs_rehash = stored.as_ref().is_some_and(|stored| passwords::needs_rehash(&password, stored));
-        let is_right =
-            self.passwords.is_right(&self.runtime, &name, password.clone(), stored, deadline).await?;
-        let user = user.filter(|_| is_right).ok_or(AuthError::Failed)?;
+        let stored = user.as_ref().and_then(|user| user.password.as_ref());
+        let checked = self.passwords.check(&self.runtime, &credentials, address, stored, deadline).await?;
+        let Credentials { name, password } = credentials;
+        // Of many logins at once, only those that have computed the hash replace it.
+        let needs_rehash = checked == Checked::Right
+            && stored.is_some_and(|stored| passwords::needs_rehash(&password, stored));
+        let user = user.filter(|_| checked != Checked::Wrong).ok_or(AuthError::Failed)?;
         let token = signer.token(&name, user.since, self.runtime.wall_ms());
         if needs_rehash && let Err(error) = self.rehash(running, name, user.since, password, deadline).await {
-            // The next login tries again.
+            // A later login tries again.
             tracing::debug!(%error, "the imported hash of a password was not replaced");
         }
         Ok(AuthToken { token })
@@ -130,55 +148,12 @@ impl Service {
         self.running.get().is_some_and(|running| running.node.look(|rows, _| auth::is_on(rows)))
     }
 
-    /// Returns the user to whom a token was given.
-    ///
-    /// # Errors
-    /// [`KvError::Denied`] if the token is not valid.
-    pub(crate) async fn user_of(&self, token: &str) -> Result<String, KvError> {
-        let running = self.running.wait().await;
-        let present = |rows: &dyn VersionsRead| -> io::Result<(Settings, Option<User>)> {
-            Ok((auth::settings(rows)?, named(rows, token)?))
-        };
-        let found = running.node.look(|rows, _| present(rows));
-        let (settings, user) = found.map_err(|error| KvError::Disk { reason: error.to_string() })?;
-        match self.verify(running, token, &settings, user.as_ref()) {
-            Err(error) if tokens::is_possible(token, self.runtime.wall_ms()) => {
-                // Another node may have made the token just now.
-                let deadline = self.runtime.now() + READ_TIME_MAX;
-                let read = running.node.read_versions(Consistency::Linearizable, deadline, present).await;
-                let (settings, user) = read.map_err(|_| error)?.value;
-                self.verify(running, token, &settings, user.as_ref()).map_err(Into::into)
-            }
-            verified => verified.map_err(Into::into),
-        }
-    }
-
-    fn verify(
-        &self,
-        running: &Running,
-        token: &str,
-        settings: &Settings,
-        user: Option<&User>,
-    ) -> Result<String, AuthError> {
-        let signer = running.cluster().ok().and_then(|cluster| Signer::new(settings, cluster));
-        let claim = signer.and_then(|signer| signer.verify(token));
-        let is_valid = |claim: &tokens::Claim| {
-            claim.is_valid(self.runtime.wall_ms()) && user.is_some_and(|user| user.since == claim.since)
-        };
-        claim.filter(is_valid).map(|claim| claim.user).ok_or(AuthError::InvalidToken)
-    }
-
     /// Returns the signer of tokens, or `None` while authentication is off.
     pub(crate) fn signer(&self) -> Option<Signer> {
         let running = self.running.get()?;
         let settings = running.node.look(|rows, _| auth::settings(rows)).ok()?;
         Signer::new(&settings, running.cluster().ok()?)
     }
-}
-
-/// Returns the user that a token names.
-fn named(rows: &dyn VersionsRead, token: &str) -> io::Result<Option<User>> {
-    tokens::user_in(token).map_or(Ok(None), |name| auth::user(rows, &name))
 }
 
 async fn read_user(
@@ -240,5 +215,3 @@ fn changed(record: &Record) -> Result<AuthChanged, KvError> {
 
 /// Size of the secret that signs tokens, in bytes.
 const SECRET_SIZE: usize = 32;
-/// Maximum time for which a token that this node does not know waits for the present state.
-const READ_TIME_MAX: Duration = Duration::from_secs(1);

@@ -40,8 +40,10 @@ impl Service {
         let operation = Operation::Read(&request.keys);
         operation.check()?;
         let method = operation.method();
-        let (running, access) = self.authorize(caller, false, &operation).await?;
-        let (address, deadline) = (running.peer.local_addr(), self.runtime.now() + LOCAL_READ_TIME_MAX);
+        let deadline = self.runtime.now() + LOCAL_READ_TIME_MAX;
+        let (running, access) = self.authorize(caller.into(), false, &operation, deadline).await?;
+        access.confirm_read(&running.node, &request, deadline).await?;
+        let address = running.peer.local_addr();
         let admitted = Admitted {
             service: self,
             running,
@@ -60,7 +62,8 @@ impl Service {
     /// # Errors
     /// As for any client.
     pub(crate) async fn check_operator(&self, caller: Caller) -> Result<(), KvError> {
-        self.authorize(caller, false, &Operation::Operate).await.map(drop)
+        let deadline = self.runtime.now() + LOCAL_READ_TIME_MAX;
+        self.authorize(caller.into(), false, &Operation::Operate, deadline).await.map(drop)
     }
 
     /// Compacts revisions for clients of etcd's API: see [`crate::machine::compaction`].

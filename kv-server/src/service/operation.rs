@@ -44,7 +44,43 @@ pub(super) enum Operation<'a> {
     Faults,
 }
 
+/// Way in which a request comes to obey a change of rights that its node has not applied yet.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Confirmation {
+    /// It needs none before it is served: it is checked again in the log or after its read, or it has no effect on others.
+    None,
+    /// The node first catches up with the leader.
+    Required,
+    /// The node catches up if it can. Operators need these requests most when there is no quorum.
+    IfLed,
+}
+
 impl Operation<'_> {
+    /// Returns the way in which the operation comes to obey the latest rights.
+    pub(super) fn confirmation(&self) -> Confirmation {
+        match self {
+            Self::Renew(_) | Self::MemberChange | Self::Snapshot | Self::EndSessions => {
+                Confirmation::Required
+            }
+            Self::Operate | Self::Connections | Self::Sessions | Self::Faults => Confirmation::IfLed,
+            Self::OpenSession
+            | Self::CloseSession
+            | Self::Write(_)
+            | Self::Resolve
+            | Self::Get(_)
+            | Self::Range(_)
+            | Self::Watch(_)
+            | Self::Read(_)
+            | Self::Versions(_)
+            | Self::Changes(_)
+            | Self::Commit(..)
+            | Self::Leases(_)
+            | Self::Auth(_)
+            | Self::AuthChange(_)
+            | Self::Authenticate(_) => Confirmation::None,
+        }
+    }
+
     /// Returns the name of the method.
     pub(super) fn method(&self) -> &'static str {
         match self {

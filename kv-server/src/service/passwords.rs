@@ -1,35 +1,53 @@
-//! Passwords: hashes by argon2id, computed beside the thread of the node, and pauses after wrong ones.
+//! Passwords: hashes by argon2id, computed beside the thread of the node. [`Guesses`] decides when an attempt is checked.
 //!
-//! The attempts for one user take turns, and a wrong one keeps the lock for a while. So one client that
-//! guesses slows down the others of the same user, and nobody else.
+//! A hash takes long on purpose, and a fleet of programs logs in at once, with the same password. So a right one is
+//! remembered for a moment, as a keyed hash.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::net::IpAddr;
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::Duration;
 
 use argon2::{Algorithm, Argon2, Params, Version};
 use bytes::Bytes;
-use kv_client::api::KvError;
+use kv_client::api::{Credentials, KvError};
+use ring::hmac;
 use rpc_core::runtime::{Instant, Runtime};
 use subtle::ConstantTimeEq;
-use tokio::sync::{Semaphore, oneshot};
+use tokio::sync::{OwnedSemaphorePermit, Semaphore, oneshot};
 
+use super::guesses::{Fingerprint, Guesses};
 use crate::machine::auth::Password;
 
-/// Attempts with passwords at this node.
+/// Checker of passwords at this node.
 pub(super) struct Passwords {
-    /// Locks of the users, by name.
-    users: Mutex<BTreeMap<String, Arc<UserLock>>>,
+    guesses: Guesses,
     /// Permits for hashes, because of their memory and processor time.
     hashes: Arc<Semaphore>,
+    /// Random key of the fingerprints. It never leaves the process.
+    key: OnceLock<hmac::Key>,
+    /// Passwords that were right, with the time until which they need no hash. At most one for each user and password.
+    right: Mutex<BTreeMap<Fingerprint, Instant>>,
 }
 
-/// Lock of one user: held by the attempt that is being checked. Contains the number of wrong ones in a row.
-type UserLock = tokio::sync::Mutex<u32>;
+/// Result of an attempt with a password.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Checked {
+    Wrong,
+    /// Its hash was computed, and is the stored one.
+    Right,
+    /// It was right a moment ago.
+    Remembered,
+}
 
 impl Default for Passwords {
     fn default() -> Self {
-        Self { users: Mutex::default(), hashes: Arc::new(Semaphore::new(HASHES_MAX)) }
+        Self {
+            guesses: Guesses::default(),
+            hashes: Arc::new(Semaphore::new(HASHES_MAX)),
+            key: OnceLock::new(),
+            right: Mutex::default(),
+        }
     }
 }
 
@@ -48,77 +66,107 @@ impl Passwords {
         runtime.fill_random(&mut salt);
         let mut stored = Password::argon2(Bytes::copy_from_slice(&salt), Bytes::new(), MEMORY_KIB, PASSES);
         let costs = stored.clone();
-        stored.hash = self.compute(runtime, deadline, move || argon2(password.as_bytes(), &costs)).await?;
+        let permit = permit(runtime, &self.hashes, deadline).await?;
+        (stored.hash, _) = compute(runtime, permit, move || argon2(password.as_bytes(), &costs)).await?;
         Ok(stored)
     }
 
-    /// Returns whether the password of a user is right. `stored` is `None` if the user does not exist or has no
+    /// Checks the password that a client at `address` has sent. `stored` is `None` if the user does not exist or has no
     /// password, which takes as long.
     ///
     /// # Errors
     /// [`KvError::Busy`] if its turn did not come in time.
-    pub(super) async fn is_right(
+    pub(super) async fn check(
         &self,
         runtime: &Runtime,
-        name: &str,
-        password: String,
-        stored: Option<Password>,
+        Credentials { name, password }: &Credentials,
+        address: IpAddr,
+        stored: Option<&Password>,
         deadline: Instant,
-    ) -> Result<bool, KvError> {
-        let user_lock = self.user_lock(name)?;
-        let guard = runtime.timeout_at(deadline, user_lock.lock_owned()).await;
-        let mut wrong = guard.map_err(|_| KvError::Busy { retry_after_ms: PAUSE_MAX.as_millis() as u64 })?;
-        let (has_password, stored) = (stored.is_some(), stored.unwrap_or_else(nobody));
-        let is_match = self.compute(runtime, deadline, move || matches(password.as_bytes(), &stored)).await?;
-        if has_password && is_match {
-            *wrong = 0;
-            return Ok(true);
+    ) -> Result<Checked, KvError> {
+        let has_password = stored.is_some();
+        let stored = stored.cloned().unwrap_or_else(nobody);
+        let fingerprint = self.fingerprint(runtime, password, &stored);
+        // Also a remembered password waits for its turn. Otherwise a guesser would know all that wait to be wrong.
+        let Some(attempt) = self.guesses.begin(runtime, address, name, &fingerprint, deadline).await? else {
+            return Ok(Checked::Wrong);
+        };
+        if self.is_remembered(&fingerprint, runtime.now()) {
+            attempt.right();
+            return Ok(Checked::Remembered);
         }
-        *wrong = wrong.saturating_add(1);
-        let (pause, sleeping) = (pause(*wrong), runtime.clone());
-        // The client may disconnect meanwhile.
-        runtime.spawn("wrong password", async move {
-            sleeping.sleep(pause).await;
-            drop(wrong);
-        });
-        Ok(false)
-    }
-
-    fn user_lock(&self, name: &str) -> Result<Arc<UserLock>, KvError> {
-        let mut users = self.lock();
-        if !users.contains_key(name) && users.len() >= USERS_MAX {
-            // Those that nobody waits for can be forgotten.
-            users.retain(|_, user_lock| Arc::strong_count(user_lock) > 1);
-            if users.len() >= USERS_MAX {
-                return Err(KvError::Busy { retry_after_ms: PAUSE_MAX.as_millis() as u64 });
-            }
+        let _of_host = permit(runtime, &attempt.hashes, deadline).await?;
+        let permit = permit(runtime, &self.hashes, deadline).await?;
+        // Another host may have sent the same password meanwhile.
+        if self.is_remembered(&fingerprint, runtime.now()) {
+            attempt.right();
+            return Ok(Checked::Remembered);
         }
-        Ok(Arc::clone(users.entry(name.to_owned()).or_default()))
+        let password = password.clone();
+        // The permit is kept until the password is remembered, so that the next in line finds it.
+        let (is_match, _permit) =
+            compute(runtime, permit, move || matches(password.as_bytes(), &stored)).await?;
+        if !(has_password && is_match) {
+            attempt.wrong(fingerprint);
+            return Ok(Checked::Wrong);
+        }
+        self.remember(fingerprint, runtime.now());
+        attempt.right();
+        Ok(Checked::Right)
     }
 
-    /// Runs `hash` beside the thread of the node.
-    async fn compute<T: Send + 'static>(
-        &self,
-        runtime: &Runtime,
-        deadline: Instant,
-        hash: impl FnOnce() -> Option<T> + Send + 'static,
-    ) -> Result<T, KvError> {
-        let busy = || KvError::Busy { retry_after_ms: HASH_TIME.as_millis() as u64 };
-        let permit = runtime.timeout_at(deadline, Arc::clone(&self.hashes).acquire_owned()).await;
-        let permit = permit.ok().and_then(Result::ok).ok_or_else(busy)?;
-        let (sender, hashed) = oneshot::channel();
-        runtime.spawn_thread("password", async move {
-            let hash = hash();
-            drop(permit);
-            // The client may have disconnected.
-            let _ = sender.send(hash);
+    /// Returns the fingerprint of a password. It changes with the stored hash, and so with each new password of a user.
+    fn fingerprint(&self, runtime: &Runtime, password: &str, stored: &Password) -> Fingerprint {
+        let key = self.key.get_or_init(|| {
+            let mut key = [0; HASH_SIZE];
+            runtime.fill_random(&mut key);
+            hmac::Key::new(hmac::HMAC_SHA256, &key)
         });
-        hashed.await.ok().flatten().ok_or_else(busy)
+        let message = [&stored.hash.len().to_be_bytes()[..], &stored.hash, password.as_bytes()].concat();
+        let mut fingerprint = Fingerprint::default();
+        fingerprint.copy_from_slice(hmac::sign(key, &message).as_ref());
+        fingerprint
     }
 
-    fn lock(&self) -> MutexGuard<'_, BTreeMap<String, Arc<UserLock>>> {
-        self.users.lock().unwrap_or_else(PoisonError::into_inner)
+    fn is_remembered(&self, fingerprint: &Fingerprint, now: Instant) -> bool {
+        self.right().get(fingerprint).is_some_and(|end| now < *end)
     }
+
+    fn remember(&self, fingerprint: Fingerprint, now: Instant) {
+        let mut right = self.right();
+        // Each entry took a hash, so there are only some thousands.
+        right.retain(|_, end| now < *end);
+        right.insert(fingerprint, now + REMEMBERED_TIME);
+    }
+
+    fn right(&self) -> MutexGuard<'_, BTreeMap<Fingerprint, Instant>> {
+        self.right.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+/// Waits for a permit to compute a hash.
+async fn permit(
+    runtime: &Runtime,
+    permits: &Arc<Semaphore>,
+    deadline: Instant,
+) -> Result<OwnedSemaphorePermit, KvError> {
+    let permit = runtime.timeout_at(deadline, Arc::clone(permits).acquire_owned()).await;
+    permit.ok().and_then(Result::ok).ok_or(BUSY)
+}
+
+/// Runs `hash` beside the thread of the node, and gives the permit back. That stays taken until the hash is done, even
+/// if the future is dropped.
+async fn compute<T: Send + 'static>(
+    runtime: &Runtime,
+    permit: OwnedSemaphorePermit,
+    hash: impl FnOnce() -> Option<T> + Send + 'static,
+) -> Result<(T, OwnedSemaphorePermit), KvError> {
+    let (sender, hashed) = oneshot::channel();
+    runtime.spawn_thread("password", async move {
+        // The client may have disconnected.
+        let _ = sender.send(hash().map(|hash| (hash, permit)));
+    });
+    hashed.await.ok().flatten().ok_or(BUSY)
 }
 
 /// Returns whether a password has the stored hash, or `None` if the stored costs are not valid.
@@ -151,11 +199,6 @@ fn nobody() -> Password {
     Password::argon2(salt, Bytes::new(), MEMORY_KIB, PASSES)
 }
 
-/// Returns the pause after a number of wrong passwords in a row.
-fn pause(wrong: u32) -> Duration {
-    (PAUSE_MIN * 2u32.saturating_pow(wrong.saturating_sub(1).min(16))).min(PAUSE_MAX)
-}
-
 /// Memory for a hash and number of passes over it: the recommendation of OWASP for argon2id with one thread.
 const MEMORY_KIB: u32 = 19 * 1024;
 const PASSES: u32 = 2;
@@ -165,26 +208,16 @@ const HASH_SIZE: usize = 32;
 const BCRYPT_READ_SIZE: usize = 72;
 /// Maximum number of hashes that are computed at the same time. Further ones wait.
 const HASHES_MAX: usize = 2;
-/// Approximate time of a hash.
-const HASH_TIME: Duration = Duration::from_millis(50);
-/// Pause after the first wrong password. It doubles with each further one in a row, up to [`PAUSE_MAX`], which is
-/// less than the time for which a client waits.
-const PAUSE_MIN: Duration = Duration::from_millis(100);
-const PAUSE_MAX: Duration = Duration::from_secs(3);
-/// Maximum number of names with attempts. More are only possible for names that no user has.
-const USERS_MAX: usize = 20_000;
+/// Refusal if no hash can be computed now, with the approximate time of one.
+const BUSY: KvError = KvError::Busy { retry_after_ms: 50 };
+/// Time for which a right password needs no further hash.
+const REMEMBERED_TIME: Duration = Duration::from_secs(60);
 
 #[cfg(test)]
 mod tests {
     use rpc_core::sim::World;
 
     use super::*;
-
-    #[test]
-    fn a_pause_doubles_up_to_its_limit() {
-        let pauses = [1, 2, 3, 5, 6, 7, u32::MAX].map(|wrong| pause(wrong).as_millis());
-        assert_eq!(pauses, [100, 200, 400, 1_600, 3_000, 3_000, 3_000]);
-    }
 
     #[test]
     fn a_hash_of_etcd_is_checked() {
@@ -199,29 +232,98 @@ mod tests {
         assert!(!needs_rehash("U*U", &nobody()));
     }
 
+    /// Passwords of a node in a simulated world, where a hash takes no time.
+    struct Node {
+        runtime: Runtime,
+        passwords: Passwords,
+    }
+
+    impl Node {
+        fn run<F: Future<Output = ()> + Send + 'static>(test: impl FnOnce(Self) -> F) {
+            let world = World::new(1);
+            let node = Self { runtime: world.start(1), passwords: Passwords::default() };
+            world.run(test(node));
+        }
+
+        /// Checks a password from the host with this number. Returns the result, and the milliseconds that it took.
+        async fn check(
+            &self,
+            host: u8,
+            name: &str,
+            password: &str,
+            stored: Option<&Password>,
+        ) -> (Checked, u128) {
+            let credentials = Credentials { name: name.to_owned(), password: password.to_owned() };
+            let begun = self.runtime.now();
+            let deadline = begun + Duration::from_secs(5);
+            let checked =
+                self.passwords.check(&self.runtime, &credentials, [127, 0, 0, host].into(), stored, deadline);
+            (checked.await.unwrap(), (self.runtime.now() - begun).as_millis())
+        }
+    }
+
+    /// Returns a password that is stored with the least costs.
+    fn stored(password: &str) -> Password {
+        let mut stored = Password::argon2(Bytes::from_static(&[1; SALT_SIZE]), Bytes::new(), 8, 1);
+        stored.hash = argon2(password.as_bytes(), &stored).unwrap();
+        stored
+    }
+
     #[test]
-    fn a_wrong_password_slows_down_its_own_user() {
-        let world = World::new(1);
-        let runtime = world.start(1);
-        world.run(async move {
-            let passwords = Passwords::default();
-            let soon = || runtime.now() + Duration::from_secs(5);
-            let stored = passwords.store(&runtime, "right".to_owned(), soon()).await.unwrap();
-            let other = passwords.store(&runtime, "right".to_owned(), soon()).await.unwrap();
-            assert_ne!(stored, other, "each has its own salt");
-            let is_right = async |name: &str, password: &str, stored: Option<&Password>| {
-                let begun = runtime.now();
-                let (password, stored) = (password.to_owned(), stored.cloned());
-                let is_right = passwords.is_right(&runtime, name, password, stored, soon()).await.unwrap();
-                (is_right, (runtime.now() - begun).as_millis())
-            };
-            assert_eq!(is_right("alice", "wrong", Some(&stored)).await, (false, 0));
-            assert_eq!(is_right("bob", "right", Some(&stored)).await, (true, 0));
-            assert_eq!(is_right("alice", "wrong", Some(&stored)).await, (false, 100));
-            assert_eq!(is_right("alice", "right", Some(&stored)).await, (true, 200));
-            assert_eq!(is_right("alice", "right", Some(&stored)).await, (true, 0));
-            assert_eq!(is_right("nobody", "right", None).await, (false, 0));
-            assert_eq!(is_right("nobody", "", None).await, (false, 100));
+    fn each_password_has_its_own_salt() {
+        Node::run(async |Node { runtime, passwords }: Node| {
+            let deadline = runtime.now() + Duration::from_secs(5);
+            let one = passwords.store(&runtime, "right".to_owned(), deadline).await.unwrap();
+            let other = passwords.store(&runtime, "right".to_owned(), deadline).await.unwrap();
+            assert_ne!(one, other);
+            assert_eq!((matches(b"right", &one), matches(b"wrong", &one)), (Some(true), Some(false)));
+        });
+    }
+
+    #[test]
+    fn guesses_slow_down_only_their_host() {
+        Node::run(async |node: Node| {
+            let right = stored("right");
+            let right = Some(&right);
+            assert_eq!(node.check(1, "alice", "a", right).await, (Checked::Wrong, 0));
+            assert_eq!(node.check(1, "alice", "b", right).await, (Checked::Wrong, 100));
+            assert_eq!(node.check(2, "alice", "right", right).await, (Checked::Right, 0));
+            assert_eq!(node.check(1, "bob", "other", Some(&stored("other"))).await, (Checked::Right, 0));
+            assert_eq!(node.check(1, "alice", "right", right).await, (Checked::Remembered, 200));
+            assert_eq!(node.check(1, "alice", "right", right).await, (Checked::Remembered, 0));
+            assert_eq!(node.check(1, "nobody", "right", None).await, (Checked::Wrong, 0));
+            assert_eq!(node.check(1, "nobody", "", None).await, (Checked::Wrong, 100));
+        });
+    }
+
+    #[test]
+    fn an_old_password_that_is_repeated_slows_down_no_other_login() {
+        Node::run(async |node: Node| {
+            let (old, new) = (stored("old"), stored("new"));
+            assert_eq!(node.check(1, "app", "old", Some(&old)).await.0, Checked::Right);
+            for _ in 0..10 {
+                assert_eq!(node.check(1, "app", "old", Some(&new)).await.0, Checked::Wrong);
+            }
+            assert_eq!(node.check(1, "app", "new", Some(&new)).await, (Checked::Right, 0));
+            // The password is changed back.
+            assert_ne!(node.check(1, "app", "old", Some(&old)).await.0, Checked::Wrong);
+        });
+    }
+
+    #[test]
+    fn a_fleet_needs_few_hashes() {
+        Node::run(async |node: Node| {
+            let right = stored("right");
+            let mut logins = Vec::new();
+            for number in 0..1_000_u32 {
+                logins.push(node.check((number % 100) as u8, "app", "right", Some(&right)));
+            }
+            let checked = futures_util::future::join_all(logins).await;
+            let count = |wanted| checked.iter().filter(|(checked, _)| *checked == wanted).count();
+            assert_eq!(count(Checked::Wrong), 0);
+            assert!(count(Checked::Right) <= HASHES_MAX, "{} hashes", count(Checked::Right));
+            node.runtime.sleep(REMEMBERED_TIME).await;
+            assert_eq!(node.check(1, "app", "right", Some(&right)).await.0, Checked::Right);
         });
     }
 }

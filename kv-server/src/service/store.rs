@@ -14,8 +14,13 @@ impl KvStore for Service {
     async fn read(&self, ctx: Ctx, request: ReadRequest) -> Result<ReadReply, KvError> {
         let admitted = self.admit(&ctx, Operation::Read(&request.keys)).await?;
         let (running, deadline) = (admitted.running, admitted.deadline);
+        let confirmed = admitted.access.confirm_read(&running.node, &request, deadline).await;
         let read = move || read::read(self, running, request.clone(), deadline);
-        admitted.serve(self.turns.serve(deadline, read)).await
+        let work = async {
+            confirmed?;
+            self.turns.serve(deadline, read).await
+        };
+        admitted.serve(work).await
     }
 
     async fn versions(&self, ctx: Ctx, request: VersionsRequest) -> Result<VersionsReply, KvError> {
@@ -67,16 +72,16 @@ impl Service {
         let admitted = self.admit(ctx, Operation::Commit(&request.transaction, terms.as_ref())).await?;
         let (running, deadline) = (admitted.running, admitted.deadline);
         let is_bound = ctx.meta.as_ref().is_some_and(|meta| meta.extra.contains_key(&BOUND_LEASE));
-        let caller = admitted.access.caller.clone();
+        let login = admitted.access.login.clone();
         let owned = self.check_session(&admitted, request.session).await;
         let work = async {
             owned?;
             // Only a user may not be allowed to learn all results.
-            let written = matches!(caller, Caller::User(_)).then(|| request.transaction.clone());
+            let written = matches!(login.caller, Caller::User(_)).then(|| request.transaction.clone());
             let terms = (terms, is_bound);
-            let mut answer = write::commit(self, running, request, terms, &caller, deadline).await?;
+            let mut answer = write::commit(self, running, request, terms, &login, deadline).await?;
             if let Some(written) = written {
-                access::hide_committed(&running.node, &caller, &written, &mut answer.reply);
+                access::hide_committed(&running.node, &login, &written, &mut answer.reply);
             }
             Ok(answer)
         };

@@ -4,8 +4,8 @@
 //! ```text
 //! name in base 64 . change that made the password . end in seconds since 1970 . signature in base 64
 //! ```
-//! The signature is HMAC-SHA-256 over the cluster and all before it. A token ends with its time, with a new password
-//! of its user, and when authentication is turned off.
+//! The signature is HMAC-SHA-256 over the cluster and all before it. A token ends with its time, unless its use has
+//! [extended](crate::machine::token_ends) that, with a new password of its user, and when authentication is turned off.
 
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
@@ -13,16 +13,14 @@ use kv_client::Token;
 use ring::hmac;
 
 use crate::machine::auth::Settings;
+use crate::machine::token_ends::TokenId;
 
 /// Contents of a token.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Claim {
-    /// Name of the user.
-    pub(crate) user: String,
+    pub(crate) id: TokenId,
     /// [`User::since`](crate::machine::auth::User::since) when the token was made.
     pub(crate) since: u64,
-    /// End of the token in seconds since 1970.
-    end_s: u64,
 }
 
 /// Signs for one cluster.
@@ -72,33 +70,21 @@ impl Signer {
     }
 }
 
-/// Returns whether a text has the form of a token that has not ended. Its signature is not checked.
-pub(crate) fn is_possible(token: &str, wall_ms: u64) -> bool {
-    parse(token).is_some_and(|claim| claim.is_valid(wall_ms))
-}
-
-/// Returns the user that a token names, whether it is valid or not.
-pub(crate) fn user_in(token: &str) -> Option<String> {
-    parse(token).map(|claim| claim.user)
-}
-
-impl Claim {
-    /// Returns whether the token has not ended.
-    pub(crate) fn is_valid(&self, wall_ms: u64) -> bool {
-        wall_ms / 1_000 < self.end_s
-    }
+/// Returns whether a text has the form of a token. Neither its signature nor its end is checked.
+pub(crate) fn is_well_formed(token: &str) -> bool {
+    parse(token).is_some()
 }
 
 fn parse(token: &str) -> Option<Claim> {
     let mut parts = token.split('.');
     let user = String::from_utf8(URL_SAFE_NO_PAD.decode(parts.next()?).ok()?).ok()?;
-    let (since, end_s) = (parts.next()?.parse().ok()?, parts.next()?.parse().ok()?);
+    let (since, first_end_s) = (parts.next()?.parse().ok()?, parts.next()?.parse().ok()?);
     parts.next()?;
-    parts.next().is_none().then_some(Claim { user, since, end_s })
+    parts.next().is_none().then_some(Claim { id: TokenId { user, first_end_s }, since })
 }
 
-/// Lifetime of a token.
-const LIFETIME_S: u64 = 24 * 3_600;
+/// Lifetime of a token after it was made or extended.
+pub(super) const LIFETIME_S: u64 = 24 * 3_600;
 
 #[cfg(test)]
 mod tests {
@@ -114,10 +100,9 @@ mod tests {
         let token = own.token("älice", 7, 1_000_000);
         assert!(token.bytes().all(|byte| byte.is_ascii_graphic()), "{token}");
         let claim = own.verify(&token).unwrap();
-        assert_eq!((claim.user.as_str(), claim.since), ("älice", 7));
-        let end_ms = 1_000_000 + LIFETIME_S * 1_000;
-        assert_eq!((claim.is_valid(end_ms - 1), claim.is_valid(end_ms)), (true, false));
-        assert_eq!((is_possible(&token, 0), is_possible(&token, end_ms)), (true, false));
+        assert_eq!((claim.id.user.as_str(), claim.since), ("älice", 7));
+        assert_eq!(claim.id.first_end_s, 1_000 + LIFETIME_S);
+        assert_eq!((is_well_formed(&token), is_well_formed("secret")), (true, false));
         for other in [signer(b"other", 1), signer(b"secret", 2)] {
             assert_eq!(other.verify(&token), None);
         }

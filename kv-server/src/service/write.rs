@@ -7,8 +7,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use kv_client::api::{
-    CALLER, Caller, CloseRequest, CommitAnswer, CommitRequest, Expect, KvClient, KvError, OpenRequest,
-    Opened, ResolveRequest, Resolved, Terms, Transaction, Unknowable, WriteAnswer, WriteOp, WriteRequest,
+    CloseRequest, CommitAnswer, CommitRequest, Expect, KvClient, KvError, Login, OpenRequest, Opened,
+    ResolveRequest, Resolved, Terms, Transaction, Unknowable, WriteAnswer, WriteOp, WriteRequest,
 };
 use raft_node::outcome::OpenOutcome;
 use rpc_core::rpc::{CallError, CallOutcome};
@@ -89,7 +89,7 @@ pub(super) async fn write(
     service: &Service,
     running: &Running,
     request: WriteRequest,
-    sender: &Caller,
+    sender: &Login,
     deadline: Instant,
 ) -> Result<WriteAnswer, KvError> {
     running.check_cluster(request.cluster)?;
@@ -129,15 +129,14 @@ async fn ask_leader(
     running: &Running,
     leader: SocketAddr,
     request: WriteRequest,
-    sender: &Caller,
+    sender: &Login,
     deadline: Instant,
 ) -> Result<WriteAnswer, KvError> {
     let leader = KvClient::new(running.peer.remote(leader));
-    let call = leader.write(request).deadline(deadline);
-    let call = match sender.to_entry() {
-        Some(sender) => call.extra(CALLER, sender),
-        None => call,
-    };
+    let mut call = leader.write(request).deadline(deadline);
+    for (key, entry) in sender.to_entries() {
+        call = call.extra(key, entry);
+    }
     match call.once().await {
         Ok(WriteAnswer { reply, leader }) => {
             Ok(WriteAnswer { reply, leader: leader.or_else(|| running.other_leader()) })
@@ -155,7 +154,7 @@ pub(super) async fn commit(
     running: &Running,
     request: CommitRequest,
     (terms, is_bound): (Option<Terms>, bool),
-    sender: &Caller,
+    sender: &Login,
     deadline: Instant,
 ) -> Result<CommitAnswer, KvError> {
     running.check_cluster(request.cluster)?;

@@ -2,10 +2,10 @@
 
 use kv_client::api::{Access, AuthChange, AuthChanged, KeyRange, Permission, ROOT};
 use serde_json::Value;
-use tokio::io::{AsyncBufReadExt, BufReader};
+use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
 
 use crate::http::{connect_with, request_with};
-use crate::process::{Client, address, free_ports, single};
+use crate::process::{Client, DEADLINE, address, free_ports, single};
 
 const AUTHENTICATE: &str = "/v3/auth/authenticate";
 
@@ -60,6 +60,9 @@ async fn users_have_their_rights_also_after_a_restart() {
 
     client.stop("TERM", &mut node).await;
     let mut node = single(port, folder.path()).args(["--http", &http]).spawn().unwrap();
+    // The node may still be starting.
+    let (status, answer) = ask("PUT", "/kv/app/1", &token, "v").await;
+    assert!(status == 200 || status == 503, "{status}{answer}");
     client.put(port, "app/1", "v").await;
     let range = r#"{"key":"YXBwLw==","range_end":"YXBwMA=="}"#;
     let all = r#"{"key":"AA==","range_end":"AA=="}"#;
@@ -104,6 +107,32 @@ async fn users_have_their_rights_also_after_a_restart() {
     let revoke = AuthChange::RevokeRole { user: name("alice"), role: name("app") };
     change(&client, port, revoke).await;
     client.line_with(&mut lines, "permission denied").await;
+
+    // After a new password, a stream creates no watch. It ends with its user, and a put does not count for the next one.
+    let grant = || AuthChange::GrantRole { user: name("alice"), role: name("app") };
+    change(&client, port, grant()).await;
+    let mut put = connect_with(&client, port, "PUT", "/kv/app/late", &header, 1).await;
+    let create = br#"{"create_request":{"key":"YXBwLzE="}}"#;
+    let stream = connect_with(&client, port, "POST", "/v3/watch", &header, 3 * create.len()).await;
+    let (answers, mut requests) = stream.into_split();
+    let mut answers = BufReader::new(answers).lines();
+    requests.write_all(create).await.unwrap();
+    client.line_with(&mut answers, r#""created":true"#).await;
+    change(&client, port, AuthChange::ChangePassword { name: name("alice"), password: name("new") }).await;
+    requests.write_all(create).await.unwrap();
+    client.line_with(&mut answers, "invalid auth token").await;
+    client.put(port, "app/1", "w").await;
+    client.line_with(&mut answers, r#""value":"dw==""#).await;
+    change(&client, port, AuthChange::DeleteUser(name("alice"))).await;
+    change(&client, port, AuthChange::AddUser { name: name("alice"), password: None }).await;
+    change(&client, port, grant()).await;
+    // The last chunk of the answer.
+    let ended = async { while answers.next_line().await.unwrap().is_some_and(|line| line != "0") {} };
+    client.runtime.timeout(DEADLINE, ended).await.expect("the stream ends");
+    // The port may have ended the request already.
+    let _ = put.write_all(b"x").await;
+    let _ = put.read_to_end(&mut Vec::new()).await;
+    assert_eq!(ask("GET", "/kv/app/late", &root, "").await.0, 404);
 
     change(&client, port, AuthChange::Disable).await;
     assert_eq!(ask("GET", "/kv/app/1", "", "").await.0, 200);

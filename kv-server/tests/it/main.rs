@@ -15,6 +15,7 @@ mod http;
 mod http_users;
 mod library;
 mod local;
+mod logins;
 #[cfg(feature = "http")]
 mod metrics;
 mod operations;

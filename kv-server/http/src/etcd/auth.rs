@@ -1,11 +1,11 @@
 //! Requests about users and roles, and the login of those who have a password.
 
 use bytes::Bytes;
-use kv_client::WriteError;
 use kv_client::api::{
     Access, AuthAnswer, AuthChange, AuthChanged, AuthError, AuthQuestion, Credentials, KeyRange, KvError,
     Permission,
 };
+use kv_client::{Refusal, WriteError};
 
 use super::call::identity;
 use super::convert::known;
@@ -29,10 +29,17 @@ pub(crate) async fn authenticate<S: Store>(
     let (guard, AuthenticateRequest { name, password }) = (&gateway.site.guard, request);
     let token = if guard.is_token(&password) {
         password
-    } else if guard.has_token() && !gateway.requires_users() {
-        return Err(KvError::from(AuthError::Failed).into());
     } else {
-        gateway.store.authenticate(Credentials { name, password }).await?.token
+        match gateway.log_in(Credentials { name, password }).await {
+            Ok(answer) => answer.token,
+            // Clients that are told that authentication is off go on without the token of the port.
+            Err(Refusal::Node(error))
+                if guard.has_token() && error.auth_error() == Some(AuthError::NotEnabled) =>
+            {
+                return Err(KvError::from(AuthError::Failed).into());
+            }
+            Err(refusal) => return Err(refusal.into()),
+        }
     };
     Ok(AuthenticateResponse { header: Some(identity(gateway).await?.recent), token })
 }

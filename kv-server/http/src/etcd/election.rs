@@ -114,18 +114,26 @@ pub(crate) async fn observe<S: Store>(
     let request = requests.first(&gateway.runtime).await?;
     let identity = identity(gateway).await?;
     let (name, gateway) = (request.name, Arc::clone(gateway));
-    // The state is the last value that was told, as the revision of its write.
-    let leaders = stream::unfold(0, move |sent| {
+    // The state is the last value that was told, as the revision of its write; `None` after a denial.
+    let leaders = stream::unfold(Some(0), move |sent| {
         let (name, gateway) = (name.clone(), Arc::clone(&gateway));
         async move {
+            let sent = sent?;
             loop {
-                let Ok((item, revision)) = elected(&gateway, &name).await else {
-                    gateway.runtime.sleep(RETRY_PAUSE).await;
-                    continue;
+                let (item, revision) = match elected(&gateway, &name).await {
+                    Ok(elected) => elected,
+                    // A client without a user gets the second code.
+                    Err(fault) if matches!(fault.code, Code::PermissionDenied | Code::InvalidArgument) => {
+                        return Some((Err(fault), None));
+                    }
+                    Err(_) => {
+                        gateway.runtime.sleep(RETRY_PAUSE).await;
+                        continue;
+                    }
                 };
                 if let Some(item) = item.filter(|item| item.modified != sent) {
                     let (modified, header) = (item.modified, identity.header(revision));
-                    return Some((Ok(LeaderResponse { header, kv: Some(item.into()) }), modified));
+                    return Some((Ok(LeaderResponse { header, kv: Some(item.into()) }), Some(modified)));
                 }
                 let after = At { cluster: Some(identity.cluster), revision };
                 wait_for_change(&gateway, &name, after).await;
@@ -139,7 +147,7 @@ pub(crate) async fn observe<S: Store>(
 async fn wait_for_change<S: Store>(gateway: &Gateway<S>, name: &Bytes, after: At) {
     let request =
         ChangesRequest { keys: Candidates::of(name).keys(), after, wait_ms: WAIT_MS, previous: false };
-    if gateway.store.changes(request).await.is_err() {
+    if gateway.store.changes(request).await.is_err_and(|refusal| !refusal.is_denial()) {
         gateway.runtime.sleep(RETRY_PAUSE).await;
     }
 }

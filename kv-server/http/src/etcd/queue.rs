@@ -103,7 +103,7 @@ impl<S: Store> Place<S> {
         let request = RenewRequest { cluster: self.identity.cluster, lease: self.lease };
         loop {
             self.gateway.runtime.sleep(RENEWAL_INTERVAL).await;
-            while self.gateway.store.renew(request).await.is_err() {
+            while self.gateway.store.renew(request).await.is_err_and(|refusal| !refusal.is_final()) {
                 self.gateway.runtime.sleep(RETRY_PAUSE).await;
             }
         }

@@ -369,6 +369,8 @@ fn refused(fault: Fault) -> WatchResponse {
     let cancel_reason = match fault.code {
         // etcd has the whole text of the error here if a user is the reason.
         Code::PermissionDenied => format!("rpc error: code = PermissionDenied desc = {}", fault.message),
+        // Its client for Go then logs in again.
+        Code::Unauthenticated => format!("rpc error: code = Unauthenticated desc = {}", fault.message),
         _ => fault.message,
     };
     WatchResponse { created: true, canceled: true, cancel_reason, ..WatchResponse::default() }

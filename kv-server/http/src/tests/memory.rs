@@ -7,11 +7,11 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use kv_client::api::{
-    At, AuthAnswer, AuthChange, AuthChanged, AuthError, AuthQuestion, AuthToken, Caller, ChangeError,
-    Changed, ChangesReply, ChangesRequest, CommitReply, Condition, Credentials, Expect, Health, Hint,
-    HistoryReply, KvError, LeasesReply, LeasesRequest, Member, MemberChange, Operation, OperationResult,
-    Performed, ReadReply, ReadRequest, RenewRequest, Renewed, Resolved, Role, Status, Terms, Test,
-    Transaction, VersionsRequest, WriteOp, WriteReply,
+    At, AuthAnswer, AuthChange, AuthChanged, AuthError, AuthQuestion, AuthToken, ChangeError, Changed,
+    ChangesReply, ChangesRequest, CommitReply, Condition, Credentials, Expect, Health, Hint, HistoryReply,
+    KvError, LeasesReply, LeasesRequest, Login, Member, MemberChange, Operation, OperationResult, Performed,
+    ReadReply, ReadRequest, RenewRequest, Renewed, Resolved, Role, Status, Terms, Test, Transaction,
+    VersionsRequest, WriteOp, WriteReply,
 };
 use kv_client::flows::Flows;
 use kv_client::{CommitOutcome, Outcome, Refusal, Token, WriteError};
@@ -146,7 +146,7 @@ impl State {
 }
 
 impl Store for Memory {
-    fn acting_for(&self, _: &Caller, _: Option<SocketAddr>) -> Self {
+    fn acting_for(&self, _: &Login, _: Option<SocketAddr>) -> Self {
         self.clone()
     }
 

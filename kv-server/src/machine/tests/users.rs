@@ -1,13 +1,15 @@
 //! Users, roles, and the rights of the client for which a command was proposed.
 
 use kv_client::api::{
-    Access, Attach, AuthError, Caller, Condition, KeyRange, Operation, Permission, ROOT, Test, Transaction,
+    Access, Attach, AuthError, Caller, Condition, KeyRange, Login, Operation, Permission, ROOT, Test,
+    Transaction,
 };
 
 use super::versioned::Versioned;
 use super::*;
 use crate::machine::auth::{AuthCommand, Password};
 use crate::machine::rights::{Needs, check};
+use crate::machine::token_ends::{self, Extension, TokenId};
 use crate::machine::transaction::{Rejection, TransactionAnswer, TransactionCommand};
 
 /// State at the level of users.
@@ -17,8 +19,8 @@ fn rows() -> Versioned {
     rows
 }
 
-fn user(name: &str) -> Caller {
-    Caller::User(name.to_owned())
+fn user(name: &str) -> Login {
+    Caller::User(name.to_owned()).into()
 }
 
 fn range(from: &str, to: &str) -> KeyRange {
@@ -238,7 +240,8 @@ fn a_lease_belongs_to_those_who_may_change_its_keys() {
 
 #[test]
 fn clients_without_a_user_are_refused_from_the_change_on() {
-    let put = || KeyCommand::Put { key: bytes("a"), value: bytes("x") }.encode_for(&Caller::Anyone).unwrap();
+    let put =
+        || KeyCommand::Put { key: bytes("a"), value: bytes("x") }.encode_for(&Caller::Anyone.into()).unwrap();
     let mut rows = Versioned::with_user("alice", &[]);
     assert_eq!(rows.sent(put()), Some(AuthError::UserEmpty));
     rows.auth(AuthCommand::Disable).unwrap();
@@ -254,11 +257,11 @@ fn clients_without_a_user_are_refused_from_the_change_on() {
 fn a_version_has_its_writer_while_names_are_checked() {
     let put = |sender| KeyCommand::Put { key: bytes("a"), value: bytes("x") }.encode_for(&sender).unwrap();
     let mut rows = Versioned::with_user("alice", &[(KeyRange::default(), Access::Write)]);
-    for (sender, writer) in [(user("alice"), "alice"), (Caller::Root, ROOT)] {
+    for (sender, writer) in [(user("alice"), "alice"), (Caller::Root.into(), ROOT)] {
         assert_eq!((rows.sent(put(sender)), &rows.writer[..]), (None, writer.as_bytes()));
     }
     rows.auth(AuthCommand::Disable).unwrap();
-    for sender in [user("alice"), Caller::Root, Caller::Anyone] {
+    for sender in [user("alice"), Caller::Root.into(), Caller::Anyone.into()] {
         assert_eq!((rows.sent(put(sender)), rows.writer.is_empty()), (None, true));
     }
 }
@@ -314,6 +317,66 @@ fn a_hash_of_etcd_is_replaced_once_and_only_for_the_same_password() {
         let alice = auth::user(&rows, "alice").unwrap().unwrap();
         assert_eq!((alice.password, alice.since), (Some(expected), 1));
     }
+}
+
+#[test]
+fn a_login_outlives_a_password_but_not_its_user() {
+    let mut rows = Versioned::with_user("alice", &[(KeyRange::default(), Access::Write)]);
+    let name = || "alice".to_owned();
+    let put = |rows: &Versioned| {
+        let login = Login { since: Some(auth::user(rows, "alice").unwrap().unwrap().since), ..user("alice") };
+        KeyCommand::Put { key: bytes("a"), value: bytes("x") }.encode_for(&login).unwrap()
+    };
+    let first = put(&rows);
+    // A program before this level does not know the form.
+    rows.moment.level = LEVEL_KEYS;
+    let detail = rows.entry(|moment, rows| KvMachine.apply_versioned(moment, rows, &first));
+    assert_eq!(CommandAnswer::decode(&detail), Some(CommandAnswer::Refused));
+
+    rows.moment.level = LEVEL_LOGINS;
+    let mut earlier = vec![first];
+    for _ in 0..2 {
+        rows.auth(AuthCommand::NewPassword(name(), Password::argon2(bytes("s"), bytes("h"), 8, 1))).unwrap();
+        earlier.push(put(&rows));
+    }
+    for command in &earlier {
+        assert_eq!(rows.sent(command.clone()), None);
+    }
+    for command in [
+        AuthCommand::DeleteUser(name()),
+        AuthCommand::AddUser(name(), None),
+        AuthCommand::GrantRole(name(), name()),
+    ] {
+        rows.auth(command).unwrap();
+    }
+    for command in earlier {
+        assert_eq!(rows.sent(command), Some(AuthError::PermissionDenied));
+    }
+    assert_eq!(rows.sent(put(&rows)), None);
+}
+
+#[test]
+fn an_extended_token_is_forgotten_after_its_last_end() {
+    let mut rows = rows();
+    rows.moment.level = LEVEL_LOGINS;
+    let token = |user: &str| TokenId { user: user.to_owned(), first_end_s: 100 };
+    for (now_s, end_s, user, expected) in [
+        (50, 150, "a", [150, 100]),
+        (60, 160, "b", [150, 160]),
+        (140, 240, "a", [240, 160]),
+        // This node's clock is behind.
+        (130, 230, "a", [240, 160]),
+        (200, 300, "c", [240, 100]),
+        (241, 341, "c", [100, 100]),
+    ] {
+        rows.auth(AuthCommand::ExtendTokens(Extension { now_s, end_s, tokens: vec![token(user)] })).unwrap();
+        assert_eq!(
+            ["a", "b"].map(|user| token_ends::end_s(&rows, &token(user)).unwrap()),
+            expected,
+            "at {now_s}"
+        );
+    }
+    assert_eq!(auth::settings(&rows).unwrap().revision, 0, "no user has changed");
 }
 
 #[test]

@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use std::sync::{Arc, OnceLock};
 
 use kv_client::Token;
-use kv_client::api::{Caller, KvError, ReadReply, ReadRequest};
+use kv_client::api::{AuthToken, Caller, Credentials, KvError, Login, ReadReply, ReadRequest};
 use kv_server::server::Server;
 use rpc_core::runtime::BoxFuture;
 
@@ -59,5 +59,30 @@ impl kv_http::Users for NodeUsers {
     fn audit_refused(&self, client: (&Caller, SocketAddr), request: String, reason: String) -> BoxFuture<()> {
         let absent = || Box::pin(std::future::ready(())) as BoxFuture<_>;
         self.server().map_or_else(absent, |server| server.audit_refused(client, request, reason))
+    }
+
+    fn identify(&self, token: String) -> BoxFuture<Result<Login, KvError>> {
+        self.ask(|server| server.identify(token))
+    }
+
+    fn log_in(
+        &self,
+        credentials: Credentials,
+        address: SocketAddr,
+    ) -> Option<BoxFuture<Result<AuthToken, KvError>>> {
+        self.server()?.log_in(credentials, address)
+    }
+
+    fn catch_up(&self) -> BoxFuture<Result<(), KvError>> {
+        self.ask(Server::catch_up)
+    }
+
+    fn check_login(&self, login: &Login) -> Result<(), KvError> {
+        self.server().ok_or(KvError::NoQuorum)?.check_login(login)
+    }
+
+    fn user_removed(&self, login: Login, token: Option<Arc<str>>) -> BoxFuture<KvError> {
+        let absent = || Box::pin(std::future::ready(KvError::NoQuorum)) as BoxFuture<_>;
+        self.server().map_or_else(absent, |server| server.user_removed(login, token))
     }
 }

@@ -1,0 +1,124 @@
+//! Logins of the clients of the HTTP port: from a token to its user, and the end of that user.
+
+use std::io;
+use std::time::Duration;
+
+use kv_client::api::{AuthError, Caller, KvError, Login};
+use raft_node::machine::VersionsRead;
+
+use super::tokens::{self, Claim, Signer};
+use super::{Running, Service, access, extensions};
+use crate::machine::rights::{self, Needs};
+use crate::machine::{auth, token_ends};
+
+/// Meaning of a token in one state.
+enum Meaning {
+    /// Authentication is off.
+    NotNeeded,
+    Invalid,
+    Valid {
+        claim: Claim,
+        /// Its use must extend it.
+        is_due: bool,
+    },
+}
+
+impl Service {
+    /// Returns the client of a request with this token, which is empty if the request has none. The token counts as
+    /// used.
+    ///
+    /// # Errors
+    /// [`KvError::Denied`] if a user is needed, and the token is not valid. Other errors say that this node cannot tell
+    /// now.
+    pub(crate) async fn identify(&self, token: &str) -> Result<Login, KvError> {
+        let running = self.running.wait().await;
+        // A node that is behind may not know the token, or that authentication was turned on or off.
+        match self.identify_locally(running, token) {
+            Ok(login) if login.caller != Caller::Anyone || !tokens::is_well_formed(token) => Ok(login),
+            _ => {
+                Box::pin(self.catch_up()).await?;
+                self.identify_locally(running, token)
+            }
+        }
+    }
+
+    /// Waits until this node knows all changes of users that were answered before.
+    ///
+    /// # Errors
+    /// As [`access::catch_up`].
+    pub(crate) async fn catch_up(&self) -> Result<(), KvError> {
+        let running = self.running.wait().await;
+        access::catch_up(&running.node, self.runtime.now() + CATCH_UP_TIME_MAX).await
+    }
+
+    /// As [`Service::identify`], in the state that this node has applied.
+    fn identify_locally(&self, running: &Running, token: &str) -> Result<Login, KvError> {
+        // Before the look, which holds a lock.
+        let cluster = running.node.cluster();
+        let now_s = self.runtime.wall_ms() / 1_000;
+        let meaning = running.node.look(|rows, _| meaning(rows, cluster, token, now_s));
+        match meaning.map_err(|error| KvError::Disk { reason: error.to_string() })? {
+            Meaning::NotNeeded => Ok(Caller::Anyone.into()),
+            Meaning::Invalid if token.is_empty() => Err(AuthError::UserEmpty.into()),
+            Meaning::Invalid => Err(AuthError::InvalidToken.into()),
+            Meaning::Valid { claim, is_due } => {
+                if is_due {
+                    self.extensions.add(&self.runtime, &running.node, claim.id.clone());
+                }
+                Ok(Login { caller: Caller::User(claim.id.user), since: Some(claim.since) })
+            }
+        }
+    }
+
+    /// Checks that the user of a login still exists, as far as this node knows.
+    ///
+    /// # Errors
+    /// [`KvError::Denied`] if it was removed, even if another user has its name now.
+    pub(crate) fn check_login(&self, login: &Login) -> Result<(), KvError> {
+        let running = self.running.get().ok_or(KvError::NoQuorum)?;
+        let checked = running.node.look(|rows, _| rights::check(rows, login, &Needs::Keys(Vec::new())));
+        checked.map_err(|error| KvError::Disk { reason: error.to_string() })?
+    }
+
+    /// Waits until the user of an open stream is removed, and returns the reason for the client. Until then, the token of
+    /// the stream counts as used.
+    pub(crate) async fn user_removed(&self, login: &Login, token: Option<&str>) -> KvError {
+        let running = self.running.wait().await;
+        loop {
+            // Created before the check, so that no later change is missed.
+            let changed = self.auth_changed.notified();
+            if let Err(error) = self.check_login(login) {
+                return error;
+            }
+            if let Some(token) = token {
+                // The stream goes on even if the token has ended with a new password.
+                let _ = self.identify_locally(running, token);
+            }
+            changed.await;
+        }
+    }
+}
+
+fn meaning(rows: &dyn VersionsRead, cluster: Option<u128>, token: &str, now_s: u64) -> io::Result<Meaning> {
+    if !auth::is_on(rows) {
+        return Ok(Meaning::NotNeeded);
+    }
+    let settings = auth::settings(rows)?;
+    let signer = cluster.and_then(|cluster| Signer::new(&settings, cluster));
+    let Some(claim) = signer.and_then(|signer| signer.verify(token)) else { return Ok(Meaning::Invalid) };
+    if rights::since_of(rows, &claim.id.user)? != Some(claim.since) {
+        return Ok(Meaning::Invalid);
+    }
+    // A new token has no row.
+    let mut end_s = claim.id.first_end_s;
+    if extensions::is_due(end_s, now_s) {
+        end_s = token_ends::end_s(rows, &claim.id)?;
+    }
+    if now_s >= end_s {
+        return Ok(Meaning::Invalid);
+    }
+    Ok(Meaning::Valid { claim, is_due: extensions::is_due(end_s, now_s) })
+}
+
+/// Maximum time for which a client of the port waits until the node has caught up. It is enough for an election.
+const CATCH_UP_TIME_MAX: Duration = Duration::from_secs(3);

@@ -1,0 +1,164 @@
+//! Logins and tokens, on three nodes in a simulated world.
+
+use std::time::Duration;
+
+use kv_client::Client;
+use kv_client::api::{
+    Access, At, AuthChange, AuthError, Caller, Consistency, Credentials, KeyRange, Login, ReadRequest,
+    RenewRequest, Transaction, Wanted,
+};
+use rpc_core::driver::fault::LinkPolicy;
+
+use crate::cluster::{ALL, Cluster, address, on_cluster, others};
+use crate::users::{add, change, enable, reason, written};
+
+const SECOND: Duration = Duration::from_secs(1);
+
+async fn token(client: &Client, name: &str) -> String {
+    let credentials = Credentials { name: name.to_owned(), password: format!("{name}'s") };
+    client.authenticate(credentials).await.unwrap().token
+}
+
+/// Returns a client that knows only this node.
+fn client_of(cluster: &Cluster, node: u64) -> Client {
+    let builder = Client::builder(cluster.clock.clone(), cluster.client.clone());
+    builder.endpoints([address(node).into()]).follow_leader(false).build()
+}
+
+/// Makes a change of which a follower learns only a moment after it is answered.
+async fn behind<T>(cluster: &Cluster, leader: u64, follower: u64, change: impl Future<Output = T>) -> T {
+    cluster.clock.sleep(SECOND).await;
+    cluster.world.set_link(leader, follower, LinkPolicy { cut: true, ..LinkPolicy::default() });
+    let changed = change.await;
+    let healing = cluster.clone();
+    cluster.clock.spawn("heal", async move {
+        healing.clock.sleep(Duration::from_millis(50)).await;
+        healing.world.heal_links();
+    });
+    changed
+}
+
+#[test]
+fn a_login_does_not_pass_to_the_next_user_of_its_name() {
+    on_cluster(51, 3, async |cluster: Cluster| {
+        let server = cluster.server(cluster.leader(&ALL).await);
+        let root = cluster.library();
+        add(&root, "bob", "a", Access::ReadWrite).await;
+        enable(&root).await;
+        let login = server.identify(token(&root, "bob").await).await.unwrap();
+        let first = root.acting_as(login.clone());
+        let name = || "bob".to_owned();
+
+        change(&root, AuthChange::ChangePassword { name: name(), password: "new".to_owned() }).await;
+        assert_eq!(written(&first.put("a", "1").await), Ok(()));
+        assert!(cluster.clock.timeout(SECOND, server.user_removed(login.clone(), None)).await.is_err());
+
+        let removed = cluster.clock.spawn("stream", server.user_removed(login, None));
+        change(&root, AuthChange::DeleteUser(name())).await;
+        change(&root, AuthChange::DeleteRole(name())).await;
+        add(&root, "bob", "a", Access::ReadWrite).await;
+        let removed = cluster.clock.timeout(SECOND, removed).await.unwrap().unwrap();
+        assert_eq!(removed.auth_error(), Some(AuthError::PermissionDenied));
+        assert_eq!(written(&first.put("a", "2").await), Err(Some(AuthError::PermissionDenied)));
+        assert_eq!(reason(&first.get("a").await.unwrap_err()), Some(AuthError::PermissionDenied));
+        let second = root.acting_as(server.identify(token(&root, "bob").await).await.unwrap());
+        assert_eq!(written(&second.put("a", "3").await), Ok(()));
+    });
+}
+
+#[test]
+fn a_token_ends_only_if_it_is_not_used() {
+    on_cluster(52, 3, async |cluster: Cluster| {
+        let leader = cluster.leader(&ALL).await;
+        let root = cluster.library();
+        for name in ["busy", "streaming", "idle"] {
+            add(&root, name, "a", Access::Read).await;
+        }
+        enable(&root).await;
+        let busy = token(&root, "busy").await;
+        let streaming = token(&root, "streaming").await;
+        let idle = token(&root, "idle").await;
+        let [used, restarted] = others(leader)[..] else { panic!("three nodes") };
+        let server = cluster.server(used);
+        let login = server.identify(streaming.clone()).await.unwrap();
+        let _stream =
+            cluster.clock.spawn("stream", server.user_removed(login, Some(streaming.as_str().into())));
+        for _ in 0..3 {
+            for node in ALL {
+                cluster.world.jump_wall_clock(node, 20 * 3_600_000);
+            }
+            assert_eq!(server.user_of(busy.clone()).await, Ok("busy".to_owned()));
+            cluster.clock.sleep(SECOND).await;
+        }
+        cluster.crash(restarted);
+        cluster.start(restarted).await;
+        for node in ALL {
+            let server = cluster.server(node);
+            assert_eq!(server.user_of(busy.clone()).await, Ok("busy".to_owned()), "{node}");
+            assert_eq!(server.user_of(streaming.clone()).await, Ok("streaming".to_owned()), "{node}");
+        }
+        assert_eq!(server.user_of(idle).await, Err(AuthError::InvalidToken.into()));
+    });
+}
+
+#[test]
+fn a_node_that_is_behind_obeys_the_answered_setting() {
+    on_cluster(53, 3, async |cluster: Cluster| {
+        let leader = cluster.leader(&ALL).await;
+        let follower = others(leader)[0];
+        let root = client_of(&cluster, leader);
+        let anyone = client_of(&cluster, follower).acting_for(Caller::Anyone);
+        let server = cluster.server(follower);
+        add(&root, "alice", "a", Access::Read).await;
+        let grant = Transaction { grant_ms: Some(600_000), ..Transaction::default() };
+        let kv_client::CommitOutcome::Committed(granted) = root.commit(grant).await else {
+            panic!("no lease")
+        };
+        let revision = anyone.get("a").await.unwrap().revision;
+        let renewal = RenewRequest {
+            cluster: cluster.status(leader).await.unwrap().cluster.unwrap(),
+            lease: granted.lease.unwrap(),
+        };
+        let earlier = ReadRequest {
+            keys: KeyRange::of_key("a"),
+            at: Some(At { cluster: None, revision }),
+            limit: 1,
+            what: Wanted::Values,
+            consistency: Consistency::Linearizable,
+        };
+
+        let enabled = async {
+            enable(&root).await;
+            token(&root, "alice").await
+        };
+        let token = behind(&cluster, leader, follower, enabled).await;
+        assert!(!server.requires_users());
+        let (login, read, renewed) =
+            tokio::join!(biased; server.identify(token), anyone.read(earlier), anyone.renew(renewal));
+        assert_eq!(login.unwrap().caller, Caller::User("alice".to_owned()));
+        assert_eq!(reason(&read.unwrap_err()), Some(AuthError::UserEmpty));
+        assert_eq!(reason(&renewed.unwrap_err()), Some(AuthError::UserEmpty));
+
+        behind(&cluster, leader, follower, change(&root, AuthChange::Disable)).await;
+        assert!(server.requires_users());
+        let (login, read) = tokio::join!(biased; server.identify(String::new()), anyone.get("a"));
+        assert_eq!(login, Ok(Login::from(Caller::Anyone)));
+        assert!(read.is_ok(), "{read:?}");
+    });
+}
+
+#[test]
+fn a_node_without_a_quorum_calls_no_token_wrong_and_serves_operators() {
+    on_cluster(54, 3, async |cluster: Cluster| {
+        let leader = cluster.leader(&ALL).await;
+        let alone = others(leader)[0];
+        let root = client_of(&cluster, leader);
+        add(&root, "alice", "a", Access::Read).await;
+        cluster.isolate(alone);
+        assert_eq!(cluster.server(alone).check_operator(Caller::Anyone).await, Ok(()));
+        enable(&root).await;
+        let refused = cluster.server(alone).identify(token(&root, "alice").await).await.unwrap_err();
+        assert_eq!(refused.auth_error(), None, "{refused}");
+        assert_eq!(cluster.server(alone).check_operator(Caller::Anyone).await, Ok(()));
+    });
+}
