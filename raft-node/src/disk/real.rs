@@ -59,6 +59,7 @@ use self::folder::{missing_folders, parent, space, sync_new};
 use self::lock::Lock;
 pub use self::new_folder::NewFolder;
 use self::opening::{new_size, open_locked};
+pub(crate) use self::os::with_descriptor;
 use self::seams::{Db, Folder, Scheduler};
 use self::store::JournaledStore;
 use super::{Disk, Files, Store};

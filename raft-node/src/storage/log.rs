@@ -28,6 +28,7 @@ use tokio::sync::{Notify, mpsc, oneshot};
 
 use self::record::{decode_meta, encode_meta};
 use self::vote::VoteRecord;
+use crate::disk::real::with_descriptor;
 use crate::disk::{CutPoint, Disk, Store};
 use crate::measure::Events;
 use crate::plant;
@@ -281,7 +282,8 @@ impl LogStore {
         while index < stop {
             let (entry, payload_size) = match index.checked_sub(tail_first) {
                 Some(position) => log.tail[position as usize].clone(),
-                None => record::read(&*self.shared.disk.store, index)?,
+                // openraft stops at any error.
+                None => with_descriptor(|| record::read(&*self.shared.disk.store, index))?,
             };
             size += payload_size;
             if size > size_max && !entries.is_empty() {

@@ -69,9 +69,9 @@ impl Folder for OsFolder {
     }
 }
 
-/// Runs `work`, which opens a file, again while the process has no free descriptor. A write that fails would
-/// stop the node.
-fn with_descriptor<T>(work: impl Fn() -> io::Result<T>) -> io::Result<T> {
+/// Runs `work`, which opens a file, again while the process has no free descriptor. It is for work whose
+/// failure would stop the node.
+pub(crate) fn with_descriptor<T>(work: impl Fn() -> io::Result<T>) -> io::Result<T> {
     for _ in 0..DESCRIPTOR_TRIES_MAX {
         match work() {
             Err(error) if is_out_of_descriptors(&error) => thread::sleep(DESCRIPTOR_PAUSE),

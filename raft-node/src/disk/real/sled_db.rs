@@ -15,6 +15,7 @@ use super::error::OpenError;
 use super::folder::{create_private_folder, space};
 use super::limits::SEGMENT_SIZE;
 use super::lock::Lock;
+use super::os::with_descriptor;
 use super::seams::{Db, RowIter, Rows, Trees};
 use super::{ballast, directory, sizes};
 
@@ -92,7 +93,7 @@ impl Db for SledDb {
     }
 
     fn sync(&self) -> io::Result<()> {
-        self.sync_blobs()?;
+        with_descriptor(|| self.sync_blobs())?;
         self.sync_file()
     }
 

@@ -98,7 +98,9 @@ impl Core {
         let before = replica.applied.revision;
         replica.check()?;
         replica.is_torn = true;
+        replica.tree.is_applying = true;
         let changed = change(&mut replica, &mut sessions);
+        replica.tree.is_applying = false;
         // The entries before one that has failed can be read.
         replica.applied.revision = replica.head.revision();
         let changed = changed.and_then(|changed| replica.end_round(&sessions).map(|()| changed))?;

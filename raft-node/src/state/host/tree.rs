@@ -15,6 +15,7 @@ use bytes::Bytes;
 use itertools::Itertools;
 
 use super::row::{CLASS_HEAD, CLASS_PIECE, CLASS_VERSION, Key, Parts, Row, damaged, source_of, successor};
+use crate::disk::real::with_descriptor;
 use crate::disk::{CutPoint, MapKey, Store, StoreChange, join, merge, seal, unseal};
 use crate::plant;
 use crate::state::head::{LARGE_LEVEL, PACKED_LEVEL};
@@ -38,6 +39,8 @@ pub(super) struct Tree {
     /// Approximate size in bytes of the unsaved changes, and of all changes so far.
     pub(super) unsaved_size: usize,
     pub(super) changed_size: usize,
+    /// Entries are being applied. A client's read can fail, but they have to wait for a file descriptor.
+    pub(super) is_applying: bool,
 }
 
 /// Combined changes of one item.
@@ -70,7 +73,15 @@ impl Tree {
     fn new(store: &Arc<dyn Store>, generation: u64) -> Self {
         let (store, names) =
             (Arc::clone(store), ["", ".pieces"].map(|end| format!("{PREFIX}{generation}{end}")));
-        Self { store, generation, names, unsaved: BTreeMap::new(), unsaved_size: 0, changed_size: 0 }
+        Self {
+            store,
+            generation,
+            names,
+            unsaved: BTreeMap::new(),
+            unsaved_size: 0,
+            changed_size: 0,
+            is_applying: false,
+        }
     }
 
     /// Returns this generation without its unsaved changes.
@@ -97,8 +108,14 @@ impl Tree {
 
     /// Returns the item with this key.
     pub(super) fn get(&self, key: &[u8]) -> io::Result<Option<Bytes>> {
-        MapKey::find(&self.unsaved, key)
-            .map_or_else(|| self.store.get(self.name_of(key), key), |it| Ok(it.item()))
+        match MapKey::find(&self.unsaved, key) {
+            Some(change) => Ok(change.item()),
+            None => self.read(|store| store.get(self.name_of(key), key)),
+        }
+    }
+
+    fn read<T>(&self, read: impl Fn(&dyn Store) -> io::Result<T>) -> io::Result<T> {
+        if self.is_applying { with_descriptor(|| read(&*self.store)) } else { read(&*self.store) }
     }
 
     /// Returns the value of a row.
@@ -114,7 +131,7 @@ impl Tree {
 
     /// Returns the first saved items of a range, without pieces.
     pub(super) fn stored(&self, from: &[u8], to: &[u8], limit: usize) -> io::Result<Vec<(Bytes, Bytes)>> {
-        self.store.range(&self.names[0], from, Some(to), limit)
+        self.read(|store| store.range(&self.names[0], from, Some(to), limit))
     }
 
     /// Returns the rows of a range without the state head and pieces, ascending: each key with its row and

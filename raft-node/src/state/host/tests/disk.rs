@@ -18,6 +18,8 @@ pub(super) struct TestDisk {
 pub(super) struct Content {
     pub(super) trees: BTreeMap<String, BTreeMap<Bytes, Bytes>>,
     pub(super) files: BTreeMap<String, Vec<u8>>,
+    /// Number of the next reads of an item that get no file descriptor.
+    pub(super) reads_without_descriptor: u32,
     log: Vec<Operation>,
     on_write: Option<Arc<dyn Fn() + Send + Sync>>,
 }
@@ -156,7 +158,12 @@ impl Store for TestDisk {
     }
 
     fn get(&self, tree: &str, key: &[u8]) -> io::Result<Option<Bytes>> {
-        Ok(self.content().trees.get(tree).and_then(|rows| rows.get(key)).cloned())
+        let mut content = self.content();
+        if content.reads_without_descriptor > 0 {
+            content.reads_without_descriptor -= 1;
+            return Err(rustix::io::Errno::MFILE.into());
+        }
+        Ok(content.trees.get(tree).and_then(|rows| rows.get(key)).cloned())
     }
 
     fn range(

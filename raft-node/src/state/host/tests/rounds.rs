@@ -79,6 +79,17 @@ fn pieces_lie_apart_from_what_every_round_writes() {
 }
 
 #[test]
+fn without_a_file_descriptor_a_read_fails_and_an_entry_waits() {
+    let disk = TestDisk::default();
+    let host = open(disk.handle()).unwrap();
+    host.apply_all([open_session(1, 1), write(2, 1, 1, "put a 5 2")]).unwrap();
+    disk.content().reads_without_descriptor = 3;
+    assert!(host.read(|rows, _| rows.get(b"a")).is_err());
+    host.apply_all([write(3, 1, 2, "copy a b")]).unwrap();
+    assert_eq!(host.read(|rows, _| rows.get(b"b")).unwrap(), Some(pattern(5, 2)));
+}
+
+#[test]
 fn readers_meet_only_whole_rounds_while_rows_are_saved_beneath_them() {
     let disk = TestDisk::default();
     let host = open(disk.handle()).unwrap();
