@@ -1,15 +1,20 @@
-//! Bugs of the real disk that can be planted ([`rpc_core::plant`]). The simulation finds [`SIMULATED`], killed
-//! processes find [`GROUP_FORGOTTEN`] (`disk::tests::crashes`), and only real power cuts find the others.
+//! Bugs of the real disk that can be planted ([`rpc_core::plant`]). Simulated nodes find [`SIMULATED`]. The seeds
+//! of the store alone (`disk::sim::journaled::tests`) also find [`FILE_REUSED_EARLY`], [`VALUES_NOT_SYNCED`] and
+//! [`GROUP_FORGOTTEN`]. Only real power cuts find the others.
 
 use rpc_core::plant::Bug;
 
-/// Bugs in the code that also runs on simulated files.
+/// Bugs that simulated nodes find within a few seeds.
 pub(crate) const SIMULATED: &[Bug] = &[NO_FDATASYNC, NO_DATABASE_SYNC];
 
 pub(super) const NO_FDATASYNC: Bug =
     Bug::new("no-fdatasync", "neither the journal nor the database is synced");
 pub(super) const NO_DATABASE_SYNC: Bug =
     Bug::new("no-database-sync", "the journal is overwritten before the database has its contents durably");
+pub(super) const FILE_REUSED_EARLY: Bug =
+    Bug::new("file-reused-early", "a journal file is written again although unsaved values continue in it");
+pub(super) const VALUES_NOT_SYNCED: Bug =
+    Bug::new("values-not-synced", "rows refer to moved values before these are durable");
 pub(super) const SEGMENT_REUSED_EARLY: Bug =
     Bug::new("segment-reused-early", "sled overwrites a segment before its replacement is durable");
 pub(super) const FAILED_SYNC_FORGOTTEN: Bug =

@@ -106,7 +106,10 @@ fn move_values<'a>(
             }
         }
         new.file.write_all_at(&buffer, position.offset)?;
-        if plant::NO_FDATASYNC.is_planted() { Ok(()) } else { new.file.sync_all() }
+        if plant::NO_FDATASYNC.is_planted() || plant::VALUES_NOT_SYNCED.is_planted() {
+            return Ok(());
+        }
+        new.file.sync_all()
     });
     match written {
         Err(error) if error.kind() == io::ErrorKind::StorageFull || is_out_of_descriptors(&error) => {

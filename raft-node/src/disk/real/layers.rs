@@ -14,7 +14,7 @@ use bytes::Bytes;
 use smallvec::SmallVec;
 
 use self::in_log::LogItem;
-use super::super::{LOG_PIECES_TREE, LOG_TREE, LogSource, MapKey, StoreChange, log_piece_key, merge};
+use super::super::{LOG_PIECES_TREE, LOG_TREE, LogSource, MapKey, StoreChange, log_piece_key, merge, plant};
 use super::database::Database;
 use super::group::Group;
 use super::journal_files::Extents;
@@ -191,7 +191,8 @@ impl Unsaved {
 
     /// Returns the journal files that the active changes need.
     pub(super) fn needed_files(&self) -> BTreeSet<u32> {
-        self.active.files.iter().copied().chain([self.group.begin.file]).collect()
+        let with_values = self.active.files.iter().filter(|_| !plant::FILE_REUSED_EARLY.is_planted());
+        with_values.copied().chain([self.group.begin.file]).collect()
     }
 
     /// Returns the changes of both journal files, newest first.

@@ -206,7 +206,8 @@ impl Run {
             }
             85..88 => store.finish_sync()?,
             88..95 => opened.scheduler.run_job(),
-            95..99 => opened.scheduler.set_time(opened.scheduler.now() + Duration::from_millis(800)),
+            95..98 => opened.scheduler.set_time(opened.scheduler.now() + Duration::from_millis(800)),
+            98 => store.save_removals(),
             _ => store.reclaim(),
         }
         Ok(())
