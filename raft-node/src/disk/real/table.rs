@@ -97,7 +97,8 @@ impl Table {
     /// Removes the tree with all items.
     pub(super) fn remove(self, db: &dyn Trees, usage: &mut Usage) -> sled::Result<()> {
         usage.forget();
-        for tree in [self.rows, self.holes, self.packs] {
+        // The holes go last. Without them, a crash would leave removed items whose files may be gone.
+        for tree in [self.rows, self.packs, self.holes] {
             db.remove(&tree.name())?;
         }
         Ok(())
@@ -387,6 +388,7 @@ pub(super) fn name_of(tree: &[u8]) -> String {
 
 #[cfg(test)]
 mod tests {
+    use std::cell::Cell;
     use std::time::Duration;
 
     use super::*;
@@ -484,6 +486,42 @@ mod tests {
             left.len(),
             "packs are read even if none is written"
         );
+    }
+
+    /// Database that fails after some removals of trees.
+    struct Interrupted<'a> {
+        db: &'a dyn Trees,
+        removals_left: Cell<u32>,
+    }
+
+    impl Trees for Interrupted<'_> {
+        fn names(&self) -> Vec<IVec> {
+            self.db.names()
+        }
+
+        fn open(&self, name: &[u8]) -> sled::Result<Arc<dyn Rows>> {
+            self.db.open(name)
+        }
+
+        fn remove(&self, name: &[u8]) -> sled::Result<()> {
+            let left = self.removals_left.get().checked_sub(1);
+            self.removals_left.set(left.ok_or_else(|| std::io::Error::other("the process ends"))?);
+            self.db.remove(name)
+        }
+    }
+
+    /// The files of removed items are given back, so the folder would not open with such an item.
+    #[test]
+    fn a_crash_during_the_removal_of_a_table_brings_no_removed_item_back() {
+        for count in 1..3 {
+            let mut it = Fixture::new();
+            it.save(0..20, Some(100));
+            it.save(5..6, None);
+            let db = Interrupted { db: &it.db, removals_left: count.into() };
+            assert!(it.table.clone().remove(&db, &mut it.usage).is_err());
+            it.table = Table::open(&it.db, "rows").unwrap();
+            assert!(!it.keys().contains(&5), "after {count} trees");
+        }
     }
 
     /// After a crash, the journal repeats a save.

@@ -245,12 +245,19 @@ fn after_any_fault_the_store_is_a_prefix_of_its_writes_with_all_synced_ones() {
         ("removed files", steps(Phase::Saving, Step::Remove)),
         ("lost writes", coverage.lost_writes as u64),
     ];
-    println!("{events:?}, {coverage:?}");
     for (name, happened) in events {
         assert!(happened >= 5 * count, "only {happened} {name} in {count} seeds");
     }
     assert!(coverage.full_disks > 0);
     assert_eq!(coverage.faults, POINTS.into(), "no fault occurred at some points");
+}
+
+/// These seeds have found a folder that did not open after a crash during the removal of a tree.
+#[test]
+fn seeds_that_failed_once_pass() {
+    for seed in [1_181, 1_436] {
+        run_seed(seed, Coverage::default());
+    }
 }
 
 #[test]
