@@ -231,7 +231,9 @@ fn run_seed(seed: u64, coverage: Coverage) -> Coverage {
 #[test]
 fn after_any_fault_the_store_is_a_prefix_of_its_writes_with_all_synced_ones() {
     let count = if std::env::var_os("ALL_SEEDS").is_some() { 200 } else { 40 };
-    let coverage = (0..count).fold(Coverage::default(), |coverage, seed| run_seed(seed, coverage));
+    let first: u64 = std::env::var("STORE_SEED").map_or(0, |seed| seed.parse().unwrap());
+    let coverage =
+        (first..first + count).fold(Coverage::default(), |coverage, seed| run_seed(seed, coverage));
 
     let steps = |phase, step| coverage.steps.get(&(phase, step)).copied().unwrap_or(0);
     let begun_files = steps(Phase::Syncing, Step::WriteFirst);
