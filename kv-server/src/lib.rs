@@ -2,6 +2,7 @@
 //!
 //! The layers, each of which depends only on earlier ones:
 //! - replicated state machine: [`machine`]
+//! - its state in snapshot files of etcd: `etcd_snapshot`
 //! - one write from admission to its outcome: `proposal`
 //! - state and work of a node for operators: [`measure`], and requests for auditors: [`audit`]
 //! - requests of clients: `service`
@@ -12,6 +13,7 @@
 //! The binary `kv-server` adds configuration, signals and the development cluster.
 
 pub mod audit;
+mod etcd_snapshot;
 pub mod machine;
 pub mod measure;
 pub mod memory;

@@ -26,6 +26,7 @@ use self::transaction::{Rejection, TransactionAnswer, TransactionCommand};
 
 pub(crate) mod auth;
 pub(crate) mod compaction;
+pub(crate) mod export;
 pub(crate) mod import;
 pub(crate) mod keys;
 pub(crate) mod lease;

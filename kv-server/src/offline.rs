@@ -10,8 +10,9 @@ use raft_node::disk::{Disk, Files};
 use raft_node::offline::{self, Founded, Founder, Inspection, SnapshotStream};
 use rpc_core::runtime::Runtime;
 
+pub use crate::etcd_snapshot::EtcdUsers;
 use crate::machine::KvMachine;
-use crate::machine::import::Import;
+use crate::machine::import::{Import, ImportCommand};
 pub use crate::machine::import::{Imported, can_keep_lease, revision_for_lease};
 use crate::server::StartError;
 
@@ -51,7 +52,21 @@ pub fn import<'a>(
     disk: &'a Disk,
     founder: &'a Founder,
 ) -> Operation<'a, Founded> {
-    let commands = records.map(|record| record?.encode());
+    import_with_users(runtime, revision, EtcdUsers::default(), records, disk, founder)
+}
+
+/// As [`import`], with users and roles.
+#[doc(hidden)]
+pub fn import_with_users<'a>(
+    runtime: &'a Runtime,
+    revision: u64,
+    users: EtcdUsers,
+    records: impl Iterator<Item = io::Result<Imported>> + Send + 'a,
+    disk: &'a Disk,
+    founder: &'a Founder,
+) -> Operation<'a, Founded> {
+    let users = users.into_commands(runtime).into_iter().map(|command| ImportCommand::Auth(command).encode());
+    let commands = users.chain(records.map(|record| ImportCommand::Record(record?).encode()));
     Box::pin(offline::import(runtime, revision, commands, disk, Arc::new(Import), founder))
 }
 

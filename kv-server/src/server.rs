@@ -30,6 +30,7 @@ use crate::service::{Running, Service, ServiceConfig, services};
 
 mod crossing;
 mod local;
+mod snapshot;
 mod users;
 
 pub use raft_node::StartError;

@@ -37,7 +37,7 @@ const FREE_LIST: u16 = 16;
 const IS_BUCKET: u32 = 1;
 
 /// Returns the checksum of a meta page: FNV-1a with 64 bits.
-fn checksum(bytes: &[u8]) -> u64 {
+pub(crate) fn checksum(bytes: &[u8]) -> u64 {
     bytes
         .iter()
         .fold(0xcbf2_9ce4_8422_2325, |hash, byte| (hash ^ u64::from(*byte)).wrapping_mul(0x0100_0000_01b3))

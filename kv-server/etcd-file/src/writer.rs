@@ -1,5 +1,6 @@
 //! Writer of a snapshot file.
 
+use std::collections::BTreeMap;
 use std::fs::File;
 use std::io::{self, BufWriter, Read, Seek, SeekFrom, Write};
 
@@ -7,7 +8,10 @@ use prost::Message;
 use ring::digest::{Context, SHA256};
 
 use crate::bolt::{Bucket, Layout};
-use crate::{AUTH, KEY, KeyValue, LEASE, Lease, META, revision_key};
+use crate::{
+    AUTH, AUTH_ENABLED, AUTH_REVISION, COMPACTED, KEY, KeyValue, LEASE, Lease, META, ROLES, Role, USERS,
+    User, revision_key,
+};
 
 /// Snapshot that is being written. Keys may come in any order: they wait in a file until all are known, and take
 /// 24 bytes of memory each.
@@ -19,12 +23,23 @@ pub struct Writer {
     /// Revision of each key, with the place and the size of its message in the spool.
     keys: Vec<(u64, u64, u32)>,
     leases: Vec<Lease>,
+    /// Items of the other buckets, by the name of the bucket.
+    items: BTreeMap<&'static [u8], Items>,
 }
+
+/// Keys and values of a bucket.
+type Items = BTreeMap<Vec<u8>, Vec<u8>>;
 
 impl Writer {
     /// Creates a writer that keeps the keys in the empty file `spool` for now.
     pub fn new(spool: File) -> Self {
-        Self { spool: BufWriter::new(spool), size: 0, keys: Vec::new(), leases: Vec::new() }
+        Self {
+            spool: BufWriter::new(spool),
+            size: 0,
+            keys: Vec::new(),
+            leases: Vec::new(),
+            items: BTreeMap::new(),
+        }
     }
 
     /// Adds a key.
@@ -45,23 +60,46 @@ impl Writer {
         self.leases.push(lease);
     }
 
+    /// Adds a user.
+    pub fn user(&mut self, user: &User) {
+        self.put(USERS, &user.name, user.encode_to_vec());
+    }
+
+    /// Adds a role.
+    pub fn role(&mut self, role: &Role) {
+        self.put(ROLES, &role.name, role.encode_to_vec());
+    }
+
+    /// Sets whether users must log in, and the number of changes that users and roles have had.
+    pub fn auth(&mut self, is_on: bool, revision: u64) {
+        self.put(AUTH, AUTH_ENABLED, vec![u8::from(is_on)]);
+        // etcd takes 0 for a request without a user.
+        self.put(AUTH, AUTH_REVISION, revision.max(1).to_be_bytes().to_vec());
+    }
+
+    fn put(&mut self, bucket: &'static [u8], key: &[u8], value: Vec<u8>) {
+        self.items.entry(bucket).or_default().insert(key.to_vec(), value);
+    }
+
     /// Writes the snapshot to `out`, with its checksum. Earlier revisions than `revision`, the present one, count as
     /// compacted.
     ///
     /// # Errors
     /// If a file cannot be read or written.
-    pub fn finish(self, revision: u64, out: &mut dyn Write) -> io::Result<()> {
-        let Self { spool, mut keys, mut leases, .. } = self;
+    pub fn finish(mut self, revision: u64, out: &mut dyn Write) -> io::Result<()> {
+        let compacted = revision_key(revision, 0);
+        for key in COMPACTED {
+            self.put(META, key, compacted.clone());
+        }
+        let Self { spool, mut keys, mut leases, items, .. } = self;
         let mut spool = spool.into_inner().map_err(io::IntoInnerError::into_error)?;
         keys.sort_unstable();
-        leases.sort_unstable_by_key(|lease| lease.id);
-        let compacted = revision_key(revision, 0);
-        let meta = [&b"finishedCompactRev"[..], b"scheduledCompactRev"].map(|key| (key, compacted.clone()));
-        let sizes = |name: &[u8]| match name {
+        leases.sort_unstable_by_key(|lease| lease.id.to_be_bytes());
+        let items_of = |name: &'static [u8]| items.get(name).into_iter().flatten();
+        let sizes = |name: &'static [u8]| match name {
             KEY => keys.iter().map(|(_, _, size)| (compacted.len() as u32, *size)).collect(),
             LEASE => leases.iter().map(|lease| (8, lease.encoded_len() as u32)).collect(),
-            META => meta.iter().map(|(key, value)| (key.len() as u32, value.len() as u32)).collect(),
-            _ => Vec::new(),
+            _ => items_of(name).map(|(key, value)| (key.len() as u32, value.len() as u32)).collect(),
         };
         let buckets = BUCKETS.into_iter().map(|name| Bucket { name: name.to_vec(), sizes: sizes(name) });
         let layout = Layout::new(buckets.collect());
@@ -76,8 +114,10 @@ impl Writer {
             Ok((revision_key(*revision, number), message))
         });
         let leases = leases.iter().map(|lease| Ok((lease.id.to_be_bytes().to_vec(), lease.encode_to_vec())));
-        let meta = meta.iter().map(|(key, value)| Ok((key.to_vec(), value.clone())));
-        let mut items = keys.chain(leases).chain(meta);
+        let owned = |(key, value): (&Vec<u8>, &Vec<u8>)| Ok((key.clone(), value.clone()));
+        let auth = [AUTH, ROLES, USERS].into_iter().flat_map(items_of).map(owned);
+        // In the order of the buckets.
+        let mut items = auth.chain(keys).chain(leases).chain(items_of(META).map(owned));
         let mut hashed = Hashed { out, hash: Context::new(&SHA256) };
         let mut next = || items.next().unwrap_or_else(|| Err(io::Error::other("an item is missing")));
         layout.write(&mut hashed, &mut next)?;
@@ -105,18 +145,8 @@ impl Write for Hashed<'_> {
 }
 
 /// Buckets that etcd expects, in the order of their names.
-const BUCKETS: [&[u8]; 10] = [
-    b"alarm",
-    AUTH,
-    b"authRoles",
-    b"authUsers",
-    b"cluster",
-    KEY,
-    LEASE,
-    b"members",
-    b"members_removed",
-    META,
-];
+const BUCKETS: [&[u8]; 10] =
+    [b"alarm", AUTH, ROLES, USERS, b"cluster", KEY, LEASE, b"members", b"members_removed", META];
 
 #[cfg(test)]
 mod tests {

@@ -1,6 +1,7 @@
 //! Configuration of the HTTP port.
 
 use std::fmt;
+use std::fs::File;
 use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -25,7 +26,7 @@ pub type EventClusters = Arc<dyn Fn() -> bool + Send + Sync>;
 /// Reads a page of keys at the node of the port. Returns `None` if another node should be asked.
 pub type LocalRead = Arc<dyn Fn(ReadRequest) -> Option<BoxFuture<Result<ReadReply, KvError>>> + Send + Sync>;
 
-/// Compactions, for clients of etcd: requests for the revisions before are refused from then on.
+/// Maintenance at the node, for clients of etcd. After a compaction, requests for the revisions before are refused.
 pub trait Compactions: Send + Sync {
     /// Compacts the revisions before `revision`.
     fn compact(&self, revision: u64) -> BoxFuture<Result<(), KvError>>;
@@ -36,6 +37,12 @@ pub trait Compactions: Send + Sync {
     /// Gives the space of deleted keys back to the file system of the node. By default, it does nothing.
     fn defragment(&self) -> BoxFuture<Result<(), KvError>> {
         Box::pin(std::future::ready(Ok(())))
+    }
+
+    /// Writes one state of the store, with its users, to a snapshot file of etcd. Returns the file at its beginning,
+    /// and its revision. By default, it returns `None`, and the port reads keys and leases as a client does.
+    fn snapshot(&self) -> Option<BoxFuture<Result<(File, u64), KvError>>> {
+        None
     }
 }
 
@@ -71,7 +78,8 @@ pub struct Config {
     /// Tells whether the ids of events name the cluster. A client may send them to the port of any member
     /// next, and before format level 4 that may know only revisions. Default: none, and they do.
     pub event_clusters: Option<EventClusters>,
-    /// Folder with space for snapshots in the format of etcd. Default: none, and there are no such snapshots.
+    /// Folder with space for snapshots in the format of etcd, unless `compactions` writes them. Default: none, and
+    /// there are no such snapshots.
     pub folder: Option<PathBuf>,
     /// Compactions of the store. Default: none, and they have no effect.
     pub compactions: Option<Arc<dyn Compactions>>,

@@ -1,4 +1,4 @@
-//! Import of the keys and leases of another store into an empty state.
+//! Import of the keys, leases, users and roles of another store into an empty state.
 //!
 //! [`Import`] is a state machine that makes the rows of [`KvMachine`](super::KvMachine). It runs only on the disk of
 //! a stopped node, so its commands are never in the log of a cluster.
@@ -10,6 +10,7 @@ use raft_node::machine::{ApplyContext, Moment, Rows, StateMachine, Version, Vers
 use rpc_core::rpc::codec;
 use serde::{Deserialize, Serialize};
 
+use super::auth::{self, AuthCommand};
 use super::{keys, lease, row_key};
 
 /// Record of another store.
@@ -39,7 +40,14 @@ pub enum Imported {
     },
 }
 
-impl Imported {
+/// Command of [`Import`].
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) enum ImportCommand {
+    Record(Imported),
+    Auth(AuthCommand),
+}
+
+impl ImportCommand {
     pub(crate) fn encode(&self) -> io::Result<Bytes> {
         codec::encode(self).map_err(io::Error::other)
     }
@@ -76,10 +84,14 @@ impl StateMachine for Import {
         rows: &mut dyn VersionedRows,
         command: &Bytes,
     ) -> io::Result<Bytes> {
-        rows.set_mark(keys::ALL_ADOPTED);
+        rows.set_mark(rows.mark() | keys::ALL_ADOPTED);
         match codec::decode(command).map_err(io::Error::other)? {
-            Imported::Lease { id, ttl_ms } => drop(lease::grant(rows, moment, id, ttl_ms)?),
-            Imported::Key { key, value, created, modified, version, lease } => {
+            // An import that went on could leave the store more open than its source.
+            ImportCommand::Auth(command) => auth::change(rows, command)?.map_err(io::Error::other)?,
+            ImportCommand::Record(Imported::Lease { id, ttl_ms }) => {
+                lease::grant(rows, moment, id, ttl_ms)?;
+            }
+            ImportCommand::Record(Imported::Key { key, value, created, modified, version, lease }) => {
                 let size = value.len() as u32;
                 let version = Version { revision: modified, created, number: version, tag: lease, size };
                 rows.adopt(&row_key(&key), version, value)?;

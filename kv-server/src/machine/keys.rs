@@ -45,7 +45,7 @@ impl Found {
         Self { key, version, plain: None }
     }
 
-    fn of_row(key: Bytes, row: Row) -> Self {
+    pub(super) fn of_row(key: Bytes, row: Row) -> Self {
         let Row { create_revision: created, mod_revision: revision, value } = row;
         // Earlier versions did not count the writes.
         let number = if created == revision { 1 } else { 2 };

@@ -52,7 +52,7 @@ impl Lease {
         row.freeze()
     }
 
-    fn decode(mut row: Bytes) -> io::Result<Self> {
+    pub(super) fn decode(mut row: Bytes) -> io::Result<Self> {
         if row.len() != 21 || row.get_u8() != FORMAT {
             return Err(damaged("the row of a lease has an unknown format"));
         }
@@ -301,7 +301,7 @@ fn attached(lease: u64, key: &[u8]) -> Vec<u8> {
     [&numbered(CLASS_ATTACHED, &[lease]), key].concat()
 }
 
-fn number(key: &[u8], at: usize) -> io::Result<u64> {
+pub(super) fn number(key: &[u8], at: usize) -> io::Result<u64> {
     let field = key.get(at..at + 8).and_then(|field| field.try_into().ok());
     field.map(u64::from_be_bytes).ok_or_else(|| damaged("the key of a lease is too short"))
 }

@@ -20,6 +20,9 @@ use tokio::process::{Child, Command};
 use crate::http::request;
 use crate::process::{Client, address, bytes, free_ports, kv_server, lines, member, offline, single, three};
 
+#[cfg(feature = "http")]
+mod etcd_snapshots;
+
 /// Runs a command that must succeed. Returns its standard output.
 async fn printed(client: &Client, mut command: Command) -> String {
     let output =
@@ -236,7 +239,7 @@ async fn a_snapshot_comes_from_a_pipe_and_a_damaged_one_leaves_nothing_behind() 
         (&whole[..whole.len() - 1], "damaged snapshot stdin: it ends at"),
         (&followed[..], "damaged snapshot stdin: something follows it"),
         (&b""[..], "damaged snapshot stdin: it ends at 0"),
-        (&b"\x1f\x8b\x08\x00"[..], "stdin: it is compressed: unpack it first"),
+        (&b"\x1f\x8b\x08\x00"[..], "stdin: its gzip data is damaged or incomplete"),
     ] {
         for command in [verify(), restore("-")] {
             let (code, said) = fed(&client, command, input).await;

@@ -1,4 +1,4 @@
-//! Snapshots for `etcdctl`: the newest version of each key, as a file that `etcdutl snapshot restore` takes.
+//! Snapshots for `etcdctl`: one state, as a file that `etcdutl snapshot restore` takes.
 
 use std::fs::File;
 use std::io::{self, Read, Seek};
@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use futures_util::stream;
-use kv_client::api::{Consistency, Item, KeyRange, LeasesRequest, PAGE_KEYS_MAX};
+use kv_client::api::{AuthAnswer, AuthQuestion, Consistency, Item, KeyRange, LeasesRequest, PAGE_KEYS_MAX};
 use kv_etcd_file::{KeyValue, Lease, Writer};
 use tokio::sync::oneshot;
 
@@ -31,7 +31,12 @@ pub(crate) async fn snapshot<S: Store>(
     requests.first(&gateway.runtime).await?;
     gateway.check_operator().await?;
     let identity = identity(gateway).await?;
-    let (file, revision) = write(gateway).await?;
+    let (file, revision) = match gateway.site.compactions.as_ref().and_then(|node| node.snapshot()) {
+        Some(written) => written.await?,
+        None => write_as_client(gateway).await?,
+    };
+    // The node has caught up meanwhile, and may have learned that the client is no operator.
+    gateway.check_operator().await?;
     let size = file.metadata().map_err(failed)?.len();
     let parts = stream::unfold((file, size), move |(mut file, left)| async move {
         if left == 0 {
@@ -56,11 +61,18 @@ fn part(file: &mut File, left: u64, identity: &Identity, revision: u64) -> io::R
     Ok(SnapshotResponse { header: identity.header(revision), remaining_bytes, blob: Bytes::from(blob) })
 }
 
-/// Writes the file of a snapshot at the present revision, which is also returned.
-async fn write<S: Store>(gateway: &Arc<Gateway<S>>) -> Result<(File, u64), Fault> {
+/// Writes the keys and leases to a file, for a port without a node of its own. Also returns the revision.
+async fn write_as_client<S: Store>(gateway: &Arc<Gateway<S>>) -> Result<(File, u64), Fault> {
     let Some(folder) = gateway.site.folder.clone() else {
         return Err(Fault::new(Code::Unimplemented, "backups are made with `kv-client snapshot save`"));
     };
+    // A client cannot read the hashes of passwords, and a file without users would be open to everyone.
+    if !matches!(gateway.store.auth(AuthQuestion::Status).await?, AuthAnswer::Status { enabled: false, .. }) {
+        return Err(Fault::new(
+            Code::Unimplemented,
+            "backups with users are made with `kv-client snapshot save`",
+        ));
+    }
     // Neither file has a name, so both are gone when the answer ends.
     let create = || tempfile::tempfile_in(&folder).map_err(failed);
     let (mut writer, mut file) = (Writer::new(create()?), create()?);

@@ -16,7 +16,8 @@ pub(crate) fn refuse(folder: &Path) -> Result<(), Exit> {
         return Ok(());
     }
     let advice = "it has the data of etcd, which must be imported into a new folder: run etcd, and type \
-                  `etcdctl snapshot save FILE`, then `kv-server restore FILE --id N --members LIST --data NEW`";
+                  `etcdctl snapshot save FILE`, then `kv-server restore FILE --id N --members LIST --data NEW`. \
+                  If etcd no longer starts, FILE can be member/snap/db";
     Err(Exit::Folder { folder: folder.to_owned(), error: io::Error::other(advice) })
 }
 

@@ -9,6 +9,7 @@ mod client_ca;
 mod metrics;
 mod users;
 
+use std::fs::File;
 use std::io;
 use std::net::{Ipv4Addr, SocketAddr};
 use std::path::{Path, PathBuf};
@@ -167,7 +168,8 @@ impl HttpPort {
         let named = Arc::clone(&running);
         let is_named = move || named.get().is_some_and(|(server, _)| server.names_event_clusters());
         config.event_clusters = Some(Arc::new(is_named));
-        config.compactions = Some(Arc::new(NodeCompactions(Arc::clone(&running))));
+        config.compactions =
+            Some(Arc::new(Maintenance { node: Arc::clone(&running), snapshot_turn: Arc::default() }));
         config.folder = Some(data);
         let starting = Arc::new(AtomicBool::new(true));
         config.starting = Arc::clone(&starting);
@@ -220,26 +222,40 @@ impl HttpPort {
     }
 }
 
-/// Compactions of the node, once it runs.
-struct NodeCompactions(Arc<OnceLock<(Server, PathBuf)>>);
+/// Maintenance at the node, once it runs.
+struct Maintenance {
+    node: Arc<OnceLock<(Server, PathBuf)>>,
+    /// Locked while a snapshot is written, because each takes a thread, memory and disk space.
+    snapshot_turn: Arc<tokio::sync::Mutex<()>>,
+}
 
-impl kv_http::Compactions for NodeCompactions {
+impl kv_http::Compactions for Maintenance {
     fn compact(&self, revision: u64) -> BoxFuture<Result<(), KvError>> {
-        match self.0.get() {
+        match self.node.get() {
             Some((server, _)) => server.compact(revision),
             None => Box::pin(std::future::ready(Err(KvError::NoQuorum))),
         }
     }
 
     fn last(&self) -> u64 {
-        self.0.get().map_or(0, |(server, _)| server.compacted())
+        self.node.get().map_or(0, |(server, _)| server.compacted())
     }
 
     fn defragment(&self) -> BoxFuture<Result<(), KvError>> {
-        match self.0.get() {
+        match self.node.get() {
             Some((server, _)) => server.defragment(),
             None => Box::pin(std::future::ready(Err(KvError::NoQuorum))),
         }
+    }
+
+    fn snapshot(&self) -> Option<BoxFuture<Result<(File, u64), KvError>>> {
+        let node = self.node.get().cloned();
+        let turn = Arc::clone(&self.snapshot_turn);
+        Some(Box::pin(async move {
+            let (server, data) = node.ok_or(KvError::NoQuorum)?;
+            let _turn = turn.lock().await;
+            server.etcd_snapshot(data).await
+        }))
     }
 }
 

@@ -1,25 +1,28 @@
 //! Commands for the data folder of a stopped node (`inspect`, `restore`, `recover`) and for a snapshot file
 //! (`verify`).
 
+use std::io::{Read, Seek as _};
 use std::path::{Path, PathBuf};
 
 use clap::Args;
 use kv_server::offline;
 use raft_node::disk::real::{self, NewFolder};
-use raft_node::offline::{Inspection, SnapshotSummary, verify_stream};
+use raft_node::offline::{Inspection, SnapshotStream, SnapshotSummary, verify_stream};
 use rpc_core::runtime::Runtime;
 
 use self::from_etcd::Snapshot;
-use self::report::Format;
-use self::source::Source;
+use self::report::{Format, NewCluster};
+use self::source::{Source, failed};
 use crate::config::{FounderArgs, FounderConfig};
 use crate::etcd_folder;
 use crate::exit::Exit;
 use crate::runtime::run;
 
+mod findings;
 mod from_etcd;
 mod report;
 mod source;
+mod unpack;
 
 /// Flags of `kv-server inspect`.
 #[derive(Clone, Debug, Args)]
@@ -35,7 +38,7 @@ pub(crate) struct InspectArgs {
 /// Flags of `kv-server verify`.
 #[derive(Clone, Debug, Args)]
 pub(crate) struct VerifyArgs {
-    /// Snapshot file; `-` reads stdin, as in `gunzip -c backup.gz | kv-server verify -`
+    /// Snapshot file, as for `restore`; `-` reads stdin
     file: PathBuf,
     /// Output format; docs/CONFIG.md describes the JSON
     #[arg(long, value_enum, default_value_t = Format::Simple)]
@@ -45,8 +48,9 @@ pub(crate) struct VerifyArgs {
 /// Flags of `kv-server restore`.
 #[derive(Clone, Debug, Args)]
 pub(crate) struct RestoreArgs {
-    /// Snapshot file from `kv-client snapshot save`, or of etcd 3.4 to 3.6 from `etcdctl snapshot save`; `-` reads
-    /// stdin. What comes from a pipe is first copied to the disk of the data folder, and verified there
+    /// Snapshot file from `kv-client snapshot save`, or of etcd 3.4 to 3.6 from `etcdctl snapshot save` or
+    /// `member/snap/db`. It may be packed with gzip or zip; `-` reads stdin. What is packed or comes from a pipe is
+    /// first copied to the disk of the data folder, and verified there
     file: PathBuf,
     #[command(flatten)]
     new: FounderArgs,
@@ -90,34 +94,47 @@ pub(crate) fn inspect(args: InspectArgs) -> Result<(), Exit> {
 /// Verifies a snapshot file and prints a summary of its content.
 pub(crate) fn verify(args: VerifyArgs) -> Result<(), Exit> {
     let VerifyArgs { file, output } = args;
-    let source = Source::open(&file)?;
-    let summary = run(async |_| verified(&source).await)?;
-    report::snapshot(&source.name, &summary, output)
+    let source = Source::open(&file, &std::env::temp_dir())?;
+    let name = source.name.clone();
+    if source.is_etcd {
+        let snapshot = Snapshot::open(source.into_file()?).map_err(|error| failed(&name, error))?;
+        return report::etcd_snapshot(&name, &snapshot, output);
+    }
+    let summary = run(async |_| verified(&name, source.into_reader()).await)?;
+    report::snapshot(&name, &summary, output)
 }
 
 /// Creates the data folder of the first member of a new cluster from a snapshot.
 pub(crate) fn restore(args: RestoreArgs) -> Result<(), Exit> {
     let RestoreArgs { file, new, output } = args;
     let FounderConfig { founder, others, data, key_file } = FounderConfig::load(new)?;
-    let source = Source::open(&file)?.repeatable(&data)?;
+    let source = Source::open(&file, &data)?;
+    let name = source.name.clone();
+    let is_etcd = source.is_etcd;
+    let mut file = source.into_file()?;
+    let mut notes = Vec::new();
     let founded = run(async |runtime| {
         // Verify first: a damaged snapshot must not leave a new folder behind.
-        let from_etcd = if source.is_ours()? {
-            verified(&source).await?;
-            None
+        let copy = file.try_clone().map_err(|error| failed(&name, error))?;
+        let from_etcd = if is_etcd {
+            let snapshot = Snapshot::open(copy).map_err(|error| failed(&name, error))?;
+            notes = report::import_notes(&snapshot, key_file.is_some());
+            Some(snapshot)
         } else {
-            Some(Snapshot::open(source.file()?, &source.name)?)
+            verified(&name, copy).await?;
+            file.rewind().map_err(|error| failed(&name, error))?;
+            None
         };
         let made = NewFolder::make(&data).map_err(Exit::Disk)?;
         let restored = match from_etcd {
             Some(snapshot) => snapshot.import(&runtime, made.disk(), &founder).await,
-            None => offline::restore_stream(&runtime, source.stream()?, made.disk(), &founder).await,
+            None => offline::restore_stream(&runtime, stream(&name, file), made.disk(), &founder).await,
         };
         let founded = restored.map_err(|error| Exit::Start { folder: data.clone(), error })?;
         made.finish().map_err(Exit::Disk)?;
         Ok(founded)
     })?;
-    report::founded(&data, &founded, (&founder, &others, key_file.as_deref()), output)
+    report::founded(&data, &NewCluster { founded, founder, others, key_file, notes }, output)
 }
 
 /// Creates the data folder of the first member of a new cluster from that of a member of a lost cluster.
@@ -137,12 +154,15 @@ pub(crate) fn recover(args: RecoverArgs) -> Result<(), Exit> {
         made.finish().map_err(Exit::Disk)?;
         Ok(founded)
     })?;
-    report::founded(&data, &founded, (&founder, &others, key_file.as_deref()), output)
+    report::founded(&data, &NewCluster { founded, founder, others, key_file, notes: Vec::new() }, output)
 }
 
-async fn verified(source: &Source) -> Result<SnapshotSummary, Exit> {
-    let verified = verify_stream(source.stream()?).await;
-    verified.map_err(|error| Exit::File { file: source.name.clone(), error })
+async fn verified(name: &Path, snapshot: impl Read + Send + 'static) -> Result<SnapshotSummary, Exit> {
+    verify_stream(stream(name, snapshot)).await.map_err(|error| failed(name, error))
+}
+
+fn stream(name: &Path, snapshot: impl Read + Send + 'static) -> SnapshotStream {
+    SnapshotStream::new(name.display().to_string(), snapshot)
 }
 
 async fn look(runtime: &Runtime, folder: &Path) -> Result<Inspection, Exit> {

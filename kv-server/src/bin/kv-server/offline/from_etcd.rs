@@ -1,94 +1,128 @@
-//! Import of a snapshot file of etcd.
+//! Check and import of a snapshot file of etcd.
 
 use std::collections::BTreeMap;
 use std::fs::File;
 use std::io;
-use std::path::Path;
 use std::sync::mpsc;
 
 use kv_client::api::{CHANGED_KEYS_MAX, KEY_SIZE_MAX, TTL_MS_MAX, TTL_MS_MIN, VALUE_SIZE_MAX};
 use kv_etcd_file::{KeyValue, Lease, Reader};
-use kv_server::offline::{self, Imported, revision_for_lease};
+use kv_server::offline::{self, EtcdUsers, Imported, revision_for_lease};
 use kv_server::server::StartError;
 use raft_node::disk::Disk;
 use raft_node::offline::{Founded, Founder};
 use rpc_core::runtime::Runtime;
 use tokio::sync::oneshot;
 
-use crate::exit::Exit;
+use super::findings::Findings;
 
 /// Snapshot of etcd that this store can hold.
 #[derive(Debug)]
 pub(super) struct Snapshot {
     reader: Reader,
-    /// Revision above which the new cluster begins.
-    revision: u64,
+    /// Size of the file in bytes.
+    pub(super) size: u64,
+    /// Revision of the state in the file.
+    pub(super) revision: u64,
+    pub(super) key_count: u64,
+    /// Number of keys of each lease, by its id.
+    pub(super) leases: BTreeMap<i64, usize>,
+    pub(super) users: EtcdUsers,
+    /// Sentences about what an import does not carry over.
+    pub(super) notes: Vec<String>,
 }
 
 impl Snapshot {
-    /// Reads a whole snapshot, and checks it against the limits of this store. `name` is for errors.
-    pub(super) fn open(file: File, name: &Path) -> Result<Self, Exit> {
-        Self::check(file).map_err(|error| Exit::File { file: name.to_owned(), error })
-    }
-
-    fn check(file: File) -> io::Result<Self> {
+    /// Reads a whole snapshot, and checks it against the limits of this store.
+    ///
+    /// # Errors
+    /// `InvalidData` if it is damaged, and `InvalidInput` with all reasons if it is sound but cannot be imported.
+    pub(super) fn open(file: File) -> io::Result<Self> {
+        let size = file.metadata()?.len();
         let mut reader = Reader::open(file)?;
-        let (mut problems, mut keys_of_leases) = (Problems::default(), BTreeMap::<i64, usize>::new());
-        if reader.has_auth()? {
-            let what = "it has authentication on, and users and roles are not taken over: run `etcdctl auth disable` before the snapshot";
-            problems.add(what, String::new);
-        }
-        let mut least_revision = 0;
+        let mut obstacles = Findings::default();
+        let mut losses = Findings::default();
+        let users = EtcdUsers::read(&mut reader, &mut |what, name| losses.add(what, name))?;
+
+        let mut leases = BTreeMap::new();
         reader.leases(&mut |Lease { id, ttl }| {
             let ttl_ms = u64::try_from(ttl).unwrap_or_default().saturating_mul(1_000);
             if !(TTL_MS_MIN..=TTL_MS_MAX).contains(&ttl_ms) || id <= 0 {
-                problems.add("a lease has an id or a time to live that this store cannot keep", || {
-                    format!("{id:x}")
-                });
+                let what = "a lease has an id or a time to live that this store cannot keep";
+                obstacles.add(what, format!("{id:x}").as_bytes());
             }
-            least_revision = least_revision.max(revision_for_lease(id.unsigned_abs()));
-            keys_of_leases.insert(id, 0);
+            leases.insert(id, 0);
             Ok(())
         })?;
-        let revision = reader.keys(&mut |key| {
+
+        let mut key_count = 0;
+        let last_change = reader.keys(&mut |key| {
+            key_count += 1;
+            if key.key.is_empty() {
+                return Err(io::Error::new(io::ErrorKind::InvalidData, "a key is damaged: it has no name"));
+            }
             if key.key.len() > KEY_SIZE_MAX || key.value.len() > VALUE_SIZE_MAX {
-                let name = || key.key.escape_ascii().to_string();
-                problems.add("a key has more than 4 KiB, or its value more than 2 MiB", name);
+                obstacles.add("a key has more than 4 KiB, or its value more than 2 MiB", &key.key);
             }
-            if key.lease != 0 {
-                *keys_of_leases.entry(key.lease).or_default() += 1;
+            match leases.get_mut(&key.lease) {
+                Some(count) => *count += 1,
+                None if key.lease == 0 => {}
+                None => losses.add("a key never expires, because its lease is not in the file", &key.key),
             }
             Ok(())
         })?;
-        for (lease, _) in keys_of_leases.into_iter().filter(|(_, count)| *count > CHANGED_KEYS_MAX) {
-            problems.add("a lease has more than 4,096 keys", || format!("{lease:x}"));
+        for (id, count) in &leases {
+            if *count > CHANGED_KEYS_MAX {
+                obstacles.add("a lease has more than 4,096 keys", format!("{id:x}").as_bytes());
+            }
         }
-        problems.result()?;
-        Ok(Self { reader, revision: revision.max(least_revision) })
+        let revision = last_change.max(reader.compacted()?);
+        if revision > REVISION_MAX {
+            obstacles.add("its revision is above 2^50", revision.to_string().as_bytes());
+        }
+
+        let obstacles = obstacles.lines();
+        if !obstacles.is_empty() {
+            let what = format!(
+                "it is sound, but this store cannot restore it, because:\n  {}",
+                obstacles.join("\n  ")
+            );
+            return Err(io::Error::new(io::ErrorKind::InvalidInput, what));
+        }
+        let mut notes = losses.lines();
+        if !reader.has_checksum() {
+            notes.push(NO_CHECKSUM.to_owned());
+        }
+        if !reader.has_auth_setting()? {
+            notes.push(NO_AUTH_SETTING.to_owned());
+        }
+        Ok(Self { reader, size, revision, key_count, leases, users, notes })
     }
 
-    /// Makes `disk` that of the first member of a new cluster with these keys and leases.
+    /// Makes `disk` that of the first member of a new cluster with these keys, leases, users and roles.
     pub(super) async fn import(
         self,
         runtime: &Runtime,
         disk: &Disk,
         founder: &Founder,
     ) -> Result<Founded, StartError> {
-        let Self { mut reader, revision } = self;
+        let Self { mut reader, revision, leases, users, .. } = self;
+        let revision = leases.keys().map(|id| revision_for_lease(id.unsigned_abs())).fold(revision, u64::max);
         // The file is read on a thread of its own, a few records ahead.
         let (sender, records) = mpsc::sync_channel(RECORDS_AHEAD);
         let (end, ended) = oneshot::channel();
         runtime.spawn_thread("etcd snapshot", async move {
             let send = |record| sender.send(Ok(record)).map_err(|_| io::ErrorKind::BrokenPipe.into());
             let read = reader.leases(&mut |lease| send(lease_record(lease)));
-            let read = read.and_then(|()| reader.keys(&mut |key| send(key_record(key))));
+            let read = read.and_then(|()| reader.keys(&mut |key| send(key_record(key, &leases))));
             if let Err(error) = read {
                 // There is no receiver if the import has failed.
                 let _ = sender.send(Err(error));
             }
             let _ = end.send(());
         });
-        let imported = offline::import(runtime, revision, records.into_iter(), disk, founder).await;
+        let imported =
+            offline::import_with_users(runtime, revision, users, records.into_iter(), disk, founder).await;
         // A panic of the thread ends the records early, which must not count as success.
         match ended.await {
             Ok(()) => imported,
@@ -101,78 +135,108 @@ fn lease_record(Lease { id, ttl }: Lease) -> Imported {
     Imported::Lease { id: id.unsigned_abs(), ttl_ms: ttl.unsigned_abs() * 1_000 }
 }
 
-fn key_record(key: KeyValue) -> Imported {
+fn key_record(key: KeyValue, leases: &BTreeMap<i64, usize>) -> Imported {
     let KeyValue { key, create_revision, mod_revision, version, value, lease } = key;
     Imported::Key {
         key: key.into(),
         value: value.into(),
         created: create_revision.unsigned_abs(),
         modified: mod_revision.unsigned_abs(),
-        version: version.unsigned_abs(),
-        lease: lease.unsigned_abs(),
-    }
-}
-
-/// Reasons why a snapshot cannot be imported, with the number of items and the names of the first ones.
-#[derive(Debug, Default)]
-struct Problems(BTreeMap<&'static str, (usize, Vec<String>)>);
-
-impl Problems {
-    fn add(&mut self, what: &'static str, name: impl FnOnce() -> String) {
-        let (count, names) = self.0.entry(what).or_default();
-        *count += 1;
-        if names.len() < NAMES_MAX {
-            names.push(name());
-        }
-    }
-
-    fn result(self) -> io::Result<()> {
-        if self.0.is_empty() {
-            return Ok(());
-        }
-        let lines = self.0.into_iter().map(|(what, (count, names))| match names.join(", ") {
-            names if names.is_empty() => format!("\n  {what}"),
-            names if count > NAMES_MAX => format!("\n  {what}: {names} and {} others", count - NAMES_MAX),
-            names => format!("\n  {what}: {names}"),
-        });
-        let what = format!("nothing was written, because:{}", lines.collect::<String>());
-        Err(io::Error::new(io::ErrorKind::InvalidInput, what))
+        // The version 0 would be a removal.
+        version: version.unsigned_abs().max(1),
+        // Otherwise a later lease with this id would have a key that it does not know.
+        lease: if leases.contains_key(&lease) { lease.unsigned_abs() } else { 0 },
     }
 }
 
 /// Number of records that are read ahead. Each may have 2 MiB.
 const RECORDS_AHEAD: usize = 4;
-/// Number of names in an error.
-const NAMES_MAX: usize = 5;
+/// Highest revision from which a cluster can continue. It makes the ids of leases of its revisions.
+const REVISION_MAX: u64 = 1 << 50;
+const NO_CHECKSUM: &str = "it has no checksum, like a copy of member/snap/db: only its structure was checked, \
+                           and it may lack the last writes of its member";
+const NO_AUTH_SETTING: &str = "an earlier version of this store saved it without users and roles, so the restored \
+                               store is open to everyone";
 
 #[cfg(test)]
 mod tests {
-    use std::fs::OpenOptions;
-
-    use kv_etcd_file::Writer;
+    use kv_etcd_file::{Permission, Role, User, Writer};
 
     use super::*;
 
+    fn open(fill: impl FnOnce(&mut Writer)) -> io::Result<Snapshot> {
+        let mut writer = Writer::new(tempfile::tempfile().unwrap());
+        fill(&mut writer);
+        let mut file = tempfile::tempfile().unwrap();
+        writer.finish(9, &mut file).unwrap();
+        Snapshot::open(file)
+    }
+
+    fn user(name: &[u8], password: &str, roles: &[&str]) -> User {
+        let mut user = User::default();
+        user.name = name.to_vec();
+        user.password = password.into();
+        user.roles = roles.iter().map(|role| role.as_bytes().to_vec()).collect();
+        user
+    }
+
     #[test]
     fn all_reasons_against_an_import_are_listed() {
-        let folder = tempfile::tempdir().unwrap();
-        let (spool, path) = (tempfile::tempfile().unwrap(), folder.path().join("snapshot"));
-        let mut writer = Writer::new(spool);
-        for number in 0..7_u8 {
-            let (key, value) = (vec![b'a' + number; KEY_SIZE_MAX + 1], vec![number]);
-            let key = KeyValue { key, value, mod_revision: number.into(), ..KeyValue::default() };
-            writer.key(&key).unwrap();
-        }
-        writer.lease(Lease { id: 7, ttl: 0 });
-        writer.finish(9, &mut File::create(&path).unwrap()).unwrap();
-        let said = Snapshot::open(File::open(&path).unwrap(), &path).unwrap_err().to_string();
+        let refused = open(|writer| {
+            for number in 0..7_u8 {
+                let key = vec![b'a' + number; KEY_SIZE_MAX + 1];
+                writer.key(&KeyValue { key, mod_revision: number.into(), ..KeyValue::default() }).unwrap();
+            }
+            writer.lease(Lease { id: 7, ttl: 0 });
+        });
+        let said = refused.unwrap_err().to_string();
         assert!(
             said.contains("or its value more than 2 MiB: aaaa") && said.contains(" and 2 others"),
             "{said}"
         );
         assert!(said.contains("a time to live that this store cannot keep: 7"), "{said}");
-        OpenOptions::new().write(true).open(&path).unwrap().set_len(5_000).unwrap();
-        let said = Snapshot::open(File::open(&path).unwrap(), &path).unwrap_err().to_string();
-        assert!(said.contains("has no checksum at its end"), "{said}");
+        assert!(said.starts_with("it is sound"), "{said}");
+    }
+
+    #[test]
+    fn what_is_not_carried_over_is_named() {
+        let snapshot = open(|writer| {
+            let mut role = Role::default();
+            role.name = "app".into();
+            role.permissions = vec![Permission::default()];
+            writer.role(&role);
+            writer.user(&user(b"root", "", &["root"]));
+            writer.user(&user(b"alice", "$1$md5", &["app", "gone"]));
+            writer.user(&user(b"\xff", "", &["root"]));
+            writer.auth(true, 1);
+            writer
+                .key(&KeyValue { key: "lock".into(), mod_revision: 2, lease: 7, ..KeyValue::default() })
+                .unwrap();
+        });
+        let snapshot = snapshot.unwrap();
+        assert_eq!((snapshot.revision, snapshot.users.is_on(), snapshot.users.user_count()), (9, true, 2));
+        let expected = [
+            "a key never expires, because its lease is not in the file: lock",
+            "a role loses a permission for no keys, or for keys of more than 4 KiB: app",
+            "a user is left out, because its name is not text of up to 128 bytes: \\xff",
+            "a user loses a role that is left out or does not exist: alice",
+            "a user needs a new password, because its hash is unknown or too costly: alice",
+        ];
+        assert_eq!(snapshot.notes, expected);
+    }
+
+    #[test]
+    fn a_file_from_before_users_were_saved_is_not_restored_without_a_word() {
+        assert_eq!(open(|_| {}).unwrap().notes, [NO_AUTH_SETTING]);
+        assert!(open(|writer| writer.auth(false, 0)).unwrap().notes.is_empty());
+    }
+
+    #[test]
+    fn a_store_that_needs_users_is_not_imported_without_root() {
+        let refused = open(|writer| {
+            writer.user(&user(b"root", "", &[]));
+            writer.auth(true, 1);
+        });
+        assert!(refused.unwrap_err().to_string().contains("no user root with the role root"));
     }
 }

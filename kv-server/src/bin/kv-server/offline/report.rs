@@ -1,12 +1,13 @@
 //! Output of the offline commands: text for people, JSON for scripts (docs/CONFIG.md).
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use kv_client::shell;
 use raft_node::offline::{Founded, Founder, Inspection, SnapshotSummary};
 use raft_node::status::LogPosition;
 use serde::Serialize;
 
+use super::from_etcd::Snapshot;
 use crate::exit::Exit;
 use crate::output::print;
 
@@ -17,6 +18,17 @@ pub(super) enum Format {
     Simple,
     /// One JSON object.
     Json,
+}
+
+/// Result of `restore` or `recover`, with the settings that its advice needs.
+pub(super) struct NewCluster {
+    pub(super) founded: Founded,
+    pub(super) founder: Founder,
+    /// Addresses of the other members.
+    pub(super) others: Vec<String>,
+    pub(super) key_file: Option<PathBuf>,
+    /// Sentences about what was not carried over.
+    pub(super) notes: Vec<String>,
 }
 
 #[derive(Serialize)]
@@ -77,15 +89,28 @@ struct SnapshotObject {
     rev: u64,
     time_ms: u64,
     rows: u64,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    etcd: Option<EtcdObject>,
 }
 
 #[derive(Serialize)]
-struct FoundedObject {
+struct EtcdObject {
+    keys: u64,
+    leases: u64,
+    users: u64,
+    roles: u64,
+    auth: bool,
+    notes: Vec<String>,
+}
+
+#[derive(Serialize)]
+struct FoundedObject<'a> {
     data: String,
     cluster: String,
     index: u64,
     rev: u64,
     rows: u64,
+    notes: &'a [String],
 }
 
 pub(super) fn inspection(data: &Path, inspection: &Inspection, format: Format) -> Result<(), Exit> {
@@ -140,6 +165,7 @@ pub(super) fn snapshot(file: &Path, summary: &SnapshotSummary, format: Format) -
             rev: *revision,
             time_ms: *time_ms,
             rows: *rows,
+            etcd: None,
         }),
         Format::Simple => print(&format!(
             "{}: complete; {size} bytes, {}, all writes of cluster {} up to revision {revision}\n",
@@ -150,12 +176,63 @@ pub(super) fn snapshot(file: &Path, summary: &SnapshotSummary, format: Format) -
     }
 }
 
-pub(super) fn founded(
-    data: &Path,
-    founded: &Founded,
-    (founder, others, key_file): (&Founder, &[String], Option<&Path>),
-    format: Format,
-) -> Result<(), Exit> {
+pub(super) fn etcd_snapshot(file: &Path, snapshot: &Snapshot, format: Format) -> Result<(), Exit> {
+    let Snapshot { size, revision, users, .. } = snapshot;
+    let mut etcd = EtcdObject {
+        keys: snapshot.key_count,
+        leases: snapshot.leases.len() as u64,
+        users: users.user_count() as u64,
+        roles: users.role_count() as u64,
+        auth: users.is_on(),
+        notes: snapshot.notes.clone(),
+    };
+    if users.own_password_count() > 0 {
+        let passwords = count(users.own_password_count() as u64, "password");
+        etcd.notes
+            .push(format!("it has {passwords} that `kv-server restore` keeps, but that etcd cannot check"));
+    }
+    match format {
+        Format::Json => print_json(&SnapshotObject {
+            file: file.display().to_string(),
+            size: *size,
+            cluster: None,
+            applied: None,
+            rev: *revision,
+            time_ms: 0,
+            rows: etcd.keys + etcd.leases + etcd.users + etcd.roles,
+            etcd: Some(etcd),
+        }),
+        Format::Simple => print(&format!(
+            "{}: complete; {size} bytes in the format of etcd at revision {revision}: {}, {}, {}, {}; \
+             authentication is {}\n{}",
+            file.display(),
+            count(etcd.keys, "key"),
+            count(etcd.leases, "lease"),
+            count(etcd.users, "user"),
+            count(etcd.roles, "role"),
+            if etcd.auth { "on" } else { "off" },
+            note_lines(&etcd.notes),
+        )),
+    }
+}
+
+/// Returns what an operator must know about the import of a snapshot of etcd.
+pub(super) fn import_notes(snapshot: &Snapshot, has_key_file: bool) -> Vec<String> {
+    let mut notes = snapshot.notes.clone();
+    if snapshot.users.is_on() && !has_key_file {
+        let advice =
+            "authentication is on, but the UDP port is open to everyone unless the nodes run with --key-file";
+        notes.push(advice.to_owned());
+    }
+    notes
+}
+
+fn note_lines(notes: &[String]) -> String {
+    notes.iter().map(|note| format!("Note: {note}\n")).collect()
+}
+
+pub(super) fn founded(data: &Path, new: &NewCluster, format: Format) -> Result<(), Exit> {
+    let NewCluster { founded, founder, others, key_file, notes } = new;
     let Founded { cluster, index, revision, rows } = *founded;
     match format {
         Format::Json => print_json(&FoundedObject {
@@ -164,6 +241,7 @@ pub(super) fn founded(
             index,
             rev: revision,
             rows,
+            notes,
         }),
         Format::Simple => {
             let mut text = format!(
@@ -172,6 +250,7 @@ pub(super) fn founded(
                 hex(cluster),
                 count(rows, "row"),
             );
+            text.push_str(&note_lines(notes));
             if !others.is_empty() {
                 let key =
                     if key_file.is_none() { " (with --key-file if the cluster uses a key)" } else { "" };
@@ -179,7 +258,7 @@ pub(super) fn founded(
                     "Start this node as usual, and the others with empty folders. Then add them{key}:\n"
                 ));
             }
-            let client = shell::command_line("kv-client", &founder.address, key_file);
+            let client = shell::command_line("kv-client", &founder.address, key_file.as_deref());
             for other in others {
                 text.push_str(&format!("  {client} member add {}\n", shell::quote(other)));
             }

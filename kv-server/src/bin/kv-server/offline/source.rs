@@ -1,100 +1,140 @@
-//! Snapshot that a command reads: a file, or a pipe such as the output of `gunzip -c`.
+//! Snapshot that a command reads: a file or a pipe, which may be packed.
 
 use std::fs::File;
-use std::io::{self, Cursor, IsTerminal as _, Read, Seek as _, SeekFrom};
+use std::io::{self, Cursor, IsTerminal as _, Read, Seek as _};
 use std::os::fd::AsFd as _;
 use std::path::{Path, PathBuf};
 
-use raft_node::offline::SnapshotStream;
-
+use super::unpack::{Gunzip, Kind, unzip};
 use crate::exit::Exit;
 
-/// Open snapshot.
-#[derive(Debug)]
+/// Open snapshot, without what was packed around it.
 pub(super) struct Source {
     /// Path for messages, or `stdin`.
     pub(super) name: PathBuf,
-    file: File,
-    /// First bytes. They were read already, and a pipe does not give them again.
-    begin: Vec<u8>,
-    /// Position in the file after these bytes; `None` for a pipe.
-    position: Option<u64>,
+    /// It is a snapshot or a database of etcd.
+    pub(super) is_etcd: bool,
+    content: Content,
+    /// Folder for copies.
+    scratch: PathBuf,
+}
+
+/// Bytes, from their beginning.
+enum Content {
+    File(File),
+    /// Bytes that can be read only once.
+    Stream(Box<dyn Read + Send>),
 }
 
 impl Source {
-    /// Opens a snapshot; `-` stands for stdin. Refuses what certainly is none.
-    pub(super) fn open(path: &Path) -> Result<Self, Exit> {
+    /// Opens a snapshot; `-` stands for stdin. Refuses what certainly is none. Copies are made on the disk of
+    /// `scratch`, which need not exist yet. They have no name, so they are gone when this process ends.
+    pub(super) fn open(path: &Path, scratch: &Path) -> Result<Self, Exit> {
         let is_stdin = path.as_os_str() == "-";
         let name = if is_stdin { Path::new("stdin") } else { path };
+        let scratch = scratch.ancestors().find(|folder| folder.is_dir()).unwrap_or_else(|| Path::new("."));
         let opened = if is_stdin { stdin() } else { File::open(path) };
-        opened.and_then(|file| Self::new(name.to_owned(), file)).map_err(|error| match error.kind() {
+        let opened = opened.and_then(Content::of).and_then(|content| Self::unpack(name, content, scratch));
+        opened.map_err(|error| match error.kind() {
             io::ErrorKind::NotFound => failed(name, io::Error::other("there is no such file")),
             _ => failed(name, error),
         })
     }
 
-    fn new(name: PathBuf, mut file: File) -> io::Result<Self> {
+    fn unpack(name: &Path, mut content: Content, scratch: &Path) -> io::Result<Self> {
+        for _ in 0..=LAYERS_MAX {
+            let kind;
+            (kind, content) = content.kind()?;
+            content = match kind {
+                Kind::Gzip => Content::Stream(Box::new(Gunzip::new(content.into_reader()))),
+                Kind::Zip => {
+                    let archive = content.into_file(scratch)?;
+                    Content::File(copy_in(scratch, |copy| unzip(archive, copy))?)
+                }
+                Kind::Packed(program) => {
+                    return Err(io::Error::other(format!("it is packed: unpack it first with {program}")));
+                }
+                // The reader of our own snapshots says what is wrong with an unknown file.
+                Kind::Own | Kind::Etcd | Kind::Unknown => {
+                    let is_etcd = kind == Kind::Etcd;
+                    return Ok(Self { name: name.to_owned(), is_etcd, content, scratch: scratch.to_owned() });
+                }
+            };
+        }
+        Err(io::Error::other(format!("it is packed more than {LAYERS_MAX} times")))
+    }
+
+    /// Returns the snapshot for one pass, which needs no copy.
+    pub(super) fn into_reader(self) -> Box<dyn Read + Send> {
+        self.content.into_reader()
+    }
+
+    /// Returns the snapshot as a file. Copies it if it is not one.
+    pub(super) fn into_file(self) -> Result<File, Exit> {
+        self.content.into_file(&self.scratch).map_err(|error| failed(&self.name, error))
+    }
+}
+
+impl Content {
+    fn of(mut file: File) -> io::Result<Self> {
         let kind = file.metadata()?.file_type();
         if kind.is_dir() {
             return Err(io::Error::other("this is not a file"));
         }
+        // A script may have read the beginning of the file that is its stdin.
+        if kind.is_file() && file.stream_position()? == 0 {
+            return Ok(Self::File(file));
+        }
+        Ok(Self::Stream(Box::new(file)))
+    }
+
+    /// Returns the kind of the bytes, and all of them again.
+    fn kind(self) -> io::Result<(Kind, Self)> {
         let mut begin = Vec::new();
-        file.by_ref().take(ZSTD.len() as u64).read_to_end(&mut begin)?;
-        if begin.starts_with(&GZIP) || begin == ZSTD {
-            let advice = "it is compressed: unpack it first, as in `gunzip -c FILE | kv-server verify -`";
-            return Err(io::Error::other(advice));
+        match self {
+            Self::File(mut file) => {
+                file.by_ref().take(Kind::BEGIN_SIZE).read_to_end(&mut begin)?;
+                file.rewind()?;
+                Ok((Kind::of(&begin), Self::File(file)))
+            }
+            Self::Stream(mut stream) => {
+                stream.by_ref().take(Kind::BEGIN_SIZE).read_to_end(&mut begin)?;
+                Ok((Kind::of(&begin), Self::Stream(Box::new(Cursor::new(begin).chain(stream)))))
+            }
         }
-        let position = if kind.is_file() { Some(file.stream_position()?) } else { None };
-        Ok(Self { name, file, begin, position })
     }
 
-    /// Makes sure that the snapshot can be read twice: copies a pipe to the disk of the data folder `data`,
-    /// which need not exist yet. The copy has no name, so it is gone when this process ends.
-    pub(super) fn repeatable(self, data: &Path) -> Result<Self, Exit> {
-        if self.position.is_some() {
-            return Ok(self);
+    fn into_reader(self) -> Box<dyn Read + Send> {
+        match self {
+            Self::File(file) => Box::new(file),
+            Self::Stream(stream) => stream,
         }
-        let folder = data.ancestors().find(|folder| folder.is_dir()).unwrap_or_else(|| Path::new("."));
-        let copied = tempfile::tempfile_in(folder).and_then(|mut copy| {
-            io::copy(&mut self.reader()?, &mut copy)?;
-            copy.rewind()?;
-            Self::new(self.name.clone(), copy)
-        });
-        copied.map_err(|error| {
-            let what = format!("cannot be copied to the disk of {}: {error}", folder.display());
-            failed(&self.name, io::Error::new(error.kind(), what))
-        })
     }
 
-    /// Returns the snapshot from its beginning. A pipe can be read only once.
-    pub(super) fn stream(&self) -> Result<SnapshotStream, Exit> {
-        let reader = self.reader().map_err(|error| failed(&self.name, error))?;
-        Ok(SnapshotStream::new(self.name.display().to_string(), reader))
-    }
-
-    /// Returns whether this is no snapshot of etcd. Only a file can tell: a pipe is copied first.
-    pub(super) fn is_ours(&self) -> Result<bool, Exit> {
-        let mut begin = Vec::new();
-        let read = self.reader().and_then(|reader| reader.take(ETCD_MAGIC_END).read_to_end(&mut begin));
-        read.map_err(|error| failed(&self.name, error))?;
-        Ok(!begin.ends_with(&ETCD_MAGIC))
-    }
-
-    /// Returns the file.
-    pub(super) fn file(&self) -> Result<File, Exit> {
-        self.file.try_clone().map_err(|error| failed(&self.name, error))
-    }
-
-    fn reader(&self) -> io::Result<impl Read + Send + use<>> {
-        let mut file = self.file.try_clone()?;
-        if let Some(position) = self.position {
-            file.seek(SeekFrom::Start(position))?;
+    fn into_file(self, scratch: &Path) -> io::Result<File> {
+        match self {
+            Self::File(file) => Ok(file),
+            Self::Stream(mut stream) => copy_in(scratch, |copy| io::copy(&mut stream, copy).map(drop)),
         }
-        Ok(Cursor::new(self.begin.clone()).chain(file))
     }
 }
 
-fn failed(name: &Path, error: io::Error) -> Exit {
+/// Returns a file in `folder` with what `write` has written to it.
+fn copy_in(folder: &Path, write: impl FnOnce(&mut File) -> io::Result<()>) -> io::Result<File> {
+    let copied = tempfile::tempfile_in(folder).and_then(|mut copy| {
+        write(&mut copy)?;
+        copy.rewind()?;
+        Ok(copy)
+    });
+    copied.map_err(|error| match error.kind() {
+        // These are about the content.
+        io::ErrorKind::InvalidData | io::ErrorKind::Other => error,
+        _ => io::Error::other(format!("cannot be copied to the disk of {}: {error}", folder.display())),
+    })
+}
+
+/// Returns the error for the snapshot with this name.
+pub(super) fn failed(name: &Path, error: io::Error) -> Exit {
     Exit::File { file: name.to_owned(), error }
 }
 
@@ -106,48 +146,102 @@ fn stdin() -> io::Result<File> {
     stdin.as_fd().try_clone_to_owned().map(File::from)
 }
 
-/// First bytes of compressed files.
-const GZIP: [u8; 2] = [0x1f, 0x8b];
-const ZSTD: [u8; 4] = [0x28, 0xb5, 0x2f, 0xfd];
-/// Number in the first page of a database of etcd, and where it ends.
-const ETCD_MAGIC: [u8; 4] = [0xed, 0xda, 0x0c, 0xed];
-const ETCD_MAGIC_END: u64 = 20;
+/// Maximum number of archives around a snapshot. An archive can contain itself.
+const LAYERS_MAX: usize = 3;
 
 #[cfg(test)]
 mod tests {
     use std::fs;
+    use std::io::Write as _;
+
+    use flate2::Compression;
+    use flate2::write::{DeflateEncoder, GzEncoder};
+    use rawzip::{CompressionMethod, ZipArchiveWriter};
 
     use super::*;
 
-    #[test]
-    fn a_file_that_cannot_be_a_snapshot_is_named_before_it_is_called_damaged() {
+    const SNAPSHOT: &[u8] = b"raftsnp and the rest of a snapshot";
+
+    fn gzip(content: &[u8]) -> Vec<u8> {
+        let mut encoder = GzEncoder::new(Vec::new(), Compression::fast());
+        encoder.write_all(content).unwrap();
+        encoder.finish().unwrap()
+    }
+
+    fn zip(files: &[(&str, &[u8])]) -> Vec<u8> {
+        let mut archive = ZipArchiveWriter::new(Vec::new());
+        for (name, content) in files {
+            let file = archive.new_file(*name).compression_method(CompressionMethod::DEFLATE);
+            let (mut entry, config) = file.start().unwrap();
+            let mut writer = config.wrap(DeflateEncoder::new(&mut entry, Compression::none()));
+            writer.write_all(content).unwrap();
+            let (encoder, descriptor) = writer.finish().unwrap();
+            encoder.finish().unwrap();
+            entry.finish(descriptor).unwrap();
+        }
+        archive.finish().unwrap()
+    }
+
+    /// Returns the snapshot in these bytes, or the error. It must be the same for a file and a pipe.
+    fn unpacked(bytes: &[u8]) -> Result<Vec<u8>, String> {
         let folder = tempfile::tempdir().unwrap();
-        let file = folder.path().join("backup");
-        let refused = |file: &Path| Source::open(file).unwrap_err().to_string();
-        assert!(refused(&file).ends_with("backup: there is no such file"));
-        assert!(refused(folder.path()).ends_with(": this is not a file"));
-        fs::write(&file, [&GZIP[..], b"rest"].concat()).unwrap();
-        assert!(refused(&file).contains("backup: it is compressed: unpack it first"));
+        let path = folder.path().join("backup");
+        fs::write(&path, bytes).unwrap();
+        let pipe = Content::Stream(Box::new(Cursor::new(bytes.to_vec())));
+        let pipe = Source::unpack(&path, pipe, folder.path()).map_err(|error| failed(&path, error));
+        let [from_file, from_pipe] =
+            [Source::open(&path, &folder.path().join("not/there/yet")), pipe].map(|source| {
+                let mut content = Vec::new();
+                let mut file = source.and_then(Source::into_file).map_err(|exit| exit.to_string())?;
+                file.read_to_end(&mut content).unwrap();
+                Ok(content)
+            });
+        assert_eq!(from_file, from_pipe);
+        assert_eq!(fs::read_dir(folder.path()).unwrap().count(), 1, "copies have no name");
+        from_file
     }
 
     #[test]
-    fn a_file_is_read_from_its_beginning_each_time_and_a_pipe_once_it_is_copied() {
-        let folder = tempfile::tempdir().unwrap();
-        let text = |source: &Source| io::read_to_string(source.reader().unwrap()).unwrap();
-        for content in ["", "ab", "a snapshot"] {
-            let file = folder.path().join("backup");
-            fs::write(&file, content).unwrap();
-            let file = Source::open(&file).unwrap().repeatable(folder.path()).unwrap();
-            let (reader, mut writer) = io::pipe().unwrap();
-            io::Write::write_all(&mut writer, content.as_bytes()).unwrap();
-            drop(writer);
-            let pipe = Source::new("pipe".into(), File::from(std::os::fd::OwnedFd::from(reader))).unwrap();
-            assert!(pipe.position.is_none());
-            let pipe = pipe.repeatable(&folder.path().join("not/there/yet")).unwrap();
-            for source in [file, pipe] {
-                assert_eq!([text(&source), text(&source)], [content; 2], "{}", source.name.display());
-            }
-            assert_eq!(fs::read_dir(folder.path()).unwrap().count(), 1, "the copy has no name");
+    fn a_snapshot_is_found_in_gzip_and_zip() {
+        let (first, second) = SNAPSHOT.split_at(10);
+        for packed in [
+            SNAPSHOT.to_vec(),
+            gzip(SNAPSHOT),
+            [gzip(first), gzip(second)].concat(),
+            zip(&[("state.json", b"{}"), ("backup/snapshot", SNAPSHOT), ("empty", b"")]),
+            gzip(&zip(&[("snapshot.gz", &gzip(SNAPSHOT))])),
+        ] {
+            assert_eq!(unpacked(&packed).unwrap(), SNAPSHOT);
         }
+        assert_eq!(unpacked(b"").unwrap(), b"");
+    }
+
+    #[test]
+    fn only_a_damaged_archive_is_called_damaged() {
+        let mut flipped = zip(&[("a", SNAPSHOT)]);
+        let place = flipped.windows(4).position(|window| window == b"rest").unwrap();
+        flipped[place] ^= 1;
+        let tar = [&[0; 257][..], b"ustar"].concat();
+        for (bytes, part) in [
+            (gzip(SNAPSHOT)[..30].to_vec(), "its gzip data is damaged or incomplete"),
+            (zip(&[("a", SNAPSHOT)])[..80].to_vec(), "its zip data is damaged or incomplete"),
+            (flipped, "its zip data is damaged or incomplete"),
+            (zip(&[("a", SNAPSHOT), ("b", SNAPSHOT)]), "several snapshots, such as a and b"),
+            (zip(&[("a", b"text")]), "without a snapshot"),
+            (gzip(&tar), "unpack it first with tar"),
+            (b"\x28\xb5\x2f\xfd".to_vec(), "unpack it first with zstd"),
+            (gzip(&gzip(&gzip(&gzip(SNAPSHOT)))), "packed more than 3 times"),
+        ] {
+            let said = unpacked(&bytes).unwrap_err();
+            assert!(said.contains(part) && said.contains("damaged") == part.contains("damaged"), "{said}");
+        }
+    }
+
+    #[test]
+    fn what_is_no_file_is_named_before_it_is_called_damaged() {
+        let folder = tempfile::tempdir().unwrap();
+        let refused = |path: &Path| Source::open(path, folder.path()).err().unwrap().to_string();
+        assert!(refused(&folder.path().join("backup")).ends_with("backup: there is no such file"));
+        assert!(refused(folder.path()).ends_with(": this is not a file"));
     }
 }
