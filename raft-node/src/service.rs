@@ -283,12 +283,13 @@ impl Served {
                 let vote: VoteOf<TypeConfig> = finish.vote.into();
                 let index = meta.last_log_id.map_or(0, |id| id.index);
                 called.life.runtime.trace(|| format!("install snapshot {}", finish.name));
-                let (running, snapshot) = (&called.running, Snapshot { meta, snapshot: snapshot.into() });
-                let installed = running.call(running.raft.install_full_snapshot(vote, snapshot)).await;
-                let own = installed.map_err(|_| Denied::NotRunning)?.vote;
+                let snapshot = Snapshot { meta, snapshot: snapshot.into() };
+                let running = &called.running;
+                let own =
+                    running.call(incoming.install(&running.raft, vote, snapshot)).await.map_err(stopped)?;
                 if own <= vote {
-                    // openraft answers immediately if it is already installing the snapshot after an earlier
-                    // call.
+                    // openraft answers immediately if it knows that the entries of the snapshot are committed,
+                    // even before they are applied.
                     called.life.host.wait_applied(index).await.map_err(|_| Denied::NotRunning)?;
                 }
                 Ok(Ballot::from(own))
