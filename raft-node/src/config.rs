@@ -64,6 +64,9 @@ impl NodeConfig {
 /// Heartbeat and election timers. The defaults suit a LAN. After a leader's last heartbeat, a follower waits
 /// for `election_max` (its lease), and then for up to one and a half further heartbeats, before it requests
 /// votes. If no leader is elected, it tries again after an election timeout.
+///
+/// The defaults also work for members that are up to 400 ms apart: a node measures the round trip, and waits
+/// longer for answers if it exceeds [`ROUND_TRIP_DEFAULT`].
 #[derive(Clone, Debug)]
 pub struct Timers {
     /// Time between two heartbeats. Default: 50 ms.
@@ -80,7 +83,8 @@ pub struct Timers {
 
 impl Timers {
     /// Returns the timers for members that are up to `round_trip` apart. Up to [`ROUND_TRIP_DEFAULT`] they are the
-    /// default ones, and beyond it all grow alike.
+    /// default ones, and beyond it all grow alike. Longer timers tolerate longer gaps between heartbeats, and
+    /// replace a lost leader later.
     ///
     /// A voter with shorter timers than the leader may vote for another one while the leader still trusts its
     /// lease. So use [`NodeConfig::lease_reads`] only if all members have the same timers.
@@ -112,7 +116,7 @@ impl Timers {
     }
 }
 
-/// Longest round trip between members with which the default timers work.
+/// Longest round trip between members that the default timers cover. Beyond it, nodes wait longer for answers.
 pub const ROUND_TRIP_DEFAULT: Duration = Duration::from_millis(150);
 
 /// Duration of the slowest syncs with which a cluster still works well. Slower ones may be repeated.

@@ -285,9 +285,12 @@ impl Lifecycle {
         self.freshness.led_at().is_some_and(|at| self.runtime.now() - at <= SILENCE_MAX)
     }
 
-    /// Returns whether the applied state is at most [`SILENCE_MAX`] old.
+    /// Returns whether the applied state is at most [`SILENCE_MAX`] old, plus a round trip if members are far
+    /// apart. The state of a working follower is already two round trips old.
     pub(crate) fn hears_leader(&self) -> bool {
-        matches!(self.age(self.host.applied().index()), Age::AtMost(age) if age <= SILENCE_MAX)
+        let Age::AtMost(age) = self.age(self.host.applied().index()) else { return false };
+        // Most requests of clients ask this, so the usual case does not look at the distance.
+        age <= SILENCE_MAX || self.running().is_some_and(|it| age <= SILENCE_MAX + it.network.round_trips(1))
     }
 
     /// Returns the cluster clock in milliseconds for a proposal of this leader; `None` before format level 1.

@@ -4,7 +4,7 @@
 use std::fmt;
 use std::net::SocketAddr;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, OnceLock};
+use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 use std::time::Duration;
 
 use openraft::async_runtime::watch::WatchReceiver;
@@ -21,6 +21,7 @@ use tokio::sync::oneshot;
 
 use self::addresses::Addresses;
 use self::batch::Batch;
+use self::distance::Distance;
 use self::messages::{Denied, Envelope, Header, KnownCommit, ReadIndex, Supported, VERSION};
 use self::pace::Pace;
 use self::resolver::KnownAddresses;
@@ -38,6 +39,7 @@ use crate::types::{LogId, Member, TypeConfig};
 pub(crate) mod addresses;
 pub(crate) mod batch;
 pub(crate) mod client;
+mod distance;
 pub(crate) mod messages;
 mod pace;
 pub mod resolver;
@@ -49,6 +51,10 @@ pub(crate) const SERVICE: &str = "raft";
 
 /// Number of pauses of a spare follower ([`pace`]) in the time between two heartbeats.
 const PAUSES_PER_HEARTBEAT: u32 = 5;
+
+/// Number of round trips that a request in an election may take. Followers rarely call each other, so it may
+/// need one each for the handshake, the introduction and the call itself, and one more for a lost packet.
+const ELECTION_ROUND_TRIPS: u32 = 4;
 
 /// Names of the methods below [`SERVICE`].
 pub(crate) mod method {
@@ -118,6 +124,9 @@ pub(crate) struct Network {
     metrics: OnceLock<Metrics>,
     streams: AtomicU64,
     acks: Acks,
+    distance: Distance,
+    /// Time until which the chosen successor of a leader may need to take over.
+    successor_due: Mutex<Instant>,
     /// Paces of appends and of heartbeats. A follower with a slow disk is slow for the first ones only.
     appends: Pace,
     heartbeats: Pace,
@@ -173,6 +182,8 @@ impl Network {
             metrics,
             streams,
             acks,
+            distance: Distance::default(),
+            successor_due: Mutex::default(),
             appends,
             heartbeats,
             rounds,
@@ -296,6 +307,51 @@ impl Network {
         self.resolver.resolve(address)
     }
 
+    /// Returns the time to add to a timeout that must cover `count` round trips to any member. It is zero
+    /// unless a member is far away ([`distance`]).
+    pub(crate) fn round_trips(&self, count: u32) -> Duration {
+        self.distance.round_trip(self.runtime.now(), || self.measure_round_trip()) * count
+    }
+
+    /// Returns the time within which every working member answers a message, even if one packet is lost.
+    pub(crate) fn answer_timeout(&self) -> Duration {
+        self.timers.election_max + self.round_trips(2)
+    }
+
+    /// Records that the leader has asked a successor to take over.
+    pub(crate) fn expect_successor(&self) {
+        let due = self.runtime.now() + self.round_trips(ELECTION_ROUND_TRIPS);
+        *self.successor_due.lock().unwrap_or_else(PoisonError::into_inner) = due;
+    }
+
+    /// Returns whether a distant successor may still be taking over. This node then takes no part in pre-votes:
+    /// members that are close to each other would elect one of them before the successor has their votes.
+    pub(crate) fn awaits_successor(&self) -> bool {
+        self.runtime.now() < *self.successor_due.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Returns the longest round trip to a member that is far away, or zero if there is none. The connection
+    /// to a lost leader still counts for some seconds, so a candidate has an estimate before it has called
+    /// the other voters.
+    fn measure_round_trip(&self) -> Duration {
+        let Some(metrics) = self.metrics.get() else { return Duration::ZERO };
+        let mut far = self.peer.peers();
+        far.retain(|peer| distance::is_far(peer.rtt));
+        if far.is_empty() {
+            return Duration::ZERO;
+        }
+        // The other peers are clients.
+        let membership = metrics.borrow_watched().membership_config.clone();
+        let members: Vec<SocketAddr> = membership
+            .nodes()
+            .filter_map(|(_, member)| {
+                self.address_of(&self.addresses.of(member.incarnation, &member.address))
+            })
+            .collect();
+        far.retain(|peer| members.contains(&peer.address));
+        far.iter().map(|peer| peer.rtt).max().unwrap_or_default()
+    }
+
     /// Returns the number of a new stream of appends. It is higher than all earlier ones.
     fn stream(&self) -> u64 {
         self.streams.fetch_add(1, Ordering::Relaxed)
@@ -336,9 +392,7 @@ impl Network {
     /// still arrive would prevent the followers from electing another leader. In every second interval of
     /// [`Timers::quorum_loss_probe`], it tries again.
     pub(crate) fn is_deaf(&self) -> bool {
-        let Some(age) = self.unheard_for().filter(|age| *age >= self.timers.heartbeat * 3) else {
-            return false;
-        };
+        let Some(age) = self.unheard_for() else { return false };
         let interval_ms = self.timers.quorum_loss_probe.as_millis().max(1);
         (age.as_millis() / interval_ms).is_multiple_of(2)
     }
@@ -346,12 +400,18 @@ impl Network {
     /// Returns whether this leader has not heard from its followers for a maximum election timeout. They may
     /// follow another leader.
     pub(crate) fn is_cut_off(&self) -> bool {
-        self.unheard_for().is_some_and(|age| age >= self.timers.election_max)
+        self.unheard_for().is_some_and(|age| age >= self.timers.election_max + self.round_trips(1))
+    }
+
+    /// Returns whether this leader has distant followers whose answers are not overdue. An answer from so far
+    /// may be older than openraft's lease when it arrives.
+    pub(crate) fn awaits_distant_answers(&self) -> bool {
+        !self.round_trips(1).is_zero() && !self.is_cut_off()
     }
 
     /// Returns the time since this leader sent the last message that a quorum has answered, or its first one.
-    /// Returns `None` if a quorum has sent any packet within three heartbeats: a member that is busy or has a
-    /// slow disk still acknowledges packets.
+    /// Returns `None` until three answers are overdue, and if a quorum has sent any packet within three
+    /// heartbeats: a member that is busy or has a slow disk still acknowledges packets.
     fn unheard_for(&self) -> Option<Duration> {
         let (metrics, (_, own)) = (self.metrics.get()?, self.own.get()?);
         let since = match self.quorum() {
@@ -360,7 +420,7 @@ impl Network {
             Quorum::Missing => self.acks.term_begun()?,
         };
         let (now, unheard) = (self.runtime.now(), self.runtime.boot_time().since(since));
-        if unheard < self.timers.heartbeat * 3 {
+        if unheard < self.timers.heartbeat * 3 + self.round_trips(1) {
             return None;
         }
         let mut peers = self.peer.peers();

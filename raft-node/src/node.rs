@@ -45,7 +45,7 @@ use crate::plant;
 use crate::probe::{self, Probe, ProbedEntry};
 use crate::requests::defragment;
 use crate::requests::learners;
-use crate::requests::membership::{self, transfer_leadership};
+use crate::requests::membership::{self, transfer_deadline, transfer_leadership};
 use crate::requests::proposals::Proposals;
 use crate::requests::propose_error::ProposeError;
 use crate::requests::reads;
@@ -533,8 +533,8 @@ impl<S: StateMachine> Node<S> {
         self.life.host.watch(rows, revision)
     }
 
-    /// Returns whether this node heard from a leader within the last second. If not, it may miss changes, and
-    /// wakes all watches every 500 ms.
+    /// Returns whether this node heard from a leader within the last second, plus a round trip if members
+    /// are far apart. If not, it may miss changes, and wakes all watches every 500 ms.
     pub fn hears_leader(&self) -> bool {
         self.life.hears_leader()
     }
@@ -614,7 +614,7 @@ impl<S: StateMachine> Node<S> {
             let _ = life.runtime.timeout(grace / 2, settled).await;
             if leads_others(running) {
                 // A cluster that elects no leader in this time has lost its quorum.
-                let deadline = deadline.min(life.runtime.now() + life.config.timers.election_max * 2);
+                let deadline = deadline.min(transfer_deadline(running));
                 let handed = self.enter(transfer_leadership(life, running, None, deadline)).await;
                 if let Err(refusal) = handed {
                     tracing::warn!(%refusal, "could not hand over leadership");

@@ -243,6 +243,9 @@ impl Served {
         let services =
             self.serve(services, method::PRE_VOTE, |ctx, called, request: VoteRequest| async move {
                 let (request, running) = (called.election(&ctx, request).await?, &called.running);
+                if running.network.awaits_successor() {
+                    return Err(Denied::NotRunning);
+                }
                 let vote = request.vote;
                 let response = running.call(running.raft.pre_vote(request)).await.map_err(stopped)?;
                 if response.vote_granted {
@@ -256,6 +259,7 @@ impl Served {
             if !called.life.may_stand() {
                 return Err(Denied::NotRunning);
             }
+            called.running.network.expect_successor();
             let last = transfer.last.map(LogId::from);
             let request = TransferLeaderRequest::new(transfer.from_leader.into(), transfer.to, last);
             let answer = called.running.call(called.running.raft.handle_transfer_leader(request)).await;

@@ -77,7 +77,7 @@ enum Successor {
 }
 
 async fn find_successor(life: &Lifecycle, running: &Running, tries_earlier: bool) -> Successor {
-    let patience = life.config.timers.election_max;
+    let patience = running.network.answer_timeout();
     let asked = acknowledging(running, patience);
     let mut disks = disks_of(running, asked, life.runtime.now() + patience).await;
     let metrics = running.metrics.borrow_watched();

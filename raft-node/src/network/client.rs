@@ -31,11 +31,12 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use super::messages::{self, Append, Appended, Denied, Stamped, StreamAppend, Transferred, Voted};
-use super::{Network, Target, method};
+use super::{ELECTION_ROUND_TRIPS, Network, Target, method};
 use crate::consensus::freshness::Stamp;
 use crate::consensus::old_copy::MemberRecords;
 use crate::host::SnapshotSource;
 use crate::snapshot::SnapshotFile;
+use crate::types::runtime::postpone_timeout;
 use crate::types::{LogId, Member, TypeConfig, command_size};
 
 /// Maximum number of appends in flight in one stream.
@@ -143,14 +144,12 @@ impl Line {
             memory: if place.is_none() { self.network.acknowledged() } else { MemberRecords::default() },
         };
         let sent = self.network.acks.send(term, self.network.runtime.boot_time());
-        let timers = &self.network.timers;
         let answer = match place {
             Some((stream, sequence)) => {
                 let append = StreamAppend { stream, sequence, append };
-                self.call(method::APPEND, Lane::Normal, timers.append_timeout(), append).await
+                self.call(method::APPEND, Lane::Normal, self.network.timers.append_timeout(), append).await
             }
-            // An answer that takes longer than an election timeout no longer proves anything.
-            None => self.call(method::HEARTBEAT, Lane::Control, timers.election_max, append).await,
+            None => self.call(method::HEARTBEAT, Lane::Control, self.network.answer_timeout(), append).await,
         };
         let acks = &self.network.acks;
         let answer = answer.and_then(|Stamped(appended, stamp)| {
@@ -209,6 +208,7 @@ impl Client {
         network.pause(&network.heartbeats, target.name.id, Duration::ZERO).await;
         let mut on_the_way = self.heartbeats.lock().await;
         let last = network.last_sent();
+        let expected = request.prev_log_id;
         if !network.is_deaf() {
             network.heartbeats.send(target.name.id, network.runtime.now(), false);
             let line = Arc::clone(&self.line);
@@ -221,7 +221,12 @@ impl Client {
                 match next {
                     Some((_, Ok(higher @ Appended::HigherVote(_)))) => return Poll::Ready(Ok(higher)),
                     Some((_, Ok(matching @ Appended::Matching(_)))) => heard = Some(Ok(matching)),
-                    // An answer to an earlier heartbeat may be outdated.
+                    // A distant follower answers no heartbeat before the next one. That it lacks an entry is
+                    // still news as long as openraft expects the same one.
+                    Some((_, Ok(Appended::Conflict(lacked)))) if expected == Some(lacked.into()) => {
+                        heard = Some(Ok(Appended::Conflict(lacked)));
+                    }
+                    // Any other answer to an earlier heartbeat may be outdated.
                     Some((number, answer)) if number > last => {
                         heard = Some(answer.map_err(|it| it.to_string()))
                     }
@@ -235,6 +240,19 @@ impl Client {
         let answer = answer.unwrap_or_else(|_| Err("no heartbeat was answered in time".to_owned()));
         self.notice(answer.as_ref().err().map(|error| error as &dyn fmt::Display));
         answer.map(append_result).map_err(|error| self.line.unreachable(&error).into())
+    }
+
+    /// Returns the timeout of a request in an election, and makes openraft wait that long.
+    ///
+    /// With distant members, openraft starts further pre-votes in the meantime. They do no harm: an answer to
+    /// any of them counts, and an election is over before the pre-vote for the next one.
+    fn begin_election_request(&self, option: &RPCOption) -> Duration {
+        let network = &self.line.network;
+        let timeout = option.hard_ttl() + network.round_trips(ELECTION_ROUND_TRIPS);
+        if timeout > option.hard_ttl() {
+            postpone_timeout(network.runtime.now() + timeout);
+        }
+        timeout
     }
 
     async fn ask_vote(
@@ -371,7 +389,7 @@ impl RaftNetworkV2<TypeConfig> for Client {
         request: VoteRequest<TypeConfig>,
         option: RPCOption,
     ) -> Result<VoteResponse<TypeConfig>, Failed> {
-        self.ask_vote(method::VOTE, request, option.hard_ttl()).await
+        self.ask_vote(method::VOTE, request, self.begin_election_request(&option)).await
     }
 
     async fn pre_vote(
@@ -379,8 +397,11 @@ impl RaftNetworkV2<TypeConfig> for Client {
         request: VoteRequest<TypeConfig>,
         option: RPCOption,
     ) -> Result<VoteResponse<TypeConfig>, Failed> {
+        if self.line.network.awaits_successor() {
+            return Err(Unreachable::from_string("the chosen successor may still take over").into());
+        }
         let vote = request.vote;
-        let response = self.ask_vote(method::PRE_VOTE, request, option.hard_ttl()).await?;
+        let response = self.ask_vote(method::PRE_VOTE, request, self.begin_election_request(&option)).await?;
         if response.vote_granted {
             // The other member was able to vote at once, and so is this node now. Without any answer, it
             // prepares nothing: a node that was cut off must not return with a higher vote.
@@ -422,7 +443,9 @@ impl RaftNetworkV2<TypeConfig> for Client {
             to: *request.to_node_id(),
             last: request.last_log_id().copied().map(Into::into),
         };
-        let answer = self.line.call(method::TRANSFER, Lane::Control, option.hard_ttl(), transfer).await;
+        self.line.network.expect_successor();
+        let timeout = self.begin_election_request(&option);
+        let answer = self.line.call(method::TRANSFER, Lane::Control, timeout, transfer).await;
         match answer.map_err(|error| self.line.unreachable(&error))? {
             Transferred::Accepted => Ok(Ok(())),
             Transferred::Refused(reason) => Err(Unreachable::from_string(reason).into()),

@@ -82,7 +82,7 @@ async fn ask_leader(
     let call = running.network.call(leader, method::CHANGE, Lane::Normal, deadline, change);
     let replaced = async {
         deposed(running.roles.clone(), leader.name.id).await;
-        life.runtime.sleep(life.config.timers.election_max).await;
+        life.runtime.sleep(running.network.answer_timeout()).await;
     };
     let error = tokio::select! {
         biased;
@@ -270,7 +270,7 @@ impl Work {
             self.await_quorum(&BTreeSet::new(), &voters, None).await?;
             if id == self.running.name.id {
                 // The next leader removes this one. Without a transfer, writes would wait for an election.
-                let deadline = deadline.min(self.transfer_deadline());
+                let deadline = deadline.min(transfer_deadline(&self.running));
                 if transfer_leadership(&self.life, &self.running, None, deadline).await.is_ok() {
                     return Err(ChangeError::Refused(NodeRefusal::NotLeader { leader: None }));
                 }
@@ -288,7 +288,8 @@ impl Work {
         if let Some(id) = id {
             let member = self.known(id).await?;
             // A new leader has not heard from every member yet.
-            let patience = self.life.runtime.now() + timers.election_max;
+            let answer_timeout = self.running.network.answer_timeout();
+            let patience = self.life.runtime.now() + answer_timeout;
             while !acknowledging(&self.running, timers.election_max).contains(&id) {
                 if self.life.runtime.now() >= patience {
                     return Err(ChangeError::Unreachable { address: member.address });
@@ -298,7 +299,7 @@ impl Work {
             if !self.voters().contains(&id) {
                 return Err(ChangeError::Unreachable { address: member.address });
             }
-            let disks = disks_of(&self.running, [id], deadline.min(patience + timers.election_max)).await;
+            let disks = disks_of(&self.running, [id], deadline.min(patience + answer_timeout)).await;
             if let Some(MemberDisk::Full(Shortage { free, reserve })) = disks.get(&id).copied()
                 && self.life.space.shortage().is_none()
             {
@@ -306,7 +307,7 @@ impl Work {
                 return Err(ChangeError::Refused(NodeRefusal::DiskFull { free, reserve }));
             }
         }
-        let deadline = deadline.min(self.transfer_deadline());
+        let deadline = deadline.min(transfer_deadline(&self.running));
         let led = transfer_leadership(&self.life, &self.running, id, deadline).await;
         let leader = led.map_err(|refusal| match refusal {
             NodeRefusal::Deadline => {
@@ -320,11 +321,6 @@ impl Work {
             }
             _ => Ok(leader),
         }
-    }
-
-    /// Returns the time until which a transfer of the leadership that starts now may take.
-    fn transfer_deadline(&self) -> Instant {
-        self.life.runtime.now() + self.life.config.timers.election_max * 2
     }
 
     /// Asks the node at `address` whether it can become a member, as the replacement for `old` if given.
@@ -419,7 +415,7 @@ impl Work {
         newcomer: Option<u64>,
     ) -> Result<(), ChangeError> {
         let age = self.life.config.timers.election_max * 2;
-        let patience = self.life.runtime.now() + age;
+        let patience = self.life.runtime.now() + age + self.running.network.round_trips(1);
         loop {
             let mut alive = acknowledging(&self.running, age);
             alive.extend(newcomer);
@@ -448,7 +444,7 @@ impl Work {
             let begun = self.life.runtime.now();
             let goal = self.running.metrics.borrow_watched().last_log_index;
             self.reached(learner, goal).await?;
-            if self.life.runtime.now() - begun <= self.life.config.timers.election_max {
+            if self.life.runtime.now() - begun <= self.running.network.answer_timeout() {
                 break;
             }
         }
@@ -566,12 +562,19 @@ const LOOK_INTERVAL: Duration = Duration::from_secs(1);
 /// this to suffice, writes wait for the new voter.
 const ROUNDS_MAX: u32 = 10;
 
+/// Returns the time until which a transfer of the leadership that starts now may take.
+pub(crate) fn transfer_deadline(running: &Running) -> Instant {
+    let network = &running.network;
+    // One round trip asks for the disks, four elect a successor that has no connections yet, and one is spare.
+    network.runtime.now() + network.timers.election_max * 2 + network.round_trips(6)
+}
+
 /// Transfers leadership to `to`, or to the responding voter with the longest log among those whose disks have
 /// space. Returns the new leader.
 ///
 /// From the first attempt until another node is the leader, openraft refuses reads and writes, even if the
 /// successor has failed. Therefore the next responding voter is asked if the current one has not taken over
-/// within two heartbeats.
+/// within two heartbeats, plus the time that messages to distant members take.
 pub(crate) async fn transfer_leadership(
     life: &Lifecycle,
     running: &Running,
@@ -583,7 +586,7 @@ pub(crate) async fn transfer_leadership(
         return Ok(own);
     }
     let alive = acknowledging(running, life.config.timers.election_max);
-    let patience = life.runtime.now() + life.config.timers.heartbeat * 2;
+    let patience = life.runtime.now() + life.config.timers.heartbeat * 2 + running.network.round_trips(1);
     let disks = disks_of(running, alive.iter().copied(), patience.min(deadline)).await;
     let successors = {
         let metrics = running.metrics.borrow_watched();
@@ -604,7 +607,7 @@ pub(crate) async fn transfer_leadership(
         life.runtime.trace(|| format!("transfer leadership to {successor}"));
         running.raft.trigger().transfer_leader(*successor).await.map_err(|_| NodeRefusal::NotMember)?;
         let handed = roles.wait_until(|roles| roles.current_leader.is_some_and(|leader| leader != own));
-        let patience = life.runtime.now() + life.config.timers.heartbeat * 2;
+        let patience = life.runtime.now() + life.config.timers.heartbeat * 2 + running.network.round_trips(3);
         match life.runtime.timeout_at(patience.min(deadline), handed).await {
             Ok(Ok(roles)) => return roles.current_leader.ok_or(NodeRefusal::NotLeader { leader: None }),
             Ok(Err(_)) => return Err(NodeRefusal::NotMember),

@@ -256,6 +256,10 @@ impl Proposals {
                 ProposeError::Refused(match refusal(forward) {
                     // This node has just been elected, so its lease has not started yet.
                     NodeRefusal::LeaseExpired if elected_just_now => NodeRefusal::NotLeader { leader: None },
+                    // The next answer renews the lease, so the command is tried again.
+                    NodeRefusal::LeaseExpired if running.network.awaits_distant_answers() => {
+                        NodeRefusal::NotLeader { leader: None }
+                    }
                     refusal => refusal,
                 })
             }

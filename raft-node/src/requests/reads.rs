@@ -5,10 +5,10 @@
 
 use std::pin::pin;
 
-use openraft::ReadPolicy;
 use openraft::async_runtime::watch::WatchReceiver;
 use openraft::errors::{LinearizableReadError, RaftError};
 use openraft::raft::linearizable_read::Linearizer;
+use openraft::{LinearizerOption, ReadPolicy};
 use rpc_core::endpoint::Lane;
 use rpc_core::rpc::CallError;
 use rpc_core::rpc::retry::Attempts;
@@ -68,7 +68,11 @@ async fn confirm_all(running: Running) {
 /// Has a quorum confirm that this node is the leader, or uses its lease.
 async fn confirm(running: &Running) -> ReadIndex {
     let by_lease = plant::READ_BY_LEASE.is_planted();
-    let policy = if by_lease { ReadPolicy::LeaseRead } else { ReadPolicy::ReadIndex };
+    let policy = if by_lease {
+        LinearizerOption::from(ReadPolicy::LeaseRead)
+    } else {
+        LinearizerOption::from(ReadPolicy::ReadIndex).with_wait_timeout(running.network.answer_timeout())
+    };
     let asked = running.network.last_sent();
     if let Some(linearizer) = read_by_lease(running).await {
         return ReadIndex::At(linearizer.read_log_id().index());

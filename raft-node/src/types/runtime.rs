@@ -9,6 +9,7 @@
 //! The channels are those of tokio. They need no tokio runtime and wake tasks in order of arrival, except for
 //! its `watch`, which wakes them in random order. [`watch`] replaces it. This module knows nothing of Raft.
 
+use std::cell::Cell;
 use std::convert::Infallible;
 use std::fmt;
 use std::future::{Future, ready};
@@ -151,7 +152,21 @@ impl Sub for Instant {
     }
 }
 
-/// Future with a deadline.
+thread_local! {
+    /// Deadline that the future inside a [`Timeout`] has asked for. It is read before the poll of that timeout
+    /// returns, so it never reaches another task.
+    static POSTPONED: Cell<Option<Instant>> = const { Cell::new(None) };
+}
+
+/// Moves the deadline of the innermost timeout in which openraft polls the caller.
+///
+/// openraft limits each vote request to the minimum election timeout, which is fixed at its start and must be
+/// shorter than the lease. It has no other way to wait longer for a distant member.
+pub(crate) fn postpone_timeout(deadline: rpc_core::runtime::Instant) {
+    POSTPONED.set(Some(Instant(deadline)));
+}
+
+/// Future with a deadline, which the future may move with [`postpone_timeout`].
 pub(crate) struct Timeout<F> {
     future: Pin<Box<F>>,
     sleep: BoxFuture<()>,
@@ -161,8 +176,14 @@ impl<F: Future> Future for Timeout<F> {
     type Output = Result<F::Output, Elapsed>;
 
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
-        if let Poll::Ready(output) = self.future.as_mut().poll(cx) {
+        let outer = POSTPONED.take();
+        let polled = self.future.as_mut().poll(cx);
+        let postponed = POSTPONED.replace(outer);
+        if let Poll::Ready(output) = polled {
             return Poll::Ready(Ok(output));
+        }
+        if let Some(deadline) = postponed {
+            self.sleep = NodeRuntime::sleep_until(deadline);
         }
         self.sleep.as_mut().poll(cx).map(|()| Err(Elapsed))
     }

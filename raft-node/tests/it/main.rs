@@ -8,6 +8,7 @@ mod cluster;
 mod counter;
 mod damage;
 mod determinism;
+mod distance;
 mod election;
 mod failure;
 mod formation;
