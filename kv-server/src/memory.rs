@@ -6,7 +6,8 @@
 
 /// Minimum memory of a node in bytes.
 pub const MEMORY_MIN: u64 = 256 << 20;
-/// Memory in bytes at which a node has its default limits. More memory does not change them.
+/// Memory in bytes at which a node has its default limits. More memory changes only the shares of the index
+/// and of the HTTP port.
 pub const MEMORY_FULL: u64 = 1 << 30;
 /// Maximum size of a message in bytes. It exceeds the largest message of the store.
 pub(crate) const MESSAGE_SIZE_MAX: usize = 8 << 20;
@@ -14,6 +15,15 @@ pub(crate) const MESSAGE_SIZE_MAX: usize = 8 << 20;
 /// Returns the maximum size in bytes of the index of the keys on a node that may use `memory` bytes.
 pub fn index_share(memory: u64) -> usize {
     usize::try_from(memory / 2).unwrap_or(usize::MAX)
+}
+
+/// Returns the size in bytes of the HTTP port's budget on a node that may use `memory` bytes. Most of it can
+/// be used only by open connections and streams.
+pub fn http_share(memory: u64) -> usize {
+    let memory = memory.max(MEMORY_MIN);
+    // The smallest node needs half of its memory for itself.
+    let share = (memory / 4 * 3).min(memory - MEMORY_MIN / 2);
+    usize::try_from(share).unwrap_or(usize::MAX)
 }
 
 /// Shares of the divided memory, in bytes.
@@ -43,6 +53,12 @@ impl Shares {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_http_port_leaves_memory_for_the_node() {
+        let shares = [0, 256, 512, 4_096].map(|mebibytes| http_share(mebibytes << 20) >> 20);
+        assert_eq!(shares, [128, 128, 384, 3_072]);
+    }
 
     #[test]
     fn shares_shrink_with_the_memory_and_hold_a_message_of_the_largest_size() {

@@ -11,6 +11,7 @@ use kv_client::api::{KvError, ReadReply, ReadRequest};
 use rpc_core::runtime::BoxFuture;
 
 use crate::clients::ClientAuthorities;
+use crate::limits::MEMORY_DEFAULT;
 use crate::tls::Tls;
 use crate::users::Users;
 
@@ -65,6 +66,9 @@ pub struct Config {
     pub client_authorities: Option<Arc<ClientAuthorities>>,
     /// Maximum number of connections. Requests on further ones are refused. Default: 512.
     pub connections: usize,
+    /// Memory in bytes for connections, requests and their bodies. Less than 128 MiB count as that. Default:
+    /// 768 MiB.
+    pub memory: usize,
     /// URL under which clients reach this port, such as `http://node1:2379`. The list of members has it.
     /// Default: the address of the port.
     pub url: Option<String>,
@@ -101,6 +105,7 @@ impl Config {
             tls: None,
             client_authorities: None,
             connections: 512,
+            memory: MEMORY_DEFAULT,
             url: None,
             metrics: None,
             data_size: None,

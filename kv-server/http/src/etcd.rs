@@ -1,9 +1,10 @@
 //! etcd's API: JSON below `/v3`, and gRPC.
 //!
 //! `encoding` has the difference between the two: how bytes become the messages of `message`, and messages
-//! bytes. `json` and `grpc` are its parts, with `inbox` for requests of many messages. Everything after that
-//! is the same for both. `fault` has the errors. `range`, `touched`, `txn` and `watcher` translate requests
-//! without I/O. The other modules serve them.
+//! bytes. `json` and `grpc` are its parts, with `inbox` for requests of many messages, and `parts`
+//! for the limits that hold before decoding. Everything after that is the same for both. `fault` has the
+//! errors. `range`, `touched`, `txn` and `watcher` translate requests without I/O. The other modules serve
+//! them.
 
 mod auth;
 mod boundary;
@@ -27,6 +28,7 @@ mod member;
 #[allow(unreachable_pub, clippy::use_self, reason = "the file is made by `kv-server/http/proto`")]
 pub(crate) mod message;
 mod pages;
+mod parts;
 mod progress;
 mod queue;
 mod range;
@@ -40,7 +42,6 @@ mod watcher;
 use std::sync::Arc;
 
 use futures_util::future::OptionFuture;
-use hyper::body::Incoming;
 use hyper::{Method, Request, StatusCode};
 use kv_client::api::{AuthError, KvError};
 
@@ -48,11 +49,13 @@ use self::encoding::Encoding;
 use self::exchange::{Answer, Answers};
 use self::fault::{Code, Fault};
 use self::inbox::Inbox;
-use crate::body;
+use self::parts::Shape;
+use crate::body::{Upload, Whole};
+use crate::budget::{Account, Share};
 use crate::gateway::Gateway;
 use crate::guard::Denial;
 use crate::leader;
-use crate::limits::REQUEST_SIZE_MAX;
+use crate::limits::{BODY_SIZE_MAX, PART_COST, REQUEST_SIZE_MAX};
 use crate::reply::HttpReply;
 use crate::store::Store;
 
@@ -110,6 +113,21 @@ impl<'a> Target<'a> {
             "health/watch",
         ];
         long.contains(&self.method)
+    }
+
+    /// Returns the form of the body if it is one message. Returns `None` for a stream of messages, and for a
+    /// method that is not served: its client may wait for an answer before it ends the body.
+    pub(crate) fn whole_body(self) -> Option<Whole> {
+        let streams =
+            ["watch", "lease/keepalive", "election/observe", "maintenance/snapshot", "health/watch"];
+        let is_served = PATHS.contains(&self.method) || self.method == "health/check";
+        if !is_served || streams.contains(&self.method) {
+            return None;
+        }
+        Some(match self.encoding {
+            Encoding::Json => Whole { size_max: BODY_SIZE_MAX, prefix: None },
+            Encoding::Grpc => grpc::whole_body(REQUEST_SIZE_MAX),
+        })
     }
 
     /// Returns whether the request may change keys.
@@ -240,22 +258,26 @@ const PATHS: [&str; 45] = [
     "auth/role/revoke",
 ];
 
-/// Serves a request of etcd's API.
+/// Serves a request of etcd's API. A [whole body](Target::whole_body) must have been received.
 pub(crate) async fn serve<S: Store>(
     gateway: &Arc<Gateway<S>>,
     Target { encoding, method, .. }: Target<'_>,
-    request: Request<Incoming>,
+    mut request: Request<Box<Upload>>,
+    account: &Arc<Account>,
 ) -> HttpReply {
     if request.method() != Method::POST {
         return encoding.refuse(&absent(encoding, method));
     }
     let needs_leader =
         encoding == Encoding::Grpc && request.headers().get("hasleader").is_some_and(|value| value == "true");
-    if needs_leader && !leader::is_found(&gateway.runtime, || gateway.has_leader()).await {
+    if needs_leader
+        && !request.body_mut().during(leader::is_found(&gateway.runtime, || gateway.has_leader())).await
+    {
         return encoding.refuse(&Fault::no_leader());
     }
     let g = gateway;
-    let call = Call { gateway, encoding, needs_leader, body: request.into_body() };
+    let shape = if method == "kv/txn" { Shape::Transaction } else { Shape::Flat };
+    let call = Call { gateway, encoding, shape, needs_leader, body: request.into_body(), account };
     let served = match method {
         "kv/range" => call.range().await,
         "kv/put" => call.unary(|request| kv::put(g, request)).await,
@@ -328,9 +350,11 @@ fn absent(encoding: Encoding, method: &str) -> Fault {
 struct Call<'a, S: Store> {
     gateway: &'a Arc<Gateway<S>>,
     encoding: Encoding,
+    shape: Shape,
     /// A stream ends if the cluster has no leader.
     needs_leader: bool,
-    body: Incoming,
+    body: Box<Upload>,
+    account: &'a Arc<Account>,
 }
 
 /// Future of one method. It has its own memory: otherwise, each request would take that of the largest method,
@@ -347,7 +371,7 @@ impl<'a, S: Store> Call<'a, S> {
     {
         let encoding = self.encoding;
         Box::pin(async move {
-            let answer = serve(self.read().await?).await?;
+            let answer = serve(self.read()?).await?;
             Ok(encoding.reply(&answer))
         })
     }
@@ -355,7 +379,7 @@ impl<'a, S: Store> Call<'a, S> {
     /// Serves a request for keys, whose answer may be too large for the memory.
     fn range(self) -> Served<'a> {
         let (gateway, encoding) = (self.gateway, self.encoding);
-        Box::pin(async move { kv::range(gateway, encoding, self.read().await?).await })
+        Box::pin(async move { kv::range(gateway, encoding, self.read()?).await })
     }
 
     /// Serves a request with many answers.
@@ -377,18 +401,17 @@ impl<'a, S: Store> Call<'a, S> {
             }
         };
         Box::pin(async move {
-            let answers = serve(Inbox::new(self.encoding, self.body)).await?;
+            let answers = serve(Inbox::new(self.encoding, self.body, Arc::clone(self.account))).await?;
             Ok(self.encoding.stream(&self.gateway.runtime, answers, ending))
         })
     }
 
-    /// Reads the only message of a request.
-    async fn read<Q: exchange::Request>(self) -> Result<Q, Fault> {
-        let body = body::read(&self.gateway.runtime, self.body).await.map_err(|unread| match unread {
-            body::Unread::TooLarge => Fault::too_large(unread.message()),
-            body::Unread::TooSlow | body::Unread::Lost => Fault::new(Code::Unavailable, unread.message()),
-        })?;
-        let request: Q = self.encoding.parse(body)?;
+    /// Decodes the only message of a request.
+    fn read<Q: exchange::Request>(self) -> Result<Q, Fault> {
+        let share = if self.body.share() == Share::Guests { Share::Guests } else { Share::Requests };
+        let body = self.body.into_bytes(self.account)?;
+        let charge = |parts: usize| self.account.charge(share, parts * PART_COST);
+        let request: Q = self.encoding.parse(body, self.shape, charge)?;
         let size = request.encoded_len();
         if size > REQUEST_SIZE_MAX {
             return Err(Fault::too_large(format!("it has {size} bytes, and may have {REQUEST_SIZE_MAX}")));

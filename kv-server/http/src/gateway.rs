@@ -10,6 +10,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use bytes::Bytes;
+use futures_util::FutureExt;
 use kv_client::api::{
     Attach, AuthChange, AuthChanged, Caller, ChangeError, Changed, ChangesReply, ChangesRequest, Consistency,
     Expect, KeyRange, KvError, Login, MemberChange, Operation, ReadReply, ReadRequest, Resolved, Status,
@@ -20,6 +21,7 @@ use rpc_core::rpc::CallError;
 use rpc_core::runtime::{BoxFuture, Instant, Runtime};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, watch};
 
+use crate::budget::{Account, Budget};
 use crate::config::{Compactions, DataSize, EventClusters, LocalRead, Metrics};
 use crate::deadline::Deadline;
 use crate::feeds::Feeds;
@@ -46,6 +48,8 @@ pub(crate) struct Gateway<S> {
     address: Option<SocketAddr>,
     /// Deadline of the request, if it is a call of gRPC.
     pub(crate) deadline: Option<Deadline>,
+    /// Charges for the input of the request. A write keeps them until it is settled.
+    pub(crate) account: Option<Arc<Account>>,
     shared: Arc<Shared<S>>,
 }
 
@@ -63,6 +67,7 @@ pub(crate) struct Shared<S> {
     own: S,
     pub(crate) runtime: Runtime,
     pub(crate) site: Site,
+    pub(crate) budget: Budget,
     feeds: Feeds,
     pub(crate) members: Members<S>,
     pub(crate) leader: Leader,
@@ -110,6 +115,7 @@ impl<S: Store> Gateway<S> {
             traffic: Traffic::new(),
             feeds: Feeds::default(),
             own: store.clone(),
+            budget: Budget::new(runtime.clone(), limits.memory),
             runtime,
             site,
             compacted: AtomicU64::new(0),
@@ -127,6 +133,7 @@ impl<S: Store> Gateway<S> {
             token: None,
             address: None,
             deadline: None,
+            account: None,
             shared: Arc::new(shared),
         }
     }
@@ -135,7 +142,15 @@ impl<S: Store> Gateway<S> {
     pub(crate) fn acting_for(&self, login: impl Into<Login>, address: Option<SocketAddr>) -> Self {
         let login = login.into();
         let store = self.own.acting_for(&login, address);
-        Self { store, login, token: None, address, deadline: None, shared: Arc::clone(&self.shared) }
+        Self {
+            store,
+            login,
+            token: None,
+            address,
+            deadline: None,
+            account: None,
+            shared: Arc::clone(&self.shared),
+        }
     }
 
     /// Returns the state for work that goes on after the request has ended.
@@ -357,7 +372,8 @@ impl<S: Store> Gateway<S> {
         write: impl Future<Output = O> + Send + 'static,
     ) -> impl Future<Output = O> + Send {
         // Each async function around a future stores it again.
-        self.settle_boxed(Box::pin(write))
+        let account = self.account.clone();
+        self.settle_boxed(Box::pin(write.inspect(move |_| drop(account))))
     }
 
     async fn settle_boxed<O: Send + 'static>(&self, write: BoxFuture<O>) -> O {

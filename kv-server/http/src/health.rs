@@ -83,5 +83,9 @@ const READY_PAUSE: Duration = Duration::from_millis(200);
 
 fn metrics<S: Store>(gateway: &Gateway<S>) -> HttpReply {
     let node = gateway.site.metrics.as_ref().map_or_else(String::new, |metrics| metrics());
-    reply::whole(StatusCode::OK, Type::Metrics, gateway.traffic.text(node, gateway.watches()))
+    reply::whole(
+        StatusCode::OK,
+        Type::Metrics,
+        gateway.traffic.text(node, gateway.watches(), gateway.budget.used()),
+    )
 }

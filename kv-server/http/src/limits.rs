@@ -22,6 +22,8 @@ pub(crate) struct Limits {
     pub(crate) waiting: usize,
     /// Watches of all streams. Further ones are canceled.
     pub(crate) watches: usize,
+    /// Size of the memory budget in bytes.
+    pub(crate) memory: usize,
 }
 
 impl Default for Limits {
@@ -34,6 +36,7 @@ impl Default for Limits {
             logins: 8_192,
             waiting: 8_192,
             watches: 7_680,
+            memory: MEMORY_DEFAULT,
         }
     }
 }
@@ -42,6 +45,30 @@ impl Default for Limits {
 /// too.
 const _: () = assert!(7_680 + 512 <= kv_client::CALLS_MAX);
 
+/// Default size of the memory budget in bytes, and the least one that has room for a request of each kind.
+pub(crate) const MEMORY_DEFAULT: usize = 768 << 20;
+pub(crate) const MEMORY_MIN: usize = 128 << 20;
+
+// Bytes that the budget is charged for things whose size is not known exactly.
+/// Connection with its buffers.
+pub(crate) const CONNECTION_COST: usize = 20 * 1024;
+/// TLS of a connection.
+pub(crate) const TLS_COST: usize = 12 * 1024;
+/// Handshake of TLS, whose messages may have this size.
+pub(crate) const HANDSHAKE_COST: usize = 64 * 1024;
+/// Request with its task.
+pub(crate) const REQUEST_COST: usize = 5 * 1024;
+/// Request that may take for ever, with its tasks and its call to the node.
+pub(crate) const LONG_REQUEST_COST: usize = 14 * 1024;
+/// Header, besides its name and its value.
+pub(crate) const HEADER_COST: usize = 128;
+/// Headers above [`SMALL_HEAD_SIZE_MAX`], or in several frames of HTTP/2, while they arrive.
+pub(crate) const LARGE_HEAD_COST: usize = 4 * HEAD_SIZE_MAX;
+/// Frame of HTTP/2 that was not read, besides its data.
+pub(crate) const FRAME_COST: usize = 256;
+/// Element of a list in a request, with the copies that the translation of a transaction makes.
+pub(crate) const PART_COST: usize = 1024;
+
 /// Time for which a request waits for its turn.
 pub(crate) const SLOT_WAIT: Duration = Duration::from_secs(1);
 /// As [`SLOT_WAIT`], for gRPC. Programs send hundreds of requests at once on one connection, and have time
@@ -49,11 +76,6 @@ pub(crate) const SLOT_WAIT: Duration = Duration::from_secs(1);
 pub(crate) const GRPC_SLOT_WAIT: Duration = Duration::from_secs(10);
 /// Maximum number of requests at the same time on one connection with HTTP/2.
 pub(crate) const CONNECTION_REQUESTS_MAX: u32 = 8_192;
-/// Maximum size in bytes of the body that one request of HTTP/2 holds before it is read.
-pub(crate) const UNREAD_SIZE_MAX: u32 = 256 * 1024;
-/// As [`UNREAD_SIZE_MAX`], for all requests of a connection. h2 ends a connection on which small frames wait that
-/// would use half of it with 256 bytes each. This is enough for 8,192 watches that begin at once.
-pub(crate) const CONNECTION_UNREAD_SIZE_MAX: u32 = 4 * 1024 * 1024;
 /// Maximum size in bytes of an answer that one request of HTTP/2 holds until the client takes it, beside the
 /// part that was made last.
 pub(crate) const UNSENT_SIZE_MAX: usize = 64 * 1024;
@@ -63,15 +85,39 @@ pub(crate) const BODY_SIZE_MAX: usize = 4 * 1024 * 1024;
 /// Maximum size in bytes of a request of etcd's API in protocol buffers. It is the one of etcd: what a
 /// program stores here, it can store there.
 pub(crate) const REQUEST_SIZE_MAX: usize = 3 * 512 * 1024;
-/// Maximum time in which a body must arrive.
+/// Maximum size in bytes of the body of a request that needs no user, such as a login.
+pub(crate) const OPEN_BODY_SIZE_MAX: usize = 16 * 1024;
+/// Maximum size in bytes of a body that is read without waiting for memory.
+pub(crate) const SMALL_BODY_SIZE_MAX: usize = 64 * 1024;
+/// Maximum number of elements in all lists of a request of etcd's API, nested ones included. Each list of a
+/// transaction has a lower limit, which is checked after decoding.
+pub(crate) const PARTS_MAX: usize = 4_096;
+/// Time for which a large body waits for memory.
+pub(crate) const BODY_WAIT: Duration = Duration::from_secs(30);
+/// Maximum time in which a body must arrive, without the time for which it waits for memory.
 pub(crate) const BODY_TIME_MAX: Duration = Duration::from_secs(30);
 /// Maximum size of one message in the body of a stream, in bytes.
 pub(crate) const MESSAGE_SIZE_MAX: usize = 64 * 1024;
 /// Maximum size of the request line and the headers together, in bytes. A key of 4 KiB takes 12 KiB.
 pub(crate) const HEAD_SIZE_MAX: usize = 64 * 1024;
+/// Maximum size in bytes of unfinished headers of HTTP/1 that [`CONNECTION_COST`] covers.
+pub(crate) const SMALL_HEAD_SIZE_MAX: usize = 8 * 1024;
 /// Maximum size in bytes of the keys and values that are collected for one answer, because it is sorted,
 /// filtered or that of a transaction. Other answers are sent page by page, and may be of any size.
 pub(crate) const COLLECTED_SIZE_MAX: usize = 8 * 1024 * 1024;
 /// Maximum size in bytes of the previous values of one revision in a watch, which are one answer. A history of the
 /// default size has at most a quarter of it.
 pub(crate) const PREVIOUS_SIZE_MAX: usize = 256 * 1024 * 1024;
+
+/// Returns the flow-control window of a request of HTTP/2 in bytes. `backlog` is the size of the share that
+/// is charged one window for each body that waits. The protocol begins with a window of 64 KiB.
+pub(crate) fn stream_window(backlog: usize) -> usize {
+    (backlog / 256).clamp(64 * 1024, 256 * 1024)
+}
+
+/// As [`stream_window`], for a connection. Bodies that wait must not fill it, or those that have memory could
+/// not arrive. h2 ends a connection on which small frames wait that would use half of it with 256 bytes each;
+/// 4 MiB are enough for 8,192 watches that begin at once.
+pub(crate) fn connection_window(backlog: usize) -> usize {
+    backlog + 4 * 1024 * 1024
+}

@@ -13,7 +13,6 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use futures_util::{FutureExt, StreamExt, future, stream};
-use hyper::body::Incoming;
 use hyper::header::{ETAG, HeaderName, HeaderValue, IF_MATCH, IF_NONE_MATCH};
 use hyper::http::request::Parts;
 use hyper::{Method, Request, StatusCode};
@@ -25,8 +24,10 @@ use kv_client::api::{
 
 use self::outcome::{KV_REVISION, lease_id, refused, resolved, written};
 use self::query::{Parameters, conditions, decode, is_named};
-use crate::body::{self, Unread};
+use crate::body::{Unread, Upload, Whole};
+use crate::budget::Account;
 use crate::gateway::{Gateway, RETRY_PAUSE, WAIT_MS};
+use crate::limits::BODY_SIZE_MAX;
 use crate::reply::{self, HttpReply, Type};
 use crate::store::Store;
 
@@ -50,9 +51,26 @@ pub(crate) fn is_long(path: &str) -> bool {
     path.starts_with("/watch/") || flows::is_long(path)
 }
 
-/// Serves a plain request, whose method is one of [`methods`].
-pub(crate) async fn serve<S: Store>(gateway: &Arc<Gateway<S>>, request: Request<Incoming>) -> HttpReply {
-    let (parts, body) = request.into_parts();
+/// Returns the form of the body, or `None` if the request has no use for one.
+pub(crate) fn whole_body(method: &Method) -> Option<Whole> {
+    (method == Method::PUT).then_some(Whole { size_max: BODY_SIZE_MAX, prefix: None })
+}
+
+/// Serves a plain request, whose method is one of [`methods`]. A [`whole_body`] must have been received.
+pub(crate) async fn serve<S: Store>(
+    gateway: &Arc<Gateway<S>>,
+    request: Request<Box<Upload>>,
+    account: &Account,
+) -> HttpReply {
+    let (parts, upload) = request.into_parts();
+    let body = match whole_body(&parts.method) {
+        Some(_) => upload.into_bytes(account),
+        None => {
+            // Otherwise, HTTP/2 would collect a body that is never read.
+            drop(upload);
+            Ok(Bytes::new())
+        }
+    };
     let path = parts.uri.path();
     let parameters = Parameters::new(parts.uri.query());
     let served = if let Some(key) = path.strip_prefix("/kv/") {
@@ -68,7 +86,7 @@ pub(crate) async fn serve<S: Store>(gateway: &Arc<Gateway<S>>, request: Request<
     } else if let Some(token) = path.strip_prefix("/resolve/") {
         resolve(gateway, token).await
     } else if flows::methods(path).is_some() {
-        flows::serve(gateway, &parts, parameters, body).await
+        flows::serve(gateway, &parts, parameters, body, account).await
     } else if browse::has(path) {
         browse::serve(gateway, path, parameters).await
     } else {
@@ -203,14 +221,14 @@ async fn put<S: Store>(
     key: Bytes,
     parts: &Parts,
     mut parameters: Parameters,
-    body: Incoming,
+    body: Result<Bytes, Unread>,
 ) -> Result<HttpReply, String> {
     let ttl = parameters.take_time("ttl")?;
     parameters.finish()?;
     let when = conditions(&parts.headers, &key)?;
-    let value = match body::read(&gateway.runtime, body).await {
+    let value = match body {
         Ok(value) => value,
-        Err(unread) => return Ok(error(status_of(unread), "bad_body", &unread.message())),
+        Err(unread) => return Ok(without_body(unread)),
     };
     let name = |token| gateway.write_token(token);
     let Some(ttl) = ttl else {
@@ -226,12 +244,15 @@ async fn put<S: Store>(
     Ok(written(gateway.commit_bound(Transaction { when, then, otherwise: None, grant_ms }).await, name))
 }
 
-fn status_of(unread: Unread) -> StatusCode {
-    match unread {
-        Unread::TooLarge => StatusCode::PAYLOAD_TOO_LARGE,
-        Unread::TooSlow => StatusCode::REQUEST_TIMEOUT,
-        Unread::Lost => StatusCode::BAD_REQUEST,
-    }
+/// Returns the answer to a request whose body was not read.
+fn without_body(unread: Unread) -> HttpReply {
+    let (status, reason) = match unread {
+        Unread::TooLarge { .. } => (StatusCode::PAYLOAD_TOO_LARGE, "bad_body"),
+        Unread::TooSlow | Unread::Stalled => (StatusCode::REQUEST_TIMEOUT, "bad_body"),
+        Unread::Lost => (StatusCode::BAD_REQUEST, "bad_body"),
+        Unread::Busy => (StatusCode::SERVICE_UNAVAILABLE, "busy"),
+    };
+    error(status, reason, &unread.message())
 }
 
 /// Removes a key. It is not an error if it does not exist.

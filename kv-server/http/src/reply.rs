@@ -12,14 +12,17 @@ use hyper::{HeaderMap, Response, StatusCode};
 use serde::Serialize;
 use tokio::sync::OwnedSemaphorePermit;
 
+use crate::budget::Charge;
+
 /// Answer to a request.
 pub(crate) type HttpReply = Response<Body>;
 
-/// Body of an answer. It holds the slot of its request until it has been sent, so that slow readers cannot
-/// collect answers in memory.
+/// Body of an answer. It holds the slot and the charge of its request until it has been sent, so that slow
+/// readers cannot collect answers in memory.
 pub(crate) struct Body {
     content: Content,
-    _slot: Option<OwnedSemaphorePermit>,
+    slot: Option<OwnedSemaphorePermit>,
+    _charge: Option<Charge>,
 }
 
 enum Content {
@@ -33,15 +36,36 @@ enum Content {
 const PART_SIZE_MAX: usize = 64 * 1024;
 
 impl Body {
+    fn new(content: Content) -> Self {
+        Self { content, slot: None, _charge: None }
+    }
+
     /// Keeps the slot until the body has been sent.
     pub(crate) fn hold(self, slot: OwnedSemaphorePermit) -> Self {
-        Self { _slot: Some(slot), ..self }
+        Self { slot: Some(slot), ..self }
+    }
+
+    pub(crate) fn holds_slot(&self) -> bool {
+        self.slot.is_some()
+    }
+
+    /// Keeps the charge until the body has been sent.
+    pub(crate) fn charged(self, charge: Charge) -> Self {
+        Self { _charge: Some(charge), ..self }
+    }
+
+    /// Returns the number of bytes that are ready to be sent.
+    pub(crate) fn size(&self) -> usize {
+        match &self.content {
+            Content::Whole(remaining) | Content::Trailed(remaining, _) => remaining.len(),
+            Content::Parts(_) => 0,
+        }
     }
 }
 
 impl From<Bytes> for Body {
     fn from(bytes: Bytes) -> Self {
-        Self { content: Content::Whole(bytes), _slot: None }
+        Self::new(Content::Whole(bytes))
     }
 }
 
@@ -94,7 +118,7 @@ pub(crate) fn whole(status: StatusCode, content: Type, body: impl Into<Bytes>) -
 /// Creates an answer with a complete body and trailers.
 pub(crate) fn trailed(content: Type, body: Bytes, trailers: HeaderMap) -> HttpReply {
     let content_and_trailers = Content::Trailed(body, Some(Box::new(trailers)));
-    reply(StatusCode::OK, content, Body { content: content_and_trailers, _slot: None })
+    reply(StatusCode::OK, content, Body::new(content_and_trailers))
 }
 
 /// Creates an answer with a JSON value.
@@ -128,7 +152,7 @@ pub(crate) fn frames(
     content: Type,
     frames: impl Stream<Item = io::Result<Frame<Bytes>>> + Send + 'static,
 ) -> HttpReply {
-    reply(StatusCode::OK, content, Body { content: Content::Parts(Box::pin(frames)), _slot: None })
+    reply(StatusCode::OK, content, Body::new(Content::Parts(Box::pin(frames))))
 }
 
 /// Creates an answer whose body is a stream without errors. Its parts are sent while others are awaited, so

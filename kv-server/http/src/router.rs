@@ -1,21 +1,27 @@
 //! Choice of the request by its path, after the checks that all requests have in common.
 
-use std::net::SocketAddr;
+use std::future::ready;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
 use bytes::Bytes;
 use hyper::body::Incoming;
-use hyper::header::{ALLOW, DATE, HeaderValue, WWW_AUTHENTICATE};
-use hyper::{Method, Request, StatusCode};
+use hyper::header::{ALLOW, CONNECTION, DATE, HeaderValue, WWW_AUTHENTICATE};
+use hyper::{Method, Request, StatusCode, Version};
 use kv_client::api::{Caller, KvError};
+use rpc_core::runtime::BoxFuture;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 use self::caller::{Identified, Unidentified};
+use crate::body::{Upload, Whole};
+use crate::budget::{Account, Charge, Full, Share};
 use crate::deadline::Deadline;
 use crate::gateway::Gateway;
 use crate::guard::Denial;
-use crate::limits::{GRPC_SLOT_WAIT, Limits, SLOT_WAIT};
+use crate::limits::{
+    GRPC_SLOT_WAIT, HEADER_COST, LONG_REQUEST_COST, Limits, OPEN_BODY_SIZE_MAX, REQUEST_COST, SLOT_WAIT,
+};
+use crate::link::Link;
 use crate::reply::{self, Body, HttpReply, Type};
 use crate::store::Store;
 use crate::{etcd, health, page, plain};
@@ -46,7 +52,7 @@ enum Form<'a> {
 }
 
 impl<'a> Form<'a> {
-    fn of(request: &Request<Incoming>, path: &'a str) -> Self {
+    fn of<B>(request: &Request<B>, path: &'a str) -> Self {
         match etcd::Target::of(request, path) {
             Some(target) => Self::Etcd(target),
             None if path == "/version" => Self::Version,
@@ -89,6 +95,17 @@ impl<'a> Form<'a> {
             Self::Health => Some("GET, HEAD, OPTIONS"),
             Self::Plain => plain::methods(path),
         }
+    }
+
+    /// Returns the form of the body if it is received before the request is served.
+    fn whole_body(self, method: &Method, path: &str) -> Option<Whole> {
+        let whole = match self {
+            Self::Etcd(target) => target.whole_body(),
+            Self::Plain => plain::whole_body(method),
+            Self::Version | Self::Health | Self::Page => None,
+        }?;
+        let size_max = if self.needs_user(path) { whole.size_max } else { OPEN_BODY_SIZE_MAX };
+        Some(Whole { size_max, ..whole })
     }
 
     fn is_grpc(self) -> bool {
@@ -194,17 +211,59 @@ impl<S: Store> Router<S> {
         Self { gateway, requests, writes, streams, logins, waiting: Semaphore::new(limits.waiting) }
     }
 
-    /// Answers a request from `address`, and counts it. `is_admitted` is false if there are too many connections.
-    pub(crate) async fn answer(
-        &self,
+    /// Charges a request to the budget, and returns the future of its answer. It fails if there is no memory
+    /// even for a refusal, and HTTP/2 then resets the stream.
+    ///
+    /// The charge is made before the first poll: a connection may accept thousands of requests before any of
+    /// them runs.
+    pub(crate) fn accept(
+        self: &Arc<Self>,
         request: Request<Incoming>,
-        address: SocketAddr,
-        is_admitted: bool,
-    ) -> HttpReply {
+        link: &Arc<Link>,
+    ) -> BoxFuture<Result<HttpReply, Full>> {
+        let path = request.uri().path();
+        let form = Form::of(&request, path);
+        let is_guest = !link.has_logged_in() && !form.needs_user(path);
+        let is_long = form.is_long(path);
+        let body_share = if is_guest { Share::Guests } else { Share::Requests };
+        let head_share = if is_long && !is_guest { Share::Connections } else { body_share };
+        let cost = head_cost(&request) + if is_long { LONG_REQUEST_COST } else { REQUEST_COST };
+        let charge = link.take(head_share, cost).ok();
+        let version = request.version();
+        // HTTP/1 has one request at a time, so it may go on without a charge. It is refused unless it is for
+        // health.
+        if charge.is_none() && version == Version::HTTP_2 {
+            let reply = self.finish(form.busy(NO_MEMORY), form, None);
+            return Box::pin(ready(charge_reply(reply, None, link, version)));
+        }
+        // Boxed because each step of the request stores it again.
+        let request = request.map(|body| Box::new(Upload::new(Arc::clone(link), version, body, body_share)));
+        let router = Arc::clone(self);
+        let link = Arc::clone(link);
+        // Boxed because hyper and tokio would copy these kilobytes several times.
+        Box::pin(async move { router.answer(request, &link, charge).await })
+    }
+
+    async fn answer(
+        &self,
+        request: Request<Box<Upload>>,
+        link: &Link,
+        charge: Option<Charge>,
+    ) -> Result<HttpReply, Full> {
         let begun = self.gateway.runtime.now();
+        let version = request.version();
         let path = request.uri().path().to_owned();
         let form = Form::of(&request, &path);
-        let mut reply = self.serve(request, (form, &path), address, is_admitted).await;
+        let mut reply = self.serve(request, (form, &path), link, charge.is_some()).await;
+        if link.has_large_buffer() {
+            reply.headers_mut().insert(CONNECTION, HeaderValue::from_static("close"));
+        }
+        let time = (!form.is_long(&path)).then(|| self.gateway.runtime.now() - begun);
+        charge_reply(self.finish(reply, form, time), charge, link, version)
+    }
+
+    /// Adds the date to an answer, and counts it with the `time` that it took.
+    fn finish(&self, mut reply: HttpReply, form: Form<'_>, time: Option<Duration>) -> HttpReply {
         // No client of gRPC reads the date, and each header takes time on both sides.
         if !form.is_grpc() {
             let now = SystemTime::UNIX_EPOCH + Duration::from_millis(self.gateway.runtime.wall_ms());
@@ -212,7 +271,6 @@ impl<S: Store> Router<S> {
                 .headers_mut()
                 .extend(HeaderValue::try_from(httpdate::fmt_http_date(now)).map(|date| (DATE, date)));
         }
-        let time = (!form.is_long(&path)).then(|| self.gateway.runtime.now() - begun);
         let status = reply.extensions().get().copied().unwrap_or_else(|| reply.status());
         self.gateway.traffic.count(form.name(), status, time);
         reply
@@ -220,19 +278,20 @@ impl<S: Store> Router<S> {
 
     async fn serve(
         &self,
-        request: Request<Incoming>,
+        request: Request<Box<Upload>>,
         (form, path): (Form<'_>, &str),
-        address: SocketAddr,
-        is_admitted: bool,
+        link: &Link,
+        is_charged: bool,
     ) -> HttpReply {
-        let (parts, body) = request.into_parts();
+        let (parts, mut upload) = request.into_parts();
         let deadline = form.is_grpc().then(|| Deadline::of(&parts.headers, self.gateway.runtime.now()));
         let is_audited = self.gateway.site.users.as_ref().is_some_and(|users| users.are_audited());
-        let address = (is_audited || form.has_password()).then_some(address);
-        let Identified { login, token } = match self.caller(&parts, form, path).await {
+        let address = (is_audited || form.has_password()).then_some(link.address);
+        let Identified { login, token } = match upload.during(self.caller(&parts, form, path)).await {
             Ok(identified) => identified,
             Err(Unidentified::Unavailable(error)) => return form.unavailable(error),
             Err(Unidentified::Denied(denial)) => {
+                drop(upload);
                 let stranger = self.gateway.acting_for(Caller::Anyone, address);
                 stranger.audit_refused(&format!("{} {path}", parts.method), &denial).await;
                 return form.denied(&denial);
@@ -246,14 +305,47 @@ impl<S: Store> Router<S> {
         match form {
             Form::Version => return reply::json(StatusCode::OK, &etcd::version()),
             // A busy port is not a reason to restart the node.
-            Form::Health => return Box::pin(health::serve(&self.gateway, path)).await,
+            Form::Health => {
+                drop(upload);
+                let _serving = link.serve_guest();
+                return Box::pin(health::serve(&self.gateway, path)).await;
+            }
             Form::Page => return page::serve(&self.gateway.runtime),
             Form::Etcd(_) | Form::Plain => {}
         }
-        if !is_admitted {
+        if !link.is_admitted {
             return form.busy("too many connections; try again later");
         }
-        let (request, is_long) = (Request::from_parts(parts, body), form.is_long(path));
+        if !is_charged {
+            return form.busy(NO_MEMORY);
+        }
+        if form.needs_user(path) || login.caller != Caller::Anyone {
+            link.set_logged_in();
+        }
+        let account = Arc::new(Account::new(link.budget.clone(), link.address.ip()));
+        let gateway = {
+            let mut gateway = self.gateway.acting_for(login, address);
+            gateway.token = token;
+            gateway.deadline = deadline;
+            gateway.account = Some(Arc::clone(&account));
+            Arc::new(gateway)
+        };
+        let is_guest = upload.share() == Share::Guests;
+        let is_long = form.is_long(path);
+        // The body arrives before the request takes a slot, so that slow clients cannot hold the slots.
+        if let Some(whole) = form.whole_body(&parts.method, path) {
+            tokio::select! {
+                biased;
+                () = upload.receive(whole) => {}
+                // Begun only if the body has to be awaited.
+                _ = async { gateway.user_removed().await } => return form.denied(&Denial::Token),
+            }
+            if is_long && upload.charge_to(Share::Connections).is_err() {
+                return form.busy(NO_MEMORY);
+            }
+        }
+        let _serving = (is_guest && !is_long && upload.has_arrived()).then(|| link.serve_guest());
+        let mut request = Request::from_parts(parts, upload);
         let slots = if is_long {
             &self.streams
         } else if form.has_password() {
@@ -263,18 +355,14 @@ impl<S: Store> Router<S> {
         } else {
             &self.requests
         };
-        let Some(slot) = self.slot(slots, form.patience()).await else {
+        let Some(slot) = request.body_mut().during(self.slot(slots, form.patience())).await else {
             return form.busy("too many requests; try again later");
         };
-        let mut gateway = self.gateway.acting_for(login, address);
-        gateway.token = token;
-        gateway.deadline = deadline;
-        let gateway = Arc::new(gateway);
         let serve = async {
             match form {
-                Form::Etcd(target) => etcd::serve(&gateway, target, request).await,
+                Form::Etcd(target) => etcd::serve(&gateway, target, request, &account).await,
                 // Each request takes the memory of its largest step, and is moved several times.
-                _ => Box::pin(plain::serve(&gateway, request)).await,
+                _ => Box::pin(plain::serve(&gateway, request, &account)).await,
             }
         };
         let reply = if is_long {
@@ -286,6 +374,10 @@ impl<S: Store> Router<S> {
         } else {
             serve.await
         };
+        // A guest that does not take its answer must not keep a slot.
+        if is_guest && !is_long {
+            return reply;
+        }
         reply.map(|body: Body| body.hold(slot))
     }
 
@@ -301,6 +393,41 @@ impl<S: Store> Router<S> {
     }
 }
 
+/// Reason of a refusal for lack of memory.
+const NO_MEMORY: &str = "too many requests";
+
+/// Returns the memory in bytes of a request's address and headers.
+fn head_cost<B>(request: &Request<B>) -> usize {
+    let uri = request.uri();
+    // The path is copied, and then decoded.
+    let path = 3 * uri.path_and_query().map_or(0, |path| path.as_str().len());
+    let authority = uri.authority().map_or(0, |authority| authority.as_str().len());
+    let headers =
+        request.headers().iter().map(|(name, value)| HEADER_COST + name.as_str().len() + value.len());
+    path + authority + headers.sum::<usize>()
+}
+
+/// Keeps an answer within the budget until it is sent. `request` is the charge of its request.
+fn charge_reply(
+    reply: HttpReply,
+    request: Option<Charge>,
+    link: &Link,
+    version: Version,
+) -> Result<HttpReply, Full> {
+    let size = reply.body().size();
+    let charge = match request {
+        Some(charge) if reply.body().holds_slot() => charge,
+        // No slot limits the other answers, and everyone can get them. With HTTP/2, a client can leave
+        // thousands unread.
+        _ if version == Version::HTTP_2 && size > 0 => {
+            drop(request);
+            link.take(Share::Guests, REQUEST_COST + size)?
+        }
+        _ => return Ok(reply),
+    };
+    Ok(reply.map(|body| body.charged(charge)))
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -311,9 +438,11 @@ mod tests {
         fn size_of_result<A, F>(_: impl Fn(A) -> F) -> usize {
             size_of::<F>()
         }
-        let size = size_of_result(|(router, request): (&'static Router<kv_client::Client>, _)| {
-            router.answer(request, SocketAddr::from(([0; 4], 0)), true)
-        });
+        let size = size_of_result(
+            |(router, request, link): (&'static Router<kv_client::Client>, _, &'static Link)| {
+                router.answer(request, link, None)
+            },
+        );
         assert!(size <= 4_096, "{size} bytes");
     }
 }

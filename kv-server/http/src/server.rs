@@ -1,7 +1,6 @@
 //! Connections: from the listening socket to the requests on it, and the end of all of them.
 
-use std::convert::Infallible;
-use std::future::Future;
+use std::future::{Future, pending};
 use std::io;
 use std::net::{SocketAddr, TcpListener as StdListener};
 use std::pin::pin;
@@ -10,7 +9,7 @@ use std::time::Duration;
 
 use hyper::Request;
 use hyper::body::Incoming;
-use hyper::service::service_fn;
+use hyper::service::Service;
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
 use hyper_util::server::conn::auto::Builder;
 use kv_client::{Client, Endpoint};
@@ -19,19 +18,23 @@ use rpc_core::runtime::{BoxFuture, Runtime, Task};
 use socket2::{SockRef, TcpKeepalive};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::{TcpListener, TcpStream};
-use tokio::sync::{OwnedSemaphorePermit, Semaphore, watch};
+use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore, watch};
 use tokio_rustls::TlsAcceptor;
 
+use crate::budget::{Budget, Charge, Full, Share};
 use crate::clients::{ClientAuthorities, ClientCertificate, log_failed_handshake};
 use crate::config::Config;
 use crate::gateway::{Gateway, Site, closed};
 use crate::guard::Guard;
 use crate::limits::{
-    CONNECTION_REQUESTS_MAX, CONNECTION_UNREAD_SIZE_MAX, HEAD_SIZE_MAX, Limits, UNREAD_SIZE_MAX,
-    UNSENT_SIZE_MAX,
+    CONNECTION_COST, CONNECTION_REQUESTS_MAX, HANDSHAKE_COST, HEAD_SIZE_MAX, Limits, MEMORY_MIN, TLS_COST,
+    UNSENT_SIZE_MAX, connection_window, stream_window,
 };
+use crate::link::Link;
+use crate::meter::Metered;
 use crate::outbox::Outbox;
 use crate::pace::Paced;
+use crate::reply::HttpReply;
 use crate::router::Router;
 use crate::store::Store;
 use crate::tls::{self, ServedCertificate};
@@ -107,7 +110,11 @@ fn serve_until(config: Config, client: Client, shutdown: BoxFuture<()>) -> io::R
             "the first endpoint of the HTTP port's client must be the IP address of its node",
         ));
     }
-    let limits = Limits { connections: config.connections, ..Limits::default() };
+    let limits = Limits {
+        connections: config.connections,
+        memory: config.memory.max(MEMORY_MIN),
+        ..Limits::default()
+    };
     open(config, limits, client, shutdown)
 }
 
@@ -159,10 +166,18 @@ pub(crate) fn open<S: Store>(
         let has_leader = || watched.has_leader();
         watched.leader.watch(&watched.runtime, has_leader, watched.closing()).await;
     });
-    let router = Arc::new(Router::new(gateway, limits));
-    let connections = Connections { runtime: runtime.clone(), router, tls, authorities, closing };
-    let slots = Arc::new(Semaphore::new(limits.connections));
-    let task = runtime.spawn("http port", connections.serve(listener, slots, close, shutdown));
+    let connections = Connections {
+        runtime: runtime.clone(),
+        budget: gateway.budget.clone(),
+        router: Arc::new(Router::new(gateway, limits)),
+        tls,
+        authorities,
+        slots: Arc::new(Semaphore::new(limits.connections)),
+        slots_max: limits.connections,
+        crowding: Notify::new(),
+        closing,
+    };
+    let task = runtime.spawn("http port", connections.serve(listener, close, shutdown));
     Ok(Serving { address, url, certificate, task })
 }
 
@@ -191,23 +206,33 @@ fn listen(address: SocketAddr) -> io::Result<TcpListener> {
 /// Server of all connections.
 struct Connections<S> {
     runtime: Runtime,
+    budget: Budget,
     router: Arc<Router<S>>,
     tls: Option<TlsAcceptor>,
     authorities: Option<Arc<ClientAuthorities>>,
+    /// Places for connections, and their number.
+    slots: Arc<Semaphore>,
+    slots_max: usize,
+    /// Signal that few places are left.
+    crowding: Notify,
     closing: watch::Receiver<bool>,
+}
+
+/// Place and memory of a connection. One above the limits has a place among the refused ones, and no charge.
+struct Admission {
+    _slot: OwnedSemaphorePermit,
+    charge: Option<Charge>,
 }
 
 impl<S: Store> Connections<S> {
     async fn serve(
         self,
         listener: TcpListener,
-        slots: Arc<Semaphore>,
         close: watch::Sender<bool>,
         shutdown: impl Future<Output = ()> + Send,
     ) {
         let connections = Arc::new(self);
         let refused = Arc::new(Semaphore::new(REFUSED_CONNECTIONS_MAX));
-        let limit = slots.available_permits() as u32;
         let mut shutdown = pin!(shutdown);
         loop {
             let accepted = tokio::select! {
@@ -215,7 +240,7 @@ impl<S: Store> Connections<S> {
                 () = &mut shutdown => break,
                 accepted = listener.accept() => accepted,
             };
-            let stream = match accepted {
+            let (stream, address) = match accepted {
                 Ok(accepted) => accepted,
                 Err(error) => {
                     tracing::warn!(%error, "HTTP connection not accepted");
@@ -223,61 +248,113 @@ impl<S: Store> Connections<S> {
                     continue;
                 }
             };
-            let slot = Arc::clone(&slots).try_acquire_owned();
-            let is_admitted = slot.is_ok();
-            if let Ok(slot) = slot.or_else(|_| Arc::clone(&refused).try_acquire_owned()) {
-                let connection = Arc::clone(&connections).connection(stream, is_admitted, slot);
+            let admission = connections.admit(address).or_else(|| {
+                Some(Admission { _slot: Arc::clone(&refused).try_acquire_owned().ok()?, charge: None })
+            });
+            if connections.is_crowded() {
+                connections.crowding.notify_waiters();
+            }
+            if let Some(admission) = admission {
+                let connection = Arc::clone(&connections).connection(stream, address, admission);
                 connections.runtime.spawn("http connection", connection);
             }
         }
         drop(listener);
         // Fails only if there are no connections.
         let _ = close.send(true);
-        let _ = connections.runtime.timeout(GRACE, slots.acquire_many(limit)).await;
+        let _ = connections
+            .runtime
+            .timeout(GRACE, connections.slots.acquire_many(connections.slots_max as u32))
+            .await;
     }
 
-    async fn connection(
-        self: Arc<Self>,
-        (stream, address): (TcpStream, SocketAddr),
-        is_admitted: bool,
-        _slot: OwnedSemaphorePermit,
-    ) {
+    /// Returns `None` if there are too many connections, or if the budget has no room for another one.
+    fn admit(&self, address: SocketAddr) -> Option<Admission> {
+        let slot = Arc::clone(&self.slots).try_acquire_owned().ok()?;
+        let cost = CONNECTION_COST + if self.tls.is_some() { TLS_COST } else { 0 };
+        let charge = self.budget.take(Share::Connections, address.ip(), cost).ok()?;
+        Some(Admission { _slot: slot, charge: Some(charge) })
+    }
+
+    fn is_crowded(&self) -> bool {
+        self.slots.available_permits() <= self.slots_max / 8
+    }
+
+    /// Waits until few places for connections are left.
+    async fn crowded(&self) {
+        loop {
+            let signal = self.crowding.notified();
+            if self.is_crowded() {
+                return;
+            }
+            signal.await;
+        }
+    }
+
+    async fn connection(self: Arc<Self>, stream: TcpStream, address: SocketAddr, admission: Admission) {
+        let link = Arc::new(Link::new(self.budget.clone(), address, admission.charge.is_some()));
+        tokio::select! {
+            biased;
+            () = self.handshake_and_requests(stream, &link) => {}
+            () = self.displaced(&link) => tracing::debug!(%address, "HTTP connection closed to make room"),
+        }
+    }
+
+    /// Completes when a connection must make room for others: it has had time to log in and has not done so,
+    /// the port has not worked for it since the last look, and places or memory are short.
+    async fn displaced(&self, link: &Link) {
+        while !link.has_logged_in() {
+            self.budget.stall_time().await;
+            tokio::select! {
+                biased;
+                () = self.crowded() => {}
+                () = self.budget.shortage(Share::Connections) => {}
+                () = self.budget.shortage(Share::Guests) => {}
+            }
+            if !link.has_logged_in() && !link.was_served() {
+                return;
+            }
+        }
+        pending().await
+    }
+
+    async fn handshake_and_requests(&self, stream: TcpStream, link: &Arc<Link>) {
         let keepalive = TcpKeepalive::new().with_time(PROBE_INTERVAL).with_interval(PROBE_INTERVAL);
         let options =
             SockRef::from(&stream).set_tcp_keepalive(&keepalive).and_then(|()| stream.set_nodelay(true));
         if let Err(error) = options {
             tracing::debug!(%error, "options of an HTTP connection not set");
         }
-        match &self.tls {
-            None => self.requests(stream, address, None, is_admitted).await,
-            Some(tls) => match self.runtime.timeout(HANDSHAKE_TIME_MAX, tls.accept(stream)).await {
-                Ok(Ok(stream)) => {
-                    let shown = stream.get_ref().1.peer_certificates().unwrap_or_default();
-                    let judge = |it: &Arc<ClientAuthorities>| it.judge(shown, self.runtime.wall_ms());
-                    let certificate = self.authorities.as_ref().and_then(judge);
-                    self.requests(stream, address, certificate, is_admitted).await;
-                }
-                Ok(Err(error)) => log_failed_handshake(address, &error, self.runtime.wall_ms()),
-                Err(_) => tracing::debug!("TLS handshake took too long"),
-            },
+        let Some(tls) = &self.tls else { return self.requests(stream, link, None).await };
+        // Connections above the limits are few, and not charged.
+        let cost = if link.is_admitted { HANDSHAKE_COST } else { 0 };
+        let handshake = async {
+            let _charge = match link.take(Share::Connections, cost) {
+                Err(Full) => self.budget.reserve(Share::Connections, link.address.ip(), cost).await,
+                taken => taken,
+            };
+            tls.accept(stream).await
+        };
+        match self.runtime.timeout(HANDSHAKE_TIME_MAX, handshake).await {
+            Ok(Ok(stream)) => {
+                let shown = stream.get_ref().1.peer_certificates().unwrap_or_default();
+                let judge = |it: &Arc<ClientAuthorities>| it.judge(shown, self.runtime.wall_ms());
+                let certificate = self.authorities.as_ref().and_then(judge);
+                self.requests(stream, link, certificate).await;
+            }
+            Ok(Err(error)) => log_failed_handshake(link.address, &error, self.runtime.wall_ms()),
+            Err(_) => tracing::debug!("TLS handshake took too long"),
         }
     }
 
     async fn requests<T: AsyncRead + AsyncWrite + Unpin + Send + 'static>(
         &self,
         stream: T,
-        address: SocketAddr,
+        link: &Arc<Link>,
         certificate: Option<ClientCertificate>,
-        is_admitted: bool,
     ) {
-        let service = service_fn(|mut request: Request<Incoming>| {
-            if let Some(certificate) = &certificate {
-                request.extensions_mut().insert(certificate.clone());
-            }
-            let router = Arc::clone(&self.router);
-            // hyper and tokio would copy these kilobytes several times.
-            Box::pin(async move { Ok::<_, Infallible>(router.answer(request, address, is_admitted).await) })
-        });
+        let service = Requests { router: Arc::clone(&self.router), link: Arc::clone(link), certificate };
+        let backlog = self.budget.limit(Share::Backlog);
         let mut builder = Builder::new(TokioExecutor::new());
         builder
             .http1()
@@ -290,13 +367,13 @@ impl<S: Store> Connections<S> {
             // The router adds it, except for gRPC.
             .auto_date_header(false)
             .max_concurrent_streams(CONNECTION_REQUESTS_MAX)
-            .initial_connection_window_size(CONNECTION_UNREAD_SIZE_MAX)
-            .initial_stream_window_size(UNREAD_SIZE_MAX)
+            .initial_connection_window_size(connection_window(backlog) as u32)
+            .initial_stream_window_size(stream_window(backlog) as u32)
             .max_send_buf_size(UNSENT_SIZE_MAX)
             // By default, 20 canceled requests at once end the connection with all its streams.
             .max_pending_accept_reset_streams(CONNECTION_REQUESTS_MAX as usize)
             .max_header_list_size(HEAD_SIZE_MAX as u32);
-        let outbox = Outbox::new(Paced::new(stream, self.runtime.clone()));
+        let outbox = Outbox::new(Metered::new(Paced::new(stream, self.runtime.clone()), Arc::clone(link)));
         let mut connection = pin!(builder.serve_connection(TokioIo::new(outbox.clone()), service));
         let ended = tokio::select! {
             biased;
@@ -311,5 +388,25 @@ impl<S: Store> Connections<S> {
             Ok(Err(error)) => tracing::debug!(%error, "HTTP connection ended early"),
             Err(error) => tracing::debug!(%error, "HTTP connection cannot be written"),
         }
+    }
+}
+
+/// Receiver of the requests on one connection.
+struct Requests<S> {
+    router: Arc<Router<S>>,
+    link: Arc<Link>,
+    certificate: Option<ClientCertificate>,
+}
+
+impl<S: Store> Service<Request<Incoming>> for Requests<S> {
+    type Response = HttpReply;
+    type Error = Full;
+    type Future = BoxFuture<Result<HttpReply, Full>>;
+
+    fn call(&self, mut request: Request<Incoming>) -> Self::Future {
+        if let Some(certificate) = &self.certificate {
+            request.extensions_mut().insert(certificate.clone());
+        }
+        self.router.accept(request, &self.link)
     }
 }

@@ -1,5 +1,6 @@
 //! Tests of whole requests: an HTTP client, the port on loopback, and a store in memory.
 
+mod budget;
 mod cancel;
 mod clients;
 mod etcd;

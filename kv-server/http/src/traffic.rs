@@ -18,6 +18,7 @@ pub(crate) struct Traffic {
     requests: Family<Answered, Counter>,
     times: Family<Api, Histogram>,
     watches: Gauge,
+    memory: Gauge,
 }
 
 /// Labels of an answered request. Both have few values.
@@ -46,7 +47,13 @@ impl Traffic {
             times.clone(),
         );
         registry.register("kv_http_watches", "Watches at the HTTP port", watches.clone());
-        Self { registry, requests, times, watches }
+        let memory = Gauge::default();
+        registry.register(
+            "kv_http_memory_bytes",
+            "Memory that is charged to the budget of the HTTP port",
+            memory.clone(),
+        );
+        Self { registry, requests, times, watches, memory }
     }
 
     /// Counts an answer. `time` is `None` for a request that may wait for long.
@@ -58,7 +65,8 @@ impl Traffic {
     }
 
     /// Returns the metrics of this port after those of the `node`.
-    pub(crate) fn text(&self, mut node: String, watches: usize) -> String {
+    pub(crate) fn text(&self, mut node: String, watches: usize, memory: usize) -> String {
+        self.memory.set(i64::try_from(memory).unwrap_or(i64::MAX));
         self.watches.set(i64::try_from(watches).unwrap_or(i64::MAX));
         match encode(&mut node, &self.registry) {
             Ok(()) => node,

@@ -11,6 +11,8 @@ use serde::Serialize;
 use super::exchange::{Answer, Answers, Request};
 use super::fault::Fault;
 use super::grpc;
+use super::parts::{self, Shape};
+use crate::budget::Full;
 use crate::reply::{self, HttpReply, Type, line};
 use crate::stall;
 
@@ -22,14 +24,42 @@ pub(crate) enum Encoding {
 }
 
 impl Encoding {
-    /// Reads the message of a request from its whole body.
+    /// Decodes the message of a request from its whole body. Before anything is allocated for it, `charge`
+    /// gets the number of elements in its lists.
     ///
     /// # Errors
-    /// Fails if the body is not such a message.
-    pub(crate) fn parse<Q: Request>(self, body: Bytes) -> Result<Q, Fault> {
+    /// Fails if the body is not such a message, if the elements are too many, or if `charge` fails.
+    pub(super) fn parse<Q: Request>(
+        self,
+        body: Bytes,
+        shape: Shape,
+        charge: impl FnOnce(usize) -> Result<(), Full>,
+    ) -> Result<Q, Fault> {
         match self {
-            Self::Json => parse_json(&body),
-            Self::Grpc => grpc::parse(body),
+            Self::Json => {
+                charge(parts::in_json(&body, shape)?)?;
+                parse_json(&body)
+            }
+            Self::Grpc => {
+                let message = grpc::message(&body)?;
+                charge(parts::in_protobuf(&message, shape)?)?;
+                Q::decode(message).map_err(Fault::undecodable)
+            }
+        }
+    }
+
+    /// Decodes one message of a stream. The result shares no memory with `bytes`: a watch keeps its keys for
+    /// long.
+    pub(super) fn parse_streamed<Q: Request>(self, bytes: &Bytes) -> Result<Q, Fault> {
+        // These messages are small, and their only lists are of numbers.
+        match self {
+            Self::Json => serde_json::from_slice(bytes).map_err(|error| {
+                Fault::invalid(format!(
+                    "the message in the request cannot be read: {:.512}",
+                    error.to_string()
+                ))
+            }),
+            Self::Grpc => Q::decode(&grpc::message(bytes)?[..]).map_err(Fault::undecodable),
         }
     }
 
@@ -82,8 +112,7 @@ fn parse_json<Q: Request>(body: &Bytes) -> Result<Q, Fault> {
     match body.trim_ascii_start().first() {
         None => Ok(Q::default()),
         // An array would be taken for the fields in their order.
-        Some(b'{') => serde_json::from_slice(body)
-            .map_err(|error| Fault::invalid(format!("the request is not valid: {error}"))),
+        Some(b'{') => serde_json::from_slice(body).map_err(Fault::undecodable),
         Some(_) => Err(Fault::invalid("the request is not a JSON object")),
     }
 }

@@ -19,9 +19,12 @@ impl<T: Serialize + prost::Message + 'static> Answer for T {}
 /// Answers that are sent one by one.
 pub(crate) type Answers<A> = Pin<Box<dyn Stream<Item = Result<A, Fault>> + Send>>;
 
-/// Result of a look for the next message in what has arrived.
-pub(super) enum Parsed<T> {
-    Message(T),
+/// Result of a look for the next message in the bytes that have arrived.
+#[derive(Debug, PartialEq, Eq)]
+pub(super) enum Boundary {
+    /// So many bytes are a message.
+    Message(usize),
+    /// So many bytes are white space between messages.
+    Space(usize),
     Incomplete,
-    Bad(Fault),
 }

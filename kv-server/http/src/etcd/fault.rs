@@ -6,6 +6,7 @@
 //! answers with DEADLINE_EXCEEDED, so gRPC has UNKNOWN for a write that may be applied.
 
 use std::collections::BTreeMap;
+use std::fmt::Display;
 
 use hyper::StatusCode;
 use kv_client::api::{AuthError, KvError};
@@ -13,6 +14,8 @@ use kv_client::{Reason, Refusal, Token};
 use serde::Serialize;
 use serde_json::{Value, json};
 
+use crate::body::Unread;
+use crate::budget::Full;
 use crate::reply::{self, HttpReply};
 
 /// Status code of gRPC.
@@ -48,6 +51,9 @@ impl Code {
         }
     }
 }
+
+/// Maximum size in bytes of a decoder's reason in an error.
+const REASON_SIZE_MAX: usize = 512;
 
 /// Error of a request.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -90,6 +96,16 @@ impl Fault {
     /// Creates an error for a request that is refused for its contents.
     pub(crate) fn invalid(message: impl Into<String>) -> Self {
         Self::new(Code::InvalidArgument, message)
+    }
+
+    /// Creates an error for a request that cannot be decoded.
+    pub(crate) fn undecodable(reason: impl Display) -> Self {
+        // The reason may quote megabytes of the request.
+        let reason = reason.to_string();
+        Self::invalid(format!(
+            "the request is not valid: {}",
+            &reason[..reason.floor_char_boundary(REASON_SIZE_MAX)]
+        ))
     }
 
     /// Creates an error with a text that clients compare, and a reason for people.
@@ -242,6 +258,24 @@ impl From<Refusal> for Fault {
         match refusal {
             Refusal::Node(error) => error.into(),
             Refusal::Unreachable { detail } => Self::new(Code::Unavailable, format!("etcdserver: {detail}")),
+        }
+    }
+}
+
+impl From<Full> for Fault {
+    fn from(full: Full) -> Self {
+        Self::explained(Code::ResourceExhausted, "etcdserver: too many requests", full.to_string())
+    }
+}
+
+impl From<Unread> for Fault {
+    fn from(unread: Unread) -> Self {
+        match unread {
+            Unread::TooLarge { .. } => Self::too_large(unread.message()),
+            Unread::Busy => Full.into(),
+            Unread::TooSlow | Unread::Stalled | Unread::Lost => {
+                Self::new(Code::Unavailable, unread.message())
+            }
         }
     }
 }

@@ -7,15 +7,16 @@
 use std::future::Future;
 use std::io;
 
-use bytes::{Buf, BufMut, Bytes, BytesMut};
+use bytes::{BufMut, Bytes, BytesMut};
 use futures_util::{Stream, StreamExt, stream};
 use hyper::body::Frame;
 use hyper::header::{CONTENT_TYPE, HeaderName, HeaderValue};
 use hyper::{HeaderMap, Version};
 use percent_encoding::{AsciiSet, CONTROLS, utf8_percent_encode};
 
-use super::exchange::{Answer, Answers, Parsed, Request};
+use super::exchange::{Answer, Answers, Boundary};
 use super::fault::{Code, Fault};
+use crate::body::{Prefix, Whole};
 use crate::limits::MESSAGE_SIZE_MAX;
 use crate::reply::{self, HttpReply, Type};
 
@@ -112,39 +113,31 @@ fn put_head(buffer: &mut BytesMut, size: u32) {
     buffer.put_u32(size);
 }
 
-/// Reads the message of a request that has only one.
-pub(super) fn parse<Q: Request>(mut body: Bytes) -> Result<Q, Fault> {
-    let head = Head::of(&body)?.filter(|head| head.size == body.len() - HEAD_SIZE);
+/// Returns the form of a body with one message of at most `size_max` bytes.
+pub(super) fn whole_body(size_max: usize) -> Whole {
+    let body_size = |prefix: &[u8]| Some(Head::of(prefix).ok()??.size.saturating_add(HEAD_SIZE));
+    Whole { size_max: HEAD_SIZE + size_max, prefix: Some(Prefix { size: HEAD_SIZE, body_size }) }
+}
+
+/// Returns the message in a frame.
+pub(super) fn message(frame: &Bytes) -> Result<Bytes, Fault> {
+    let head = Head::of(frame)?.filter(|head| head.size == frame.len() - HEAD_SIZE);
     head.ok_or_else(|| Fault::invalid("the body of the request is not one frame of gRPC"))?;
-    body.advance(HEAD_SIZE);
-    Q::decode(body).map_err(|error| undecodable(&error))
+    Ok(frame.slice(HEAD_SIZE..))
 }
 
-/// Takes the next message out of the buffer. It keeps none of the memory of the buffer.
-pub(super) fn take<Q: Request>(buffer: &mut BytesMut, is_last: bool) -> Parsed<Q> {
-    let head = match Head::of(buffer) {
-        Ok(Some(head)) if head.size > MESSAGE_SIZE_MAX => {
-            return Parsed::Bad(Fault::invalid(format!(
-                "the message has {} bytes, and may have {MESSAGE_SIZE_MAX}",
-                head.size
-            )));
+/// Finds the end of the frame at the start of `bytes`, which are part of a stream.
+pub(super) fn boundary(bytes: &[u8], is_last: bool) -> Result<Boundary, Fault> {
+    match Head::of(bytes)? {
+        Some(Head { size }) if size > MESSAGE_SIZE_MAX => {
+            Err(Fault::invalid(format!("the message has {size} bytes, and may have {MESSAGE_SIZE_MAX}")))
         }
-        Ok(Some(head)) if buffer.len() - HEAD_SIZE >= head.size => head,
-        Ok(_) if is_last && !buffer.is_empty() => {
-            return Parsed::Bad(Fault::invalid("the last message of the request is incomplete"));
+        Some(Head { size }) if bytes.len() >= HEAD_SIZE + size => Ok(Boundary::Message(HEAD_SIZE + size)),
+        _ if is_last && !bytes.is_empty() => {
+            Err(Fault::invalid("the last message of the request is incomplete"))
         }
-        Ok(_) => return Parsed::Incomplete,
-        Err(fault) => return Parsed::Bad(fault),
-    };
-    let message = buffer.split_to(HEAD_SIZE + head.size);
-    match Q::decode(&message[HEAD_SIZE..]) {
-        Ok(message) => Parsed::Message(message),
-        Err(error) => Parsed::Bad(undecodable(&error)),
+        _ => Ok(Boundary::Incomplete),
     }
-}
-
-fn undecodable(error: &prost::DecodeError) -> Fault {
-    Fault::invalid(format!("the request is not valid: {error}"))
 }
 
 /// Beginning of a frame whose message is not compressed.

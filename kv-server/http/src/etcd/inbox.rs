@@ -1,39 +1,47 @@
 //! Messages in the body of a request, one after the other, which may arrive while the answer is being sent.
 
 use std::marker::PhantomData;
-use std::pin::Pin;
+use std::pin::pin;
+use std::sync::Arc;
 
-use bytes::{Buf, BytesMut};
-use hyper::body::{Body, Incoming};
+use bytes::Bytes;
 use rpc_core::runtime::Runtime;
+use tokio::sync::mpsc;
 
 use super::boundary::ObjectEnd;
 use super::encoding::Encoding;
-use super::exchange::{Parsed, Request};
-use super::fault::{Code, Fault};
+use super::exchange::{Boundary, Request};
+use super::fault::Fault;
 use super::grpc;
+use crate::body::{Unread, Upload};
+use crate::budget::{Account, Charge, Share};
 use crate::limits::{BODY_TIME_MAX, MESSAGE_SIZE_MAX};
 
-/// Messages of type `T` in a body.
+/// Message that is not decoded yet, or the error that ends the stream. It is boxed because a channel
+/// allocates room for many at once.
+type Delivery = Box<Result<(Bytes, Charge), Fault>>;
+
+/// Messages of type `T` in a body. A task receives them, because the body must be read while its request is
+/// busy.
 pub(crate) struct Inbox<T> {
     encoding: Encoding,
-    /// `None` once the body has ended.
-    body: Option<Incoming>,
-    buffer: BytesMut,
-    /// End of the JSON object at the beginning of the buffer.
-    end: ObjectEnd,
+    /// `None` once there are no more messages.
+    deliveries: Option<mpsc::Receiver<Delivery>>,
+    account: Arc<Account>,
     message: PhantomData<fn() -> T>,
 }
 
 impl<T: Request> Inbox<T> {
-    pub(crate) fn new(encoding: Encoding, body: Incoming) -> Self {
-        let (buffer, end) = (BytesMut::new(), ObjectEnd::default());
-        Self { encoding, body: Some(body), buffer, end, message: PhantomData }
+    pub(crate) fn new(encoding: Encoding, upload: Box<Upload>, account: Arc<Account>) -> Self {
+        let (sender, deliveries) = mpsc::channel(1);
+        let runtime = upload.budget().runtime().clone();
+        runtime.spawn("http inbox", deliver(encoding, upload, sender));
+        Self { encoding, deliveries: Some(deliveries), account, message: PhantomData }
     }
 
     /// Returns whether there are no more messages.
     pub(crate) fn is_closed(&self) -> bool {
-        self.body.is_none() && self.buffer.is_empty()
+        self.deliveries.is_none()
     }
 
     /// Returns the first message. Until it has arrived, an error can still be told by the HTTP status.
@@ -43,110 +51,132 @@ impl<T: Request> Inbox<T> {
     /// silence.
     pub(crate) async fn first(&mut self, runtime: &Runtime) -> Result<T, Fault> {
         let first = match self.encoding {
-            Encoding::Json => runtime.timeout(BODY_TIME_MAX, self.next()).await.ok().flatten(),
-            Encoding::Grpc => self.next().await,
+            Encoding::Json => runtime.timeout(BODY_TIME_MAX, self.receive()).await.ok().flatten(),
+            Encoding::Grpc => self.receive().await,
         };
-        first.unwrap_or_else(|| Err(Fault::invalid("the body of the request is empty")))
+        let (message, mut charge) =
+            first.unwrap_or_else(|| Err(Fault::invalid("the body of the request is empty")))?;
+        // The request may keep its first message for ever.
+        if charge.share() != Share::Guests {
+            charge.move_to(Share::Connections)?;
+        }
+        self.account.keep(charge);
+        Ok(message)
     }
 
     /// Returns the next message, or `None` at the end. Dropping the future loses nothing. After an error,
     /// there are no more messages.
     pub(crate) async fn next(&mut self) -> Option<Result<T, Fault>> {
-        loop {
-            let is_last = self.body.is_none();
-            let parsed = match self.encoding {
-                Encoding::Json => parse(&mut self.buffer, &mut self.end, is_last),
-                Encoding::Grpc => grpc::take(&mut self.buffer, is_last),
-            };
-            match parsed {
-                Parsed::Message(message) => return Some(Ok(message)),
-                Parsed::Bad(fault) => {
-                    self.body = None;
-                    self.buffer.clear();
-                    return Some(Err(fault));
-                }
-                Parsed::Incomplete => {}
-            }
-            let body = self.body.as_mut()?;
-            match std::future::poll_fn(|cx| Pin::new(&mut *body).poll_frame(cx)).await {
-                Some(Ok(frame)) => self.buffer.extend_from_slice(&frame.into_data().unwrap_or_default()),
-                None => self.body = None,
-                // Nothing else may tell that the client has gone.
-                Some(Err(_)) => {
-                    self.body = None;
-                    self.buffer.clear();
-                    return Some(Err(Fault::new(Code::Unavailable, "the body of the request is incomplete")));
-                }
-            }
+        Some(self.receive().await?.map(|(message, _)| message))
+    }
+
+    async fn receive(&mut self) -> Option<Result<(T, Charge), Fault>> {
+        let delivery = self.deliveries.as_mut()?.recv().await;
+        let decode = |(bytes, charge): (Bytes, Charge)| Ok((self.encoding.parse_streamed(&bytes)?, charge));
+        let received = delivery.map(|delivery| (*delivery).and_then(decode));
+        if !matches!(received, Some(Ok(_))) {
+            self.deliveries = None;
+        }
+        received
+    }
+}
+
+/// Sends the messages of a body to its inbox, until one of the two ends.
+async fn deliver(encoding: Encoding, mut upload: Box<Upload>, inbox: mpsc::Sender<Delivery>) {
+    loop {
+        let place = tokio::select! {
+            biased;
+            place = inbox.reserve() => place,
+            // Boxed because it is large, and each open stream would have that memory.
+            () = async { Box::pin(upload.back_up()).await } => inbox.reserve().await,
+        };
+        let Ok(place) = place else { return };
+        let message = tokio::select! {
+            biased;
+            message = next_message(encoding, &mut upload) => message,
+            () = inbox.closed() => return,
+        };
+        let Some(message) = message.transpose() else { return };
+        let has_failed = message.is_err();
+        place.send(Box::new(message));
+        if has_failed {
+            return;
         }
     }
 }
 
-/// Takes the next JSON object out of the buffer. `end` belongs to the object at its beginning.
-fn parse<T: Request>(buffer: &mut BytesMut, end: &mut ObjectEnd, is_last: bool) -> Parsed<T> {
-    let bad =
-        |why: &str| Parsed::Bad(Fault::invalid(format!("the message in the request cannot be read: {why}")));
-    let space = buffer.iter().take_while(|byte| byte.is_ascii_whitespace()).count();
-    buffer.advance(space);
-    match buffer.first() {
-        None => return Parsed::Incomplete,
+/// Returns the bytes of the next message, or `None` at the end of the body.
+async fn next_message(encoding: Encoding, upload: &mut Upload) -> Result<Option<(Bytes, Charge)>, Fault> {
+    let budget = upload.budget().clone();
+    let mut stalled = pin!(budget.stalled(upload.share()));
+    let mut end = ObjectEnd::default();
+    loop {
+        let arrived = upload.arrived()?;
+        let size = arrived.len();
+        match boundary(encoding, arrived, &mut end, upload.has_ended())? {
+            Boundary::Message(size) => return Ok(Some(upload.split_off(size)?)),
+            Boundary::Space(size) => upload.consume(size),
+            Boundary::Incomplete if upload.has_ended() => return Ok(None),
+            Boundary::Incomplete => tokio::select! {
+                biased;
+                () = upload.read_until(size + 1) => {}
+                // A stream may be silent for ever between two messages.
+                () = &mut stalled, if size > 0 => return Err(Unread::Stalled.into()),
+            },
+        }
+    }
+}
+
+/// Finds the end of the message at the start of `bytes`. `end` belongs to that message, and `is_last` says
+/// that no more bytes will follow.
+pub(super) fn boundary(
+    encoding: Encoding,
+    bytes: &[u8],
+    end: &mut ObjectEnd,
+    is_last: bool,
+) -> Result<Boundary, Fault> {
+    if encoding == Encoding::Grpc {
+        return grpc::boundary(bytes, is_last);
+    }
+    let bad = |why: &str| Err(Fault::invalid(format!("the message in the request cannot be read: {why}")));
+    match bytes.first() {
+        None => return Ok(Boundary::Incomplete),
         Some(b'{') => {}
+        Some(byte) if byte.is_ascii_whitespace() => {
+            return Ok(Boundary::Space(bytes.len() - bytes.trim_ascii_start().len()));
+        }
         Some(_) => return bad("it is not a JSON object"),
     }
-    let length = match end.find(buffer) {
-        Some(length) => length,
-        // The parser says what is missing.
-        None if is_last => buffer.len(),
-        None if buffer.len() > MESSAGE_SIZE_MAX => {
-            return bad(&format!("it is larger than {MESSAGE_SIZE_MAX} bytes"));
+    match end.find(bytes) {
+        found if found.unwrap_or(bytes.len()) > MESSAGE_SIZE_MAX => {
+            bad(&format!("it is larger than {MESSAGE_SIZE_MAX} bytes"))
         }
-        None => return Parsed::Incomplete,
-    };
-    *end = ObjectEnd::default();
-    serde_json::from_slice(&buffer.split_to(length))
-        .map_or_else(|error| bad(&error.to_string()), Parsed::Message)
+        Some(size) => Ok(Boundary::Message(size)),
+        // The parser says what is missing.
+        None if is_last => Ok(Boundary::Message(bytes.len())),
+        None => Ok(Boundary::Incomplete),
+    }
 }
 
 #[cfg(test)]
 mod tests {
-    use super::super::message::LeaseRequest;
     use super::*;
 
-    /// Takes the next message out of `buffer`, as if its bytes had just arrived.
-    fn take(buffer: &mut BytesMut, is_last: bool) -> Parsed<LeaseRequest> {
-        parse(buffer, &mut ObjectEnd::default(), is_last)
-    }
-
     #[test]
-    fn messages_are_taken_one_by_one() {
-        let mut buffer = BytesMut::from(&b" {\"ID\":1}\n{\"ID\":2}{\"ID\""[..]);
-        for expected in [1, 2] {
-            let Parsed::Message(message) = take(&mut buffer, false) else { panic!("{buffer:?}") };
-            assert_eq!(message.id, expected);
-        }
-        assert!(matches!(take(&mut buffer, false), Parsed::Incomplete));
-        assert!(matches!(take(&mut buffer.clone(), true), Parsed::Bad(_)));
-        buffer.extend_from_slice(b":3}");
-        assert!(matches!(take(&mut buffer, true), Parsed::Message(_)));
-        assert!(matches!(take(&mut buffer, true), Parsed::Incomplete));
-        for bad in ["[1]", "5", "{\"ID\" 1}"] {
-            assert!(matches!(take(&mut BytesMut::from(bad), false), Parsed::Bad(_)), "{bad}");
-        }
-    }
-
-    #[test]
-    fn a_message_that_arrives_in_pieces_is_taken_when_it_is_complete() {
-        let (mut buffer, mut end) = (BytesMut::new(), ObjectEnd::default());
-        for byte in b"{\"ID\":1" {
-            buffer.extend_from_slice(&[*byte]);
-            assert!(matches!(parse::<LeaseRequest>(&mut buffer, &mut end, false), Parsed::Incomplete));
-        }
-        buffer.extend_from_slice(b"}{\"ID\":2}");
-        for expected in [1, 2] {
-            let Parsed::Message(message) = parse::<LeaseRequest>(&mut buffer, &mut end, false) else {
-                panic!("{buffer:?}")
-            };
-            assert_eq!(message.id, expected);
+    fn messages_in_json_end_with_their_objects() {
+        let large = format!("{{{}}}", " ".repeat(MESSAGE_SIZE_MAX));
+        for (text, is_last, expected) in [
+            (" \n{\"ID\":1}", false, Some(Boundary::Space(2))),
+            ("{\"ID\":1}{\"ID\":2}", false, Some(Boundary::Message(8))),
+            ("{\"ID\"", false, Some(Boundary::Incomplete)),
+            ("{\"ID\"", true, Some(Boundary::Message(5))),
+            ("", true, Some(Boundary::Incomplete)),
+            ("[1]", false, None),
+            ("5", false, None),
+            (&large, false, None),
+        ] {
+            let found = boundary(Encoding::Json, text.as_bytes(), &mut ObjectEnd::default(), is_last);
+            assert_eq!(found.ok(), expected, "{text:.20}");
         }
     }
 }

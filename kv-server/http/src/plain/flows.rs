@@ -6,13 +6,12 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::stream;
-use hyper::body::Incoming;
 use hyper::header::{HeaderName, HeaderValue};
 use hyper::http::request::Parts;
 use hyper::{Method, StatusCode};
 use kv_client::flows::{
-    FlowError, FlowFilter, FlowObject, FlowPlace, FlowSearch, FlowState, FlowStatus, Flows, FoundFlow,
-    OperateError, StepInfo,
+    DATA_SIZE_MAX, FlowError, FlowFilter, FlowObject, FlowPlace, FlowSearch, FlowState, FlowStatus, Flows,
+    FoundFlow, OperateError, StepInfo,
 };
 use kv_client::{Reason, WriteError};
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
@@ -23,9 +22,11 @@ use serde_json::Value;
 use super::browse::{LIMIT_DEFAULT, given_limit};
 use super::outcome::{error, refused};
 use super::query::{Parameters, decode};
-use super::status_of;
-use crate::body;
+use super::without_body;
+use crate::body::Unread;
+use crate::budget::{Account, Share};
 use crate::gateway::Gateway;
+use crate::json_size::{JsonSize, TooDeep};
 use crate::reply::{self, HttpReply, Type};
 use crate::store::Store;
 
@@ -76,7 +77,8 @@ pub(super) async fn serve<S: Store>(
     gateway: &Arc<Gateway<S>>,
     parts: &Parts,
     mut parameters: Parameters,
-    body: Incoming,
+    body: Result<Bytes, Unread>,
+    account: &Account,
 ) -> Result<HttpReply, String> {
     let prefix = text(&mut parameters, "prefix").unwrap_or_else(|| "flows".to_owned());
     let (Some(target), Some(flows)) = (Target::of(parts.uri.path()), gateway.store.flows(prefix)) else {
@@ -87,7 +89,7 @@ pub(super) async fn serve<S: Store>(
         Target::All if parts.method == Method::DELETE => cancel_all(gateway, flows, parameters).await,
         Target::All => list(gateway, &flows, parameters).await,
         Target::One(name) if parts.method == Method::PUT => {
-            start(gateway, flows, id(name), parameters, body).await
+            start(gateway, flows, id(name), parameters, body, account).await
         }
         Target::One(name) => {
             parameters.finish()?;
@@ -198,25 +200,59 @@ async fn lines(search: &mut FlowSearch) -> io::Result<Bytes> {
     Ok(lines.into())
 }
 
+/// Bytes of memory that a decoded JSON value takes in its array or object, and that each of these takes
+/// itself.
+const VALUE_COST: usize = 64;
+const CONTAINER_COST: usize = 704;
+/// Maximum memory in bytes of a decoded input that does not compete with large bodies.
+const SMALL_COST_MAX: usize = 1 << 20;
+
+/// Returns the memory in bytes that the input of a flow takes while it is decoded.
+///
+/// # Errors
+/// Fails if the input has more values than the stored form can have bytes.
+fn decoding_cost(input: &[u8]) -> Result<usize, String> {
+    let size = JsonSize::of(input).map_err(|TooDeep| "the body is not JSON: it is nested too deeply")?;
+    // A member is a name and a value.
+    let values = size.elements + 2 * size.members;
+    if values > DATA_SIZE_MAX {
+        let reason = format!("{values} values are more than fit into the limit of {DATA_SIZE_MAX} bytes");
+        return Err(FlowError::Input(reason).to_string());
+    }
+    Ok(values * VALUE_COST + size.containers * CONTAINER_COST)
+}
+
+/// Translates the input of a flow from JSON to its stored form. An empty one is null.
+fn encode_input(input: &[u8]) -> Result<Bytes, String> {
+    let value = match input {
+        [] => Value::Null,
+        _ => serde_json::from_slice(input).map_err(|error| format!("the body is not JSON: {error}"))?,
+    };
+    codec::encode(&value).map_err(|error| error.to_string())
+}
+
 /// Starts a flow with the body as its input.
 async fn start<S: Store>(
     gateway: &Gateway<S>,
     flows: Flows,
     id: String,
     mut parameters: Parameters,
-    body: Incoming,
+    body: Result<Bytes, Unread>,
+    account: &Account,
 ) -> Result<HttpReply, String> {
     let kind = text(&mut parameters, "kind");
     let kind = kind.ok_or_else(|| format!("`kind` is missing, as in /flows/{id}?kind=order/1"))?;
     parameters.finish()?;
-    let input = match body::read(&gateway.runtime, body).await {
-        Ok(input) if input.is_empty() => Value::Null,
-        Ok(input) => {
-            serde_json::from_slice(&input).map_err(|error| format!("the body is not JSON: {error}"))?
-        }
-        Err(unread) => return Ok(error(status_of(unread), "bad_body", &unread.message())),
+    let input = match body {
+        Ok(input) => input,
+        Err(unread) => return Ok(without_body(unread)),
     };
-    let input = codec::encode(&input).map_err(|error| error.to_string())?;
+    let cost = decoding_cost(&input)?;
+    let share = if cost > SMALL_COST_MAX { Share::Bodies } else { Share::Requests };
+    if account.charge(share, cost).is_err() {
+        return Ok(without_body(Unread::Busy));
+    }
+    let input = encode_input(&input)?;
     let (runtime, named) = (gateway.runtime.clone(), id.clone());
     let starting = async move { runtime.timeout(START_PATIENCE, flows.submit(&kind, &named, &input)).await };
     Ok(match gateway.settle(starting).await {

@@ -143,13 +143,15 @@ pub(crate) struct HttpPort {
 }
 
 impl HttpPort {
-    /// Opens the port, and serves it on a thread. `data` is the folder of the node, and `node` the address on
-    /// which it listens. Must be called outside of a tokio runtime.
+    /// Opens the port, and serves it on a thread. `data` is the folder of the node, `node` the address on
+    /// which it listens, and `memory` the number of bytes that it may use.
+    /// Must be called outside of a tokio runtime.
     pub(crate) fn open(
         config: HttpConfig,
         data: PathBuf,
         node: SocketAddr,
         security: Security,
+        memory: Option<u64>,
     ) -> Result<Self, Exit> {
         let HttpConfig { port: mut config, tls: files, client_ca } = config;
         let failed = |error: io::Error| Exit::Fatal(format!("the HTTP port cannot be served: {error}"));
@@ -162,6 +164,9 @@ impl HttpPort {
             measured.get().map_or_else(String::new, |(server, data)| metrics::text(server, data))
         }));
         config.connections = connections();
+        if let Some(memory) = memory {
+            config.memory = kv_server::memory::http_share(memory);
+        }
         let stored = Arc::clone(&running);
         config.data_size = Some(Arc::new(move || metrics::size(&stored.get()?.1).ok()));
         config.users = Some(Arc::new(NodeUsers(Arc::clone(&running))));

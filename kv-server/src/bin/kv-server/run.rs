@@ -48,8 +48,15 @@ pub(crate) fn run(args: RunArgs) -> Result<(), Exit> {
     }
     output::start_log(&config.log);
     etcd_folder::refuse(&config.data)?;
-    let open =
-        |http| HttpPort::open(http, config.data.clone(), config.listen, config.server.security.clone());
+    let open = |http| {
+        HttpPort::open(
+            http,
+            config.data.clone(),
+            config.listen,
+            config.server.security.clone(),
+            config.memory,
+        )
+    };
     let http = config.http.take().map(open).transpose()?;
     let tokio =
         runtime::single_thread().map_err(|error| Exit::Fatal(format!("no tokio runtime: {error}")))?;

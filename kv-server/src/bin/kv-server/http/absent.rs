@@ -30,7 +30,13 @@ pub(crate) fn load(
 }
 
 impl HttpPort {
-    pub(crate) fn open(config: HttpConfig, _: PathBuf, _: SocketAddr, _: Security) -> Result<Self, Exit> {
+    pub(crate) fn open(
+        config: HttpConfig,
+        _: PathBuf,
+        _: SocketAddr,
+        _: Security,
+        _: Option<u64>,
+    ) -> Result<Self, Exit> {
         match config {}
     }
 

@@ -1,0 +1,473 @@
+//! Memory budget of the port: everything that a client can make the port hold is charged to one of its
+//! shares.
+//!
+//! Three rules keep a share available while some clients misbehave:
+//! - The last eighth of a share is for client addresses that hold little of it.
+//! - A charge that can wait ([`Budget::reserve`]) is granted first to the address that holds least.
+//! - While a share is nearly full, holders that make no progress give way ([`Budget::stalled`]).
+
+use std::collections::BTreeMap;
+use std::fmt;
+use std::net::IpAddr;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use rpc_core::runtime::Runtime;
+use tokio::sync::{Notify, oneshot};
+
+/// Part of the budget. One kind of load cannot take the memory of the others.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Share {
+    /// Connections, and requests that may take for ever.
+    Connections,
+    /// Other requests with their headers, small bodies, messages on streams, and decoded transactions.
+    Requests,
+    /// Large bodies, until their requests have ended.
+    Bodies,
+    /// Input that the HTTP library holds: the bodies of HTTP/2 that wait for their turn, and large headers.
+    Backlog,
+    /// Requests on connections that have not logged in, and answers to requests that were not served.
+    Guests,
+}
+
+impl Share {
+    const ALL: [Self; 5] = [Self::Connections, Self::Requests, Self::Bodies, Self::Backlog, Self::Guests];
+}
+
+/// Maximum size in bytes of [`Share::Guests`].
+const GUESTS_SIZE_MAX: usize = 64 << 20;
+/// Maximum size in bytes of [`Share::Backlog`]. It must fit into a flow-control window of HTTP/2.
+const BACKLOG_SIZE_MAX: usize = 1 << 30;
+/// Time without progress after which a holder is stalled, in steps. If the port's own thread was busy for
+/// long, that counts as one step, and not against the client.
+const STALL_STEP: Duration = Duration::from_millis(250);
+const STALL_STEPS: usize = 6;
+
+/// Error of a charge that does not fit into its share.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Full;
+
+impl fmt::Display for Full {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("too many requests for the memory of this node; try again later")
+    }
+}
+
+impl std::error::Error for Full {}
+
+/// Memory budget of the port. Clones share it.
+#[derive(Clone)]
+pub(crate) struct Budget(Arc<Inner>);
+
+struct Inner {
+    runtime: Runtime,
+    ledger: Mutex<Ledger>,
+    /// Signals by share that it is nearly full.
+    shortages: [Notify; Share::ALL.len()],
+}
+
+/// Bytes of a share that a client holds until this is dropped.
+pub(crate) struct Charge {
+    budget: Budget,
+    share: Share,
+    client: IpAddr,
+    size: usize,
+}
+
+impl Budget {
+    /// Creates a budget of `size` bytes.
+    pub(crate) fn new(runtime: Runtime, size: usize) -> Self {
+        let ledger = Ledger { size, shares: Default::default(), next_ticket: 0 };
+        Self(Arc::new(Inner { runtime, ledger: Mutex::new(ledger), shortages: Default::default() }))
+    }
+
+    pub(crate) fn runtime(&self) -> &Runtime {
+        &self.0.runtime
+    }
+
+    /// Returns the number of bytes that are charged to all shares.
+    pub(crate) fn used(&self) -> usize {
+        self.ledger().shares.iter().map(|share| share.used).sum()
+    }
+
+    /// Returns the present size of a share in bytes.
+    pub(crate) fn limit(&self, share: Share) -> usize {
+        self.ledger().limit(share)
+    }
+
+    /// Returns a charge of no bytes, which can be resized.
+    pub(crate) fn empty(&self, share: Share, client: IpAddr) -> Charge {
+        Charge { budget: self.clone(), share, client, size: 0 }
+    }
+
+    /// Charges `size` bytes now.
+    pub(crate) fn take(&self, share: Share, client: IpAddr, size: usize) -> Result<Charge, Full> {
+        let mut charge = self.empty(share, client);
+        charge.resize(size)?;
+        Ok(charge)
+    }
+
+    /// Waits until `size` bytes can be charged. The caller must limit the time.
+    pub(crate) async fn reserve(&self, share: Share, client: IpAddr, size: usize) -> Result<Charge, Full> {
+        let (grant, granted) = oneshot::channel();
+        let ticket = self.ledger().enqueue(share, client, Waiter { size, grant });
+        let _place = Place { budget: self, share, client, ticket };
+        self.grant();
+        granted.await.map_err(|_| Full)
+    }
+
+    /// Completes when a holder that has made no progress since the first poll must give its memory back: some
+    /// time has passed, and the share is nearly full.
+    pub(crate) async fn stalled(&self, share: Share) {
+        self.stall_time().await;
+        self.shortage(share).await;
+        let mut ledger = self.ledger();
+        let holdings = &mut ledger.shares[share as usize];
+        if !holdings.waiting.is_empty() {
+            holdings.overtakes += 1;
+        }
+    }
+
+    /// Waits for the time after which a client that makes no progress is stalled.
+    pub(crate) async fn stall_time(&self) {
+        for _ in 0..STALL_STEPS {
+            self.0.runtime.sleep(STALL_STEP).await;
+        }
+    }
+
+    /// Waits until a share is nearly full.
+    pub(crate) async fn shortage(&self, share: Share) {
+        loop {
+            let signal = self.0.shortages[share as usize].notified();
+            if self.ledger().is_short(share) {
+                return;
+            }
+            signal.await;
+        }
+    }
+
+    /// Gives free memory to those that wait for it.
+    fn grant(&self) {
+        for share in Share::ALL {
+            loop {
+                let Some((client, waiter)) = self.ledger().admit_next(share) else { break };
+                // The ledger is unlocked here: a charge that is not received is given back at once.
+                let _ = waiter.grant.send(Charge { budget: self.clone(), share, client, size: waiter.size });
+            }
+            if self.ledger().is_short(share) {
+                self.0.shortages[share as usize].notify_waiters();
+            }
+        }
+    }
+
+    fn ledger(&self) -> MutexGuard<'_, Ledger> {
+        self.0.ledger.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl Charge {
+    pub(crate) fn share(&self) -> Share {
+        self.share
+    }
+
+    /// Changes the number of bytes. It is unchanged after an error.
+    pub(crate) fn resize(&mut self, size: usize) -> Result<(), Full> {
+        if size <= self.size {
+            self.shrink_to(size);
+            return Ok(());
+        }
+        let mut ledger = self.budget.ledger();
+        let fits = ledger.fits(self.share, self.client, size - self.size);
+        if fits {
+            ledger.shares[self.share as usize].add(self.client, size - self.size);
+            self.size = size;
+        }
+        let is_short = ledger.is_short(self.share);
+        drop(ledger);
+        if is_short {
+            self.budget.0.shortages[self.share as usize].notify_waiters();
+        }
+        if fits { Ok(()) } else { Err(Full) }
+    }
+
+    /// Gives back all bytes above `size`.
+    pub(crate) fn shrink_to(&mut self, size: usize) {
+        if size >= self.size {
+            return;
+        }
+        let mut ledger = self.budget.ledger();
+        ledger.shares[self.share as usize].remove(self.client, self.size - size);
+        self.size = size;
+        let is_awaited = ledger.shares.iter().any(|share| !share.waiting.is_empty());
+        drop(ledger);
+        if is_awaited {
+            self.budget.grant();
+        }
+    }
+
+    /// Charges the same bytes to another share instead. The charge is unchanged after an error.
+    pub(crate) fn move_to(&mut self, share: Share) -> Result<(), Full> {
+        if share != self.share {
+            *self = self.budget.take(share, self.client, self.size)?;
+        }
+        Ok(())
+    }
+}
+
+impl Drop for Charge {
+    fn drop(&mut self) {
+        self.shrink_to(0);
+    }
+}
+
+/// Charges for the input of one request. They last as long as the request, or a write that it has begun.
+pub(crate) struct Account {
+    budget: Budget,
+    client: IpAddr,
+    charges: Mutex<Vec<Charge>>,
+}
+
+impl Account {
+    pub(crate) fn new(budget: Budget, client: IpAddr) -> Self {
+        Self { budget, client, charges: Mutex::default() }
+    }
+
+    /// Keeps a charge until the end of the request.
+    pub(crate) fn keep(&self, charge: Charge) {
+        if charge.size > 0 {
+            self.charges.lock().unwrap_or_else(PoisonError::into_inner).push(charge);
+        }
+    }
+
+    /// Charges `size` bytes until the end of the request.
+    pub(crate) fn charge(&self, share: Share, size: usize) -> Result<(), Full> {
+        self.keep(self.budget.take(share, self.client, size)?);
+        Ok(())
+    }
+}
+
+/// Place in the queue of a share, which is left when this is dropped.
+struct Place<'a> {
+    budget: &'a Budget,
+    share: Share,
+    client: IpAddr,
+    ticket: u64,
+}
+
+impl Drop for Place<'_> {
+    fn drop(&mut self) {
+        let waiter = self.budget.ledger().shares[self.share as usize].dequeue(self.client, self.ticket);
+        if waiter.is_some() {
+            // A smaller charge behind it may fit.
+            self.budget.grant();
+        }
+    }
+}
+
+struct Waiter {
+    size: usize,
+    grant: oneshot::Sender<Charge>,
+}
+
+/// Use of all shares.
+struct Ledger {
+    size: usize,
+    shares: [Holdings; Share::ALL.len()],
+    next_ticket: u64,
+}
+
+/// Use of one share.
+#[derive(Default)]
+struct Holdings {
+    used: usize,
+    /// Bytes by client. No entry is 0.
+    held: BTreeMap<IpAddr, usize>,
+    /// Waiters by client and ticket. No entry is empty.
+    waiting: BTreeMap<IpAddr, BTreeMap<u64, Waiter>>,
+    /// Number of grants that go to the newest waiter of a client instead of its oldest: one for each holder
+    /// that has stalled. The waiters that came with those are likely to stall too.
+    overtakes: usize,
+}
+
+impl Ledger {
+    /// Returns the size of a share. Connections and bodies divide what the other shares leave.
+    fn limit(&self, share: Share) -> usize {
+        let requests = self.size / 8;
+        let backlog = (self.size / 12).min(BACKLOG_SIZE_MAX);
+        let guests = (self.size / 24).min(GUESTS_SIZE_MAX);
+        let divided = self.size - requests - backlog - guests;
+        let bodies_min = self.size / 24;
+        let used = |share: Share| self.shares[share as usize].used;
+        match share {
+            Share::Requests => requests,
+            Share::Backlog => backlog,
+            Share::Guests => guests,
+            Share::Connections => divided.saturating_sub(used(Share::Bodies).max(bodies_min)),
+            Share::Bodies => {
+                // Bodies can wait and connections cannot, so bodies leave room for more connections.
+                let connections = used(Share::Connections) + self.size / 8;
+                divided.saturating_sub(connections).clamp(bodies_min, self.size / 4)
+            }
+        }
+    }
+
+    fn fits(&self, share: Share, client: IpAddr, size: usize) -> bool {
+        let holdings = &self.shares[share as usize];
+        let limit = self.limit(share);
+        let kept_back = limit / 8;
+        let used = holdings.used.saturating_add(size);
+        used <= limit - kept_back || used <= limit && holdings.held_by(client) + size <= kept_back
+    }
+
+    fn is_short(&self, share: Share) -> bool {
+        let holdings = &self.shares[share as usize];
+        !holdings.waiting.is_empty() || holdings.used > self.limit(share) / 4 * 3
+    }
+
+    /// Adds a waiter, and returns its ticket.
+    fn enqueue(&mut self, share: Share, client: IpAddr, waiter: Waiter) -> u64 {
+        self.next_ticket += 1;
+        self.shares[share as usize].waiting.entry(client).or_default().insert(self.next_ticket, waiter);
+        self.next_ticket
+    }
+
+    /// Charges the bytes of the next waiter if they fit, and returns it with its client.
+    fn admit_next(&mut self, share: Share) -> Option<(IpAddr, Waiter)> {
+        let holdings = &self.shares[share as usize];
+        let rank = |(client, queue): &(&IpAddr, &BTreeMap<u64, Waiter>)| {
+            (holdings.held_by(**client), queue.keys().next().copied())
+        };
+        let (&client, queue) = holdings.waiting.iter().min_by_key(rank)?;
+        let next = if holdings.overtakes > 0 { queue.last_key_value() } else { queue.first_key_value() };
+        let (&ticket, waiter) = next?;
+        if !self.fits(share, client, waiter.size) {
+            return None;
+        }
+        let holdings = &mut self.shares[share as usize];
+        holdings.overtakes = holdings.overtakes.saturating_sub(1);
+        let waiter = holdings.dequeue(client, ticket)?;
+        holdings.add(client, waiter.size);
+        Some((client, waiter))
+    }
+}
+
+impl Holdings {
+    fn held_by(&self, client: IpAddr) -> usize {
+        self.held.get(&client).copied().unwrap_or(0)
+    }
+
+    fn add(&mut self, client: IpAddr, size: usize) {
+        if size > 0 {
+            self.used += size;
+            *self.held.entry(client).or_default() += size;
+        }
+    }
+
+    fn remove(&mut self, client: IpAddr, size: usize) {
+        let held = self.held_by(client);
+        assert!(size <= held, "a client gives back more than it holds");
+        self.used -= size;
+        if held == size {
+            self.held.remove(&client);
+        } else {
+            self.held.insert(client, held - size);
+        }
+    }
+
+    fn dequeue(&mut self, client: IpAddr, ticket: u64) -> Option<Waiter> {
+        let queue = self.waiting.get_mut(&client)?;
+        let waiter = queue.remove(&ticket);
+        if queue.is_empty() {
+            self.waiting.remove(&client);
+        }
+        if self.waiting.is_empty() {
+            self.overtakes = 0;
+        }
+        waiter
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::net::Ipv4Addr;
+
+    use futures_util::FutureExt;
+    use rpc_core::sim::World;
+
+    use super::*;
+
+    const GREEDY: IpAddr = IpAddr::V4(Ipv4Addr::new(127, 0, 0, 2));
+    const MODEST: IpAddr = IpAddr::V4(Ipv4Addr::new(127, 0, 0, 3));
+
+    /// Runs `test` in virtual time, with a budget of which bodies get 4,800 bytes and guests 800.
+    fn run<F: Future<Output = ()> + Send + 'static>(test: impl FnOnce(Budget) -> F) {
+        let world = World::new(1);
+        world.run(test(Budget::new(world.observer(), 19_200)));
+    }
+
+    #[test]
+    fn one_client_cannot_take_all_of_a_share() {
+        run(|budget| async move {
+            let most = budget.take(Share::Guests, GREEDY, 700).unwrap();
+            assert!(budget.take(Share::Guests, GREEDY, 1).is_err());
+            let rest = budget.take(Share::Guests, MODEST, 100).unwrap();
+            assert!(budget.take(Share::Guests, MODEST, 1).is_err());
+            assert!(budget.take(Share::Requests, GREEDY, 1).is_ok(), "other shares are not concerned");
+            drop((most, rest));
+            assert_eq!(budget.used(), 0);
+        });
+    }
+
+    #[test]
+    fn all_shares_together_stay_within_the_budget() {
+        for first in Share::ALL {
+            run(|budget| async move {
+                let mut charges = Vec::new();
+                for share in [first].into_iter().chain(Share::ALL) {
+                    let clients = (0..=255).map(|last| IpAddr::from([127, 0, 1, last]));
+                    charges.extend(clients.filter_map(|client| budget.take(share, client, 100).ok()));
+                    assert!(
+                        charges.iter().any(|charge| charge.share() == share),
+                        "{share:?} after {first:?}"
+                    );
+                }
+                assert_eq!(budget.used(), 19_200, "{first:?} first");
+            });
+        }
+    }
+
+    #[test]
+    fn the_client_that_holds_least_goes_first_and_then_the_oldest_waiter() {
+        run(|budget| async move {
+            let _kept = budget.take(Share::Bodies, GREEDY, 2_100).unwrap();
+            let passed_on = budget.take(Share::Bodies, GREEDY, 2_100).unwrap();
+            let [mut canceled, mut older, mut newer, mut modest] = [GREEDY, GREEDY, GREEDY, MODEST]
+                .map(|client| Box::pin(budget.reserve(Share::Bodies, client, 2_100)));
+            for waiter in [&mut canceled, &mut older, &mut newer, &mut modest] {
+                assert!(waiter.now_or_never().is_none());
+            }
+            drop((canceled, passed_on));
+            assert!(older.as_mut().now_or_never().is_none());
+            drop(modest.now_or_never().unwrap());
+            assert!(newer.as_mut().now_or_never().is_none());
+            drop(older.now_or_never().unwrap());
+            assert!(newer.now_or_never().is_some());
+        });
+    }
+
+    #[test]
+    fn a_stalled_holder_gives_way_only_in_a_shortage_and_to_the_newest_waiter() {
+        run(|budget| async move {
+            let held = budget.take(Share::Bodies, GREEDY, 3_000).unwrap();
+            let mut stalled = Box::pin(budget.stalled(Share::Bodies));
+            assert!(budget.runtime().timeout(Duration::from_secs(60), &mut stalled).await.is_err());
+            let [mut older, mut newer] =
+                [3_000; 2].map(|size| Box::pin(budget.reserve(Share::Bodies, GREEDY, size)));
+            assert!(older.as_mut().now_or_never().is_none() && newer.as_mut().now_or_never().is_none());
+            assert!(stalled.now_or_never().is_some());
+            drop(held);
+            assert!(older.as_mut().now_or_never().is_none());
+            assert!(newer.now_or_never().is_some());
+        });
+    }
+}
