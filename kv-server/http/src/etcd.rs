@@ -15,6 +15,8 @@ mod election;
 mod encoding;
 mod exchange;
 mod fault;
+#[cfg(test)]
+mod fuzzing;
 mod grpc;
 mod health;
 mod inbox;
