@@ -1,9 +1,9 @@
 #!/usr/bin/env python3
 """Measures a cluster whose members stand far apart: regions.py PROGRAMS ROUND_TRIP_MS..
 
-Starts three nodes on 127.0.0.1, with the setting `round_trip` for more than 150 ms, and lets each of them delay what it
-sends to the others. Prints the median time of a put, and how long it takes until a new leader serves after the old one was
-suspended, five times. PROGRAMS is the folder of `kv-server` and `kv-client`.
+Starts three nodes on 127.0.0.1, with default settings, and lets each of them delay what it sends to the others. Prints
+the median time of a put, and how long it takes until a new leader serves after the old one was suspended, five times.
+PROGRAMS is the folder of `kv-server` and `kv-client`.
 """
 
 import asyncio
@@ -59,8 +59,6 @@ def measure(programs, round_trip_ms, folder):
     try:
         for id in range(1, 4):
             command = [f"{programs}/kv-server", "run", "--id", str(id), "--members", members, "--enable-faults"]
-            if round_trip_ms > 150:
-                command += ["--round-trip", f"{round_trip_ms}ms"]
             with open(f"{folder}/{id}.log", "w") as log:
                 nodes[id] = subprocess.Popen([*command, "--data", f"{folder}/{id}"], stderr=log)
         assert is_served(), "no cluster"
