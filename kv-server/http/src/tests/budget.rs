@@ -158,6 +158,21 @@ async fn unfinished_messages_give_way_and_silent_streams_stay() {
     assert_eq!(silent.next::<WatchResponse>().await.unwrap().events.len(), 1);
 }
 
+/// The client takes no answers, so the stream takes no more requests, and these collect in the port.
+#[tokio::test]
+async fn messages_that_back_up_are_charged() {
+    let port = small_port();
+    let client = GrpcClient::with_window(&port, 1_000).await;
+    // Each empty request is refused with a longer answer.
+    let empty = Bytes::from(frame(&WatchRequest::default()).repeat(3_000));
+    let endless = stream::iter([frame(&watch("a"))]).chain(stream::repeat(empty));
+    let _unread = client.send(WATCH, body_of(endless.map(io::Result::Ok))).await;
+    // 64 KiB that were read ahead, a window of 64 KiB, and about 50 KiB for two connections with a request each.
+    while charged(&port).await < 160 << 10 {}
+    assert_eq!(port.plain("PUT", "/kv/b", "1").await.status, 200);
+    assert!(charged(&port).await < 512 << 10);
+}
+
 #[tokio::test]
 async fn large_headers_are_charged_while_they_arrive() {
     let port = small_port();

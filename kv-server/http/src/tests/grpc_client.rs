@@ -6,7 +6,7 @@ use std::net::SocketAddr;
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use futures_util::stream;
 use hyper::body::Incoming;
-use hyper::client::conn::http2::{SendRequest, handshake};
+use hyper::client::conn::http2::{Builder, SendRequest};
 use hyper::{HeaderMap, Request, Response};
 use hyper_util::rt::{TokioExecutor, TokioIo};
 use percent_encoding::percent_decode_str;
@@ -39,7 +39,23 @@ impl GrpcClient {
         stream: impl AsyncRead + AsyncWrite + Unpin + Send + 'static,
         address: SocketAddr,
     ) -> Self {
-        let (requests, connection) = handshake(TokioExecutor::new(), TokioIo::new(stream)).await.unwrap();
+        Self::built(&Builder::new(TokioExecutor::new()), stream, address).await
+    }
+
+    /// Connects a client that has room for `window` bytes of each answer until it reads them.
+    pub(super) async fn with_window(port: &Port, window: u32) -> Self {
+        let address = port.serving.address();
+        let mut builder = Builder::new(TokioExecutor::new());
+        builder.initial_stream_window_size(window);
+        Self::built(&builder, TcpStream::connect(address).await.unwrap(), address).await
+    }
+
+    async fn built(
+        builder: &Builder<TokioExecutor>,
+        stream: impl AsyncRead + AsyncWrite + Unpin + Send + 'static,
+        address: SocketAddr,
+    ) -> Self {
+        let (requests, connection) = builder.handshake(TokioIo::new(stream)).await.unwrap();
         let runtime = system::runtime(tokio::runtime::Handle::current());
         runtime.spawn("client", async move { drop(connection.await) });
         Self { authority: address.to_string(), requests, metadata: Vec::new() }
