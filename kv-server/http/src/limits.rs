@@ -51,9 +51,9 @@ pub(crate) const MEMORY_MIN: usize = 128 << 20;
 
 // Bytes that the budget is charged for things whose size is not known exactly.
 /// Connection with its buffers.
-pub(crate) const CONNECTION_COST: usize = 20 * 1024;
+pub(crate) const CONNECTION_COST: usize = 16 * 1024;
 /// TLS of a connection.
-pub(crate) const TLS_COST: usize = 12 * 1024;
+pub(crate) const TLS_COST: usize = 16 * 1024;
 /// Handshake of TLS, whose messages may have this size.
 pub(crate) const HANDSHAKE_COST: usize = 64 * 1024;
 /// Request with its task.
