@@ -403,7 +403,12 @@ impl<'a, S: Store> Call<'a, S> {
             }
         };
         Box::pin(async move {
-            let answers = serve(Inbox::new(self.encoding, self.body, Arc::clone(self.account))).await?;
+            let answers = tokio::select! {
+                biased;
+                answers = serve(Inbox::new(self.encoding, self.body, Arc::clone(self.account))) => answers?,
+                // The client may not have sent its first message yet.
+                error = self.gateway.user_removed() => return Err(error.into()),
+            };
             Ok(self.encoding.stream(&self.gateway.runtime, answers, ending))
         })
     }

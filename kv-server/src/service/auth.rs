@@ -1,6 +1,7 @@
 //! Users and roles: requests for them, changes, and the passwords and tokens of users.
 
 use std::net::IpAddr;
+use std::time::Duration;
 
 use bytes::Bytes;
 use kv_client::api::{
@@ -110,7 +111,8 @@ impl Service {
         if credentials.name.len() > NAME_SIZE_MAX || credentials.password.len() > PASSWORD_SIZE_MAX {
             return Err(AuthError::Failed.into());
         }
-        let (settings, user) = read_user(running, &credentials.name, deadline).await?;
+        let read_by = deadline.min(self.runtime.now() + READ_TIME_MAX);
+        let (settings, user) = read_user(running, &credentials.name, read_by).await?;
         let signer = Signer::new(&settings, running.cluster()?).ok_or(AuthError::NotEnabled)?;
         let stored = user.as_ref().and_then(|user| user.password.as_ref());
         let checked = self.passwords.check(&self.runtime, &credentials, address, stored, deadline).await?;
@@ -215,3 +217,5 @@ fn changed(record: &Record) -> Result<AuthChanged, KvError> {
 
 /// Size of the secret that signs tokens, in bytes.
 const SECRET_SIZE: usize = 32;
+/// Maximum time for which a login waits for a quorum. It may wait longer for its hash.
+const READ_TIME_MAX: Duration = Duration::from_secs(5);

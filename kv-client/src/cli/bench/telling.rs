@@ -120,7 +120,7 @@ impl Telling {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Follows one range of keys until the process ends.
+    /// Follows one range of keys until the process ends, or the watch is denied.
     async fn follow(&self, run: &Run, client: &Client, keys: KeyRange, after: u64) {
         let mut watch = client.watch(keys.clone(), after);
         loop {
@@ -131,6 +131,10 @@ impl Telling {
                     changes.iter().for_each(|change| state.on_change(change.revision, now));
                     drop(state);
                     self.reported.notify_one();
+                }
+                Err(refusal) if refusal.is_denial() => {
+                    self.state().failure = Some(Reason::Refused(refusal));
+                    return;
                 }
                 Err(refusal) => {
                     if let Refusal::Node(KvError::Compacted { after }) = &refusal {

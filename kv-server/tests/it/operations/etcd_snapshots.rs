@@ -167,6 +167,9 @@ async fn users_of_etcd_log_in_after_its_database_was_copied() {
     for (method, path, status) in [("PUT", "/kv/k", 200), ("GET", "/kv/k", 200), ("PUT", "/kv/k2", 403)] {
         assert_eq!(request_with(&client, port, method, path, &alice, "").await.0, status, "{method} {path}");
     }
+    // Her login has replaced the hash, and ended no token.
+    assert!(users_in(&save(&client, port, &root).await)[0].password.starts_with(b"$argon2id$"));
+    assert!(log_in(&client, port, "alice", "U*U").await.is_some());
     assert_eq!(log_in(&client, port, "bob", "U*U").await, None);
     assert_eq!(log_in(&client, port, "alice", "wrong").await, None);
 }
