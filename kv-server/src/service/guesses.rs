@@ -13,7 +13,7 @@ use kv_client::api::KvError;
 use rpc_core::runtime::{Instant, Runtime};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
-/// Keyed hash of a password and of the stored hash that it was compared with.
+/// Keyed hash of a name, a password, and the stored hash that it was compared with.
 pub(super) type Fingerprint = [u8; 32];
 
 /// Attempts with passwords at this node.

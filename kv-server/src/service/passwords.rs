@@ -86,7 +86,7 @@ impl Passwords {
     ) -> Result<Checked, KvError> {
         let has_password = stored.is_some();
         let stored = stored.cloned().unwrap_or_else(nobody);
-        let fingerprint = self.fingerprint(runtime, password, &stored);
+        let fingerprint = self.fingerprint(runtime, name, password, &stored);
         // Also a remembered password waits for its turn. Otherwise a guesser would know all that wait to be wrong.
         let Some(attempt) = self.guesses.begin(runtime, address, name, &fingerprint, deadline).await? else {
             return Ok(Checked::Wrong);
@@ -115,14 +115,18 @@ impl Passwords {
         Ok(Checked::Right)
     }
 
-    /// Returns the fingerprint of a password. It changes with the stored hash, and so with each new password of a user.
-    fn fingerprint(&self, runtime: &Runtime, password: &str, stored: &Password) -> Fingerprint {
+    /// Returns the fingerprint of a user's password. It changes with the stored hash, and so with each new password.
+    fn fingerprint(&self, runtime: &Runtime, name: &str, password: &str, stored: &Password) -> Fingerprint {
         let key = self.key.get_or_init(|| {
             let mut key = [0; HASH_SIZE];
             runtime.fill_random(&mut key);
             hmac::Key::new(hmac::HMAC_SHA256, &key)
         });
-        let message = [&stored.hash.len().to_be_bytes()[..], &stored.hash, password.as_bytes()].concat();
+        let mut message = Vec::new();
+        for part in [name.as_bytes(), &stored.hash[..], password.as_bytes()] {
+            message.extend_from_slice(&part.len().to_be_bytes());
+            message.extend_from_slice(part);
+        }
         let mut fingerprint = Fingerprint::default();
         fingerprint.copy_from_slice(hmac::sign(key, &message).as_ref());
         fingerprint
