@@ -71,7 +71,8 @@ impl Follow {
                 Err(refusal) => {
                     if !std::mem::replace(&mut is_silent, true) {
                         let why = context.explain(&refusal);
-                        note(format_args!("{why}. Still trying; no change will be missed"));
+                        let stop = if why.ends_with('?') { "" } else { "." };
+                        note(format_args!("{why}{stop} Still trying; no change will be missed"));
                     }
                     continue;
                 }
