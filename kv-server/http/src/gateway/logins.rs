@@ -14,7 +14,11 @@ impl<S: Store> Gateway<S> {
         if let (Some(users), Some(address)) = (&self.site.users, self.address)
             && let Some(token) = users.log_in(credentials.clone(), address)
         {
-            return Ok(token.await?);
+            match token.await {
+                // The client of the store waits for a leader.
+                Err(KvError::NoQuorum | KvError::NotLeader { .. }) => {}
+                answer => return Ok(answer?),
+            }
         }
         self.store.authenticate(credentials).await
     }
