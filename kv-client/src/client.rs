@@ -4,6 +4,7 @@ use std::future::Future;
 use std::net::SocketAddr;
 use std::ops::ControlFlow;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -486,9 +487,22 @@ impl Client {
         let mut led_until = None;
         // Time until which a node may learn that a user has a new key.
         let mut known_until = None;
+        // Number of attempts that have not failed. It is atomic only because two closures of this future share it.
+        let open = AtomicUsize::new(0);
+        let call = |address, deadline| {
+            open.fetch_add(1, Ordering::Relaxed);
+            call(address, deadline)
+        };
         let judge = |answer: Result<R, CallError<KvError>>| match answer.map_err(name_older_version) {
-            Ok(answer) => ControlFlow::Break(answer),
+            Ok(answer) => ControlFlow::Break(Some(answer)),
             Err(error) => {
+                let are_others_open = open.fetch_sub(1, Ordering::Relaxed) > 1;
+                if kind == Kind::Write && are_others_open && is_denial(&error) {
+                    // Their nodes may be dead, and would be awaited until the deadline.
+                    ledger.note(error);
+                    ledger.note_abandoned();
+                    return ControlFlow::Break(None);
+                }
                 if let CallError::Method(error) = &error {
                     self.inner.follow(error.leader());
                 }
@@ -511,7 +525,26 @@ impl Client {
             }
         };
         let answer = pursue(&self.inner, kind, deadline, call, judge).await;
-        answer.ok_or(ledger)
+        answer.flatten().ok_or(ledger)
+    }
+
+    /// Returns the outcome of a write that no attempt has settled.
+    ///
+    /// A denial holds for one attempt, and no further one would be admitted to settle the others. So the write is
+    /// rolled back, unless it was applied.
+    async fn conclude(&self, ledger: Ledger, token: Token, deadline: Instant) -> WriteError {
+        if let Some(denial) = ledger.doubtful_denial() {
+            let Token { cluster, session, sequence, .. } = token;
+            let floor = self.inner.sessions().floor(SessionId { cluster, session });
+            let call = |node: &KvClient| node.resolve(ResolveRequest { cluster, session, sequence, floor });
+            // All callers share the sessions of this client.
+            let owner = self.acting_for(Caller::Root);
+            let resolved = owner.request(Kind::Proposal, deadline, owner.remotely(call)).await;
+            if let Ok(Resolved::Settled(WriteReply::RolledBack { .. })) = resolved {
+                return WriteError::NotCommitted(Reason::Refused(denial.clone().into()));
+            }
+        }
+        ledger.conclude(token, self.endpoints())
     }
 }
 
@@ -585,7 +618,11 @@ impl Write {
         let begun = inner.runtime().boot_time();
         self.is_unknown = true;
         let answer = client.request(Kind::Write, self.deadline, call).await;
-        let settled = answer.map_err(|ledger| ledger.conclude(self.token, client.endpoints()));
+        let settled = match answer {
+            Ok(answer) => Ok(answer),
+            // Boxed because it is large, and few writes need it.
+            Err(ledger) => Err(Box::pin(client.conclude(ledger, self.token, self.deadline)).await),
+        };
         match &settled {
             Ok(answer) => {
                 inner.follow(leader(answer));
@@ -620,6 +657,11 @@ impl Drop for Write {
         drop(sessions);
         inner.room.notify_waiters();
     }
+}
+
+/// Returns whether a node has refused a request because of its client.
+fn is_denial(error: &CallError<KvError>) -> bool {
+    matches!(error, CallError::Method(error) if error.auth_error().is_some())
 }
 
 fn is_disk_full(error: &CallError<KvError>) -> bool {

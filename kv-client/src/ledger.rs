@@ -58,6 +58,16 @@ impl Ledger {
         }
     }
 
+    /// Records that an attempt was given up before its answer.
+    pub(crate) fn note_abandoned(&mut self) {
+        self.maybe_proposed = true;
+    }
+
+    /// Returns the last refusal, if it denies the client a write that another attempt may have proposed.
+    pub(crate) fn doubtful_denial(&self) -> Option<&KvError> {
+        self.refusal.as_ref().filter(|refusal| self.maybe_proposed && refusal.auth_error().is_some())
+    }
+
     /// Returns what is known about a write when there are no more attempts and none has settled it.
     pub(crate) fn conclude(self, token: Token, endpoints: &[Endpoint]) -> WriteError {
         if self.maybe_proposed && !plant::FAIL_ON_TIMEOUT.is_planted() {

@@ -66,6 +66,23 @@ fn a_login_does_not_pass_to_the_next_user_of_its_name() {
     });
 }
 
+/// The first attempt goes to the dead leader, which might have proposed it.
+#[test]
+fn a_write_without_rights_is_denied_soon_after_a_failover() {
+    on_cluster(54, 3, async |cluster: Cluster| {
+        let leader = cluster.leader(&ALL).await;
+        let root = cluster.library();
+        add(&root, "bob", "a", Access::ReadWrite).await;
+        enable(&root).await;
+        let bob = root.acting_for(Caller::User("bob".to_owned())).with_timeout(30 * SECOND);
+        assert_eq!(written(&bob.put("a", "1").await), Ok(()));
+        cluster.crash(leader);
+        let begun = cluster.clock.now();
+        assert_eq!(written(&bob.put("b", "1").await), Err(Some(AuthError::PermissionDenied)));
+        assert!(cluster.clock.now() - begun < 3 * SECOND);
+    });
+}
+
 #[test]
 fn a_token_ends_only_if_it_is_not_used() {
     on_cluster(52, 3, async |cluster: Cluster| {
