@@ -58,6 +58,9 @@ impl Replica {
             (None, Some((key, _))) => return Err(damaged(key, "there is no state head")),
             (None, None) => StateHead::default(),
         };
+        // The store may save what the last process wrote before this one writes anything. It would copy all
+        // values into its database then.
+        tree.allow_formats(head.level());
         let copy = item.filter(|_| head.timeline.is_some() && !config.verify).and_then(|item| {
             let copy = Versions::read_copy(&*disk.files, &item, config.values_size_max());
             if let Some(error) = copy.as_ref().err().filter(|error| error.kind() != io::ErrorKind::NotFound) {

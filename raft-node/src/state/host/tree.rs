@@ -95,6 +95,16 @@ impl Tree {
         next.remove_all().map(|()| next)
     }
 
+    /// Tells the store how it may keep these rows at a format level. It forgets that with its process.
+    pub(super) fn allow_formats(&self, level: u8) {
+        if level >= LARGE_LEVEL {
+            self.store.keep_values(&self.names[0], CLASS_VERSION);
+            self.store.keep_values(&self.names[1], CLASS_PIECE);
+        } else if level >= PACKED_LEVEL {
+            self.store.pack(&self.names[0], CLASS_VERSION);
+        }
+    }
+
     /// Makes this generation the valid one.
     pub(super) fn switch(&self) -> io::Result<()> {
         self.store.reach(CutPoint::Switch)?;
@@ -188,12 +198,7 @@ impl Tree {
 
     /// Writes the unsaved changes and then `others` atomically, in the format of `level`.
     pub(super) fn write(&self, others: &[(Key, Option<Bytes>)], level: u8) -> io::Result<()> {
-        if level >= LARGE_LEVEL {
-            self.store.keep_values(&self.names[0], CLASS_VERSION);
-            self.store.keep_values(&self.names[1], CLASS_PIECE);
-        } else if level >= PACKED_LEVEL {
-            self.store.pack(&self.names[0], CLASS_VERSION);
-        }
+        self.allow_formats(level);
         let source = |(key, it): (&MapKey, &Change)| {
             it.item.as_ref().map(|item| source_of(key, item)).unwrap_or_default()
         };

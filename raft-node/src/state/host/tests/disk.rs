@@ -20,6 +20,8 @@ pub(super) struct Content {
     pub(super) files: BTreeMap<String, Vec<u8>>,
     /// Number of the next reads of an item that get no file descriptor.
     pub(super) reads_without_descriptor: u32,
+    /// Trees whose values may stay where they were written.
+    pub(super) kept_trees: BTreeSet<String>,
     log: Vec<Operation>,
     on_write: Option<Arc<dyn Fn() + Send + Sync>>,
 }
@@ -155,6 +157,10 @@ impl Store for TestDisk {
             probe();
         }
         Ok(())
+    }
+
+    fn keep_values(&self, tree: &str, _first: u8) {
+        self.content().kept_trees.insert(tree.to_owned());
     }
 
     fn get(&self, tree: &str, key: &[u8]) -> io::Result<Option<Bytes>> {
