@@ -12,7 +12,7 @@ use super::core::Core;
 use super::cut::Cut;
 use super::held_export::Export;
 use super::replica::Replica;
-use crate::disk::{Files, locked};
+use crate::disk::{Files, Space, locked};
 use crate::plant;
 use crate::snapshot::{
     self, SUFFIX_DONE, SnapshotFile, SnapshotInput, SnapshotName, SnapshotReader, SnapshotWriter, breathe,
@@ -20,6 +20,8 @@ use crate::snapshot::{
 };
 use crate::state::head::StateHead;
 
+/// Free space in bytes that is enough for the log while a snapshot is written.
+const SPACE_LEFT_MIN: u64 = 64 << 20;
 /// Pause before a failed snapshot is started again: the first one, and the longest one.
 const RETRY_PAUSE_MIN: Duration = Duration::from_secs(1);
 const RETRY_PAUSE_MAX: Duration = Duration::from_secs(60);
@@ -219,24 +221,45 @@ impl HeldCut {
 
     /// Writes a file in any directory. The error is `Interrupted` if the cut was lost in the meantime.
     pub(crate) async fn write(&self, files: &Arc<dyn Files>) -> io::Result<SnapshotFile> {
+        let name = SnapshotName::new(self.head.last_applied, self.snapshots.core.runtime.random_u64());
+        let written = self.write_as(name, files).await;
+        if written.is_err() {
+            // The first error says more. The next start removes the file in any case.
+            let _ = files.remove(&name.with(snapshot::SUFFIX_BUILDING));
+        }
+        written
+    }
+
+    async fn write_as(&self, name: SnapshotName, files: &Arc<dyn Files>) -> io::Result<SnapshotFile> {
         let Snapshots { core, written, .. } = &*self.snapshots;
-        let name = SnapshotName::new(self.head.last_applied, core.runtime.random_u64());
         let mut writer = SnapshotWriter::create(Arc::clone(files), name, &self.head)?;
         loop {
             let Some((rows, is_last)) =
                 locked(&core.cuts).open.get_mut(&self.id).map(Cut::chunk).transpose()?
             else {
                 let lost = "the state was overwritten too fast, or replaced, while its snapshot was written";
-                return writer.abandon().and(Err(io::Error::new(io::ErrorKind::Interrupted, lost)));
+                return Err(io::Error::new(io::ErrorKind::Interrupted, lost));
             };
             rows.iter().try_for_each(|row| writer.row(row))?;
             written.store(writer.size(), Ordering::Relaxed);
             if is_last {
                 return writer.finish().await;
             }
+            if Arc::ptr_eq(files, &core.disk.files) {
+                check_space(files.space()?, writer.size())?;
+            }
             breathe().await;
         }
     }
+}
+
+/// Fails if little space is left, and less than a snapshot has taken with its first `size` bytes. The node would
+/// stop if its log got none.
+fn check_space(space: Space, size: u64) -> io::Result<()> {
+    if space.free < size.min(space.reserve() / 2).min(SPACE_LEFT_MIN) {
+        return Err(io::Error::new(io::ErrorKind::StorageFull, "the disk has no space for a snapshot"));
+    }
+    Ok(())
 }
 
 impl Drop for HeldCut {

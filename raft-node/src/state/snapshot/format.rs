@@ -111,11 +111,6 @@ impl SnapshotWriter {
         Ok(SnapshotFile::new(self.files, offer))
     }
 
-    /// Removes the unfinished file.
-    pub(crate) fn abandon(self) -> io::Result<()> {
-        self.files.remove(&self.name.with(SUFFIX_BUILDING))
-    }
-
     fn append_block(&mut self, content: &[u8]) -> io::Result<()> {
         // The buffer is large enough for any result.
         let size = lz4_flex::block::compress_into(content, &mut self.compressed).map_err(io::Error::other)?;

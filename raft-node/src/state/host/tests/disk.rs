@@ -22,6 +22,8 @@ pub(super) struct Content {
     pub(super) reads_without_descriptor: u32,
     /// Trees whose values may stay where they were written.
     pub(super) kept_trees: BTreeSet<String>,
+    /// Free space in bytes, if it is limited.
+    pub(super) free: Option<u64>,
     log: Vec<Operation>,
     on_write: Option<Arc<dyn Fn() + Send + Sync>>,
 }
@@ -242,6 +244,6 @@ impl Files for TestDisk {
     }
 
     fn space(&self) -> io::Result<Space> {
-        Ok(Space { free: u64::MAX, total: u64::MAX })
+        Ok(Space { free: self.content().free.unwrap_or(u64::MAX), total: u64::MAX })
     }
 }

@@ -417,6 +417,20 @@ fn after_a_restart_the_newest_snapshot_that_verifies_is_found() {
 }
 
 #[test]
+fn a_snapshot_that_would_fill_the_disk_fails_and_leaves_no_file() {
+    let disk = TestDisk::default();
+    disk.content().free = Some(10);
+    let failed = with_host(&disk, |host| async move {
+        host.apply_all([open_session(1, 1)]).unwrap();
+        host.apply_all((2..200).map(|index| write(index, 1, index - 1, &format!("put k{index} 2000 1"))))
+            .unwrap();
+        host.snapshots.file(host.applied().index()).await.err().map(|error| error.kind())
+    });
+    assert_eq!(failed, Some(io::ErrorKind::StorageFull));
+    assert!(disk.content().files.is_empty());
+}
+
+#[test]
 fn a_snapshot_is_received_in_parts_and_goes_on_where_it_ended() {
     let (_, sight, meta, file) = scenario_snapshot();
     let disk = TestDisk::default();
