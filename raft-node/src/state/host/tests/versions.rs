@@ -601,3 +601,16 @@ fn an_export_that_is_not_read_ends_before_it_takes_too_much_memory() {
     host.run((0..KEYS).map(|key| submit(1_000 + key, &set_for_export(key, 3))).collect(), 10);
     assert_eq!(export.next_rows().unwrap_err().kind(), io::ErrorKind::Interrupted);
 }
+
+/// The store may save the journal of the last process before this one has written anything.
+#[test]
+fn a_store_learns_at_the_start_that_it_may_keep_values() {
+    let disk = TestDisk::default();
+    let first = host(&disk, ALL);
+    first.core.apply_round(&*first.machine, &mut [raise(1)].into()).unwrap();
+    first.save().unwrap();
+    drop(first);
+    disk.content().kept_trees.clear();
+    host(&disk, ALL);
+    assert!(disk.content().kept_trees.contains("sm.0"));
+}
