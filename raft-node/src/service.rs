@@ -35,6 +35,7 @@ use crate::network::messages::{
 };
 use crate::network::{SERVICE, method};
 use crate::plant;
+use crate::requests::defragment;
 use crate::requests::learners::learners_here;
 use crate::requests::membership::change_here;
 use crate::requests::proposals::Proposals;
@@ -223,6 +224,9 @@ impl Served {
                 };
                 let request = receive(&called.life, append)?;
                 called.prepare_vote(&request.vote).await?;
+                if !defragment::wait_for_space(&called.life, ctx.deadline).await {
+                    return Err(Denied::Disk("it is full, and is getting space back".to_owned()));
+                }
                 let turn = streams.turn(name, sequence).await.ok_or(Denied::StreamOver)?;
                 let answer = turn.pass(called.append(request)).await?;
                 Ok(stamped(&called.life, at, answer))

@@ -17,6 +17,7 @@ use crate::host::{Host, HostConfig};
 use crate::machine::StateMachine;
 use crate::state::any_machine::{AnyHost, AnyMachine};
 
+mod delete_pace;
 pub(crate) mod identity;
 pub(crate) mod log;
 pub(crate) mod space;

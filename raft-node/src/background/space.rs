@@ -48,7 +48,8 @@ pub(super) async fn watch(life: Arc<Lifecycle>, running: Running, proposals: Arc
                 Successor::None => ticks::free_space(&life, &running, &proposals).await,
             }
         }
-        if is_full && reclaimed.is_none_or(|(at, last)| applied > last && now >= at + RECLAIM_PAUSE) {
+        let has_paused = reclaimed.is_none_or(|(at, last)| applied > last && now >= at + RECLAIM_PAUSE);
+        if is_full && (has_paused || defragment::is_due(&life)) {
             reclaimed = Some((now, applied));
             if let Err(error) = defragment::begin(&life).await {
                 tracing::warn!(%error, "the space of deleted keys is not usable yet");
@@ -116,7 +117,7 @@ async fn give_way(life: &Lifecycle, running: &Running, successor: u64) {
 
 /// Time between two checks of the disk space.
 const INTERVAL: Duration = Duration::from_millis(500);
-/// Minimum time between two attempts to reclaim the space of deleted keys.
+/// Minimum time between two attempts to reclaim the space of a few deleted keys.
 const RECLAIM_PAUSE: Duration = Duration::from_secs(5);
 /// Minimum time between two attempts to let a member of an earlier version lead.
 const EARLIER_VERSION_PAUSE: Duration = Duration::from_secs(30);

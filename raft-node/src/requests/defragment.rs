@@ -3,6 +3,8 @@
 use std::io;
 use std::time::Duration;
 
+use rpc_core::runtime::Instant;
+
 use crate::lifecycle::Lifecycle;
 
 /// Gives back the space of removed rows that is free without copying values, and returns when that is done.
@@ -25,6 +27,24 @@ pub(crate) async fn run(life: &Lifecycle) -> io::Result<()> {
     wait_for_history(life).await;
     begin(life).await?;
     wait_for_store(life).await
+}
+
+/// Returns whether so much was removed that a full disk should get its space back at once.
+pub(crate) fn is_due(life: &Lifecycle) -> bool {
+    let Ok(space) = life.disk.store.value_space() else { return false };
+    !space.is_reclaiming && life.host.removed_size().min(space.used) >= DUE_SIZE
+}
+
+/// Waits while the disk is nearly full and this node is about to get space back. Returns false if that lasts
+/// until `deadline`. A leader that already has its space back would fill the disks of its followers.
+pub(crate) async fn wait_for_space(life: &Lifecycle, deadline: Instant) -> bool {
+    let is_reclaiming = || life.disk.store.value_space().is_ok_and(|space| space.is_reclaiming);
+    while life.space.shortage().is_some() && (is_reclaiming() || is_due(life)) && life.space.is_critical() {
+        if life.runtime.now() >= deadline || !life.pause(CHECK_PAUSE).await {
+            return false;
+        }
+    }
+    true
 }
 
 /// Passes all removals to the store.
@@ -53,6 +73,8 @@ async fn wait_for_history(life: &Lifecycle) {
     }
 }
 
+/// Size in bytes of the removed rows for which a full disk does not wait.
+const DUE_SIZE: u64 = 4 << 20;
 /// Time between two checks whether a step is done.
 const CHECK_PAUSE: Duration = Duration::from_millis(20);
 /// Time without an applied entry after which the history stays as it is. A leader looks at it every second.

@@ -200,9 +200,13 @@ impl Proposals {
         if let ClientCommand::Write { body, .. } = command
             && running.leads()
             && let Some(space) = self.life.space.shortage_for(body.len())
-            && !self.life.host.machine.frees_space(body)
         {
-            return Err(NodeRefusal::DiskFull { free: space.free, reserve: space.reserve() }.into());
+            if !self.life.host.machine.frees_space(body) {
+                return Err(NodeRefusal::DiskFull { free: space.free, reserve: space.reserve() }.into());
+            }
+            if !self.life.space.admits_delete(self.life.runtime.now()) {
+                return Err(NodeRefusal::Busy.into());
+            }
         }
         let (wall_ms, clock_ms) = (self.life.runtime.wall_ms(), self.life.clock_ms(running));
         if matches!(command, ClientCommand::Submit { .. }) && clock_ms.is_none() {

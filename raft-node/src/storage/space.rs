@@ -3,7 +3,10 @@
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Mutex, PoisonError};
 
-use crate::disk::{Disk, Space};
+use rpc_core::runtime::Instant;
+
+use super::delete_pace::DeletePace;
+use crate::disk::{Disk, Space, locked};
 
 /// Space on a disk at the last check.
 pub(crate) struct DiskSpace {
@@ -12,11 +15,12 @@ pub(crate) struct DiskSpace {
     shortage: Mutex<Option<Space>>,
     /// Size in bytes of the writes since the last check.
     written: AtomicUsize,
+    deletes: Mutex<DeletePace>,
 }
 
 impl DiskSpace {
     pub(crate) fn new(disk: Disk) -> Self {
-        Self { disk, shortage: Mutex::new(None), written: AtomicUsize::new(0) }
+        Self { disk, shortage: Mutex::new(None), written: AtomicUsize::new(0), deletes: Mutex::default() }
     }
 
     /// Returns the space at the last check, if it was below the reserve.
@@ -31,6 +35,18 @@ impl DiskSpace {
             self.check();
         }
         self.shortage()
+    }
+
+    /// Returns whether a write that frees space may be made `now`, although the disk is full.
+    pub(crate) fn admits_delete(&self, now: Instant) -> bool {
+        // Without the store's estimates, which change with each delete.
+        let Ok(space) = self.disk.files.space() else { return true };
+        locked(&self.deletes).admit(now, space.free.min(space.reserve()))
+    }
+
+    /// Returns whether more than half of the reserve is used now.
+    pub(crate) fn is_critical(&self) -> bool {
+        self.disk.space().is_ok_and(|space| space.free < space.reserve() / 2)
     }
 
     /// Checks the space. Returns whether it is below the reserve.
