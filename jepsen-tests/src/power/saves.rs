@@ -22,7 +22,7 @@ use super::fuse::{SharedDisk, lock};
 use super::rig::{CutResults, Mounted, Options, Rig, RigError, broken};
 
 /// Size of the disk in bytes. It has room for the copy of the database that follows a failed sync. Without that
-/// room, the store goes on with the old file, and [`SaveFault::FailedSync`] destroys it.
+/// room, the store would not open after [`SaveFault::FailedSync`].
 const DISK_SIZE: u64 = 640 << 20;
 /// Size of a segment of sled in bytes.
 const SEGMENT_SIZE: u64 = 8 << 20;
