@@ -1,5 +1,5 @@
-//! Memory budget of the port: everything that a client can make the port hold is charged to one of its
-//! shares.
+//! Memory budget of the port: connections and requests are charged to one of its shares. Answers are not
+//! charged.
 //!
 //! Three rules keep a share available while some clients misbehave:
 //! - The last eighth of a share is for client addresses that hold little of it.

@@ -184,7 +184,7 @@ fn matches(password: &[u8], stored: &Password) -> Option<bool> {
 /// Returns whether the stored hash of a right password should be replaced by one of ours.
 pub(super) fn needs_rehash(password: &str, stored: &Password) -> bool {
     // bcrypt reads 72 bytes of the password, repeated with a byte 0 in between. So it also accepts passwords that
-    // differ from that of the user, and a hash of those would lock the user out.
+    // differ from the real one, and rehashing such a password would lock the user out.
     stored.as_bcrypt().is_some() && password.len() < BCRYPT_READ_SIZE && !password.contains('\0')
 }
 

@@ -62,7 +62,7 @@ impl References {
         self.0.len()
     }
 
-    /// Returns how each file is used to which rows refer. `sizes` has the sizes of all files.
+    /// Returns the usage of each referenced file. `sizes` has the sizes of all files.
     pub(super) fn uses(&self, sizes: &BTreeMap<u32, u64>) -> Vec<FileUse> {
         let mut files = Vec::new();
         for (&number, &used) in &self.0 {

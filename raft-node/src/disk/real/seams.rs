@@ -1,4 +1,4 @@
-//! What the journaled store needs from below: files, an ordered database, and a clock with a second thread.
+//! Dependencies of the journaled store: files, an ordered database, and a clock with a second thread.
 //!
 //! On a real disk these are [`os`](super::os) and [`sled_db`](super::sled_db). The simulated disk has its own,
 //! so that seeds run the same journal, packs and cleaner. Code above these traits must not reach the machine

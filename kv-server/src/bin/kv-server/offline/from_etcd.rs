@@ -99,7 +99,7 @@ impl Snapshot {
         Ok(Self { reader, size, revision, key_count, leases, users, notes })
     }
 
-    /// Makes `disk` that of the first member of a new cluster with these keys, leases, users and roles.
+    /// Initializes `disk` for the first member of a new cluster with these keys, leases, users and roles.
     pub(super) async fn import(
         self,
         runtime: &Runtime,

@@ -8,7 +8,7 @@ use std::time::Duration;
 use crate::disk::locked;
 use crate::disk::real::seams::{Job, Scheduler};
 
-/// Scheduler whose job runs when it is told to, or when the store waits for it. Its clones share everything.
+/// Scheduler that runs its job on request, or when the store waits for it. Clones share their state.
 #[derive(Clone, Default)]
 pub(in crate::disk::sim) struct SimScheduler(Arc<Mutex<State>>);
 

@@ -1,4 +1,4 @@
-//! What the store must contain, and writes like those of a node.
+//! Model of the store's expected contents, and a workload that resembles a node's writes.
 
 use std::collections::VecDeque;
 use std::io;
