@@ -25,6 +25,7 @@ const CRATES: [&str; 15] = [
     "kv-server/src/bin/kv-server",
     "kv-server/etcd-file/src",
     "kv-server/http/src",
+    "kv-server/port/src",
     "jepsen-tests/src",
 ];
 
