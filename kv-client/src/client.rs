@@ -17,8 +17,8 @@ use serde::de::DeserializeOwned;
 
 use crate::api::{
     self, ADDRESS, Caller, ChangeError, Changed, CloseRequest, Consistency, Expect, GetReply, GetRequest,
-    Hint, KvClient, KvError, Login, MemberChange, OpenRequest, RangeReply, RangeRequest, ResolveRequest,
-    Resolved, Txn, Version, WatchReply, WatchRequest, WriteAnswer, WriteOp, WriteReply, WriteRequest,
+    Hint, KvClient, KvError, Login, MemberChange, OpenRequest, ResolveRequest, Resolved, Version,
+    WriteAnswer, WriteOp, WriteReply, WriteRequest,
 };
 use crate::endpoint::{Endpoint, NoNames};
 use crate::inner::{Inner, Parts};
@@ -120,11 +120,6 @@ impl Client {
         self.write(WriteOp::Cas { key: key.into(), expect, value: value.into() }).await
     }
 
-    /// Changes several keys at one revision if all conditions hold; otherwise changes none.
-    pub async fn txn(&self, txn: Txn) -> Outcome {
-        self.write(WriteOp::Txn(txn)).await
-    }
-
     /// Writes exactly once, however often the request has to be sent.
     pub async fn write(&self, op: WriteOp) -> Outcome {
         if let Err(error) = op.check() {
@@ -197,27 +192,6 @@ impl Client {
     /// Fails if no node answered in time.
     pub async fn get_stale(&self, key: impl Into<Bytes>) -> Result<GetReply, Refusal> {
         self.get_with(key.into(), Consistency::Stale).await
-    }
-
-    /// Reads a page of a range of keys. The next page begins at [`RangeReply::next`].
-    ///
-    /// # Errors
-    /// Fails if the read was not served in time.
-    pub async fn range(&self, request: RangeRequest) -> Result<RangeReply, Refusal> {
-        request.keys.check()?;
-        let reply = self.ask(Kind::Question, |node: &KvClient| node.range(request.clone())).await?;
-        self.follow_hint(reply.leader.as_ref());
-        Ok(reply)
-    }
-
-    /// Requests the changes of keys after a revision, once. [`Client::watch`] repeats this request.
-    ///
-    /// # Errors
-    /// Fails if the request was not answered in time, or if the node no longer has all changes.
-    pub async fn changes(&self, request: WatchRequest) -> Result<WatchReply, Refusal> {
-        request.keys.check()?;
-        let wait = Duration::from_millis(request.wait_ms.into());
-        self.ask(Kind::Waiting(wait), |node: &KvClient| node.watch(request.clone())).await
     }
 
     /// Changes the membership or the leader.

@@ -7,9 +7,10 @@
 //! `session` and `sequences` number the writes, and `local` gives them to a node in the same process.
 //! `watch` uses a client for repeated requests.
 //!
-//! `store` adds history, transactions and leases. On them build `lease`, which renews a lease in the
+//! `store` adds history, transactions (with the options in `commit`) and leases. On them build `lease`, which renews a lease in the
 //! background, and `queue`, in which the candidates for a `lock` or an `election` take turns. [`flows`] runs
 //! functions whose steps survive a crash. `auth` manages users and roles, and `audit` tells who changed a key.
+//! `deprecated` has the earlier ways to read, watch and commit.
 //!
 //! `calendar`, `log_fields`, `period`, `shell`, `size` and `terminal` are parts of the commands `kv-client` and
 //! `kv-server`.
@@ -29,7 +30,9 @@ pub mod calendar;
 #[cfg(feature = "embedded-cli")]
 mod cli;
 mod client;
+mod commit;
 mod connect;
+mod deprecated;
 mod election;
 mod endpoint;
 pub mod flows;
@@ -64,6 +67,7 @@ mod watch;
 
 pub use audit::Audit;
 pub use client::{Builder, Client, TIMEOUT_DEFAULT, Write};
+pub use commit::Commit;
 pub use connect::{CALLS_MAX, Connect, ConnectError};
 pub use election::{Election, Lead, Leaders};
 pub use endpoint::{BadEndpoint, Endpoint, NoNames};

@@ -6,10 +6,10 @@ use bytes::Bytes;
 use rpc_core::rpc::Remote;
 
 use crate::api::{
-    At, BOUND_LEASE, Change, ChangesReply, ChangesRequest, CommitAnswer, CommitReply, CommitRequest,
-    CommitWithRequest, Consistency, Hint, Item, KeyRange, KvError, KvStoreClient, KvTermsClient, LeasesReply,
-    LeasesRequest, PAGE_KEYS_MAX, Performed, ReadReply, ReadRequest, RenewRequest, Renewed, Terms,
-    Transaction, VersionsReply, VersionsRequest, Wanted,
+    At, BOUND_LEASE, Change, ChangesRequest, CommitAnswer, CommitReply, CommitRequest, CommitWithRequest,
+    Consistency, Hint, Item, KeyRange, KvError, KvStoreClient, KvTermsClient, LeasesReply, LeasesRequest,
+    PAGE_KEYS_MAX, Performed, ReadReply, ReadRequest, RenewRequest, Renewed, Terms, Transaction,
+    VersionsReply, VersionsRequest, Wanted,
 };
 use crate::client::{Client, Names, Write};
 use crate::local::{LocalCall, LocalNode};
@@ -61,83 +61,20 @@ impl Client {
         self.ask(Kind::Question, |node: &KvStoreClient| node.versions(request.clone())).await
     }
 
-    /// Requests the changes of keys after a revision, once. [`Client::follow`] repeats this request, and reads
-    /// the previous values for which one answer has no room ([`Change::previous_request`]).
-    ///
-    /// # Errors
-    /// Fails if the request was not answered in time, or if changes after the revision are no longer kept.
-    pub async fn next_changes(&self, request: ChangesRequest) -> Result<ChangesReply, Refusal> {
-        request.keys.check()?;
-        let wait = Duration::from_millis(request.wait_ms.into());
-        let remote = |node: &KvStoreClient| node.changes(request.clone());
-        self.ask_anywhere(Kind::Waiting(wait), remote, |node, call| node.changes(call, request.clone())).await
-    }
-
     /// Follows the changes of `keys` after a revision, with their metadata. With the revision of a read, no
     /// later change is missed. If `previous` is set, each change contains the state before it, with its value.
     pub fn follow(&self, keys: KeyRange, after: At, previous: bool) -> Changes {
         Changes { client: self.clone(), keys, after, previous }
     }
 
-    /// Commits a transaction exactly once, however often the request has to be sent. Its results are complete:
-    /// what one answer cannot hold is read afterwards, with further requests.
-    pub async fn commit(&self, transaction: Transaction) -> CommitOutcome {
-        self.commit_in_cluster(&transaction).await.map_or_else(CommitOutcome::from, |(outcome, _)| outcome)
-    }
-
-    /// As [`Client::commit`], for a transaction that puts at most one key with a new lease. The lease belongs
-    /// to the key, and ends soon after the key was removed or has another lease.
-    pub async fn commit_bound(&self, transaction: Transaction) -> CommitOutcome {
-        let outcome = self.commit_whole(&transaction, Addition::Bound).await;
-        outcome.map_or_else(CommitOutcome::from, |(outcome, _)| outcome)
-    }
-
-    /// As [`Client::commit`], with terms that a transaction does not have itself.
-    pub async fn commit_with(&self, transaction: Transaction, terms: Terms) -> CommitOutcome {
-        let outcome = self.commit_whole(&transaction, Addition::Terms(&terms)).await;
-        outcome.map_or_else(CommitOutcome::from, |(outcome, _)| outcome)
-    }
-
-    /// As [`Client::commit`] or, with terms, [`Client::commit_with`], but the results are as one answer holds
-    /// them: all ranges together end after [`PAGE_SIZE_FULL`](crate::api::PAGE_SIZE_FULL) bytes. The caller
-    /// limits its memory, and reads the rest at [`Performed::seen`].
-    pub async fn commit_paged(&self, transaction: Transaction, terms: Option<Terms>) -> CommitOutcome {
-        let addition = terms.as_ref().map_or(Addition::None, Addition::Terms);
-        let outcome = self.commit_once(&transaction, addition).await;
-        outcome.map_or_else(CommitOutcome::from, |(outcome, _)| outcome)
-    }
-
-    /// As [`Client::commit`]. Also returns the cluster that answered.
+    /// Commits a transaction. Also returns the cluster that answered.
     pub(crate) async fn commit_in_cluster(
         &self,
         transaction: &Transaction,
+        options: &CommitOptions,
     ) -> Result<(CommitOutcome, u128), WriteError> {
-        self.commit_whole(transaction, Addition::None).await
-    }
-
-    /// Commits a transaction, and completes its results.
-    async fn commit_whole(
-        &self,
-        transaction: &Transaction,
-        addition: Addition<'_>,
-    ) -> Result<(CommitOutcome, u128), WriteError> {
-        let (mut outcome, cluster) = self.commit_once(transaction, addition).await?;
-        outcome.complete(self, cluster, transaction).await;
-        Ok((outcome, cluster))
-    }
-
-    /// Commits a transaction. Its results are those of one answer.
-    async fn commit_once(
-        &self,
-        transaction: &Transaction,
-        addition: Addition<'_>,
-    ) -> Result<(CommitOutcome, u128), WriteError> {
-        addition.check(transaction).map_err(Refusal::from)?;
-        let send = |write: Write| async move {
-            let cluster = write.token().cluster;
-            write.commit_checked(transaction, addition).await.map(|outcome| (outcome, cluster))
-        };
-        self.in_session(send).await
+        options.check(transaction).map_err(Refusal::from)?;
+        self.in_session(|write| write.commit_checked(transaction, options)).await
     }
 
     /// Extends a lease to its full time to live.
@@ -157,59 +94,66 @@ impl Client {
     }
 }
 
-/// Part of a request to commit a transaction that the transaction does not have.
-#[derive(Clone, Copy, Debug)]
-enum Addition<'a> {
-    None,
+/// Options of a [`Commit`](crate::Commit).
+#[derive(Clone, Debug, Default)]
+pub(crate) struct CommitOptions {
+    pub(crate) terms: Option<Terms>,
     /// The new lease belongs to its key.
-    Bound,
-    Terms(&'a Terms),
+    pub(crate) is_bound: bool,
+    /// The results are those of one answer.
+    pub(crate) is_paged: bool,
 }
 
-impl Addition<'_> {
-    fn check(self, transaction: &Transaction) -> Result<(), KvError> {
-        match self {
-            Self::Terms(terms) => transaction.check_with(terms),
-            Self::None | Self::Bound => transaction.check(),
+impl CommitOptions {
+    fn check(&self, transaction: &Transaction) -> Result<(), KvError> {
+        match &self.terms {
+            Some(_) if self.is_bound => Err(KvError::Denied {
+                reason: "a transaction with a bound lease cannot have terms".to_owned(),
+            }),
+            Some(terms) => transaction.check_with(terms),
+            None => transaction.check(),
         }
     }
 }
 
 impl Write {
-    /// Sends a transaction as this write, as often as needed. Its results are complete, as those of
-    /// [`Client::commit`].
-    pub async fn commit(self, transaction: Transaction) -> CommitOutcome {
-        self.commit_whole(transaction, Addition::None).await
-    }
-
-    /// As [`Client::commit_bound`], as this write.
-    pub async fn commit_bound(self, transaction: Transaction) -> CommitOutcome {
-        self.commit_whole(transaction, Addition::Bound).await
-    }
-
-    async fn commit_whole(self, transaction: Transaction, addition: Addition<'_>) -> CommitOutcome {
-        if let Err(error) = addition.check(&transaction) {
-            return CommitOutcome::refused(error.into());
-        }
-        let (client, cluster) = (self.client().clone(), self.token().cluster);
-        let mut outcome =
-            self.commit_checked(&transaction, addition).await.unwrap_or_else(CommitOutcome::from);
-        outcome.complete(&client, cluster, &transaction).await;
-        outcome
+    /// As [`Client::commit_in_cluster`], as this write.
+    pub(crate) async fn commit_in_cluster(
+        self,
+        transaction: &Transaction,
+        options: &CommitOptions,
+    ) -> Result<(CommitOutcome, u128), WriteError> {
+        options.check(transaction).map_err(Refusal::from)?;
+        self.commit_checked(transaction, options).await
     }
 
     async fn commit_checked(
         self,
         transaction: &Transaction,
-        addition: Addition<'_>,
+        options: &CommitOptions,
+    ) -> Result<(CommitOutcome, u128), WriteError> {
+        let (client, cluster) = (self.client().clone(), self.token().cluster);
+        let mut outcome = self.send_transaction(transaction, options).await?;
+        if let CommitOutcome::Committed(performed) = &mut outcome
+            && !options.is_paged
+        {
+            results::complete(&client, cluster, transaction, performed).await;
+        }
+        Ok((outcome, cluster))
+    }
+
+    async fn send_transaction(
+        self,
+        transaction: &Transaction,
+        options: &CommitOptions,
     ) -> Result<CommitOutcome, WriteError> {
         let request = |Names { cluster, session, sequence, floor }| {
             let transaction = transaction.clone();
             CommitRequest { cluster, session, sequence, floor, transaction }
         };
         let leader: fn(&CommitAnswer) -> Option<&Hint> = |answer| answer.leader.as_ref();
-        let terms = || if let Addition::Terms(terms) = addition { Some(terms.clone()) } else { None };
-        let is_bound = matches!(addition, Addition::Bound);
+        let terms = || options.terms.clone();
+        let is_bound = options.is_bound;
         let call = |node: &Remote, names| {
             let (node, request) = (node.clone(), request(names));
             match terms() {
@@ -240,13 +184,6 @@ impl CommitOutcome {
             Self::Committed(performed) => Ok(performed),
             Self::NotCommitted(reason) => Err(WriteError::NotCommitted(reason)),
             Self::Unknown(token) => Err(WriteError::Unknown(token)),
-        }
-    }
-
-    /// Adds to the results what the answer of the node does not have.
-    async fn complete(&mut self, client: &Client, cluster: u128, transaction: &Transaction) {
-        if let Self::Committed(performed) = self {
-            results::complete(client, cluster, transaction, performed).await;
         }
     }
 

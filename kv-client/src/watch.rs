@@ -7,7 +7,7 @@ use crate::client::{Client, TIMEOUT_DEFAULT};
 use crate::outcome::Refusal;
 use crate::pursuit::Kind;
 
-/// Changes of a range of keys, each returned once and in order, whichever node is asked.
+/// Changes of a range of keys, from the deprecated [`Client::watch`]. [`Changes`](crate::Changes) replaces it.
 #[derive(Clone, Debug)]
 pub struct Watch {
     client: Client,
@@ -16,12 +16,6 @@ pub struct Watch {
 }
 
 impl Client {
-    /// Follows the changes of `keys` after `revision`. With the revision of a page from [`Client::range`], no
-    /// later change is missed.
-    pub fn watch(&self, keys: KeyRange, revision: u64) -> Watch {
-        Watch { client: self.clone(), keys, revision }
-    }
-
     /// Returns the time for which a node may hold the next request of a watch.
     pub(crate) fn watch_wait_ms(&self) -> u32 {
         let wait_ms = if self.timeout() < TIMEOUT_DEFAULT { WAIT_SHORT_MS } else { WAIT_MS };
@@ -32,6 +26,10 @@ impl Client {
 }
 
 impl Watch {
+    pub(crate) fn new(client: Client, keys: KeyRange, revision: u64) -> Self {
+        Self { client, keys, revision }
+    }
+
     /// Waits for the next changes. They belong to one or more revisions, and a transaction is never split.
     /// Dropping the future loses nothing.
     ///

@@ -231,6 +231,7 @@ impl Recorder {
     /// Reads `keys` as one page of a range. Records the result for each key as a read by a separate process,
     /// since all of them are open at the same time. Returns the values of the first keys, up to the end of
     /// the page.
+    #[expect(deprecated, reason = "the released requests are checked too")]
     pub async fn range(
         &self,
         client: &Client,
@@ -276,6 +277,7 @@ impl Recorder {
 
     /// Makes the same change to all `keys` in one transaction. Records it as one write per key, each by a
     /// separate process.
+    #[expect(deprecated, reason = "the released requests are checked too")]
     pub async fn write_all(&self, client: &Client, keys: &[String], change: &KeyWrite) {
         let call = self.now();
         let keys: Vec<_> = keys.iter().map(|key| (self.process(), key)).collect();

@@ -8,6 +8,7 @@ use kv_client::api::{Consistency, KeyRange, KvError, RangeRequest};
 use super::Worker;
 use crate::checker::watching::Watched;
 
+#[expect(deprecated, reason = "the released requests are checked too")]
 pub(super) async fn run(mut worker: Worker) {
     let keys = KeyRange::of_prefix(worker.recorder.key(""));
     let clock = worker.recorder.clock().clone();

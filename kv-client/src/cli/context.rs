@@ -118,7 +118,7 @@ impl Context {
 
     /// As [`Context::commit`], for a transaction whose new lease belongs to its key.
     pub(crate) async fn commit_bound(&self, write: Write, transaction: Transaction) -> CommitOutcome {
-        self.doubting(write.token(), write.commit_bound(transaction)).await
+        self.doubting(write.token(), write.commit(transaction).with_bound_lease()).await
     }
 
     async fn doubting<O>(&self, token: Token, sent: impl Future<Output = O>) -> O {

@@ -54,6 +54,7 @@ impl Follow {
     }
 
     /// Returns the current revision.
+    #[expect(deprecated, reason = "every version of the server has this request")]
     pub(super) async fn now(&self, context: &Context) -> Result<u64, Refusal> {
         let (keys, consistency) = (self.keys(), Consistency::Linearizable);
         let request = RangeRequest { keys, limit: 0, values: false, consistency };

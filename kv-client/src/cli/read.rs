@@ -65,6 +65,7 @@ impl<'a> Pages<'a> {
 
     /// Reads a page of keys. If `is_fixed`, only the requested revision will do. Otherwise, a refused request
     /// is replaced with one that older versions support, and not tried again for later pages.
+    #[expect(deprecated, reason = "every version of the server has this request")]
     pub(crate) async fn read(&mut self, request: &ReadRequest, is_fixed: bool) -> Result<Page, Refusal> {
         loop {
             let at = request.at.filter(|_| self.support == Support::Revisions);

@@ -90,6 +90,7 @@ impl Watch {
 impl Feed for WatchFeed<'_> {
     type Change = Change;
 
+    #[expect(deprecated, reason = "every version of the server has this request")]
     async fn next(&mut self) -> Result<Option<Vec<Change>>, Refusal> {
         let older = match &mut self.older {
             Some(older) => older,

@@ -180,7 +180,7 @@ impl Journal {
             let saved = self.store.runtime().spawn("save of a timer", saving).await;
             lease = saved.unwrap_or_else(|_| Err(Refusal::Node(KvError::Unknown).into()))?;
         } else if !self.store.saves.share(&save).await? {
-            self.store.client.commit_bound(save).await.committed()?;
+            self.store.client.commit(save).with_bound_lease().await.committed()?;
         }
         let mut state = self.state();
         state.timers.extend(lease.map(|lease| (name.to_owned(), lease)));
@@ -205,7 +205,7 @@ async fn save_with_timer(
     let timer = Operation::put_with(key, Bytes::new(), lease.attach);
     let save = Transaction { grant_ms: lease.grant_ms, ..save }.then(timer);
     // If the flow ends first, it removes its timers, and their leases go with the last one.
-    let saved = store.client.commit_bound(save).await.committed();
+    let saved = store.client.commit(save).with_bound_lease().await.committed();
     let lease = lease.answered(&saved);
     saved.map(|_| lease)
 }

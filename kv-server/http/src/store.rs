@@ -116,15 +116,15 @@ impl Store for Client {
     }
 
     async fn commit(&self, transaction: Transaction) -> CommitOutcome {
-        self.commit_paged(transaction, None).await
+        Self::commit(self, transaction).first_page_only().await
     }
 
     async fn commit_bound(&self, transaction: Transaction) -> CommitOutcome {
-        Self::commit_bound(self, transaction).await
+        Self::commit(self, transaction).with_bound_lease().await
     }
 
     async fn commit_with(&self, transaction: Transaction, terms: Terms) -> CommitOutcome {
-        self.commit_paged(transaction, Some(terms)).await
+        Self::commit(self, transaction).with_terms(terms).first_page_only().await
     }
 
     async fn put(&self, key: Bytes, value: Bytes) -> Outcome {
@@ -135,6 +135,7 @@ impl Store for Client {
         self.cas(key, expect, value).await
     }
 
+    #[expect(deprecated, reason = "the port sends single requests for changes")]
     async fn changes(&self, request: ChangesRequest) -> Result<ChangesReply, Refusal> {
         self.next_changes(request).await
     }

@@ -43,6 +43,7 @@ fn writes_need_no_packets_and_keep_the_rights_of_their_user() {
 }
 
 #[test]
+#[expect(deprecated, reason = "it tests single requests for changes")]
 fn watches_need_no_packets_and_keep_the_rights_of_their_user() {
     on_cluster(3, 3, async |cluster: Cluster| {
         let leader = cluster.leader(&ALL).await;

@@ -271,7 +271,7 @@ fn a_lease_that_was_made_for_one_key_goes_with_it() {
         let own = async |name: &'static str| {
             let put = Operation::put_with(name, "x", Attach::New);
             let put = Transaction { grant_ms: Some(3_600_000), ..Transaction::default() }.then(put);
-            match client.commit_bound(put).await {
+            match client.commit(put).with_bound_lease().await {
                 CommitOutcome::Committed(performed) => performed.lease.unwrap(),
                 outcome => panic!("{outcome:?}"),
             }
@@ -308,18 +308,21 @@ fn a_transaction_may_guard_a_range_and_choose_the_id_of_its_lease() {
             Attach::New,
         ));
         let terms = Terms { ranges: vec![(key("jobs"), KeyRange::of_prefix("job/"))], lease: Some(7) };
-        let CommitOutcome::Committed(first) = client.commit_with(first_job.clone(), terms.clone()).await
+        let CommitOutcome::Committed(first) =
+            client.commit(first_job.clone()).with_terms(terms.clone()).await
         else {
             panic!("refused")
         };
         assert_eq!(first.lease, Some(7));
-        match client.commit_with(first_job, terms.clone()).await {
+        match client.commit(first_job).with_terms(terms.clone()).await {
             CommitOutcome::NotCommitted(Reason::ConditionFailed { mod_revision, .. }) => {
                 assert_eq!(mod_revision, Some(first.revision));
             }
             outcome => panic!("{outcome:?}"),
         }
-        let taken = client.commit_with(grant.clone(), terms).await;
+        let both = client.commit(grant.clone()).with_terms(Terms::default()).with_bound_lease().await;
+        assert!(matches!(both, CommitOutcome::NotCommitted(_)), "one of the options was ignored: {both:?}");
+        let taken = client.commit(grant.clone()).with_terms(terms).await;
         assert!(matches!(taken, CommitOutcome::NotCommitted(Reason::Refused(_))), "{taken:?}");
         let given = commit(&client, grant).await.lease.unwrap();
         assert!(given > 1 << 62, "{given}");
@@ -407,8 +410,10 @@ fn a_transaction_returns_all_that_it_has_read() {
             .then(Operation::Nested(read))
             .then(Operation::Get { keys: KeyRange::default(), limit: 4 })
             .then(Operation::Delete { keys: KeyRange::default() });
-        let page =
-            client.commit_paged(Transaction { then: read.then[..2].to_vec(), ..read.clone() }, None).await;
+        let page = client
+            .commit(Transaction { then: read.then[..2].to_vec(), ..read.clone() })
+            .first_page_only()
+            .await;
         let Ok(Performed { branch: page, .. }) = page.committed() else { panic!("refused") };
         let nothing = OperationResult::Got { items: Vec::new(), more: true };
         assert_eq!(page.results[1], nothing, "one answer has no room for it");
@@ -435,6 +440,7 @@ fn a_transaction_returns_all_that_it_has_read() {
 }
 
 #[test]
+#[expect(deprecated, reason = "it tests single requests for changes")]
 fn previous_values_do_not_exceed_an_answer() {
     on_cluster(38, 3, async |cluster: Cluster| {
         let client = ready(&cluster).await;

@@ -111,6 +111,7 @@ fn a_new_key_works_at_once_on_every_node() {
 }
 
 #[test]
+#[expect(deprecated, reason = "it tests single requests for changes")]
 fn a_removed_user_is_gone_within_a_second() {
     simulate(62, 3, with_key, async |cluster: Cluster| {
         cluster.leader(&ALL).await;

@@ -60,6 +60,7 @@ pub(crate) fn written(outcome: &Outcome) -> Result<(), Option<AuthError>> {
 
 /// Every kind of request that the HTTP port makes for its clients, against every kind of client.
 #[test]
+#[expect(deprecated, reason = "it tests single requests for changes")]
 fn each_request_is_allowed_to_those_who_have_the_rights() {
     on_cluster(41, 3, async |cluster: Cluster| {
         cluster.leader(&ALL).await;
@@ -229,6 +230,7 @@ fn a_right_that_is_taken_away_is_gone_at_that_revision() {
 }
 
 #[test]
+#[expect(deprecated, reason = "it tests single requests for changes")]
 fn a_watch_ends_within_a_second_after_its_rights() {
     on_cluster(43, 3, async |cluster: Cluster| {
         cluster.leader(&ALL).await;

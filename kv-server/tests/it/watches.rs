@@ -47,6 +47,7 @@ fn a_node_that_lost_its_leader_ends_the_watches_that_wait() {
 }
 
 #[test]
+#[expect(deprecated, reason = "it tests the released watch")]
 fn a_watch_costs_little_while_other_keys_change() {
     on_cluster(31, 3, async |cluster: Cluster| {
         let (leader, session) = cluster.session_of_leader().await;
@@ -75,6 +76,7 @@ fn a_watch_costs_little_while_other_keys_change() {
 }
 
 #[test]
+#[expect(deprecated, reason = "it tests the released watch")]
 fn a_watch_that_waits_notices_soon_that_its_node_has_died() {
     // The second time exceeds the timeout of the client.
     for dies_after in [2, 7].map(Duration::from_secs) {
@@ -101,6 +103,7 @@ fn a_watch_that_waits_notices_soon_that_its_node_has_died() {
 }
 
 #[test]
+#[expect(deprecated, reason = "it tests the released watch")]
 fn a_watch_misses_and_repeats_nothing_while_leaders_crash() {
     for seed in 32..36 {
         on_cluster(seed, 3, async |cluster: Cluster| {

@@ -51,6 +51,7 @@ impl Connections {
 
     /// Keeps the connections from number `busy` on open. They have nothing else to do, so they send a request
     /// from time to time.
+    #[expect(deprecated, reason = "every version of the server has this request")]
     pub(super) fn keep_open(&self, run: &Arc<Run>, busy: u32) {
         for number in busy as usize..self.count() {
             let (run, client) = (Arc::clone(run), self.client(number).clone());

@@ -48,6 +48,7 @@ struct State {
 impl Telling {
     /// Starts the watches, and waits until each has received its first answer. Returns `None` if there are
     /// none.
+    #[expect(deprecated, reason = "every version of the server has this request")]
     pub(super) async fn start(
         run: &Arc<Run>,
         connections: &Connections,
@@ -121,6 +122,7 @@ impl Telling {
     }
 
     /// Follows one range of keys until the process ends, or the watch is denied.
+    #[expect(deprecated, reason = "every version of the server has this request")]
     async fn follow(&self, run: &Run, client: &Client, keys: KeyRange, after: u64) {
         let mut watch = client.watch(keys.clone(), after);
         loop {
