@@ -1,5 +1,5 @@
-//! Memory budget of the port: connections and requests are charged to one of its shares. Answers are not
-//! charged.
+//! Memory budget of the port: connections and requests are charged to one of its shares. Answers have a part
+//! of their own, with the rules of [`kv_port::answers`].
 //!
 //! Three rules keep a share available while some clients misbehave:
 //! - The last eighth of a share is for client addresses that hold little of it.
@@ -12,6 +12,7 @@ use std::net::IpAddr;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use kv_port::answers::{AnswerMemory, Reader};
 use rpc_core::runtime::Runtime;
 use tokio::sync::{Notify, oneshot};
 
@@ -43,6 +44,11 @@ const BACKLOG_SIZE_MAX: usize = 1 << 30;
 const STALL_STEP: Duration = Duration::from_millis(250);
 const STALL_STEPS: usize = 6;
 
+/// Returns the bytes for answers in a budget of `size` bytes.
+fn answers_size(size: usize) -> usize {
+    size / 6
+}
+
 /// Error of a charge that does not fit into its share.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Full;
@@ -62,6 +68,7 @@ pub(crate) struct Budget(Arc<Inner>);
 struct Inner {
     runtime: Runtime,
     ledger: Mutex<Ledger>,
+    answers: AnswerMemory,
     /// Signals by share that it is nearly full.
     shortages: [Notify; Share::ALL.len()],
 }
@@ -78,16 +85,22 @@ impl Budget {
     /// Creates a budget of `size` bytes.
     pub(crate) fn new(runtime: Runtime, size: usize) -> Self {
         let ledger = Ledger { size, shares: Default::default(), next_ticket: 0 };
-        Self(Arc::new(Inner { runtime, ledger: Mutex::new(ledger), shortages: Default::default() }))
+        let answers = AnswerMemory::new(runtime.clone(), answers_size(size));
+        Self(Arc::new(Inner { runtime, ledger: Mutex::new(ledger), answers, shortages: Default::default() }))
+    }
+
+    /// Returns the receiver of the answers on a new connection.
+    pub(crate) fn reader(&self) -> Reader {
+        self.0.answers.reader()
     }
 
     pub(crate) fn runtime(&self) -> &Runtime {
         &self.0.runtime
     }
 
-    /// Returns the number of bytes that are charged to all shares.
+    /// Returns the number of bytes that are charged to all shares, and for answers.
     pub(crate) fn used(&self) -> usize {
-        self.ledger().shares.iter().map(|share| share.used).sum()
+        self.0.answers.used() + self.ledger().shares.iter().map(|share| share.used).sum::<usize>()
     }
 
     /// Returns the present size of a share in bytes.
@@ -295,7 +308,7 @@ impl Ledger {
         let requests = self.size / 8;
         let backlog = (self.size / 12).min(BACKLOG_SIZE_MAX);
         let guests = (self.size / 24).min(GUESTS_SIZE_MAX);
-        let divided = self.size - requests - backlog - guests;
+        let divided = self.size - requests - backlog - guests - answers_size(self.size);
         let bodies_min = self.size / 24;
         let used = |share: Share| self.shares[share as usize].used;
         match share {
@@ -431,7 +444,7 @@ mod tests {
                         "{share:?} after {first:?}"
                     );
                 }
-                assert_eq!(budget.used(), 19_200, "{first:?} first");
+                assert_eq!(budget.used() + answers_size(19_200), 19_200, "{first:?} first");
             });
         }
     }

@@ -5,11 +5,15 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicBool, AtomicUsize};
 
+use kv_port::answers::Reader;
+
 use crate::budget::{Budget, Charge, Full, Share};
 
 /// State of one connection.
 pub(crate) struct Link {
     pub(crate) budget: Budget,
+    /// Memory for the answers on this connection.
+    pub(crate) reader: Reader,
     /// Address of the client.
     pub(crate) address: SocketAddr,
     /// False if there are too many connections. Requests are refused then, except those for health.
@@ -35,6 +39,7 @@ pub(crate) struct Link {
 impl Link {
     pub(crate) fn new(budget: Budget, address: SocketAddr, is_admitted: bool) -> Self {
         Self {
+            reader: budget.reader(),
             budget,
             address,
             is_admitted,

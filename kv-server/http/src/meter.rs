@@ -1,6 +1,6 @@
 //! Charges for the input that the HTTP library holds before a request sees it: unfinished headers, and the
 //! bookkeeping for frames that wait. The library does not report either, so they are measured in the byte
-//! stream.
+//! stream. So is the progress with which the client takes its answers.
 
 use std::io::{self, IoSlice};
 use std::pin::Pin;
@@ -108,7 +108,9 @@ impl<T: AsyncRead + Unpin> AsyncRead for Metered<T> {
 
 impl<T: AsyncWrite + Unpin> AsyncWrite for Metered<T> {
     fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
-        Pin::new(&mut self.inner).poll_write(cx, bytes)
+        let size = ready!(Pin::new(&mut self.inner).poll_write(cx, bytes))?;
+        self.link.reader.note_taken(size);
+        Poll::Ready(Ok(size))
     }
 
     fn poll_write_vectored(
@@ -116,7 +118,9 @@ impl<T: AsyncWrite + Unpin> AsyncWrite for Metered<T> {
         cx: &mut Context<'_>,
         parts: &[IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
-        Pin::new(&mut self.inner).poll_write_vectored(cx, parts)
+        let size = ready!(Pin::new(&mut self.inner).poll_write_vectored(cx, parts))?;
+        self.link.reader.note_taken(size);
+        Poll::Ready(Ok(size))
     }
 
     fn is_write_vectored(&self) -> bool {

@@ -4,4 +4,5 @@
 
 #![doc(hidden)]
 
+pub mod answers;
 pub mod txn;
