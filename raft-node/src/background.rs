@@ -21,6 +21,7 @@ use crate::types::LogId;
 
 pub(crate) mod level;
 mod member_records;
+mod pins;
 mod space;
 mod state_check;
 mod ticks;
@@ -52,6 +53,7 @@ pub(crate) fn start(life: &Arc<Lifecycle>, proposals: &Arc<Proposals>) {
         runtime.spawn("watches", end_watches(Arc::clone(&life)));
         runtime.spawn("agreement", state_check::watch(Arc::clone(&life), running.clone()));
         runtime.spawn("shorten the log", shorten_log(Arc::clone(&life), running));
+        runtime.spawn("pins", pins::watch(Arc::clone(&life)));
         runtime.spawn("unused space", unused_space::watch(life));
     });
 }

@@ -31,7 +31,7 @@ use crate::backup::{self, Backup};
 use crate::command::Reply;
 use crate::config::{CONFIGURED_ID_MAX, NodeConfig};
 use crate::disk::{Disk, Space};
-use crate::host::{Applied, Compacted, Export, RowChange, RowRange, WaitError, Watch};
+use crate::host::{Applied, Compacted, Export, Pin, PinError, RowChange, RowRange, WaitError, Watch};
 use crate::lifecycle::supervisor::Supervisor;
 use crate::lifecycle::{Lifecycle, Running};
 use crate::machine::{HistoryLimits, RowsRead, StateMachine, VersionsRead};
@@ -510,6 +510,40 @@ impl<S: StateMachine> Node<S> {
     /// applied in the meantime, so keep it short.
     pub fn look<R>(&self, look: impl FnOnce(&dyn VersionsRead, &Applied) -> R) -> R {
         self.life.host.read_versions(look)
+    }
+
+    /// Pins the revision of the state that this node has applied. Must not be called inside a read.
+    #[doc(hidden)]
+    pub fn pin(&self) -> Pin {
+        self.life.host.pin()
+    }
+
+    /// Pins a revision, which may be one that this node has not reached yet. Must not be called inside a read.
+    ///
+    /// # Errors
+    /// Fails if the revision is not in the history.
+    #[doc(hidden)]
+    pub fn pin_at(&self, revision: u64) -> Result<Pin, Compacted> {
+        self.life.host.pin_at(revision)
+    }
+
+    /// As [`Node::look`], with a history that reaches back to `pin` at least.
+    ///
+    /// # Errors
+    /// Fails if the pin is lost, or if the disk failed. If a row on the disk is damaged, the node stops.
+    #[doc(hidden)]
+    pub fn read_pinned<T>(
+        &self,
+        pin: &Pin,
+        read: impl FnOnce(&dyn VersionsRead) -> std::io::Result<T>,
+    ) -> Result<T, PinError> {
+        let found = self.life.host.read_pinned(pin, read);
+        if let Err(PinError::Disk(error)) = &found
+            && error.kind() == ErrorKind::InvalidData
+        {
+            self.life.fail_damaged(error);
+        }
+        found
     }
 
     /// Calls `each` with every change of the machine's plain rows after `revision`, in order, until it

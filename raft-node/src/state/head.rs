@@ -67,6 +67,13 @@ pub(crate) struct Timeline {
     /// Limits of the history that a leader has set; `None` for those of the machine. Since format level 4.
     #[serde(rename = "h", default, skip_serializing_if = "Option::is_none")]
     pub(crate) history: Option<HistoryLimits>,
+    /// Number of changes of the revision `oldest`, its last ones, that are still to be removed. Since format level 7.
+    #[serde(rename = "u", default, skip_serializing_if = "is_zero")]
+    pub(crate) unforgotten: u64,
+}
+
+fn is_zero(number: &u64) -> bool {
+    *number == 0
 }
 
 /// Highest format level that this program supports.
@@ -78,8 +85,10 @@ pub(crate) struct Timeline {
 ///   seconds while the disk is full.
 /// - Level 5: nothing new in this crate, as level 2.
 /// - Level 6: versions may have the name of their writer.
-/// - Level 7: nothing new in this crate, as level 2.
+/// - Level 7: a large revision leaves the history in steps.
 pub(crate) const LEVEL: u8 = 7;
+/// Format level from which on a large revision leaves the history in steps.
+pub(crate) const RETENTION_LEVEL: u8 = 7;
 /// Format level from which on versions share rows of the database.
 pub(crate) const PACKED_LEVEL: u8 = 3;
 /// Format level from which on versions may have the name of their writer.

@@ -12,10 +12,13 @@ mod chain;
 mod core;
 mod cut;
 mod export;
+mod forget;
 mod held_export;
 mod history;
 mod marks;
 mod offline;
+mod pinned;
+mod pins;
 mod raft;
 mod replica;
 mod row;
@@ -45,6 +48,7 @@ pub use self::export::ExportedRow;
 pub use self::held_export::Export;
 pub use self::history::{Compacted, RowChange};
 pub(crate) use self::marks::Mark;
+pub use self::pins::{Pin, PinError};
 pub use self::raft::{SnapshotBuilder, SnapshotSource};
 use self::snapshots::Snapshots;
 use self::view::View;
@@ -69,7 +73,8 @@ pub struct Host<S> {
 pub struct HostConfig {
     /// Maximum memory in bytes for the old versions of rows that are overwritten while a snapshot is being
     /// written. If it is exceeded, the snapshot starts again. Half as much is used for the small values of
-    /// versioned rows, which then need not be read from the disk. Default: 256 MiB.
+    /// versioned rows, which then need not be read from the disk, and a quarter for the versions that only slow
+    /// readers still need. Default: 256 MiB.
     pub snapshot_undo_bytes_max: usize,
     /// Approximate size in bytes of the changed rows at which they are written to the disk; 0 writes after
     /// each round. Until then, they exist in memory and in the log. Default: 1 MiB.
@@ -83,6 +88,11 @@ impl HostConfig {
     /// Returns the maximum total size in bytes of the values in the index of versioned rows.
     fn values_size_max(&self) -> usize {
         self.snapshot_undo_bytes_max / 2
+    }
+
+    /// Returns the memory in bytes for the index of pinned versions.
+    fn pinned_size_max(&self) -> usize {
+        self.snapshot_undo_bytes_max / 4
     }
 }
 
@@ -179,6 +189,53 @@ impl<S: StateMachine> Host<S> {
         reader(&View::of(&replica), &replica.applied)
     }
 
+    /// Pins the revision of the present state.
+    pub(crate) fn pin(&self) -> Pin {
+        let replica = self.core.replica();
+        replica.pinned.pins.add(replica.applied.revision)
+    }
+
+    /// Pins a revision of the history, or one that this node has not reached yet.
+    pub(crate) fn pin_at(&self, revision: u64) -> Result<Pin, Compacted> {
+        let replica = self.core.replica();
+        let begin = View::of(&replica).next_kept(revision);
+        if begin != revision {
+            return Err(Compacted { begin });
+        }
+        Ok(replica.pinned.pins.add(revision))
+    }
+
+    /// As [`Host::read_versions`], with a history that reaches back to `pin`.
+    pub(crate) fn read_pinned<T>(
+        &self,
+        pin: &Pin,
+        read: impl FnOnce(&dyn VersionsRead) -> io::Result<T>,
+    ) -> Result<T, PinError> {
+        let replica = self.core.replica();
+        pinned::read_pinned(&View::of(&replica), &replica.pinned, pin, read)
+    }
+
+    /// Ends the pins of stalled readers, and those whose space the disk needs. Call it once per second.
+    pub(crate) fn check_pins(&self) {
+        if self.core.replica().pinned.is_empty() {
+            return;
+        }
+        let mut replica = self.core.replica_mut();
+        let oldest = replica.head.timeline.map_or(0, |timeline| timeline.oldest);
+        replica.pinned.pins.remove_stalled(oldest);
+        replica.pinned.follow(oldest, oldest);
+        replica.pinned.limit_space();
+    }
+
+    /// Removes some of the versions that no pin needs any more. Returns whether there were any.
+    pub(crate) fn remove_unpinned(&self) -> bool {
+        let has_leftovers = self.core.replica().pinned.has_leftovers();
+        if has_leftovers {
+            self.core.replica_mut().pinned.remove_leftovers(forget::FORGOTTEN_PER_TICK);
+        }
+        has_leftovers
+    }
+
     /// Returns the approximate memory use in bytes of the index of versioned rows, which grows with their
     /// keys.
     pub fn index_size(&self) -> usize {
@@ -204,7 +261,7 @@ impl<S: StateMachine> Host<S> {
     pub(crate) fn has_excess_history(&self) -> bool {
         let replica = self.core.replica();
         let limits = writer::history_limits(&replica.head, &*self.machine);
-        replica.versions.is_over(&limits, replica.head.time_ms)
+        replica.has_excess(&limits)
     }
 
     /// Returns the approximate size in bytes of the rows that were removed from the store since the last reset.

@@ -200,7 +200,7 @@ impl Core {
         self.replica.read().unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn replica_mut(&self) -> RwLockWriteGuard<'_, Replica> {
+    pub(super) fn replica_mut(&self) -> RwLockWriteGuard<'_, Replica> {
         self.replica.write().unwrap_or_else(PoisonError::into_inner)
     }
 }

@@ -6,7 +6,7 @@ use std::io;
 use openraft::Membership;
 
 use super::Host;
-use super::writer::FORGOTTEN_PER_TICK;
+use super::forget::FORGOTTEN_PER_TICK;
 use crate::disk::locked;
 use crate::machine::StateMachine;
 use crate::types::{LogId, Member, StoredMembership};

@@ -2,21 +2,22 @@
 
 use std::io;
 use std::mem;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use bytes::Bytes;
 
 use super::history::{History, RowChange};
+use super::pinned::Pinned;
 use super::row::{
     CLASS_HEAD, CLASS_SESSION, CLASS_VERSION, CLASS_VERSION_VALUE, CLASSES_END, Origin, Row, damaged,
     decode_head, encode_head, key_of,
 };
 use super::tree::{BATCH_ROWS_MAX, Tree};
-use super::version_row::{may_be_apart, version_key};
 use super::versions::{Loader, Versions};
 use super::{Applied, HostConfig, SessionsSummary};
 use crate::disk::{self, Disk};
-use crate::machine::{HistoryLimits, Memo};
+use crate::machine::Memo;
 use crate::plant;
 use crate::snapshot::{ROWS_PER_YIELD, SnapshotReader, SnapshotRow, breathe};
 use crate::state::hash;
@@ -27,6 +28,8 @@ use crate::state::session::Sessions;
 pub(super) struct Replica {
     pub(super) tree: Tree,
     pub(super) versions: Versions,
+    /// Versions that have left the history, for the readers of this node only.
+    pub(super) pinned: Pinned,
     pub(super) head: StateHead,
     /// Sum of the hashes of the machine's rows, modulo 2^128.
     pub(super) machine_hash: u128,
@@ -74,12 +77,14 @@ impl Replica {
             row.and_then(|(key, (row, value))| loading.add(&key, &row, &value))?;
         }
         let Loading { sessions, versions } = loading;
-        Ok((Self::new(tree, copy.unwrap_or_else(|| versions.finish()), head, &sessions)?, sessions))
+        let pinned = Pinned::new(Arc::clone(&disk.files), config);
+        Ok((Self::new(tree, copy.unwrap_or_else(|| versions.finish()), pinned, head, &sessions)?, sessions))
     }
 
     /// Loads a snapshot into an empty `tree`, and saves it. `progress` counts the bytes read.
     pub(super) async fn load(
         mut tree: Tree,
+        pinned: Pinned,
         mut reader: SnapshotReader,
         head: StateHead,
         config: &HostConfig,
@@ -107,13 +112,20 @@ impl Replica {
             sessions = Sessions::default();
         }
         tree.write(&[(key_of(CLASS_HEAD, &[]), Some(encode_head(&head)?))], head.level())?;
-        Ok((Self::new(tree.saved(), versions.finish(), head, &sessions)?, sessions))
+        Ok((Self::new(tree.saved(), versions.finish(), pinned, head, &sessions)?, sessions))
     }
 
-    fn new(tree: Tree, versions: Versions, head: StateHead, table: &Sessions) -> io::Result<Self> {
+    fn new(
+        tree: Tree,
+        versions: Versions,
+        pinned: Pinned,
+        head: StateHead,
+        table: &Sessions,
+    ) -> io::Result<Self> {
         let mut replica = Self {
             tree,
             versions,
+            pinned,
             machine_hash: head.rows_hash.wrapping_sub(table.hash()),
             history: History::new(head.revision()),
             head,
@@ -165,30 +177,6 @@ impl Replica {
         Ok(())
     }
 
-    /// Removes the oldest revisions from the history while it exceeds `limits`, if there are any, until
-    /// `count_max` versions are removed. Returns their number, which is larger if the last revision had many.
-    pub(super) fn forget(&mut self, limits: Option<HistoryLimits>, count_max: usize) -> io::Result<usize> {
-        let mut count = 0;
-        while count < count_max
-            && limits.is_none_or(|limits| self.versions.is_over(&limits, self.head.time_ms))
-            && let Some((revision, forgotten)) = self.versions.forget_oldest()
-        {
-            self.head.timeline.iter_mut().for_each(|timeline| timeline.oldest = revision);
-            for (key, kept) in &forgotten {
-                self.machine_hash = self.machine_hash.wrapping_sub(kept.hash);
-                let removed_size = self.removed_size.get_mut();
-                *removed_size = removed_size.saturating_add(key.len() as u64 + u64::from(kept.version.size));
-                self.tree.change(&version_key(CLASS_VERSION, kept.version.revision, key), true, None);
-                if may_be_apart(kept.version.size) {
-                    self.set(&version_key(CLASS_VERSION_VALUE, kept.version.revision, key), None)?;
-                }
-            }
-            // A revision that only created rows has no version to remove.
-            count += forgotten.len().max(1);
-        }
-        Ok(count)
-    }
-
     /// Reads all rows and compares them with the hash in the state head. Returns their number, with that of
     /// sessions and records.
     pub(super) fn verify(&self, sessions: &Sessions) -> io::Result<u64> {
@@ -217,8 +205,8 @@ struct Loading {
 
 impl Loading {
     fn new(head: &StateHead, config: &HostConfig) -> Self {
-        let oldest = head.timeline.map_or(0, |timeline| timeline.oldest);
-        Self { sessions: Sessions::default(), versions: Loader::new(oldest, config.values_size_max()) }
+        let timeline = head.timeline.unwrap_or_default();
+        Self { sessions: Sessions::default(), versions: Loader::new(&timeline, config.values_size_max()) }
     }
 
     /// Adds a row. Rows must be added in the order of their keys.

@@ -161,8 +161,9 @@ impl Snapshots {
             head.membership = old.membership;
         }
         let tree = core.replica().tree.next()?;
+        let pinned = core.replica().pinned.successor();
         let (replica, sessions) =
-            Replica::load(tree, reader, head.clone(), &core.config, &self.installed).await?;
+            Replica::load(tree, pinned, reader, head.clone(), &core.config, &self.installed).await?;
         core.disk.store.sync().await?;
         replica.tree.switch()?;
         if !plant::INSTALL_NOT_SYNCED.is_planted() {

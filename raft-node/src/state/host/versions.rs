@@ -23,6 +23,7 @@ use super::row::{Row, damaged};
 use super::version_row::{VersionRow, parts_of_key};
 use crate::disk::MapKey;
 use crate::machine::{HistoryLimits, Version, VersionVisitor};
+use crate::state::head::Timeline;
 
 /// Key of a row. The index has one for each row and each change, so it is small.
 pub(super) type RowKey = MapKey<22>;
@@ -58,8 +59,13 @@ pub(super) struct ChangedRow {
     clock_ms: u64,
 }
 
-/// Versions that are no longer kept, with their keys.
-pub(super) type Forgotten = SmallVec<[(RowKey, Kept); 2]>;
+/// Change that has left the history.
+pub(super) struct Forgotten {
+    pub(super) revision: u64,
+    pub(super) key: RowKey,
+    /// Versions that are no longer kept, ascending: the one that it replaced, and its own if it is a removal.
+    pub(super) versions: SmallVec<[Kept; 2]>,
+}
 
 impl Versions {
     /// Returns the kept versions of a row.
@@ -225,28 +231,39 @@ impl Versions {
         self.changes.front().is_some_and(|change| self.old_size > limits.size_max || is_old(change))
     }
 
-    /// Removes the oldest revision from the history. Returns it with the versions that are no longer kept:
-    /// the ones that its changes replaced, and its removals.
-    pub(super) fn forget_oldest(&mut self) -> Option<(u64, Forgotten)> {
-        let (revision, mut forgotten) = (self.changes.front()?.revision, Forgotten::new());
-        while let Some(ChangedRow { key, .. }) =
-            self.changes.pop_front_if(|change| change.revision == revision)
-        {
-            let chain = self.rows.get_mut(&key).or_else(|| self.removed.get_mut(&key));
-            for kept in chain.into_iter().flat_map(|chain| chain.forget(revision)) {
-                self.older_count -= 1;
-                forgotten.push((key.clone(), kept));
+    /// Returns the change that leaves the history next.
+    pub(super) fn oldest_change(&self) -> Option<&ChangedRow> {
+        self.changes.front()
+    }
+
+    /// Returns the number of changes up to `revision`.
+    pub(super) fn count_up_to(&self, revision: u64) -> usize {
+        match self.changes.front() {
+            Some(oldest) if oldest.revision <= revision => {
+                self.changes.partition_point(|change| change.revision <= revision)
             }
-            if let Some(newest) = self.removed.get(&key).map(|chain| chain.newest().parts().0)
-                && newest.version.revision == revision
-            {
-                self.removed.remove(&key);
-                self.keys_size -= key.len();
-                forgotten.push((key, newest));
-            }
+            // Nearly every entry asks this, and a search would visit the whole history.
+            _ => 0,
         }
-        self.old_size -= forgotten.iter().map(|(key, kept)| size_of(key, &kept.version)).sum::<u64>();
-        Some((revision, forgotten))
+    }
+
+    /// Removes the oldest change from the history, if it has this revision.
+    pub(super) fn forget_change(&mut self, revision: u64) -> Option<Forgotten> {
+        let ChangedRow { key, .. } = self.changes.pop_front_if(|change| change.revision == revision)?;
+        let chain = self.rows.get_mut(&key).or_else(|| self.removed.get_mut(&key));
+        let mut versions: SmallVec<[Kept; 2]> =
+            chain.into_iter().flat_map(|chain| chain.forget(revision)).collect();
+        self.older_count -= versions.len();
+        if let Some(newest) = self.removed.get(&key).map(|chain| chain.newest().parts().0)
+            && newest.version.revision == revision
+        {
+            self.removed.remove(&key);
+            self.keys_size -= key.len();
+            versions.push(newest);
+        }
+        versions.sort_unstable_by_key(|kept| kept.version.revision);
+        self.old_size -= versions.iter().map(|kept| size_of(&key, &kept.version)).sum::<u64>();
+        Some(Forgotten { revision, key, versions })
     }
 }
 
@@ -260,15 +277,15 @@ pub(super) struct Loader {
     /// Number of versions, beginning with the first, whose values were removed from memory.
     valueless: usize,
     versions: Versions,
-    oldest: u64,
+    timeline: Timeline,
 }
 
 impl Loader {
-    /// Changes up to the revision `oldest` are not a part of the history. Values are kept in memory up to
+    /// `timeline` tells which changes are a part of the history. Values are kept in memory up to
     /// `values_size_max` bytes.
-    pub(super) fn new(oldest: u64, values_size_max: usize) -> Self {
+    pub(super) fn new(timeline: &Timeline, values_size_max: usize) -> Self {
         let versions = Versions { values_size_max, ..Versions::default() };
-        Self { last: Vec::new(), found: Vec::new(), valueless: 0, versions, oldest }
+        Self { last: Vec::new(), found: Vec::new(), valueless: 0, versions, timeline: *timeline }
     }
 
     /// Adds a version that was saved, with its row in the tree, whose value is `value`. Versions must be
@@ -278,7 +295,8 @@ impl Loader {
         let (VersionRow { version, clock_ms, .. }, value) = VersionRow::decode(key, value)?;
         let (revision, key) = parts_of_key(key).ok_or_else(|| damaged(key, "key of a version"))?;
         let key = RowKey::from(key);
-        if revision > self.oldest {
+        let Timeline { oldest, unforgotten, .. } = self.timeline;
+        if revision > oldest || revision == oldest && unforgotten > 0 {
             if self.last.first().is_some_and(|(_, last)| last.revision != revision) {
                 self.end_revision();
             }
@@ -308,7 +326,10 @@ impl Loader {
     /// Returns the complete index.
     pub(super) fn finish(mut self) -> Versions {
         self.end_revision();
-        let Self { mut found, mut versions, .. } = self;
+        let Self { mut found, mut versions, timeline, .. } = self;
+        // Rows that the oldest revision has set stay after their changes have left the history.
+        let forgotten = versions.count_up_to(timeline.oldest).saturating_sub(timeline.unforgotten as usize);
+        versions.changes.drain(..forgotten);
         // The versions of a row stay in their order.
         found.sort_by(|(one, _), (other, _)| one.cmp(other));
         found.dedup_by(|(key, later), (known, chain)| {
@@ -355,7 +376,7 @@ mod tests {
     fn a_loaded_index_has_the_newest_values_that_fit_and_each_long_key_once() {
         let long = [b'b'; 100];
         let rows = [(2, &b"a"[..]), (3, &long), (4, b"c"), (5, &long)];
-        let mut loader = Loader::new(0, 250);
+        let mut loader = Loader::new(&Timeline::default(), 250);
         for (revision, key) in rows {
             let version = Version { revision, created: revision, number: 1, tag: 0, size: 100 };
             let row = VersionRow { version, clock_ms: 0, wall_ms: 0, writer: Bytes::new() };

@@ -7,6 +7,7 @@ use bytes::Bytes;
 use openraft::EntryPayload;
 use openraft::type_config::alias::EntryOf;
 
+use super::forget::{FORGOTTEN_PER_ENTRY, FORGOTTEN_PER_TICK};
 use super::marks::is_common_end;
 use super::replica::Replica;
 use super::view::View;
@@ -198,8 +199,3 @@ const SIZE_FULL: usize = 1024 * 1024;
 /// Limits of the history while the disk is full. Watches continue after the last change that they reported,
 /// and long lists at the revision of their first page, so the last seconds stay.
 const LIMITS_ON_FULL_DISK: HistoryLimits = HistoryLimits { size_max: u64::MAX, age_ms_max: 10_000 };
-/// Number of versions after which an entry removes no further revision from the history. Most entries add one
-/// version, so the history shrinks.
-const FORGOTTEN_PER_ENTRY: usize = 64;
-/// Number of versions after which a tick removes no further revision from the history.
-pub(super) const FORGOTTEN_PER_TICK: usize = 4_096;

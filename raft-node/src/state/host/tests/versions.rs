@@ -1,5 +1,7 @@
 //! Versioned rows: earlier states, changes, the limits of the history, restarts and snapshots.
 
+mod pins;
+
 use std::collections::BTreeMap;
 use std::ops::ControlFlow;
 use std::time::Duration;

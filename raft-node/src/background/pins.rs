@@ -1,0 +1,20 @@
+//! Upkeep of pins: stalled readers lose theirs, and what no pin needs any more is removed.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use crate::lifecycle::Lifecycle;
+use crate::snapshot::breathe;
+
+/// Checks the pins until the node stops.
+pub(super) async fn watch(life: Arc<Lifecycle>) {
+    while life.pause(INTERVAL).await {
+        life.host.check_pins();
+        while life.host.remove_unpinned() {
+            breathe().await;
+        }
+    }
+}
+
+/// Time between two checks.
+const INTERVAL: Duration = Duration::from_secs(1);

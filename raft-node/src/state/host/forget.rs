@@ -1,0 +1,96 @@
+//! Removal of the oldest revisions from the history. All nodes do it alike, while they apply an entry.
+//!
+//! Since format level 7, a large revision goes in several steps. The first one makes it the oldest revision, so that
+//! readers see none of the later ones.
+
+use std::io;
+
+use super::replica::Replica;
+use super::row::{CLASS_VERSION, CLASS_VERSION_VALUE};
+use super::version_row::{may_be_apart, version_key};
+use super::versions::Forgotten;
+use crate::machine::HistoryLimits;
+use crate::state::head::RETENTION_LEVEL;
+
+impl Replica {
+    /// Removes the oldest revisions from the history while it exceeds `limits`, if there are any, until `work_max`
+    /// is done. Returns the work done, which is more if the last revision was large. A small version counts as 1.
+    pub(super) fn forget(&mut self, limits: Option<HistoryLimits>, work_max: usize) -> io::Result<usize> {
+        let mut work = 0;
+        while work < work_max
+            && limits.is_none_or(|limits| self.has_excess(&limits))
+            && let Some(revision) = self.versions.oldest_change().map(|change| change.revision)
+        {
+            let step = match self.head.timeline {
+                Some(timeline) if timeline.unforgotten > 0 => work_max - work,
+                _ if self.head.level() >= RETENTION_LEVEL => FORGOTTEN_PER_TICK,
+                _ => usize::MAX,
+            };
+            // A revision that only created rows has no version to remove.
+            work += self.forget_step(revision, step)?.max(1);
+        }
+        Ok(work)
+    }
+
+    /// Returns whether the next entry removes versions from the history.
+    pub(super) fn has_excess(&self, limits: &HistoryLimits) -> bool {
+        let is_begun = self.head.timeline.is_some_and(|timeline| timeline.unforgotten > 0);
+        is_begun || self.versions.is_over(limits, self.head.time_ms)
+    }
+
+    /// Removes changes of `revision`, which is the oldest that has any, until `work_max` is done. Returns the work.
+    fn forget_step(&mut self, revision: u64, work_max: usize) -> io::Result<usize> {
+        let before = self.head.timeline.map_or(0, |timeline| timeline.oldest);
+        let is_pinned = self.pinned.follow(before, revision);
+        self.pinned.note_index_size(self.versions.memory_size());
+        let mut work = 0;
+        let mut count = 0;
+        while work < work_max
+            && let Some(forgotten) = self.versions.forget_change(revision)
+        {
+            if is_pinned {
+                self.pinned.add(&self.tree, &forgotten);
+            }
+            self.remove_rows(&forgotten)?;
+            work += work_of(&forgotten, self.head.level());
+            count += 1;
+        }
+        if let Some(timeline) = &mut self.head.timeline {
+            timeline.oldest = revision;
+            timeline.unforgotten = self.versions.count_up_to(revision) as u64;
+        }
+        self.pinned.remove_leftovers(2 * count);
+        self.pinned.limit_memory(self.versions.memory_size(), revision);
+        Ok(work)
+    }
+
+    fn remove_rows(&mut self, Forgotten { key, versions, .. }: &Forgotten) -> io::Result<()> {
+        for kept in versions {
+            self.machine_hash = self.machine_hash.wrapping_sub(kept.hash);
+            let removed_size = self.removed_size.get_mut();
+            *removed_size = removed_size.saturating_add(key.len() as u64 + u64::from(kept.version.size));
+            self.tree.change(&version_key(CLASS_VERSION, kept.version.revision, key), true, None);
+            if may_be_apart(kept.version.size) {
+                self.set(&version_key(CLASS_VERSION_VALUE, kept.version.revision, key), None)?;
+            }
+        }
+        Ok(())
+    }
+}
+
+/// Returns the work of removing a change. Since format level 7, large values count more, because pins may copy them.
+fn work_of(forgotten: &Forgotten, level: u8) -> usize {
+    if level < RETENTION_LEVEL {
+        return forgotten.versions.len();
+    }
+    let size: usize = forgotten.versions.iter().map(|kept| kept.version.size as usize).sum();
+    forgotten.versions.len().max(1) + size / SIZE_PER_WORK
+}
+
+/// Work after which an entry removes no further revision from the history. Most entries add one version, so the
+/// history shrinks.
+pub(super) const FORGOTTEN_PER_ENTRY: usize = 64;
+/// Work after which a tick removes no further revision from the history. A revision with more is removed in steps.
+pub(super) const FORGOTTEN_PER_TICK: usize = 4_096;
+/// Size in bytes of the values that count as much as one version.
+const SIZE_PER_WORK: usize = 8 * 1024;
