@@ -13,7 +13,7 @@ use peers::usage::resident_mb;
 use serde::Serialize;
 use tokio::time::{Instant, sleep};
 
-use crate::connection::Connection;
+use crate::connection::{Connection, Members};
 use crate::message::{Done, PutRequest, StatusRequest, StatusResponse};
 
 /// Server that speaks etcd's gRPC API.
@@ -21,6 +21,8 @@ use crate::message::{Done, PutRequest, StatusRequest, StatusResponse};
 #[serde(rename_all = "lowercase")]
 pub enum Server {
     Ours,
+    /// Earlier version of ours.
+    Baseline,
     Etcd,
 }
 
@@ -50,7 +52,7 @@ impl Cluster {
             fs::create_dir(&data)?;
             let command = match server {
                 Server::Etcd => servers::etcd(program, &data, node, &peers, &clients),
-                Server::Ours => {
+                Server::Ours | Server::Baseline => {
                     let mut command = servers::kv_server(program, &data, node, &peers);
                     command.args(["--http", &clients]);
                     command
@@ -77,7 +79,7 @@ impl Cluster {
             let status: StatusResponse =
                 connection.ask("/etcdserverpb.Maintenance/Status", &StatusRequest::default()).await?;
             if status.leader != 0 && status.header.is_some_and(|header| header.member_id == status.leader) {
-                let put = PutRequest { key: "started".into(), value: "".into() };
+                let put = PutRequest { key: "started".into(), ..PutRequest::default() };
                 let _: Done = connection.ask("/etcdserverpb.KV/Put", &put).await?;
                 self.addresses.swap(0, node);
                 return Ok(());
@@ -86,11 +88,16 @@ impl Cluster {
         bail!("no node leads")
     }
 
-    /// Opens connections to the leader.
+    /// Opens a connection to each member.
+    pub async fn members(&self) -> Result<Members> {
+        Ok(Members::new(self.connect(self.addresses.len()).await?))
+    }
+
+    /// Opens connections to the members in turn, beginning with the leader.
     pub async fn connect(&self, count: usize) -> Result<Vec<Connection>> {
         let mut connections = Vec::with_capacity(count);
-        for _ in 0..count {
-            connections.push(Connection::open(&self.addresses[0]).await?);
+        for address in self.addresses.iter().cycle().take(count) {
+            connections.push(Connection::open(address).await?);
         }
         Ok(connections)
     }

@@ -1,5 +1,8 @@
 //! Client of gRPC that does as little as possible, because it shares the processors with the servers.
 
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
+
 use anyhow::{Context, Result, bail, ensure};
 use h2::client::{self, ResponseFuture, SendRequest};
 use h2::{RecvStream, SendStream};
@@ -9,6 +12,30 @@ use http::{HeaderMap, HeaderValue, Request, Uri};
 use prost::Message;
 use prost::bytes::{Buf, BufMut, Bytes, BytesMut};
 use tokio::net::TcpStream;
+
+/// One connection to each member. Requests go to them in turn, as in etcd's client for Go. Clones share the
+/// connections and the turn.
+#[derive(Clone)]
+pub struct Members {
+    connections: Arc<[Connection]>,
+    turn: Arc<AtomicUsize>,
+}
+
+impl Members {
+    pub fn new(connections: Vec<Connection>) -> Self {
+        Self { connections: connections.into(), turn: Arc::default() }
+    }
+
+    pub fn all(&self) -> &[Connection] {
+        &self.connections
+    }
+
+    /// Sends a request with one answer to the next member, and returns the answer.
+    pub async fn ask<A: Message + Default>(&self, path: &'static str, request: &impl Message) -> Result<A> {
+        let turn = self.turn.fetch_add(1, Ordering::Relaxed);
+        self.connections[turn % self.connections.len()].ask(path, request).await
+    }
+}
 
 /// Connection to one server. Clones share it.
 #[derive(Clone)]

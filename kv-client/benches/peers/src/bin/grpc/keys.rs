@@ -8,7 +8,7 @@ use prost::bytes::Bytes;
 use tokio::task::JoinSet;
 
 use crate::cluster::Cluster;
-use crate::message::{Operation, PutRequest, TxnRequest, TxnResponse};
+use crate::message::{Done, Operation, PutRequest, RangeRequest, TxnRequest, TxnResponse};
 
 /// Returns the key of an object below `prefix`.
 pub fn key(prefix: &str, index: u64) -> Bytes {
@@ -31,7 +31,7 @@ pub fn value(stamp: u64, size: usize) -> Bytes {
     value.into()
 }
 
-/// Creates objects below `prefix`, many in each transaction.
+/// Creates objects below `prefix`, many in each transaction, and waits until every member has applied them.
 pub async fn fill(cluster: &Cluster, prefix: &'static str, count: u64, size: usize) -> Result<()> {
     let (next, chunk) = (Arc::new(AtomicU64::new(0)), (CHUNK_SIZE_MAX / size as u64).clamp(1, CHUNK_MAX));
     let mut fillers = JoinSet::new();
@@ -44,7 +44,11 @@ pub async fn fill(cluster: &Cluster, prefix: &'static str, count: u64, size: usi
                     return Ok::<_, anyhow::Error>(());
                 }
                 let put = |index| Operation {
-                    put: Some(PutRequest { key: key(prefix, index), value: value(index, size) }),
+                    put: Some(PutRequest {
+                        key: key(prefix, index),
+                        value: value(index, size),
+                        prev_kv: false,
+                    }),
                     ..Operation::default()
                 };
                 let success = (begin..count.min(begin + chunk)).map(put).collect();
@@ -56,6 +60,10 @@ pub async fn fill(cluster: &Cluster, prefix: &'static str, count: u64, size: usi
     }
     while let Some(filler) = fillers.join_next().await {
         filler??;
+    }
+    let linearizable = RangeRequest { key: prefix.into(), ..RangeRequest::default() };
+    for connection in cluster.members().await?.all() {
+        let _: Done = connection.ask("/etcdserverpb.KV/Range", &linearizable).await?;
     }
     Ok(())
 }

@@ -1,10 +1,12 @@
-//! Compares the gRPC port of our store with etcd: the same client on clusters of three nodes each, in turn.
+//! Compares the gRPC port of our store with etcd and with an earlier version: the same client on clusters of three
+//! nodes each, in turn.
 //!
 //! `cargo run --release --no-default-features --bin grpc -- --help` lists the options; README.md describes the
 //! method.
 
 mod cluster;
 mod connection;
+mod fan_out;
 mod keys;
 mod load;
 mod message;
@@ -15,27 +17,32 @@ mod watches;
 
 use std::env;
 use std::fs;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use anyhow::{Context, Result};
-use clap::Parser;
+use anyhow::{Context, Result, ensure};
+use clap::{Parser, ValueEnum};
 use peers::processes;
 
 use crate::cluster::{Cluster, Server};
-use crate::report::Sample;
-use crate::rows::{Row, Sizes};
+use crate::report::{Figure, Sample};
+use crate::requests::Request;
+use crate::rows::{Loads, Row};
 
 /// Compares the gRPC port of our store with etcd
 #[derive(Debug, Parser)]
 struct Options {
     /// Rows to measure.
-    #[arg(long, value_enum, value_delimiter = ',', default_values_t = [
-        Row::Puts, Row::Gets, Row::Heartbeats, Row::List, Row::Watches, Row::Memory,
-    ])]
+    #[arg(long, value_enum, value_delimiter = ',', default_values_t = Row::value_variants().to_vec())]
     rows: Vec<Row>,
-    /// Servers to measure.
-    #[arg(long, value_enum, value_delimiter = ',', default_values_t = [Server::Ours, Server::Etcd])]
+    /// Kinds of requests in the row `requests`.
+    #[arg(long, value_enum, value_delimiter = ',', default_values_t = Request::value_variants().to_vec())]
+    requests: Vec<Request>,
+    /// Numbers of callers in the row `requests`.
+    #[arg(long, value_delimiter = ',', default_values_t = [1, 64])]
+    callers: Vec<u64>,
+    /// Servers to measure. The baseline needs `--baseline`.
+    #[arg(long, value_enum, value_delimiter = ',', default_values_t = Server::value_variants().to_vec())]
     only: Vec<Server>,
     /// Number of rounds. Each begins with another server.
     #[arg(long, default_value_t = 3)]
@@ -49,6 +56,9 @@ struct Options {
     /// Our server; the default is the release build of this checkout.
     #[arg(long, value_name = "PROGRAM", default_value = "../../../target/release/kv-server")]
     kv_server: PathBuf,
+    /// Earlier version of our server.
+    #[arg(long, value_name = "PROGRAM")]
+    baseline: Option<PathBuf>,
     /// etcd. A name without a folder is searched in PATH.
     #[arg(long, value_name = "PROGRAM", default_value = "etcd")]
     etcd: PathBuf,
@@ -63,33 +73,50 @@ struct Options {
     json: PathBuf,
 }
 
-fn main() -> Result<()> {
-    let mut options = Options::parse();
-    for program in [&mut options.kv_server, &mut options.etcd] {
-        if program.components().count() > 1 {
-            *program = fs::canonicalize(&*program).with_context(|| program.display().to_string())?;
+impl Options {
+    /// Returns the servers to measure, with their programs.
+    fn contestants(&self) -> Result<Vec<(Server, PathBuf)>> {
+        let mut contestants = Vec::new();
+        for &server in &self.only {
+            let program = match (server, &self.baseline) {
+                (Server::Ours, _) => &self.kv_server,
+                (Server::Baseline, Some(baseline)) => baseline,
+                (Server::Baseline, None) => continue,
+                (Server::Etcd, _) => &self.etcd,
+            };
+            // The nodes run in folders of their own.
+            let program = if program.components().count() > 1 {
+                fs::canonicalize(program).with_context(|| program.display().to_string())?
+            } else {
+                program.clone()
+            };
+            contestants.push((server, program));
         }
+        Ok(contestants)
     }
+}
+
+fn main() -> Result<()> {
+    let options = Options::parse();
+    let contestants = options.contestants()?;
     processes::end_on_signals()?;
     let folder = processes::folder(&options.folder)?;
-    let sizes = Sizes { time: Duration::from_secs(options.seconds), others: options.others };
     let mut samples = Vec::new();
+    let mut failures = 0;
     for round in 0..options.rounds {
-        for row in &options.rows {
-            for turn in 0..options.only.len() {
-                let server = options.only[(turn + round) % options.only.len()];
+        for &row in &options.rows {
+            for (server, program) in contestants.iter().cycle().skip(round).take(contestants.len()) {
+                let server = *server;
                 eprintln!("{server:?}, {row:?}, round {round}");
-                let program = if server == Server::Ours { &options.kv_server } else { &options.etcd };
-                let folder = folder.path().join("cluster");
-                // The processes die with the thread that started them, which must be this one.
-                let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
-                let figures = runtime.block_on(async {
-                    let cluster = Cluster::start(server, program, &folder, options.port).await?;
-                    let figures = row.measure(&cluster, sizes).await;
-                    cluster.check()?;
-                    figures
-                })?;
-                samples.extend(figures.into_iter().map(|figure| Sample { server, round, figure }));
+                match measure(row, server, program, &folder.path().join("cluster"), &options) {
+                    Ok(figures) => {
+                        samples.extend(figures.into_iter().map(|figure| Sample { server, round, figure }));
+                    }
+                    Err(error) => {
+                        eprintln!("  FAILED: {error:#}");
+                        failures += 1;
+                    }
+                }
             }
         }
     }
@@ -98,5 +125,30 @@ fn main() -> Result<()> {
     }
     fs::write(&options.json, serde_json::to_vec_pretty(&samples)?)?;
     println!("{}", report::table(&samples));
+    ensure!(failures == 0, "{failures} measurements failed, and are missing from the table");
     Ok(())
+}
+
+/// Measures a row on a new cluster in `folder`.
+fn measure(
+    row: Row,
+    server: Server,
+    program: &Path,
+    folder: &Path,
+    options: &Options,
+) -> Result<Vec<Figure>> {
+    let loads = Loads {
+        time: Duration::from_secs(options.seconds),
+        others: options.others,
+        requests: &options.requests,
+        callers: &options.callers,
+    };
+    // The processes die with the thread that started them, which must be this one.
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
+    runtime.block_on(async {
+        let cluster = Cluster::start(server, program, folder, options.port).await?;
+        let figures = row.measure(&cluster, loads).await;
+        cluster.check()?;
+        figures
+    })
 }

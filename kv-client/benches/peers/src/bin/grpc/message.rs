@@ -31,6 +31,8 @@ pub struct RangeRequest {
     pub limit: i64,
     #[prost(int64, tag = "4")]
     pub revision: i64,
+    #[prost(bool, tag = "7")]
+    pub serializable: bool,
 }
 
 #[derive(Clone, PartialEq, Message)]
@@ -51,6 +53,14 @@ pub struct PutRequest {
     pub key: Bytes,
     #[prost(bytes = "bytes", tag = "2")]
     pub value: Bytes,
+    #[prost(bool, tag = "4")]
+    pub prev_kv: bool,
+}
+
+#[derive(Clone, PartialEq, Message)]
+pub struct PutResponse {
+    #[prost(message, optional, tag = "2")]
+    pub prev_kv: Option<KeyValue>,
 }
 
 /// Answer of which only the header counts.
@@ -63,7 +73,7 @@ pub struct Done {
 /// Comparison of the revision of a key's last write.
 #[derive(Clone, PartialEq, Message)]
 pub struct Compare {
-    /// 0: equal.
+    /// 0: equal, 1: greater.
     #[prost(int32, tag = "1")]
     pub result: i32,
     /// 2: the revision of the last write.
@@ -99,6 +109,35 @@ pub struct TxnResponse {
     pub header: Option<Header>,
     #[prost(bool, tag = "2")]
     pub succeeded: bool,
+    #[prost(message, repeated, tag = "3")]
+    pub responses: Vec<OperationResponse>,
+}
+
+#[derive(Clone, PartialEq, Message)]
+pub struct OperationResponse {
+    #[prost(message, optional, tag = "1")]
+    pub range: Option<RangeResponse>,
+}
+
+#[derive(Clone, PartialEq, Message)]
+pub struct GrantRequest {
+    #[prost(int64, tag = "1")]
+    pub ttl: i64,
+}
+
+#[derive(Clone, PartialEq, Message)]
+pub struct RenewalRequest {
+    #[prost(int64, tag = "1")]
+    pub id: i64,
+}
+
+/// Answer to a grant or a renewal.
+#[derive(Clone, PartialEq, Message)]
+pub struct LeaseResponse {
+    #[prost(int64, tag = "2")]
+    pub id: i64,
+    #[prost(int64, tag = "3")]
+    pub ttl: i64,
 }
 
 #[derive(Clone, PartialEq, Message)]

@@ -8,110 +8,135 @@ use peers::usage::Mark;
 use tokio::time::sleep;
 
 use crate::cluster::Cluster;
+use crate::fan_out::FanOut;
 use crate::keys::{end_of, fill};
 use crate::load::{self, Measured};
 use crate::message::{RangeRequest, RangeResponse};
 use crate::report::{Bar, Figure};
-use crate::requests::{Getter, Heart, OBJECT_SIZE, OBJECTS, Putter, Walk};
-use crate::watches::{Watches, watch};
+use crate::requests::{Caller, Heart, OBJECT_COUNT, OBJECT_SIZE, OBJECTS, Request};
+use crate::watches::{Watches, own_prefix, watch};
 
 /// Part of the comparison that has a cluster of its own.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub enum Row {
-    Puts,
-    Gets,
+    Requests,
     Heartbeats,
     List,
     Watches,
+    FanOut,
     Memory,
 }
 
-/// Sizes of the loads.
+/// Kinds and sizes of the loads.
 #[derive(Clone, Copy, Debug)]
-pub struct Sizes {
+pub struct Loads<'a> {
     /// Duration of each load.
     pub time: Duration,
     /// Number of other objects beside those of heartbeats.
     pub others: u64,
+    pub requests: &'a [Request],
+    /// Numbers of callers with which each kind of request is measured.
+    pub callers: &'a [u64],
 }
 
 impl Row {
     /// Measures this row.
-    pub async fn measure(self, cluster: &Cluster, sizes: Sizes) -> Result<Vec<Figure>> {
+    pub async fn measure(self, cluster: &Cluster, loads: Loads<'_>) -> Result<Vec<Figure>> {
         match self {
-            Self::Puts => puts(cluster, sizes).await,
-            Self::Gets => gets(cluster, sizes).await,
-            Self::Heartbeats => heartbeats(cluster, sizes).await,
+            Self::Requests => requests(cluster, loads).await,
+            Self::Heartbeats => heartbeats(cluster, loads).await,
             Self::List => list(cluster).await,
-            Self::Watches => watches(cluster, sizes).await,
+            Self::Watches => watches(cluster, loads).await,
+            Self::FanOut => fan_out(cluster, loads).await,
             Self::Memory => memory(cluster).await,
         }
     }
 }
 
-async fn puts(cluster: &Cluster, sizes: Sizes) -> Result<Vec<Figure>> {
+async fn requests(cluster: &Cluster, loads: Loads<'_>) -> Result<Vec<Figure>> {
+    fill(cluster, OBJECTS, OBJECT_COUNT, OBJECT_SIZE).await?;
+    let members = cluster.members().await?;
     let mut figures = Vec::new();
-    for clients in [16, 64, 256] {
-        let clients_of = |connections: Vec<_>| connections.into_iter().zip(1..);
-        let putters = clients_of(cluster.connect(clients).await?)
-            .map(|(connection, state)| Putter { connection, keys: Walk { state, count: OBJECT_COUNT } });
-        let measured = load::run(cluster, putters.collect(), sizes.time).await?;
-        figures.extend(figures_of(&format!("puts, {clients} clients"), &measured));
+    for &request in loads.requests {
+        for &count in loads.callers {
+            let mut callers = Vec::new();
+            for seed in 1..=count {
+                callers.push(Caller::new(members.clone(), request, seed).await?);
+            }
+            let bar = match (request, count) {
+                // etcd renews in its leader's memory. Ours commits a renewal, so that it holds after a failover.
+                (Request::Renewal, 1) => Bar::Baseline,
+                (_, ..64) => Bar::AtLeast(1.5),
+                _ => Bar::AtLeast(3.0),
+            };
+            let measured = load::run(cluster, callers, loads.time).await?;
+            figures.extend(figures_of(&format!("{}, {count} in flight", request.title()), bar, &measured));
+        }
     }
     Ok(figures)
 }
 
-async fn gets(cluster: &Cluster, sizes: Sizes) -> Result<Vec<Figure>> {
-    fill(cluster, OBJECTS, OBJECT_COUNT, OBJECT_SIZE).await?;
-    let getters = cluster.connect(64).await?.into_iter().zip(1..);
-    let getters =
-        getters.map(|(connection, state)| Getter { connection, keys: Walk { state, count: OBJECT_COUNT } });
-    let measured = load::run(cluster, getters.collect(), sizes.time).await?;
-    Ok(figures_of("linearizable gets, 64 clients", &measured))
-}
-
-async fn heartbeats(cluster: &Cluster, sizes: Sizes) -> Result<Vec<Figure>> {
-    fill(cluster, OBJECTS, sizes.others, OBJECT_SIZE).await?;
-    let connections = cluster.connect(HEART_CONNECTIONS).await?;
+async fn heartbeats(cluster: &Cluster, loads: Loads<'_>) -> Result<Vec<Figure>> {
+    fill(cluster, OBJECTS, loads.others, OBJECT_SIZE).await?;
+    let members = cluster.members().await?;
     let mut hearts = Vec::new();
     for number in 0..HEARTS {
-        let connection = connections[number % connections.len()].clone();
         let nodes = (number as u64..HEART_NODES).step_by(HEARTS);
-        hearts.push(tokio::spawn(async move { Heart::new(connection, nodes).await }));
+        hearts.push(tokio::spawn(Heart::new(members.clone(), nodes)));
     }
     let mut ready = Vec::new();
     for heart in hearts {
         ready.push(heart.await??);
     }
-    let measured = load::run(cluster, ready, sizes.time).await?;
-    Ok(figures_of(&format!("heartbeats, {HEARTS} in flight, {} other objects", sizes.others), &measured))
+    let measured = load::run(cluster, ready, loads.time).await?;
+    let what = format!("heartbeats, {HEARTS} in flight, {} other objects", loads.others);
+    let mut figures = figures_of(&what, Bar::AtLeast(3.5), &measured);
+    figures.push(memory_figure(cluster, &what, Bar::None)?);
+    Ok(figures)
 }
 
-fn figures_of(what: &str, measured: &Measured) -> Vec<Figure> {
+async fn fan_out(cluster: &Cluster, loads: Loads<'_>) -> Result<Vec<Figure>> {
+    let client = FanOut::open(cluster, 100, 100).await?;
+    let measured = load::run(cluster, vec![client], loads.time).await?;
+    let what = "put that 10,000 watchers receive";
+    let mut figures = figures_of(what, Bar::AtLeast(1.0), &measured);
+    figures.push(memory_figure(cluster, what, Bar::None)?);
+    Ok(figures)
+}
+
+/// Returns the figures of a closed loop. `bar` is for its requests per second.
+fn figures_of(what: &str, bar: Bar, measured: &Measured) -> Vec<Figure> {
     let Measured { per_s, p50_ms, p99_ms, nodes_cpu_us, foreign_cpu_percent } = measured;
     eprintln!(
         "  {what}: {per_s:.0}/s, p50 {p50_ms:.1} ms, p99 {p99_ms:.1} ms, others {foreign_cpu_percent:.0} % of a core"
     );
     vec![
-        Figure::new(format!("{what}: per second"), Bar::AtLeast(2.0), *per_s),
+        Figure::new(format!("{what}: per second"), bar, *per_s),
         Figure::new(format!("{what}: p99, ms"), Bar::None, *p99_ms),
         Figure::new(format!("{what}: processor time of three nodes, µs"), Bar::None, *nodes_cpu_us),
     ]
 }
 
+fn memory_figure(cluster: &Cluster, what: &str, bar: Bar) -> Result<Figure> {
+    let what = format!("{what}: memory of the largest node, MB");
+    let largest_mb = cluster.largest_mb()?;
+    eprintln!("  {what}: {largest_mb:.0}");
+    Ok(Figure::new(what, bar, largest_mb))
+}
+
 /// Lists objects as an apiserver does: in pages, all at the revision of the first one.
 async fn list(cluster: &Cluster) -> Result<Vec<Figure>> {
     fill(cluster, OBJECTS, OBJECT_COUNT, 1_024).await?;
-    let connections = cluster.connect(1).await?;
-    let connection = connections.first().context("there is no connection")?;
+    let members = cluster.members().await?;
     let mut times = Vec::new();
     let mark = Mark::now(&cluster.pids())?;
     for _ in 0..LISTS {
         let (begun, mut count) = (Instant::now(), 0);
         let range_end = end_of(OBJECTS);
-        let mut request = RangeRequest { key: OBJECTS.into(), range_end, limit: 500, revision: 0 };
+        let mut request =
+            RangeRequest { key: OBJECTS.into(), range_end, limit: 500, ..RangeRequest::default() };
         loop {
-            let page: RangeResponse = connection.ask("/etcdserverpb.KV/Range", &request).await?;
+            let page: RangeResponse = members.ask("/etcdserverpb.KV/Range", &request).await?;
             count += page.kvs.len() as u64;
             let Some(last) = page.kvs.last().filter(|_| page.more) else { break };
             ensure!(page.count as u64 == OBJECT_COUNT - count + page.kvs.len() as u64, "{} left", page.count);
@@ -133,9 +158,9 @@ async fn list(cluster: &Cluster) -> Result<Vec<Figure>> {
     ])
 }
 
-async fn watches(cluster: &Cluster, sizes: Sizes) -> Result<Vec<Figure>> {
-    let watches = Watches::open(cluster, 10, 100).await?;
-    let measured = watch(cluster, watches, 500, sizes.time).await?;
+async fn watches(cluster: &Cluster, loads: Loads<'_>) -> Result<Vec<Figure>> {
+    let watches = Watches::open(cluster, 10, 100, own_prefix).await?;
+    let measured = watch(cluster, watches, 500, loads.time).await?;
     let what = "1,000 watches, 500 puts/s";
     eprintln!(
         "  {what}: p99 {:.1} ms, {:.0} % of a core, others {:.0} %",
@@ -153,22 +178,16 @@ async fn watches(cluster: &Cluster, sizes: Sizes) -> Result<Vec<Figure>> {
 
 async fn memory(cluster: &Cluster) -> Result<Vec<Figure>> {
     fill(cluster, OBJECTS, OBJECT_COUNT, 4_096).await?;
-    let watches = Watches::open(cluster, 10, 20).await?;
+    let _watches = Watches::open(cluster, 10, 20, own_prefix).await?;
     sleep(SETTLE_TIME).await;
-    let largest_mb = cluster.largest_mb()?;
-    drop(watches);
-    let what = format!("{OBJECT_COUNT} objects of 4 KiB, 200 watches: memory of the largest node, MB");
-    eprintln!("  {what}: {largest_mb:.0}");
-    Ok(vec![Figure::new(what, Bar::AtMost(1.0), largest_mb)])
+    let what = format!("{OBJECT_COUNT} objects of 4 KiB, 200 watches");
+    Ok(vec![memory_figure(cluster, &what, Bar::AtMost(0.5))?])
 }
 
-const OBJECT_COUNT: u64 = 100_000;
 /// Number of heartbeats in flight.
 const HEARTS: usize = 256;
 /// Number of objects that they renew.
 const HEART_NODES: u64 = 10_000;
-/// An apiserver sends all heartbeats over one connection to each node. There may be some apiservers.
-const HEART_CONNECTIONS: usize = 3;
 /// Number of times that all objects are listed. The median counts.
 const LISTS: u32 = 3;
 /// Time between the last write and the look at the memory.

@@ -22,7 +22,7 @@ use crate::requests::OBJECT_SIZE;
 /// Open watches.
 pub struct Watches {
     /// Streams that have some of them each.
-    streams: Vec<(SendStream<Bytes>, Answers)>,
+    pub streams: Vec<(SendStream<Bytes>, Answers)>,
     count: u64,
 }
 
@@ -35,14 +35,19 @@ pub struct Watched {
 }
 
 impl Watches {
-    /// Opens `each` watches on each of some streams, which have a connection each.
-    pub async fn open(cluster: &Cluster, streams: usize, each: u64) -> Result<Self> {
+    /// Opens `each` watches on each of some streams, which have a connection each. `what` returns the keys of
+    /// the watch with a number.
+    pub async fn open(
+        cluster: &Cluster,
+        streams: usize,
+        each: u64,
+        what: fn(u64) -> WatchCreate,
+    ) -> Result<Self> {
         let mut opened = Self { streams: Vec::new(), count: 0 };
         for connection in cluster.connect(streams).await? {
             let (mut sending, mut answers) = connection.stream("/etcdserverpb.Watch/Watch").await?;
             for _ in 0..each {
-                let prefix = prefix(opened.count);
-                let create = WatchCreate { range_end: end_of(&prefix), key: prefix.into() };
+                let create = what(opened.count);
                 sending.send_data(frame(&WatchRequest { create: Some(create) })?, false)?;
                 opened.count += 1;
             }
@@ -54,6 +59,12 @@ impl Watches {
         }
         Ok(opened)
     }
+}
+
+/// Returns a watch on a prefix that no other one has.
+pub fn own_prefix(watch: u64) -> WatchCreate {
+    let prefix = prefix(watch);
+    WatchCreate { range_end: end_of(&prefix), key: prefix.into() }
 }
 
 fn prefix(watch: u64) -> String {
@@ -85,13 +96,13 @@ pub async fn watch(cluster: &Cluster, watches: Watches, puts_per_s: u64, time: D
             anyhow::bail!("a stream of watches ended")
         });
     }
-    let connections = cluster.connect(WRITERS).await?;
+    let members = cluster.members().await?;
     let put = |number: u64, stamp: u64| {
-        let connection = connections[number as usize % connections.len()].clone();
+        let members = members.clone();
         async move {
             let key = key(&prefix(number % watches.count), number);
-            let put = PutRequest { key, value: value(stamp, OBJECT_SIZE) };
-            connection.ask::<Done>("/etcdserverpb.KV/Put", &put).await
+            let put = PutRequest { key, value: value(stamp, OBJECT_SIZE), prev_kv: false };
+            members.ask::<Done>("/etcdserverpb.KV/Put", &put).await
         }
     };
     let mut ticks = interval(Duration::from_secs(1) / puts_per_s as u32);
@@ -130,7 +141,5 @@ pub async fn watch(cluster: &Cluster, watches: Watches, puts_per_s: u64, time: D
     })
 }
 
-/// Number of connections for the puts.
-const WRITERS: usize = 4;
 /// Time limit for the last events.
 const EVENTS_TIME_MAX: Duration = Duration::from_secs(10);
