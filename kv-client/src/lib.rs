@@ -53,7 +53,8 @@ mod queue;
 mod results;
 mod router;
 mod sequences;
-mod session;
+#[doc(hidden)]
+pub mod session;
 #[doc(hidden)]
 pub mod shell;
 #[doc(hidden)]

@@ -36,6 +36,11 @@ impl Sequences {
         lowest.map_or(self.next, |(sequence, _)| *sequence)
     }
 
+    /// Returns whether the window above the floor has space for another write.
+    pub(crate) fn has_room(&self) -> bool {
+        self.next - self.floor() < SEQUENCE_WINDOW
+    }
+
     /// Returns the next sequence, or `None` if the window above the floor is full.
     pub(crate) fn reserve(&mut self) -> Option<u64> {
         if plant::SEQUENCE_REUSED.is_planted()
@@ -43,10 +48,10 @@ impl Sequences {
         {
             return Some(*reused);
         }
-        let sequence = self.next;
-        if sequence - self.floor() >= SEQUENCE_WINDOW {
+        if !self.has_room() {
             return None;
         }
+        let sequence = self.next;
         self.next += 1;
         self.open.insert(sequence, State::InFlight);
         Some(sequence)

@@ -1,4 +1,4 @@
-//! Sessions of one client. They assign (session, sequence) to each write.
+//! Sessions of one client, or of a node for its HTTP port. They assign (session, sequence) to each write.
 //!
 //! Writes of many tasks share a session. Another one is opened only when the window of the first is full,
 //! because a write with an unknown outcome holds its floor back and must stay resolvable.
@@ -19,11 +19,11 @@ use crate::token::Token;
 /// Maximum number of sessions of one client. When all are full, the oldest one that is held back only by
 /// unknown writes is dropped here. It stays open on the servers, so its tokens stay valid. If there is none,
 /// writes wait.
-pub(crate) const SESSIONS_MAX: usize = 8;
+const SESSIONS_MAX: usize = 8;
 
 /// Sessions of one client.
 #[derive(Debug, Default)]
-pub(crate) struct Sessions {
+pub struct Sessions {
     open: Vec<Session>,
     /// Nonce of an open request whose outcome is unknown. A repeated request with the same nonce returns the
     /// same session.
@@ -43,14 +43,16 @@ struct Session {
 
 /// Permanent identification of a session. Ids are unique only within one cluster.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) struct SessionId {
-    pub(crate) cluster: u128,
-    pub(crate) session: u64,
+pub struct SessionId {
+    /// Cluster of the session.
+    pub cluster: u128,
+    /// Id of the session in its cluster.
+    pub session: u64,
 }
 
 /// Error if no session has space for a write.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Full {
+pub enum Full {
     /// Open another session, or renew an idle one.
     Open,
     /// The maximum number of sessions is open. Wait until a write is settled.
@@ -59,29 +61,44 @@ pub(crate) enum Full {
 
 impl Sessions {
     /// Returns a sequence for a write, from the first session that has space and is not idle `now`.
-    pub(crate) fn reserve(&mut self, now: BootTime) -> Result<(SessionId, u64), Full> {
+    pub fn reserve(&mut self, now: BootTime) -> Result<(SessionId, u64), Full> {
         for session in self.open.iter_mut().filter(|session| !session.is_idle(now)) {
             if let Some(sequence) = session.sequences.reserve() {
                 return Ok((session.id, sequence));
             }
         }
-        if self.open.len() < SESSIONS_MAX || self.open.iter().any(|session| session.is_idle(now)) {
-            return Err(Full::Open);
+        Err(self.make_room(now))
+    }
+
+    /// Checks that [`Sessions::reserve`] would return a sequence `now`.
+    pub fn check_room(&mut self, now: BootTime) -> Result<(), Full> {
+        if self.open.iter().any(|session| !session.is_idle(now) && session.sequences.has_room()) {
+            return Ok(());
         }
-        let held_back = self.open.iter().position(|session| session.sequences.is_held_back());
-        self.open.remove(held_back.ok_or(Full::Wait)?);
-        Err(Full::Open)
+        Err(self.make_room(now))
+    }
+
+    /// Returns what a write must do that has found no space. Drops a session if that allows another one.
+    fn make_room(&mut self, now: BootTime) -> Full {
+        if self.open.len() < SESSIONS_MAX || self.open.iter().any(|session| session.is_idle(now)) {
+            return Full::Open;
+        }
+        let Some(held_back) = self.open.iter().position(|session| session.sequences.is_held_back()) else {
+            return Full::Wait;
+        };
+        self.open.remove(held_back);
+        Full::Open
     }
 
     /// Returns the nonce for opening a session: that of an idle session, which is thereby renewed, or a new
     /// one.
-    pub(crate) fn nonce(&mut self, now: BootTime, draw: impl FnOnce() -> u128) -> u128 {
+    pub fn nonce(&mut self, now: BootTime, draw: impl FnOnce() -> u128) -> u128 {
         let idle = self.open.iter().find(|session| session.is_idle(now));
         idle.map_or_else(|| *self.nonce.get_or_insert_with(draw), |idle| idle.nonce)
     }
 
     /// Adds or renews the session that the servers returned for `nonce`. The request was sent at time `asked`.
-    pub(crate) fn add(&mut self, nonce: u128, opened: &Opened, asked: BootTime) {
+    pub fn add(&mut self, nonce: u128, opened: &Opened, asked: BootTime) {
         let id = SessionId { cluster: opened.cluster, session: opened.session };
         let lifetime = Duration::from_millis(opened.lifetime_ms);
         if self.nonce == Some(nonce) {
@@ -102,46 +119,46 @@ impl Sessions {
     }
 
     /// Removes a session that no longer exists on the servers.
-    pub(crate) fn forget(&mut self, id: SessionId) {
+    pub fn forget(&mut self, id: SessionId) {
         self.open.retain(|session| session.id != id);
     }
 
     /// Returns the floor to send with a request of this session, or 0 if it does not belong to this client.
-    pub(crate) fn floor(&self, id: SessionId) -> u64 {
+    pub fn floor(&self, id: SessionId) -> u64 {
         self.find(id).map_or(0, |session| session.sequences.floor())
     }
 
     /// Returns the token of a write in this session. It expires by the wall clock, which shows `wall_ms` now.
-    pub(crate) fn token(&self, id: SessionId, sequence: u64, now: BootTime, wall_ms: u64) -> Token {
+    pub fn token(&self, id: SessionId, sequence: u64, now: BootTime, wall_ms: u64) -> Token {
         let left = |session: &Session| session.lifetime.saturating_sub(now.since(session.used));
         let left_ms = self.find(id).map_or(0, |session| left(session).as_millis() as u64);
         let expires_ms = wall_ms.saturating_add(left_ms);
         Token { cluster: id.cluster, session: id.session, sequence, expires_ms }
     }
 
-    /// See [`Sequences::settle`].
-    pub(crate) fn settle(&mut self, id: SessionId, sequence: u64) {
+    /// Records that the answer of a write was received, or that it was never sent.
+    pub fn settle(&mut self, id: SessionId, sequence: u64) {
         if let Some(session) = self.find_mut(id) {
             session.sequences.settle(sequence);
         }
     }
 
     /// Records that the servers have answered a write of the session that started at time `begun`.
-    pub(crate) fn used(&mut self, id: SessionId, begun: BootTime) {
+    pub fn used(&mut self, id: SessionId, begun: BootTime) {
         if let Some(session) = self.find_mut(id) {
             session.used = begun;
         }
     }
 
-    /// See [`Sequences::give_up`].
-    pub(crate) fn give_up(&mut self, id: SessionId, sequence: u64) {
+    /// Records that nobody waits for the answer of a write any more, whose outcome is unknown.
+    pub fn give_up(&mut self, id: SessionId, sequence: u64) {
         if let Some(session) = self.find_mut(id) {
             session.sequences.give_up(sequence);
         }
     }
 
     /// Removes all sessions. Returns those whose writes are all settled, which may be closed.
-    pub(crate) fn take_settled(&mut self) -> Vec<SessionId> {
+    pub fn take_settled(&mut self) -> Vec<SessionId> {
         let sessions = std::mem::take(&mut self.open);
         let settled = sessions.into_iter().filter(|session| session.sequences.is_settled());
         settled.map(|session| session.id).collect()

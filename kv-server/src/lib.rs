@@ -8,16 +8,20 @@
 //! - requests of clients: `service`
 //! - division of a node's memory: [`memory`]
 //! - node on a given runtime, disk and socket: [`server`]
+//! - that node for its HTTP port: `port`, whose requests come over a `crossing` between two threads
 //! - data of a stopped node: [`offline`]
 //!
 //! The binary `kv-server` adds configuration, signals and the development cluster.
 
 pub mod audit;
+mod crossing;
 mod etcd_snapshot;
 pub mod machine;
 pub mod measure;
 pub mod memory;
 pub mod offline;
+#[doc(hidden)]
+pub mod port;
 mod proposal;
 mod refusal;
 pub mod server;

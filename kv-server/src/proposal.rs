@@ -10,6 +10,7 @@ use kv_client::api::{
     Caller, Expect, KEY_SIZE_MAX, KvError, Login, NAME_SIZE_MAX, ResolveRequest, Resolved, Txn, Unknowable,
     VALUE_SIZE_MAX, WriteOp, WriteReply, WriteRequest,
 };
+use kv_port::Error;
 use raft_node::Node;
 use raft_node::command::{BODY_SIZE_MAX, Record, Verdict};
 use raft_node::machine::VersionsRead;
@@ -33,7 +34,7 @@ pub(crate) async fn write(
     request: WriteRequest,
     sender: &Login,
     deadline: Instant,
-) -> Result<WriteReply, KvError> {
+) -> Result<WriteReply, Error> {
     let WriteRequest { session, sequence, floor, op, .. } = request;
     let (names, sender) = ((session, sequence, floor), &known(sender, node));
     let outcome = match op {
@@ -49,7 +50,7 @@ pub(crate) async fn write(
     match TransactionAnswer::decode(&record.detail) {
         // The right was taken away after the request was admitted.
         Some(TransactionAnswer::Refused(Rejection::Denied(error))) => Err(error.into()),
-        _ => reply(&record),
+        _ => Ok(reply(&record)?),
     }
 }
 

@@ -7,7 +7,6 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use kv_client::api::{Caller, KvError, ReadReply, ReadRequest};
 use raft_node::disk::Disk;
 use raft_node::machine::HistoryLimits;
 use raft_node::resolver::KnownAddresses;
@@ -22,16 +21,14 @@ use rpc_core::runtime::{BoxFuture, Runtime};
 use rpc_core::security::Security;
 
 use crate::audit::AuditLog;
+use crate::crossing::Crossing;
 use crate::machine::KvMachine;
 use crate::measure::Measures;
 use crate::memory::{MEMORY_FULL, MESSAGE_SIZE_MAX, Shares};
 use crate::service::access::tell_changes;
 use crate::service::{Running, Service, ServiceConfig, services};
 
-mod crossing;
-mod local;
-mod snapshot;
-mod users;
+mod deprecated;
 
 pub use raft_node::StartError;
 
@@ -86,8 +83,8 @@ pub struct Server {
     node: Node<KvMachine>,
     peer: Peer,
     service: Arc<Service>,
-    /// Set if requests come from another thread.
-    crossing: Option<Arc<crossing::Crossing<local::Inside>>>,
+    /// Set by the deprecated `called_from`.
+    crossing: Option<Arc<Crossing<deprecated::Inside>>>,
 }
 
 impl Server {
@@ -181,37 +178,14 @@ impl Server {
         self.service.tell_http_url(url);
     }
 
-    /// Reads a page of keys for the HTTP port in this process, without a connection. Returns `None` if
-    /// another node is the leader, which answers sooner. A read that fails can be repeated with a client.
-    pub fn read_locally(&self, request: ReadRequest) -> Option<BoxFuture<Result<ReadReply, KvError>>> {
-        self.read_locally_for(Caller::Root, request)
+    /// Returns the service, for the port in this process.
+    pub(crate) fn service(&self) -> &Arc<Service> {
+        &self.service
     }
 
-    /// Compacts all revisions up to `revision` for clients of etcd's API, whose requests for them are then
-    /// refused. That removes nothing: the limits of the history decide how long earlier states are kept.
-    /// Repeating a compaction of unknown outcome does no harm.
-    pub fn compact(&self, revision: u64) -> BoxFuture<Result<(), KvError>> {
-        self.on_node(KvError::Draining, move |service| async move { service.compact(revision).await })
-    }
-
-    /// Gives the space of deleted keys back to the file system, as [`Node::defragment`] does. The work goes on if
-    /// the future is dropped.
-    pub fn defragment(&self) -> BoxFuture<Result<(), KvError>> {
-        let node = self.node.clone();
-        self.on_node(KvError::Draining, move |_| async move {
-            node.defragment().await.map_err(|error| KvError::Disk { reason: error.to_string() })
-        })
-    }
-
-    /// Returns whether the HTTP ports of all members know ids of events that name the cluster.
-    pub fn names_event_clusters(&self) -> bool {
-        self.service.names_event_clusters()
-    }
-
-    /// Returns the last revision that is compacted for clients of etcd's API, as far as this node knows; 0 if
-    /// there is none.
-    pub fn compacted(&self) -> u64 {
-        self.service.compacted()
+    /// Returns the Raft node and its peer.
+    pub(crate) fn running(&self) -> Running {
+        Running { node: self.node.clone(), peer: self.peer.clone() }
     }
 
     /// Sets the limits of the cluster's history while this node is the leader. Only the first call has an

@@ -18,8 +18,9 @@ use kv_client::api::{
     ChangeError, Changed, CloseRequest, Connections, ConnectionsRequest, FaultsReply, FaultsRequest,
     GetReply, GetRequest, Health, Hint, Kv, KvError, KvQuorum, Login, MemberChange, OpenRequest, Opened,
     PROTOCOL, RangeReply, RangeRequest, ResolveRequest, Resolved, SnapshotBytes, SnapshotOffer, SnapshotPart,
-    Status, TraceRequest, Traced, Unknowable, Version, WatchReply, WatchRequest, WriteAnswer, WriteRequest,
+    Status, TraceRequest, Traced, Version, WatchReply, WatchRequest, WriteAnswer, WriteRequest,
 };
+use kv_port::Error;
 use raft_node::Node;
 use raft_node::spans::TraceStep;
 use rpc_core::driver::fault::LinkFaults;
@@ -38,13 +39,14 @@ use access::Access;
 use audit::Audited;
 use extensions::Extensions;
 use operation::Operation;
+use origin::{Origin, WriteId};
 use owners::Owners;
 use passwords::Passwords;
 use requests::{Answer, Requests};
 use turns::Turns;
 
 pub(crate) mod access;
-mod admin;
+pub(crate) mod admin;
 mod audit;
 mod auth;
 mod bound_leases;
@@ -56,11 +58,12 @@ mod learners;
 mod leases;
 mod logins;
 mod operation;
+pub(crate) mod origin;
 mod owners;
 mod passwords;
 mod read;
 mod requests;
-mod results;
+pub(crate) mod results;
 mod sessions;
 mod store;
 pub(crate) mod tokens;
@@ -209,6 +212,16 @@ impl Service {
         let _ = self.running.set(running);
     }
 
+    /// Returns the node and its peer, once the service has started.
+    pub(crate) fn running(&self) -> Option<&Running> {
+        self.running.get()
+    }
+
+    /// Returns the runtime of the node.
+    pub(crate) fn runtime(&self) -> &Runtime {
+        &self.runtime
+    }
+
     /// Refuses new requests from now on.
     pub(crate) fn drain(&self) {
         // This may be called twice.
@@ -216,19 +229,25 @@ impl Service {
     }
 
     /// Admits a request, or returns the reason for refusing it. Nothing was done for a refused request.
-    async fn admit<'a>(&'a self, ctx: &Ctx, operation: Operation<'_>) -> Result<Admitted<'a>, KvError> {
+    async fn admit<'a, 'o>(
+        &'a self,
+        origin: impl Into<Origin<'o>>,
+        operation: Operation<'_>,
+    ) -> Result<Admitted<'a>, Error> {
+        let origin = origin.into();
+        let address = origin.address();
         let method = operation.method();
         let permit = Permit::new(&self.in_flight);
-        let login = self.login(ctx).await;
-        let audited = self.audited(ctx, login.as_ref().ok().map(|login| &login.caller), &operation);
-        let deadline = answer_by(self.runtime.now(), ctx.deadline);
+        let login = self.login(origin).await;
+        let audited = self.audited(origin, login.as_ref().ok().map(|login| &login.caller), &operation);
+        let deadline = answer_by(self.runtime.now(), origin.deadline());
         let decided = if permit.number > self.config.requests_max {
-            Err(KvError::Busy { retry_after_ms: refusal::RETRY_AFTER_MS })
+            Err(KvError::Busy { retry_after_ms: refusal::RETRY_AFTER_MS }.into())
         } else if self.draining.initialized() && operation.is_client_work() {
-            Err(KvError::Draining)
+            Err(KvError::Draining.into())
         } else {
-            match operation.check().and(login) {
-                Ok(login) => self.authorize(login, access::is_direct(ctx), &operation, deadline).await,
+            match operation.check().map_err(Error::from).and(login) {
+                Ok(login) => self.authorize(login, origin.is_direct(), &operation, deadline).await,
                 Err(error) => Err(error),
             }
         };
@@ -237,14 +256,13 @@ impl Service {
             Err(error) => {
                 self.counts.add(&error);
                 self.requests.refused(method, &error);
-                tracing::debug!(node_id = self.config.node_id, method, client = %ctx.address, %error, "refused");
+                tracing::debug!(node_id = self.config.node_id, method, client = %address, %error, "refused");
                 if let Some(audited) = audited {
                     Box::pin(audited.end(self.runtime.wall_ms(), Err(&error))).await;
                 }
                 return Err(error);
             }
         };
-        let address = ctx.address;
         let permit = Some(permit);
         Ok(Admitted { service: self, running, method, address, access, deadline, permit, audited })
     }
@@ -255,25 +273,20 @@ impl Service {
     /// [`KvError::Denied`], which names the members that run an older version. [`KvError::NotLeader`] if this
     /// node knows none, for example because it is still receiving the state.
     async fn require_versions(&self, running: &Running, deadline: Instant) -> Result<(), KvError> {
-        self.require_level(running, LEVEL_VERSIONS, deadline).await
+        Ok(self.require_level(running, LEVEL_VERSIONS, deadline).await?)
     }
 
     /// As [`Service::require_versions`], for what the cluster supports since a format level.
-    async fn require_level(&self, running: &Running, level: u8, deadline: Instant) -> Result<(), KvError> {
+    async fn require_level(&self, running: &Running, level: u8, deadline: Instant) -> Result<(), Error> {
         let (node, until) = (&running.node, deadline.min(self.runtime.now() + RAISE_TIME));
         if node.level() >= level || node.wait_for(|_| node.level() >= level, until).await.is_ok() {
             return Ok(());
         }
         let lagging = node.lagging(deadline.min(until + RAISE_TIME)).await;
         if lagging.is_empty() {
-            return Err(KvError::NotLeader { leader: running.other_leader() });
+            return Err(KvError::NotLeader { leader: running.other_leader() }.into());
         }
-        let names: Vec<_> = lagging.into_iter().map(|it| refusal::hint(it).to_string()).collect();
-        let reason = format!(
-            "every member must run a version that supports this, and answer once: {} did not",
-            names.join(", ")
-        );
-        Err(KvError::Denied { reason })
+        Err(Error::NotUpdated(lagging.into_iter().map(refusal::hint).collect()))
     }
 
     /// Authorizes an operation, once the node runs. This is the only place that decides it. Clients with the
@@ -285,11 +298,11 @@ impl Service {
         is_direct: bool,
         operation: &Operation<'_>,
         deadline: Instant,
-    ) -> Result<(&Running, Access), KvError> {
+    ) -> Result<(&Running, Access), Error> {
         if matches!(operation, Operation::Faults) && self.faults.is_none() {
-            return Err(KvError::Denied {
-                reason: "link faults are not enabled on this node; start it with --enable-faults".to_owned(),
-            });
+            return Err(Error::Unsupported(
+                "link faults are not enabled on this node; start it with --enable-faults",
+            ));
         }
         let running = self.running.wait().await;
         let access = Access::new(login, is_direct, operation, &running.node);
@@ -321,26 +334,26 @@ struct Admitted<'a> {
 
 impl Admitted<'_> {
     /// Performs the request in its own span, and counts its outcome.
-    fn serve<T, E: Failure>(
+    fn serve<T, E: From<Error>>(
         self,
-        work: impl Future<Output = Result<T, E>>,
+        work: impl Future<Output = Result<T, impl Into<Error>>>,
     ) -> impl Future<Output = Result<T, E>> {
         self.serve_as(work, |_| Answer::OK)
     }
 
     /// As [`Admitted::serve`]. `summarize` returns the parts of an answer for the metrics and the audit log.
-    fn serve_as<T, E: Failure>(
+    fn serve_as<T, E: From<Error>>(
         self,
-        work: impl Future<Output = Result<T, E>>,
+        work: impl Future<Output = Result<T, impl Into<Error>>>,
         summarize: for<'t> fn(&'t T) -> Answer<'t>,
     ) -> impl Future<Output = Result<T, E>> {
         // Each async function around a future stores it twice. With a pointer, a request copies kilobytes less.
         self.perform(Box::pin(work), summarize)
     }
 
-    async fn perform<T, E: Failure>(
+    async fn perform<T, E: From<Error>>(
         self,
-        work: Pin<Box<impl Future<Output = Result<T, E>>>>,
+        work: Pin<Box<impl Future<Output = Result<T, impl Into<Error>>>>>,
         summarize: for<'t> fn(&'t T) -> Answer<'t>,
     ) -> Result<T, E> {
         let Service { config, runtime, counts, requests, .. } = self.service;
@@ -358,14 +371,14 @@ impl Admitted<'_> {
                 counts.answered.fetch_add(1, Ordering::Relaxed);
                 "answered"
             }
-            Err(error) => error.kv().map_or("refused", |error| counts.add(error)),
+            Err(error) => counts.add(error),
         };
         step.end(outcome);
         let latency = runtime.now() - started;
         let latency_us = latency.as_micros();
         let code = match &result {
             Ok(answer) => summarize(answer).code,
-            Err(error) => error.kv().map_or(requests::REFUSED, requests::code),
+            Err(error) => error.code(),
         };
         requests.served(self.method, code, latency);
         match &result {
@@ -373,44 +386,18 @@ impl Admitted<'_> {
             Err(error) => tracing::debug!(parent: &span, outcome, latency_us, %error),
         }
         if let Some(audited) = self.audited {
-            let end = match &result {
-                Ok(answer) => Some(Ok(summarize(answer))),
-                Err(error) => error.kv().map(Err),
-            };
-            if let Some(end) = end {
-                Box::pin(audited.end(runtime.wall_ms(), end)).await;
-            }
+            Box::pin(audited.end(runtime.wall_ms(), result.as_ref().map(summarize))).await;
         }
-        result
-    }
-}
-
-/// Error of a method, as needed for the counters.
-trait Failure: fmt::Display + From<KvError> {
-    fn kv(&self) -> Option<&KvError>;
-}
-
-impl Failure for KvError {
-    fn kv(&self) -> Option<&KvError> {
-        Some(self)
-    }
-}
-
-impl Failure for ChangeError {
-    fn kv(&self) -> Option<&KvError> {
-        match self {
-            Self::Refused(error) => Some(error),
-            _ => None,
-        }
+        result.map_err(E::from)
     }
 }
 
 impl Counts {
     /// Counts an error. Returns its name in the log.
-    fn add(&self, error: &KvError) -> &'static str {
+    fn add(&self, error: &Error) -> &'static str {
         let (count, word) = match error {
-            KvError::Unknown => (&self.unknown, "unknown"),
-            KvError::Busy { .. } => (&self.busy, "busy"),
+            Error::Store(KvError::Unknown) => (&self.unknown, "unknown"),
+            Error::Store(KvError::Busy { .. }) => (&self.busy, "busy"),
             _ => (&self.refused, "refused"),
         };
         count.fetch_add(1, Ordering::Relaxed);
@@ -473,17 +460,14 @@ impl Running {
     }
 
     /// Returns the cluster of this node.
-    fn cluster(&self) -> Result<u128, KvError> {
+    pub(crate) fn cluster(&self) -> Result<u128, KvError> {
         self.node.cluster().ok_or_else(|| KvError::NotMember { phase: self.node.status().phase.to_string() })
     }
 }
 
 impl Kv for Service {
     async fn open_session(&self, ctx: Ctx, request: OpenRequest) -> Result<Opened, KvError> {
-        let admitted = self.admit(&ctx, Operation::OpenSession).await?;
-        let (running, deadline) = (admitted.running, admitted.deadline);
-        let user = admitted.access.direct_user().map(str::to_owned);
-        admitted.serve(write::open_session(self, running, request, user.as_deref(), deadline)).await
+        Ok(self.open_session_for((&ctx).into(), request).await?)
     }
 
     async fn close_session(&self, ctx: Ctx, request: CloseRequest) -> Result<(), KvError> {
@@ -492,39 +476,18 @@ impl Kv for Service {
         let owned = self.check_session(&admitted, request.session).await;
         let work = async {
             owned?;
-            write::close_session(self, running, request).await
+            Ok::<_, Error>(write::close_session(self, running, request).await?)
         };
         admitted.serve(work).await
     }
 
     async fn write(&self, ctx: Ctx, request: WriteRequest) -> Result<WriteAnswer, KvError> {
-        let admitted = self.admit(&ctx, Operation::Write(&request.op)).await?;
-        let (running, deadline) = (admitted.running, admitted.deadline);
-        let (login, put) = (admitted.access.login.clone(), access::put_key(&request.op));
-        let owned = self.check_session(&admitted, request.session).await;
-        let work = async {
-            owned?;
-            let mut answer = write::write(self, running, request, &login, deadline).await?;
-            access::hide_written(&running.node, &login, put.as_ref(), &mut answer.reply);
-            Ok(answer)
-        };
-        admitted.serve_as(work, |answer| requests::written(&answer.reply)).await
+        let WriteRequest { cluster, session, sequence, floor, op } = request;
+        Ok(self.write_for((&ctx).into(), &WriteId { cluster, session, sequence, floor }, op).await?)
     }
 
     async fn resolve(&self, ctx: Ctx, request: ResolveRequest) -> Result<Resolved, KvError> {
-        let admitted = self.admit(&ctx, Operation::Resolve).await?;
-        let (running, deadline) = (admitted.running, admitted.deadline);
-        let owned = self.check_session(&admitted, request.session).await;
-        let work = async {
-            match owned {
-                Err(KvError::SessionExpired) => Ok(Resolved::Unknowable(Unknowable::SessionExpired)),
-                owned => {
-                    owned?;
-                    write::resolve(running, request, deadline).await
-                }
-            }
-        };
-        admitted.serve(work).await
+        Ok(self.resolve_for((&ctx).into(), request).await?)
     }
 
     async fn get(&self, ctx: Ctx, request: GetRequest) -> Result<GetReply, KvError> {
@@ -549,8 +512,8 @@ impl Kv for Service {
         admitted.serve(watch::watch(self, running, request, deadline)).await
     }
 
-    async fn status(&self, ctx: Ctx) -> Result<Status, Never> {
-        Ok(admin::status(self, self.running.wait().await, ctx.deadline).await)
+    async fn status(&self, _ctx: Ctx) -> Result<Status, Never> {
+        Ok(admin::status(self, self.running.wait().await))
     }
 
     async fn trace(&self, _ctx: Ctx, request: TraceRequest) -> Result<Traced, Never> {
@@ -563,9 +526,8 @@ impl Kv for Service {
     }
 
     async fn member_change(&self, ctx: Ctx, change: MemberChange) -> Result<Changed, ChangeError> {
-        let admitted = self.admit(&ctx, Operation::MemberChange).await.map_err(ChangeError::Refused)?;
-        let (running, deadline) = (admitted.running, admitted.deadline);
-        admitted.serve(admin::member_change(running, change, deadline)).await
+        let changed = self.change_members_for((&ctx).into(), change).await;
+        changed.unwrap_or_else(|error| Err(ChangeError::Refused(error.into())))
     }
 
     async fn snapshot(&self, ctx: Ctx) -> Result<SnapshotOffer, KvError> {
@@ -583,7 +545,7 @@ impl Kv for Service {
     async fn connections(&self, ctx: Ctx, request: ConnectionsRequest) -> Result<Connections, KvError> {
         let admitted = self.admit(&ctx, Operation::Connections).await?;
         let (running, now) = (admitted.running, self.runtime.now());
-        admitted.serve(async { Ok(admin::connections(running, request, now)) }).await
+        admitted.serve(async { Ok::<_, Error>(admin::connections(running, request, now)) }).await
     }
 
     async fn faults(&self, ctx: Ctx, request: FaultsRequest) -> Result<FaultsReply, KvError> {

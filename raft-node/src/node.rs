@@ -175,6 +175,22 @@ impl<S: StateMachine> Node<S> {
         self.life.running().map(|running| running.cluster)
     }
 
+    /// Returns the id of this node once it is a member, and the last term in which it knew a leader. Cheap.
+    #[doc(hidden)]
+    pub fn id_and_led_term(&self) -> Option<(u64, u64)> {
+        let running = self.life.running()?;
+        let metrics = running.metrics.borrow_watched();
+        let vote = Vote::of(metrics.vote);
+        let applied_term = || metrics.last_applied.map_or(0, |id| LogPosition::of(id).term);
+        Some((running.name.id, if vote.committed { vote.term } else { applied_term() }))
+    }
+
+    /// Returns the IP address for the address of a member (`host:port`), if this node has resolved it.
+    #[doc(hidden)]
+    pub fn address_of(&self, address: &str) -> Option<SocketAddr> {
+        self.life.running()?.network.address_of(address)
+    }
+
     fn describe(&self, running: &Running, status: &mut Status) {
         // openraft names the last leader until it knows another one, however long that leader is silent.
         let leader = running.leader().filter(|leader| leader.name == running.name || self.life.is_led());

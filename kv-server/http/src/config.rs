@@ -1,51 +1,17 @@
 //! Configuration of the HTTP port.
 
+#![allow(deprecated, reason = "the fields for the deprecated `serve` are declared here")]
+
 use std::fmt;
-use std::fs::File;
 use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 
-use kv_client::api::{KvError, ReadReply, ReadRequest};
-use rpc_core::runtime::BoxFuture;
-
 use crate::clients::ClientAuthorities;
+use crate::deprecated::hooks::{Compactions, DataSize, EventClusters, LocalRead, Metrics, Users};
 use crate::limits::MEMORY_DEFAULT;
 use crate::tls::Tls;
-use crate::users::Users;
-
-/// Returns the metrics of the node in the text format of OpenMetrics, without the mark at its end.
-pub type Metrics = Arc<dyn Fn() -> String + Send + Sync>;
-
-/// Returns the size of the node's data on its disk in bytes.
-pub type DataSize = Arc<dyn Fn() -> Option<u64> + Send + Sync>;
-
-/// Returns whether ids of events may name the cluster.
-pub type EventClusters = Arc<dyn Fn() -> bool + Send + Sync>;
-
-/// Reads a page of keys at the node of the port. Returns `None` if another node should be asked.
-pub type LocalRead = Arc<dyn Fn(ReadRequest) -> Option<BoxFuture<Result<ReadReply, KvError>>> + Send + Sync>;
-
-/// Maintenance at the node, for clients of etcd. After a compaction, requests for the revisions before are refused.
-pub trait Compactions: Send + Sync {
-    /// Compacts the revisions before `revision`.
-    fn compact(&self, revision: u64) -> BoxFuture<Result<(), KvError>>;
-
-    /// Returns the revision of the last compaction, as far as the node knows; 0 if there was none.
-    fn last(&self) -> u64;
-
-    /// Gives the space of deleted keys back to the file system of the node. By default, it does nothing.
-    fn defragment(&self) -> BoxFuture<Result<(), KvError>> {
-        Box::pin(std::future::ready(Ok(())))
-    }
-
-    /// Writes one state of the store, with its users, to a snapshot file of etcd. Returns the file at its beginning,
-    /// and its revision. By default, it returns `None`, and the port reads keys and leases as a client does.
-    fn snapshot(&self) -> Option<BoxFuture<Result<(File, u64), KvError>>> {
-        None
-    }
-}
 
 /// Configuration of the HTTP port. [`Config::new`] sets everything but the address to its default.
 #[derive(Clone)]
@@ -73,24 +39,31 @@ pub struct Config {
     /// Default: the address of the port.
     pub url: Option<String>,
     /// Metrics of the node. Default: none, and `/metrics` has only those of the port.
+    #[deprecated(note = "only the deprecated `serve` uses it")]
     pub metrics: Option<Metrics>,
     /// Size of the node's data, for clients that ask for its status. Default: none, and it is not told.
+    #[deprecated(note = "only the deprecated `serve` uses it")]
     pub data_size: Option<DataSize>,
     /// Reads keys without a connection to the node, which takes less processor time. The client reads what
     /// this does not answer. Default: none. It has no effect beside `users`, which read themselves.
+    #[deprecated(note = "only the deprecated `serve` uses it")]
     pub local_read: Option<LocalRead>,
     /// Tells whether the ids of events name the cluster. A client may send them to the port of any member
     /// next, and before format level 4 that may know only revisions. Default: none, and they do.
+    #[deprecated(note = "only the deprecated `serve` uses it")]
     pub event_clusters: Option<EventClusters>,
-    /// Folder with space for snapshots in the format of etcd, unless `compactions` writes them. Default: none, and
-    /// there are no such snapshots.
+    /// Folder with space for snapshots in the format of etcd. Default: none, and there are no such snapshots.
+    #[deprecated(note = "only the deprecated `serve` uses it")]
     pub folder: Option<PathBuf>,
     /// Compactions of the store. Default: none, and they have no effect.
+    #[deprecated(note = "only the deprecated `serve` uses it")]
     pub compactions: Option<Arc<dyn Compactions>>,
     /// Users of the store. Default: none, and every request is refused while the store requires users.
+    #[deprecated(note = "only the deprecated `serve` uses it")]
     pub users: Option<Arc<dyn Users>>,
     /// True while the node is being started. It cannot answer then, and `/livez` does not ask it. Default:
     /// false.
+    #[deprecated(note = "only the deprecated `serve` uses it")]
     pub starting: Arc<AtomicBool>,
 }
 

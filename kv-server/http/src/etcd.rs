@@ -29,6 +29,7 @@ mod member;
 #[rustfmt::skip]
 #[allow(unreachable_pub, clippy::use_self, reason = "the file is made by `kv-server/http/proto`")]
 pub(crate) mod message;
+mod method;
 mod pages;
 mod parts;
 mod progress;
@@ -44,13 +45,15 @@ mod watcher;
 use std::sync::Arc;
 
 use futures_util::future::OptionFuture;
-use hyper::{Method, Request, StatusCode};
-use kv_client::api::{AuthError, KvError};
+use hyper::{Request, StatusCode};
+use kv_client::api::AuthError;
+use kv_port::Error;
 
 use self::encoding::Encoding;
 use self::exchange::{Answer, Answers};
 use self::fault::{Code, Fault};
 use self::inbox::Inbox;
+use self::method::{Body, Callers, Method, Work};
 use self::parts::Shape;
 use crate::body::{Upload, Whole};
 use crate::budget::{Account, Share};
@@ -59,7 +62,6 @@ use crate::guard::Denial;
 use crate::leader;
 use crate::limits::{BODY_SIZE_MAX, PART_COST, REQUEST_SIZE_MAX};
 use crate::reply::HttpReply;
-use crate::store::Store;
 
 pub(crate) use self::cluster::version;
 
@@ -67,29 +69,32 @@ pub(crate) use self::cluster::version;
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Target<'a> {
     encoding: Encoding,
-    /// Path in JSON without `/v3/`, which also stands for the same method of gRPC.
-    method: &'a str,
+    /// `None` if the method is not served.
+    method: Option<Method>,
+    /// Path of gRPC, or that of JSON without `/v3/`.
+    path: &'a str,
     /// False if the request has no token. Only known for gRPC.
     has_token: bool,
 }
 
 impl<'a> Target<'a> {
     /// Request for the version, which has the errors of the API.
-    pub(crate) const VERSION: Self = Self { encoding: Encoding::Json, method: "version", has_token: true };
+    pub(crate) const VERSION: Self =
+        Self { encoding: Encoding::Json, method: None, path: "version", has_token: true };
 
     /// Returns what a request for `path` asks for, or `None` if it is none for this API.
     pub(crate) fn of<B>(request: &Request<B>, path: &'a str) -> Option<Self> {
         if grpc::is_grpc(request) {
             let has_token =
                 ["token", "authorization"].iter().any(|name| request.headers().contains_key(*name));
-            return Some(Self { encoding: Encoding::Grpc, method: grpc::method(path), has_token });
+            return Some(Self { encoding: Encoding::Grpc, method: Method::of_grpc(path), path, has_token });
         }
         // The API had other names in earlier versions of etcd.
         let prefixes = ["/v3/", "/v3beta/", "/v3alpha/"];
         let path = prefixes.iter().find_map(|prefix| path.strip_prefix(prefix))?.trim_end_matches('/');
         // Leases were below the keys once.
-        let method = if path.starts_with("kv/lease/") { &path["kv/".len()..] } else { path };
-        Some(Self { encoding: Encoding::Json, method, has_token: true })
+        let path = if path.starts_with("kv/lease/") { &path["kv/".len()..] } else { path };
+        Some(Self { encoding: Encoding::Json, method: Method::of_json(path), path, has_token: true })
     }
 
     pub(crate) fn is_grpc(self) -> bool {
@@ -106,24 +111,13 @@ impl<'a> Target<'a> {
 
     /// Returns whether a request may take for ever.
     pub(crate) fn is_long(self) -> bool {
-        let long = [
-            "watch",
-            "lock/lock",
-            "election/campaign",
-            "election/observe",
-            "lease/keepalive",
-            "health/watch",
-        ];
-        long.contains(&self.method)
+        self.is_work(Work::Long)
     }
 
     /// Returns the form of the body if it is one message. Returns `None` for a stream of messages, and for a
     /// method that is not served: its client may wait for an answer before it ends the body.
     pub(crate) fn whole_body(self) -> Option<Whole> {
-        let streams =
-            ["watch", "lease/keepalive", "election/observe", "maintenance/snapshot", "health/watch"];
-        let is_served = PATHS.contains(&self.method) || self.method == "health/check";
-        if !is_served || streams.contains(&self.method) {
+        if self.method?.body() == Body::Stream {
             return None;
         }
         Some(match self.encoding {
@@ -134,33 +128,40 @@ impl<'a> Target<'a> {
 
     /// Returns whether the request may change keys.
     pub(crate) fn is_write(self) -> bool {
-        matches!(self.method, "kv/put" | "kv/txn" | "kv/deleterange")
+        self.is_work(Work::Write)
     }
 
     /// Returns whether everyone may send the request.
     pub(crate) fn is_open(self) -> bool {
-        self.method.starts_with("health/")
+        self.callers() == Callers::Everyone
     }
 
-    /// Returns whether clients send the request before they have a token. Patroni reads the list of members
-    /// then.
+    /// Returns whether clients send the request before they have a token.
     pub(crate) fn is_login(self) -> bool {
-        ["auth/authenticate", "cluster/member/list"].contains(&self.method)
+        self.callers() == Callers::BeforeLogin
+    }
+
+    /// Returns whether the request needs a user if the store requires them.
+    pub(crate) fn needs_user(self) -> bool {
+        self.callers() == Callers::Users
     }
 
     /// Returns whether the request has a password, for which it wants a token.
     pub(crate) fn has_password(self) -> bool {
-        self.method == "auth/authenticate"
+        self.is_work(Work::Password)
     }
 
-    /// Returns whether the request is for the state of the node, which needs no user in etcd.
-    pub(crate) fn is_status(self) -> bool {
-        self.method == "maintenance/status"
+    fn is_work(self, work: Work) -> bool {
+        self.method.is_some_and(|method| method.work() == work)
+    }
+
+    fn callers(self) -> Callers {
+        self.method.map_or(Callers::Users, Method::callers)
     }
 
     /// Returns the HTTP methods of the path, or `None` if it is not served.
     pub(crate) fn methods(self) -> Option<&'static str> {
-        (self.is_grpc() || PATHS.contains(&self.method)).then_some("POST")
+        (self.is_grpc() || self.method.is_some()).then_some("POST")
     }
 
     /// Returns the answer to a request with another HTTP method than POST.
@@ -180,7 +181,7 @@ impl<'a> Target<'a> {
             Denial::Token if self.is_grpc() && !self.has_token => {
                 Fault::invalid("etcdserver: user name is empty")
             }
-            Denial::User => KvError::from(AuthError::UserEmpty).into(),
+            Denial::User => AuthError::UserEmpty.into(),
             Denial::Token => Fault::new(Code::Unauthenticated, "etcdserver: invalid auth token"),
             Denial::Certificate(_) => Fault::new(Code::Unauthenticated, denial.to_string()),
             // The text says what to type. Patroni shows it, unless the code is PERMISSION_DENIED.
@@ -196,7 +197,7 @@ impl<'a> Target<'a> {
     }
 
     /// Returns the answer to a request that the node has refused.
-    pub(crate) fn refused(self, error: KvError) -> HttpReply {
+    pub(crate) fn refused(self, error: Error) -> HttpReply {
         self.encoding.refuse(&error.into())
     }
 
@@ -211,65 +212,16 @@ impl<'a> Target<'a> {
     }
 }
 
-/// Paths of the methods in JSON that are served.
-const PATHS: [&str; 45] = [
-    "kv/range",
-    "kv/put",
-    "kv/deleterange",
-    "kv/txn",
-    "kv/compaction",
-    "watch",
-    "lease/grant",
-    "lease/revoke",
-    "lease/keepalive",
-    "lease/timetolive",
-    "lease/leases",
-    "lock/lock",
-    "lock/unlock",
-    "election/campaign",
-    "election/proclaim",
-    "election/leader",
-    "election/resign",
-    "election/observe",
-    "maintenance/status",
-    "maintenance/alarm",
-    "maintenance/defragment",
-    "maintenance/hash",
-    "maintenance/snapshot",
-    "maintenance/transfer-leadership",
-    "cluster/member/list",
-    "cluster/member/add",
-    "cluster/member/remove",
-    "cluster/member/promote",
-    "auth/authenticate",
-    "auth/status",
-    "auth/enable",
-    "auth/disable",
-    "auth/user/add",
-    "auth/user/get",
-    "auth/user/list",
-    "auth/user/delete",
-    "auth/user/changepw",
-    "auth/user/grant",
-    "auth/user/revoke",
-    "auth/role/add",
-    "auth/role/get",
-    "auth/role/list",
-    "auth/role/delete",
-    "auth/role/grant",
-    "auth/role/revoke",
-];
-
 /// Serves a request of etcd's API. A [whole body](Target::whole_body) must have been received.
-pub(crate) async fn serve<S: Store>(
-    gateway: &Arc<Gateway<S>>,
-    Target { encoding, method, .. }: Target<'_>,
+pub(crate) async fn serve(
+    gateway: &Arc<Gateway>,
+    Target { encoding, method, path, .. }: Target<'_>,
     mut request: Request<Box<Upload>>,
     account: &Arc<Account>,
 ) -> HttpReply {
-    if request.method() != Method::POST {
-        return encoding.refuse(&absent(encoding, method));
-    }
+    let Some(method) = method.filter(|_| request.method() == hyper::Method::POST) else {
+        return encoding.refuse(&absent(encoding, path));
+    };
     let needs_leader =
         encoding == Encoding::Grpc && request.headers().get("hasleader").is_some_and(|value| value == "true");
     if needs_leader
@@ -278,57 +230,56 @@ pub(crate) async fn serve<S: Store>(
         return encoding.refuse(&Fault::no_leader());
     }
     let g = gateway;
-    let shape = if method == "kv/txn" { Shape::Transaction } else { Shape::Flat };
+    let shape = if method == Method::Txn { Shape::Transaction } else { Shape::Flat };
     let call = Call { gateway, encoding, shape, needs_leader, body: request.into_body(), account };
     let served = match method {
-        "kv/range" => call.range().await,
-        "kv/put" => call.unary(|request| kv::put(g, request)).await,
-        "kv/deleterange" => call.unary(|request| kv::delete_range(g, request)).await,
-        "kv/txn" => call.unary(|request| kv::txn(g, request)).await,
-        "kv/compaction" => call.unary(|request| kv::compaction(g, request)).await,
-        "watch" => call.stream(|requests| watch::watch(g, requests)).await,
-        "lease/grant" => call.unary(|request| lease::grant(g, request)).await,
-        "lease/revoke" => call.unary(|request| lease::revoke(g, request)).await,
-        "lease/keepalive" => call.stream(|requests| lease::keep_alive(g, requests)).await,
-        "lease/timetolive" => call.unary(|request| lease::time_to_live(g, request)).await,
-        "lease/leases" => call.unary(|request| lease::leases(g, request)).await,
-        "lock/lock" => call.unary(|request| election::lock(g, request)).await,
-        "lock/unlock" => call.unary(|request| election::unlock(g, request)).await,
-        "election/campaign" => call.unary(|request| election::campaign(g, request)).await,
-        "election/proclaim" => call.unary(|request| election::proclaim(g, request)).await,
-        "election/leader" => call.unary(|request| election::leader(g, request)).await,
-        "election/resign" => call.unary(|request| election::resign(g, request)).await,
-        "election/observe" => call.stream(|requests| election::observe(g, requests)).await,
-        "maintenance/status" => call.unary(|request| maintenance::status(g, request)).await,
-        "maintenance/alarm" => call.unary(|request| maintenance::alarm(g, request)).await,
-        "maintenance/defragment" => call.unary(|request| maintenance::defragment(g, request)).await,
-        "maintenance/hash" => call.unary(|request| maintenance::hash(g, request)).await,
-        "maintenance/snapshot" => call.stream(|requests| snapshot::snapshot(g, requests)).await,
-        "maintenance/transfer-leadership" => call.unary(|request| maintenance::move_leader(g, request)).await,
-        "health/check" => call.unary(|request| health::check(g, request)).await,
-        "health/watch" => call.stream(|requests| health::watch(g, requests)).await,
-        "cluster/member/list" => call.unary(|request| cluster::members(g, request)).await,
-        "cluster/member/add" => call.unary(|request| member::add(g, request)).await,
-        "cluster/member/remove" => call.unary(|request| member::remove(g, request)).await,
-        "cluster/member/promote" => call.unary(|request| member::promote(g, request)).await,
-        "auth/authenticate" => call.unary(|request| auth::authenticate(g, request)).await,
-        "auth/status" => call.unary(|request| auth::status(g, request)).await,
-        "auth/enable" => call.unary(|request| auth::enable(g, request)).await,
-        "auth/disable" => call.unary(|request| auth::disable(g, request)).await,
-        "auth/user/add" => call.unary(|request| auth::add_user(g, request)).await,
-        "auth/user/get" => call.unary(|request| auth::user(g, request)).await,
-        "auth/user/list" => call.unary(|request| auth::users(g, request)).await,
-        "auth/user/delete" => call.unary(|request| auth::delete_user(g, request)).await,
-        "auth/user/changepw" => call.unary(|request| auth::change_password(g, request)).await,
-        "auth/user/grant" => call.unary(|request| auth::grant_role(g, request)).await,
-        "auth/user/revoke" => call.unary(|request| auth::revoke_role(g, request)).await,
-        "auth/role/add" => call.unary(|request| auth::add_role(g, request)).await,
-        "auth/role/get" => call.unary(|request| auth::role(g, request)).await,
-        "auth/role/list" => call.unary(|request| auth::roles(g, request)).await,
-        "auth/role/delete" => call.unary(|request| auth::delete_role(g, request)).await,
-        "auth/role/grant" => call.unary(|request| auth::grant_permission(g, request)).await,
-        "auth/role/revoke" => call.unary(|request| auth::revoke_permission(g, request)).await,
-        _ => Err(absent(encoding, method)),
+        Method::Range => call.range().await,
+        Method::Put => call.unary(|request| kv::put(g, request)).await,
+        Method::DeleteRange => call.unary(|request| kv::delete_range(g, request)).await,
+        Method::Txn => call.unary(|request| kv::txn(g, request)).await,
+        Method::Compact => call.unary(|request| kv::compaction(g, request)).await,
+        Method::Watch => call.stream(|requests| watch::watch(g, requests)).await,
+        Method::LeaseGrant => call.unary(|request| lease::grant(g, request)).await,
+        Method::LeaseRevoke => call.unary(|request| lease::revoke(g, request)).await,
+        Method::LeaseKeepAlive => call.stream(|requests| lease::keep_alive(g, requests)).await,
+        Method::LeaseTimeToLive => call.unary(|request| lease::time_to_live(g, request)).await,
+        Method::LeaseLeases => call.unary(|request| lease::leases(g, request)).await,
+        Method::Lock => call.unary(|request| election::lock(g, request)).await,
+        Method::Unlock => call.unary(|request| election::unlock(g, request)).await,
+        Method::Campaign => call.unary(|request| election::campaign(g, request)).await,
+        Method::Proclaim => call.unary(|request| election::proclaim(g, request)).await,
+        Method::ElectionLeader => call.unary(|request| election::leader(g, request)).await,
+        Method::Resign => call.unary(|request| election::resign(g, request)).await,
+        Method::Observe => call.stream(|requests| election::observe(g, requests)).await,
+        Method::Status => call.unary(|request| maintenance::status(g, request)).await,
+        Method::Alarm => call.unary(|request| maintenance::alarm(g, request)).await,
+        Method::Defragment => call.unary(|request| maintenance::defragment(g, request)).await,
+        Method::Hash | Method::HashKv => call.unary(|request| maintenance::hash(g, request)).await,
+        Method::Snapshot => call.stream(|requests| snapshot::snapshot(g, requests)).await,
+        Method::MoveLeader => call.unary(|request| maintenance::move_leader(g, request)).await,
+        Method::HealthCheck => call.unary(|request| health::check(g, request)).await,
+        Method::HealthWatch => call.stream(|requests| health::watch(g, requests)).await,
+        Method::MemberList => call.unary(|request| cluster::members(g, request)).await,
+        Method::MemberAdd => call.unary(|request| member::add(g, request)).await,
+        Method::MemberRemove => call.unary(|request| member::remove(g, request)).await,
+        Method::MemberPromote => call.unary(|request| member::promote(g, request)).await,
+        Method::Authenticate => call.unary(|request| auth::authenticate(g, request)).await,
+        Method::AuthStatus => call.unary(|request| auth::status(g, request)).await,
+        Method::AuthEnable => call.unary(|request| auth::enable(g, request)).await,
+        Method::AuthDisable => call.unary(|request| auth::disable(g, request)).await,
+        Method::UserAdd => call.unary(|request| auth::add_user(g, request)).await,
+        Method::UserGet => call.unary(|request| auth::user(g, request)).await,
+        Method::UserList => call.unary(|request| auth::users(g, request)).await,
+        Method::UserDelete => call.unary(|request| auth::delete_user(g, request)).await,
+        Method::UserChangePassword => call.unary(|request| auth::change_password(g, request)).await,
+        Method::UserGrantRole => call.unary(|request| auth::grant_role(g, request)).await,
+        Method::UserRevokeRole => call.unary(|request| auth::revoke_role(g, request)).await,
+        Method::RoleAdd => call.unary(|request| auth::add_role(g, request)).await,
+        Method::RoleGet => call.unary(|request| auth::role(g, request)).await,
+        Method::RoleList => call.unary(|request| auth::roles(g, request)).await,
+        Method::RoleDelete => call.unary(|request| auth::delete_role(g, request)).await,
+        Method::RoleGrantPermission => call.unary(|request| auth::grant_permission(g, request)).await,
+        Method::RoleRevokePermission => call.unary(|request| auth::revoke_permission(g, request)).await,
     };
     served.unwrap_or_else(|fault| encoding.refuse(&fault.named(|token| gateway.write_token(token))))
 }
@@ -349,8 +300,8 @@ fn absent(encoding: Encoding, method: &str) -> Fault {
 }
 
 /// Request whose answer has the same encoding.
-struct Call<'a, S: Store> {
-    gateway: &'a Arc<Gateway<S>>,
+struct Call<'a> {
+    gateway: &'a Arc<Gateway>,
     encoding: Encoding,
     shape: Shape,
     /// A stream ends if the cluster has no leader.
@@ -363,7 +314,7 @@ struct Call<'a, S: Store> {
 /// and move it several times.
 type Served<'a> = futures_util::future::BoxFuture<'a, Result<HttpReply, Fault>>;
 
-impl<'a, S: Store> Call<'a, S> {
+impl<'a> Call<'a> {
     /// Serves a request with one answer.
     fn unary<Q, A, F>(self, serve: impl FnOnce(Q) -> F + Send + 'a) -> Served<'a>
     where

@@ -8,12 +8,11 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures_util::FutureExt;
 use futures_util::future::{Shared, WeakShared};
-use kv_client::Refusal;
 use kv_client::api::{At, ChangesReply, ChangesRequest, Login};
+use kv_port::{Asker, Error, Node};
 use rpc_core::runtime::{BoxFuture, Instant};
 
 use crate::previous;
-use crate::store::Store;
 
 /// Open requests for changes. Clones share them.
 #[derive(Clone, Default)]
@@ -28,7 +27,7 @@ struct Open {
 
 /// Client, range of keys, and whether their previous values are requested.
 type Watched = (Login, Bytes, Option<Bytes>, bool);
-type Fetched = Result<Arc<ChangesReply>, Refusal>;
+type Fetched = Result<Arc<ChangesReply>, Error>;
 
 /// Open request. It ends when no watch waits for it.
 struct Feed {
@@ -43,14 +42,15 @@ const JOIN_TIME_MAX: Duration = Duration::from_millis(250);
 
 impl Feeds {
     /// Returns the changes after a revision, or waits for some time. The answer may have no changes.
-    pub(crate) async fn changes<S: Store>(
+    pub(crate) async fn changes(
         &self,
-        (store, login): (&S, &Login),
+        node: &Arc<dyn Node>,
+        asker: Asker,
         request: ChangesRequest,
         now: Instant,
-    ) -> Result<ChangesReply, Refusal> {
+    ) -> Result<ChangesReply, Error> {
         let own = request.after;
-        let (after, answer) = self.join((store, login), &request, now);
+        let (after, answer) = self.join(node, &asker, &request, now);
         match answer.await {
             Ok(reply) if reply.revision >= own.revision => {
                 let mut reply = Arc::unwrap_or_clone(reply);
@@ -59,20 +59,21 @@ impl Feeds {
             }
             Err(refusal) if after == own => Err(refusal),
             // The request was for earlier changes. They may be many, or forgotten.
-            _ => previous::changes(store, request).await,
+            _ => previous::changes(&**node, &asker, request).await,
         }
     }
 
     /// Returns an open request that includes the changes of `request`, and the revision after which it
     /// begins. Sends `request` if there is none.
-    fn join<S: Store>(
+    fn join(
         &self,
-        (store, login): (&S, &Login),
+        node: &Arc<dyn Node>,
+        asker: &Asker,
         request: &ChangesRequest,
         now: Instant,
     ) -> (At, Shared<BoxFuture<Fetched>>) {
         let ChangesRequest { keys, after, previous, .. } = request.clone();
-        let watched = (login.clone(), keys.from, keys.to, previous);
+        let watched = (asker.login.clone(), keys.from, keys.to, previous);
         let mut open = self.lock();
         if let Some(feed) = open.feeds.get(&watched)
             && feed.after.cluster == after.cluster
@@ -85,9 +86,9 @@ impl Feeds {
         open.serial += 1;
         let serial = open.serial;
         let place = Place { feeds: self.clone(), watched: watched.clone(), serial };
-        let (store, request) = (store.clone(), request.clone());
+        let (node, asker, request) = (Arc::clone(node), asker.clone(), request.clone());
         let answer: BoxFuture<Fetched> = Box::pin(async move {
-            let answer = previous::changes(&store, request).await.map(Arc::new);
+            let answer = previous::changes(&*node, &asker, request).await.map(Arc::new);
             drop(place);
             answer
         });

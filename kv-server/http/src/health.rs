@@ -1,15 +1,13 @@
 //! Requests of load balancers and operators: health and metrics.
 
-use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use hyper::StatusCode;
-use kv_client::Refusal;
+use kv_port::Error;
 use serde_json::json;
 
 use crate::gateway::Gateway;
 use crate::reply::{self, HttpReply, Type};
-use crate::store::Store;
 
 /// Returns whether a path belongs to this module.
 pub(crate) fn has(path: &str) -> bool {
@@ -17,7 +15,7 @@ pub(crate) fn has(path: &str) -> bool {
 }
 
 /// Serves a request for health or metrics.
-pub(crate) async fn serve<S: Store>(gateway: &Gateway<S>, path: &str) -> HttpReply {
+pub(crate) async fn serve(gateway: &Gateway, path: &str) -> HttpReply {
     let problem = match path {
         "/livez" => dead(gateway).await,
         "/readyz" | "/health" => unready(gateway).await,
@@ -33,13 +31,9 @@ pub(crate) async fn serve<S: Store>(gateway: &Gateway<S>, path: &str) -> HttpRep
     }
 }
 
-/// Returns why the process or its disk does not work. A node that reads its data at the start may take long:
-/// to restart it would make that longer.
-async fn dead<S: Store>(gateway: &Gateway<S>) -> Option<String> {
-    if gateway.site.starting.load(Ordering::Relaxed) {
-        return None;
-    }
-    match gateway.store.health().await {
+/// Returns why the process or its disk does not work.
+async fn dead(gateway: &Gateway) -> Option<String> {
+    match gateway.node.health().await {
         Ok(health) if health.healthy => None,
         Ok(health) => Some(health.reason.unwrap_or_else(|| "the node has failed".to_owned())),
         Err(refusal) => Some(refusal.to_string()),
@@ -47,8 +41,8 @@ async fn dead<S: Store>(gateway: &Gateway<S>) -> Option<String> {
 }
 
 /// Returns why the node cannot serve requests.
-pub(crate) async fn unready<S: Store>(gateway: &Gateway<S>) -> Option<String> {
-    match gateway.store.status().await {
+pub(crate) async fn unready(gateway: &Gateway) -> Option<String> {
+    match gateway.status().await {
         Ok(status) if status.ready || status.phase == "running" => unread(gateway, status.ready).await,
         Ok(status) if status.leader.is_none() => Some("no leader is known".to_owned()),
         Ok(status) => Some(status.phase),
@@ -57,16 +51,16 @@ pub(crate) async fn unready<S: Store>(gateway: &Gateway<S>) -> Option<String> {
 }
 
 /// Returns why no read is possible. A leader that has lost its quorum still takes itself for the leader.
-async fn unread<S: Store>(gateway: &Gateway<S>, mut is_ready: bool) -> Option<String> {
+async fn unread(gateway: &Gateway, mut is_ready: bool) -> Option<String> {
     let served = async {
         gateway.present().await?;
         // For a node that was removed or is cut off, another member has answered. On a busy machine, a member
         // may hear from its leader late.
         while !is_ready {
             gateway.runtime.sleep(READY_PAUSE).await;
-            is_ready = gateway.store.status().await?.ready;
+            is_ready = gateway.status().await?.ready;
         }
-        Ok::<_, Refusal>(())
+        Ok::<_, Error>(())
     };
     match gateway.runtime.timeout(READ_TIME_MAX, served).await {
         Ok(Ok(())) => None,
@@ -81,8 +75,8 @@ const READ_TIME_MAX: Duration = Duration::from_secs(2);
 /// Time between two looks at a node that hears from no leader.
 const READY_PAUSE: Duration = Duration::from_millis(200);
 
-fn metrics<S: Store>(gateway: &Gateway<S>) -> HttpReply {
-    let node = gateway.site.metrics.as_ref().map_or_else(String::new, |metrics| metrics());
+fn metrics(gateway: &Gateway) -> HttpReply {
+    let node = gateway.node.metrics();
     reply::whole(
         StatusCode::OK,
         Type::Metrics,

@@ -2,7 +2,6 @@
 //! for people with `curl` (docs/HTTP.md).
 //!
 //! The layers, each of which depends only on earlier ones:
-//! - calls of the store: `store`, and its users: `users`
 //! - what is observed: `load`, `members`, `traffic`, `leader`
 //! - the memory budget: `budget`, and the state of a connection: `link`
 //! - what all requests share: `gateway`, with `deadline`, `feeds`, `previous`, `settling` and `limits`
@@ -11,9 +10,8 @@
 //! - choice of the request by its path: `router`, after the check in `guard`
 //! - connections: `server`, with `meter`, `outbox`, `pace`, `tls`, `clients` and `certificates`
 //!
-//! This crate reaches the store through [`kv_client::Client`], as any other program does. Reads take a
-//! shorter way if there is one ([`Config::local_read`]), and so do writes and watches
-//! ([`kv_client::LocalNode`]). It knows neither consensus nor storage.
+//! The port has one way to its node, `kv_port::Node`, and knows neither consensus nor storage. `deprecated` has the
+//! adapter for programs that [`serve`] a port with a client.
 
 mod body;
 mod budget;
@@ -21,6 +19,7 @@ mod certificates;
 mod clients;
 mod config;
 mod deadline;
+mod deprecated;
 mod etcd;
 mod feeds;
 mod gateway;
@@ -43,15 +42,14 @@ mod router;
 mod server;
 mod settling;
 mod stall;
-mod store;
 #[cfg(test)]
 mod tests;
 mod tls;
 mod traffic;
-mod users;
 
 pub use clients::ClientAuthorities;
-pub use config::{Compactions, Config, DataSize, EventClusters, LocalRead, Metrics};
-pub use server::{Serving, serve};
+pub use config::Config;
+#[allow(deprecated, reason = "released programs use these names")]
+pub use deprecated::{Compactions, DataSize, EventClusters, LocalRead, Metrics, Users, serve};
+pub use server::{Serving, serve_node};
 pub use tls::{ServedCertificate, Tls, TlsError};
-pub use users::Users;

@@ -12,16 +12,16 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use kv_client::api::{Member, Role, Status};
+use kv_port::Node;
 use rpc_core::runtime::{Instant, Runtime};
 use serde::Serialize;
 use tokio::sync::Mutex;
 
 use crate::load::{Counts, Load};
-use crate::store::Store;
 
 /// Members of the cluster, as this port knows them.
-pub(crate) struct Members<S> {
-    store: S,
+pub(crate) struct Members {
+    node: Arc<dyn Node>,
     runtime: Runtime,
     known: Mutex<Known>,
 }
@@ -103,9 +103,9 @@ struct Sample {
     load: Load,
 }
 
-impl<S: Store> Members<S> {
-    pub(crate) fn new(store: S, runtime: Runtime) -> Self {
-        Self { store, runtime, known: Mutex::default() }
+impl Members {
+    pub(crate) fn new(node: Arc<dyn Node>, runtime: Runtime) -> Self {
+        Self { node, runtime, known: Mutex::default() }
     }
 
     /// Returns the present state. Requests that arrive at the same time share the questions to the members.
@@ -146,7 +146,7 @@ impl<S: Store> Members<S> {
         if known.asked.is_some_and(|asked| now - asked < ASKED_AGE_MAX) {
             return;
         }
-        let own = self.runtime.timeout(ANSWER_TIME_MAX, self.store.status()).await;
+        let own = self.runtime.timeout(ANSWER_TIME_MAX, self.node.counted_status()).await;
         if let Ok(Ok(status)) = own {
             known.own = status.id;
             known.note(now, status, None);
@@ -154,7 +154,7 @@ impl<S: Store> Members<S> {
         let others: Vec<_> = known.listed.iter().filter(|member| member.id != known.own).cloned().collect();
         let answers = others
             .iter()
-            .map(|member| self.runtime.timeout(ANSWER_TIME_MAX, self.store.member(&member.address)));
+            .map(|member| self.runtime.timeout(ANSWER_TIME_MAX, self.node.member(member.address.clone())));
         for (member, answer) in others.iter().zip(join_all(answers).await) {
             // Another node may have the address now.
             if let Ok(Ok((status, url))) = answer

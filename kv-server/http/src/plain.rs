@@ -16,11 +16,11 @@ use futures_util::{FutureExt, StreamExt, future, stream};
 use hyper::header::{ETAG, HeaderName, HeaderValue, IF_MATCH, IF_NONE_MATCH};
 use hyper::http::request::Parts;
 use hyper::{Method, Request, StatusCode};
-use kv_client::Refusal;
 use kv_client::api::{
-    Age, At, Attach, Caller, ChangesRequest, Consistency, KeyRange, KvError, Operation, PAGE_KEYS_MAX,
-    ReadReply, ReadRequest, Transaction, Wanted, check_key,
+    Age, At, Attach, ChangesRequest, Consistency, KeyRange, KvError, Operation, PAGE_KEYS_MAX, ReadReply,
+    ReadRequest, Transaction, Wanted, WriteOp, check_key,
 };
+use kv_port::{Commit, Error};
 
 use self::outcome::{KV_REVISION, lease_id, refused, resolved, written};
 use self::query::{Parameters, conditions, decode, is_named};
@@ -29,7 +29,6 @@ use crate::budget::Account;
 use crate::gateway::{Gateway, RETRY_PAUSE, WAIT_MS};
 use crate::limits::BODY_SIZE_MAX;
 use crate::reply::{self, HttpReply, Type};
-use crate::store::Store;
 
 pub(crate) use self::outcome::error;
 
@@ -57,8 +56,8 @@ pub(crate) fn whole_body(method: &Method) -> Option<Whole> {
 }
 
 /// Serves a plain request, whose method is one of [`methods`]. A [`whole_body`] must have been received.
-pub(crate) async fn serve<S: Store>(
-    gateway: &Arc<Gateway<S>>,
+pub(crate) async fn serve(
+    gateway: &Arc<Gateway>,
     request: Request<Box<Upload>>,
     account: &Account,
 ) -> HttpReply {
@@ -103,11 +102,7 @@ fn state(parameters: &mut Parameters) -> Result<(Option<At>, Consistency), Strin
 }
 
 /// Returns the answer to a read that failed.
-async fn unread<S: Store>(
-    gateway: &Gateway<S>,
-    at: Option<At>,
-    refusal: &Refusal,
-) -> Result<HttpReply, String> {
+async fn unread(gateway: &Gateway, at: Option<At>, refusal: &Error) -> Result<HttpReply, String> {
     match at {
         Some(At { revision, .. }) if gateway.is_future(Some(revision), refusal).await => {
             Err(format!("revision {revision} does not exist yet"))
@@ -117,8 +112,8 @@ async fn unread<S: Store>(
 }
 
 /// Returns the value of a key, with its metadata in headers.
-async fn get<S: Store>(
-    gateway: &Gateway<S>,
+async fn get(
+    gateway: &Gateway,
     key: Bytes,
     parts: &Parts,
     mut parameters: Parameters,
@@ -126,7 +121,7 @@ async fn get<S: Store>(
     let (at, consistency) = state(&mut parameters)?;
     parameters.finish()?;
     if let Err(error) = check_key(&key) {
-        return Ok(refused(&error.into()));
+        return Ok(refused(&error));
     }
     let request =
         ReadRequest { keys: KeyRange::of_key(key), at, limit: 1, what: Wanted::Values, consistency };
@@ -183,12 +178,12 @@ fn with_headers<const N: usize>(mut reply: HttpReply, headers: [(HeaderName, Opt
 }
 
 /// Returns the keys with a prefix, one JSON object per line. All are from one revision.
-async fn list<S: Store>(gateway: &Arc<Gateway<S>>, mut parameters: Parameters) -> Result<HttpReply, String> {
+async fn list(gateway: &Arc<Gateway>, mut parameters: Parameters) -> Result<HttpReply, String> {
     let keys = KeyRange::of_prefix(parameters.take("prefix").unwrap_or_default());
     let (at, consistency) = state(&mut parameters)?;
     parameters.finish()?;
     if let Err(error) = keys.check() {
-        return Ok(refused(&error.into()));
+        return Ok(refused(&error));
     }
     let request = ReadRequest { keys, at, limit: PAGE_KEYS_MAX, what: Wanted::Values, consistency };
     let first = match gateway.read(request.clone()).await {
@@ -216,8 +211,8 @@ fn lines(page: &ReadReply) -> Bytes {
 }
 
 /// Sets a key, with a lease of its own if it has a time to live.
-async fn put<S: Store>(
-    gateway: &Gateway<S>,
+async fn put(
+    gateway: &Gateway,
     key: Bytes,
     parts: &Parts,
     mut parameters: Parameters,
@@ -233,7 +228,7 @@ async fn put<S: Store>(
     let name = |token| gateway.write_token(token);
     let Some(ttl) = ttl else {
         if when.is_empty() {
-            return Ok(outcome::put(gateway.put(key, value).await, name));
+            return Ok(outcome::put(gateway.write(WriteOp::Put { key, value }).await, name));
         }
         let then = vec![Operation::put(key, value)];
         let outcome = gateway.commit(Transaction { when, then, ..Transaction::default() }).await;
@@ -241,7 +236,8 @@ async fn put<S: Store>(
     };
     let grant_ms = Some(u64::try_from(ttl.as_millis()).unwrap_or(u64::MAX));
     let then = vec![Operation::put_with(key, value, Attach::New)];
-    Ok(written(gateway.commit_bound(Transaction { when, then, otherwise: None, grant_ms }).await, name))
+    let transaction = Transaction { when, then, otherwise: None, grant_ms };
+    Ok(written(gateway.commit(Commit { transaction, terms: None, is_bound: true }).await, name))
 }
 
 /// Returns the answer to a request whose body was not read.
@@ -256,8 +252,8 @@ fn without_body(unread: Unread) -> HttpReply {
 }
 
 /// Removes a key. It is not an error if it does not exist.
-async fn delete<S: Store>(
-    gateway: &Gateway<S>,
+async fn delete(
+    gateway: &Gateway,
     key: Bytes,
     parts: &Parts,
     parameters: Parameters,
@@ -265,7 +261,7 @@ async fn delete<S: Store>(
     parameters.finish()?;
     let when = conditions(&parts.headers, &key)?;
     if let Err(error) = check_key(&key) {
-        return Ok(refused(&error.into()));
+        return Ok(refused(&error));
     }
     let then = vec![Operation::delete(key)];
     let outcome = gateway.commit(Transaction { when, then, ..Transaction::default() }).await;
@@ -273,33 +269,18 @@ async fn delete<S: Store>(
 }
 
 /// Settles a write of unknown outcome.
-async fn resolve<S: Store>(gateway: &Gateway<S>, name: &str) -> Result<HttpReply, String> {
-    // The store does not check this client, and the node may not know yet that it needs a user.
-    if gateway.login.caller != Caller::Root
-        && let Err(error) = gateway.catch_up().await
-    {
-        return Ok(refused(&error.into()));
-    }
-    let token = match &gateway.site.users {
-        Some(users) if users.are_required() => match users.own_write(&gateway.login.caller, name) {
-            Ok(token) => token,
-            Err(error) => {
-                gateway.audit_refused("resolve", &error).await;
-                return Ok(refused(&error.into()));
-            }
-        },
-        // A proof that was given to a user has no meaning now.
-        _ => {
-            let text = name.split('.').next().unwrap_or_default();
-            text.parse().map_err(|error| format!("`{name}` is not a token: {error}"))?
-        }
+async fn resolve(gateway: &Gateway, name: &str) -> Result<HttpReply, String> {
+    let token = match gateway.node.own_write(gateway.asker(), name.to_owned()).await {
+        Ok(token) => token,
+        Err(Error::NoToken(error)) => return Err(format!("`{name}` is not a token: {error}")),
+        Err(error) => return Ok(refused(&error)),
     };
-    Ok(resolved(token, name, gateway.resolve(token).await))
+    Ok(resolved(token, name, gateway.node.resolve(token).await))
 }
 
 /// Returns the changes of all keys with a prefix as server-sent events.
-async fn watch<S: Store>(
-    gateway: &Arc<Gateway<S>>,
+async fn watch(
+    gateway: &Arc<Gateway>,
     prefix: Bytes,
     parts: &Parts,
     mut parameters: Parameters,
@@ -315,7 +296,7 @@ async fn watch<S: Store>(
     let keys = KeyRange::of_prefix(prefix);
     let request = match begin(gateway, keys, after.transpose()?).await {
         Ok(request) => request,
-        Err(Refusal::Node(KvError::ForeignCluster { cluster })) => {
+        Err(Error::Store(KvError::ForeignCluster { cluster })) => {
             let message = format!("this revision is not one of cluster {cluster:032x}: read the keys again");
             return Ok(error(StatusCode::GONE, "foreign_cluster", &message));
         }
@@ -336,7 +317,7 @@ async fn watch<S: Store>(
             let text = match gateway.changes(request.clone()).await {
                 Ok(reply) => {
                     request.after.revision = request.after.revision.max(reply.revision);
-                    let is_named = gateway.site.event_clusters.as_ref().is_none_or(|is_named| is_named());
+                    let is_named = gateway.node.names_event_clusters();
                     text::events(&reply.changes, is_named.then_some(reply.cluster))
                 }
                 Err(refusal) if refusal.is_final() => {
@@ -356,11 +337,7 @@ async fn watch<S: Store>(
 }
 
 /// Returns the first request of a watch. Checks that the changes after the revision are known.
-async fn begin<S: Store>(
-    gateway: &Gateway<S>,
-    keys: KeyRange,
-    after: Option<At>,
-) -> Result<ChangesRequest, Refusal> {
+async fn begin(gateway: &Gateway, keys: KeyRange, after: Option<At>) -> Result<ChangesRequest, Error> {
     keys.check()?;
     let present = gateway.present().await?;
     let cluster = present.cluster;
@@ -371,6 +348,6 @@ async fn begin<S: Store>(
     }
     let after = At { cluster: Some(cluster), revision };
     let request = ChangesRequest { keys, after, wait_ms: WAIT_MS, previous: false };
-    gateway.store.changes(ChangesRequest { wait_ms: 0, ..request.clone() }).await?;
+    gateway.next_changes(ChangesRequest { wait_ms: 0, ..request.clone() }).await?;
     Ok(request)
 }

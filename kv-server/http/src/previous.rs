@@ -1,25 +1,28 @@
 //! Changes with the states before them. The answer of a node has room for 4 MiB of those; the rest is read here.
 
 use bytes::Bytes;
-use kv_client::Refusal;
 use kv_client::api::{ChangesReply, ChangesRequest, KvError};
+use kv_port::{Asker, Error, Node};
 
 use crate::limits::{COLLECTED_SIZE_MAX, PREVIOUS_SIZE_MAX};
-use crate::store::Store;
 
-/// As [`Store::changes`], with all previous values that were requested. The answer ends before the revision with which
+/// As [`Node::changes`], with all previous values that were requested. The answer ends before the revision with which
 /// they would exceed [`COLLECTED_SIZE_MAX`] bytes, unless that is its first one.
 ///
 /// # Errors
-/// Fails as [`Store::changes`] and [`Store::read`] do, and with [`KvError::Denied`] if the previous values of the
+/// Fails as [`Node::changes`] and [`Node::read`] do, and with [`KvError::Denied`] if the previous values of the
 /// next revision have more than [`PREVIOUS_SIZE_MAX`] bytes.
-pub(crate) async fn changes<S: Store>(store: &S, request: ChangesRequest) -> Result<ChangesReply, Refusal> {
-    let mut reply = store.changes(request).await?;
+pub(crate) async fn changes(
+    node: &dyn Node,
+    asker: &Asker,
+    request: ChangesRequest,
+) -> Result<ChangesReply, Error> {
+    let mut reply = node.changes(asker.clone(), request).await?;
     let first = reply.changes.first().map(|change| change.revision);
     let (cluster, mut size) = (reply.cluster, 0);
     for change in &mut reply.changes {
         if let Some(request) = change.previous_request(cluster) {
-            change.previous = store.read(request).await?.items.pop();
+            change.previous = node.read(asker.clone(), request).await?.items.pop();
         }
         let value = change.previous.as_ref().and_then(|previous| previous.value.as_ref());
         size += value.map_or(0, Bytes::len);

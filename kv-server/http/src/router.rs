@@ -8,7 +8,8 @@ use bytes::Bytes;
 use hyper::body::Incoming;
 use hyper::header::{ALLOW, CONNECTION, DATE, HeaderValue, WWW_AUTHENTICATE};
 use hyper::{Method, Request, StatusCode, Version};
-use kv_client::api::{Caller, KvError};
+use kv_client::api::Caller;
+use kv_port::{Asker, Error};
 use rpc_core::runtime::BoxFuture;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
@@ -23,14 +24,13 @@ use crate::limits::{
 };
 use crate::link::Link;
 use crate::reply::{self, Body, HttpReply, Type};
-use crate::store::Store;
 use crate::{etcd, health, page, plain};
 
 mod caller;
 
 /// Router of all requests. It limits how many are served at the same time.
-pub(crate) struct Router<S> {
-    gateway: Arc<Gateway<S>>,
+pub(crate) struct Router {
+    gateway: Arc<Gateway>,
     requests: Arc<Semaphore>,
     writes: Arc<Semaphore>,
     streams: Arc<Semaphore>,
@@ -78,7 +78,7 @@ impl<'a> Form<'a> {
     /// Returns whether the request needs a user if the store requires them.
     fn needs_user(self, path: &str) -> bool {
         match self {
-            Self::Etcd(target) => !target.is_open() && !target.is_login() && !target.is_status(),
+            Self::Etcd(target) => target.needs_user(),
             // Metrics have no keys. The token or the certificate of the port protects them, as before a user exists.
             Self::Version | Self::Health => false,
             Self::Page => false,
@@ -169,7 +169,7 @@ impl<'a> Form<'a> {
     }
 
     /// Returns the answer to a request of which the node cannot tell the user now.
-    fn unavailable(self, error: KvError) -> HttpReply {
+    fn unavailable(self, error: Error) -> HttpReply {
         match self {
             Self::Etcd(target) => target.refused(error),
             _ => plain::error(StatusCode::SERVICE_UNAVAILABLE, "no_quorum", &error.to_string()),
@@ -203,8 +203,8 @@ impl<'a> Form<'a> {
     }
 }
 
-impl<S: Store> Router<S> {
-    pub(crate) fn new(gateway: Arc<Gateway<S>>, limits: Limits) -> Self {
+impl Router {
+    pub(crate) fn new(gateway: Arc<Gateway>, limits: Limits) -> Self {
         let [requests, writes, streams] =
             [limits.requests, limits.writes, limits.streams].map(|limit| Arc::new(Semaphore::new(limit)));
         let logins = Arc::new(Semaphore::new(limits.logins));
@@ -285,15 +285,15 @@ impl<S: Store> Router<S> {
     ) -> HttpReply {
         let (parts, mut upload) = request.into_parts();
         let deadline = form.is_grpc().then(|| Deadline::of(&parts.headers, self.gateway.runtime.now()));
-        let is_audited = self.gateway.site.users.as_ref().is_some_and(|users| users.are_audited());
-        let address = (is_audited || form.has_password()).then_some(link.address);
+        let address = Some(link.address);
         let Identified { login, token } = match upload.during(self.caller(&parts, form, path)).await {
             Ok(identified) => identified,
             Err(Unidentified::Unavailable(error)) => return form.unavailable(error),
             Err(Unidentified::Denied(denial)) => {
                 drop(upload);
-                let stranger = self.gateway.acting_for(Caller::Anyone, address);
-                stranger.audit_refused(&format!("{} {path}", parts.method), &denial).await;
+                let stranger = Asker { address, ..Asker::new(Caller::Anyone) };
+                let request = format!("{} {path}", parts.method);
+                self.gateway.node.audit_refused(stranger, request, denial.to_string()).await;
                 return form.denied(&denial);
             }
         };
@@ -326,6 +326,7 @@ impl<S: Store> Router<S> {
         let gateway = {
             let mut gateway = self.gateway.acting_for(login, address);
             gateway.token = token;
+            gateway.reader = Some(link.reader.clone());
             gateway.deadline = deadline;
             gateway.account = Some(Arc::clone(&account));
             Arc::new(gateway)
@@ -438,11 +439,9 @@ mod tests {
         fn size_of_result<A, F>(_: impl Fn(A) -> F) -> usize {
             size_of::<F>()
         }
-        let size = size_of_result(
-            |(router, request, link): (&'static Router<kv_client::Client>, _, &'static Link)| {
-                router.answer(request, link, None)
-            },
-        );
+        let size = size_of_result(|(router, request, link): (&'static Router, _, &'static Link)| {
+            router.answer(request, link, None)
+        });
         assert!(size <= 4_096, "{size} bytes");
     }
 }

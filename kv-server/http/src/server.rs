@@ -12,7 +12,7 @@ use hyper::body::Incoming;
 use hyper::service::Service;
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
 use hyper_util::server::conn::auto::Builder;
-use kv_client::{Client, Endpoint};
+use kv_port::Node;
 use rpc_core::driver::system;
 use rpc_core::runtime::{BoxFuture, Runtime, Task};
 use socket2::{SockRef, TcpKeepalive};
@@ -36,7 +36,6 @@ use crate::outbox::Outbox;
 use crate::pace::Paced;
 use crate::reply::HttpReply;
 use crate::router::Router;
-use crate::store::Store;
 use crate::tls::{self, ServedCertificate};
 
 /// Time in which open requests may end after the port is closed.
@@ -86,44 +85,27 @@ impl Serving {
     }
 }
 
-/// Opens the HTTP port, and serves it until `shutdown` completes. Must be called in a tokio runtime with
-/// timers and I/O, on which all of its work runs.
-///
-/// The first endpoint of `client` must be the address of the node to which the port belongs. The client must
-/// allow [`kv_client::CALLS_MAX`] open calls, because each watch has one.
+/// Opens the HTTP port of `node`, and serves it until `shutdown` completes. Must be called in a tokio runtime with
+/// timers and I/O, on which all of its work runs. The deprecated fields of `config` have no effect.
 ///
 /// # Errors
 /// Fails if the port cannot be opened, or if the configuration is not valid. The error is one sentence.
-pub fn serve(
-    config: Config,
-    client: Client,
-    shutdown: impl Future<Output = ()> + Send + 'static,
-) -> io::Result<Serving> {
-    serve_until(config, client, Box::pin(shutdown))
-}
-
-/// As [`serve`]. It is not generic, so that the port is compiled with this crate, and not again with each program.
-#[inline(never)]
-fn serve_until(config: Config, client: Client, shutdown: BoxFuture<()>) -> io::Result<Serving> {
-    if client.endpoints().first().and_then(Endpoint::literal).is_none() {
-        return Err(invalid(
-            "the first endpoint of the HTTP port's client must be the IP address of its node",
-        ));
-    }
+#[doc(hidden)]
+pub fn serve_node(config: Config, node: Arc<dyn Node>, shutdown: BoxFuture<()>) -> io::Result<Serving> {
     let limits = Limits {
         connections: config.connections,
         memory: config.memory.max(MEMORY_MIN),
         ..Limits::default()
     };
-    open(config, limits, client, shutdown)
+    open(config, limits, node, shutdown)
 }
 
-/// As [`serve`], for any store.
-pub(crate) fn open<S: Store>(
+/// As [`serve_node`], with any limits.
+pub(crate) fn open(
     config: Config,
     limits: Limits,
-    store: S,
-    shutdown: impl Future<Output = ()> + Send + 'static,
+    node: Arc<dyn Node>,
+    shutdown: BoxFuture<()>,
 ) -> io::Result<Serving> {
     let tokio = tokio::runtime::Handle::try_current().map_err(io::Error::other)?;
     let runtime = system::runtime(tokio);
@@ -148,17 +130,9 @@ pub(crate) fn open<S: Store>(
         url: config
             .url
             .unwrap_or_else(|| format!("http{}://{address}", if tls.is_some() { "s" } else { "" })),
-        metrics: config.metrics,
-        data_size: config.data_size,
-        local_read: config.local_read,
-        event_clusters: config.event_clusters,
-        folder: config.folder,
-        compactions: config.compactions,
-        users: config.users,
-        starting: config.starting,
     };
     let url = site.url.clone();
-    let gateway = Arc::new(Gateway::new(store, runtime.clone(), site, limits, closing.clone()));
+    let gateway = Arc::new(Gateway::new(node, runtime.clone(), site, limits, closing.clone()));
     let watched = Arc::clone(&gateway);
     runtime.spawn("http load", async move { watched.members.watch_load(watched.closing()).await });
     let watched = Arc::clone(&gateway);
@@ -204,10 +178,10 @@ fn listen(address: SocketAddr) -> io::Result<TcpListener> {
 }
 
 /// Server of all connections.
-struct Connections<S> {
+struct Connections {
     runtime: Runtime,
     budget: Budget,
-    router: Arc<Router<S>>,
+    router: Arc<Router>,
     tls: Option<TlsAcceptor>,
     authorities: Option<Arc<ClientAuthorities>>,
     /// Places for connections, and their number.
@@ -224,7 +198,7 @@ struct Admission {
     charge: Option<Charge>,
 }
 
-impl<S: Store> Connections<S> {
+impl Connections {
     async fn serve(
         self,
         listener: TcpListener,
@@ -392,13 +366,13 @@ impl<S: Store> Connections<S> {
 }
 
 /// Receiver of the requests on one connection.
-struct Requests<S> {
-    router: Arc<Router<S>>,
+struct Requests {
+    router: Arc<Router>,
     link: Arc<Link>,
     certificate: Option<ClientCertificate>,
 }
 
-impl<S: Store> Service<Request<Incoming>> for Requests<S> {
+impl Service<Request<Incoming>> for Requests {
     type Response = HttpReply;
     type Error = Full;
     type Future = BoxFuture<Result<HttpReply, Full>>;

@@ -5,41 +5,40 @@ use std::pin::Pin;
 use std::task::{Context, Poll};
 
 use rpc_core::runtime::{BoxFuture, Runtime};
-use tokio::sync::OwnedSemaphorePermit;
 
 /// Write of a request. If it is dropped before its end, it continues as a task of its own.
-pub(crate) struct Settling<'a, O: Send + 'static> {
+pub(crate) struct Settling<'a, O: Send + 'static, H: Send + 'static> {
     runtime: &'a Runtime,
-    /// The write, and its place among the open ones. `None` after its end.
-    open: Option<(BoxFuture<O>, Option<OwnedSemaphorePermit>)>,
+    /// The write, and what it holds, such as its place among the open ones. `None` after its end.
+    open: Option<(BoxFuture<O>, H)>,
 }
 
-impl<'a, O: Send + 'static> Settling<'a, O> {
-    pub(crate) fn new(runtime: &'a Runtime, write: BoxFuture<O>, slot: Option<OwnedSemaphorePermit>) -> Self {
-        Self { runtime, open: Some((write, slot)) }
+impl<'a, O: Send + 'static, H: Send + 'static> Settling<'a, O, H> {
+    pub(crate) fn new(runtime: &'a Runtime, write: BoxFuture<O>, held: H) -> Self {
+        Self { runtime, open: Some((write, held)) }
     }
 }
 
-impl<O: Send + 'static> Future for Settling<'_, O> {
+impl<O: Send + 'static, H: Send + Unpin + 'static> Future for Settling<'_, O, H> {
     type Output = O;
 
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<O> {
         // Taken out, so that a write does not continue after a panic.
-        let Some((mut write, slot)) = self.open.take() else { return Poll::Pending };
+        let Some((mut write, held)) = self.open.take() else { return Poll::Pending };
         let polled = write.as_mut().poll(cx);
         if polled.is_pending() {
-            self.open = Some((write, slot));
+            self.open = Some((write, held));
         }
         polled
     }
 }
 
-impl<O: Send + 'static> Drop for Settling<'_, O> {
+impl<O: Send + 'static, H: Send + 'static> Drop for Settling<'_, O, H> {
     fn drop(&mut self) {
-        if let Some((write, slot)) = self.open.take() {
+        if let Some((write, held)) = self.open.take() {
             self.runtime.spawn("http write", async move {
                 write.await;
-                drop(slot);
+                drop(held);
             });
         }
     }

@@ -1,4 +1,6 @@
-//! Tests of whole requests: an HTTP client, the port on loopback, and a store in memory.
+//! Tests of whole requests: an HTTP client, the port on loopback, and a store in memory behind the adapter.
+
+#![allow(deprecated, reason = "the hooks of the adapter stand for the node")]
 
 mod budget;
 mod cancel;
@@ -25,6 +27,7 @@ mod watches;
 use std::io;
 use std::net::{Ipv4Addr, SocketAddr};
 use std::pin::Pin;
+use std::sync::Arc;
 
 use bytes::{Bytes, BytesMut};
 use futures_util::Stream;
@@ -40,6 +43,7 @@ use tokio::sync::oneshot;
 
 use self::memory::Memory;
 use crate::config::Config;
+use crate::deprecated::adapter::Adapter;
 use crate::limits::Limits;
 use crate::reply::{Body, Type, parts};
 use crate::server::{Serving, open};
@@ -88,7 +92,9 @@ impl Port {
         change(&mut config);
         let (store, (stop, stopped)) = (Memory::new(), oneshot::channel());
         let shutdown = async { drop(stopped.await) };
-        let serving = open(config, limits, store.clone(), shutdown).unwrap();
+        let node =
+            Adapter::new(store.clone(), config.clone(), system::runtime(tokio::runtime::Handle::current()));
+        let serving = open(config, limits, Arc::new(node), Box::pin(shutdown)).unwrap();
         Self { store, serving, stop }
     }
 

@@ -5,4 +5,9 @@
 #![doc(hidden)]
 
 pub mod answers;
+mod error;
+mod node;
 pub mod txn;
+
+pub use error::{Error, MemberError, WriteError};
+pub use node::{Answer, Asker, Commit, Credential, Node, Snapshot, Soon, View, Written, now};

@@ -7,8 +7,9 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use kv_client::api::{
-    Access, Attach, AuthError, Caller, KeyRange, KvError, Login, Operation, ROOT, Terms, Transaction, WriteOp,
+    Access, Attach, AuthError, Caller, KeyRange, Login, Operation, ROOT, Terms, Transaction, WriteOp,
 };
+use kv_port::Error;
 use raft_node::machine::{Memo, VersionsRead};
 
 use super::transaction::TransactionCommand;
@@ -110,18 +111,14 @@ impl Needs {
 ///
 /// # Errors
 /// Fails if the disk fails or a row is damaged. The inner error is that of the request.
-pub(crate) fn check(
-    rows: &dyn VersionsRead,
-    login: &Login,
-    needs: &Needs,
-) -> io::Result<Result<(), KvError>> {
+pub(crate) fn check(rows: &dyn VersionsRead, login: &Login, needs: &Needs) -> io::Result<Result<(), Error>> {
     let name = match &login.caller {
         Caller::Root => return Ok(Ok(())),
         _ if !auth::is_on(rows) || *needs == Needs::Nothing => return Ok(Ok(())),
         Caller::Anyone => return Ok(Err(AuthError::UserEmpty.into())),
         Caller::User(name) => name,
     };
-    let denied = |what: String| Ok(Err(AuthError::PermissionDenied.because(format_args!("`{name}` {what}"))));
+    let denied = |what: String| Ok(Err(Error::denied(format!("`{name}` {what}"))));
     let granted = Granted::remembered(rows, name)?;
     let Some(granted) = &*granted else { return denied("is not a user".to_owned()) };
     if login.since.is_some_and(|since| !granted.user.has_login(since)) {
@@ -177,8 +174,8 @@ pub(super) fn check_command(
         return Ok(Ok(()));
     }
     let checked = check(rows, sender, &Needs::of_command(command))?;
-    // The text is for people who wait for an answer. The record has only the reason.
-    Ok(checked.map_err(|error| error.auth_error().unwrap_or(AuthError::PermissionDenied)))
+    // The details are for people who wait for an answer. The record has only the reason.
+    Ok(checked.map_err(|error| error.auth().unwrap_or(AuthError::PermissionDenied)))
 }
 
 /// User with the ranges that it may read and change, each in ascending order.

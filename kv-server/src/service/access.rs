@@ -8,15 +8,15 @@
 //! serves one that nothing else would check again.
 
 use std::io;
-use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
 use kv_client::api::{
-    ADDRESS, AuthError, Branch, CALLER, Caller, CommitReply, Consistency, KeyRange, KvError, LOGIN, Login,
-    Operation as Step, OperationResult, ReadRequest, Transaction, WriteOp, WriteReply,
+    Branch, CALLER, Caller, CommitReply, Consistency, KeyRange, KvError, LOGIN, Login, Operation as Step,
+    OperationResult, ReadRequest, Transaction, WriteOp, WriteReply,
 };
+use kv_port::Error;
 use raft_node::Node;
 use raft_node::machine::VersionsRead;
 use raft_node::outcome;
@@ -27,6 +27,7 @@ use rpc_core::security::{Identity, PublicKey};
 use tokio::sync::Notify;
 
 use super::operation::{Confirmation, Operation};
+use super::origin::Origin;
 use super::{Running, Service};
 use crate::machine::rights::{self, Needs};
 use crate::machine::{KvMachine, auth};
@@ -66,26 +67,26 @@ impl Access {
     /// Checks the rights in the state that this node has applied.
     ///
     /// # Errors
-    /// [`KvError::Denied`] with the reason. [`KvError::NoQuorum`] if the node has had no leader for a second: the
+    /// [`Error::Auth`] with the reason. [`KvError::NoQuorum`] if the node has had no leader for a second: the
     /// rights may have changed since.
-    pub(super) fn check(&self, node: &Node<KvMachine>) -> Result<(), KvError> {
+    pub(super) fn check(&self, node: &Node<KvMachine>) -> Result<(), Error> {
         if self.login.caller == Caller::Root {
             return Ok(());
         }
         let (is_on, checked) =
             node.look(|rows, _| (auth::is_on(rows), rights::check(rows, &self.login, &self.needs)));
-        checked.map_err(|error| KvError::Disk { reason: error.to_string() })??;
+        checked.map_err(Error::disk)??;
         if is_on && self.needs != Needs::Nothing && !node.hears_leader() {
-            return Err(KvError::NoQuorum);
+            return Err(KvError::NoQuorum.into());
         }
         Ok(())
     }
 
     /// Returns whether the result of [`Access::check`] can be used even if the node is behind.
-    pub(super) fn is_final(&self, checked: &Result<(), KvError>, operation: &Operation<'_>) -> bool {
+    pub(super) fn is_final(&self, checked: &Result<(), Error>, operation: &Operation<'_>) -> bool {
         match checked {
             Ok(()) => self.login.caller == Caller::Root || operation.confirmation() == Confirmation::None,
-            Err(error) => error.auth_error().is_none(),
+            Err(error) => error.auth().is_none(),
         }
     }
 
@@ -98,7 +99,7 @@ impl Access {
         node: &Node<KvMachine>,
         operation: &Operation<'_>,
         deadline: Instant,
-    ) -> Result<Self, KvError> {
+    ) -> Result<Self, Error> {
         if operation.confirmation() != Confirmation::IfLed {
             catch_up(node, deadline).await?;
         } else if node.hears_leader() {
@@ -127,14 +128,14 @@ impl Access {
     }
 
     /// Performs a request, and ends it if the rights that it must keep are taken away.
-    pub(super) async fn guard<T, E: From<KvError>>(
+    pub(super) async fn guard<T>(
         &self,
         node: &Node<KvMachine>,
         changed: &Notify,
-        work: impl Future<Output = Result<T, E>>,
-    ) -> Result<T, E> {
+        work: impl Future<Output = Result<T, impl Into<Error>>>,
+    ) -> Result<T, Error> {
         if !self.is_kept {
-            return work.await;
+            return work.await.map_err(Into::into);
         }
         let lost = async {
             loop {
@@ -148,8 +149,8 @@ impl Access {
         };
         let answer = tokio::select! {
             biased;
-            answer = work => answer?,
-            error = lost => return Err(error.into()),
+            answer = work => answer.map_err(Into::into)?,
+            error = lost => return Err(error),
         };
         self.check(node)?;
         Ok(answer)
@@ -169,13 +170,17 @@ impl Service {
     /// Returns the client for which a call is made.
     ///
     /// # Errors
-    /// [`KvError::Denied`] if the call comes with the key of a user who does not exist any more.
-    pub(super) async fn login(&self, ctx: &Ctx) -> Result<Login, KvError> {
+    /// [`Error::Auth`] if the call comes with the key of a user who does not exist any more.
+    pub(super) async fn login(&self, origin: Origin<'_>) -> Result<Login, Error> {
+        let ctx = match origin {
+            Origin::Call(ctx) => ctx,
+            Origin::Port { asker, .. } => return Ok(asker.login.clone()),
+        };
         let Identity::Node(key) = ctx.identity else { return Ok(login_of(ctx)) };
         let running = self.running.wait().await;
         let found = running.node.look(|rows, _| login_with_key(rows, &key));
-        let login = found.map_err(|error| KvError::Disk { reason: error.to_string() })?;
-        login.ok_or_else(|| AuthError::PermissionDenied.because("the key belongs to no user"))
+        let login = found.map_err(Error::disk)?;
+        login.ok_or_else(|| Error::denied("the key belongs to no user"))
     }
 
     /// Returns whether a user has this public key. A node that does not run yet asks later.
@@ -186,11 +191,6 @@ impl Service {
         };
         self.running.get().is_none_or(is_known)
     }
-}
-
-/// Returns whether a call comes with the key of a user. Such a client cannot speak for others.
-pub(super) fn is_direct(ctx: &Ctx) -> bool {
-    matches!(ctx.identity, Identity::Node(_))
 }
 
 /// Returns the client for which a program with the cluster's key makes a call.
@@ -204,12 +204,6 @@ fn login_with_key(rows: &dyn VersionsRead, key: &PublicKey) -> io::Result<Option
     let Some(name) = auth::user_with_key(rows, &key.0)? else { return Ok(None) };
     let since = rights::since_of(rows, &name)?;
     Ok(Some(Login { caller: Caller::User(name), since }))
-}
-
-/// Returns the address of the client for which a call is made.
-pub(super) fn address_of(ctx: &Ctx) -> SocketAddr {
-    let named = ctx.extra(ADDRESS).filter(|_| !is_direct(ctx));
-    named.and_then(|text| str::from_utf8(text).ok()?.parse().ok()).unwrap_or(ctx.address)
 }
 
 /// Removes from the outcome of a write whether a key existed that the user may not read. A delete tells it.

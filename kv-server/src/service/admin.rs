@@ -9,6 +9,7 @@ use kv_client::api::{
     KvError, LinkFault, Member, MemberChange, SnapshotBytes, SnapshotOffer, SnapshotPart, Status, TraceSpan,
     Traced,
 };
+use kv_port::Error;
 use raft_node::backup::Backup;
 use raft_node::outcome::{Consistency, ReadError};
 use raft_node::spans::Span;
@@ -19,13 +20,32 @@ use rpc_core::endpoint::Counters;
 use rpc_core::peer::PeerInfo;
 use rpc_core::runtime::Instant;
 
-use super::{Running, Service, version};
+use super::operation::Operation;
+use super::origin::Origin;
+use super::{Running, Service, requests, version};
 use crate::refusal;
 
-pub(super) async fn status(service: &Service, running: &Running, deadline: Instant) -> Status {
-    let node = running.node.status();
-    let read = running.node.read(Consistency::Stale, deadline, |_| Ok(())).await;
-    let index = |position: Option<LogPosition>| position.map(|position| position.index);
+impl Service {
+    /// Changes the membership or the leader, in one attempt. The inner error is the leader's reason against the change.
+    pub(crate) async fn change_members_for(
+        &self,
+        origin: Origin<'_>,
+        change: MemberChange,
+    ) -> Result<Result<Changed, ChangeError>, Error> {
+        let admitted = self.admit(origin, Operation::MemberChange).await?;
+        let (running, deadline) = (admitted.running, admitted.deadline);
+        let work = async {
+            match member_change(running, change, deadline).await {
+                Err(ChangeError::Refused(error)) => Err(error),
+                changed => Ok(changed),
+            }
+        };
+        admitted.serve_as(work, requests::members_changed).await
+    }
+}
+
+/// Returns the status with its counters.
+pub(crate) fn status(service: &Service, running: &Running) -> Status {
     let mut counters = service.counts.list();
     counters.extend(service.requests.load());
     counters.extend(history_counters(running));
@@ -33,6 +53,13 @@ pub(super) async fn status(service: &Service, running: &Running, deadline: Insta
     counters.extend(running.node.space().ok().map(|space| ("disk_free_bytes".to_owned(), space.free)));
     counters.extend(transport_counters(&running.peer.counters()));
     counters.extend(service.usage.get().and_then(|read| read()).into_iter().flat_map(usage_counters));
+    Status { counters, ..brief_status(service, running) }
+}
+
+/// Returns the status without its counters, which read the disk.
+pub(crate) fn brief_status(service: &Service, running: &Running) -> Status {
+    let node = running.node.status();
+    let index = |position: Option<LogPosition>| position.map(|position| position.index);
     Status {
         id: node.id,
         incarnation: node.incarnation,
@@ -46,7 +73,7 @@ pub(super) async fn status(service: &Service, running: &Running, deadline: Insta
         committed: index(node.committed),
         applied: index(node.applied),
         snapshot: index(node.snapshot),
-        revision: read.map_or(0, |read| read.revision),
+        revision: running.node.look(|_, applied| applied.revision),
         state_hash: node.state_hash,
         members: node.members.into_iter().map(member).collect(),
         sessions: node.sessions as u64,
@@ -54,7 +81,7 @@ pub(super) async fn status(service: &Service, running: &Running, deadline: Insta
         uptime_ms: milliseconds(service.runtime.now() - service.started),
         faults_enabled: service.faults.is_some(),
         insecure: !running.peer.security().is_encrypted(),
-        counters,
+        counters: Vec::new(),
     }
 }
 
@@ -74,7 +101,7 @@ pub(super) fn trace(service: &Service, running: &Running, trace: u128) -> Traced
 
 /// Returns whether this process and its disk work. This requires that the process answers, that it has not
 /// stopped after a failure, and that it can read a row. A quorum is not required.
-pub(super) async fn health_local(running: &Running, deadline: Instant) -> Health {
+pub(crate) async fn health_local(running: &Running, deadline: Instant) -> Health {
     let reason = match running.node.status().phase {
         Phase::Stopped(reason) if reason.failure().is_some() => Some(reason.to_string()),
         _ => match running.node.read(Consistency::Stale, deadline, |rows| rows.get(b"")).await {
@@ -85,7 +112,7 @@ pub(super) async fn health_local(running: &Running, deadline: Instant) -> Health
     Health { healthy: reason.is_none(), reason }
 }
 
-pub(super) async fn member_change(
+async fn member_change(
     running: &Running,
     change: MemberChange,
     deadline: Instant,

@@ -7,11 +7,12 @@ use kv_client::api::{
     AuthChange, AuthError, Branch, Caller, KeyRange, KvError, Operation as Step, OperationResult,
     Transaction, WriteOp,
 };
-use rpc_core::rpc::Ctx;
+use kv_port::Error;
 
+use super::Service;
 use super::operation::Operation;
+use super::origin::Origin;
 use super::requests::Answer;
-use super::{Service, access};
 use crate::audit::{AuditLog, Effect, Event, KeyChange};
 
 /// Request whose end may be an event.
@@ -41,7 +42,7 @@ impl Service {
     /// Returns what the audit log may need of a request of `caller`, if that is known, or `None` if there is no audit log.
     pub(super) fn audited(
         &self,
-        ctx: &Ctx,
+        origin: Origin<'_>,
         caller: Option<&Caller>,
         operation: &Operation<'_>,
     ) -> Option<Box<Audited>> {
@@ -60,7 +61,7 @@ impl Service {
         };
         Some(Box::new(Audited {
             log,
-            address: access::address_of(ctx),
+            address: origin.client_address(),
             request: operation.method(),
             user,
             subject,
@@ -84,12 +85,14 @@ impl Service {
 
 impl Audited {
     /// Adds the event of the request, if its end is one. `time_ms` is the wall clock.
-    pub(super) async fn end(self, time_ms: u64, answer: Result<Answer<'_>, &KvError>) {
+    pub(super) async fn end(self, time_ms: u64, answer: Result<Answer<'_>, &Error>) {
         let effect = match answer {
-            Err(error @ KvError::Denied { reason }) if is_denial(error) => {
-                Some(Effect::Denied { reason: reason.clone() })
+            Err(Error::Auth { error, details }) if is_denial(*error) => {
+                let reason =
+                    details.as_ref().map_or_else(|| error.to_string(), |it| format!("{error}: {it}"));
+                Some(Effect::Denied { reason })
             }
-            Err(KvError::Unknown) => self.subject.effect(None, None),
+            Err(Error::Store(KvError::Unknown)) => self.subject.effect(None, None),
             Err(_) => None,
             Ok(Answer { revision, branch, .. }) => {
                 revision.and_then(|revision| self.subject.effect(Some(revision), branch))
@@ -155,12 +158,10 @@ fn collect(transaction: Transaction, branch: Option<&Branch>, changes: &mut Vec<
 }
 
 /// Returns whether a request was refused because of who made it.
-fn is_denial(error: &KvError) -> bool {
+fn is_denial(error: AuthError) -> bool {
     matches!(
-        error.auth_error(),
-        Some(
-            AuthError::PermissionDenied | AuthError::UserEmpty | AuthError::Failed | AuthError::InvalidToken
-        )
+        error,
+        AuthError::PermissionDenied | AuthError::UserEmpty | AuthError::Failed | AuthError::InvalidToken
     )
 }
 

@@ -8,6 +8,7 @@ use kv_client::api::{
     AuthAnswer, AuthChange, AuthChangeRequest, AuthChanged, AuthError, AuthQuestion, AuthToken, Credentials,
     KeyRange, KvAuth, KvError, NAME_SIZE_MAX, PASSWORD_SIZE_MAX, Permission,
 };
+use kv_port::Error;
 use raft_node::command::{Record, Verdict};
 use raft_node::machine::VersionsRead;
 use raft_node::outcome::{Consistency, Read};
@@ -15,9 +16,10 @@ use rpc_core::rpc::Ctx;
 use rpc_core::runtime::Instant;
 
 use super::operation::Operation;
+use super::origin::{Named, Origin, WriteId};
 use super::passwords::Checked;
 use super::tokens::Signer;
-use super::{Running, Service, access, passwords, requests};
+use super::{Running, Service, passwords, requests};
 use crate::machine::auth::{self, AuthCommand, Settings, User};
 use crate::machine::transaction::{Rejection, TransactionAnswer, TransactionCommand};
 use crate::machine::{LEVEL_KEYS, LEVEL_LOGINS, LEVEL_USERS};
@@ -25,19 +27,46 @@ use crate::{proposal, refusal};
 
 impl KvAuth for Service {
     async fn auth(&self, ctx: Ctx, question: AuthQuestion) -> Result<AuthAnswer, KvError> {
-        let admitted = self.admit(&ctx, Operation::Auth(&question)).await?;
+        Ok(self.auth_for((&ctx).into(), question).await?)
+    }
+
+    async fn auth_change(&self, ctx: Ctx, request: AuthChangeRequest) -> Result<AuthChanged, KvError> {
+        let AuthChangeRequest { cluster, session, sequence, floor, change } = request;
+        let name = WriteId { cluster, session, sequence, floor };
+        Ok(self.change_auth_for((&ctx).into(), &name, change).await?)
+    }
+
+    async fn authenticate(&self, ctx: Ctx, credentials: Credentials) -> Result<AuthToken, KvError> {
+        Ok(self.authenticate_for((&ctx).into(), credentials).await?)
+    }
+}
+
+impl Service {
+    /// Returns users, roles, or whether authentication is on.
+    pub(crate) async fn auth_for(
+        &self,
+        origin: Origin<'_>,
+        question: AuthQuestion,
+    ) -> Result<AuthAnswer, Error> {
+        let admitted = self.admit(origin, Operation::Auth(&question)).await?;
         let (running, deadline) = (admitted.running, admitted.deadline);
         admitted.serve(answer(running, &question, deadline)).await
     }
 
-    async fn auth_change(&self, ctx: Ctx, request: AuthChangeRequest) -> Result<AuthChanged, KvError> {
-        let admitted = self.admit(&ctx, Operation::AuthChange(&request.change)).await?;
+    /// Changes users or roles, in one attempt.
+    pub(crate) async fn change_auth_for(
+        &self,
+        origin: Origin<'_>,
+        name: &dyn Named,
+        change: AuthChange,
+    ) -> Result<AuthChanged, Error> {
+        let admitted = self.admit(origin, Operation::AuthChange(&change)).await?;
+        let WriteId { cluster, session, sequence, floor } = name.id()?;
         let (running, deadline) = (admitted.running, admitted.deadline);
         let sender = admitted.access.login.clone();
-        let owned = self.check_session(&admitted, request.session).await;
+        let owned = self.check_session(&admitted, session).await;
         let work = async {
             owned?;
-            let AuthChangeRequest { cluster, session, sequence, floor, change } = request;
             running.check_cluster(cluster)?;
             let has_key = matches!(change, AuthChange::SetKey { .. });
             self.require_level(running, if has_key { LEVEL_KEYS } else { LEVEL_USERS }, deadline).await?;
@@ -48,17 +77,20 @@ impl KvAuth for Service {
         admitted.serve_as(work, requests::changed).await
     }
 
-    async fn authenticate(&self, ctx: Ctx, credentials: Credentials) -> Result<AuthToken, KvError> {
-        let mut admitted = self.admit(&ctx, Operation::Authenticate(&credentials.name)).await?;
+    /// Returns a token for a user with a password.
+    pub(crate) async fn authenticate_for(
+        &self,
+        origin: Origin<'_>,
+        credentials: Credentials,
+    ) -> Result<AuthToken, Error> {
+        let mut admitted = self.admit(origin, Operation::Authenticate(&credentials.name)).await?;
         // A login mostly waits, and each host may have a limited number of them.
         drop(admitted.permit.take());
-        let address = access::address_of(&ctx).ip();
+        let address = origin.client_address().ip();
         let (running, deadline) = (admitted.running, admitted.deadline);
         admitted.serve(self.log_in(running, credentials, address, deadline)).await
     }
-}
 
-impl Service {
     /// Converts a change from the protocol's type to that of the log, which has hashes instead of passwords.
     async fn command(
         &self,
@@ -106,7 +138,7 @@ impl Service {
         credentials: Credentials,
         address: IpAddr,
         deadline: Instant,
-    ) -> Result<AuthToken, KvError> {
+    ) -> Result<AuthToken, Error> {
         // No user has such a name or password, and they must not stay in memory.
         if credentials.name.len() > NAME_SIZE_MAX || credentials.password.len() > PASSWORD_SIZE_MAX {
             return Err(AuthError::Failed.into());
@@ -168,11 +200,7 @@ async fn read_user(
     read.map(|read| read.value).map_err(|error| refusal::of_read(error, &running.node))
 }
 
-async fn answer(
-    running: &Running,
-    question: &AuthQuestion,
-    deadline: Instant,
-) -> Result<AuthAnswer, KvError> {
+async fn answer(running: &Running, question: &AuthQuestion, deadline: Instant) -> Result<AuthAnswer, Error> {
     let find = |rows: &dyn VersionsRead| {
         Ok(match question {
             AuthQuestion::Status => {
@@ -201,7 +229,7 @@ fn from_first(KeyRange { from, to }: KeyRange) -> KeyRange {
     KeyRange { from: from.max(Bytes::from_static(&[0])), to }
 }
 
-fn changed(record: &Record) -> Result<AuthChanged, KvError> {
+fn changed(record: &Record) -> Result<AuthChanged, Error> {
     match (record.verdict, TransactionAnswer::decode(&record.detail)) {
         (Verdict::Applied, Some(TransactionAnswer::AuthChanged(None))) => {
             Ok(AuthChanged::Done { revision: record.revision })
@@ -211,7 +239,7 @@ fn changed(record: &Record) -> Result<AuthChanged, KvError> {
         }
         (Verdict::Applied, Some(TransactionAnswer::Refused(Rejection::Denied(error)))) => Err(error.into()),
         // Nobody resolves a change while it is sent. Its answer is then the outcome.
-        _ => Err(KvError::Unknown),
+        _ => Err(KvError::Unknown.into()),
     }
 }
 

@@ -3,11 +3,13 @@
 use kv_client::api::{
     AuditReply, AuditRequest, AuditedChange, HistoryReply, KvAudit, KvError, VersionsRequest,
 };
+use kv_port::Error;
 use raft_node::host::RowRange;
 use rpc_core::rpc::Ctx;
 use rpc_core::runtime::Instant;
 
 use super::operation::Operation;
+use super::origin::Origin;
 use super::read::{self, writer};
 use super::watch::{self, Next, next_in_history};
 use super::{Running, Service};
@@ -22,7 +24,18 @@ impl KvAudit for Service {
     }
 
     async fn history(&self, ctx: Ctx, request: VersionsRequest) -> Result<HistoryReply, KvError> {
-        let admitted = self.admit(&ctx, Operation::Versions(&request.key)).await?;
+        Ok(self.history_for((&ctx).into(), request).await?)
+    }
+}
+
+impl Service {
+    /// Returns the versions of a key with their writers.
+    pub(crate) async fn history_for(
+        &self,
+        origin: Origin<'_>,
+        request: VersionsRequest,
+    ) -> Result<HistoryReply, Error> {
+        let admitted = self.admit(origin, Operation::Versions(&request.key)).await?;
         let (running, deadline) = (admitted.running, admitted.deadline);
         let read = move || read::versions(self, running, request.clone(), deadline);
         admitted.serve(self.turns.serve(deadline, read)).await

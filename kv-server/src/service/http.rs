@@ -1,22 +1,16 @@
-//! Requests of the HTTP ports: for the address of this node's port, and reads and compactions of the port in
-//! this process.
+//! Requests that only HTTP ports make: for the address of this node's port, and the maintenance of etcd's API.
 
-use std::time::Duration;
-
-use kv_client::api::{Caller, HttpAddress, KvError, KvHttp, ReadReply, ReadRequest};
+use kv_client::api::{HttpAddress, KvHttp};
+use kv_port::Error;
+use raft_node::host::Export;
 use rpc_core::rpc::{Ctx, Never};
 
 use super::operation::Operation;
-use super::{Admitted, Running, Service, read};
+use super::origin::Origin;
+use super::{Running, Service};
 use crate::machine::transaction::TransactionCommand;
 use crate::machine::{LEVEL_LARGE, compaction};
-use crate::proposal;
-
-/// Maximum time of a read for the port in this process. Other clients wait as long for a node that is alive
-/// before they ask another one as well.
-const LOCAL_READ_TIME_MAX: Duration = Duration::from_secs(1);
-/// Maximum time of a compaction.
-const COMPACTION_TIME_MAX: Duration = Duration::from_secs(5);
+use crate::{proposal, refusal};
 
 impl KvHttp for Service {
     async fn http_address(&self, _ctx: Ctx) -> Result<HttpAddress, Never> {
@@ -27,56 +21,38 @@ impl KvHttp for Service {
 }
 
 impl Service {
-    /// Reads a page of keys for a client of the port in this process, which limits the number of its requests
-    /// itself.
-    ///
-    /// # Errors
-    /// As for any client.
-    pub(crate) async fn read_locally(
-        &self,
-        caller: Caller,
-        request: ReadRequest,
-    ) -> Result<ReadReply, KvError> {
-        let operation = Operation::Read(&request.keys);
-        operation.check()?;
-        let method = operation.method();
-        let deadline = self.runtime.now() + LOCAL_READ_TIME_MAX;
-        let (running, access) = self.authorize(caller.into(), false, &operation, deadline).await?;
-        access.confirm_read(&running.node, &request, deadline).await?;
-        let address = running.peer.local_addr();
-        let admitted = Admitted {
-            service: self,
-            running,
-            method,
-            address,
-            access,
-            deadline,
-            permit: None,
-            audited: None,
+    /// Checks that a client of the port may make the requests of operators.
+    pub(crate) async fn check_operator(&self, origin: Origin<'_>) -> Result<(), Error> {
+        self.admit(origin, Operation::Operate).await.map(drop)
+    }
+
+    /// Compacts revisions for clients of etcd's API: see [`crate::machine::compaction`]. Repeating a compaction of
+    /// unknown outcome does no harm.
+    pub(crate) async fn compact(&self, origin: Origin<'_>, revision: u64) -> Result<(), Error> {
+        let admitted = self.admit(origin, Operation::Operate).await?;
+        let (running, deadline) = (admitted.running, admitted.deadline);
+        let work = async {
+            self.require_level(running, LEVEL_LARGE, deadline).await?;
+            let command = TransactionCommand::Compact(revision).encode().map_err(Error::disk)?;
+            proposal::settled(running.node.submit(command, deadline).await, &running.node)?;
+            Ok::<_, Error>(())
         };
-        admitted.serve(read::read(self, running, request, deadline)).await
+        admitted.serve(work).await
     }
 
-    /// Checks that a client of the port may make requests of operators that the port serves itself.
-    ///
-    /// # Errors
-    /// As for any client.
-    pub(crate) async fn check_operator(&self, caller: Caller) -> Result<(), KvError> {
-        let deadline = self.runtime.now() + LOCAL_READ_TIME_MAX;
-        self.authorize(caller.into(), false, &Operation::Operate, deadline).await.map(drop)
+    /// Gives the space of deleted keys back to the file system.
+    pub(crate) async fn defragment(&self, origin: Origin<'_>) -> Result<(), Error> {
+        let admitted = self.admit(origin, Operation::Operate).await?;
+        let node = &admitted.running.node;
+        admitted.serve(async { node.defragment().await.map_err(Error::disk) }).await
     }
 
-    /// Compacts revisions for clients of etcd's API: see [`crate::machine::compaction`].
-    ///
-    /// # Errors
-    /// As for any client. Repeating a compaction of unknown outcome does no harm.
-    pub(crate) async fn compact(&self, revision: u64) -> Result<(), KvError> {
-        let running = self.running.wait().await;
-        let deadline = self.runtime.now() + COMPACTION_TIME_MAX;
-        self.require_level(running, LEVEL_LARGE, deadline).await?;
-        let command = TransactionCommand::Compact(revision).encode();
-        let command = command.map_err(|error| KvError::Disk { reason: error.to_string() })?;
-        proposal::settled(running.node.submit(command, deadline).await, &running.node).map(drop)
+    /// Begins to export a state that has every write that was answered before.
+    pub(crate) async fn export(&self, origin: Origin<'_>) -> Result<Export, Error> {
+        let admitted = self.admit(origin, Operation::Snapshot).await?;
+        let (node, deadline) = (&admitted.running.node, admitted.deadline);
+        let work = async { node.export(deadline).await.map_err(|error| refusal::of_read(error, node)) };
+        admitted.serve(work).await
     }
 
     /// Returns whether the HTTP ports of all members know ids of events that name the cluster.

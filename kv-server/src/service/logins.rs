@@ -3,7 +3,9 @@
 use std::io;
 use std::time::Duration;
 
+use kv_client::Token;
 use kv_client::api::{AuthError, Caller, KvError, Login};
+use kv_port::Error;
 use raft_node::machine::VersionsRead;
 
 use super::tokens::{self, Claim, Signer};
@@ -28,17 +30,47 @@ impl Service {
     /// used.
     ///
     /// # Errors
-    /// [`KvError::Denied`] if a user is needed, and the token is not valid. Other errors say that this node cannot tell
+    /// [`Error::Auth`] if a user is needed, and the token is not valid. Other errors say that this node cannot tell
     /// now.
-    pub(crate) async fn identify(&self, token: &str) -> Result<Login, KvError> {
-        let running = self.running.wait().await;
-        // A node that is behind may not know the token, or that authentication was turned on or off.
-        match self.identify_locally(running, token) {
-            Ok(login) if login.caller != Caller::Anyone || !tokens::is_well_formed(token) => Ok(login),
-            _ => {
-                Box::pin(self.catch_up()).await?;
-                self.identify_locally(running, token)
-            }
+    pub(crate) async fn identify(&self, token: &str) -> Result<Login, Error> {
+        if let Some(login) = self.known_login(token) {
+            return Ok(login);
+        }
+        self.catch_up().await?;
+        self.identify_locally(self.running.wait().await, token)
+    }
+
+    /// As [`Service::identify`], without waiting. Returns `None` if the node must catch up to tell: it may not know the
+    /// token yet, or that authentication was turned on or off.
+    pub(crate) fn known_login(&self, token: &str) -> Option<Login> {
+        let login = self.identify_locally(self.running.get()?, token).ok()?;
+        (login.caller != Caller::Anyone || !tokens::is_well_formed(token)).then_some(login)
+    }
+
+    /// Returns the name of a write of unknown outcome as its client gets it. That of a user has a proof that the write
+    /// is the user's, because no other user may settle it.
+    pub(crate) fn write_name(&self, caller: &Caller, token: &Token) -> String {
+        let proof = match caller {
+            Caller::User(name) => self.signer().map(|signer| signer.prove(name, token)),
+            Caller::Root | Caller::Anyone => None,
+        };
+        proof.map_or_else(|| token.to_string(), |proof| format!("{token}.{proof}"))
+    }
+
+    /// Returns the token in the output of [`Service::write_name`].
+    ///
+    /// # Errors
+    /// [`Error::NoToken`] if it is none, and [`Error::Auth`] if the write belongs to another user.
+    pub(crate) fn own_write(&self, caller: &Caller, name: &str) -> Result<Token, Error> {
+        let (token, proof) = name.split_once('.').unwrap_or((name, ""));
+        let write = token.parse().map_err(Error::NoToken)?;
+        // While authentication is off, a proof has no meaning.
+        let Some(signer) = self.signer() else { return Ok(write) };
+        match caller {
+            Caller::Root => Ok(write),
+            Caller::Anyone => Err(AuthError::UserEmpty.into()),
+            Caller::User(user) if signer.is_proof(user, &write, proof) => Ok(write),
+            Caller::User(user) => Err(Error::denied(format!("this write is not one of `{user}`"))),
         }
     }
 
@@ -52,12 +84,12 @@ impl Service {
     }
 
     /// As [`Service::identify`], in the state that this node has applied.
-    fn identify_locally(&self, running: &Running, token: &str) -> Result<Login, KvError> {
+    fn identify_locally(&self, running: &Running, token: &str) -> Result<Login, Error> {
         // Before the look, which holds a lock.
         let cluster = running.node.cluster();
         let now_s = self.runtime.wall_ms() / 1_000;
         let meaning = running.node.look(|rows, _| meaning(rows, cluster, token, now_s));
-        match meaning.map_err(|error| KvError::Disk { reason: error.to_string() })? {
+        match meaning.map_err(Error::disk)? {
             Meaning::NotNeeded => Ok(Caller::Anyone.into()),
             Meaning::Invalid if token.is_empty() => Err(AuthError::UserEmpty.into()),
             Meaning::Invalid => Err(AuthError::InvalidToken.into()),
@@ -73,16 +105,16 @@ impl Service {
     /// Checks that the user of a login still exists, as far as this node knows.
     ///
     /// # Errors
-    /// [`KvError::Denied`] if it was removed, even if another user has its name now.
-    pub(crate) fn check_login(&self, login: &Login) -> Result<(), KvError> {
+    /// [`Error::Auth`] if it was removed, even if another user has its name now.
+    pub(crate) fn check_login(&self, login: &Login) -> Result<(), Error> {
         let running = self.running.get().ok_or(KvError::NoQuorum)?;
         let checked = running.node.look(|rows, _| rights::check(rows, login, &Needs::Keys(Vec::new())));
-        checked.map_err(|error| KvError::Disk { reason: error.to_string() })?
+        checked.map_err(Error::disk)?
     }
 
     /// Waits until the user of an open stream is removed, and returns the reason for the client. Until then, the token of
     /// the stream counts as used.
-    pub(crate) async fn user_removed(&self, login: &Login, token: Option<&str>) -> KvError {
+    pub(crate) async fn user_removed(&self, login: &Login, token: Option<&str>) -> Error {
         let running = self.running.wait().await;
         loop {
             // Created before the check, so that no later change is missed.

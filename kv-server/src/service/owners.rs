@@ -10,7 +10,8 @@
 use std::collections::BTreeMap;
 use std::sync::{Mutex, PoisonError};
 
-use kv_client::api::{AuthError, KvError};
+use kv_client::api::KvError;
+use kv_port::Error;
 use raft_node::machine::VersionsRead;
 use raft_node::outcome::Consistency;
 use ring::digest::{Context, SHA256};
@@ -28,14 +29,14 @@ impl Owners {
     /// Checks that a session belongs to a user.
     ///
     /// # Errors
-    /// [`KvError::SessionExpired`] if there is no such session, and [`KvError::Denied`] if it is another one's.
+    /// [`KvError::SessionExpired`] if there is no such session, and [`Error::Auth`] if it is another one's.
     pub(super) async fn check(
         &self,
         running: &Running,
         user: &str,
         session: u64,
         deadline: Instant,
-    ) -> Result<(), KvError> {
+    ) -> Result<(), Error> {
         let known = self.0.lock().unwrap_or_else(PoisonError::into_inner).get(&session).copied();
         let owner = match known.or_else(|| find(running, session)) {
             Some(owner) => owner,
@@ -57,7 +58,7 @@ impl Owners {
         if owner == hash(&[user.as_bytes()]) {
             return Ok(());
         }
-        Err(AuthError::PermissionDenied.because(format_args!("the session {session} is not one of `{user}`")))
+        Err(Error::denied(format!("the session {session} is not one of `{user}`")))
     }
 }
 
@@ -66,7 +67,7 @@ impl Service {
     ///
     /// # Errors
     /// As [`Owners::check`].
-    pub(super) async fn check_session(&self, admitted: &Admitted<'_>, session: u64) -> Result<(), KvError> {
+    pub(super) async fn check_session(&self, admitted: &Admitted<'_>, session: u64) -> Result<(), Error> {
         match admitted.access.direct_user() {
             Some(user) => self.owners.check(admitted.running, user, session, admitted.deadline).await,
             None => Ok(()),

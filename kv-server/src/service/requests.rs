@@ -6,10 +6,11 @@ use std::collections::BTreeMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use kv_client::Refusal;
-use kv_client::api::{AuthChanged, Branch, CommitReply, KvError, Performed, WriteReply};
+use kv_client::api::{AuthChanged, Branch, ChangeError, Changed, CommitReply, Performed, WriteReply};
+use kv_port::Error;
 use raft_node::measure::Histogram;
 
+use super::results::Settled;
 use crate::measure::Method;
 
 /// Parts of an answer for the metrics and the audit log.
@@ -26,17 +27,14 @@ impl Answer<'_> {
     pub(super) const OK: Self = Self { code: "ok", revision: None, branch: None };
 }
 
-/// Code of a membership change that was refused.
-pub(super) const REFUSED: &str = "refused";
-
 /// Requests since the start.
 #[derive(Default)]
 pub(super) struct Requests(Mutex<BTreeMap<&'static str, Method>>);
 
 impl Requests {
     /// Counts a request that was refused before any work.
-    pub(super) fn refused(&self, method: &'static str, error: &KvError) {
-        *self.lock().entry(method).or_default().codes.entry(code(error)).or_default() += 1;
+    pub(super) fn refused(&self, method: &'static str, error: &Error) {
+        *self.lock().entry(method).or_default().codes.entry(error.code()).or_default() += 1;
     }
 
     /// Counts a request that was served.
@@ -83,10 +81,6 @@ const READS: [&str; 4] = ["get", "range", "read", "versions"];
 /// Methods that write keys.
 const WRITES: [&str; 2] = ["write", "commit"];
 
-pub(super) fn code(error: &KvError) -> &'static str {
-    Refusal::from(error.clone()).code()
-}
-
 /// Returns the outcome of a write.
 pub(super) fn written(reply: &WriteReply) -> Answer<'static> {
     let (code, revision) = match reply {
@@ -107,8 +101,14 @@ pub(super) fn changed(changed: &AuthChanged) -> Answer<'static> {
     Answer { revision, ..Answer::OK }
 }
 
+/// Returns the outcome of a change of the members.
+pub(super) fn members_changed(changed: &Result<Changed, ChangeError>) -> Answer<'static> {
+    if changed.is_ok() { Answer::OK } else { Answer { code: "refused", ..Answer::OK } }
+}
+
 /// Returns the outcome of a transaction.
-pub(super) fn committed(reply: &CommitReply) -> Answer<'_> {
+pub(super) fn committed(settled: &Settled) -> Answer<'_> {
+    let Settled::Answered(reply) = settled else { return Answer { code: "rejected", ..Answer::OK } };
     let code = match reply {
         CommitReply::Committed(Performed { revision, branch, .. }) => {
             return Answer { code: "committed", revision: Some(*revision), branch: Some(branch) };
@@ -122,6 +122,8 @@ pub(super) fn committed(reply: &CommitReply) -> Answer<'_> {
 
 #[cfg(test)]
 mod tests {
+    use kv_client::api::KvError;
+
     use super::*;
 
     #[test]
@@ -131,7 +133,7 @@ mod tests {
         requests.served("commit", "committed", Duration::from_micros(3_000));
         requests.served("write", "committed", Duration::from_secs(60));
         requests.served("changes", Answer::OK.code, Duration::from_secs(2));
-        requests.refused("write", &KvError::NoQuorum);
+        requests.refused("write", &KvError::NoQuorum.into());
         let load = requests.load();
         let load: Vec<_> = load.iter().map(|(name, count)| (name.as_str(), *count)).collect();
         assert_eq!(

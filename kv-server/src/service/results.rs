@@ -6,6 +6,7 @@ use std::io;
 use kv_client::api::{
     At, Branch, CommitReply, KvError, Operation, OperationResult, Performed, Transaction, Wanted, no_lease,
 };
+use kv_port::Error;
 use raft_node::command::{Record, Verdict};
 use raft_node::machine::VersionsRead;
 use rpc_core::runtime::Instant;
@@ -15,16 +16,51 @@ use super::read::{Page, reach};
 use crate::machine::CHANGED_KEYS_MAX;
 use crate::machine::transaction::{Path, Rejection, TransactionAnswer};
 
+/// Outcome of a transaction that the log has settled.
+pub(crate) enum Settled {
+    Answered(CommitReply),
+    /// The state machine has refused the transaction at this revision.
+    Rejected {
+        revision: u64,
+        rejection: Rejection,
+    },
+}
+
+impl Settled {
+    /// Returns the outcome as the UDP protocol has it, with a sentence for a rejection.
+    pub(super) fn into_reply(self) -> CommitReply {
+        match self {
+            Self::Answered(reply) => reply,
+            Self::Rejected { revision, rejection } => {
+                CommitReply::Rejected { revision, reason: sentence(rejection) }
+            }
+        }
+    }
+
+    /// Returns the outcome with an error for a rejection.
+    pub(crate) fn into_result(self) -> Result<CommitReply, Error> {
+        match self {
+            Self::Answered(reply) => Ok(reply),
+            Self::Rejected { rejection, .. } => Err(match rejection {
+                Rejection::NoLease(lease @ 1..) => Error::LeaseNotFound(lease),
+                Rejection::LeaseExists(lease) => Error::LeaseExists(lease),
+                Rejection::Denied(error) => error.into(),
+                other => KvError::Denied { reason: sentence(other) }.into(),
+            }),
+        }
+    }
+}
+
 /// Returns the answer to `transaction`, whose outcome is `record`.
-pub(super) async fn reply(
+pub(super) async fn settled(
     running: &Running,
     record: Record,
     transaction: &Transaction,
     deadline: Instant,
-) -> Result<CommitReply, KvError> {
+) -> Result<Settled, KvError> {
     let revision = record.revision;
     if record.verdict == Verdict::RolledBack {
-        return Ok(CommitReply::RolledBack { revision });
+        return Ok(Settled::Answered(CommitReply::RolledBack { revision }));
     }
     match TransactionAnswer::decode(&record.detail) {
         Some(TransactionAnswer::Performed { seen, lease, path, .. }) => {
@@ -39,14 +75,12 @@ pub(super) async fn reply(
                 Results { rows, seen, numbers, size }.branch(transaction)
             });
             let branch = branch.map_err(|_| KvError::Unknown)?;
-            Ok(CommitReply::Committed(Performed { revision, seen, branch, lease }))
+            Ok(Settled::Answered(CommitReply::Committed(Performed { revision, seen, branch, lease })))
         }
         Some(TransactionAnswer::ConditionFailed { modified, number }) => {
-            Ok(CommitReply::ConditionFailed { revision, modified, number })
+            Ok(Settled::Answered(CommitReply::ConditionFailed { revision, modified, number }))
         }
-        Some(TransactionAnswer::Refused(refused)) => {
-            Ok(CommitReply::Rejected { revision, reason: sentence(refused) })
-        }
+        Some(TransactionAnswer::Refused(rejection)) => Ok(Settled::Rejected { revision, rejection }),
         // The write is settled, but a newer version encoded the result, and this version cannot decode it.
         Some(
             TransactionAnswer::Renewed(_) | TransactionAnswer::Compacted | TransactionAnswer::AuthChanged(_),

@@ -20,7 +20,7 @@ impl KvSessions for Service {
     async fn sessions(&self, ctx: Ctx, request: SessionsRequest) -> Result<SessionTable, KvError> {
         let admitted = self.admit(&ctx, Operation::Sessions).await?;
         let (running, count) = (admitted.running, request.count.min(SESSIONS_LISTED_MAX) as usize);
-        admitted.serve(async { Ok(running.node.sessions(count)) }).await
+        admitted.serve(async { Ok::<_, KvError>(running.node.sessions(count)) }).await
     }
 
     async fn end_sessions(&self, ctx: Ctx, which: EndSessions) -> Result<SessionsEnded, KvError> {

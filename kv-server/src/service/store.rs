@@ -5,22 +5,17 @@ use kv_client::api::{
     KvError, KvStore, KvTerms, LeasesReply, LeasesRequest, ReadReply, ReadRequest, RenewRequest, Renewed,
     Terms, VersionsReply, VersionsRequest,
 };
+use kv_port::{Commit, Error};
 use rpc_core::rpc::Ctx;
 
 use super::operation::Operation;
-use super::{Service, access, leases, read, requests, watch, write};
+use super::origin::{Named, Origin, WriteId};
+use super::results::Settled;
+use super::{Running, Service, access, leases, read, requests, watch, write};
 
 impl KvStore for Service {
     async fn read(&self, ctx: Ctx, request: ReadRequest) -> Result<ReadReply, KvError> {
-        let admitted = self.admit(&ctx, Operation::Read(&request.keys)).await?;
-        let (running, deadline) = (admitted.running, admitted.deadline);
-        let confirmed = admitted.access.confirm_read(&running.node, &request, deadline).await;
-        let read = move || read::read(self, running, request.clone(), deadline);
-        let work = async {
-            confirmed?;
-            self.turns.serve(deadline, read).await
-        };
-        admitted.serve(work).await
+        Ok(self.read_for((&ctx).into(), request).await?)
     }
 
     async fn versions(&self, ctx: Ctx, request: VersionsRequest) -> Result<VersionsReply, KvError> {
@@ -31,11 +26,7 @@ impl KvStore for Service {
     }
 
     async fn changes(&self, ctx: Ctx, request: ChangesRequest) -> Result<ChangesReply, KvError> {
-        let mut admitted = self.admit(&ctx, Operation::Changes(&request.keys)).await?;
-        // A watch mostly waits, and the node limits the number of waiting watches.
-        drop(admitted.permit.take());
-        let (running, deadline) = (admitted.running, admitted.deadline);
-        admitted.serve(watch::changes(self, running, request, deadline)).await
+        Ok(self.changes_for((&ctx).into(), request).await?)
     }
 
     async fn commit(&self, ctx: Ctx, request: CommitRequest) -> Result<CommitAnswer, KvError> {
@@ -43,15 +34,11 @@ impl KvStore for Service {
     }
 
     async fn renew(&self, ctx: Ctx, request: RenewRequest) -> Result<Renewed, KvError> {
-        let admitted = self.admit(&ctx, Operation::Renew(request.lease)).await?;
-        let (running, deadline) = (admitted.running, admitted.deadline);
-        admitted.serve(leases::renew(self, running, request, deadline)).await
+        Ok(self.renew_for((&ctx).into(), request).await?)
     }
 
     async fn leases(&self, ctx: Ctx, request: LeasesRequest) -> Result<LeasesReply, KvError> {
-        let admitted = self.admit(&ctx, Operation::Leases(&request)).await?;
-        let (running, deadline) = (admitted.running, admitted.deadline);
-        admitted.serve(leases::list(self, running, request, deadline)).await
+        Ok(self.leases_for((&ctx).into(), request).await?)
     }
 }
 
@@ -62,16 +49,89 @@ impl KvTerms for Service {
 }
 
 impl Service {
-    /// Commits a transaction, with terms if there are any.
+    /// Reads a page of keys.
+    pub(crate) async fn read_for(
+        &self,
+        origin: Origin<'_>,
+        request: ReadRequest,
+    ) -> Result<ReadReply, Error> {
+        let admitted = self.admit(origin, Operation::Read(&request.keys)).await?;
+        let (running, deadline) = (admitted.running, admitted.deadline);
+        let confirmed = admitted.access.confirm_read(&running.node, &request, deadline).await;
+        let read = move || read::read(self, running, request.clone(), deadline);
+        let work = async {
+            confirmed?;
+            match origin {
+                Origin::Call(_) => self.turns.serve(deadline, read).await,
+                // The port has its own limit for the answers that it is sending.
+                Origin::Port { .. } => read().await,
+            }
+        };
+        admitted.serve(work).await
+    }
+
+    /// Returns the changes after a revision, or waits for one.
+    pub(crate) async fn changes_for(
+        &self,
+        origin: Origin<'_>,
+        request: ChangesRequest,
+    ) -> Result<ChangesReply, Error> {
+        let mut admitted = self.admit(origin, Operation::Changes(&request.keys)).await?;
+        // A watch mostly waits, and the node limits the number of waiting watches.
+        drop(admitted.permit.take());
+        let (running, deadline) = (admitted.running, admitted.deadline);
+        admitted.serve(watch::changes(self, running, request, deadline)).await
+    }
+
+    /// Extends a lease.
+    pub(crate) async fn renew_for(
+        &self,
+        origin: Origin<'_>,
+        request: RenewRequest,
+    ) -> Result<Renewed, Error> {
+        let admitted = self.admit(origin, Operation::Renew(request.lease)).await?;
+        let (running, deadline) = (admitted.running, admitted.deadline);
+        admitted.serve(leases::renew(self, running, request, deadline)).await
+    }
+
+    /// Returns a page of leases.
+    pub(crate) async fn leases_for(
+        &self,
+        origin: Origin<'_>,
+        request: LeasesRequest,
+    ) -> Result<LeasesReply, Error> {
+        let admitted = self.admit(origin, Operation::Leases(&request)).await?;
+        let (running, deadline) = (admitted.running, admitted.deadline);
+        admitted.serve(leases::list(self, running, request, deadline)).await
+    }
+
+    /// Commits the transaction of a call, with terms if there are any.
     pub(crate) async fn commit_on(
         &self,
         ctx: &Ctx,
         request: CommitRequest,
         terms: Option<Terms>,
     ) -> Result<CommitAnswer, KvError> {
-        let admitted = self.admit(ctx, Operation::Commit(&request.transaction, terms.as_ref())).await?;
-        let (running, deadline) = (admitted.running, admitted.deadline);
         let is_bound = ctx.meta.as_ref().is_some_and(|meta| meta.extra.contains_key(&BOUND_LEASE));
+        let CommitRequest { cluster, session, sequence, floor, transaction } = request;
+        let name = WriteId { cluster, session, sequence, floor };
+        let settled = self.commit_for(ctx.into(), &name, Commit { transaction, terms, is_bound }).await?;
+        let leader = self.running.get().and_then(Running::other_leader);
+        Ok(CommitAnswer { reply: settled.into_reply(), leader })
+    }
+
+    /// Commits a transaction, in one attempt.
+    pub(crate) async fn commit_for(
+        &self,
+        origin: Origin<'_>,
+        name: &dyn Named,
+        commit: Commit,
+    ) -> Result<Settled, Error> {
+        let Commit { transaction, terms, is_bound } = commit;
+        let admitted = self.admit(origin, Operation::Commit(&transaction, terms.as_ref())).await?;
+        let WriteId { cluster, session, sequence, floor } = name.id()?;
+        let request = CommitRequest { cluster, session, sequence, floor, transaction };
+        let (running, deadline) = (admitted.running, admitted.deadline);
         let login = admitted.access.login.clone();
         let owned = self.check_session(&admitted, request.session).await;
         let work = async {
@@ -79,12 +139,12 @@ impl Service {
             // Only a user may not be allowed to learn all results.
             let written = matches!(login.caller, Caller::User(_)).then(|| request.transaction.clone());
             let terms = (terms, is_bound);
-            let mut answer = write::commit(self, running, request, terms, &login, deadline).await?;
-            if let Some(written) = written {
-                access::hide_committed(&running.node, &login, &written, &mut answer.reply);
+            let mut settled = write::commit(self, running, request, terms, &login, deadline).await?;
+            if let (Some(written), Settled::Answered(reply)) = (written, &mut settled) {
+                access::hide_committed(&running.node, &login, &written, reply);
             }
-            Ok(answer)
+            Ok::<_, Error>(settled)
         };
-        admitted.serve_as(work, |answer| requests::committed(&answer.reply)).await
+        admitted.serve_as(work, requests::committed).await
     }
 }

@@ -7,14 +7,18 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use kv_client::api::{
-    CloseRequest, CommitAnswer, CommitRequest, Expect, KvClient, KvError, Login, OpenRequest, Opened,
-    ResolveRequest, Resolved, Terms, Transaction, Unknowable, WriteAnswer, WriteOp, WriteRequest,
+    CloseRequest, CommitRequest, Expect, KvClient, KvError, Login, OpenRequest, Opened, ResolveRequest,
+    Resolved, Terms, Transaction, Unknowable, WriteAnswer, WriteOp, WriteRequest,
 };
+use kv_port::Error;
 use raft_node::outcome::OpenOutcome;
 use rpc_core::rpc::{CallError, CallOutcome};
 use rpc_core::runtime::Instant;
 
-use super::{LEVEL_VERSIONS, Running, Service, bound_leases, owners, results};
+use super::operation::Operation;
+use super::origin::{Named, Origin, WriteId};
+use super::results::Settled;
+use super::{LEVEL_VERSIONS, Running, Service, access, bound_leases, owners, requests, results};
 use crate::machine::transaction::{Rejection, TransactionCommand, frees_space, uses_plain};
 use crate::machine::{LEVEL_LARGE, LEVEL_TERMS, SMALL_VALUE_SIZE_MAX};
 use crate::{proposal, refusal};
@@ -28,8 +32,65 @@ const CLOSE_TIME_MAX: Duration = Duration::from_secs(5);
 /// Time between two checks whether keys were moved.
 const MOVE_PAUSE: Duration = Duration::from_millis(20);
 
+impl Service {
+    /// Opens a session, in one attempt.
+    pub(crate) async fn open_session_for(
+        &self,
+        origin: Origin<'_>,
+        request: OpenRequest,
+    ) -> Result<Opened, Error> {
+        let admitted = self.admit(origin, Operation::OpenSession).await?;
+        let (running, deadline) = (admitted.running, admitted.deadline);
+        let user = admitted.access.direct_user().map(str::to_owned);
+        admitted.serve(open_session(self, running, request, user.as_deref(), deadline)).await
+    }
+
+    /// Writes, in one attempt.
+    pub(crate) async fn write_for(
+        &self,
+        origin: Origin<'_>,
+        name: &dyn Named,
+        op: WriteOp,
+    ) -> Result<WriteAnswer, Error> {
+        let admitted = self.admit(origin, Operation::Write(&op)).await?;
+        let WriteId { cluster, session, sequence, floor } = name.id()?;
+        let request = WriteRequest { cluster, session, sequence, floor, op };
+        let (running, deadline) = (admitted.running, admitted.deadline);
+        let (login, put) = (admitted.access.login.clone(), access::put_key(&request.op));
+        let owned = self.check_session(&admitted, request.session).await;
+        let work = async {
+            owned?;
+            let mut answer = write(self, running, request, &login, deadline).await?;
+            access::hide_written(&running.node, &login, put.as_ref(), &mut answer.reply);
+            Ok::<_, Error>(answer)
+        };
+        admitted.serve_as(work, |answer| requests::written(&answer.reply)).await
+    }
+
+    /// Settles the outcome of a write, in one attempt.
+    pub(crate) async fn resolve_for(
+        &self,
+        origin: Origin<'_>,
+        request: ResolveRequest,
+    ) -> Result<Resolved, Error> {
+        let admitted = self.admit(origin, Operation::Resolve).await?;
+        let (running, deadline) = (admitted.running, admitted.deadline);
+        let owned = self.check_session(&admitted, request.session).await;
+        let work = async {
+            match owned {
+                Ok(()) => Ok(resolve(running, request, deadline).await?),
+                Err(Error::Store(KvError::SessionExpired)) => {
+                    Ok(Resolved::Unknowable(Unknowable::SessionExpired))
+                }
+                Err(error) => Err(error),
+            }
+        };
+        admitted.serve(work).await
+    }
+}
+
 /// Opens a session. `user` is connected with its own key, and owns the session.
-pub(super) async fn open_session(
+async fn open_session(
     service: &Service,
     running: &Running,
     request: OpenRequest,
@@ -85,13 +146,13 @@ pub(super) async fn close_session(
     Ok(())
 }
 
-pub(super) async fn write(
+async fn write(
     service: &Service,
     running: &Running,
     request: WriteRequest,
     sender: &Login,
     deadline: Instant,
-) -> Result<WriteAnswer, KvError> {
+) -> Result<WriteAnswer, Error> {
     running.check_cluster(request.cluster)?;
     if is_large(&request.op) {
         service.require_level(running, LEVEL_LARGE, deadline).await?;
@@ -105,7 +166,7 @@ pub(super) async fn write(
     if proposal::needs_leader(&running.node, &request.op)
         && let Some(leader) = running.node.leader_address()
     {
-        return ask_leader(running, leader, request, sender, deadline).await;
+        return Ok(ask_leader(running, leader, request, sender, deadline).await?);
     }
     let reply = proposal::write(&running.node, request, sender, deadline).await?;
     Ok(WriteAnswer { reply, leader: running.other_leader() })
@@ -156,7 +217,7 @@ pub(super) async fn commit(
     (terms, is_bound): (Option<Terms>, bool),
     sender: &Login,
     deadline: Instant,
-) -> Result<CommitAnswer, KvError> {
+) -> Result<Settled, Error> {
     running.check_cluster(request.cluster)?;
     let level = match terms {
         _ if request.transaction.size() > SMALL_VALUE_SIZE_MAX => LEVEL_LARGE,
@@ -179,8 +240,7 @@ pub(super) async fn commit(
         Some(terms) => TransactionCommand::With(transaction.clone(), terms),
     };
     let settled = proposal::commit(&running.node, names, command, sender, deadline).await?;
-    let reply = results::reply(running, settled, &transaction, deadline).await?;
-    Ok(CommitAnswer { reply, leader: running.other_leader() })
+    Ok(results::settled(running, settled, &transaction, deadline).await?)
 }
 
 /// Waits until the ranges that a transaction removes or compares have no keys in plain rows, which is a
@@ -203,11 +263,7 @@ async fn wait_until_moved(
     Ok(())
 }
 
-pub(super) async fn resolve(
-    running: &Running,
-    request: ResolveRequest,
-    deadline: Instant,
-) -> Result<Resolved, KvError> {
+async fn resolve(running: &Running, request: ResolveRequest, deadline: Instant) -> Result<Resolved, KvError> {
     match running.check_cluster(request.cluster) {
         Ok(()) => proposal::resolve(&running.node, request, deadline).await,
         Err(KvError::ForeignCluster { .. }) => Ok(Resolved::Unknowable(Unknowable::ForeignCluster)),

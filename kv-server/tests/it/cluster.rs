@@ -12,6 +12,7 @@ use kv_client::api::{
     WriteAnswer, WriteOp, WriteReply, WriteRequest,
 };
 use kv_client::{Client, Outcome};
+use kv_server::port::PortNode;
 use kv_server::server::{Server, ServerConfig};
 use raft_node::NodeConfig;
 use raft_node::disk::sim::{SimDisk, SimDiskOptions};
@@ -137,6 +138,11 @@ impl Cluster {
 
     pub(crate) fn server(&self, node: u64) -> Server {
         self.servers.lock().unwrap()[&node].clone()
+    }
+
+    /// Returns a node as its port sees it. Each call creates another port, with its own sessions.
+    pub(crate) fn port(&self, node: u64) -> PortNode {
+        PortNode::of(&self.server(node), &self.clock)
     }
 
     /// Returns a client for the service of one node.

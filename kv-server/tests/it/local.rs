@@ -1,4 +1,6 @@
-//! Clients in the process of a node, as that of the HTTP port, on three nodes in a simulated world.
+//! Clients in the process of a node, with the deprecated `LocalNode`, on three nodes in a simulated world.
+
+#![allow(deprecated, reason = "released programs use these methods")]
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -7,6 +7,7 @@ use kv_client::api::{
     Access, At, AuthChange, AuthError, Caller, Consistency, Credentials, KeyRange, Login, ReadRequest,
     RenewRequest, Transaction, Wanted,
 };
+use kv_port::{Asker, Credential, Error, Node};
 use rpc_core::driver::fault::LinkPolicy;
 
 use crate::cluster::{ALL, Cluster, address, on_cluster, others};
@@ -38,14 +39,20 @@ async fn behind<T>(cluster: &Cluster, leader: u64, follower: u64, change: impl F
     changed
 }
 
+/// Returns the user to whom a token was given.
+async fn user_of(node: &impl Node, token: &str) -> Result<String, Error> {
+    let login = node.identify(Credential::Token(token)).await?;
+    Ok(login.caller.name().unwrap_or_default().to_owned())
+}
+
 #[test]
 fn a_login_does_not_pass_to_the_next_user_of_its_name() {
     on_cluster(51, 3, async |cluster: Cluster| {
-        let server = cluster.server(cluster.leader(&ALL).await);
+        let server = cluster.port(cluster.leader(&ALL).await);
         let root = cluster.library();
         add(&root, "bob", "a", Access::ReadWrite).await;
         enable(&root).await;
-        let login = server.identify(token(&root, "bob").await).await.unwrap();
+        let login = server.identify(Credential::Token(&token(&root, "bob").await)).await.unwrap();
         let first = root.acting_as(login.clone());
         let name = || "bob".to_owned();
 
@@ -58,10 +65,11 @@ fn a_login_does_not_pass_to_the_next_user_of_its_name() {
         change(&root, AuthChange::DeleteRole(name())).await;
         add(&root, "bob", "a", Access::ReadWrite).await;
         let removed = cluster.clock.timeout(SECOND, removed).await.unwrap().unwrap();
-        assert_eq!(removed.auth_error(), Some(AuthError::PermissionDenied));
+        assert_eq!(removed.auth(), Some(AuthError::PermissionDenied));
         assert_eq!(written(&first.put("a", "2").await), Err(Some(AuthError::PermissionDenied)));
         assert_eq!(reason(&first.get("a").await.unwrap_err()), Some(AuthError::PermissionDenied));
-        let second = root.acting_as(server.identify(token(&root, "bob").await).await.unwrap());
+        let second =
+            root.acting_as(server.identify(Credential::Token(&token(&root, "bob").await)).await.unwrap());
         assert_eq!(written(&second.put("a", "3").await), Ok(()));
     });
 }
@@ -96,25 +104,25 @@ fn a_token_ends_only_if_it_is_not_used() {
         let streaming = token(&root, "streaming").await;
         let idle = token(&root, "idle").await;
         let [used, restarted] = others(leader)[..] else { panic!("three nodes") };
-        let server = cluster.server(used);
-        let login = server.identify(streaming.clone()).await.unwrap();
+        let server = cluster.port(used);
+        let login = server.identify(Credential::Token(&streaming)).await.unwrap();
         let _stream =
             cluster.clock.spawn("stream", server.user_removed(login, Some(streaming.as_str().into())));
         for _ in 0..3 {
             for node in ALL {
                 cluster.world.jump_wall_clock(node, 20 * 3_600_000);
             }
-            assert_eq!(server.user_of(busy.clone()).await, Ok("busy".to_owned()));
+            assert_eq!(user_of(&server, &busy).await, Ok("busy".to_owned()));
             cluster.clock.sleep(SECOND).await;
         }
         cluster.crash(restarted);
         cluster.start(restarted).await;
         for node in ALL {
-            let server = cluster.server(node);
-            assert_eq!(server.user_of(busy.clone()).await, Ok("busy".to_owned()), "{node}");
-            assert_eq!(server.user_of(streaming.clone()).await, Ok("streaming".to_owned()), "{node}");
+            let server = cluster.port(node);
+            assert_eq!(user_of(&server, &busy).await, Ok("busy".to_owned()), "{node}");
+            assert_eq!(user_of(&server, &streaming).await, Ok("streaming".to_owned()), "{node}");
         }
-        assert_eq!(server.user_of(idle).await, Err(AuthError::InvalidToken.into()));
+        assert_eq!(user_of(&server, &idle).await, Err(AuthError::InvalidToken.into()));
     });
 }
 
@@ -125,7 +133,7 @@ fn a_node_that_is_behind_obeys_the_answered_setting() {
         let follower = others(leader)[0];
         let root = client_of(&cluster, leader);
         let anyone = client_of(&cluster, follower).acting_for(Caller::Anyone);
-        let server = cluster.server(follower);
+        let server = cluster.port(follower);
         add(&root, "alice", "a", Access::Read).await;
         let grant = Transaction { grant_ms: Some(600_000), ..Transaction::default() };
         let kv_client::CommitOutcome::Committed(granted) = root.commit(grant).await else {
@@ -150,15 +158,14 @@ fn a_node_that_is_behind_obeys_the_answered_setting() {
         };
         let token = behind(&cluster, leader, follower, enabled).await;
         assert!(!server.requires_users());
-        let (login, read, renewed) =
-            tokio::join!(biased; server.identify(token), anyone.read(earlier), anyone.renew(renewal));
+        let (login, read, renewed) = tokio::join!(biased; server.identify(Credential::Token(&token)), anyone.read(earlier), anyone.renew(renewal));
         assert_eq!(login.unwrap().caller, Caller::User("alice".to_owned()));
         assert_eq!(reason(&read.unwrap_err()), Some(AuthError::UserEmpty));
         assert_eq!(reason(&renewed.unwrap_err()), Some(AuthError::UserEmpty));
 
         behind(&cluster, leader, follower, change(&root, AuthChange::Disable)).await;
         assert!(server.requires_users());
-        let (login, read) = tokio::join!(biased; server.identify(String::new()), anyone.get("a"));
+        let (login, read) = tokio::join!(biased; server.identify(Credential::Nothing), anyone.get("a"));
         assert_eq!(login, Ok(Login::from(Caller::Anyone)));
         assert!(read.is_ok(), "{read:?}");
     });
@@ -172,10 +179,11 @@ fn a_node_without_a_quorum_calls_no_token_wrong_and_serves_operators() {
         let root = client_of(&cluster, leader);
         add(&root, "alice", "a", Access::Read).await;
         cluster.isolate(alone);
-        assert_eq!(cluster.server(alone).check_operator(Caller::Anyone).await, Ok(()));
+        assert_eq!(cluster.port(alone).check_operator(Asker::new(Caller::Anyone)).await, Ok(()));
         enable(&root).await;
-        let refused = cluster.server(alone).identify(token(&root, "alice").await).await.unwrap_err();
-        assert_eq!(refused.auth_error(), None, "{refused}");
-        assert_eq!(cluster.server(alone).check_operator(Caller::Anyone).await, Ok(()));
+        let refused =
+            cluster.port(alone).identify(Credential::Token(&token(&root, "alice").await)).await.unwrap_err();
+        assert_eq!(refused.auth(), None, "{refused}");
+        assert_eq!(cluster.port(alone).check_operator(Asker::new(Caller::Anyone)).await, Ok(()));
     });
 }

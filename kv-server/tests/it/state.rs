@@ -9,6 +9,7 @@ use kv_client::api::{
     ReadRequest, Relation, Resolved, Terms, Test, Transaction, VersionsRequest, Wanted, WriteReply,
 };
 use kv_client::{Client, CommitOutcome, Outcome, Reason, Refusal};
+use kv_port::{Asker, Node as _};
 use raft_node::machine::HistoryLimits;
 use rpc_core::rpc::CallError;
 use rpc_core::runtime::Instant;
@@ -107,12 +108,11 @@ fn a_compaction_is_known_to_all_nodes_and_never_goes_back() {
         let client = ready(&cluster).await;
         let revision = put(&client, "k", "1").await;
         for (node, compacted) in [(1, revision), (2, revision - 1), (3, revision)] {
-            cluster.server(node).compact(compacted).await.unwrap();
+            cluster.port(node).compact(Asker::port(), compacted).await.unwrap();
         }
         cluster.crash(2);
         cluster.start(2).await;
-        let is_known =
-            async || ALL.iter().all(|it| cluster.server(*it).compacted() == revision).then_some(());
+        let is_known = async || ALL.iter().all(|it| cluster.port(*it).compacted() == revision).then_some(());
         cluster.eventually("the compaction is known", is_known).await;
         put(&client, "k", "2").await;
         assert_eq!(listed(&cluster, 1, revision).await.unwrap(), [(key("k"), key("1"))]);

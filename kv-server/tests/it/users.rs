@@ -9,6 +9,7 @@ use kv_client::api::{
     Wanted,
 };
 use kv_client::{Client, CommitOutcome, Outcome, Reason, Refusal, Token};
+use kv_port::Node as _;
 use rpc_core::rpc::CallError;
 
 use crate::cluster::{ALL, Cluster, key, on_cluster, others};
@@ -279,7 +280,7 @@ fn a_node_without_a_leader_serves_only_the_key_of_the_cluster() {
             .build();
         let alice = own.acting_for(user("alice"));
         assert!(alice.get_stale("a").await.is_ok());
-        let is_known = || async { cluster.server(alone).requires_users().then_some(()) };
+        let is_known = || async { cluster.port(alone).requires_users().then_some(()) };
         cluster.eventually("the node knows that authentication is on", is_known).await;
         cluster.isolate(alone);
         cluster.clock.sleep(Duration::from_secs(2)).await;
@@ -290,6 +291,7 @@ fn a_node_without_a_leader_serves_only_the_key_of_the_cluster() {
 }
 
 #[test]
+#[expect(deprecated, reason = "released programs use these methods")]
 fn a_token_is_valid_on_every_node_until_the_password_changes() {
     on_cluster(45, 3, async |cluster: Cluster| {
         let leader = cluster.leader(&ALL).await;

@@ -2,12 +2,11 @@
 
 use bytes::Bytes;
 use kv_client::api::{
-    Access, AuthAnswer, AuthChange, AuthChanged, AuthError, AuthQuestion, Credentials, KeyRange, KvError,
-    Permission,
+    Access, AuthAnswer, AuthChange, AuthChanged, AuthError, AuthQuestion, Credentials, KeyRange, Permission,
 };
-use kv_client::{Refusal, WriteError};
+use kv_port::Error;
 
-use super::call::identity;
+use super::call::{identity, recent};
 use super::convert::known;
 use super::fault::{Code, Fault};
 use super::message::permission::Type;
@@ -18,139 +17,132 @@ use super::message::{
 };
 use super::range::key_range;
 use crate::gateway::Gateway;
-use crate::store::Store;
 
 /// Returns a token to a client with a password. The token of this port is the password of every name, and then also
 /// the token.
-pub(crate) async fn authenticate<S: Store>(
-    gateway: &Gateway<S>,
+pub(crate) async fn authenticate(
+    gateway: &Gateway,
     request: AuthenticateRequest,
 ) -> Result<AuthenticateResponse, Fault> {
     let (guard, AuthenticateRequest { name, password }) = (&gateway.site.guard, request);
     let token = if guard.is_token(&password) {
         password
     } else {
-        match gateway.log_in(Credentials { name, password }).await {
+        match gateway.node.authenticate(gateway.asker(), Credentials { name, password }).await {
             Ok(answer) => answer.token,
             // Clients that are told that authentication is off go on without the token of the port.
-            Err(Refusal::Node(error))
-                if guard.has_token() && error.auth_error() == Some(AuthError::NotEnabled) =>
-            {
-                return Err(KvError::from(AuthError::Failed).into());
+            Err(Error::Auth { error: AuthError::NotEnabled, .. }) if guard.has_token() => {
+                return Err(AuthError::Failed.into());
             }
             Err(refusal) => return Err(refusal.into()),
         }
     };
-    Ok(AuthenticateResponse { header: Some(identity(gateway).await?.recent), token })
+    Ok(AuthenticateResponse { header: Some(recent(gateway).await?), token })
 }
 
 /// Returns whether requests need a token.
-pub(crate) async fn status<S: Store>(gateway: &Gateway<S>, _: Empty) -> Result<AuthStatusResponse, Fault> {
-    let header = Some(identity(gateway).await?.recent);
+pub(crate) async fn status(gateway: &Gateway, _: Empty) -> Result<AuthStatusResponse, Fault> {
+    let header = Some(recent(gateway).await?);
     let has_token = gateway.site.guard.has_token();
-    match gateway.store.auth(AuthQuestion::Status).await {
+    match gateway.auth(AuthQuestion::Status).await {
         Ok(AuthAnswer::Status { enabled, revision }) => {
             Ok(AuthStatusResponse { header, enabled: enabled || has_token, auth_revision: revision })
         }
-        Err(refusal) if gateway.requires_users() => Err(refusal.into()),
+        Err(refusal) if gateway.node.requires_users() => Err(refusal.into()),
         // A node of an earlier version has no users.
         _ => Ok(AuthStatusResponse { header, enabled: has_token, auth_revision: 0 }),
     }
 }
 
 /// Turns authentication on.
-pub(crate) async fn enable<S: Store>(gateway: &Gateway<S>, _: Empty) -> Result<Done, Fault> {
+pub(crate) async fn enable(gateway: &Gateway, _: Empty) -> Result<Done, Fault> {
     change(gateway, AuthChange::Enable).await
 }
 
 /// Turns authentication off.
-pub(crate) async fn disable<S: Store>(gateway: &Gateway<S>, _: Empty) -> Result<Done, Fault> {
+pub(crate) async fn disable(gateway: &Gateway, _: Empty) -> Result<Done, Fault> {
     change(gateway, AuthChange::Disable).await
 }
 
 /// Adds a user.
-pub(crate) async fn add_user<S: Store>(gateway: &Gateway<S>, request: UserAddRequest) -> Result<Done, Fault> {
+pub(crate) async fn add_user(gateway: &Gateway, request: UserAddRequest) -> Result<Done, Fault> {
     let UserAddRequest { name, password, options } = request;
     let has_password = !options.is_some_and(|options| options.no_password);
     change(gateway, AuthChange::AddUser { name, password: has_password.then_some(password) }).await
 }
 
 /// Returns the roles of a user.
-pub(crate) async fn user<S: Store>(
-    gateway: &Gateway<S>,
+pub(crate) async fn user(
+    gateway: &Gateway,
     NameRequest { name }: NameRequest,
 ) -> Result<RolesResponse, Fault> {
     let roles = names(gateway, AuthQuestion::User(name)).await?;
-    Ok(RolesResponse { header: Some(identity(gateway).await?.recent), roles })
+    Ok(RolesResponse { header: Some(recent(gateway).await?), roles })
 }
 
 /// Returns the names of all users.
-pub(crate) async fn users<S: Store>(gateway: &Gateway<S>, _: Empty) -> Result<UsersResponse, Fault> {
+pub(crate) async fn users(gateway: &Gateway, _: Empty) -> Result<UsersResponse, Fault> {
     let users = names(gateway, AuthQuestion::Users).await?;
-    Ok(UsersResponse { header: Some(identity(gateway).await?.recent), users })
+    Ok(UsersResponse { header: Some(recent(gateway).await?), users })
 }
 
 /// Removes a user.
-pub(crate) async fn delete_user<S: Store>(gateway: &Gateway<S>, request: NameRequest) -> Result<Done, Fault> {
+pub(crate) async fn delete_user(gateway: &Gateway, request: NameRequest) -> Result<Done, Fault> {
     change(gateway, AuthChange::DeleteUser(request.name)).await
 }
 
 /// Changes the password of a user.
-pub(crate) async fn change_password<S: Store>(
-    gateway: &Gateway<S>,
+pub(crate) async fn change_password(
+    gateway: &Gateway,
     UserPasswordRequest { name, password }: UserPasswordRequest,
 ) -> Result<Done, Fault> {
     change(gateway, AuthChange::ChangePassword { name, password }).await
 }
 
 /// Gives a role to a user.
-pub(crate) async fn grant_role<S: Store>(
-    gateway: &Gateway<S>,
+pub(crate) async fn grant_role(
+    gateway: &Gateway,
     GrantRoleRequest { user, role }: GrantRoleRequest,
 ) -> Result<Done, Fault> {
     change(gateway, AuthChange::GrantRole { user, role }).await
 }
 
 /// Takes a role from a user.
-pub(crate) async fn revoke_role<S: Store>(
-    gateway: &Gateway<S>,
+pub(crate) async fn revoke_role(
+    gateway: &Gateway,
     RevokeRoleRequest { name: user, role }: RevokeRoleRequest,
 ) -> Result<Done, Fault> {
     change(gateway, AuthChange::RevokeRole { user, role }).await
 }
 
 /// Adds a role.
-pub(crate) async fn add_role<S: Store>(gateway: &Gateway<S>, request: NameRequest) -> Result<Done, Fault> {
+pub(crate) async fn add_role(gateway: &Gateway, request: NameRequest) -> Result<Done, Fault> {
     change(gateway, AuthChange::AddRole(request.name)).await
 }
 
 /// Returns the permissions of a role.
-pub(crate) async fn role<S: Store>(
-    gateway: &Gateway<S>,
-    request: RoleRequest,
-) -> Result<PermissionsResponse, Fault> {
-    let AuthAnswer::Permissions(permissions) = gateway.store.auth(AuthQuestion::Role(request.role)).await?
-    else {
+pub(crate) async fn role(gateway: &Gateway, request: RoleRequest) -> Result<PermissionsResponse, Fault> {
+    let AuthAnswer::Permissions(permissions) = gateway.auth(AuthQuestion::Role(request.role)).await? else {
         return Err(foreign());
     };
     let perm = permissions.into_iter().map(listed).collect();
-    Ok(PermissionsResponse { header: Some(identity(gateway).await?.recent), perm })
+    Ok(PermissionsResponse { header: Some(recent(gateway).await?), perm })
 }
 
 /// Returns the names of all roles.
-pub(crate) async fn roles<S: Store>(gateway: &Gateway<S>, _: Empty) -> Result<RolesResponse, Fault> {
+pub(crate) async fn roles(gateway: &Gateway, _: Empty) -> Result<RolesResponse, Fault> {
     let roles = names(gateway, AuthQuestion::Roles).await?;
-    Ok(RolesResponse { header: Some(identity(gateway).await?.recent), roles })
+    Ok(RolesResponse { header: Some(recent(gateway).await?), roles })
 }
 
 /// Removes a role.
-pub(crate) async fn delete_role<S: Store>(gateway: &Gateway<S>, request: RoleRequest) -> Result<Done, Fault> {
+pub(crate) async fn delete_role(gateway: &Gateway, request: RoleRequest) -> Result<Done, Fault> {
     change(gateway, AuthChange::DeleteRole(request.role)).await
 }
 
 /// Gives a permission to a role.
-pub(crate) async fn grant_permission<S: Store>(
-    gateway: &Gateway<S>,
+pub(crate) async fn grant_permission(
+    gateway: &Gateway,
     GrantPermissionRequest { name: role, perm }: GrantPermissionRequest,
 ) -> Result<Done, Fault> {
     let permission = perm.ok_or_else(|| Fault::invalid("etcdserver: permission not given"))?;
@@ -165,25 +157,23 @@ pub(crate) async fn grant_permission<S: Store>(
 }
 
 /// Takes a permission from a role.
-pub(crate) async fn revoke_permission<S: Store>(
-    gateway: &Gateway<S>,
+pub(crate) async fn revoke_permission(
+    gateway: &Gateway,
     RevokePermissionRequest { role, key, range_end }: RevokePermissionRequest,
 ) -> Result<Done, Fault> {
     change(gateway, AuthChange::RevokePermission { role, keys: key_range(key, range_end)? }).await
 }
 
-async fn change<S: Store>(gateway: &Gateway<S>, change: AuthChange) -> Result<Done, Fault> {
+async fn change(gateway: &Gateway, change: AuthChange) -> Result<Done, Fault> {
     let identity = identity(gateway).await?;
-    match gateway.change_auth(change).await {
-        Ok(AuthChanged::Done { revision }) => Ok(Done { header: identity.header(revision) }),
-        Ok(AuthChanged::Refused(error)) => Err(KvError::from(error).into()),
-        Err(WriteError::NotCommitted(reason)) => Err(reason.into()),
-        Err(WriteError::Unknown(token)) => Err(token.into()),
+    match gateway.change_auth(change).await? {
+        AuthChanged::Done { revision } => Ok(Done { header: identity.header(revision) }),
+        AuthChanged::Refused(error) => Err(error.into()),
     }
 }
 
-async fn names<S: Store>(gateway: &Gateway<S>, question: AuthQuestion) -> Result<Vec<String>, Fault> {
-    match gateway.store.auth(question).await? {
+async fn names(gateway: &Gateway, question: AuthQuestion) -> Result<Vec<String>, Fault> {
+    match gateway.auth(question).await? {
         AuthAnswer::Names(names) => Ok(names),
         _ => Err(foreign()),
     }

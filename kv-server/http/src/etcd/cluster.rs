@@ -7,7 +7,6 @@ use super::call::{identity, short_id};
 use super::fault::Fault;
 use super::message::{Empty, Member, MemberListResponse};
 use crate::gateway::Gateway;
-use crate::store::Store;
 
 /// Version of etcd whose API is served. Tools choose paths and features by it.
 pub(crate) const ETCD_VERSION: &str = "3.5.24";
@@ -19,7 +18,7 @@ pub(crate) fn version() -> Value {
 }
 
 /// Returns the members. Clients find the other nodes by them when one dies.
-pub(crate) async fn members<S: Store>(gateway: &Gateway<S>, _: Empty) -> Result<MemberListResponse, Fault> {
+pub(crate) async fn members(gateway: &Gateway, _: Empty) -> Result<MemberListResponse, Fault> {
     let identity = identity(gateway).await?;
     let status = gateway.status().await?;
     let urls = gateway.members.urls(&status, &gateway.site.url).await;

@@ -18,13 +18,9 @@ use super::message::{
 use super::queue::{Place, clients, commit_guarded};
 use super::range::key_range;
 use crate::gateway::{Gateway, RETRY_PAUSE, WAIT_MS};
-use crate::store::Store;
 
 /// Waits for a lock. The client has it until it unlocks the key, or until the lease ends.
-pub(crate) async fn lock<S: Store>(
-    gateway: &Arc<Gateway<S>>,
-    request: LockRequest,
-) -> Result<LockResponse, Fault> {
+pub(crate) async fn lock(gateway: &Arc<Gateway>, request: LockRequest) -> Result<LockResponse, Fault> {
     let place = Place::enter(gateway, &request.name, or_zero(request.lease), Bytes::new()).await?;
     let (place, revision) = place.wait().await?;
     let header = place.identity.renewed(gateway).await.header(revision);
@@ -32,14 +28,14 @@ pub(crate) async fn lock<S: Store>(
 }
 
 /// Gives a lock back.
-pub(crate) async fn unlock<S: Store>(gateway: &Gateway<S>, request: UnlockRequest) -> Result<Done, Fault> {
+pub(crate) async fn unlock(gateway: &Gateway, request: UnlockRequest) -> Result<Done, Fault> {
     let delete = super::message::DeleteRangeRequest { key: request.key, ..<_>::default() };
     super::kv::delete_range(gateway, delete).await.map(|deleted| Done { header: deleted.header })
 }
 
 /// Waits until the client is elected.
-pub(crate) async fn campaign<S: Store>(
-    gateway: &Arc<Gateway<S>>,
+pub(crate) async fn campaign(
+    gateway: &Arc<Gateway>,
     request: LockRequest,
 ) -> Result<CampaignResponse, Fault> {
     let LockRequest { name, lease, value } = request;
@@ -51,10 +47,7 @@ pub(crate) async fn campaign<S: Store>(
 }
 
 /// Changes the value of the elected client.
-pub(crate) async fn proclaim<S: Store>(
-    gateway: &Gateway<S>,
-    request: LeadershipRequest,
-) -> Result<Done, Fault> {
+pub(crate) async fn proclaim(gateway: &Gateway, request: LeadershipRequest) -> Result<Done, Fault> {
     let identity = identity(gateway).await?;
     let leader = leadership(request.leader)?;
     let candidacy = Candidacy { key: leader.key, created: or_zero(leader.rev) };
@@ -67,15 +60,12 @@ pub(crate) async fn proclaim<S: Store>(
 }
 
 /// Gives the leadership back. It is not an error if the client has lost it.
-pub(crate) async fn resign<S: Store>(
-    gateway: &Gateway<S>,
-    request: LeadershipRequest,
-) -> Result<Done, Fault> {
+pub(crate) async fn resign(gateway: &Gateway, request: LeadershipRequest) -> Result<Done, Fault> {
     let identity = identity(gateway).await?;
     let leader = leadership(request.leader)?;
     let candidacy = Candidacy { key: leader.key, created: or_zero(leader.rev) };
     let revision = commit_guarded(gateway, candidacy.exit()).await?;
-    Ok(Done { header: revision.map_or(Some(identity.recent), |revision| identity.header(revision)) })
+    Ok(Done { header: identity.header(revision.unwrap_or_else(|| gateway.node.revision())) })
 }
 
 /// Checks the proof of a client that it leads. Without a revision, it would be true of a key that does not
@@ -88,10 +78,7 @@ fn leadership(leader: Option<LeaderKey>) -> Result<LeaderKey, Fault> {
 }
 
 /// Returns the value of the elected client.
-pub(crate) async fn leader<S: Store>(
-    gateway: &Gateway<S>,
-    request: LockRequest,
-) -> Result<LeaderResponse, Fault> {
+pub(crate) async fn leader(gateway: &Gateway, request: LockRequest) -> Result<LeaderResponse, Fault> {
     let identity = identity(gateway).await?;
     match elected(gateway, &request.name).await? {
         (Some(item), revision) => {
@@ -101,14 +88,14 @@ pub(crate) async fn leader<S: Store>(
     }
 }
 
-async fn elected<S: Store>(gateway: &Gateway<S>, name: &Bytes) -> Result<(Option<Item>, u64), Fault> {
+async fn elected(gateway: &Gateway, name: &Bytes) -> Result<(Option<Item>, u64), Fault> {
     let (clients, revision) = clients(gateway, name).await?;
     Ok((clients.into_iter().next(), revision))
 }
 
 /// Answers with the value of the elected client whenever it has changed.
-pub(crate) async fn observe<S: Store>(
-    gateway: &Arc<Gateway<S>>,
+pub(crate) async fn observe(
+    gateway: &Arc<Gateway>,
     mut requests: Inbox<LockRequest>,
 ) -> Result<Answers<LeaderResponse>, Fault> {
     let request = requests.first(&gateway.runtime).await?;
@@ -144,10 +131,10 @@ pub(crate) async fn observe<S: Store>(
 }
 
 /// Waits until a key of the election changes, or for a while.
-async fn wait_for_change<S: Store>(gateway: &Gateway<S>, name: &Bytes, after: At) {
+async fn wait_for_change(gateway: &Gateway, name: &Bytes, after: At) {
     let request =
         ChangesRequest { keys: Candidates::of(name).keys(), after, wait_ms: WAIT_MS, previous: false };
-    if gateway.store.changes(request).await.is_err_and(|refusal| !refusal.is_denial()) {
+    if gateway.next_changes(request).await.is_err_and(|refusal| !refusal.is_denial()) {
         gateway.runtime.sleep(RETRY_PAUSE).await;
     }
 }

@@ -11,6 +11,7 @@ use std::fmt::Display;
 use hyper::StatusCode;
 use kv_client::api::{AuthError, KvError};
 use kv_client::{Reason, Refusal, Token};
+use kv_port::{Error, WriteError};
 use serde::Serialize;
 use serde_json::{Value, json};
 
@@ -244,7 +245,8 @@ impl From<Token> for Fault {
 impl From<Reason> for Fault {
     fn from(reason: Reason) -> Self {
         let code = match &reason {
-            Reason::Refused(refusal) => return refusal.clone().into(),
+            Reason::Refused(Refusal::Node(error)) => return error.clone().into(),
+            Reason::Refused(Refusal::Unreachable { .. }) => Code::Unavailable,
             Reason::ConditionFailed { .. } => Code::FailedPrecondition,
             Reason::RolledBack { .. } => Code::Unavailable,
             Reason::Rejected { .. } => Code::InvalidArgument,
@@ -253,12 +255,41 @@ impl From<Reason> for Fault {
     }
 }
 
-impl From<Refusal> for Fault {
-    fn from(refusal: Refusal) -> Self {
-        match refusal {
-            Refusal::Node(error) => error.into(),
-            Refusal::Unreachable { detail } => Self::new(Code::Unavailable, format!("etcdserver: {detail}")),
+impl From<WriteError> for Fault {
+    fn from(error: WriteError) -> Self {
+        match error {
+            WriteError::Refused(error) => error.into(),
+            WriteError::Unknown(token) => token.into(),
+            WriteError::Interrupted => {
+                let message = "etcdserver: the node has stopped, and the outcome of the write is unknown";
+                Self::new(Code::DeadlineExceeded, message).of_unknown_outcome()
+            }
         }
+    }
+}
+
+impl From<Error> for Fault {
+    fn from(error: Error) -> Self {
+        match error {
+            Error::Auth { error, details } => Self {
+                reason: details.map(|details| format!("{error}: {details}")),
+                ..Self::new(auth_code(error), format!("etcdserver: {error}"))
+            },
+            // Clients compare the text of this error to replace a lease that has ended.
+            Error::LeaseNotFound(_) => Self::lease_not_found(),
+            Error::LeaseExists(_) => Self::lease_exists(),
+            Error::NotUpdated(_) => Self::new(Code::FailedPrecondition, format!("etcdserver: {error}")),
+            Error::NoToken(_) => Self::invalid(error.to_string()),
+            Error::Unsupported(advice) => Self::new(Code::Unimplemented, advice),
+            Error::Unreachable(detail) => Self::new(Code::Unavailable, format!("etcdserver: {detail}")),
+            Error::Store(error) => error.into(),
+        }
+    }
+}
+
+impl From<AuthError> for Fault {
+    fn from(error: AuthError) -> Self {
+        Error::from(error).into()
     }
 }
 
@@ -282,15 +313,6 @@ impl From<Unread> for Fault {
 
 impl From<KvError> for Fault {
     fn from(error: KvError) -> Self {
-        if let Some(reason) = error.auth_error() {
-            let message = format!("etcdserver: {reason}");
-            return match &error {
-                KvError::Denied { reason: whole } if whole != reason.text() => {
-                    Self::explained(auth_code(reason), message, whole)
-                }
-                _ => Self::new(auth_code(reason), message),
-            };
-        }
         let (code, text) = match &error {
             KvError::EmptyKey => return Self::key_missing(),
             KvError::Compacted { .. } => return Self::compacted(),

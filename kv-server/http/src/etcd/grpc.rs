@@ -1,4 +1,4 @@
-//! gRPC over HTTP/2: the names of its methods, its frames, and the status after them in trailers
+//! gRPC over HTTP/2: its frames, and the status after them in trailers
 //! (`doc/PROTOCOL-HTTP2.md` in the repository of gRPC). This module has no I/O.
 //!
 //! A frame is one byte, which is 1 if the message is compressed, the length of the message as four bytes, and
@@ -20,69 +20,12 @@ use crate::body::{Prefix, Whole};
 use crate::limits::MESSAGE_SIZE_MAX;
 use crate::reply::{self, HttpReply, Type};
 
-/// Methods by their paths, with the paths of the same requests in JSON. Those for health have none there.
-const METHODS: [(&str, &str); 48] = [
-    ("/etcdserverpb.KV/Range", "kv/range"),
-    ("/etcdserverpb.KV/Put", "kv/put"),
-    ("/etcdserverpb.KV/DeleteRange", "kv/deleterange"),
-    ("/etcdserverpb.KV/Txn", "kv/txn"),
-    ("/etcdserverpb.KV/Compact", "kv/compaction"),
-    ("/etcdserverpb.Watch/Watch", "watch"),
-    ("/etcdserverpb.Lease/LeaseGrant", "lease/grant"),
-    ("/etcdserverpb.Lease/LeaseRevoke", "lease/revoke"),
-    ("/etcdserverpb.Lease/LeaseKeepAlive", "lease/keepalive"),
-    ("/etcdserverpb.Lease/LeaseTimeToLive", "lease/timetolive"),
-    ("/etcdserverpb.Lease/LeaseLeases", "lease/leases"),
-    ("/etcdserverpb.Cluster/MemberList", "cluster/member/list"),
-    ("/etcdserverpb.Cluster/MemberAdd", "cluster/member/add"),
-    ("/etcdserverpb.Cluster/MemberRemove", "cluster/member/remove"),
-    ("/etcdserverpb.Cluster/MemberPromote", "cluster/member/promote"),
-    ("/etcdserverpb.Maintenance/Status", "maintenance/status"),
-    ("/etcdserverpb.Maintenance/Alarm", "maintenance/alarm"),
-    ("/etcdserverpb.Maintenance/Defragment", "maintenance/defragment"),
-    ("/etcdserverpb.Maintenance/Hash", "maintenance/hash"),
-    ("/etcdserverpb.Maintenance/HashKV", "maintenance/hash"),
-    ("/etcdserverpb.Maintenance/Snapshot", "maintenance/snapshot"),
-    ("/etcdserverpb.Maintenance/MoveLeader", "maintenance/transfer-leadership"),
-    ("/etcdserverpb.Auth/Authenticate", "auth/authenticate"),
-    ("/etcdserverpb.Auth/AuthStatus", "auth/status"),
-    ("/etcdserverpb.Auth/AuthEnable", "auth/enable"),
-    ("/etcdserverpb.Auth/AuthDisable", "auth/disable"),
-    ("/etcdserverpb.Auth/UserAdd", "auth/user/add"),
-    ("/etcdserverpb.Auth/UserGet", "auth/user/get"),
-    ("/etcdserverpb.Auth/UserList", "auth/user/list"),
-    ("/etcdserverpb.Auth/UserDelete", "auth/user/delete"),
-    ("/etcdserverpb.Auth/UserChangePassword", "auth/user/changepw"),
-    ("/etcdserverpb.Auth/UserGrantRole", "auth/user/grant"),
-    ("/etcdserverpb.Auth/UserRevokeRole", "auth/user/revoke"),
-    ("/etcdserverpb.Auth/RoleAdd", "auth/role/add"),
-    ("/etcdserverpb.Auth/RoleGet", "auth/role/get"),
-    ("/etcdserverpb.Auth/RoleList", "auth/role/list"),
-    ("/etcdserverpb.Auth/RoleDelete", "auth/role/delete"),
-    ("/etcdserverpb.Auth/RoleGrantPermission", "auth/role/grant"),
-    ("/etcdserverpb.Auth/RoleRevokePermission", "auth/role/revoke"),
-    ("/v3lockpb.Lock/Lock", "lock/lock"),
-    ("/v3lockpb.Lock/Unlock", "lock/unlock"),
-    ("/v3electionpb.Election/Campaign", "election/campaign"),
-    ("/v3electionpb.Election/Proclaim", "election/proclaim"),
-    ("/v3electionpb.Election/Leader", "election/leader"),
-    ("/v3electionpb.Election/Observe", "election/observe"),
-    ("/v3electionpb.Election/Resign", "election/resign"),
-    ("/grpc.health.v1.Health/Check", "health/check"),
-    ("/grpc.health.v1.Health/Watch", "health/watch"),
-];
-
 const HEAD_SIZE: usize = 5;
 
 /// Returns whether a request has the form of gRPC. HTTP/1.1 cannot carry its answers.
 pub(super) fn is_grpc<B>(request: &hyper::Request<B>) -> bool {
     let content = request.headers().get(CONTENT_TYPE).map_or(&b""[..], HeaderValue::as_bytes);
     request.version() == Version::HTTP_2 && content.starts_with(b"application/grpc")
-}
-
-/// Returns the path of the same request in JSON, without `/v3/`. A method that is not served keeps its path.
-pub(super) fn method(path: &str) -> &str {
-    METHODS.iter().find(|(method, _)| *method == path).map_or(path, |(_, name)| name)
 }
 
 /// Returns the frame of a message.

@@ -12,15 +12,14 @@ use super::message::health_check_response::ServingStatus;
 use super::message::{HealthCheckRequest, HealthCheckResponse};
 use crate::gateway::Gateway;
 use crate::health::unready;
-use crate::store::Store;
 
 /// Interval at which a watched state is looked at.
 const INTERVAL: Duration = Duration::from_secs(1);
 
 /// Returns whether the node can serve requests. As in etcd, only the whole node has a state, under the name
 /// "".
-pub(crate) async fn check<S: Store>(
-    gateway: &Gateway<S>,
+pub(crate) async fn check(
+    gateway: &Gateway,
     request: HealthCheckRequest,
 ) -> Result<HealthCheckResponse, Fault> {
     if !request.service.is_empty() {
@@ -29,13 +28,13 @@ pub(crate) async fn check<S: Store>(
     Ok(HealthCheckResponse { status: state(gateway).await.into() })
 }
 
-async fn state<S: Store>(gateway: &Gateway<S>) -> ServingStatus {
+async fn state(gateway: &Gateway) -> ServingStatus {
     if unready(gateway).await.is_none() { ServingStatus::Serving } else { ServingStatus::NotServing }
 }
 
 /// Answers with the state of the node whenever it has changed.
-pub(crate) async fn watch<S: Store>(
-    gateway: &Arc<Gateway<S>>,
+pub(crate) async fn watch(
+    gateway: &Arc<Gateway>,
     mut requests: Inbox<HealthCheckRequest>,
 ) -> Result<Answers<HealthCheckResponse>, Fault> {
     let is_known = requests.first(&gateway.runtime).await?.service.is_empty();

@@ -6,7 +6,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use kv_client::Outcome;
-use kv_client::api::{Item, KvError};
+use kv_client::api::{Item, KvError, WriteOp};
+use kv_port::Error;
 
 use super::call::{check_revision, commit_with, finish, identity, step};
 use super::convert::or_zero;
@@ -24,7 +25,6 @@ use super::txn::Plan;
 use crate::gateway::Gateway;
 use crate::limits::COLLECTED_SIZE_MAX;
 use crate::reply::HttpReply;
-use crate::store::Store;
 
 /// Maximum number of attempts to change a key that other clients change at the same time.
 const ATTEMPTS_MAX: usize = 8;
@@ -32,8 +32,8 @@ const ATTEMPTS_MAX: usize = 8;
 const COMPACTION_PAUSE: Duration = Duration::from_millis(100);
 
 /// Returns the keys in a range. Large answers are sent while they are being read.
-pub(crate) async fn range<S: Store>(
-    gateway: &Arc<Gateway<S>>,
+pub(crate) async fn range(
+    gateway: &Arc<Gateway>,
     encoding: Encoding,
     request: RangeRequest,
 ) -> Result<HttpReply, Fault> {
@@ -68,13 +68,13 @@ pub(crate) async fn range<S: Store>(
 ///
 /// # Errors
 /// Fails if `revision` does not exist yet.
-async fn present_after<S: Store>(gateway: &Gateway<S>, revision: u64) -> Result<u64, Fault> {
+async fn present_after(gateway: &Gateway, revision: u64) -> Result<u64, Fault> {
     let present = gateway.present().await?.revision;
     if revision > present { Err(Fault::future_revision()) } else { Ok(present) }
 }
 
 /// Performs a transaction.
-pub(crate) async fn txn<S: Store>(gateway: &Gateway<S>, request: TxnRequest) -> Result<TxnResponse, Fault> {
+pub(crate) async fn txn(gateway: &Gateway, request: TxnRequest) -> Result<TxnResponse, Fault> {
     match Swap::of(&request) {
         Some(swap) => swap.perform(gateway).await,
         // Boxed so that the frequent requests are small.
@@ -82,7 +82,7 @@ pub(crate) async fn txn<S: Store>(gateway: &Gateway<S>, request: TxnRequest) -> 
     }
 }
 
-async fn any_txn<S: Store>(gateway: &Gateway<S>, request: TxnRequest) -> Result<TxnResponse, Fault> {
+async fn any_txn(gateway: &Gateway, request: TxnRequest) -> Result<TxnResponse, Fault> {
     let needed = kept::needs(&request);
     // A bad request is refused before anything is read for it.
     let plan = Plan::new(request.clone(), &Kept::default())?;
@@ -100,8 +100,8 @@ async fn any_txn<S: Store>(gateway: &Gateway<S>, request: TxnRequest) -> Result<
 }
 
 /// Reads the present values of keys, and checks whether the states at earlier revisions can be read.
-async fn read<S: Store>(
-    gateway: &Gateway<S>,
+async fn read(
+    gateway: &Gateway,
     (keys, revisions): &(BTreeSet<Bytes>, BTreeSet<u64>),
 ) -> Result<Kept, Fault> {
     let mut kept = Kept::default();
@@ -123,7 +123,7 @@ async fn read<S: Store>(
     Ok(kept)
 }
 
-async fn perform<S: Store>(gateway: &Gateway<S>, mut plan: Plan) -> Result<TxnResponse, Fault> {
+async fn perform(gateway: &Gateway, mut plan: Plan) -> Result<TxnResponse, Fault> {
     let identity = identity(gateway).await?;
     let (transaction, terms) = (std::mem::take(&mut plan.transaction), plan.terms.take());
     let performed = commit_with(gateway, transaction, terms).await?;
@@ -145,7 +145,7 @@ async fn perform<S: Store>(gateway: &Gateway<S>, mut plan: Plan) -> Result<TxnRe
 }
 
 /// Sets a key.
-pub(crate) async fn put<S: Store>(gateway: &Gateway<S>, request: PutRequest) -> Result<PutResponse, Fault> {
+pub(crate) async fn put(gateway: &Gateway, request: PutRequest) -> Result<PutResponse, Fault> {
     if let PutRequest { key, value, lease: 0, prev_kv: false, ignore_value: false, ignore_lease: false } =
         request
     {
@@ -159,9 +159,9 @@ pub(crate) async fn put<S: Store>(gateway: &Gateway<S>, request: PutRequest) -> 
 }
 
 /// Sets a key without a lease. The store has a shorter request for this than a transaction.
-async fn put_only<S: Store>(gateway: &Gateway<S>, key: Bytes, value: Bytes) -> Result<PutResponse, Fault> {
+async fn put_only(gateway: &Gateway, key: Bytes, value: Bytes) -> Result<PutResponse, Fault> {
     let identity = identity(gateway).await?;
-    match gateway.put(key, value).await {
+    match Outcome::from(gateway.write(WriteOp::Put { key, value }).await?) {
         Outcome::Committed { revision, .. } => {
             let header = identity.renewed(gateway).await.header(revision);
             Ok(PutResponse { header, prev_kv: None })
@@ -172,8 +172,8 @@ async fn put_only<S: Store>(gateway: &Gateway<S>, key: Bytes, value: Bytes) -> R
 }
 
 /// Removes the keys in a range.
-pub(crate) async fn delete_range<S: Store>(
-    gateway: &Gateway<S>,
+pub(crate) async fn delete_range(
+    gateway: &Gateway,
     request: DeleteRangeRequest,
 ) -> Result<DeleteRangeResponse, Fault> {
     let delete = RequestOp { request_delete_range: Some(request), ..RequestOp::default() };
@@ -184,10 +184,7 @@ pub(crate) async fn delete_range<S: Store>(
 
 /// Compacts the revisions before the given one. It removes nothing: the store decides itself how much history
 /// it keeps.
-pub(crate) async fn compaction<S: Store>(
-    gateway: &Gateway<S>,
-    request: CompactionRequest,
-) -> Result<Done, Fault> {
+pub(crate) async fn compaction(gateway: &Gateway, request: CompactionRequest) -> Result<Done, Fault> {
     gateway.check_operator().await?;
     let identity = identity(gateway).await?;
     let revision = or_zero(request.revision);
@@ -198,7 +195,7 @@ pub(crate) async fn compaction<S: Store>(
     let compacted = match gateway.write_time() {
         Some(time) => {
             let settled = gateway.runtime.timeout(time, settle_compaction(gateway, revision)).await;
-            settled.unwrap_or(Err(KvError::Unknown))
+            settled.unwrap_or(Err(Error::Store(KvError::Unknown)))
         }
         None => gateway.compact(revision).await,
     };
@@ -210,7 +207,7 @@ pub(crate) async fn compaction<S: Store>(
 }
 
 /// Compacts until the outcome is known. A compaction has no session, and repeating it does no harm.
-async fn settle_compaction<S: Store>(gateway: &Gateway<S>, revision: u64) -> Result<(), KvError> {
+async fn settle_compaction(gateway: &Gateway, revision: u64) -> Result<(), Error> {
     match gateway.compact(revision).await {
         Err(error) if !error.is_definite() => {}
         settled => return settled,

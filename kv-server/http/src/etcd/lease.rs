@@ -8,7 +8,7 @@ use kv_client::api::{
     TTL_MS_MIN, Terms, Transaction,
 };
 
-use super::call::{commit, commit_with, identity};
+use super::call::{commit, commit_with, identity, recent};
 use super::convert::{int, or_zero};
 use super::exchange::Answers;
 use super::fault::{Code, Fault};
@@ -17,13 +17,9 @@ use super::message::{
     Done, Empty, LeaseGrantRequest, LeaseRequest, LeaseResponse, LeaseStatus, LeasesResponse,
 };
 use crate::gateway::Gateway;
-use crate::store::Store;
 
 /// Grants a lease. A time to live that is too short becomes the minimum, as in etcd.
-pub(crate) async fn grant<S: Store>(
-    gateway: &Gateway<S>,
-    request: LeaseGrantRequest,
-) -> Result<LeaseResponse, Fault> {
+pub(crate) async fn grant(gateway: &Gateway, request: LeaseGrantRequest) -> Result<LeaseResponse, Fault> {
     let id = u64::try_from(request.id)
         .map_err(|_| Fault::invalid("etcdserver: the ID of a lease must not be negative"))?;
     let identity = identity(gateway).await?;
@@ -41,7 +37,7 @@ pub(crate) async fn grant<S: Store>(
 }
 
 /// Ends a lease and removes its keys.
-pub(crate) async fn revoke<S: Store>(gateway: &Gateway<S>, request: LeaseRequest) -> Result<Done, Fault> {
+pub(crate) async fn revoke(gateway: &Gateway, request: LeaseRequest) -> Result<Done, Fault> {
     let identity = identity(gateway).await?;
     let revoke = Operation::Revoke { lease: or_zero(request.id) };
     let transaction = Transaction { otherwise: Some(Vec::new()), ..Transaction::default().then(revoke) };
@@ -55,8 +51,8 @@ pub(crate) async fn revoke<S: Store>(gateway: &Gateway<S>, request: LeaseRequest
 }
 
 /// Extends a lease for each request.
-pub(crate) async fn keep_alive<S: Store>(
-    gateway: &Arc<Gateway<S>>,
+pub(crate) async fn keep_alive(
+    gateway: &Arc<Gateway>,
     mut requests: Inbox<LeaseRequest>,
 ) -> Result<Answers<LeaseResponse>, Fault> {
     let first = requests.first(&gateway.runtime).await?;
@@ -76,13 +72,13 @@ pub(crate) async fn keep_alive<S: Store>(
 }
 
 /// Extends a lease. The answer has no time to live if the lease has ended.
-async fn extend<S: Store>(gateway: &Gateway<S>, request: LeaseRequest) -> Result<LeaseResponse, Fault> {
+async fn extend(gateway: &Gateway, request: LeaseRequest) -> Result<LeaseResponse, Fault> {
     let identity = identity(gateway).await?;
     let renew = RenewRequest { cluster: identity.cluster, lease: or_zero(request.id) };
-    let renewed = gateway.store.renew(renew).await?;
+    let renewed = gateway.renew(renew).await?;
     Ok(LeaseResponse {
         // The store gives no revision for a renewal.
-        header: Some(identity.renewed(gateway).await.recent),
+        header: Some(recent(gateway).await?),
         id: request.id,
         ttl: renewed.ttl_ms.map_or(0, seconds),
         ..<_>::default()
@@ -90,14 +86,11 @@ async fn extend<S: Store>(gateway: &Gateway<S>, request: LeaseRequest) -> Result
 }
 
 /// Returns the state of a lease. The time to live is -1 if the lease has ended.
-pub(crate) async fn time_to_live<S: Store>(
-    gateway: &Gateway<S>,
-    request: LeaseRequest,
-) -> Result<LeaseResponse, Fault> {
+pub(crate) async fn time_to_live(gateway: &Gateway, request: LeaseRequest) -> Result<LeaseResponse, Fault> {
     let identity = identity(gateway).await?;
     let from = or_zero(request.id);
     let page = LeasesRequest { from, limit: 1, keys: request.keys, consistency: Consistency::Linearizable };
-    let reply = gateway.store.leases(page).await?;
+    let reply = gateway.leases(page).await?;
     let header = identity.header(reply.at.revision);
     let response = LeaseResponse { header, id: request.id, ttl: -1, ..<_>::default() };
     let Some(lease) = reply.leases.into_iter().next().filter(|lease| lease.lease == from) else {
@@ -112,14 +105,14 @@ pub(crate) async fn time_to_live<S: Store>(
 }
 
 /// Returns the ids of all leases.
-pub(crate) async fn leases<S: Store>(gateway: &Gateway<S>, _: Empty) -> Result<LeasesResponse, Fault> {
+pub(crate) async fn leases(gateway: &Gateway, _: Empty) -> Result<LeasesResponse, Fault> {
     let identity = identity(gateway).await?;
     let mut response = LeasesResponse::default();
     let mut next = Some(0);
     while let Some(from) = next {
         let consistency = Consistency::Linearizable;
         let page = LeasesRequest { from, limit: PAGE_KEYS_MAX, keys: false, consistency };
-        let reply = gateway.store.leases(page).await?;
+        let reply = gateway.leases(page).await?;
         response.header = identity.header(reply.at.revision);
         response.leases.extend(reply.leases.iter().map(|lease| LeaseStatus { id: int(lease.lease) }));
         next = reply.next;

@@ -2,31 +2,30 @@
 
 use kv_client::api::{MemberChange, Role};
 
-use super::call::{identity, short_id};
+use super::call::{identity, recent, short_id};
 use super::cluster::ETCD_VERSION;
 use super::convert::{int, known};
 use super::fault::{Code, Fault};
 use super::member;
 use super::message::alarm_request::AlarmAction;
 use super::message::{
-    AlarmRequest, Done, Empty, HashRequest, HashResponse, MoveLeaderRequest, StatusResponse,
+    AlarmRequest, Done, Empty, HashRequest, HashResponse, MoveLeaderRequest, ResponseHeader, StatusResponse,
 };
 use crate::gateway::Gateway;
-use crate::store::Store;
 
 /// Returns the status of the node.
-pub(crate) async fn status<S: Store>(gateway: &Gateway<S>, _: Empty) -> Result<StatusResponse, Fault> {
-    let identity = identity(gateway).await?;
+pub(crate) async fn status(gateway: &Gateway, _: Empty) -> Result<StatusResponse, Fault> {
+    let header = recent(gateway).await?;
     let status = gateway.status().await?;
     let leader = status.leader.as_ref().map_or(0, |leader| short_id(leader.id.into()));
-    let size = int(gateway.site.data_size.as_ref().and_then(|size| size()).unwrap_or_default());
+    let size = int(gateway.node.data_size().unwrap_or_default());
     Ok(StatusResponse {
-        header: identity.header(status.revision),
+        header: Some(ResponseHeader { revision: int(status.revision), ..header }),
         version: ETCD_VERSION.to_owned(),
         db_size: size,
         leader,
         raft_index: status.committed.unwrap_or_default(),
-        raft_term: status.term,
+        raft_term: header.raft_term,
         raft_applied_index: status.applied.unwrap_or_default(),
         // The store reuses its space by itself.
         db_size_in_use: size,
@@ -37,7 +36,7 @@ pub(crate) async fn status<S: Store>(gateway: &Gateway<S>, _: Empty) -> Result<S
 
 /// Returns the alarms. There are none: a node whose disk is full refuses writes by itself, and accepts them
 /// again when there is space.
-pub(crate) async fn alarm<S: Store>(gateway: &Gateway<S>, request: AlarmRequest) -> Result<Done, Fault> {
+pub(crate) async fn alarm(gateway: &Gateway, request: AlarmRequest) -> Result<Done, Fault> {
     match known(request.action)? {
         AlarmAction::Activate => return Err(Fault::invalid("etcdserver: alarms cannot be activated")),
         AlarmAction::Deactivate => gateway.check_operator().await?,
@@ -48,23 +47,17 @@ pub(crate) async fn alarm<S: Store>(gateway: &Gateway<S>, request: AlarmRequest)
 }
 
 /// Gives the space of deleted keys back to the file system of this node, which serves meanwhile.
-pub(crate) async fn defragment<S: Store>(gateway: &Gateway<S>, _: Empty) -> Result<Done, Fault> {
-    gateway.check_operator().await?;
-    if let Some(compactions) = &gateway.site.compactions {
-        compactions.defragment().await?;
-    }
+pub(crate) async fn defragment(gateway: &Gateway, _: Empty) -> Result<Done, Fault> {
+    gateway.node.defragment(gateway.asker()).await?;
     done(gateway).await
 }
 
-async fn done<S: Store>(gateway: &Gateway<S>) -> Result<Done, Fault> {
-    Ok(Done { header: Some(identity(gateway).await?.recent) })
+async fn done(gateway: &Gateway) -> Result<Done, Fault> {
+    Ok(Done { header: Some(recent(gateway).await?) })
 }
 
 /// Returns the hash of the node's state. Nodes that have applied the same log have the same.
-pub(crate) async fn hash<S: Store>(
-    gateway: &Gateway<S>,
-    request: HashRequest,
-) -> Result<HashResponse, Fault> {
+pub(crate) async fn hash(gateway: &Gateway, request: HashRequest) -> Result<HashResponse, Fault> {
     gateway.check_operator().await?;
     if request.revision > 0 {
         return Err(Fault::new(Code::Unimplemented, "this port has only the hash of the present state"));
@@ -75,10 +68,7 @@ pub(crate) async fn hash<S: Store>(
 }
 
 /// Moves the leadership to a member. Any node accepts this, not only the leader as in etcd.
-pub(crate) async fn move_leader<S: Store>(
-    gateway: &Gateway<S>,
-    request: MoveLeaderRequest,
-) -> Result<Done, Fault> {
+pub(crate) async fn move_leader(gateway: &Gateway, request: MoveLeaderRequest) -> Result<Done, Fault> {
     gateway.check_operator().await?;
     let status = gateway.status().await?;
     let target = status.members.iter().find(|member| short_id(member.id.into()) == request.target_id);

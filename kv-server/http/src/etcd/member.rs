@@ -6,20 +6,16 @@
 use std::time::Duration;
 
 use kv_client::api::{ChangeError, Member, MemberChange, Status};
-use rpc_core::rpc::{CallError, CallOutcome};
+use kv_port::MemberError;
 
 use super::call::short_id;
 use super::cluster;
 use super::fault::{Code, Fault};
 use super::message::{Empty, MemberAddRequest, MemberAddResponse, MemberListResponse, MemberRequest};
 use crate::gateway::Gateway;
-use crate::store::Store;
 
 /// Adds the node at an address. It is still a learner in the answer if it needs longer to catch up.
-pub(crate) async fn add<S: Store>(
-    gateway: &Gateway<S>,
-    request: MemberAddRequest,
-) -> Result<MemberAddResponse, Fault> {
+pub(crate) async fn add(gateway: &Gateway, request: MemberAddRequest) -> Result<MemberAddResponse, Fault> {
     let [url] = &request.peer_urls[..] else {
         return Err(Fault::invalid("etcdserver: given member URLs are invalid: a member has one address"));
     };
@@ -32,19 +28,19 @@ pub(crate) async fn add<S: Store>(
 }
 
 /// Removes a member.
-pub(crate) async fn remove<S: Store>(
-    gateway: &Gateway<S>,
+pub(crate) async fn remove(
+    gateway: &Gateway,
     MemberRequest { id }: MemberRequest,
 ) -> Result<MemberListResponse, Fault> {
-    let id = find(&*gateway.status().await?, id)?.id;
+    let id = find(&gateway.status().await?, id)?.id;
     gateway.change_members(MemberChange::Remove { id }).await.map_err(fault)?;
     learn(gateway, |members| members.iter().all(|member| member.id != id)).await?;
     cluster::members(gateway, Empty {}).await
 }
 
 /// Waits until a learner votes. Members do that by themselves, so it is no error if this one already does.
-pub(crate) async fn promote<S: Store>(
-    gateway: &Gateway<S>,
+pub(crate) async fn promote(
+    gateway: &Gateway,
     MemberRequest { id }: MemberRequest,
 ) -> Result<MemberListResponse, Fault> {
     let status = gateway.status().await?;
@@ -57,7 +53,7 @@ pub(crate) async fn promote<S: Store>(
 }
 
 /// Makes the node at an address a member, or goes on with that. Returns whether it votes.
-async fn take_in<S: Store>(gateway: &Gateway<S>, address: &str) -> Result<bool, Fault> {
+async fn take_in(gateway: &Gateway, address: &str) -> Result<bool, Fault> {
     let change = MemberChange::Add { address: address.to_owned() };
     let slow = async {
         gateway.runtime.sleep(ADDED_TIME_MAX).await;
@@ -76,18 +72,18 @@ async fn take_in<S: Store>(gateway: &Gateway<S>, address: &str) -> Result<bool, 
     let is_member = learn(gateway, |members| members.iter().any(is_done)).await?;
     match changed {
         Some(Ok(_)) => Ok(true),
-        Some(Err(CallError::Method(ChangeError::Unfinished { .. }))) | None if is_member => Ok(false),
+        Some(Err(MemberError::Change(ChangeError::Unfinished { .. }))) | None if is_member => Ok(false),
         Some(Err(error)) => Err(fault(error)),
         None => Err(unknown()),
     }
 }
 
-async fn is_listed<S: Store>(gateway: &Gateway<S>, address: &str) -> bool {
+async fn is_listed(gateway: &Gateway, address: &str) -> bool {
     gateway.status().await.is_ok_and(|status| status.members.iter().any(|member| member.address == address))
 }
 
 /// Waits until the node of this port knows of a change that the leader has made. Returns whether it does.
-async fn learn<S: Store>(gateway: &Gateway<S>, is_known: impl Fn(&[Member]) -> bool) -> Result<bool, Fault> {
+async fn learn(gateway: &Gateway, is_known: impl Fn(&[Member]) -> bool) -> Result<bool, Fault> {
     let learned = async {
         while !is_known(&gateway.status().await?.members) {
             gateway.runtime.sleep(LEARNED_INTERVAL).await;
@@ -115,28 +111,22 @@ fn address(url: &str) -> Result<String, Fault> {
 }
 
 /// Converts the error of a change to that of etcd.
-pub(super) fn fault(error: CallError<ChangeError>) -> Fault {
+pub(super) fn fault(error: MemberError) -> Fault {
     let text = match error {
-        CallError::Method(ChangeError::Refused(error)) if !error.is_definite() => {
-            return Fault::from(error).of_unknown_outcome();
-        }
-        CallError::Method(ChangeError::Refused(error)) => return error.into(),
-        CallError::Method(ChangeError::UnknownMember { .. }) => {
+        MemberError::Request(error) if !error.is_definite() => return unknown(),
+        MemberError::Request(error) => return error.into(),
+        MemberError::Change(ChangeError::UnknownMember { .. }) => {
             return Fault::new(Code::NotFound, "etcdserver: member not found");
         }
-        CallError::Method(ChangeError::AlreadyMember { .. }) => "Peer URLs already exists".to_owned(),
-        CallError::Method(ChangeError::QuorumAtRisk { .. }) => {
+        MemberError::Change(ChangeError::AlreadyMember { .. }) => "Peer URLs already exists".to_owned(),
+        MemberError::Change(ChangeError::QuorumAtRisk { .. }) => {
             "re-configuration failed due to not enough started members".to_owned()
         }
-        CallError::Method(error @ ChangeError::Unreachable { .. }) => {
+        MemberError::Change(error @ ChangeError::Unreachable { .. }) => {
             format!("{error}: start it with --join first")
         }
-        CallError::Method(ChangeError::Unfinished { .. }) => return unknown(),
-        CallError::Method(error) => error.to_string(),
-        CallError::Rpc(error) if error.outcome == CallOutcome::NotExecuted => {
-            return Fault::new(Code::Unavailable, format!("etcdserver: {}", error.message));
-        }
-        CallError::Rpc(_) => return unknown(),
+        MemberError::Change(ChangeError::Unfinished { .. }) => return unknown(),
+        MemberError::Change(error) => error.to_string(),
     };
     Fault::new(Code::FailedPrecondition, format!("etcdserver: {text}"))
 }

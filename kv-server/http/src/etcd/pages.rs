@@ -18,14 +18,13 @@ use super::range::Scan;
 use crate::gateway::Gateway;
 use crate::limits::COLLECTED_SIZE_MAX;
 use crate::reply::{self, HttpReply, Type};
-use crate::store::Store;
 
 /// Returns the answer to a request whose first page has been read.
 ///
 /// # Errors
 /// Fails if a page cannot be read before the answer begins.
-pub(crate) async fn send<S: Store>(
-    gateway: &Arc<Gateway<S>>,
+pub(crate) async fn send(
+    gateway: &Arc<Gateway>,
     encoding: Encoding,
     scan: Scan,
     header: Option<ResponseHeader>,
@@ -37,8 +36,8 @@ pub(crate) async fn send<S: Store>(
 }
 
 /// Returns the text of an answer page by page.
-fn text<S: Store>(
-    gateway: Arc<Gateway<S>>,
+fn text(
+    gateway: Arc<Gateway>,
     scan: Scan,
     header: Option<ResponseHeader>,
 ) -> impl futures_util::Stream<Item = io::Result<Bytes>> + Send {
@@ -89,8 +88,8 @@ fn broken(fault: Fault) -> io::Error {
 /// revision, they are the same.
 ///
 /// Messages with some of the fields, one after the other, are the message with all of them.
-async fn message<S: Store>(
-    gateway: &Arc<Gateway<S>>,
+async fn message(
+    gateway: &Arc<Gateway>,
     mut scan: Scan,
     header: Option<ResponseHeader>,
 ) -> Result<HttpReply, Fault> {

@@ -10,12 +10,11 @@ use std::time::Duration;
 
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
-use kv_client::Refusal;
 use kv_client::api::{ChangesReply, ChangesRequest, ReadReply};
+use kv_port::Error;
 
 use crate::gateway::Gateway;
 use crate::previous;
-use crate::store::Store;
 
 /// Maximum number of watches that are brought up to date at the same time. Each may receive a page of
 /// changes.
@@ -24,8 +23,8 @@ const CALLS_MAX: usize = 16;
 const BEHIND_PAUSE: Duration = Duration::from_millis(5);
 
 /// Request for progress that is being answered.
-pub(super) struct Progress<S> {
-    gateway: Arc<Gateway<S>>,
+pub(super) struct Progress {
+    gateway: Arc<Gateway>,
     /// Present revision, once it is known.
     present: Option<u64>,
     /// Watches that may be behind it, by their ids, with the requests for their next changes.
@@ -34,8 +33,8 @@ pub(super) struct Progress<S> {
 }
 
 enum Answer {
-    Present(Result<ReadReply, Refusal>),
-    Watch(i64, ChangesRequest, Result<ChangesReply, Refusal>),
+    Present(Result<ReadReply, Error>),
+    Watch(i64, ChangesRequest, Result<ChangesReply, Error>),
 }
 
 /// Next thing to tell the client.
@@ -48,9 +47,9 @@ pub(super) enum Step {
     Failed,
 }
 
-impl<S: Store> Progress<S> {
+impl Progress {
     /// Begins with the ids of all watches and the requests for their next changes, which must not wait.
-    pub(super) fn new(gateway: &Arc<Gateway<S>>, watches: Vec<(i64, ChangesRequest)>) -> Self {
+    pub(super) fn new(gateway: &Arc<Gateway>, watches: Vec<(i64, ChangesRequest)>) -> Self {
         let calls = FuturesUnordered::new();
         let asked = Arc::clone(gateway);
         calls.push(Box::pin(async move { Answer::Present(asked.present().await) }) as Pin<Box<_>>);
@@ -85,7 +84,7 @@ impl<S: Store> Progress<S> {
         for (id, request) in self.behind.drain(..free.min(self.behind.len())) {
             let gateway = Arc::clone(&self.gateway);
             self.calls.push(Box::pin(async move {
-                let changes = previous::changes(&gateway.store, request.clone()).await;
+                let changes = previous::changes(&*gateway.node, &gateway.asker(), request.clone()).await;
                 if changes.as_ref().is_ok_and(|reply| reply.revision <= request.after.revision) {
                     gateway.runtime.sleep(BEHIND_PAUSE).await;
                 }

@@ -4,7 +4,7 @@
 //! `kv_client` ([`Candidates`], [`wait_until_first`]), with leases that the clients bring and renew.
 
 use std::convert::Infallible;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -12,13 +12,13 @@ use kv_client::api::{
     At, Attach, Candidacy, Candidates, Change, ChangesRequest, Item, KeyRange, Operation, OperationResult,
     ReadReply, ReadRequest, RenewRequest, Transaction,
 };
-use kv_client::{QueueStore, Refusal, wait_until_first};
+use kv_client::{QueueStore, Reason, Refusal, wait_until_first};
+use kv_port::Error;
 
 use super::call::{Identity, commit, finish, identity};
 use super::fault::{Code, Fault};
 use super::range::{Query, Scan};
 use crate::gateway::{Gateway, RETRY_PAUSE, WAIT_MS};
-use crate::store::Store;
 
 /// Time to live of the lease that is granted to a client without one, as in etcd.
 const TTL: Duration = Duration::from_secs(60);
@@ -26,8 +26,8 @@ const TTL: Duration = Duration::from_secs(60);
 const RENEWAL_INTERVAL: Duration = Duration::from_secs(20);
 
 /// Place of one client in a queue. If it is dropped before the client's turn, the client leaves the queue.
-pub(crate) struct Place<S: Store> {
-    gateway: Arc<Gateway<S>>,
+pub(crate) struct Place {
+    gateway: Arc<Gateway>,
     pub(crate) identity: Identity,
     name: Bytes,
     pub(crate) candidacy: Candidacy,
@@ -39,18 +39,18 @@ pub(crate) struct Place<S: Store> {
 }
 
 /// Returns the clients in the queue `name` in their order, and the revision at which it was read.
-pub(crate) async fn clients<S: Store>(gateway: &Gateway<S>, name: &Bytes) -> Result<(Vec<Item>, u64), Fault> {
+pub(crate) async fn clients(gateway: &Gateway, name: &Bytes) -> Result<(Vec<Item>, u64), Fault> {
     let names = Candidates::of(name);
     let mut scan = Scan::new(Query::all(names.keys()));
     finish(gateway, &mut scan).await?;
     Ok((names.in_order(scan.drain()), scan.revision()))
 }
 
-impl<S: Store> Place<S> {
+impl Place {
     /// Enters the queue `name`, or finds the place that the lease already has there. Without a lease (0), one
     /// is granted.
     pub(crate) async fn enter(
-        gateway: &Arc<Gateway<S>>,
+        gateway: &Arc<Gateway>,
         name: &Bytes,
         lease: u64,
         value: Bytes,
@@ -88,9 +88,12 @@ impl<S: Store> Place<S> {
     /// is so.
     pub(crate) async fn wait(mut self) -> Result<(Self, u64), Fault> {
         let names = Candidates::of(&self.name);
+        let store = Waiting { gateway: &self.gateway, last_error: Mutex::default() };
         let first = tokio::select! {
             biased;
-            first = wait_until_first(&*self.gateway, &self.gateway.runtime, &names, &self.candidacy) => first?,
+            first = wait_until_first(&store, &self.gateway.runtime, &names, &self.candidacy) => {
+                first.map_err(|refusal| store.fault(refusal))?
+            }
             never = self.renew(), if self.owns_lease => match never {},
         };
         let revision = first.ok_or_else(Fault::lease_not_found)?;
@@ -103,29 +106,46 @@ impl<S: Store> Place<S> {
         let request = RenewRequest { cluster: self.identity.cluster, lease: self.lease };
         loop {
             self.gateway.runtime.sleep(RENEWAL_INTERVAL).await;
-            while self.gateway.store.renew(request).await.is_err_and(|refusal| !refusal.is_final()) {
+            while self.gateway.renew(request).await.is_err_and(|refusal| !refusal.is_final()) {
                 self.gateway.runtime.sleep(RETRY_PAUSE).await;
             }
         }
     }
 }
 
-impl<S: Store> QueueStore for Gateway<S> {
+/// Store of one waiting client. The library's wait has the errors of the UDP protocol, so the typed one is kept here.
+struct Waiting<'a> {
+    gateway: &'a Gateway,
+    last_error: Mutex<Option<Error>>,
+}
+
+impl Waiting<'_> {
+    fn note(&self, error: Error) -> Refusal {
+        *self.last_error.lock().unwrap_or_else(PoisonError::into_inner) = Some(error.clone());
+        error.into()
+    }
+
+    /// Returns the error that has ended the wait with `refusal`.
+    fn fault(&self, refusal: Refusal) -> Fault {
+        let error = self.last_error.lock().unwrap_or_else(PoisonError::into_inner).take();
+        error.map_or_else(|| Reason::Refused(refusal).into(), Fault::from)
+    }
+}
+
+impl QueueStore for Waiting<'_> {
     async fn read(&self, request: ReadRequest) -> Result<ReadReply, Refusal> {
-        Self::read(self, request).await
+        self.gateway.read(request).await.map_err(|error| self.note(error))
     }
 
     async fn changes(&self, keys: KeyRange, after: &mut At) -> Result<Vec<Change>, Refusal> {
-        let reply = self
-            .store
-            .changes(ChangesRequest { keys, after: *after, wait_ms: WAIT_MS, previous: false })
-            .await?;
+        let request = ChangesRequest { keys, after: *after, wait_ms: WAIT_MS, previous: false };
+        let reply = self.gateway.next_changes(request).await.map_err(|error| self.note(error))?;
         after.revision = after.revision.max(reply.revision);
         Ok(reply.changes)
     }
 }
 
-impl<S: Store> Drop for Place<S> {
+impl Drop for Place {
     fn drop(&mut self) {
         if !self.leaves {
             return;
@@ -139,15 +159,15 @@ impl<S: Store> Drop for Place<S> {
     }
 }
 
-async fn grant<S: Store>(gateway: &Gateway<S>) -> Result<u64, Fault> {
+async fn grant(gateway: &Gateway) -> Result<u64, Fault> {
     let grant_ms = Some(TTL.as_millis() as u64);
     let granted = commit(gateway, Transaction { grant_ms, ..Transaction::default() }).await?;
     granted.lease.ok_or_else(|| Fault::new(Code::Internal, "the node granted no lease"))
 }
 
 /// Commits a transaction of a [`Candidacy`]. Returns the revision, or `None` if the client has left.
-pub(crate) async fn commit_guarded<S: Store>(
-    gateway: &Gateway<S>,
+pub(crate) async fn commit_guarded(
+    gateway: &Gateway,
     transaction: Transaction,
 ) -> Result<Option<u64>, Fault> {
     let performed = commit(gateway, Transaction { otherwise: Some(Vec::new()), ..transaction }).await?;

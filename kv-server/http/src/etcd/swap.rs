@@ -3,7 +3,7 @@
 //! them than a transaction.
 
 use bytes::Bytes;
-use kv_client::api::Expect;
+use kv_client::api::{Expect, WriteOp};
 use kv_client::{Outcome, Reason};
 
 use super::call::{finish, identity};
@@ -13,7 +13,6 @@ use super::message::compare::{CompareResult, CompareTarget};
 use super::message::{PutResponse, RequestOp, ResponseHeader, ResponseOp, TxnRequest, TxnResponse};
 use super::range::{Query, Scan};
 use crate::gateway::Gateway;
-use crate::store::Store;
 
 /// Parsed transaction of this form.
 #[derive(Clone, Debug, PartialEq)]
@@ -57,9 +56,10 @@ impl Swap {
     }
 
     /// Performs the transaction.
-    pub(crate) async fn perform<S: Store>(self, gateway: &Gateway<S>) -> Result<TxnResponse, Fault> {
+    pub(crate) async fn perform(self, gateway: &Gateway) -> Result<TxnResponse, Fault> {
         let identity = identity(gateway).await?;
-        let outcome = gateway.replace(self.key, self.expect, self.value).await;
+        let swap = WriteOp::Cas { key: self.key, expect: self.expect, value: self.value };
+        let outcome = Outcome::from(gateway.write(swap).await?);
         let identity = identity.renewed(gateway).await;
         let at = |revision| Some(ResponseHeader { revision: int(revision), ..ResponseHeader::default() });
         let (revision, succeeded, responses) = match outcome {

@@ -7,13 +7,13 @@ use std::time::Duration;
 
 use futures_util::StreamExt;
 use futures_util::stream::{self, FuturesUnordered};
-use kv_client::Refusal;
 use kv_client::api::{At, ChangesReply, ChangesRequest, KvError, ReadReply};
+use kv_port::Error;
 use rpc_core::runtime::Instant;
 use tokio::sync::OwnedSemaphorePermit;
 
 use super::call::{Identity, identity};
-use super::convert::{int, or_zero};
+use super::convert::int;
 use super::exchange::Answers;
 use super::fault::{Code, Fault};
 use super::inbox::Inbox;
@@ -22,7 +22,6 @@ use super::progress::{Progress, Step};
 use super::watcher::Watcher;
 use crate::gateway::{Gateway, RETRY_PAUSE, WAIT_MS};
 use crate::previous;
-use crate::store::Store;
 
 /// Time without changes after which a watch that asked for it is told the revision.
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(25);
@@ -34,8 +33,8 @@ const START_WAIT: Duration = Duration::from_secs(3);
 const NO_WATCH: i64 = -1;
 
 /// Answers with the changes of the requested watches.
-pub(crate) async fn watch<S: Store>(
-    gateway: &Arc<Gateway<S>>,
+pub(crate) async fn watch(
+    gateway: &Arc<Gateway>,
     requests: Inbox<WatchRequest>,
 ) -> Result<Answers<WatchResponse>, Fault> {
     let identity = identity(gateway).await?;
@@ -66,8 +65,8 @@ pub(crate) async fn watch<S: Store>(
 type Waiting = Pin<Box<dyn Future<Output = (i64, u64, StoreAnswer)> + Send>>;
 
 /// All watches of one stream.
-struct Watches<S> {
-    gateway: Arc<Gateway<S>>,
+struct Watches {
+    gateway: Arc<Gateway>,
     identity: Identity,
     requests: Inbox<WatchRequest>,
     /// Watches by their ids.
@@ -79,7 +78,7 @@ struct Watches<S> {
     /// A watch is being opened. The next request waits, so that answers have the order of the requests.
     is_opening: bool,
     /// Request for progress that is being answered. Later requests and changes wait for it.
-    progress: Option<Progress<S>>,
+    progress: Option<Progress>,
     /// Serial number of the last watch. It distinguishes watches that had the same id.
     serial: u64,
     answers: VecDeque<Result<WatchResponse, Fault>>,
@@ -107,13 +106,13 @@ impl Watch {
 }
 
 enum StoreAnswer {
-    Opened(Result<ReadReply, Refusal>),
-    Changes(Result<ChangesReply, Refusal>),
+    Opened(Result<ReadReply, Error>),
+    Changes(Result<ChangesReply, Error>),
     /// Present revision at the time at which a watch should have begun.
-    Begun(Result<ReadReply, Refusal>),
+    Begun(Result<ReadReply, Error>),
 }
 
-impl<S: Store> Watches<S> {
+impl Watches {
     /// Returns the next answer; `None` if there will be no more.
     async fn next(mut self) -> Option<(Result<WatchResponse, Fault>, Self)> {
         loop {
@@ -233,8 +232,7 @@ impl<S: Store> Watches<S> {
         self.serial += 1;
         let (serial, place) = (self.serial, Arc::new(place));
         let (at, sent_at) = (At { cluster: None, revision: 0 }, self.gateway.runtime.now());
-        let known =
-            At { cluster: Some(self.identity.cluster), revision: or_zero(self.identity.recent.revision) };
+        let known = At { cluster: Some(self.identity.cluster), revision: self.gateway.node.revision() };
         // A user must be allowed to watch before the watch is created.
         let begins_at_known = !self.gateway.is_user() && watcher.begins_by(known.revision);
         let keys = watcher.keys.clone();
@@ -289,7 +287,7 @@ impl<S: Store> Watches<S> {
         let Some(watch) = self.live.remove(&id) else { return };
         let compact_revision = match &refusal {
             // The first revision from which a new watch misses nothing.
-            Refusal::Node(KvError::Compacted { after }) => int(after.saturating_add(1)),
+            Error::Store(KvError::Compacted { after }) => int(after.saturating_add(1)),
             _ => 0,
         };
         let canceled = WatchResponse { created: false, compact_revision, ..refused(refusal.into()) };
@@ -346,7 +344,7 @@ impl<S: Store> Watches<S> {
             }
             let changes = match is_confirmed {
                 true => gateway.changes(request).await,
-                false => previous::changes(&gateway.store, request).await,
+                false => previous::changes(&*gateway.node, &gateway.asker(), request).await,
             };
             drop(place);
             (id, serial, StoreAnswer::Changes(changes))
@@ -355,7 +353,7 @@ impl<S: Store> Watches<S> {
 
     /// Answers that a watch could not be created.
     fn refuse(&mut self, fault: Fault) {
-        self.tell(NO_WATCH, or_zero(self.identity.recent.revision), refused(fault));
+        self.tell(NO_WATCH, self.gateway.node.revision(), refused(fault));
     }
 
     fn tell(&mut self, id: i64, revision: u64, response: WatchResponse) {

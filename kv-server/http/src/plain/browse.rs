@@ -3,11 +3,11 @@
 
 use bytes::Bytes;
 use hyper::StatusCode;
-use kv_client::Refusal;
 use kv_client::api::{
     At, Consistency, HistoryReply, Item, KeyRange, KeyVersion, Lease, LeasesRequest, PAGE_COUNT_MAX,
     PAGE_KEYS_MAX, PAGE_SIZE_FULL, ReadReply, ReadRequest, VersionsRequest, Wanted, check_key,
 };
+use kv_port::Error;
 use serde::Serialize;
 
 use super::folders;
@@ -16,7 +16,6 @@ use super::query::Parameters;
 use super::text::KeyObject;
 use crate::gateway::Gateway;
 use crate::reply::{self, HttpReply};
-use crate::store::Store;
 
 /// Returns whether a path belongs to this module.
 pub(super) fn has(path: &str) -> bool {
@@ -24,8 +23,8 @@ pub(super) fn has(path: &str) -> bool {
 }
 
 /// Serves a request.
-pub(super) async fn serve<S: Store>(
-    gateway: &Gateway<S>,
+pub(super) async fn serve(
+    gateway: &Gateway,
     path: &str,
     parameters: Parameters,
 ) -> Result<HttpReply, String> {
@@ -47,7 +46,7 @@ enum Problem {
     /// The request is wrong.
     Bad(String),
     /// The store refused it.
-    Refused(Refusal),
+    Refused(Error),
 }
 
 impl From<String> for Problem {
@@ -56,8 +55,8 @@ impl From<String> for Problem {
     }
 }
 
-impl From<Refusal> for Problem {
-    fn from(refusal: Refusal) -> Self {
+impl From<Error> for Problem {
+    fn from(refusal: Error) -> Self {
         Self::Refused(refusal)
     }
 }
@@ -75,7 +74,7 @@ const SEARCH_PAGES_MAX: usize = 100;
 const LEASE_KEYS_MAX: usize = 20;
 
 /// Returns the members and the load.
-async fn cluster<S: Store>(gateway: &Gateway<S>, parameters: Parameters) -> Result<HttpReply, Problem> {
+async fn cluster(gateway: &Gateway, parameters: Parameters) -> Result<HttpReply, Problem> {
     parameters.finish()?;
     Ok(reply::json(StatusCode::OK, &gateway.members.overview().await))
 }
@@ -136,7 +135,7 @@ struct Keys<'a> {
 }
 
 /// Returns a page of the keys with a prefix.
-async fn keys<S: Store>(gateway: &Gateway<S>, mut parameters: Parameters) -> Result<HttpReply, Problem> {
+async fn keys(gateway: &Gateway, mut parameters: Parameters) -> Result<HttpReply, Problem> {
     let prefix = parameters.take("prefix").unwrap_or_default();
     let prefix_size = prefix.len();
     let mut keys = KeyRange::of_prefix(prefix);
@@ -150,7 +149,7 @@ async fn keys<S: Store>(gateway: &Gateway<S>, mut parameters: Parameters) -> Res
     if let Some(from) = from {
         keys.from = from.max(keys.from);
     }
-    keys.check().map_err(Refusal::from)?;
+    keys.check().map_err(Error::from)?;
     let consistency = Consistency::Linearizable;
     let request = ReadRequest { keys, at: None, limit, what: Wanted::Keys, consistency };
     let (page, folders) = match &part {
@@ -182,11 +181,7 @@ async fn keys<S: Store>(gateway: &Gateway<S>, mut parameters: Parameters) -> Res
 
 /// Returns the keys that contain `part`, up to the limit of the request. If there are few of them, the page
 /// ends after [`SEARCH_PAGES_MAX`] pages of keys.
-async fn search<S: Store>(
-    gateway: &Gateway<S>,
-    request: ReadRequest,
-    part: &[u8],
-) -> Result<ReadReply, Refusal> {
+async fn search(gateway: &Gateway, request: ReadRequest, part: &[u8]) -> Result<ReadReply, Error> {
     let limit = request.limit as usize;
     let mut request = ReadRequest { limit: PAGE_KEYS_MAX, ..request };
     let (mut found, mut pages) = (Vec::new(), 0);
@@ -209,11 +204,7 @@ async fn search<S: Store>(
 }
 
 /// Reads the values of the first of these keys, until they are large together.
-async fn values<S: Store>(
-    gateway: &Gateway<S>,
-    request: ReadRequest,
-    keys: &[Item],
-) -> Result<Vec<Item>, Refusal> {
+async fn values(gateway: &Gateway, request: ReadRequest, keys: &[Item]) -> Result<Vec<Item>, Error> {
     let (mut values, mut size) = (Vec::new(), 0);
     for Item { key, .. } in keys {
         if size >= PAGE_SIZE_FULL {
@@ -228,11 +219,7 @@ async fn values<S: Store>(
 }
 
 /// Returns the number of keys, up to about [`COUNT_MAX`], and whether there are more.
-async fn count<S: Store>(
-    gateway: &Gateway<S>,
-    keys: KeyRange,
-    at: Option<At>,
-) -> Result<(u64, bool), Refusal> {
+async fn count(gateway: &Gateway, keys: KeyRange, at: Option<At>) -> Result<(u64, bool), Error> {
     let (what, consistency) = (Wanted::Count, Consistency::Linearizable);
     let mut request = ReadRequest { keys, at, limit: PAGE_COUNT_MAX, what, consistency };
     let mut count = 0;
@@ -287,15 +274,15 @@ struct History<'a> {
 }
 
 /// Returns the versions of a key, newest first, with the beginning of each value.
-async fn history<S: Store>(gateway: &Gateway<S>, mut parameters: Parameters) -> Result<HttpReply, Problem> {
+async fn history(gateway: &Gateway, mut parameters: Parameters) -> Result<HttpReply, Problem> {
     let key =
         parameters.take("key").ok_or_else(|| "`key` is missing, as in /history?key=greeting".to_owned())?;
     let before = parameters.take_revision("before")?.map(|revision| At { cluster: None, revision });
     let limit = limit(&mut parameters)?;
     parameters.finish()?;
-    check_key(&key).map_err(Refusal::from)?;
+    check_key(&key).map_err(Error::from)?;
     let request = VersionsRequest { key: key.clone(), before, limit };
-    let HistoryReply { versions: found, writers } = gateway.store.history(request).await?;
+    let HistoryReply { versions: found, writers } = gateway.history(request).await?;
     let by = |index: usize| writers.get(index).and_then(Option::as_deref);
     let versions = found.versions.iter().enumerate();
     let versions = versions.map(|(index, version)| listed(&key, version, by(index))).collect();
@@ -336,7 +323,7 @@ struct Leases<'a> {
 }
 
 /// Returns a page of leases.
-async fn leases<S: Store>(gateway: &Gateway<S>, mut parameters: Parameters) -> Result<HttpReply, Problem> {
+async fn leases(gateway: &Gateway, mut parameters: Parameters) -> Result<HttpReply, Problem> {
     let from = match parameters.take("from") {
         Some(id) => {
             let text = String::from_utf8_lossy(&id);
@@ -348,7 +335,7 @@ async fn leases<S: Store>(gateway: &Gateway<S>, mut parameters: Parameters) -> R
     let limit = limit(&mut parameters)?;
     parameters.finish()?;
     let request = LeasesRequest { from, limit, keys: true, consistency: Consistency::Linearizable };
-    let page = gateway.store.leases(request).await?;
+    let page = gateway.leases(request).await?;
     let leases = page.leases.iter().map(lease).collect();
     let next = page.next.map(lease_id);
     Ok(reply::json(StatusCode::OK, &Leases { rev: page.at.revision, leases, next }))

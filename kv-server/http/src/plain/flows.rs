@@ -11,9 +11,9 @@ use hyper::http::request::Parts;
 use hyper::{Method, StatusCode};
 use kv_client::flows::{
     DATA_SIZE_MAX, FlowError, FlowFilter, FlowObject, FlowPlace, FlowSearch, FlowState, FlowStatus, Flows,
-    FoundFlow, OperateError, StepInfo,
+    FoundFlow, OperateError, Settings, StepInfo,
 };
-use kv_client::{Reason, WriteError};
+use kv_client::{Reason, Refusal, WriteError};
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use rpc_core::rpc::codec;
 use serde::Serialize;
@@ -28,7 +28,6 @@ use crate::budget::{Account, Share};
 use crate::gateway::Gateway;
 use crate::json_size::{JsonSize, TooDeep};
 use crate::reply::{self, HttpReply, Type};
-use crate::store::Store;
 
 /// Flow or flows that a path names, and what is done with them.
 #[derive(Clone, Copy, Debug)]
@@ -73,15 +72,17 @@ pub(super) fn is_long(path: &str) -> bool {
 }
 
 /// Serves a request, whose method is one of [`methods`].
-pub(super) async fn serve<S: Store>(
-    gateway: &Arc<Gateway<S>>,
+pub(super) async fn serve(
+    gateway: &Arc<Gateway>,
     parts: &Parts,
     mut parameters: Parameters,
     body: Result<Bytes, Unread>,
     account: &Account,
 ) -> Result<HttpReply, String> {
     let prefix = text(&mut parameters, "prefix").unwrap_or_else(|| "flows".to_owned());
-    let (Some(target), Some(flows)) = (Target::of(parts.uri.path()), gateway.store.flows(prefix)) else {
+    let client = gateway.node.client(gateway.asker());
+    let flows = client.map(|client| Flows::with(&client, Settings { prefix, ..Settings::default() }));
+    let (Some(target), Some(flows)) = (Target::of(parts.uri.path()), flows) else {
         return Ok(error(StatusCode::NOT_FOUND, "no_such_path", "this store has no flows"));
     };
     let id = |id| String::from_utf8_lossy(&decode(id)).into_owned();
@@ -125,7 +126,7 @@ fn reason(parameters: &mut Parameters) -> String {
 }
 
 /// Takes the parameters that select flows. Returns whether there are any.
-fn filter<S: Store>(gateway: &Gateway<S>, parameters: &mut Parameters) -> Result<(FlowFilter, bool), String> {
+fn filter(gateway: &Gateway, parameters: &mut Parameters) -> Result<(FlowFilter, bool), String> {
     let mut filter = FlowFilter::default();
     while let Some(state) = text(parameters, "state") {
         filter.states.insert(state.parse()?);
@@ -141,8 +142,8 @@ fn filter<S: Store>(gateway: &Gateway<S>, parameters: &mut Parameters) -> Result
 }
 
 /// Returns flows, one JSON object per line: all, or a page if the request has a limit or a begin.
-async fn list<S: Store>(
-    gateway: &Arc<Gateway<S>>,
+async fn list(
+    gateway: &Arc<Gateway>,
     flows: &Flows,
     mut parameters: Parameters,
 ) -> Result<HttpReply, String> {
@@ -232,8 +233,8 @@ fn encode_input(input: &[u8]) -> Result<Bytes, String> {
 }
 
 /// Starts a flow with the body as its input.
-async fn start<S: Store>(
-    gateway: &Gateway<S>,
+async fn start(
+    gateway: &Gateway,
     flows: Flows,
     id: String,
     mut parameters: Parameters,
@@ -271,8 +272,8 @@ async fn start<S: Store>(
 }
 
 /// Returns the result of a flow, once it has ended.
-async fn result<S: Store>(
-    gateway: &Gateway<S>,
+async fn result(
+    gateway: &Gateway,
     flows: &Flows,
     id: &str,
     mut parameters: Parameters,
@@ -298,8 +299,8 @@ async fn result<S: Store>(
 }
 
 /// Cancels all flows that the parameters select. Returns a line for each.
-async fn cancel_all<S: Store>(
-    gateway: &Arc<Gateway<S>>,
+async fn cancel_all(
+    gateway: &Arc<Gateway>,
     flows: Flows,
     mut parameters: Parameters,
 ) -> Result<HttpReply, String> {
@@ -314,7 +315,7 @@ async fn cancel_all<S: Store>(
         while let Some(flow) = search.next().await? {
             ids.push(flow.info.id);
         }
-        Ok(ids)
+        Ok::<_, Refusal>(ids)
     };
     let ids = match found.await {
         Ok(ids) => ids,
@@ -341,7 +342,7 @@ async fn cancel_all<S: Store>(
     Ok(reply::parts(Type::JsonLines, lines))
 }
 
-async fn cancel<S: Store>(gateway: &Gateway<S>, flows: &Flows, id: &str, reason: &str) -> HttpReply {
+async fn cancel(gateway: &Gateway, flows: &Flows, id: &str, reason: &str) -> HttpReply {
     let (flows, named, reason) = (flows.clone(), id.to_owned(), reason.to_owned());
     changed(id, "undoing", gateway.settle(async move { flows.cancel(&named, &reason).await }).await)
 }

@@ -1,19 +1,18 @@
 //! Keys as files in folders: all keys that go on with the same name up to a `/` count as one entry.
 
 use bytes::Bytes;
-use kv_client::Refusal;
 use kv_client::api::{KeyRange, ReadReply, ReadRequest};
+use kv_port::Error;
 
 use crate::gateway::Gateway;
-use crate::store::Store;
 
 /// Returns the keys that lie directly in a folder, and the folders there, up to the limit of the request for both
 /// together. Names begin behind `prefix_size` bytes. The keys of a folder are skipped, however many they are.
-pub(super) async fn read<S: Store>(
-    gateway: &Gateway<S>,
+pub(super) async fn read(
+    gateway: &Gateway,
     mut request: ReadRequest,
     prefix_size: usize,
-) -> Result<(ReadReply, Vec<Bytes>), Refusal> {
+) -> Result<(ReadReply, Vec<Bytes>), Error> {
     let limit = request.limit as usize;
     let (mut keys, mut folders) = (Vec::new(), Vec::<Bytes>::new());
     loop {

@@ -3,8 +3,9 @@
 
 use hyper::StatusCode;
 use hyper::header::{HeaderName, HeaderValue, RETRY_AFTER};
-use kv_client::api::{KvError, Resolved, Unknowable, WriteReply};
+use kv_client::api::{CommitReply, KvError, Resolved, Unknowable, WriteReply};
 use kv_client::{CommitOutcome, Outcome, Reason, Refusal, Token};
+use kv_port::{Error, WriteError};
 use serde::Serialize;
 
 use crate::reply::{self, HttpReply, Type};
@@ -38,26 +39,46 @@ struct Written {
 }
 
 /// Returns the answer to a put without conditions. `name` returns a token as the client gets it.
-pub(super) fn put(outcome: Outcome, name: impl FnOnce(Token) -> String) -> HttpReply {
-    match outcome {
-        Outcome::Committed { revision, existed } => committed(revision, existed, None),
-        Outcome::NotCommitted(reason) => not_committed(&reason),
-        Outcome::Unknown(token) => unknown(token, name(token)),
+pub(super) fn put(outcome: Result<WriteReply, WriteError>, name: impl FnOnce(Token) -> String) -> HttpReply {
+    match outcome.map(Outcome::from) {
+        Ok(Outcome::Committed { revision, existed }) => committed(revision, existed, None),
+        Ok(Outcome::NotCommitted(reason)) => not_committed(&reason),
+        Ok(Outcome::Unknown(token)) => unknown(token, name(token)),
+        Err(error) => unanswered(error, name),
     }
 }
 
 /// Returns the answer to a transaction. `name` returns a token as the client gets it.
-pub(super) fn written(outcome: CommitOutcome, name: impl FnOnce(Token) -> String) -> HttpReply {
-    let performed = match outcome {
-        CommitOutcome::Committed(performed) => performed,
-        CommitOutcome::NotCommitted(reason) => return not_committed(&reason),
-        CommitOutcome::Unknown(token) => return unknown(token, name(token)),
-    };
-    committed(performed.revision, performed.branch.existed(), performed.lease)
+pub(super) fn written(
+    outcome: Result<CommitReply, WriteError>,
+    name: impl FnOnce(Token) -> String,
+) -> HttpReply {
+    match outcome.map(CommitOutcome::from) {
+        Ok(CommitOutcome::Committed(performed)) => {
+            committed(performed.revision, performed.branch.existed(), performed.lease)
+        }
+        Ok(CommitOutcome::NotCommitted(reason)) => not_committed(&reason),
+        Ok(CommitOutcome::Unknown(token)) => unknown(token, name(token)),
+        Err(error) => unanswered(error, name),
+    }
+}
+
+fn unanswered(error: WriteError, name: impl FnOnce(Token) -> String) -> HttpReply {
+    match error {
+        WriteError::Refused(error) => not_committed(&Reason::Refused(error.into())),
+        WriteError::Unknown(token) => unknown(token, name(token)),
+        WriteError::Interrupted => {
+            let message = Some("the node has stopped, and the write may have been applied".to_owned());
+            settled(
+                StatusCode::GATEWAY_TIMEOUT,
+                &Written { outcome: "unknown", message, ..Written::default() },
+            )
+        }
+    }
 }
 
 /// Returns the answer to a request to settle a write. `name` is its token as the client sent it.
-pub(super) fn resolved(token: Token, name: &str, answer: Result<Resolved, Refusal>) -> HttpReply {
+pub(super) fn resolved(token: Token, name: &str, answer: Result<Resolved, Error>) -> HttpReply {
     let reason = match answer {
         Ok(Resolved::Settled(WriteReply::Committed { revision, existed })) => {
             return committed(revision, existed, None);
@@ -144,8 +165,9 @@ fn settled(status: StatusCode, written: &Written) -> HttpReply {
 }
 
 /// Returns the answer to a request that was refused. It had no effect.
-pub(super) fn refused(refusal: &Refusal) -> HttpReply {
-    error(status_of(refusal), refusal.code(), &refusal.to_string())
+pub(super) fn refused(reason: &(impl Clone + Into<Refusal>)) -> HttpReply {
+    let refusal: Refusal = reason.clone().into();
+    error(status_of(&refusal), refusal.code(), &refusal.to_string())
 }
 
 /// Description of an error.
@@ -189,7 +211,7 @@ mod tests {
         let resolved = |answer| resolved(TOKEN, &TOKEN.to_string(), answer);
         let written = |outcome| written(outcome, |token| token.to_string());
         let settled = |reply| resolved(Ok(Resolved::Settled(reply)));
-        let refused = |error| written(CommitOutcome::NotCommitted(Reason::Refused(Refusal::Node(error))));
+        let refused = |error| written(Err(WriteError::Refused(Error::Store(error))));
         let failed = WriteReply::ConditionFailed { revision: 5, mod_revision: None, number: None };
         for (reply, status, outcome) in [
             (settled(WriteReply::Committed { revision: 5, existed: true }), 200, "committed"),
@@ -198,8 +220,8 @@ mod tests {
             (refused(KvError::NoQuorum), 503, "not_committed"),
             (refused(KvError::EmptyKey), 400, "not_committed"),
             (refused(KvError::DiskFull { free: 1, reserve: 2 }), 507, "not_committed"),
-            (written(CommitOutcome::Unknown(TOKEN)), 504, "unknown"),
-            (resolved(Err(Refusal::Node(KvError::NoQuorum))), 504, "unknown"),
+            (written(Err(WriteError::Unknown(TOKEN))), 504, "unknown"),
+            (resolved(Err(KvError::NoQuorum.into())), 504, "unknown"),
             (resolved(Ok(Resolved::Unknowable(Unknowable::SessionExpired))), 410, "unknown"),
         ] {
             assert_eq!(reply.status().as_u16(), status, "{outcome}");

@@ -17,6 +17,7 @@ use tokio_rustls::rustls::{ClientConfig, HandshakeKind, RootCertStore};
 
 use super::grpc_client::GrpcClient;
 use super::{Client, Port};
+use crate::Users;
 use crate::certificates::{certificates, provider};
 use crate::clients::{ClientAuthorities, ClientCertificate};
 use crate::etcd::message::{
@@ -24,7 +25,6 @@ use crate::etcd::message::{
 };
 use crate::limits::Limits;
 use crate::tls::Tls;
-use crate::users::Users;
 
 const AUTHORITY: &str = include_str!("authority.pem");
 const SIGNED: &str = include_str!("client.pem");

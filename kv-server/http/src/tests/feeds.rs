@@ -2,6 +2,8 @@
 
 use futures_util::future::join_all;
 use kv_client::api::{At, Caller, ChangesRequest, KeyRange, Login};
+use kv_port::Asker;
+use rpc_core::driver::system;
 use rpc_core::runtime::Instant;
 
 use super::memory::Memory;
@@ -10,6 +12,7 @@ use crate::feeds::Feeds;
 #[tokio::test]
 async fn watches_of_the_same_keys_share_a_request() {
     let (store, feeds) = (Memory::new(), Feeds::default());
+    let node = store.node(&system::runtime(tokio::runtime::Handle::current()));
     store.put("a", "1");
     store.put("other", "1");
     let anyone = Login::from(Caller::Anyone);
@@ -17,7 +20,7 @@ async fn watches_of_the_same_keys_share_a_request() {
         let after = At { cluster: None, revision: after };
         let keys = KeyRange::of_key("a");
         let request = ChangesRequest { keys, after, wait_ms: 1_000, previous: false };
-        feeds.changes((&store, &anyone), request, Instant::default())
+        feeds.changes(&node, Asker::new(anyone.clone()), request, Instant::default())
     };
     let waiting = join_all([changes(1), changes(2), changes(2)]);
     let (told, ()) = tokio::join!(waiting, async { store.put("a", "2") });
@@ -31,12 +34,14 @@ async fn watches_of_the_same_keys_share_a_request() {
 #[tokio::test]
 async fn two_users_of_the_same_name_share_no_request() {
     let (store, feeds) = (Memory::new(), Feeds::default());
+    let node = store.node(&system::runtime(tokio::runtime::Handle::current()));
     store.put("a", "1");
     let logins = [1, 2].map(|since| Login { caller: Caller::User("bob".to_owned()), since: Some(since) });
     let after = At { cluster: None, revision: 1 };
     let request = ChangesRequest { keys: KeyRange::of_key("a"), after, wait_ms: 1_000, previous: false };
-    let waiting =
-        logins.iter().map(|login| feeds.changes((&store, login), request.clone(), Instant::default()));
+    let waiting = logins
+        .iter()
+        .map(|login| feeds.changes(&node, Asker::new(login.clone()), request.clone(), Instant::default()));
     tokio::join!(join_all(waiting), async { store.put("a", "2") });
     assert_eq!(store.state().asked, 2);
 }

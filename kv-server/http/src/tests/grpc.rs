@@ -11,7 +11,7 @@ use serde_json::{Value, json};
 
 use super::Port;
 use super::grpc_client::{Failure, GrpcClient, Received, frame};
-use crate::config::Compactions;
+use crate::Compactions;
 use crate::etcd::message::health_check_response::ServingStatus;
 use crate::etcd::message::{
     AuthenticateRequest, AuthenticateResponse, CompactionRequest, DeleteRangeRequest, DeleteRangeResponse,

@@ -152,7 +152,8 @@ async fn a_bad_configuration_is_refused_at_once() {
     let start = |change: &dyn Fn(&mut Config)| {
         let mut config = Config::new((Ipv4Addr::LOCALHOST, 0).into());
         change(&mut config);
-        open(config, Limits::default(), port.store.clone(), std::future::pending()).unwrap_err()
+        let node = port.store.node(&system::runtime(tokio::runtime::Handle::current()));
+        open(config, Limits::default(), node, Box::pin(std::future::pending())).unwrap_err()
     };
     let address = port.serving.address();
     let taken = start(&|config| config.listen = address);

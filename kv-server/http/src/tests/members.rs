@@ -5,8 +5,8 @@ use std::time::Duration;
 use rpc_core::sim::World;
 
 use super::memory::Memory;
+use crate::deprecated::store::Store;
 use crate::members::Members;
-use crate::store::Store;
 
 #[test]
 fn members_are_asked_again_and_dead_ones_keep_their_url() {
@@ -14,7 +14,7 @@ fn members_are_asked_again_and_dead_ones_keep_their_url() {
     let runtime = world.observer();
     world.run(async move {
         let store = Memory::new();
-        let members = Members::new(store.clone(), runtime.clone());
+        let members = Members::new(store.node(&runtime), runtime.clone());
         let status = store.status().await.unwrap();
         for (told, expected) in [
             (None, None),

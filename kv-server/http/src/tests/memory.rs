@@ -13,14 +13,15 @@ use kv_client::api::{
     ReadReply, ReadRequest, RenewRequest, Renewed, Resolved, Role, Status, Terms, Test, Transaction,
     VersionsRequest, WriteOp, WriteReply,
 };
-use kv_client::flows::Flows;
 use kv_client::{CommitOutcome, Outcome, Refusal, Token, WriteError};
 use rpc_core::rpc::CallError;
-use rpc_core::runtime::Instant;
+use rpc_core::runtime::{Instant, Runtime};
 use tokio::sync::Notify;
 
 use super::keyspace::Keyspace;
-use crate::store::Store;
+use crate::config::Config;
+use crate::deprecated::adapter::Adapter;
+use crate::deprecated::store::Store;
 
 pub(super) const CLUSTER: u128 = 0x77 << 64 | 0x0c;
 /// Token of the writes whose timeout is shorter than [`State::stall`].
@@ -87,6 +88,12 @@ impl Memory {
         };
         let shared = Arc::new(Shared { state: Mutex::new(state), changed: Notify::new() });
         Self { shared, timeout: kv_client::TIMEOUT_DEFAULT }
+    }
+
+    /// Returns this store as the node of a port without hooks.
+    pub(super) fn node(&self, runtime: &Runtime) -> Arc<dyn kv_port::Node> {
+        let config = Config::new((std::net::Ipv4Addr::LOCALHOST, 0).into());
+        Arc::new(Adapter::new(self.clone(), config, runtime.clone()))
     }
 
     fn is_stalled(&self) -> bool {
@@ -177,30 +184,23 @@ impl Store for Memory {
         }
     }
 
-    async fn put(&self, key: Bytes, value: Bytes) -> Outcome {
-        if let Err(error) = (WriteOp::Put { key: key.clone(), value: value.clone() }).check() {
+    async fn write(&self, op: WriteOp) -> Outcome {
+        if let Err(error) = op.check() {
             return Outcome::NotCommitted(kv_client::Reason::Refused(error.into()));
         }
-        let put = Transaction::default().then(Operation::put(key, value));
-        match self.commit_now(put, Terms::default()).committed() {
+        let (key, value, revision) = match op {
+            WriteOp::Put { key, value } => (key, value, None),
+            WriteOp::Cas { key, expect: Expect::Absent, value } => (key, value, Some(0)),
+            WriteOp::Cas { key, expect: Expect::Revision(revision), value } => (key, value, Some(revision)),
+            other => panic!("the port does not write this way: {other:?}"),
+        };
+        let when = revision.map(|revision| Condition::equal(key.clone(), Test::Modified(revision)));
+        let put = Transaction { when: when.into_iter().collect(), ..Transaction::default() };
+        match self.commit_now(put.then(Operation::put(key, value)), Terms::default()).committed() {
             Ok(Performed { revision, branch, .. }) => {
                 let existed = matches!(branch.results[..], [OperationResult::Put { existed: true }]);
                 Outcome::Committed { revision, existed }
             }
-            Err(error) => error.into(),
-        }
-    }
-
-    async fn replace(&self, key: Bytes, expect: Expect, value: Bytes) -> Outcome {
-        let revision = match expect {
-            Expect::Absent => 0,
-            Expect::Revision(revision) => revision,
-            Expect::Value(_) => panic!("the port compares no values this way"),
-        };
-        let is_expected = Condition::equal(key.clone(), Test::Modified(revision));
-        let put = Transaction::default().when(is_expected).then(Operation::put(key, value));
-        match self.commit_now(put, Terms::default()).committed() {
-            Ok(Performed { revision, .. }) => Outcome::Committed { revision, existed: revision > 0 },
             Err(error) => error.into(),
         }
     }
@@ -347,7 +347,7 @@ impl Store for Memory {
         Ok(Health { healthy: true, reason: None })
     }
 
-    fn flows(&self, _: String) -> Option<Flows> {
+    fn client(self) -> Option<kv_client::Client> {
         None
     }
 }

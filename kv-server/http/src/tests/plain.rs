@@ -8,8 +8,8 @@ use serde_json::json;
 
 use super::memory::{CLUSTER, Memory};
 use super::{Lines, Port};
+use crate::deprecated::store::Store;
 use crate::limits::Limits;
-use crate::store::Store;
 
 #[tokio::test]
 async fn values_are_raw_bytes_with_a_revision() {

@@ -11,7 +11,7 @@ use rpc_core::runtime::BoxFuture;
 use super::Port;
 use super::grpc_client::{GrpcClient, Received, frame};
 use super::memory::STALLED;
-use crate::config::Compactions;
+use crate::Compactions;
 use crate::etcd::message::{
     CompactionRequest, DeleteRangeRequest, Done, Empty, LeaderKey, LeadershipRequest, LeaseGrantRequest,
     LeaseRequest, LockRequest, MemberAddRequest, MemberRequest, MoveLeaderRequest, NameRequest, PutRequest,

@@ -1,41 +1,34 @@
 //! HTTP port of a node (docs/HTTP.md): its settings, and the thread that serves it.
 //!
-//! The port has a thread and a tokio runtime of its own, so that its work cannot delay the node. It is a
-//! client of the node, but writes, and reads at the leader, reach the node without packets. It answers
-//! as soon as the process runs, with errors while the node cannot serve.
+//! The port has a thread and a tokio runtime of its own, so that its work cannot delay the node. It answers as soon as
+//! the process runs, with errors while the node cannot serve.
 
 mod certificate;
 mod client_ca;
 mod metrics;
-mod users;
 
-use std::fs::File;
 use std::io;
 use std::net::{Ipv4Addr, SocketAddr};
 use std::path::{Path, PathBuf};
-use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, OnceLock};
+use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context as _, anyhow, bail};
-use kv_client::api::{
-    ChangesReply, ChangesRequest, CommitAnswer, CommitRequest, KvError, Terms, WriteAnswer, WriteRequest,
-};
-use kv_client::{Client, LocalAnswer, LocalCall, LocalNode, SystemNames};
+use kv_client::{Client, SystemNames};
 use kv_http::TlsError;
+use kv_server::port::{PortNode, Process};
 use kv_server::server::Server;
 use rpc_core::driver::system;
 use rpc_core::driver::udp::UdpSocket;
 use rpc_core::endpoint;
 use rpc_core::peer::Peer;
-use rpc_core::runtime::{BoxFuture, Runtime};
+use rpc_core::runtime::Runtime;
 use rpc_core::security::Security;
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use tokio::sync::oneshot;
 
 use self::certificate::Files;
 use self::client_ca::ClientCa;
-use self::users::NodeUsers;
 use crate::config::settings::{ConfigError, Settings};
 use crate::config::values::{boolean, member_address, socket_address};
 use crate::exit::Exit;
@@ -60,7 +53,7 @@ const DETAILS: [&str; 6] =
     ["http_advertise", "http_token_file", "http_tls_cert", "http_tls_key", "http_client_ca", "http_insecure"];
 /// Time limit for closing the port. Open requests have 2 s to end.
 const CLOSE_TIME_MAX: Duration = Duration::from_secs(3);
-/// Time limit for closing the sessions of the port's client.
+/// Time limit for closing the sessions of the port.
 const SESSIONS_TIME_MAX: Duration = Duration::from_millis(500);
 
 /// Returns the configuration of the port, or `None` if there is none. `path` parses a path.
@@ -137,19 +130,17 @@ pub(crate) struct HttpPort {
     close: oneshot::Sender<()>,
     closed: oneshot::Receiver<()>,
     url: String,
-    node: Arc<OnceLock<(Server, PathBuf)>>,
-    starting: Arc<AtomicBool>,
-    runtime: Runtime,
+    node: PortNode,
 }
 
 impl HttpPort {
-    /// Opens the port, and serves it on a thread. `data` is the folder of the node, `node` the address on
+    /// Opens the port, and serves it on a thread. `data` is the folder of the node, `listen` the address on
     /// which it listens, and `memory` the number of bytes that it may use.
     /// Must be called outside of a tokio runtime.
     pub(crate) fn open(
         config: HttpConfig,
         data: PathBuf,
-        node: SocketAddr,
+        listen: SocketAddr,
         security: Security,
         memory: Option<u64>,
     ) -> Result<Self, Exit> {
@@ -158,31 +149,17 @@ impl HttpPort {
         let tokio = runtime::single_thread().map_err(failed)?;
         let runtime = system::runtime(tokio.handle().clone());
         let (close, closing) = oneshot::channel();
-        let running: Arc<OnceLock<(Server, PathBuf)>> = Arc::default();
-        let measured = Arc::clone(&running);
-        config.metrics = Some(Arc::new(move || {
-            measured.get().map_or_else(String::new, |(server, data)| metrics::text(server, data))
-        }));
         config.connections = connections();
         if let Some(memory) = memory {
             config.memory = kv_server::memory::http_share(memory);
         }
-        let stored = Arc::clone(&running);
-        config.data_size = Some(Arc::new(move || metrics::size(&stored.get()?.1).ok()));
-        config.users = Some(Arc::new(NodeUsers(Arc::clone(&running))));
-        let named = Arc::clone(&running);
-        let is_named = move || named.get().is_some_and(|(server, _)| server.names_event_clusters());
-        config.event_clusters = Some(Arc::new(is_named));
-        config.compactions =
-            Some(Arc::new(Maintenance { node: Arc::clone(&running), snapshot_turn: Arc::default() }));
-        config.folder = Some(data);
-        let starting = Arc::new(AtomicBool::new(true));
-        config.starting = Arc::clone(&starting);
         let entered = tokio.enter();
-        let local = Arc::new(OwnNode(Arc::clone(&running)));
-        let client = client(runtime.clone(), (node, local), security).map_err(failed)?;
+        let client = client(runtime.clone(), listen, security).map_err(failed)?;
+        let node =
+            PortNode::new(runtime.clone(), Some(Box::new(ThisProcess { data, client: client.clone() })));
         let tls = config.tls.clone();
-        let serving = kv_http::serve(config, client.clone(), async { drop(closing.await) });
+        let serving =
+            kv_http::serve_node(config, Arc::new(node.clone()), Box::pin(async { drop(closing.await) }));
         let serving = serving.map_err(Exit::Http)?;
         if let (Some(files), Some(tls), Some(served)) = (files, tls, serving.certificate()) {
             files.follow(&runtime, tls, served).map_err(failed)?;
@@ -193,16 +170,17 @@ impl HttpPort {
         drop(entered);
         tracing::info!(address = %serving.address(), "HTTP port open");
         let (url, (end, closed)) = (serving.url().to_owned(), oneshot::channel());
+        let served = node.clone();
         runtime.spawn_thread("http", async move {
             tokio.block_on(async {
                 serving.ended().await;
-                client.close(SESSIONS_TIME_MAX).await;
+                tokio::join!(biased; served.close(SESSIONS_TIME_MAX), client.close(SESSIONS_TIME_MAX));
             });
             // A name lookup may still block one of the threads; its result is no longer needed.
             tokio.shutdown_background();
             drop(end);
         });
-        Ok(Self { close, closed, url, node: running, starting, runtime })
+        Ok(Self { close, closed, url, node })
     }
 
     /// Returns the URL at which clients reach the port.
@@ -210,12 +188,9 @@ impl HttpPort {
         &self.url
     }
 
-    /// Tells the port that the node has started with its data in the folder `data`. The port adds the metrics
-    /// of the node to its own from now on.
-    pub(crate) fn started(&self, server: &Server, data: &Path) {
-        // There is only one node. A second call would have no effect.
-        let _ = self.node.set((server.called_from(&self.runtime), data.to_owned()));
-        self.starting.store(false, Ordering::Relaxed);
+    /// Passes the requests of the port to the node from now on.
+    pub(crate) fn started(&self, server: &Server) {
+        self.node.start(server);
     }
 
     /// Closes the port. Open requests have a moment to end.
@@ -227,62 +202,27 @@ impl HttpPort {
     }
 }
 
-/// Maintenance at the node, once it runs.
-struct Maintenance {
-    node: Arc<OnceLock<(Server, PathBuf)>>,
-    /// Locked while a snapshot is written, because each takes a thread, memory and disk space.
-    snapshot_turn: Arc<tokio::sync::Mutex<()>>,
+/// Process of the node, with its data in a folder.
+struct ThisProcess {
+    data: PathBuf,
+    client: Client,
 }
 
-impl kv_http::Compactions for Maintenance {
-    fn compact(&self, revision: u64) -> BoxFuture<Result<(), KvError>> {
-        match self.node.get() {
-            Some((server, _)) => server.compact(revision),
-            None => Box::pin(std::future::ready(Err(KvError::NoQuorum))),
-        }
+impl Process for ThisProcess {
+    fn metrics(&self, server: &Server) -> String {
+        metrics::text(server, &self.data)
     }
 
-    fn last(&self) -> u64 {
-        self.node.get().map_or(0, |(server, _)| server.compacted())
+    fn data_size(&self) -> Option<u64> {
+        metrics::size(&self.data).ok()
     }
 
-    fn defragment(&self) -> BoxFuture<Result<(), KvError>> {
-        match self.node.get() {
-            Some((server, _)) => server.defragment(),
-            None => Box::pin(std::future::ready(Err(KvError::NoQuorum))),
-        }
+    fn folder(&self) -> PathBuf {
+        self.data.clone()
     }
 
-    fn snapshot(&self) -> Option<BoxFuture<Result<(File, u64), KvError>>> {
-        let node = self.node.get().cloned();
-        let turn = Arc::clone(&self.snapshot_turn);
-        Some(Box::pin(async move {
-            let (server, data) = node.ok_or(KvError::NoQuorum)?;
-            let _turn = turn.lock().await;
-            server.etcd_snapshot(data).await
-        }))
-    }
-}
-
-/// Node of the port, which takes writes and watches once it runs.
-struct OwnNode(Arc<OnceLock<(Server, PathBuf)>>);
-
-impl LocalNode for OwnNode {
-    fn write(&self, call: LocalCall, request: WriteRequest) -> Option<LocalAnswer<WriteAnswer>> {
-        self.0.get()?.0.write(call, request)
-    }
-
-    fn commit(
-        &self,
-        call: LocalCall,
-        request: CommitRequest,
-        terms: Option<Terms>,
-    ) -> Option<LocalAnswer<CommitAnswer>> {
-        self.0.get()?.0.commit(call, request, terms)
-    }
-
-    fn changes(&self, call: LocalCall, request: ChangesRequest) -> Option<LocalAnswer<ChangesReply>> {
-        self.0.get()?.0.changes(call, request)
+    fn client(&self) -> Client {
+        self.client.clone()
     }
 }
 
@@ -305,12 +245,8 @@ const FILES_KEPT: u64 = 512;
 /// Number of connections that are allowed in any case.
 const CONNECTIONS_MIN: usize = 512;
 
-/// Creates a client of the node that listens on `node`.
-fn client(
-    runtime: Runtime,
-    (node, local): (SocketAddr, Arc<OwnNode>),
-    security: Security,
-) -> io::Result<Client> {
+/// Creates a client of the node that listens on `node`, for the flows. It connects when it is first used.
+fn client(runtime: Runtime, node: SocketAddr, security: Security) -> io::Result<Client> {
     let transport = endpoint::Config { calls_max: kv_client::CALLS_MAX, ..endpoint::Config::default() };
     let peer = Peer::builder(runtime.clone()).security(security).config(transport);
     let peer = peer.start(UdpSocket::any()?).map_err(io::Error::other)?;
@@ -318,11 +254,7 @@ fn client(
         true => (Ipv4Addr::LOCALHOST, node.port()).into(),
         false => node,
     };
-    Ok(Client::builder(runtime, peer)
-        .endpoints([node.into()])
-        .local(local)
-        .resolver(Arc::new(SystemNames))
-        .build())
+    Ok(Client::builder(runtime, peer).endpoints([node.into()]).resolver(Arc::new(SystemNames)).build())
 }
 
 #[cfg(test)]

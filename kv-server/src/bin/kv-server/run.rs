@@ -136,7 +136,7 @@ async fn run_node(runtime: Runtime, config: RunConfig, http: Option<HttpPort>) -
     }
     if let Some(http) = &http {
         server.tell_http_url(http.url().to_owned());
-        http.started(&server, &data);
+        http.started(&server);
     }
     tracing::info!(node_id = id, %listen, data = %data.display(), "listening");
     explain_refusal(&runtime, server.clone(), client, rebuilder);

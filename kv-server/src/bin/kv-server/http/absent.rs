@@ -1,7 +1,7 @@
 //! Stands for the HTTP port in a program that was built without it.
 
 use std::net::SocketAddr;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 
 use anyhow::anyhow;
 use kv_server::server::Server;
@@ -44,7 +44,7 @@ impl HttpPort {
         match *self {}
     }
 
-    pub(crate) fn started(&self, _: &Server, _: &Path) {
+    pub(crate) fn started(&self, _: &Server) {
         match *self {}
     }
 

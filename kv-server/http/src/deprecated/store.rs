@@ -1,22 +1,20 @@
-//! Calls of the store that this crate uses. Tests implement them with a map in memory.
+//! Calls of a client that the adapter uses. Tests implement them with a map in memory.
 
 use std::future::Future;
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use bytes::Bytes;
 use kv_client::api::{
     AuthAnswer, AuthChange, AuthChanged, AuthQuestion, AuthToken, ChangeError, Changed, ChangesReply,
-    ChangesRequest, Credentials, Expect, Health, HistoryReply, KvClient, KvHttpClient, LeasesReply,
-    LeasesRequest, Login, MemberChange, ReadReply, ReadRequest, RenewRequest, Renewed, Resolved, Status,
-    Terms, Transaction, VersionsRequest,
+    ChangesRequest, Credentials, Health, HistoryReply, KvClient, KvHttpClient, LeasesReply, LeasesRequest,
+    Login, MemberChange, ReadReply, ReadRequest, RenewRequest, Renewed, Resolved, Status, Terms, Transaction,
+    VersionsRequest, WriteOp,
 };
-use kv_client::flows::{Flows, Settings};
 use kv_client::{Client, CommitOutcome, Endpoint, Outcome, Refusal, Token, WriteError};
 use rpc_core::rpc::{Call, CallError, Code, Never};
 use serde::de::DeserializeOwned;
 
-/// Store behind the HTTP port.
+/// Store behind the adapter.
 pub(crate) trait Store: Clone + Send + Sync + 'static {
     /// Returns the same store for requests of a client. The store decides what it may do. `address` is that of the
     /// client, if the store wants to know it.
@@ -41,11 +39,8 @@ pub(crate) trait Store: Clone + Send + Sync + 'static {
         terms: Terms,
     ) -> impl Future<Output = CommitOutcome> + Send;
 
-    /// Sets a key exactly once. Its value may be as large as a whole transaction.
-    fn put(&self, key: Bytes, value: Bytes) -> impl Future<Output = Outcome> + Send;
-
-    /// Sets a key exactly once if the condition holds.
-    fn replace(&self, key: Bytes, expect: Expect, value: Bytes) -> impl Future<Output = Outcome> + Send;
+    /// Writes exactly once.
+    fn write(&self, op: WriteOp) -> impl Future<Output = Outcome> + Send;
 
     /// Returns the changes after a revision, or waits for one. The answer may have no room for all previous
     /// values.
@@ -94,8 +89,8 @@ pub(crate) trait Store: Clone + Send + Sync + 'static {
     /// Returns whether the process and the disk of that node work.
     fn health(&self) -> impl Future<Output = Result<Health, Refusal>> + Send;
 
-    /// Returns the flows whose keys begin with a prefix; `None` if this store has no flows.
-    fn flows(&self, prefix: String) -> Option<Flows>;
+    /// Returns the client, if this store is one.
+    fn client(self) -> Option<Client>;
 }
 
 /// Time limit of a request to the node itself.
@@ -127,12 +122,8 @@ impl Store for Client {
         Self::commit(self, transaction).with_terms(terms).first_page_only().await
     }
 
-    async fn put(&self, key: Bytes, value: Bytes) -> Outcome {
-        Self::put(self, key, value).await
-    }
-
-    async fn replace(&self, key: Bytes, expect: Expect, value: Bytes) -> Outcome {
-        self.cas(key, expect, value).await
+    async fn write(&self, op: WriteOp) -> Outcome {
+        Self::write(self, op).await
     }
 
     #[expect(deprecated, reason = "the port sends single requests for changes")]
@@ -195,8 +186,8 @@ impl Store for Client {
         ask(self, |node| node.health_local()).await
     }
 
-    fn flows(&self, prefix: String) -> Option<Flows> {
-        Some(Flows::with(self, Settings { prefix, ..Settings::default() }))
+    fn client(self) -> Option<Client> {
+        Some(self)
     }
 }
 

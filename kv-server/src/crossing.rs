@@ -5,9 +5,13 @@
 
 use std::mem;
 use std::panic::AssertUnwindSafe;
+use std::pin::Pin;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::task::{Context, Poll};
+use std::thread;
 
 use futures_util::{FutureExt, StreamExt, stream};
+use pin_project_lite::pin_project;
 use rpc_core::runtime::{BoxFuture, Runtime};
 use tokio::sync::{mpsc, oneshot};
 use tokio::task::coop::unconstrained;
@@ -18,7 +22,7 @@ use tokio::task::yield_now;
 const BATCH_COUNT_MAX: usize = 16;
 
 /// Way to a thread that has a `C`. It has no limit of its own: its user limits the open requests.
-pub(super) struct Crossing<C> {
+pub(crate) struct Crossing<C> {
     /// Gone with the tasks of the first thread.
     batch: Weak<Mutex<Batch<C>>>,
     /// Tells the task that sends a batch that there is one.
@@ -39,7 +43,7 @@ struct Answer(Box<dyn FnOnce() + Send>);
 
 impl<C: Send + 'static> Crossing<C> {
     /// Starts the way for the tasks of `from`. Requests run in `to`, with `context`.
-    pub(super) fn start(from: &Runtime, to: &Runtime, context: C) -> Self {
+    pub(crate) fn start(from: &Runtime, to: &Runtime, context: C) -> Self {
         let (begun, mut beginnings) = mpsc::unbounded_channel();
         let (sender, requests) = mpsc::unbounded_channel();
         let (answers, mut answered) = mpsc::unbounded_channel();
@@ -66,7 +70,7 @@ impl<C: Send + 'static> Crossing<C> {
     /// request panics, or if one of the threads has ended.
     ///
     /// The future is made there, so that its memory stays with one processor.
-    pub(super) fn perform<F>(
+    pub(crate) fn perform<F>(
         &self,
         request: impl FnOnce(&C) -> F + Send + 'static,
     ) -> oneshot::Receiver<F::Output>
@@ -74,18 +78,69 @@ impl<C: Send + 'static> Crossing<C> {
         F: Future<Output: Send> + Send + 'static,
     {
         let (sender, answer) = oneshot::channel();
-        let Some(batch) = self.batch.upgrade() else { return answer };
-        let mut batch = lock(&batch);
-        batch.requests.push(Request(Box::new(move |context| {
-            let answer = |output| Answer(Box::new(move || drop(sender.send(output))));
-            Box::pin(AssertUnwindSafe(request(context)).catch_unwind().map(|ended| ended.ok().map(answer)))
+        self.push(Request(Box::new(move |context| {
+            let request = AssertUnwindSafe(request(context)).catch_unwind();
+            Box::pin(request.map(|ended| Some(Answer::new(sender, ended.ok()?))))
         })));
+        answer
+    }
+
+    /// As [`Crossing::perform`], for a request that ends when the returned channel is dropped.
+    pub(crate) fn perform_while_awaited<F>(
+        &self,
+        request: impl FnOnce(&C) -> F + Send + 'static,
+    ) -> oneshot::Receiver<F::Output>
+    where
+        F: Future<Output: Send> + Send + 'static,
+    {
+        let (sender, answer) = oneshot::channel();
+        self.push(Request(Box::new(move |context| {
+            let request = AssertUnwindSafe(request(context)).catch_unwind();
+            Box::pin(WhileAwaited { request, sender: Some(sender) })
+        })));
+        answer
+    }
+
+    fn push(&self, request: Request<C>) {
+        let Some(batch) = self.batch.upgrade() else { return };
+        let mut batch = lock(&batch);
+        batch.requests.push(request);
         if batch.requests.len() >= BATCH_COUNT_MAX {
             batch.send();
         } else if batch.requests.len() == 1 {
             let _ = self.begun.send(());
         }
-        answer
+    }
+}
+
+impl Answer {
+    fn new<T: Send + 'static>(sender: oneshot::Sender<T>, output: T) -> Self {
+        Self(Box::new(move || drop(sender.send(output))))
+    }
+}
+
+pin_project! {
+    /// Request that ends when its caller has left. An async block would store the request twice.
+    struct WhileAwaited<F, T> {
+        #[pin]
+        request: F,
+        sender: Option<oneshot::Sender<T>>,
+    }
+}
+
+impl<T: Send + 'static, F: Future<Output = thread::Result<T>>> Future for WhileAwaited<F, T> {
+    type Output = Option<Answer>;
+
+    fn poll(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Answer>> {
+        let this = self.project();
+        if let Poll::Ready(ended) = this.request.poll(cx) {
+            let answer = this.sender.take().zip(ended.ok());
+            return Poll::Ready(answer.map(|(sender, output)| Answer::new(sender, output)));
+        }
+        match this.sender {
+            Some(sender) => sender.poll_closed(cx).map(|()| None),
+            None => Poll::Ready(None),
+        }
     }
 }
 

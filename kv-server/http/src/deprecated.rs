@@ -1,0 +1,14 @@
+//! Port with a [`kv_client::Client`] in the place of its node, as earlier versions had it. The port of `kv-server` does not
+//! use the adapter.
+
+#![allow(deprecated, reason = "this module implements the deprecated items")]
+
+pub(crate) mod adapter;
+pub(crate) mod hooks;
+mod serving;
+mod snapshot;
+pub(crate) mod store;
+mod wire;
+
+pub use hooks::{Compactions, DataSize, EventClusters, LocalRead, Metrics, Users};
+pub use serving::serve;

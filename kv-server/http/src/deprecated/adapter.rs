@@ -1,0 +1,395 @@
+//! [`Node`] over a client and the hooks of the [`Config`].
+
+use std::future::{pending, ready};
+use std::sync::atomic::Ordering;
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Duration;
+
+use futures_util::future::Either;
+use kv_client::api::{
+    AuthAnswer, AuthChange, AuthChanged, AuthError, AuthQuestion, AuthToken, Caller, ChangeError, Changed,
+    ChangesReply, ChangesRequest, CommitReply, Consistency, Credentials, Health, HistoryReply, KvError,
+    LeasesReply, LeasesRequest, Login, MemberChange, ReadReply, ReadRequest, RenewRequest, Renewed, Resolved,
+    Status, VersionsRequest, WriteOp, WriteReply,
+};
+use kv_client::{Client, Refusal, Token};
+use kv_port::{
+    Answer, Asker, Commit, Credential, Error, MemberError, Node, Snapshot, Soon, View, WriteError, Written,
+    now,
+};
+use rpc_core::rpc::{CallError, CallOutcome};
+use rpc_core::runtime::{BoxFuture, Instant, Runtime};
+
+use super::store::Store;
+use super::{snapshot, wire};
+use crate::config::Config;
+
+/// Node that is reached with a client. Cheap to clone.
+#[derive(Clone)]
+pub(crate) struct Adapter<S> {
+    store: S,
+    shared: Arc<Shared>,
+}
+
+struct Shared {
+    hooks: Config,
+    runtime: Runtime,
+    /// Last answer about the node.
+    seen: Mutex<Option<Seen>>,
+    /// Locked by the request that asks for a newer one.
+    asking: tokio::sync::Mutex<()>,
+}
+
+#[derive(Clone, Copy)]
+struct Seen {
+    asked: Instant,
+    view: View,
+    revision: u64,
+}
+
+impl<S: Store> Adapter<S> {
+    pub(crate) fn new(store: S, hooks: Config, runtime: Runtime) -> Self {
+        let shared = Shared { hooks, runtime, seen: Mutex::default(), asking: tokio::sync::Mutex::default() };
+        Self { store, shared: Arc::new(shared) }
+    }
+
+    fn hooks(&self) -> &Config {
+        &self.shared.hooks
+    }
+
+    /// Returns the store for the requests of a client.
+    fn store_for(&self, asker: &Asker) -> S {
+        let is_audited = self.hooks().users.as_ref().is_some_and(|users| users.are_audited());
+        self.store.acting_for(&asker.login, asker.address.filter(|_| is_audited)).with_timeout(asker.timeout)
+    }
+
+    /// Makes a request for a client.
+    fn ask<T, F>(&self, asker: &Asker, request: impl FnOnce(S) -> F) -> Answer<T>
+    where
+        F: Future<Output = Result<T, Refusal>> + Send + 'static,
+    {
+        let answer = request(self.store_for(asker));
+        Box::pin(async move { answer.await.map_err(wire::error) })
+    }
+
+    fn seen(&self) -> Option<Seen> {
+        *self.shared.seen.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Returns the last view if it is not older than `age_max`.
+    fn known_view(&self, age_max: Duration) -> Option<View> {
+        self.seen().filter(|seen| self.shared.runtime.now() - seen.asked < age_max).map(|seen| seen.view)
+    }
+
+    /// Asks the node for its view. Returns the last known one if it does not answer.
+    async fn ask_view(self) -> Result<View, Error> {
+        let _asking = match (self.shared.asking.try_lock(), self.known_view(VIEW_AGE_MAX)) {
+            (Ok(asking), _) => asking,
+            // One request asks. The others need not wait for that.
+            (Err(_), Some(view)) => return Ok(view),
+            (Err(_), None) => self.shared.asking.lock().await,
+        };
+        if let Some(view) = self.known_view(VIEW_AGE_ASKED) {
+            return Ok(view);
+        }
+        let asked = self.shared.runtime.now();
+        let status = match self.store.status().await {
+            Ok(status) => status,
+            Err(refusal) => return self.seen().map(|seen| seen.view).ok_or_else(|| wire::error(refusal)),
+        };
+        let cluster = status.cluster.ok_or(KvError::NotMember { phase: status.phase })?;
+        let term = match status.leader {
+            Some(_) => status.term,
+            None => self.seen().map_or(0, |seen| seen.view.term),
+        };
+        let view = View { cluster, id: status.id, term };
+        let seen = Seen { asked, view, revision: status.revision };
+        *self.shared.seen.lock().unwrap_or_else(PoisonError::into_inner) = Some(seen);
+        Ok(view)
+    }
+
+    fn is_starting(&self) -> bool {
+        self.hooks().starting.load(Ordering::Relaxed)
+    }
+
+    /// Waits until the node has opened its data. Before, it knows nothing about users.
+    async fn wait_for_start(&self) -> Result<(), Error> {
+        let runtime = &self.shared.runtime;
+        let deadline = runtime.now() + START_WAIT;
+        while self.is_starting() {
+            if runtime.now() >= deadline {
+                return Err(KvError::NoQuorum.into());
+            }
+            runtime.sleep(START_PAUSE).await;
+        }
+        Ok(())
+    }
+}
+
+impl<S: Store> Node for Adapter<S> {
+    fn view(&self) -> Soon<View> {
+        match self.known_view(VIEW_AGE_ASKED) {
+            Some(view) => now(Ok(view)),
+            None => Either::Right(Box::pin(self.clone().ask_view())),
+        }
+    }
+
+    fn revision(&self) -> u64 {
+        self.seen().map_or(0, |seen| seen.revision)
+    }
+
+    fn status(&self) -> Answer<Status> {
+        self.ask(&Asker::port(), |store| async move { store.status().await })
+    }
+
+    fn counted_status(&self) -> Answer<Status> {
+        self.status()
+    }
+
+    fn health(&self) -> Answer<Health> {
+        if self.is_starting() {
+            return Box::pin(ready(Ok(Health { healthy: true, reason: None })));
+        }
+        self.ask(&Asker::port(), |store| async move { store.health().await })
+    }
+
+    fn metrics(&self) -> String {
+        self.hooks().metrics.as_ref().map_or_else(String::new, |metrics| metrics())
+    }
+
+    fn data_size(&self) -> Option<u64> {
+        self.hooks().data_size.as_ref().and_then(|size| size())
+    }
+
+    fn member(&self, address: String) -> Answer<(Status, Option<String>)> {
+        self.ask(&Asker::port(), |store| async move { store.member(&address).await })
+    }
+
+    fn change_members(&self, asker: Asker, change: MemberChange) -> BoxFuture<Result<Changed, MemberError>> {
+        let store = self.store_for(&asker);
+        Box::pin(async move {
+            store.member_change(change).await.map_err(|error| match error {
+                CallError::Method(ChangeError::Refused(error)) => MemberError::Request(wire::error(error)),
+                CallError::Method(error) => MemberError::Change(error),
+                CallError::Rpc(error) if error.outcome == CallOutcome::NotExecuted => {
+                    MemberError::Request(Error::Unreachable(error.message))
+                }
+                CallError::Rpc(_) => MemberError::Request(KvError::Unknown.into()),
+            })
+        })
+    }
+
+    fn check_operator(&self, asker: Asker) -> Answer<()> {
+        let node = self.clone();
+        Box::pin(async move {
+            let Some(users) = &node.hooks().users else { return Ok(()) };
+            let checked = users.check_operator(asker.login.caller.clone()).await;
+            if let Err(error) = &checked {
+                node.audit_refused(asker, "operate".to_owned(), error.to_string()).await;
+            }
+            checked.map_err(wire::error)
+        })
+    }
+
+    /// A client cannot ask for it, and the node reuses its space by itself.
+    fn defragment(&self, asker: Asker) -> Answer<()> {
+        self.check_operator(asker)
+    }
+
+    fn snapshot(&self, asker: Asker) -> Answer<Snapshot> {
+        let node = self.clone();
+        Box::pin(async move {
+            let store = node.store_for(&asker);
+            node.check_operator(asker).await?;
+            snapshot::write(store, &node.shared.runtime, node.hooks().folder.clone()).await
+        })
+    }
+
+    fn read(&self, asker: Asker, request: ReadRequest) -> Answer<ReadReply> {
+        let local = match (&self.hooks().users, &self.hooks().local_read) {
+            (Some(users), _) => users.read(asker.login.caller.clone(), request.clone()),
+            (None, Some(read)) => read(request.clone()),
+            (None, None) => None,
+        };
+        self.ask(&asker, |store| async move {
+            if let Some(answer) = local
+                && let Ok(reply) = answer.await
+            {
+                return Ok(reply);
+            }
+            store.read(request).await
+        })
+    }
+
+    fn history(&self, asker: Asker, request: VersionsRequest) -> Answer<HistoryReply> {
+        self.ask(&asker, |store| async move { store.history(request).await })
+    }
+
+    fn compact(&self, _: Asker, revision: u64) -> Answer<()> {
+        let compacted = self.hooks().compactions.as_ref().map(|compactions| compactions.compact(revision));
+        Box::pin(async move {
+            let Some(compacted) = compacted else { return Err(Error::NotUpdated(Vec::new())) };
+            compacted.await.map_err(|error| match error {
+                // The hook has no client, so the only denial is that of a cluster with an older member.
+                KvError::Denied { .. } => Error::NotUpdated(Vec::new()),
+                error => error.into(),
+            })
+        })
+    }
+
+    fn compacted(&self) -> u64 {
+        self.hooks().compactions.as_ref().map_or(0, |compactions| compactions.last())
+    }
+
+    fn changes(&self, asker: Asker, request: ChangesRequest) -> Answer<ChangesReply> {
+        self.ask(&asker, |store| async move { store.changes(request).await })
+    }
+
+    fn names_event_clusters(&self) -> bool {
+        self.hooks().event_clusters.as_ref().is_none_or(|is_named| is_named())
+    }
+
+    fn write(&self, asker: Asker, op: WriteOp) -> Written<WriteReply> {
+        let store = self.store_for(&asker);
+        Box::pin(async move { wire::written(store.write(op).await) })
+    }
+
+    fn commit(&self, asker: Asker, commit: Commit) -> Written<CommitReply> {
+        let store = self.store_for(&asker);
+        Box::pin(async move {
+            let Commit { transaction, terms, is_bound } = commit;
+            let chosen = terms.as_ref().and_then(|terms| terms.lease);
+            let committed = wire::committed(match terms {
+                Some(terms) => store.commit_with(transaction, terms).await,
+                None if is_bound => store.commit_bound(transaction).await,
+                None => store.commit(transaction).await,
+            });
+            // The protocol has no fixed sentence for this reason.
+            if let (Err(WriteError::Refused(Error::Store(KvError::Denied { .. }))), Some(lease)) =
+                (&committed, chosen)
+                && has_lease(&store, lease).await
+            {
+                return Err(Error::LeaseExists(lease).into());
+            }
+            committed
+        })
+    }
+
+    fn write_name(&self, caller: &Caller, token: &Token) -> String {
+        match &self.hooks().users {
+            Some(users) => users.write_token(caller, token),
+            None => token.to_string(),
+        }
+    }
+
+    fn own_write(&self, asker: Asker, name: String) -> Answer<Token> {
+        let node = self.clone();
+        Box::pin(async move {
+            let Some(users) = node.hooks().users.as_ref().filter(|users| users.are_required()) else {
+                // A proof that was given to a user has no meaning now.
+                return name.split('.').next().unwrap_or_default().parse().map_err(Error::NoToken);
+            };
+            let owned = users.own_write(&asker.login.caller, &name);
+            if let Err(error) = &owned {
+                node.audit_refused(asker, "resolve".to_owned(), error.to_string()).await;
+            }
+            owned.map_err(wire::error)
+        })
+    }
+
+    fn resolve(&self, token: Token) -> Answer<Resolved> {
+        self.ask(&Asker::port(), |store| async move { store.resolve(token).await })
+    }
+
+    fn renew(&self, asker: Asker, request: RenewRequest) -> Answer<Renewed> {
+        self.ask(&asker, |store| async move { store.renew(request).await })
+    }
+
+    fn leases(&self, asker: Asker, request: LeasesRequest) -> Answer<LeasesReply> {
+        self.ask(&asker, |store| async move { store.leases(request).await })
+    }
+
+    fn requires_users(&self) -> bool {
+        self.hooks().users.as_ref().is_some_and(|users| users.are_required())
+    }
+
+    fn identify(&self, credential: Credential<'_>) -> Soon<Login> {
+        let Some(users) = self.hooks().users.clone() else { return now(Ok(Caller::Anyone.into())) };
+        let token = match credential {
+            Credential::Nothing => None,
+            Credential::Token(token) => Some(token.to_owned()),
+            Credential::Certificate(name) => return now(Ok(Caller::User(name.to_owned()).into())),
+        };
+        let node = self.clone();
+        Either::Right(Box::pin(async move {
+            node.wait_for_start().await?;
+            if !users.are_required() {
+                return Ok(Caller::Anyone.into());
+            }
+            let name = users.of_token(token.ok_or(AuthError::UserEmpty)?).await.map_err(wire::error)?;
+            Ok(Caller::User(name).into())
+        }))
+    }
+
+    fn confirm_token(&self, token: Arc<str>) -> Answer<()> {
+        let login = self.identify(Credential::Token(&token));
+        Box::pin(async move { login.await.map(drop) })
+    }
+
+    /// The hooks do not tell. The next request of a stream is refused.
+    fn user_removed(&self, _: Login, _: Option<Arc<str>>) -> BoxFuture<Error> {
+        Box::pin(pending())
+    }
+
+    fn authenticate(&self, asker: Asker, credentials: Credentials) -> Answer<AuthToken> {
+        // The node limits the guesses of each address.
+        let store = self.store.acting_for(&asker.login, asker.address);
+        Box::pin(async move { store.authenticate(credentials).await.map_err(wire::error) })
+    }
+
+    fn auth(&self, asker: Asker, question: AuthQuestion) -> Answer<AuthAnswer> {
+        self.ask(&asker, |store| async move { store.auth(question).await })
+    }
+
+    fn change_auth(&self, asker: Asker, change: AuthChange) -> Written<AuthChanged> {
+        let store = self.store_for(&asker);
+        Box::pin(async move {
+            store.change_auth(change).await.map_err(|error| match error {
+                kv_client::WriteError::NotCommitted(reason) => wire::refused(reason),
+                kv_client::WriteError::Unknown(token) => WriteError::Unknown(token),
+            })
+        })
+    }
+
+    fn audit_refused(&self, asker: Asker, request: String, reason: String) -> BoxFuture<()> {
+        match (self.hooks().users.as_ref().filter(|users| users.are_audited()), asker.address) {
+            (Some(users), Some(address)) => {
+                users.audit_refused((&asker.login.caller, address), request, reason)
+            }
+            _ => Box::pin(ready(())),
+        }
+    }
+
+    fn client(&self, asker: Asker) -> Option<Client> {
+        self.store_for(&asker).client()
+    }
+}
+
+async fn has_lease(store: &impl Store, lease: u64) -> bool {
+    let request =
+        LeasesRequest { from: lease, limit: 1, keys: false, consistency: Consistency::Linearizable };
+    store
+        .leases(request)
+        .await
+        .is_ok_and(|page| page.leases.first().is_some_and(|first| first.lease == lease))
+}
+
+/// Age at which the view of the node is requested again.
+const VIEW_AGE_ASKED: Duration = Duration::from_millis(35);
+/// Maximum age of the view in an answer. Clients compare the terms in the answers of different nodes, so it must be less
+/// than the time of an election.
+const VIEW_AGE_MAX: Duration = Duration::from_millis(50);
+/// Maximum time for which a request waits for a node that is starting.
+const START_WAIT: Duration = Duration::from_secs(5);
+/// Time between two looks at whether it has started.
+const START_PAUSE: Duration = Duration::from_millis(20);

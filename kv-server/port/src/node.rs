@@ -1,0 +1,221 @@
+//! Node as its port sees it.
+
+use std::fs::File;
+use std::future::{Ready, ready};
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::future::Either;
+use kv_client::api::{
+    AuthAnswer, AuthChange, AuthChanged, AuthQuestion, AuthToken, Caller, Changed, ChangesReply,
+    ChangesRequest, CommitReply, Credentials, Health, HistoryReply, LeasesReply, LeasesRequest, Login,
+    MemberChange, ReadReply, ReadRequest, RenewRequest, Renewed, Resolved, Status, Terms, Transaction,
+    VersionsRequest, WriteOp, WriteReply,
+};
+use kv_client::{Client, TIMEOUT_DEFAULT, Token};
+use rpc_core::runtime::BoxFuture;
+
+use crate::answers::Reader;
+use crate::error::{Error, MemberError, WriteError};
+
+/// Node to which a port belongs. The port has no other way to it.
+///
+/// A request with an [`Asker`] passes the node's admission, and is repeated over changes of the leader until its time
+/// is over. It begins when its future is first polled. A write is then settled even if the future is dropped, and other
+/// requests end. While the node is starting, requests wait for it.
+pub trait Node: Send + Sync {
+    /// Returns what the header of each answer says about the node.
+    fn view(&self) -> Soon<View>;
+
+    /// Returns the revision that the node has applied; 0 while it is starting.
+    fn revision(&self) -> u64;
+
+    /// Returns the status of the node. It may lack the counters.
+    fn status(&self) -> Answer<Status>;
+
+    /// Returns the status of the node with its counters.
+    fn counted_status(&self) -> Answer<Status>;
+
+    /// Returns whether the process and the disk of the node work. A node that is starting is healthy: to restart it
+    /// would make the start longer.
+    fn health(&self) -> Answer<Health>;
+
+    /// Returns the metrics of the node in the text format of OpenMetrics, without the mark at its end.
+    fn metrics(&self) -> String;
+
+    /// Returns the size of the node's data on its disk in bytes, if that is known.
+    fn data_size(&self) -> Option<u64>;
+
+    /// Returns the status of the member at `address` (`host:port`), and the URL of its port if it has one.
+    fn member(&self, address: String) -> Answer<(Status, Option<String>)>;
+
+    /// Changes the membership or the leader.
+    fn change_members(&self, asker: Asker, change: MemberChange) -> BoxFuture<Result<Changed, MemberError>>;
+
+    /// Checks that the client may make the requests of operators.
+    fn check_operator(&self, asker: Asker) -> Answer<()>;
+
+    /// Gives the space of deleted keys back to the file system of the node.
+    fn defragment(&self, asker: Asker) -> Answer<()>;
+
+    /// Writes one state of the store to a snapshot file of etcd.
+    fn snapshot(&self, asker: Asker) -> Answer<Snapshot>;
+
+    /// Reads a page of keys.
+    fn read(&self, asker: Asker, request: ReadRequest) -> Answer<ReadReply>;
+
+    /// Returns the versions of a key with their writers.
+    fn history(&self, asker: Asker, request: VersionsRequest) -> Answer<HistoryReply>;
+
+    /// Compacts the revisions before `revision`, in one attempt. Repeating it does no harm.
+    fn compact(&self, asker: Asker, revision: u64) -> Answer<()>;
+
+    /// Returns the revision of the last compaction, as far as the node knows; 0 if there was none.
+    fn compacted(&self) -> u64;
+
+    /// Returns the changes after a revision, or waits for one. The answer may have no room for all previous values.
+    fn changes(&self, asker: Asker, request: ChangesRequest) -> Answer<ChangesReply>;
+
+    /// Returns whether the ports of all members know ids of events that name the cluster.
+    fn names_event_clusters(&self) -> bool;
+
+    /// Writes exactly once.
+    fn write(&self, asker: Asker, op: WriteOp) -> Written<WriteReply>;
+
+    /// Commits a transaction exactly once. Its results may have only the first keys of the ranges that it reads. A
+    /// rejection by the state machine is a [`WriteError::Refused`].
+    fn commit(&self, asker: Asker, commit: Commit) -> Written<CommitReply>;
+
+    /// Returns the name of a write of unknown outcome as its client gets it.
+    fn write_name(&self, caller: &Caller, token: &Token) -> String;
+
+    /// Returns the token in the output of [`Node::write_name`]. Fails if the write belongs to another user.
+    fn own_write(&self, asker: Asker, name: String) -> Answer<Token>;
+
+    /// Settles a write of unknown outcome. The token must be one of [`Node::own_write`].
+    fn resolve(&self, token: Token) -> Answer<Resolved>;
+
+    /// Extends a lease.
+    fn renew(&self, asker: Asker, request: RenewRequest) -> Answer<Renewed>;
+
+    /// Returns a page of leases.
+    fn leases(&self, asker: Asker, request: LeasesRequest) -> Answer<LeasesReply>;
+
+    /// Returns whether requests need a user, as far as the node knows.
+    fn requires_users(&self) -> bool;
+
+    /// Returns the client that shows a credential. Fails with [`Error::Auth`] if a user is needed and the credential
+    /// names none, and with other errors if the node cannot tell now.
+    fn identify(&self, credential: Credential<'_>) -> Soon<Login>;
+
+    /// Checks that a token is still valid after all changes of users that were answered before.
+    fn confirm_token(&self, token: Arc<str>) -> Answer<()>;
+
+    /// Waits until the user of a login is removed, and returns the reason for the client. Until then, the token counts
+    /// as used.
+    fn user_removed(&self, login: Login, token: Option<Arc<str>>) -> BoxFuture<Error>;
+
+    /// Returns a token for a user whose password is right.
+    fn authenticate(&self, asker: Asker, credentials: Credentials) -> Answer<AuthToken>;
+
+    /// Returns users, roles, or whether authentication is on.
+    fn auth(&self, asker: Asker, question: AuthQuestion) -> Answer<AuthAnswer>;
+
+    /// Changes users or roles exactly once.
+    fn change_auth(&self, asker: Asker, change: AuthChange) -> Written<AuthChanged>;
+
+    /// Adds a request that the port itself has refused to the audit log, if the node has one.
+    fn audit_refused(&self, asker: Asker, request: String, reason: String) -> BoxFuture<()>;
+
+    /// Returns an ordinary client with the rights of `asker`, for libraries such as the flows; `None` if there is none.
+    fn client(&self, asker: Asker) -> Option<Client>;
+}
+
+/// Answer to a request.
+pub type Answer<T> = BoxFuture<Result<T, Error>>;
+
+/// Answer of the state machine to a write.
+pub type Written<T> = BoxFuture<Result<T, WriteError>>;
+
+/// Answer that is mostly known at once, and then needs no allocation.
+pub type Soon<T> = Either<Ready<Result<T, Error>>, Answer<T>>;
+
+/// Returns an answer that is known at once.
+pub fn now<T>(answer: Result<T, Error>) -> Soon<T> {
+    Either::Left(ready(answer))
+}
+
+/// Client of a request, and the time that it waits.
+#[derive(Clone, Debug)]
+pub struct Asker {
+    /// Client as it has proven who it is.
+    pub login: Login,
+    /// Address and port of the client, which also identify its connection; `None` for work of the port itself.
+    pub address: Option<SocketAddr>,
+    /// Memory for the answers on that connection; `None` for work of the port itself.
+    pub reader: Option<Reader>,
+    /// Time from the start of the request until it is answered, at the latest.
+    pub timeout: Duration,
+}
+
+impl Asker {
+    /// Returns a client without an address that waits for the default time.
+    pub fn new(login: impl Into<Login>) -> Self {
+        Self { login: login.into(), address: None, reader: None, timeout: TIMEOUT_DEFAULT }
+    }
+
+    /// Returns the port itself, which may do everything.
+    pub fn port() -> Self {
+        Self::new(Caller::Root)
+    }
+}
+
+/// Proof of who a client is.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Credential<'a> {
+    /// The client has none.
+    Nothing,
+    /// Token from [`Node::authenticate`].
+    Token(&'a str),
+    /// Name in a certificate that the port has checked.
+    Certificate(&'a str),
+}
+
+/// Member, as the headers of answers name it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct View {
+    /// Id of its cluster.
+    pub cluster: u128,
+    /// Id of the member.
+    pub id: u64,
+    /// Last term in which the member knew a leader. A node that is cut off starts elections, each in a new term, and
+    /// clients that compare terms would then take the other nodes for outdated.
+    pub term: u64,
+}
+
+/// Request to commit a transaction of the store's own API.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Commit {
+    /// Transaction.
+    pub transaction: Transaction,
+    /// Terms, if it has any.
+    pub terms: Option<Terms>,
+    /// The transaction puts one key with a new lease, which belongs to the key.
+    pub is_bound: bool,
+}
+
+impl From<Transaction> for Commit {
+    fn from(transaction: Transaction) -> Self {
+        Self { transaction, terms: None, is_bound: false }
+    }
+}
+
+/// Snapshot in the format of etcd.
+#[derive(Debug)]
+pub struct Snapshot {
+    /// File without a name, at its beginning.
+    pub file: File,
+    /// Revision of the state in it.
+    pub revision: u64,
+}

@@ -1,0 +1,269 @@
+//! Node for its HTTP port: the implementation of [`kv_port::Node`]. It is not a public API.
+//!
+//! A request crosses to the thread of the node once (`handle`). There it passes the same admission as a request over UDP,
+//! and is repeated while the node cannot serve it (`repeat`). A write has a name in one of the node's sessions (`writer`).
+//! What the node knows without waiting is read on the thread of the port.
+
+mod handle;
+mod members;
+mod repeat;
+mod snapshot;
+mod users;
+mod writer;
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::future::Either;
+use kv_client::api::{
+    AuthAnswer, AuthChange, AuthChanged, AuthQuestion, AuthToken, Caller, Changed, ChangesReply,
+    ChangesRequest, CommitReply, Credentials, Health, HistoryReply, KvError, LeasesReply, LeasesRequest,
+    Login, MemberChange, ReadReply, ReadRequest, RenewRequest, Renewed, Resolved, Status, VersionsRequest,
+    WriteOp, WriteReply,
+};
+use kv_client::{Client, Token};
+use kv_port::{
+    Answer, Asker, Commit, Credential, Error, MemberError, Node, Snapshot, Soon, View, Written, now,
+};
+use rpc_core::runtime::BoxFuture;
+
+use self::handle::Started;
+pub use self::handle::{PortNode, Process};
+use crate::service::{Service, admin};
+
+impl Node for PortNode {
+    fn view(&self) -> Soon<View> {
+        if let Some(started) = self.started() {
+            return now(view(started));
+        }
+        let node = self.clone();
+        Either::Right(Box::pin(async move { view(node.wait_for_start(&mut { STATUS_TIME_MAX }).await?) }))
+    }
+
+    fn revision(&self) -> u64 {
+        self.started().map_or(0, |started| started.running.node.look(|_, applied| applied.revision))
+    }
+
+    fn status(&self) -> Answer<Status> {
+        let node = self.clone();
+        Box::pin(async move {
+            let started = node.wait_for_start(&mut { STATUS_TIME_MAX }).await?;
+            Ok(admin::brief_status(started.server.service(), &started.running))
+        })
+    }
+
+    fn counted_status(&self) -> Answer<Status> {
+        self.ask(Asker { timeout: STATUS_TIME_MAX, ..Asker::port() }, |call| async move {
+            let running = call.service().running().ok_or(KvError::Draining)?;
+            Ok(admin::status(call.service(), running))
+        })
+    }
+
+    fn health(&self) -> Answer<Health> {
+        let node = self.clone();
+        Box::pin(async move {
+            if node.started().is_none() {
+                return Ok(Health { healthy: true, reason: None });
+            }
+            let health = node.ask(Asker { timeout: STATUS_TIME_MAX, ..Asker::port() }, |call| async move {
+                let running = call.service().running().ok_or(KvError::Draining)?;
+                Ok(admin::health_local(running, call.deadline).await)
+            });
+            // The timer runs on this thread, because that of the node may hang.
+            let health = node.0.runtime.timeout(STATUS_TIME_MAX, health).await;
+            health.map_err(|_| {
+                Error::Unreachable(format!("the node did not answer within {STATUS_TIME_MAX:?}"))
+            })?
+        })
+    }
+
+    fn metrics(&self) -> String {
+        match (&self.0.process, self.started()) {
+            (Some(process), Some(started)) => process.metrics(&started.server),
+            _ => String::new(),
+        }
+    }
+
+    fn data_size(&self) -> Option<u64> {
+        self.0.process.as_ref()?.data_size()
+    }
+
+    fn member(&self, address: String) -> Answer<(Status, Option<String>)> {
+        self.ask(Asker::port(), |call| members::member(call, address))
+    }
+
+    fn change_members(&self, asker: Asker, change: MemberChange) -> BoxFuture<Result<Changed, MemberError>> {
+        let changed = self.ask(asker, |call| async move { Ok(members::change(call, change).await) });
+        Box::pin(async move {
+            changed.await.unwrap_or_else(|error| match error {
+                // The node has stopped while it had the request.
+                Error::Store(KvError::Draining) => Err(MemberError::Request(KvError::Unknown.into())),
+                error => Err(MemberError::Request(error)),
+            })
+        })
+    }
+
+    fn check_operator(&self, asker: Asker) -> Answer<()> {
+        self.ask(asker, |call| async move { call.service().check_operator(call.origin()).await })
+    }
+
+    fn defragment(&self, asker: Asker) -> Answer<()> {
+        let node = self.clone();
+        Box::pin(async move {
+            let done =
+                node.perform(asker, |call| async move { call.service().defragment(call.origin()).await });
+            done.await?.unwrap_or(Err(Error::Store(KvError::Draining)))
+        })
+    }
+
+    fn snapshot(&self, asker: Asker) -> Answer<Snapshot> {
+        Box::pin(snapshot::write(self.clone(), asker))
+    }
+
+    fn read(&self, asker: Asker, request: ReadRequest) -> Answer<ReadReply> {
+        self.ask(asker, |call| async move {
+            call.repeat(|| call.service().read_for(call.origin(), request.clone())).await
+        })
+    }
+
+    fn history(&self, asker: Asker, request: VersionsRequest) -> Answer<HistoryReply> {
+        self.ask(asker, |call| async move {
+            call.repeat(|| call.service().history_for(call.origin(), request.clone())).await
+        })
+    }
+
+    fn compact(&self, asker: Asker, revision: u64) -> Answer<()> {
+        let node = self.clone();
+        Box::pin(async move {
+            let done = node.perform(asker, move |call| async move {
+                call.service().compact(call.origin(), revision).await
+            });
+            done.await?.unwrap_or(Err(Error::Store(KvError::Unknown)))
+        })
+    }
+
+    fn compacted(&self) -> u64 {
+        self.service().map_or(0, Service::compacted)
+    }
+
+    fn changes(&self, asker: Asker, request: ChangesRequest) -> Answer<ChangesReply> {
+        self.ask(asker, |call| async move {
+            call.repeat(|| call.service().changes_for(call.origin(), request.clone())).await
+        })
+    }
+
+    fn names_event_clusters(&self) -> bool {
+        self.service().is_some_and(Service::names_event_clusters)
+    }
+
+    fn write(&self, asker: Asker, op: WriteOp) -> Written<WriteReply> {
+        self.settle(asker, |call| async move {
+            let write = call.begin_write();
+            Ok(write.settle(|| call.service().write_for(call.origin(), &write, op.clone())).await?.reply)
+        })
+    }
+
+    fn commit(&self, asker: Asker, commit: Commit) -> Written<CommitReply> {
+        self.settle(asker, |call| async move {
+            let write = call.begin_write();
+            let settled =
+                write.settle(|| call.service().commit_for(call.origin(), &write, commit.clone())).await?;
+            Ok(settled.into_result()?)
+        })
+    }
+
+    fn write_name(&self, caller: &Caller, token: &Token) -> String {
+        self.service().map_or_else(|| token.to_string(), |service| service.write_name(caller, token))
+    }
+
+    fn own_write(&self, asker: Asker, name: String) -> Answer<Token> {
+        self.ask(asker, |call| users::own_write(call, name))
+    }
+
+    fn resolve(&self, token: Token) -> Answer<Resolved> {
+        self.ask(Asker::port(), move |call| async move { call.writer().resolve(token, call.deadline).await })
+    }
+
+    fn renew(&self, asker: Asker, request: RenewRequest) -> Answer<Renewed> {
+        self.ask(asker, move |call| async move {
+            call.repeat(|| call.service().renew_for(call.origin(), request)).await
+        })
+    }
+
+    fn leases(&self, asker: Asker, request: LeasesRequest) -> Answer<LeasesReply> {
+        self.ask(asker, move |call| async move {
+            call.repeat(|| call.service().leases_for(call.origin(), request)).await
+        })
+    }
+
+    fn requires_users(&self) -> bool {
+        self.service().is_some_and(Service::requires_users)
+    }
+
+    fn identify(&self, credential: Credential<'_>) -> Soon<Login> {
+        users::identify(self, credential)
+    }
+
+    fn confirm_token(&self, token: Arc<str>) -> Answer<()> {
+        self.ask(Asker::port(), |call| async move {
+            call.service().catch_up().await?;
+            call.service().identify(&token).await.map(drop)
+        })
+    }
+
+    fn user_removed(&self, login: Login, token: Option<Arc<str>>) -> BoxFuture<Error> {
+        // Not on the thread of the node, which would have a request for each open stream.
+        let node = self.clone();
+        Box::pin(async move {
+            match node.wait_for_start(&mut { STATUS_TIME_MAX }).await {
+                Ok(started) => started.server.service().user_removed(&login, token.as_deref()).await,
+                Err(error) => error,
+            }
+        })
+    }
+
+    fn authenticate(&self, asker: Asker, credentials: Credentials) -> Answer<AuthToken> {
+        self.ask(asker, |call| users::authenticate(call, credentials))
+    }
+
+    fn auth(&self, asker: Asker, question: AuthQuestion) -> Answer<AuthAnswer> {
+        self.ask(asker, |call| async move {
+            call.repeat(|| call.service().auth_for(call.origin(), question.clone())).await
+        })
+    }
+
+    fn change_auth(&self, asker: Asker, change: AuthChange) -> Written<AuthChanged> {
+        self.settle(asker, |call| async move {
+            let write = call.begin_write();
+            write.settle(|| call.service().change_auth_for(call.origin(), &write, change.clone())).await
+        })
+    }
+
+    fn audit_refused(&self, asker: Asker, request: String, reason: String) -> BoxFuture<()> {
+        let node = self.clone();
+        Box::pin(async move {
+            if let (Some(service), Some(address)) = (node.service(), asker.address) {
+                let user = asker.login.caller.name().map(str::to_owned);
+                service.audit_refused(address, user, request, reason).await;
+            }
+        })
+    }
+
+    fn client(&self, asker: Asker) -> Option<Client> {
+        let client = self.0.process.as_ref()?.client().acting_as(asker.login);
+        Some(match asker.address {
+            Some(address) => client.acting_from(address),
+            None => client,
+        })
+    }
+}
+
+fn view(started: &Started) -> Result<View, Error> {
+    let cluster = started.running.cluster()?;
+    // A node that has a cluster has an id.
+    let (id, term) = started.running.node.id_and_led_term().unwrap_or_default();
+    Ok(View { cluster, id, term })
+}
+
+/// Time limit of a question about the node itself.
+const STATUS_TIME_MAX: Duration = Duration::from_secs(2);

@@ -1,0 +1,48 @@
+//! Requests of the port about the members of the cluster.
+
+use std::time::Duration;
+
+use kv_client::api::{Changed, KvClient, KvHttpClient, MemberChange, Status};
+use kv_port::{Error, MemberError};
+use rpc_core::rpc::{CallError, Code};
+
+use super::handle::Call;
+use super::repeat::Pauses;
+
+/// Asks another member for its status and the URL of its port, as a client does.
+pub(super) async fn member(call: Call, address: String) -> Result<(Status, Option<String>), Error> {
+    let unreachable = |why: &str| Error::Unreachable(format!("{address}: {why}"));
+    let running = call.service().running().ok_or_else(|| unreachable("this node does not run"))?;
+    let found = running.node.address_of(&address).ok_or_else(|| unreachable("no IP address is known"))?;
+    let remote = running.peer.remote(found);
+    let status = match KvClient::new(remote.clone()).status().timeout(ANSWER_TIME_MAX).once().await {
+        Ok(status) => status,
+        Err(CallError::Method(never)) => match never {},
+        Err(CallError::Rpc(error)) => return Err(unreachable(&error.message)),
+    };
+    match KvHttpClient::new(remote).http_address().timeout(ANSWER_TIME_MAX).once().await {
+        Ok(answer) => Ok((status, answer.url)),
+        Err(CallError::Method(never)) => match never {},
+        // Earlier versions do not tell it.
+        Err(CallError::Rpc(error)) if error.code == Code::MethodNotFound => Ok((status, None)),
+        Err(CallError::Rpc(error)) => Err(unreachable(&error.message)),
+    }
+}
+
+/// Changes the membership or the leader.
+pub(super) async fn change(call: Call, change: MemberChange) -> Result<Changed, MemberError> {
+    let mut pauses = Pauses::new(call.service().runtime(), call.deadline);
+    loop {
+        let error = match call.service().change_members_for(call.origin(), change.clone()).await {
+            Ok(changed) => return changed.map_err(MemberError::Change),
+            Err(error) => error,
+        };
+        // If the change may have been made, no later refusal may hide that.
+        if !error.is_definite() || !pauses.wait_after(&error).await {
+            return Err(MemberError::Request(error));
+        }
+    }
+}
+
+/// Time limit of one call to another member.
+const ANSWER_TIME_MAX: Duration = Duration::from_secs(2);
