@@ -27,8 +27,8 @@ mod lease;
 mod maintenance;
 mod member;
 #[rustfmt::skip]
-#[allow(unreachable_pub, clippy::use_self, reason = "the file is made by `kv-server/http/proto`")]
-pub(crate) mod message;
+#[allow(missing_docs, clippy::use_self, reason = "the file is made by `kv-server/http/proto`")]
+pub mod message;
 mod method;
 mod pages;
 mod parts;

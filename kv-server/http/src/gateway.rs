@@ -18,7 +18,7 @@ use kv_client::{TIMEOUT_DEFAULT, Token};
 use kv_port::answers::Reader;
 use kv_port::{Answer, Asker, Commit, Error, MemberError, Node, WriteError};
 use rpc_core::runtime::{BoxFuture, Runtime};
-use tokio::sync::{OwnedSemaphorePermit, Semaphore, watch};
+use tokio::sync::{OwnedSemaphorePermit, Semaphore, SetOnce};
 
 use crate::budget::{Account, Budget};
 use crate::deadline::Deadline;
@@ -71,7 +71,7 @@ pub(crate) struct Shared {
     writes: Arc<Semaphore>,
     watches: Arc<Semaphore>,
     watches_max: usize,
-    closing: watch::Receiver<bool>,
+    closing: Arc<SetOnce<()>>,
 }
 
 /// Configuration that requests need.
@@ -83,13 +83,13 @@ pub(crate) struct Site {
 }
 
 impl Gateway {
-    /// Creates the state for clients that have not said who they are. Streams end when `closing` becomes true.
+    /// Creates the state for clients that have not said who they are. Streams end when `closing` is set.
     pub(crate) fn new(
         node: Arc<dyn Node>,
         runtime: Runtime,
         site: Site,
         limits: Limits,
-        closing: watch::Receiver<bool>,
+        closing: Arc<SetOnce<()>>,
     ) -> Self {
         let shared = Shared {
             members: Members::new(Arc::clone(&node), runtime.clone()),
@@ -354,14 +354,9 @@ impl Gateway {
 
     /// Completes when the port is closed.
     pub(crate) fn closing(&self) -> impl Future<Output = ()> + Send + 'static + use<> {
-        closed(self.closing.clone())
+        let closing = Arc::clone(&self.closing);
+        async move { *closing.wait().await }
     }
-}
-
-/// Completes when `closing` becomes true.
-pub(crate) async fn closed(mut closing: watch::Receiver<bool>) {
-    // An error means that the server has ended.
-    let _ = closing.wait_for(|closing| *closing).await;
 }
 
 /// Pause before a read that was not answered is repeated.

@@ -2,10 +2,11 @@
 
 use std::future::Future;
 use std::pin::pin;
+use std::sync::Arc;
 use std::time::Duration;
 
 use rpc_core::runtime::Runtime;
-use tokio::sync::watch;
+use tokio::sync::Notify;
 
 /// Time without a leader after which requests and streams fail that need one. A failover takes less.
 const ABSENCE_MAX: Duration = Duration::from_secs(1);
@@ -14,26 +15,18 @@ const INTERVAL: Duration = Duration::from_millis(100);
 
 /// Presence of a leader, which all streams share.
 pub(crate) struct Leader {
-    is_lost: watch::Sender<bool>,
+    /// Each stream that needs a leader holds a reference.
+    loss: Arc<Notify>,
 }
 
 impl Leader {
     pub(crate) fn new() -> Self {
-        Self { is_lost: watch::Sender::new(false) }
+        Self { loss: Arc::default() }
     }
 
     /// Completes when there has been no leader for [`ABSENCE_MAX`].
     pub(crate) fn lost(&self) -> impl Future<Output = ()> + Send + 'static {
-        let mut is_lost = self.is_lost.subscribe();
-        async move {
-            // The present value may be older than the last look at the node.
-            while is_lost.changed().await.is_ok() {
-                if *is_lost.borrow_and_update() {
-                    return;
-                }
-            }
-            std::future::pending().await
-        }
+        Arc::clone(&self.loss).notified_owned()
     }
 
     /// Looks at the node with `is_present` as long as a stream needs a leader, until `closing` completes.
@@ -47,11 +40,12 @@ impl Leader {
         let mut seen = runtime.now();
         while runtime.timeout(INTERVAL, closing.as_mut()).await.is_err() {
             let now = runtime.now();
-            if self.is_lost.receiver_count() == 0 || is_present().await {
+            if Arc::strong_count(&self.loss) == 1 || is_present().await {
                 seen = now;
             }
-            let is_lost = now - seen >= ABSENCE_MAX;
-            self.is_lost.send_if_modified(|value| std::mem::replace(value, is_lost) != is_lost);
+            if now - seen >= ABSENCE_MAX {
+                self.loss.notify_waiters();
+            }
         }
     }
 }

@@ -53,3 +53,10 @@ pub use config::Config;
 pub use deprecated::{Compactions, DataSize, EventClusters, LocalRead, Metrics, Users, serve};
 pub use server::{Serving, serve_node};
 pub use tls::{ServedCertificate, Tls, TlsError};
+
+/// Parts for the fault tests. They are not a public API.
+#[doc(hidden)]
+pub mod testing {
+    pub use crate::etcd::message;
+    pub use crate::server::{Tasks, serve_streams};
+}

@@ -1,5 +1,8 @@
 //! Connections: from the listening socket to the requests on it, and the end of all of them.
 
+mod streams;
+mod tasks;
+
 use std::future::{Future, pending};
 use std::io;
 use std::net::{SocketAddr, TcpListener as StdListener};
@@ -10,7 +13,7 @@ use std::time::Duration;
 use hyper::Request;
 use hyper::body::Incoming;
 use hyper::service::Service;
-use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
+use hyper_util::rt::TokioIo;
 use hyper_util::server::conn::auto::Builder;
 use kv_port::Node;
 use rpc_core::driver::system;
@@ -18,13 +21,15 @@ use rpc_core::runtime::{BoxFuture, Runtime, Task};
 use socket2::{SockRef, TcpKeepalive};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::{TcpListener, TcpStream};
-use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore, watch};
+use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore, SetOnce};
 use tokio_rustls::TlsAcceptor;
 
+pub use self::streams::serve_streams;
+pub use self::tasks::Tasks;
 use crate::budget::{Budget, Charge, Full, Share};
 use crate::clients::{ClientAuthorities, ClientCertificate, log_failed_handshake};
 use crate::config::Config;
-use crate::gateway::{Gateway, Site, closed};
+use crate::gateway::{Gateway, Site};
 use crate::guard::Guard;
 use crate::limits::{
     CONNECTION_COST, CONNECTION_REQUESTS_MAX, HANDSHAKE_COST, HEAD_SIZE_MAX, Limits, MEMORY_MIN, TLS_COST,
@@ -92,23 +97,36 @@ impl Serving {
 /// Fails if the port cannot be opened, or if the configuration is not valid. The error is one sentence.
 #[doc(hidden)]
 pub fn serve_node(config: Config, node: Arc<dyn Node>, shutdown: BoxFuture<()>) -> io::Result<Serving> {
-    let limits = Limits {
-        connections: config.connections,
-        memory: config.memory.max(MEMORY_MIN),
-        ..Limits::default()
-    };
+    let limits = limits_of(&config);
     open(config, limits, node, shutdown)
+}
+
+fn limits_of(config: &Config) -> Limits {
+    Limits { connections: config.connections, memory: config.memory.max(MEMORY_MIN), ..Limits::default() }
 }
 
 /// As [`serve_node`], with any limits.
 pub(crate) fn open(
-    config: Config,
+    mut config: Config,
     limits: Limits,
     node: Arc<dyn Node>,
     shutdown: BoxFuture<()>,
 ) -> io::Result<Serving> {
     let tokio = tokio::runtime::Handle::try_current().map_err(io::Error::other)?;
-    let runtime = system::runtime(tokio);
+    let listener = listen(config.listen)?;
+    config.listen = listener.local_addr()?;
+    start(system::runtime(tokio), config, limits, node, listener, shutdown)
+}
+
+/// Serves the connections of `listener`, whose address is that in `config`.
+fn start(
+    runtime: Runtime,
+    config: Config,
+    limits: Limits,
+    node: Arc<dyn Node>,
+    listener: impl Listener,
+    shutdown: BoxFuture<()>,
+) -> io::Result<Serving> {
     if config.token.as_ref().is_some_and(|token| !is_header(token)) {
         return Err(invalid(
             "the token of the HTTP port must have at least one character, and only visible ASCII",
@@ -120,9 +138,8 @@ pub(crate) fn open(
         return Err(invalid("the HTTP port needs a TLS certificate to ask clients for theirs"));
     }
     let tls = certificate.clone().map(|it| tls::acceptor(it, authorities.clone())).transpose()?;
-    let listener = listen(config.listen)?;
-    let address = listener.local_addr()?;
-    let (close, closing) = watch::channel(false);
+    let address = config.listen;
+    let closing = Arc::new(SetOnce::new());
     let site = Site {
         guard: Guard::new(config.token, config.hosts, tls.is_some())
             .with_url(config.url.clone())
@@ -132,7 +149,7 @@ pub(crate) fn open(
             .unwrap_or_else(|| format!("http{}://{address}", if tls.is_some() { "s" } else { "" })),
     };
     let url = site.url.clone();
-    let gateway = Arc::new(Gateway::new(node, runtime.clone(), site, limits, closing.clone()));
+    let gateway = Arc::new(Gateway::new(node, runtime.clone(), site, limits, Arc::clone(&closing)));
     let watched = Arc::clone(&gateway);
     runtime.spawn("http load", async move { watched.members.watch_load(watched.closing()).await });
     let watched = Arc::clone(&gateway);
@@ -151,7 +168,7 @@ pub(crate) fn open(
         crowding: Notify::new(),
         closing,
     };
-    let task = runtime.spawn("http port", connections.serve(listener, close, shutdown));
+    let task = runtime.spawn("http port", connections.serve(listener, shutdown));
     Ok(Serving { address, url, certificate, task })
 }
 
@@ -177,6 +194,37 @@ fn listen(address: SocketAddr) -> io::Result<TcpListener> {
     })
 }
 
+/// Source of connections: a socket, or a simulation.
+trait Listener: Send + 'static {
+    type Stream: Send + 'static;
+
+    /// Waits for the next connection. Returns it with the address of its client.
+    fn next(&mut self) -> impl Future<Output = io::Result<(Self::Stream, SocketAddr)>> + Send;
+
+    /// Serves a connection until it ends.
+    fn serve(
+        connections: &Connections,
+        stream: Self::Stream,
+        link: &Arc<Link>,
+    ) -> impl Future<Output = ()> + Send;
+}
+
+impl Listener for TcpListener {
+    type Stream = TcpStream;
+
+    fn next(&mut self) -> impl Future<Output = io::Result<(TcpStream, SocketAddr)>> + Send {
+        self.accept()
+    }
+
+    fn serve(
+        connections: &Connections,
+        stream: TcpStream,
+        link: &Arc<Link>,
+    ) -> impl Future<Output = ()> + Send {
+        connections.handshake_and_requests(stream, link)
+    }
+}
+
 /// Server of all connections.
 struct Connections {
     runtime: Runtime,
@@ -189,7 +237,8 @@ struct Connections {
     slots_max: usize,
     /// Signal that few places are left.
     crowding: Notify,
-    closing: watch::Receiver<bool>,
+    /// Set when the port closes.
+    closing: Arc<SetOnce<()>>,
 }
 
 /// Place and memory of a connection. One above the limits has a place among the refused ones, and no charge.
@@ -199,12 +248,7 @@ struct Admission {
 }
 
 impl Connections {
-    async fn serve(
-        self,
-        listener: TcpListener,
-        close: watch::Sender<bool>,
-        shutdown: impl Future<Output = ()> + Send,
-    ) {
+    async fn serve<L: Listener>(self, mut listener: L, shutdown: impl Future<Output = ()> + Send) {
         let connections = Arc::new(self);
         let refused = Arc::new(Semaphore::new(REFUSED_CONNECTIONS_MAX));
         let mut shutdown = pin!(shutdown);
@@ -212,7 +256,7 @@ impl Connections {
             let accepted = tokio::select! {
                 biased;
                 () = &mut shutdown => break,
-                accepted = listener.accept() => accepted,
+                accepted = listener.next() => accepted,
             };
             let (stream, address) = match accepted {
                 Ok(accepted) => accepted,
@@ -229,13 +273,12 @@ impl Connections {
                 connections.crowding.notify_waiters();
             }
             if let Some(admission) = admission {
-                let connection = Arc::clone(&connections).connection(stream, address, admission);
+                let connection = Arc::clone(&connections).connection::<L>(stream, address, admission);
                 connections.runtime.spawn("http connection", connection);
             }
         }
         drop(listener);
-        // Fails only if there are no connections.
-        let _ = close.send(true);
+        connections.closing.set(()).expect("a port closes once");
         let _ = connections
             .runtime
             .timeout(GRACE, connections.slots.acquire_many(connections.slots_max as u32))
@@ -265,11 +308,16 @@ impl Connections {
         }
     }
 
-    async fn connection(self: Arc<Self>, stream: TcpStream, address: SocketAddr, admission: Admission) {
+    async fn connection<L: Listener>(
+        self: Arc<Self>,
+        stream: L::Stream,
+        address: SocketAddr,
+        admission: Admission,
+    ) {
         let link = Arc::new(Link::new(self.budget.clone(), address, admission.charge.is_some()));
         tokio::select! {
             biased;
-            () = self.handshake_and_requests(stream, &link) => {}
+            () = L::serve(&self, stream, &link) => {}
             () = self.displaced(&link) => tracing::debug!(%address, "HTTP connection closed to make room"),
         }
     }
@@ -329,14 +377,15 @@ impl Connections {
     ) {
         let service = Requests { router: Arc::clone(&self.router), link: Arc::clone(link), certificate };
         let backlog = self.budget.limit(Share::Backlog);
-        let mut builder = Builder::new(TokioExecutor::new());
+        let tasks = Tasks::new(self.runtime.clone());
+        let mut builder = Builder::new(tasks.clone());
         builder
             .http1()
-            .timer(TokioTimer::new())
+            .timer(tasks.clone())
             .header_read_timeout(IDLE_TIME_MAX)
             .max_buf_size(HEAD_SIZE_MAX)
             .http2()
-            .timer(TokioTimer::new())
+            .timer(tasks)
             .keep_alive_interval(PROBE_INTERVAL)
             // The router adds it, except for gRPC.
             .auto_date_header(false)
@@ -352,7 +401,7 @@ impl Connections {
         let ended = tokio::select! {
             biased;
             ended = outbox.run(connection.as_mut()) => ended,
-            () = closed(self.closing.clone()) => {
+            () = self.closing.wait() => {
                 connection.as_mut().graceful_shutdown();
                 outbox.run(connection.as_mut()).await
             }
