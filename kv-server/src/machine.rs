@@ -42,7 +42,8 @@ pub const KEY_SIZE_MAX: usize = 4 * 1024;
 pub const VALUE_SIZE_MAX: usize = 2 * 1024 * 1024;
 /// Maximum size of a value in bytes before format level 4.
 pub(crate) const SMALL_VALUE_SIZE_MAX: usize = 1024 * 1024;
-/// Maximum number of keys that a transaction changes, and that a lease has. Part of the log format.
+/// Maximum number of keys that a transaction changes, and that a lease has, before [`LEVEL_BULK`]. Part of the log
+/// format.
 pub(crate) const CHANGED_KEYS_MAX: usize = 4_096;
 
 /// Key-value state machine.
@@ -175,6 +176,9 @@ pub(crate) const LEVEL_USERS: u8 = 5;
 pub(crate) const LEVEL_KEYS: u8 = 6;
 /// Format level since which commands name logins, tokens are extended, and a password may have a hash by bcrypt.
 pub(crate) const LEVEL_LOGINS: u8 = 7;
+/// Format level since which a delete removes any number of keys, a lease has any number, and a client may choose any
+/// id for it.
+pub(crate) const LEVEL_BULK: u8 = 7;
 /// Encoded answer to a put that created its key.
 const CREATED: &[u8] = b"\x01\xa1\x67Written\xa1\x67existed\xf4";
 /// Encoded answer to a put that replaced a value.
@@ -398,11 +402,11 @@ impl StateMachine for KvMachine {
     }
 
     fn tick(&self, moment: &Moment, rows: &mut dyn VersionedRows) -> io::Result<u64> {
-        Ok(keys::adopt_some(rows)? + lease::end_due(rows, moment)?)
+        Ok(keys::adopt_some(rows)? + lease::end_emptied(rows, moment.level)? + lease::end_due(rows, moment)?)
     }
 
     fn due_ms(&self, rows: &dyn VersionsRead) -> io::Result<Option<u64>> {
-        if !keys::are_adopted(rows) {
+        if !keys::are_adopted(rows) || lease::may_be_emptied(rows)? {
             return Ok(Some(0));
         }
         lease::next_end(rows)

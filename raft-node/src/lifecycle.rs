@@ -300,7 +300,9 @@ impl Lifecycle {
         }
         let term = running.metrics.borrow_watched().vote.leader_id.term;
         let applied = self.host.applied();
-        Some(self.clock.read(self.runtime.now(), term, (applied.term(), applied.time_ms)))
+        // No renewal is answered while a bulk removal is being applied, so that time must not count for leases.
+        let now = self.runtime.now() - self.host.settling_time();
+        Some(self.clock.read(now, term, (applied.term(), applied.time_ms)))
     }
 
     fn lock(&self) -> MutexGuard<'_, State> {

@@ -9,7 +9,7 @@ use std::ops::ControlFlow;
 
 use bytes::Bytes;
 use raft_node::host::RowChange;
-use raft_node::machine::{RowsRead, Version, VersionedRows, VersionsRead};
+use raft_node::machine::{RowSet, RowsRead, Version, VersionedRows, VersionsRead};
 
 use super::{CLASS_FIRST_PLAIN, CLASS_KEY, KEY_SIZE_MAX, Row, lease, row_key, rows_of};
 
@@ -189,6 +189,29 @@ pub(super) fn write(
         None => rows.remove(&row_key)?,
     }
     Ok(before)
+}
+
+/// Returns the rows of the keys with `from <= key` and, if given, `key < to`.
+pub(super) fn set_of(from: &[u8], to: Option<&[u8]>) -> RowSet {
+    let bounds = rows_of(from, to);
+    RowSet { from: bounds.from, to: bounds.to, tag: None }
+}
+
+/// Removes the keys of a set, which may be any number, and returns their number. None of them may be in a plain row
+/// ([`has_plain`]). Since format level 7.
+///
+/// Adds the leases that lose keys to `left_leases`, for [`lease::end_lost`] at the end of the command.
+pub(super) fn remove_set(
+    rows: &mut dyn VersionedRows,
+    set: &RowSet,
+    left_leases: &mut Vec<u64>,
+) -> io::Result<u64> {
+    let removed = rows.remove_all(set)?;
+    match removed.tags {
+        Some(leases) => left_leases.extend(leases.into_iter().filter(|lease| *lease != 0)),
+        None => lease::note_emptied(rows)?,
+    }
+    Ok(removed.count)
 }
 
 /// Returns whether there are no keys in plain rows.

@@ -1,28 +1,32 @@
 //! Leases: plain rows with their time, their keys, and the order in which they end.
 //!
 //! ```text
-//! 0x02 | lease u64                     | 1 | time to live u64 | end u64 | number of keys u32 |
+//! 0x02 | lease u64                     | 1, or 2 if it outlives its keys | time to live u64 | end u64 | rows 0x04 u32 |
 //! 0x03 | end u64 | lease u64           empty
 //! 0x04 | lease u64 | key               empty
 //! 0x06                                 | 1 | number of leases u64 | clock u64 |
 //!                                      | 2 | number of leases u64 | clock u64 | greatest id of level 1 u64 |
+//! 0x06 | 1                             | lease u64 from which on ticks look for bound leases without keys |
 //! ```
 //! Times are milliseconds of the cluster clock.
 //!
+//! **Keys.** The tag of a key's version is its lease, and the index finds the keys of a tag. Before format level 7,
+//! each of them also has a row `0x04`. Since then, these rows are not changed until their lease ends.
+//!
 //! **Ids.** The store gives each id once. It is the number of the log entry that granted the lease, and since
-//! format level 2 that number in a range of its own ([`GIVEN`]), so that clients can choose all other ids. A
-//! chosen one is never one that the store has given or will give. That is also true after `restore` and
-//! `recover`, which keep the rows and continue the numbers above all earlier ones.
+//! format level 2 that number in a range of its own ([`GIVEN`]), so that clients can choose all other ids.
+//! That is also true after `restore` and `recover`, which keep the rows and continue the numbers above all earlier
+//! ones. Since format level 7, a client may choose any id that no lease has now, as in etcd.
 
 use std::io;
 use std::ops::{ControlFlow, Range};
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
-use raft_node::machine::{Moment, RowsRead, VersionedRows, VersionsRead};
+use raft_node::machine::{Moment, RowSet, RowsRead, VersionedRows, VersionsRead};
 
 use super::{
-    CHANGED_KEYS_MAX, CLASS_ATTACHED, CLASS_END, CLASS_LEASE, CLASS_LEASES, FORMAT, LEVEL_LARGE, LEVEL_TERMS,
-    row_key,
+    CHANGED_KEYS_MAX, CLASS_ATTACHED, CLASS_END, CLASS_LEASE, CLASS_LEASES, FORMAT, LEVEL_BULK, LEVEL_LARGE,
+    LEVEL_TERMS, row_key,
 };
 
 /// Row of a lease.
@@ -32,8 +36,10 @@ pub(crate) struct Lease {
     pub(crate) ttl_ms: u64,
     /// Time of the cluster clock at which the lease ends if it is not renewed.
     pub(crate) end_ms: u64,
-    /// Number of its keys.
-    pub(crate) count: u32,
+    /// Number of its rows `0x04`. Before format level 7, that is [`key_count`].
+    pub(super) listed: u32,
+    /// It does not end with its last key, although its id is in [`BOUND`]. Since format level 7.
+    outlives_keys: bool,
 }
 
 impl Lease {
@@ -45,18 +51,19 @@ impl Lease {
 
     fn encode(self) -> Bytes {
         let mut row = BytesMut::with_capacity(21);
-        row.put_u8(FORMAT);
+        row.put_u8(if self.outlives_keys { FORMAT_OUTLIVING } else { FORMAT });
         row.put_u64(self.ttl_ms);
         row.put_u64(self.end_ms);
-        row.put_u32(self.count);
+        row.put_u32(self.listed);
         row.freeze()
     }
 
     pub(super) fn decode(mut row: Bytes) -> io::Result<Self> {
-        if row.len() != 21 || row.get_u8() != FORMAT {
+        if row.len() != 21 || !matches!(row[0], FORMAT | FORMAT_OUTLIVING) {
             return Err(damaged("the row of a lease has an unknown format"));
         }
-        Ok(Self { ttl_ms: row.get_u64(), end_ms: row.get_u64(), count: row.get_u32() })
+        let outlives_keys = row.get_u8() == FORMAT_OUTLIVING;
+        Ok(Self { ttl_ms: row.get_u64(), end_ms: row.get_u64(), listed: row.get_u32(), outlives_keys })
     }
 }
 
@@ -112,11 +119,38 @@ pub(crate) fn list(rows: &dyn VersionsRead, from: u64, limit: usize) -> io::Resu
     found.into_iter().map(|(key, row)| Ok((number(&key, 1)?, Lease::decode(row)?))).collect()
 }
 
-/// Returns the keys of a lease.
-///
-/// # Errors
-/// As [`find`].
-pub(crate) fn keys(rows: &(impl RowsRead + ?Sized), lease: u64) -> io::Result<Vec<Bytes>> {
+/// Returns the rows of the keys of a lease, from the key `from` on.
+pub(super) fn key_set(lease: u64, from: &[u8]) -> RowSet {
+    RowSet { from: row_key(from), to: None, tag: Some(lease) }
+}
+
+/// Returns the number of keys of a lease.
+pub(crate) fn key_count(rows: &dyn VersionsRead, lease: u64) -> u64 {
+    rows.count_in(&key_set(lease, b""))
+}
+
+/// Calls `each` with the keys of a lease from `from` on, ascending, until it breaks.
+pub(crate) fn each_key(
+    rows: &dyn VersionsRead,
+    lease: u64,
+    from: &[u8],
+    mut each: impl FnMut(&[u8]) -> ControlFlow<()>,
+) {
+    rows.each_key_in(&key_set(lease, from), &mut |row_key| each(&row_key[1..]));
+}
+
+/// Returns the first key of a lease from `from` on.
+pub(super) fn first_key(rows: &dyn VersionsRead, lease: u64, from: &[u8]) -> Option<Bytes> {
+    let mut first = None;
+    each_key(rows, lease, from, |key| {
+        first = Some(Bytes::copy_from_slice(key));
+        ControlFlow::Break(())
+    });
+    first
+}
+
+/// Returns the keys that have a row `0x04` of a lease.
+pub(super) fn listed_keys(rows: &(impl RowsRead + ?Sized), lease: u64) -> io::Result<Vec<Bytes>> {
     let from = numbered(CLASS_ATTACHED, &[lease]);
     let to = lease
         .checked_add(1)
@@ -134,8 +168,20 @@ pub(super) fn given_id(moment: &Moment) -> u64 {
     if moment.level < LEVEL_TERMS { moment.entry } else { GIVEN.start.saturating_add(moment.entry) }
 }
 
-/// Returns whether a client may choose an id: no lease has it, and the store never gives it.
+/// Returns [`given_id`], or another id that belongs to this entry alone if a client has chosen that one.
+pub(super) fn free_given_id(rows: &dyn VersionedRows, moment: &Moment) -> io::Result<u64> {
+    let mut lease = given_id(moment);
+    while moment.level >= LEVEL_BULK && find(rows, lease)?.is_some() {
+        lease = lease.wrapping_add(GIVEN_STEP);
+    }
+    Ok(lease)
+}
+
+/// Returns whether a client may choose an id: no lease has it, and, before format level 7, the store never gives it.
 pub(super) fn is_free(rows: &dyn VersionedRows, moment: &Moment, lease: u64) -> io::Result<bool> {
+    if moment.level >= LEVEL_BULK {
+        return Ok(lease != 0 && find(rows, lease)?.is_none());
+    }
     Ok(lease > given_max(rows, moment)? && can_be_chosen(lease) && find(rows, lease)?.is_none())
 }
 
@@ -160,7 +206,7 @@ pub(super) fn grant(
     ttl_ms: u64,
 ) -> io::Result<u64> {
     let end_ms = moment.clock_ms.saturating_add(ttl_ms);
-    set_end(rows, lease, None, Lease { ttl_ms, end_ms, count: 0 })?;
+    set_end(rows, lease, None, Lease { ttl_ms, end_ms, listed: 0, outlives_keys: false })?;
     let given_max = if moment.level < LEVEL_TERMS { None } else { Some(given_max(rows, moment)?) };
     let Summary { count, checked_ms, .. } = Summary::read(rows)?;
     // Without leases, ticks check nothing.
@@ -182,16 +228,21 @@ pub(super) fn renew(rows: &mut dyn VersionedRows, moment: &Moment, lease: u64) -
 /// Ends a lease and removes its keys. Returns their number, or `None` if there is no such lease.
 pub(super) fn end(rows: &mut dyn VersionedRows, lease: u64) -> io::Result<Option<u64>> {
     let Some(found) = find(rows, lease)? else { return Ok(None) };
-    let keys = keys(rows, lease)?;
-    for key in &keys {
-        rows.remove(&row_key(key))?;
-        rows.delete(&attached(lease, key))?;
+    let is_bulk = rows.level() >= LEVEL_BULK;
+    let count = if is_bulk { rows.remove_all(&key_set(lease, b""))?.count } else { found.listed.into() };
+    if found.listed > 0 {
+        for key in listed_keys(rows, lease)? {
+            if !is_bulk {
+                rows.remove(&row_key(&key))?;
+            }
+            rows.delete(&attached(lease, &key))?;
+        }
     }
     rows.delete(&numbered(CLASS_END, &[found.end_ms, lease]))?;
     rows.delete(&numbered(CLASS_LEASE, &[lease]))?;
     let summary = Summary::read(rows)?;
     Summary { count: summary.count.saturating_sub(1), ..summary }.write(rows)?;
-    Ok(Some(keys.len() as u64))
+    Ok(Some(count))
 }
 
 /// Ends a lease that belongs to one key, if it has lost it. Does nothing with other leases, and before format
@@ -199,12 +250,52 @@ pub(super) fn end(rows: &mut dyn VersionedRows, lease: u64) -> io::Result<Option
 pub(super) fn end_lost(rows: &mut dyn VersionedRows, level: u8, lease: u64) -> io::Result<()> {
     let is_lost = level >= LEVEL_LARGE
         && BOUND.contains(&lease)
-        && find(rows, lease)?.is_some_and(|found| found.count == 0);
+        && first_key(rows, lease, b"").is_none()
+        && find(rows, lease)?.is_some_and(|found| !found.outlives_keys);
     if is_lost { end(rows, lease).map(drop) } else { Ok(()) }
 }
 
+/// Keeps a new lease without keys from ever ending with a key. A client has chosen its id in [`BOUND`] by chance.
+pub(super) fn unbind_empty(rows: &mut dyn VersionedRows, lease: u64) -> io::Result<()> {
+    if rows.level() >= LEVEL_BULK
+        && BOUND.contains(&lease)
+        && first_key(rows, lease, b"").is_none()
+        && let Some(found) = find(rows, lease)?
+    {
+        put(rows, lease, Lease { outlives_keys: true, ..found })?;
+    }
+    Ok(())
+}
+
+/// Lets the next ticks look for bound leases without keys. A command has removed too many keys to do that itself.
+pub(super) fn note_emptied(rows: &mut dyn VersionedRows) -> io::Result<()> {
+    rows.put(EMPTIED_KEY, Bytes::copy_from_slice(&BOUND.start.to_be_bytes()))
+}
+
+/// Returns whether [`end_emptied`] has work.
+pub(super) fn may_be_emptied(rows: &dyn VersionsRead) -> io::Result<bool> {
+    Ok(rows.get(EMPTIED_KEY)?.is_some())
+}
+
+/// Looks at the next bound leases after [`note_emptied`], and ends those without keys. Returns how many it saw.
+pub(super) fn end_emptied(rows: &mut dyn VersionedRows, level: u8) -> io::Result<u64> {
+    let Some(first) = rows.get(EMPTIED_KEY)? else { return Ok(0) };
+    let (from, to) = (numbered(CLASS_LEASE, &[number(&first, 0)?]), numbered(CLASS_LEASE, &[BOUND.end]));
+    let found = rows.range(&from, Some(&to), ENDED_LEASES_MAX)?;
+    for (key, _) in &found {
+        end_lost(rows, level, number(key, 1)?)?;
+    }
+    match found.get(ENDED_LEASES_MAX - 1) {
+        Some((last, _)) => {
+            rows.put(EMPTIED_KEY, Bytes::copy_from_slice(&(number(last, 1)? + 1).to_be_bytes()))?
+        }
+        None => rows.delete(EMPTIED_KEY)?,
+    }
+    Ok(found.len() as u64)
+}
+
 /// Ends the leases whose time is over, each at a revision of its own, as long as they have at most
-/// [`CHANGED_KEYS_MAX`] keys together. Returns the number of leases that it ended or extended.
+/// [`CHANGED_KEYS_MAX`] keys together. A larger one has a tick to itself. Returns the number of leases that it ended or extended.
 pub(super) fn end_due(rows: &mut dyn VersionedRows, moment: &Moment) -> io::Result<u64> {
     let Summary { count, checked_ms, .. } = Summary::read(rows)?;
     if count == 0 {
@@ -226,7 +317,7 @@ pub(super) fn end_due(rows: &mut dyn VersionedRows, moment: &Moment) -> io::Resu
         if restored_end_ms > moment.clock_ms {
             set_end(rows, lease, Some(end_ms), Lease { end_ms: restored_end_ms, ..found })?;
         } else {
-            removed += found.count as usize;
+            removed += key_count(rows, lease).max(found.listed.into()) as usize;
             if done > 0 && removed > CHANGED_KEYS_MAX {
                 return Ok(done);
             }
@@ -257,26 +348,27 @@ pub(super) fn next_end(rows: &dyn VersionsRead) -> io::Result<Option<u64>> {
     Ok(Some(next_ms))
 }
 
-/// Adds a key to a lease. Does nothing if `lease` is 0.
+/// Adds the row of a key to a lease. Does nothing if `lease` is 0, and since format level 7.
 pub(super) fn attach(rows: &mut dyn VersionedRows, lease: u64, key: &[u8]) -> io::Result<()> {
-    if let Some(found) = find_named(rows, lease)? {
+    if let Some(found) = find_listing(rows, lease)? {
         rows.put(&attached(lease, key), Bytes::new())?;
-        put(rows, lease, Lease { count: found.count + 1, ..found })?;
+        put(rows, lease, Lease { listed: found.listed + 1, ..found })?;
     }
     Ok(())
 }
 
-/// Removes a key from a lease. Does nothing if `lease` is 0.
+/// Removes the row of a key from a lease. Does nothing if `lease` is 0, and since format level 7.
 pub(super) fn detach(rows: &mut dyn VersionedRows, lease: u64, key: &[u8]) -> io::Result<()> {
-    if let Some(found) = find_named(rows, lease)? {
+    if let Some(found) = find_listing(rows, lease)? {
         rows.delete(&attached(lease, key))?;
-        put(rows, lease, Lease { count: found.count.saturating_sub(1), ..found })?;
+        put(rows, lease, Lease { listed: found.listed.saturating_sub(1), ..found })?;
     }
     Ok(())
 }
 
-fn find_named(rows: &(impl RowsRead + ?Sized), lease: u64) -> io::Result<Option<Lease>> {
-    if lease == 0 { Ok(None) } else { find(rows, lease) }
+/// Returns a lease if it lists its keys in rows.
+fn find_listing(rows: &dyn VersionedRows, lease: u64) -> io::Result<Option<Lease>> {
+    if lease == 0 || rows.level() >= LEVEL_BULK { Ok(None) } else { find(rows, lease) }
 }
 
 fn set_end(rows: &mut dyn VersionedRows, lease: u64, before_ms: Option<u64>, row: Lease) -> io::Result<()> {
@@ -312,6 +404,12 @@ fn damaged(what: &str) -> io::Error {
 
 /// Format of the row about all leases with the greatest id of level 1.
 const FORMAT_GIVEN: u8 = 2;
+/// Format of the row of a lease with [`Lease::outlives_keys`].
+const FORMAT_OUTLIVING: u8 = 2;
+/// Key of the row of [`note_emptied`].
+const EMPTIED_KEY: &[u8] = &[CLASS_LEASES, 1];
+/// Distance between the ids that the store tries for one entry. It leads past [`GIVEN`] and [`BOUND`].
+const GIVEN_STEP: u64 = 1 << 51;
 /// Ids that the store gives since format level 2. Few people choose one of them, and ids of 63 random bits
 /// are hardly ever among them. There is room for a thousand times `restore`, which adds 10^12 or more to the
 /// numbers of the entries.
@@ -319,7 +417,8 @@ pub(crate) const GIVEN: Range<u64> = 1 << 62..(1 << 62) + (1 << 50);
 /// Ids of leases that belong to one key. A node chooses them, and since format level 4 such a lease ends with the
 /// command that takes its last key. Clients that choose random ids of 63 bits hardly ever hit one.
 pub(crate) const BOUND: Range<u64> = GIVEN.end..GIVEN.end + (1 << 40);
-/// Greatest id that a client can choose. Clients of etcd have signed numbers.
+/// Greatest id that is positive for clients of etcd, which have signed numbers. Since format level 7, they may choose
+/// negative ones too, but only their own transactions can give keys to such a lease.
 pub(super) const ID_MAX: u64 = i64::MAX as u64;
 /// Maximum number of leases that one tick ends.
 const ENDED_LEASES_MAX: usize = 1_024;

@@ -146,8 +146,7 @@ pub(crate) fn check(rows: &dyn VersionsRead, login: &Login, needs: &Needs) -> io
             }
         };
         for lease in leases {
-            let keys = lease::keys(rows, lease)?;
-            if !keys.into_iter().all(|key| granted.covers(*right, &KeyRange::of_key(key))) {
+            if !granted.covers_lease(rows, *right, lease) {
                 return denied(format!("may not {verb} all keys of the lease {lease:x}"));
             }
         }
@@ -208,6 +207,22 @@ impl Granted {
         granted.read.sort_unstable_by(|one, other| one.from.cmp(&other.from));
         granted.write.sort_unstable_by(|one, other| one.from.cmp(&other.from));
         Ok(Some(granted))
+    }
+
+    /// Returns whether the ranges with a right have all keys of a lease. Looks at one key for each gap between them.
+    fn covers_lease(&self, rows: &dyn VersionsRead, right: Right, lease: u64) -> bool {
+        let ranges = if right == Right::Read { &self.read } else { &self.write };
+        // First key of the lease that is not known to be covered.
+        let mut first = lease::first_key(rows, lease, b"");
+        for KeyRange { from, to } in ranges {
+            let Some(key) = first.as_ref().filter(|key| from <= *key) else { break };
+            match to {
+                None => return true,
+                Some(to) if key < to => first = lease::first_key(rows, lease, to),
+                Some(_) => {}
+            }
+        }
+        first.is_none()
     }
 
     /// Returns whether the ranges with a right have all keys of `wanted` together.

@@ -6,6 +6,7 @@ use rpc_core::random::SeededRandom;
 
 use super::*;
 
+mod bulk;
 mod transactions;
 mod users;
 pub(crate) mod versioned;

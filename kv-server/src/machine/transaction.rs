@@ -4,18 +4,21 @@
 //! change of either needs a new format number. A transaction is first planned against the state before it,
 //! and changes nothing if it is refused.
 
+mod ranges;
+
 use std::cmp::Ordering;
 use std::collections::{BTreeMap, BTreeSet};
 use std::{io, mem};
 
 use bytes::Bytes;
 use kv_client::api::{Attach, AuthError, Condition, KeyRange, Operation, Relation, Terms, Test, Transaction};
-use raft_node::machine::{Moment, Version, VersionedRows, VersionsRead};
+use raft_node::machine::{Moment, RowSet, Version, VersionedRows, VersionsRead};
 use raft_node::plant;
 use serde::{Deserialize, Serialize};
 
+use self::ranges::RemovedRange;
 use super::auth::AuthCommand;
-use super::{CHANGED_KEYS_MAX, KEY_SIZE_MAX, LEVEL_LARGE, keys, lease, row_key, value_size_max};
+use super::{CHANGED_KEYS_MAX, KEY_SIZE_MAX, LEVEL_BULK, LEVEL_LARGE, keys, lease, row_key, value_size_max};
 
 /// Command of format 2.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -86,7 +89,8 @@ pub(crate) enum Rejection {
     /// It exceeds a limit of the format.
     #[serde(rename = "l")]
     Limit,
-    /// It would change more than [`CHANGED_KEYS_MAX`] keys, or a lease would have more.
+    /// It would change more than [`CHANGED_KEYS_MAX`] keys, or a lease would have more. Since format level 7, only
+    /// the keys count that ended leases had before that level.
     #[serde(rename = "k")]
     TooManyKeys,
     /// It changes a key twice. The end of a lease changes all its keys.
@@ -115,14 +119,18 @@ pub(super) fn perform(
 ) -> io::Result<TransactionAnswer> {
     let seen = rows.span().newest;
     let chosen = terms.and_then(|terms| terms.lease);
-    let lease = chosen.unwrap_or_else(|| lease::given_id(moment));
+    let lease = match chosen {
+        Some(chosen) => chosen,
+        None if transaction.grant_ms.is_some() => lease::free_given_id(rows, moment)?,
+        None => 0,
+    };
     let mut plan = Plan::new(rows, moment.level, terms, lease);
     match plan.branch(transaction, 0).and_then(|()| plan.check_leases()) {
         Ok(()) => {}
         Err(Halt::Disk(error)) => return Err(error),
         Err(Halt::Answer(answer)) => return Ok(answer),
     }
-    let (steps, Plan { grants, ended_keys, path, .. }) = (plan.take_steps(), plan);
+    let (steps, Plan { grants, path, .. }) = (plan.take_steps(), plan);
     if grants && chosen.is_some() && !lease::is_free(rows, moment, lease)? {
         return Ok(TransactionAnswer::Refused(Rejection::LeaseExists(lease)));
     }
@@ -130,10 +138,12 @@ pub(super) fn perform(
         Some(ttl_ms) => Some(lease::grant(rows, moment, lease, ttl_ms)?),
         None => None,
     };
-    let (mut existed, mut left) = (ended_keys > 0, BTreeSet::new());
+    let mut existed = false;
+    let mut left = Vec::new();
     for step in steps {
         match step {
-            Step::End(lease) => drop(lease::end(rows, lease)?),
+            Step::End(lease) => existed |= lease::end(rows, lease)?.is_some_and(|count| count > 0),
+            Step::Remove(set) => existed |= keys::remove_set(rows, &set, &mut left)? > 0,
             Step::Write(key, Write { value, lease, .. }) => {
                 let before = keys::write(rows, &key, value, lease)?;
                 existed |= before.is_some();
@@ -142,8 +152,11 @@ pub(super) fn perform(
         }
     }
     // A later operation may have given a key to a lease that had lost its own.
-    for lease in left {
+    for lease in BTreeSet::from_iter(left) {
         lease::end_lost(rows, moment.level, lease)?;
+    }
+    if let Some(lease) = lease {
+        lease::unbind_empty(rows, lease)?;
     }
     Ok(TransactionAnswer::Performed { seen, lease, existed, path: path.0.into() })
 }
@@ -257,7 +270,9 @@ struct Plan<'a> {
     changes: BTreeMap<Bytes, Write>,
     /// Leases that end, with their places among all changes.
     ended: BTreeMap<u64, usize>,
-    /// Number of keys of the ended leases.
+    /// Ranges whose keys are not in `changes`. Since format level 7.
+    ranges: Vec<RemovedRange>,
+    /// Number of keys that the ended leases list in rows.
     ended_keys: usize,
     /// Number of keys that move to each lease.
     joined: BTreeMap<u64, usize>,
@@ -275,8 +290,8 @@ struct Write {
     value: Option<Bytes>,
     /// Lease of the key from now on, or 0.
     lease: u64,
-    /// Lease of the key until now, or 0.
-    held: u64,
+    /// Lease of the key until now, or 0; `None` if the key does not exist.
+    held: Option<u64>,
     /// Number of changes before this one.
     place: usize,
 }
@@ -284,6 +299,7 @@ struct Write {
 /// Change that was planned.
 enum Step {
     End(u64),
+    Remove(RowSet),
     Write(Bytes, Write),
 }
 
@@ -315,6 +331,7 @@ impl<'a> Plan<'a> {
             grants: false,
             changes: BTreeMap::new(),
             ended: BTreeMap::new(),
+            ranges: Vec::new(),
             ended_keys: 0,
             joined: BTreeMap::new(),
             steps: 0,
@@ -460,28 +477,32 @@ impl<'a> Plan<'a> {
                     Attach::To(lease) => self.join(*lease, held)?,
                 };
                 self.path.push(u64::from(current.is_some()));
-                self.change(key.clone(), Some(value.clone()), lease, held)?;
+                self.change(key.clone(), Some(value.clone()), lease, current.map(|_| held))?;
+            }
+            Operation::Delete { keys } if self.level >= LEVEL_BULK && !is_one_key(keys) => {
+                let count = self.remove_range(keys)?;
+                self.path.push(count);
             }
             Operation::Delete { keys } => {
                 let mut found = self.keys_in(keys)?;
                 if self.terms.is_some() {
                     let is_removed =
                         |key: &Bytes| self.changes.get(key).is_some_and(|write| write.value.is_none());
-                    found.retain(|(key, _)| !is_removed(key));
+                    found.retain(|(key, _)| !is_removed(key) && !self.is_in_range(key));
                 }
                 self.path.push(found.len() as u64);
                 for (key, held) in found {
-                    self.change(key, None, 0, held)?;
+                    self.change(key, None, 0, Some(held))?;
                 }
             }
             Operation::Revoke { lease } => {
-                let count = lease::find(self.rows, *lease)?.map(|found| u64::from(found.count));
-                if count.is_some() && self.ended.insert(*lease, self.place()).is_some() {
+                let found = lease::find(self.rows, *lease)?;
+                if found.is_some() && self.ended.insert(*lease, self.place()).is_some() {
                     return Err(Rejection::Twice.into());
                 }
-                self.ended_keys += count.unwrap_or_default() as usize;
+                self.ended_keys += found.map_or(0, |found| found.listed as usize);
                 self.check_count()?;
-                self.path.push(count.map_or(0, |count| count + 1));
+                self.path.push(found.map_or(0, |_| lease::key_count(self.rows, *lease) + 1));
             }
             Operation::Nested(nested) => self.branch(nested, depth + 1)?,
         }
@@ -490,10 +511,13 @@ impl<'a> Plan<'a> {
 
     /// Checks that a key can move from the lease `held` to `lease`, which it returns.
     fn join(&mut self, lease: u64, held: u64) -> Result<u64, Halt> {
-        let found = lease::find(self.rows, lease)?.ok_or(Rejection::NoLease(lease))?;
+        // A put with a greater id passes the check of rights, because it is always refused here.
+        let found =
+            lease::find(self.rows, lease)?.filter(|_| lease <= lease::ID_MAX || self.level < LEVEL_BULK);
+        let found = found.ok_or(Rejection::NoLease(lease))?;
         let joined = self.joined.entry(lease).or_default();
         *joined += usize::from(lease != held);
-        if found.count as usize + *joined > CHANGED_KEYS_MAX {
+        if self.level < LEVEL_BULK && found.listed as usize + *joined > CHANGED_KEYS_MAX {
             return Err(Rejection::TooManyKeys.into());
         }
         Ok(lease)
@@ -501,23 +525,33 @@ impl<'a> Plan<'a> {
 
     /// Returns the place of the next change.
     fn place(&self) -> usize {
-        self.changes.len() + self.ended.len()
+        self.changes.len() + self.ended.len() + self.ranges.len()
     }
 
     /// Returns the changes in the order of their operations. Before [`LEVEL_LARGE`], leases end first, and keys
     /// change in ascending order.
     fn take_steps(&mut self) -> Vec<Step> {
+        let ranges = self.range_steps();
         let ended = mem::take(&mut self.ended).into_iter().map(|(lease, place)| (place, Step::End(lease)));
         let changes = mem::take(&mut self.changes).into_iter();
         let changes = changes.map(|(key, write)| (write.place, Step::Write(key, write)));
-        let mut steps: Vec<_> = ended.chain(changes).collect();
+        let mut steps: Vec<_> = ended.chain(changes).chain(ranges).collect();
         if self.level >= LEVEL_LARGE {
-            steps.sort_unstable_by_key(|(place, _)| *place);
+            steps.sort_by_key(|(place, _)| *place);
         }
         steps.into_iter().map(|(_, step)| step).collect()
     }
 
-    fn change(&mut self, key: Bytes, value: Option<Bytes>, lease: u64, held: u64) -> Result<(), Rejection> {
+    fn change(
+        &mut self,
+        key: Bytes,
+        value: Option<Bytes>,
+        lease: u64,
+        held: Option<u64>,
+    ) -> Result<(), Rejection> {
+        if held.is_some() && self.is_in_range(&key) {
+            return Err(Rejection::Twice);
+        }
         let write = Write { value, lease, held, place: self.place() };
         if self.changes.insert(key, write).is_some() {
             return Err(Rejection::Twice);
@@ -526,7 +560,7 @@ impl<'a> Plan<'a> {
     }
 
     fn check_count(&self) -> Result<(), Rejection> {
-        let count = self.changes.len() + self.ended_keys;
+        let count = self.ended_keys + if self.level < LEVEL_BULK { self.changes.len() } else { 0 };
         if count > CHANGED_KEYS_MAX { Err(Rejection::TooManyKeys) } else { Ok(()) }
     }
 
@@ -536,9 +570,12 @@ impl<'a> Plan<'a> {
             if self.ended.contains_key(lease) {
                 return Err(Rejection::NoLease(*lease).into());
             }
-            if self.ended.contains_key(held) {
+            if held.is_some_and(|held| self.ended.contains_key(&held)) {
                 return Err(Rejection::Twice.into());
             }
+        }
+        if self.ended.keys().any(|lease| self.has_key_in_range(*lease)) {
+            return Err(Rejection::Twice.into());
         }
         Ok(())
     }

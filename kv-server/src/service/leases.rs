@@ -2,9 +2,11 @@
 
 use std::collections::BTreeMap;
 use std::io;
+use std::ops::ControlFlow;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use bytes::Bytes;
 use kv_client::api::{At, KvError, Lease, LeasesReply, LeasesRequest, PAGE_KEYS_MAX, RenewRequest, Renewed};
 use raft_node::Node;
 use raft_node::machine::VersionsRead;
@@ -14,7 +16,7 @@ use tokio::sync::oneshot;
 
 use super::{Running, Service};
 use crate::machine::transaction::{RENEWED_MAX, TransactionAnswer, TransactionCommand};
-use crate::machine::{KvMachine, lease};
+use crate::machine::{CHANGED_KEYS_MAX, KvMachine, lease};
 use crate::{proposal, refusal};
 
 /// Renewals that wait for the next log entry.
@@ -127,9 +129,15 @@ pub(super) async fn list(
 }
 
 fn describe(rows: &dyn VersionsRead, lease: u64, found: lease::Lease, with_keys: bool) -> io::Result<Lease> {
-    let keys = if with_keys { lease::keys(rows, lease)? } else { Vec::new() };
+    let mut keys = Vec::new();
+    if with_keys {
+        lease::each_key(rows, lease, b"", |key| {
+            keys.push(Bytes::copy_from_slice(key));
+            if keys.len() < CHANGED_KEYS_MAX { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
+        });
+    }
     let left_ms = found.end_since_ms(rows.restored_ms()).saturating_sub(rows.clock_ms());
-    Ok(Lease { lease, ttl_ms: found.ttl_ms, left_ms, count: found.count.into(), keys })
+    Ok(Lease { lease, ttl_ms: found.ttl_ms, left_ms, count: lease::key_count(rows, lease), keys })
 }
 
 /// Time for which a renewal waits for others.

@@ -85,7 +85,7 @@ fn is_zero(number: &u64) -> bool {
 ///   seconds while the disk is full.
 /// - Level 5: nothing new in this crate, as level 2.
 /// - Level 6: versions may have the name of their writer.
-/// - Level 7: a large revision leaves the history in steps.
+/// - Level 7: one row removes any number of versioned rows, and a large revision leaves the history in steps.
 pub(crate) const LEVEL: u8 = 7;
 /// Format level from which on a large revision leaves the history in steps.
 pub(crate) const RETENTION_LEVEL: u8 = 7;
@@ -93,6 +93,8 @@ pub(crate) const RETENTION_LEVEL: u8 = 7;
 pub(crate) const PACKED_LEVEL: u8 = 3;
 /// Format level from which on versions may have the name of their writer.
 pub(crate) const WRITERS_LEVEL: u8 = 6;
+/// Format level from which on one row can remove many versioned rows.
+pub(crate) const BULK_LEVEL: u8 = 7;
 /// Format level from which on entries may have [`crate::command::BODY_SIZE_MAX`] bytes.
 pub(crate) const LARGE_LEVEL: u8 = 4;
 

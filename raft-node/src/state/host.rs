@@ -39,6 +39,7 @@ use std::io;
 use std::ops::ControlFlow;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
 
 use rpc_core::runtime::{Instant, Runtime};
 use tokio::sync::oneshot;
@@ -277,6 +278,11 @@ impl<S: StateMachine> Host<S> {
     /// Returns the time of the cluster clock at which a tick has work, if there will be any.
     pub(crate) fn due_ms(&self) -> io::Result<Option<u64>> {
         self.read_versions(|rows, _| self.machine.due_ms(rows))
+    }
+
+    /// Returns the total time in which entries had to wait for bulk removals.
+    pub(crate) fn settling_time(&self) -> Duration {
+        *locked(&self.core.settling_time)
     }
 
     /// Returns the watermark of the state.

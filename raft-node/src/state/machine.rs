@@ -6,6 +6,7 @@ use std::ops::ControlFlow;
 use bytes::Bytes;
 
 pub use self::memo::Memo;
+pub use self::row_set::{Removed, RowSet};
 pub use self::versioned::{
     HistoryLimits, Moment, Span, Version, VersionVisitor, VersionedRows, VersionsRead, WRITER_SIZE_MAX,
     Written,
@@ -14,6 +15,7 @@ use crate::command::{COMMAND_SIZE_MAX, SESSIONS_MAX};
 use crate::state::head::LEVEL;
 
 mod memo;
+mod row_set;
 mod versioned;
 
 /// Replicated state machine. All nodes apply the same commands in the same order and must reach the same

@@ -37,7 +37,10 @@ fn check(rows: &Versioned) {
     for (lease, found) in &leases {
         let own = rows.leases_of_keys().into_iter().filter(|(_, held)| held == lease);
         let own: Vec<_> = own.map(|(key, _)| key).collect();
-        assert_eq!((found.count as usize, lease::keys(rows, *lease).unwrap()), (own.len(), own));
+        assert_eq!(lease::key_count(rows, *lease), own.len() as u64);
+        if rows.moment.level < LEVEL_BULK {
+            assert_eq!((found.listed as usize, lease::listed_keys(rows, *lease).unwrap()), (own.len(), own));
+        }
     }
     for (key, held) in rows.leases_of_keys() {
         assert!(held == 0 || leases.iter().any(|(lease, _)| *lease == held), "{key:?} of {held}");
@@ -301,7 +304,7 @@ fn a_lease_of_one_key_ends_with_the_command_that_takes_its_last() {
     for command in [change, KeyCommand::Delete { key: bytes("k") }] {
         let mut rows = Versioned::new();
         assert!(choose(&mut rows, ours) && choose(&mut rows, 7));
-        assert_eq!(lease::find(&rows, ours).unwrap().map(|found| found.count), Some(0), "at level 2");
+        assert_eq!(lease::find(&rows, ours).unwrap().map(|found| found.listed), Some(0), "at level 2");
         rows.commit(of([put("k", Attach::To(ours))]));
         rows.moment.level = 4;
         rows.entry(|moment, rows| KvMachine.apply_versioned(moment, rows, &command.encode().unwrap()));

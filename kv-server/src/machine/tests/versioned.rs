@@ -134,6 +134,10 @@ impl VersionsRead for Versioned {
         self.mark
     }
 
+    fn level(&self) -> u8 {
+        self.moment.level
+    }
+
     fn version(&self, key: &[u8], revision: u64) -> Option<Version> {
         let mut versions = self.versions.get(key)?.iter().rev().map(|(version, _)| *version);
         versions.find(|version| version.revision <= revision).filter(|version| !version.is_removal())

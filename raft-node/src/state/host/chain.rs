@@ -12,8 +12,20 @@ use crate::machine::Version;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Kept {
     pub(super) version: Version,
-    /// Hash of its row in the tree.
+    /// Hash of its row in the tree; 0 if it has none.
     pub(super) hash: u128,
+}
+
+impl Kept {
+    /// Creates a removal that is a part of a bulk removal, and has no row of its own.
+    pub(super) fn without_row(version: Version) -> Self {
+        Self { version, hash: 0 }
+    }
+
+    /// Returns whether the tree has a row for this version.
+    pub(super) fn has_row(&self) -> bool {
+        self.hash != 0
+    }
 }
 
 /// [`Kept`] version, with its value if that is in memory.
@@ -23,13 +35,16 @@ pub(super) struct Kept {
 /// ```
 /// The numbers without a type are variable: seven bits in each byte, the lowest first, and the highest bit if
 /// more follow. Most versions need 24 bytes before the value.
+///
+/// A removal has no value. If its row has exactly one earlier version, the record of that one takes its place,
+/// so that removing a million rows takes little memory.
 #[derive(Debug, Default)]
 pub(super) struct Record(pub(super) Box<[u8]>);
 
 /// Kept versions of one row. It takes 16 bytes.
 #[derive(Debug)]
 pub(super) enum Chain {
-    /// Newest version, if there is no other and its value is not shared.
+    /// Newest version, if there is no other outside its record and its value is not shared.
     One(Record),
     Many(Box<Many>),
 }
@@ -62,11 +77,14 @@ impl Record {
 
     /// Returns the version, and its value or nothing.
     pub(super) fn parts(&self) -> (Kept, &[u8]) {
-        let (hash, mut remaining) = self.0.split_first_chunk().unwrap_or((&[0; 16], &[]));
-        let [revision, age, number, tag, size] = std::array::from_fn(|_| take_number(&mut remaining));
-        let version =
-            Version { revision, created: revision.wrapping_sub(age), number, tag, size: size as u32 };
-        (Kept { version, hash: u128::from_be_bytes(*hash) }, remaining)
+        let (kept, rest) = take_kept(&self.0);
+        (kept, if kept.version.is_removal() { &[] } else { rest })
+    }
+
+    /// Returns the earlier version that the record of a removal contains, if any.
+    fn folded(&self) -> Option<Kept> {
+        let (kept, rest) = take_kept(&self.0);
+        (kept.version.is_removal() && !rest.is_empty()).then(|| take_kept(rest).0)
     }
 
     /// Removes the value from memory. Returns its size.
@@ -77,6 +95,14 @@ impl Record {
         }
         size
     }
+}
+
+/// Returns the version at the front of `bytes`, and the bytes after it.
+fn take_kept(bytes: &[u8]) -> (Kept, &[u8]) {
+    let (hash, mut remaining) = bytes.split_first_chunk().unwrap_or((&[0; 16], &[]));
+    let [revision, age, number, tag, size] = std::array::from_fn(|_| take_number(&mut remaining));
+    let version = Version { revision, created: revision.wrapping_sub(age), number, tag, size: size as u32 };
+    (Kept { version, hash: u128::from_be_bytes(*hash) }, remaining)
 }
 
 /// Takes a number from the front of `bytes`.
@@ -95,6 +121,12 @@ fn take_number(bytes: &mut &[u8]) -> u64 {
 impl Chain {
     /// Creates a chain of the newest version with its `shared` value, and the earlier ones, ascending.
     pub(super) fn new(newest: Record, shared: Bytes, older: VecDeque<Kept>) -> Self {
+        if older.len() == 1
+            && let (removal, _) = newest.parts()
+            && removal.version.is_removal()
+        {
+            return Self::One(Record::new(removal, &Record::new(older[0], &[]).0));
+        }
         let is_one = older.is_empty() && shared.is_empty();
         if is_one { Self::One(newest) } else { Self::Many(Box::new(Many { newest, shared, older })) }
     }
@@ -108,6 +140,11 @@ impl Chain {
                 (value.len() == kept.version.size as usize).then(|| Bytes::copy_from_slice(value))
             }
         }
+    }
+
+    /// Returns the newest version, which may be a removal.
+    pub(super) fn version(&self) -> Version {
+        self.newest().parts().0.version
     }
 
     pub(super) fn newest(&self) -> &Record {
@@ -125,28 +162,62 @@ impl Chain {
     }
 
     /// Returns the earlier versions, ascending.
-    pub(super) fn older(&self) -> &VecDeque<Kept> {
+    pub(super) fn older(&self) -> impl Iterator<Item = Kept> {
+        self.newest().folded().into_iter().chain(self.listed().iter().copied())
+    }
+
+    /// Returns the earlier versions that are not in the record of the newest one, ascending.
+    fn listed(&self) -> &VecDeque<Kept> {
         static NONE: VecDeque<Kept> = VecDeque::new();
         if let Self::Many(many) = self { &many.older } else { &NONE }
     }
 
+    /// Moves an earlier version out of the record of the newest one.
+    fn unfold(&mut self) {
+        if let Self::One(record) = self
+            && let Some(folded) = record.folded()
+        {
+            let newest = Record::new(record.parts().0, &[]);
+            *self = Self::Many(Box::new(Many { newest, shared: Bytes::new(), older: [folded].into() }));
+        }
+    }
+
+    /// Changes to the small form if the versions fit into it.
+    fn shrink(&mut self) {
+        let is_removal = self.version().is_removal();
+        if let Self::Many(many) = self
+            && many.older.len() <= usize::from(is_removal)
+            && many.shared.is_empty()
+        {
+            *self = Self::new(mem::take(&mut many.newest), Bytes::new(), mem::take(&mut many.older));
+        }
+    }
+
     /// Returns the version that was the newest at `revision`, which may be a removal.
     pub(super) fn at(&self, revision: u64) -> Option<Version> {
-        let count = || self.older().partition_point(|kept| kept.version.revision <= revision);
-        let older = || self.older().get(count().checked_sub(1)?).map(|kept| kept.version);
-        Some(self.newest().parts().0.version).filter(|newest| newest.revision <= revision).or_else(older)
+        let newest = self.version();
+        if newest.revision <= revision {
+            return Some(newest);
+        }
+        if let Some(Kept { version, .. }) = self.newest().folded() {
+            return (version.revision <= revision).then_some(version);
+        }
+        let count = self.listed().partition_point(|kept| kept.version.revision <= revision);
+        self.listed().get(count.checked_sub(1)?).map(|kept| kept.version)
     }
 
     /// Returns the versions from `revision` on, ascending.
     pub(super) fn since(&self, revision: u64) -> impl DoubleEndedIterator<Item = Version> {
-        let newest = Some(self.newest().parts().0.version).filter(|newest| newest.revision >= revision);
-        let first = self.older().partition_point(|kept| kept.version.revision < revision);
-        self.older().range(first..).map(|kept| kept.version).chain(newest)
+        let last = self.newest().folded().map(|kept| kept.version).into_iter().chain([self.version()]);
+        let first = self.listed().partition_point(|kept| kept.version.revision < revision);
+        let listed = self.listed().range(first..).map(|kept| kept.version);
+        listed.chain(last.filter(move |version| version.revision >= revision))
     }
 
     /// Adds a version. Returns the one that it replaces as the newest, and the size of that one's value in
     /// memory. It is kept without its value, unless it has the same revision.
     pub(super) fn push(&mut self, record: Record, shared: Bytes) -> (Kept, usize) {
+        self.unfold();
         let revision = record.parts().0.version.revision;
         let replaced = mem::replace(self.newest_mut(), record);
         let (kept, value) = replaced.parts();
@@ -160,12 +231,15 @@ impl Chain {
             many.older.reserve_exact(1 + many.older.len() / 4);
         }
         many.older.extend(older);
-        (kept, value.len() + mem::replace(&mut many.shared, shared).len())
+        let value_size = value.len() + mem::replace(&mut many.shared, shared).len();
+        self.shrink();
+        (kept, value_size)
     }
 
     /// Removes the earlier versions that only the change at `revision`, which is the oldest, has needed: the
     /// one that it replaced, and its own if that is a removal. An earlier removal went with its own revision.
     pub(super) fn forget(&mut self, revision: u64) -> impl Iterator<Item = Kept> + use<> {
+        self.unfold();
         let Self::Many(many) = self else { return [None; 2].into_iter().flatten() };
         let own = many.older.iter().take_while(|kept| kept.version.revision < revision).count();
         let taken = [(Some(own), true), (own.checked_sub(1), false)].map(|(at, is_removal)| {
@@ -173,9 +247,7 @@ impl Chain {
                 at.filter(|at| many.older.get(*at).is_some_and(|it| it.version.is_removal() == is_removal));
             many.older.remove(at?)
         });
-        if many.older.is_empty() {
-            *self = Self::new(mem::take(&mut many.newest), mem::take(&mut many.shared), VecDeque::new());
-        }
+        self.shrink();
         taken.into_iter().flatten()
     }
 }
@@ -188,7 +260,7 @@ mod tests {
     fn a_record_has_every_number_and_its_value() {
         let numbers = [0, 1, 0x7f, 0x80, 0x3fff, 0x4000, 1_000_000_000_000, u64::MAX];
         for (revision, created) in numbers.into_iter().flat_map(|one| numbers.map(|other| (one, other))) {
-            let version = Version { revision, created, number: created, tag: revision, size: 3 };
+            let version = Version { revision, created, number: created.max(1), tag: revision, size: 3 };
             let kept = Kept { version, hash: u128::MAX - u128::from(created) };
             let mut chain = Chain::One(Record::new(kept, b"abc"));
             assert_eq!((chain.newest().parts().0, chain.value(revision)), (kept, Some("abc".into())));

@@ -8,12 +8,12 @@ use std::io;
 use std::mem;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, OnceLock, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard};
+use std::time::Duration;
 
 use bytes::Bytes;
 use openraft::type_config::alias::EntryOf;
 use rpc_core::runtime::{Instant, Runtime};
 
-use super::HostConfig;
 use super::cut::Cuts;
 use super::marks::Marks;
 use super::replica::Replica;
@@ -21,16 +21,21 @@ use super::row::{CLASS_HEAD, CLASS_SESSION, Origin, Row, encode_head, key_of};
 use super::waiters::Waiters;
 use super::watchers::Watchers;
 use super::writer::Writer;
+use super::{Applied, HostConfig};
 use crate::command::Reply;
 use crate::disk::{Disk, join, locked};
 use crate::machine::StateMachine;
 use crate::plant;
-use crate::snapshot;
+use crate::snapshot::{self, breathe};
 use crate::state::session::Sessions;
 use crate::types::{LogId, TypeConfig};
 
 /// Number of entries after which a save is due. It limits the entries that are applied again after a start.
 const UNSAVED_COUNT_MAX: usize = 1_024;
+/// Number of rows of a bulk removal that one step settles. The runtime may look for packets only after 61 steps.
+const SETTLED_PER_STEP: usize = 256;
+/// Maximum number of changes of a round that are compared with the waiting watches. More wake all of them.
+const COMPARED_COUNT_MAX: usize = 16_384;
 
 pub(super) struct Core {
     pub(super) disk: Disk,
@@ -47,6 +52,8 @@ pub(super) struct Core {
     pub(super) saved: Arc<AtomicU64>,
     /// Number of entries, from the first one on, that the log knows to be committed.
     pub(super) committed: OnceLock<Arc<AtomicU64>>,
+    /// Total time in which entries had to wait for bulk removals.
+    pub(super) settling_time: Mutex<Duration>,
 }
 
 impl Core {
@@ -72,6 +79,7 @@ impl Core {
             marks,
             saved,
             committed,
+            settling_time: Mutex::default(),
         })
     }
 
@@ -89,26 +97,52 @@ impl Core {
         })
     }
 
+    /// Completes a round that has ended with a bulk removal. Other tasks run between its steps.
+    pub(super) async fn settle(&self) -> io::Result<()> {
+        while self.is_unsettled() {
+            let begun = self.runtime.now();
+            self.settle_step()?;
+            breathe().await;
+            *locked(&self.settling_time) += self.runtime.now() - begun;
+        }
+        Ok(())
+    }
+
+    /// Performs one step of [`Core::settle`].
+    pub(super) fn settle_step(&self) -> io::Result<()> {
+        self.round(|replica, _| {
+            replica.versions.settle(SETTLED_PER_STEP);
+            Ok(())
+        })
+    }
+
+    /// Returns whether the index lacks a part of the last entry.
+    pub(super) fn is_unsettled(&self) -> bool {
+        self.replica().versions.unsettled_revision().is_some()
+    }
+
     /// Changes the state, lets readers see it, and saves it if that is due.
     pub(super) fn round<T>(
         &self,
         change: impl FnOnce(&mut Replica, &mut Sessions) -> io::Result<T>,
     ) -> io::Result<T> {
         let (mut sessions, mut replica) = (locked(&self.sessions), self.replica_mut());
-        let before = replica.applied.revision;
+        let Applied { revision: before, log_id: last_before, .. } = replica.applied;
         replica.check()?;
         replica.is_torn = true;
         replica.tree.is_applying = true;
         let changed = change(&mut replica, &mut sessions);
         replica.tree.is_applying = false;
         // The entries before one that has failed can be read.
-        replica.applied.revision = replica.head.revision();
+        replica.applied.revision = replica.readable_revision();
         let changed = changed.and_then(|changed| replica.end_round(&sessions).map(|()| changed))?;
         let Replica { applied, unsaved_count, ref tree, .. } = *replica;
         let is_full = tree.unsaved_size >= self.config.unsaved_size_max || unsaved_count >= UNSAVED_COUNT_MAX;
         drop(replica);
         assert!(before <= applied.revision, "the state goes back from revision {before} to {applied:?}");
-        applied.index().inspect(|index| locked(&self.marks).add(*index, applied.state_hash));
+        if let Some(index) = applied.index().filter(|_| applied.log_id != last_before) {
+            locked(&self.marks).add(index, applied.state_hash);
+        }
         self.wake(before);
         if is_full { self.save(&mut sessions) } else { Ok(()) }.map(|()| changed)
     }
@@ -170,7 +204,8 @@ impl Core {
     pub(super) fn copy_index(&self, deadline: Instant) -> io::Result<()> {
         let (replica, space) = (self.replica(), self.disk.files.space()?);
         let has_space = space.free >= space.reserve() + replica.versions.memory_size() as u64;
-        if replica.head.timeline.is_none() || replica.unsaved_count > 0 || replica.is_torn || !has_space {
+        let is_partial = replica.is_torn || replica.versions.unsettled_revision().is_some();
+        if replica.head.timeline.is_none() || replica.unsaved_count > 0 || is_partial || !has_space {
             return Ok(());
         }
         let head = replica.tree.get(&[CLASS_HEAD])?.unwrap_or_default();
@@ -188,8 +223,13 @@ impl Core {
             watchers.wake_all();
         }
         if !watchers.is_empty() {
-            for change in replica.versions.changes_after(before) {
+            let readable = replica.applied.revision;
+            let mut changes = replica.versions.changes_after(before).take_while(|it| it.revision <= readable);
+            for change in changes.by_ref().take(COMPARED_COUNT_MAX) {
                 watchers.wake_for(change.revision, &Bytes::copy_from_slice(&change.key));
+            }
+            if changes.next().is_some() {
+                watchers.wake_all();
             }
         }
         watchers.wake(&replica.history);
@@ -207,5 +247,5 @@ impl Core {
 
 /// Returns the number of entries whose effects a state contains.
 fn entry_count(replica: &Replica) -> u64 {
-    replica.applied.index().map_or(0, |index| index + 1)
+    replica.head.last_applied.map_or(0, |last| last.index + 1)
 }

@@ -16,6 +16,10 @@ impl Replica {
     /// Removes the oldest revisions from the history while it exceeds `limits`, if there are any, until `work_max`
     /// is done. Returns the work done, which is more if the last revision was large. A small version counts as 1.
     pub(super) fn forget(&mut self, limits: Option<HistoryLimits>, work_max: usize) -> io::Result<usize> {
+        if self.versions.unsettled_revision().is_some() {
+            // The size of the history is not known yet. The next entry continues.
+            return Ok(0);
+        }
         let mut work = 0;
         while work < work_max
             && limits.is_none_or(|limits| self.has_excess(&limits))
@@ -49,7 +53,7 @@ impl Replica {
             && let Some(forgotten) = self.versions.forget_change(revision)
         {
             if is_pinned {
-                self.pinned.add(&self.tree, &forgotten);
+                self.pinned.add(&self.tree, &self.versions, &forgotten);
             }
             self.remove_rows(&forgotten)?;
             work += work_of(&forgotten, self.head.level());
@@ -65,7 +69,7 @@ impl Replica {
     }
 
     fn remove_rows(&mut self, Forgotten { key, versions, .. }: &Forgotten) -> io::Result<()> {
-        for kept in versions {
+        for kept in versions.iter().filter(|kept| kept.has_row()) {
             self.machine_hash = self.machine_hash.wrapping_sub(kept.hash);
             let removed_size = self.removed_size.get_mut();
             *removed_size = removed_size.saturating_add(key.len() as u64 + u64::from(kept.version.size));

@@ -17,16 +17,21 @@ pub struct Export {
 }
 
 impl Export {
-    /// Saves the state and walks through its index, which blocks the thread.
-    pub(super) fn begin(core: Arc<Core>) -> io::Result<Self> {
+    /// Saves the state and walks through its index, which blocks the thread. Returns `None` while the index
+    /// lacks a part of the last entry.
+    pub(super) fn begin(core: &Arc<Core>) -> io::Result<Option<Self>> {
         // No entry is applied while the sessions are locked.
         let mut sessions = locked(&core.sessions);
+        core.replica().check()?;
+        if core.is_unsettled() {
+            return Ok(None);
+        }
         core.save(&mut sessions)?;
         let cursor = ExportCursor::new(&core.replica());
         let revision = core.replica().head.revision();
         let id = locked(&core.cuts).add_export(cursor);
         drop(sessions);
-        Ok(Self { core, id, revision })
+        Ok(Some(Self { core: Arc::clone(core), id, revision }))
     }
 
     /// Returns the revision of the exported state.

@@ -14,7 +14,7 @@ pub(super) use self::view::read_pinned;
 use super::HostConfig;
 use super::pins::Pins;
 use super::tree::Tree;
-use super::versions::{Forgotten, RowKey};
+use super::versions::{Forgotten, RowKey, Versions};
 use crate::disk::Files;
 use crate::machine::Version;
 
@@ -83,7 +83,7 @@ impl Pinned {
     }
 
     /// Copies a change that leaves the history, before the rows of its versions are removed from `tree`.
-    pub(super) fn add(&mut self, tree: &Tree, forgotten: &Forgotten) {
+    pub(super) fn add(&mut self, tree: &Tree, history: &Versions, forgotten: &Forgotten) {
         let Forgotten { revision, key, versions } = forgotten;
         self.changes.push_back((*revision, key.clone()));
         self.memory_size += CHANGE_MEMORY;
@@ -95,7 +95,11 @@ impl Pinned {
             VecDeque::with_capacity(versions.len())
         });
         for kept in versions {
-            let value = self.values.copy(tree, key, &kept.version, *revision);
+            let value = if kept.has_row() {
+                self.values.copy(tree, key, &kept.version, *revision)
+            } else {
+                self.values.copy_origin(tree, history, *revision)
+            };
             row.push_back(PinnedVersion { version: kept.version, end: *revision, value });
             self.memory_size += size_of::<PinnedVersion>();
         }

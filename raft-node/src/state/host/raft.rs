@@ -50,6 +50,7 @@ impl<S: StateMachine> RaftStateMachine<TypeConfig> for Host<S> {
             assert!(last < committed, "entry {last} is applied, but only {committed} entries are committed");
             while !batch.is_empty() {
                 let replies = self.core.apply_round(self.machine.as_ref(), &mut batch)?;
+                self.core.settle().await?;
                 self.core.runtime.trace(|| format!("applied {}", self.applied().index().unwrap_or(0)));
                 let answered = responders.drain(..replies.len()).zip(replies);
                 answered.filter_map(|(to, reply)| Some((to?, reply))).for_each(|(to, reply)| to.send(reply));

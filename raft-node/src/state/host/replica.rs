@@ -146,12 +146,21 @@ impl Replica {
         if self.is_torn { Err(io::Error::other("an entry could not be applied")) } else { Ok(()) }
     }
 
+    /// Returns the last revision that the index has completely.
+    pub(super) fn readable_revision(&self) -> u64 {
+        self.versions.unsettled_revision().map_or(u64::MAX, |next| next - 1).min(self.head.revision())
+    }
+
     /// Computes what readers see of the state as a whole.
     pub(super) fn end_round(&mut self, sessions: &Sessions) -> io::Result<()> {
         self.head.rows_hash = self.machine_hash.wrapping_add(sessions.hash());
         let StateHead { last_applied: log_id, time_ms, session_lifetime_ms: lifetime_ms, .. } = self.head;
-        let (revision, state_hash) = (self.head.revision(), hash::hash(&self.head.to_bytes()?));
-        self.applied = Applied { log_id, revision, time_ms, state_hash };
+        let revision = self.readable_revision();
+        self.applied = match self.versions.unsettled_revision() {
+            // The last entry counts as applied only when readers see its revision.
+            Some(_) => Applied { revision, ..self.applied },
+            None => Applied { log_id, revision, time_ms, state_hash: hash::hash(&self.head.to_bytes()?) },
+        };
         let expiry_ms = sessions.oldest_use_ms().map(|used_ms| used_ms.saturating_add(lifetime_ms));
         let (sessions, records) = (sessions.session_count(), sessions.record_count());
         self.sessions = SessionsSummary { sessions, records, expiry_ms, lifetime_ms };

@@ -25,6 +25,8 @@ const SPACE_LEFT_MIN: u64 = 64 << 20;
 /// Pause before a failed snapshot is started again: the first one, and the longest one.
 const RETRY_PAUSE_MIN: Duration = Duration::from_secs(1);
 const RETRY_PAUSE_MAX: Duration = Duration::from_secs(60);
+/// Pause of an export that waits for the end of a bulk removal.
+const UNSETTLED_PAUSE: Duration = Duration::from_millis(20);
 
 /// Snapshot file with its state head.
 pub(crate) type Current = (StateHead, SnapshotFile);
@@ -66,8 +68,15 @@ impl Snapshots {
 
     /// Starts an export of the present state.
     pub(crate) async fn export(&self) -> io::Result<Export> {
-        let core = Arc::clone(&self.core);
-        on_thread(&self.core.runtime, "export", async move { Export::begin(core) }).await
+        loop {
+            let core = Arc::clone(&self.core);
+            if let Some(export) =
+                on_thread(&self.core.runtime, "export", async move { Export::begin(&core) }).await?
+            {
+                return Ok(export);
+            }
+            self.core.runtime.sleep(UNSETTLED_PAUSE).await;
+        }
     }
 
     /// Returns a file that contains the applied entry at `index`. Writes one if necessary.

@@ -6,8 +6,11 @@
 //! Kind 1: the value follows. Kind 2: it is in a row of its own, because the whole would not fit into an
 //! item. Kinds 3 and 4 are 1 and 2 with a writer, whose length (u8) and name are before the value. They are
 //! used since format level 6, and only for versions with a writer.
+//!
+//! Since format level 7, the highest bit of the kind marks the last key of a bulk removal. In place of a value,
+//! it has `| tag u64, or 0 for any | first key |`.
 
-use std::io;
+use std::{io, mem};
 
 use bytes::{Buf, Bytes};
 use smallvec::SmallVec;
@@ -23,6 +26,17 @@ pub(super) struct VersionRow {
     pub(super) wall_ms: u64,
     /// Name of the writer, up to [`WRITER_SIZE_MAX`] bytes; empty if there is none.
     pub(super) writer: Bytes,
+    /// Other rows that this removal removes.
+    pub(super) bulk: Option<Bulk>,
+}
+
+/// Rows that are removed together with the key of a [`VersionRow`]: those from `first` up to that key that
+/// have no version of their own at its revision.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) struct Bulk {
+    pub(super) first: Bytes,
+    /// Tag of the rows; `None` for any.
+    pub(super) tag: Option<u64>,
 }
 
 impl VersionRow {
@@ -47,6 +61,11 @@ impl VersionRow {
             head.push(self.writer.len() as u8);
             head.extend_from_slice(&self.writer);
         }
+        if let Some(Bulk { first, tag }) = &self.bulk {
+            head[0] |= BULK_BIT;
+            head.extend_from_slice(&tag.unwrap_or(0).to_be_bytes());
+            head.extend_from_slice(first);
+        }
         Row::inline(key, origin, &head, inline)
     }
 
@@ -58,7 +77,8 @@ impl VersionRow {
             return Err(damaged("version too short"));
         }
         let mut remaining = row.clone();
-        let mut kind = remaining.get_u8();
+        let is_bulk = row[0] & BULK_BIT != 0;
+        let mut kind = remaining.get_u8() & !BULK_BIT;
         let [created, number, tag, clock_ms, wall_ms] = std::array::from_fn(|_| remaining.get_u64());
         let size = remaining.get_u32();
         let version = Version { revision, created, number, tag, size };
@@ -71,7 +91,12 @@ impl VersionRow {
             }
             writer = remaining.split_to(length);
         }
-        let decoded = Self { version, clock_ms, wall_ms, writer };
+        let mut bulk = None;
+        if is_bulk {
+            let tag = remaining.try_get_u64().map_err(|_| damaged("bulk removal too short"))?;
+            bulk = Some(Bulk { first: mem::take(&mut remaining), tag: (tag != 0).then_some(tag) });
+        }
+        let decoded = Self { version, clock_ms, wall_ms, writer, bulk };
         match kind {
             KIND_INLINE if remaining.len() == size as usize => Ok((decoded, Some(remaining))),
             KIND_APART if remaining.is_empty() && decoded.is_apart() => Ok((decoded, None)),
@@ -101,6 +126,8 @@ const KIND_INLINE: u8 = 1;
 const KIND_APART: u8 = 2;
 /// Number that is added to the kind of a version with a writer.
 const KINDS_WITH_WRITER: u8 = 2;
+/// Bit of the kind that marks a bulk removal.
+const BULK_BIT: u8 = 0x80;
 /// Size in bytes of the fields before the value.
 const VERSION_HEADER_SIZE: usize = 1 + 5 * 8 + 4;
 
@@ -115,7 +142,7 @@ mod tests {
         let long = Bytes::from(vec![b'w'; WRITER_SIZE_MAX]);
         for (writer, size, header) in [("", 3, 0), ("alice", 3, 6), ("alice", 16_500, 6)] {
             let version = Version { revision: 7, created: 5, number: 2, tag: 1, size };
-            let row = VersionRow { version, clock_ms: 8, wall_ms: 9, writer: writer.into() };
+            let row = VersionRow { version, clock_ms: 8, wall_ms: 9, writer: writer.into(), bulk: None };
             let value = Bytes::from(vec![1; size as usize]);
             let encoded =
                 row.encode(&key, Origin { index: 1, n: 0 }, &value).value(&key, |_| Ok(None)).unwrap();
@@ -130,7 +157,7 @@ mod tests {
         // A long writer moves a value into a row of its own that fits without it.
         let size = (VALUE_PIECE_SIZE - VERSION_HEADER_SIZE) as u32;
         let version = Version { revision: 7, created: 7, number: 1, tag: 0, size };
-        let row = |writer| VersionRow { version, clock_ms: 0, wall_ms: 0, writer };
+        let row = |writer| VersionRow { version, clock_ms: 0, wall_ms: 0, writer, bulk: None };
         assert_eq!([Bytes::new(), long].map(|writer| row(writer).is_apart()), [false, true]);
         assert!(may_be_apart(size) && !may_be_apart(1_000));
     }

@@ -4,7 +4,10 @@
 //! the disk and adds rows at the end of the tree. The index is built when the state is opened: from its copy
 //! in a file ([`copy`]), or from the rows ([`Loader`]). It also keeps small values, up to a limit.
 
+mod bulk;
+mod bulk_loader;
 mod copy;
+mod tags;
 
 use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, VecDeque};
@@ -18,6 +21,10 @@ use bytes::Bytes;
 use itertools::Itertools;
 use smallvec::SmallVec;
 
+pub(super) use self::bulk::BulkEnds;
+use self::bulk::Unsettled;
+use self::bulk_loader::BulkLoader;
+use self::tags::Tags;
 use super::chain::{Chain, Kept, Record};
 use super::row::{Row, damaged};
 use super::version_row::{VersionRow, parts_of_key};
@@ -48,6 +55,8 @@ pub(super) struct Versions {
     keys_size: usize,
     /// Number of versions besides the newest ones.
     older_count: usize,
+    tags: Tags,
+    unsettled: Unsettled,
 }
 
 /// Change of one row.
@@ -75,7 +84,12 @@ impl Versions {
 
     /// Returns the version that a row had at `revision`, if it existed.
     pub(super) fn at(&self, key: &[u8], revision: u64) -> Option<Version> {
-        self.find(key)?.at(revision).filter(|version| !version.is_removal())
+        self.find(key)?.at(revision).filter(|version| self.exists(key, version, revision))
+    }
+
+    /// Returns whether a row exists at `revision`, given the version that the index has for it then.
+    fn exists(&self, key: &[u8], version: &Version, revision: u64) -> bool {
+        !version.is_removal() && !self.unsettled.hides(key, version, revision)
     }
 
     /// Calls `each` with the rows of a range that existed at `revision`, ascending, until it breaks.
@@ -103,7 +117,9 @@ impl Versions {
             black_box(batch.iter().fold(0, |sum, (_, chain)| sum ^ chain.newest().0.first().unwrap_or(&0)));
             let mut found = batch.iter().filter_map(|(key, chain)| Some((key, chain.at(revision)?)));
             if batch.is_empty()
-                || found.any(|(key, version)| !version.is_removal() && each(key, &version).is_break())
+                || found.any(|(key, version)| {
+                    self.exists(key, &version, revision) && each(key, &version).is_break()
+                })
             {
                 return;
             }
@@ -116,11 +132,24 @@ impl Versions {
         self.changes.range(first..)
     }
 
+    /// Returns the changes from `revision` on, in order, without the first `skip` of them.
+    pub(super) fn changes_from(&self, revision: u64, skip: usize) -> impl Iterator<Item = &ChangedRow> {
+        let first = self.changes.partition_point(|change| change.revision < revision);
+        self.changes.range(first.saturating_add(skip).min(self.changes.len())..)
+    }
+
+    /// Returns the key of the last change of a revision in the history.
+    pub(super) fn last_changed_at(&self, revision: u64) -> Option<&RowKey> {
+        let end = self.changes.partition_point(|change| change.revision <= revision);
+        let last = self.changes.get(end.checked_sub(1)?)?;
+        (last.revision == revision).then_some(&last.key)
+    }
+
     /// Returns the keys and revisions of all versions that are not the newest of their rows, ascending.
     pub(super) fn outdated(&self) -> Vec<(RowKey, u64)> {
         let mut outdated = Vec::with_capacity(self.older_count);
         for (key, chain) in self.rows.iter().merge_by(&self.removed, |one, other| one.0 <= other.0) {
-            outdated.extend(chain.older().iter().map(|kept| (key.clone(), kept.version.revision)));
+            outdated.extend(chain.older().map(|kept| (key.clone(), kept.version.revision)));
         }
         outdated
     }
@@ -143,8 +172,15 @@ impl Versions {
         self.keys_size
             + self.values_size
             + rows * ROW_MEMORY
-            + self.older_count * OLDER_MEMORY
+            + self.removed.len() * FOLDED_MEMORY
+            + self.older_count.saturating_sub(self.removed.len()) * OLDER_MEMORY
+            + self.tags.memory_size()
             + self.changes.len() * mem::size_of::<ChangedRow>()
+    }
+
+    /// Builds the index of the tags from the rows.
+    fn index_tags(&mut self) {
+        self.tags = Tags::of(self.rows.iter().map(|(key, chain)| (key, chain.version().tag)));
     }
 
     /// Lets the changes of a row share the memory of its long key.
@@ -192,12 +228,17 @@ impl Versions {
                 }
             },
         };
+        self.tags.change(&key, replaced.map_or(0, |(before, _)| before.version.tag), kept.version.tag);
+        self.unsettled.note_version(&key, &kept.version);
         let first = replaced.and_then(|replaced| self.count_replaced(&key, replaced, revision));
         if first.is_some() {
             // The last write determines the place of the change, as it does after a restart.
             let mut own = self.changes.iter().rev().take_while(|change| change.revision == revision);
-            own.position(|change| change.key == key)
-                .map(|back| self.changes.remove(self.changes.len() - 1 - back));
+            if let Some(back) = own.position(|change| change.key == key) {
+                let position = self.changes.len() - 1 - back;
+                self.changes.remove(position);
+                self.unsettled.note_replaced_change(position);
+            }
         }
         self.changes.extend(clock_ms.map(|clock_ms| ChangedRow { revision, key, clock_ms }));
         first
@@ -276,6 +317,7 @@ pub(super) struct Loader {
     found: Vec<(RowKey, Chain)>,
     /// Number of versions, beginning with the first, whose values were removed from memory.
     valueless: usize,
+    bulk: BulkLoader,
     versions: Versions,
     timeline: Timeline,
 }
@@ -285,16 +327,20 @@ impl Loader {
     /// `values_size_max` bytes.
     pub(super) fn new(timeline: &Timeline, values_size_max: usize) -> Self {
         let versions = Versions { values_size_max, ..Versions::default() };
-        Self { last: Vec::new(), found: Vec::new(), valueless: 0, versions, timeline: *timeline }
+        let bulk = BulkLoader::default();
+        Self { last: Vec::new(), found: Vec::new(), valueless: 0, bulk, versions, timeline: *timeline }
     }
 
     /// Adds a version that was saved, with its row in the tree, whose value is `value`. Versions must be
     /// added in the order of their keys in the tree.
     pub(super) fn add(&mut self, key: &[u8], value: &Bytes, row: &Row) -> io::Result<()> {
         let hash = row.hash(key);
-        let (VersionRow { version, clock_ms, .. }, value) = VersionRow::decode(key, value)?;
+        let (VersionRow { version, clock_ms, bulk, .. }, value) = VersionRow::decode(key, value)?;
         let (revision, key) = parts_of_key(key).ok_or_else(|| damaged(key, "key of a version"))?;
         let key = RowKey::from(key);
+        if let Some(bulk) = bulk {
+            self.bulk.add(&bulk, key.clone(), revision, row.origin().n);
+        }
         let Timeline { oldest, unforgotten, .. } = self.timeline;
         if revision > oldest || revision == oldest && unforgotten > 0 {
             if self.last.first().is_some_and(|(_, last)| last.revision != revision) {
@@ -326,26 +372,32 @@ impl Loader {
     /// Returns the complete index.
     pub(super) fn finish(mut self) -> Versions {
         self.end_revision();
-        let Self { mut found, mut versions, timeline, .. } = self;
-        // Rows that the oldest revision has set stay after their changes have left the history.
-        let forgotten = versions.count_up_to(timeline.oldest).saturating_sub(timeline.unforgotten as usize);
-        versions.changes.drain(..forgotten);
+        let Self { mut found, mut versions, mut bulk, timeline, .. } = self;
         // The versions of a row stay in their order.
         found.sort_by(|(one, _), (other, _)| one.cmp(other));
         found.dedup_by(|(key, later), (known, chain)| {
             let is_same = key == known;
+            let revision = later.version().revision;
+            bulk.apply(&mut versions, known, chain, is_same.then_some(revision));
             if is_same {
-                let (revision, later) =
-                    (later.newest().parts().0.version.revision, mem::take(later.newest_mut()));
+                let later = mem::take(later.newest_mut());
                 versions.count_replaced(known, chain.push(later, Bytes::new()), revision);
             }
             is_same
         });
+        if let Some((key, chain)) = found.last_mut() {
+            bulk.apply(&mut versions, key, chain, None);
+        }
+        bulk.insert_changes(&mut versions.changes);
+        // Rows that the oldest revision has set stay after their changes have left the history.
+        let forgotten = versions.count_up_to(timeline.oldest).saturating_sub(timeline.unforgotten as usize);
+        versions.changes.drain(..forgotten);
         versions.keys_size = found.iter().map(|(key, _)| key.len()).sum();
         let is_removed = |(_, chain): &mut (RowKey, Chain)| chain.newest().parts().0.version.is_removal();
         versions.removed = found.extract_if(.., is_removed).collect();
         versions.rows = found.into_iter().collect();
         versions.share_keys();
+        versions.index_tags();
         versions
     }
 }
@@ -365,6 +417,8 @@ const VALUE_SIZE_KEPT: usize = 4096;
 const ROW_MEMORY: usize = 110;
 /// Approximate memory use of an earlier version in bytes.
 const OLDER_MEMORY: usize = 100;
+/// Approximate memory use in bytes of an earlier version in the record of a removal.
+const FOLDED_MEMORY: usize = 32;
 
 #[cfg(test)]
 mod tests {
@@ -379,7 +433,7 @@ mod tests {
         let mut loader = Loader::new(&Timeline::default(), 250);
         for (revision, key) in rows {
             let version = Version { revision, created: revision, number: 1, tag: 0, size: 100 };
-            let row = VersionRow { version, clock_ms: 0, wall_ms: 0, writer: Bytes::new() };
+            let row = VersionRow { version, clock_ms: 0, wall_ms: 0, writer: Bytes::new(), bulk: None };
             let key = version_key(CLASS_VERSION, revision, key);
             let row = row.encode(&key, Origin { index: revision, n: 0 }, &vec![revision as u8; 100].into());
             loader.add(&key, &row.value(&key, |_| Ok(None)).unwrap(), &row).unwrap();

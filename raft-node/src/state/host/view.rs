@@ -1,5 +1,7 @@
 //! Rows of the machine, as a reader sees them, or the command of one entry with its own changes.
 
+mod bulk;
+
 use std::io;
 use std::ops::{ControlFlow, Deref};
 
@@ -12,8 +14,8 @@ use super::row::{CLASS_USER, CLASS_VERSION, CLASS_VERSION_VALUE, Origin, damaged
 use super::tree::Tree;
 use super::version_row::{VersionRow, version_key};
 use crate::machine::{
-    Memo, Moment, ROW_KEY_SIZE_MAX, ROW_VALUE_SIZE_MAX, RowVisitor, Rows, RowsRead, Span, Version,
-    VersionVisitor, VersionedRows, VersionsRead, WRITER_SIZE_MAX, Written,
+    Memo, Moment, ROW_KEY_SIZE_MAX, ROW_VALUE_SIZE_MAX, Removed, RowSet, RowVisitor, Rows, RowsRead, Span,
+    Version, VersionVisitor, VersionedRows, VersionsRead, WRITER_SIZE_MAX, Written,
 };
 use crate::plant;
 use crate::state::head::{LARGE_LEVEL, Timeline, WRITERS_LEVEL};
@@ -45,11 +47,10 @@ pub(super) struct View<R> {
 impl<'a> View<&'a Replica> {
     /// Creates the view of a reader.
     pub(super) fn of(replica: &'a Replica) -> Self {
-        Self::new(
-            replica,
-            replica.applied.revision,
-            Moment { clock_ms: replica.head.time_ms, ..Moment::default() },
-        )
+        let moment = Moment { clock_ms: replica.head.time_ms, ..Moment::default() };
+        let mut view = Self::new(replica, replica.applied.revision, moment);
+        view.timeline.revision = replica.applied.revision;
+        view
     }
 }
 
@@ -70,6 +71,7 @@ impl<'a> View<&'a mut Replica> {
             ..Self::new(replica, moment.entry, moment)
         };
         let done = command(&mut view)?;
+        view.end_revision();
         view.replica.head.timeline.iter_mut().for_each(|timeline| *timeline = view.timeline);
         Ok(done)
     }
@@ -112,7 +114,7 @@ impl<'a> View<&'a mut Replica> {
         let (replica, clock_ms) = (&mut *self.replica, self.moment.clock_ms);
         let (wall_ms, writer) =
             if is_change { (self.moment.wall_ms, self.writer.clone()) } else { Default::default() };
-        let row = VersionRow { version, clock_ms, wall_ms, writer };
+        let row = VersionRow { version, clock_ms, wall_ms, writer, bulk: None };
         let row_key = version_key(CLASS_VERSION, version.revision, key);
         let encoded = row.encode(&row_key, self.origin, value);
         let hash = encoded.hash(&row_key);
@@ -152,9 +154,11 @@ impl<R: Deref<Target = Replica>> View<R> {
         }
     }
 
-    /// Returns the last revision that may be seen: a failed command may have left a part of the next one.
+    /// Returns the last revision that may be seen. The index has a part of the next one after a command has
+    /// failed, and while a bulk removal is being settled.
     fn end(&self) -> u64 {
-        if self.replica.is_torn && !self.is_command { self.timeline.revision } else { u64::MAX }
+        let is_partial = self.replica.is_torn || self.replica.versions.unsettled_revision().is_some();
+        if is_partial && !self.is_command { self.timeline.revision } else { u64::MAX }
     }
 
     /// Returns the rows, unless a command that has failed may have changed some of them.
@@ -169,6 +173,20 @@ impl<R: Deref<Target = Replica>> View<R> {
             &key,
             &self.tree()?.value(&key)?.ok_or_else(|| damaged(&key, "a version is missing"))?,
         )
+    }
+
+    /// Returns the origin of a removal. Those of a bulk removal have no rows, and share the origin of the last
+    /// change of their revision, which has one.
+    fn removal_written(&self, key: &[u8], revision: u64) -> io::Result<Written> {
+        let last = self.replica.versions.last_changed_at(revision).map(|last| &last[..]);
+        for key in [key].into_iter().chain(last) {
+            let key = version_key(CLASS_VERSION, revision, key);
+            if let Some(row) = self.tree()?.value(&key)? {
+                let (row, _) = VersionRow::decode(&key, &row)?;
+                return Ok(Written { time_ms: row.wall_ms, writer: row.writer });
+            }
+        }
+        Ok(Written::default())
     }
 }
 
@@ -220,6 +238,9 @@ impl<R: Deref<Target = Replica>> VersionsRead for View<R> {
     }
 
     fn version_value(&self, key: &[u8], version: &Version) -> io::Result<Bytes> {
+        if version.is_removal() {
+            return Ok(Bytes::new());
+        }
         let known = self.replica.versions.find(key).and_then(|chain| chain.value(version.revision));
         if let Some(value) =
             known.map_or_else(|| self.read(key, version).map(|(_, value)| value), |it| Ok(Some(it)))?
@@ -237,6 +258,9 @@ impl<R: Deref<Target = Replica>> VersionsRead for View<R> {
 
     fn version_written(&self, key: &[u8], version: &Version) -> io::Result<Written> {
         // Wall clocks must not affect the state.
+        if !self.is_command && version.is_removal() {
+            return self.removal_written(key, version.revision);
+        }
         let row = (!self.is_command).then(|| self.read(key, version)).transpose()?;
         Ok(row.map_or_else(Written::default, |(row, _)| Written { time_ms: row.wall_ms, writer: row.writer }))
     }
@@ -257,9 +281,31 @@ impl<R: Deref<Target = Replica>> VersionsRead for View<R> {
     }
 
     fn each_changed_key(&self, revision: u64, each: &mut dyn FnMut(&[u8], u64) -> ControlFlow<()>) {
+        self.each_changed_key_from(revision.saturating_add(1), 0, each);
+    }
+
+    fn each_changed_key_from(
+        &self,
+        revision: u64,
+        skip: usize,
+        each: &mut dyn FnMut(&[u8], u64) -> ControlFlow<()>,
+    ) {
+        let end = self.end();
         let mut changes =
-            self.replica.versions.changes_after(revision).take_while(|it| it.revision <= self.end());
+            self.replica.versions.changes_from(revision, skip).take_while(|it| it.revision <= end);
         let _ = changes.try_for_each(|change| each(&change.key, change.revision));
+    }
+
+    fn level(&self) -> u8 {
+        self.timeline.level
+    }
+
+    fn each_key_in(&self, set: &RowSet, each: &mut dyn FnMut(&[u8]) -> ControlFlow<()>) {
+        let _ = self.replica.versions.keys_in(set).try_for_each(|key| each(key));
+    }
+
+    fn count_in(&self, set: &RowSet) -> u64 {
+        self.replica.versions.keys_in(set).count() as u64
     }
 
     fn each_change(&self, revision: u64, each: &mut VersionVisitor<'_>) {
@@ -293,6 +339,10 @@ impl VersionedRows for View<&mut Replica> {
         self.version(key, self.timeline.revision).map_or(Ok(()), |_| self.write(key, None, 0))
     }
 
+    fn remove_all(&mut self, set: &RowSet) -> io::Result<Removed> {
+        self.remove_set(set)
+    }
+
     fn adopt(&mut self, key: &[u8], version: Version, value: Bytes) -> io::Result<()> {
         self.check_size(key, &value)?;
         self.set_plain(key, None, false)?;
@@ -300,13 +350,19 @@ impl VersionedRows for View<&mut Replica> {
     }
 
     fn take_revision(&mut self) -> u64 {
-        self.timeline.revision += u64::from(!self.has_revision);
-        self.has_revision = true;
+        if !self.has_revision {
+            self.settle_earlier_revision();
+            self.timeline.revision += 1;
+            self.has_revision = true;
+        }
         self.timeline.revision
     }
 
     fn end_revision(&mut self) {
-        self.has_revision = false;
+        if self.has_revision {
+            self.seal_bulk();
+            self.has_revision = false;
+        }
     }
 
     fn set_writer(&mut self, mut writer: Bytes) {

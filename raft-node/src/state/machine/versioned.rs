@@ -10,6 +10,7 @@ use std::ops::ControlFlow;
 use bytes::Bytes;
 
 use super::memo::Memo;
+use super::row_set::{Removed, RowSet};
 use super::{Rows, RowsRead};
 use crate::state::head::REVISION_STEP;
 pub use crate::state::history_limits::HistoryLimits;
@@ -140,6 +141,50 @@ pub trait VersionsRead: RowsRead {
     fn next_version(&self, key: &[u8], revision: u64) -> Option<Version> {
         self.versions(key).into_iter().rfind(|version| version.revision > revision)
     }
+
+    /// As [`VersionsRead::each_changed_key`], with the changes from `revision` on, except for the first `skip`
+    /// of them. So a reader can continue within a revision that has many changes.
+    #[doc(hidden)]
+    fn each_changed_key_from(
+        &self,
+        revision: u64,
+        mut skip: usize,
+        each: &mut dyn FnMut(&[u8], u64) -> ControlFlow<()>,
+    ) {
+        self.each_changed_key(revision.saturating_sub(1), &mut |key, revision| {
+            if skip == 0 {
+                return each(key, revision);
+            }
+            skip -= 1;
+            ControlFlow::Continue(())
+        });
+    }
+
+    /// Returns the format level of the cluster.
+    #[doc(hidden)]
+    fn level(&self) -> u8 {
+        0
+    }
+
+    /// Calls `each` with the keys of a set, ascending, until it breaks. Like the plain rows, a set has no
+    /// earlier states, and it shows a large removal a moment before [`VersionsRead::span`] does.
+    #[doc(hidden)]
+    fn each_key_in(&self, set: &RowSet, each: &mut dyn FnMut(&[u8]) -> ControlFlow<()>) {
+        self.each_row(&set.from, set.to.as_deref(), self.span().newest, &mut |key, version| {
+            if set.contains(key, version.tag) { each(key) } else { ControlFlow::Continue(()) }
+        });
+    }
+
+    /// Returns the number of keys that [`VersionsRead::each_key_in`] has.
+    #[doc(hidden)]
+    fn count_in(&self, set: &RowSet) -> u64 {
+        let mut count = 0;
+        self.each_key_in(set, &mut |_| {
+            count += 1;
+            ControlFlow::Continue(())
+        });
+        count
+    }
 }
 
 /// Plain and versioned rows as seen by one command, including its own changes.
@@ -150,6 +195,24 @@ pub trait VersionedRows: Rows + VersionsRead {
 
     /// Removes a versioned row if it exists.
     fn remove(&mut self, key: &[u8]) -> io::Result<()>;
+
+    /// Removes all rows of a set, in the order of their keys. Since format level 7, they may be any number: the
+    /// command only counts them, and they take one row on the disk. After removing many, it should begin no
+    /// further revision, because the index is then updated in a single step.
+    #[doc(hidden)]
+    fn remove_all(&mut self, set: &RowSet) -> io::Result<Removed> {
+        let mut keys = Vec::new();
+        self.each_key_in(set, &mut |key| {
+            keys.push(Bytes::copy_from_slice(key));
+            ControlFlow::Continue(())
+        });
+        let mut removed = Removed::default();
+        for key in keys {
+            removed.add(1, self.version(&key, self.span().newest).into_iter().map(|version| version.tag));
+            self.remove(&key)?;
+        }
+        Ok(removed)
+    }
 
     /// Adds a row with a version from before the history, which replaces the plain row with the same key. It
     /// is not a change.

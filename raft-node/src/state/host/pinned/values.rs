@@ -17,6 +17,7 @@ use bytes::{Buf, BufMut, Bytes};
 use super::super::row::{CLASS_VERSION, CLASS_VERSION_VALUE};
 use super::super::tree::Tree;
 use super::super::version_row::{VersionRow, version_key};
+use super::super::versions::Versions;
 use crate::disk::Files;
 use crate::machine::{Version, Written};
 
@@ -30,6 +31,8 @@ pub(super) struct Values {
     /// Segment that takes the next value, and its items.
     open: Segment,
     items: Vec<u8>,
+    /// Revision of the last bulk removal, and the item that its removals share.
+    origin: Option<(u64, ValuePlace)>,
 }
 
 #[derive(Clone, Copy, Default)]
@@ -50,7 +53,14 @@ pub(super) struct ValuePlace {
 
 impl Values {
     pub(super) fn new(files: Arc<dyn Files>) -> Self {
-        Self { files, state: 0, written: VecDeque::new(), open: Segment::default(), items: Vec::new() }
+        Self {
+            files,
+            state: 0,
+            written: VecDeque::new(),
+            open: Segment::default(),
+            items: Vec::new(),
+            origin: None,
+        }
     }
 
     /// Returns an empty queue whose files have other names.
@@ -75,6 +85,25 @@ impl Values {
             Some(value) => value,
             None => tree.value(&version_key(CLASS_VERSION_VALUE, version.revision, key)).ok()??,
         };
+        Some(self.add(&row, &value, revision))
+    }
+
+    /// As [`Values::copy`], for a removal without a row. It has the origin of the last change of its revision.
+    pub(super) fn copy_origin(
+        &mut self,
+        tree: &Tree,
+        history: &Versions,
+        revision: u64,
+    ) -> Option<ValuePlace> {
+        if self.origin.is_none_or(|(known, _)| known != revision) {
+            let row_key = version_key(CLASS_VERSION, revision, history.last_changed_at(revision)?);
+            let (row, _) = VersionRow::decode(&row_key, &tree.value(&row_key).ok()??).ok()?;
+            self.origin = Some((revision, self.add(&row, &[], revision)));
+        }
+        self.origin.map(|(_, place)| place)
+    }
+
+    fn add(&mut self, row: &VersionRow, value: &[u8], revision: u64) -> ValuePlace {
         if self.items.len() >= SEGMENT_SIZE {
             self.write_segment();
         }
@@ -83,13 +112,13 @@ impl Values {
         self.items.put_u64(row.wall_ms);
         self.items.put_u8(row.writer.len() as u8);
         self.items.put_slice(&row.writer);
-        self.items.put_slice(&value);
+        self.items.put_slice(value);
         let (crc, rest) = self.items[offset..].split_at_mut(CRC_SIZE);
         crc.copy_from_slice(&crc32c::crc32c(rest).to_be_bytes());
         self.open.size = self.items.len() as u64;
         self.open.revision = revision;
         let size = (self.items.len() - offset) as u32;
-        Some(ValuePlace { segment: self.open.number, offset: offset as u32, size })
+        ValuePlace { segment: self.open.number, offset: offset as u32, size }
     }
 
     /// Returns a value with its origin, or `None` if it was given up or its file is damaged.

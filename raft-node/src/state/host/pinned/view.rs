@@ -10,7 +10,9 @@ use bytes::Bytes;
 use super::super::pins::{Pin, PinError};
 use super::super::versions::RowKey;
 use super::{Pinned, PinnedVersion};
-use crate::machine::{Memo, RowVisitor, RowsRead, Span, Version, VersionVisitor, VersionsRead, Written};
+use crate::machine::{
+    Memo, RowSet, RowVisitor, RowsRead, Span, Version, VersionVisitor, VersionsRead, Written,
+};
 
 /// Calls `read` with rows whose history reaches back to `pin`.
 pub(in super::super) fn read_pinned<T>(
@@ -170,11 +172,33 @@ impl VersionsRead for PinnedView<'_> {
     }
 
     fn each_changed_key(&self, revision: u64, each: &mut dyn FnMut(&[u8], u64) -> ControlFlow<()>) {
+        self.each_changed_key_from(revision.saturating_add(1), 0, each);
+    }
+
+    fn each_changed_key_from(
+        &self,
+        revision: u64,
+        skip: usize,
+        each: &mut dyn FnMut(&[u8], u64) -> ControlFlow<()>,
+    ) {
         let changes = &self.pinned.changes;
-        let first = changes.partition_point(|(changed, _)| *changed <= revision);
-        if changes.range(first..).try_for_each(|(changed, key)| each(key, *changed)).is_continue() {
-            self.history.each_changed_key(revision, each);
+        let first = changes.partition_point(|(changed, _)| *changed < revision);
+        let skipped = skip.min(changes.len() - first);
+        if changes.range(first + skipped..).try_for_each(|(changed, key)| each(key, *changed)).is_continue() {
+            self.history.each_changed_key_from(revision, skip - skipped, each);
         }
+    }
+
+    fn level(&self) -> u8 {
+        self.history.level()
+    }
+
+    fn each_key_in(&self, set: &RowSet, each: &mut dyn FnMut(&[u8]) -> ControlFlow<()>) {
+        self.history.each_key_in(set, each);
+    }
+
+    fn count_in(&self, set: &RowSet) -> u64 {
+        self.history.count_in(set)
     }
 
     fn each_change(&self, revision: u64, each: &mut VersionVisitor<'_>) {

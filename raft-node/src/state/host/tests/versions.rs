@@ -1,5 +1,6 @@
 //! Versioned rows: earlier states, changes, the limits of the history, restarts and snapshots.
 
+mod bulk;
 mod pins;
 
 use std::collections::BTreeMap;
@@ -12,14 +13,15 @@ use rpc_core::random::SeededRandom;
 use super::super::Export;
 use super::super::row::{CLASS_VERSION, VALUE_PIECE_SIZE};
 use super::*;
-use crate::machine::{HistoryLimits, Memo, Moment, VersionedRows};
+use crate::machine::{HistoryLimits, Memo, Moment, RowSet, VersionedRows};
 use crate::snapshot::on_thread;
 use crate::state::entry::{EntryContent, Order};
 use crate::state::head::{LARGE_LEVEL, LEVEL, REVISION_STEP, WRITERS_LEVEL};
 
 /// State machine whose commands are steps separated by semicolons: `set KEY LENGTH SEED`, `remove KEY`,
 /// `plain KEY` (a plain row, which has no revision), `derive KEY` (sets it to the plain row `p`, as the memo
-/// has it), and `by WRITER`.
+/// has it), `by WRITER`, `clear FROM TO` (removes a range), `untag TAG` (removes the rows that were set with this
+/// seed), and `next` (ends the revision). The detail has the number of rows for each `clear` and `untag`.
 struct Steps {
     limits: HistoryLimits,
 }
@@ -35,6 +37,7 @@ impl StateMachine for Steps {
         rows: &mut dyn VersionedRows,
         command: &Bytes,
     ) -> io::Result<Bytes> {
+        let mut counts = Vec::new();
         for step in std::str::from_utf8(command).unwrap().split(';') {
             match step.split_whitespace().collect::<Vec<_>>()[..] {
                 ["set", key, length, seed] => {
@@ -42,6 +45,16 @@ impl StateMachine for Steps {
                     rows.set(key.as_bytes(), pattern(length, seed), seed.into())?;
                 }
                 ["remove", key] => rows.remove(key.as_bytes())?,
+                ["clear", from, to] => {
+                    let set =
+                        RowSet { from: from.to_owned().into(), to: Some(to.to_owned().into()), tag: None };
+                    counts.push(rows.remove_all(&set)?.count.to_string());
+                }
+                ["untag", tag] => {
+                    let set = RowSet { from: Bytes::new(), to: None, tag: tag.parse().ok() };
+                    counts.push(rows.remove_all(&set)?.count.to_string());
+                }
+                ["next"] => rows.end_revision(),
                 ["derive", key] => {
                     let plain = Memo::value(rows.memo(), b"p", || rows.get(b"p"))?;
                     rows.set(key.as_bytes(), Option::clone(&plain).unwrap_or_default(), 0)?;
@@ -51,7 +64,7 @@ impl StateMachine for Steps {
                 _ => return Err(io::Error::other(format!("unknown step {step}"))),
             }
         }
-        Ok(Bytes::new())
+        Ok(counts.join(" ").into())
     }
 
     fn history_limits(&self) -> HistoryLimits {
@@ -93,6 +106,9 @@ impl Host<Steps> {
                     } else {
                         None
                     });
+                }
+                while self.core.is_unsettled() {
+                    self.core.settle_step().unwrap();
                 }
             }
         }
@@ -573,7 +589,7 @@ fn an_export_has_one_state_although_more_is_overwritten_than_fits_into_memory() 
         host.rows_at(revision).into_iter().map(|(key, value, numbers)| (key, value, Some(numbers))).collect();
     expected.push(("p".to_owned(), Bytes::from_static(b"plain"), None));
 
-    let mut export = Export::begin(Arc::clone(&host.core)).unwrap();
+    let mut export = Export::begin(&host.core).unwrap().unwrap();
     assert_eq!(export.revision(), revision);
     host.run(vec![submit(1_000, "plain q;plain p")], 1);
     let (mut found, mut index) = (Vec::new(), 1_000);
@@ -599,7 +615,7 @@ fn an_export_has_one_state_although_more_is_overwritten_than_fits_into_memory() 
 #[test]
 fn an_export_that_is_not_read_ends_before_it_takes_too_much_memory() {
     let host = host_for_export(&TestDisk::default(), 150_000);
-    let mut export = Export::begin(Arc::clone(&host.core)).unwrap();
+    let mut export = Export::begin(&host.core).unwrap().unwrap();
     host.run((0..KEYS).map(|key| submit(1_000 + key, &set_for_export(key, 3))).collect(), 10);
     assert_eq!(export.next_rows().unwrap_err().kind(), io::ErrorKind::Interrupted);
 }

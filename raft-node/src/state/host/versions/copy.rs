@@ -58,10 +58,10 @@ impl Versions {
         copy.end_block()?;
         for (key, chain) in rows.iter().chain(removed) {
             copy.put(key);
-            copy.block.extend((chain.older().len() as u32).to_be_bytes());
+            copy.block.extend((chain.older().count() as u32).to_be_bytes());
             let (newest, _) = chain.newest().parts();
             copy.put(&Record::new(newest, &chain.value(newest.version.revision).unwrap_or_default()).0);
-            chain.older().iter().for_each(|kept| copy.put(&Record::new(*kept, &[]).0));
+            chain.older().for_each(|kept| copy.put(&Record::new(kept, &[]).0));
             copy.end_item()?;
         }
         for ChangedRow { revision, key, clock_ms } in changes {
@@ -109,8 +109,10 @@ impl Versions {
             values_size_max,
             keys_size: keys_size as usize,
             older_count: older_count as usize,
+            ..Self::default()
         };
         versions.share_keys();
+        versions.index_tags();
         Ok(Some(versions))
     }
 }
