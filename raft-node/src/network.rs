@@ -78,6 +78,8 @@ pub(crate) mod method {
     pub(crate) const LEVEL: &str = "level";
     pub(crate) const SPACE: &str = "space";
 
+    /// Id of [`ASK`].
+    pub(crate) const ASK_ID: MethodId = MethodId::of("raft.ask");
     /// Ids of all methods except [`ASK`]. They carry no proposals of clients.
     pub(crate) const BESIDE_PROPOSALS: [MethodId; 16] = [
         MethodId::of("raft.hello"),

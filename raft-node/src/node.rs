@@ -46,10 +46,11 @@ use crate::probe::{self, Probe, ProbedEntry};
 use crate::requests::defragment;
 use crate::requests::learners;
 use crate::requests::membership::{self, transfer_deadline, transfer_leadership};
-use crate::requests::proposals::Proposals;
+use crate::requests::proposals::{Proposals, Waiting};
 use crate::requests::propose_error::ProposeError;
 use crate::requests::reads;
 use crate::requests::sessions;
+use crate::requests::space::full_leader;
 use crate::resolver::KnownAddresses;
 use crate::service;
 use crate::spans::Spans;
@@ -108,9 +109,12 @@ impl<S: StateMachine> Boot<S> {
             let _ = resolver.resolve(address);
         }
         let holding = peer.clone();
-        proposals
-            .room
-            .on_full(move |is_full| holding.hold_requests(is_full.then_some(&method::BESIDE_PROPOSALS)));
+        let of_nodes = [&method::BESIDE_PROPOSALS[..], &[method::ASK_ID]].concat();
+        proposals.room.on_full(move |waiting| match waiting {
+            Waiting::None => holding.hold_requests(None),
+            Waiting::Clients => holding.hold_requests(Some(&of_nodes)),
+            Waiting::All => holding.hold_requests(Some(&method::BESIDE_PROPOSALS)),
+        });
         let (timers, freshness) = (life.config.timers.clone(), Arc::clone(&life.freshness));
         let lease = life.config.lease_reads.then(|| timers.lease());
         let log = life.log.clone();
@@ -240,6 +244,12 @@ impl<S: StateMachine> Node<S> {
     /// Fails if the system does not tell it.
     pub fn space(&self) -> std::io::Result<Space> {
         self.life.disk.space()
+    }
+
+    /// Returns the id of the leader if it refuses writes because its disk is full, and says so until `deadline`.
+    #[doc(hidden)]
+    pub async fn full_leader(&self, deadline: Instant) -> Option<u64> {
+        self.enter(full_leader(&self.life, deadline)).await
     }
 
     /// Gives the space of removed rows back to the file system, and returns when that is done. The node serves
@@ -474,6 +484,13 @@ impl<S: StateMachine> Node<S> {
     /// must have no further effect. Requires format level 1.
     pub async fn submit(&self, body: Bytes, deadline: Instant) -> WriteOutcome {
         self.settle(ClientCommand::Submit { body }, deadline).await.into()
+    }
+
+    /// Makes large requests of clients wait at their senders, or ends that. For a service that holds many writes
+    /// which it has not proposed yet.
+    #[doc(hidden)]
+    pub fn hold_clients(&self, are_held: bool) {
+        self.proposals.room.set_backlog(are_held);
     }
 
     /// Reads rows of the state machine at one revision.

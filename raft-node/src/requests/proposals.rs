@@ -24,6 +24,7 @@ use tokio::sync::{Semaphore, SemaphorePermit};
 
 use self::batches::Batches;
 use self::repeats::Repeats;
+pub(crate) use self::room::Waiting;
 use self::room::{Admitted, Room};
 use crate::command::{Reply, SMALL_BODY_SIZE_MAX};
 use crate::lifecycle::{Lifecycle, Running};
@@ -109,7 +110,10 @@ impl Proposals {
                 if lost && matches!(command, ClientCommand::Write { .. }) { resolve_at } else { deadline };
             let answer = match self.route() {
                 Ok(Route::Here) => self.attempt(&command, deadline).await,
-                Ok(Route::There(..)) if place.is_none() => {
+                // Commands without a session renew leases, and must not wait behind a flood of writes.
+                Ok(Route::There(..))
+                    if place.is_none() && !matches!(command, ClientCommand::Submit { .. }) =>
+                {
                     place =
                         runtime.timeout_at(until, self.forwards.acquire()).await.ok().and_then(Result::ok);
                     if place.is_none() && runtime.now() >= deadline {

@@ -7,7 +7,7 @@ use rpc_core::endpoint::Lane;
 use rpc_core::rpc::{CallError, Code};
 use rpc_core::runtime::Instant;
 
-use crate::lifecycle::Running;
+use crate::lifecycle::{Lifecycle, Running};
 use crate::network::messages::Shortage;
 use crate::network::method;
 
@@ -42,4 +42,15 @@ pub(crate) async fn disks_of(
         Some((member.name.id, disk))
     }));
     answers.await.into_iter().flatten().collect()
+}
+
+/// Returns the id of the leader if its disk is full. Another node than this one must say so until `deadline`.
+pub(crate) async fn full_leader(life: &Lifecycle, deadline: Instant) -> Option<u64> {
+    let running = life.running()?;
+    if running.leads() {
+        return life.space.check().then_some(running.name.id);
+    }
+    let leader = running.leader()?.name.id;
+    let disk = disks_of(running, [leader], deadline).await.remove(&leader)?;
+    matches!(disk, MemberDisk::Full(_)).then_some(leader)
 }

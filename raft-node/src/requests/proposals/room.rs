@@ -3,6 +3,9 @@
 //! Large writes wait here for their turn. A write in this queue can still be refused, while the outcome of a
 //! write that is late in the log is unknown. While many bytes are held, further large requests wait at their
 //! senders.
+//!
+//! A small write waits for all large ones that are in the log before it. So while there are small writes, large
+//! ones get half of the room.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Mutex, MutexGuard, OnceLock, PoisonError};
@@ -29,15 +32,29 @@ pub(crate) struct Room {
     on_full: OnceLock<OnFull>,
 }
 
-/// Function that makes the senders of large requests wait (true) or continue (false).
-type OnFull = Box<dyn Fn(bool) + Send + Sync>;
+/// Function that makes the senders of large requests wait or continue.
+type OnFull = Box<dyn Fn(Waiting) + Send + Sync>;
+
+/// Senders whose large requests must wait.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) enum Waiting {
+    #[default]
+    None,
+    Clients,
+    /// Clients, and nodes that forward their commands.
+    All,
+}
 
 /// Admitted proposals that are not answered yet.
 #[derive(Debug, Default)]
 struct Held {
     count: usize,
     bytes: usize,
-    is_full: bool,
+    /// The user of the node holds many requests that are not proposed yet.
+    has_backlog: bool,
+    waiting: Waiting,
+    /// Time until which further small writes are expected.
+    small_until: Instant,
 }
 
 impl Room {
@@ -55,8 +72,15 @@ impl Room {
     }
 
     /// Sets the function that makes senders wait. Only the first call has an effect.
-    pub(crate) fn on_full(&self, on_full: impl Fn(bool) + Send + Sync + 'static) {
+    pub(crate) fn on_full(&self, on_full: impl Fn(Waiting) + Send + Sync + 'static) {
         let _ = self.on_full.set(Box::new(on_full));
+    }
+
+    /// Makes the large requests of clients wait even if few proposals are held, or ends that.
+    pub(crate) fn set_backlog(&self, has_backlog: bool) {
+        let mut held = self.lock();
+        held.has_backlog = has_backlog;
+        self.look_at(&mut held);
     }
 
     /// Returns whether no proposal is held.
@@ -96,9 +120,15 @@ impl Room {
     /// twice as long as for the last ones.
     pub(crate) async fn turn(&self, size: usize, deadline: Instant) -> Result<Option<Turn<'_>>, NodeRefusal> {
         if size < LARGE_SIZE_MIN {
+            self.lock().small_until = self.runtime.now() + SMALL_WRITES_TIME;
             return Ok(None);
         }
-        let count = size.div_ceil(PLACE_SIZE).min(self.log_size) as u32;
+        let mut count = size.div_ceil(PLACE_SIZE).min(self.log_size);
+        if self.runtime.now() < self.lock().small_until {
+            // Two writes still fit, so that one is sent while the other is synced.
+            count = (2 * count).min(self.log_size / 2).max(count);
+        }
+        let count = count as u32;
         let turn = |place| Turn { room: self, begun: self.runtime.now(), _place: place };
         if let Ok(place) = self.log.try_acquire_many(count) {
             return Ok(Some(turn(place)));
@@ -113,11 +143,17 @@ impl Room {
 
     /// Makes senders wait or continue, if that has changed.
     fn look_at(&self, held: &mut Held) {
-        let is_full = held.bytes >= self.limits.proposal_bytes_max / 4;
-        if is_full != held.is_full {
-            held.is_full = is_full;
+        let waiting = if held.bytes >= self.limits.proposal_bytes_max / 4 {
+            Waiting::All
+        } else if held.has_backlog {
+            Waiting::Clients
+        } else {
+            Waiting::None
+        };
+        if waiting != held.waiting {
+            held.waiting = waiting;
             if let Some(on_full) = self.on_full.get() {
-                on_full(is_full);
+                on_full(waiting);
             }
         }
     }
@@ -163,6 +199,8 @@ pub(super) const LARGE_SIZE_MIN: usize = 16 << 10;
 /// Maximum total size in bytes of large writes in the log. The log keeps as many bytes in memory for the
 /// followers.
 const LOG_SIZE_MAX: usize = 4 << 20;
+/// Time after a small write in which further ones are expected.
+const SMALL_WRITES_TIME: Duration = Duration::from_secs(1);
 /// Size in bytes that one permit covers.
 const PLACE_SIZE: usize = 1 << 10;
 
@@ -186,13 +224,15 @@ mod tests {
     fn senders_wait_from_a_quarter_on_and_what_comes_all_the_same_is_refused_at_the_limit() {
         let (world, reported) = (World::new(1), Arc::new(Mutex::new(Vec::new())));
         let (room, telling) = (room(&world), Arc::clone(&reported));
-        room.on_full(move |is_full| telling.lock().unwrap().push(is_full));
+        room.on_full(move |waiting| telling.lock().unwrap().push(waiting));
         let mut held: Vec<_> = (0..8).map(|_| room.admit(MIB).unwrap()).collect();
         assert_eq!(room.admit(1).err(), Some(NodeRefusal::Busy));
         held.truncate(2);
-        assert_eq!(*reported.lock().unwrap(), [true]);
+        assert_eq!(*reported.lock().unwrap(), [Waiting::All]);
+        room.set_backlog(true);
         held.pop();
-        assert_eq!(*reported.lock().unwrap(), [true, false]);
+        room.set_backlog(false);
+        assert_eq!(*reported.lock().unwrap(), [Waiting::All, Waiting::Clients, Waiting::None]);
         assert!(!room.is_empty());
         held.pop();
         assert!(room.is_empty());
@@ -200,6 +240,28 @@ mod tests {
 
     fn poll<F: Future>(future: Pin<&mut F>) -> Poll<F::Output> {
         future.poll(&mut Context::from_waker(Waker::noop()))
+    }
+
+    #[test]
+    fn large_writes_get_half_of_the_room_while_there_are_small_ones() {
+        let world = World::new(3);
+        let room = room(&world);
+        let clock = world.observer();
+        world.run(async move {
+            let deadline = clock.now() + Duration::from_secs(60);
+            let count_turns = || {
+                let turn = || match poll(pin!(room.turn(MIB / 8, deadline))) {
+                    Poll::Ready(turn) => turn.unwrap(),
+                    Poll::Pending => None,
+                };
+                std::iter::from_fn(turn).collect::<Vec<_>>().len()
+            };
+            assert_eq!(count_turns(), 16);
+            room.turn(100, deadline).await.unwrap();
+            assert_eq!(count_turns(), 8);
+            clock.sleep(SMALL_WRITES_TIME).await;
+            assert_eq!(count_turns(), 16);
+        });
     }
 
     #[test]
