@@ -5,6 +5,7 @@
 //! What the node knows without waiting is read on the thread of the port.
 
 mod handle;
+mod loading;
 mod members;
 mod repeat;
 mod snapshot;
@@ -18,8 +19,7 @@ use futures_util::future::Either;
 use kv_client::api::{
     AuthAnswer, AuthChange, AuthChanged, AuthQuestion, AuthToken, Caller, Changed, ChangesReply,
     ChangesRequest, CommitReply, Credentials, Health, HistoryReply, KvError, LeasesReply, LeasesRequest,
-    Login, MemberChange, ReadReply, ReadRequest, RenewRequest, Renewed, Resolved, Status, VersionsRequest,
-    WriteOp, WriteReply,
+    Login, MemberChange, ReadReply, ReadRequest, Resolved, Status, VersionsRequest, WriteOp, WriteReply,
 };
 use kv_client::{Client, Token};
 use kv_port::{
@@ -77,6 +77,19 @@ impl Node for PortNode {
         })
     }
 
+    fn alarms(&self) -> Answer<Vec<u64>> {
+        self.ask(Asker::port(), |call| async move { Ok(call.service().members_without_space().await) })
+    }
+
+    fn is_removed(&self) -> bool {
+        self.service().is_some_and(|service| service.removal.is_removed())
+    }
+
+    fn removed(&self) -> BoxFuture<()> {
+        let node = self.clone();
+        Box::pin(async move { node.start_awaited().await.server.service().removal.wait().await })
+    }
+
     fn metrics(&self) -> String {
         match (&self.0.process, self.started()) {
             (Some(process), Some(started)) => process.metrics(&started.server),
@@ -121,15 +134,15 @@ impl Node for PortNode {
     }
 
     fn read(&self, asker: Asker, request: ReadRequest) -> Answer<ReadReply> {
-        self.ask(asker, |call| async move {
+        Box::pin(loading::within_memory(self.clone(), asker, request, |call, request| async move {
             call.repeat(|| call.service().read_for(call.origin(), request.clone())).await
-        })
+        }))
     }
 
     fn history(&self, asker: Asker, request: VersionsRequest) -> Answer<HistoryReply> {
-        self.ask(asker, |call| async move {
+        Box::pin(loading::within_memory(self.clone(), asker, request, |call, request| async move {
             call.repeat(|| call.service().history_for(call.origin(), request.clone())).await
-        })
+        }))
     }
 
     fn compact(&self, asker: Asker, revision: u64) -> Answer<()> {
@@ -184,9 +197,9 @@ impl Node for PortNode {
         self.ask(Asker::port(), move |call| async move { call.writer().resolve(token, call.deadline).await })
     }
 
-    fn renew(&self, asker: Asker, request: RenewRequest) -> Answer<Renewed> {
+    fn renew(&self, asker: Asker, leases: Vec<u64>) -> Answer<Vec<Option<u64>>> {
         self.ask(asker, move |call| async move {
-            call.repeat(|| call.service().renew_for(call.origin(), request)).await
+            call.repeat(|| call.service().renew_for(call.origin(), None, &leases)).await
         })
     }
 

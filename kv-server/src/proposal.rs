@@ -56,7 +56,7 @@ pub(crate) async fn write(
 
 /// Returns the client that the log names for a command: before format level 5 only the one with the cluster's key.
 /// There are no users then. Before level 7, it names a user without the login.
-fn known(sender: &Login, node: &Node<KvMachine>) -> Login {
+pub(crate) fn known(sender: &Login, node: &Node<KvMachine>) -> Login {
     match node.level() {
         ..LEVEL_USERS => Caller::Root.into(),
         LEVEL_USERS..LEVEL_LOGINS => sender.caller.clone().into(),

@@ -119,7 +119,8 @@ impl Server {
             let ServerConfig { node, enable_faults, requests_max, security, transport } = config;
             // The same limit as that of the endpoint.
             let answers_size_max = transport.answers_bytes_max.max(transport.message_size_max as u64);
-            let service = ServiceConfig { node_id: node.id, requests_max, answers_size_max };
+            let writes_size_max = node.limits.proposal_bytes_max;
+            let service = ServiceConfig { node_id: node.id, requests_max, answers_size_max, writes_size_max };
             let faults = enable_faults.then(|| LinkFaults::new(runtime.random_u64()));
             let service = Arc::new(Service::new(service, runtime.clone(), faults.clone()));
             let boot = Boot::open(runtime.clone(), disk, Arc::new(KvMachine), node).await?;
@@ -192,6 +193,12 @@ impl Server {
     /// effect. Default: the limits that the cluster has.
     pub fn limit_history(&self, limits: HistoryLimits) {
         self.node.limit_history(limits);
+    }
+
+    /// Tells the HTTP port whether the cluster has removed this node, which the node cannot learn from its log.
+    #[doc(hidden)]
+    pub fn tell_removed(&self, is_removed: bool) {
+        self.service.removal.set(is_removed);
     }
 
     /// Returns the address of the socket.

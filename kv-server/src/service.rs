@@ -2,7 +2,7 @@
 //! answer.
 //!
 //! Admission is in one place for all methods: a draining or busy node refuses before any work, limits are
-//! checked, and authorization is decided for the decoded [`Operation`]. The work of each method is in a
+//! checked, authorization is decided for the decoded [`Operation`], and it waits for its turn ([`admission`]). The work of each method is in a
 //! separate module per kind. This module knows neither packets nor sockets.
 
 use std::collections::BTreeMap;
@@ -15,7 +15,7 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use kv_client::api::{
-    ChangeError, Changed, CloseRequest, Connections, ConnectionsRequest, FaultsReply, FaultsRequest,
+    Caller, ChangeError, Changed, CloseRequest, Connections, ConnectionsRequest, FaultsReply, FaultsRequest,
     GetReply, GetRequest, Health, Hint, Kv, KvError, KvQuorum, Login, MemberChange, OpenRequest, Opened,
     PROTOCOL, RangeReply, RangeRequest, ResolveRequest, Resolved, SnapshotBytes, SnapshotOffer, SnapshotPart,
     Status, TraceRequest, Traced, Version, WatchReply, WatchRequest, WriteAnswer, WriteRequest,
@@ -36,6 +36,7 @@ use crate::machine::KvMachine;
 use crate::measure::Method;
 use crate::refusal;
 use access::Access;
+use admission::{Admission, Applicant, Client, Load, Turn};
 use audit::Audited;
 use extensions::Extensions;
 use operation::Operation;
@@ -47,6 +48,8 @@ use turns::Turns;
 
 pub(crate) mod access;
 pub(crate) mod admin;
+mod admission;
+mod alarms;
 mod audit;
 mod auth;
 mod bound_leases;
@@ -62,12 +65,14 @@ pub(crate) mod origin;
 mod owners;
 mod passwords;
 mod read;
+mod removal;
+mod renewals;
 mod requests;
 pub(crate) mod results;
 mod sessions;
 mod store;
 pub(crate) mod tokens;
-mod turns;
+pub(crate) mod turns;
 mod watch;
 mod write;
 
@@ -81,6 +86,8 @@ pub(crate) struct ServiceConfig {
     pub(crate) requests_max: usize,
     /// Maximum size in bytes of the answers that callers have not acknowledged.
     pub(crate) answers_size_max: u64,
+    /// Maximum size in bytes of the writes that the node holds.
+    pub(crate) writes_size_max: usize,
 }
 
 /// Service of one node.
@@ -95,6 +102,8 @@ pub(crate) struct Service {
     /// Set when the node starts to stop.
     draining: SetOnce<()>,
     in_flight: AtomicUsize,
+    admission: Admission,
+    pub(crate) removal: removal::Removal,
     /// Permits for opening sessions. The other clients wait in order, so that those that already have a
     /// session are served first.
     opens: Semaphore,
@@ -103,7 +112,7 @@ pub(crate) struct Service {
     closing: Arc<AtomicUsize>,
     counts: Counts,
     requests: Requests,
-    renewals: leases::Renewals,
+    renewals: renewals::Renewals,
     passwords: Passwords,
     extensions: Extensions,
     owners: Owners,
@@ -139,6 +148,8 @@ impl Service {
     pub(crate) fn new(config: ServiceConfig, runtime: Runtime, faults: Option<LinkFaults>) -> Self {
         Self {
             turns: Turns::new(runtime.clone(), config.answers_size_max),
+            admission: Admission::new(runtime.clone(), config.writes_size_max),
+            removal: removal::Removal::default(),
             config,
             started: runtime.now(),
             runtime,
@@ -150,7 +161,7 @@ impl Service {
             closing: Arc::default(),
             counts: Counts::default(),
             requests: Requests::default(),
-            renewals: leases::Renewals::default(),
+            renewals: renewals::Renewals::default(),
             passwords: Passwords::default(),
             extensions: Extensions::default(),
             owners: Owners::default(),
@@ -208,6 +219,8 @@ impl Service {
 
     /// Starts to serve requests.
     pub(crate) fn start(&self, running: Running) {
+        let node = running.node.clone();
+        self.admission.on_backlog(move |is_full| node.hold_clients(is_full));
         // There is only one caller. A second call would have no effect.
         let _ = self.running.set(running);
     }
@@ -237,7 +250,7 @@ impl Service {
         let origin = origin.into();
         let address = origin.address();
         let method = operation.method();
-        let permit = Permit::new(&self.in_flight);
+        let mut permit = Permit::new(&self.in_flight);
         let login = self.login(origin).await;
         let audited = self.audited(origin, login.as_ref().ok().map(|login| &login.caller), &operation);
         let deadline = answer_by(self.runtime.now(), origin.deadline());
@@ -250,6 +263,16 @@ impl Service {
                 Ok(login) => self.authorize(login, origin.is_direct(), &operation, deadline).await,
                 Err(error) => Err(error),
             }
+        };
+        let decided = match (decided, operation.load()) {
+            (Ok((running, access)), Some(load)) => match self.take_turn(origin, &access.login, load).await {
+                Ok(turn) => {
+                    permit.turn = turn;
+                    Ok((running, access))
+                }
+                Err(error) => Err(error.into()),
+            },
+            (decided, _) => decided,
         };
         let (running, access) = match decided {
             Ok(authorized) => authorized,
@@ -265,6 +288,30 @@ impl Service {
         };
         let permit = Some(permit);
         Ok(Admitted { service: self, running, method, address, access, deadline, permit, audited })
+    }
+
+    /// Waits until the node has room for more work of a client. Work of the port itself needs no turn.
+    async fn take_turn(
+        &self,
+        origin: Origin<'_>,
+        login: &Login,
+        load: Load,
+    ) -> Result<Option<Turn>, KvError> {
+        if matches!(origin, Origin::Port { asker, .. } if asker.address.is_none()) {
+            return Ok(None);
+        }
+        let client = match &login.caller {
+            Caller::User(name) if self.requires_users() => Client::user(name),
+            _ => Client::Connection(origin.client_address()),
+        };
+        let applicant = Applicant {
+            client,
+            load,
+            deadline: answer_by(self.runtime.now(), origin.deadline()),
+            is_remote: matches!(origin, Origin::Call(_)),
+            is_crowded: self.in_flight.load(Ordering::Relaxed) > self.config.requests_max / 8 * 7,
+        };
+        self.admission.enter(applicant).await.map(Some)
     }
 
     /// Waits a moment until the cluster supports history, transactions and leases.
@@ -352,7 +399,7 @@ impl Admitted<'_> {
     }
 
     async fn perform<T, E: From<Error>>(
-        self,
+        mut self,
         work: Pin<Box<impl Future<Output = Result<T, impl Into<Error>>>>>,
         summarize: for<'t> fn(&'t T) -> Answer<'t>,
     ) -> Result<T, E> {
@@ -366,6 +413,12 @@ impl Admitted<'_> {
             .begin(|| TraceStep::Served { method: format!("kv.{}", self.method), caller: self.address });
         let work = self.access.guard(&self.running.node, &self.service.auth_changed, work);
         let result = work.instrument(span.clone()).await;
+        // The audit log may take long, and is not what the turn is for.
+        if let Some(mut turn) = self.permit.as_mut().and_then(|permit| permit.turn.take())
+            && let Ok(answer) = &result
+        {
+            turn.weigh(summarize(answer).size);
+        }
         let outcome = match &result {
             Ok(_) => {
                 counts.answered.fetch_add(1, Ordering::Relaxed);
@@ -420,12 +473,13 @@ struct Permit<'a> {
     in_flight: &'a AtomicUsize,
     /// Number of requests in flight, including this one.
     number: usize,
+    turn: Option<Turn>,
 }
 
 impl<'a> Permit<'a> {
     fn new(in_flight: &'a AtomicUsize) -> Self {
         let number = in_flight.fetch_add(1, Ordering::Relaxed) + 1;
-        Self { in_flight, number }
+        Self { in_flight, number, turn: None }
     }
 }
 
@@ -494,14 +548,14 @@ impl Kv for Service {
         let admitted = self.admit(&ctx, Operation::Get(&request.key)).await?;
         let (running, deadline) = (admitted.running, admitted.deadline);
         let read = move || read::get(running, request.clone(), deadline);
-        admitted.serve(self.turns.serve(deadline, read)).await
+        admitted.serve_as(self.turns.serve(deadline, read), requests::read).await
     }
 
     async fn range(&self, ctx: Ctx, request: RangeRequest) -> Result<RangeReply, KvError> {
         let admitted = self.admit(&ctx, Operation::Range(&request.keys)).await?;
         let (running, deadline) = (admitted.running, admitted.deadline);
         let read = move || read::range(running, request.clone(), deadline);
-        admitted.serve(self.turns.serve(deadline, read)).await
+        admitted.serve_as(self.turns.serve(deadline, read), requests::read).await
     }
 
     async fn watch(&self, ctx: Ctx, request: WatchRequest) -> Result<WatchReply, KvError> {

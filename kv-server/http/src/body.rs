@@ -16,6 +16,7 @@ use hyper::Version;
 use hyper::body::{Body, Incoming};
 
 use crate::budget::{Account, Budget, Charge, Full, Share};
+use crate::gzip::Packed;
 use crate::limits::{BODY_TIME_MAX, BODY_WAIT, SMALL_BODY_SIZE_MAX, stream_window};
 use crate::link::{Counted, Link};
 
@@ -36,6 +37,8 @@ pub(crate) enum Unread {
     Stalled,
     /// The budget has no room for the body.
     Busy,
+    /// A compressed message cannot be decompressed.
+    Damaged,
     /// The connection has ended.
     Lost,
 }
@@ -48,6 +51,7 @@ impl Unread {
             Self::TooSlow => format!("the body did not arrive within {} s", BODY_TIME_MAX.as_secs()),
             Self::Stalled => "the body stalled while the node was short of memory".to_owned(),
             Self::Busy => Full.to_string(),
+            Self::Damaged => "the compressed message is not valid gzip".to_owned(),
             Self::Lost => "the body is incomplete".to_owned(),
         }
     }
@@ -58,7 +62,7 @@ impl Unread {
 pub(crate) struct Whole {
     /// Maximum size in bytes.
     pub(crate) size_max: usize,
-    /// Prefix that announces the size, if the body has one.
+    /// Prefix that announces the size, if the body is a frame of gRPC.
     pub(crate) prefix: Option<Prefix>,
 }
 
@@ -146,12 +150,22 @@ impl Upload {
         }
     }
 
-    /// Takes the first `size` bytes that have arrived, with a charge of their own.
-    pub(crate) fn split_off(&mut self, size: usize) -> Result<(Bytes, Charge), Unread> {
-        let bytes = Bytes::copy_from_slice(&self.arrived()?[..size]);
+    /// Takes the message in the first `size` bytes that have arrived, with a charge of its own. A compressed one is
+    /// unpacked if it then has at most `size_max` bytes.
+    pub(crate) fn split_off(&mut self, size: usize, size_max: usize) -> Result<(Bytes, Charge), Unread> {
+        let message = &self.arrived()?[..size];
+        let packed = Packed::of(message);
+        let unpacked_size = packed.as_ref().map_or(size, Packed::unpacked_size);
+        if packed.is_some() && unpacked_size > size_max {
+            return Err(Unread::TooLarge { size_max });
+        }
+        let bytes = match packed {
+            Some(packed) => packed.unpack().ok_or(Unread::Damaged)?,
+            None => message.to_vec(),
+        };
         self.consume(size);
-        let charge = self.link.take(self.share(), size).map_err(|Full| Unread::Busy)?;
-        Ok((bytes, charge))
+        let charge = self.link.take(self.share(), unpacked_size).map_err(|Full| Unread::Busy)?;
+        Ok((bytes.into(), charge))
     }
 
     /// Returns the body after [`Upload::receive`]. Its memory stays charged to `account`.
@@ -179,6 +193,34 @@ impl Upload {
             // Only a body that is longer than its prefix says has not ended. Its decoder refuses it.
             Ok(()) => self.body = None,
         }
+        if whole.prefix.is_some()
+            && let Some(size) = Packed::of(&self.buffer).as_ref().map(Packed::unpacked_size)
+            // Boxed because it is large, and few requests need it.
+            && let Err(unread) = Box::pin(self.unpack(size, whole.size_max)).await
+        {
+            self.fail(unread);
+        }
+    }
+
+    /// Replaces a compressed frame with the same one without compression, which has `size` bytes.
+    async fn unpack(&mut self, size: usize, size_max: usize) -> Result<(), Unread> {
+        if size > size_max {
+            return Err(Unread::TooLarge { size_max });
+        }
+        let budget = self.budget();
+        // A body that already has a part of that share must not wait for more: all of them could wait for each other.
+        let charge = if size <= SMALL_BODY_SIZE_MAX {
+            self.link.take(self.share(), size)
+        } else if self.share() == Share::Bodies {
+            self.link.take(Share::Bodies, size).or_else(|Full| self.link.take(Share::Requests, size))
+        } else {
+            let reserve = budget.reserve(Share::Bodies, self.link.address, size);
+            budget.runtime().timeout(BODY_WAIT, reserve).await.unwrap_or(Err(Full))
+        };
+        let charge = charge.map_err(|Full| Unread::Busy)?;
+        self.buffer = Packed::of(&self.buffer).and_then(|packed| packed.unpack()).ok_or(Unread::Damaged)?;
+        self.charge = charge;
+        Ok(())
     }
 
     async fn receive_rest(&mut self, Whole { size_max, prefix }: Whole) -> Result<(), Unread> {
@@ -214,7 +256,7 @@ impl Upload {
     /// Waits until the buffer can have `size` bytes of [`Share::Bodies`].
     async fn reserve(&mut self, size: usize) -> Result<(), Unread> {
         let budget = self.budget().clone();
-        let reserve = budget.reserve(Share::Bodies, self.link.address.ip(), size);
+        let reserve = budget.reserve(Share::Bodies, self.link.address, size);
         let reserved = tokio::select! {
             biased;
             reserved = budget.runtime().timeout(BODY_WAIT, reserve) => reserved.unwrap_or(Err(Full)),

@@ -2,13 +2,14 @@
 //! of their own, with the rules of [`kv_port::answers`].
 //!
 //! Three rules keep a share available while some clients misbehave:
-//! - The last eighth of a share is for client addresses that hold little of it.
-//! - A charge that can wait ([`Budget::reserve`]) is granted first to the address that holds least.
+//! - The last eighth of a share is for hosts that hold little of it, and the sixteenth before it for such connections.
+//! - A charge that can wait ([`Budget::reserve`]) is granted first to the host that holds least, and among its
+//!   connections to the one that holds least.
 //! - While a share is nearly full, holders that make no progress give way ([`Budget::stalled`]).
 
 use std::collections::BTreeMap;
 use std::fmt;
-use std::net::IpAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
@@ -77,7 +78,7 @@ struct Inner {
 pub(crate) struct Charge {
     budget: Budget,
     share: Share,
-    client: IpAddr,
+    client: SocketAddr,
     size: usize,
 }
 
@@ -109,19 +110,25 @@ impl Budget {
     }
 
     /// Returns a charge of no bytes, which can be resized.
-    pub(crate) fn empty(&self, share: Share, client: IpAddr) -> Charge {
+    pub(crate) fn empty(&self, share: Share, client: SocketAddr) -> Charge {
         Charge { budget: self.clone(), share, client, size: 0 }
     }
 
     /// Charges `size` bytes now.
-    pub(crate) fn take(&self, share: Share, client: IpAddr, size: usize) -> Result<Charge, Full> {
+    pub(crate) fn take(&self, share: Share, client: SocketAddr, size: usize) -> Result<Charge, Full> {
         let mut charge = self.empty(share, client);
         charge.resize(size)?;
         Ok(charge)
     }
 
     /// Waits until `size` bytes can be charged. The caller must limit the time.
-    pub(crate) async fn reserve(&self, share: Share, client: IpAddr, size: usize) -> Result<Charge, Full> {
+    pub(crate) async fn reserve(
+        &self,
+        share: Share,
+        client: SocketAddr,
+        size: usize,
+    ) -> Result<Charge, Full> {
+        debug_assert!(matches!(share, Share::Connections | Share::Bodies), "only these shares have waiters");
         let (grant, granted) = oneshot::channel();
         let ticket = self.ledger().enqueue(share, client, Waiter { size, grant });
         let _place = Place { budget: self, share, client, ticket };
@@ -211,7 +218,10 @@ impl Charge {
         let mut ledger = self.budget.ledger();
         ledger.shares[self.share as usize].remove(self.client, self.size - size);
         self.size = size;
-        let is_awaited = ledger.shares.iter().any(|share| !share.waiting.is_empty());
+        // Only these two shares have waiters, and each grows when the other shrinks.
+        let divided = [Share::Connections, Share::Bodies];
+        let is_awaited = divided.contains(&self.share)
+            && divided.iter().any(|share| !ledger.shares[*share as usize].waiting.is_empty());
         drop(ledger);
         if is_awaited {
             self.budget.grant();
@@ -236,13 +246,18 @@ impl Drop for Charge {
 /// Charges for the input of one request. They last as long as the request, or a write that it has begun.
 pub(crate) struct Account {
     budget: Budget,
-    client: IpAddr,
+    client: SocketAddr,
     charges: Mutex<Vec<Charge>>,
 }
 
 impl Account {
-    pub(crate) fn new(budget: Budget, client: IpAddr) -> Self {
+    pub(crate) fn new(budget: Budget, client: SocketAddr) -> Self {
         Self { budget, client, charges: Mutex::default() }
+    }
+
+    /// Returns a charge of no bytes for the client of the request.
+    pub(crate) fn empty(&self, share: Share) -> Charge {
+        self.budget.empty(share, self.client)
     }
 
     /// Keeps a charge until the end of the request.
@@ -263,7 +278,7 @@ impl Account {
 struct Place<'a> {
     budget: &'a Budget,
     share: Share,
-    client: IpAddr,
+    client: SocketAddr,
     ticket: u64,
 }
 
@@ -293,10 +308,10 @@ struct Ledger {
 #[derive(Default)]
 struct Holdings {
     used: usize,
-    /// Bytes by client. No entry is 0.
-    held: BTreeMap<IpAddr, usize>,
+    by_host: Tally<IpAddr>,
+    by_connection: Tally<SocketAddr>,
     /// Waiters by client and ticket. No entry is empty.
-    waiting: BTreeMap<IpAddr, BTreeMap<u64, Waiter>>,
+    waiting: BTreeMap<SocketAddr, BTreeMap<u64, Waiter>>,
     /// Number of grants that go to the newest waiter of a client instead of its oldest: one for each holder
     /// that has stalled. The waiters that came with those are likely to stall too.
     overtakes: usize,
@@ -324,12 +339,14 @@ impl Ledger {
         }
     }
 
-    fn fits(&self, share: Share, client: IpAddr, size: usize) -> bool {
+    fn fits(&self, share: Share, client: SocketAddr, size: usize) -> bool {
         let holdings = &self.shares[share as usize];
         let limit = self.limit(share);
-        let kept_back = limit / 8;
-        let used = holdings.used.saturating_add(size);
-        used <= limit - kept_back || used <= limit && holdings.held_by(client) + size <= kept_back
+        let (for_hosts, for_connections) = (limit / 8, limit / 16);
+        let Some(free) = limit.checked_sub(holdings.used.saturating_add(size)) else { return false };
+        free >= for_hosts + for_connections
+            || free >= for_hosts && holdings.by_connection.of(client) + size <= for_connections
+            || holdings.by_host.of(client.ip()) + size <= for_hosts
     }
 
     fn is_short(&self, share: Share) -> bool {
@@ -338,20 +355,26 @@ impl Ledger {
     }
 
     /// Adds a waiter, and returns its ticket.
-    fn enqueue(&mut self, share: Share, client: IpAddr, waiter: Waiter) -> u64 {
+    fn enqueue(&mut self, share: Share, client: SocketAddr, waiter: Waiter) -> u64 {
         self.next_ticket += 1;
         self.shares[share as usize].waiting.entry(client).or_default().insert(self.next_ticket, waiter);
         self.next_ticket
     }
 
     /// Charges the bytes of the next waiter if they fit, and returns it with its client.
-    fn admit_next(&mut self, share: Share) -> Option<(IpAddr, Waiter)> {
+    fn admit_next(&mut self, share: Share) -> Option<(SocketAddr, Waiter)> {
         let holdings = &self.shares[share as usize];
-        let rank = |(client, queue): &(&IpAddr, &BTreeMap<u64, Waiter>)| {
-            (holdings.held_by(**client), queue.keys().next().copied())
+        let is_newest_first = holdings.overtakes > 0;
+        let rank = |(client, queue): &(&SocketAddr, &BTreeMap<u64, Waiter>)| {
+            let age = if is_newest_first {
+                queue.keys().next_back().map(|ticket| u64::MAX - ticket)
+            } else {
+                queue.keys().next().copied()
+            };
+            (holdings.by_host.of(client.ip()), holdings.by_connection.of(**client), age)
         };
         let (&client, queue) = holdings.waiting.iter().min_by_key(rank)?;
-        let next = if holdings.overtakes > 0 { queue.last_key_value() } else { queue.first_key_value() };
+        let next = if is_newest_first { queue.last_key_value() } else { queue.first_key_value() };
         let (&ticket, waiter) = next?;
         if !self.fits(share, client, waiter.size) {
             return None;
@@ -365,29 +388,19 @@ impl Ledger {
 }
 
 impl Holdings {
-    fn held_by(&self, client: IpAddr) -> usize {
-        self.held.get(&client).copied().unwrap_or(0)
+    fn add(&mut self, client: SocketAddr, size: usize) {
+        self.used += size;
+        self.by_host.add(client.ip(), size);
+        self.by_connection.add(client, size);
     }
 
-    fn add(&mut self, client: IpAddr, size: usize) {
-        if size > 0 {
-            self.used += size;
-            *self.held.entry(client).or_default() += size;
-        }
-    }
-
-    fn remove(&mut self, client: IpAddr, size: usize) {
-        let held = self.held_by(client);
-        assert!(size <= held, "a client gives back more than it holds");
+    fn remove(&mut self, client: SocketAddr, size: usize) {
+        self.by_connection.remove(client, size);
+        self.by_host.remove(client.ip(), size);
         self.used -= size;
-        if held == size {
-            self.held.remove(&client);
-        } else {
-            self.held.insert(client, held - size);
-        }
     }
 
-    fn dequeue(&mut self, client: IpAddr, ticket: u64) -> Option<Waiter> {
+    fn dequeue(&mut self, client: SocketAddr, ticket: u64) -> Option<Waiter> {
         let queue = self.waiting.get_mut(&client)?;
         let waiter = queue.remove(&ticket);
         if queue.is_empty() {
@@ -400,6 +413,37 @@ impl Holdings {
     }
 }
 
+/// Bytes by holder. No entry is 0.
+struct Tally<K>(BTreeMap<K, usize>);
+
+impl<K> Default for Tally<K> {
+    fn default() -> Self {
+        Self(BTreeMap::new())
+    }
+}
+
+impl<K: Copy + Ord> Tally<K> {
+    fn of(&self, holder: K) -> usize {
+        self.0.get(&holder).copied().unwrap_or(0)
+    }
+
+    fn add(&mut self, holder: K, size: usize) {
+        if size > 0 {
+            *self.0.entry(holder).or_default() += size;
+        }
+    }
+
+    fn remove(&mut self, holder: K, size: usize) {
+        let held = self.of(holder);
+        assert!(size <= held, "a client gives back more than it holds");
+        if held == size {
+            self.0.remove(&holder);
+        } else {
+            self.0.insert(holder, held - size);
+        }
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use std::net::Ipv4Addr;
@@ -409,8 +453,10 @@ mod tests {
 
     use super::*;
 
-    const GREEDY: IpAddr = IpAddr::V4(Ipv4Addr::new(127, 0, 0, 2));
-    const MODEST: IpAddr = IpAddr::V4(Ipv4Addr::new(127, 0, 0, 3));
+    const GREEDY: SocketAddr = SocketAddr::new(IpAddr::V4(Ipv4Addr::new(127, 0, 0, 2)), 1);
+    /// Another connection of the same host.
+    const NEIGHBOR: SocketAddr = SocketAddr::new(GREEDY.ip(), 2);
+    const MODEST: SocketAddr = SocketAddr::new(IpAddr::V4(Ipv4Addr::new(127, 0, 0, 3)), 1);
 
     /// Runs `test` in virtual time, with a budget of which bodies get 4,800 bytes and guests 800.
     fn run<F: Future<Output = ()> + Send + 'static>(test: impl FnOnce(Budget) -> F) {
@@ -421,12 +467,14 @@ mod tests {
     #[test]
     fn one_client_cannot_take_all_of_a_share() {
         run(|budget| async move {
-            let most = budget.take(Share::Guests, GREEDY, 700).unwrap();
+            let most = budget.take(Share::Guests, GREEDY, 650).unwrap();
             assert!(budget.take(Share::Guests, GREEDY, 1).is_err());
+            let some = budget.take(Share::Guests, NEIGHBOR, 50).unwrap();
+            assert!(budget.take(Share::Guests, NEIGHBOR, 1).is_err());
             let rest = budget.take(Share::Guests, MODEST, 100).unwrap();
             assert!(budget.take(Share::Guests, MODEST, 1).is_err());
             assert!(budget.take(Share::Requests, GREEDY, 1).is_ok(), "other shares are not concerned");
-            drop((most, rest));
+            drop((most, some, rest));
             assert_eq!(budget.used(), 0);
         });
     }
@@ -437,7 +485,7 @@ mod tests {
             run(|budget| async move {
                 let mut charges = Vec::new();
                 for share in [first].into_iter().chain(Share::ALL) {
-                    let clients = (0..=255).map(|last| IpAddr::from([127, 0, 1, last]));
+                    let clients = (0..=255).map(|last| SocketAddr::from(([127, 0, 1, last], 1)));
                     charges.extend(clients.filter_map(|client| budget.take(share, client, 100).ok()));
                     assert!(
                         charges.iter().any(|charge| charge.share() == share),
@@ -452,10 +500,10 @@ mod tests {
     #[test]
     fn the_client_that_holds_least_goes_first_and_then_the_oldest_waiter() {
         run(|budget| async move {
-            let _kept = budget.take(Share::Bodies, GREEDY, 2_100).unwrap();
-            let passed_on = budget.take(Share::Bodies, GREEDY, 2_100).unwrap();
-            let [mut canceled, mut older, mut newer, mut modest] = [GREEDY, GREEDY, GREEDY, MODEST]
-                .map(|client| Box::pin(budget.reserve(Share::Bodies, client, 2_100)));
+            let _kept = budget.take(Share::Bodies, GREEDY, 1_900).unwrap();
+            let passed_on = budget.take(Share::Bodies, GREEDY, 1_900).unwrap();
+            let [mut canceled, mut older, mut newer, mut modest] = [GREEDY, GREEDY, GREEDY, NEIGHBOR]
+                .map(|client| Box::pin(budget.reserve(Share::Bodies, client, 1_900)));
             for waiter in [&mut canceled, &mut older, &mut newer, &mut modest] {
                 assert!(waiter.now_or_never().is_none());
             }

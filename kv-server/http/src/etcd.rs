@@ -21,6 +21,7 @@ mod grpc;
 mod health;
 mod inbox;
 mod json;
+mod keep_alive;
 mod kept;
 mod kv;
 mod lease;
@@ -126,11 +127,6 @@ impl<'a> Target<'a> {
         })
     }
 
-    /// Returns whether the request may change keys.
-    pub(crate) fn is_write(self) -> bool {
-        self.is_work(Work::Write)
-    }
-
     /// Returns whether everyone may send the request.
     pub(crate) fn is_open(self) -> bool {
         self.callers() == Callers::Everyone
@@ -144,11 +140,6 @@ impl<'a> Target<'a> {
     /// Returns whether the request needs a user if the store requires them.
     pub(crate) fn needs_user(self) -> bool {
         self.callers() == Callers::Users
-    }
-
-    /// Returns whether the request has a password, for which it wants a token.
-    pub(crate) fn has_password(self) -> bool {
-        self.is_work(Work::Password)
     }
 
     fn is_work(self, work: Work) -> bool {
@@ -241,7 +232,7 @@ pub(crate) async fn serve(
         Method::Watch => call.stream(|requests| watch::watch(g, requests)).await,
         Method::LeaseGrant => call.unary(|request| lease::grant(g, request)).await,
         Method::LeaseRevoke => call.unary(|request| lease::revoke(g, request)).await,
-        Method::LeaseKeepAlive => call.stream(|requests| lease::keep_alive(g, requests)).await,
+        Method::LeaseKeepAlive => call.stream(|requests| keep_alive::keep_alive(g, requests)).await,
         Method::LeaseTimeToLive => call.unary(|request| lease::time_to_live(g, request)).await,
         Method::LeaseLeases => call.unary(|request| lease::leases(g, request)).await,
         Method::Lock => call.unary(|request| election::lock(g, request)).await,

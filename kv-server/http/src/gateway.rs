@@ -1,5 +1,4 @@
-//! State of the requests: their client, and what all of them share, which is the node and the number of open writes and
-//! watches.
+//! State of the requests: their client, and what all of them share, which is the node and the number of open watches.
 
 use std::future::{Future, pending};
 use std::net::SocketAddr;
@@ -11,7 +10,7 @@ use std::time::Duration;
 use kv_client::api::{
     Attach, AuthAnswer, AuthChange, AuthChanged, AuthQuestion, Caller, Changed, ChangesReply, ChangesRequest,
     CommitReply, Consistency, HistoryReply, KeyRange, KvError, LeasesReply, LeasesRequest, Login,
-    MemberChange, Operation, Performed, ReadReply, ReadRequest, RenewRequest, Renewed, Status, TTL_MS_MIN,
+    MemberChange, Operation, Performed, ReadReply, ReadRequest, RenewRequest, Status, TTL_MS_MIN,
     Transaction, VersionsRequest, Wanted, WriteOp, WriteReply,
 };
 use kv_client::{TIMEOUT_DEFAULT, Token};
@@ -68,7 +67,6 @@ pub(crate) struct Shared {
     pub(crate) traffic: Traffic,
     /// Revision of the last compaction at this port. The node may learn of it later.
     compacted: AtomicU64,
-    writes: Arc<Semaphore>,
     watches: Arc<Semaphore>,
     watches_max: usize,
     closing: Arc<SetOnce<()>>,
@@ -101,7 +99,6 @@ impl Gateway {
             runtime,
             site,
             compacted: AtomicU64::new(0),
-            writes: Arc::new(Semaphore::new(limits.writes)),
             watches: Arc::new(Semaphore::new(limits.watches)),
             watches_max: limits.watches,
             closing,
@@ -215,8 +212,8 @@ impl Gateway {
     }
 
     /// Extends a lease.
-    pub(crate) fn renew(&self, request: RenewRequest) -> Answer<Renewed> {
-        self.node.renew(self.asker(), request)
+    pub(crate) fn renew(&self, request: RenewRequest) -> Answer<Vec<Option<u64>>> {
+        self.node.renew(self.asker(), vec![request.lease])
     }
 
     /// Returns a page of leases.
@@ -267,15 +264,13 @@ impl Gateway {
         self.settle_with(|_| write)
     }
 
-    /// Waits for a place among the open writes, and performs the write that `begin` returns for the client. If the client
-    /// disconnects, the write keeps its place and its charges until it is settled.
+    /// Performs the write that `begin` returns for the client. If the client disconnects, the write keeps its charges
+    /// until it is settled.
     pub(crate) async fn settle_with<O: Send + 'static>(
         &self,
         begin: impl FnOnce(Asker) -> BoxFuture<O>,
     ) -> O {
-        // The semaphore is never closed.
-        let slot = Arc::clone(&self.writes).acquire_owned().await.ok();
-        Settling::new(&self.runtime, begin(self.writer()), (slot, self.account.clone())).await
+        Settling::new(&self.runtime, begin(self.writer()), self.account.clone()).await
     }
 
     /// Compacts the revisions before `revision`, for clients of etcd. It has no effect as long as a member

@@ -4,7 +4,7 @@
 //! A page in a browser can send requests to every address that its user can reach. The header `Origin` names
 //! the page. A page that makes its own name resolve to this machine is of the same origin, but its name
 //! stands in the header `Host`. With TLS, the browser itself refuses such a page, because the certificate is
-//! not made for its name.
+//! not made for its name. Browsers use HTTP/2 only with TLS, so gRPC is served under any name.
 //!
 //! Behind a proxy, the page of this port has the name and the scheme of the proxy. Both may stand in headers
 //! that begin with `X-Forwarded-`. A foreign page cannot send these, because its browser asks this port first
@@ -14,7 +14,8 @@ use std::fmt;
 use std::net::IpAddr;
 use std::sync::Arc;
 
-use hyper::header::{AUTHORIZATION, HOST, HeaderName, ORIGIN};
+use hyper::Version;
+use hyper::header::{AUTHORIZATION, CONTENT_TYPE, HOST, HeaderName, ORIGIN};
 use hyper::http::request::Parts;
 use subtle::ConstantTimeEq;
 
@@ -122,7 +123,7 @@ impl Guard {
         }
         if self.token.is_none() && !self.has_certificates {
             return match host {
-                Some(host) if !self.is_own(host) => Err(Denial::Host(host.to_owned())),
+                Some(host) if !self.is_own(host) && !is_grpc(request) => Err(Denial::Host(host.to_owned())),
                 _ => Ok(Proof::None),
             };
         }
@@ -190,6 +191,13 @@ impl Guard {
             || address.parse::<IpAddr>().is_ok()
             || self.hosts.iter().any(|own| own.eq_ignore_ascii_case(&name))
     }
+}
+
+/// Returns whether a request has the form of gRPC.
+fn is_grpc(request: &Parts) -> bool {
+    let content = request.headers.get(CONTENT_TYPE);
+    request.version == Version::HTTP_2
+        && content.is_some_and(|it| it.as_bytes().starts_with(b"application/grpc"))
 }
 
 /// Returns the token in a request, or an empty text. Tools for etcd send the token alone, and those that speak gRPC

@@ -5,14 +5,15 @@
 //! - what is observed: `load`, `members`, `traffic`, `leader`
 //! - the memory budget: `budget`, and the state of a connection: `link`
 //! - what all requests share: `gateway`, with `deadline`, `feeds`, `previous`, `settling` and `limits`
-//! - bodies of requests and answers: `body`, `json_size`, `reply`, `stall`
+//! - bodies of requests and answers: `body`, `gzip`, `json_size`, `reply`, `stall`
 //! - requests: `etcd`, `plain`, `health` and `page`. Their translation to the store's types has no I/O
 //! - choice of the request by its path: `router`, after the check in `guard`
-//! - connections: `server`, with `meter`, `outbox`, `pace`, `tls`, `clients` and `certificates`
+//! - connections: `server`, with `authority`, `http2`, `meter`, `outbox`, `pace`, `tls`, `clients` and `certificates`
 //!
 //! The port has one way to its node, `kv_port::Node`, and knows neither consensus nor storage. `deprecated` has the
 //! adapter for programs that [`serve`] a port with a client.
 
+mod authority;
 mod body;
 mod budget;
 mod certificates;
@@ -24,7 +25,9 @@ mod etcd;
 mod feeds;
 mod gateway;
 mod guard;
+mod gzip;
 mod health;
+mod http2;
 mod json_size;
 mod leader;
 mod limits;

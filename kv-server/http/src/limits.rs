@@ -7,19 +7,6 @@ use std::time::Duration;
 pub(crate) struct Limits {
     /// Connections. Requests on further ones are answered with status 503.
     pub(crate) connections: usize,
-    /// Requests that are being served, besides the three kinds below. Further ones wait for [`SLOT_WAIT`], and are then answered with status
-    /// 429.
-    pub(crate) requests: usize,
-    /// Requests that change keys. They wait for disks, and must not keep reads waiting. An apiserver has up to 200 at
-    /// once. As `requests` at the limit.
-    pub(crate) writes: usize,
-    /// Requests that may take for ever: watches, and those that wait for a lock or an election. As `requests`
-    /// at the limit.
-    pub(crate) streams: usize,
-    /// Requests with a password. They wait for a hash or a pause, and must not keep others waiting. As `requests` at the limit.
-    pub(crate) logins: usize,
-    /// Requests that wait for their turn. Further ones are answered with status 429 at once.
-    pub(crate) waiting: usize,
     /// Watches of all streams. Further ones are canceled.
     pub(crate) watches: usize,
     /// Size of the memory budget in bytes.
@@ -28,16 +15,7 @@ pub(crate) struct Limits {
 
 impl Default for Limits {
     fn default() -> Self {
-        Self {
-            connections: 512,
-            requests: 128,
-            writes: 256,
-            streams: 8_192,
-            logins: 8_192,
-            waiting: 8_192,
-            watches: 7_680,
-            memory: MEMORY_DEFAULT,
-        }
+        Self { connections: 512, watches: 7_680, memory: MEMORY_DEFAULT }
     }
 }
 
@@ -69,11 +47,6 @@ pub(crate) const FRAME_COST: usize = 256;
 /// Element of a list in a request, with the copies that the translation of a transaction makes.
 pub(crate) const PART_COST: usize = 1024;
 
-/// Time for which a request waits for its turn.
-pub(crate) const SLOT_WAIT: Duration = Duration::from_secs(1);
-/// As [`SLOT_WAIT`], for gRPC. Programs send hundreds of requests at once on one connection, and have time
-/// limits of their own.
-pub(crate) const GRPC_SLOT_WAIT: Duration = Duration::from_secs(10);
 /// Maximum number of requests at the same time on one connection with HTTP/2.
 pub(crate) const CONNECTION_REQUESTS_MAX: u32 = 8_192;
 /// Maximum size in bytes of an answer that one request of HTTP/2 holds until the client takes it, beside the

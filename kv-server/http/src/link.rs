@@ -56,12 +56,12 @@ impl Link {
 
     /// Charges `size` bytes to the client.
     pub(crate) fn take(&self, share: Share, size: usize) -> Result<Charge, Full> {
-        self.budget.take(share, self.address.ip(), size)
+        self.budget.take(share, self.address, size)
     }
 
     /// Returns a charge of no bytes for the client.
     pub(crate) fn empty(&self, share: Share) -> Charge {
-        self.budget.empty(share, self.address.ip())
+        self.budget.empty(share, self.address)
     }
 
     pub(crate) fn has_logged_in(&self) -> bool {

@@ -12,6 +12,7 @@ use rpc_core::runtime::BoxFuture;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, ReadBuf};
 
 use crate::budget::{Charge, Share};
+use crate::http2::{CONTINUATION, DATA, END_HEADERS, FRAME_HEADER_SIZE, HEADERS, PREFACE, PUSH_PROMISE};
 use crate::limits::{FRAME_COST, LARGE_HEAD_COST, SMALL_HEAD_SIZE_MAX};
 use crate::link::Link;
 
@@ -135,15 +136,6 @@ impl<T: AsyncWrite + Unpin> AsyncWrite for Metered<T> {
         Pin::new(&mut self.inner).poll_shutdown(cx)
     }
 }
-
-/// First bytes of a connection with HTTP/2, and the parts of its frames that matter here (RFC 9113).
-const PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
-const FRAME_HEADER_SIZE: usize = 9;
-const DATA: u8 = 0;
-const HEADERS: u8 = 1;
-const PUSH_PROMISE: u8 = 5;
-const CONTINUATION: u8 = 9;
-const END_HEADERS: u8 = 0x4;
 
 /// Boundaries of the frames of HTTP/2 in the input of a connection.
 #[derive(Debug, PartialEq, Eq)]

@@ -245,7 +245,7 @@ fn without_body(unread: Unread) -> HttpReply {
     let (status, reason) = match unread {
         Unread::TooLarge { .. } => (StatusCode::PAYLOAD_TOO_LARGE, "bad_body"),
         Unread::TooSlow | Unread::Stalled => (StatusCode::REQUEST_TIMEOUT, "bad_body"),
-        Unread::Lost => (StatusCode::BAD_REQUEST, "bad_body"),
+        Unread::Lost | Unread::Damaged => (StatusCode::BAD_REQUEST, "bad_body"),
         Unread::Busy => (StatusCode::SERVICE_UNAVAILABLE, "busy"),
     };
     error(status, reason, &unread.message())

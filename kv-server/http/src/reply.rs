@@ -9,19 +9,19 @@ use futures_util::{Stream, StreamExt};
 use hyper::body::{Frame, SizeHint};
 use hyper::header::{CACHE_CONTROL, CONTENT_TYPE, HeaderName, HeaderValue, X_CONTENT_TYPE_OPTIONS};
 use hyper::{HeaderMap, Response, StatusCode};
+use kv_port::answers::Reader;
 use serde::Serialize;
-use tokio::sync::OwnedSemaphorePermit;
 
 use crate::budget::Charge;
 
 /// Answer to a request.
 pub(crate) type HttpReply = Response<Body>;
 
-/// Body of an answer. It holds the slot and the charge of its request until it has been sent, so that slow
-/// readers cannot collect answers in memory.
+/// Body of an answer. It holds the charge of its request until it has been sent.
 pub(crate) struct Body {
     content: Content,
-    slot: Option<OwnedSemaphorePermit>,
+    /// Receiver to which the bytes are charged; `None` for the answers that everyone can get.
+    reader: Option<Reader>,
     _charge: Option<Charge>,
 }
 
@@ -34,19 +34,26 @@ enum Content {
 
 /// Maximum size of one part of a body. hyper requests the next one when there is space.
 const PART_SIZE_MAX: usize = 64 * 1024;
+/// Maximum size in bytes of a complete body that the charge of its request covers.
+const COVERED_SIZE_MAX: usize = 1024;
 
 impl Body {
     fn new(content: Content) -> Self {
-        Self { content, slot: None, _charge: None }
+        Self { content, reader: None, _charge: None }
     }
 
-    /// Keeps the slot until the body has been sent.
-    pub(crate) fn hold(self, slot: OwnedSemaphorePermit) -> Self {
-        Self { slot: Some(slot), ..self }
+    /// Charges the bytes to `reader`, from the moment that they exist until they have left.
+    pub(crate) fn sent_to(mut self, reader: &Reader) -> Self {
+        if let Content::Whole(bytes) | Content::Trailed(bytes, _) = &mut self.content
+            && bytes.len() > COVERED_SIZE_MAX
+        {
+            *bytes = reader.charge(std::mem::take(bytes));
+        }
+        Self { reader: Some(reader.clone()), ..self }
     }
 
-    pub(crate) fn holds_slot(&self) -> bool {
-        self.slot.is_some()
+    pub(crate) fn has_reader(&self) -> bool {
+        self.reader.is_some()
     }
 
     /// Keeps the charge until the body has been sent.
@@ -74,13 +81,20 @@ impl hyper::body::Body for Body {
     type Error = io::Error;
 
     fn poll_frame(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<io::Result<Frame<Bytes>>>> {
-        let next = match &mut self.content {
+        let Self { content, reader, .. } = &mut *self;
+        let next = match content {
             Content::Whole(remaining) | Content::Trailed(remaining, _) if !remaining.is_empty() => {
                 Some(Frame::data(remaining.split_to(remaining.len().min(PART_SIZE_MAX))))
             }
             Content::Whole(_) => None,
             Content::Trailed(_, trailers) => trailers.take().map(|trailers| Frame::trailers(*trailers)),
-            Content::Parts(parts) => return parts.as_mut().poll_next(cx),
+            Content::Parts(parts) => {
+                let charge = |bytes| match reader {
+                    Some(reader) => reader.charge(bytes),
+                    None => bytes,
+                };
+                return parts.as_mut().poll_next(cx).map_ok(|frame| frame.map_data(charge));
+            }
         };
         Poll::Ready(next.map(Ok))
     }

@@ -11,7 +11,6 @@ use hyper::{Method, Request, StatusCode, Version};
 use kv_client::api::Caller;
 use kv_port::{Asker, Error};
 use rpc_core::runtime::BoxFuture;
-use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 use self::caller::{Identified, Unidentified};
 use crate::body::{Upload, Whole};
@@ -19,24 +18,16 @@ use crate::budget::{Account, Charge, Full, Share};
 use crate::deadline::Deadline;
 use crate::gateway::Gateway;
 use crate::guard::Denial;
-use crate::limits::{
-    GRPC_SLOT_WAIT, HEADER_COST, LONG_REQUEST_COST, Limits, OPEN_BODY_SIZE_MAX, REQUEST_COST, SLOT_WAIT,
-};
+use crate::limits::{HEADER_COST, LONG_REQUEST_COST, OPEN_BODY_SIZE_MAX, REQUEST_COST};
 use crate::link::Link;
 use crate::reply::{self, Body, HttpReply, Type};
 use crate::{etcd, health, page, plain};
 
 mod caller;
 
-/// Router of all requests. It limits how many are served at the same time.
+/// Router of all requests. Only memory limits their number, and the node decides the order in which they are served.
 pub(crate) struct Router {
     gateway: Arc<Gateway>,
-    requests: Arc<Semaphore>,
-    writes: Arc<Semaphore>,
-    streams: Arc<Semaphore>,
-    logins: Arc<Semaphore>,
-    /// Places for requests that wait for one of the others.
-    waiting: Semaphore,
 }
 
 /// Form of a request, which is also that of its errors.
@@ -112,25 +103,12 @@ impl<'a> Form<'a> {
         matches!(self, Self::Etcd(target) if target.is_grpc())
     }
 
-    /// Returns whether the request has a password.
-    fn has_password(self) -> bool {
-        matches!(self, Self::Etcd(target) if target.has_password())
-    }
-
     /// Returns whether the request may take for ever.
     fn is_long(self, path: &str) -> bool {
         match self {
             Self::Etcd(target) => target.is_long(),
             Self::Plain => plain::is_long(path),
             _ => false,
-        }
-    }
-
-    /// Returns whether the request may change keys.
-    fn is_write(self, method: &Method) -> bool {
-        match self {
-            Self::Etcd(target) => target.is_write(),
-            _ => !method.is_safe(),
         }
     }
 
@@ -141,14 +119,6 @@ impl<'a> Form<'a> {
             Self::Version | Self::Health => "health",
             Self::Page => "page",
             Self::Plain => "plain",
-        }
-    }
-
-    /// Returns the time for which the request waits for its turn.
-    fn patience(self) -> Duration {
-        match self {
-            Self::Etcd(target) if target.is_grpc() => GRPC_SLOT_WAIT,
-            _ => SLOT_WAIT,
         }
     }
 
@@ -165,6 +135,18 @@ impl<'a> Form<'a> {
         match self {
             Self::Etcd(target) => target.closing(),
             _ => plain::error(StatusCode::SERVICE_UNAVAILABLE, "draining", "the node is stopping"),
+        }
+    }
+
+    /// Returns the answer of a node that its cluster has removed.
+    fn removed(self) -> HttpReply {
+        match self {
+            Self::Etcd(target) => target.closing(),
+            _ => plain::error(
+                StatusCode::SERVICE_UNAVAILABLE,
+                "not_member",
+                "this node was removed from its cluster",
+            ),
         }
     }
 
@@ -204,11 +186,8 @@ impl<'a> Form<'a> {
 }
 
 impl Router {
-    pub(crate) fn new(gateway: Arc<Gateway>, limits: Limits) -> Self {
-        let [requests, writes, streams] =
-            [limits.requests, limits.writes, limits.streams].map(|limit| Arc::new(Semaphore::new(limit)));
-        let logins = Arc::new(Semaphore::new(limits.logins));
-        Self { gateway, requests, writes, streams, logins, waiting: Semaphore::new(limits.waiting) }
+    pub(crate) fn new(gateway: Arc<Gateway>) -> Self {
+        Self { gateway }
     }
 
     /// Charges a request to the budget, and returns the future of its answer. It fails if there is no memory
@@ -286,6 +265,9 @@ impl Router {
         let (parts, mut upload) = request.into_parts();
         let deadline = form.is_grpc().then(|| Deadline::of(&parts.headers, self.gateway.runtime.now()));
         let address = Some(link.address);
+        if matches!(form, Form::Etcd(_) | Form::Plain) && self.gateway.node.is_removed() {
+            return form.removed();
+        }
         let Identified { login, token } = match upload.during(self.caller(&parts, form, path)).await {
             Ok(identified) => identified,
             Err(Unidentified::Unavailable(error)) => return form.unavailable(error),
@@ -322,7 +304,7 @@ impl Router {
         if form.needs_user(path) || login.caller != Caller::Anyone {
             link.set_logged_in();
         }
-        let account = Arc::new(Account::new(link.budget.clone(), link.address.ip()));
+        let account = Arc::new(Account::new(link.budget.clone(), link.address));
         let gateway = {
             let mut gateway = self.gateway.acting_for(login, address);
             gateway.token = token;
@@ -333,7 +315,6 @@ impl Router {
         };
         let is_guest = upload.share() == Share::Guests;
         let is_long = form.is_long(path);
-        // The body arrives before the request takes a slot, so that slow clients cannot hold the slots.
         if let Some(whole) = form.whole_body(&parts.method, path) {
             tokio::select! {
                 biased;
@@ -346,19 +327,7 @@ impl Router {
             }
         }
         let _serving = (is_guest && !is_long && upload.has_arrived()).then(|| link.serve_guest());
-        let mut request = Request::from_parts(parts, upload);
-        let slots = if is_long {
-            &self.streams
-        } else if form.has_password() {
-            &self.logins
-        } else if form.is_write(request.method()) {
-            &self.writes
-        } else {
-            &self.requests
-        };
-        let Some(slot) = request.body_mut().during(self.slot(slots, form.patience())).await else {
-            return form.busy("too many requests; try again later");
-        };
+        let request = Request::from_parts(parts, upload);
         let serve = async {
             match form {
                 Form::Etcd(target) => etcd::serve(&gateway, target, request, &account).await,
@@ -375,22 +344,11 @@ impl Router {
         } else {
             serve.await
         };
-        // A guest that does not take its answer must not keep a slot.
+        // A guest that does not take its answer must not use the memory of those who have logged in.
         if is_guest && !is_long {
             return reply;
         }
-        reply.map(|body: Body| body.hold(slot))
-    }
-
-    /// Waits for its turn; returns `None` if that takes longer than `patience`, or if too many others wait.
-    async fn slot(&self, slots: &Arc<Semaphore>, patience: Duration) -> Option<OwnedSemaphorePermit> {
-        // Mostly there is a free one, and then no timer is needed.
-        if let Ok(slot) = Arc::clone(slots).try_acquire_owned() {
-            return Some(slot);
-        }
-        let _place = self.waiting.try_acquire().ok()?;
-        let slot = Arc::clone(slots).acquire_owned();
-        self.gateway.runtime.timeout(patience, slot).await.ok()?.ok()
+        reply.map(|body: Body| body.sent_to(&link.reader))
     }
 }
 
@@ -417,9 +375,8 @@ fn charge_reply(
 ) -> Result<HttpReply, Full> {
     let size = reply.body().size();
     let charge = match request {
-        Some(charge) if reply.body().holds_slot() => charge,
-        // No slot limits the other answers, and everyone can get them. With HTTP/2, a client can leave
-        // thousands unread.
+        Some(charge) if reply.body().has_reader() => charge,
+        // Everyone can get the other answers. With HTTP/2, a client can leave thousands unread.
         _ if version == Version::HTTP_2 && size > 0 => {
             drop(request);
             link.take(Share::Guests, REQUEST_COST + size)?

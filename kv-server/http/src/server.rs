@@ -26,6 +26,7 @@ use tokio_rustls::TlsAcceptor;
 
 pub use self::streams::serve_streams;
 pub use self::tasks::Tasks;
+use crate::authority::Repaired;
 use crate::budget::{Budget, Charge, Full, Share};
 use crate::clients::{ClientAuthorities, ClientCertificate, log_failed_handshake};
 use crate::config::Config;
@@ -160,7 +161,8 @@ fn start(
     let connections = Connections {
         runtime: runtime.clone(),
         budget: gateway.budget.clone(),
-        router: Arc::new(Router::new(gateway, limits)),
+        node: Arc::clone(&gateway.node),
+        router: Arc::new(Router::new(gateway)),
         tls,
         authorities,
         slots: Arc::new(Semaphore::new(limits.connections)),
@@ -229,6 +231,7 @@ impl Listener for TcpListener {
 struct Connections {
     runtime: Runtime,
     budget: Budget,
+    node: Arc<dyn Node>,
     router: Arc<Router>,
     tls: Option<TlsAcceptor>,
     authorities: Option<Arc<ClientAuthorities>>,
@@ -289,7 +292,7 @@ impl Connections {
     fn admit(&self, address: SocketAddr) -> Option<Admission> {
         let slot = Arc::clone(&self.slots).try_acquire_owned().ok()?;
         let cost = CONNECTION_COST + if self.tls.is_some() { TLS_COST } else { 0 };
-        let charge = self.budget.take(Share::Connections, address.ip(), cost).ok()?;
+        let charge = self.budget.take(Share::Connections, address, cost).ok()?;
         Some(Admission { _slot: slot, charge: Some(charge) })
     }
 
@@ -319,6 +322,10 @@ impl Connections {
             biased;
             () = L::serve(&self, stream, &link) => {}
             () = self.displaced(&link) => tracing::debug!(%address, "HTTP connection closed to make room"),
+            () = link.reader.evicted() => {
+                tracing::info!(%address, "HTTP connection closed: it takes no answers, and others need their memory");
+            }
+            () = self.node.removed(), if !self.node.is_removed() => {}
         }
     }
 
@@ -352,7 +359,7 @@ impl Connections {
         let cost = if link.is_admitted { HANDSHAKE_COST } else { 0 };
         let handshake = async {
             let _charge = match link.take(Share::Connections, cost) {
-                Err(Full) => self.budget.reserve(Share::Connections, link.address.ip(), cost).await,
+                Err(Full) => self.budget.reserve(Share::Connections, link.address, cost).await,
                 taken => taken,
             };
             tls.accept(stream).await
@@ -396,7 +403,12 @@ impl Connections {
             // By default, 20 canceled requests at once end the connection with all its streams.
             .max_pending_accept_reset_streams(CONNECTION_REQUESTS_MAX as usize)
             .max_header_list_size(HEAD_SIZE_MAX as u32);
-        let outbox = Outbox::new(Metered::new(Paced::new(stream, self.runtime.clone()), Arc::clone(link)));
+        if self.node.is_removed() {
+            // Clients of gRPC leave a server out only if they cannot connect to it. Those of HTTP/1 get status 503.
+            builder = builder.http1_only();
+        }
+        let stream = Repaired::new(Paced::new(stream, self.runtime.clone()));
+        let outbox = Outbox::new(Metered::new(stream, Arc::clone(link)));
         let mut connection = pin!(builder.serve_connection(TokioIo::new(outbox.clone()), service));
         let ended = tokio::select! {
             biased;

@@ -10,4 +10,4 @@ mod node;
 pub mod txn;
 
 pub use error::{Error, MemberError, WriteError};
-pub use node::{Answer, Asker, Commit, Credential, Node, Snapshot, Soon, View, Written, now};
+pub use node::{Answer, Asker, Commit, Credential, Node, RENEWALS_MAX, Snapshot, Soon, View, Written, now};

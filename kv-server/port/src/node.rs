@@ -10,8 +10,8 @@ use futures_util::future::Either;
 use kv_client::api::{
     AuthAnswer, AuthChange, AuthChanged, AuthQuestion, AuthToken, Caller, Changed, ChangesReply,
     ChangesRequest, CommitReply, Credentials, Health, HistoryReply, LeasesReply, LeasesRequest, Login,
-    MemberChange, ReadReply, ReadRequest, RenewRequest, Renewed, Resolved, Status, Terms, Transaction,
-    VersionsRequest, WriteOp, WriteReply,
+    MemberChange, ReadReply, ReadRequest, Resolved, Status, Terms, Transaction, VersionsRequest, WriteOp,
+    WriteReply,
 };
 use kv_client::{Client, TIMEOUT_DEFAULT, Token};
 use rpc_core::runtime::BoxFuture;
@@ -40,6 +40,15 @@ pub trait Node: Send + Sync {
     /// Returns whether the process and the disk of the node work. A node that is starting is healthy: to restart it
     /// would make the start longer.
     fn health(&self) -> Answer<Health>;
+
+    /// Returns the ids of the members for whose lack of space this node's writes are refused.
+    fn alarms(&self) -> Answer<Vec<u64>>;
+
+    /// Returns whether the cluster has removed the node.
+    fn is_removed(&self) -> bool;
+
+    /// Completes when the cluster has removed the node.
+    fn removed(&self) -> BoxFuture<()>;
 
     /// Returns the metrics of the node in the text format of OpenMetrics, without the mark at its end.
     fn metrics(&self) -> String;
@@ -96,8 +105,9 @@ pub trait Node: Send + Sync {
     /// Settles a write of unknown outcome. The token must be one of [`Node::own_write`].
     fn resolve(&self, token: Token) -> Answer<Resolved>;
 
-    /// Extends a lease.
-    fn renew(&self, asker: Asker, request: RenewRequest) -> Answer<Renewed>;
+    /// Extends at most [`RENEWALS_MAX`] leases. Returns the time to live of each in milliseconds, or `None` if it has
+    /// ended. Fails if the client may not extend one of them.
+    fn renew(&self, asker: Asker, leases: Vec<u64>) -> Answer<Vec<Option<u64>>>;
 
     /// Returns a page of leases.
     fn leases(&self, asker: Asker, request: LeasesRequest) -> Answer<LeasesReply>;
@@ -131,6 +141,9 @@ pub trait Node: Send + Sync {
     /// Returns an ordinary client with the rights of `asker`, for libraries such as the flows; `None` if there is none.
     fn client(&self, asker: Asker) -> Option<Client>;
 }
+
+/// Maximum number of leases in one call of [`Node::renew`].
+pub const RENEWALS_MAX: usize = 1_000;
 
 /// Answer to a request.
 pub type Answer<T> = BoxFuture<Result<T, Error>>;

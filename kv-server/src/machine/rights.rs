@@ -59,9 +59,9 @@ impl Needs {
         Self::Keys(vec![reads(keys)])
     }
 
-    /// Returns the right to change the keys of a lease.
-    pub(crate) fn lease(lease: u64) -> Self {
-        Self::Keys(vec![Need { right: Right::Write, of: Of::Lease(lease) }])
+    /// Returns the right to change the keys of these leases.
+    pub(crate) fn renew(leases: &[u64]) -> Self {
+        Self::Keys(leases.iter().map(|lease| Need { right: Right::Write, of: Of::Lease(*lease) }).collect())
     }
 
     /// Returns the right to read the keys of `count` leases from the id `from` on.
@@ -92,10 +92,7 @@ impl Needs {
             Some(TransactionCommand::With(transaction, terms)) => {
                 Self::of_transaction(&transaction, Some(&terms))
             }
-            Some(TransactionCommand::Renew(leases)) => {
-                let need = |lease| Need { right: Right::Write, of: Of::Lease(lease) };
-                Self::Keys(leases.into_iter().map(need).collect())
-            }
+            Some(TransactionCommand::Renew(leases)) => Self::renew(&leases),
             Some(TransactionCommand::Compact(_) | TransactionCommand::Auth(_)) => Self::Root,
             None => Self::Keys(match KeyCommand::decode(command) {
                 Some(KeyCommand::Put { key, .. } | KeyCommand::Delete { key }) => vec![writes_key(&key)],

@@ -116,6 +116,11 @@ impl PortNode {
         Some(self.started()?.server.service())
     }
 
+    /// Waits for the start of the node, however long that takes.
+    pub(super) async fn start_awaited(&self) -> &Started {
+        self.0.started.wait().await
+    }
+
     /// Waits for the start of the node, and takes the time for that from `timeout`.
     pub(super) async fn wait_for_start(&self, timeout: &mut Duration) -> Result<&Started, Error> {
         if let Some(started) = self.started() {

@@ -12,7 +12,7 @@ use super::operation::Operation;
 use super::origin::Origin;
 use super::read::{self, writer};
 use super::watch::{self, Next, next_in_history};
-use super::{Running, Service};
+use super::{Running, Service, requests};
 
 impl KvAudit for Service {
     async fn audit(&self, ctx: Ctx, request: AuditRequest) -> Result<AuditReply, KvError> {
@@ -38,7 +38,7 @@ impl Service {
         let admitted = self.admit(origin, Operation::Versions(&request.key)).await?;
         let (running, deadline) = (admitted.running, admitted.deadline);
         let read = move || read::versions(self, running, request.clone(), deadline);
-        admitted.serve(self.turns.serve(deadline, read)).await
+        admitted.serve_as(self.turns.serve(deadline, read), requests::read).await
     }
 }
 

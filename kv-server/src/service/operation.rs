@@ -6,6 +6,7 @@ use kv_client::api::{
     check_key,
 };
 
+use super::admission::Load;
 use crate::machine;
 use crate::machine::rights::Needs;
 
@@ -27,8 +28,8 @@ pub(super) enum Operation<'a> {
     Versions(&'a [u8]),
     Changes(&'a KeyRange),
     Commit(&'a Transaction, Option<&'a Terms>),
-    /// Extends the lease with this id.
-    Renew(u64),
+    /// Extends the leases with these ids.
+    Renew(&'a [u64]),
     Leases(&'a LeasesRequest),
     Auth(&'a AuthQuestion),
     AuthChange(&'a AuthChange),
@@ -59,9 +60,7 @@ impl Operation<'_> {
     /// Returns the way in which the operation comes to obey the latest rights.
     pub(super) fn confirmation(&self) -> Confirmation {
         match self {
-            Self::Renew(_) | Self::MemberChange | Self::Snapshot | Self::EndSessions => {
-                Confirmation::Required
-            }
+            Self::MemberChange | Self::Snapshot | Self::EndSessions => Confirmation::Required,
             Self::Operate | Self::Connections | Self::Sessions | Self::Faults => Confirmation::IfLed,
             Self::OpenSession
             | Self::CloseSession
@@ -74,10 +73,39 @@ impl Operation<'_> {
             | Self::Versions(_)
             | Self::Changes(_)
             | Self::Commit(..)
+            | Self::Renew(_)
             | Self::Leases(_)
             | Self::Auth(_)
             | Self::AuthChange(_)
             | Self::Authenticate(_) => Confirmation::None,
+        }
+    }
+
+    /// Returns the work for which the operation waits its turn, or `None` if it goes first, mostly waits, or has a limit
+    /// of its own.
+    pub(super) fn load(&self) -> Option<Load> {
+        match self {
+            Self::Write(op) => Some(Load::of_write(op)),
+            Self::Commit(transaction, _) => Some(Load::Write(transaction.size())),
+            Self::Get(_) | Self::Leases(LeasesRequest { limit: ..=1, .. }) => Some(Load::Key),
+            Self::Range(keys) | Self::Read(keys) => Some(Load::of_read(keys)),
+            Self::Versions(_) | Self::Leases(_) => Some(Load::Range),
+            Self::OpenSession
+            | Self::CloseSession
+            | Self::Resolve
+            | Self::Watch(_)
+            | Self::Changes(_)
+            | Self::Renew(_)
+            | Self::Auth(_)
+            | Self::AuthChange(_)
+            | Self::Authenticate(_)
+            | Self::Operate
+            | Self::MemberChange
+            | Self::Snapshot
+            | Self::Connections
+            | Self::Sessions
+            | Self::EndSessions
+            | Self::Faults => None,
         }
     }
 
@@ -156,7 +184,7 @@ impl Operation<'_> {
             Self::Range(keys) | Self::Watch(keys) | Self::Read(keys) | Self::Changes(keys) => {
                 Needs::read((*keys).clone())
             }
-            Self::Renew(lease) => Needs::lease(*lease),
+            Self::Renew(leases) => Needs::renew(leases),
             Self::Leases(LeasesRequest { keys: false, .. }) => Needs::Keys(Vec::new()),
             Self::Leases(LeasesRequest { from, limit, .. }) => {
                 Needs::leases(*from, (*limit).min(PAGE_KEYS_MAX) as usize)

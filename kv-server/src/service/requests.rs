@@ -11,6 +11,7 @@ use kv_port::Error;
 use raft_node::measure::Histogram;
 
 use super::results::Settled;
+use super::turns::AnswerSize;
 use crate::measure::Method;
 
 /// Parts of an answer for the metrics and the audit log.
@@ -20,11 +21,13 @@ pub(super) struct Answer<'a> {
     pub(super) revision: Option<u64>,
     /// Results of a transaction.
     pub(super) branch: Option<&'a Branch>,
+    /// Number of bytes that were read, for the admission of the client's next reads.
+    pub(super) size: usize,
 }
 
 impl Answer<'_> {
     /// Answer that is not the outcome of a write.
-    pub(super) const OK: Self = Self { code: "ok", revision: None, branch: None };
+    pub(super) const OK: Self = Self { code: "ok", revision: None, branch: None, size: 0 };
 }
 
 /// Requests since the start.
@@ -81,6 +84,11 @@ const READS: [&str; 4] = ["get", "range", "read", "versions"];
 /// Methods that write keys.
 const WRITES: [&str; 2] = ["write", "commit"];
 
+/// Returns the summary of a read.
+pub(super) fn read<T: AnswerSize>(reply: &T) -> Answer<'_> {
+    Answer { size: reply.size(), ..Answer::OK }
+}
+
 /// Returns the outcome of a write.
 pub(super) fn written(reply: &WriteReply) -> Answer<'static> {
     let (code, revision) = match reply {
@@ -89,7 +97,7 @@ pub(super) fn written(reply: &WriteReply) -> Answer<'static> {
         WriteReply::RolledBack { .. } => ("rolled_back", None),
         WriteReply::Rejected { .. } => ("rejected", None),
     };
-    Answer { code, revision, branch: None }
+    Answer { code, revision, ..Answer::OK }
 }
 
 /// Returns the outcome of a change of users or roles.
@@ -111,7 +119,7 @@ pub(super) fn committed(settled: &Settled) -> Answer<'_> {
     let Settled::Answered(reply) = settled else { return Answer { code: "rejected", ..Answer::OK } };
     let code = match reply {
         CommitReply::Committed(Performed { revision, branch, .. }) => {
-            return Answer { code: "committed", revision: Some(*revision), branch: Some(branch) };
+            return Answer { code: "committed", revision: Some(*revision), branch: Some(branch), size: 0 };
         }
         CommitReply::ConditionFailed { .. } => "condition_failed",
         CommitReply::RolledBack { .. } => "rolled_back",

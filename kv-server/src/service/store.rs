@@ -22,7 +22,7 @@ impl KvStore for Service {
         let admitted = self.admit(&ctx, Operation::Versions(&request.key)).await?;
         let (running, deadline) = (admitted.running, admitted.deadline);
         let read = move || read::versions(self, running, request.clone(), deadline);
-        admitted.serve(self.turns.serve(deadline, read)).await.map(|reply| reply.versions)
+        admitted.serve_as(self.turns.serve(deadline, read), requests::read).await.map(|reply| reply.versions)
     }
 
     async fn changes(&self, ctx: Ctx, request: ChangesRequest) -> Result<ChangesReply, KvError> {
@@ -34,7 +34,8 @@ impl KvStore for Service {
     }
 
     async fn renew(&self, ctx: Ctx, request: RenewRequest) -> Result<Renewed, KvError> {
-        Ok(self.renew_for((&ctx).into(), request).await?)
+        let times = self.renew_for((&ctx).into(), Some(request.cluster), &[request.lease]).await?;
+        Ok(Renewed { ttl_ms: times.first().copied().flatten() })
     }
 
     async fn leases(&self, ctx: Ctx, request: LeasesRequest) -> Result<LeasesReply, KvError> {
@@ -67,7 +68,7 @@ impl Service {
                 Origin::Port { .. } => read().await,
             }
         };
-        admitted.serve(work).await
+        admitted.serve_as(work, requests::read).await
     }
 
     /// Returns the changes after a revision, or waits for one.
@@ -81,17 +82,6 @@ impl Service {
         drop(admitted.permit.take());
         let (running, deadline) = (admitted.running, admitted.deadline);
         admitted.serve(watch::changes(self, running, request, deadline)).await
-    }
-
-    /// Extends a lease.
-    pub(crate) async fn renew_for(
-        &self,
-        origin: Origin<'_>,
-        request: RenewRequest,
-    ) -> Result<Renewed, Error> {
-        let admitted = self.admit(origin, Operation::Renew(request.lease)).await?;
-        let (running, deadline) = (admitted.running, admitted.deadline);
-        admitted.serve(leases::renew(self, running, request, deadline)).await
     }
 
     /// Returns a page of leases.

@@ -99,7 +99,7 @@ impl Turns {
 }
 
 /// Size of an answer that may be large.
-pub(super) trait AnswerSize {
+pub(crate) trait AnswerSize {
     /// Returns the size of its keys and values in bytes.
     fn size(&self) -> usize;
 }

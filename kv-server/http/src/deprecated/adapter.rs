@@ -5,12 +5,12 @@ use std::sync::atomic::Ordering;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
-use futures_util::future::Either;
+use futures_util::future::{Either, try_join_all};
 use kv_client::api::{
     AuthAnswer, AuthChange, AuthChanged, AuthError, AuthQuestion, AuthToken, Caller, ChangeError, Changed,
     ChangesReply, ChangesRequest, CommitReply, Consistency, Credentials, Health, HistoryReply, KvError,
-    LeasesReply, LeasesRequest, Login, MemberChange, ReadReply, ReadRequest, RenewRequest, Renewed, Resolved,
-    Status, VersionsRequest, WriteOp, WriteReply,
+    LeasesReply, LeasesRequest, Login, MemberChange, ReadReply, ReadRequest, RenewRequest, Resolved, Status,
+    VersionsRequest, WriteOp, WriteReply,
 };
 use kv_client::{Client, Refusal, Token};
 use kv_port::{
@@ -151,6 +151,18 @@ impl<S: Store> Node for Adapter<S> {
             return Box::pin(ready(Ok(Health { healthy: true, reason: None })));
         }
         self.ask(&Asker::port(), |store| async move { store.health().await })
+    }
+
+    fn alarms(&self) -> Answer<Vec<u64>> {
+        Box::pin(ready(Ok(Vec::new())))
+    }
+
+    fn is_removed(&self) -> bool {
+        false
+    }
+
+    fn removed(&self) -> BoxFuture<()> {
+        Box::pin(pending())
     }
 
     fn metrics(&self) -> String {
@@ -301,8 +313,15 @@ impl<S: Store> Node for Adapter<S> {
         self.ask(&Asker::port(), |store| async move { store.resolve(token).await })
     }
 
-    fn renew(&self, asker: Asker, request: RenewRequest) -> Answer<Renewed> {
-        self.ask(&asker, |store| async move { store.renew(request).await })
+    fn renew(&self, asker: Asker, leases: Vec<u64>) -> Answer<Vec<Option<u64>>> {
+        let view = self.view();
+        let store = self.store_for(&asker);
+        Box::pin(async move {
+            let cluster = view.await?.cluster;
+            let renewals = leases.into_iter().map(|lease| store.renew(RenewRequest { cluster, lease }));
+            let renewed = try_join_all(renewals).await.map_err(wire::error)?;
+            Ok(renewed.into_iter().map(|renewed| renewed.ttl_ms).collect())
+        })
     }
 
     fn leases(&self, asker: Asker, request: LeasesRequest) -> Answer<LeasesReply> {

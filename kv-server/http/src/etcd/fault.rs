@@ -303,6 +303,7 @@ impl From<Unread> for Fault {
     fn from(unread: Unread) -> Self {
         match unread {
             Unread::TooLarge { .. } => Self::too_large(unread.message()),
+            Unread::Damaged => Self::invalid(unread.message()),
             Unread::Busy => Full.into(),
             Unread::TooSlow | Unread::Stalled | Unread::Lost => {
                 Self::new(Code::Unavailable, unread.message())

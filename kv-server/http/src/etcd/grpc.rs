@@ -21,6 +21,8 @@ use crate::limits::MESSAGE_SIZE_MAX;
 use crate::reply::{self, HttpReply, Type};
 
 const HEAD_SIZE: usize = 5;
+/// First byte of a frame whose message is compressed.
+const COMPRESSED: u8 = 1;
 
 /// Returns whether a request has the form of gRPC. HTTP/1.1 cannot carry its answers.
 pub(super) fn is_grpc<B>(request: &hyper::Request<B>) -> bool {
@@ -62,8 +64,11 @@ pub(super) fn whole_body(size_max: usize) -> Whole {
     Whole { size_max: HEAD_SIZE + size_max, prefix: Some(Prefix { size: HEAD_SIZE, body_size }) }
 }
 
-/// Returns the message in a frame.
+/// Returns the message in a frame. One that was compressed with gzip is unpacked when it is received.
 pub(super) fn message(frame: &Bytes) -> Result<Bytes, Fault> {
+    if frame.first() == Some(&COMPRESSED) {
+        return Err(Fault::new(Code::Unimplemented, "messages may only be compressed with gzip"));
+    }
     let head = Head::of(frame)?.filter(|head| head.size == frame.len() - HEAD_SIZE);
     head.ok_or_else(|| Fault::invalid("the body of the request is not one frame of gRPC"))?;
     Ok(frame.slice(HEAD_SIZE..))
@@ -83,7 +88,7 @@ pub(super) fn boundary(bytes: &[u8], is_last: bool) -> Result<Boundary, Fault> {
     }
 }
 
-/// Beginning of a frame whose message is not compressed.
+/// Beginning of a frame.
 struct Head {
     size: usize,
 }
@@ -92,12 +97,11 @@ impl Head {
     /// Returns `None` if the buffer does not have the whole head.
     fn of(buffer: &[u8]) -> Result<Option<Self>, Fault> {
         match buffer {
-            [0, a, b, c, d, ..] => Ok(Some(Self { size: u32::from_be_bytes([*a, *b, *c, *d]) as usize })),
-            [] | [0, ..] => Ok(None),
-            [..] => Err(Fault::new(
-                Code::Unimplemented,
-                "compressed messages are not supported: send them as they are",
-            )),
+            [0 | COMPRESSED, a, b, c, d, ..] => {
+                Ok(Some(Self { size: u32::from_be_bytes([*a, *b, *c, *d]) as usize }))
+            }
+            [] | [0 | COMPRESSED, ..] => Ok(None),
+            [..] => Err(Fault::invalid("the body of the request is not a frame of gRPC")),
         }
     }
 }
@@ -129,7 +133,7 @@ pub(super) fn refuse(fault: &Fault) -> HttpReply {
     // For the metrics: the HTTP status of gRPC is always 200.
     reply.extensions_mut().insert(fault.code.status());
     if fault.code == Code::Unimplemented {
-        reply.headers_mut().insert(GRPC_ACCEPT_ENCODING, HeaderValue::from_static("identity"));
+        reply.headers_mut().insert(GRPC_ACCEPT_ENCODING, HeaderValue::from_static("identity,gzip"));
     }
     reply
 }

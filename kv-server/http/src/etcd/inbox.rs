@@ -44,6 +44,16 @@ impl<T: Request> Inbox<T> {
         self.deliveries.is_none()
     }
 
+    /// Drops all further messages.
+    pub(crate) fn close(&mut self) {
+        self.deliveries = None;
+    }
+
+    /// Returns a charge of no bytes, for messages that the request keeps.
+    pub(crate) fn empty_charge(&self) -> Charge {
+        self.account.empty(Share::Connections)
+    }
+
     /// Returns the first message. Until it has arrived, an error can still be told by the HTTP status.
     ///
     /// # Errors
@@ -114,7 +124,7 @@ async fn next_message(encoding: Encoding, upload: &mut Upload) -> Result<Option<
         let arrived = upload.arrived()?;
         let size = arrived.len();
         match boundary(encoding, arrived, &mut end, upload.has_ended())? {
-            Boundary::Message(size) => return Ok(Some(upload.split_off(size)?)),
+            Boundary::Message(size) => return Ok(Some(upload.split_off(size, MESSAGE_SIZE_MAX)?)),
             Boundary::Space(size) => upload.consume(size),
             Boundary::Incomplete if upload.has_ended() => return Ok(None),
             Boundary::Incomplete => tokio::select! {

@@ -1,18 +1,13 @@
 //! Requests about leases.
 
-use std::sync::Arc;
-
-use futures_util::{StreamExt, stream};
 use kv_client::api::{
-    Consistency, LeasesRequest, Operation, OperationResult, PAGE_KEYS_MAX, RenewRequest, TTL_MS_MAX,
-    TTL_MS_MIN, Terms, Transaction,
+    Consistency, LeasesRequest, Operation, OperationResult, PAGE_KEYS_MAX, TTL_MS_MAX, TTL_MS_MIN, Terms,
+    Transaction,
 };
 
-use super::call::{commit, commit_with, identity, recent};
+use super::call::{commit, commit_with, identity};
 use super::convert::{int, or_zero};
-use super::exchange::Answers;
 use super::fault::{Code, Fault};
-use super::inbox::Inbox;
 use super::message::{
     Done, Empty, LeaseGrantRequest, LeaseRequest, LeaseResponse, LeaseStatus, LeasesResponse,
 };
@@ -48,41 +43,6 @@ pub(crate) async fn revoke(gateway: &Gateway, request: LeaseRequest) -> Result<D
         }
         _ => Err(Fault::lease_not_found()),
     }
-}
-
-/// Extends a lease for each request.
-pub(crate) async fn keep_alive(
-    gateway: &Arc<Gateway>,
-    mut requests: Inbox<LeaseRequest>,
-) -> Result<Answers<LeaseResponse>, Fault> {
-    let first = requests.first(&gateway.runtime).await?;
-    let first = extend(gateway, first).await?;
-    let gateway = Arc::clone(gateway);
-    let later = stream::unfold(requests, move |mut requests| {
-        let gateway = Arc::clone(&gateway);
-        async move {
-            let renewed = match requests.next().await? {
-                Ok(request) => extend(&gateway, request).await,
-                Err(fault) => Err(fault),
-            };
-            Some((renewed, requests))
-        }
-    });
-    Ok(Box::pin(stream::once(std::future::ready(Ok(first))).chain(later)))
-}
-
-/// Extends a lease. The answer has no time to live if the lease has ended.
-async fn extend(gateway: &Gateway, request: LeaseRequest) -> Result<LeaseResponse, Fault> {
-    let identity = identity(gateway).await?;
-    let renew = RenewRequest { cluster: identity.cluster, lease: or_zero(request.id) };
-    let renewed = gateway.renew(renew).await?;
-    Ok(LeaseResponse {
-        // The store gives no revision for a renewal.
-        header: Some(recent(gateway).await?),
-        id: request.id,
-        ttl: renewed.ttl_ms.map_or(0, seconds),
-        ..<_>::default()
-    })
 }
 
 /// Returns the state of a lease. The time to live is -1 if the lease has ended.
@@ -121,6 +81,6 @@ pub(crate) async fn leases(gateway: &Gateway, _: Empty) -> Result<LeasesResponse
 }
 
 /// Returns whole seconds, rounded up: a lease that still lives must not have 0.
-fn seconds(ms: u64) -> i64 {
+pub(super) fn seconds(ms: u64) -> i64 {
     int(ms.div_ceil(1_000))
 }

@@ -49,9 +49,9 @@ macro_rules! methods {
 
 methods! {
     Range: "/etcdserverpb.KV/Range", "kv/range", Single, Short, Users;
-    Put: "/etcdserverpb.KV/Put", "kv/put", Single, Write, Users;
-    DeleteRange: "/etcdserverpb.KV/DeleteRange", "kv/deleterange", Single, Write, Users;
-    Txn: "/etcdserverpb.KV/Txn", "kv/txn", Single, Write, Users;
+    Put: "/etcdserverpb.KV/Put", "kv/put", Single, Short, Users;
+    DeleteRange: "/etcdserverpb.KV/DeleteRange", "kv/deleterange", Single, Short, Users;
+    Txn: "/etcdserverpb.KV/Txn", "kv/txn", Single, Short, Users;
     Compact: "/etcdserverpb.KV/Compact", "kv/compaction", Single, Short, Users;
     Watch: "/etcdserverpb.Watch/Watch", "watch", Stream, Long, Users;
     LeaseGrant: "/etcdserverpb.Lease/LeaseGrant", "lease/grant", Single, Short, Users;
@@ -70,7 +70,7 @@ methods! {
     HashKv: "/etcdserverpb.Maintenance/HashKV", "maintenance/hashkv", Single, Short, Users;
     Snapshot: "/etcdserverpb.Maintenance/Snapshot", "maintenance/snapshot", Stream, Short, Users;
     MoveLeader: "/etcdserverpb.Maintenance/MoveLeader", "maintenance/transfer-leadership", Single, Short, Users;
-    Authenticate: "/etcdserverpb.Auth/Authenticate", "auth/authenticate", Single, Password, BeforeLogin;
+    Authenticate: "/etcdserverpb.Auth/Authenticate", "auth/authenticate", Single, Short, BeforeLogin;
     AuthStatus: "/etcdserverpb.Auth/AuthStatus", "auth/status", Single, Short, Users;
     AuthEnable: "/etcdserverpb.Auth/AuthEnable", "auth/enable", Single, Short, Users;
     AuthDisable: "/etcdserverpb.Auth/AuthDisable", "auth/disable", Single, Short, Users;
@@ -101,20 +101,16 @@ methods! {
 /// Way in which the body of a request is read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Body {
-    /// It is one message, which is received before the request takes a place.
+    /// It is one message, which is received before the request is served.
     Single,
     /// The method reads the messages itself, and may answer before the body ends.
     Stream,
 }
 
-/// Kind of work. Each kind has its own places, so that it cannot keep the others waiting.
+/// Duration of the work, which decides the share of the budget that a request is charged to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Work {
     Short,
-    /// It may change keys.
-    Write,
-    /// It waits for the hash of a password.
-    Password,
     /// It may take for ever.
     Long,
 }

@@ -77,26 +77,6 @@ async fn requests_on_too_many_connections_are_refused() {
 }
 
 #[tokio::test]
-async fn streams_do_not_take_the_places_of_other_requests() {
-    let port = Port::with(Limits { streams: 1, ..Limits::default() }, |_| ());
-    let body = || Body::from(Bytes::from(r#"{"create_request":{"key":"Zm9v"}}"#));
-    let stream = port.client().await.begin("POST", "/v3/watch", &[], body()).await;
-    let (status, error) = port.etcd("/v3/watch", r#"{"create_request":{"key":"Zm9v"}}"#).await;
-    assert_eq!((status, error["code"].as_u64()), (429, Some(8)));
-    assert_eq!(port.etcd("/v3/kv/put", r#"{"key":"Zm9v"}"#).await.0, 200);
-    drop(stream);
-}
-
-#[tokio::test]
-async fn reads_do_not_wait_for_the_places_of_writes() {
-    let port = Port::with(Limits { writes: 0, ..Limits::default() }, |_| ());
-    let (put, plain_put) =
-        tokio::join!(port.etcd("/v3/kv/put", r#"{"key":"Zm9v"}"#), port.plain("PUT", "/kv/a", ""));
-    assert_eq!((put.0, plain_put.status.as_u16()), (429, 503));
-    assert_eq!(port.plain("GET", "/kv/a", "").await.status, 404);
-}
-
-#[tokio::test]
 async fn foreign_web_pages_are_refused() {
     let port = Port::open();
     // The second page has made its own name resolve to this machine.

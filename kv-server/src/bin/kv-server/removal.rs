@@ -16,7 +16,7 @@ use rpc_core::security::Security;
 use crate::output;
 
 /// Prints to standard error, regardless of the log filter, that this node was removed, and `command`, which
-/// takes it back.
+/// takes it back. Tells the HTTP port too.
 pub(crate) fn explain_removal(runtime: &Runtime, server: Server, security: Security, command: String) {
     let clock = runtime.clone();
     runtime.spawn("removal", async move {
@@ -33,6 +33,7 @@ pub(crate) fn explain_removal(runtime: &Runtime, server: Server, security: Secur
                 is_logged = true;
             }
             is_logged &= is_alone;
+            server.tell_removed(is_logged);
         }
     });
 }
@@ -67,5 +68,5 @@ async fn leader(client: &Client, node: &status::Status) -> Option<Status> {
 }
 
 /// Time between two checks. An election is over by then.
-const INTERVAL: Duration = Duration::from_secs(3);
+const INTERVAL: Duration = Duration::from_secs(1);
 const ANSWER_TIMEOUT: Duration = Duration::from_millis(500);
