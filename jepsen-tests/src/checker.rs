@@ -6,6 +6,7 @@
 //! The checkers depend on [`History`] only, not on its source.
 
 pub mod effects;
+pub mod etcd;
 pub mod fencing;
 pub mod leasing;
 pub mod linearizability;

@@ -12,16 +12,18 @@ mod program;
 pub mod sim;
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::fmt;
 use std::future::Future;
 use std::net::SocketAddr;
+use std::sync::Arc;
 use std::time::Duration;
+use std::{fmt, io};
 
 use futures_util::future::join_all;
 use kv_client::api::{KvClient, Role, Status};
 use rpc_core::driver::fault::{FaultHits, LinkPolicy};
 use rpc_core::peer::Peer;
-use rpc_core::runtime::{Instant, Runtime};
+use rpc_core::runtime::{BoxFuture, Instant, Runtime};
+use tokio::io::{AsyncRead, AsyncWrite};
 
 use crate::plan::{Fault, FaultKind, HEALTHY, Who};
 
@@ -38,6 +40,16 @@ pub trait Cluster: Clone + Send + Sync + 'static {
 
     /// Creates a runtime and a socket for client process number `client`. Faults do not affect them.
     fn client(&self, client: u64) -> Result<(Runtime, Peer), ClusterError>;
+
+    /// Connects to the HTTP port of a node. Fails if the node is down, or has no such port.
+    fn connect(&self, _node: u64) -> BoxFuture<io::Result<Box<dyn Connection>>> {
+        Box::pin(std::future::ready(Err(io::ErrorKind::Unsupported.into())))
+    }
+
+    /// Returns whether the history of the nodes is so small that revisions leave it during a run.
+    fn has_small_history(&self) -> bool {
+        false
+    }
 
     /// Pauses the process of a client, or continues it. Does nothing if clients share the process of this
     /// program.
@@ -73,6 +85,14 @@ pub trait Cluster: Clone + Send + Sync + 'static {
     /// Returns the nodes that ended on their own, which is never allowed, with the reasons.
     fn failures(&self) -> impl Future<Output = Vec<String>> + Send;
 }
+
+/// Connection to the HTTP port of a node, real or simulated.
+pub trait Connection: AsyncRead + AsyncWrite + Send + Unpin {}
+
+impl<T: AsyncRead + AsyncWrite + Send + Unpin> Connection for T {}
+
+/// [`Cluster::connect`] of some cluster.
+pub(crate) type Connect = Arc<dyn Fn(u64) -> BoxFuture<io::Result<Box<dyn Connection>>> + Send + Sync>;
 
 /// Effects of faults.
 #[derive(Clone, Debug, Default)]

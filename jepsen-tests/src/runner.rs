@@ -294,6 +294,7 @@ fn start_workers<C: Cluster>(
     let mut workers = Vec::new();
     for (index, workload) in workloads.into_iter().enumerate() {
         let (paused, connected, number) = (cluster.clone(), cluster.clone(), index as u64 + 1);
+        let ports = cluster.clone();
         let worker = Worker {
             recorder: recorder.clone(),
             client: clients[index].clone(),
@@ -304,6 +305,7 @@ fn start_workers<C: Cluster>(
             end: end.clone(),
             pause_process: Arc::new(move |is_paused| paused.pause_client(number, is_paused)),
             peer: Arc::new(move |number| Some(connected.client(500 + number).ok()?.1)),
+            connect: Arc::new(move |node| ports.connect(node)),
         };
         workers.push(cluster.clock().spawn("client", worker.run(workload)));
     }
@@ -316,7 +318,8 @@ async fn violations<C: Cluster>(cluster: &C, recorder: &Recorder, plan: &Plan) -
         leaderless: gaps.into_iter().map(|gap| (recorder.time_of(gap.0), recorder.time_of(gap.1))).collect(),
         drift_percent: plan.drift_percent(),
     });
-    let circumstances = Circumstances { delays, forgets: plan.kinds().contains(&FaultKind::DiskFull) };
+    let forgets = plan.kinds().contains(&FaultKind::DiskFull) || cluster.has_small_history();
+    let circumstances = Circumstances { delays, forgets };
     [recorder.contradictions(&circumstances), cluster.violations().await].concat()
 }
 

@@ -11,7 +11,7 @@ use rpc_core::runtime::panic_message;
 use serde::{Deserialize, Serialize};
 
 use crate::cluster::Cluster;
-use crate::cluster::sim::{self, SimCluster};
+use crate::cluster::sim::{self, NodeOptions, SimCluster};
 use crate::history::History;
 use crate::plan::{FaultKind, Plan};
 use crate::runner::{self, Conclusion, Coverage, Run, RunOptions};
@@ -88,6 +88,15 @@ impl Simulation {
         (nodes, self.plan.clone().unwrap_or(plan))
     }
 
+    fn node_options(&self) -> NodeOptions {
+        let has_ports = self.workload.is_some_and(Workload::needs_ports);
+        NodeOptions {
+            lease_reads: self.lease_reads,
+            has_ports,
+            has_small_history: has_ports && self.seed % 5 == 2,
+        }
+    }
+
     /// Runs the simulation. Passes each line of the trace to `sink`, if it is set.
     pub fn run(&self, sink: Option<Sink>) -> Simulated {
         let (world, mut random) = sim::world(self.seed);
@@ -113,7 +122,7 @@ impl Simulation {
         let (planned, recording) = (plan.clone(), recorder.clone());
         let played = panic::catch_unwind(AssertUnwindSafe(|| {
             let new_disk = if has_journal(self.seed) { SimDisk::with_journal } else { SimDisk::new };
-            let cluster = SimCluster::start_on(&world, nodes, self.lease_reads, new_disk);
+            let cluster = SimCluster::start_on(&world, nodes, self.node_options(), new_disk);
             let run = runner::run(cluster.clone(), planned, options, random, recording, |_| {});
             world.run(run).map_err(|error| {
                 let broken =

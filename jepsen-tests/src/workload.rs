@@ -5,6 +5,7 @@
 //! search could not reach a verdict.
 
 mod count;
+mod grpc;
 mod history;
 mod lease;
 mod lock;
@@ -29,6 +30,7 @@ use rpc_core::runtime::Instant;
 use serde::{Deserialize, Serialize};
 
 pub use self::recorder::{Circumstances, KeyWrite, Recorder};
+use crate::cluster::Connect;
 
 /// Operations that one client repeats.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -65,11 +67,13 @@ pub enum Workload {
     Transfer,
     /// Writes as a user whose right to it comes and goes. Nothing may be written without it.
     Users,
+    /// Uses etcd's API at the gRPC ports: transactions, leases and watches. Every answer must be that of a model of etcd.
+    Grpc,
 }
 
 impl Workload {
     /// All workloads, with their names.
-    pub const ALL: [(Self, &'static str); 15] = [
+    pub const ALL: [(Self, &'static str); 16] = [
         (Self::Register, "register"),
         (Self::Large, "large"),
         (Self::Recreate, "recreate"),
@@ -85,6 +89,7 @@ impl Workload {
         (Self::History, "history"),
         (Self::Transfer, "transfer"),
         (Self::Users, "users"),
+        (Self::Grpc, "grpc"),
     ];
 
     /// Returns whether the workload has checkers of its own, so that most of its operations are not in the
@@ -93,10 +98,15 @@ impl Workload {
         self >= Self::Lock
     }
 
+    /// Returns whether the nodes need HTTP ports. Such a workload runs only if it is selected.
+    pub fn needs_ports(self) -> bool {
+        self == Self::Grpc
+    }
+
     /// Draws the workloads of `clients` clients. Of six, three are `Register`, and one has checkers of its
     /// own.
     pub fn draw(clients: u64, random: &mut SeededRandom) -> Vec<Self> {
-        let others = Self::ALL.iter().skip(1).map(|(workload, _)| *workload);
+        let others = Self::ALL.iter().skip(1).map(|(workload, _)| *workload).filter(|it| !it.needs_ports());
         let (mut apart, mut others): (Vec<Self>, Vec<Self>) =
             others.partition(|workload| workload.is_apart());
         random.shuffle(&mut others);
@@ -176,6 +186,8 @@ pub(crate) struct Worker {
     pub pause_process: Arc<dyn Fn(bool) + Send + Sync>,
     /// Returns another peer, which can serve requests.
     pub peer: Arc<dyn Fn(u64) -> Option<Peer> + Send + Sync>,
+    /// Connects to the HTTP port of a node.
+    pub connect: Connect,
 }
 
 impl Worker {
@@ -197,6 +209,7 @@ impl Worker {
             Workload::History => history::run(self).await,
             Workload::Transfer => transfer::run(self).await,
             Workload::Users => users::run(self).await,
+            Workload::Grpc => grpc::run(self).await,
         }
     }
 
@@ -212,6 +225,7 @@ impl Worker {
             end: self.end.clone(),
             pause_process: Arc::new(|_| ()),
             peer: Arc::clone(&self.peer),
+            connect: Arc::clone(&self.connect),
         }
     }
 
@@ -256,7 +270,7 @@ mod tests {
             assert_eq!(drawn.iter().filter(|workload| **workload == Workload::Register).count(), 3);
             seen.extend(drawn);
         }
-        assert_eq!(seen.len(), Workload::ALL.len());
+        assert_eq!(seen.len(), Workload::ALL.iter().filter(|(workload, _)| !workload.needs_ports()).count());
     }
 
     #[test]

@@ -12,7 +12,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ffi::OsString;
 use std::fs::File;
 use std::io::{self, BufRead, BufReader};
-use std::net::{Ipv4Addr, SocketAddr};
+use std::net::{Ipv4Addr, SocketAddr, TcpListener};
 use std::path::{Path, PathBuf};
 use std::process::{ExitStatus, Stdio};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
@@ -26,14 +26,15 @@ use rpc_core::driver::udp::UdpSocket;
 use rpc_core::peer::Peer;
 use rpc_core::random::SeededRandom;
 use rpc_core::rpc::CallError;
-use rpc_core::runtime::Runtime;
+use rpc_core::runtime::{BoxFuture, Runtime};
 use rpc_core::security::{Security, SharedKey};
 use rustix::process::{Pid, Signal, kill_process};
+use tokio::net::TcpStream;
 use tokio::process::{Child, Command};
 
 use self::disk::Disk;
 use super::operator::Away;
-use super::{Cluster, ClusterError, Hits, LinkState};
+use super::{Cluster, ClusterError, Connection, Hits, LinkState};
 use crate::plan::{Fault, FaultKind};
 
 /// Time limit for a running node to apply its link faults. A starting node opens its disk first, which takes
@@ -76,7 +77,9 @@ struct Inner {
     /// File with the key shared by nodes and clients.
     key_file: PathBuf,
     security: Security,
+    /// Addresses of the nodes for UDP, and of their HTTP ports.
     addresses: BTreeMap<u64, SocketAddr>,
+    has_ports: bool,
     admin: Peer,
     state: Mutex<State>,
     /// Held while processes are ended and started.
@@ -146,6 +149,8 @@ pub struct ProcessOptions {
     /// Gives each node a separate disk, as disk faults require. This process must have its own mount
     /// namespace ([`crate::mounts`]).
     pub own_disks: bool,
+    /// Gives each node an HTTP port.
+    pub has_ports: bool,
 }
 
 impl ProcessCluster {
@@ -154,7 +159,7 @@ impl ProcessCluster {
     /// # Errors
     /// Fails if a process does not start or does not accept link faults.
     pub async fn start(runtime: Runtime, options: ProcessOptions) -> Result<Self, ClusterError> {
-        let ProcessOptions { program, nodes, data, logs, seed, own_disks } = options;
+        let ProcessOptions { program, nodes, data, logs, seed, own_disks, has_ports } = options;
         let addresses = free_addresses(&runtime, nodes)?;
         let mut key = [0; 32];
         runtime.fill_random(&mut key);
@@ -175,6 +180,7 @@ impl ProcessCluster {
             logs,
             seed,
             addresses,
+            has_ports,
             state: Mutex::default(),
             restart_lock: tokio::sync::Mutex::default(),
         };
@@ -214,8 +220,10 @@ impl ProcessCluster {
         for (name, _) in std::env::vars_os().filter(|(name, _)| is_setting(name)) {
             command.env_remove(name);
         }
+        let http = self.inner.has_ports.then(|| format!("--http={}", addresses[&id]));
         let child = command
             .args(["run", "--enable-faults", "--supervised", "--id", &id.to_string()])
+            .args(http)
             .args(["--members", &members.join(","), "--data"])
             .arg(self.folder(id))
             .arg("--key-file")
@@ -545,6 +553,15 @@ impl Cluster for ProcessCluster {
         Ok((self.inner.runtime.clone(), peer(&self.inner.runtime, self.inner.security.clone())?))
     }
 
+    fn connect(&self, node: u64) -> BoxFuture<io::Result<Box<dyn Connection>>> {
+        let address = self.address(node);
+        Box::pin(async move {
+            let stream = TcpStream::connect(address).await?;
+            stream.set_nodelay(true)?;
+            Ok(Box::new(stream) as Box<dyn Connection>)
+        })
+    }
+
     async fn apply(&self, fault: &Fault, leader: Option<u64>) -> Result<(), ClusterError> {
         let _guard = self.inner.restart_lock.lock().await;
         let nodes = self.nodes();
@@ -659,22 +676,21 @@ pub(super) fn peer(runtime: &Runtime, security: Security) -> Result<Peer, Cluste
         .map_err(|error| ClusterError(error.to_string()))
 }
 
-/// Returns addresses on loopback that are free now.
+/// Returns addresses on loopback that are free now, for UDP and TCP.
 fn free_addresses(runtime: &Runtime, count: u64) -> Result<BTreeMap<u64, SocketAddr>, ClusterError> {
     let mut random = SeededRandom::new(runtime.random_u64());
     let mut found = Vec::new();
     let mut attempts = PORT_ATTEMPTS * u32::try_from(count).unwrap_or(u32::MAX);
     while (found.len() as u64) < count {
         if attempts == 0 {
-            return Err(ClusterError(format!(
-                "no {count} free UDP ports from {} to {}",
-                PORTS.start, PORTS.end
-            )));
+            return Err(ClusterError(format!("no {count} free ports from {} to {}", PORTS.start, PORTS.end)));
         }
         attempts -= 1;
         let port = random.between(PORTS.start, PORTS.end - 1) as u16;
         // Keep all sockets open until enough are found, so that no port is found twice.
-        found.extend(std::net::UdpSocket::bind((Ipv4Addr::LOCALHOST, port)).ok());
+        if TcpListener::bind((Ipv4Addr::LOCALHOST, port)).is_ok() {
+            found.extend(std::net::UdpSocket::bind((Ipv4Addr::LOCALHOST, port)).ok());
+        }
     }
     let addresses = found.iter().map(std::net::UdpSocket::local_addr).collect::<io::Result<Vec<_>>>();
     let addresses =

@@ -1,7 +1,10 @@
 //! Simulated cluster: the real crates in virtual time, with nodes, disks, network and clocks derived from one
 //! seed.
 
+mod port;
+
 use std::collections::{BTreeMap, BTreeSet};
+use std::io;
 use std::net::{Ipv4Addr, SocketAddr};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
@@ -9,17 +12,19 @@ use std::time::Duration;
 use kv_server::server::{Server, ServerConfig};
 use raft_node::disk::RESERVE_MAX;
 use raft_node::disk::sim::{CutPoint, SimDisk, SimDiskOptions};
+use raft_node::machine::HistoryLimits;
 use raft_node::resolver::Literal;
 use raft_node::{MemberChange, NodeConfig};
 use rpc_core::peer::Peer;
 use rpc_core::random::SeededRandom;
-use rpc_core::runtime::{Instant, Runtime};
+use rpc_core::runtime::{BoxFuture, Instant, Runtime};
 use rpc_core::security::{Security, SharedKey};
 use rpc_core::sim::{Capacity, CapacityHits, World};
 
+use self::port::SimPort;
 use super::leadership::Leadership;
 use super::operator::{self, Away, Operator};
-use super::{Cluster, ClusterError, Hits, LinkState};
+use super::{Cluster, ClusterError, Connection, Hits, LinkState};
 use crate::invariants::{self, Invariants};
 use crate::plan::{CUT_POINTS, Fault, FaultKind, Who};
 
@@ -43,6 +48,19 @@ const LOGS_KEPT: [(u64, u64); 3] = [(75, 12), (10, 2), (10, 2)];
 /// Limits on unsaved state, in bytes: each round is saved, there are many saves between two snapshots, or
 /// there are none.
 const UNSAVED_SIZES: [usize; 3] = [0, 2_000, 256 * 1024];
+/// Limits of a small history: a few seconds of a workload.
+const SMALL_HISTORY: HistoryLimits = HistoryLimits { size_max: 48 << 10, ..HistoryLimits::DEFAULT };
+
+/// Settings of all nodes of a simulated cluster.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct NodeOptions {
+    /// Leaders answer reads from their leases.
+    pub lease_reads: bool,
+    /// Each node has an HTTP port.
+    pub has_ports: bool,
+    /// Revisions leave the history after a few seconds.
+    pub has_small_history: bool,
+}
 
 /// Simulated cluster. Clones are handles to the same cluster.
 #[derive(Clone)]
@@ -55,7 +73,7 @@ pub struct SimCluster {
     unsaved_size_max: usize,
     /// Log entries that a leader keeps for a node that is away, and that every node keeps.
     log_kept: (u64, u64),
-    lease_reads: bool,
+    options: NodeOptions,
     state: Arc<Mutex<State>>,
 }
 
@@ -78,6 +96,9 @@ struct State {
     /// Hits that no other component counts.
     hits: BTreeMap<FaultKind, u64>,
     servers: BTreeMap<u64, Server>,
+    ports: BTreeMap<u64, SimPort>,
+    /// Number of connections to all ports so far.
+    connections: u16,
     /// Number of starts of each node.
     lives: BTreeMap<u64, u64>,
     leadership: Leadership,
@@ -89,14 +110,14 @@ impl SimCluster {
     /// Starts `count` nodes in `world`. Its seed determines all choices, including encryption and its key.
     /// With `lease_reads` leaders answer reads from their leases.
     pub fn start(world: &World, count: u64, lease_reads: bool) -> Self {
-        Self::start_on(world, count, lease_reads, SimDisk::new)
+        Self::start_on(world, count, NodeOptions { lease_reads, ..NodeOptions::default() }, SimDisk::new)
     }
 
-    /// As [`SimCluster::start`], with disks from `new_disk`.
+    /// As [`SimCluster::start`], with any options, and disks from `new_disk`.
     pub(crate) fn start_on(
         world: &World,
         count: u64,
-        lease_reads: bool,
+        options: NodeOptions,
         new_disk: fn(SeededRandom, SimDiskOptions) -> SimDisk,
     ) -> Self {
         let nodes: Vec<u64> = (1..=count).collect();
@@ -111,7 +132,7 @@ impl SimCluster {
         let unsaved_size_max = UNSAVED_SIZES[random.below(UNSAVED_SIZES.len() as u64) as usize];
         let log_kept = LOGS_KEPT[random.below(LOGS_KEPT.len() as u64) as usize];
         let (world, disks, state) = (world.clone(), Arc::new(disks), Arc::default());
-        let cluster = Self { world, nodes, disks, security, unsaved_size_max, log_kept, lease_reads, state };
+        let cluster = Self { world, nodes, disks, security, unsaved_size_max, log_kept, options, state };
         for node in cluster.nodes.clone() {
             cluster.start_node(node);
         }
@@ -169,16 +190,20 @@ impl SimCluster {
         let socket = self.world.bind(node, address(node));
         let members = self.nodes.iter().map(|node| (*node, address(*node).to_string())).collect();
         let mut config = NodeConfig::new(node, members);
-        config.lease_reads = self.lease_reads;
+        config.lease_reads = self.options.lease_reads;
         config.host.unsaved_size_max = self.unsaved_size_max;
         (config.log.entries_max, config.log.entries) = self.log_kept;
         *self.state().lives.entry(node).or_default() += 1;
+        if self.options.has_ports {
+            let port = SimPort::open(&runtime, address(node));
+            self.state().ports.insert(node, port);
+        }
         let (cluster, started, security) = (self.clone(), runtime.clone(), self.security.clone());
         runtime.spawn("node", async move {
             let config = ServerConfig::new(config, security);
             let reason = match Server::start(started, disk, socket, config, Arc::new(Literal)).await {
                 Ok(server) => {
-                    cluster.state().servers.insert(node, server.clone());
+                    cluster.started(node, &server);
                     server.fatal().await
                 }
                 Err(error) => error.to_string(),
@@ -195,6 +220,17 @@ impl SimCluster {
                 state.failures.push(format!("node {node}: {reason}"));
             }
         });
+    }
+
+    fn started(&self, node: u64, server: &Server) {
+        if self.options.has_small_history {
+            server.limit_history(SMALL_HISTORY);
+        }
+        let mut state = self.state();
+        if let Some(port) = state.ports.get(&node) {
+            port.started(server);
+        }
+        state.servers.insert(node, server.clone());
     }
 
     fn set_links(&self) {
@@ -221,16 +257,16 @@ impl SimCluster {
     fn kill(&self, nodes: &[u64]) -> u64 {
         let mut killed = 0;
         for node in nodes {
-            let server = {
+            let process = {
                 let mut state = self.state();
                 killed += u64::from(state.dead.insert(*node));
                 state.paused.remove(node);
                 state.suspended.remove(node);
-                state.servers.remove(node)
+                (state.servers.remove(node), state.ports.remove(node))
             };
             self.world.crash(*node);
             self.disks[node].crash();
-            drop(server);
+            drop(process);
         }
         killed
     }
@@ -253,11 +289,20 @@ impl SimCluster {
             return;
         }
         let Some(server) = state.servers.remove(&node) else { return };
+        let port = state.ports.remove(&node);
         *state.hits.entry(FaultKind::Rolling).or_default() += 1;
         drop(state);
         let clock = self.world.observer();
         // A node that takes longer is killed when it is restarted.
-        clock.spawn("stop", async move { server.shutdown(STOP_GRACE).await });
+        clock.spawn("stop", async move {
+            if let Some(port) = port
+                && port.close().await.is_err()
+            {
+                return;
+            }
+            // A failure of the node is reported by its own task.
+            let _ = server.shutdown(STOP_GRACE).await;
+        });
     }
 
     /// Transfers the leadership, and counts the fault if that succeeds.
@@ -488,6 +533,21 @@ impl Cluster for SimCluster {
         let socket = self.world.bind(number, address(number));
         let peer = Peer::builder(runtime.clone()).security(self.security.clone()).start(socket);
         Ok((runtime, peer.map_err(|error| ClusterError(error.to_string()))?))
+    }
+
+    fn connect(&self, node: u64) -> BoxFuture<io::Result<Box<dyn Connection>>> {
+        let mut state = self.state();
+        state.connections = state.connections.wrapping_add(1);
+        let from = SocketAddr::from((Ipv4Addr::LOCALHOST, state.connections));
+        let connected = match state.ports.get(&node) {
+            Some(port) => port.connect(from).map(|stream| Box::new(stream) as Box<dyn Connection>),
+            None => Err(io::ErrorKind::ConnectionRefused.into()),
+        };
+        Box::pin(std::future::ready(connected))
+    }
+
+    fn has_small_history(&self) -> bool {
+        self.options.has_small_history
     }
 
     fn pause_client(&self, client: u64, is_paused: bool) {

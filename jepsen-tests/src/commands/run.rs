@@ -163,6 +163,11 @@ pub(crate) fn run(args: &Args) -> Exit {
 /// Starts a runtime for the run. An error is the exit status of a request that was not carried out.
 fn start(args: &Args) -> Result<Exit, Exit> {
     let kinds = kinds(args)?;
+    if let Some(workload) =
+        args.workload.filter(|it| it.needs_ports() && args.cluster == ClusterKind::Compose)
+    {
+        return Err(Exit::Usage.because(format_args!("the workload `{workload}` needs --cluster processes")));
+    }
     if kinds.iter().any(|kind| kind.is_of_disks()) && !mounts::are_own() {
         let Err(error) = mounts::enter_namespace();
         return Err(void(format_args!("no mount namespace: {error}")));
@@ -244,6 +249,7 @@ async fn conduct(
                 logs: folder.path().to_owned(),
                 seed,
                 own_disks: kinds.iter().any(|kind| kind.is_of_disks()),
+                has_ports: args.workload.is_some_and(Workload::needs_ports),
             };
             scene.play(runtime, signals, ProcessCluster::start(runtime.clone(), options)).await
         }

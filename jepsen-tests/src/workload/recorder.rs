@@ -10,6 +10,7 @@ use kv_client::api::{Consistency, Expect, KeyRange, RangeRequest, Resolved, Txn}
 use kv_client::{Client, Outcome, Reason, Token};
 use rpc_core::runtime::{Instant, Runtime};
 
+use crate::checker::etcd::{self, Observations};
 use crate::checker::fencing::{self, Guarded, Hold};
 use crate::checker::leasing::{self, Delays, Leased};
 use crate::checker::past::{self, Past};
@@ -58,6 +59,8 @@ pub(super) struct Observed {
     pub denied: Vec<Denied>,
     /// Revisions at which the user has written.
     pub user_writes: Vec<u64>,
+    /// Requests and watches at the gRPC ports.
+    pub etcd: Observations,
 }
 
 /// Circumstances of a run that the checkers take into account.
@@ -65,7 +68,7 @@ pub(super) struct Observed {
 pub struct Circumstances {
     /// Circumstances that let leases live longer; `None` if they are not known.
     pub delays: Option<Delays>,
-    /// True if disks were full, so that nodes removed earlier revisions.
+    /// True if disks were full or the history small, so that nodes removed earlier revisions.
     pub forgets: bool,
 }
 
@@ -189,11 +192,13 @@ impl Recorder {
             lock(&self.shared.watched).iter().filter_map(|watched| watching::check(&history, watched).err()),
         );
         let Circumstances { delays, forgets } = circumstances;
-        let Observed { leased, holds, guarded, past, denied, user_writes } = &*lock(&self.shared.observed);
+        let Observed { leased, holds, guarded, past, denied, user_writes, etcd } =
+            &*lock(&self.shared.observed);
         found.extend(leased.iter().filter_map(|leased| leasing::check(leased, delays.as_ref()).err()));
         found.extend(fencing::check(holds, guarded).err());
         found.extend(past::check(&history, past, *forgets).err());
         found.extend(rights::check(denied, user_writes).err());
+        found.extend(etcd::check(etcd, *forgets));
         found
     }
 

@@ -4,6 +4,7 @@
 mod agreement;
 mod circles;
 mod command;
+mod grpc;
 mod known_verdicts;
 mod nemeses;
 mod oracle;

@@ -73,6 +73,7 @@ fn what_makes_no_sense_is_a_usage_error_that_says_what_does() {
         (&["--nodes", "0"], "0 is not in 1..=7"),
         (&["--nodes", "1", "--faults", "kill,loss"], "`loss` needs 2 nodes"),
         (&["--cluster", "compose", "--faults", "corrupt"], "no fault `corrupt`"),
+        (&["--cluster", "compose", "--workload", "grpc"], "`grpc` needs --cluster processes"),
         (&["--faults", "disconnect"], "no fault `disconnect`"),
         (&["--out", file], "cannot write into the folder"),
     ] {

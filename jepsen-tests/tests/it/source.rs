@@ -16,6 +16,7 @@ fn sources() -> Vec<(PathBuf, String)> {
         "kv-client",
         "kv-server",
         "kv-server/http",
+        "kv-server/port",
         "jepsen-tests",
     ] {
         collect(&root.join(folder).join("src"), &mut files);
@@ -94,11 +95,9 @@ fn only_the_host_crate_knows_openraft_and_sled() {
 #[test]
 fn nothing_above_the_drivers_uses_tokios_watch() {
     // Tokio wakes the receivers in random order.
-    let mut users = offences(|lines, index| {
+    let users = offences(|lines, index| {
         lines[index].split_once("tokio::sync::").is_some_and(|(_, names)| names.contains("watch"))
     });
-    // The HTTP port has real sockets, and its order of wakeups is not part of a trace.
-    users.retain(|user| !user.contains("kv-server/http/"));
     assert!(users.is_empty(), "tokio::sync::watch:\n{}", users.join("\n"));
 }
 
@@ -118,6 +117,7 @@ fn no_manifest_plants_a_bug() {
         "kv-client",
         "kv-server",
         "kv-server/http",
+        "kv-server/port",
         "jepsen-tests",
     ];
     let mut named = Vec::new();
