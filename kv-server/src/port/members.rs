@@ -13,7 +13,16 @@ use super::repeat::Pauses;
 pub(super) async fn member(call: Call, address: String) -> Result<(Status, Option<String>), Error> {
     let unreachable = |why: &str| Error::Unreachable(format!("{address}: {why}"));
     let running = call.service().running().ok_or_else(|| unreachable("this node does not run"))?;
-    let found = running.node.address_of(&address).ok_or_else(|| unreachable("no IP address is known"))?;
+    // A follower may never have needed the name of another follower. The first question starts its lookup.
+    let runtime = call.service().runtime();
+    let resolved_by = runtime.now() + ANSWER_TIME_MAX;
+    let found = loop {
+        match running.node.address_of(&address) {
+            Some(found) => break found,
+            None if runtime.now() < resolved_by => runtime.sleep(LOOKUP_PAUSE).await,
+            None => return Err(unreachable("no IP address is known")),
+        }
+    };
     let remote = running.peer.remote(found);
     let status = match KvClient::new(remote.clone()).status().timeout(ANSWER_TIME_MAX).once().await {
         Ok(status) => status,
@@ -46,3 +55,5 @@ pub(super) async fn change(call: Call, change: MemberChange) -> Result<Changed, 
 
 /// Time limit of one call to another member.
 const ANSWER_TIME_MAX: Duration = Duration::from_secs(2);
+/// Time between two looks at a name that is being resolved.
+const LOOKUP_PAUSE: Duration = Duration::from_millis(10);

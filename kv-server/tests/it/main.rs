@@ -19,6 +19,7 @@ mod logins;
 #[cfg(feature = "http")]
 mod metrics;
 mod operations;
+mod port;
 mod process;
 mod reads;
 mod run;

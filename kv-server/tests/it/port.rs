@@ -1,0 +1,240 @@
+//! Node as its HTTP port sees it, on three nodes in a simulated world.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use futures_util::FutureExt;
+use futures_util::future::join_all;
+use kv_client::api::{
+    Access, Attach, AuthChange, AuthError, Caller, Consistency, Credentials, EndSessions, KeyRange, KvError,
+    KvSessionsClient, Operation, ReadRequest, Resolved, SEQUENCE_WINDOW, Terms, Transaction, Wanted,
+    WriteReply,
+};
+use kv_port::{Asker, Commit, Credential, Error, Node, WriteError};
+use kv_server::port::PortNode;
+use rpc_core::driver::fault::LinkPolicy;
+
+use crate::cluster::{ALL, CALL, Cluster, address, key, on_cluster, others, put, simulate};
+use crate::users::{add, change, enable};
+
+const SECOND: Duration = Duration::from_secs(1);
+
+fn anyone() -> Asker {
+    Asker::new(Caller::Anyone)
+}
+
+fn user(name: &str) -> Asker {
+    Asker::new(Caller::User(name.to_owned()))
+}
+
+fn read(prefix: &str, consistency: Consistency) -> ReadRequest {
+    ReadRequest {
+        keys: KeyRange::of_prefix(key(prefix)),
+        at: None,
+        limit: 1_000,
+        what: Wanted::Values,
+        consistency,
+    }
+}
+
+/// Puts a key, which must be committed.
+async fn write(port: &PortNode, name: &str) {
+    let written = port.write(anyone(), put(name, "v")).await;
+    assert!(matches!(written, Ok(WriteReply::Committed { .. })), "{name}: {written:?}");
+}
+
+#[test]
+fn each_write_takes_effect_once_or_never_when_the_leader_is_lost() {
+    for seed in 0..4 {
+        on_cluster(seed, 3, async |cluster: Cluster| {
+            let leader = cluster.leader(&ALL).await;
+            let port = cluster.port(others(leader)[0]);
+            write(&port, "first").await;
+            let writes = (0..60).map(async |number| {
+                cluster.clock.sleep(Duration::from_micros(500) * number).await;
+                let name = format!("k{number}");
+                (key(&name), port.write(anyone(), put(&name, "v")).await)
+            });
+            let crash = async {
+                cluster.clock.sleep(Duration::from_millis(15)).await;
+                cluster.crash(leader);
+            };
+            let (outcomes, ()) = tokio::join!(biased; join_all(writes), crash);
+            let page = port.read(anyone(), read("k", Consistency::Linearizable)).await.unwrap();
+            let found: BTreeMap<_, _> =
+                page.items.into_iter().map(|it| (it.key, (it.modified, it.version))).collect();
+            for (name, outcome) in outcomes {
+                // An election takes less than the time of a write.
+                let Ok(WriteReply::Committed { revision, existed: false }) = outcome else {
+                    panic!("{outcome:?}")
+                };
+                assert_eq!(found.get(&name), Some(&(revision, 1)), "{name:?}");
+            }
+        });
+    }
+}
+
+#[test]
+fn a_write_whose_answer_is_lost_is_unknown_until_any_port_resolves_it() {
+    on_cluster(5, 3, async |cluster: Cluster| {
+        let leader = cluster.leader(&ALL).await;
+        let follower = others(leader)[0];
+        let port = cluster.port(follower);
+        write(&port, "first").await;
+        cluster.world.set_link(leader, follower, LinkPolicy { cut: true, ..LinkPolicy::default() });
+        let hasty = Asker { timeout: SECOND, ..anyone() };
+        let outcome = port.write(hasty, put("k", "v")).await;
+        let Err(WriteError::Unknown(token)) = outcome else { panic!("{outcome:?}") };
+        cluster.world.heal_links();
+
+        // Neither later writes nor the end of the port remove its record.
+        for _ in 0..2 {
+            let later = (0..SEQUENCE_WINDOW * 2 / 3).map(|_| write(&port, "later"));
+            join_all(later).await;
+        }
+        port.close(SECOND).await;
+        let resolved = cluster.port(leader).resolve(token).await;
+        assert!(matches!(resolved, Ok(Resolved::Settled(WriteReply::Committed { .. }))), "{resolved:?}");
+        assert_eq!(cluster.get(leader, "k").await, Some(key("v")));
+    });
+}
+
+#[test]
+fn a_write_that_no_leader_has_seen_is_refused() {
+    on_cluster(6, 3, async |cluster: Cluster| {
+        let leader = cluster.leader(&ALL).await;
+        let port = cluster.port(others(leader)[0]);
+        cluster.isolate(others(leader)[0]);
+        let outcome = port.write(anyone(), put("k", "v")).await;
+        assert!(matches!(&outcome, Err(WriteError::Refused(error)) if error.is_definite()), "{outcome:?}");
+        cluster.world.heal_links();
+        write(&port, "later").await;
+        assert_eq!(cluster.get(leader, "k").await, None);
+    });
+}
+
+#[test]
+fn a_session_that_has_ended_is_replaced_and_the_last_one_is_closed() {
+    on_cluster(7, 3, async |cluster: Cluster| {
+        let leader = cluster.leader(&ALL).await;
+        let port = cluster.port(others(leader)[0]);
+        let sessions = async || cluster.status(leader).await.unwrap().sessions;
+        write(&port, "a").await;
+        cluster.clock.sleep(SECOND).await;
+        let admin = KvSessionsClient::new(cluster.client.remote(address(leader)));
+        admin.end_sessions(EndSessions::Unused { for_ms: 0 }).timeout(CALL).await.unwrap();
+        assert_eq!(sessions().await, 0);
+        write(&port, "b").await;
+        assert_eq!(sessions().await, 1);
+        port.close(SECOND).await;
+        assert_eq!(sessions().await, 0);
+    });
+}
+
+#[test]
+fn a_write_is_settled_after_its_client_has_left() {
+    on_cluster(8, 3, async |cluster: Cluster| {
+        let leader = cluster.leader(&ALL).await;
+        let port = cluster.port(leader);
+        assert!(port.write(anyone(), put("k", "v")).now_or_never().is_none());
+        cluster.clock.sleep(SECOND).await;
+        assert_eq!(cluster.get(leader, "k").await, Some(key("v")));
+        // A session with a write of unknown outcome would stay open.
+        port.close(SECOND).await;
+        assert_eq!(cluster.status(leader).await.unwrap().sessions, 0);
+    });
+}
+
+#[test]
+fn reads_pass_the_admission() {
+    simulate(
+        9,
+        3,
+        |config| config.requests_max = 0,
+        async |cluster: Cluster| {
+            let port = cluster.port(cluster.leader(&ALL).await);
+            let refused = port.read(anyone(), read("k", Consistency::Stale)).await;
+            assert!(matches!(refused, Err(Error::Store(KvError::Busy { .. }))), "{refused:?}");
+        },
+    );
+}
+
+#[test]
+fn a_node_that_is_cut_off_keeps_its_term_and_serves_only_stale_reads() {
+    on_cluster(10, 3, async |cluster: Cluster| {
+        let alone = others(cluster.leader(&ALL).await)[0];
+        let port = cluster.port(alone);
+        write(&port, "k").await;
+        port.read(anyone(), read("k", Consistency::Linearizable)).await.unwrap();
+        let view = port.view().await.unwrap();
+        cluster.isolate(alone);
+        assert!(port.read(anyone(), read("k", Consistency::Linearizable)).await.is_err());
+        assert_eq!(port.read(anyone(), read("k", Consistency::Stale)).await.unwrap().items.len(), 1);
+        assert_eq!(port.view().await, Ok(view));
+    });
+}
+
+#[test]
+fn requests_wait_for_a_node_that_is_starting() {
+    on_cluster(11, 3, async |cluster: Cluster| {
+        let port = PortNode::new(cluster.clock.clone(), None);
+        assert!(port.health().await.unwrap().healthy);
+        let early = port.write(anyone(), put("k", "v")).await;
+        assert!(
+            matches!(early, Err(WriteError::Refused(Error::Store(KvError::NotMember { .. })))),
+            "{early:?}"
+        );
+        let start = async {
+            cluster.clock.sleep(SECOND).await;
+            port.start(&cluster.server(1));
+        };
+        tokio::join!(biased; write(&port, "k"), start);
+    });
+}
+
+#[test]
+fn reasons_are_values() {
+    on_cluster(12, 3, async |cluster: Cluster| {
+        let port = cluster.port(others(cluster.leader(&ALL).await)[0]);
+        let attached = Transaction::default().then(Operation::put_with("a", "v", Attach::To(7)));
+        assert_eq!(port.commit(anyone(), attached.into()).await, Err(Error::LeaseNotFound(7).into()));
+        let grant = Commit {
+            transaction: Transaction { grant_ms: Some(60_000), ..Transaction::default() },
+            terms: Some(Terms { lease: Some(7), ..Terms::default() }),
+            is_bound: false,
+        };
+        port.commit(anyone(), grant.clone()).await.unwrap();
+        assert_eq!(port.commit(anyone(), grant).await, Err(Error::LeaseExists(7).into()));
+
+        add(&cluster.library(), "alice", "a", Access::ReadWrite).await;
+        enable(&cluster.library()).await;
+        let denied = port.write(user("alice"), put("b", "v")).await;
+        let Err(WriteError::Refused(denied)) = denied else { panic!("{denied:?}") };
+        assert_eq!(denied.auth(), Some(AuthError::PermissionDenied));
+        let unnamed = port.read(anyone(), read("a", Consistency::Linearizable)).await;
+        assert_eq!(unnamed, Err(AuthError::UserEmpty.into()));
+    });
+}
+
+#[test]
+fn a_stream_ends_when_its_node_learns_from_the_next_leader_that_its_user_was_deleted() {
+    on_cluster(13, 3, async |cluster: Cluster| {
+        let leader = cluster.leader(&ALL).await;
+        let behind = others(leader)[0];
+        let port = cluster.port(behind);
+        let root = cluster.library();
+        add(&root, "bob", "a", Access::Read).await;
+        enable(&root).await;
+        let credentials = Credentials { name: "bob".to_owned(), password: "bob's".to_owned() };
+        let token = port.authenticate(anyone(), credentials).await.unwrap().token;
+        let login = port.identify(Credential::Token(&token)).await.unwrap();
+        let removed = cluster.clock.spawn("stream", port.user_removed(login, None));
+
+        cluster.world.set_link(leader, behind, LinkPolicy { cut: true, ..LinkPolicy::default() });
+        change(&root, AuthChange::DeleteUser("bob".to_owned())).await;
+        cluster.crash(leader);
+        cluster.leader(&others(leader)).await;
+        let removed = cluster.clock.timeout(SECOND, removed).await.unwrap().unwrap();
+        assert_eq!(removed.auth(), Some(AuthError::PermissionDenied));
+    });
+}
