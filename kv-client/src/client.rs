@@ -685,6 +685,7 @@ impl Builder {
 
     /// Gives writes and [`Client::next_changes`] for the first endpoint to its node directly, which runs in this
     /// process. That endpoint must be an IP address.
+    #[deprecated(note = "the port is a part of the node: run `kv-server` with `--http`")]
     #[must_use]
     pub fn local(mut self, node: Arc<dyn LocalNode>) -> Self {
         self.parts.local = Some(node);

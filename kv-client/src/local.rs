@@ -1,4 +1,5 @@
-//! Node in the process of its client, which takes writes and watches without packets.
+//! Node in the process of its client, which takes writes and watches without packets. Only the deprecated
+//! [`Builder::local`](crate::Builder::local) uses it.
 
 use std::pin::Pin;
 use std::task::{Context, Poll, ready};
