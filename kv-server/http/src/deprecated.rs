@@ -8,6 +8,7 @@ pub(crate) mod hooks;
 mod serving;
 mod snapshot;
 pub(crate) mod store;
+pub(crate) mod translation;
 mod wire;
 
 pub use hooks::{Compactions, DataSize, EventClusters, LocalRead, Metrics, Users};

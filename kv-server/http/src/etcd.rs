@@ -3,27 +3,26 @@
 //! `encoding` has the difference between the two: how bytes become the messages of `message`, and messages
 //! bytes. `json` and `grpc` are its parts, with `inbox` for requests of many messages, and `parts`
 //! for the limits that hold before decoding. Everything after that is the same for both. `fault` has the
-//! errors. `range`, `touched`, `txn` and `watcher` translate requests without I/O. The other modules serve
+//! errors. `watcher` translates requests without I/O. The other modules serve
 //! them.
 
 mod auth;
 mod boundary;
-mod call;
+pub(crate) mod call;
 mod cluster;
-mod convert;
+mod compaction;
+pub(crate) mod convert;
 mod election;
-mod encoding;
+pub(crate) mod encoding;
 mod exchange;
-mod fault;
+pub(crate) mod fault;
 #[cfg(test)]
 mod fuzzing;
-mod grpc;
+pub(crate) mod grpc;
 mod health;
 mod inbox;
 mod json;
 mod keep_alive;
-mod kept;
-mod kv;
 mod lease;
 mod maintenance;
 mod member;
@@ -31,15 +30,10 @@ mod member;
 #[allow(missing_docs, clippy::use_self, reason = "the file is made by `kv-server/http/proto`")]
 pub mod message;
 mod method;
-mod pages;
 mod parts;
 mod progress;
 mod queue;
-mod range;
 mod snapshot;
-mod swap;
-mod touched;
-mod txn;
 mod watch;
 mod watcher;
 
@@ -58,6 +52,7 @@ use self::method::{Body, Callers, Method, Work};
 use self::parts::Shape;
 use crate::body::{Upload, Whole};
 use crate::budget::{Account, Share};
+use crate::deprecated::translation;
 use crate::gateway::Gateway;
 use crate::guard::Denial;
 use crate::leader;
@@ -225,10 +220,10 @@ pub(crate) async fn serve(
     let call = Call { gateway, encoding, shape, needs_leader, body: request.into_body(), account };
     let served = match method {
         Method::Range => call.range().await,
-        Method::Put => call.unary(|request| kv::put(g, request)).await,
-        Method::DeleteRange => call.unary(|request| kv::delete_range(g, request)).await,
-        Method::Txn => call.unary(|request| kv::txn(g, request)).await,
-        Method::Compact => call.unary(|request| kv::compaction(g, request)).await,
+        Method::Put => call.unary(|request| translation::put(g, request)).await,
+        Method::DeleteRange => call.unary(|request| translation::delete_range(g, request)).await,
+        Method::Txn => call.unary(|request| translation::txn(g, request)).await,
+        Method::Compact => call.unary(|request| compaction::compaction(g, request)).await,
         Method::Watch => call.stream(|requests| watch::watch(g, requests)).await,
         Method::LeaseGrant => call.unary(|request| lease::grant(g, request)).await,
         Method::LeaseRevoke => call.unary(|request| lease::revoke(g, request)).await,
@@ -323,7 +318,7 @@ impl<'a> Call<'a> {
     /// Serves a request for keys, whose answer may be too large for the memory.
     fn range(self) -> Served<'a> {
         let (gateway, encoding) = (self.gateway, self.encoding);
-        Box::pin(async move { kv::range(gateway, encoding, self.read()?).await })
+        Box::pin(async move { translation::range(gateway, encoding, self.read()?).await })
     }
 
     /// Serves a request with many answers.

@@ -7,7 +7,7 @@ use kv_client::api::{
 use kv_port::Error;
 
 use super::call::{identity, recent};
-use super::convert::known;
+use super::convert::{key_range, known};
 use super::fault::{Code, Fault};
 use super::message::permission::Type;
 use super::message::{
@@ -15,7 +15,6 @@ use super::message::{
     GrantRoleRequest, NameRequest, PermissionsResponse, RevokePermissionRequest, RevokeRoleRequest,
     RoleRequest, RolesResponse, UserAddRequest, UserPasswordRequest, UsersResponse,
 };
-use super::range::key_range;
 use crate::gateway::Gateway;
 
 /// Returns a token to a client with a password. The token of this port is the password of every name, and then also

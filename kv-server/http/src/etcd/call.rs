@@ -1,14 +1,12 @@
 //! Calls of the store, with errors in etcd's form.
 
 use kv_client::CommitOutcome;
-use kv_client::api::{Caller, CommitReply, KeyRange, KvError, Performed, Terms, Transaction};
-use kv_port::{Commit, Error, View, WriteError};
+use kv_client::api::{CommitReply, Performed, Terms, Transaction};
+use kv_port::{Commit, View};
 
 use super::convert::int;
-use super::fault::{Code, Fault};
-use super::kept::{KEY_CHANGED, KEY_MISSING, REVISION_COMPACTED, REVISION_FUTURE};
+use super::fault::Fault;
 use super::message::ResponseHeader;
-use super::range::Scan;
 use crate::gateway::Gateway;
 
 /// Cluster and node, as the headers of answers name them.
@@ -59,42 +57,13 @@ pub(crate) async fn recent(gateway: &Gateway) -> Result<ResponseHeader, Fault> {
     Ok(ResponseHeader { revision: int(gateway.node.revision()), ..identity.node })
 }
 
-/// Reads the remaining pages of a range.
-pub(crate) async fn finish(gateway: &Gateway, scan: &mut Scan) -> Result<(), Fault> {
-    while !step(gateway, scan).await? {}
-    Ok(())
-}
-
-/// Reads the next page of a range. Returns whether the range is complete.
-pub(crate) async fn step(gateway: &Gateway, scan: &mut Scan) -> Result<bool, Fault> {
-    let Some(request) = scan.next() else { return Ok(true) };
-    match gateway.read(request).await {
-        Ok(reply) => scan.take(reply)?,
-        Err(refusal) => return Err(explain_read(gateway, scan.requested_revision(), refusal).await),
-    }
-    Ok(scan.next().is_none())
-}
-
-/// Returns why a read failed, as etcd would say it.
-async fn explain_read(gateway: &Gateway, requested: Option<u64>, refusal: Error) -> Fault {
-    if gateway.is_future(requested, &refusal).await {
-        return Fault::future_revision();
-    }
-    if requested.is_none() && matches!(refusal, Error::Store(KvError::Compacted { .. })) {
-        // The store has dropped the revision of the first page before the last one was read.
-        return Fault::new(Code::Unavailable, "etcdserver: the range was read too slowly; read it again");
-    }
-    refusal.into()
-}
-
-/// Checks that the state at a revision can be read.
-pub(crate) async fn check_revision(gateway: &Gateway, revision: u64) -> Result<(), Fault> {
-    if revision < gateway.compacted() {
-        return Err(Fault::compacted());
-    }
-    let any = super::range::Query::all(KeyRange::of_key(&[0][..]));
-    // Everyone may know which revisions there are.
-    finish(&gateway.acting_for(Caller::Root, None), &mut Scan::at(any, revision)).await
+/// Returns the present revision.
+///
+/// # Errors
+/// Fails if `revision` does not exist yet.
+pub(crate) async fn present_after(gateway: &Gateway, revision: u64) -> Result<u64, Fault> {
+    let present = gateway.present().await?.revision;
+    if revision > present { Err(Fault::future_revision()) } else { Ok(present) }
 }
 
 /// Commits a transaction that has both branches.
@@ -108,17 +77,11 @@ pub(crate) async fn commit_with(
     transaction: Transaction,
     terms: Option<Terms>,
 ) -> Result<Performed, Fault> {
-    match gateway.commit(Commit { transaction, terms, is_bound: false }).await {
-        Ok(reply) => performed(reply),
-        Err(WriteError::Refused(Error::LeaseNotFound(KEY_MISSING))) => Err(Fault::key_not_found()),
-        Err(WriteError::Refused(Error::LeaseNotFound(KEY_CHANGED))) => Err(Fault::changed()),
-        Err(WriteError::Refused(Error::LeaseNotFound(REVISION_COMPACTED))) => Err(Fault::compacted()),
-        Err(WriteError::Refused(Error::LeaseNotFound(REVISION_FUTURE))) => Err(Fault::future_revision()),
-        Err(error) => Err(error.into()),
-    }
+    performed(gateway.commit(Commit { transaction, terms, is_bound: false }).await?)
 }
 
-fn performed(reply: CommitReply) -> Result<Performed, Fault> {
+/// Returns the results of a transaction that has both branches.
+pub(crate) fn performed(reply: CommitReply) -> Result<Performed, Fault> {
     match CommitOutcome::from(reply) {
         CommitOutcome::Committed(performed) => Ok(performed),
         CommitOutcome::NotCommitted(reason) => Err(Fault::from(reason)),

@@ -7,7 +7,7 @@ use futures_util::stream;
 use kv_client::api::{At, Attach, Candidacy, Candidates, ChangesRequest, Item};
 
 use super::call::identity;
-use super::convert::{int, or_zero};
+use super::convert::{int, key_range, or_zero};
 use super::exchange::Answers;
 use super::fault::{Code, Fault};
 use super::inbox::Inbox;
@@ -16,7 +16,6 @@ use super::message::{
     UnlockRequest,
 };
 use super::queue::{Place, clients, commit_guarded};
-use super::range::key_range;
 use crate::gateway::{Gateway, RETRY_PAUSE, WAIT_MS};
 
 /// Waits for a lock. The client has it until it unlocks the key, or until the lease ends.
@@ -30,7 +29,9 @@ pub(crate) async fn lock(gateway: &Arc<Gateway>, request: LockRequest) -> Result
 /// Gives a lock back.
 pub(crate) async fn unlock(gateway: &Gateway, request: UnlockRequest) -> Result<Done, Fault> {
     let delete = super::message::DeleteRangeRequest { key: request.key, ..<_>::default() };
-    super::kv::delete_range(gateway, delete).await.map(|deleted| Done { header: deleted.header })
+    crate::deprecated::translation::delete_range(gateway, delete)
+        .await
+        .map(|deleted| Done { header: deleted.header })
 }
 
 /// Waits until the client is elected.

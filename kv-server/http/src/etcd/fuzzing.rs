@@ -16,16 +16,16 @@ use super::exchange::{Boundary, Request};
 use super::fault::Fault;
 use super::grpc;
 use super::inbox::boundary;
-use super::kept::Kept;
 use super::message::{
     AuthenticateRequest, GrantPermissionRequest, LeadershipRequest, LeaseGrantRequest, MemberAddRequest,
     RangeRequest, TxnRequest, UserAddRequest, WatchRequest,
 };
 use super::parts::Shape;
-use super::range::Query;
-use super::swap::Swap;
-use super::txn::Plan;
 use super::watcher::Watcher;
+use crate::deprecated::translation::kept::Kept;
+use crate::deprecated::translation::plan::Plan;
+use crate::deprecated::translation::scan::Query;
+use crate::deprecated::translation::swap::Swap;
 use crate::json_size::JsonSize;
 use crate::limits::PARTS_MAX;
 

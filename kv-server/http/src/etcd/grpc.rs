@@ -45,7 +45,7 @@ pub(super) fn frame(message: &impl prost::Message) -> Bytes {
 ///
 /// # Errors
 /// Fails if the size has more than 32 bits.
-pub(super) fn head(size: usize) -> Result<Bytes, Fault> {
+pub(crate) fn head(size: usize) -> Result<Bytes, Fault> {
     let size = u32::try_from(size)
         .map_err(|_| Fault::invalid("etcdserver: the answer is larger than 4 GiB; set a limit"))?;
     let mut head = BytesMut::with_capacity(HEAD_SIZE);
@@ -144,7 +144,7 @@ const GRPC_MESSAGE: HeaderName = HeaderName::from_static("grpc-message");
 const KV_TOKEN: HeaderName = HeaderName::from_static("kv-token");
 
 /// Returns the status of a request.
-pub(super) fn status(fault: Option<&Fault>) -> HeaderMap {
+pub(crate) fn status(fault: Option<&Fault>) -> HeaderMap {
     let mut status = HeaderMap::with_capacity(2);
     let Some(fault) = fault else {
         status.insert(GRPC_STATUS, HeaderValue::from_static("0"));

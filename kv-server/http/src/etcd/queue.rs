@@ -15,9 +15,9 @@ use kv_client::api::{
 use kv_client::{QueueStore, Reason, Refusal, wait_until_first};
 use kv_port::Error;
 
-use super::call::{Identity, commit, finish, identity};
+use super::call::{Identity, commit, identity};
 use super::fault::{Code, Fault};
-use super::range::{Query, Scan};
+use crate::deprecated::translation;
 use crate::gateway::{Gateway, RETRY_PAUSE, WAIT_MS};
 
 /// Time to live of the lease that is granted to a client without one, as in etcd.
@@ -41,9 +41,8 @@ pub(crate) struct Place {
 /// Returns the clients in the queue `name` in their order, and the revision at which it was read.
 pub(crate) async fn clients(gateway: &Gateway, name: &Bytes) -> Result<(Vec<Item>, u64), Fault> {
     let names = Candidates::of(name);
-    let mut scan = Scan::new(Query::all(names.keys()));
-    finish(gateway, &mut scan).await?;
-    Ok((names.in_order(scan.drain()), scan.revision()))
+    let (items, revision) = translation::read_all(gateway, names.keys()).await?;
+    Ok((names.in_order(items), revision))
 }
 
 impl Place {

@@ -3,12 +3,11 @@
 use kv_client::api::{Change, KeyRange};
 use prost::Message;
 
-use super::convert::or_zero;
+use super::convert::{key_range, or_zero};
 use super::fault::Fault;
 use super::message::event::EventType;
 use super::message::watch_create_request::FilterType;
 use super::message::{Event, KeyValue, WatchCreateRequest};
-use super::range::key_range;
 
 /// Parsed request for a watch.
 #[derive(Clone, Debug)]

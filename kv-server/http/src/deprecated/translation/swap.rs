@@ -6,12 +6,13 @@ use bytes::Bytes;
 use kv_client::api::{Expect, WriteOp};
 use kv_client::{Outcome, Reason};
 
-use super::call::{finish, identity};
-use super::convert::int;
-use super::fault::Fault;
-use super::message::compare::{CompareResult, CompareTarget};
-use super::message::{PutResponse, RequestOp, ResponseHeader, ResponseOp, TxnRequest, TxnResponse};
-use super::range::{Query, Scan};
+use super::calls::finish;
+use super::scan::{Query, Scan};
+use crate::etcd::call::identity;
+use crate::etcd::convert::int;
+use crate::etcd::fault::Fault;
+use crate::etcd::message::compare::{CompareResult, CompareTarget};
+use crate::etcd::message::{PutResponse, RequestOp, ResponseHeader, ResponseOp, TxnRequest, TxnResponse};
 use crate::gateway::Gateway;
 
 /// Parsed transaction of this form.

@@ -14,16 +14,16 @@ use kv_client::api::{
     Relation, TXN_KEYS_MAX, Terms, Test, Transaction,
 };
 
-use super::convert::{int, known};
-use super::fault::{Code, Fault};
 use super::kept::{KEY_CHANGED, KEY_MISSING, Kept, LEASE_NEGATIVE, Value};
-use super::message::compare::{CompareResult, CompareTarget};
-use super::message::{
+use super::scan::{Query, Scan};
+use super::touched::Touched;
+use crate::etcd::convert::{int, key_range, known};
+use crate::etcd::fault::{Code, Fault};
+use crate::etcd::message::compare::{CompareResult, CompareTarget};
+use crate::etcd::message::{
     Compare, DeleteRangeRequest, DeleteRangeResponse, PutRequest, PutResponse, RequestOp, ResponseHeader,
     ResponseOp, TxnRequest, TxnResponse,
 };
-use super::range::{Query, Scan, key_range};
-use super::touched::Touched;
 
 /// Transaction for the store, with what is needed to answer in etcd's form.
 #[derive(Clone, Debug)]

@@ -3,9 +3,9 @@
 
 use kv_client::api::KeyRange;
 
-use super::fault::Fault;
-use super::message::RequestOp;
-use super::range::key_range;
+use crate::etcd::convert::key_range;
+use crate::etcd::fault::Fault;
+use crate::etcd::message::RequestOp;
 
 /// Keys that operations change.
 #[derive(Clone, Debug, Default)]

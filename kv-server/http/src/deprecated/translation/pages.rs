@@ -9,12 +9,12 @@ use futures_util::{StreamExt, stream};
 use hyper::body::Frame;
 use prost::Message;
 
-use super::call::step;
-use super::encoding::Encoding;
-use super::fault::Fault;
-use super::grpc;
-use super::message::{KeyValue, RangeResponse, ResponseHeader};
-use super::range::Scan;
+use super::calls::step;
+use super::scan::Scan;
+use crate::etcd::encoding::Encoding;
+use crate::etcd::fault::Fault;
+use crate::etcd::grpc;
+use crate::etcd::message::{KeyValue, RangeResponse, ResponseHeader};
 use crate::gateway::Gateway;
 use crate::limits::COLLECTED_SIZE_MAX;
 use crate::reply::{self, HttpReply, Type};

@@ -1,35 +1,42 @@
-//! Requests about keys.
+//! Requests of etcd about keys, translated into those of the store's own API.
+//!
+//! Writes need this until the cluster has format level 7, and all requests if the port has a client in the place of its
+//! node. It has the limits of that API.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
-use std::time::Duration;
 
 use bytes::Bytes;
 use kv_client::Outcome;
-use kv_client::api::{Item, KvError, WriteOp};
-use kv_port::Error;
+use kv_client::api::{Item, KeyRange, WriteOp};
 
-use super::call::{check_revision, commit_with, finish, identity, step};
-use super::convert::or_zero;
-use super::encoding::Encoding;
-use super::fault::Fault;
-use super::kept::{self, Kept, REVISION_COMPACTED, REVISION_FUTURE, Value};
-use super::message::{
-    CompactionRequest, DeleteRangeRequest, DeleteRangeResponse, Done, PutRequest, PutResponse, RangeRequest,
-    RequestOp, TxnRequest, TxnResponse,
+use self::calls::{check_revision, commit_with, finish, step};
+use self::kept::{Kept, REVISION_COMPACTED, REVISION_FUTURE, Value};
+use self::plan::Plan;
+use self::scan::{Query, Scan};
+use self::swap::Swap;
+use crate::etcd::call::{identity, present_after};
+use crate::etcd::convert::key_range;
+use crate::etcd::encoding::Encoding;
+use crate::etcd::fault::Fault;
+use crate::etcd::message::{
+    DeleteRangeRequest, DeleteRangeResponse, PutRequest, PutResponse, RangeRequest, RequestOp, TxnRequest,
+    TxnResponse,
 };
-use super::pages;
-use super::range::{Query, Scan, key_range};
-use super::swap::Swap;
-use super::txn::Plan;
 use crate::gateway::Gateway;
 use crate::limits::COLLECTED_SIZE_MAX;
 use crate::reply::HttpReply;
 
+mod calls;
+pub(crate) mod kept;
+mod pages;
+pub(crate) mod plan;
+pub(crate) mod scan;
+pub(crate) mod swap;
+mod touched;
+
 /// Maximum number of attempts to change a key that other clients change at the same time.
 const ATTEMPTS_MAX: usize = 8;
-/// Pause before a compaction of unknown outcome is repeated.
-const COMPACTION_PAUSE: Duration = Duration::from_millis(100);
 
 /// Returns the keys in a range. Large answers are sent while they are being read.
 pub(crate) async fn range(
@@ -64,13 +71,11 @@ pub(crate) async fn range(
     Ok(encoding.reply(&scan.response(header)))
 }
 
-/// Returns the present revision.
-///
-/// # Errors
-/// Fails if `revision` does not exist yet.
-async fn present_after(gateway: &Gateway, revision: u64) -> Result<u64, Fault> {
-    let present = gateway.present().await?.revision;
-    if revision > present { Err(Fault::future_revision()) } else { Ok(present) }
+/// Returns all keys in a range, and the revision at which they were read.
+pub(crate) async fn read_all(gateway: &Gateway, keys: KeyRange) -> Result<(Vec<Item>, u64), Fault> {
+    let mut scan = Scan::new(Query::all(keys));
+    finish(gateway, &mut scan).await?;
+    Ok((scan.drain(), scan.revision()))
 }
 
 /// Performs a transaction.
@@ -180,41 +185,4 @@ pub(crate) async fn delete_range(
     let response = txn(gateway, TxnRequest { success: vec![delete], ..TxnRequest::default() }).await?;
     let deleted = response.responses.into_iter().next().and_then(|operation| operation.response_delete_range);
     Ok(DeleteRangeResponse { header: response.header, ..deleted.unwrap_or_default() })
-}
-
-/// Compacts the revisions before the given one. It removes nothing: the store decides itself how much history
-/// it keeps.
-pub(crate) async fn compaction(gateway: &Gateway, request: CompactionRequest) -> Result<Done, Fault> {
-    gateway.check_operator().await?;
-    let identity = identity(gateway).await?;
-    let revision = or_zero(request.revision);
-    let present = present_after(gateway, revision).await?;
-    if (1..=gateway.compacted()).contains(&revision) {
-        return Err(Fault::compacted());
-    }
-    let compacted = match gateway.write_time() {
-        Some(time) => {
-            let settled = gateway.runtime.timeout(time, settle_compaction(gateway, revision)).await;
-            settled.unwrap_or(Err(Error::Store(KvError::Unknown)))
-        }
-        None => gateway.compact(revision).await,
-    };
-    match compacted {
-        Ok(()) => Ok(Done { header: identity.header(present) }),
-        Err(error) if error.is_definite() => Err(error.into()),
-        Err(error) => Err(Fault::from(error).of_unknown_outcome()),
-    }
-}
-
-/// Compacts until the outcome is known. A compaction has no session, and repeating it does no harm.
-async fn settle_compaction(gateway: &Gateway, revision: u64) -> Result<(), Error> {
-    match gateway.compact(revision).await {
-        Err(error) if !error.is_definite() => {}
-        settled => return settled,
-    }
-    // The first attempt may still be applied, so no refusal of a later one is an answer.
-    while gateway.compact(revision).await.is_err() {
-        gateway.runtime.sleep(COMPACTION_PAUSE).await;
-    }
-    Ok(())
 }

@@ -8,10 +8,10 @@ use kv_client::api::{
     At, Consistency, Item, KeyRange, PAGE_COUNT_MAX, PAGE_KEYS_MAX, ReadReply, ReadRequest, Wanted,
 };
 
-use super::convert::{int, known, or_zero};
-use super::fault::Fault;
-use super::message::range_request::{SortOrder, SortTarget};
-use super::message::{RangeRequest, RangeResponse, ResponseHeader};
+use crate::etcd::convert::{int, key_range, known, or_zero};
+use crate::etcd::fault::Fault;
+use crate::etcd::message::range_request::{SortOrder, SortTarget};
+use crate::etcd::message::{RangeRequest, RangeResponse, ResponseHeader};
 use crate::limits::COLLECTED_SIZE_MAX;
 
 /// Parsed range request.
@@ -31,22 +31,6 @@ pub(crate) struct Query {
     created: RangeInclusive<u64>,
     /// Ranges in which the keys must be (`true`) or not be (`false`).
     within: Option<(Vec<KeyRange>, bool)>,
-}
-
-/// Returns the keys from `from` to `end` (exclusive). Without an end, it is only `from`. The end `\0` means
-/// all later keys.
-pub(crate) fn key_range(from: Bytes, end: Bytes) -> Result<KeyRange, Fault> {
-    if from.is_empty() {
-        return Err(Fault::key_missing());
-    }
-    let keys = match end.as_ref() {
-        [] => KeyRange::of_key(from),
-        [0] => KeyRange { from, to: None },
-        // A range that ends before it begins is empty.
-        _ => KeyRange { to: Some(end.max(from.clone())), from },
-    };
-    keys.check()?;
-    Ok(keys)
 }
 
 impl TryFrom<RangeRequest> for Query {
@@ -301,18 +285,6 @@ mod tests {
 
     fn keys(response: &RangeResponse) -> Vec<&[u8]> {
         response.kvs.iter().map(|kv| kv.key.as_ref()).collect()
-    }
-
-    #[test]
-    fn key_and_range_end_select_what_etcd_documents() {
-        let range = |key: &'static [u8], end: &'static [u8]| {
-            key_range(Bytes::from_static(key), Bytes::from_static(end))
-        };
-        assert_eq!(range(b"a", b"").unwrap(), KeyRange::of_key("a"));
-        assert_eq!(range(b"a", b"b").unwrap(), KeyRange::of_prefix("a"));
-        assert_eq!(range(b"a", b"\0").unwrap(), KeyRange { from: "a".into(), to: None });
-        assert_eq!(range(b"b", b"a").unwrap(), KeyRange { from: "b".into(), to: Some("b".into()) });
-        assert_eq!(range(b"", b"\0").unwrap_err(), Fault::key_missing());
     }
 
     #[test]

@@ -9,8 +9,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 
-use super::convert::or_zero;
-use super::message::TxnRequest;
+use crate::etcd::convert::or_zero;
+use crate::etcd::message::TxnRequest;
 
 /// Lease that no store grants, for a put whose key does not exist.
 pub(crate) const KEY_MISSING: u64 = u64::MAX;
