@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 import queue
 import threading
 import time
@@ -16,6 +17,9 @@ T = TypeVar("T")
 
 # Time limit in seconds for anything that must happen. Only a failing test waits that long.
 PATIENCE = 60.0
+
+# gRPC reads an idle connection only every 5 s by default, and a node that stops waits for that.
+os.environ["GRPC_CLIENT_CHANNEL_BACKUP_POLL_INTERVAL_MS"] = "50"
 
 
 class Failure(Exception):
