@@ -11,7 +11,7 @@ use rpc_core::runtime::Instant;
 use super::operation::Operation;
 use super::origin::Origin;
 use super::read::{self, writer};
-use super::watch::{self, Next, next_in_history};
+use super::watch::{self, Next, Search, next_in_history};
 use super::{Running, Service, requests};
 
 impl KvAudit for Service {
@@ -50,14 +50,19 @@ async fn changes(
 ) -> Result<AuditReply, KvError> {
     let AuditRequest { keys, after, wait_ms } = request;
     service.require_versions(running, deadline).await?;
-    let next = |rows: &RowRange, after| next(running, rows, after);
+    let next = |rows: &RowRange, after, search: &mut Search| next(running, rows, after, search);
     let (changes, revision) = watch::wait(service, running, (keys, after, wait_ms), deadline, next).await?;
     Ok(AuditReply { changes, revision, cluster: running.cluster()? })
 }
 
-fn next(running: &Running, rows: &RowRange, after: u64) -> Result<Next<AuditedChange>, KvError> {
-    let found = running.node.look(|state, _| {
-        next_in_history(state, rows, (after, false, CHANGES_MAX), |changed| {
+fn next(
+    running: &Running,
+    rows: &RowRange,
+    after: u64,
+    search: &mut Search,
+) -> Result<Next<AuditedChange>, KvError> {
+    running.node.look(|state, _| {
+        next_in_history(state, rows, (after, false, CHANGES_MAX), search, |changed| {
             let written = state.version_written(&changed.row_key, &changed.version)?;
             Ok(AuditedChange {
                 key: changed.row_key.slice(1..),
@@ -67,9 +72,7 @@ fn next(running: &Running, rows: &RowRange, after: u64) -> Result<Next<AuditedCh
                 writer: writer(&written),
             })
         })
-    });
-    let found = found.map_err(|error| KvError::Disk { reason: error.to_string() })?;
-    found.ok_or_else(|| KvError::Compacted { after: running.node.look(|state, _| state.next_kept(after)) })
+    })
 }
 
 /// Approximate maximum number of changes in an answer. Each is read from the disk, and no entry is applied in the
