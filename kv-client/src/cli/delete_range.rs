@@ -1,9 +1,11 @@
-//! Removes a range of keys. A transaction changes a limited number of keys, so a large range needs several.
+//! Removes a range of keys at one revision. Before format level 7, a transaction changes a limited number of keys,
+//! so a large range needs several.
 
 use bytes::Bytes;
 use indicatif::HumanCount;
 use kv_client::api::{
-    CHANGED_KEYS_MAX, Consistency, KeyRange, Operation, OperationResult, ReadRequest, Transaction, Wanted,
+    CHANGED_KEYS_MAX, Consistency, KeyRange, KvError, Operation, OperationResult, ReadRequest, Transaction,
+    Wanted,
 };
 use kv_client::{Outcome, Reason, Refusal};
 use serde::Serialize;
@@ -40,6 +42,14 @@ pub(crate) async fn run(mut keys: KeyRange, trace: TraceFlag, context: &Context)
     };
     writer.follow(trace);
     let mut progress = RangeProgress::default();
+    let whole = match writer.send(deletion(keys.clone()).into()).await {
+        Ok(whole) => whole,
+        Err(exit) => return exit,
+    };
+    if !is_too_large(&whole.outcome) {
+        progress.add(&whole);
+        return tell(&whole.outcome, progress, writer.trace(), context);
+    }
     loop {
         let (ended, next) = match step(&keys, &mut writer, context).await {
             Ok(step) => step,
@@ -70,8 +80,20 @@ async fn step(
         Err(refusal) => return Ok((not_committed(refusal), None)),
     };
     let part = KeyRange { from: keys.from.clone(), to: next.clone().or_else(|| keys.to.clone()) };
-    let delete = Transaction::default().then(Operation::Delete { keys: part });
-    Ok((writer.send(delete.into()).await?, next))
+    Ok((writer.send(deletion(part).into()).await?, next))
+}
+
+fn deletion(keys: KeyRange) -> Transaction {
+    Transaction::default().then(Operation::Delete { keys })
+}
+
+/// Returns whether a cluster has refused a delete because of its number of keys, as those before format level 7 do.
+fn is_too_large(outcome: &Outcome) -> bool {
+    let Outcome::NotCommitted(Reason::Refused(Refusal::Node(KvError::Denied { reason }))) = outcome else {
+        return false;
+    };
+    // The protocol has only a sentence for this reason. It is the same in all versions that can send it.
+    reason.starts_with("a transaction changes at most")
 }
 
 fn not_committed(refusal: Refusal) -> WriteResult {
