@@ -17,6 +17,7 @@ mod history;
 mod http;
 mod learners;
 mod lease;
+mod lease_keys;
 mod read;
 mod service;
 mod session;
@@ -50,6 +51,9 @@ pub use history::{
 pub use http::{HttpAddress, KvHttp, KvHttpClient, kv_http_services};
 pub use learners::{KvLearners, KvLearnersClient, Learners, kv_learners_services};
 pub use lease::{Lease, LeasesReply, LeasesRequest, RenewRequest, Renewed, check_ttl, no_lease};
+pub use lease_keys::{
+    KvLeaseKeys, KvLeaseKeysClient, LeaseKeysReply, LeaseKeysRequest, kv_lease_keys_services,
+};
 pub use raft_types::{
     Consistency, Learner, ListedSession, MemberChange, Role, SessionTable, SessionsEnded, SnapshotProgress,
     TraceStep,
@@ -89,7 +93,8 @@ pub const PAGE_KEYS_MAX: u32 = 1_000;
 pub const PAGE_SIZE_FULL: usize = 256 * 1024;
 /// Maximum number of keys that one page counts if only their number is requested.
 pub const PAGE_COUNT_MAX: u32 = 50_000;
-/// Maximum number of keys that one transaction changes, and that belong to one lease.
+/// Maximum number of changes of one revision that a watch reports, and of keys in a [`Lease`]. Before format level 7,
+/// a transaction changes at most as many keys, and a lease has at most as many.
 pub const CHANGED_KEYS_MAX: usize = 4_096;
 /// Minimum time to live of a lease in milliseconds.
 pub const TTL_MS_MIN: u64 = 1_000;

@@ -7,9 +7,9 @@ use rpc_core::rpc::Remote;
 
 use crate::api::{
     At, BOUND_LEASE, Change, ChangesRequest, CommitAnswer, CommitReply, CommitRequest, CommitWithRequest,
-    Consistency, Hint, Item, KeyRange, KvError, KvStoreClient, KvTermsClient, LeasesReply, LeasesRequest,
-    PAGE_KEYS_MAX, Performed, ReadReply, ReadRequest, RenewRequest, Renewed, Terms, Transaction,
-    VersionsReply, VersionsRequest, Wanted,
+    Consistency, Hint, Item, KeyRange, KvError, KvLeaseKeysClient, KvStoreClient, KvTermsClient,
+    LeaseKeysReply, LeaseKeysRequest, LeasesReply, LeasesRequest, PAGE_KEYS_MAX, Performed, ReadReply,
+    ReadRequest, RenewRequest, Renewed, Terms, Transaction, VersionsReply, VersionsRequest, Wanted,
 };
 use crate::client::{Client, Names, Write};
 use crate::local::{LocalCall, LocalNode};
@@ -91,6 +91,15 @@ impl Client {
     /// Fails if the read was not served in time.
     pub async fn leases(&self, request: LeasesRequest) -> Result<LeasesReply, Refusal> {
         self.ask(Kind::Question, |node: &KvStoreClient| node.leases(request)).await
+    }
+
+    /// Returns a page of the keys of a lease.
+    ///
+    /// # Errors
+    /// Fails if the read was not served in time, and with [`KvError::Denied`] at nodes of earlier versions, where
+    /// [`Client::leases`] has all keys.
+    pub async fn lease_keys(&self, request: LeaseKeysRequest) -> Result<LeaseKeysReply, Refusal> {
+        self.ask(Kind::Question, |node: &KvLeaseKeysClient| node.lease_keys(request.clone())).await
     }
 }
 

@@ -18,12 +18,13 @@ use std::time::Duration;
 use futures_util::future::Either;
 use kv_client::api::{
     AuthAnswer, AuthChange, AuthChanged, AuthQuestion, AuthToken, Caller, Changed, ChangesReply,
-    ChangesRequest, CommitReply, Credentials, Health, HistoryReply, KvError, LeasesReply, LeasesRequest,
-    Login, MemberChange, ReadReply, ReadRequest, Resolved, Status, VersionsRequest, WriteOp, WriteReply,
+    ChangesRequest, CommitReply, Credentials, Health, HistoryReply, KvError, LeaseKeysReply,
+    LeaseKeysRequest, LeasesReply, LeasesRequest, Login, MemberChange, ReadReply, ReadRequest, Resolved,
+    Status, VersionsRequest, WriteOp, WriteReply,
 };
 use kv_client::{Client, Token};
 use kv_port::{
-    Answer, Asker, Commit, Credential, Error, MemberError, Node, Snapshot, Soon, View, Written, now,
+    Answer, Asker, Commit, Credential, Error, Grant, MemberError, Node, Snapshot, Soon, View, Written, now,
 };
 use rpc_core::runtime::BoxFuture;
 
@@ -200,6 +201,20 @@ impl Node for PortNode {
     fn renew(&self, asker: Asker, leases: Vec<u64>) -> Answer<Vec<Option<u64>>> {
         self.ask(asker, move |call| async move {
             call.repeat(|| call.service().renew_for(call.origin(), None, &leases)).await
+        })
+    }
+
+    fn grant(&self, asker: Asker, grant: Grant) -> Written<CommitReply> {
+        self.settle(asker, move |call| async move {
+            let write = call.begin_write();
+            let settled = write.settle(|| call.service().grant_for(call.origin(), &write, grant)).await?;
+            Ok(settled.into_result()?)
+        })
+    }
+
+    fn lease_keys(&self, asker: Asker, request: LeaseKeysRequest) -> Answer<LeaseKeysReply> {
+        self.ask(asker, |call| async move {
+            call.repeat(|| call.service().lease_keys_for(call.origin(), request.clone())).await
         })
     }
 

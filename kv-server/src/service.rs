@@ -54,10 +54,12 @@ mod audit;
 mod auth;
 mod bound_leases;
 mod extensions;
+mod grants;
 mod guesses;
 mod history;
 mod http;
 mod learners;
+mod lease_keys;
 mod leases;
 mod logins;
 mod operation;
@@ -634,6 +636,7 @@ pub(crate) fn services(service: &Arc<Service>) -> rpc_core::rpc::Services {
         .merge(kv_client::api::kv_auth_services(Arc::clone(service)))
         .merge(kv_client::api::kv_http_services(Arc::clone(service)))
         .merge(kv_client::api::kv_learners_services(Arc::clone(service)))
+        .merge(kv_client::api::kv_lease_keys_services(Arc::clone(service)))
         .merge(kv_client::api::kv_quorum_services(Arc::clone(service)))
         .merge(kv_client::api::kv_sessions_services(Arc::clone(service)))
         .merge(kv_client::api::kv_store_services(Arc::clone(service)))

@@ -62,7 +62,7 @@ pub struct LeasesReply {
 /// State of one lease.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Lease {
-    /// Id of the lease. It is never used again, not even in a cluster that was restored from a backup.
+    /// Id of the lease. The store never gives it again, not even in a cluster that was restored from a backup.
     #[serde(rename = "i")]
     pub lease: u64,
     /// Time to live in milliseconds.
@@ -74,7 +74,7 @@ pub struct Lease {
     /// Number of keys that belong to the lease.
     #[serde(rename = "n")]
     pub count: u64,
-    /// Keys, if they were requested.
+    /// Keys, if they were requested: the first [`super::CHANGED_KEYS_MAX`]. [`super::KvLeaseKeys`] has the others.
     #[serde(rename = "k")]
     pub keys: Vec<Bytes>,
 }

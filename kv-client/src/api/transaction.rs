@@ -12,8 +12,8 @@ use super::{Hint, Item, KeyRange, KvError, Limited, TXN_KEYS_MAX, TXN_SIZE_MAX, 
 /// `otherwise`. Without `otherwise`, a false condition makes the transaction *not committed*.
 ///
 /// It has at most [`TXN_KEYS_MAX`] conditions, and as many operations in each branch, including all that is
-/// in nested transactions. It has at most [`TXN_SIZE_MAX`] bytes in total, and changes at most
-/// [`super::CHANGED_KEYS_MAX`] keys.
+/// in nested transactions. It has at most [`TXN_SIZE_MAX`] bytes in total. Its deletes remove any number of
+/// keys; before format level 7, it changes at most [`super::CHANGED_KEYS_MAX`].
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Transaction {
     /// Conditions on the present state of keys.

@@ -4,10 +4,11 @@ use std::time::Duration;
 
 use clap::{Args, Subcommand};
 use indicatif::{HumanCount, HumanDuration};
-use kv_client::Outcome;
 use kv_client::api::{
-    Consistency, Lease as Granted, LeasesRequest, Operation, OperationResult, PAGE_KEYS_MAX, Transaction,
+    Consistency, Lease as Granted, LeaseKeysRequest, LeasesRequest, Operation, OperationResult,
+    PAGE_KEYS_MAX, Transaction,
 };
+use kv_client::{Client, Outcome, Refusal};
 use serde::Serialize;
 use tokio::select;
 
@@ -170,10 +171,9 @@ async fn revoke(id: LeaseId, context: &Context) -> Result<Exit, Exit> {
 }
 
 async fn show(id: LeaseId, context: &Context) -> Result<Exit, Exit> {
-    let request = LeasesRequest { from: id.0, limit: 1, keys: true, consistency: Consistency::Linearizable };
-    let page = context.client.leases(request).await;
-    let page = page.map_err(|refusal| context.refused("cannot read the lease", &refusal))?;
-    let lease = page.leases.iter().find(|lease| lease.lease == id.0).ok_or_else(|| missing(id, context))?;
+    let lease = with_all_keys(&context.client, id.0).await;
+    let lease = lease.map_err(|refusal| context.refused("cannot read the lease", &refusal))?;
+    let lease = &lease.ok_or_else(|| missing(id, context))?;
     match context.format {
         Format::Json => {
             let keys = lease.keys.iter().map(|key| PairObject::new(key, None)).collect();
@@ -193,6 +193,25 @@ async fn show(id: LeaseId, context: &Context) -> Result<Exit, Exit> {
         }
     }
     Ok(Exit::Done)
+}
+
+/// Returns a lease with all its keys, or `None` if it has ended.
+async fn with_all_keys(client: &Client, id: u64) -> Result<Option<Granted>, Refusal> {
+    let request = LeasesRequest { from: id, limit: 1, keys: true, consistency: Consistency::Linearizable };
+    let page = client.leases(request).await?;
+    let Some(mut lease) = page.leases.into_iter().find(|lease| lease.lease == id) else { return Ok(None) };
+    let mut has_more = (lease.keys.len() as u64) < lease.count;
+    while has_more {
+        let after = lease.keys.last().cloned().unwrap_or_default();
+        let page = client.lease_keys(LeaseKeysRequest::new(id, after)).await?;
+        if !page.exists {
+            return Ok(None);
+        }
+        lease.keys.extend(page.keys);
+        has_more = page.more;
+    }
+    lease.count = lease.keys.len() as u64;
+    Ok(Some(lease))
 }
 
 async fn list(context: &Context) -> Result<Exit, Exit> {

@@ -10,4 +10,6 @@ mod node;
 pub mod txn;
 
 pub use error::{Error, MemberError, WriteError};
-pub use node::{Answer, Asker, Commit, Credential, Node, RENEWALS_MAX, Snapshot, Soon, View, Written, now};
+pub use node::{
+    Answer, Asker, Commit, Credential, Grant, Node, RENEWALS_MAX, Snapshot, Soon, View, Written, now,
+};

@@ -9,9 +9,9 @@ use std::time::Duration;
 use futures_util::future::Either;
 use kv_client::api::{
     AuthAnswer, AuthChange, AuthChanged, AuthQuestion, AuthToken, Caller, Changed, ChangesReply,
-    ChangesRequest, CommitReply, Credentials, Health, HistoryReply, LeasesReply, LeasesRequest, Login,
-    MemberChange, ReadReply, ReadRequest, Resolved, Status, Terms, Transaction, VersionsRequest, WriteOp,
-    WriteReply,
+    ChangesRequest, CommitReply, Credentials, Health, HistoryReply, LeaseKeysReply, LeaseKeysRequest,
+    LeasesReply, LeasesRequest, Login, MemberChange, ReadReply, ReadRequest, Resolved, Status, Terms,
+    Transaction, VersionsRequest, WriteOp, WriteReply,
 };
 use kv_client::{Client, TIMEOUT_DEFAULT, Token};
 use rpc_core::runtime::BoxFuture;
@@ -108,6 +108,12 @@ pub trait Node: Send + Sync {
     /// Extends at most [`RENEWALS_MAX`] leases. Returns the time to live of each in milliseconds, or `None` if it has
     /// ended. Fails if the client may not extend one of them.
     fn renew(&self, asker: Asker, leases: Vec<u64>) -> Answer<Vec<Option<u64>>>;
+
+    /// Grants a lease exactly once, as [`Node::commit`] does. Its time to live has no limit.
+    fn grant(&self, asker: Asker, grant: Grant) -> Written<CommitReply>;
+
+    /// Returns a page of the keys of a lease that has more than [`Node::leases`] returns.
+    fn lease_keys(&self, asker: Asker, request: LeaseKeysRequest) -> Answer<LeaseKeysReply>;
 
     /// Returns a page of leases.
     fn leases(&self, asker: Asker, request: LeasesRequest) -> Answer<LeasesReply>;
@@ -221,6 +227,24 @@ pub struct Commit {
 impl From<Transaction> for Commit {
     fn from(transaction: Transaction) -> Self {
         Self { transaction, terms: None, is_bound: false }
+    }
+}
+
+/// Request of etcd's API for a new lease.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Grant {
+    /// Id that the client has chosen; 0 lets the store give one. The store's ids have the same bits without a sign.
+    pub id: i64,
+    /// Time to live in milliseconds.
+    pub ttl_ms: u64,
+}
+
+impl From<Grant> for Commit {
+    fn from(Grant { id, ttl_ms }: Grant) -> Self {
+        let transaction =
+            Transaction { grant_ms: Some(ttl_ms), otherwise: Some(Vec::new()), ..Transaction::default() };
+        let terms = (id != 0).then(|| Terms { lease: Some(id.cast_unsigned()), ..Terms::default() });
+        Self { transaction, terms, is_bound: false }
     }
 }
 

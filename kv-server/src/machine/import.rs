@@ -18,7 +18,7 @@ use super::{keys, lease, row_key};
 pub enum Imported {
     /// Lease with a time to live in milliseconds.
     Lease {
-        /// Id, which the store must be able to [keep](can_keep_lease), or must have given itself.
+        /// Id, which is not 0.
         id: u64,
         /// Time to live in milliseconds.
         ttl_ms: u64,

@@ -4,6 +4,7 @@
 
 #[cfg(feature = "http")]
 mod audit;
+mod bulk;
 mod cluster;
 mod dev;
 #[cfg(feature = "http")]

@@ -4,9 +4,9 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use kv_client::api::{
-    At, Attach, Branch, CHANGED_KEYS_MAX, ChangesRequest, CommitRequest, Condition, Consistency, Item,
-    KeyRange, KvError, KvStoreClient, LeasesRequest, Opened, Operation, OperationResult, Performed,
-    ReadRequest, Relation, Resolved, Terms, Test, Transaction, VersionsRequest, Wanted, WriteReply,
+    At, Attach, Branch, ChangesRequest, CommitRequest, Condition, Consistency, Item, KeyRange, KvError,
+    KvStoreClient, LeasesRequest, Opened, Operation, OperationResult, Performed, ReadRequest, Relation,
+    Resolved, Terms, Test, Transaction, VersionsRequest, Wanted, WriteReply,
 };
 use kv_client::{Client, CommitOutcome, Outcome, Reason, Refusal};
 use kv_port::{Asker, Node as _};
@@ -338,26 +338,6 @@ async fn until_gone(cluster: &Cluster, client: &Client, prefix: &str) -> Instant
         }
         cluster.clock.sleep(Duration::from_millis(20)).await;
     }
-}
-
-#[test]
-fn a_transaction_that_changes_too_many_keys_is_refused_whole() {
-    on_cluster(34, 3, async |cluster: Cluster| {
-        let client = ready(&cluster).await;
-        for chunk in (0..=CHANGED_KEYS_MAX).collect::<Vec<_>>().chunks(100) {
-            let puts = chunk.iter().map(|number| Operation::put(format!("k{number:05}"), ""));
-            commit(&client, puts.fold(Transaction::default(), Transaction::then)).await;
-        }
-        let delete = |keys| Transaction::default().then(Operation::Delete { keys });
-        let refused = client.commit(delete(KeyRange::default())).await;
-        assert!(matches!(refused, CommitOutcome::NotCommitted(_)), "{refused:?}");
-        let most = KeyRange { from: key("k00001"), to: None };
-        let deleted = commit(&client, delete(most)).await;
-        let count = CHANGED_KEYS_MAX as u64;
-        assert_eq!(deleted.branch.results, [OperationResult::Deleted { count }]);
-        let count = ReadRequest { what: Wanted::Count, ..read(KeyRange::default(), None) };
-        assert_eq!(client.read(count).await.unwrap().count, 1);
-    });
 }
 
 #[test]

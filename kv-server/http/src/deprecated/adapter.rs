@@ -9,13 +9,13 @@ use futures_util::future::{Either, try_join_all};
 use kv_client::api::{
     AuthAnswer, AuthChange, AuthChanged, AuthError, AuthQuestion, AuthToken, Caller, ChangeError, Changed,
     ChangesReply, ChangesRequest, CommitReply, Consistency, Credentials, Health, HistoryReply, KvError,
-    LeasesReply, LeasesRequest, Login, MemberChange, ReadReply, ReadRequest, RenewRequest, Resolved, Status,
-    VersionsRequest, WriteOp, WriteReply,
+    LeaseKeysReply, LeaseKeysRequest, LeasesReply, LeasesRequest, Login, MemberChange, ReadReply,
+    ReadRequest, RenewRequest, Resolved, Status, VersionsRequest, WriteOp, WriteReply,
 };
 use kv_client::{Client, Refusal, Token};
 use kv_port::{
-    Answer, Asker, Commit, Credential, Error, MemberError, Node, Snapshot, Soon, View, WriteError, Written,
-    now,
+    Answer, Asker, Commit, Credential, Error, Grant, MemberError, Node, Snapshot, Soon, View, WriteError,
+    Written, now,
 };
 use rpc_core::rpc::{CallError, CallOutcome};
 use rpc_core::runtime::{BoxFuture, Instant, Runtime};
@@ -322,6 +322,18 @@ impl<S: Store> Node for Adapter<S> {
             let renewed = try_join_all(renewals).await.map_err(wire::error)?;
             Ok(renewed.into_iter().map(|renewed| renewed.ttl_ms).collect())
         })
+    }
+
+    fn grant(&self, asker: Asker, grant: Grant) -> Written<CommitReply> {
+        if grant.id < 0 {
+            let refused = KvError::Denied { reason: "the ID of a lease must not be negative".to_owned() };
+            return Box::pin(ready(Err(WriteError::Refused(refused.into()))));
+        }
+        self.commit(asker, grant.into())
+    }
+
+    fn lease_keys(&self, _: Asker, _: LeaseKeysRequest) -> Answer<LeaseKeysReply> {
+        Box::pin(ready(Err(Error::Unsupported("this port cannot list so many keys; ask the port of a node"))))
     }
 
     fn leases(&self, asker: Asker, request: LeasesRequest) -> Answer<LeasesReply> {

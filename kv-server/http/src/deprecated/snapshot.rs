@@ -37,7 +37,7 @@ pub(super) async fn write(
         let page = LeasesRequest { from, limit: PAGE_KEYS_MAX, keys: false, consistency };
         let reply = store.leases(page).await.map_err(wire::error)?;
         for lease in &reply.leases {
-            writer.lease(Lease { id: int(lease.lease), ttl: int(lease.ttl_ms.div_ceil(1_000)) });
+            writer.lease(Lease { id: lease.lease.cast_signed(), ttl: int(lease.ttl_ms.div_ceil(1_000)) });
         }
         next = reply.next;
     }
@@ -76,7 +76,7 @@ fn key(item: Item) -> KeyValue {
         mod_revision: int(item.modified),
         version: int(item.version),
         value: item.value.unwrap_or_default().into(),
-        lease: int(item.lease.unwrap_or_default()),
+        lease: item.lease.unwrap_or_default().cast_signed(),
     }
 }
 

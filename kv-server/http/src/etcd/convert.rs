@@ -6,7 +6,7 @@ use kv_client::api::{Item, KeyRange};
 use super::fault::Fault;
 use super::message::KeyValue;
 
-/// Returns a number for an answer. Saturates; the revisions and leases of the store stay below 2^63.
+/// Returns a number for an answer. Saturates; the revisions of the store stay below 2^63.
 pub(crate) fn int(number: u64) -> i64 {
     i64::try_from(number).unwrap_or(i64::MAX)
 }
@@ -49,7 +49,7 @@ impl From<Item> for KeyValue {
             mod_revision: int(item.modified),
             version: int(item.version),
             value: item.value.unwrap_or_default(),
-            lease: int(item.lease.unwrap_or_default()),
+            lease: item.lease.unwrap_or_default().cast_signed(),
         }
     }
 }

@@ -20,7 +20,7 @@ use crate::gateway::{Gateway, RETRY_PAUSE, WAIT_MS};
 
 /// Waits for a lock. The client has it until it unlocks the key, or until the lease ends.
 pub(crate) async fn lock(gateway: &Arc<Gateway>, request: LockRequest) -> Result<LockResponse, Fault> {
-    let place = Place::enter(gateway, &request.name, or_zero(request.lease), Bytes::new()).await?;
+    let place = Place::enter(gateway, &request.name, request.lease.cast_unsigned(), Bytes::new()).await?;
     let (place, revision) = place.wait().await?;
     let header = place.identity.renewed(gateway).await.header(revision);
     Ok(LockResponse { header, key: place.candidacy.key.clone() })
@@ -40,7 +40,7 @@ pub(crate) async fn campaign(
     request: LockRequest,
 ) -> Result<CampaignResponse, Fault> {
     let LockRequest { name, lease, value } = request;
-    let place = Place::enter(gateway, &name, or_zero(lease), value).await?;
+    let place = Place::enter(gateway, &name, lease.cast_unsigned(), value).await?;
     let (place, revision) = place.wait().await?;
     let (key, rev, lease) = (place.candidacy.key.clone(), int(place.candidacy.created), int(place.lease));
     let leader = Some(LeaderKey { name, key, rev, lease });
@@ -52,7 +52,7 @@ pub(crate) async fn proclaim(gateway: &Gateway, request: LeadershipRequest) -> R
     let identity = identity(gateway).await?;
     let leader = leadership(request.leader)?;
     let candidacy = Candidacy { key: leader.key, created: or_zero(leader.rev) };
-    let lease = or_zero(leader.lease);
+    let lease = leader.lease.cast_unsigned();
     let attach = if lease == 0 { Attach::Keep } else { Attach::To(lease) };
     match commit_guarded(gateway, candidacy.update(request.value, attach)).await? {
         Some(revision) => Ok(Done { header: identity.header(revision) }),

@@ -1,11 +1,13 @@
 //! Requests about leases.
 
+use bytes::Bytes;
 use kv_client::api::{
-    Consistency, LeasesRequest, Operation, OperationResult, PAGE_KEYS_MAX, TTL_MS_MAX, TTL_MS_MIN, Terms,
-    Transaction,
+    Consistency, Lease, LeaseKeysRequest, LeasesRequest, Operation, OperationResult, PAGE_KEYS_MAX,
+    TTL_MS_MIN, Transaction,
 };
+use kv_port::Grant;
 
-use super::call::{commit, commit_with, identity};
+use super::call::{commit, identity, performed};
 use super::convert::{int, or_zero};
 use super::fault::{Code, Fault};
 use super::message::{
@@ -13,28 +15,27 @@ use super::message::{
 };
 use crate::gateway::Gateway;
 
+/// Maximum time to live in seconds, as in etcd: 285 years.
+const TTL_S_MAX: i64 = 9_000_000_000;
+
 /// Grants a lease. A time to live that is too short becomes the minimum, as in etcd.
 pub(crate) async fn grant(gateway: &Gateway, request: LeaseGrantRequest) -> Result<LeaseResponse, Fault> {
-    let id = u64::try_from(request.id)
-        .map_err(|_| Fault::invalid("etcdserver: the ID of a lease must not be negative"))?;
-    let identity = identity(gateway).await?;
-    let ttl_ms = or_zero(request.ttl).saturating_mul(1_000).max(TTL_MS_MIN);
-    if ttl_ms > TTL_MS_MAX {
+    if request.ttl > TTL_S_MAX {
         return Err(Fault::new(Code::OutOfRange, "etcdserver: too large lease TTL"));
     }
-    let transaction = Transaction { grant_ms: Some(ttl_ms), otherwise: Some(Vec::new()), ..<_>::default() };
-    // Without an id, the store gives one.
-    let terms = (id > 0).then(|| Terms { lease: Some(id), ..Terms::default() });
-    let granted = commit_with(gateway, transaction, terms).await?;
+    let identity = identity(gateway).await?;
+    let ttl_ms = (or_zero(request.ttl) * 1_000).max(TTL_MS_MIN);
+    let grant = Grant { id: request.id, ttl_ms };
+    let granted = performed(gateway.settle_with(|writer| gateway.node.grant(writer, grant)).await?)?;
     let header = identity.renewed(gateway).await.header(granted.revision);
-    let id = int(granted.lease.unwrap_or_default());
+    let id = granted.lease.unwrap_or_default().cast_signed();
     Ok(LeaseResponse { header, id, ttl: seconds(ttl_ms), ..<_>::default() })
 }
 
 /// Ends a lease and removes its keys.
 pub(crate) async fn revoke(gateway: &Gateway, request: LeaseRequest) -> Result<Done, Fault> {
     let identity = identity(gateway).await?;
-    let revoke = Operation::Revoke { lease: or_zero(request.id) };
+    let revoke = Operation::Revoke { lease: request.id.cast_unsigned() };
     let transaction = Transaction { otherwise: Some(Vec::new()), ..Transaction::default().then(revoke) };
     let revoked = commit(gateway, transaction).await?;
     match revoked.branch.results.first() {
@@ -48,7 +49,7 @@ pub(crate) async fn revoke(gateway: &Gateway, request: LeaseRequest) -> Result<D
 /// Returns the state of a lease. The time to live is -1 if the lease has ended.
 pub(crate) async fn time_to_live(gateway: &Gateway, request: LeaseRequest) -> Result<LeaseResponse, Fault> {
     let identity = identity(gateway).await?;
-    let from = or_zero(request.id);
+    let from = request.id.cast_unsigned();
     let page = LeasesRequest { from, limit: 1, keys: request.keys, consistency: Consistency::Linearizable };
     let reply = gateway.leases(page).await?;
     let header = identity.header(reply.at.revision);
@@ -56,12 +57,41 @@ pub(crate) async fn time_to_live(gateway: &Gateway, request: LeaseRequest) -> Re
     let Some(lease) = reply.leases.into_iter().next().filter(|lease| lease.lease == from) else {
         return Ok(response);
     };
-    Ok(LeaseResponse {
-        ttl: seconds(lease.left_ms),
-        granted_ttl: seconds(lease.ttl_ms),
-        keys: lease.keys,
-        ..response
+    let (ttl, granted_ttl) = (seconds(lease.left_ms), seconds(lease.ttl_ms));
+    let keys = if request.keys { all_keys(gateway, lease).await? } else { Some(Vec::new()) };
+    Ok(match keys {
+        Some(keys) => LeaseResponse { ttl, granted_ttl, keys, ..response },
+        None => response,
     })
+}
+
+/// Returns the keys of a lease, whose first ones it has already, or `None` if it ends in the meantime.
+async fn all_keys(gateway: &Gateway, lease: Lease) -> Result<Option<Vec<Bytes>>, Fault> {
+    let Lease { lease, count, mut keys, .. } = lease;
+    if keys.len() as u64 >= count {
+        return Ok(Some(keys));
+    }
+    // The first keys tell how much memory all will take.
+    let key_size = keys.iter().map(Bytes::len).sum::<usize>() / keys.len().max(1) + size_of::<Bytes>();
+    let size = key_size.saturating_mul(count as usize);
+    let _room = match &gateway.reader {
+        Some(reader) => Some(
+            reader
+                .reserve(size)
+                .await
+                .map_err(|error| Fault::new(Code::ResourceExhausted, error.to_string()))?,
+        ),
+        None => None,
+    };
+    keys.reserve_exact(count as usize - keys.len());
+    loop {
+        let request = LeaseKeysRequest::new(lease, keys.last().cloned().unwrap_or_default());
+        let page = gateway.node.lease_keys(gateway.asker(), request).await?;
+        keys.extend(page.keys);
+        if !page.more {
+            return Ok(page.exists.then_some(keys));
+        }
+    }
 }
 
 /// Returns the ids of all leases.
@@ -74,7 +104,9 @@ pub(crate) async fn leases(gateway: &Gateway, _: Empty) -> Result<LeasesResponse
         let page = LeasesRequest { from, limit: PAGE_KEYS_MAX, keys: false, consistency };
         let reply = gateway.leases(page).await?;
         response.header = identity.header(reply.at.revision);
-        response.leases.extend(reply.leases.iter().map(|lease| LeaseStatus { id: int(lease.lease) }));
+        response
+            .leases
+            .extend(reply.leases.iter().map(|lease| LeaseStatus { id: lease.lease.cast_signed() }));
         next = reply.next;
     }
     Ok(response)

@@ -1,11 +1,11 @@
 //! Check and import of a snapshot file of etcd.
 
-use std::collections::BTreeMap;
+use std::collections::BTreeSet;
 use std::fs::File;
 use std::io;
 use std::sync::mpsc;
 
-use kv_client::api::{CHANGED_KEYS_MAX, KEY_SIZE_MAX, TTL_MS_MAX, TTL_MS_MIN, VALUE_SIZE_MAX};
+use kv_client::api::{KEY_SIZE_MAX, VALUE_SIZE_MAX};
 use kv_etcd_file::{KeyValue, Lease, Reader};
 use kv_server::offline::{self, EtcdUsers, Imported, revision_for_lease};
 use kv_server::server::StartError;
@@ -26,7 +26,7 @@ pub(super) struct Snapshot {
     pub(super) revision: u64,
     pub(super) key_count: u64,
     /// Number of keys of each lease, by its id.
-    pub(super) leases: BTreeMap<i64, usize>,
+    pub(super) leases: BTreeSet<i64>,
     pub(super) users: EtcdUsers,
     /// Sentences about what an import does not carry over.
     pub(super) notes: Vec<String>,
@@ -44,14 +44,13 @@ impl Snapshot {
         let mut losses = Findings::default();
         let users = EtcdUsers::read(&mut reader, &mut |what, name| losses.add(what, name))?;
 
-        let mut leases = BTreeMap::new();
+        let mut leases = BTreeSet::new();
         reader.leases(&mut |Lease { id, ttl }| {
-            let ttl_ms = u64::try_from(ttl).unwrap_or_default().saturating_mul(1_000);
-            if !(TTL_MS_MIN..=TTL_MS_MAX).contains(&ttl_ms) || id <= 0 {
+            if ttl <= 0 || id == 0 {
                 let what = "a lease has an id or a time to live that this store cannot keep";
                 obstacles.add(what, format!("{id:x}").as_bytes());
             }
-            leases.insert(id, 0);
+            leases.insert(id);
             Ok(())
         })?;
 
@@ -64,18 +63,11 @@ impl Snapshot {
             if key.key.len() > KEY_SIZE_MAX || key.value.len() > VALUE_SIZE_MAX {
                 obstacles.add("a key has more than 4 KiB, or its value more than 2 MiB", &key.key);
             }
-            match leases.get_mut(&key.lease) {
-                Some(count) => *count += 1,
-                None if key.lease == 0 => {}
-                None => losses.add("a key never expires, because its lease is not in the file", &key.key),
+            if key.lease != 0 && !leases.contains(&key.lease) {
+                losses.add("a key never expires, because its lease is not in the file", &key.key);
             }
             Ok(())
         })?;
-        for (id, count) in &leases {
-            if *count > CHANGED_KEYS_MAX {
-                obstacles.add("a lease has more than 4,096 keys", format!("{id:x}").as_bytes());
-            }
-        }
         let revision = last_change.max(reader.compacted()?);
         if revision > REVISION_MAX {
             obstacles.add("its revision is above 2^50", revision.to_string().as_bytes());
@@ -107,7 +99,8 @@ impl Snapshot {
         founder: &Founder,
     ) -> Result<Founded, StartError> {
         let Self { mut reader, revision, leases, users, .. } = self;
-        let revision = leases.keys().map(|id| revision_for_lease(id.unsigned_abs())).fold(revision, u64::max);
+        let revision =
+            leases.iter().map(|id| revision_for_lease(id.cast_unsigned())).fold(revision, u64::max);
         // The file is read on a thread of its own, a few records ahead.
         let (sender, records) = mpsc::sync_channel(RECORDS_AHEAD);
         let (end, ended) = oneshot::channel();
@@ -132,10 +125,10 @@ impl Snapshot {
 }
 
 fn lease_record(Lease { id, ttl }: Lease) -> Imported {
-    Imported::Lease { id: id.unsigned_abs(), ttl_ms: ttl.unsigned_abs() * 1_000 }
+    Imported::Lease { id: id.cast_unsigned(), ttl_ms: ttl.unsigned_abs().saturating_mul(1_000) }
 }
 
-fn key_record(key: KeyValue, leases: &BTreeMap<i64, usize>) -> Imported {
+fn key_record(key: KeyValue, leases: &BTreeSet<i64>) -> Imported {
     let KeyValue { key, create_revision, mod_revision, version, value, lease } = key;
     Imported::Key {
         key: key.into(),
@@ -145,7 +138,7 @@ fn key_record(key: KeyValue, leases: &BTreeMap<i64, usize>) -> Imported {
         // The version 0 would be a removal.
         version: version.unsigned_abs().max(1),
         // Otherwise a later lease with this id would have a key that it does not know.
-        lease: if leases.contains_key(&lease) { lease.unsigned_abs() } else { 0 },
+        lease: if leases.contains(&lease) { lease.cast_unsigned() } else { 0 },
     }
 }
 

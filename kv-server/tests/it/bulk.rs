@@ -1,0 +1,177 @@
+//! Deletes and leases with more keys than one answer of a watch has, on three nodes in a simulated world.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use kv_client::api::{
+    At, Attach, CHANGED_KEYS_MAX, ChangesRequest, Consistency, KeyRange, KvError, KvStoreClient,
+    LeaseKeysRequest, LeasesRequest, Operation, OperationResult, PAGE_COUNT_MAX, Performed, ReadRequest,
+    Transaction, Wanted,
+};
+use kv_client::{Client, CommitOutcome};
+use kv_server::server::ServerConfig;
+use raft_node::config::LogRetention;
+use raft_node::machine::HistoryLimits;
+use rpc_core::rpc::CallError;
+
+use crate::cluster::{ALL, CALL, Cluster, address, key, on_cluster, simulate};
+
+const COUNT: u64 = CHANGED_KEYS_MAX as u64 + 100;
+
+async fn commit(client: &Client, transaction: Transaction) -> Performed {
+    match client.commit(transaction).await {
+        CommitOutcome::Committed(performed) => performed,
+        outcome => panic!("{outcome:?}"),
+    }
+}
+
+async fn grant(client: &Client, ttl_ms: u64) -> u64 {
+    commit(client, Transaction { grant_ms: Some(ttl_ms), ..Transaction::default() }).await.lease.unwrap()
+}
+
+/// Returns the name of a key. Those of one lease need more than one page.
+fn name(number: u64) -> Bytes {
+    format!("many/{number:05}/{}", "-".repeat(60)).into()
+}
+
+/// Puts `count` keys. Returns the last revision.
+async fn fill(client: &Client, count: u64, lease: Attach) -> u64 {
+    let mut revision = 0;
+    for first in (0..count).step_by(128) {
+        let puts = (first..count.min(first + 128)).map(|number| Operation::put_with(name(number), "", lease));
+        revision = commit(client, puts.fold(Transaction::default(), Transaction::then)).await.revision;
+    }
+    revision
+}
+
+fn delete_many() -> Transaction {
+    Transaction::default().then(Operation::Delete { keys: KeyRange::of_prefix("many/") })
+}
+
+/// Returns the number of these keys that one node has at a revision, or now.
+async fn count(cluster: &Cluster, node: u64, revision: Option<u64>) -> Option<u64> {
+    let request = ReadRequest {
+        keys: KeyRange::of_prefix("many/"),
+        at: revision.map(|revision| At { cluster: None, revision }),
+        limit: PAGE_COUNT_MAX,
+        what: Wanted::Count,
+        consistency: Consistency::Stale,
+    };
+    let node = KvStoreClient::new(cluster.client.remote(address(node)));
+    node.read(request).timeout(CALL).await.ok().map(|reply| reply.count)
+}
+
+/// Returns the keys of the next changes in a range, as a watch over UDP gets them.
+async fn changed(cluster: &Cluster, keys: KeyRange, after: u64) -> Result<Vec<Bytes>, KvError> {
+    let request =
+        ChangesRequest { keys, after: At { cluster: None, revision: after }, wait_ms: 0, previous: true };
+    match KvStoreClient::new(cluster.client.remote(address(1))).changes(request).timeout(CALL).await {
+        Ok(reply) => Ok(reply.changes.into_iter().map(|change| change.key).collect()),
+        Err(CallError::Method(error)) => Err(error),
+        Err(error) => panic!("{error}"),
+    }
+}
+
+async fn wait_for_equal_states(cluster: &Cluster) {
+    let state = |node| cluster.server(node).node().look(|_, applied| *applied);
+    let are_equal = async || ALL.iter().all(|node| state(*node) == state(1)).then_some(());
+    cluster.eventually("all nodes have the same state", are_equal).await;
+}
+
+#[test]
+fn a_large_delete_has_one_revision_for_readers_watches_restarts_and_snapshots() {
+    let short_log = |config: &mut ServerConfig| {
+        config.node.log = LogRetention { entries: 4, entries_max: 4, ..LogRetention::default() };
+    };
+    simulate(71, 3, short_log, async |cluster: Cluster| {
+        let client = cluster.library();
+        // This node misses everything, and then needs a snapshot.
+        cluster.leader(&ALL).await;
+        cluster.crash(3);
+        let before = fill(&client, COUNT, Attach::None).await;
+        let deleted = commit(&client, delete_many().then(Operation::put("other", "1"))).await;
+        assert_eq!(deleted.revision, before + 1);
+        assert_eq!(deleted.branch.results[0], OperationResult::Deleted { count: COUNT });
+
+        let too_many = changed(&cluster, KeyRange::default(), before).await;
+        assert_eq!(too_many, Err(KvError::Compacted { after: before + 1 }));
+        let some = KeyRange { from: name(COUNT - 2), to: None };
+        assert_eq!(
+            changed(&cluster, some, before).await,
+            Ok(vec![name(COUNT - 2), name(COUNT - 1), key("other")])
+        );
+        assert_eq!(changed(&cluster, KeyRange::of_prefix("none/"), before).await, Ok(Vec::new()));
+        let last_puts = changed(&cluster, KeyRange::default(), before - 1).await.unwrap();
+        assert_eq!(last_puts.len() as u64, COUNT % 128, "the changes before it are reported first");
+
+        for _ in 0..10 {
+            commit(&client, Transaction::default()).await;
+        }
+        cluster.start(3).await;
+        wait_for_equal_states(&cluster).await;
+        cluster.crash(2);
+        cluster.start(2).await;
+        for node in ALL {
+            let has_it = async || count(&cluster, node, Some(before + 1)).await;
+            assert_eq!(cluster.eventually("the node has the delete", has_it).await, 0);
+            assert_eq!(count(&cluster, node, Some(before)).await, Some(COUNT));
+        }
+
+        let limits = HistoryLimits { size_max: 0, age_ms_max: 60_000 };
+        ALL.into_iter().for_each(|node| cluster.server(node).limit_history(limits));
+        let is_forgotten = async || (cluster.server(1).node().index_size() < 1_000).then_some(());
+        cluster.eventually("the delete leaves the history", is_forgotten).await;
+        wait_for_equal_states(&cluster).await;
+    });
+}
+
+#[test]
+fn a_large_lease_is_listed_in_pages_and_ends_at_one_revision() {
+    on_cluster(72, 3, async |cluster: Cluster| {
+        let client = cluster.library();
+        let lease = grant(&client, 5_000).await;
+        let before = fill(&client, COUNT, Attach::To(lease)).await;
+
+        let request =
+            LeasesRequest { from: lease, limit: 1, keys: true, consistency: Consistency::Linearizable };
+        let listed = client.leases(request).await.unwrap().leases.remove(0);
+        assert_eq!((listed.count, listed.keys.len()), (COUNT, CHANGED_KEYS_MAX));
+        let first = client.lease_keys(LeaseKeysRequest::new(lease, Bytes::new())).await.unwrap();
+        let after = first.keys.last().unwrap().clone();
+        let second = client.lease_keys(LeaseKeysRequest::new(lease, after)).await.unwrap();
+        assert_eq!((first.more, second.more), (true, false));
+        assert!(first.keys.into_iter().chain(second.keys).eq((0..COUNT).map(name)));
+
+        let has_ended = async || count(&cluster, 1, None).await.filter(|count| *count < COUNT);
+        assert_eq!(cluster.eventually("the lease ends", has_ended).await, 0);
+        assert_eq!(cluster.server(1).node().look(|_, applied| applied.revision), before + 1);
+        assert!(!client.lease_keys(LeaseKeysRequest::new(lease, Bytes::new())).await.unwrap().exists);
+    });
+}
+
+/// The power of all nodes fails at a later point of the delete in each round.
+#[test]
+fn a_power_cut_leaves_all_keys_of_a_delete_or_none() {
+    const FEW: u64 = 600;
+    on_cluster(73, 3, async |cluster: Cluster| {
+        let client = cluster.library();
+        let mut outcomes = Vec::new();
+        for delay_us in [0, 1_000, 5_000, 50_000] {
+            let lease = grant(&client, 600_000).await;
+            fill(&client, FEW, Attach::To(lease)).await;
+            let revoke = Transaction::default().then(Operation::Revoke { lease });
+            let delete = client.commit(if delay_us == 5_000 { revoke } else { delete_many() });
+            let _ = cluster.clock.timeout(Duration::from_micros(delay_us), delete.into_future()).await;
+            ALL.into_iter().for_each(|node| cluster.crash(node));
+            for node in ALL {
+                cluster.start(node).await;
+            }
+            cluster.leader(&ALL).await;
+            commit(&client, Transaction::default()).await;
+            wait_for_equal_states(&cluster).await;
+            outcomes.push(count(&cluster, 1, None).await.unwrap());
+        }
+        assert!(outcomes.iter().all(|count| [0, FEW].contains(count)), "{outcomes:?}");
+        assert_eq!(outcomes.last(), Some(&0));
+    });
+}
