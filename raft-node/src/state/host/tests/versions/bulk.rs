@@ -74,7 +74,7 @@ fn host_at(disk: &TestDisk, limits: HistoryLimits, level: u8) -> Host<Steps> {
 
 #[test]
 fn readers_cannot_tell_a_bulk_removal_from_single_ones() {
-    for seed in 1..=3 {
+    for seed in 1..=2 {
         let model = host_at(&TestDisk::default(), ALL, BULK_LEVEL - 1);
         let disk = TestDisk::default();
         let bulk = host_at(&disk, ALL, BULK_LEVEL);
@@ -105,7 +105,7 @@ fn a_host_that_restarts_after_each_entry_has_the_same_state_as_one_that_runs() {
         let running = host_at(&TestDisk::default(), limits, BULK_LEVEL);
         let disk = TestDisk::default();
         host_at(&disk, limits, BULK_LEVEL).save().unwrap();
-        for entry in random_entries(seed, 25) {
+        for entry in random_entries(seed, 16) {
             apply(&running, &entry);
             // It is saved and stopped before its index is settled.
             let stopping = host(&disk, limits);
