@@ -16,12 +16,15 @@ use crate::lifecycle::{Lifecycle, Running};
 use crate::requests::membership::{has_last_leader_ended, is_half_changed, settle};
 use crate::requests::proposals::Proposals;
 use crate::requests::sessions;
+use crate::state::entry::Order;
+use crate::state::head::FOUNDING_LEVEL;
 use crate::status::Phase;
 use crate::types::LogId;
 
 pub(crate) mod level;
 mod member_records;
 mod pins;
+mod retention;
 mod space;
 mod state_check;
 mod ticks;
@@ -45,6 +48,9 @@ pub(crate) fn start(life: &Arc<Lifecycle>, proposals: &Arc<Proposals>) {
         runtime.spawn("expire", expire(Arc::clone(&life), running.clone(), Arc::clone(&proposals)));
         runtime
             .spawn("level", level::keep_raised(Arc::clone(&life), running.clone(), Arc::clone(&proposals)));
+        runtime.spawn("level hold", level::report_passed_hold(Arc::clone(&life), running.clone()));
+        runtime
+            .spawn("retention", retention::keep(Arc::clone(&life), running.clone(), Arc::clone(&proposals)));
         runtime.spawn("ticks", ticks::keep(Arc::clone(&life), running.clone(), Arc::clone(&proposals)));
         runtime.spawn("space", space::watch(Arc::clone(&life), running.clone(), Arc::clone(&proposals)));
         runtime.spawn("session room", sessions::keep(Arc::clone(&life), running.clone(), proposals));
@@ -217,12 +223,7 @@ async fn establish(life: Arc<Lifecycle>, running: Running, proposals: Arc<Propos
     let mut metrics = running.metrics.clone();
     while life.host.cluster().is_none() {
         if running.leads() {
-            let command = Command::Found {
-                cluster: running.cluster,
-                session_lifetime_ms: life.config.session_lifetime.as_millis() as u64,
-                time_ms: life.runtime.wall_ms(),
-            };
-            propose(&life, &running, &proposals, command).await;
+            found(&life, &running, &proposals).await;
         }
         // A new leader refuses proposals until a quorum has acknowledged it, and there is no event for that.
         let changed = metrics.changed().await;
@@ -235,6 +236,23 @@ async fn establish(life: Arc<Lifecycle>, running: Running, proposals: Arc<Propos
     }
     if life.host.cluster() != Some(running.cluster) {
         life.fail("the state belongs to another cluster than the identity");
+    }
+}
+
+/// Proposes the first command of the cluster. If all members agree, it begins at their format level, so that no
+/// revision is handed out before.
+async fn found(life: &Lifecycle, running: &Running, proposals: &Proposals) {
+    let cluster = running.cluster;
+    let session_lifetime_ms = life.config.session_lifetime.as_millis() as u64;
+    let level = if life.level_allowed() >= FOUNDING_LEVEL { level::agreed(life, running).await } else { 0 };
+    let wall_ms = life.runtime.wall_ms();
+    if level >= FOUNDING_LEVEL {
+        let order = Order::Found { cluster, session_lifetime_ms, wall_ms, level };
+        // The result does not matter: the next check looks at the state again.
+        proposals.order(running, &order, life.runtime.now() + DUTY_TIMEOUT).await;
+    } else {
+        propose(life, running, proposals, Command::Found { cluster, session_lifetime_ms, time_ms: wall_ms })
+            .await;
     }
 }
 

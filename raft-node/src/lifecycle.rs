@@ -8,6 +8,7 @@
 mod admission;
 mod catch_up;
 mod contacts;
+mod history;
 mod introduction;
 mod launch;
 mod recognition;
@@ -26,6 +27,7 @@ use rpc_core::runtime::{Aborted, Instant, Runtime};
 use tokio::sync::SetOnce;
 
 use self::contacts::Contacts;
+use self::history::HistorySettings;
 use self::introduction::phase_of;
 pub(crate) use self::launch::raft_config;
 use crate::config::NodeConfig;
@@ -34,7 +36,7 @@ use crate::consensus::formation::Formation;
 use crate::consensus::freshness::Freshness;
 use crate::consensus::lease::RestartGuard;
 use crate::disk::Disk;
-use crate::machine::HistoryLimits;
+use crate::machine::StateMachine;
 use crate::network::{Metrics, Network, Roles, Target};
 use crate::outcome::{Age, Hint};
 use crate::spans::Spans;
@@ -66,8 +68,9 @@ pub(crate) struct Lifecycle {
     pub(crate) contacts: Contacts,
     /// Last membership change that this node completed, and its result. Locked during a change.
     pub(crate) changed: tokio::sync::Mutex<Option<(MemberChange, u64)>>,
-    /// Limits of the history that this node sets as the leader.
-    pub(crate) history_limits: OnceLock<HistoryLimits>,
+    pub(crate) history: HistorySettings,
+    /// Format level above which this node does not let the cluster go.
+    pub(crate) level_hold: OnceLock<u8>,
     clock: ClusterClock,
     state: Mutex<State>,
     network: OnceLock<Arc<Network>>,
@@ -173,7 +176,8 @@ impl Lifecycle {
             config,
             host,
             changed: tokio::sync::Mutex::new(None),
-            history_limits: OnceLock::new(),
+            history: HistorySettings::default(),
+            level_hold: OnceLock::new(),
             space: DiskSpace::new(disk.clone()),
             disk,
             log,
@@ -291,6 +295,12 @@ impl Lifecycle {
         let Age::AtMost(age) = self.age(self.host.applied().index()) else { return false };
         // Most requests of clients ask this, so the usual case does not look at the distance.
         age <= SILENCE_MAX || self.running().is_some_and(|it| age <= SILENCE_MAX + it.network.round_trips(1))
+    }
+
+    /// Returns the highest format level to which this node agrees. A hold cannot undo what the cluster has reached.
+    pub(crate) fn level_allowed(&self) -> u8 {
+        let supported = self.host.machine.level_max();
+        self.level_hold.get().map_or(supported, |held| supported.min(self.host.level().max(*held)))
     }
 
     /// Returns the cluster clock in milliseconds for a proposal of this leader; `None` before format level 1.

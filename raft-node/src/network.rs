@@ -77,11 +77,12 @@ pub(crate) mod method {
     pub(crate) const LEARNERS: &str = "learners";
     pub(crate) const LEVEL: &str = "level";
     pub(crate) const SPACE: &str = "space";
+    pub(crate) const HISTORY_BUDGET: &str = "history_budget";
 
     /// Id of [`ASK`].
     pub(crate) const ASK_ID: MethodId = MethodId::of("raft.ask");
     /// Ids of all methods except [`ASK`]. They carry no proposals of clients.
-    pub(crate) const BESIDE_PROPOSALS: [MethodId; 16] = [
+    pub(crate) const BESIDE_PROPOSALS: [MethodId; 17] = [
         MethodId::of("raft.hello"),
         MethodId::of("raft.assign"),
         MethodId::of("raft.append"),
@@ -98,11 +99,12 @@ pub(crate) mod method {
         MethodId::of("raft.learners"),
         MethodId::of("raft.level"),
         MethodId::of("raft.space"),
+        MethodId::of("raft.history_budget"),
     ];
 
     /// Returns whether a repeated call has no further effect.
     pub(super) fn is_idempotent(method: &str) -> bool {
-        matches!(method, HELLO | ASSIGN | MARKS | LEARNERS | LEVEL | SPACE)
+        matches!(method, HELLO | ASSIGN | MARKS | LEARNERS | LEVEL | SPACE | HISTORY_BUDGET)
     }
 }
 
@@ -253,12 +255,11 @@ impl Network {
 
     /// Returns the highest format level that `target` supports, or `None` if it does not answer that until
     /// `deadline`. Earlier versions never do.
-    pub(crate) async fn level_of(&self, target: &Target, deadline: Instant) -> Option<u8> {
+    pub(crate) async fn level_of(&self, target: &Target, deadline: Instant) -> Option<Supported> {
         let address = self.addresses.of(target.name.incarnation, &target.address);
         let answer = self.send(&address, method::LEVEL, Lane::Control, deadline, &()).await;
         // Another node may use this address by now.
-        let supported = answer.ok().filter(|it: &Supported| it.incarnation == target.name.incarnation)?;
-        Some(supported.level)
+        answer.ok().filter(|it: &Supported| it.incarnation == target.name.incarnation)
     }
 
     async fn send<Q: Serialize, R: DeserializeOwned + Send + 'static>(

@@ -31,7 +31,9 @@ use crate::backup::{self, Backup};
 use crate::command::Reply;
 use crate::config::{CONFIGURED_ID_MAX, NodeConfig};
 use crate::disk::{Disk, Space};
-use crate::host::{Applied, Compacted, Export, Pin, PinError, RowChange, RowRange, WaitError, Watch};
+use crate::host::{
+    Applied, Compacted, Export, HistoryUse, Pin, PinError, RowChange, RowRange, WaitError, Watch,
+};
 use crate::lifecycle::supervisor::Supervisor;
 use crate::lifecycle::{Lifecycle, Running};
 use crate::machine::{HistoryLimits, RowsRead, StateMachine, VersionsRead};
@@ -92,6 +94,12 @@ impl<S: StateMachine> Boot<S> {
         });
         let proposals = Arc::new(Proposals::new(Arc::clone(&life)));
         Ok(Self { life, proposals, machine: PhantomData })
+    }
+
+    /// Keeps the cluster from going above a format level while this node is a member, so that programs which know
+    /// only that level can still read its data. It cannot lower the level. Only the first call has an effect.
+    pub fn hold_level(&self, level: u8) {
+        let _ = self.life.level_hold.set(level);
     }
 
     /// Returns the methods for other nodes, below `raft`, which must be merged into the services of the
@@ -463,7 +471,27 @@ impl<S: StateMachine> Node<S> {
     /// Sets the limits of the cluster's history while this node is the leader, from format level 4 on. Only the
     /// first call has an effect. All members should have the same limits: those of the leader apply.
     pub fn limit_history(&self, limits: HistoryLimits) {
-        let _ = self.life.history_limits.set(limits);
+        let _ = self.life.history.limits.set(limits);
+    }
+
+    /// As [`Node::limit_history`], for the age alone. The history then still keeps its last minutes beyond the
+    /// default size.
+    #[doc(hidden)]
+    pub fn limit_history_age(&self, age_ms_max: u64) {
+        let _ = self.life.history.age_ms_max.set(age_ms_max);
+    }
+
+    /// Sets the memory in bytes that this node has for the last minutes of the history. Only the first call has an
+    /// effect. Default: 128 MiB.
+    #[doc(hidden)]
+    pub fn limit_history_memory(&self, memory_max: u64) {
+        let _ = self.life.history.memory_max.set(memory_max);
+    }
+
+    /// Returns the size of the history, and what limits it.
+    #[doc(hidden)]
+    pub fn history_use(&self) -> HistoryUse {
+        self.life.host.history_use()
     }
 
     /// Returns the limits of the cluster's history.
@@ -476,6 +504,22 @@ impl<S: StateMachine> Node<S> {
     pub async fn lagging(&self, deadline: Instant) -> Vec<Hint> {
         match self.life.running() {
             Some(running) => self.enter(level::lagging(running, self.level() + 1, deadline)).await,
+            None => Vec::new(),
+        }
+    }
+
+    /// Returns the level that [`Boot::hold_level`] has set.
+    #[doc(hidden)]
+    pub fn level_hold(&self) -> Option<u8> {
+        self.life.level_hold.get().copied()
+    }
+
+    /// Returns the members, including this node, that [hold](Boot::hold_level) the cluster below a format level, as
+    /// far as they answer until `deadline`.
+    #[doc(hidden)]
+    pub async fn holding_below(&self, level: u8, deadline: Instant) -> Vec<Hint> {
+        match self.life.running() {
+            Some(running) => self.enter(level::holding(&self.life, running, level, deadline)).await,
             None => Vec::new(),
         }
     }

@@ -68,8 +68,10 @@ pub(crate) fn services(life: &Arc<Lifecycle>, proposals: &Arc<Proposals>) -> Ser
             let life = asked.upgrade();
             async move {
                 let life = life.ok_or(Denied::NotRunning)?;
-                let (incarnation, level) = (life.identity().incarnation, life.host.machine.level_max());
-                Ok::<_, Denied>(Supported { incarnation, level })
+                let level = life.level_allowed();
+                let program_level =
+                    Some(life.host.machine.level_max()).filter(|supported| *supported > level);
+                Ok::<_, Denied>(Supported { incarnation: life.identity().incarnation, level, program_level })
             }
         })
         .method(method::ASSIGN, move |_, envelope: Envelope<()>| {
@@ -104,6 +106,9 @@ pub(crate) fn services(life: &Arc<Lifecycle>, proposals: &Arc<Proposals>) -> Ser
         called.life.space.check();
         let shortage = called.life.space.shortage();
         Ok(shortage.map(|space| Shortage { free: space.free, reserve: space.reserve() }))
+    });
+    let methods = served.serve(methods, method::HISTORY_BUDGET, |_, called, ()| async move {
+        Ok(called.life.history_budget())
     });
     let methods = served.serve(methods, method::LEARNERS, |_, called, ()| async move {
         Ok(learners_here(&called.life, &called.running).await)

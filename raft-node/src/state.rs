@@ -10,5 +10,6 @@ pub(crate) mod head;
 pub(crate) mod history_limits;
 pub mod host;
 pub mod machine;
+pub(crate) mod retention;
 pub(crate) mod session;
 pub mod snapshot;

@@ -2,6 +2,9 @@
 //!
 //! A program that does not know a level stops at the entry that raises it, so the leader asks all members
 //! first, learners included. A member that does not answer counts as one that supports none.
+//!
+//! An operator holds the level with a setting on any member, which then answers with the lower level. So the hold
+//! also binds a leader of an earlier version.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -14,8 +17,8 @@ use rpc_core::rpc::retry::Backoff;
 use rpc_core::runtime::Instant;
 
 use crate::lifecycle::{Lifecycle, Running};
-use crate::machine::StateMachine;
 use crate::network::Target;
+use crate::network::messages::Supported;
 use crate::outcome::Hint;
 use crate::requests::proposals::Proposals;
 use crate::state::entry::Order;
@@ -29,7 +32,7 @@ pub(crate) async fn keep_raised(life: Arc<Lifecycle>, running: Running, proposal
         return;
     }
     let leads = |roles: &RaftServerMetrics<TypeConfig>| roles.state == ServerState::Leader;
-    let (mut roles, level_max) = (running.roles.clone(), life.host.machine.level_max());
+    let (mut roles, level_max) = (running.roles.clone(), life.level_allowed());
     while life.host.level() < level_max && roles.wait_until(leads).await.is_ok() {
         let mut intervals = Backoff::new(INTERVAL_MIN, INTERVAL_MAX);
         while life.host.level() < level_max && leads(&roles.borrow_watched()) {
@@ -42,9 +45,27 @@ pub(crate) async fn keep_raised(life: Arc<Lifecycle>, running: Running, proposal
     }
 }
 
+/// Logs once that the cluster is above the level at which this node should hold it. Stopping would undo nothing,
+/// and cost the cluster a member.
+pub(super) async fn report_passed_hold(life: Arc<Lifecycle>, running: Running) {
+    let Some(&held) = life.level_hold.get() else { return };
+    if running.raft.watch_apply_progress().wait_until(|_| life.host.level() > held).await.is_ok() {
+        tracing::warn!(
+            "the format level cannot be held at {held}: the cluster is at level {} already, which older programs \
+             cannot read. This node goes on at that level",
+            life.host.level()
+        );
+    }
+}
+
+/// Returns the highest level to which all members of a new cluster agree.
+pub(super) async fn agreed(life: &Lifecycle, running: &Running) -> u8 {
+    lowest(life, &supported(running, life.runtime.now() + ANSWER_TIMEOUT).await)
+}
+
 async fn raise(life: &Lifecycle, running: &Running, proposals: &Proposals) {
     let supported = supported(running, life.runtime.now() + ANSWER_TIMEOUT).await;
-    let level = supported.iter().fold(life.host.machine.level_max(), |level, (_, other)| level.min(*other));
+    let level = lowest(life, &supported);
     // No member is added from here on. Those that were added in the meantime have not been asked.
     let Ok(_changed) = life.changed.try_lock() else { return };
     let asked = supported.into_iter().map(|(member, _)| member.name);
@@ -54,19 +75,41 @@ async fn raise(life: &Lifecycle, running: &Running, proposals: &Proposals) {
     }
 }
 
-/// Returns the members that have not confirmed until `deadline` that they support a format level.
+/// Returns the other members that have not agreed to a format level until `deadline`.
 pub(crate) async fn lagging(running: &Running, level: u8, deadline: Instant) -> Vec<Hint> {
     let supported = supported(running, deadline).await;
-    let lagging = supported.into_iter().filter(|(_, supported)| *supported < level);
-    lagging.map(|(member, _)| Hint { id: member.name.id, address: member.address }).collect()
+    let lagging = supported.into_iter().filter(|(_, answer)| answer.is_none_or(|it| it.level < level));
+    lagging.map(|(member, _)| hint(member)).collect()
 }
 
-/// Returns the other members with the highest level that each supports: 0 if it has not answered until
-/// `deadline`.
-async fn supported(running: &Running, deadline: Instant) -> Vec<(Target, u8)> {
+/// Returns the members, including this node, whose setting holds the cluster below a format level.
+pub(crate) async fn holding(life: &Lifecycle, running: &Running, level: u8, deadline: Instant) -> Vec<Hint> {
+    let mut holding = Vec::new();
+    if life.level_hold.get().is_some() && life.level_allowed() < level {
+        holding.push(Hint { id: running.name.id, address: life.config.address().to_owned() });
+    }
+    for (member, answer) in supported(running, deadline).await {
+        if answer.is_some_and(|it| it.level < level && it.reads(level)) {
+            holding.push(hint(member));
+        }
+    }
+    holding
+}
+
+/// Returns the other members, each with its answer if that came until `deadline`.
+async fn supported(running: &Running, deadline: Instant) -> Vec<(Target, Option<Supported>)> {
     let members = running.others();
-    let levels = join_all(members.iter().map(|member| running.network.level_of(member, deadline))).await;
-    members.into_iter().zip(levels.into_iter().map(Option::unwrap_or_default)).collect()
+    let answers = join_all(members.iter().map(|member| running.network.level_of(member, deadline))).await;
+    members.into_iter().zip(answers).collect()
+}
+
+fn lowest(life: &Lifecycle, supported: &[(Target, Option<Supported>)]) -> u8 {
+    let levels = supported.iter().map(|(_, answer)| answer.map_or(0, |it| it.level));
+    levels.fold(life.level_allowed(), u8::min)
+}
+
+fn hint(member: Target) -> Hint {
+    Hint { id: member.name.id, address: member.address }
 }
 
 /// Time between the starts of the first two attempts of a new leader. It doubles with each further one, up to

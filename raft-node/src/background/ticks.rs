@@ -23,7 +23,7 @@ pub(crate) async fn keep(life: Arc<Lifecycle>, running: Running, proposals: Arc<
             Ok(due_ms) => due_ms,
             Err(error) => return life.fail(error),
         };
-        if due_ms.is_none() && life.host.sessions().sessions == 0 && !life.host.has_excess_history() {
+        if due_ms.is_none() && life.host.sessions().sessions == 0 && !waits_for_clock(&life) {
             continue;
         }
         let has_more = tick(&life, &running, &proposals, false).await;
@@ -37,14 +37,22 @@ pub(crate) async fn keep(life: Arc<Lifecycle>, running: Running, proposals: Arc<
     }
 }
 
+/// Returns whether the history changes as the cluster clock goes on, which it does only with entries.
+fn waits_for_clock(life: &Lifecycle) -> bool {
+    let history = life.host.history_use();
+    life.host.has_excess_history()
+        || history.size > life.host.history_limits().size_max
+        || history.cut_to_ms.is_some()
+}
+
 /// Sets the limits of the cluster's history to those of this leader, if it has any.
 async fn limit_history(life: &Lifecycle, running: &Running, proposals: &Proposals) {
-    if let Some(limits) = life.history_limits.get()
+    if let Some(limits) = life.history.limits()
         && life.host.level() >= LARGE_LEVEL
-        && life.host.history_limits() != *limits
+        && life.host.history_limits() != limits
     {
         // The next round looks at the state again.
-        proposals.order(running, &Order::LimitHistory(*limits), life.runtime.now() + TIMEOUT).await;
+        proposals.order(running, &Order::LimitHistory(limits), life.runtime.now() + TIMEOUT).await;
     }
 }
 

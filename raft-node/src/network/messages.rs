@@ -415,8 +415,19 @@ pub(crate) enum AskAnswer {
 pub(crate) struct Supported {
     #[serde(rename = "i")]
     pub(crate) incarnation: u128,
+    /// Highest level to which the node agrees. Leaders of all versions stay at or below it.
     #[serde(rename = "l")]
     pub(crate) level: u8,
+    /// Higher level that its program supports, if a setting holds it back.
+    #[serde(rename = "p", default, skip_serializing_if = "Option::is_none")]
+    pub(crate) program_level: Option<u8>,
+}
+
+impl Supported {
+    /// Returns whether the node can read the formats of a level.
+    pub(crate) fn reads(&self, level: u8) -> bool {
+        level <= self.program_level.unwrap_or(self.level)
+    }
 }
 
 /// Space on the full disk of a member, in bytes: less than `reserve` is free.

@@ -383,7 +383,9 @@ impl Work {
         };
         let level = self.life.host.level();
         let target = Target { name, address };
-        if level > 0 && self.running.network.level_of(&target, deadline).await.unwrap_or_default() < level {
+        if level > 0
+            && !self.running.network.level_of(&target, deadline).await.is_some_and(|it| it.reads(level))
+        {
             let step = format!(
                 "the node at {} runs an older version, which cannot read the cluster's data",
                 target.address

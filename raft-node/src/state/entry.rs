@@ -15,6 +15,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::command::{COMMAND_SIZE_MAX, CodecError, Command, FORMAT_VERSION};
 use crate::state::history_limits::HistoryLimits;
+use crate::state::retention::Retention;
 
 /// Content of an entry.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -63,6 +64,21 @@ pub(crate) enum Order {
     /// Sets the limits of the history. Since format level 4.
     #[serde(rename = "h")]
     LimitHistory(HistoryLimits),
+    /// Sets or ends the retention of the newest revisions. Since format level 7.
+    #[serde(rename = "r")]
+    Retain(Option<Retention>),
+    /// As [`Command::Found`], for a cluster that begins at a format level, and at revision 1. Since format level 7.
+    #[serde(rename = "f")]
+    Found {
+        #[serde(rename = "c")]
+        cluster: u128,
+        #[serde(rename = "s")]
+        session_lifetime_ms: u64,
+        #[serde(rename = "w")]
+        wall_ms: u64,
+        #[serde(rename = "l")]
+        level: u8,
+    },
 }
 
 impl EntryContent {
@@ -172,6 +188,8 @@ mod tests {
             Order::Tick { wall_ms: 5, frees_space: true },
             Order::Submit { wall_ms: 6, body: Bytes::from_static(b"\xff") },
             Order::LimitHistory(HistoryLimits { size_max: u64::MAX, age_ms_max: 7 }),
+            Order::Retain(None),
+            Order::Found { cluster: u128::MAX, session_lifetime_ms: 1, wall_ms: 2, level: 7 },
         ] {
             let bytes = EntryContent::encode_order(&order, 9).unwrap();
             assert_eq!(

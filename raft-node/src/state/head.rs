@@ -8,6 +8,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::command::SESSION_LIFETIME_MS_DEFAULT;
 use crate::state::history_limits::HistoryLimits;
+use crate::state::retention::Retention;
 use crate::types::{LogId, StoredMembership};
 
 /// All data that applying can read besides rows and sessions. This is a durable format: CBOR with these
@@ -70,6 +71,15 @@ pub(crate) struct Timeline {
     /// Number of changes of the revision `oldest`, its last ones, that are still to be removed. Since format level 7.
     #[serde(rename = "u", default, skip_serializing_if = "is_zero")]
     pub(crate) unforgotten: u64,
+    /// Rule that keeps the newest revisions beyond the limits. Since format level 7.
+    #[serde(rename = "t", default, skip_serializing_if = "Option::is_none")]
+    pub(crate) retention: Option<Retention>,
+    /// Revision before which the machine has waived the retention. Since format level 7.
+    #[serde(rename = "w", default, skip_serializing_if = "is_zero")]
+    pub(crate) waived: u64,
+    /// Cluster clock of the last change that left the history although the retention covered it.
+    #[serde(rename = "c", default, skip_serializing_if = "Option::is_none")]
+    pub(crate) cut_ms: Option<u64>,
 }
 
 fn is_zero(number: &u64) -> bool {
@@ -85,10 +95,13 @@ fn is_zero(number: &u64) -> bool {
 ///   seconds while the disk is full.
 /// - Level 5: nothing new in this crate, as level 2.
 /// - Level 6: versions may have the name of their writer.
-/// - Level 7: one row removes any number of versioned rows, and a large revision leaves the history in steps.
+/// - Level 7: one row removes any number of versioned rows, and a large revision leaves the history in steps. The
+///   last minutes of the history are retained, and a new cluster begins at revision 1.
 pub(crate) const LEVEL: u8 = 7;
-/// Format level from which on a large revision leaves the history in steps.
+/// Format level from which on the last minutes of the history are retained, and a large revision leaves it in steps.
 pub(crate) const RETENTION_LEVEL: u8 = 7;
+/// Lowest format level with which a cluster can begin.
+pub(crate) const FOUNDING_LEVEL: u8 = 7;
 /// Format level from which on versions share rows of the database.
 pub(crate) const PACKED_LEVEL: u8 = 3;
 /// Format level from which on versions may have the name of their writer.
@@ -126,8 +139,19 @@ impl StateHead {
 
     /// Returns the revision of the present state.
     pub(crate) fn revision(&self) -> u64 {
-        let by_index = || self.entry_number(self.last_applied.map_or(0, |id| id.index));
-        self.timeline.map_or_else(by_index, |timeline| timeline.revision)
+        if let Some(timeline) = self.timeline {
+            return timeline.revision;
+        }
+        let index = self.last_applied.map_or(0, |id| id.index);
+        // Elections before the first command must not pass the revision with which the cluster may begin.
+        let has_command = self.cluster.is_some() || self.time_ms > 0;
+        self.entry_number(if has_command { index } else { index.min(1) })
+    }
+
+    /// Begins a new cluster at a format level. Its revision is 1, as in etcd, and all changes are in its history.
+    pub(crate) fn begin(&mut self, level: u8, wall_ms: u64) {
+        self.time_ms = wall_ms;
+        self.timeline = Some(Timeline { level, revision: 1, ..Timeline::default() });
     }
 
     /// Begins format level `level`. Revisions continue after the number of the entry at `index`, which is
@@ -208,7 +232,7 @@ mod tests {
 
     #[test]
     fn revisions_continue_above_all_earlier_ones() {
-        let mut head = StateHead { revision_base: 100, ..StateHead::default() };
+        let mut head = StateHead { revision_base: 100, cluster: Some(1), ..StateHead::default() };
         head.last_applied = Some(LogId::new(LeaderIdOf::<TypeConfig> { term: 1, node_id: 1 }, 7));
         assert_eq!((head.timeline, head.revision()), (None, 107));
         head.raise(1, 8);

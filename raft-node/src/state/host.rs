@@ -58,6 +58,8 @@ pub use self::watchers::RowRange;
 use crate::disk::{Disk, locked};
 use crate::machine::{HistoryLimits, RowsRead, StateMachine, VersionsRead};
 use crate::snapshot::{SnapshotOffer, SnapshotReceiver, on_thread};
+use crate::state::retention::Retention;
+pub use crate::state::retention::{HistoryBudget, HistoryUse};
 use crate::state::session::Sessions;
 use crate::types::{LogId, StoredMembership};
 
@@ -251,6 +253,16 @@ impl<S: StateMachine> Host<S> {
     /// Returns the limits of the history.
     pub(crate) fn history_limits(&self) -> HistoryLimits {
         writer::history_limits(&self.core.replica().head, &*self.machine)
+    }
+
+    /// Returns the rule that keeps the newest revisions beyond these limits.
+    pub(crate) fn retention(&self) -> Option<Retention> {
+        self.core.replica().head.timeline?.retention
+    }
+
+    /// Returns the size of the history, and what limits it.
+    pub(crate) fn history_use(&self) -> HistoryUse {
+        self.core.replica().history_use()
     }
 
     /// Returns whether earlier states can be read.

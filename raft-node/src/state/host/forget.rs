@@ -1,5 +1,8 @@
 //! Removal of the oldest revisions from the history. All nodes do it alike, while they apply an entry.
 //!
+//! A revision goes when it is too old, or when the history is too large and the [retention](crate::state::retention)
+//! does not keep it.
+//!
 //! Since format level 7, a large revision goes in several steps. The first one makes it the oldest revision, so that
 //! readers see none of the later ones.
 
@@ -8,9 +11,10 @@ use std::io;
 use super::replica::Replica;
 use super::row::{CLASS_VERSION, CLASS_VERSION_VALUE};
 use super::version_row::{may_be_apart, version_key};
-use super::versions::Forgotten;
+use super::versions::{ChangedRow, Forgotten};
 use crate::machine::HistoryLimits;
-use crate::state::head::RETENTION_LEVEL;
+use crate::state::head::{RETENTION_LEVEL, Timeline};
+use crate::state::retention::{HistoryBudget, HistoryUse, Retention};
 
 impl Replica {
     /// Removes the oldest revisions from the history while it exceeds `limits`, if there are any, until `work_max`
@@ -38,13 +42,44 @@ impl Replica {
 
     /// Returns whether the next entry removes versions from the history.
     pub(super) fn has_excess(&self, limits: &HistoryLimits) -> bool {
-        let is_begun = self.head.timeline.is_some_and(|timeline| timeline.unforgotten > 0);
-        is_begun || self.versions.is_over(limits, self.head.time_ms)
+        let (Some(timeline), Some(change)) = (&self.head.timeline, self.versions.oldest_change()) else {
+            return false;
+        };
+        if timeline.unforgotten > 0 || change.clock_ms.saturating_add(limits.age_ms_max) < self.head.time_ms {
+            return true;
+        }
+        let size = self.versions.history_size();
+        let fits = |HistoryBudget { size_max, memory_max }| {
+            size <= size_max && self.versions.history_memory_size() <= memory_max
+        };
+        size > limits.size_max && !self.retention_of(change).is_some_and(|retention| fits(retention.budget))
+    }
+
+    /// Returns the size of the history, and what limits it.
+    pub(super) fn history_use(&self) -> HistoryUse {
+        let Timeline { retention, cut_ms, waived, oldest, .. } = self.head.timeline.unwrap_or_default();
+        let reach_ms = cut_ms.map(|cut_ms| self.head.time_ms.saturating_sub(cut_ms));
+        let is_short =
+            |reach_ms: &u64| retention.is_some_and(|it| *reach_ms <= it.age_ms_min) && waived <= oldest;
+        HistoryUse {
+            size: self.versions.history_size(),
+            memory_size: self.versions.history_memory_size(),
+            budget: retention.map(|retention| retention.budget),
+            cut_to_ms: reach_ms.filter(is_short),
+        }
+    }
+
+    /// Returns the retention, if it covers a change.
+    fn retention_of(&self, change: &ChangedRow) -> Option<Retention> {
+        let timeline = self.head.timeline.as_ref().filter(|timeline| change.revision >= timeline.waived)?;
+        timeline.retention.filter(|it| self.head.time_ms <= change.clock_ms.saturating_add(it.age_ms_min))
     }
 
     /// Removes changes of `revision`, which is the oldest that has any, until `work_max` is done. Returns the work.
     fn forget_step(&mut self, revision: u64, work_max: usize) -> io::Result<usize> {
         let before = self.head.timeline.map_or(0, |timeline| timeline.oldest);
+        let retained = self.versions.oldest_change().filter(|change| self.retention_of(change).is_some());
+        let cut_ms = retained.map(|change| change.clock_ms);
         let is_pinned = self.pinned.follow(before, revision);
         self.pinned.note_index_size(self.versions.memory_size());
         let mut work = 0;
@@ -61,6 +96,7 @@ impl Replica {
         }
         if let Some(timeline) = &mut self.head.timeline {
             timeline.oldest = revision;
+            timeline.cut_ms = cut_ms;
             timeline.unforgotten = self.versions.count_up_to(revision) as u64;
         }
         self.pinned.remove_leftovers(2 * count);

@@ -29,7 +29,7 @@ use super::chain::{Chain, Kept, Record};
 use super::row::{Row, damaged};
 use super::version_row::{VersionRow, parts_of_key};
 use crate::disk::MapKey;
-use crate::machine::{HistoryLimits, Version, VersionVisitor};
+use crate::machine::{Version, VersionVisitor};
 use crate::state::head::Timeline;
 
 /// Key of a row. The index has one for each row and each change, so it is small.
@@ -48,6 +48,8 @@ pub(super) struct Versions {
     changes: VecDeque<ChangedRow>,
     /// Size of the versions that are no longer current, as the limit of the history counts it.
     old_size: u64,
+    /// Size of the keys of all removals.
+    removal_keys_size: u64,
     /// Size of all values in memory, and its limit.
     values_size: usize,
     values_size_max: usize,
@@ -65,7 +67,7 @@ pub(super) struct ChangedRow {
     pub(super) revision: u64,
     pub(super) key: RowKey,
     /// Cluster clock at the write.
-    clock_ms: u64,
+    pub(super) clock_ms: u64,
 }
 
 /// Change that has left the history.
@@ -248,6 +250,7 @@ impl Versions {
     fn count_removal(&mut self, key: &[u8], version: &Version) -> bool {
         if version.is_removal() {
             self.old_size += size_of(key, version);
+            self.removal_keys_size += key.len() as u64;
             self.last_removal = self.last_removal.max(version.revision);
         }
         version.is_removal()
@@ -258,7 +261,10 @@ impl Versions {
         let (Kept { version, hash }, value_size) = replaced;
         self.values_size -= value_size;
         if version.revision == revision {
-            self.old_size -= if version.is_removal() { size_of(key, &version) } else { 0 };
+            if version.is_removal() {
+                self.old_size -= size_of(key, &version);
+                self.removal_keys_size -= key.len() as u64;
+            }
             return Some(hash);
         }
         self.older_count += 1;
@@ -266,10 +272,18 @@ impl Versions {
         None
     }
 
-    /// Returns whether the oldest revision exceeds a limit at this time of the cluster clock.
-    pub(super) fn is_over(&self, limits: &HistoryLimits, clock_ms: u64) -> bool {
-        let is_old = |change: &ChangedRow| change.clock_ms.saturating_add(limits.age_ms_max) < clock_ms;
-        self.changes.front().is_some_and(|change| self.old_size > limits.size_max || is_old(change))
+    /// Returns the size of the history in bytes, as its limit counts it.
+    pub(super) fn history_size(&self) -> u64 {
+        self.old_size
+    }
+
+    /// Returns the approximate memory use of the history in bytes, as its budget counts it. This decides what
+    /// entries remove, so the numbers are a part of the format.
+    pub(super) fn history_memory_size(&self) -> u64 {
+        let changes = 40 * self.changes.len() as u64;
+        let versions = 100 * self.older_count as u64;
+        let removed_rows = 50 * self.removed.len() as u64 + self.removal_keys_size;
+        changes + versions + removed_rows
     }
 
     /// Returns the change that leaves the history next.
@@ -304,6 +318,9 @@ impl Versions {
         }
         versions.sort_unstable_by_key(|kept| kept.version.revision);
         self.old_size -= versions.iter().map(|kept| size_of(&key, &kept.version)).sum::<u64>();
+        if versions.last().is_some_and(|kept| kept.version.is_removal()) {
+            self.removal_keys_size -= key.len() as u64;
+        }
         Some(Forgotten { revision, key, versions })
     }
 }

@@ -18,7 +18,7 @@ use crate::machine::{
     Version, VersionVisitor, VersionedRows, VersionsRead, WRITER_SIZE_MAX, Written,
 };
 use crate::plant;
-use crate::state::head::{LARGE_LEVEL, Timeline, WRITERS_LEVEL};
+use crate::state::head::{LARGE_LEVEL, RETENTION_LEVEL, Timeline, WRITERS_LEVEL};
 
 /// Maximum size of a row value in bytes before [`LARGE_LEVEL`].
 const SMALL_ROW_VALUE_SIZE_MAX: usize = ROW_VALUE_SIZE_MAX - 1024 * 1024;
@@ -369,6 +369,12 @@ impl VersionedRows for View<&mut Replica> {
         if self.timeline.level >= WRITERS_LEVEL {
             writer.truncate(WRITER_SIZE_MAX);
             self.writer = writer;
+        }
+    }
+
+    fn waive_retention(&mut self, revision: u64) {
+        if self.timeline.level >= RETENTION_LEVEL {
+            self.timeline.waived = self.timeline.waived.max(revision);
         }
     }
 

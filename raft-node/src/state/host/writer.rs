@@ -123,12 +123,24 @@ impl<S: StateMachine> Writer<'_, S> {
     fn apply_order(&mut self, index: u64, order: Order) -> io::Result<Reply> {
         let head = &mut self.replica.head;
         match order {
-            Order::Raise { level } if level > self.machine.level_max() => {
+            Order::Raise { level } | Order::Found { level, .. } if level > self.machine.level_max() => {
                 return Err(io::Error::other(format!(
                     "log entry {index} needs a newer version of this program: it begins format level {level}"
                 )));
             }
             Order::Raise { level } => head.raise(level, index),
+            Order::Found { cluster, session_lifetime_ms, wall_ms, level } => {
+                if head.cluster.is_none() {
+                    head.begin(level, wall_ms);
+                }
+                return self
+                    .apply_command(index, Command::Found { cluster, session_lifetime_ms, time_ms: wall_ms });
+            }
+            Order::Retain(retention) => {
+                if let Some(timeline) = &mut head.timeline {
+                    timeline.retention = retention;
+                }
+            }
             Order::Tick { .. } if head.timeline.is_none() => {}
             Order::Tick { wall_ms, frees_space } => return self.tick(index, wall_ms, frees_space),
             Order::Submit { wall_ms, body } => {

@@ -2,6 +2,7 @@
 
 mod bulk;
 mod pins;
+mod retention;
 
 use std::collections::BTreeMap;
 use std::ops::ControlFlow;
@@ -21,7 +22,8 @@ use crate::state::head::{LARGE_LEVEL, LEVEL, REVISION_STEP, WRITERS_LEVEL};
 /// State machine whose commands are steps separated by semicolons: `set KEY LENGTH SEED`, `remove KEY`,
 /// `plain KEY` (a plain row, which has no revision), `derive KEY` (sets it to the plain row `p`, as the memo
 /// has it), `by WRITER`, `clear FROM TO` (removes a range), `untag TAG` (removes the rows that were set with this
-/// seed), and `next` (ends the revision). The detail has the number of rows for each `clear` and `untag`.
+/// seed), `next` (ends the revision), and `waive REVISION`. The detail has the number of rows for each `clear` and
+/// `untag`.
 struct Steps {
     limits: HistoryLimits,
 }
@@ -60,6 +62,7 @@ impl StateMachine for Steps {
                     rows.set(key.as_bytes(), Option::clone(&plain).unwrap_or_default(), 0)?;
                 }
                 ["by", writer] => rows.set_writer(Bytes::copy_from_slice(writer.as_bytes())),
+                ["waive", revision] => rows.waive_retention(revision.parse().unwrap()),
                 ["plain", key] => rows.put(key.as_bytes(), Bytes::from_static(b"plain"))?,
                 _ => return Err(io::Error::other(format!("unknown step {step}"))),
             }

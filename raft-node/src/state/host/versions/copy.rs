@@ -23,6 +23,7 @@ use itertools::Itertools;
 use super::super::chain::{Chain, Record};
 use super::{ChangedRow, RowKey, Versions};
 use crate::disk::{self, Files};
+use crate::machine::Version;
 
 /// Name of the file. It ends like those of unfinished files, which each start removes.
 const FILE: &str = "index.tmp";
@@ -105,12 +106,18 @@ impl Versions {
             changes: (0..changes).map(|_| copy.item(take_change)).collect::<io::Result<_>>()?,
             last_removal,
             old_size,
+            removal_keys_size: 0,
             values_size: values_size as usize,
             values_size_max,
             keys_size: keys_size as usize,
             older_count: older_count as usize,
             ..Self::default()
         };
+        // The copy has the format of earlier programs, which did not count these.
+        for (key, chain) in versions.rows.iter().chain(&versions.removed) {
+            versions.removal_keys_size +=
+                (key.len() * chain.since(0).filter(Version::is_removal).count()) as u64;
+        }
         versions.share_keys();
         versions.index_tags();
         Ok(Some(versions))
