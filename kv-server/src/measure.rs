@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use raft_node::Node;
 use raft_node::disk::Space;
+use raft_node::host::HistoryUse;
 use raft_node::measure::{Events, Histogram};
 use raft_node::status::Status;
 use rpc_core::endpoint::Counters;
@@ -31,6 +32,11 @@ pub struct Measures {
     pub revision: u64,
     /// Oldest revision that can be read.
     pub revision_oldest: u64,
+    /// Size of the history, and what limits it.
+    #[doc(hidden)]
+    pub history: HistoryUse,
+    /// Format level of the applied state.
+    pub format_level: u8,
     /// Packets since the start.
     pub packets: Counters,
     /// Space on the file system that holds the data, if the system tells it.
@@ -65,6 +71,8 @@ impl Measures {
             leases: leases(node),
             revision: applied.revision,
             revision_oldest: span.oldest,
+            history: node.history_use(),
+            format_level: node.level(),
             packets: peer.counters(),
             space: node.space().ok(),
         }

@@ -6,8 +6,8 @@
 
 /// Minimum memory of a node in bytes.
 pub const MEMORY_MIN: u64 = 256 << 20;
-/// Memory in bytes at which a node has its default limits. More memory changes only the shares of the index
-/// and of the HTTP port.
+/// Memory in bytes at which a node has its default limits. More memory changes only the shares of the index,
+/// the history and the HTTP port.
 pub const MEMORY_FULL: u64 = 1 << 30;
 /// Maximum size of a message in bytes. It exceeds the largest message of the store.
 pub(crate) const MESSAGE_SIZE_MAX: usize = 8 << 20;
@@ -15,6 +15,13 @@ pub(crate) const MESSAGE_SIZE_MAX: usize = 8 << 20;
 /// Returns the maximum size in bytes of the index of the keys on a node that may use `memory` bytes.
 pub fn index_share(memory: u64) -> usize {
     usize::try_from(memory / 2).unwrap_or(usize::MAX)
+}
+
+/// Returns the memory in bytes for the last minutes of the history on a node that may use `memory` bytes. The
+/// maximum holds about 1.9 million versions.
+#[doc(hidden)]
+pub fn history_share(memory: u64) -> u64 {
+    (memory / 8).min(256 << 20)
 }
 
 /// Returns the size in bytes of the HTTP port's budget on a node that may use `memory` bytes. Most of it can

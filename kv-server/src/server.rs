@@ -103,7 +103,23 @@ impl Server {
         config: ServerConfig,
         resolver: Arc<dyn KnownAddresses>,
     ) -> Result<Self, StartError> {
-        Self::start_on(runtime, disk, Box::new(socket), config, resolver).await
+        Self::start_holding(runtime, disk, socket, config, resolver, None).await
+    }
+
+    /// As [`Server::start`]. With `level_max`, the node keeps its cluster from going above that format level, as
+    /// [`Boot::hold_level`] does.
+    ///
+    /// # Errors
+    /// As [`Server::start`].
+    pub async fn start_holding(
+        runtime: Runtime,
+        disk: Disk,
+        socket: impl DatagramSocket,
+        config: ServerConfig,
+        resolver: Arc<dyn KnownAddresses>,
+        level_max: Option<u8>,
+    ) -> Result<Self, StartError> {
+        Self::start_on(runtime, disk, Box::new(socket), config, resolver, level_max).await
     }
 
     /// As [`Server::start`]. The longer futures of this type are trait objects, so that they are compiled
@@ -114,6 +130,7 @@ impl Server {
         socket: Box<dyn DatagramSocket>,
         config: ServerConfig,
         resolver: Arc<dyn KnownAddresses>,
+        level_max: Option<u8>,
     ) -> BoxFuture<Result<Self, StartError>> {
         Box::pin(async move {
             let ServerConfig { node, enable_faults, requests_max, security, transport } = config;
@@ -124,6 +141,9 @@ impl Server {
             let faults = enable_faults.then(|| LinkFaults::new(runtime.random_u64()));
             let service = Arc::new(Service::new(service, runtime.clone(), faults.clone()));
             let boot = Boot::open(runtime.clone(), disk, Arc::new(KvMachine), node).await?;
+            if let Some(level) = level_max {
+                boot.hold_level(level);
+            }
             let users = Arc::clone(&service);
             let security = security.accept_clients(move |key| users.knows_key(key));
             let builder = Peer::builder(runtime.clone())

@@ -14,6 +14,7 @@ use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
+use futures_util::future::join;
 use kv_client::api::{
     Caller, ChangeError, Changed, CloseRequest, Connections, ConnectionsRequest, FaultsReply, FaultsRequest,
     GetReply, GetRequest, Health, Hint, Kv, KvError, KvQuorum, Login, MemberChange, OpenRequest, Opened,
@@ -196,8 +197,14 @@ impl Service {
 
     /// Checks the limit for the index of the keys, which every node holds in memory.
     fn check_index(&self, running: &Running, frees_space: bool) -> Result<(), KvError> {
+        // The last minutes of the history have a budget of their own.
+        let retained = || {
+            let history = running.node.history_use();
+            history.budget.map_or(0, |budget| budget.memory_max.min(history.memory_size)) as usize
+        };
+        let size = running.node.index_size();
         match self.index_size_max.get() {
-            Some(&max) if !frees_space && running.node.index_size() > max => Err(KvError::Denied {
+            Some(&max) if !frees_space && size > max && size - max > retained() => Err(KvError::Denied {
                 reason: format!(
                     "the keys take more than the {} MiB of memory that this node has for them: remove some, or \
                      start the nodes with more --memory",
@@ -331,7 +338,16 @@ impl Service {
         if node.level() >= level || node.wait_for(|_| node.level() >= level, until).await.is_ok() {
             return Ok(());
         }
-        let lagging = node.lagging(deadline.min(until + RAISE_TIME)).await;
+        let until = deadline.min(until + RAISE_TIME);
+        let (holding, lagging) = join(node.holding_below(level, until), node.lagging(until)).await;
+        if !holding.is_empty() {
+            let names: Vec<_> = holding.into_iter().map(|it| refusal::hint(it).to_string()).collect();
+            let reason = format!(
+                "this needs format level {level}: start {} without --format-level-max",
+                names.join(", ")
+            );
+            return Err(KvError::Denied { reason }.into());
+        }
         if lagging.is_empty() {
             return Err(KvError::NotLeader { leader: running.other_leader() }.into());
         }

@@ -1,5 +1,6 @@
 //! `status`
 
+mod level;
 mod quorum;
 
 use std::time::Duration;
@@ -12,6 +13,7 @@ use kv_client::calendar::rfc3339;
 use kv_client::shell::quote;
 use serde::Serialize;
 
+use self::level::{FormatLevel, counter};
 use super::context::Context;
 use super::nodes::NodeAnswer;
 use super::output::{print_json, print_line};
@@ -109,7 +111,9 @@ fn text(asked: &[NodeAnswer<api::Status>], learners: &[Learner], adding: impl Fn
     );
     notes.extend(open_udp(asked));
     notes.extend(quorum::loss(asked));
+    notes.extend(format_level(asked).iter().flat_map(FormatLevel::lines));
     notes.extend(history(asked));
+    notes.extend(short_history(asked));
     notes.extend(learners.iter().map(learners::sentence));
     notes.extend(disagreement(asked));
     format!("{}\n\n {}", table.trim_fmt(), notes.join("\n "))
@@ -117,9 +121,7 @@ fn text(asked: &[NodeAnswer<api::Status>], learners: &[Learner], adding: impl Fn
 
 /// Returns a warning if users are on, but a node has no key file.
 fn open_udp(asked: &[NodeAnswer<api::Status>]) -> Option<String> {
-    let has_users = |status: &api::Status| {
-        status.counters.iter().any(|(name, value)| name == "auth_enabled" && *value == 1)
-    };
+    let has_users = |status: &api::Status| counter(status, "auth_enabled") == Some(1);
     let warning = "WARNING: authentication is on, but UDP stays open: without a key file, every\n \
                    client that reaches a node over UDP is root. Start the nodes with --key-file";
     answered(asked).any(|status| status.insecure && has_users(status)).then(|| warning.to_owned())
@@ -127,12 +129,38 @@ fn open_udp(asked: &[NodeAnswer<api::Status>]) -> Option<String> {
 
 /// Returns how far back the cluster's keys can be read, if a node tells it.
 fn history(asked: &[NodeAnswer<api::Status>]) -> Option<String> {
-    let status = leader(asked).or_else(|| answered(asked).next())?;
-    let counter =
-        |name: &str| status.counters.iter().find(|(found, _)| found == name).map(|(_, value)| *value);
-    let (oldest, since_ms) = (counter("history_oldest_rev")?, counter("history_since_ms")?);
+    let status = reference(asked)?;
+    let oldest = counter(status, "history_oldest_rev")?;
+    let since_ms = counter(status, "history_since_ms")?;
     let since = (since_ms > 0).then(|| format!(", {}", rfc3339(since_ms)));
     Some(format!("history since revision {oldest}{}", since.unwrap_or_default()))
+}
+
+/// Returns a warning if the history lacks some of its last ten minutes, with the part of its budget that is used most.
+fn short_history(asked: &[NodeAnswer<api::Status>]) -> Option<String> {
+    let number = |name| counter(reference(asked)?, name);
+    let seconds = number("history_cut_to_ms")? / 1_000;
+    let (size, size_max) = (number("history_bytes")?, number("history_budget_bytes")?);
+    let (memory, memory_max) = (number("history_memory_bytes")?, number("history_memory_budget_bytes")?);
+    let is_memory = u128::from(memory) * u128::from(size_max) > u128::from(size) * u128::from(memory_max);
+    let budget = if is_memory {
+        format!("{} MiB of memory, which follows --memory", memory_max >> 20)
+    } else {
+        format!("{} MiB on disk, which follows the free space", size_max >> 20)
+    };
+    Some(format!(
+        "WARNING: the history reaches back only {seconds} s. It is cut short by its budget:\n {budget}"
+    ))
+}
+
+fn format_level(asked: &[NodeAnswer<api::Status>]) -> Option<FormatLevel<'_>> {
+    FormatLevel::of(reference(asked)?, asked)
+}
+
+/// Returns the node whose view of the cluster counts: the leader, or else any member.
+fn reference(asked: &[NodeAnswer<api::Status>]) -> Option<&api::Status> {
+    let member = || answered(asked).find(|status| !status.members.is_empty());
+    leader(asked).or_else(member).or_else(|| answered(asked).next())
 }
 
 fn role(status: &api::Status, asked: &[NodeAnswer<api::Status>]) -> String {
@@ -202,6 +230,8 @@ struct StatusObject<'a> {
     /// Cluster of the nodes that answered; null if they have none, or several.
     cluster: Option<String>,
     leader: Option<u64>,
+    /// Null if all members that answered run a version that does not tell it.
+    format: Option<FormatLevel<'a>>,
     nodes: Vec<NodeObject<'a>>,
     /// With the field names of the wire, which are as fixed as those of the JSON.
     learners: &'a [Learner],
@@ -267,7 +297,7 @@ impl<'a> StatusObject<'a> {
             }
             Err(error) => NodeObject::Silent { address: &node.name, error },
         });
-        Self { cluster, leader, nodes: nodes.collect(), learners }
+        Self { cluster, leader, format: format_level(asked), nodes: nodes.collect(), learners }
     }
 }
 
@@ -400,6 +430,55 @@ mod tests {
             leader.counters =
                 vec![("history_oldest_rev".to_owned(), rev), ("history_since_ms".to_owned(), since_ms)];
             assert_eq!(history(&nodes).as_deref(), Some(expected));
+        }
+    }
+
+    fn set_counters(node: &mut NodeAnswer<api::Status>, counters: &[(&str, u64)]) {
+        let Ok(status) = &mut node.answer else { panic!("it answers") };
+        status.counters = counters.iter().map(|(name, value)| ((*name).to_owned(), *value)).collect();
+    }
+
+    #[test]
+    fn the_format_level_is_shown_with_all_that_holds_it() {
+        let mut nodes: Vec<_> = (1..=4).map(|id| asked(id, Role::Follower, 2, &[1, 2, 3, 4])).collect();
+        assert_eq!(format_level(&nodes), None, "earlier versions do not tell it");
+        let updated =
+            |level| [("format_level", level), ("format_level_supported", 7), ("format_level_max", 6)];
+        set_counters(&mut nodes[1], &updated(6));
+        set_counters(&mut nodes[2], &updated(6)[..2]);
+        nodes[3].answer = Err(NO_ANSWER.to_owned());
+        let expected = [
+            "format level 6; not switched to level 7 yet",
+            "  node 1 holds it: it runs an older version",
+            "  node 2 holds it: --format-level-max 6",
+            "  node 4 holds it: it does not answer",
+        ];
+        assert_eq!(format_level(&nodes).unwrap().lines(), expected);
+        let json = serde_json::to_value(StatusObject::new(&nodes, &[])).unwrap();
+        let held = serde_json::json!({"id": 2, "address": "10.0.0.2:7301", "reason": "setting", "level": 6});
+        assert_eq!((&json["format"]["level"], &json["format"]["held_by"][1]), (&6.into(), &held));
+
+        set_counters(&mut nodes[1], &updated(7));
+        let late = "WARNING: node 2 has --format-level-max 6, but the switch is already made";
+        assert_eq!(format_level(&nodes).unwrap().lines(), ["format level 7", late]);
+    }
+
+    #[test]
+    fn a_history_that_is_cut_short_names_the_budget_that_is_used_up() {
+        let mut nodes = [asked(1, Role::Leader, 2, &[1])];
+        for (memory_mib, expected) in [(31, "32 MiB of memory"), (3, "200 MiB on disk")] {
+            let counters = [
+                ("history_bytes", 150 << 20),
+                ("history_budget_bytes", 200 << 20),
+                ("history_memory_bytes", memory_mib << 20),
+                ("history_memory_budget_bytes", 32 << 20),
+                ("history_cut_to_ms", 42_500),
+            ];
+            set_counters(&mut nodes[0], &counters[..4]);
+            assert_eq!(short_history(&nodes), None);
+            set_counters(&mut nodes[0], &counters);
+            let warning = short_history(&nodes).unwrap();
+            assert!(warning.contains("only 42 s") && warning.contains(expected), "{warning}");
         }
     }
 

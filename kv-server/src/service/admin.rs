@@ -11,6 +11,8 @@ use kv_client::api::{
 };
 use kv_port::Error;
 use raft_node::backup::Backup;
+use raft_node::host::HistoryUse;
+use raft_node::machine::StateMachine;
 use raft_node::outcome::{Consistency, ReadError};
 use raft_node::spans::Span;
 use raft_node::status::{LogPosition, MemberStatus, Phase};
@@ -23,6 +25,7 @@ use rpc_core::runtime::Instant;
 use super::operation::Operation;
 use super::origin::Origin;
 use super::{Running, Service, requests, version};
+use crate::machine::KvMachine;
 use crate::refusal;
 
 impl Service {
@@ -49,6 +52,8 @@ pub(crate) fn status(service: &Service, running: &Running) -> Status {
     let mut counters = service.counts.list();
     counters.extend(service.requests.load());
     counters.extend(history_counters(running));
+    counters.extend(retention_counters(running));
+    counters.extend(level_counters(running));
     counters.push(("auth_enabled".to_owned(), u64::from(service.requires_users())));
     counters.extend(running.node.space().ok().map(|space| ("disk_free_bytes".to_owned(), space.free)));
     counters.extend(transport_counters(&running.peer.counters()));
@@ -216,6 +221,31 @@ fn history_counters(running: &Running) -> [(String, u64); 2] {
         (oldest, next.map_or(0, |(key, version)| rows.version_time_ms(&key, &version).unwrap_or_default()))
     });
     [("history_oldest_rev".to_owned(), oldest), ("history_since_ms".to_owned(), time_ms)]
+}
+
+/// Returns the size of the history, its budget if it has one, and how far back it reaches if that has cut it short.
+fn retention_counters(running: &Running) -> impl Iterator<Item = (String, u64)> {
+    let HistoryUse { size, memory_size, budget, cut_to_ms } = running.node.history_use();
+    present([
+        ("history_bytes", Some(size)),
+        ("history_memory_bytes", Some(memory_size)),
+        ("history_budget_bytes", budget.map(|budget| budget.size_max)),
+        ("history_memory_budget_bytes", budget.map(|budget| budget.memory_max)),
+        ("history_cut_to_ms", cut_to_ms),
+    ])
+}
+
+/// Returns the format level, the highest one that this program supports, and the setting if there is one.
+fn level_counters(running: &Running) -> impl Iterator<Item = (String, u64)> {
+    present([
+        ("format_level", Some(running.node.level().into())),
+        ("format_level_supported", Some(KvMachine.level_max().into())),
+        ("format_level_max", running.node.level_hold().map(u64::from)),
+    ])
+}
+
+fn present<const N: usize>(counters: [(&str, Option<u64>); N]) -> impl Iterator<Item = (String, u64)> {
+    counters.into_iter().filter_map(|(name, value)| Some((name.to_owned(), value?)))
 }
 
 fn usage_counters(usage: Usage) -> [(String, u64); 3] {

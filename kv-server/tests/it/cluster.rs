@@ -102,6 +102,11 @@ pub(crate) fn put(name: &str, value: &str) -> WriteOp {
 impl Cluster {
     /// Starts a node. A restarted node keeps its disk.
     pub(crate) async fn start(&self, node: u64) {
+        self.start_holding(node, None).await;
+    }
+
+    /// As [`Cluster::start`], with the format level at which the node holds the cluster.
+    pub(crate) async fn start_holding(&self, node: u64, level_max: Option<u8>) {
         let runtime = self.world.start(node);
         let socket = self.world.bind(node, address(node));
         let disk = self.disks[&node].open(&runtime);
@@ -109,7 +114,8 @@ impl Cluster {
         let mut config = ServerConfig::new(NodeConfig::new(node, members), Security::insecure());
         config.node.host.unsaved_size_max = UNSAVED_SIZE_MAX;
         (self.configure)(&mut config);
-        let starting = Server::start(runtime.clone(), disk, socket, config, Arc::new(Literal));
+        let starting =
+            Server::start_holding(runtime.clone(), disk, socket, config, Arc::new(Literal), level_max);
         let server = runtime.spawn("start", starting).await.unwrap().unwrap();
         self.servers.lock().unwrap().insert(node, server);
     }

@@ -11,6 +11,7 @@ mod dev;
 mod flows;
 #[cfg(feature = "http")]
 mod full_disks;
+mod history;
 mod http;
 #[cfg(feature = "http")]
 mod http_users;

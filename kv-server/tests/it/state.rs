@@ -197,8 +197,7 @@ fn earlier_states_are_read_on_every_node_also_after_restarts() {
             assert!(
                 matches!(&future, Err(KvError::Denied { reason }) if reason.contains("does not exist yet"))
             );
-            let before = listed(&cluster, node, 0).await;
-            assert!(matches!(before, Err(KvError::Compacted { after }) if after < states[0].0), "{before:?}");
+            assert_eq!(listed(&cluster, node, 1).await, Ok(Vec::new()), "the cluster began empty");
         }
         let request = VersionsRequest { key: key("k3"), before: None, limit: 3 };
         let versions = client.versions(request).await.unwrap();

@@ -12,10 +12,10 @@ use std::path::PathBuf;
 use kv_server::server::ServerConfig;
 use raft_node::NodeConfig;
 use raft_node::config::{ROUND_TRIP_DEFAULT, Timers};
-use raft_node::machine::HistoryLimits;
 use raft_node::offline::Founder;
 use rpc_core::security::Security;
 
+use self::history::HistoryConfig;
 use self::settings::{ConfigError, Settings, variable_name};
 use self::values::{boolean, key, own_id, path_of, round_trip, socket_address};
 use crate::http::{self, HttpConfig};
@@ -90,12 +90,16 @@ pub(crate) struct RunArgs {
     /// Memory that this node may use, as in 500MB [default: what its control group or the machine allows]
     #[arg(long, value_name = "SIZE")]
     pub(crate) memory: Option<String>,
-    /// Size of the earlier versions of keys that the cluster keeps, as in 1GiB [default: 64MiB]
+    /// Size of the earlier versions of keys that the cluster keeps, as in 1GiB [default: 64MiB, and more for
+    /// the last 10 minutes]
     #[arg(long, value_name = "SIZE")]
     pub(crate) history_size: Option<String>,
     /// Age of the earlier versions of keys that the cluster keeps, as in 7d [default: 24h]
     #[arg(long, value_name = "TIME")]
     pub(crate) history_age: Option<String>,
+    /// Keep the cluster at this format level, so that the version before can still read its data
+    #[arg(long, value_name = "N", allow_negative_numbers = true)]
+    pub(crate) format_level_max: Option<String>,
     /// File to which this node adds changes of keys and rights, and denied requests, as JSON lines
     #[arg(long, value_name = "FILE")]
     pub(crate) audit_file: Option<String>,
@@ -126,8 +130,9 @@ pub(crate) struct RunConfig {
     pub(crate) server: ServerConfig,
     /// Memory in bytes that the node may use, if it is known.
     pub(crate) memory: Option<u64>,
-    /// Limits of the history that this node sets as the leader.
-    pub(crate) history: Option<HistoryLimits>,
+    pub(crate) history: HistoryConfig,
+    /// Format level above which this node does not let the cluster go.
+    pub(crate) format_level_max: Option<u8>,
     pub(crate) listen: SocketAddr,
     pub(crate) http: Option<HttpConfig>,
     /// File for the audit log, if there is one.
@@ -180,6 +185,7 @@ settings! {
     memory,
     history_size,
     history_age,
+    format_level_max,
     http,
     http_advertise,
     http_token_file,
@@ -257,11 +263,13 @@ impl RunConfig {
         if let Some(memory) = memory {
             server.set_memory(memory);
         }
-        let history = history::load(&mut settings)?;
+        let history = HistoryConfig::load(&mut settings)?;
+        let format_level_max = settings.optional("format_level_max", values::format_level)?;
         Ok(Self {
             server,
             memory,
             history,
+            format_level_max,
             listen,
             http,
             audit_file,

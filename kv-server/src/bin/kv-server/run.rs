@@ -74,6 +74,7 @@ async fn run_node(runtime: Runtime, config: RunConfig, http: Option<HttpPort>) -
         server: mut config,
         memory,
         history,
+        format_level_max,
         listen,
         data,
         key_file,
@@ -112,9 +113,11 @@ async fn run_node(runtime: Runtime, config: RunConfig, http: Option<HttpPort>) -
         };
         let names = Arc::new(NameCache::new(runtime.clone(), listen));
         let started = match disk {
-            Ok(disk) => Server::start(runtime.clone(), disk, socket, config.clone(), names)
-                .await
-                .map_err(|error| Exit::Start { folder: data.clone(), error }),
+            Ok(disk) => {
+                Server::start_holding(runtime.clone(), disk, socket, config.clone(), names, format_level_max)
+                    .await
+                    .map_err(|error| Exit::Start { folder: data.clone(), error })
+            }
             Err(exit) => Err(exit),
         };
         let damage = started.as_ref().err().and_then(Exit::damage);
@@ -126,10 +129,9 @@ async fn run_node(runtime: Runtime, config: RunConfig, http: Option<HttpPort>) -
     server.tell_usage(Usage::of_this_process);
     if let Some(memory) = memory {
         server.limit_index(kv_server::memory::index_share(memory));
+        server.node().limit_history_memory(kv_server::memory::history_share(memory));
     }
-    if let Some(limits) = history {
-        server.limit_history(limits);
-    }
+    history.apply(&server);
     if let Some(file) = &audit_file {
         server.audit(Arc::clone(file) as _);
         file.fold_denials(&runtime);

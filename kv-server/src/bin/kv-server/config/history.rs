@@ -2,17 +2,34 @@
 
 use anyhow::anyhow;
 use kv_client::{period, size};
+use kv_server::server::Server;
 use raft_node::machine::HistoryLimits;
 
 use super::settings::{ConfigError, Settings};
 
-/// Returns the limits that the settings name, if there are any.
-pub(super) fn load(settings: &mut Settings) -> Result<Option<HistoryLimits>, ConfigError> {
-    let (size, age) =
-        (settings.optional("history_size", size_max)?, settings.optional("history_age", age_max)?);
-    let HistoryLimits { size_max, age_ms_max } = HistoryLimits::DEFAULT;
-    let limits = HistoryLimits { size_max: size.unwrap_or(size_max), age_ms_max: age.unwrap_or(age_ms_max) };
-    Ok((size.is_some() || age.is_some()).then_some(limits))
+/// Limits of the history that a node sets as the leader.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct HistoryConfig {
+    size_max: Option<u64>,
+    age_ms_max: Option<u64>,
+}
+
+impl HistoryConfig {
+    pub(super) fn load(settings: &mut Settings) -> Result<Self, ConfigError> {
+        let size_max = settings.optional("history_size", size_max)?;
+        let age_ms_max = settings.optional("history_age", age_max)?;
+        Ok(Self { size_max, age_ms_max })
+    }
+
+    /// Passes the limits to a node. A size that is set also applies to the last minutes of the history.
+    pub(crate) fn apply(self, server: &Server) {
+        if let Some(size_max) = self.size_max {
+            let age_ms_max = self.age_ms_max.unwrap_or(HistoryLimits::DEFAULT.age_ms_max);
+            server.limit_history(HistoryLimits { size_max, age_ms_max });
+        } else if let Some(age_ms_max) = self.age_ms_max {
+            server.node().limit_history_age(age_ms_max);
+        }
+    }
 }
 
 fn size_max(text: &str) -> anyhow::Result<u64> {

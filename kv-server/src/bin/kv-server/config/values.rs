@@ -6,7 +6,9 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use anyhow::{Context as _, anyhow, bail};
+use kv_server::machine::KvMachine;
 use raft_node::config::CONFIGURED_ID_MAX;
+use raft_node::machine::StateMachine;
 use rpc_core::driver::key_file;
 use rpc_core::security::SharedKey;
 
@@ -99,6 +101,13 @@ pub(super) fn round_trip(text: &str) -> anyhow::Result<Duration> {
         Some(time) if (1..=ROUND_TRIP_MS_MAX).contains(&time) => Ok(Duration::from_millis(time)),
         _ => Err(anyhow!("must be 1ms to {ROUND_TRIP_MS_MAX}ms")),
     }
+}
+
+/// Parses a format level that this program supports.
+pub(super) fn format_level(text: &str) -> anyhow::Result<u8> {
+    let highest = KvMachine.level_max();
+    let level = text.trim().parse().ok().filter(|level| *level <= highest);
+    level.ok_or_else(|| anyhow!("must be a format level from 0 to {highest}, as `kv-client status` shows it"))
 }
 
 pub(crate) fn boolean(text: &str) -> anyhow::Result<bool> {

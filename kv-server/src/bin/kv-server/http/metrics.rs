@@ -64,6 +64,7 @@ impl Collector for Sheet {
         self.raft(&mut writer)?;
         self.requests(&mut writer)?;
         self.sizes(&mut writer)?;
+        self.history(&mut writer)?;
         self.packets(&mut writer)?;
         self.process(&mut writer)?;
         self.etcd(&mut writer)
@@ -117,6 +118,7 @@ impl Sheet {
     fn sizes(&self, writer: &mut Writer<'_>) -> fmt::Result {
         writer.gauge("kv_revision", "Revision of the last change", self.node.revision)?;
         writer.gauge("kv_revision_oldest", "Oldest revision that can be read", self.node.revision_oldest)?;
+        writer.gauge("kv_format_level", "Format level of the data", u64::from(self.node.format_level))?;
         if let Some(size) = self.data_size {
             writer.gauge("kv_data_bytes", "Size of the data folder", size)?;
         }
@@ -129,6 +131,26 @@ impl Sheet {
             )?;
         }
         Ok(())
+    }
+
+    fn history(&self, writer: &mut Writer<'_>) -> fmt::Result {
+        let history = self.node.history;
+        writer.gauge("kv_history_bytes", "Size of the earlier versions of keys", history.size)?;
+        writer.gauge("kv_history_memory_bytes", "Memory for them in the index", history.memory_size)?;
+        if let Some(budget) = history.budget {
+            writer.gauge(
+                "kv_history_budget_bytes",
+                "Size that the last 10 minutes may have",
+                budget.size_max,
+            )?;
+            writer.gauge("kv_history_memory_budget_bytes", "Memory that they may take", budget.memory_max)?;
+        }
+        let is_cut_short = flag(history.cut_to_ms.is_some());
+        writer.gauge(
+            "kv_history_cut_short",
+            "1 if the budget has removed some of the last 10 minutes",
+            is_cut_short,
+        )
     }
 
     fn packets(&self, writer: &mut Writer<'_>) -> fmt::Result {

@@ -1,0 +1,116 @@
+//! Revisions of a new cluster, the budget of its history, and the hold of its format level.
+
+use std::time::Duration;
+
+use kv_client::Outcome;
+use kv_client::api::{KeyRange, MemberChange, WatchRequest};
+use raft_node::host::HistoryBudget;
+use raft_node::machine::HistoryLimits;
+use rpc_core::runtime::Instant;
+
+use crate::cluster::{ALL, CALL, Cluster, key, on_cluster, others};
+
+async fn put(cluster: &Cluster, name: &str, value: &str) -> u64 {
+    match cluster.library().put(key(name), key(value)).await {
+        Outcome::Committed { revision, .. } => revision,
+        outcome => panic!("{outcome:?}"),
+    }
+}
+
+#[test]
+fn the_first_put_of_a_cluster_has_revision_2() {
+    for (seed, count) in [(1, 1), (2, 3), (3, 3), (4, 5)] {
+        on_cluster(seed, count, async |cluster: Cluster| {
+            assert_eq!(put(&cluster, "k", "v").await, 2);
+            cluster.crash(1);
+            cluster.start(1).await;
+            cluster.get(1, "k").await;
+            let request = WatchRequest { keys: KeyRange::default(), after: 0, wait_ms: 0 };
+            let changes = cluster.at(1).watch(request).timeout(CALL).await.unwrap().changes;
+            assert_eq!(changes.iter().map(|change| change.revision).collect::<Vec<_>>(), [2]);
+        });
+    }
+}
+
+/// Waits until all nodes have a budget for which `is_expected` returns true.
+async fn budget(cluster: &Cluster, what: &str, is_expected: impl Fn(Option<HistoryBudget>) -> bool) {
+    let has_it = |node: &u64| is_expected(cluster.server(*node).node().history_use().budget);
+    cluster.eventually(what, async || ALL.iter().all(has_it).then_some(())).await;
+}
+
+#[test]
+fn the_history_has_the_budget_that_every_member_can_afford_unless_its_size_is_set() {
+    on_cluster(5, 3, async |cluster: Cluster| {
+        let leader = cluster.leader(&ALL).await;
+        let follower = others(leader)[0];
+        let reserve = cluster.server(follower).node().space().unwrap().reserve();
+        cluster.set_free(follower, reserve + (400 << 20));
+        cluster.server(follower).node().limit_history_memory(5 << 20);
+        let is_small =
+            |it: HistoryBudget| (60..=100).contains(&(it.size_max >> 20)) && it.memory_max == 5 << 20;
+        budget(&cluster, "the budget of the follower", |it| it.is_some_and(is_small)).await;
+        cluster.set_free(follower, reserve / 2);
+        budget(&cluster, "none for a full disk", |it| it.is_some_and(|it| it.size_max == 0)).await;
+
+        cluster.server(leader).limit_history(HistoryLimits { size_max: 1 << 20, ..HistoryLimits::DEFAULT });
+        budget(&cluster, "a set size is the limit", |it| it.is_none()).await;
+        cluster.clock.sleep(Duration::from_secs(2)).await;
+        cluster.crash(leader);
+        let next = cluster.leader(&others(leader)).await;
+        cluster.clock.sleep(Duration::from_secs(3)).await;
+        assert_eq!(cluster.server(next).node().history_use().budget, None, "it keeps the size");
+    });
+}
+
+async fn change(cluster: &Cluster, change: MemberChange) {
+    let attempt = async || cluster.at(2).member_change(change.clone()).timeout(CALL).await.ok();
+    cluster.eventually("a change of the members", attempt).await;
+}
+
+fn levels(cluster: &Cluster) -> [u8; 3] {
+    ALL.map(|node| cluster.server(node).node().level())
+}
+
+#[test]
+fn one_member_holds_the_format_level_whether_it_leads_runs_or_neither() {
+    on_cluster(6, 3, async |cluster: Cluster| {
+        for node in ALL {
+            cluster.crash(node);
+            cluster.wipe(node);
+        }
+        cluster.start_holding(3, Some(6)).await;
+        cluster.start(1).await;
+        cluster.start(2).await;
+        let before = put(&cluster, "k", "1").await;
+        for leader in [1, 3] {
+            change(&cluster, MemberChange::Lead { id: Some(leader) }).await;
+            cluster.clock.sleep(Duration::from_secs(2)).await;
+            let node = cluster.server(leader).node().clone();
+            let holding = node.holding_below(7, Instant::from_nanos(u64::MAX / 2)).await;
+            assert_eq!((levels(&cluster), holding.iter().map(|it| it.id).collect()), ([6; 3], vec![3]));
+        }
+        cluster.crash(3);
+        cluster.clock.sleep(Duration::from_secs(4)).await;
+        assert_eq!(cluster.server(1).node().level(), 6);
+
+        cluster.start(3).await;
+        cluster.eventually("the switch", async || (levels(&cluster) == [7; 3]).then_some(())).await;
+        assert_eq!(put(&cluster, "k", "2").await, before + 1, "a store keeps its revisions");
+    });
+}
+
+#[test]
+fn a_member_whose_hold_comes_too_late_serves_and_can_be_replaced() {
+    on_cluster(7, 3, async |cluster: Cluster| {
+        put(&cluster, "k", "1").await;
+        cluster.crash(3);
+        cluster.start_holding(3, Some(6)).await;
+        assert_eq!(cluster.get(3, "k").await, Some(key("1")));
+
+        cluster.crash(3);
+        cluster.wipe(3);
+        cluster.start_holding(3, Some(6)).await;
+        change(&cluster, MemberChange::Replace { old: 3, address: None }).await;
+        assert_eq!((cluster.get(3, "k").await, levels(&cluster)), (Some(key("1")), [7; 3]));
+    });
+}
