@@ -10,6 +10,7 @@ mod members;
 mod repeat;
 mod snapshot;
 mod users;
+mod watch;
 mod writer;
 
 use std::sync::Arc;
@@ -17,12 +18,12 @@ use std::time::Duration;
 
 use futures_util::future::Either;
 use kv_client::api::{
-    AuthAnswer, AuthChange, AuthChanged, AuthQuestion, AuthToken, Caller, Changed, ChangesReply,
-    ChangesRequest, CommitReply, Credentials, Health, HistoryReply, KvError, LeaseKeysReply,
-    LeaseKeysRequest, LeasesReply, LeasesRequest, Login, MemberChange, ReadReply, ReadRequest, Resolved,
-    Status, VersionsRequest, WriteOp, WriteReply,
+    AuthAnswer, AuthChange, AuthChanged, AuthQuestion, AuthToken, Caller, Changed, CommitReply, Credentials,
+    Health, HistoryReply, KvError, LeaseKeysReply, LeaseKeysRequest, LeasesReply, LeasesRequest, Login,
+    MemberChange, ReadReply, ReadRequest, Resolved, Status, VersionsRequest, WriteOp, WriteReply,
 };
 use kv_client::{Client, Token};
+use kv_port::watch::Subscription;
 use kv_port::{
     Answer, Asker, Commit, Credential, Error, Grant, MemberError, Node, Snapshot, Soon, View, Written, now,
 };
@@ -160,10 +161,8 @@ impl Node for PortNode {
         self.service().map_or(0, Service::compacted)
     }
 
-    fn changes(&self, asker: Asker, request: ChangesRequest) -> Answer<ChangesReply> {
-        self.ask(asker, |call| async move {
-            call.repeat(|| call.service().changes_for(call.origin(), request.clone())).await
-        })
+    fn subscribe(&self, asker: Asker, token: Option<Arc<str>>) -> Answer<Box<dyn Subscription>> {
+        Box::pin(watch::subscribe(self.clone(), asker, token))
     }
 
     fn names_event_clusters(&self) -> bool {
@@ -230,13 +229,6 @@ impl Node for PortNode {
 
     fn identify(&self, credential: Credential<'_>) -> Soon<Login> {
         users::identify(self, credential)
-    }
-
-    fn confirm_token(&self, token: Arc<str>) -> Answer<()> {
-        self.ask(Asker::port(), |call| async move {
-            call.service().catch_up().await?;
-            call.service().identify(&token).await.map(drop)
-        })
     }
 
     fn user_removed(&self, login: Login, token: Option<Arc<str>>) -> BoxFuture<Error> {

@@ -74,6 +74,7 @@ mod requests;
 pub(crate) mod results;
 mod sessions;
 mod store;
+pub(crate) mod subscriptions;
 pub(crate) mod tokens;
 pub(crate) mod turns;
 mod watch;

@@ -650,6 +650,15 @@ impl<S: StateMachine> Node<S> {
         self.life.hears_leader()
     }
 
+    /// Waits until the entry at `index` is applied.
+    ///
+    /// # Errors
+    /// Fails if too many callers are waiting.
+    #[doc(hidden)]
+    pub async fn wait_applied(&self, index: u64) -> Result<(), WaitError> {
+        self.life.host.wait_applied(index).await
+    }
+
     /// Waits until an entry after `revision` is applied, until `deadline` at most. Since format level 1, it
     /// may return earlier: not every entry has a revision.
     ///

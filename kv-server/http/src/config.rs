@@ -7,6 +7,7 @@ use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
+use std::time::Duration;
 
 use crate::clients::ClientAuthorities;
 use crate::deprecated::hooks::{Compactions, DataSize, EventClusters, LocalRead, Metrics, Users};
@@ -38,6 +39,8 @@ pub struct Config {
     /// URL under which clients reach this port, such as `http://node1:2379`. The list of members has it.
     /// Default: the address of the port.
     pub url: Option<String>,
+    /// Time between two notices of progress for a quiet watch that asks for them. Default: 5 s.
+    pub progress_interval: Duration,
     /// Metrics of the node. Default: none, and `/metrics` has only those of the port.
     #[deprecated(note = "only the deprecated `serve` uses it")]
     pub metrics: Option<Metrics>,
@@ -80,6 +83,7 @@ impl Config {
             connections: 512,
             memory: MEMORY_DEFAULT,
             url: None,
+            progress_interval: Duration::from_secs(5),
             metrics: None,
             data_size: None,
             local_read: None,

@@ -5,6 +5,8 @@
 
 pub(crate) mod adapter;
 pub(crate) mod hooks;
+mod long_polls;
+mod previous;
 mod serving;
 mod snapshot;
 pub(crate) mod store;

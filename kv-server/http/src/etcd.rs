@@ -31,7 +31,6 @@ mod member;
 pub mod message;
 mod method;
 mod parts;
-mod progress;
 mod queue;
 mod snapshot;
 mod watch;
@@ -43,6 +42,7 @@ use futures_util::future::OptionFuture;
 use hyper::{Request, StatusCode};
 use kv_client::api::AuthError;
 use kv_port::Error;
+use rpc_core::runtime::BoxFuture;
 
 use self::encoding::Encoding;
 use self::exchange::{Answer, Answers};
@@ -224,7 +224,7 @@ pub(crate) async fn serve(
         Method::DeleteRange => call.unary(|request| translation::delete_range(g, request)).await,
         Method::Txn => call.unary(|request| translation::txn(g, request)).await,
         Method::Compact => call.unary(|request| compaction::compaction(g, request)).await,
-        Method::Watch => call.stream(|requests| watch::watch(g, requests)).await,
+        Method::Watch => call.watch().await,
         Method::LeaseGrant => call.unary(|request| lease::grant(g, request)).await,
         Method::LeaseRevoke => call.unary(|request| lease::revoke(g, request)).await,
         Method::LeaseKeepAlive => call.stream(|requests| keep_alive::keep_alive(g, requests)).await,
@@ -324,29 +324,50 @@ impl<'a> Call<'a> {
     /// Serves a request with many answers.
     fn stream<Q, A, F>(self, serve: impl FnOnce(Inbox<Q>) -> F + Send + 'a) -> Served<'a>
     where
-        Q: exchange::Request,
+        Q: exchange::Request + 'a,
         A: Answer,
         F: Future<Output = Result<Answers<A>, Fault>> + Send + 'a,
     {
+        let (gateway, encoding, ending) = (self.gateway, self.encoding, self.ending());
+        self.open(move |requests| async move {
+            Ok(encoding.stream(&gateway.runtime, serve(requests).await?, ending))
+        })
+    }
+
+    /// Serves a stream of watches, which encodes its answers itself.
+    fn watch(self) -> Served<'a> {
+        let (gateway, encoding, ending) = (self.gateway, self.encoding, self.ending());
+        self.open(move |requests| watch::watch(gateway, encoding, requests, ending))
+    }
+
+    /// Returns the future that ends a stream, with the reason.
+    fn ending(&self) -> BoxFuture<Fault> {
         let (closing, needs_leader) = (self.gateway.closing(), self.needs_leader);
         let leaderless = needs_leader.then(|| self.gateway.leader.lost());
         let removed = self.gateway.user_removed();
-        let ending = async {
+        Box::pin(async {
             tokio::select! {
                 biased;
                 () = closing => Fault::stopped(),
                 error = removed => error.into(),
                 Some(()) = OptionFuture::from(leaderless) => Fault::no_leader(),
             }
-        };
+        })
+    }
+
+    /// Passes the requests of a stream to `serve`, which returns when the answer begins.
+    fn open<Q, F>(self, serve: impl FnOnce(Inbox<Q>) -> F + Send + 'a) -> Served<'a>
+    where
+        Q: exchange::Request,
+        F: Future<Output = Result<HttpReply, Fault>> + Send + 'a,
+    {
         Box::pin(async move {
-            let answers = tokio::select! {
+            tokio::select! {
                 biased;
-                answers = serve(Inbox::new(self.encoding, self.body, Arc::clone(self.account))) => answers?,
+                reply = serve(Inbox::new(self.encoding, self.body, Arc::clone(self.account))) => reply,
                 // The client may not have sent its first message yet.
-                error = self.gateway.user_removed() => return Err(error.into()),
-            };
-            Ok(self.encoding.stream(&self.gateway.runtime, answers, ending))
+                error = self.gateway.user_removed() => Err(error.into()),
+            }
         })
     }
 

@@ -8,23 +8,24 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use kv_client::api::{
-    Attach, AuthAnswer, AuthChange, AuthChanged, AuthQuestion, Caller, Changed, ChangesReply, ChangesRequest,
-    CommitReply, Consistency, HistoryReply, KeyRange, KvError, LeasesReply, LeasesRequest, Login,
-    MemberChange, Operation, Performed, ReadReply, ReadRequest, RenewRequest, Status, TTL_MS_MIN,
-    Transaction, VersionsRequest, Wanted, WriteOp, WriteReply,
+    Attach, AuthAnswer, AuthChange, AuthChanged, AuthQuestion, Caller, Change, Changed, CommitReply,
+    Consistency, HistoryReply, KeyRange, KvError, LeasesReply, LeasesRequest, Login, MemberChange, Operation,
+    Performed, ReadReply, ReadRequest, RenewRequest, Status, TTL_MS_MIN, Transaction, VersionsRequest,
+    Wanted, WriteOp, WriteReply,
 };
 use kv_client::{TIMEOUT_DEFAULT, Token};
 use kv_port::answers::Reader;
+use kv_port::watch::{Selection, Subscription, Update, Watch};
 use kv_port::{Answer, Asker, Commit, Error, MemberError, Node, WriteError};
 use rpc_core::runtime::{BoxFuture, Runtime};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, SetOnce};
 
-use crate::budget::{Account, Budget};
+use crate::budget::{Account, Budget, Charge, Share};
 use crate::deadline::Deadline;
-use crate::feeds::Feeds;
+use crate::events::Shelf;
 use crate::guard::Guard;
 use crate::leader::Leader;
-use crate::limits::Limits;
+use crate::limits::{Limits, WATCH_COST};
 use crate::members::Members;
 use crate::settling::Settling;
 use crate::traffic::Traffic;
@@ -61,7 +62,7 @@ pub(crate) struct Shared {
     pub(crate) runtime: Runtime,
     pub(crate) site: Site,
     pub(crate) budget: Budget,
-    feeds: Feeds,
+    pub(crate) shelf: Arc<Shelf>,
     pub(crate) members: Members,
     pub(crate) leader: Leader,
     pub(crate) traffic: Traffic,
@@ -78,6 +79,14 @@ pub(crate) struct Site {
     pub(crate) guard: Guard,
     /// URL of this port.
     pub(crate) url: String,
+    /// Time between two notices of progress for a quiet watch.
+    pub(crate) progress_interval: Duration,
+}
+
+/// Place of a watch among those of the port, and its memory.
+pub(crate) struct WatchPlace {
+    _slot: OwnedSemaphorePermit,
+    _charge: Charge,
 }
 
 impl Gateway {
@@ -89,13 +98,14 @@ impl Gateway {
         limits: Limits,
         closing: Arc<SetOnce<()>>,
     ) -> Self {
+        let budget = Budget::new(runtime.clone(), limits.memory);
         let shared = Shared {
             members: Members::new(Arc::clone(&node), runtime.clone()),
             leader: Leader::new(),
             traffic: Traffic::new(),
-            feeds: Feeds::default(),
+            shelf: Arc::new(Shelf::new(&budget, limits.memory / 8)),
             node,
-            budget: Budget::new(runtime.clone(), limits.memory),
+            budget,
             runtime,
             site,
             compacted: AtomicU64::new(0),
@@ -172,11 +182,6 @@ impl Gateway {
     /// Checks that the client may make the requests of operators.
     pub(crate) fn check_operator(&self) -> Answer<()> {
         self.node.check_operator(self.asker())
-    }
-
-    /// Returns whether the client is a user, who may not be allowed to do everything.
-    pub(crate) fn is_user(&self) -> bool {
-        matches!(self.login.caller, Caller::User(_)) && self.node.requires_users()
     }
 
     /// Completes with the reason when the user of the request is removed. Until then, its token counts as used.
@@ -305,26 +310,33 @@ impl Gateway {
         self.node.read(Asker::port(), request)
     }
 
-    /// Reads the present revision for a watch of `keys`, which the client must be allowed to read.
-    pub(crate) async fn open_watch(&self, keys: KeyRange) -> Result<ReadReply, Error> {
-        if !self.is_user() {
-            return self.present().await;
-        }
-        if let Some(token) = &self.token {
-            self.node.confirm_token(Arc::clone(token)).await?;
-        }
-        let consistency = Consistency::Linearizable;
-        self.read(ReadRequest { keys, at: None, limit: 1, what: Wanted::Count, consistency }).await
+    /// Returns a subscription without watches for the client.
+    pub(crate) fn subscribe(&self) -> Answer<Box<dyn Subscription>> {
+        self.node.subscribe(self.asker(), self.token.clone())
     }
 
-    /// Returns the next changes for a watch, or none after some time. Watches of the same keys share the request.
-    pub(crate) async fn changes(&self, request: ChangesRequest) -> Result<ChangesReply, Error> {
-        self.feeds.changes(&self.node, self.asker(), request, self.runtime.now()).await
+    /// Waits for the next changes of `keys` after a revision, however long that takes, and returns the first of them.
+    pub(crate) async fn next_changes(
+        &self,
+        keys: KeyRange,
+        after: u64,
+        selection: Selection,
+    ) -> Result<Vec<Change>, Error> {
+        // The wait is a part of a request that has begun, so it outlasts the token.
+        let mut subscription = self.node.subscribe(self.asker(), None).await?;
+        subscription.add(0, Watch { keys, start: Some(after.saturating_add(1)), selection }).await?;
+        loop {
+            match subscription.update().await {
+                Update::Changes { pages, .. } => return subscription.read(&pages[0]),
+                Update::Ended { error, .. } => return Err(error),
+                Update::Progress(_) => {}
+            }
+        }
     }
 
-    /// As [`Gateway::changes`], with a request of its own. The answer may have no room for all previous values.
-    pub(crate) fn next_changes(&self, request: ChangesRequest) -> Answer<ChangesReply> {
-        self.node.changes(self.asker(), request)
+    /// Returns the memory for the answers to the client.
+    pub(crate) fn answer_memory(&self) -> Reader {
+        self.reader.clone().unwrap_or_else(|| self.budget.reader())
     }
 
     /// Returns whether a read at `revision` was refused because that revision does not exist yet.
@@ -337,9 +349,12 @@ impl Gateway {
         }
     }
 
-    /// Reserves a place for a watch; `None` if there are too many.
-    pub(crate) fn reserve_watch(&self) -> Option<OwnedSemaphorePermit> {
-        Arc::clone(&self.watches).try_acquire_owned().ok()
+    /// Reserves a place for a watch of the client; `None` if there are too many.
+    pub(crate) fn reserve_watch(&self, keys: &KeyRange) -> Option<WatchPlace> {
+        // The node keeps the bounds once more, as those of its rows.
+        let size = WATCH_COST + 2 * (keys.from.len() + keys.to.as_ref().map_or(0, |to| to.len()));
+        let charge = self.budget.take(Share::Connections, self.address?, size).ok()?;
+        Some(WatchPlace { _slot: Arc::clone(&self.watches).try_acquire_owned().ok()?, _charge: charge })
     }
 
     /// Returns the number of open watches.
@@ -356,5 +371,3 @@ impl Gateway {
 
 /// Pause before a read that was not answered is repeated.
 pub(crate) const RETRY_PAUSE: Duration = Duration::from_secs(1);
-/// Maximum time for which a node may hold a request for changes.
-pub(crate) const WAIT_MS: u32 = 2_500;

@@ -25,7 +25,7 @@ impl Leader {
     }
 
     /// Completes when there has been no leader for [`ABSENCE_MAX`].
-    pub(crate) fn lost(&self) -> impl Future<Output = ()> + Send + 'static {
+    pub(crate) fn lost(&self) -> impl Future<Output = ()> + Send + 'static + use<> {
         Arc::clone(&self.loss).notified_owned()
     }
 

@@ -4,7 +4,7 @@
 //! The layers, each of which depends only on earlier ones:
 //! - what is observed: `load`, `members`, `traffic`, `leader`
 //! - the memory budget: `budget`, and the state of a connection: `link`
-//! - what all requests share: `gateway`, with `deadline`, `feeds`, `previous`, `settling` and `limits`
+//! - what all requests share: `gateway`, with `deadline`, `events`, `settling` and `limits`
 //! - bodies of requests and answers: `body`, `gzip`, `json_size`, `reply`, `stall`
 //! - requests: `etcd`, `plain`, `health` and `page`. Their translation to the store's types has no I/O
 //! - choice of the request by its path: `router`, after the check in `guard`
@@ -22,7 +22,7 @@ mod config;
 mod deadline;
 mod deprecated;
 mod etcd;
-mod feeds;
+mod events;
 mod gateway;
 mod guard;
 mod gzip;
@@ -39,7 +39,6 @@ mod outbox;
 mod pace;
 mod page;
 mod plain;
-mod previous;
 mod reply;
 mod router;
 mod server;

@@ -2,12 +2,14 @@
 
 use std::time::Duration;
 
+use tokio::sync::Semaphore;
+
 /// Maximum numbers of things that exist at the same time.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Limits {
     /// Connections. Requests on further ones are answered with status 503.
     pub(crate) connections: usize,
-    /// Watches of all streams. Further ones are canceled.
+    /// Watches of all streams. Further ones are canceled. Only the deprecated adapter has a limit besides the memory.
     pub(crate) watches: usize,
     /// Size of the memory budget in bytes.
     pub(crate) memory: usize,
@@ -15,13 +17,9 @@ pub(crate) struct Limits {
 
 impl Default for Limits {
     fn default() -> Self {
-        Self { connections: 512, watches: 7_680, memory: MEMORY_DEFAULT }
+        Self { connections: 512, watches: Semaphore::MAX_PERMITS, memory: MEMORY_DEFAULT }
     }
 }
-
-/// Each watch has an open call to the node, unless another one has the same keys. Reads and writes need some
-/// too.
-const _: () = assert!(7_680 + 512 <= kv_client::CALLS_MAX);
 
 /// Default size of the memory budget in bytes, and the least one that has room for a request of each kind.
 pub(crate) const MEMORY_DEFAULT: usize = 768 << 20;
@@ -38,6 +36,8 @@ pub(crate) const HANDSHAKE_COST: usize = 64 * 1024;
 pub(crate) const REQUEST_COST: usize = 5 * 1024;
 /// Request that may take for ever, with its tasks and its call to the node.
 pub(crate) const LONG_REQUEST_COST: usize = 14 * 1024;
+/// Watch at the port and at the node, besides its keys.
+pub(crate) const WATCH_COST: usize = 1024;
 /// Header, besides its name and its value.
 pub(crate) const HEADER_COST: usize = 128;
 /// Headers above [`SMALL_HEAD_SIZE_MAX`], or in several frames of HTTP/2, while they arrive.
@@ -78,9 +78,6 @@ pub(crate) const SMALL_HEAD_SIZE_MAX: usize = 8 * 1024;
 /// Maximum size in bytes of the keys and values that are collected for one answer, because it is sorted,
 /// filtered or that of a transaction. Other answers are sent page by page, and may be of any size.
 pub(crate) const COLLECTED_SIZE_MAX: usize = 8 * 1024 * 1024;
-/// Maximum size in bytes of the previous values of one revision in a watch, which are one answer. A history of the
-/// default size has at most a quarter of it.
-pub(crate) const PREVIOUS_SIZE_MAX: usize = 256 * 1024 * 1024;
 
 /// Returns the flow-control window of a request of HTTP/2 in bytes. `backlog` is the size of the share that
 /// is charged one window for each body that waits. The protocol begins with a window of 64 KiB.

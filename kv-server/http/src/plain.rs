@@ -7,18 +7,19 @@ mod folders;
 mod outcome;
 mod query;
 mod text;
+mod watch;
 
 use std::io;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use futures_util::{FutureExt, StreamExt, future, stream};
+use futures_util::{StreamExt, stream};
 use hyper::header::{ETAG, HeaderName, HeaderValue, IF_MATCH, IF_NONE_MATCH};
 use hyper::http::request::Parts;
 use hyper::{Method, Request, StatusCode};
 use kv_client::api::{
-    Age, At, Attach, ChangesRequest, Consistency, KeyRange, KvError, Operation, PAGE_KEYS_MAX, ReadReply,
-    ReadRequest, Transaction, Wanted, WriteOp, check_key,
+    Age, At, Attach, Consistency, KeyRange, Operation, PAGE_KEYS_MAX, ReadReply, ReadRequest, Transaction,
+    Wanted, WriteOp, check_key,
 };
 use kv_port::{Commit, Error};
 
@@ -26,7 +27,7 @@ use self::outcome::{KV_REVISION, lease_id, refused, resolved, written};
 use self::query::{Parameters, conditions, decode, is_named};
 use crate::body::{Unread, Upload, Whole};
 use crate::budget::Account;
-use crate::gateway::{Gateway, RETRY_PAUSE, WAIT_MS};
+use crate::gateway::Gateway;
 use crate::limits::BODY_SIZE_MAX;
 use crate::reply::{self, HttpReply, Type};
 
@@ -81,7 +82,7 @@ pub(crate) async fn serve(
             _ => get(gateway, key, &parts, parameters).await,
         }
     } else if let Some(prefix) = path.strip_prefix("/watch/") {
-        watch(gateway, decode(prefix), &parts, parameters).await
+        watch::watch(gateway, decode(prefix), &parts, parameters).await
     } else if let Some(token) = path.strip_prefix("/resolve/") {
         resolve(gateway, token).await
     } else if flows::methods(path).is_some() {
@@ -276,78 +277,4 @@ async fn resolve(gateway: &Gateway, name: &str) -> Result<HttpReply, String> {
         Err(error) => return Ok(refused(&error)),
     };
     Ok(resolved(token, name, gateway.node.resolve(token).await))
-}
-
-/// Returns the changes of all keys with a prefix as server-sent events.
-async fn watch(
-    gateway: &Arc<Gateway>,
-    prefix: Bytes,
-    parts: &Parts,
-    mut parameters: Parameters,
-) -> Result<HttpReply, String> {
-    // A client that connects again sends the id of the last event that it got.
-    let last = parts.headers.get("last-event-id").map(|id| Bytes::copy_from_slice(id.as_bytes()));
-    let given = parameters.take("after");
-    parameters.finish()?;
-    let after = last.filter(|id| !id.is_empty()).or(given).map(|id| {
-        let id = String::from_utf8_lossy(&id);
-        event_id::parse(&id).ok_or_else(|| format!("`{id}` is neither a revision nor the id of an event"))
-    });
-    let keys = KeyRange::of_prefix(prefix);
-    let request = match begin(gateway, keys, after.transpose()?).await {
-        Ok(request) => request,
-        Err(Error::Store(KvError::ForeignCluster { cluster })) => {
-            let message = format!("this revision is not one of cluster {cluster:032x}: read the keys again");
-            return Ok(error(StatusCode::GONE, "foreign_cluster", &message));
-        }
-        Err(refusal) => return Ok(refused(&refusal)),
-    };
-    let Some(place) = gateway.reserve_watch() else {
-        return Ok(error(StatusCode::SERVICE_UNAVAILABLE, "busy", "too many watches; try again later"));
-    };
-    let closing = gateway.closing();
-    let removed = gateway.user_removed();
-    // This keeps the token in use. The last event comes from the request for changes, which is denied as well.
-    let ending = future::select(Box::pin(closing), Box::pin(removed.then(|_| future::pending::<()>())));
-    let gateway = Arc::clone(gateway);
-    let events = stream::unfold(Some((request, place)), move |state| {
-        let gateway = Arc::clone(&gateway);
-        async move {
-            let (mut request, place) = state?;
-            let text = match gateway.changes(request.clone()).await {
-                Ok(reply) => {
-                    request.after.revision = request.after.revision.max(reply.revision);
-                    let is_named = gateway.node.names_event_clusters();
-                    text::events(&reply.changes, is_named.then_some(reply.cluster))
-                }
-                Err(refusal) if refusal.is_final() => {
-                    return Some((text::last_event(refusal.code(), &refusal.to_string()).into(), None));
-                }
-                Err(_) => {
-                    gateway.runtime.sleep(RETRY_PAUSE).await;
-                    String::new()
-                }
-            };
-            // A comment shows whether the client is still there, and proxies that the answer is in use.
-            let text = if text.is_empty() { ":\n\n".to_owned() } else { text };
-            Some((text.into(), Some((request, place))))
-        }
-    });
-    Ok(reply::stream(Type::Events, events.take_until(ending)))
-}
-
-/// Returns the first request of a watch. Checks that the changes after the revision are known.
-async fn begin(gateway: &Gateway, keys: KeyRange, after: Option<At>) -> Result<ChangesRequest, Error> {
-    keys.check()?;
-    let present = gateway.present().await?;
-    let cluster = present.cluster;
-    let At { cluster: named, revision } = after.unwrap_or(At { cluster: None, revision: present.revision });
-    if named.is_some_and(|named| named != cluster) || revision > present.revision {
-        // A revision that this cluster has not reached was given by another one.
-        return Err(KvError::ForeignCluster { cluster }.into());
-    }
-    let after = At { cluster: Some(cluster), revision };
-    let request = ChangesRequest { keys, after, wait_ms: WAIT_MS, previous: false };
-    gateway.next_changes(ChangesRequest { wait_ms: 0, ..request.clone() }).await?;
-    Ok(request)
 }

@@ -169,10 +169,8 @@ pub(crate) fn frames(
     reply(StatusCode::OK, content, Body::new(Content::Parts(Box::pin(frames))))
 }
 
-/// Creates an answer whose body is a stream without errors. Its parts are sent while others are awaited, so
-/// proxies must pass on each at once.
-pub(crate) fn stream(content: Type, lines: impl Stream<Item = Bytes> + Send + 'static) -> HttpReply {
-    let mut reply = parts(content, lines.map(Ok));
+/// Marks an answer whose parts are sent while others are awaited, so that proxies pass on each at once.
+pub(crate) fn unbuffered(mut reply: HttpReply) -> HttpReply {
     let headers = reply.headers_mut();
     // nginx collects 4 KiB otherwise.
     headers.insert(X_ACCEL_BUFFERING, HeaderValue::from_static("no"));

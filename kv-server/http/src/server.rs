@@ -102,7 +102,7 @@ pub fn serve_node(config: Config, node: Arc<dyn Node>, shutdown: BoxFuture<()>) 
     open(config, limits, node, shutdown)
 }
 
-fn limits_of(config: &Config) -> Limits {
+pub(crate) fn limits_of(config: &Config) -> Limits {
     Limits { connections: config.connections, memory: config.memory.max(MEMORY_MIN), ..Limits::default() }
 }
 
@@ -142,6 +142,7 @@ fn start(
     let address = config.listen;
     let closing = Arc::new(SetOnce::new());
     let site = Site {
+        progress_interval: config.progress_interval,
         guard: Guard::new(config.token, config.hosts, tls.is_some())
             .with_url(config.url.clone())
             .with_certificates(authorities.is_some()),

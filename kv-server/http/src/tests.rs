@@ -6,7 +6,6 @@ mod budget;
 mod cancel;
 mod clients;
 mod etcd;
-mod feeds;
 mod gone;
 mod grpc;
 mod grpc_client;

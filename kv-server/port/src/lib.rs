@@ -8,6 +8,7 @@ pub mod answers;
 mod error;
 mod node;
 pub mod txn;
+pub mod watch;
 
 pub use error::{Error, MemberError, WriteError};
 pub use node::{

@@ -8,16 +8,16 @@ use std::time::Duration;
 
 use futures_util::future::Either;
 use kv_client::api::{
-    AuthAnswer, AuthChange, AuthChanged, AuthQuestion, AuthToken, Caller, Changed, ChangesReply,
-    ChangesRequest, CommitReply, Credentials, Health, HistoryReply, LeaseKeysReply, LeaseKeysRequest,
-    LeasesReply, LeasesRequest, Login, MemberChange, ReadReply, ReadRequest, Resolved, Status, Terms,
-    Transaction, VersionsRequest, WriteOp, WriteReply,
+    AuthAnswer, AuthChange, AuthChanged, AuthQuestion, AuthToken, Caller, Changed, CommitReply, Credentials,
+    Health, HistoryReply, LeaseKeysReply, LeaseKeysRequest, LeasesReply, LeasesRequest, Login, MemberChange,
+    ReadReply, ReadRequest, Resolved, Status, Terms, Transaction, VersionsRequest, WriteOp, WriteReply,
 };
 use kv_client::{Client, TIMEOUT_DEFAULT, Token};
 use rpc_core::runtime::BoxFuture;
 
 use crate::answers::Reader;
 use crate::error::{Error, MemberError, WriteError};
+use crate::watch::Subscription;
 
 /// Node to which a port belongs. The port has no other way to it.
 ///
@@ -83,8 +83,8 @@ pub trait Node: Send + Sync {
     /// Returns the revision of the last compaction, as far as the node knows; 0 if there was none.
     fn compacted(&self) -> u64;
 
-    /// Returns the changes after a revision, or waits for one. The answer may have no room for all previous values.
-    fn changes(&self, asker: Asker, request: ChangesRequest) -> Answer<ChangesReply>;
+    /// Returns a subscription without watches. It creates one only while `token` is valid, if the client has one.
+    fn subscribe(&self, asker: Asker, token: Option<Arc<str>>) -> Answer<Box<dyn Subscription>>;
 
     /// Returns whether the ports of all members know ids of events that name the cluster.
     fn names_event_clusters(&self) -> bool;
@@ -124,9 +124,6 @@ pub trait Node: Send + Sync {
     /// Returns the client that shows a credential. Fails with [`Error::Auth`] if a user is needed and the credential
     /// names none, and with other errors if the node cannot tell now.
     fn identify(&self, credential: Credential<'_>) -> Soon<Login>;
-
-    /// Checks that a token is still valid after all changes of users that were answered before.
-    fn confirm_token(&self, token: Arc<str>) -> Answer<()>;
 
     /// Waits until the user of a login is removed, and returns the reason for the client. Until then, the token counts
     /// as used.

@@ -14,6 +14,7 @@ use super::writer::{Write, Writer};
 use crate::crossing::Crossing;
 use crate::server::Server;
 use crate::service::origin::Origin;
+use crate::service::subscriptions::Hub;
 use crate::service::{Running, Service};
 
 /// Parts of a node's process that the node itself does not know. A simulated node has none.
@@ -48,6 +49,7 @@ pub(super) struct Shared {
 pub(super) struct Started {
     pub(super) server: Server,
     pub(super) running: Running,
+    pub(super) hub: Arc<Hub>,
     crossing: Crossing<Arc<Inside>>,
 }
 
@@ -90,7 +92,8 @@ impl PortNode {
         let inside = Inside { service: Arc::clone(service), writer: Writer::new(Arc::clone(service)) };
         let crossing = Crossing::start(&self.0.runtime, service.runtime(), Arc::new(inside));
         let running = server.running();
-        let _ = self.0.started.set(Started { server: server.clone(), running, crossing });
+        let hub = Arc::new(Hub::new(running.node.clone(), self.0.runtime.clone()));
+        let _ = self.0.started.set(Started { server: server.clone(), running, hub, crossing });
     }
 
     /// Closes the sessions of the port within `patience`, except for those with a write of unknown outcome.

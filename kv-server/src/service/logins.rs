@@ -83,6 +83,24 @@ impl Service {
         access::catch_up(&running.node, self.runtime.now() + CATCH_UP_TIME_MAX).await
     }
 
+    /// As [`Service::catch_up`], but fails at once if the node has no leader, and soon if it loses it.
+    pub(crate) async fn catch_up_if_led(&self) -> Result<(), Error> {
+        let node = &self.running.wait().await.node;
+        if node.level() == 0 {
+            // A new cluster has no state to fall back on, so its first election is awaited.
+            let _ = node.wait_for(|_| node.level() > 0, self.runtime.now() + CATCH_UP_TIME_MAX).await;
+        }
+        if !node.hears_leader() {
+            return Err(KvError::NoQuorum.into());
+        }
+        Ok(access::catch_up(node, self.runtime.now() + access::CONFIRM_TIME_MAX).await?)
+    }
+
+    /// Checks that a token would be accepted for a new request, as far as this node knows.
+    pub(crate) fn check_token(&self, token: &str) -> Result<(), Error> {
+        self.identify_locally(self.running.get().ok_or(KvError::NoQuorum)?, token).map(drop)
+    }
+
     /// As [`Service::identify`], in the state that this node has applied.
     fn identify_locally(&self, running: &Running, token: &str) -> Result<Login, Error> {
         // Before the look, which holds a lock.

@@ -28,6 +28,7 @@ mod run;
 mod simulation;
 mod state;
 mod strace;
+mod subscriptions;
 mod user_keys;
 mod users;
 mod watches;

@@ -1,18 +1,19 @@
 //! [`Node`] over a client and the hooks of the [`Config`].
 
 use std::future::{pending, ready};
-use std::sync::atomic::Ordering;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use futures_util::future::{Either, try_join_all};
 use kv_client::api::{
     AuthAnswer, AuthChange, AuthChanged, AuthError, AuthQuestion, AuthToken, Caller, ChangeError, Changed,
-    ChangesReply, ChangesRequest, CommitReply, Consistency, Credentials, Health, HistoryReply, KvError,
-    LeaseKeysReply, LeaseKeysRequest, LeasesReply, LeasesRequest, Login, MemberChange, ReadReply,
-    ReadRequest, RenewRequest, Resolved, Status, VersionsRequest, WriteOp, WriteReply,
+    CommitReply, Consistency, Credentials, Health, HistoryReply, KvError, LeaseKeysReply, LeaseKeysRequest,
+    LeasesReply, LeasesRequest, Login, MemberChange, ReadReply, ReadRequest, RenewRequest, Resolved, Status,
+    VersionsRequest, WriteOp, WriteReply,
 };
 use kv_client::{Client, Refusal, Token};
+use kv_port::watch::Subscription;
 use kv_port::{
     Answer, Asker, Commit, Credential, Error, Grant, MemberError, Node, Snapshot, Soon, View, WriteError,
     Written, now,
@@ -20,6 +21,7 @@ use kv_port::{
 use rpc_core::rpc::{CallError, CallOutcome};
 use rpc_core::runtime::{BoxFuture, Instant, Runtime};
 
+use super::long_polls::{Changes, LongPolls};
 use super::store::Store;
 use super::{snapshot, wire};
 use crate::config::Config;
@@ -38,6 +40,8 @@ struct Shared {
     seen: Mutex<Option<Seen>>,
     /// Locked by the request that asks for a newer one.
     asking: tokio::sync::Mutex<()>,
+    /// Last number that a subscription has given to its changes.
+    last_feed: Arc<AtomicU64>,
 }
 
 #[derive(Clone, Copy)]
@@ -49,7 +53,13 @@ struct Seen {
 
 impl<S: Store> Adapter<S> {
     pub(crate) fn new(store: S, hooks: Config, runtime: Runtime) -> Self {
-        let shared = Shared { hooks, runtime, seen: Mutex::default(), asking: tokio::sync::Mutex::default() };
+        let shared = Shared {
+            hooks,
+            runtime,
+            seen: Mutex::default(),
+            asking: tokio::sync::Mutex::default(),
+            last_feed: Arc::default(),
+        };
         Self { store, shared: Arc::new(shared) }
     }
 
@@ -253,8 +263,15 @@ impl<S: Store> Node for Adapter<S> {
         self.hooks().compactions.as_ref().map_or(0, |compactions| compactions.last())
     }
 
-    fn changes(&self, asker: Asker, request: ChangesRequest) -> Answer<ChangesReply> {
-        self.ask(&asker, |store| async move { store.changes(request).await })
+    /// The hooks do not tell whether a token is still valid.
+    fn subscribe(&self, asker: Asker, _: Option<Arc<str>>) -> Answer<Box<dyn Subscription>> {
+        let (adapter, client) = (self.clone(), asker.clone());
+        let changes: Changes = Arc::new(move |request| {
+            adapter.ask(&client, |store| async move { store.changes(request).await })
+        });
+        let (runtime, last_feed) = (self.shared.runtime.clone(), Arc::clone(&self.shared.last_feed));
+        let polls = LongPolls::new(Arc::new(self.clone()), asker, changes, runtime, last_feed);
+        Box::pin(ready(Ok(Box::new(polls) as Box<dyn Subscription>)))
     }
 
     fn names_event_clusters(&self) -> bool {
@@ -360,11 +377,6 @@ impl<S: Store> Node for Adapter<S> {
             let name = users.of_token(token.ok_or(AuthError::UserEmpty)?).await.map_err(wire::error)?;
             Ok(Caller::User(name).into())
         }))
-    }
-
-    fn confirm_token(&self, token: Arc<str>) -> Answer<()> {
-        let login = self.identify(Credential::Token(&token));
-        Box::pin(async move { login.await.map(drop) })
     }
 
     /// The hooks do not tell. The next request of a stream is refused.

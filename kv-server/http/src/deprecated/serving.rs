@@ -7,8 +7,10 @@ use kv_client::{Client, Endpoint};
 use rpc_core::driver::system;
 
 use super::adapter::Adapter;
+use super::long_polls::WATCHES_MAX;
 use crate::config::Config;
-use crate::server::{Serving, serve_node};
+use crate::limits::Limits;
+use crate::server::{Serving, limits_of, open};
 
 /// Opens the HTTP port, and serves it until `shutdown` completes. Must be called in a tokio runtime with
 /// timers and I/O, on which all of its work runs.
@@ -25,7 +27,8 @@ pub fn serve(
     shutdown: impl Future<Output = ()> + Send + 'static,
 ) -> io::Result<Serving> {
     let node = adapt(&config, client)?;
-    serve_node(config, node, Box::pin(shutdown))
+    let limits = Limits { watches: WATCHES_MAX, ..limits_of(&config) };
+    open(config, limits, node, Box::pin(shutdown))
 }
 
 /// It is not generic, so that the adapter is compiled with this crate, and not again with each program.

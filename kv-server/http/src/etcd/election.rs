@@ -4,7 +4,8 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use futures_util::stream;
-use kv_client::api::{At, Attach, Candidacy, Candidates, ChangesRequest, Item};
+use kv_client::api::{Attach, Candidacy, Candidates, Item};
+use kv_port::watch::Selection;
 
 use super::call::identity;
 use super::convert::{int, key_range, or_zero};
@@ -16,7 +17,7 @@ use super::message::{
     UnlockRequest,
 };
 use super::queue::{Place, clients, commit_guarded};
-use crate::gateway::{Gateway, RETRY_PAUSE, WAIT_MS};
+use crate::gateway::{Gateway, RETRY_PAUSE};
 
 /// Waits for a lock. The client has it until it unlocks the key, or until the lease ends.
 pub(crate) async fn lock(gateway: &Arc<Gateway>, request: LockRequest) -> Result<LockResponse, Fault> {
@@ -123,19 +124,17 @@ pub(crate) async fn observe(
                     let (modified, header) = (item.modified, identity.header(revision));
                     return Some((Ok(LeaderResponse { header, kv: Some(item.into()) }), Some(modified)));
                 }
-                let after = At { cluster: Some(identity.cluster), revision };
-                wait_for_change(&gateway, &name, after).await;
+                wait_for_change(&gateway, &name, revision).await;
             }
         }
     });
     Ok(Box::pin(leaders))
 }
 
-/// Waits until a key of the election changes, or for a while.
-async fn wait_for_change(gateway: &Gateway, name: &Bytes, after: At) {
-    let request =
-        ChangesRequest { keys: Candidates::of(name).keys(), after, wait_ms: WAIT_MS, previous: false };
-    if gateway.next_changes(request).await.is_err_and(|refusal| !refusal.is_denial()) {
+/// Waits until a key of the election changes after a revision, or until that cannot be known.
+async fn wait_for_change(gateway: &Gateway, name: &Bytes, after: u64) {
+    let changes = gateway.next_changes(Candidates::of(name).keys(), after, Selection::default()).await;
+    if changes.is_err_and(|error| !error.is_final()) {
         gateway.runtime.sleep(RETRY_PAUSE).await;
     }
 }

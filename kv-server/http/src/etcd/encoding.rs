@@ -103,8 +103,8 @@ impl Encoding {
 
 /// One message of a stream in JSON.
 #[derive(Serialize)]
-struct Streamed<T> {
-    result: T,
+pub(super) struct Streamed<T> {
+    pub(super) result: T,
 }
 
 /// Reads a request in JSON. An empty body is a request with default values.

@@ -9,16 +9,17 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use kv_client::api::{
-    At, Attach, Candidacy, Candidates, Change, ChangesRequest, Item, KeyRange, Operation, OperationResult,
-    ReadReply, ReadRequest, RenewRequest, Transaction,
+    At, Attach, Candidacy, Candidates, Change, Item, KeyRange, Operation, OperationResult, ReadReply,
+    ReadRequest, RenewRequest, Transaction,
 };
 use kv_client::{QueueStore, Reason, Refusal, wait_until_first};
 use kv_port::Error;
+use kv_port::watch::Selection;
 
 use super::call::{Identity, commit, identity};
 use super::fault::{Code, Fault};
 use crate::deprecated::translation;
-use crate::gateway::{Gateway, RETRY_PAUSE, WAIT_MS};
+use crate::gateway::{Gateway, RETRY_PAUSE};
 
 /// Time to live of the lease that is granted to a client without one, as in etcd.
 const TTL: Duration = Duration::from_secs(60);
@@ -137,10 +138,12 @@ impl QueueStore for Waiting<'_> {
     }
 
     async fn changes(&self, keys: KeyRange, after: &mut At) -> Result<Vec<Change>, Refusal> {
-        let request = ChangesRequest { keys, after: *after, wait_ms: WAIT_MS, previous: false };
-        let reply = self.gateway.next_changes(request).await.map_err(|error| self.note(error))?;
-        after.revision = after.revision.max(reply.revision);
-        Ok(reply.changes)
+        // A candidate waits only for the removal of the key before its own.
+        let removals = Selection { no_puts: true, ..Selection::default() };
+        let changes = self.gateway.next_changes(keys, after.revision, removals).await;
+        let changes = changes.map_err(|error| self.note(error))?;
+        after.revision = changes.last().map_or(after.revision, |change| change.revision);
+        Ok(changes)
     }
 }
 

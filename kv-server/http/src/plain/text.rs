@@ -66,11 +66,11 @@ pub(super) fn item(item: &Item, revision: u64) -> String {
 
 /// Returns changes as server-sent events, whose ids name the cluster if it is given. The id stands at the
 /// last event of each revision, so that a client that continues after an id misses no other key of the same
-/// transaction.
-pub(super) fn events(changes: &[Change], cluster: Option<u128>) -> String {
+/// transaction. If the last revision `is_continued` by further changes, it gets no id yet.
+pub(super) fn events(changes: &[Change], cluster: Option<u128>, is_continued: bool) -> String {
     let mut text = String::new();
     for (index, change) in changes.iter().enumerate() {
-        let is_last = changes.get(index + 1).is_none_or(|next| next.revision != change.revision);
+        let is_last = changes.get(index + 1).map_or(!is_continued, |next| next.revision != change.revision);
         if is_last {
             text.push_str(&format!("id: {}\n", event_id::text(change.revision, cluster)));
         }
@@ -109,12 +109,16 @@ mod tests {
         let changes = [change(b"a", Some(&item), 5), change(b"\xff", None, 5), change(b"b", None, 6)];
         let (five, six) = (event_id::text(5, Some(1)), event_id::text(6, Some(1)));
         assert_eq!(
-            events(&changes, Some(1)),
+            events(&changes, Some(1), false),
             format!(
                 "data: {{\"event\":\"put\",\"key\":\"a\",\"value\":\"1\\n2\",\"rev\":5}}\n\n\
                  id: {five}\ndata: {{\"event\":\"delete\",\"key_b64\":\"/w==\",\"rev\":5}}\n\n\
                  id: {six}\ndata: {{\"event\":\"delete\",\"key\":\"b\",\"rev\":6}}\n\n"
             )
+        );
+        assert!(
+            !events(&changes[..2], None, true).contains("id:"),
+            "a client would continue after the revision"
         );
     }
 }

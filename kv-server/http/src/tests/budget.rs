@@ -163,9 +163,11 @@ async fn unfinished_messages_give_way_and_silent_streams_stay() {
 async fn messages_that_back_up_are_charged() {
     let port = small_port();
     let client = GrpcClient::with_window(&port, 1_000).await;
-    // Each empty request is refused with a longer answer.
-    let empty = Bytes::from(frame(&WatchRequest::default()).repeat(3_000));
-    let endless = stream::iter([frame(&watch("a"))]).chain(stream::repeat(empty));
+    // Each of these requests is refused with a longer answer.
+    let create_request = Some(WatchCreateRequest { start_revision: -1, ..WatchCreateRequest::default() });
+    let refused =
+        Bytes::from(frame(&WatchRequest { create_request, ..WatchRequest::default() }).repeat(1_000));
+    let endless = stream::iter([frame(&watch("a"))]).chain(stream::repeat(refused));
     let _unread = client.send(WATCH, body_of(endless.map(io::Result::Ok))).await;
     // 64 KiB that were read ahead, a window of 64 KiB, and about 50 KiB for two connections with a request each.
     while charged(&port).await < 160 << 10 {}

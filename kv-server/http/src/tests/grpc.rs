@@ -440,9 +440,15 @@ async fn large_changes_come_in_fragments_if_the_client_asks_for_it() {
     for key in ["a", "b", "c", "d", "e"] {
         port.store.put(key, &"x".repeat(900_000));
     }
+    assert_eq!(port.etcd("/v3/kv/deleterange", r#"{"key":"YQ==","range_end":"AA=="}"#).await.0, 200);
     for (fragment, expected) in [(false, vec![(5, false)]), (true, vec![(2, true), (2, true), (1, false)])] {
-        let watch =
-            WatchCreateRequest { range_end: "\0".into(), start_revision: 1, fragment, ..watch_of("a") };
+        let watch = WatchCreateRequest {
+            range_end: "\0".into(),
+            start_revision: 6,
+            prev_kv: true,
+            fragment,
+            ..watch_of("a")
+        };
         let (_requests, mut answers) = client.open(WATCH, &create(watch)).await;
         next(&mut answers).await;
         for expected in expected {

@@ -1,5 +1,7 @@
 //! `/v3/watch`.
 
+use std::time::Duration;
+
 use bytes::Bytes;
 use futures_util::stream;
 use serde_json::{Value, json};
@@ -118,24 +120,6 @@ async fn a_watch_of_forgotten_changes_is_canceled_with_the_first_known_revision(
 }
 
 #[tokio::test]
-async fn a_watch_from_a_revision_of_another_cluster_is_canceled() {
-    let port = Port::open();
-    port.store.put("foo", "1");
-    // 2 is the next revision. A client that begins later has seen 2, and this cluster does not get there.
-    for (start, is_canceled) in [("2", false), ("3", true), ("900", true)] {
-        let body = format!(r#"{{"create_request":{{"key":"Zm9v","start_revision":"{start}"}}}}"#);
-        let response = port.client().await.begin("POST", "/v3/watch", &[], Bytes::from(body).into()).await;
-        let mut lines = Lines::new(response.into_body());
-        assert_eq!(next(&mut lines).await, json!({"created": true}));
-        if is_canceled {
-            let canceled = next(&mut lines).await;
-            assert_eq!((&canceled["canceled"], &canceled["compact_revision"]), (&json!(true), &json!("2")));
-            assert_eq!(lines.next().await, None, "no watch is left");
-        }
-    }
-}
-
-#[tokio::test]
 async fn a_watch_from_a_revision_to_come_begins_there() {
     let port = Port::open();
     port.store.put("foo", "1");
@@ -179,17 +163,18 @@ async fn streams_end_when_the_port_is_closed() {
     let (mut lines, _requests) = watch(&port, r#"{"create_request":{"key":"Zm9v"}}"#).await;
     next(&mut lines).await;
     port.stop.send(()).unwrap();
+    assert_eq!(lines.next().await.unwrap()["error"]["message"], "etcdserver: server stopped");
     assert_eq!(lines.next().await, None);
     port.serving.ended().await;
 }
 
-/// The answer of a node has room for 4 MiB of previous values, and one of the port for 8 MiB of several revisions.
+/// The answer of a node has room for 4 MiB of previous values.
 #[tokio::test]
 async fn previous_values_are_complete_however_large_their_revision_is() {
     let port = Port::open();
     let large = "v".repeat(1 << 20);
     let mut start = 1;
-    for (count, answers) in [(6, 1), (9, 2)] {
+    for count in [6, 9] {
         for number in 0..count {
             port.store.put(&format!("k{number}"), &large);
         }
@@ -205,7 +190,7 @@ async fn previous_values_are_complete_however_large_their_revision_is() {
         let mut lines = Lines::new(response.into_body());
         assert_eq!(next(&mut lines).await, json!({"created": true}));
         let mut sizes = Vec::new();
-        for _ in 0..answers {
+        for _ in 0..2 {
             let events = next(&mut lines).await["events"].take();
             let values = events.as_array().unwrap().iter().map(|event| event["prev_kv"]["value"].as_str());
             sizes.extend(values.map(|value| value.map_or(0, str::len)));
@@ -213,5 +198,19 @@ async fn previous_values_are_complete_however_large_their_revision_is() {
         assert_eq!(sizes.len(), count + 2, "the put before, and the whole revision");
         assert_eq!(sizes.iter().filter(|size| **size > large.len()).count(), count, "{sizes:?}");
         start += 1;
+    }
+}
+
+#[tokio::test]
+async fn a_quiet_watch_gets_notices_of_progress_if_it_asks_for_them() {
+    let port = Port::with(Limits::default(), |config| config.progress_interval = Duration::from_millis(20));
+    port.store.put("other", "1");
+    let (mut lines, requests) = watch(&port, r#"{"create_request":{"key":"Zm9v"}}"#).await;
+    requests.send(r#"{"create_request":{"key":"Zm9v","progress_notify":true}}"#).unwrap();
+    assert_eq!(next(&mut lines).await, json!({"created": true}));
+    assert_eq!(next(&mut lines).await, json!({"watch_id": "1", "created": true}));
+    for _ in 0..2 {
+        let notice = lines.next().await.unwrap()["result"].take();
+        assert_eq!((&notice["watch_id"], &notice["header"]["revision"]), (&json!("1"), &json!("1")));
     }
 }

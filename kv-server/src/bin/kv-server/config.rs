@@ -87,6 +87,9 @@ pub(crate) struct RunArgs {
     /// Allow an HTTP port without token or TLS on addresses other than loopback
     #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     pub(crate) http_insecure: Option<String>,
+    /// Time between two notices of progress for a quiet watch of etcd's API that asks for them [default: 5s]
+    #[arg(long, value_name = "TIME")]
+    pub(crate) http_progress_interval: Option<String>,
     /// Memory that this node may use, as in 500MB [default: what its control group or the machine allows]
     #[arg(long, value_name = "SIZE")]
     pub(crate) memory: Option<String>,
@@ -193,6 +196,7 @@ settings! {
     http_tls_key,
     http_client_ca,
     http_insecure,
+    http_progress_interval,
     audit_file,
 }
 

@@ -49,8 +49,15 @@ pub(crate) struct HttpConfig {
 pub(crate) const IS_BUILT: bool = true;
 
 /// Settings that have no effect without `http`.
-const DETAILS: [&str; 6] =
-    ["http_advertise", "http_token_file", "http_tls_cert", "http_tls_key", "http_client_ca", "http_insecure"];
+const DETAILS: [&str; 7] = [
+    "http_advertise",
+    "http_token_file",
+    "http_tls_cert",
+    "http_tls_key",
+    "http_client_ca",
+    "http_progress_interval",
+    "http_insecure",
+];
 /// Time limit for closing the port. Open requests have 2 s to end.
 const CLOSE_TIME_MAX: Duration = Duration::from_secs(3);
 /// Time limit for closing the sessions of the port.
@@ -103,6 +110,9 @@ pub(crate) fn load(
                        --http-client-ca, or add --http-insecure if the network is trusted";
         return Err(settings.contradiction("http", problem));
     }
+    if let Some(interval) = settings.optional("http_progress_interval", progress_interval)? {
+        config.progress_interval = interval;
+    }
     Ok(Some(HttpConfig { port: config, tls, client_ca }))
 }
 
@@ -114,6 +124,18 @@ fn url(text: &str) -> anyhow::Result<(String, String)> {
     let address = member_address(address).map_err(|problem| anyhow!("has an address that {problem}"))?;
     let host = address.rsplit_once(':').map_or("", |(host, _)| host);
     Ok((url.to_owned(), host.to_owned()))
+}
+
+fn progress_interval(text: &str) -> anyhow::Result<Duration> {
+    let interval = match text.trim().strip_suffix("ms") {
+        Some(number) => number.parse().ok().map(Duration::from_millis),
+        None => kv_client::period::parse(text.trim()).map(Duration::from_secs),
+    };
+    let interval = interval.context("must be a number and ms, s, m or h, as in 5s")?;
+    if !(Duration::from_millis(100)..=Duration::from_secs(24 * 3_600)).contains(&interval) {
+        bail!("must be 100ms to 24h");
+    }
+    Ok(interval)
 }
 
 fn token(file: &Path) -> anyhow::Result<String> {
@@ -276,6 +298,17 @@ mod tests {
         };
         let loaded = RunConfig::load(RunArgs::default(), variable);
         loaded.map(|config| config.http.map(|http| http.port)).map_err(|error| error.to_string())
+    }
+
+    #[test]
+    fn the_interval_of_progress_notices_has_units_and_bounds() {
+        let interval_ms = |text| {
+            let config = load(&[("KV_HTTP", "127.0.0.1:2379"), ("KV_HTTP_PROGRESS_INTERVAL", text)])?;
+            Ok::<_, String>(config.unwrap().progress_interval.as_millis())
+        };
+        assert_eq!(["", "250ms", "10m"].map(interval_ms), [Ok(5_000), Ok(250), Ok(600_000)]);
+        assert!(interval_ms("0").unwrap_err().ends_with("must be 100ms to 24h"));
+        assert!(interval_ms("soon").unwrap_err().ends_with("as in 5s"));
     }
 
     #[test]

@@ -29,7 +29,8 @@ impl RowRange {
     }
 
     /// Returns the common prefix of all keys in the range.
-    fn home(&self) -> Bytes {
+    #[doc(hidden)]
+    pub fn home(&self) -> Bytes {
         let Some(to) = &self.to else { return Bytes::new() };
         let common = self.from.iter().zip(to).take_while(|(from, to)| from == to).count();
         // If `to` is the next prefix after that of `from`, all keys between them have one more byte in

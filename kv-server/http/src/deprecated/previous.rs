@@ -1,23 +1,25 @@
 //! Changes with the states before them. The answer of a node has room for 4 MiB of those; the rest is read here.
 
 use bytes::Bytes;
-use kv_client::api::{ChangesReply, ChangesRequest, KvError};
+use kv_client::api::{ChangesReply, KvError};
 use kv_port::{Asker, Error, Node};
 
-use crate::limits::{COLLECTED_SIZE_MAX, PREVIOUS_SIZE_MAX};
+/// Maximum size in bytes of the previous values of several revisions in one answer.
+const COLLECTED_SIZE_MAX: usize = 8 << 20;
+/// Maximum size in bytes of the previous values of one revision.
+const PREVIOUS_SIZE_MAX: usize = 256 << 20;
 
-/// As [`Node::changes`], with all previous values that were requested. The answer ends before the revision with which
+/// Reads the previous values for which an answer had no room. It then ends before the revision with which
 /// they would exceed [`COLLECTED_SIZE_MAX`] bytes, unless that is its first one.
 ///
 /// # Errors
-/// Fails as [`Node::changes`] and [`Node::read`] do, and with [`KvError::Denied`] if the previous values of the
+/// Fails as [`Node::read`] does, and with [`KvError::Denied`] if the previous values of the
 /// next revision have more than [`PREVIOUS_SIZE_MAX`] bytes.
-pub(crate) async fn changes(
+pub(super) async fn complete(
     node: &dyn Node,
     asker: &Asker,
-    request: ChangesRequest,
+    mut reply: ChangesReply,
 ) -> Result<ChangesReply, Error> {
-    let mut reply = node.changes(asker.clone(), request).await?;
     let first = reply.changes.first().map(|change| change.revision);
     let (cluster, mut size) = (reply.cluster, 0);
     for change in &mut reply.changes {

@@ -1,0 +1,174 @@
+//! Answers on a stream of watches, as bytes of gRPC or JSON. Their changes are added page by page.
+
+use std::io;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use hyper::HeaderMap;
+use hyper::body::Frame;
+use kv_client::api::KvError;
+use kv_port::Error;
+use kv_port::watch::{Page, Subscription};
+use prost::Message;
+use tokio::task::yield_now;
+
+use crate::etcd::call::Identity;
+use crate::etcd::encoding::{Encoding, Streamed};
+use crate::etcd::fault::Fault;
+use crate::etcd::message::WatchResponse;
+use crate::etcd::{grpc, watcher};
+use crate::events::{Format, Sender};
+use crate::gateway::Gateway;
+use crate::reply::line;
+
+/// Answers that are not sent yet.
+pub(super) struct Answers {
+    gateway: Arc<Gateway>,
+    sender: Sender,
+    encoding: Encoding,
+    identity: Identity,
+    has_ended: bool,
+    /// Status that follows the last answer.
+    trailers: Option<Box<HeaderMap>>,
+}
+
+impl Answers {
+    pub(super) fn new(
+        gateway: &Arc<Gateway>,
+        subscription: Box<dyn Subscription>,
+        encoding: Encoding,
+        identity: Identity,
+    ) -> Self {
+        let sender = Sender::new(subscription, Arc::clone(&gateway.shelf), watcher::encode);
+        Self { gateway: Arc::clone(gateway), sender, encoding, identity, has_ended: false, trailers: None }
+    }
+
+    pub(super) fn subscription(&mut self) -> &mut (dyn Subscription + 'static) {
+        &mut *self.sender.subscription
+    }
+
+    pub(super) fn have_ended(&self) -> bool {
+        self.has_ended
+    }
+
+    /// Returns the next bytes or the trailers, or `None` if all answers are sent.
+    pub(super) async fn next_chunk(&mut self) -> Option<io::Result<Frame<Bytes>>> {
+        match self.sender.next_chunk().await {
+            Ok(Some(chunk)) => Some(Ok(Frame::data(chunk))),
+            Ok(None) => self.trailers.take().map(|trailers| Ok(Frame::trailers(*trailers))),
+            Err(error) => {
+                // The client opens a new stream, and learns there that its revision is compacted.
+                self.has_ended = true;
+                Some(Err(io::Error::other(error)))
+            }
+        }
+    }
+
+    /// Adds the end of the stream, with its reason unless the client has ended it.
+    pub(super) fn end(&mut self, fault: Option<Fault>) {
+        self.has_ended = true;
+        if self.encoding != Encoding::Json {
+            self.trailers = Some(Box::new(grpc::status(fault.as_ref())));
+        } else if let Some(fault) = fault {
+            self.sender.add_text(line(&fault.streamed()));
+        }
+    }
+
+    /// Adds an answer without changes.
+    pub(super) async fn add(&mut self, id: i64, revision: u64, response: WatchResponse) {
+        let result =
+            WatchResponse { header: self.empty(id, revision).await.header, watch_id: id, ..response };
+        let is_json = self.encoding == Encoding::Json;
+        self.sender.add_text(if is_json { line(&Streamed { result }) } else { grpc::frame(&result) });
+    }
+
+    /// Adds the changes of the last update: as one answer, or as several if they are large and `fragment` is set.
+    ///
+    /// # Errors
+    /// Fails if they cannot be read or sent. Nothing was added then.
+    pub(super) async fn add_changes(
+        &mut self,
+        id: i64,
+        revision: u64,
+        pages: &[Page],
+        fragment: bool,
+    ) -> Result<(), Error> {
+        let sizes = self.measure(pages).await?;
+        let mut response = self.empty(id, revision).await;
+        if !fragment {
+            return self.add_message(&response, pages, sizes.iter().sum());
+        }
+        let mut begin = 0;
+        while begin < pages.len() {
+            let end = begin + fragment_length(&pages[begin..]);
+            response.fragment = end < pages.len();
+            self.add_message(&response, &pages[begin..end], sizes[begin..end].iter().sum())?;
+            begin = end;
+        }
+        Ok(())
+    }
+
+    /// Returns the encoded size of each page, with which a frame of gRPC begins. JSON needs only the first page.
+    async fn measure(&mut self, pages: &[Page]) -> Result<Vec<usize>, Error> {
+        let format = self.format();
+        let mut sizes = vec![0; pages.len()];
+        let measured = if self.encoding == Encoding::Json { 1 } else { pages.len() };
+        // The first page comes last, so that it is still there when it is sent.
+        for index in (0..measured).rev() {
+            sizes[index] = self.sender.prepare(pages[index], format).await?;
+            if index > 0 {
+                yield_now().await;
+            }
+        }
+        Ok(sizes)
+    }
+
+    /// Adds one answer: `response`, with the changes in `pages` of `size` bytes.
+    fn add_message(&mut self, response: &WatchResponse, pages: &[Page], size: usize) -> Result<(), Error> {
+        let is_json = self.encoding == Encoding::Json;
+        let beginning = if is_json {
+            let whole = line(&Streamed { result: response });
+            [&whole[..whole.len() - "}}\n".len()], br#","events":["#].concat()
+        } else {
+            let head = grpc::head(response.encoded_len() + size).map_err(|_| KvError::Denied {
+                reason: "the changes of one revision are larger than 4 GiB; watch with `fragment`".to_owned(),
+            })?;
+            [head, response.encode_to_vec().into()].concat()
+        };
+        self.sender.add_text(beginning);
+        for (index, page) in pages.iter().enumerate() {
+            if is_json && index > 0 {
+                self.sender.add_text(",");
+            }
+            self.sender.add_page(*page, self.format());
+        }
+        if is_json {
+            self.sender.add_text("]}}\n");
+        }
+        Ok(())
+    }
+
+    fn format(&self) -> Format {
+        if self.encoding == Encoding::Json { Format::Json } else { Format::Protobuf }
+    }
+
+    /// Returns an answer that has only its header and its watch.
+    async fn empty(&mut self, id: i64, revision: u64) -> WatchResponse {
+        // Clients compare the term in the header to notice a node that is behind.
+        self.identity = self.identity.renewed(&self.gateway).await;
+        WatchResponse { header: self.identity.header(revision), watch_id: id, ..WatchResponse::default() }
+    }
+}
+
+/// Returns the number of pages in the first fragment.
+fn fragment_length(pages: &[Page]) -> usize {
+    let mut size = 0;
+    let fitting = pages.iter().take_while(|page| {
+        size += page.size;
+        size <= FRAGMENT_SIZE_MAX
+    });
+    fitting.count().max(1)
+}
+
+/// Maximum size in bytes of a fragment with several changes, as in etcd.
+const FRAGMENT_SIZE_MAX: usize = 2 << 20;

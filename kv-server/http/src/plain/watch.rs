@@ -1,0 +1,169 @@
+//! `/watch/PREFIX`: changes as server-sent events.
+
+use std::future::pending;
+use std::io;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures_util::stream;
+use hyper::StatusCode;
+use hyper::body::Frame;
+use hyper::http::request::Parts;
+use kv_client::api::{At, Change, KeyRange, KvError};
+use kv_port::Error;
+use kv_port::watch::{Page, Subscription, Update, Watch};
+use rpc_core::runtime::BoxFuture;
+
+use super::outcome::{error, refused};
+use super::query::Parameters;
+use super::{event_id, text};
+use crate::events::{Format, Sender, pieces};
+use crate::gateway::{Gateway, WatchPlace};
+use crate::reply::{self, HttpReply, Type};
+
+/// Time between two comments. They show proxies that the answer is in use, and the port that the client is still there.
+const COMMENT_INTERVAL: Duration = Duration::from_secs(3);
+
+/// Returns the changes of all keys with a prefix.
+pub(super) async fn watch(
+    gateway: &Arc<Gateway>,
+    prefix: Bytes,
+    parts: &Parts,
+    mut parameters: Parameters,
+) -> Result<HttpReply, String> {
+    // A client that connects again sends the id of the last event that it got.
+    let last = parts.headers.get("last-event-id").map(|id| Bytes::copy_from_slice(id.as_bytes()));
+    let given = parameters.take("after");
+    parameters.finish()?;
+    let after = last.filter(|id| !id.is_empty()).or(given).map(|id| {
+        let id = String::from_utf8_lossy(&id);
+        event_id::parse(&id).ok_or_else(|| format!("`{id}` is neither a revision nor the id of an event"))
+    });
+    let after = after.transpose()?;
+    let keys = KeyRange::of_prefix(prefix);
+    let Some(place) = gateway.reserve_watch(&keys) else {
+        return Ok(error(StatusCode::SERVICE_UNAVAILABLE, "busy", "too many watches; try again later"));
+    };
+    let (subscription, cluster) = match begin(gateway, keys, after).await {
+        Ok(begun) => begun,
+        Err(Error::Store(KvError::ForeignCluster { cluster })) => {
+            let message = format!("this revision is not one of cluster {cluster:032x}: read the keys again");
+            return Ok(error(StatusCode::GONE, "foreign_cluster", &message));
+        }
+        Err(refusal) => return Ok(refused(&refusal)),
+    };
+    let events = Box::new(Events {
+        gateway: Arc::clone(gateway),
+        sender: Sender::new(subscription, Arc::clone(&gateway.shelf), encode),
+        cluster,
+        closing: Some(closing(gateway)),
+        comment_timer: gateway.runtime.sleep(COMMENT_INTERVAL),
+        _place: place,
+    });
+    let chunks = stream::unfold(events, |mut events| async {
+        let chunk = events.next().await.transpose()?;
+        Some((chunk.map(Frame::data).map_err(io::Error::other), events))
+    });
+    Ok(reply::unbuffered(reply::frames(Type::Events, pieces(gateway.answer_memory(), chunks))))
+}
+
+/// Subscribes to the changes after a revision, and returns the id of the cluster too.
+async fn begin(
+    gateway: &Gateway,
+    keys: KeyRange,
+    after: Option<At>,
+) -> Result<(Box<dyn Subscription>, u128), Error> {
+    keys.check()?;
+    let mut subscription = gateway.subscribe().await?;
+    let has_caught_up = subscription.catch_up().await;
+    let cluster = gateway.node.view().await?.cluster;
+    if let Some(At { cluster: named, revision }) = after {
+        // A revision that this cluster has not reached was given by another one.
+        let is_ahead = has_caught_up && revision > subscription.revision();
+        if is_ahead || named.is_some_and(|named| named != cluster) {
+            return Err(KvError::ForeignCluster { cluster }.into());
+        }
+    }
+    let start = after.map(|at| at.revision.saturating_add(1));
+    subscription.add(0, Watch { keys, start, ..Watch::default() }).await?;
+    Ok((subscription, cluster))
+}
+
+/// Completes when the port is closed. Until then, it keeps the client's token in use.
+fn closing(gateway: &Gateway) -> BoxFuture<()> {
+    let (closing, removed) = (gateway.closing(), gateway.user_removed());
+    Box::pin(async {
+        let removed = async {
+            // The watch itself is denied then, which is the last event.
+            removed.await;
+            pending().await
+        };
+        tokio::select! {
+            biased;
+            () = closing => {}
+            () = removed => {}
+        }
+    })
+}
+
+/// Open stream of events.
+struct Events {
+    gateway: Arc<Gateway>,
+    sender: Sender,
+    cluster: u128,
+    /// `None` once the last event is added.
+    closing: Option<BoxFuture<()>>,
+    comment_timer: BoxFuture<()>,
+    _place: WatchPlace,
+}
+
+impl Events {
+    /// Returns the next bytes, or `None` at the end.
+    async fn next(&mut self) -> Result<Option<Bytes>, Error> {
+        loop {
+            if let Some(chunk) = self.sender.next_chunk().await? {
+                return Ok(Some(chunk));
+            }
+            let Some(closing) = &mut self.closing else { return Ok(None) };
+            let update = tokio::select! {
+                biased;
+                () = closing => return Ok(None),
+                update = self.sender.subscription.update() => update,
+                () = &mut self.comment_timer => {
+                    self.comment_timer = self.gateway.runtime.sleep(COMMENT_INTERVAL);
+                    return Ok(Some(":\n\n".into()));
+                }
+            };
+            let added = match update {
+                Update::Changes { pages, .. } => self.add(&pages).await,
+                Update::Progress(_) => Ok(()),
+                Update::Ended { error, .. } => Err(error),
+            };
+            if let Err(error) = added {
+                self.sender.add_text(text::last_event(error.code(), &error.to_string()));
+                self.closing = None;
+            }
+        }
+    }
+
+    async fn add(&mut self, pages: &[Page]) -> Result<(), Error> {
+        let cluster = self.gateway.node.names_event_clusters().then_some(self.cluster);
+        for (index, page) in pages.iter().enumerate() {
+            let format = Format::Events { cluster, is_continued: index + 1 < pages.len() };
+            if index == 0 {
+                // If the changes are gone, the stream can still say so.
+                self.sender.prepare(*page, format).await?;
+            }
+            self.sender.add_page(*page, format);
+        }
+        Ok(())
+    }
+}
+
+fn encode(format: Format, changes: Vec<Change>) -> Vec<u8> {
+    let Format::Events { cluster, is_continued } = format else {
+        unreachable!("a stream of events adds pages of no other format")
+    };
+    text::events(&changes, cluster, is_continued).into_bytes()
+}
