@@ -11,7 +11,7 @@
 //! users and roles (`auth`), and a command names the client for which it was proposed (`sender`), whose rights are
 //! checked once more when it is applied (`rights`). Since level 6, versions have the name of that client, and users
 //! may have keys. Since level 7, a command names the login of its client, tokens in use are extended (`token_ends`),
-//! and a password may have the hash of etcd.
+//! a password may have the hash of etcd, and the machine performs etcd's transactions (`txn`).
 
 use std::io;
 
@@ -34,6 +34,8 @@ pub(crate) mod rights;
 pub(crate) mod sender;
 pub(crate) mod token_ends;
 pub(crate) mod transaction;
+pub(crate) mod txn;
+pub(crate) mod walk;
 
 /// Maximum size of a key in bytes; the minimum is one byte. Part of the log format: a command beyond it is
 /// refused.
@@ -179,6 +181,8 @@ pub(crate) const LEVEL_LOGINS: u8 = 7;
 /// Format level since which a delete removes any number of keys, a lease has any number, and a client may choose any
 /// id for it.
 pub(crate) const LEVEL_BULK: u8 = 7;
+/// Format level since which there are transactions with etcd's semantics.
+pub(crate) const LEVEL_TXN: u8 = 7;
 /// Encoded answer to a put that created its key.
 const CREATED: &[u8] = b"\x01\xa1\x67Written\xa1\x67existed\xf4";
 /// Encoded answer to a put that replaced a value.
@@ -360,12 +364,17 @@ impl StateMachine for KvMachine {
         let sent = sender::split(command).filter(|(sender, _)| moment.level >= sender::level(sender));
         let command = match &sent {
             None => command,
-            Some((sender, command)) => match rights::check_command(rows, sender, command)? {
+            Some((sender, command)) => match rights::check_command(rows, moment.level, sender, command)? {
                 Ok(()) => command,
                 Err(error) => return answer(&TransactionAnswer::Refused(Rejection::Denied(error))),
             },
         };
         rows.set_writer(writer(rows, sent.as_ref().map_or(&Caller::Root, |(sender, _)| &sender.caller)));
+        if moment.level >= LEVEL_TXN
+            && let Some(txn) = txn::encoding::decode(command)
+        {
+            return answer(&txn::perform(rows, moment, &txn)?);
+        }
         let result = match decode_transaction(command) {
             Some(TransactionCommand::Transaction(transaction)) => {
                 transaction::perform(rows, moment, &transaction, None)?
@@ -415,6 +424,9 @@ impl StateMachine for KvMachine {
     fn frees_space(&self, command: &Bytes) -> bool {
         let sent = sender::split(command);
         let command = sent.as_ref().map_or(command, |(_, command)| command);
+        if let Some(txn) = txn::encoding::decode(command) {
+            return txn.frees_space();
+        }
         match decode_transaction(command) {
             Some(TransactionCommand::Transaction(transaction) | TransactionCommand::With(transaction, _)) => {
                 return transaction::frees_space(&transaction);

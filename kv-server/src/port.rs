@@ -9,6 +9,7 @@ mod loading;
 mod members;
 mod repeat;
 mod snapshot;
+mod txn;
 mod users;
 mod watch;
 mod writer;
@@ -23,6 +24,7 @@ use kv_client::api::{
     MemberChange, ReadReply, ReadRequest, Resolved, Status, VersionsRequest, WriteOp, WriteReply,
 };
 use kv_client::{Client, Token};
+use kv_port::txn::{Listing, Performed, Rest, Txn, TxnError};
 use kv_port::watch::Subscription;
 use kv_port::{
     Answer, Asker, Commit, Credential, Error, Grant, MemberError, Node, Snapshot, Soon, View, Written, now,
@@ -139,6 +141,14 @@ impl Node for PortNode {
         Box::pin(loading::within_memory(self.clone(), asker, request, |call, request| async move {
             call.repeat(|| call.service().read_for(call.origin(), request.clone())).await
         }))
+    }
+
+    fn txn(&self, asker: Asker, txn: Txn) -> BoxFuture<Result<Performed, TxnError>> {
+        txn::perform(self, asker, txn)
+    }
+
+    fn read_rest(&self, asker: Asker, rest: Rest) -> BoxFuture<Result<Listing, TxnError>> {
+        Box::pin(txn::read_rest(self.clone(), asker, rest))
     }
 
     fn history(&self, asker: Asker, request: VersionsRequest) -> Answer<HistoryReply> {

@@ -77,6 +77,7 @@ mod store;
 pub(crate) mod subscriptions;
 pub(crate) mod tokens;
 pub(crate) mod turns;
+mod txn;
 mod watch;
 mod write;
 
@@ -112,6 +113,7 @@ pub(crate) struct Service {
     /// session are served first.
     opens: Semaphore,
     turns: Turns,
+    turnstile: txn::Turnstile,
     /// Number of sessions that are still being closed after their client was answered.
     closing: Arc<AtomicUsize>,
     counts: Counts,
@@ -163,6 +165,7 @@ impl Service {
             in_flight: AtomicUsize::new(0),
             opens: Semaphore::new(write::OPENS_MAX),
             closing: Arc::default(),
+            turnstile: txn::Turnstile::default(),
             counts: Counts::default(),
             requests: Requests::default(),
             renewals: renewals::Renewals::default(),

@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use crate::clients::ClientAuthorities;
 use crate::deprecated::hooks::{Compactions, DataSize, EventClusters, LocalRead, Metrics, Users};
-use crate::limits::MEMORY_DEFAULT;
+use crate::limits::{MEMORY_DEFAULT, REQUEST_SIZE_DEFAULT, TXN_OPS_DEFAULT};
 use crate::tls::Tls;
 
 /// Configuration of the HTTP port. [`Config::new`] sets everything but the address to its default.
@@ -36,6 +36,12 @@ pub struct Config {
     /// Memory in bytes for connections, requests and their bodies. Less than 128 MiB count as that. Default:
     /// 768 MiB.
     pub memory: usize,
+    /// Maximum length of each list in a transaction of etcd's API, as etcd's setting of this name. More than
+    /// [`Config::MAX_TXN_OPS_MAX`] count as that. Default: 128.
+    pub max_txn_ops: usize,
+    /// Maximum size in bytes of a request of etcd's API, in protocol buffers. More than
+    /// [`Config::MAX_REQUEST_BYTES_MAX`] count as that. Default: 1.5 MiB.
+    pub max_request_bytes: usize,
     /// URL under which clients reach this port, such as `http://node1:2379`. The list of members has it.
     /// Default: the address of the port.
     pub url: Option<String>,
@@ -71,6 +77,11 @@ pub struct Config {
 }
 
 impl Config {
+    /// Greatest value of `max_txn_ops`. The three lists of such a transaction fit into one log entry.
+    pub const MAX_TXN_OPS_MAX: usize = 10_000;
+    /// Greatest value of `max_request_bytes`. Such a request fits into one log entry.
+    pub const MAX_REQUEST_BYTES_MAX: usize = 2 << 20;
+
     /// Creates a configuration without a token and without encryption.
     pub fn new(listen: SocketAddr) -> Self {
         let starting = Arc::default();
@@ -82,6 +93,8 @@ impl Config {
             client_authorities: None,
             connections: 512,
             memory: MEMORY_DEFAULT,
+            max_txn_ops: TXN_OPS_DEFAULT,
+            max_request_bytes: REQUEST_SIZE_DEFAULT,
             url: None,
             progress_interval: Duration::from_secs(5),
             metrics: None,

@@ -3,9 +3,10 @@
 //! `encoding` has the difference between the two: how bytes become the messages of `message`, and messages
 //! bytes. `json` and `grpc` are its parts, with `inbox` for requests of many messages, and `parts`
 //! for the limits that hold before decoding. Everything after that is the same for both. `fault` has the
-//! errors. `watcher` translates requests without I/O. The other modules serve
+//! errors. `request` checks requests about keys, and `answer` and `pages` encode their answers. The other modules serve
 //! them.
 
+mod answer;
 mod auth;
 mod boundary;
 pub(crate) mod call;
@@ -23,6 +24,7 @@ mod health;
 mod inbox;
 mod json;
 mod keep_alive;
+mod kv;
 mod lease;
 mod maintenance;
 mod member;
@@ -30,8 +32,10 @@ mod member;
 #[allow(missing_docs, clippy::use_self, reason = "the file is made by `kv-server/http/proto`")]
 pub mod message;
 mod method;
+mod pages;
 mod parts;
 mod queue;
+mod request;
 mod snapshot;
 mod watch;
 mod watcher;
@@ -52,11 +56,10 @@ use self::method::{Body, Callers, Method, Work};
 use self::parts::Shape;
 use crate::body::{Upload, Whole};
 use crate::budget::{Account, Share};
-use crate::deprecated::translation;
 use crate::gateway::Gateway;
 use crate::guard::Denial;
 use crate::leader;
-use crate::limits::{BODY_SIZE_MAX, PART_COST, REQUEST_SIZE_MAX};
+use crate::limits::{BODY_SIZE_MAX, PART_COST};
 use crate::reply::HttpReply;
 
 pub(crate) use self::cluster::version;
@@ -112,13 +115,13 @@ impl<'a> Target<'a> {
 
     /// Returns the form of the body if it is one message. Returns `None` for a stream of messages, and for a
     /// method that is not served: its client may wait for an answer before it ends the body.
-    pub(crate) fn whole_body(self) -> Option<Whole> {
+    pub(crate) fn whole_body(self, request_size_max: usize) -> Option<Whole> {
         if self.method?.body() == Body::Stream {
             return None;
         }
         Some(match self.encoding {
             Encoding::Json => Whole { size_max: BODY_SIZE_MAX, prefix: None },
-            Encoding::Grpc => grpc::whole_body(REQUEST_SIZE_MAX),
+            Encoding::Grpc => grpc::whole_body(request_size_max),
         })
     }
 
@@ -219,10 +222,11 @@ pub(crate) async fn serve(
     let shape = if method == Method::Txn { Shape::Transaction } else { Shape::Flat };
     let call = Call { gateway, encoding, shape, needs_leader, body: request.into_body(), account };
     let served = match method {
-        Method::Range => call.range().await,
-        Method::Put => call.unary(|request| translation::put(g, request)).await,
-        Method::DeleteRange => call.unary(|request| translation::delete_range(g, request)).await,
-        Method::Txn => call.unary(|request| translation::txn(g, request)).await,
+        Method::Range => call.replying(|request| kv::range(g, encoding, request)).await,
+        Method::RangeStream => call.replying(|request| kv::range_stream(g, encoding, request)).await,
+        Method::Put => call.replying(|request| kv::put(g, encoding, request)).await,
+        Method::DeleteRange => call.replying(|request| kv::delete_range(g, encoding, request)).await,
+        Method::Txn => call.replying(|request| kv::txn(g, encoding, request)).await,
         Method::Compact => call.unary(|request| compaction::compaction(g, request)).await,
         Method::Watch => call.watch().await,
         Method::LeaseGrant => call.unary(|request| lease::grant(g, request)).await,
@@ -315,10 +319,13 @@ impl<'a> Call<'a> {
         })
     }
 
-    /// Serves a request for keys, whose answer may be too large for the memory.
-    fn range(self) -> Served<'a> {
-        let (gateway, encoding) = (self.gateway, self.encoding);
-        Box::pin(async move { translation::range(gateway, encoding, self.read()?).await })
+    /// Serves a request that encodes its answer itself, because it may be too large for the memory.
+    fn replying<Q, F>(self, serve: impl FnOnce(Q) -> F + Send + 'a) -> Served<'a>
+    where
+        Q: exchange::Request,
+        F: Future<Output = Result<HttpReply, Fault>> + Send + 'a,
+    {
+        Box::pin(async move { serve(self.read()?).await })
     }
 
     /// Serves a request with many answers.
@@ -378,8 +385,9 @@ impl<'a> Call<'a> {
         let charge = |parts: usize| self.account.charge(share, parts * PART_COST);
         let request: Q = self.encoding.parse(body, self.shape, charge)?;
         let size = request.encoded_len();
-        if size > REQUEST_SIZE_MAX {
-            return Err(Fault::too_large(format!("it has {size} bytes, and may have {REQUEST_SIZE_MAX}")));
+        let size_max = self.gateway.site.request_size_max;
+        if size > size_max {
+            return Err(Fault::too_large(format!("it has {size} bytes, and may have {size_max}")));
         }
         Ok(request)
     }

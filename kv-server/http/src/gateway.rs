@@ -79,6 +79,10 @@ pub(crate) struct Site {
     pub(crate) guard: Guard,
     /// URL of this port.
     pub(crate) url: String,
+    /// [`Config::max_txn_ops`](crate::Config::max_txn_ops).
+    pub(crate) txn_ops_max: usize,
+    /// [`Config::max_request_bytes`](crate::Config::max_request_bytes).
+    pub(crate) request_size_max: usize,
     /// Time between two notices of progress for a quiet watch.
     pub(crate) progress_interval: Duration,
 }

@@ -44,7 +44,7 @@ pub(crate) const HEADER_COST: usize = 128;
 pub(crate) const LARGE_HEAD_COST: usize = 4 * HEAD_SIZE_MAX;
 /// Frame of HTTP/2 that was not read, besides its data.
 pub(crate) const FRAME_COST: usize = 256;
-/// Element of a list in a request, with the copies that the translation of a transaction makes.
+/// Element of a list in a request, with its copies on the way to the log.
 pub(crate) const PART_COST: usize = 1024;
 
 /// Maximum number of requests at the same time on one connection with HTTP/2.
@@ -55,16 +55,18 @@ pub(crate) const UNSENT_SIZE_MAX: usize = 64 * 1024;
 /// Maximum size of a request's body in bytes: a value, or a transaction with 2 MiB of keys and values in base
 /// 64.
 pub(crate) const BODY_SIZE_MAX: usize = 4 * 1024 * 1024;
-/// Maximum size in bytes of a request of etcd's API in protocol buffers. It is the one of etcd: what a
+/// Default of the maximum size in bytes of a request of etcd's API in protocol buffers. It is the one of etcd: what a
 /// program stores here, it can store there.
-pub(crate) const REQUEST_SIZE_MAX: usize = 3 * 512 * 1024;
+pub(crate) const REQUEST_SIZE_DEFAULT: usize = 3 * 512 * 1024;
+/// Default of the maximum length of each list in a transaction, as in etcd.
+pub(crate) const TXN_OPS_DEFAULT: usize = 128;
 /// Maximum size in bytes of the body of a request that needs no user, such as a login.
 pub(crate) const OPEN_BODY_SIZE_MAX: usize = 16 * 1024;
 /// Maximum size in bytes of a body that is read without waiting for memory.
 pub(crate) const SMALL_BODY_SIZE_MAX: usize = 64 * 1024;
 /// Maximum number of elements in all lists of a request of etcd's API, nested ones included. Each list of a
 /// transaction has a lower limit, which is checked after decoding.
-pub(crate) const PARTS_MAX: usize = 4_096;
+pub(crate) const PARTS_MAX: usize = kv_port::txn::PARTS_MAX;
 /// Time for which a large body waits for memory.
 pub(crate) const BODY_WAIT: Duration = Duration::from_secs(30);
 /// Maximum time in which a body must arrive, without the time for which it waits for memory.
@@ -75,8 +77,8 @@ pub(crate) const MESSAGE_SIZE_MAX: usize = 64 * 1024;
 pub(crate) const HEAD_SIZE_MAX: usize = 64 * 1024;
 /// Maximum size in bytes of unfinished headers of HTTP/1 that [`CONNECTION_COST`] covers.
 pub(crate) const SMALL_HEAD_SIZE_MAX: usize = 8 * 1024;
-/// Maximum size in bytes of the keys and values that are collected for one answer, because it is sorted,
-/// filtered or that of a transaction. Other answers are sent page by page, and may be of any size.
+/// Maximum size in bytes of the keys and values that are collected for one answer of a translated
+/// request, because it is sorted, filtered or that of a transaction.
 pub(crate) const COLLECTED_SIZE_MAX: usize = 8 * 1024 * 1024;
 
 /// Returns the flow-control window of a request of HTTP/2 in bytes. `backlog` is the size of the share that

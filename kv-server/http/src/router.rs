@@ -89,9 +89,9 @@ impl<'a> Form<'a> {
     }
 
     /// Returns the form of the body if it is received before the request is served.
-    fn whole_body(self, method: &Method, path: &str) -> Option<Whole> {
+    fn whole_body(self, method: &Method, path: &str, request_size_max: usize) -> Option<Whole> {
         let whole = match self {
-            Self::Etcd(target) => target.whole_body(),
+            Self::Etcd(target) => target.whole_body(request_size_max),
             Self::Plain => plain::whole_body(method),
             Self::Version | Self::Health | Self::Page => None,
         }?;
@@ -315,7 +315,7 @@ impl Router {
         };
         let is_guest = upload.share() == Share::Guests;
         let is_long = form.is_long(path);
-        if let Some(whole) = form.whole_body(&parts.method, path) {
+        if let Some(whole) = form.whole_body(&parts.method, path, gateway.site.request_size_max) {
             tokio::select! {
                 biased;
                 () = upload.receive(whole) => {}

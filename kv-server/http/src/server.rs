@@ -143,6 +143,8 @@ fn start(
     let closing = Arc::new(SetOnce::new());
     let site = Site {
         progress_interval: config.progress_interval,
+        txn_ops_max: config.max_txn_ops.min(Config::MAX_TXN_OPS_MAX),
+        request_size_max: config.max_request_bytes.min(Config::MAX_REQUEST_BYTES_MAX),
         guard: Guard::new(config.token, config.hosts, tls.is_some())
             .with_url(config.url.clone())
             .with_certificates(authorities.is_some()),

@@ -17,6 +17,7 @@ use rpc_core::runtime::BoxFuture;
 
 use crate::answers::Reader;
 use crate::error::{Error, MemberError, WriteError};
+use crate::txn::{Listing, Performed, Rest, Txn, TxnError};
 use crate::watch::Subscription;
 
 /// Node to which a port belongs. The port has no other way to it.
@@ -73,6 +74,13 @@ pub trait Node: Send + Sync {
 
     /// Reads a page of keys.
     fn read(&self, asker: Asker, request: ReadRequest) -> Answer<ReadReply>;
+
+    /// Performs a transaction with etcd's semantics. One that only reads is served from the state of the node, and any
+    /// other is committed exactly once.
+    fn txn(&self, asker: Asker, txn: Txn) -> BoxFuture<Result<Performed, TxnError>>;
+
+    /// Reads the next page of a list in the answer of [`Node::txn`], once there is memory for it.
+    fn read_rest(&self, asker: Asker, rest: Rest) -> BoxFuture<Result<Listing, TxnError>>;
 
     /// Returns the versions of a key with their writers.
     fn history(&self, asker: Asker, request: VersionsRequest) -> Answer<HistoryReply>;

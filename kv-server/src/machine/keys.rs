@@ -215,7 +215,7 @@ pub(super) fn remove_set(
 }
 
 /// Returns whether there are no keys in plain rows.
-pub(super) fn are_adopted(rows: &(impl VersionsRead + ?Sized)) -> bool {
+pub(crate) fn are_adopted(rows: &(impl VersionsRead + ?Sized)) -> bool {
     rows.mark() & ALL_ADOPTED != 0
 }
 

@@ -2,6 +2,7 @@
 //!
 //! Requests are checked before they are served, and writes once more when they are applied. Both use this module.
 
+use std::collections::BTreeSet;
 use std::io;
 use std::sync::Arc;
 
@@ -10,10 +11,12 @@ use kv_client::api::{
     Access, Attach, AuthError, Caller, KeyRange, Login, Operation, ROOT, Terms, Transaction, WriteOp,
 };
 use kv_port::Error;
+use kv_port::txn::{Op, Txn};
 use raft_node::machine::{Memo, VersionsRead};
 
 use super::transaction::TransactionCommand;
-use super::{KeyCommand, auth, decode_transaction, lease};
+use super::txn::encoding;
+use super::{KeyCommand, LEVEL_TXN, auth, decode_transaction, lease};
 
 /// Rights that a request needs.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -78,19 +81,35 @@ impl Needs {
         })
     }
 
-    /// Returns the rights that a transaction needs, whichever branches are performed.
-    pub(crate) fn of_transaction(transaction: &Transaction, terms: Option<&Terms>) -> Self {
+    /// Returns the rights that a transaction needs, whichever branches are performed, at a format level.
+    pub(crate) fn of_transaction(transaction: &Transaction, terms: Option<&Terms>, level: u8) -> Self {
         let mut needs = Vec::new();
-        collect(transaction, terms, &mut needs);
+        collect(transaction, terms, level, &mut needs);
+        Self::Keys(needs)
+    }
+
+    /// Returns the rights that a transaction with etcd's semantics needs, whichever branches are performed.
+    pub(crate) fn of_txn(txn: &Txn) -> Self {
+        let mut needs = Vec::new();
+        let mut leases = BTreeSet::new();
+        collect_txn(txn, &mut needs, &mut leases);
+        needs.extend(leases.into_iter().map(|lease| Need { right: Right::Write, of: Of::Lease(lease) }));
         Self::Keys(needs)
     }
 
     /// Returns the rights that a command in the log needs. One that cannot be decoded is refused anyway.
-    fn of_command(command: &Bytes) -> Self {
+    fn of_command(command: &Bytes, level: u8) -> Self {
+        if level >= LEVEL_TXN
+            && let Some(txn) = encoding::decode(command)
+        {
+            return Self::of_txn(&txn);
+        }
         match decode_transaction(command) {
-            Some(TransactionCommand::Transaction(transaction)) => Self::of_transaction(&transaction, None),
+            Some(TransactionCommand::Transaction(transaction)) => {
+                Self::of_transaction(&transaction, None, level)
+            }
             Some(TransactionCommand::With(transaction, terms)) => {
-                Self::of_transaction(&transaction, Some(&terms))
+                Self::of_transaction(&transaction, Some(&terms), level)
             }
             Some(TransactionCommand::Renew(leases)) => Self::renew(&leases),
             Some(TransactionCommand::Compact(_) | TransactionCommand::Auth(_)) => Self::Root,
@@ -163,13 +182,14 @@ pub(crate) fn since_of(rows: &dyn VersionsRead, name: &str) -> io::Result<Option
 /// As [`check`], for a command that is being applied.
 pub(super) fn check_command(
     rows: &dyn VersionsRead,
+    level: u8,
     sender: &Login,
     command: &Bytes,
 ) -> io::Result<Result<(), AuthError>> {
     if !auth::is_on(rows) {
         return Ok(Ok(()));
     }
-    let checked = check(rows, sender, &Needs::of_command(command))?;
+    let checked = check(rows, sender, &Needs::of_command(command, level))?;
     // The details are for people who wait for an answer. The record has only the reason.
     Ok(checked.map_err(|error| error.auth().unwrap_or(AuthError::PermissionDenied)))
 }
@@ -262,7 +282,7 @@ fn of_txn<E>(conditions: &[(Bytes, E)], changes: &[(Bytes, Option<Bytes>)]) -> V
     read.chain(changes.iter().map(|(key, _)| writes_key(key))).collect()
 }
 
-fn collect(transaction: &Transaction, terms: Option<&Terms>, needs: &mut Vec<Need>) {
+fn collect(transaction: &Transaction, terms: Option<&Terms>, level: u8, needs: &mut Vec<Need>) {
     let ranges = terms.map_or(&[][..], |terms| &terms.ranges);
     for condition in &transaction.when {
         // The key may be the name of a range.
@@ -272,9 +292,10 @@ fn collect(transaction: &Transaction, terms: Option<&Terms>, needs: &mut Vec<Nee
     for operation in transaction.then.iter().chain(transaction.otherwise.iter().flatten()) {
         match operation {
             Operation::Get { keys, .. } => needs.push(reads(keys.clone())),
-            // The store refuses the whole transaction for a lease that cannot exist. The HTTP port uses such
-            // ones to say that a condition of etcd's API does not hold.
-            Operation::Put { lease: Attach::To(lease), .. } if *lease > lease::ID_MAX => {}
+            // The store refuses the whole transaction for a lease that cannot exist. Before it performs etcd's
+            // transactions itself, the HTTP port uses such leases to say that a condition of etcd does not hold.
+            Operation::Put { lease: Attach::To(lease), .. }
+                if level < LEVEL_TXN && *lease > lease::ID_MAX => {}
             Operation::Put { key, lease, .. } => {
                 needs.push(writes_key(key));
                 if let Attach::To(lease) = lease {
@@ -283,7 +304,27 @@ fn collect(transaction: &Transaction, terms: Option<&Terms>, needs: &mut Vec<Nee
             }
             Operation::Delete { keys } => needs.push(writes(keys.clone())),
             Operation::Revoke { lease } => needs.push(Need { right: Right::Write, of: Of::Lease(*lease) }),
-            Operation::Nested(nested) => collect(nested, terms, needs),
+            Operation::Nested(nested) => collect(nested, terms, level, needs),
+        }
+    }
+}
+
+/// Collects the needs of a transaction with etcd's semantics, and the leases that get keys.
+fn collect_txn(txn: &Txn, needs: &mut Vec<Need>, leases: &mut BTreeSet<u64>) {
+    needs.extend(txn.compare.iter().map(|compare| reads(compare.keys.clone())));
+    for op in txn.ops() {
+        match op {
+            Op::Range(range) => needs.push(reads(range.keys.clone())),
+            Op::Put(put) => {
+                needs.push(writes_key(&put.key));
+                needs.extend(put.previous.then(|| reads_key(&put.key)));
+                leases.extend(put.lease.filter(|lease| *lease != 0));
+            }
+            Op::Delete(delete) => {
+                needs.push(writes(delete.keys.clone()));
+                needs.extend(delete.previous.then(|| reads(delete.keys.clone())));
+            }
+            Op::Txn(nested) => collect_txn(nested, needs, leases),
         }
     }
 }

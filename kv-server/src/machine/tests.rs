@@ -8,6 +8,7 @@ use super::*;
 
 mod bulk;
 mod transactions;
+mod txn;
 mod users;
 pub(crate) mod versioned;
 mod work;

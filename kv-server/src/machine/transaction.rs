@@ -108,6 +108,22 @@ pub(crate) enum Rejection {
     /// The client for which it was proposed may not do this. Since format level 5.
     #[serde(rename = "d")]
     Denied(AuthError),
+    /// A put keeps the value or the lease of a key that does not exist. This and the following reasons are those of
+    /// [`super::txn`].
+    #[serde(rename = "n")]
+    KeyNotFound,
+    /// A range asks for a revision that is no longer kept.
+    #[serde(rename = "c")]
+    Compacted,
+    /// A range asks for a revision that does not exist yet.
+    #[serde(rename = "f")]
+    FutureRevision,
+    /// The puts keep values that are too large together.
+    #[serde(rename = "v")]
+    KeepsTooMuch,
+    /// Too many keys have changed since the comparisons were checked.
+    #[serde(rename = "o")]
+    Outpaced,
 }
 
 /// Performs a transaction. It has terms only since format level 2.
@@ -233,8 +249,19 @@ fn is_one_key(KeyRange { from, to }: &KeyRange) -> bool {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Path(Vec<u8>);
 
+impl From<Path> for Bytes {
+    fn from(path: Path) -> Self {
+        path.0.into()
+    }
+}
+
 impl Path {
-    fn push(&mut self, mut number: u64) {
+    /// Returns the size in bytes.
+    pub(super) fn size(&self) -> usize {
+        self.0.len()
+    }
+
+    pub(super) fn push(&mut self, mut number: u64) {
         while number >= 0x80 {
             self.0.push(number as u8 | 0x80);
             number >>= 7;
@@ -617,4 +644,4 @@ const KEYS_PER_READ: usize = 64;
 /// Maximum depth of nested transactions.
 const DEPTH_MAX: usize = 4;
 /// Maximum size in bytes of the results, so that they fit into a record.
-const PATH_SIZE_MAX: usize = 200;
+pub(super) const PATH_SIZE_MAX: usize = 200;

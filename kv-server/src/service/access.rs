@@ -55,7 +55,7 @@ impl Access {
         // While authentication is off, only requests that wait may see that it is turned on. Writes are checked
         // when they are applied.
         let is_checked = is_kept || !is_root && node.look(|rows, _| auth::is_on(rows));
-        let needs = if is_checked { operation.needs(is_direct) } else { Needs::Nothing };
+        let needs = if is_checked { operation.needs(is_direct, node.level()) } else { Needs::Nothing };
         Self { needs, login, is_kept, is_direct }
     }
 

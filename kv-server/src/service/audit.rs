@@ -8,6 +8,7 @@ use kv_client::api::{
     Transaction, WriteOp,
 };
 use kv_port::Error;
+use kv_port::txn::{self, Done, Op, Txn};
 
 use super::Service;
 use super::operation::Operation;
@@ -28,6 +29,7 @@ pub(super) struct Audited {
 enum Subject {
     Write(WriteOp),
     Commit(Transaction),
+    Txn(Txn),
     Rights(AuthChange),
     /// The request changes neither keys nor rights.
     Other,
@@ -50,6 +52,7 @@ impl Service {
         let subject = match operation {
             Operation::Write(op) => Subject::Write((*op).clone()),
             Operation::Commit(transaction, _) => Subject::Commit((*transaction).clone()),
+            Operation::WriteTxn(txn) => Subject::Txn((*txn).clone()),
             Operation::AuthChange(change) => Subject::Rights((*change).clone()),
             _ => Subject::Other,
         };
@@ -92,11 +95,9 @@ impl Audited {
                     details.as_ref().map_or_else(|| error.to_string(), |it| format!("{error}: {it}"));
                 Some(Effect::Denied { reason })
             }
-            Err(Error::Store(KvError::Unknown)) => self.subject.effect(None, None),
+            Err(Error::Store(KvError::Unknown)) => self.subject.effect(&Answer::OK),
             Err(_) => None,
-            Ok(Answer { revision, branch, .. }) => {
-                revision.and_then(|revision| self.subject.effect(Some(revision), branch))
-            }
+            Ok(answer) => answer.revision.and_then(|_| self.subject.effect(&answer)),
         };
         if let Some(effect) = effect {
             let Self { log, address, user, request, .. } = self;
@@ -106,8 +107,9 @@ impl Audited {
 }
 
 impl Subject {
-    /// Returns the effect at a revision. `branch` has the results of a transaction, if they are known.
-    fn effect(self, revision: Option<u64>, branch: Option<&Branch>) -> Option<Effect> {
+    /// Returns the effect of a request. Its answer has the revision and the results of a transaction, if they are known.
+    fn effect(self, answer: &Answer<'_>) -> Option<Effect> {
+        let Answer { revision, branch, txn_branch, .. } = *answer;
         let changes = match self {
             Self::Rights(change) => return Some(Effect::Rights { revision, change }),
             Self::Write(WriteOp::Put { key, .. } | WriteOp::Cas { key, .. }) => vec![KeyChange::Put(key)],
@@ -122,6 +124,11 @@ impl Subject {
             Self::Commit(transaction) => {
                 let mut changes = Vec::new();
                 collect(transaction, branch, &mut changes);
+                changes
+            }
+            Self::Txn(txn) => {
+                let mut changes = Vec::new();
+                collect_txn(&txn, txn_branch, &mut changes);
                 changes
             }
             Self::Other => Vec::new(),
@@ -157,6 +164,23 @@ fn collect(transaction: Transaction, branch: Option<&Branch>, changes: &mut Vec<
     }
 }
 
+/// As [`collect`], for a transaction with etcd's semantics.
+fn collect_txn(txn: &Txn, branch: Option<&txn::Branch>, changes: &mut Vec<KeyChange>) {
+    let ops: Vec<_> = match branch {
+        Some(branch) => txn.branch(branch.held).iter().collect(),
+        None => txn.ops().collect(),
+    };
+    for (index, op) in ops.into_iter().enumerate() {
+        match (op, branch.and_then(|branch| branch.results.get(index))) {
+            (Op::Range(_), _) => {}
+            (Op::Put(put), _) => changes.push(KeyChange::Put(put.key.clone())),
+            (Op::Delete(delete), _) => changes.push(KeyChange::Delete(delete.keys.clone())),
+            (Op::Txn(nested), Some(Done::Txn(performed))) => collect_txn(nested, Some(performed), changes),
+            (Op::Txn(nested), _) => collect_txn(nested, None, changes),
+        }
+    }
+}
+
 /// Returns whether a request was refused because of who made it.
 fn is_denial(error: AuthError) -> bool {
     matches!(
@@ -170,6 +194,20 @@ mod tests {
     use kv_client::api::Condition;
 
     use super::*;
+
+    #[test]
+    fn a_transaction_of_etcd_has_the_changes_of_its_branches() {
+        let put = |key: &'static str| Op::Put(txn::Put { key: key.into(), ..txn::Put::default() });
+        let nested = Txn { failure: vec![put("b")], ..Txn::of(put("a")) };
+        let whole = Txn { failure: vec![put("c")], ..Txn::of(Op::Txn(nested)) };
+        let failed = Done::Txn(txn::Branch { held: false, results: Vec::new() });
+        let held = txn::Branch { held: true, results: vec![failed] };
+        for (txn_branch, expected) in [(Some(&held), &["b"][..]), (None, &["a", "b", "c"])] {
+            let effect = Subject::Txn(whole.clone()).effect(&Answer { txn_branch, ..Answer::OK });
+            let Some(Effect::Changed { changes, .. }) = effect else { panic!("{effect:?}") };
+            assert!(changes.into_iter().eq(expected.iter().map(|key| KeyChange::Put((*key).into()))));
+        }
+    }
 
     #[test]
     fn a_transaction_has_the_changes_of_its_branches() {
@@ -190,11 +228,15 @@ mod tests {
             (Some(branch(false, Vec::new())), vec![revoked.clone()]),
             (None, vec![c, a, b, revoked]),
         ] {
-            let effect = Subject::Commit(whole.clone()).effect(Some(3), branch.as_ref());
+            let effect = Subject::Commit(whole.clone()).effect(&Answer {
+                revision: Some(3),
+                branch: branch.as_ref(),
+                ..Answer::OK
+            });
             let Some(Effect::Changed { revision: Some(3), changes }) = effect else { panic!("{effect:?}") };
             assert_eq!(changes, expected);
         }
         let read = Transaction::default().then(Step::get("a"));
-        assert!(Subject::Commit(read).effect(Some(3), None).is_none());
+        assert!(Subject::Commit(read).effect(&Answer { revision: Some(3), ..Answer::OK }).is_none());
     }
 }

@@ -5,6 +5,7 @@ use kv_client::api::{
     AuthChange, AuthQuestion, KeyRange, KvError, LeasesRequest, PAGE_KEYS_MAX, Terms, Transaction, WriteOp,
     check_key,
 };
+use kv_port::txn::{Op, Put, Txn};
 
 use super::admission::Load;
 use crate::machine;
@@ -28,6 +29,10 @@ pub(super) enum Operation<'a> {
     Versions(&'a [u8]),
     Changes(&'a KeyRange),
     Commit(&'a Transaction, Option<&'a Terms>),
+    /// Transaction with etcd's semantics that only reads.
+    ReadTxn(&'a Txn),
+    /// Any other transaction with etcd's semantics.
+    WriteTxn(&'a Txn),
     /// Extends the leases with these ids.
     Renew(&'a [u64]),
     Leases(&'a LeasesRequest),
@@ -73,6 +78,8 @@ impl Operation<'_> {
             | Self::Versions(_)
             | Self::Changes(_)
             | Self::Commit(..)
+            | Self::ReadTxn(_)
+            | Self::WriteTxn(_)
             | Self::Renew(_)
             | Self::Leases(_)
             | Self::Auth(_)
@@ -90,6 +97,11 @@ impl Operation<'_> {
             Self::Get(_) | Self::Leases(LeasesRequest { limit: ..=1, .. }) => Some(Load::Key),
             Self::Range(keys) | Self::Read(keys) => Some(Load::of_read(keys)),
             Self::Versions(_) | Self::Leases(_) => Some(Load::Range),
+            Self::ReadTxn(txn) => Some(match (&txn.compare[..], &txn.success[..]) {
+                ([], [Op::Range(range)]) => Load::of_read(&range.keys),
+                _ => Load::Range,
+            }),
+            Self::WriteTxn(txn) => Some(Load::Write(txn.size())),
             Self::OpenSession
             | Self::CloseSession
             | Self::Resolve
@@ -119,10 +131,11 @@ impl Operation<'_> {
             Self::Get(_) => "get",
             Self::Range(_) => "range",
             Self::Watch(_) => "watch",
-            Self::Read(_) => "read",
+            Self::Read(_) | Self::ReadTxn(_) => "read",
             Self::Versions(_) => "versions",
             Self::Changes(_) => "changes",
-            Self::Commit(..) => "commit",
+            Self::WriteTxn(txn) if is_plain_put(txn) => "write",
+            Self::Commit(..) | Self::WriteTxn(_) => "commit",
             Self::Renew(_) => "renew",
             Self::Leases(_) => "leases",
             Self::Auth(_) => "auth",
@@ -153,12 +166,14 @@ impl Operation<'_> {
             | Self::Versions(_)
             | Self::Changes(_)
             | Self::Leases(_)
+            | Self::ReadTxn(_)
             | Self::Auth(_) => true,
             Self::OpenSession
             | Self::CloseSession
             | Self::Write(_)
             | Self::Resolve
             | Self::Commit(..)
+            | Self::WriteTxn(_)
             | Self::Renew(_)
             | Self::AuthChange(_)
             | Self::Authenticate(_)
@@ -173,11 +188,12 @@ impl Operation<'_> {
     }
 
     /// Returns the rights that the operation needs. Every kind of request must be listed here. `has_sessions` is true
-    /// for a user who has its own sessions.
-    pub(super) fn needs(&self, has_sessions: bool) -> Needs {
+    /// for a user who has its own sessions. `level` is the format level.
+    pub(super) fn needs(&self, has_sessions: bool, level: u8) -> Needs {
         match self {
             Self::Write(op) => Needs::of_write(op),
-            Self::Commit(transaction, terms) => Needs::of_transaction(transaction, *terms),
+            Self::Commit(transaction, terms) => Needs::of_transaction(transaction, *terms, level),
+            Self::ReadTxn(txn) | Self::WriteTxn(txn) => Needs::of_txn(txn),
             Self::Get(key) | Self::Versions(key) => {
                 Needs::read(KeyRange::of_key(Bytes::copy_from_slice(key)))
             }
@@ -216,6 +232,8 @@ impl Operation<'_> {
             Self::Get(key) | Self::Versions(key) => check_key(key),
             Self::Range(keys) | Self::Watch(keys) | Self::Read(keys) | Self::Changes(keys) => keys.check(),
             Self::AuthChange(change) => change.check(),
+            // The port has checked them against its settings.
+            Self::ReadTxn(_) | Self::WriteTxn(_) => Ok(()),
             Self::OpenSession
             | Self::CloseSession
             | Self::Resolve
@@ -232,4 +250,10 @@ impl Operation<'_> {
             | Self::Faults => Ok(()),
         }
     }
+}
+
+/// Returns whether a transaction only does what [`WriteOp::Put`] does.
+fn is_plain_put(txn: &Txn) -> bool {
+    txn.compare.is_empty()
+        && matches!(txn.success[..], [Op::Put(Put { value: Some(_), lease: Some(0), previous: false, .. })])
 }

@@ -7,7 +7,7 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use kv_client::api::{AuthChanged, Branch, ChangeError, Changed, CommitReply, Performed, WriteReply};
-use kv_port::Error;
+use kv_port::{Error, txn};
 use raft_node::measure::Histogram;
 
 use super::results::Settled;
@@ -21,13 +21,15 @@ pub(super) struct Answer<'a> {
     pub(super) revision: Option<u64>,
     /// Results of a transaction.
     pub(super) branch: Option<&'a Branch>,
+    /// Results of a transaction with etcd's semantics.
+    pub(super) txn_branch: Option<&'a txn::Branch>,
     /// Number of bytes that were read, for the admission of the client's next reads.
     pub(super) size: usize,
 }
 
 impl Answer<'_> {
     /// Answer that is not the outcome of a write.
-    pub(super) const OK: Self = Self { code: "ok", revision: None, branch: None, size: 0 };
+    pub(super) const OK: Self = Self { code: "ok", revision: None, branch: None, txn_branch: None, size: 0 };
 }
 
 /// Requests since the start.
@@ -119,7 +121,12 @@ pub(super) fn committed(settled: &Settled) -> Answer<'_> {
     let Settled::Answered(reply) = settled else { return Answer { code: "rejected", ..Answer::OK } };
     let code = match reply {
         CommitReply::Committed(Performed { revision, branch, .. }) => {
-            return Answer { code: "committed", revision: Some(*revision), branch: Some(branch), size: 0 };
+            return Answer {
+                code: "committed",
+                revision: Some(*revision),
+                branch: Some(branch),
+                ..Answer::OK
+            };
         }
         CommitReply::ConditionFailed { .. } => "condition_failed",
         CommitReply::RolledBack { .. } => "rolled_back",

@@ -41,12 +41,7 @@ impl Settled {
     pub(crate) fn into_result(self) -> Result<CommitReply, Error> {
         match self {
             Self::Answered(reply) => Ok(reply),
-            Self::Rejected { rejection, .. } => Err(match rejection {
-                Rejection::NoLease(lease @ 1..) => Error::LeaseNotFound(lease),
-                Rejection::LeaseExists(lease) => Error::LeaseExists(lease),
-                Rejection::Denied(error) => error.into(),
-                other => KvError::Denied { reason: sentence(other) }.into(),
-            }),
+            Self::Rejected { rejection, .. } => Err(error(rejection)),
         }
     }
 }
@@ -137,6 +132,16 @@ impl Results<'_> {
     }
 }
 
+/// Returns the error for a refusal.
+pub(super) fn error(rejection: Rejection) -> Error {
+    match rejection {
+        Rejection::NoLease(lease @ 1..) => Error::LeaseNotFound(lease),
+        Rejection::LeaseExists(lease) => Error::LeaseExists(lease),
+        Rejection::Denied(error) => error.into(),
+        other => KvError::Denied { reason: sentence(other) }.into(),
+    }
+}
+
 /// Returns the reason of a refusal.
 pub(super) fn sentence(refused: Rejection) -> String {
     match refused {
@@ -156,5 +161,10 @@ pub(super) fn sentence(refused: Rejection) -> String {
         Rejection::NoLease(0) => "a key is put with a new lease, but none was granted".to_owned(),
         Rejection::NoLease(lease) => no_lease(lease),
         Rejection::Denied(error) => error.to_string(),
+        Rejection::KeyNotFound => "a put keeps the value or the lease of a key that does not exist".to_owned(),
+        Rejection::Compacted => "a range asks for a revision that is no longer kept".to_owned(),
+        Rejection::FutureRevision => "a range asks for a revision that does not exist yet".to_owned(),
+        Rejection::KeepsTooMuch => "the values that the puts keep are too large together".to_owned(),
+        Rejection::Outpaced => "the compared keys change faster than they can be compared".to_owned(),
     }
 }

@@ -29,6 +29,7 @@ mod simulation;
 mod state;
 mod strace;
 mod subscriptions;
+mod txn;
 mod user_keys;
 mod users;
 mod watches;

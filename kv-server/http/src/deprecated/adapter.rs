@@ -8,11 +8,12 @@ use std::time::Duration;
 use futures_util::future::{Either, try_join_all};
 use kv_client::api::{
     AuthAnswer, AuthChange, AuthChanged, AuthError, AuthQuestion, AuthToken, Caller, ChangeError, Changed,
-    CommitReply, Consistency, Credentials, Health, HistoryReply, KvError, LeaseKeysReply, LeaseKeysRequest,
-    LeasesReply, LeasesRequest, Login, MemberChange, ReadReply, ReadRequest, RenewRequest, Resolved, Status,
-    VersionsRequest, WriteOp, WriteReply,
+    CommitReply, Consistency, Credentials, Health, HistoryReply, KeyRange, KvError, LeaseKeysReply,
+    LeaseKeysRequest, LeasesReply, LeasesRequest, Login, MemberChange, ReadReply, ReadRequest, RenewRequest,
+    Resolved, Status, VersionsRequest, Wanted, WriteOp, WriteReply,
 };
 use kv_client::{Client, Refusal, Token};
+use kv_port::txn::{self, Listing, Op, Rest, Txn, TxnError};
 use kv_port::watch::Subscription;
 use kv_port::{
     Answer, Asker, Commit, Credential, Error, Grant, MemberError, Node, Snapshot, Soon, View, WriteError,
@@ -243,6 +244,31 @@ impl<S: Store> Node for Adapter<S> {
         })
     }
 
+    fn txn(&self, asker: Asker, txn: Txn) -> BoxFuture<Result<txn::Performed, TxnError>> {
+        // The translation reads some ranges only after its commit, which must not happen if they are forbidden.
+        let mut checks = Vec::new();
+        if matches!(asker.login.caller, Caller::User(_)) && !txn.is_read_only() {
+            for keys in ranges_in(&txn) {
+                let consistency = Consistency::Linearizable;
+                checks.push(self.read(
+                    asker.clone(),
+                    ReadRequest { keys, at: None, limit: 1, what: Wanted::Count, consistency },
+                ));
+            }
+        }
+        Box::pin(async move {
+            for check in checks {
+                check.await?;
+            }
+            Err(TxnError::NeedsTranslation)
+        })
+    }
+
+    fn read_rest(&self, _: Asker, _: Rest) -> BoxFuture<Result<Listing, TxnError>> {
+        // No answer of `txn` has a list.
+        Box::pin(ready(Err(TxnError::RevisionLost)))
+    }
+
     fn history(&self, asker: Asker, request: VersionsRequest) -> Answer<HistoryReply> {
         self.ask(&asker, |store| async move { store.history(request).await })
     }
@@ -436,3 +462,16 @@ const VIEW_AGE_MAX: Duration = Duration::from_millis(50);
 const START_WAIT: Duration = Duration::from_secs(5);
 /// Time between two looks at whether it has started.
 const START_PAUSE: Duration = Duration::from_millis(20);
+
+/// Returns the keys of the ranges in all branches of a transaction.
+fn ranges_in(txn: &Txn) -> Vec<KeyRange> {
+    let mut ranges = Vec::new();
+    for op in txn.ops() {
+        match op {
+            Op::Range(range) => ranges.push(range.keys.clone()),
+            Op::Txn(nested) => ranges.extend(ranges_in(nested)),
+            Op::Put(_) | Op::Delete(_) => {}
+        }
+    }
+    ranges
+}

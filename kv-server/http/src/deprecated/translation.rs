@@ -136,9 +136,17 @@ async fn perform(gateway: &Gateway, mut plan: Plan) -> Result<TxnResponse, Fault
     let revision = performed.revision;
     let answer = async {
         let mut answer = plan.answer(performed)?;
+        // The keys are collected, so they need their memory as a whole and not page by page.
+        let needs_room = answer.scans().iter().any(|scan| scan.next().is_some());
+        let _room = match gateway.reader.as_ref().filter(|_| needs_room) {
+            Some(reader) => reader.reserve(COLLECTED_SIZE_MAX.min(reader.size_max())).await.ok(),
+            None => None,
+        };
+        let mut gateway = gateway.clone();
+        gateway.reader = None;
         let mut size = 0;
         for scan in answer.scans() {
-            finish(gateway, scan).await?;
+            finish(&gateway, scan).await?;
             size += scan.size();
             if size > COLLECTED_SIZE_MAX {
                 return Err(Fault::invalid(format!("it is larger than {COLLECTED_SIZE_MAX} bytes")));

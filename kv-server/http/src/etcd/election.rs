@@ -29,10 +29,7 @@ pub(crate) async fn lock(gateway: &Arc<Gateway>, request: LockRequest) -> Result
 
 /// Gives a lock back.
 pub(crate) async fn unlock(gateway: &Gateway, request: UnlockRequest) -> Result<Done, Fault> {
-    let delete = super::message::DeleteRangeRequest { key: request.key, ..<_>::default() };
-    crate::deprecated::translation::delete_range(gateway, delete)
-        .await
-        .map(|deleted| Done { header: deleted.header })
+    Ok(Done { header: super::kv::delete_key(gateway, request.key).await? })
 }
 
 /// Waits until the client is elected.

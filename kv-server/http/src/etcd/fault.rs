@@ -11,6 +11,7 @@ use std::fmt::Display;
 use hyper::StatusCode;
 use kv_client::api::{AuthError, KvError};
 use kv_client::{Reason, Refusal, Token};
+use kv_port::txn::TxnError;
 use kv_port::{Error, WriteError};
 use serde::Serialize;
 use serde_json::{Value, json};
@@ -263,6 +264,32 @@ impl From<WriteError> for Fault {
             WriteError::Interrupted => {
                 let message = "etcdserver: the node has stopped, and the outcome of the write is unknown";
                 Self::new(Code::DeadlineExceeded, message).of_unknown_outcome()
+            }
+        }
+    }
+}
+
+impl From<TxnError> for Fault {
+    fn from(error: TxnError) -> Self {
+        match error {
+            TxnError::Node(error) => error.into(),
+            TxnError::KeyNotFound => Self::key_not_found(),
+            TxnError::Compacted => Self::compacted(),
+            TxnError::FutureRevision => Self::future_revision(),
+            TxnError::KeepsTooMuch(size_max) => Self::too_large(format!(
+                "its puts with ignore_value keep more than {} MiB of values",
+                size_max >> 20
+            )),
+            TxnError::Outpaced => Self::new(
+                Code::Unavailable,
+                "etcdserver: the compared keys change faster than they can be compared; try again",
+            ),
+            TxnError::RevisionLost => {
+                Self::new(Code::Unavailable, "etcdserver: the range was read too slowly; read it again")
+            }
+            TxnError::Unanswered { revision } => Self::committed(revision, &Self::compacted()),
+            TxnError::NeedsTranslation => {
+                Self::new(Code::Unimplemented, "this port cannot serve the request yet")
             }
         }
     }

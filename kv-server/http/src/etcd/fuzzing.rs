@@ -136,6 +136,7 @@ fn elements(request: &TxnRequest) -> usize {
 fn mutated_transactions_are_charged_for_all_their_elements_or_refused() {
     fuzz(Shape::Transaction, &TRANSACTIONS, |request: TxnRequest, charged| {
         assert!(elements(&request) <= charged, "{charged} elements are charged for {request:?}");
+        let _ = super::request::txn(&request, 128);
         let _ = Swap::of(&request);
         let _ = Plan::new(request, &Kept::default());
     });
@@ -144,7 +145,10 @@ fn mutated_transactions_are_charged_for_all_their_elements_or_refused() {
 #[test]
 fn other_mutated_requests_are_read_back_or_refused() {
     let range = r#"{"key":"YQ==","rangeEnd":"AA==","limit":"5","sort_target":"VALUE","min_mod_revision":3}"#;
-    fuzz(Shape::Flat, &[range], |request: RangeRequest, _| drop(Query::try_from(request)));
+    fuzz(Shape::Flat, &[range], |request: RangeRequest, _| {
+        let _ = super::request::range(&request);
+        let _ = Query::try_from(request);
+    });
     fuzz(Shape::Flat, &WATCHES, |request: WatchRequest, _| {
         drop(request.create_request.map(Watcher::try_from))
     });
@@ -237,9 +241,9 @@ fn requests_with_too_many_elements_or_levels_are_refused_before_they_are_decoded
     let nest = |transaction: Vec<u8>| field(2, &field(4, &transaction));
     let list = |element: &str, count| vec![element; count].join(",");
     // No single list of these has more elements than a transaction may have.
-    let spread = nest(field(1, b"").repeat(100)).repeat(100);
+    let spread = nest(field(1, b"").repeat(100)).repeat(400);
     let nested = format!(r#"{{"request_txn":{{"compare":[{}]}}}}"#, list("[]", 100));
-    let spread_json = format!(r#"{{"failure":[{}]}}"#, list(&nested, 100));
+    let spread_json = format!(r#"{{"failure":[{}]}}"#, list(&nested, 400));
     let urls = format!(r#"{{"peerURLs":[{}]}}"#, list("\"\"", PARTS_MAX + 1));
     let levels = (0..1_000).fold(Vec::new(), |transaction, _| nest(transaction));
     for (encoding, shape, message, expected) in [

@@ -239,6 +239,14 @@ pub struct RangeResponse {
     )]
     pub count: i64,
 }
+/// Part of the answer to `RangeStream`, a method of etcd 3.7. Only the last one has more than keys.
+#[derive(serde::Serialize)]
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct RangeStreamResponse {
+    #[prost(message, optional, tag = "1")]
+    #[serde(skip_serializing_if = "crate::etcd::json::is_default")]
+    pub range_response: ::core::option::Option<RangeResponse>,
+}
 #[derive(serde::Deserialize)]
 #[serde(default)]
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]

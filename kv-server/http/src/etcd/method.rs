@@ -49,6 +49,7 @@ macro_rules! methods {
 
 methods! {
     Range: "/etcdserverpb.KV/Range", "kv/range", Single, Short, Users;
+    RangeStream: "/etcdserverpb.KV/RangeStream", "kv/rangestream", Single, Short, Users;
     Put: "/etcdserverpb.KV/Put", "kv/put", Single, Short, Users;
     DeleteRange: "/etcdserverpb.KV/DeleteRange", "kv/deleterange", Single, Short, Users;
     Txn: "/etcdserverpb.KV/Txn", "kv/txn", Single, Short, Users;

@@ -8,8 +8,8 @@ use super::fault::Fault;
 use crate::json_size::{JsonSize, TooDeep};
 use crate::limits::PARTS_MAX;
 
-/// Maximum depth of nested transactions that is decoded. The store allows fewer, and says how many.
-const DEPTH_MAX: usize = 16;
+/// Maximum depth of nested transactions that is decoded. `prost` stops at 100 nested messages.
+const DEPTH_MAX: usize = 48;
 /// Numbers of the fields `TxnRequest.success`, `TxnRequest.failure` and `RequestOp.request_txn`.
 const SUCCESS: u32 = 2;
 const FAILURE: u32 = 3;

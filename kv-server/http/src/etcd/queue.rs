@@ -18,7 +18,7 @@ use kv_port::watch::Selection;
 
 use super::call::{Identity, commit, identity};
 use super::fault::{Code, Fault};
-use crate::deprecated::translation;
+use super::kv;
 use crate::gateway::{Gateway, RETRY_PAUSE};
 
 /// Time to live of the lease that is granted to a client without one, as in etcd.
@@ -42,7 +42,7 @@ pub(crate) struct Place {
 /// Returns the clients in the queue `name` in their order, and the revision at which it was read.
 pub(crate) async fn clients(gateway: &Gateway, name: &Bytes) -> Result<(Vec<Item>, u64), Fault> {
     let names = Candidates::of(name);
-    let (items, revision) = translation::read_all(gateway, names.keys()).await?;
+    let (items, revision) = kv::read_all(gateway, names.keys()).await?;
     Ok((names.in_order(items), revision))
 }
 

@@ -90,6 +90,12 @@ pub(crate) struct RunArgs {
     /// Time between two notices of progress for a quiet watch of etcd's API that asks for them [default: 5s]
     #[arg(long, value_name = "TIME")]
     pub(crate) http_progress_interval: Option<String>,
+    /// Maximum number of operations in a transaction of etcd's API, up to 10000 [default: 128]
+    #[arg(long, value_name = "COUNT")]
+    pub(crate) max_txn_ops: Option<String>,
+    /// Maximum size of a request of etcd's API, up to 2MiB [default: 1536KiB]
+    #[arg(long, value_name = "SIZE")]
+    pub(crate) max_request_bytes: Option<String>,
     /// Memory that this node may use, as in 500MB [default: what its control group or the machine allows]
     #[arg(long, value_name = "SIZE")]
     pub(crate) memory: Option<String>,
@@ -197,6 +203,8 @@ settings! {
     http_client_ca,
     http_insecure,
     http_progress_interval,
+    max_txn_ops,
+    max_request_bytes,
     audit_file,
 }
 

@@ -49,7 +49,7 @@ pub(crate) struct HttpConfig {
 pub(crate) const IS_BUILT: bool = true;
 
 /// Settings that have no effect without `http`.
-const DETAILS: [&str; 7] = [
+const DETAILS: [&str; 9] = [
     "http_advertise",
     "http_token_file",
     "http_tls_cert",
@@ -57,6 +57,8 @@ const DETAILS: [&str; 7] = [
     "http_client_ca",
     "http_progress_interval",
     "http_insecure",
+    "max_txn_ops",
+    "max_request_bytes",
 ];
 /// Time limit for closing the port. Open requests have 2 s to end.
 const CLOSE_TIME_MAX: Duration = Duration::from_secs(3);
@@ -86,6 +88,9 @@ pub(crate) fn load(
         config.url = Some(url);
         config.hosts.push(host);
     }
+    config.max_txn_ops = settings.optional("max_txn_ops", txn_ops)?.unwrap_or(config.max_txn_ops);
+    config.max_request_bytes =
+        settings.optional("max_request_bytes", request_size)?.unwrap_or(config.max_request_bytes);
     config.token = settings.optional("http_token_file", |text| token(&path(text)?))?;
     let certificate = settings.optional("http_tls_cert", &path)?;
     let tls = match (certificate, settings.optional("http_tls_key", &path)?) {
@@ -136,6 +141,19 @@ fn progress_interval(text: &str) -> anyhow::Result<Duration> {
         bail!("must be 100ms to 24h");
     }
     Ok(interval)
+}
+
+fn txn_ops(text: &str) -> anyhow::Result<usize> {
+    let count_max = kv_http::Config::MAX_TXN_OPS_MAX;
+    let count = text.trim().parse().ok().filter(|count| (1..=count_max).contains(count));
+    count.with_context(|| format!("must be a number from 1 to {count_max}"))
+}
+
+fn request_size(text: &str) -> anyhow::Result<usize> {
+    let size = kv_client::size::parse(text).context("must be a size, as in 1572864 or 2MiB")?;
+    let size_max = kv_http::Config::MAX_REQUEST_BYTES_MAX;
+    let size = usize::try_from(size).ok().filter(|size| (1 << 10..=size_max).contains(size));
+    size.with_context(|| format!("must be 1KiB to {}MiB, because a request is one log entry", size_max >> 20))
 }
 
 fn token(file: &Path) -> anyhow::Result<String> {

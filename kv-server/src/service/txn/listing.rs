@@ -1,0 +1,104 @@
+//! Answers to ranges in the order of their keys.
+//!
+//! A first pass over the index counts and measures the keys, and loads the first page. The other pages are loaded when
+//! the client has taken those before them.
+
+use std::ops::ControlFlow;
+
+use bytes::Bytes;
+use kv_client::api::Wanted;
+use kv_port::answers::Room;
+use kv_port::txn::{Listing, Pages, Range, Ranged, Rest, TxnError};
+use raft_node::machine::VersionsRead;
+use rpc_core::runtime::BoxFuture;
+
+use super::reading::Reading;
+use super::selection::{Allowance, Extent, Page, passes, size_in};
+use super::view::View;
+use crate::machine::walk::{Effort, Visited};
+
+/// Returns the answer to a range without an order. `revision` is only passed on.
+pub(super) async fn list(
+    reading: &mut Reading,
+    allowance: &mut Allowance,
+    view: View,
+    range: &Range,
+    revision: u64,
+) -> Result<Ranged, TxnError> {
+    let mut count = 0;
+    let mut matched = 0;
+    let mut page = Page::default();
+    let mut rest_from = None;
+    let mut left = Extent::default();
+    let visit = |rows: &dyn VersionsRead, key: Visited<'_>, effort: &mut Effort| {
+        count += 1;
+        if range.wanted == Wanted::Count || !passes(range, key) {
+            return Ok(ControlFlow::Continue(()));
+        }
+        matched += 1;
+        if matched > range.limit {
+            return Ok(ControlFlow::Continue(()));
+        }
+        let size = size_in(range, key);
+        if rest_from.is_none() && allowance.admit(&mut page, size) {
+            page.load(rows, range, key, effort)?;
+        } else {
+            rest_from.get_or_insert_with(|| Bytes::copy_from_slice(key.key));
+            left.add(size);
+        }
+        Ok(ControlFlow::Continue(()))
+    };
+    reading.walk(&view, view.keys.from.clone(), visit).await?;
+    let rest = rest_from
+        .map(|from| Cursor { reading: reading.clone(), view, range: range.clone(), from, left }.into_rest());
+    Ok(Ranged { revision, keys: page.before(rest), count, more: matched > range.limit })
+}
+
+/// Position in an answer.
+struct Cursor {
+    reading: Reading,
+    view: View,
+    range: Range,
+    /// First key that was not loaded.
+    from: Bytes,
+    /// Keys of the answer from there on.
+    left: Extent,
+}
+
+impl Cursor {
+    fn into_rest(self) -> Rest {
+        Rest { size: self.left.size, pages: Box::new(self) }
+    }
+
+    async fn load(mut self, mut page: Page) -> Result<Listing, TxnError> {
+        let visit = |rows: &dyn VersionsRead, key: Visited<'_>, effort: &mut Effort| {
+            if !passes(&self.range, key) {
+                return Ok(ControlFlow::Continue(()));
+            }
+            let size = size_in(&self.range, key);
+            if self.left.count == 0 || !page.fits(size) {
+                return Ok(ControlFlow::Break(()));
+            }
+            page.load(rows, &self.range, key, effort)?;
+            self.left.remove(size);
+            Ok(ControlFlow::Continue(()))
+        };
+        let next = self.reading.walk(&self.view, self.from.clone(), visit).await?;
+        match next {
+            _ if self.left.count == 0 => Ok(page.before(None)),
+            Some(from) => Ok(page.before(Some(Self { from, ..self }.into_rest()))),
+            // The size of the answer has been sent, so it must not end early.
+            None => Err(TxnError::RevisionLost),
+        }
+    }
+}
+
+impl Pages for Cursor {
+    fn page_size(&self) -> usize {
+        self.left.page_size()
+    }
+
+    fn read(self: Box<Self>, room: Room) -> BoxFuture<Result<Listing, TxnError>> {
+        Box::pin(self.load(Page::in_room(room)))
+    }
+}

@@ -1,0 +1,155 @@
+//! Keys of a range that belong to its answer, and the pages in which they are loaded.
+
+use std::io;
+
+use bytes::Bytes;
+use kv_client::api::{Item, Wanted};
+use kv_port::answers::{Reader, Room};
+use kv_port::txn::{Listing, Range, Rest, wire_size};
+use raft_node::machine::VersionsRead;
+
+use crate::machine::walk::{Effort, Visited};
+
+/// Size in bytes of a page. A page has at least one key, and may be larger for it.
+pub(super) const PAGE_SIZE: usize = 256 << 10;
+/// Size in bytes of the keys of an answer that the charge for its request covers.
+const FREE_SIZE: usize = 4 << 10;
+/// Least number of bytes by which the room of a page grows.
+const GROWTH_MIN: usize = 16 << 10;
+/// Memory of a key in a page besides its size on the wire, in bytes.
+const ITEM_OVERHEAD: usize = size_of::<Item>();
+
+/// Returns whether a key passes the filters of a range.
+pub(super) fn passes(range: &Range, key: Visited<'_>) -> bool {
+    range.modified.contains(&key.version.revision.cast_signed())
+        && range.created.contains(&key.version.created.cast_signed())
+}
+
+/// Returns the size in bytes of a key in the answer to a range.
+pub(super) fn size_in(range: &Range, key: Visited<'_>) -> usize {
+    let version = key.version;
+    let value_size = if range.wanted == Wanted::Values { version.size as usize } else { 0 };
+    wire_size(key.key.len(), value_size, [version.created, version.revision, version.number, version.tag])
+}
+
+/// Number and sizes of some keys of an answer.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct Extent {
+    pub(super) count: u64,
+    /// Sum of their sizes on the wire.
+    pub(super) size: u64,
+    /// Upper bound of the size of each.
+    largest: usize,
+}
+
+impl Extent {
+    pub(super) fn add(&mut self, size: usize) {
+        self.count += 1;
+        self.size += size as u64;
+        self.largest = self.largest.max(size);
+    }
+
+    pub(super) fn remove(&mut self, size: usize) {
+        self.count -= 1;
+        self.size -= size as u64;
+    }
+
+    /// Returns the memory in bytes for the next page of these keys.
+    pub(super) fn page_size(&self) -> usize {
+        let all = self.size.saturating_add(self.count.saturating_mul(ITEM_OVERHEAD as u64));
+        all.min(PAGE_SIZE.max(self.largest + ITEM_OVERHEAD) as u64) as usize
+    }
+}
+
+/// Memory that the first pages of all lists in one answer share.
+pub(super) struct Allowance {
+    pub(super) reader: Reader,
+    /// Size in bytes of those pages so far.
+    used: usize,
+}
+
+impl Allowance {
+    pub(super) fn new(reader: Reader) -> Self {
+        Self { reader, used: 0 }
+    }
+
+    /// Returns whether further keys may be loaded.
+    pub(super) fn is_open(&self) -> bool {
+        self.used < PAGE_SIZE
+    }
+
+    /// Makes room in a first page for a key of `size` bytes, if that needs no waiting. Returns whether it did.
+    pub(super) fn admit(&mut self, page: &mut Page, size: usize) -> bool {
+        let size = size + ITEM_OVERHEAD;
+        if !self.is_open() {
+            return false;
+        }
+        if self.used + size <= FREE_SIZE {
+            page.free += size;
+        } else if page.free < size {
+            let more = size.max(GROWTH_MIN.min(self.used));
+            let has_grown = match &mut page.room {
+                Some(room) => room.try_grow(more),
+                None => {
+                    page.room = self.reader.try_reserve(more);
+                    page.room.is_some()
+                }
+            };
+            if !has_grown {
+                self.used = PAGE_SIZE;
+                return false;
+            }
+            page.free += more;
+        }
+        self.used += size;
+        true
+    }
+}
+
+/// Keys that are being loaded.
+#[derive(Default)]
+pub(super) struct Page {
+    items: Vec<Item>,
+    room: Option<Room>,
+    /// Number of bytes that further keys may take.
+    free: usize,
+}
+
+impl Page {
+    /// Creates a page that may fill a room.
+    pub(super) fn in_room(room: Room) -> Self {
+        Self { items: Vec::new(), free: room.size(), room: Some(room) }
+    }
+
+    /// Returns whether a key of `size` bytes fits.
+    pub(super) fn fits(&self, size: usize) -> bool {
+        size + ITEM_OVERHEAD <= self.free
+    }
+
+    /// Loads a key that fits.
+    pub(super) fn load(
+        &mut self,
+        rows: &dyn VersionsRead,
+        range: &Range,
+        key: Visited<'_>,
+        effort: &mut Effort,
+    ) -> io::Result<()> {
+        self.free -= size_in(range, key) + ITEM_OVERHEAD;
+        let value = if range.wanted == Wanted::Values { Some(key.read(rows, effort)?) } else { None };
+        let version = key.version;
+        self.items.push(Item {
+            key: Bytes::copy_from_slice(key.key),
+            value,
+            created: version.created,
+            modified: version.revision,
+            version: version.number,
+            lease: (version.tag != 0).then_some(version.tag),
+        });
+        Ok(())
+    }
+
+    /// Returns the list that begins with this page.
+    pub(super) fn before(self, rest: Option<Rest>) -> Listing {
+        Listing { items: self.items, room: self.room, rest }
+    }
+}
