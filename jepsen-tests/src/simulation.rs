@@ -11,7 +11,7 @@ use rpc_core::runtime::panic_message;
 use serde::{Deserialize, Serialize};
 
 use crate::cluster::Cluster;
-use crate::cluster::sim::{self, NodeOptions, SimCluster};
+use crate::cluster::sim::{self, Format, NodeOptions, SimCluster};
 use crate::history::History;
 use crate::plan::{FaultKind, Plan};
 use crate::runner::{self, Conclusion, Coverage, Run, RunOptions};
@@ -88,13 +88,18 @@ impl Simulation {
         (nodes, self.plan.clone().unwrap_or(plan))
     }
 
+    /// Returns the settings of the nodes. If they have ports, some seeds have a small history or an earlier format.
     fn node_options(&self) -> NodeOptions {
-        let has_ports = self.workload.is_some_and(Workload::needs_ports);
-        NodeOptions {
-            lease_reads: self.lease_reads,
-            has_ports,
-            has_small_history: has_ports && self.seed % 5 == 2,
+        let plain = NodeOptions { lease_reads: self.lease_reads, ..NodeOptions::default() };
+        if !self.workload.is_some_and(Workload::needs_ports) {
+            return plain;
         }
+        let format = match self.seed % 7 {
+            4 => Format::Raised,
+            6 => Format::Held,
+            _ => Format::Newest,
+        };
+        NodeOptions { has_ports: true, has_small_history: self.seed % 5 == 2, format, ..plain }
     }
 
     /// Runs the simulation. Passes each line of the trace to `sink`, if it is set.

@@ -48,6 +48,10 @@ const LOGS_KEPT: [(u64, u64); 3] = [(75, 12), (10, 2), (10, 2)];
 /// Limits on unsaved state, in bytes: each round is saved, there are many saves between two snapshots, or
 /// there are none.
 const UNSAVED_SIZES: [usize; 3] = [0, 2_000, 256 * 1024];
+/// Level of [`Format::Held`].
+const HELD_LEVEL: u8 = 6;
+/// Time from which the first node no longer holds the level, with [`Format::Raised`].
+const RAISE_TIME: Duration = Duration::from_secs(5);
 /// Limits of a small history: a few seconds of a workload.
 const SMALL_HISTORY: HistoryLimits = HistoryLimits { size_max: 48 << 10, ..HistoryLimits::DEFAULT };
 
@@ -60,6 +64,20 @@ pub struct NodeOptions {
     pub has_ports: bool,
     /// Revisions leave the history after a few seconds.
     pub has_small_history: bool,
+    /// Format of the cluster.
+    pub format: Format,
+}
+
+/// Format level of a simulated cluster during a run.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum Format {
+    /// The newest level, from the start.
+    #[default]
+    Newest,
+    /// All nodes hold the cluster at the last level at which the port translates etcd's transactions.
+    Held,
+    /// The first node holds it there, until it is restarted in the middle of the run.
+    Raised,
 }
 
 /// Simulated cluster. Clones are handles to the same cluster.
@@ -138,7 +156,37 @@ impl SimCluster {
         }
         let clock = cluster.world.observer();
         clock.spawn("invariants", cluster.clone().watch(clock.clone()));
+        if options.format == Format::Raised {
+            clock.spawn("raise", cluster.clone().raise(clock.clone()));
+        }
         cluster
+    }
+
+    /// Restarts the node that holds the format level, as soon as it runs without a fault.
+    async fn raise(self, clock: Runtime) {
+        let node = self.nodes[0];
+        let is_well = || {
+            let State { servers, paused, suspended, failing, failed, flipped, .. } = &*self.state();
+            let is_faulty = [paused, suspended, failing, failed].iter().any(|nodes| nodes.contains(&node));
+            servers.contains_key(&node) && !is_faulty && !flipped.contains_key(&node)
+        };
+        clock.sleep(RAISE_TIME).await;
+        while !is_well() {
+            clock.sleep(LOOK_INTERVAL).await;
+        }
+        self.kill(&[node]);
+        self.state().dead.remove(&node);
+        self.start_node(node);
+    }
+
+    /// Returns the level at which a node that starts now holds the cluster.
+    fn level_max(&self, node: u64) -> Option<u8> {
+        let holds = match self.options.format {
+            Format::Newest => false,
+            Format::Held => true,
+            Format::Raised => node == self.nodes[0] && self.world.now() < RAISE_TIME,
+        };
+        holds.then_some(HELD_LEVEL)
     }
 
     /// Checks the invariants of all nodes at intervals, until one is violated.
@@ -199,9 +247,11 @@ impl SimCluster {
             self.state().ports.insert(node, port);
         }
         let (cluster, started, security) = (self.clone(), runtime.clone(), self.security.clone());
+        let level_max = self.level_max(node);
         runtime.spawn("node", async move {
             let config = ServerConfig::new(config, security);
-            let reason = match Server::start(started, disk, socket, config, Arc::new(Literal)).await {
+            let starting = Server::start_holding(started, disk, socket, config, Arc::new(Literal), level_max);
+            let reason = match starting.await {
                 Ok(server) => {
                     cluster.started(node, &server);
                     server.fatal().await
