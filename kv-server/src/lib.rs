@@ -21,6 +21,8 @@ pub mod measure;
 pub mod memory;
 pub mod offline;
 #[doc(hidden)]
+pub mod plant;
+#[doc(hidden)]
 pub mod port;
 mod proposal;
 mod refusal;

@@ -32,8 +32,8 @@ pub(crate) struct Args {
 
 /// Returns the known bugs of all crates.
 fn bugs() -> Vec<Bug> {
-    [&plant::BUGS[..], &raft_node::plant::BUGS, raft_node::plant::JOURNAL_BUGS, &kv_client::plant::BUGS]
-        .concat()
+    let of_node = [&raft_node::plant::BUGS[..], raft_node::plant::JOURNAL_BUGS].concat();
+    [&plant::BUGS[..], &of_node, &kv_client::plant::BUGS, &kv_server::plant::BUGS].concat()
 }
 
 pub(crate) fn run(args: &Args) -> Exit {
@@ -114,6 +114,7 @@ fn workload_for(bug: &Bug) -> Option<&'static str> {
         "result-saved-late" | "decision-written-twice" | "worker-without-fence" | "cancel-without-undo" => {
             Some("transfer")
         }
+        _ if kv_server::plant::BUGS.contains(bug) => Some("grpc"),
         _ => None,
     }
 }

@@ -153,6 +153,11 @@ fn every_bug_that_can_be_planted_is_listed_and_has_its_line() {
             );
         }
     }
-    let lists = [rpc_core::plant::BUGS.len(), raft_node::plant::BUGS.len(), kv_client::plant::BUGS.len()];
+    let lists = [
+        rpc_core::plant::BUGS.len(),
+        raft_node::plant::BUGS.len(),
+        kv_client::plant::BUGS.len(),
+        kv_server::plant::BUGS.len(),
+    ];
     assert_eq!(count, lists.iter().sum::<usize>(), "bugs, and those that are listed");
 }

@@ -28,6 +28,7 @@ use super::{
     CHANGED_KEYS_MAX, CLASS_ATTACHED, CLASS_END, CLASS_LEASE, CLASS_LEASES, FORMAT, LEVEL_BULK, LEVEL_LARGE,
     LEVEL_TERMS, row_key,
 };
+use crate::plant;
 
 /// Row of a lease.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -229,7 +230,9 @@ pub(super) fn renew(rows: &mut dyn VersionedRows, moment: &Moment, lease: u64) -
 pub(super) fn end(rows: &mut dyn VersionedRows, lease: u64) -> io::Result<Option<u64>> {
     let Some(found) = find(rows, lease)? else { return Ok(None) };
     let is_bulk = rows.level() >= LEVEL_BULK;
-    let count = if is_bulk { rows.remove_all(&key_set(lease, b""))?.count } else { found.listed.into() };
+    let left = plant::LEASE_LEAVES_KEY.is_planted().then(|| first_key(rows, lease, b"")).flatten();
+    let from = left.map_or_else(Vec::new, |key| [&key[..], &[0]].concat());
+    let count = if is_bulk { rows.remove_all(&key_set(lease, &from))?.count } else { found.listed.into() };
     if found.listed > 0 {
         for key in listed_keys(rows, lease)? {
             if !is_bulk {

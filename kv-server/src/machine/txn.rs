@@ -21,6 +21,7 @@ use raft_node::machine::{Moment, VersionedRows, VersionsRead};
 use super::transaction::{PATH_SIZE_MAX, Path, Rejection, TransactionAnswer};
 use super::walk::Effort;
 use super::{KEY_SIZE_MAX, VALUE_SIZE_MAX, compaction, keys, lease};
+use crate::plant;
 
 pub(crate) mod compare;
 pub(crate) mod encoding;
@@ -196,7 +197,8 @@ impl<'a> Plan<'a> {
                 found.value(rows)?
             }
         };
-        Ok(Step::Put { put, value, lease: put.lease.unwrap_or(found.version.tag) })
+        let held = if plant::KEPT_LEASE_DROPPED.is_planted() { 0 } else { found.version.tag };
+        Ok(Step::Put { put, value, lease: put.lease.unwrap_or(held) })
     }
 
     fn delete(&mut self, rows: &dyn VersionsRead, keys: &'a KeyRange) -> Result<(), Halt> {

@@ -14,6 +14,7 @@ use rpc_core::runtime::Instant;
 use tokio::sync::Notify;
 
 use super::repeat::{Pauses, repeat};
+use crate::plant;
 use crate::service::Service;
 use crate::service::origin::{Named, Origin, WriteId};
 
@@ -159,7 +160,7 @@ impl Write<'_> {
                 }
                 Err(error) => error,
             };
-            may_be_proposed |= !error.is_definite();
+            may_be_proposed |= !error.is_definite() && !plant::UNKNOWN_CALLED_REFUSED.is_planted();
             self.set_unknown(may_be_proposed);
             if let Error::Store(KvError::SessionExpired | KvError::ForeignCluster { .. }) = error
                 && let Some(token) = self.token()
@@ -205,7 +206,7 @@ impl Named for Write<'_> {
     fn id(&self) -> Result<WriteId, Error> {
         let mut place = self.place();
         let mut sessions = self.writer.sessions();
-        let token = match *place {
+        let token = match place.filter(|_| !plant::ATTEMPT_RENAMED.is_planted()) {
             Some(place) => place.token,
             None => {
                 let runtime = self.writer.service.runtime();

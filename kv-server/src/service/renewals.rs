@@ -21,6 +21,7 @@ use super::origin::Origin;
 use super::{Running, Service, access};
 use crate::machine::transaction::{RENEWED_MAX, Rejection, TransactionAnswer, TransactionCommand};
 use crate::machine::{KvMachine, lease, sender};
+use crate::plant;
 use crate::proposal;
 
 const _: () = assert!(kv_port::RENEWALS_MAX <= RENEWED_MAX);
@@ -56,6 +57,11 @@ impl Service {
         deadline: Instant,
     ) -> Result<Vec<Option<u64>>, Error> {
         let node = &running.node;
+        if plant::RENEWAL_NOT_PROPOSED.is_planted() && running.other_leader().is_some() {
+            return node
+                .look(|rows, _| times_to_live(rows, leases, &vec![true; leases.len()]))
+                .map_err(Error::disk);
+        }
         let answer = self.renewals.add(&self.runtime, node, proposal::known(login, node), leases);
         // An id that clients choose may have been granted again with another time to live, which a follower may not
         // know yet. It catches up while the entry is committed.

@@ -28,6 +28,7 @@ use self::pages::{Feed, Planner};
 use self::registry::{NewWatch, Next, Turn, WatchId};
 use crate::machine::rights::{self, Needs};
 use crate::machine::{auth, compaction};
+use crate::plant;
 
 /// Watches of one stream.
 pub(crate) struct Subscriber {
@@ -65,7 +66,9 @@ impl Subscriber {
         let mut registry = self.hub.registry();
         let present = node.pin();
         let newest = present.revision();
-        let after = watch.start.map_or(newest, |start| start.saturating_sub(1));
+        let after = watch
+            .start
+            .map_or(newest, |start| start.saturating_sub(u64::from(!plant::START_EXCLUDED.is_planted())));
         let history = match watch.start {
             Some(_) => Some(self.pin_start(after)?).filter(|_| after < newest),
             None => None,

@@ -26,6 +26,7 @@ use crate::machine::transaction::{Path, Rejection, TransactionAnswer};
 use crate::machine::txn::{KEPT_SIZE_MAX, compare, encoding};
 use crate::machine::walk::Effort;
 use crate::machine::{LEVEL_TXN, keys, sender};
+use crate::plant;
 use crate::proposal;
 
 mod answer;
@@ -52,7 +53,7 @@ impl Service {
         let admitted = self.admit(origin, Operation::ReadTxn(txn)).await?;
         let (running, deadline) = (admitted.running, admitted.deadline);
         let work = async {
-            if txn.is_serializable() {
+            if txn.is_serializable() || plant::TXN_READ_UNCONFIRMED.is_planted() && !txn.compare.is_empty() {
                 // A node that has no state yet would answer that there are no keys.
                 running.cluster()?;
             } else {

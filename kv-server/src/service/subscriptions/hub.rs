@@ -17,6 +17,7 @@ use tokio::task::yield_now;
 use super::pages::{LOOKED_AT_MAX, each_change};
 use super::registry::Registry;
 use crate::machine::{KvMachine, auth};
+use crate::plant;
 
 /// Shared state of all subscriptions of a port.
 pub(crate) struct Hub {
@@ -121,7 +122,10 @@ impl Hub {
                 return Ok(position);
             }
             compared += registry.index().each_feed_of(&key, |feed| {
-                changed.entry(feed).or_insert(position..position).end = position.next();
+                let places = changed.entry(feed).or_insert_with(|| position..position.next());
+                if !plant::REVISION_DIVIDED.is_planted() {
+                    places.end = position.next();
+                }
             });
         }
         Ok(stopped.unwrap_or(unread.end))

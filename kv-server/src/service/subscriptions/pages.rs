@@ -13,6 +13,7 @@ use raft_node::host::RowRange;
 use raft_node::machine::{Version, VersionsRead};
 
 use crate::machine::keys::Found;
+use crate::plant;
 use crate::service::read::item;
 
 /// Maximum number of changes that one read of the history looks at. No entry is applied meanwhile.
@@ -235,6 +236,9 @@ pub(super) fn read(state: &dyn VersionsRead, feed: &Feed, page: &Page) -> io::Re
         }
         ControlFlow::Continue(())
     });
+    if plant::EVENTS_BY_KEY.is_planted() {
+        found.sort_by(|(key, _), (other, _)| key.cmp(other));
+    }
     let change = |(key, Versions { after, before }): (Bytes, Versions)| {
         let read = |version| item(state, &Found::versioned(key.clone(), version), true);
         let item = if after.is_removal() { None } else { Some(read(after)?) };

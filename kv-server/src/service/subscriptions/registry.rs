@@ -16,6 +16,7 @@ use raft_node::host::Pin;
 use super::index::Index;
 use super::pages::{Feed, Wanted};
 use crate::machine::rows_of;
+use crate::plant;
 
 /// Watches of all streams.
 ///
@@ -232,7 +233,9 @@ impl Registry {
                 if watch.next >= places.end {
                     return true;
                 }
-                watch.next = watch.next.max(places.start);
+                let late = Position { offset: 0, ..places.end };
+                watch.next =
+                    watch.next.max(if plant::WATCH_WAKES_LATE.is_planted() { late } else { places.start });
                 stream.make_ready(watch_id.id, &before);
                 false
             });
@@ -283,7 +286,8 @@ impl Registry {
         let seen = self.seen.as_ref().map_or(u64::MAX, |seen| seen.revision());
         let stream = stream_of(&mut self.streams, number);
         let limit = Position::after(stream.progress.unwrap_or(u64::MAX));
-        while let Some(id) = stream.next_ready() {
+        let is_hasty = plant::PROGRESS_AT_ONCE.is_planted() && stream.progress.is_some();
+        while !is_hasty && let Some(id) = stream.next_ready() {
             let watch = stream.watches.get_mut(&id).expect("a ready watch exists");
             let group = group_of(&mut self.groups, watch);
             if !watch.is_early

@@ -13,6 +13,7 @@ use super::selection::Allowance;
 use super::view::{Changes, View};
 use super::{listing, refused, sorting};
 use crate::machine::txn::unreadable;
+use crate::plant;
 use crate::service::{Running, read};
 
 /// Effect of a transaction, as far as it is known without the state.
@@ -77,7 +78,7 @@ impl<'a> Answering<'a> {
                 Op::Delete(delete) => self.delete(delete).await?,
                 Op::Txn(nested) => Done::Txn(Box::pin(self.branch(nested)).await?),
             });
-            if matches!(op, Op::Put(_) | Op::Delete(_)) {
+            if matches!(op, Op::Put(_) | Op::Delete(_)) && !plant::TXN_MISSES_OWN_WRITES.is_planted() {
                 self.pending.push(op);
             }
         }
@@ -135,7 +136,9 @@ impl<'a> Answering<'a> {
             // them, and need not wait for the entries just before the transaction.
             Some(written) => {
                 self.reach(written).await?;
-                View::at(range.keys.clone(), self.reading.newest().min(self.outcome.seen))
+                let last =
+                    if plant::PREVIOUS_AFTER_WRITE.is_planted() { u64::MAX } else { self.outcome.seen };
+                View::at(range.keys.clone(), self.reading.newest().min(last))
             }
             None => self.view(range.keys.clone()).await?,
         };
