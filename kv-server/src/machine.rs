@@ -384,8 +384,7 @@ impl StateMachine for KvMachine {
             }
             Some(TransactionCommand::Renew(leases)) => transaction::renew(rows, moment, &leases)?,
             Some(TransactionCommand::Compact(revision)) if moment.level >= LEVEL_LARGE => {
-                compaction::compact(rows, revision)?;
-                TransactionAnswer::Compacted
+                compaction::compact(rows, moment.level, revision)?
             }
             Some(TransactionCommand::Auth(command)) if moment.level >= command.level() => {
                 TransactionAnswer::AuthChanged(auth::change(rows, command)?.err())
@@ -432,7 +431,8 @@ impl StateMachine for KvMachine {
                 return transaction::frees_space(&transaction);
             }
             Some(TransactionCommand::Auth(command)) => return auth::frees_space(&command),
-            Some(TransactionCommand::Renew(_) | TransactionCommand::Compact(_)) | None => {}
+            Some(TransactionCommand::Compact(_)) => return true,
+            Some(TransactionCommand::Renew(_)) | None => {}
         }
         match KeyCommand::decode(command) {
             Some(KeyCommand::Delete { .. }) => true,

@@ -24,6 +24,7 @@ use kv_client::api::{
     MemberChange, ReadReply, ReadRequest, Resolved, Status, VersionsRequest, WriteOp, WriteReply,
 };
 use kv_client::{Client, Token};
+use kv_port::history::{Compaction, KeysHash};
 use kv_port::txn::{Listing, Performed, Rest, Txn, TxnError};
 use kv_port::watch::Subscription;
 use kv_port::{
@@ -157,13 +158,23 @@ impl Node for PortNode {
         }))
     }
 
-    fn compact(&self, asker: Asker, revision: u64) -> Answer<()> {
-        let node = self.clone();
-        Box::pin(async move {
-            let done = node.perform(asker, move |call| async move {
-                call.service().compact(call.origin(), revision).await
-            });
-            done.await?.unwrap_or(Err(Error::Store(KvError::Unknown)))
+    fn compact(&self, asker: Asker, revision: u64) -> Written<Compaction> {
+        self.settle(asker, move |call| async move {
+            let service = call.service();
+            if let Some(judged) = call.repeat(|| service.judge_compaction(call.origin(), revision)).await? {
+                return Ok(judged);
+            }
+            let write = call.begin_write();
+            let settled = write.settle(|| service.compact_for(call.origin(), &write, revision)).await?;
+            // Serializable reads at this node should see it too. The outcome stands even if this fails.
+            let _ = service.runtime().timeout_at(call.deadline, service.catch_up()).await;
+            Ok(settled)
+        })
+    }
+
+    fn hash(&self, asker: Asker, revision: Option<u64>) -> Answer<Option<KeysHash>> {
+        self.ask(asker, move |call| async move {
+            call.repeat(|| call.service().hash_for(&call.asker, revision)).await
         })
     }
 

@@ -194,11 +194,12 @@ fn reply_of_transaction(revision: u64, answer: &TransactionAnswer) -> WriteReply
         TransactionAnswer::ConditionFailed { modified, number } => {
             WriteReply::ConditionFailed { revision, mod_revision: modified, number: Some(number) }
         }
-        TransactionAnswer::AuthChanged(None) => WriteReply::Committed { revision, existed: false },
-        // A renewal and a compaction have no token.
+        TransactionAnswer::AuthChanged(None) | TransactionAnswer::Compacted => {
+            WriteReply::Committed { revision, existed: false }
+        }
+        // A renewal has no token.
         TransactionAnswer::Refused(_)
         | TransactionAnswer::Renewed(_)
-        | TransactionAnswer::Compacted
         | TransactionAnswer::AuthChanged(Some(_)) => WriteReply::Rejected { revision },
     }
 }

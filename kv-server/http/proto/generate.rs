@@ -14,7 +14,8 @@ use protox::prost_reflect::prost_types::{DescriptorProto, FieldDescriptorProto, 
 
 /// Fields that JSON always has. Clients need the revision to begin a watch, even that of a store without
 /// changes.
-const ALWAYS_WRITTEN: [&str; 2] = [".etcd.ResponseHeader.revision", ".etcd.HashResponse.hash"];
+const ALWAYS_WRITTEN: [&str; 3] =
+    [".etcd.ResponseHeader.revision", ".etcd.HashResponse.hash", ".etcd.HashKVResponse.hash"];
 /// Module with the forms of single fields.
 const JSON: &str = "crate::etcd::json";
 

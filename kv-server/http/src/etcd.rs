@@ -20,6 +20,7 @@ pub(crate) mod fault;
 #[cfg(test)]
 mod fuzzing;
 pub(crate) mod grpc;
+mod hash;
 mod health;
 mod inbox;
 mod json;
@@ -244,7 +245,8 @@ pub(crate) async fn serve(
         Method::Status => call.unary(|request| maintenance::status(g, request)).await,
         Method::Alarm => call.unary(|request| maintenance::alarm(g, request)).await,
         Method::Defragment => call.unary(|request| maintenance::defragment(g, request)).await,
-        Method::Hash | Method::HashKv => call.unary(|request| maintenance::hash(g, request)).await,
+        Method::Hash => call.unary(|request| hash::hash(g, request)).await,
+        Method::HashKv => call.unary(|request| hash::hash_kv(g, request)).await,
         Method::Snapshot => call.stream(|requests| snapshot::snapshot(g, requests)).await,
         Method::MoveLeader => call.unary(|request| maintenance::move_leader(g, request)).await,
         Method::HealthCheck => call.unary(|request| health::check(g, request)).await,

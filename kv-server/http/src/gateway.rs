@@ -4,14 +4,12 @@ use std::future::{Future, pending};
 use std::net::SocketAddr;
 use std::ops::Deref;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use kv_client::api::{
-    Attach, AuthAnswer, AuthChange, AuthChanged, AuthQuestion, Caller, Change, Changed, CommitReply,
-    Consistency, HistoryReply, KeyRange, KvError, LeasesReply, LeasesRequest, Login, MemberChange, Operation,
-    Performed, ReadReply, ReadRequest, RenewRequest, Status, TTL_MS_MIN, Transaction, VersionsRequest,
-    Wanted, WriteOp, WriteReply,
+    AuthAnswer, AuthChange, AuthChanged, AuthQuestion, Caller, Change, Changed, CommitReply, Consistency,
+    HistoryReply, KeyRange, KvError, LeasesReply, LeasesRequest, Login, MemberChange, ReadReply, ReadRequest,
+    RenewRequest, Status, VersionsRequest, Wanted, WriteOp, WriteReply,
 };
 use kv_client::{TIMEOUT_DEFAULT, Token};
 use kv_port::answers::Reader;
@@ -66,8 +64,6 @@ pub(crate) struct Shared {
     pub(crate) members: Members,
     pub(crate) leader: Leader,
     pub(crate) traffic: Traffic,
-    /// Revision of the last compaction at this port. The node may learn of it later.
-    compacted: AtomicU64,
     watches: Arc<Semaphore>,
     watches_max: usize,
     closing: Arc<SetOnce<()>>,
@@ -112,7 +108,6 @@ impl Gateway {
             budget,
             runtime,
             site,
-            compacted: AtomicU64::new(0),
             watches: Arc::new(Semaphore::new(limits.watches)),
             watches_max: limits.watches,
             closing,
@@ -245,25 +240,6 @@ impl Gateway {
         self.node.write_name(&self.login.caller, &token)
     }
 
-    /// Gives a store without changes its first revisions. Clients of etcd watch from the revision of a read
-    /// on, and there it is never 0: that means "from now on", and what changed since the read would be
-    /// missed.
-    pub(crate) async fn begin_revisions(&self) {
-        let node = Arc::clone(&self.node);
-        let begun = async move {
-            // If this process ends between the two, the key goes with its lease.
-            let put = Operation::put_with(&[0][..], "", Attach::New);
-            let put = Transaction { grant_ms: Some(TTL_MS_MIN), ..Transaction::default().then(put) };
-            let put = node.commit(Asker::port(), put.into()).await;
-            let Ok(CommitReply::Committed(Performed { lease: Some(lease), .. })) = put else { return false };
-            let remove = Transaction::default().then(Operation::Revoke { lease });
-            matches!(node.commit(Asker::port(), remove.into()).await, Ok(CommitReply::Committed(_)))
-        };
-        if !self.settle(begun).await {
-            tracing::debug!("the first revisions were not made");
-        }
-    }
-
     /// As [`Gateway::settle_with`], for a write with a time limit of its own.
     pub(crate) fn settle<O: Send + 'static>(
         &self,
@@ -280,24 +256,6 @@ impl Gateway {
         begin: impl FnOnce(Asker) -> BoxFuture<O>,
     ) -> O {
         Settling::new(&self.runtime, begin(self.writer()), self.account.clone()).await
-    }
-
-    /// Compacts the revisions before `revision`, for clients of etcd. It has no effect as long as a member
-    /// runs a version without compactions.
-    pub(crate) async fn compact(&self, revision: u64) -> Result<(), Error> {
-        match self.node.compact(self.asker(), revision).await {
-            Ok(()) => {
-                self.compacted.fetch_max(revision, Ordering::Relaxed);
-                Ok(())
-            }
-            Err(Error::NotUpdated(_)) => Ok(()),
-            Err(error) => Err(error),
-        }
-    }
-
-    /// Returns the revision of the last compaction; 0 if there was none.
-    pub(crate) fn compacted(&self) -> u64 {
-        self.node.compacted().max(self.compacted.load(Ordering::Relaxed))
     }
 
     /// Reads the present revision.

@@ -6,6 +6,7 @@
 
 pub mod answers;
 mod error;
+pub mod history;
 mod node;
 pub mod txn;
 pub mod watch;

@@ -17,6 +17,7 @@ use rpc_core::runtime::BoxFuture;
 
 use crate::answers::Reader;
 use crate::error::{Error, MemberError, WriteError};
+use crate::history::{Compaction, KeysHash};
 use crate::txn::{Listing, Performed, Rest, Txn, TxnError};
 use crate::watch::Subscription;
 
@@ -85,8 +86,12 @@ pub trait Node: Send + Sync {
     /// Returns the versions of a key with their writers.
     fn history(&self, asker: Asker, request: VersionsRequest) -> Answer<HistoryReply>;
 
-    /// Compacts the revisions before `revision`, in one attempt. Repeating it does no harm.
-    fn compact(&self, asker: Asker, revision: u64) -> Answer<()>;
+    /// Compacts the revisions before `revision`, exactly once.
+    fn compact(&self, asker: Asker, revision: u64) -> Written<Compaction>;
+
+    /// Returns the hash of the node's keys at a revision, or at the one that it has applied; `None` if the revision does
+    /// not exist yet. It takes as long as reading all keys.
+    fn hash(&self, asker: Asker, revision: Option<u64>) -> Answer<Option<KeysHash>>;
 
     /// Returns the revision of the last compaction, as far as the node knows; 0 if there was none.
     fn compacted(&self) -> u64;

@@ -1,7 +1,7 @@
-//! Compaction as clients of etcd know it: reads of earlier revisions are refused from then on.
+//! Compaction as clients of etcd know it: their reads of earlier revisions are refused from then on.
 //!
-//! It removes nothing. The limits of the history alone decide how long earlier states are kept, because
-//! Kubernetes compacts every five minutes what people may want to look up later.
+//! The limits of the history still decide how long earlier states are kept, because Kubernetes compacts every five
+//! minutes what people may want to look up later. Only the retention beyond these limits ends.
 //!
 //! ```text
 //! 0x07   revision u64, big-endian
@@ -12,22 +12,54 @@ use std::io;
 use raft_node::machine::{RowsRead, VersionedRows};
 
 use super::CLASS_COMPACTED;
+use super::transaction::{Rejection, TransactionAnswer};
 
-/// Returns the last revision that is compacted; 0 if there is none.
+/// Format level since which the log decides whether a compaction fails.
+pub(crate) const LEVEL_DECIDED: u8 = 7;
+
+/// Returns the revision of the last compaction, which can still be read; 0 if there is none.
 ///
 /// # Errors
 /// Fails if the disk fails or the row is damaged.
 pub(crate) fn compacted(rows: &(impl RowsRead + ?Sized)) -> io::Result<u64> {
-    let Some(row) = rows.get(&[CLASS_COMPACTED])? else { return Ok(0) };
-    let revision = row[..].try_into().map(u64::from_be_bytes);
-    revision.map_err(|_| io::Error::new(io::ErrorKind::InvalidData, "the compacted revision is damaged"))
+    Ok(last(rows)?.unwrap_or(0))
 }
 
-/// Compacts all revisions up to `revision`, at most up to the present one.
-pub(super) fn compact(rows: &mut dyn VersionedRows, revision: u64) -> io::Result<()> {
-    let revision = revision.min(rows.span().newest);
-    if revision > compacted(rows)? {
-        rows.put(&[CLASS_COMPACTED], revision.to_be_bytes().to_vec().into())?;
+/// As [`compacted`], with `None` if there was no compaction. etcd allows one at revision 0.
+pub(crate) fn last(rows: &(impl RowsRead + ?Sized)) -> io::Result<Option<u64>> {
+    let Some(row) = rows.get(&[CLASS_COMPACTED])? else { return Ok(None) };
+    let revision = row[..].try_into().map(u64::from_be_bytes);
+    revision
+        .map(Some)
+        .map_err(|_| io::Error::new(io::ErrorKind::InvalidData, "the compacted revision is damaged"))
+}
+
+/// Compacts the revisions before `revision`, unless that is compacted already or does not exist yet.
+pub(super) fn compact(
+    rows: &mut dyn VersionedRows,
+    level: u8,
+    revision: u64,
+) -> io::Result<TransactionAnswer> {
+    let newest = rows.span().newest;
+    if level < LEVEL_DECIDED {
+        // Earlier programs refuse nothing.
+        let revision = revision.min(newest);
+        if revision > compacted(rows)? {
+            set(rows, revision)?;
+        }
+        return Ok(TransactionAnswer::Compacted);
     }
-    Ok(())
+    if revision > newest {
+        return Ok(TransactionAnswer::Refused(Rejection::FutureRevision));
+    }
+    if last(rows)?.is_some_and(|last| revision <= last) {
+        return Ok(TransactionAnswer::Refused(Rejection::Compacted));
+    }
+    set(rows, revision)?;
+    rows.waive_retention(revision);
+    Ok(TransactionAnswer::Compacted)
+}
+
+fn set(rows: &mut dyn VersionedRows, revision: u64) -> io::Result<()> {
+    rows.put(&[CLASS_COMPACTED], revision.to_be_bytes().to_vec().into())
 }

@@ -112,10 +112,10 @@ pub(crate) enum Rejection {
     /// [`super::txn`].
     #[serde(rename = "n")]
     KeyNotFound,
-    /// A range asks for a revision that is no longer kept.
+    /// A range or a compaction names a revision that is compacted or no longer kept.
     #[serde(rename = "c")]
     Compacted,
-    /// A range asks for a revision that does not exist yet.
+    /// A range or a compaction names a revision that does not exist yet.
     #[serde(rename = "f")]
     FutureRevision,
     /// The puts keep values that are too large together.

@@ -5,12 +5,11 @@ use kv_port::Error;
 use raft_node::host::Export;
 use rpc_core::rpc::{Ctx, Never};
 
+use super::Service;
 use super::operation::Operation;
 use super::origin::Origin;
-use super::{Running, Service};
-use crate::machine::transaction::TransactionCommand;
-use crate::machine::{LEVEL_LARGE, compaction};
-use crate::{proposal, refusal};
+use crate::machine::LEVEL_LARGE;
+use crate::refusal;
 
 impl KvHttp for Service {
     async fn http_address(&self, _ctx: Ctx) -> Result<HttpAddress, Never> {
@@ -24,20 +23,6 @@ impl Service {
     /// Checks that a client of the port may make the requests of operators.
     pub(crate) async fn check_operator(&self, origin: Origin<'_>) -> Result<(), Error> {
         self.admit(origin, Operation::Operate).await.map(drop)
-    }
-
-    /// Compacts revisions for clients of etcd's API: see [`crate::machine::compaction`]. Repeating a compaction of
-    /// unknown outcome does no harm.
-    pub(crate) async fn compact(&self, origin: Origin<'_>, revision: u64) -> Result<(), Error> {
-        let admitted = self.admit(origin, Operation::Operate).await?;
-        let (running, deadline) = (admitted.running, admitted.deadline);
-        let work = async {
-            self.require_level(running, LEVEL_LARGE, deadline).await?;
-            let command = TransactionCommand::Compact(revision).encode().map_err(Error::disk)?;
-            proposal::settled(running.node.submit(command, deadline).await, &running.node)?;
-            Ok::<_, Error>(())
-        };
-        admitted.serve(work).await
     }
 
     /// Gives the space of deleted keys back to the file system.
@@ -58,12 +43,5 @@ impl Service {
     /// Returns whether the HTTP ports of all members know ids of events that name the cluster.
     pub(crate) fn names_event_clusters(&self) -> bool {
         self.running.get().is_some_and(|running| running.node.level() >= LEVEL_LARGE)
-    }
-
-    /// Returns the last revision that is compacted, as far as this node knows.
-    pub(crate) fn compacted(&self) -> u64 {
-        // Damage of the row stops the node when it is read for a write.
-        let compacted = |running: &Running| running.node.look(|rows, _| compaction::compacted(rows)).ok();
-        self.running.get().and_then(compacted).unwrap_or_default()
     }
 }

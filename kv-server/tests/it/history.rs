@@ -1,9 +1,12 @@
-//! Revisions of a new cluster, the budget of its history, and the hold of its format level.
+//! Revisions of a new cluster, the budget of its history, the hold of its format level, compactions and hashes.
 
 use std::time::Duration;
 
+use futures_util::future::join;
 use kv_client::Outcome;
-use kv_client::api::{KeyRange, MemberChange, WatchRequest};
+use kv_client::api::{KeyRange, KvError, MemberChange, WatchRequest};
+use kv_port::history::{Compaction, KeysHash};
+use kv_port::{Asker, Node as _};
 use raft_node::host::HistoryBudget;
 use raft_node::machine::HistoryLimits;
 use rpc_core::runtime::Instant;
@@ -112,5 +115,52 @@ fn a_member_whose_hold_comes_too_late_serves_and_can_be_replaced() {
         cluster.start_holding(3, Some(6)).await;
         change(&cluster, MemberChange::Replace { old: 3, address: None }).await;
         assert_eq!((cluster.get(3, "k").await, levels(&cluster)), (Some(key("1")), [7; 3]));
+    });
+}
+
+#[test]
+fn of_two_compactions_at_one_revision_one_fails_and_every_node_knows_the_other() {
+    on_cluster(8, 3, async |cluster: Cluster| {
+        let compact = |node, revision| cluster.port(node).compact(Asker::port(), revision);
+        for round in 0..6 {
+            let revision = put(&cluster, "k", "v").await;
+            let both = join(compact(ALL[round % 3], revision), compact(ALL[round / 2], revision)).await;
+            let both = [both.0.unwrap(), both.1.unwrap()];
+            assert!(both.contains(&Compaction::Passed), "{both:?}");
+            assert!(both.contains(&Compaction::Done { present: revision }), "{both:?}");
+            for node in ALL {
+                cluster.get(node, "k").await;
+                assert_eq!(cluster.port(node).compacted(), revision);
+            }
+        }
+        assert_eq!(compact(1, 3).await, Ok(Compaction::Passed));
+        assert_eq!(compact(1, 8).await, Ok(Compaction::Future));
+        assert_eq!(cluster.port(1).compacted(), 7);
+    });
+}
+
+#[test]
+fn members_have_the_same_hash_of_the_keys_at_a_revision_whatever_happens_later() {
+    on_cluster(9, 3, async |cluster: Cluster| {
+        let hash = |node, revision| cluster.port(node).hash(Asker::port(), revision);
+        let hash_at = async |node, revision| hash(node, Some(revision)).await.unwrap().unwrap().hash;
+        // The last key is on the second page.
+        put(&cluster, "a", &"v".repeat(300_000)).await;
+        let revision = put(&cluster, "z", "1").await;
+        let first = hash_at(1, revision).await;
+        // It opens a session, which is no change of keys.
+        cluster.session(1).await;
+        let expected = KeysHash { hash: first, revision, present: revision, compacted: None };
+        assert_eq!(hash(1, None).await, Ok(Some(expected)));
+
+        let later = put(&cluster, "z", "2").await;
+        for node in ALL {
+            assert_ne!(hash_at(node, later).await, first);
+            assert_eq!(hash_at(node, revision).await, first);
+        }
+        assert_eq!(hash(2, Some(later + 1)).await, Ok(None));
+        cluster.port(2).compact(Asker::port(), later).await.unwrap();
+        assert_eq!(hash(2, Some(revision)).await, Err(KvError::Compacted { after: later }.into()));
+        assert_eq!(hash(2, Some(later)).await.unwrap().unwrap().compacted, Some(later));
     });
 }

@@ -9,6 +9,7 @@ use kv_client::api::{
     Resolved, Terms, Test, Transaction, VersionsRequest, Wanted, WriteReply,
 };
 use kv_client::{Client, CommitOutcome, Outcome, Reason, Refusal};
+use kv_port::history::Compaction;
 use kv_port::{Asker, Node as _};
 use raft_node::machine::HistoryLimits;
 use rpc_core::rpc::CallError;
@@ -108,7 +109,8 @@ fn a_compaction_is_known_to_all_nodes_and_never_goes_back() {
         let client = ready(&cluster).await;
         let revision = put(&client, "k", "1").await;
         for (node, compacted) in [(1, revision), (2, revision - 1), (3, revision)] {
-            cluster.port(node).compact(Asker::port(), compacted).await.unwrap();
+            let done = cluster.port(node).compact(Asker::port(), compacted).await.unwrap();
+            assert_eq!(done == Compaction::Passed, node > 1);
         }
         cluster.crash(2);
         cluster.start(2).await;

@@ -13,6 +13,7 @@ use kv_client::api::{
     Resolved, Status, VersionsRequest, Wanted, WriteOp, WriteReply,
 };
 use kv_client::{Client, Refusal, Token};
+use kv_port::history::{Compaction, KeysHash};
 use kv_port::txn::{self, Listing, Op, Rest, Txn, TxnError};
 use kv_port::watch::Subscription;
 use kv_port::{
@@ -37,6 +38,8 @@ pub(crate) struct Adapter<S> {
 struct Shared {
     hooks: Config,
     runtime: Runtime,
+    /// Revision of the last compaction at this port. The node may learn of it later.
+    compacted: AtomicU64,
     /// Last answer about the node.
     seen: Mutex<Option<Seen>>,
     /// Locked by the request that asks for a newer one.
@@ -56,6 +59,7 @@ impl<S: Store> Adapter<S> {
     pub(crate) fn new(store: S, hooks: Config, runtime: Runtime) -> Self {
         let shared = Shared {
             hooks,
+            compacted: AtomicU64::new(0),
             runtime,
             seen: Mutex::default(),
             asking: tokio::sync::Mutex::default(),
@@ -117,6 +121,45 @@ impl<S: Store> Adapter<S> {
         let seen = Seen { asked, view, revision: status.revision };
         *self.shared.seen.lock().unwrap_or_else(PoisonError::into_inner) = Some(seen);
         Ok(view)
+    }
+
+    async fn compact_by_hook(self, asker: Asker, revision: u64) -> Result<Compaction, WriteError> {
+        let runtime = &self.shared.runtime;
+        let deadline = runtime.now() + asker.timeout;
+        self.check_operator(asker).await?;
+        let keys = KeyRange::of_key(&[0][..]);
+        let any = ReadRequest {
+            keys,
+            at: None,
+            limit: 1,
+            what: Wanted::Count,
+            consistency: Consistency::Linearizable,
+        };
+        let present = self.read(Asker::port(), any).await?.revision;
+        if revision > present {
+            return Ok(Compaction::Future);
+        }
+        if (1..=self.compacted()).contains(&revision) {
+            return Ok(Compaction::Passed);
+        }
+        let Some(hook) = &self.hooks().compactions else { return Ok(Compaction::Done { present }) };
+        match hook.compact(revision).await {
+            Ok(()) => {}
+            // The hook has no client, so the only denial is that of a cluster in which compactions have no effect.
+            Err(KvError::Denied { .. }) => return Ok(Compaction::Done { present }),
+            Err(KvError::Unknown) => {
+                // The first attempt may still be applied, so no refusal of a later one is an answer.
+                let repeated = async {
+                    while hook.compact(revision).await.is_err() {
+                        runtime.sleep(COMPACTION_PAUSE).await;
+                    }
+                };
+                runtime.timeout_at(deadline, repeated).await.map_err(|_| WriteError::Interrupted)?;
+            }
+            Err(error) => return Err(error.into()),
+        }
+        self.shared.compacted.fetch_max(revision, Ordering::Relaxed);
+        Ok(Compaction::Done { present })
     }
 
     fn is_starting(&self) -> bool {
@@ -273,20 +316,27 @@ impl<S: Store> Node for Adapter<S> {
         self.ask(&asker, |store| async move { store.history(request).await })
     }
 
-    fn compact(&self, _: Asker, revision: u64) -> Answer<()> {
-        let compacted = self.hooks().compactions.as_ref().map(|compactions| compactions.compact(revision));
+    fn compact(&self, asker: Asker, revision: u64) -> Written<Compaction> {
+        Box::pin(self.clone().compact_by_hook(asker, revision))
+    }
+
+    /// A client can only ask for the hash of the whole state, which has sessions and time in it too.
+    fn hash(&self, asker: Asker, revision: Option<u64>) -> Answer<Option<KeysHash>> {
+        let node = self.clone();
         Box::pin(async move {
-            let Some(compacted) = compacted else { return Err(Error::NotUpdated(Vec::new())) };
-            compacted.await.map_err(|error| match error {
-                // The hook has no client, so the only denial is that of a cluster with an older member.
-                KvError::Denied { .. } => Error::NotUpdated(Vec::new()),
-                error => error.into(),
-            })
+            node.check_operator(asker).await?;
+            if revision.is_some() {
+                return Err(Error::Unsupported("this port has only the hash of the present state"));
+            }
+            let Status { state_hash, revision, .. } = node.status().await?;
+            let compacted = Some(node.compacted()).filter(|compacted| *compacted > 0);
+            Ok(Some(KeysHash { hash: state_hash as u32, revision, present: revision, compacted }))
         })
     }
 
     fn compacted(&self) -> u64 {
-        self.hooks().compactions.as_ref().map_or(0, |compactions| compactions.last())
+        let known = self.hooks().compactions.as_ref().map_or(0, |compactions| compactions.last());
+        known.max(self.shared.compacted.load(Ordering::Relaxed))
     }
 
     /// The hooks do not tell whether a token is still valid.
@@ -462,6 +512,8 @@ const VIEW_AGE_MAX: Duration = Duration::from_millis(50);
 const START_WAIT: Duration = Duration::from_secs(5);
 /// Time between two looks at whether it has started.
 const START_PAUSE: Duration = Duration::from_millis(20);
+/// Pause before a compaction of unknown outcome is repeated.
+const COMPACTION_PAUSE: Duration = Duration::from_millis(100);
 
 /// Returns the keys of the ranges in all branches of a transaction.
 fn ranges_in(txn: &Txn) -> Vec<KeyRange> {

@@ -48,17 +48,15 @@ pub(crate) async fn range(
     let query = Query::try_from(request)?;
     // The header has the present revision, even if the request is for an earlier one.
     let present = match query.revision {
-        Some(revision) if revision < gateway.compacted() => return Err(Fault::compacted()),
         Some(revision) => Some(present_after(gateway, revision).await?),
         None => None,
     };
-    let mut scan = Scan::new(query.clone());
-    let mut is_complete = step(gateway, &mut scan).await?;
-    if scan.revision() == 0 && gateway.present().await?.revision == 0 {
-        gateway.begin_revisions().await;
-        scan = Scan::new(query);
-        is_complete = step(gateway, &mut scan).await?;
+    // After that read, the node knows all compactions that were answered before.
+    if query.revision.is_some_and(|revision| revision < gateway.node.compacted()) {
+        return Err(Fault::compacted());
     }
+    let mut scan = Scan::new(query);
+    let is_complete = step(gateway, &mut scan).await?;
     let identity = identity.renewed(gateway).await;
     let header = identity.header(present.unwrap_or_else(|| scan.revision()));
     if !is_complete {

@@ -2,15 +2,13 @@
 
 use kv_client::api::{MemberChange, Role};
 
-use super::call::{identity, recent, short_id};
+use super::call::{recent, short_id};
 use super::cluster::ETCD_VERSION;
 use super::convert::{int, known};
 use super::fault::{Code, Fault};
 use super::member;
 use super::message::alarm_request::AlarmAction;
-use super::message::{
-    AlarmRequest, Done, Empty, HashRequest, HashResponse, MoveLeaderRequest, ResponseHeader, StatusResponse,
-};
+use super::message::{AlarmRequest, Done, Empty, MoveLeaderRequest, ResponseHeader, StatusResponse};
 use crate::gateway::Gateway;
 
 /// Returns the status of the node.
@@ -54,17 +52,6 @@ pub(crate) async fn defragment(gateway: &Gateway, _: Empty) -> Result<Done, Faul
 
 async fn done(gateway: &Gateway) -> Result<Done, Fault> {
     Ok(Done { header: Some(recent(gateway).await?) })
-}
-
-/// Returns the hash of the node's state. Nodes that have applied the same log have the same.
-pub(crate) async fn hash(gateway: &Gateway, request: HashRequest) -> Result<HashResponse, Fault> {
-    gateway.check_operator().await?;
-    if request.revision > 0 {
-        return Err(Fault::new(Code::Unimplemented, "this port has only the hash of the present state"));
-    }
-    let identity = identity(gateway).await?;
-    let status = gateway.status().await?;
-    Ok(HashResponse { header: identity.header(status.revision), hash: status.state_hash as u32 })
 }
 
 /// Moves the leadership to a member. Any node accepts this, not only the leader as in etcd.

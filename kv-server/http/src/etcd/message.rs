@@ -972,6 +972,27 @@ pub struct HashResponse {
     #[prost(uint32, tag = "2")]
     pub hash: u32,
 }
+#[derive(serde::Serialize)]
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct HashKvResponse {
+    #[prost(message, optional, tag = "1")]
+    #[serde(skip_serializing_if = "crate::etcd::json::is_default")]
+    pub header: ::core::option::Option<ResponseHeader>,
+    #[prost(uint32, tag = "2")]
+    pub hash: u32,
+    #[prost(int64, tag = "3")]
+    #[serde(
+        serialize_with = "crate::etcd::json::text",
+        skip_serializing_if = "crate::etcd::json::is_default"
+    )]
+    pub compact_revision: i64,
+    #[prost(int64, tag = "4")]
+    #[serde(
+        serialize_with = "crate::etcd::json::text",
+        skip_serializing_if = "crate::etcd::json::is_default"
+    )]
+    pub hash_revision: i64,
+}
 #[derive(serde::Deserialize)]
 #[serde(default)]
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]

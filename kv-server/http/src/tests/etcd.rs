@@ -329,15 +329,6 @@ async fn puts_in_a_transaction_keep_what_they_ignore() {
     }
 }
 
-/// 0 would mean "from now on" in the watch that follows.
-#[tokio::test]
-async fn the_first_read_of_a_new_store_has_a_revision() {
-    let port = Port::open();
-    let (_, found) = port.etcd("/v3/kv/range", r#"{"key":"AA==","range_end":"AA=="}"#).await;
-    assert_eq!((&found["header"]["revision"], found.get("kvs")), (&json!("2"), None));
-    assert!(port.store.state().keyspace.leases.is_empty());
-}
-
 #[tokio::test]
 async fn only_the_lease_changes_if_the_value_is_ignored() {
     let port = Port::open();

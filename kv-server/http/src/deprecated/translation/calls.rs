@@ -39,7 +39,7 @@ async fn explain_read(gateway: &Gateway, requested: Option<u64>, refusal: Error)
 
 /// Checks that the state at a revision can be read.
 pub(super) async fn check_revision(gateway: &Gateway, revision: u64) -> Result<(), Fault> {
-    if revision < gateway.compacted() {
+    if revision < gateway.node.compacted() {
         return Err(Fault::compacted());
     }
     let any = Query::all(KeyRange::of_key(&[0][..]));
