@@ -37,7 +37,7 @@ pub(crate) const REQUEST_COST: usize = 5 * 1024;
 /// Request that may take for ever, with its tasks and its call to the node.
 pub(crate) const LONG_REQUEST_COST: usize = 14 * 1024;
 /// Watch at the port and at the node, besides its keys.
-pub(crate) const WATCH_COST: usize = 1024;
+pub(crate) const WATCH_COST: usize = 1280;
 /// Header, besides its name and its value.
 pub(crate) const HEADER_COST: usize = 128;
 /// Headers above [`SMALL_HEAD_SIZE_MAX`], or in several frames of HTTP/2, while they arrive.

@@ -314,7 +314,8 @@ impl Registry {
             return Next::Turn(Turn { id, feed: Arc::clone(&group.feed), wanted, pin: Arc::clone(pin) });
         }
         match stream.progress {
-            Some(revision) if revision <= seen => {
+            // If the last watch has just ended, the hub may never get there.
+            Some(revision) if revision <= seen || stream.watches.is_empty() => {
                 stream.progress = None;
                 stream.ready.append(&mut stream.held);
                 return Next::Progress(revision);
