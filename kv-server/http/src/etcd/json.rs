@@ -14,6 +14,7 @@ use bytes::Bytes;
 use serde::de::{Error, Unexpected, Visitor};
 use serde::{Deserialize, Deserializer, Serializer};
 
+use super::message::alarm_member::AlarmType;
 use super::message::alarm_request::AlarmAction;
 use super::message::compare::{CompareResult, CompareTarget};
 use super::message::event::EventType;
@@ -158,6 +159,7 @@ macro_rules! choice {
 }
 choice!(
     AlarmAction,
+    AlarmType,
     CompareResult,
     CompareTarget,
     EventType,

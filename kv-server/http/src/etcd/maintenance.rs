@@ -7,8 +7,11 @@ use super::cluster::ETCD_VERSION;
 use super::convert::{int, known};
 use super::fault::{Code, Fault};
 use super::member;
+use super::message::alarm_member::AlarmType;
 use super::message::alarm_request::AlarmAction;
-use super::message::{AlarmRequest, Done, Empty, MoveLeaderRequest, ResponseHeader, StatusResponse};
+use super::message::{
+    AlarmMember, AlarmRequest, AlarmResponse, Done, Empty, MoveLeaderRequest, ResponseHeader, StatusResponse,
+};
 use crate::gateway::Gateway;
 
 /// Returns the status of the node.
@@ -32,16 +35,23 @@ pub(crate) async fn status(gateway: &Gateway, _: Empty) -> Result<StatusResponse
     })
 }
 
-/// Returns the alarms. There are none: a node whose disk is full refuses writes by itself, and accepts them
-/// again when there is space.
-pub(crate) async fn alarm(gateway: &Gateway, request: AlarmRequest) -> Result<Done, Fault> {
-    match known(request.action)? {
+/// Returns the alarms. NOSPACE lasts exactly as long as writes are refused for lack of space, so disarming it has no
+/// effect.
+pub(crate) async fn alarm(gateway: &Gateway, request: AlarmRequest) -> Result<AlarmResponse, Fault> {
+    let action = known(request.action)?;
+    match action {
         AlarmAction::Activate => return Err(Fault::invalid("etcdserver: alarms cannot be activated")),
         AlarmAction::Deactivate => gateway.check_operator().await?,
         // etcdctl reads them to tell whether a node is healthy.
         AlarmAction::Get => {}
     }
-    done(gateway).await
+    let no_space = |id: u64| AlarmMember { member_id: short_id(id.into()), alarm: AlarmType::Nospace as i32 };
+    let mut alarms: Vec<_> = gateway.node.alarms().await?.into_iter().map(no_space).collect();
+    alarms.retain(|alarm| match action {
+        AlarmAction::Deactivate => alarm.alarm == request.alarm && alarm.member_id == request.member_id,
+        _ => alarm.alarm == request.alarm || request.alarm == AlarmType::None as i32,
+    });
+    Ok(AlarmResponse { header: Some(recent(gateway).await?), alarms })
 }
 
 /// Gives the space of deleted keys back to the file system of this node, which serves meanwhile.

@@ -910,6 +910,14 @@ pub struct AlarmRequest {
         deserialize_with = "crate::etcd::json::choice::<_, alarm_request::AlarmAction>"
     )]
     pub action: i32,
+    #[prost(uint64, tag = "2")]
+    #[serde(rename = "memberID", deserialize_with = "crate::etcd::json::int")]
+    pub member_id: u64,
+    #[prost(enumeration = "alarm_member::AlarmType", tag = "3")]
+    #[serde(
+        deserialize_with = "crate::etcd::json::choice::<_, alarm_member::AlarmType>"
+    )]
+    pub alarm: i32,
 }
 /// Nested message and enum types in `AlarmRequest`.
 pub mod alarm_request {
@@ -953,6 +961,77 @@ pub mod alarm_request {
             }
         }
     }
+}
+/// Alarm of one member.
+#[derive(serde::Serialize)]
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct AlarmMember {
+    #[prost(uint64, tag = "1")]
+    #[serde(
+        rename = "memberID",
+        serialize_with = "crate::etcd::json::text",
+        skip_serializing_if = "crate::etcd::json::is_default"
+    )]
+    pub member_id: u64,
+    #[prost(enumeration = "alarm_member::AlarmType", tag = "2")]
+    #[serde(
+        serialize_with = "crate::etcd::json::name::<_, alarm_member::AlarmType>",
+        skip_serializing_if = "crate::etcd::json::is_default"
+    )]
+    pub alarm: i32,
+}
+/// Nested message and enum types in `AlarmMember`.
+pub mod alarm_member {
+    /// Reason of an alarm.
+    #[derive(
+        Clone,
+        Copy,
+        Debug,
+        PartialEq,
+        Eq,
+        Hash,
+        PartialOrd,
+        Ord,
+        ::prost::Enumeration
+    )]
+    #[repr(i32)]
+    pub enum AlarmType {
+        None = 0,
+        Nospace = 1,
+        Corrupt = 2,
+    }
+    impl AlarmType {
+        /// String value of the enum field names used in the ProtoBuf definition.
+        ///
+        /// The values are not transformed in any way and thus are considered stable
+        /// (if the ProtoBuf definition does not change) and safe for programmatic use.
+        pub fn as_str_name(&self) -> &'static str {
+            match self {
+                Self::None => "NONE",
+                Self::Nospace => "NOSPACE",
+                Self::Corrupt => "CORRUPT",
+            }
+        }
+        /// Creates an enum from field names used in the ProtoBuf definition.
+        pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
+            match value {
+                "NONE" => Some(Self::None),
+                "NOSPACE" => Some(Self::Nospace),
+                "CORRUPT" => Some(Self::Corrupt),
+                _ => None,
+            }
+        }
+    }
+}
+#[derive(serde::Serialize)]
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct AlarmResponse {
+    #[prost(message, optional, tag = "1")]
+    #[serde(skip_serializing_if = "crate::etcd::json::is_default")]
+    pub header: ::core::option::Option<ResponseHeader>,
+    #[prost(message, repeated, tag = "2")]
+    #[serde(skip_serializing_if = "crate::etcd::json::is_default")]
+    pub alarms: ::prost::alloc::vec::Vec<AlarmMember>,
 }
 /// Request for a hash of the keys. Only one of them in etcd has the revision.
 #[derive(serde::Deserialize)]
