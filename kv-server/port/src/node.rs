@@ -158,8 +158,8 @@ pub trait Node: Send + Sync {
     fn client(&self, asker: Asker) -> Option<Client>;
 }
 
-/// Maximum number of leases in one call of [`Node::renew`].
-pub const RENEWALS_MAX: usize = 1_000;
+/// Maximum number of leases in one call of [`Node::renew`], and in one log entry. Other requests wait while it is applied.
+pub const RENEWALS_MAX: usize = 250;
 
 /// Answer to a request.
 pub type Answer<T> = BoxFuture<Result<T, Error>>;

@@ -10,7 +10,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use kv_client::api::{KvError, Login};
-use kv_port::Error;
+use kv_port::{Error, RENEWALS_MAX};
 use raft_node::Node;
 use raft_node::machine::VersionsRead;
 use rpc_core::runtime::{Instant, Runtime};
@@ -24,10 +24,10 @@ use crate::machine::{KvMachine, lease, sender};
 use crate::plant;
 use crate::proposal;
 
-const _: () = assert!(kv_port::RENEWALS_MAX <= RENEWED_MAX);
+const _: () = assert!(RENEWALS_MAX <= RENEWED_MAX);
 
 impl Service {
-    /// Extends at most [`kv_port::RENEWALS_MAX`] leases, in one attempt. Returns the time to live of each in
+    /// Extends at most [`RENEWALS_MAX`] leases, in one attempt. Returns the time to live of each in
     /// milliseconds, or `None` if it has ended. `cluster` is the one that the client has named.
     pub(crate) async fn renew_for(
         &self,
@@ -35,7 +35,7 @@ impl Service {
         cluster: Option<u128>,
         leases: &[u64],
     ) -> Result<Vec<Option<u64>>, Error> {
-        assert!(leases.len() <= RENEWED_MAX, "the renewals of a request fit into one entry");
+        assert!(leases.len() <= RENEWALS_MAX, "the renewals of a request fit into one entry");
         let admitted = self.admit(origin, Operation::Renew(leases)).await?;
         let (running, deadline) = (admitted.running, admitted.deadline);
         let login = admitted.access.login.clone();
@@ -64,7 +64,7 @@ impl Service {
         }
         let answer = self.renewals.add(&self.runtime, node, proposal::known(login, node), leases);
         // An id that clients choose may have been granted again with another time to live, which a follower may not
-        // know yet. It catches up while the entry is committed.
+        // know yet. It catches up while the entry is committed. That is not worth it for the ids that the store gives.
         if running.other_leader().is_some() && leases.iter().any(|id| !lease::GIVEN.contains(id)) {
             Box::pin(access::catch_up(node, deadline)).await?;
         }
@@ -188,7 +188,7 @@ impl Proposer {
                 continue;
             }
             count += request.leases.len();
-            if count > RENEWED_MAX {
+            if count > RENEWALS_MAX {
                 queue.waiting.push_front(request);
                 break;
             }
@@ -231,6 +231,6 @@ fn answer_all(requests: Vec<Request>, exist: Result<Vec<bool>, Error>) {
 }
 
 /// Maximum number of entries of one login that are on their way.
-const ENTRIES_MAX: usize = 4;
+const ENTRIES_MAX: usize = 8;
 /// Timeout of a log entry with renewals.
 const TIMEOUT: Duration = Duration::from_secs(5);

@@ -3,11 +3,13 @@
 
 use std::collections::VecDeque;
 use std::sync::Arc;
+use std::time::Duration;
 
 use futures_util::future::BoxFuture;
 use futures_util::stream::FuturesOrdered;
 use futures_util::{FutureExt, StreamExt, stream};
-use kv_port::RENEWALS_MAX;
+use kv_client::api::KvError;
+use kv_port::{Error, RENEWALS_MAX};
 
 use super::call::recent;
 use super::exchange::Answers;
@@ -139,6 +141,8 @@ async fn renew(gateway: Arc<Gateway>, ids: Vec<i64>) -> Batch {
                 rest = later;
             }
             Err(error) if error.is_denial() && part.len() > 1 => count = part.len() / 2,
+            // Another node would not be faster. Only one without a leader sends its client away.
+            Err(error) if is_late(&error) && gateway.has_leader().await => gateway.runtime.sleep(PAUSE).await,
             Err(error) => {
                 batch.fault = Some(fault_of(error));
                 break;
@@ -151,14 +155,22 @@ async fn renew(gateway: Arc<Gateway>, ids: Vec<i64>) -> Batch {
     }
 }
 
+/// Returns whether a renewal has failed only because its time was over.
+fn is_late(error: &Error) -> bool {
+    use KvError::{Busy, Deadline, NoQuorum, NotLeader, Unknown};
+    matches!(error, Error::Store(Busy { .. } | Deadline | NoQuorum | NotLeader { .. } | Unknown))
+}
+
 /// Returns the error that ends a stream. Repeating a renewal does no harm, so its client may try another node even if
 /// the outcome is unknown.
-fn fault_of(error: kv_port::Error) -> Fault {
+fn fault_of(error: Error) -> Fault {
     if error.is_definite() { error.into() } else { Fault::no_leader() }
 }
 
 /// Maximum number of batches of one stream that are on their way.
-const BATCHES_MAX: usize = 4;
+const BATCHES_MAX: usize = 8;
+/// Pause before a batch is sent again.
+const PAUSE: Duration = Duration::from_millis(50);
 /// Memory in bytes of an open renewal, with its copies in the node, and the number of them that are charged at once.
 const RENEWAL_COST: usize = 64;
 const CHARGE_STEP: usize = 32;
