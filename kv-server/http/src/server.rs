@@ -354,6 +354,9 @@ impl Connections {
         let keepalive = TcpKeepalive::new().with_time(PROBE_INTERVAL).with_interval(PROBE_INTERVAL);
         let options =
             SockRef::from(&stream).set_tcp_keepalive(&keepalive).and_then(|()| stream.set_nodelay(true));
+        // Otherwise, the kernel takes megabytes for a client that reads nothing, and small answers wait behind them.
+        #[cfg(target_os = "linux")]
+        let options = options.and_then(|()| SockRef::from(&stream).set_tcp_notsent_lowat(128 << 10));
         if let Err(error) = options {
             tracing::debug!(%error, "options of an HTTP connection not set");
         }
