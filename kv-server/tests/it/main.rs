@@ -16,6 +16,8 @@ mod http;
 #[cfg(feature = "http")]
 mod http_users;
 mod library;
+#[cfg(feature = "http")]
+mod load;
 mod local;
 mod logins;
 #[cfg(feature = "http")]

@@ -1,13 +1,14 @@
 use hyper::body::Incoming;
 use hyper::service::service_fn;
 use hyper::{Request, Response};
-use hyper_util::rt::{TokioExecutor, TokioIo};
+use hyper_util::rt::TokioIo;
 use rpc_core::sim::World;
 use tokio::io::{AsyncWriteExt, duplex};
 use tokio::sync::mpsc;
 
 use super::*;
 use crate::http2::{DATA, END_HEADERS};
+use crate::testing::Tasks;
 
 /// Fields that add an authority to the dynamic table, with the Huffman code.
 const GO_3_5_0: &[u8] = b"\x41\x96\xff\xa3Td\x98tQ\xea\x0f\xfd\x84N\xae\x05\xc0\xb8n\t\x97_\xff\xe7";
@@ -66,7 +67,7 @@ fn the_library_takes_the_requests_of_old_go_clients() {
                 seen.send(request.uri().authority().unwrap().to_string()).unwrap();
                 async { io::Result::Ok(Response::new(String::new())) }
             });
-            let builder = hyper::server::conn::http2::Builder::new(TokioExecutor::new());
+            let builder = hyper::server::conn::http2::Builder::new(Tasks::new(runtime.clone()));
             runtime.spawn("connection", builder.serve_connection(TokioIo::new(Repaired::new(near)), service));
             for _ in 0..3 {
                 let host = runtime.timeout(std::time::Duration::from_secs(1), hosts.recv()).await;

@@ -22,6 +22,7 @@ use crate::etcd::message::{
     StatusResponse, TxnRequest, TxnResponse, UnlockRequest, WatchCancelRequest, WatchCreateRequest,
     WatchRequest, WatchResponse,
 };
+use crate::gzip::tests::pack;
 use crate::limits::{COLLECTED_SIZE_MAX, Limits};
 
 const KV: &str = "etcdserverpb.KV";
@@ -320,11 +321,43 @@ async fn clients_send_the_token_in_their_metadata() {
 }
 
 #[tokio::test]
-async fn a_public_name_is_refused_with_what_to_type() {
+async fn any_name_of_the_port_is_served() {
     let port = Port::open();
-    let client = GrpcClient::new(&port).await.at("etcd.example.org:2379");
-    let (code, text) = call::<PutResponse>(&client, "KV/Put", &put("a", "1")).await.unwrap_err();
-    assert!(code == 3 && text.contains("--http-advertise http://etcd.example.org:2379"), "{code} {text}");
+    let client = GrpcClient::new(&port).await.at("store.infra:2379");
+    call::<PutResponse>(&client, "KV/Put", &put("a", "1")).await.unwrap();
+}
+
+#[tokio::test]
+async fn messages_may_be_compressed_with_gzip() {
+    let port = Port::open();
+    let client = GrpcClient::new(&port).await;
+    let send = async |method: &str, body: Vec<u8>| {
+        Received::new(client.send(&format!("etcdserverpb.{method}"), Bytes::from(body).into()).await)
+    };
+    let packed_put = |size: usize| {
+        let request = PutRequest { value: vec![b'.'; size].into(), ..put("a", "") };
+        pack(&prost::Message::encode_to_vec(&request))
+    };
+    for size in [1, 100_000] {
+        assert!(send("KV/Put", packed_put(size)).await.next::<PutResponse>().await.is_some());
+        assert_eq!(port.store.value("a").unwrap().len(), size);
+    }
+    let too_large = Err((3, "etcdserver: request is too large".to_owned()));
+    let mut frame = packed_put(1);
+    *frame.last_mut().unwrap() = 0x7f;
+    assert_eq!(send("KV/Put", frame.clone()).await.end().await, too_large);
+    assert_eq!(send("Lease/LeaseKeepAlive", frame).await.end().await, too_large);
+    let mut frame = packed_put(1);
+    let checksum = frame.len() - 8;
+    frame[checksum] ^= 1;
+    let damaged = Err((3, "the compressed message is not valid gzip".to_owned()));
+    assert_eq!(send("KV/Put", frame).await.end().await, damaged);
+
+    let renewals = [7, 8].map(|id| pack(&prost::Message::encode_to_vec(&LeaseRequest { id, keys: false })));
+    let mut answers = send("Lease/LeaseKeepAlive", renewals.concat()).await;
+    for id in [7, 8] {
+        assert_eq!(answers.next::<LeaseResponse>().await.unwrap().id, id);
+    }
 }
 
 #[tokio::test]

@@ -32,7 +32,10 @@ pub(super) type Failure = (u32, String);
 impl GrpcClient {
     pub(super) async fn new(port: &Port) -> Self {
         let address = port.serving.address();
-        Self::over(TcpStream::connect(address).await.unwrap(), address).await
+        let stream = TcpStream::connect(address).await.unwrap();
+        // Otherwise, the first message of each stream waits 40 ms behind its headers.
+        stream.set_nodelay(true).unwrap();
+        Self::over(stream, address).await
     }
 
     pub(super) async fn over(
