@@ -50,7 +50,7 @@ fn delete_many() -> Transaction {
 
 /// Returns the number of these keys that one node has at a revision, or now.
 async fn count(cluster: &Cluster, node: u64, revision: Option<u64>) -> Option<u64> {
-    let request = ReadRequest {
+    let mut request = ReadRequest {
         keys: KeyRange::of_prefix("many/"),
         at: revision.map(|revision| At { cluster: None, revision }),
         limit: PAGE_COUNT_MAX,
@@ -58,7 +58,14 @@ async fn count(cluster: &Cluster, node: u64, revision: Option<u64>) -> Option<u6
         consistency: Consistency::Stale,
     };
     let node = KvStoreClient::new(cluster.client.remote(address(node)));
-    node.read(request).timeout(CALL).await.ok().map(|reply| reply.count)
+    let mut count = 0;
+    loop {
+        let page = node.read(request.clone()).timeout(CALL).await.ok()?;
+        count += page.count;
+        let Some(next) = page.next else { return Some(count) };
+        request.keys.from = next;
+        request.at = Some(At { cluster: None, revision: page.revision });
+    }
 }
 
 /// Returns the keys of the next changes in a range, as a watch over UDP gets them.
