@@ -10,15 +10,15 @@ mod copy;
 mod tags;
 
 use std::collections::btree_map::Entry;
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::hint::black_box;
 use std::io;
 use std::mem;
-use std::ops::Bound;
+use std::ops::{Bound, RangeBounds};
 use std::sync::Arc;
 
 use bytes::Bytes;
-use itertools::Itertools;
+use itertools::{Either, Itertools};
 use smallvec::SmallVec;
 
 pub(super) use self::bulk::BulkEnds;
@@ -108,10 +108,10 @@ impl Versions {
             return;
         }
         let bounds = (Bound::Included(from), to.map_or(Bound::Unbounded, |to| Bound::Excluded(to.max(from))));
-        let removed = (revision < self.last_removal).then(|| self.removed.range::<[u8], _>(bounds));
+        let removed = (revision < self.last_removal).then(|| self.removed_after(bounds, revision));
         // No row is in both.
         let mut rows =
-            self.rows.range::<[u8], _>(bounds).merge_by(removed.unwrap_or_default(), |a, b| a.0 < b.0);
+            self.rows.range::<[u8], _>(bounds).merge_by(removed.into_iter().flatten(), |a, b| a.0 < b.0);
         loop {
             let batch: SmallVec<[_; ROWS_FETCHED]> = rows.by_ref().take(ROWS_FETCHED).collect();
             // The records are spread over the memory. Without work in between, the processor fetches many at
@@ -126,6 +126,24 @@ impl Versions {
                 return;
             }
         }
+    }
+
+    /// Returns removed rows within `bounds`, ascending: at least those that were removed after `revision`.
+    fn removed_after(
+        &self,
+        bounds: (Bound<&[u8]>, Bound<&[u8]>),
+        revision: u64,
+    ) -> impl Iterator<Item = (&RowKey, &Chain)> {
+        let all = self.removed.range::<[u8], _>(bounds);
+        // A large delete leaves millions of them. A reader of a recent state finds its few among the changes.
+        let is_crowded = all.clone().nth(CROWDED_COUNT).is_some();
+        if !is_crowded || self.changes_from(revision + 1, RECENT_COUNT_MAX).next().is_some() {
+            return Either::Left(all);
+        }
+        let keys = self.changes_after(revision).map(|change| &change.key);
+        let keys: BTreeSet<&RowKey> =
+            keys.filter(|key| RangeBounds::<[u8]>::contains(&bounds, &key[..])).collect();
+        Either::Right(keys.into_iter().filter_map(|key| self.removed.get_key_value(key)))
     }
 
     /// Returns the changes after `revision`, in order.
@@ -426,6 +444,10 @@ fn size_of(key: &[u8], version: &Version) -> u64 {
 
 /// Memory use of a version besides its key and value, in bytes.
 const VERSION_OVERHEAD: u64 = 128;
+/// Number of removed rows in a range from which on a listing avoids visiting all of them.
+const CROWDED_COUNT: usize = 8_192;
+/// Maximum number of changes that it looks through instead.
+const RECENT_COUNT_MAX: usize = 4_096;
 /// Number of rows that a listing fetches from memory at once.
 const ROWS_FETCHED: usize = 32;
 /// Maximum size in bytes of a value that is kept in memory.

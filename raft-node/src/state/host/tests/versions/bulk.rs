@@ -144,6 +144,17 @@ fn readers_see_the_state_before_a_bulk_removal_until_it_is_settled() {
 }
 
 #[test]
+fn a_listing_among_many_removed_rows_has_those_that_were_removed_later() {
+    let host = host_at(&TestDisk::default(), ALL, BULK_LEVEL);
+    let steps = [&fill(0..8_300, |_| 0), "clear k0002 k8298", "remove k8299;remove k0001", "set k0001 1 1"];
+    host.run((2..).zip(steps).map(|(index, steps)| submit(index, steps)).collect(), 1);
+    let keys = |revision| host.rows_at(revision).into_iter().map(|(key, ..)| key).collect::<Vec<_>>();
+    assert_eq!(keys(2).len(), 8_300);
+    assert_eq!(keys(3), [0, 1, 8_298, 8_299].map(key));
+    assert_eq!(keys(4), [0, 8_298].map(key));
+}
+
+#[test]
 fn a_bulk_removal_leaves_the_history_in_steps_over_restarts_and_under_a_pin() {
     const COUNT: u64 = 3_000;
     let limits = HistoryLimits { size_max: 0, ..ALL };
