@@ -114,7 +114,11 @@ fn a_large_delete_has_one_revision_for_readers_watches_restarts_and_snapshots() 
         for _ in 0..10 {
             commit(&client, Transaction::default()).await;
         }
-        assert!(cluster.server(1).node().status().purged.is_some(), "the log would be enough");
+        for node in [1, 2] {
+            cluster
+                .eventually("the log is purged", async || cluster.server(node).node().status().purged)
+                .await;
+        }
         cluster.start(3).await;
         wait_for_equal_states(&cluster).await;
         cluster.crash(2);
