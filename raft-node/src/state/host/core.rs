@@ -26,13 +26,13 @@ use crate::command::Reply;
 use crate::disk::{Disk, join, locked};
 use crate::machine::StateMachine;
 use crate::plant;
-use crate::snapshot::{self, breathe};
+use crate::snapshot;
 use crate::state::session::Sessions;
 use crate::types::{LogId, TypeConfig};
 
 /// Number of entries after which a save is due. It limits the entries that are applied again after a start.
 const UNSAVED_COUNT_MAX: usize = 1_024;
-/// Number of rows of a bulk removal that one step settles. The runtime may look for packets only after 61 steps.
+/// Number of rows of a bulk removal that one step settles.
 const SETTLED_PER_STEP: usize = 256;
 /// Maximum number of changes of a round that are compared with the waiting watches. More wake all of them.
 const COMPARED_COUNT_MAX: usize = 16_384;
@@ -102,7 +102,8 @@ impl Core {
         while self.is_unsettled() {
             let begun = self.runtime.now();
             self.settle_step()?;
-            breathe().await;
+            // Unlike a task that wakes itself, this lets the runtime poll its sockets and timers after each step.
+            tokio::task::yield_now().await;
             *locked(&self.settling_time) += self.runtime.now() - begun;
         }
         Ok(())
