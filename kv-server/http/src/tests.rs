@@ -172,10 +172,12 @@ impl Lines {
 
     /// Returns the next line as JSON; `None` at the end.
     async fn next(&mut self) -> Option<Value> {
+        let mut searched = 0;
         loop {
-            if let Some(end) = self.buffer.iter().position(|byte| *byte == b'\n') {
-                return Some(serde_json::from_slice(&self.buffer.split_to(end + 1)).unwrap());
+            if let Some(length) = self.buffer[searched..].iter().position(|byte| *byte == b'\n') {
+                return Some(serde_json::from_slice(&self.buffer.split_to(searched + length + 1)).unwrap());
             }
+            searched = self.buffer.len();
             let part = self.part().await?;
             self.buffer.extend_from_slice(&part);
         }
