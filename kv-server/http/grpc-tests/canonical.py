@@ -1,4 +1,4 @@
-"""Removes from answers what two etcd servers need not agree on either, and describes what still differs."""
+"""Removes from answers what two etcd clusters need not agree on either, and describes what still differs."""
 
 from __future__ import annotations
 
@@ -33,8 +33,10 @@ def canonicalize(method: str, request: Fields, ours: Message, etcd: Message) -> 
         elif method == "Authenticate":
             answer.token = "set" if answer.token else ""
         elif method == "HashKV":
-            # A hash compares only with those of the same cluster.
+            # `Known.HASH`: it compares only with those of the same cluster.
             answer.hash = 0
+            # etcd has this field since 3.6.
+            answer.ClearField("hash_revision")
 
 
 def hide_ids(answer: Message) -> None:
@@ -66,7 +68,7 @@ def brief(value: object) -> str:
 
 
 def _order_ties(request: Fields, answer: Message) -> None:
-    """Orders keys with the same sort value by key. etcd's sort is not stable."""
+    """Orders keys with the same sort value by key, since etcd's sort is not stable (`Known.TIES`)."""
     field = SORT_FIELDS.get(request.get("sort_target", 0))
     if field is None or (field == "value" and request.get("keys_only")):
         return

@@ -10,6 +10,7 @@ import time
 from collections.abc import Callable
 from pathlib import Path
 
+import probes
 import random_requests
 import servers
 import sizes
@@ -24,6 +25,7 @@ def parts(rounds: int) -> dict[str, Part]:
     return {
         "random": lambda pair: random_requests.run(pair, rounds),
         "users": lambda pair: users.run(pair, rounds),
+        "known": probes.run,
         "large-transactions": sizes.large_transactions,
         "large-requests": sizes.large_requests,
         "large-answers": sizes.large_answers,
@@ -49,11 +51,16 @@ def main() -> int:
             cluster.start(node, options.programs)
         etcd = stack.enter_context(servers.etcd(options.etcd, folder))
         cluster.wait_until_ready()
-        failed = [
-            name
-            for name in options.parts
-            if not _passes(name, parts(options.rounds)[name], cluster, etcd, options.seed)
-        ]
+        failed = []
+        for name in options.parts:
+            try:
+                if not _passes(name, parts(options.rounds)[name], cluster, etcd, options.seed):
+                    failed.append(name)
+            except Failure as failure:
+                print(f"the stores do not serve after {name}: {failure}")
+                print("\n".join(cluster.log_tail(node) for node in servers.NODES))
+                failed.append(name)
+                break
     if failed:
         print(f"FAILED: {', '.join(failed)}. To repeat it, add --seed {options.seed} --rounds {options.rounds}")
     return 1 if failed else 0

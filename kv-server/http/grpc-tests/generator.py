@@ -24,8 +24,9 @@ class Generator:
         self.random = random
         self.revision = 1
         self.compacted = 0
-        # Whether puts in transactions name leases.
-        self.leases_in_txns = True
+        # While set, requests avoid `Known.EMPTY_RANGE` and those parts of `Known.UNCHECKED_RIGHTS` for which
+        # etcd 3.5.1 cannot be asked: leases in transactions, and watches without an end.
+        self.has_users = False
         self._state: dict[bytes, Message] = {}
         self._values = 0
 
@@ -91,12 +92,14 @@ class Generator:
             return [make() for _ in range(self.random.choice([0, 1, 1, 2, 2, 4 if depth == 0 else 1]))]
 
         def operation() -> Fields:
-            return {"request_range": self.range()} if only_reads else self._operation(depth)
+            return self._range_operation() if only_reads else self._operation(depth)
 
         return {"compare": some(self._comparison), "success": some(operation), "failure": some(operation)}
 
     def watch(self) -> Fields:
         request = self.span(0.7) | self._flags(prev_kv=0.5, fragment=0.1)
+        if self.has_users and request.get("range_end") == b"\0":
+            request["range_end"] = KEYS[-1] + b"z"
         if self.chance(0.6):
             request["start_revision"] = max(self.any_revision(), 0)
         if self.chance(0.3):
@@ -110,11 +113,14 @@ class Generator:
         key = self._key()
         if not self.chance(range_share):
             return {"key": key}
+        end = self.random.choice(KEYS)
+        if self.has_users and end <= key:
+            end = key + b"z"
         spans = [
             ALL_KEYS,
             prefix(self.random.choice([b"a", b"a/", b"b"])),
             {"key": key, "range_end": b"\0"},
-            {"key": key, "range_end": self.random.choice(KEYS)},
+            {"key": key, "range_end": end},
         ]
         return dict(self.random.choice(spans))
 
@@ -135,10 +141,17 @@ class Generator:
         if dice < 0.2 and depth < 5:
             return {"request_txn": self.txn(depth + 1)}
         if dice < 0.5:
-            return {"request_range": self.range()}
+            return self._range_operation()
         if dice < 0.88:
-            return {"request_put": self.put(with_lease=self.leases_in_txns and self.chance(0.5))}
+            return {"request_put": self.put(with_lease=not self.has_users and self.chance(0.5))}
         return {"request_delete_range": self.delete()}
+
+    def _range_operation(self) -> Fields:
+        request = self.range()
+        # `Known.NEGATIVE_REVISION`
+        if request.get("revision", 0) < 0:
+            del request["revision"]
+        return {"request_range": request}
 
     def _comparison(self) -> Fields:
         request = self.span(0.2)

@@ -38,7 +38,7 @@ METHODS = {
     "LeaseKeepAlive": Method("Lease", "LeaseRequest", "LeaseResponse"),
     "LeaseTimeToLive": Method("Lease", "LeaseRequest", "LeaseResponse"),
     "LeaseLeases": Method("Lease", "Empty", "LeasesResponse"),
-    "HashKV": Method("Maintenance", "HashRequest", "HashResponse"),
+    "HashKV": Method("Maintenance", "HashRequest", "HashKVResponse"),
     "AuthEnable": Method("Auth", "Empty", "Done"),
     "AuthDisable": Method("Auth", "Empty", "Done"),
     "Authenticate": Method("Auth", "AuthenticateRequest", "AuthenticateResponse"),
@@ -61,6 +61,21 @@ METHODS = {
 def prefix(start: bytes) -> Fields:
     """Returns `key` and `range_end` of the keys that begin with `start`, whose last byte is below 0xff."""
     return {"key": start, "range_end": start[:-1] + bytes([start[-1] + 1])}
+
+
+def covers(span: Fields, key: bytes) -> bool:
+    """Returns whether a key is among those from `key` to `range_end` of a request."""
+    start = span["key"] or b"\0"
+    end = span.get("range_end", start + b"\0")
+    return bool(start <= key and (end == b"\0" or key < end))
+
+
+def nested(operation: Fields, levels: int) -> Fields:
+    """Returns a transaction of so many levels, with one operation in the innermost."""
+    txn = {"success": [operation]}
+    for _ in range(levels - 1):
+        txn = {"success": [{"request_txn": txn}]}
+    return txn
 
 
 def _generate() -> dict[str, Any]:

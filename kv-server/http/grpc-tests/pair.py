@@ -7,6 +7,7 @@ from dataclasses import dataclass
 
 from canonical import brief, canonicalize, differences
 from client import Client, Failure, Refusal
+from known import is_order_of_checks, puts_and_deletes_a_key
 from messages import ALL_KEYS, Fields, Message
 
 # Number of differences after which a part of the test gives up.
@@ -36,6 +37,8 @@ class Pair:
         self.random = random.Random(seed)
         # Login that may do everything.
         self.root = ANONYMOUS
+        # Revisions of `Known.PUT_AND_DELETED`.
+        self.overlapping: set[int] = set()
         self.compared = 0
         self.found: list[str] = []
 
@@ -49,7 +52,9 @@ class Pair:
         etcd = self.etcd.ask(method, request, login.etcd, gzip=gzip)
         if not isinstance(ours, Refusal) and not isinstance(etcd, Refusal):
             canonicalize(method, request, ours, etcd)
-        lines = differences(ours, etcd)
+            if method == "Txn" and puts_and_deletes_a_key(request, etcd):
+                self.overlapping.add(etcd.header.revision)
+        lines = [] if method == "Txn" and is_order_of_checks(ours, etcd) else differences(ours, etcd)
         self.note(method, request, login, lines)
         if lines and self.nodes[0].revision(self.root.ours) != self.etcd.revision(self.root.etcd):
             raise Failure("the stores are at different revisions now")

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from client import Refusal
 from generator import KEYS, Call, Generator
-from messages import ALL_KEYS, Fields
+from messages import ALL_KEYS, covers
 from pair import Login, Pair
 from watches import DELETE, PUT, Watches
 
@@ -48,7 +48,7 @@ def flush(pair: Pair, generator: Generator, streams: list[Watches]) -> None:
     for stream in streams:
         for watch, request in stream.requests.items():
             hidden = request.get("filters", [])
-            sees_keys = any(_covers(request, key) for key in KEYS)
+            sees_keys = any(covers(request, key) for key in KEYS)
             will_be_canceled = 0 < request.get("start_revision", 0) < generator.compacted
             if will_be_canceled or (sees_keys and DELETE not in hidden):
                 stream.wait_for(watch, generator.revision)
@@ -79,7 +79,9 @@ def _with_compactions(pair: Pair, generator: Generator) -> None:
             if not isinstance(pair.compare("Compact", {"revision": revision}), Refusal):
                 generator.compacted = revision
         elif generator.chance(0.04):
-            _hashes(pair, max(generator.any_revision(), 0))
+            revision = max(generator.any_revision(), 0)
+            # `Known.HASH_AT_COMPACTION`
+            _hashes(pair, 0 if revision == generator.compacted else revision)
         else:
             step(pair, generator, _call(generator))
 
@@ -97,9 +99,3 @@ def _hashes(pair: Pair, revision: int) -> None:
         node.revision()
         hashes.append(node.must("HashKV", request).hash)
     pair.note("HashKV", request, pair.root, [] if len(set(hashes)) == 1 else [f"our nodes disagree: {hashes}"])
-
-
-def _covers(span: Fields, key: bytes) -> bool:
-    start = span["key"] or b"\0"
-    end = span.get("range_end", start + b"\0")
-    return bool(start <= key and (end == b"\0" or key < end))

@@ -56,7 +56,7 @@ class Cluster:
 
     def log_tail(self, node: int) -> str:
         lines = self._log(node).read_text(errors="replace").splitlines()
-        return "\n".join([f"end of the log of node {node}:", *lines[-15:]])
+        return "\n".join([f"end of the log of node {node}:", *lines[-25:]])
 
     def close(self) -> None:
         for process in self._processes.values():

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from client import until
-from messages import ALL_KEYS, Fields, prefix
+from messages import ALL_KEYS, Fields, nested, prefix
 from pair import Pair
 from watches import Watches
 
@@ -35,7 +35,7 @@ def many_keys(pair: Pair) -> None:
 
 
 def large_lease(pair: Pair) -> None:
-    """A lease with 5,000 keys that is revoked, and then one with the same id that expires."""
+    """A lease with 5,000 keys that is revoked, one with the same id that expires, and the longest one."""
     keys = prefix(b"leased/")
     pair.compare("LeaseGrant", {"ID": 77, "TTL": 600})
     _fill(pair, b"leased/", 5_000, lease=77)
@@ -48,6 +48,7 @@ def large_lease(pair: Pair) -> None:
     watches.wait_for(0, until("the lease expires", lambda: _revision_if_empty(pair)))
     watches.finish()
     pair.compare("LeaseTimeToLive", {"ID": 77})
+    pair.compare("LeaseGrant", {"ID": 78, "TTL": 9_000_000_000})
     pair.compare("Range", ALL_KEYS)
 
 
@@ -81,11 +82,9 @@ def large_transactions(pair: Pair) -> None:
     for outer, inner in [(64, 64), (64, 65), (1, 127), (1, 128)]:
         groups = [[_put(b"nested%d/%d" % (group, it)) for it in range(inner)] for group in range(outer)]
         pair.compare("Txn", {"success": [{"request_txn": {"success": group}} for group in groups]})
-    for depth in (5, 40, OPERATIONS_MAX, OPERATIONS_MAX + 1):
-        txn = {"success": [_put(b"deep", prev_kv=True)]}
-        for _ in range(depth - 1):
-            txn = {"success": [{"request_txn": txn}]}
-        pair.compare("Txn", txn)
+    # More levels are `Known.NESTING`.
+    for levels in (5, 49):
+        pair.compare("Txn", nested(_put(b"deep", prev_kv=True), levels))
     pair.compare("Range", ALL_KEYS)
 
 
@@ -95,6 +94,8 @@ def large_requests(pair: Pair) -> None:
         pair.compare("Put", {"key": b"value", "value": bytes(size), "prev_kv": True})
         pair.compare("Txn", {"success": [_put(key, value=bytes(size // 2)) for key in (b"one", b"two")]})
     pair.compare("Put", {"key": b"k" * 4096})
+    for size in (100, REQUEST_SIZE_MAX - 100):
+        pair.compare("Put", {"key": b"compressed", "value": bytes(size), "prev_kv": True}, gzip=True)
     pair.compare("Range", ALL_KEYS)
 
 

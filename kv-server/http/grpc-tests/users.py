@@ -16,6 +16,7 @@ READ = 0
 WRITE = 1
 READWRITE = 2
 PASSWORD = "secret"
+WRONG_TOKEN = Login("a wrong token", "wrong.1", "wrong.1")
 USERS = ["alice", "bob"]
 ROLES = ["one", "two", "three"]
 SPANS: list[Fields] = [
@@ -32,8 +33,7 @@ STEPS = 100
 
 def run(pair: Pair, rounds: int) -> None:
     generator = new_generator(pair)
-    # etcd 3.5.1 does not check the keys of a lease that a transaction names.
-    generator.leases_in_txns = False
+    generator.has_users = True
     for _ in range(STEPS):
         pair.compare(*_administration(generator))
     enable(pair)
@@ -69,17 +69,22 @@ def add_user(pair: Pair, name: str, role: str, permissions: list[Fields]) -> Log
 def _round(pair: Pair, generator: Generator, logins: list[Login]) -> None:
     """Sends requests while the rights stay as they are."""
     streams: list[Watches] = []
-    strangers = [ANONYMOUS, Login("a wrong token", "wrong.1", "wrong.1")]
+    # These requests are valid, because of `Known.LOGIN_FIRST`.
+    for stranger in (ANONYMOUS, WRONG_TOKEN):
+        for method in ("Range", "Put", "DeleteRange"):
+            pair.compare(method, {"key": b"a"}, stranger)
+        pair.compare("Txn", {"success": [{"request_put": {"key": b"a"}}]}, stranger)
+        pair.compare(*pair.random.choice(_questions(generator)), stranger)
     for _ in range(STEPS):
-        login = pair.random.choice(strangers if generator.chance(0.05) else logins)
+        login = pair.random.choice(logins)
         if generator.chance(0.1):
-            # A stream for each, because a denied watch silences the watch with the id 0 in etcd 3.5.1.
-            streams.append(Watches(pair, pair.random.choice(logins)))
+            # A stream for each: in etcd 3.5.1, a denial silences the watch with the id 0 (`Known.DENIED_WATCH`).
+            streams.append(Watches(pair, login))
             streams[-1].create(generator.watch())
         elif generator.chance(0.15):
             call = generator.lease_call()
-            # etcd 3.5.1 checks rights only for these two. `known` has the others.
-            is_checked = call[0] in ("LeaseGrant", "LeaseRevoke") and login in logins
+            # etcd 3.5.1 has our rules only for these two (`Known.STRICTER_RIGHTS`).
+            is_checked = call[0] in ("LeaseGrant", "LeaseRevoke")
             step(pair, generator, call, login if is_checked else pair.root)
         elif generator.chance(0.05):
             pair.compare(*pair.random.choice(_questions(generator)), login)
@@ -93,7 +98,7 @@ def _round(pair: Pair, generator: Generator, logins: list[Login]) -> None:
 def _key_step(pair: Pair, generator: Generator, login: Login) -> None:
     method, request = generator.key_call()
     if method == "Txn" and any(_is_denied(pair, part, login) for part in _unchecked_parts(request)):
-        # etcd 3.5.1 would perform it, and later versions refuse it.
+        # `Known.UNCHECKED_RIGHTS`: etcd 3.5.1 would perform it.
         ours = pair.random.choice(pair.nodes).ask(method, request, login.ours)
         is_refused = isinstance(ours, Refusal) and ours.code in ("PERMISSION_DENIED", "INVALID_ARGUMENT")
         pair.note(method, request, login, [] if is_refused else [f"a part is forbidden, but ours: {outcome(ours)}"])

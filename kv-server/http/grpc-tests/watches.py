@@ -81,7 +81,7 @@ class Watches:
         for request in requests:
             ours, etcd = (self._next_creation(log) for log in self._logs)
             if etcd.canceled:
-                # After a denial, etcd 3.5.1 sends the id from the request. Later versions send -1.
+                # `Known.DENIED_WATCH`: etcd 3.5.1 sends the id from the request, and later versions -1.
                 etcd.watch_id = -1
             lines = differences(ours, etcd)
             self._pair.note("creation of a watch", request, self._login, lines)
@@ -103,7 +103,7 @@ class Watches:
         for log in self._logs:
             log.stream.close()
         for watch in sorted({watch for log in self._logs for watch in log.merged}):
-            ours, etcd = (_without_compacted_parts(log.merged[watch], compacted) for log in self._logs)
+            ours, etcd = (self._comparable(log.merged[watch], compacted) for log in self._logs)
             self._pair.note("events of a watch", self.requests.get(watch, {}), self._login, differences(ours, etcd))
 
     @staticmethod
@@ -111,11 +111,13 @@ class Watches:
         log.read_until("the creation of a watch", lambda: log.created)
         return log.created.popleft()
 
-
-def _without_compacted_parts(merged: Message, compacted: int) -> Message:
-    """Removes what etcd 3.5.1 loses at the revision of a compaction: deletes, and previous values."""
-    for event in [event for event in merged.events if event.kv.mod_revision == compacted]:
-        event.ClearField("prev_kv")
-        if event.type == DELETE:
-            merged.events.remove(event)
-    return merged
+    def _comparable(self, merged: Message, compacted: int) -> Message:
+        """Removes the events of `Known.PUT_AND_DELETED`, and what `Known.EVENTS_AT_COMPACTION` loses."""
+        for index in reversed(range(len(merged.events))):
+            event = merged.events[index]
+            revision = event.kv.mod_revision
+            if revision in self._pair.overlapping or (revision == compacted and event.type == DELETE):
+                del merged.events[index]
+            elif revision == compacted:
+                event.ClearField("prev_kv")
+        return merged
