@@ -83,11 +83,14 @@ pub struct Login {
     /// Number of the change of users that had created the user, or last changed the password. `None` stands for every
     /// user of this name, as a certificate does.
     pub since: Option<u64>,
+    /// A new password ends the login, as it must for a request that has just shown its token: the node that accepted the
+    /// token may not have known the new password yet. A stream goes on. Calls over UDP do not carry this.
+    pub ends_with_password: bool,
 }
 
 impl From<Caller> for Login {
     fn from(caller: Caller) -> Self {
-        Self { caller, since: None }
+        Self { caller, since: None, ends_with_password: false }
     }
 }
 
@@ -102,7 +105,7 @@ impl Login {
     /// Returns the login that the entries for [`CALLER`] and [`LOGIN`] name. A malformed number belongs to no user.
     pub fn of_entries(caller: Option<&Bytes>, since: Option<&Bytes>) -> Self {
         let number = |entry: &Bytes| entry[..].try_into().map_or(0, u64::from_be_bytes);
-        Self { caller: Caller::of_entry(caller), since: since.map(number) }
+        Self { caller: Caller::of_entry(caller), since: since.map(number), ends_with_password: false }
     }
 }
 

@@ -186,7 +186,9 @@ impl Gateway {
     /// Completes with the reason when the user of the request is removed. Until then, its token counts as used.
     pub(crate) fn user_removed(&self) -> impl Future<Output = Error> + Send + 'static + use<> {
         let is_user = matches!(self.login.caller, Caller::User(_));
-        let removed = is_user.then(|| self.node.user_removed(self.login.clone(), self.token.clone()));
+        // An answer that has begun outlasts a new password.
+        let login = || Login { ends_with_password: false, ..self.login.clone() };
+        let removed = is_user.then(|| self.node.user_removed(login(), self.token.clone()));
         async move {
             match removed {
                 Some(removed) => removed.await,

@@ -307,6 +307,7 @@ impl Router {
         let account = Arc::new(Account::new(link.budget.clone(), link.address));
         let gateway = {
             let mut gateway = self.gateway.acting_for(login, address);
+            gateway.login.ends_with_password = token.is_some() && !form.is_long(path);
             gateway.token = token;
             gateway.reader = Some(link.reader.clone());
             gateway.deadline = deadline;

@@ -136,6 +136,9 @@ pub(crate) fn check(rows: &dyn VersionsRead, login: &Login, needs: &Needs) -> io
     };
     let denied = |what: String| Ok(Err(Error::denied(format!("`{name}` {what}"))));
     let granted = Granted::remembered(rows, name)?;
+    if login.ends_with_password && login.since != Option::as_ref(&granted).map(|granted| granted.user.since) {
+        return Ok(Err(AuthError::InvalidToken.into()));
+    }
     let Some(granted) = &*granted else { return denied("is not a user".to_owned()) };
     if login.since.is_some_and(|since| !granted.user.has_login(since)) {
         return denied("is not the user that has logged in with this name".to_owned());

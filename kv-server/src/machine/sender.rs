@@ -4,6 +4,7 @@
 //! 3 | command                                              a client without a user
 //! 4 | length of the name u8 | name | command               any user of this name
 //! 5 | login u64 | length of the name u8 | name | command   the user of this login, since format level 7
+//! 7 | login u64 | length of the name u8 | name | command   the same, if it still has the password of this login
 //! ```
 //! A command without it was proposed for a client with the cluster's key.
 
@@ -18,6 +19,8 @@ const _: () = assert!(NAME_SIZE_MAX <= u8::MAX as usize);
 const ANYONE: u8 = 3;
 const USER: u8 = 4;
 const LOGIN: u8 = 5;
+/// A command that begins with 6 is a transaction of etcd.
+const PASSWORD: u8 = 7;
 
 /// Returns the format level since which a command can name this client.
 pub(super) fn level(sender: &Login) -> u8 {
@@ -34,16 +37,20 @@ pub(crate) fn head(sender: &Login) -> Vec<u8> {
     let length = name.len() as u8;
     match sender.since {
         None => [&[USER, length], name].concat(),
-        Some(since) => [&[LOGIN][..], &since.to_be_bytes(), &[length], name].concat(),
+        Some(since) => {
+            let kind = if sender.ends_with_password { PASSWORD } else { LOGIN };
+            [&[kind][..], &since.to_be_bytes(), &[length], name].concat()
+        }
     }
 }
 
 /// Returns the client and its command. Returns `None` if the client has the cluster's key.
 pub(super) fn split(command: &Bytes) -> Option<(Login, Bytes)> {
-    let (since, rest) = match command.split_first()? {
-        (&ANYONE, _) => return Some((Caller::Anyone.into(), command.slice(1..))),
-        (&USER, rest) => (None, rest),
-        (&LOGIN, rest) => {
+    let (&kind, rest) = command.split_first()?;
+    let (since, rest) = match kind {
+        ANYONE => return Some((Caller::Anyone.into(), command.slice(1..))),
+        USER => (None, rest),
+        LOGIN | PASSWORD => {
             let (since, rest) = rest.split_first_chunk()?;
             (Some(u64::from_be_bytes(*since)), rest)
         }
@@ -52,7 +59,7 @@ pub(super) fn split(command: &Bytes) -> Option<(Login, Bytes)> {
     let (length, rest) = rest.split_first()?;
     let (name, rest) = rest.split_at_checked(usize::from(*length))?;
     let caller = Caller::User(String::from_utf8_lossy(name).into_owned());
-    Some((Login { caller, since }, command.slice_ref(rest)))
+    Some((Login { caller, since, ends_with_password: kind == PASSWORD }, command.slice_ref(rest)))
 }
 
 #[cfg(test)]
@@ -61,11 +68,12 @@ mod tests {
 
     #[test]
     fn a_command_names_its_sender() {
-        let al = |since| Login { caller: Caller::User("al".to_owned()), since };
+        let al = |since| Login { since, ..Caller::User("al".to_owned()).into() };
         for (sender, expected) in [
             (Caller::Anyone.into(), &b"\x03"[..]),
             (al(None), b"\x04\x02al"),
             (al(Some(9)), b"\x05\0\0\0\0\0\0\0\x09\x02al"),
+            (Login { ends_with_password: true, ..al(Some(9)) }, b"\x07\0\0\0\0\0\0\0\x09\x02al"),
         ] {
             assert_eq!(head(&sender), expected);
             let command = Bytes::from([expected, b"\x01rest"].concat());

@@ -203,7 +203,7 @@ fn login_of(ctx: &Ctx) -> Login {
 fn login_with_key(rows: &dyn VersionsRead, key: &PublicKey) -> io::Result<Option<Login>> {
     let Some(name) = auth::user_with_key(rows, &key.0)? else { return Ok(None) };
     let since = rights::since_of(rows, &name)?;
-    Ok(Some(Login { caller: Caller::User(name), since }))
+    Ok(Some(Login { since, ..Caller::User(name).into() }))
 }
 
 /// Removes from the outcome of a write whether a key existed that the user may not read. A delete tells it.

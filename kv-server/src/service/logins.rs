@@ -115,7 +115,7 @@ impl Service {
                 if is_due {
                     self.extensions.add(&self.runtime, &running.node, claim.id.clone());
                 }
-                Ok(Login { caller: Caller::User(claim.id.user), since: Some(claim.since) })
+                Ok(Login { since: Some(claim.since), ..Caller::User(claim.id.user).into() })
             }
         }
     }

@@ -10,7 +10,7 @@ use kv_client::api::{
 use kv_port::{Asker, Credential, Error, Node};
 use rpc_core::driver::fault::LinkPolicy;
 
-use crate::cluster::{ALL, Cluster, address, on_cluster, others};
+use crate::cluster::{ALL, Cluster, address, on_cluster, others, put};
 use crate::users::{add, change, enable, reason, written};
 
 const SECOND: Duration = Duration::from_secs(1);
@@ -168,6 +168,42 @@ fn a_node_that_is_behind_obeys_the_answered_setting() {
         let (login, read) = tokio::join!(biased; server.identify(Credential::Nothing), anyone.get("a"));
         assert_eq!(login, Ok(Login::from(Caller::Anyone)));
         assert!(read.is_ok(), "{read:?}");
+    });
+}
+
+#[test]
+fn a_node_that_is_behind_serves_no_request_with_a_token_that_has_ended() {
+    on_cluster(55, 3, async |cluster: Cluster| {
+        let leader = cluster.leader(&ALL).await;
+        let follower = others(leader)[0];
+        let (root, port) = (client_of(&cluster, leader), cluster.port(follower));
+        for name in ["alice", "bob"] {
+            add(&root, name, "a", Access::ReadWrite).await;
+        }
+        enable(&root).await;
+        let changes = [
+            ("alice", AuthChange::ChangePassword { name: "alice".to_owned(), password: "new".to_owned() }),
+            ("bob", AuthChange::DeleteUser("bob".to_owned())),
+        ];
+        for (name, ending) in changes {
+            let token = token(&root, name).await;
+            behind(&cluster, leader, follower, change(&root, ending)).await;
+            let login = port.identify(Credential::Token(&token)).await.unwrap();
+            let asker = Asker::new(Login { ends_with_password: true, ..login });
+            let consistency = Consistency::Linearizable;
+            let read = ReadRequest {
+                keys: KeyRange::of_key("a"),
+                at: None,
+                limit: 1,
+                what: Wanted::Values,
+                consistency,
+            };
+            let (read, written) =
+                tokio::join!(biased; port.read(asker.clone(), read), port.write(asker, put("a", "v")));
+            assert_eq!(read, Err(AuthError::InvalidToken.into()), "{name}");
+            assert_eq!(written, Err(AuthError::InvalidToken.into()), "{name}");
+        }
+        assert_eq!(cluster.get(leader, "a").await, None);
     });
 }
 

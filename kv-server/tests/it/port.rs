@@ -6,11 +6,11 @@ use std::time::Duration;
 use futures_util::FutureExt;
 use futures_util::future::join_all;
 use kv_client::api::{
-    Access, Attach, AuthChange, AuthError, Caller, Consistency, Credentials, EndSessions, KeyRange, KvError,
-    KvSessionsClient, Operation, ReadRequest, Resolved, SEQUENCE_WINDOW, Terms, Transaction, Wanted,
-    WriteReply,
+    Access, Attach, AuthChange, AuthError, AuthQuestion, Caller, Consistency, Credentials, EndSessions,
+    KeyRange, KvError, KvSessionsClient, MemberChange, Operation, ReadRequest, Resolved, SEQUENCE_WINDOW,
+    Terms, Transaction, Wanted, WriteReply,
 };
-use kv_port::{Asker, Commit, Credential, Error, Node, WriteError};
+use kv_port::{Asker, Commit, Credential, Error, MemberError, Node, WriteError};
 use kv_server::port::PortNode;
 use rpc_core::driver::fault::LinkPolicy;
 
@@ -213,6 +213,25 @@ fn reasons_are_values() {
         assert_eq!(denied.auth(), Some(AuthError::PermissionDenied));
         let unnamed = port.read(anyone(), read("a", Consistency::Linearizable)).await;
         assert_eq!(unnamed, Err(AuthError::UserEmpty.into()));
+    });
+}
+
+#[test]
+fn only_operators_maintain_a_node() {
+    on_cluster(14, 3, async |cluster: Cluster| {
+        let port = cluster.port(others(cluster.leader(&ALL).await)[0]);
+        add(&cluster.library(), "alice", "", Access::ReadWrite).await;
+        enable(&cluster.library()).await;
+        for (asker, reason) in
+            [(anyone(), AuthError::UserEmpty), (user("alice"), AuthError::PermissionDenied)]
+        {
+            assert_eq!(port.defragment(asker.clone()).await.unwrap_err().auth(), Some(reason));
+            assert_eq!(port.auth(asker.clone(), AuthQuestion::Users).await.unwrap_err().auth(), Some(reason));
+            let disabled = port.change_auth(asker.clone(), AuthChange::Disable).await;
+            assert!(matches!(disabled, Err(WriteError::Refused(error)) if error.auth() == Some(reason)));
+            let moved = port.change_members(asker, MemberChange::Lead { id: None }).await;
+            assert!(matches!(moved, Err(MemberError::Request(error)) if error.auth() == Some(reason)));
+        }
     });
 }
 

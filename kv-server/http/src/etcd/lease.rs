@@ -50,8 +50,12 @@ pub(crate) async fn revoke(gateway: &Gateway, request: LeaseRequest) -> Result<D
 pub(crate) async fn time_to_live(gateway: &Gateway, request: LeaseRequest) -> Result<LeaseResponse, Fault> {
     let identity = identity(gateway).await?;
     let from = request.id.cast_unsigned();
-    let page = LeasesRequest { from, limit: 1, keys: request.keys, consistency: Consistency::Linearizable };
-    let reply = gateway.leases(page).await?;
+    let page = LeasesRequest { from, limit: 1, keys: false, consistency: Consistency::Linearizable };
+    let mut reply = gateway.leases(page).await?;
+    // If the lease has ended, the page has the next one, whose keys the client may not be allowed to read.
+    if request.keys && reply.leases.first().is_some_and(|lease| lease.lease == from) {
+        reply = gateway.leases(LeasesRequest { keys: true, ..page }).await?;
+    }
     let header = identity.header(reply.at.revision);
     let response = LeaseResponse { header, id: request.id, ttl: -1, ..<_>::default() };
     let Some(lease) = reply.leases.into_iter().next().filter(|lease| lease.lease == from) else {
