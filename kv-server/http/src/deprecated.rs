@@ -1,5 +1,5 @@
 //! Port with a [`kv_client::Client`] in the place of its node, as earlier versions had it. The port of `kv-server` does not
-//! use the adapter.
+//! use the adapter, and uses the `translation` only while its cluster is below format level 7.
 
 #![allow(deprecated, reason = "this module implements the deprecated items")]
 

@@ -1,10 +1,10 @@
 //! etcd's API: JSON below `/v3`, and gRPC.
 //!
-//! `encoding` has the difference between the two: how bytes become the messages of `message`, and messages
-//! bytes. `json` and `grpc` are its parts, with `inbox` for requests of many messages, and `parts`
-//! for the limits that hold before decoding. Everything after that is the same for both. `fault` has the
-//! errors. `request` checks requests about keys, and `answer` and `pages` encode their answers. The other modules serve
-//! them.
+//! `method` is the table of the methods. `encoding` has the difference between the two forms: how bytes become the
+//! messages of `message`, and messages bytes. `json` and `grpc` are its parts, with `inbox` for requests of many
+//! messages, and `parts` for the limits that hold before decoding. Everything after that is the same for both.
+//! `fault` has the errors. `request` checks requests about keys, and `answer` and `pages` encode their answers. The
+//! other modules serve them.
 
 mod answer;
 mod auth;

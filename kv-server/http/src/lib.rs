@@ -11,7 +11,8 @@
 //! - connections: `server`, with `authority`, `http2`, `meter`, `outbox`, `pace`, `tls`, `clients` and `certificates`
 //!
 //! The port has one way to its node, `kv_port::Node`, and knows neither consensus nor storage. `deprecated` has the
-//! adapter for programs that [`serve`] a port with a client.
+//! adapter for programs that [`serve`] a port with a client, and the translation of etcd's transactions for clusters
+//! below format level 7.
 
 mod authority;
 mod body;
