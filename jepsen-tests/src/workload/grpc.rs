@@ -17,6 +17,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures_util::future::join_all;
 use kv_client::api::KeyRange;
+use rpc_core::random::SeededRandom;
 
 use self::caller::Caller;
 use self::follower::Follower;
@@ -26,6 +27,8 @@ use super::Worker;
 struct Shared {
     /// Prefix of all their keys.
     prefix: String,
+    /// Revision at their start. The history of a cluster that was founded at an earlier format level begins after 1.
+    first: i64,
     /// Highest revision in an answer.
     revision: AtomicI64,
     /// Number of requests about the shared keys.
@@ -40,8 +43,10 @@ pub(super) async fn run(mut worker: Worker) {
     let Some(mut follower) = Follower::begin(&mut worker, &prefix).await else {
         return worker.recorder.contradiction("the keys of the gRPC clients could never be read".to_owned());
     };
-    let revision = AtomicI64::new(follower.revision());
-    let shared = Arc::new(Shared { prefix, revision, requests: AtomicU64::new(0), target: OnceLock::new() });
+    let first = follower.revision();
+    let revision = AtomicI64::new(first);
+    let shared =
+        Arc::new(Shared { prefix, first, revision, requests: AtomicU64::new(0), target: OnceLock::new() });
 
     let mut writers =
         vec![clock.spawn("grpc leases", leases::run(Caller::beside(&mut worker, &shared, WINDOW)))];
@@ -68,6 +73,11 @@ impl Shared {
         self.revision.load(Ordering::Relaxed)
     }
 
+    /// Draws a recent revision.
+    fn past(&self, random: &mut SeededRandom) -> i64 {
+        (self.revision() - random.below(PAST_MAX).cast_signed()).max(self.first)
+    }
+
     /// Returns the shared keys that are in use now, ascending. No other key is between them.
     fn keys(&self) -> Vec<Bytes> {
         let generation = self.requests.load(Ordering::Relaxed) / REQUESTS_PER_GENERATION;
@@ -92,6 +102,8 @@ const CLIENTS: usize = 3;
 const KEYS: usize = 5;
 /// Number of requests after which the shared keys are replaced.
 const REQUESTS_PER_GENERATION: u64 = 100;
+/// Maximum number of revisions by which a read, a new watch or a compaction goes back.
+const PAST_MAX: u64 = 60;
 /// Flow-control window of a stream, in bytes.
 const WINDOW: u32 = 1 << 20;
 /// Window of a watcher for which the port often has to wait.

@@ -29,18 +29,15 @@ impl Generator {
         Self { random, client, values: 0, keys: Vec::new(), seen: BTreeMap::new() }
     }
 
-    /// Draws a request about `keys`. `revision` is one that the store has reached.
-    pub(super) fn request(&mut self, keys: Vec<Bytes>, revision: i64) -> RequestOp {
+    /// Draws a request about `keys`. `past` is the revision for a read of the history.
+    pub(super) fn request(&mut self, keys: Vec<Bytes>, past: i64) -> RequestOp {
         self.seen.retain(|key, _| keys.contains(key));
         let mut unwritten: Unwritten = (0..keys.len()).collect();
         self.keys = keys;
         match self.random.below(100) {
             0..18 => range(self.range()),
             18..22 => range(RangeRequest { serializable: true, ..self.range() }),
-            22..29 => {
-                let revision = (revision - self.random.below(PAST_MAX).cast_signed()).max(1);
-                range(RangeRequest { revision, ..self.range() })
-            }
+            22..29 => range(RangeRequest { revision: past, ..self.range() }),
             29..42 => self.read_only_txn(false),
             42..45 => self.read_only_txn(true),
             45..62 => self.put(&mut unwritten),
@@ -214,7 +211,5 @@ const TARGETS: [CompareTarget; 5] = [
 ];
 /// Maximum depth of transactions.
 const LEVELS_MAX: u32 = 3;
-/// Maximum number of revisions by which a read goes back.
-const PAST_MAX: u64 = 60;
 /// Maximum padding of a value, in bytes. Large values fill the buffers for a watcher that does not read.
 const PADDING_MAX: u64 = 20_000;

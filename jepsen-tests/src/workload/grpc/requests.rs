@@ -18,14 +18,13 @@ pub(super) async fn run(mut caller: Caller) {
         let node = caller.any_node();
         let random = &mut caller.worker.random;
         let timeout = Duration::from_millis(TIMEOUTS_MS[random.below(TIMEOUTS_MS.len() as u64) as usize]);
-        let revision = caller.shared.revision();
+        let past = caller.shared.past(random);
         if random.below(REQUESTS_PER_COMPACTION) == 0 {
-            let first = (revision - random.below(COMPACTED_AGE_MAX).cast_signed()).max(1);
-            caller.perform(node, Request::Compact(first), caller.worker.recorder.now(), timeout).await;
+            caller.perform(node, Request::Compact(past), caller.worker.recorder.now(), timeout).await;
         } else {
             let keys = caller.shared.keys();
             caller.shared.requests.fetch_add(1, Ordering::Relaxed);
-            let op = generator.request(keys.clone(), revision);
+            let op = generator.request(keys.clone(), past);
             if let Outcome::Answered { response, .. } = perform(&mut caller, node, &keys, op, timeout).await {
                 generator.see(&response);
             }
@@ -89,5 +88,3 @@ const PROBE_TIMEOUT: Duration = Duration::from_secs(1);
 const MOMENT: Duration = Duration::from_micros(100);
 /// One in this many requests is a compaction.
 const REQUESTS_PER_COMPACTION: u64 = 80;
-/// Maximum number of revisions that a compaction leaves.
-const COMPACTED_AGE_MAX: u64 = 50;

@@ -4,6 +4,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use bytes::Bytes;
 use kv_http::testing::message::watch_create_request::FilterType;
 use kv_http::testing::message::{
     Empty, Event, WatchCancelRequest, WatchCreateRequest, WatchRequest, WatchResponse,
@@ -47,9 +48,9 @@ fn draw(caller: &mut Caller) -> WatchCreateRequest {
         0 => shared.folder(""),
         1 => shared.folder(leases::FOLDER),
         2 => (keys[1].clone(), keys[keys.len() - 1].clone()),
-        _ => (keys.remove(0), bytes::Bytes::new()),
+        _ => (keys.remove(0), Bytes::new()),
     };
-    let past = (shared.revision() - random.below(PAST_MAX).cast_signed()).max(1);
+    let past = shared.past(random);
     WatchCreateRequest {
         key,
         range_end,
@@ -219,8 +220,6 @@ impl Session<'_> {
 
 /// Id in an answer to a request for progress.
 const WHOLE_STREAM: i64 = -1;
-/// Maximum number of revisions by which a new watch begins in the past.
-const PAST_MAX: u64 = 60;
 /// Shortest and longest life of a stream. Some are long enough for the notices that the port sends by itself.
 const STREAM_MS_MIN: u64 = 300;
 const STREAM_MS_MAX: u64 = 6_500;
