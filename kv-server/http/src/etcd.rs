@@ -370,12 +370,14 @@ impl<'a> Call<'a> {
         Q: exchange::Request,
         F: Future<Output = Result<HttpReply, Fault>> + Send + 'a,
     {
+        let leaderless = self.needs_leader.then(|| self.gateway.leader.lost());
         Box::pin(async move {
             tokio::select! {
                 biased;
                 reply = serve(Inbox::new(self.encoding, self.body, Arc::clone(self.account))) => reply,
                 // The client may not have sent its first message yet.
                 error = self.gateway.user_removed() => Err(error.into()),
+                Some(()) = OptionFuture::from(leaderless) => Err(Fault::no_leader()),
             }
         })
     }
