@@ -185,17 +185,25 @@ impl Watches {
                 let Some(live) = self.live.get_mut(&id) else { return Ok(()) };
                 live.was_active = true;
                 if let Err(error) = self.answers.add_changes(id, revision, &pages, live.fragment).await {
-                    self.cancel(id, reason_of(error)).await;
+                    self.fail(id, error).await?;
                 }
             }
             Update::Progress(revision) => {
                 self.awaits_progress = false;
                 self.answers.add(NO_WATCH, revision, WatchResponse::default()).await;
             }
-            // Another node can continue all watches.
-            Update::Ended { error, .. } if !error.is_final() => return Err(error.into()),
-            Update::Ended { id, error } => self.cancel(id, reason_of(error)).await,
+            Update::Ended { id, error } => self.fail(id, error).await?,
         }
+        Ok(())
+    }
+
+    /// Cancels a watch that no node can continue. An error of this node, such as a failed disk, ends the stream instead,
+    /// so that the client continues all its watches elsewhere.
+    async fn fail(&mut self, id: i64, error: Error) -> Result<(), Fault> {
+        if !error.is_final() {
+            return Err(error.into());
+        }
+        self.cancel(id, reason_of(error)).await;
         Ok(())
     }
 
