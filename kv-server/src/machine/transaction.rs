@@ -121,6 +121,9 @@ pub(crate) enum Rejection {
     /// The puts keep values that are too large together.
     #[serde(rename = "v")]
     KeepsTooMuch,
+    /// Too many deletes name a range.
+    #[serde(rename = "r")]
+    TooManyRanges,
     /// Too many keys have changed since the comparisons were checked.
     #[serde(rename = "o")]
     Outpaced,

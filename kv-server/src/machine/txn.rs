@@ -29,6 +29,9 @@ pub(crate) mod encoding;
 /// Maximum size in bytes of the values that the puts of a transaction keep. Each is read and written again while the
 /// entry is applied. Part of the log format.
 pub(crate) const KEPT_SIZE_MAX: usize = 32 << 20;
+/// Maximum number of deletes in the performed branches that name a range and not one key. Each may write a row for
+/// dozens of keys. Part of the log format.
+pub(crate) const RANGE_DELETES_MAX: usize = 1_024;
 
 /// Performs a transaction.
 pub(super) fn perform(
@@ -37,7 +40,7 @@ pub(super) fn perform(
     txn: &Txn,
 ) -> io::Result<TransactionAnswer> {
     let seen = rows.span().newest;
-    let mut plan = Plan { steps: Vec::new(), effort: Effort::ENTRY, kept_size: 0 };
+    let mut plan = Plan { steps: Vec::new(), effort: Effort::ENTRY, kept_size: 0, range_deletes: 0 };
     match plan.branch(rows, txn) {
         Ok(()) => {}
         Err(Halt::Disk(error)) => return Err(error),
@@ -110,6 +113,8 @@ struct Plan<'a> {
     effort: Effort,
     /// Size in bytes of the values that puts keep.
     kept_size: usize,
+    /// Number of deletes that name a range.
+    range_deletes: usize,
 }
 
 enum Step<'a> {
@@ -206,8 +211,14 @@ impl<'a> Plan<'a> {
         if keys.from.len().max(keys.to.as_ref().map_or(0, Bytes::len)) > KEY_SIZE_MAX + 1 {
             return Err(Rejection::Limit.into());
         }
-        if !is_one_key(keys) && keys::has_plain(rows, &keys.from, keys.to.as_deref())? {
-            return Err(Rejection::PlainKeys.into());
+        if !is_one_key(keys) {
+            self.range_deletes += 1;
+            if self.range_deletes > RANGE_DELETES_MAX {
+                return Err(Rejection::TooManyRanges.into());
+            }
+            if keys::has_plain(rows, &keys.from, keys.to.as_deref())? {
+                return Err(Rejection::PlainKeys.into());
+            }
         }
         self.steps.push(Step::Delete(keys));
         Ok(())

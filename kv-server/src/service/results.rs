@@ -165,6 +165,7 @@ pub(super) fn sentence(refused: Rejection) -> String {
         Rejection::Compacted => "a range asks for a revision that is no longer kept".to_owned(),
         Rejection::FutureRevision => "a range asks for a revision that does not exist yet".to_owned(),
         Rejection::KeepsTooMuch => "the values that the puts keep are too large together".to_owned(),
+        Rejection::TooManyRanges => "too many deletes name a range".to_owned(),
         Rejection::Outpaced => "the compared keys change faster than they can be compared".to_owned(),
     }
 }

@@ -23,7 +23,7 @@ use super::origin::{Named, Origin, WriteId};
 use super::requests::Answer;
 use super::{Running, Service, access, results};
 use crate::machine::transaction::{Path, Rejection, TransactionAnswer};
-use crate::machine::txn::{KEPT_SIZE_MAX, compare, encoding};
+use crate::machine::txn::{KEPT_SIZE_MAX, RANGE_DELETES_MAX, compare, encoding};
 use crate::machine::walk::Effort;
 use crate::machine::{LEVEL_TXN, keys, sender};
 use crate::plant;
@@ -205,6 +205,7 @@ fn refused(rejection: Rejection) -> TxnError {
         Rejection::Compacted => TxnError::Compacted,
         Rejection::FutureRevision => TxnError::FutureRevision,
         Rejection::KeepsTooMuch => TxnError::KeepsTooMuch(KEPT_SIZE_MAX),
+        Rejection::TooManyRanges => TxnError::TooManyRanges(RANGE_DELETES_MAX),
         Rejection::Outpaced => TxnError::Outpaced,
         other => results::error(other).into(),
     }

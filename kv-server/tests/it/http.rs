@@ -126,3 +126,35 @@ async fn dev_prints_the_http_address_of_each_node() {
     }
     client.stop("INT", &mut dev).await;
 }
+
+#[cfg(feature = "http")]
+#[tokio::test]
+async fn the_limits_of_requests_are_settings_and_a_range_can_be_streamed() {
+    use base64::Engine as _;
+    use base64::engine::general_purpose::STANDARD;
+    use serde_json::json;
+
+    let client = Client::start();
+    let (port, folder) = (free_ports(1), tempfile::tempdir().unwrap());
+    let http = address(port).to_string();
+    let limits = ["--max-txn-ops", "200", "--max-request-bytes", "400KB"];
+    let mut node = single(port, folder.path()).args(["--http", &http]).args(limits).spawn().unwrap();
+    client.put(port, "a", "1").await;
+    let puts = async |count: usize, size: usize| {
+        let value = STANDARD.encode(vec![0; size]);
+        let put =
+            |number| json!({"request_put": {"key": STANDARD.encode(format!("k{number}")), "value": value}});
+        let body = json!({"success": (0..count).map(put).collect::<Vec<_>>()}).to_string();
+        request(&client, port, "POST", "/v3/kv/txn", &body).await
+    };
+    assert!(puts(201, 1).await.1.contains("too many operations in txn request"));
+    assert!(puts(200, 2_100).await.1.contains("request is too large"));
+    assert_eq!(puts(200, 1_900).await.0, 200);
+    let range = r#"{"key":"aw==","range_end":"bA==","limit":199}"#;
+    let (_, streamed) = request(&client, port, "POST", "/v3/kv/rangestream", range).await;
+    let count = |text: &str| streamed.matches(text).count();
+    assert_eq!((count("range_response"), count("mod_revision"), count("cluster_id")), (2, 199, 1));
+    let last = streamed.rsplit("range_response").next().unwrap();
+    assert!(last.contains("cluster_id") && last.contains(r#""more":true,"count":"200""#));
+    client.stop("TERM", &mut node).await;
+}

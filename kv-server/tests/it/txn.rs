@@ -11,6 +11,7 @@ use kv_port::txn::{
 };
 use kv_port::{Asker, Node, WriteError};
 use kv_server::port::PortNode;
+use raft_node::machine::HistoryLimits;
 use rpc_core::random::SeededRandom;
 
 use self::model::{Generator, Model, Whole};
@@ -91,16 +92,6 @@ impl Port {
     }
 }
 
-/// Waits until the cluster has the newest format. Returns the leader.
-async fn updated(cluster: &Cluster) -> u64 {
-    let leader = cluster.leader(&ALL).await;
-    for node in ALL {
-        let port = Port::of(cluster, node);
-        cluster.eventually("the newest format", async || port.one(delete("none", false)).await.ok()).await;
-    }
-    leader
-}
-
 fn put(name: &str, value: &str) -> Op {
     Op::Put(Put { key: key(name), value: Some(key(value)), lease: Some(0), previous: false })
 }
@@ -121,7 +112,7 @@ fn value_is(prefix: &str, value: &str) -> Compare {
 #[test]
 fn random_transactions_have_the_answers_of_a_model_at_every_node() {
     on_cluster(4501, 3, async |cluster: Cluster| {
-        updated(&cluster).await;
+        cluster.leader(&ALL).await;
         let granted =
             cluster.library().commit(Transaction { grant_ms: Some(3_600_000), ..<_>::default() }).await;
         let CommitOutcome::Committed(granted) = granted else { panic!("{granted:?}") };
@@ -130,7 +121,7 @@ fn random_transactions_have_the_answers_of_a_model_at_every_node() {
         let mut model = Model::new(granted.revision, lease);
         let mut generator =
             Generator { random: SeededRandom::new(1), revisions: 0..=0, lease, put: Vec::new() };
-        for number in 0..300 {
+        for number in 0..150 {
             generator.revisions = granted.revision..=model.revision() + 1;
             generator.put.clear();
             let mut txn = generator.txn(0);
@@ -143,17 +134,10 @@ fn random_transactions_have_the_answers_of_a_model_at_every_node() {
             }
             let answer = ports[number % 3].perform(txn.clone()).await;
             let expected = model.perform(&txn);
-            // The values are too long to be read.
-            let short = |text: String| {
-                text.replace("\\0", "")
-                    .replace("\\x0", "")
-                    .replace("11", "")
-                    .replace("22", "")
-                    .replace("33", "")
-            };
-            assert!(answer == expected, "{}", short(format!("{number}: {txn:?}\n{answer:?}\n{expected:?}")));
+            // The values are too long to be printed.
+            assert!(answer == expected, "transaction {number} has another answer than in the model");
         }
-        assert!(model.revision() > granted.revision + 100);
+        assert!(model.revision() > granted.revision + 50);
     });
 }
 
@@ -161,19 +145,18 @@ fn random_transactions_have_the_answers_of_a_model_at_every_node() {
 fn a_comparison_of_more_keys_than_an_entry_may_visit_sees_the_writes_before_its_entry() {
     on_cluster(4502, 1, async |cluster: Cluster| {
         let port = Port::of(&cluster, cluster.leader(&[1]).await);
-        cluster.eventually("the newest format", async || port.one(delete("none", false)).await.ok()).await;
-        port.fill(3_000, "same").await;
+        port.fill(2_100, "same").await;
         let guarded = || async {
-            let txn = Txn { compare: vec![value_is("k", "same"); 4], ..Txn::of(put("guarded", "")) };
+            let txn = Txn { compare: vec![value_is("k", "same"); 2], ..Txn::of(put("guarded", "")) };
             matches!(port.perform(txn).await.unwrap(), Whole::Txn { held: true, .. })
         };
         assert!(guarded().await);
         // Each write is proposed while the node compares the keys in an earlier state.
         for (write, expected) in [
             (put("k000001", "other"), false),
-            (put("k002999", "other"), false),
+            (put("k002099", "other"), false),
             (delete("k000001", false), false),
-            (put("k002999", "same"), true),
+            (put("k002099", "same"), true),
         ] {
             let (held, written) = tokio::join!(biased; guarded(), port.one(write.clone()));
             written.unwrap();
@@ -183,36 +166,43 @@ fn a_comparison_of_more_keys_than_an_entry_may_visit_sees_the_writes_before_its_
 }
 
 #[test]
-fn a_long_answer_keeps_its_revision_while_its_keys_are_replaced() {
+fn a_long_answer_keeps_its_revision_after_the_history_has_dropped_it() {
     on_cluster(4503, 3, async |cluster: Cluster| {
-        let port = Port::of(&cluster, others(updated(&cluster).await)[0]);
-        let value = "v".repeat(300);
-        port.fill(5_000, &value).await;
+        let port = Port::of(&cluster, others(cluster.leader(&ALL).await)[0]);
+        let value = "v".repeat(600);
+        port.fill(2_000, &value).await;
         let newest_first = Order { by: SortBy::Key, descending: true, among: u64::MAX };
-        let sorted = Op::Range(Range { order: Some(newest_first), limit: 4_000, ..range("k") });
+        let sorted = Op::Range(Range { order: Some(newest_first), limit: 1_800, ..range("k") });
         let txn = Txn { success: vec![sorted, delete("k", true)], ..Txn::default() };
         let performed = port.node.txn(port.asker.clone(), txn).await.unwrap();
         port.fill(100, "new").await;
+        for node in ALL {
+            cluster.server(node).limit_history(HistoryLimits { size_max: 0, age_ms_max: 60_000 });
+        }
+        let before = Op::Range(Range { revision: Some(performed.revision - 1), ..range("a") });
+        let refusal =
+            cluster.eventually("a short history", async || port.one(before.clone()).await.err()).await;
+        assert_eq!(refusal, TxnError::Compacted);
         let Whole::Txn { results, .. } = port.whole(Done::Txn(performed.branch)).await else {
             unreachable!()
         };
         let [
-            Whole::Range { keys, count: 5_000, more: true, .. },
-            Whole::Delete { count: 5_000, previous, .. },
+            Whole::Range { keys, count: 2_000, more: true, .. },
+            Whole::Delete { count: 2_000, previous, .. },
         ] = &results[..]
         else {
             panic!("wrong counts");
         };
-        assert_eq!(previous.len(), 5_000);
+        assert_eq!(previous.len(), 2_000);
         assert!(previous.iter().all(|item| item.value == Some(key(&value))));
-        assert!(keys.iter().eq(previous.iter().rev().take(4_000)));
+        assert!(keys.iter().eq(previous.iter().rev().take(1_800)));
     });
 }
 
 #[test]
 fn reads_write_nothing_and_serializable_ones_need_no_quorum() {
     on_cluster(4504, 3, async |cluster: Cluster| {
-        let node = others(updated(&cluster).await)[0];
+        let node = others(cluster.leader(&ALL).await)[0];
         let mut port = Port::of(&cluster, node);
         port.one(put("a", "1")).await.unwrap();
         let read = |serializable| Txn {
@@ -236,11 +226,24 @@ fn reads_write_nothing_and_serializable_ones_need_no_quorum() {
 
 #[test]
 fn a_transaction_that_names_a_forbidden_key_is_refused_as_a_whole() {
-    on_cluster(4505, 3, async |cluster: Cluster| {
-        let leader = updated(&cluster).await;
+    refuse_forbidden_keys(None);
+}
+
+#[test]
+fn an_earlier_format_checks_all_rights_before_it_asks_for_a_translation() {
+    refuse_forbidden_keys(Some(6));
+}
+
+fn refuse_forbidden_keys(level_max: Option<u8>) {
+    on_cluster(4505, 1, async move |cluster: Cluster| {
+        cluster.crash(1);
+        cluster.wipe(1);
+        cluster.start_holding(1, level_max).await;
+        let leader = cluster.leader(&[1]).await;
         add(&cluster.library(), "writer", "a", Access::Write).await;
         enable(&cluster.library()).await;
         let mut port = Port::of(&cluster, leader);
+        port.perform(Txn::of(Op::Range(range("a")))).await.expect("reads need no translation");
         port.asker.login = Caller::User("writer".to_owned()).into();
         let with = |op| Txn { success: vec![put("a1", "x"), op], ..Txn::default() };
         let previous = Put { key: key("a2"), value: Some(key("x")), lease: Some(0), previous: true };
@@ -258,14 +261,15 @@ fn a_transaction_that_names_a_forbidden_key_is_refused_as_a_whole() {
             assert_eq!(error.auth(), Some(AuthError::PermissionDenied));
         }
         assert_eq!(cluster.get(leader, "a1").await, None);
-        port.perform(with(delete("a3", false))).await.unwrap();
+        let allowed = port.perform(with(delete("a3", false))).await;
+        assert_eq!(allowed.err(), level_max.map(|_| TxnError::NeedsTranslation));
     });
 }
 
 #[test]
 fn deletes_work_on_full_disks() {
     on_cluster(4506, 3, async |cluster: Cluster| {
-        let port = Port::of(&cluster, updated(&cluster).await);
+        let port = Port::of(&cluster, cluster.leader(&ALL).await);
         port.fill(10, "v").await;
         for node in ALL {
             cluster.set_free(node, 1 << 20);

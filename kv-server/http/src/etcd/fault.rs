@@ -280,6 +280,11 @@ impl From<TxnError> for Fault {
                 "its puts with ignore_value keep more than {} MiB of values",
                 size_max >> 20
             )),
+            TxnError::TooManyRanges(count_max) => Self::explained(
+                Code::InvalidArgument,
+                "etcdserver: too many operations in txn request",
+                format!("at most {count_max} of its deletes may have a range_end"),
+            ),
             TxnError::Outpaced => Self::new(
                 Code::Unavailable,
                 "etcdserver: the compared keys change faster than they can be compared; try again",

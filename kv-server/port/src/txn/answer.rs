@@ -137,6 +137,8 @@ pub enum TxnError {
     FutureRevision,
     /// The puts keep values of more than this many bytes.
     KeepsTooMuch(usize),
+    /// More than this many deletes name a range.
+    TooManyRanges(usize),
     /// The compared keys change faster than the node can compare them.
     Outpaced,
     /// The node lost the revision before the answer was read completely.

@@ -1,12 +1,12 @@
 //! Transactions with etcd's semantics: what only the state machine decides. `tests/it/txn.rs` checks their answers.
 
 use kv_client::api::{KeyRange, Relation};
-use kv_port::txn::{Checked, Compare, Op, Put, Range, Target, Txn};
+use kv_port::txn::{Checked, Compare, Delete, Op, Put, Range, Target, Txn};
 
 use super::versioned::Versioned;
 use super::*;
 use crate::machine::transaction::Path;
-use crate::machine::txn::{KEPT_SIZE_MAX, encoding};
+use crate::machine::txn::{KEPT_SIZE_MAX, RANGE_DELETES_MAX, encoding};
 
 fn at_level(level: u8) -> Versioned {
     let mut rows = Versioned::new();
@@ -79,6 +79,7 @@ fn a_refused_transaction_changes_nothing() {
     rows.apply(&TransactionCommand::Compact(3));
     let keep = |key: &str| Op::Put(Put { key: bytes(key), ..Put::default() });
     let at = |revision| Op::Range(Range { revision: Some(revision), ..Range::of(KeyRange::of_key("k")) });
+    let delete = Op::Delete(Delete { keys: KeyRange::of_prefix("large"), previous: false });
     let newest = rows.span().newest;
     for (op, expected) in [
         (keep("missing"), Rejection::KeyNotFound),
@@ -86,6 +87,7 @@ fn a_refused_transaction_changes_nothing() {
         (at(2), Rejection::Compacted),
         (at(newest + 1), Rejection::FutureRevision),
         (set("", "v"), Rejection::Limit),
+        (Op::Txn(of(vec![delete; RANGE_DELETES_MAX + 1])), Rejection::TooManyRanges),
         (Op::Txn(of(names.iter().map(|name| keep(name)))), Rejection::KeepsTooMuch),
     ] {
         assert_eq!(apply(&mut rows, &of([set("k", "v"), op])), Some(TransactionAnswer::Refused(expected)));

@@ -119,7 +119,11 @@ impl Versions {
     /// Returns the rows of a set that were set at `revision`, which is the newest, each with its tag.
     pub(in super::super) fn set_at(&self, set: &RowSet, revision: u64) -> Vec<(RowKey, u64)> {
         let mut found = Vec::new();
-        for ChangedRow { key, .. } in self.changes_after(revision - 1) {
+        // A command may call this many times, so only the keys within the bounds are searched for.
+        let bounds = RowSet { tag: None, ..set.clone() };
+        for ChangedRow { key, .. } in
+            self.changes_after(revision - 1).filter(|it| bounds.contains(&it.key, 0))
+        {
             let tag = self.rows.get(key).map(|chain| chain.version().tag);
             found.extend(tag.filter(|tag| set.contains(key, *tag)).map(|tag| (key.clone(), tag)));
         }
