@@ -32,9 +32,8 @@ pub(crate) async fn range(
     request: RangeRequest,
 ) -> Result<HttpReply, Fault> {
     match perform_one(gateway, Op::Range(request::range(&request)?)).await? {
-        // Only a store of an earlier format has the revision 0, which clients cannot watch from.
-        Some(answer) if answer.revision > 0 => answer.reply(gateway, encoding),
-        _ => Box::pin(translation::range(gateway, encoding, request)).await,
+        Some(answer) => answer.reply(gateway, encoding),
+        None => Box::pin(translation::range(gateway, encoding, request)).await,
     }
 }
 
@@ -45,7 +44,7 @@ pub(crate) async fn range_stream(
     request: RangeRequest,
 ) -> Result<HttpReply, Fault> {
     let answer = perform_one(gateway, Op::Range(request::range(&request)?)).await?;
-    let Some(Answer { done: Done::Range(ranged), header, revision: 1.. }) = answer else {
+    let Some(Answer { done: Done::Range(ranged), header, .. }) = answer else {
         // Clients then use `Range`.
         return Err(TxnError::NeedsTranslation.into());
     };
