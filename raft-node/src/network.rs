@@ -366,14 +366,14 @@ impl Network {
         let membership = metrics.borrow_watched().membership_config.clone();
         let voters = membership.membership().get_joint_config();
         if let Some(end) = pace.pause(member, self.runtime.now(), (own.id, own_time), voters) {
-            self.runtime.sleep_until(end).await;
+            let _ = self.runtime.timeout_at(end, pace.resumed.notified()).await;
         }
     }
 
-    /// Records that a follower serves a linearizable read, which waits for its entries and their commit.
-    pub(crate) fn reads_at(&self, member: u64) {
+    /// Records that a follower serves a linearizable read, which waits for the entries up to `index` and their commit.
+    pub(crate) fn reads_at(&self, member: u64, index: Option<u64>) {
         for pace in [&self.appends, &self.heartbeats] {
-            pace.reads(member, self.runtime.now());
+            pace.reads(member, index, self.runtime.now());
         }
     }
 

@@ -92,7 +92,7 @@ pub(crate) fn services(life: &Arc<Lifecycle>, proposals: &Arc<Proposals>) -> Ser
     });
     let methods = served.serve(methods, method::READ_INDEX, |ctx, called, ()| async move {
         let span = called.life.spans.begin(|| served_for(method::READ_INDEX, &ctx));
-        called.running.network.reads_at(called.header.from.id);
+        called.running.network.reads_at(called.header.from.id, called.life.host.applied().index());
         let answer = reads::read_index(&called.running, &ctx.runtime, ctx.deadline).await;
         span.end(answer.word());
         Ok(answer)

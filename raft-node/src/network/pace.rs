@@ -9,9 +9,10 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use rpc_core::runtime::Instant;
+use tokio::sync::Notify;
 
-/// Time after its last linearizable read in which a follower is not spare. Such a read waits for its entries.
-const READING_TIME: Duration = Duration::from_secs(1);
+/// Time after a linearizable read in which its follower is not spare. Such a read waits for its entries.
+const READING_TIME: Duration = Duration::from_millis(100);
 /// An answer makes up one part in this many of the usual time.
 const SMOOTHING: u32 = 8;
 
@@ -20,6 +21,8 @@ const SMOOTHING: u32 = 8;
 pub(crate) struct Pace {
     pause: Duration,
     followers: Mutex<BTreeMap<u64, Follower>>,
+    /// Notified when a read ends a pause early.
+    pub(super) resumed: Notify,
 }
 
 #[derive(Clone, Copy, Debug, Default)]
@@ -34,6 +37,8 @@ struct Follower {
     is_behind: bool,
     paused_until: Instant,
     reads_until: Instant,
+    /// Last index that the leader had applied at the follower's last read.
+    read_index: Option<u64>,
 }
 
 impl Follower {
@@ -47,7 +52,7 @@ impl Follower {
 impl Pace {
     /// Creates the pace with this `pause` between two messages to a spare follower.
     pub(crate) fn new(pause: Duration) -> Self {
-        Self { pause, followers: Mutex::default() }
+        Self { pause, followers: Mutex::default(), resumed: Notify::new() }
     }
 
     /// Records a message to a follower. `is_full` means that it may have had no room for all entries.
@@ -66,9 +71,20 @@ impl Pace {
         follower.silent_since = (sent_at < follower.sent_at).then_some(now);
     }
 
-    /// Records that a follower serves a linearizable read.
-    pub(crate) fn reads(&self, member: u64, now: Instant) {
-        self.lock().entry(member).or_default().reads_until = now + READING_TIME;
+    /// Records that a follower serves a linearizable read at `index`. If its last read had the same index, it has all
+    /// that this one needs, and stays spare.
+    pub(crate) fn reads(&self, member: u64, index: Option<u64>, now: Instant) {
+        let mut followers = self.lock();
+        let follower = followers.entry(member).or_default();
+        if follower.read_index == index {
+            return;
+        }
+        follower.read_index = index;
+        follower.reads_until = now + READING_TIME;
+        if follower.paused_until > now {
+            follower.paused_until = now;
+            self.resumed.notify_waiters();
+        }
     }
 
     /// Begins a pause if `member` is spare, and returns its end. The leader `own` needs `own_time` to accept a message
@@ -160,7 +176,15 @@ mod tests {
     #[test]
     fn a_follower_that_serves_reads_does_not_pause() {
         let pace = answered();
-        pace.reads(3, at(105));
+        pace.reads(3, Some(7), at(105));
         assert_eq!(spare(&pace, 106, &[&[1, 2, 3]]), [4, 5]);
+    }
+
+    #[test]
+    fn reads_of_the_same_index_leave_a_follower_spare() {
+        let pace = answered();
+        pace.reads(3, Some(7), at(0));
+        pace.reads(3, Some(7), at(105));
+        assert_eq!(spare(&pace, 106, &[&[1, 2, 3]]), [3, 4, 5]);
     }
 }
