@@ -147,7 +147,10 @@ pub(super) fn sentence(refused: Rejection) -> String {
     match refused {
         Rejection::Limit => "the transaction exceeds a limit of the store".to_owned(),
         Rejection::TooManyKeys => {
-            format!("a transaction changes at most {CHANGED_KEYS_MAX} keys, and a lease has at most as many")
+            format!(
+                "a transaction changes at most {CHANGED_KEYS_MAX} keys, and a lease has at most as many, before format \
+                 level 7 (`kv-client status` shows what holds the level)"
+            )
         }
         Rejection::Twice => "the transaction changes a key twice".to_owned(),
         Rejection::PlainKeys => {

@@ -407,6 +407,6 @@ fn the_history_tells_who_changed_a_key() {
             ]
         );
         let early = root.audit(KeyRange::default(), At { cluster: None, revision: 0 }).next().await;
-        assert!(matches!(early, Err(Refusal::Node(KvError::Compacted { .. }))), "{early:?}");
+        assert_eq!(early.unwrap()[0].revision, 2, "a new store has all its changes");
     });
 }

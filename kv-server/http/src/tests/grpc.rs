@@ -164,7 +164,12 @@ async fn revisions_before_a_compaction_are_refused() {
     assert_eq!((canceled.canceled, canceled.compact_revision), (true, 2));
     requests.send(&watch(2));
     assert!(next(&mut answers).await.created);
-    assert_eq!(next(&mut answers).await.events.len(), 2);
+    let mut revisions = Vec::new();
+    while revisions.len() < 2 {
+        let events = next(&mut answers).await.events;
+        revisions.extend(events.into_iter().map(|event| event.kv.unwrap().mod_revision));
+    }
+    assert_eq!(revisions, [2, 3]);
 }
 
 #[tokio::test]
@@ -212,12 +217,12 @@ async fn refused_requests_have_the_codes_and_texts_of_etcd() {
         (
             refused(&client, "KV/Range", &RangeRequest { sort_target: 77, ..range("a", "") }).await,
             3,
-            "etcdserver: the request has an unknown option 77",
+            "etcdserver: invalid sort option",
         ),
         (
             refused(&client, "KV/RangeStream", &range("a", "")).await,
             12,
-            "this port does not serve /etcdserverpb.KV/RangeStream",
+            "this port cannot serve the request yet",
         ),
         (
             refused(&client, "Cluster/MemberUpdate", &Empty {}).await,
@@ -496,10 +501,15 @@ async fn clients_may_refuse_to_wait_for_a_leader() {
     let port = Port::open();
     let patient = GrpcClient::new(&port).await;
     let impatient = patient.with("hasleader", "true");
-    let (_requests, mut answers) = impatient.open(WATCH, &create(watch_of("a"))).await;
-    next(&mut answers).await;
-    port.store.state().ready = false;
+    let without_message = impatient.send(WATCH, super::body_of(futures_util::stream::pending()));
+    let (without_message, (_requests, answers)) = tokio::join!(without_message, async {
+        let (requests, mut answers) = impatient.open(WATCH, &create(watch_of("a"))).await;
+        next(&mut answers).await;
+        port.store.state().ready = false;
+        (requests, answers)
+    });
     let no_leader = (14, "etcdserver: no leader".to_owned());
+    assert_eq!(Received::new(without_message).end().await, Err(no_leader.clone()));
     assert_eq!(answers.end().await, Err(no_leader.clone()));
     assert_eq!(call::<RangeResponse>(&impatient, "KV/Range", &range("a", "")).await, Err(no_leader));
     let _: RangeResponse = call(&patient, "KV/Range", &range("a", "")).await.unwrap();
