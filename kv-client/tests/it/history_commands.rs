@@ -194,7 +194,7 @@ async fn a_key_with_a_time_to_live_ends_with_its_lease() {
     assert_eq!(json_of(&real, &["get", "a"]).await["lease"], Value::Null);
 }
 
-/// Starts a node with 4,100 keys below `k/`.
+/// Starts a node with 4,100 keys below `k/`, which is more than its transactions change.
 fn with_many_keys() -> Real {
     let real = Real::start_with_history();
     let mut state = real.table.lock();
@@ -202,8 +202,17 @@ fn with_many_keys() -> Real {
         state.keyspace.set(number, format!("k/{number:04}").into(), Some("x".into()), None);
     }
     state.revision = 4_100;
+    state.keyspace.changed_max = Some(4_096);
     drop(state);
     real
+}
+
+#[tokio::test]
+async fn a_range_is_deleted_at_one_revision_if_the_cluster_can() {
+    let real = with_many_keys();
+    real.table.lock().keyspace.changed_max = None;
+    let deleted = text_of(&real, &["delete", "--prefix", "k/"]).await;
+    assert!(deleted.starts_with("4,100 keys deleted at revision "), "{deleted}");
 }
 
 #[tokio::test]
@@ -308,7 +317,7 @@ async fn the_new_writes_have_tokens_too() {
 
     real.table.set(1, Manner::SwallowWrites);
     let unknown = real.run(&["delete", "--prefix", "a", "--timeout", "500ms"]).await;
-    assert_eq!(unknown.code, Some(5), "its first request is a read: {unknown:?}");
+    unknown.says(6, " resolve kv1-");
     let put = ["put", "a", "2", "--keep-lease"];
     real.run(&[&put[..], &saved, &["--timeout", "500ms"]].concat()).await.says(6, " resolve kv1-");
     let before = real.table.calls(1, "commit");
