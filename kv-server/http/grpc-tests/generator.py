@@ -27,6 +27,7 @@ class Generator:
         # While set, requests avoid `Known.EMPTY_RANGE` and those parts of `Known.UNCHECKED_RIGHTS` for which
         # etcd 3.5.1 cannot be asked: leases in transactions, and watches without an end.
         self.has_users = False
+        self.chooses_watch_ids = False
         self._state: dict[bytes, Message] = {}
         self._values = 0
 
@@ -101,10 +102,11 @@ class Generator:
         if self.has_users and request.get("range_end") == b"\0":
             request["range_end"] = KEYS[-1] + b"z"
         if self.chance(0.6):
-            request["start_revision"] = max(self.any_revision(), 0)
+            # Where ids are chosen, no watch is canceled as compacted (`Known.ID_AFTER_COMPACTION`).
+            request["start_revision"] = max(self.any_revision(), self.compacted if self.chooses_watch_ids else 0)
         if self.chance(0.3):
             request["filters"] = self.random.choice([[0], [1], [0, 1]])
-        if self.chance(0.3):
+        if self.chooses_watch_ids and self.chance(0.5):
             request["watch_id"] = self.random.randint(1, 4)
         return request
 

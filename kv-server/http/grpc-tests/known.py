@@ -28,6 +28,8 @@ class Known(Enum):
     EMPTY_RANGE = "needs no permission"
     STRICTER_RIGHTS = "renewing a lease"
     UNCHECKED_RIGHTS = "nested transactions"
+    SAME_START = "ranges that begin with the same key"
+    ID_AFTER_COMPACTION = "id of a watch that was canceled"
     DENIED_WATCH = "denied watch"
     EVENTS_AT_COMPACTION = "at the revision of a compaction"
 

@@ -58,6 +58,7 @@ def flush(pair: Pair, generator: Generator, streams: list[Watches]) -> None:
 
 def _with_watches(pair: Pair, generator: Generator) -> None:
     streams = [Watches(pair) for _ in pair.nodes]
+    generator.chooses_watch_ids = generator.chance(0.5)
     for _ in range(STEPS):
         if generator.chance(0.15):
             pair.random.choice(streams).create(generator.watch())

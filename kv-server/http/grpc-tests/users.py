@@ -19,11 +19,12 @@ PASSWORD = "secret"
 WRONG_TOKEN = Login("a wrong token", "wrong.1", "wrong.1")
 USERS = ["alice", "bob"]
 ROLES = ["one", "two", "three"]
+# No two begin with the same key (`Known.SAME_START`).
 SPANS: list[Fields] = [
     prefix(b"a"),
     prefix(b"a/"),
     prefix(b"b"),
-    {"key": b"a", "range_end": b"d"},
+    {"key": b"a/0", "range_end": b"d"},
     {"key": b"c"},
     {"key": b"a/1"},
 ]
