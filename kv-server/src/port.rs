@@ -38,11 +38,10 @@ use crate::service::{Service, admin};
 
 impl Node for PortNode {
     fn view(&self) -> Soon<View> {
-        if let Some(started) = self.started() {
-            return now(view(started));
+        match self.started().map(view) {
+            Some(Ok(view)) => now(Ok(view)),
+            _ => Either::Right(Box::pin(wait_for_view(self.clone()))),
         }
-        let node = self.clone();
-        Either::Right(Box::pin(async move { view(node.wait_for_start(&mut { STATUS_TIME_MAX }).await?) }))
     }
 
     fn revision(&self) -> u64 {
@@ -306,5 +305,22 @@ fn view(started: &Started) -> Result<View, Error> {
     Ok(View { cluster, id, term })
 }
 
+/// Waits for a node that is starting, or that has not found its cluster yet. Clients of etcd send their first request as
+/// soon as the port is open, and do not repeat a write.
+async fn wait_for_view(node: PortNode) -> Result<View, Error> {
+    let mut time_left = STATUS_TIME_MAX;
+    let started = node.wait_for_start(&mut time_left).await?;
+    let runtime = &node.0.runtime;
+    let deadline = runtime.now() + time_left;
+    loop {
+        match view(started) {
+            Err(_) if runtime.now() < deadline => runtime.sleep(FORMING_PAUSE).await,
+            view => return view,
+        }
+    }
+}
+
+/// Time between two checks whether a node has found its cluster.
+const FORMING_PAUSE: Duration = Duration::from_millis(10);
 /// Time limit of a question about the node itself.
 const STATUS_TIME_MAX: Duration = Duration::from_secs(2);

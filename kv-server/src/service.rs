@@ -274,7 +274,7 @@ impl Service {
         } else if self.draining.initialized() && operation.is_client_work() {
             Err(KvError::Draining.into())
         } else {
-            match operation.check().map_err(Error::from).and(login) {
+            match operation.check().and(login) {
                 Ok(login) => self.authorize(login, origin.is_direct(), &operation, deadline).await,
                 Err(error) => Err(error),
             }

@@ -50,6 +50,8 @@ impl Service {
                 return Err(compacted(last));
             }
             let mut crc = Crc::new();
+            // The hash of nothing would be 0, which clients take for a missing one.
+            crc.update(b"keys");
             let mut next = Some(Bytes::new());
             while let Some(from) = next {
                 let mut turn = self.take_turn(origin(), &asker.login, Load::Range).await?;

@@ -2,9 +2,10 @@
 
 use bytes::Bytes;
 use kv_client::api::{
-    AuthChange, AuthQuestion, KeyRange, KvError, LeasesRequest, PAGE_KEYS_MAX, Terms, Transaction, WriteOp,
-    check_key,
+    AuthChange, AuthError, AuthQuestion, KeyRange, KvError, LeasesRequest, PAGE_KEYS_MAX, Terms, Transaction,
+    WriteOp, check_key,
 };
+use kv_port::Error;
 use kv_port::txn::{Op, Put, Txn};
 
 use super::admission::Load;
@@ -224,14 +225,14 @@ impl Operation<'_> {
     }
 
     /// Checks the operation against the limits of the protocol.
-    pub(super) fn check(&self) -> Result<(), KvError> {
-        match self {
+    pub(super) fn check(&self) -> Result<(), Error> {
+        let checked = match self {
             Self::Write(op) => op.check(),
             Self::Commit(transaction, None) => transaction.check(),
             Self::Commit(transaction, Some(terms)) => transaction.check_with(terms),
             Self::Get(key) | Self::Versions(key) => check_key(key),
             Self::Range(keys) | Self::Watch(keys) | Self::Read(keys) | Self::Changes(keys) => keys.check(),
-            Self::AuthChange(change) => change.check(),
+            Self::AuthChange(change) => return check_names(change),
             // The port has checked them against its settings.
             Self::ReadTxn(_) | Self::WriteTxn(_) => Ok(()),
             Self::OpenSession
@@ -248,7 +249,8 @@ impl Operation<'_> {
             | Self::Sessions
             | Self::EndSessions
             | Self::Faults => Ok(()),
-        }
+        };
+        Ok(checked?)
     }
 }
 
@@ -256,4 +258,12 @@ impl Operation<'_> {
 fn is_plain_put(txn: &Txn) -> bool {
     txn.compare.is_empty()
         && matches!(txn.success[..], [Op::Put(Put { value: Some(_), lease: Some(0), previous: false, .. })])
+}
+
+/// Checks a change of users or roles. Clients of etcd tell an empty name from other refusals.
+fn check_names(change: &AuthChange) -> Result<(), Error> {
+    let Err(error) = change.check() else { return Ok(()) };
+    let empty =
+        [AuthError::UserEmpty, AuthError::RoleEmpty].into_iter().find(|empty| error == KvError::from(*empty));
+    Err(empty.map_or_else(|| error.into(), Error::from))
 }

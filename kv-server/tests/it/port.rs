@@ -193,6 +193,16 @@ fn requests_wait_for_a_node_that_is_starting() {
 }
 
 #[test]
+fn the_first_request_waits_until_a_new_cluster_has_formed() {
+    on_cluster(13, 3, async |cluster: Cluster| {
+        let server = cluster.server(1);
+        assert_eq!(server.node().cluster(), None);
+        let view = cluster.port(1).view().await.unwrap();
+        assert_eq!(Some(view.cluster), server.node().cluster());
+    });
+}
+
+#[test]
 fn reasons_are_values() {
     on_cluster(12, 3, async |cluster: Cluster| {
         let port = cluster.port(others(cluster.leader(&ALL).await)[0]);

@@ -102,9 +102,10 @@ async fn all_keys(gateway: &Gateway, lease: Lease) -> Result<Option<Vec<Bytes>>,
 pub(crate) async fn leases(gateway: &Gateway, _: Empty) -> Result<LeasesResponse, Fault> {
     let identity = identity(gateway).await?;
     let mut response = LeasesResponse::default();
+    // etcd lists the leases that the member knows, also without a quorum.
+    let consistency = if gateway.has_leader().await { Consistency::Linearizable } else { Consistency::Stale };
     let mut next = Some(0);
     while let Some(from) = next {
-        let consistency = Consistency::Linearizable;
         let page = LeasesRequest { from, limit: PAGE_KEYS_MAX, keys: false, consistency };
         let reply = gateway.leases(page).await?;
         response.header = identity.header(reply.at.revision);
