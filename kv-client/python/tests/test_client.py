@@ -21,7 +21,7 @@ from .cluster import PROGRAMS, Cluster, free_ports, until
 
 def setUpModule():
     global cluster
-    cluster = Cluster(3)
+    cluster = Cluster(3, "--history-size", "64MiB")
     unittest.addModuleCleanup(cluster.close)
     cluster.command("wait", "--ready")
 
