@@ -16,7 +16,7 @@ use kv_port::Error;
 use kv_port::watch::{Page, Subscription};
 
 use self::pieces::CHUNK_SIZE_MAX;
-pub(crate) use self::pieces::pieces;
+pub(crate) use self::pieces::{lines, pieces};
 pub(crate) use self::shelf::{Format, Shelf};
 use self::shelf::{Label, Loan};
 

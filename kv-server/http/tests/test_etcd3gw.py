@@ -82,6 +82,12 @@ class Requests(unittest.TestCase):
         changes = [("PUT", b"watched/a", b"1"), ("DELETE", b"watched/a", None)]
         self.assertEqual(found, [("PUT", b"watched/old", b"0"), *changes])
 
+    def test_a_large_event_is_one_chunk(self):
+        events, cancel = self.two.watch("large")
+        self.one.put("large", "x" * 500_000)
+        self.assertEqual(len(next(events)["kv"]["value"]), 500_000)
+        cancel()
+
 
 class Writer(threading.Thread):
     """Counts in a key through one node, and remembers what was answered."""

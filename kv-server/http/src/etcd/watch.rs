@@ -25,7 +25,7 @@ use super::fault::{Code, Fault};
 use super::inbox::Inbox;
 use super::message::{WatchRequest, WatchResponse};
 use super::watcher::Watcher;
-use crate::events::pieces;
+use crate::events::{lines, pieces};
 use crate::gateway::{Gateway, WatchPlace};
 use crate::reply::{self, HttpReply, Type};
 
@@ -58,8 +58,10 @@ pub(crate) async fn watch(
     }
     stream.perform(first).await?;
     let chunks = stream::unfold(stream, |mut stream| async { Some((stream.next().await?, stream)) });
-    let content = if encoding == Encoding::Json { Type::Json } else { Type::Grpc };
-    Ok(reply::frames(content, pieces(gateway.answer_memory(), chunks)))
+    Ok(match encoding {
+        Encoding::Json => reply::frames(Type::Json, lines(gateway.answer_memory(), chunks)),
+        Encoding::Grpc => reply::frames(Type::Grpc, pieces(gateway.answer_memory(), chunks)),
+    })
 }
 
 /// All watches of one stream.

@@ -9,7 +9,7 @@ use bytes::Bytes;
 use futures_util::stream::{self, BoxStream};
 use futures_util::{Stream, StreamExt};
 use hyper::body::Frame;
-use kv_port::answers::{Reader, SMALL_SIZE_MAX};
+use kv_port::answers::{Reader, Room, SMALL_SIZE_MAX};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 /// Maximum size in bytes of the parts of which pieces are made, and the size at which a piece is full while memory is
@@ -28,9 +28,18 @@ pub(crate) fn pieces(
     reader: Reader,
     chunks: impl Stream<Item = Chunk> + Send + 'static,
 ) -> impl Stream<Item = Chunk> + Send + 'static {
-    let unsent = Arc::new(Semaphore::new(UNSENT_MAX));
-    let pieces = Pieces { reader, chunks: chunks.fuse().boxed(), unsent, last: None };
-    stream::unfold(pieces, |mut pieces| async { Some((pieces.next().await?, pieces)) })
+    stream::unfold(Pieces::new(reader, chunks), |mut pieces| async { Some((pieces.next().await?, pieces)) })
+}
+
+/// As [`pieces`], but each line is one piece, as long as there is memory for it. Clients such as etcd3gw parse each chunk
+/// of HTTP as one message.
+pub(crate) fn lines(
+    reader: Reader,
+    chunks: impl Stream<Item = Chunk> + Send + 'static,
+) -> impl Stream<Item = Chunk> + Send + 'static {
+    stream::unfold(Pieces::new(reader, chunks), |mut pieces| async {
+        Some((pieces.next_line().await?, pieces))
+    })
 }
 
 struct Pieces {
@@ -42,6 +51,48 @@ struct Pieces {
 }
 
 impl Pieces {
+    fn new(reader: Reader, chunks: impl Stream<Item = Chunk> + Send + 'static) -> Self {
+        Self {
+            reader,
+            chunks: chunks.fuse().boxed(),
+            unsent: Arc::new(Semaphore::new(UNSENT_MAX)),
+            last: None,
+        }
+    }
+
+    async fn next_line(&mut self) -> Option<Chunk> {
+        if let Some(last) = self.last.take() {
+            return Some(*last);
+        }
+        // The semaphore is never closed.
+        let place = Arc::clone(&self.unsent).acquire_owned().await.ok()?;
+        let mut bytes = Vec::new();
+        // Memory for a line that is larger than a piece. The port charges the finished piece itself.
+        let mut room: Option<Room> = None;
+        while let Some(next) = self.chunks.next().await {
+            let Some(data) = next.as_ref().ok().and_then(Frame::data_ref) else {
+                self.last = Some(Box::new(next));
+                break;
+            };
+            bytes.extend_from_slice(data);
+            if bytes.ends_with(b"\n") {
+                break;
+            }
+            let may_grow = match &mut room {
+                Some(room) => room.try_grow(data.len()),
+                None if bytes.len() < PIECE_SIZE_FULL => true,
+                None => {
+                    room = self.reader.try_reserve(bytes.len() + SMALL_SIZE_MAX);
+                    room.is_some()
+                }
+            };
+            if !may_grow {
+                break;
+            }
+        }
+        self.piece(bytes, place)
+    }
+
     async fn next(&mut self) -> Option<Chunk> {
         if let Some(last) = self.last.take() {
             return Some(*last);
@@ -66,6 +117,11 @@ impl Pieces {
                 chunk = next;
             }
         }
+        self.piece(bytes, place)
+    }
+
+    /// Returns a piece, or the end of the answer if there are no bytes before it.
+    fn piece(&mut self, bytes: Vec<u8>, place: OwnedSemaphorePermit) -> Option<Chunk> {
         if bytes.is_empty() {
             return self.last.take().map(|last| *last);
         }
@@ -98,6 +154,16 @@ mod tests {
     use rpc_core::sim::World;
 
     use super::*;
+
+    #[test]
+    fn each_line_is_one_piece() {
+        let long = "x".repeat(CHUNK_SIZE_MAX);
+        let chunks = [vec!["a", "b\n", "c\n"], vec![&long[..]; 100], vec!["\n"]].concat();
+        let chunks: Vec<_> = chunks.into_iter().map(|it| Ok(Frame::data(it.to_owned().into()))).collect();
+        let lines = lines(Reader::unlimited(World::new(1).observer()), stream::iter(chunks));
+        let sizes = lines.map(|line| line.unwrap().into_data().unwrap().len()).collect::<Vec<_>>();
+        assert_eq!(sizes.now_or_never().unwrap(), [3, 2, 100 * CHUNK_SIZE_MAX + 1]);
+    }
 
     #[test]
     fn a_client_that_takes_nothing_holds_two_pieces() {
