@@ -20,6 +20,9 @@ use crate::tls::Tls;
 pub struct Config {
     /// Address to listen on. Port 0 selects a free port.
     pub listen: SocketAddr,
+    /// Addresses to listen on instead of `listen`, if there are any. Default: none.
+    #[doc(hidden)]
+    pub addresses: Vec<Address>,
     /// Secret that requests must carry in the header `Authorization`. Default: none. Without
     /// `client_authorities`, every request is allowed then.
     pub token: Option<String>,
@@ -76,6 +79,28 @@ pub struct Config {
     pub starting: Arc<AtomicBool>,
 }
 
+/// One of the addresses of a port.
+#[doc(hidden)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Address {
+    /// Address of the socket. Port 0 selects a free port.
+    pub socket: SocketAddr,
+    /// Requests that it serves, and their protection.
+    pub access: Access,
+}
+
+/// Requests that an [`Address`] serves, and their protection.
+#[doc(hidden)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Access {
+    /// All requests, without TLS and therefore without certificates of clients. The token and users apply.
+    Plain,
+    /// All requests, with TLS.
+    Tls,
+    /// Only metrics, health and the version, without TLS and without credentials.
+    Monitoring,
+}
+
 impl Config {
     /// Greatest value of `max_txn_ops`. The three lists of such a transaction fit into one log entry.
     pub const MAX_TXN_OPS_MAX: usize = 10_000;
@@ -87,6 +112,7 @@ impl Config {
         let starting = Arc::default();
         Self {
             listen,
+            addresses: Vec::new(),
             token: None,
             hosts: Vec::new(),
             tls: None,
@@ -107,6 +133,15 @@ impl Config {
             starting,
         }
     }
+
+    /// Returns all addresses to listen on. There is at least one.
+    pub(crate) fn all_addresses(&self) -> Vec<Address> {
+        if !self.addresses.is_empty() {
+            return self.addresses.clone();
+        }
+        let access = if self.tls.is_some() { Access::Tls } else { Access::Plain };
+        vec![Address { socket: self.listen, access }]
+    }
 }
 
 /// Shows no secrets.
@@ -114,6 +149,7 @@ impl fmt::Debug for Config {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Config")
             .field("listen", &self.listen)
+            .field("addresses", &self.addresses)
             .field("token", &self.token.is_some())
             .field("hosts", &self.hosts)
             .field("tls", &self.tls.is_some())

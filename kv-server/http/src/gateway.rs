@@ -72,7 +72,9 @@ pub(crate) struct Shared {
 /// Configuration that requests need.
 #[derive(Clone)]
 pub(crate) struct Site {
-    pub(crate) guard: Guard,
+    /// Rules for the addresses without TLS, and for those with it. Both have the same token.
+    pub(crate) plain_guard: Guard,
+    pub(crate) tls_guard: Guard,
     /// URL of this port.
     pub(crate) url: String,
     /// [`Config::max_txn_ops`](crate::Config::max_txn_ops).

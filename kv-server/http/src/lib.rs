@@ -51,7 +51,7 @@ mod tls;
 mod traffic;
 
 pub use clients::ClientAuthorities;
-pub use config::Config;
+pub use config::{Access, Address, Config};
 #[allow(deprecated, reason = "released programs use these names")]
 pub use deprecated::{Compactions, DataSize, EventClusters, LocalRead, Metrics, Users, serve};
 pub use server::{Serving, serve_node};

@@ -24,6 +24,9 @@ impl Default for Limits {
 /// Default size of the memory budget in bytes, and the least one that has room for a request of each kind.
 pub(crate) const MEMORY_DEFAULT: usize = 768 << 20;
 pub(crate) const MEMORY_MIN: usize = 128 << 20;
+/// Maximum number of connections at all addresses for monitoring, and the size of their own budget in bytes.
+pub(crate) const MONITORING_CONNECTIONS_MAX: usize = 64;
+pub(crate) const MONITORING_MEMORY: usize = 16 << 20;
 
 // Bytes that the budget is charged for things whose size is not known exactly.
 /// Connection with its buffers.

@@ -8,6 +8,7 @@ use std::sync::atomic::{AtomicBool, AtomicUsize};
 use kv_port::answers::Reader;
 
 use crate::budget::{Budget, Charge, Full, Share};
+use crate::config::Access;
 
 /// State of one connection.
 pub(crate) struct Link {
@@ -16,6 +17,8 @@ pub(crate) struct Link {
     pub(crate) reader: Reader,
     /// Address of the client.
     pub(crate) address: SocketAddr,
+    /// Access of the port's address at which the connection has arrived.
+    pub(crate) access: Access,
     /// False if there are too many connections. Requests are refused then, except those for health.
     pub(crate) is_admitted: bool,
     /// True once the connection has had a request that is not open to everyone.
@@ -37,11 +40,12 @@ pub(crate) struct Link {
 }
 
 impl Link {
-    pub(crate) fn new(budget: Budget, address: SocketAddr, is_admitted: bool) -> Self {
+    pub(crate) fn new(budget: Budget, address: SocketAddr, access: Access, is_admitted: bool) -> Self {
         Self {
             reader: budget.reader(),
             budget,
             address,
+            access,
             is_admitted,
             has_logged_in: AtomicBool::new(false),
             has_large_buffer: AtomicBool::new(false),

@@ -15,6 +15,7 @@ use rpc_core::runtime::BoxFuture;
 use self::caller::{Identified, Unidentified};
 use crate::body::{Upload, Whole};
 use crate::budget::{Account, Charge, Full, Share};
+use crate::config::Access;
 use crate::deadline::Deadline;
 use crate::gateway::Gateway;
 use crate::guard::Denial;
@@ -40,16 +41,23 @@ enum Form<'a> {
     /// Page for a browser.
     Page,
     Plain,
+    /// Request for anything else than health or the version at an address for monitoring.
+    Misdirected,
 }
 
 impl<'a> Form<'a> {
-    fn of<B>(request: &Request<B>, path: &'a str) -> Self {
-        match etcd::Target::of(request, path) {
+    fn of<B>(request: &Request<B>, path: &'a str, access: Access) -> Self {
+        let form = match etcd::Target::of(request, path) {
             Some(target) => Self::Etcd(target),
             None if path == "/version" => Self::Version,
             None if health::has(path) => Self::Health,
             None if path == "/" => Self::Page,
             None => Self::Plain,
+        };
+        match form {
+            Self::Version | Self::Health => form,
+            _ if access == Access::Monitoring => Self::Misdirected,
+            _ => form,
         }
     }
 
@@ -62,7 +70,7 @@ impl<'a> Form<'a> {
             // The page has no data. It asks for the token, because a browser sends none for a page.
             Self::Page => has_token,
             Self::Health => path != "/metrics",
-            Self::Plain => false,
+            Self::Plain | Self::Misdirected => false,
         }
     }
 
@@ -72,7 +80,7 @@ impl<'a> Form<'a> {
             Self::Etcd(target) => target.needs_user(),
             // Metrics have no keys. The token or the certificate of the port protects them, as before a user exists.
             Self::Version | Self::Health => false,
-            Self::Page => false,
+            Self::Page | Self::Misdirected => false,
             Self::Plain => plain::methods(path).is_some(),
         }
     }
@@ -85,6 +93,7 @@ impl<'a> Form<'a> {
             // Load balancers may check with each of them.
             Self::Health => Some("GET, HEAD, OPTIONS"),
             Self::Plain => plain::methods(path),
+            Self::Misdirected => None,
         }
     }
 
@@ -93,7 +102,7 @@ impl<'a> Form<'a> {
         let whole = match self {
             Self::Etcd(target) => target.whole_body(request_size_max),
             Self::Plain => plain::whole_body(method),
-            Self::Version | Self::Health | Self::Page => None,
+            Self::Version | Self::Health | Self::Page | Self::Misdirected => None,
         }?;
         let size_max = if self.needs_user(path) { whole.size_max } else { OPEN_BODY_SIZE_MAX };
         Some(Whole { size_max, ..whole })
@@ -116,7 +125,7 @@ impl<'a> Form<'a> {
     fn name(self) -> &'static str {
         match self {
             Self::Etcd(target) => target.name(),
-            Self::Version | Self::Health => "health",
+            Self::Version | Self::Health | Self::Misdirected => "health",
             Self::Page => "page",
             Self::Plain => "plain",
         }
@@ -201,7 +210,7 @@ impl Router {
         link: &Arc<Link>,
     ) -> BoxFuture<Result<HttpReply, Full>> {
         let path = request.uri().path();
-        let form = Form::of(&request, path);
+        let form = Form::of(&request, path, link.access);
         let is_guest = !link.has_logged_in() && !form.needs_user(path);
         let is_long = form.is_long(path);
         let body_share = if is_guest { Share::Guests } else { Share::Requests };
@@ -232,7 +241,7 @@ impl Router {
         let begun = self.gateway.runtime.now();
         let version = request.version();
         let path = request.uri().path().to_owned();
-        let form = Form::of(&request, &path);
+        let form = Form::of(&request, &path, link.access);
         let mut reply = self.serve(request, (form, &path), link, charge.is_some()).await;
         if link.has_large_buffer() {
             reply.headers_mut().insert(CONNECTION, HeaderValue::from_static("close"));
@@ -268,17 +277,18 @@ impl Router {
         if matches!(form, Form::Etcd(_) | Form::Plain) && self.gateway.node.is_removed() {
             return form.removed();
         }
-        let Identified { login, token } = match upload.during(self.caller(&parts, form, path)).await {
-            Ok(identified) => identified,
-            Err(Unidentified::Unavailable(error)) => return form.unavailable(error),
-            Err(Unidentified::Denied(denial)) => {
-                drop(upload);
-                let stranger = Asker { address, ..Asker::new(Caller::Anyone) };
-                let request = format!("{} {path}", parts.method);
-                self.gateway.node.audit_refused(stranger, request, denial.to_string()).await;
-                return form.denied(&denial);
-            }
-        };
+        let Identified { login, token } =
+            match upload.during(self.caller(&parts, form, path, link.access)).await {
+                Ok(identified) => identified,
+                Err(Unidentified::Unavailable(error)) => return form.unavailable(error),
+                Err(Unidentified::Denied(denial)) => {
+                    drop(upload);
+                    let stranger = Asker { address, ..Asker::new(Caller::Anyone) };
+                    let request = format!("{} {path}", parts.method);
+                    self.gateway.node.audit_refused(stranger, request, denial.to_string()).await;
+                    return form.denied(&denial);
+                }
+            };
         if let Some(allowed) = form.methods(path)
             && !allowed.split(", ").any(|method| method == parts.method.as_str())
         {
@@ -293,6 +303,7 @@ impl Router {
                 return Box::pin(health::serve(&self.gateway, path)).await;
             }
             Form::Page => return page::serve(&self.gateway.runtime),
+            Form::Misdirected => return reply::whole(StatusCode::NOT_FOUND, Type::Text, ONLY_MONITORING),
             Form::Etcd(_) | Form::Plain => {}
         }
         if !link.is_admitted {
@@ -353,6 +364,8 @@ impl Router {
     }
 }
 
+/// Answer to other requests at an address for monitoring.
+const ONLY_MONITORING: &str = "this port serves only /metrics, /health, /livez, /readyz and /version\n";
 /// Reason of a refusal for lack of memory.
 const NO_MEMORY: &str = "too many requests";
 

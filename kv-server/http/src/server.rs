@@ -1,15 +1,17 @@
 //! Connections: from the listening socket to the requests on it, and the end of all of them.
 
+mod sockets;
 mod streams;
 mod tasks;
 
 use std::future::{Future, pending};
 use std::io;
-use std::net::{SocketAddr, TcpListener as StdListener};
+use std::net::SocketAddr;
 use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures_util::future::OptionFuture;
 use hyper::Request;
 use hyper::body::Incoming;
 use hyper::service::Service;
@@ -20,21 +22,23 @@ use rpc_core::driver::system;
 use rpc_core::runtime::{BoxFuture, Runtime, Task};
 use socket2::{SockRef, TcpKeepalive};
 use tokio::io::{AsyncRead, AsyncWrite};
-use tokio::net::{TcpListener, TcpStream};
+use tokio::net::TcpStream;
 use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore, SetOnce};
 use tokio_rustls::TlsAcceptor;
 
+use self::sockets::Sockets;
 pub use self::streams::serve_streams;
 pub use self::tasks::Tasks;
 use crate::authority::Repaired;
 use crate::budget::{Budget, Charge, Full, Share};
 use crate::clients::{ClientAuthorities, ClientCertificate, log_failed_handshake};
-use crate::config::Config;
+use crate::config::{Access, Address, Config};
 use crate::gateway::{Gateway, Site};
 use crate::guard::Guard;
 use crate::limits::{
-    CONNECTION_COST, CONNECTION_REQUESTS_MAX, HANDSHAKE_COST, HEAD_SIZE_MAX, Limits, MEMORY_MIN, TLS_COST,
-    UNSENT_SIZE_MAX, connection_window, stream_window,
+    CONNECTION_COST, CONNECTION_REQUESTS_MAX, HANDSHAKE_COST, HEAD_SIZE_MAX, Limits, MEMORY_MIN,
+    MONITORING_CONNECTIONS_MAX, MONITORING_MEMORY, TLS_COST, UNSENT_SIZE_MAX, connection_window,
+    stream_window,
 };
 use crate::link::Link;
 use crate::meter::Metered;
@@ -62,7 +66,7 @@ const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 /// Open HTTP port.
 #[derive(Debug)]
 pub struct Serving {
-    address: SocketAddr,
+    addresses: Vec<Address>,
     url: String,
     certificate: Option<Arc<ServedCertificate>>,
     task: Task<()>,
@@ -71,7 +75,13 @@ pub struct Serving {
 impl Serving {
     /// Returns the address of the port.
     pub fn address(&self) -> SocketAddr {
-        self.address
+        self.addresses[0].socket
+    }
+
+    /// Returns all addresses of the port.
+    #[doc(hidden)]
+    pub fn addresses(&self) -> &[Address] {
+        &self.addresses
     }
 
     /// Returns the URL at which clients reach the port.
@@ -114,20 +124,32 @@ pub(crate) fn open(
     shutdown: BoxFuture<()>,
 ) -> io::Result<Serving> {
     let tokio = tokio::runtime::Handle::try_current().map_err(io::Error::other)?;
-    let listener = listen(config.listen)?;
-    config.listen = listener.local_addr()?;
-    start(system::runtime(tokio), config, limits, node, listener, shutdown)
+    let (mut clients, mut monitoring) = (Sockets::default(), Sockets::default());
+    config.addresses = config.all_addresses();
+    for address in &mut config.addresses {
+        let sockets = if address.access == Access::Monitoring { &mut monitoring } else { &mut clients };
+        address.socket = sockets.listen(*address)?;
+    }
+    let monitoring = (!monitoring.is_empty()).then_some(monitoring);
+    start(system::runtime(tokio), config, limits, node, Listeners { clients, monitoring }, shutdown)
 }
 
-/// Serves the connections of `listener`, whose address is that in `config`.
+/// Sources of the connections of a port.
+struct Listeners<L> {
+    clients: L,
+    monitoring: Option<L>,
+}
+
+/// Serves the connections of `listeners`, whose addresses are those in `config`.
 fn start(
     runtime: Runtime,
     config: Config,
     limits: Limits,
     node: Arc<dyn Node>,
-    listener: impl Listener,
+    listeners: Listeners<impl Listener>,
     shutdown: BoxFuture<()>,
 ) -> io::Result<Serving> {
+    let addresses = config.all_addresses();
     if config.token.as_ref().is_some_and(|token| !is_header(token)) {
         return Err(invalid(
             "the token of the HTTP port must have at least one character, and only visible ASCII",
@@ -139,18 +161,19 @@ fn start(
         return Err(invalid("the HTTP port needs a TLS certificate to ask clients for theirs"));
     }
     let tls = certificate.clone().map(|it| tls::acceptor(it, authorities.clone())).transpose()?;
-    let address = config.listen;
+    if tls.is_none() && addresses.iter().any(|address| address.access == Access::Tls) {
+        return Err(invalid("the HTTP port needs a TLS certificate for its address with TLS"));
+    }
     let closing = Arc::new(SetOnce::new());
+    let guard =
+        |is_tls| Guard::new(config.token.clone(), config.hosts.clone(), is_tls).with_url(config.url.clone());
     let site = Site {
         progress_interval: config.progress_interval,
         txn_ops_max: config.max_txn_ops.min(Config::MAX_TXN_OPS_MAX),
         request_size_max: config.max_request_bytes.min(Config::MAX_REQUEST_BYTES_MAX),
-        guard: Guard::new(config.token, config.hosts, tls.is_some())
-            .with_url(config.url.clone())
-            .with_certificates(authorities.is_some()),
-        url: config
-            .url
-            .unwrap_or_else(|| format!("http{}://{address}", if tls.is_some() { "s" } else { "" })),
+        plain_guard: guard(false),
+        tls_guard: guard(true).with_certificates(authorities.is_some()),
+        url: config.url.clone().unwrap_or_else(|| default_url(&addresses)),
     };
     let url = site.url.clone();
     let gateway = Arc::new(Gateway::new(node, runtime.clone(), site, limits, Arc::clone(&closing)));
@@ -161,20 +184,40 @@ fn start(
         let has_leader = || watched.has_leader();
         watched.leader.watch(&watched.runtime, has_leader, watched.closing()).await;
     });
-    let connections = Connections {
+    let router = Arc::new(Router::new(Arc::clone(&gateway)));
+    let connections = |budget, slots_max| Connections {
         runtime: runtime.clone(),
-        budget: gateway.budget.clone(),
+        budget,
         node: Arc::clone(&gateway.node),
-        router: Arc::new(Router::new(gateway)),
-        tls,
-        authorities,
-        slots: Arc::new(Semaphore::new(limits.connections)),
-        slots_max: limits.connections,
+        router: Arc::clone(&router),
+        tls: tls.clone(),
+        authorities: authorities.clone(),
+        slots: Arc::new(Semaphore::new(slots_max)),
+        slots_max,
         crowding: Notify::new(),
-        closing,
+        closing: Arc::clone(&closing),
     };
-    let task = runtime.spawn("http port", connections.serve(listener, shutdown));
-    Ok(Serving { address, url, certificate, task })
+    let clients = connections(gateway.budget.clone(), limits.connections).serve(listeners.clients);
+    // Probes and scrapes have their own places and memory, so that neither side can crowd out the other.
+    let monitoring = listeners.monitoring.map(|listener| {
+        let budget = Budget::new(runtime.clone(), MONITORING_MEMORY);
+        connections(budget, MONITORING_CONNECTIONS_MAX).serve(listener)
+    });
+    let task = runtime.spawn("http port", async move {
+        let close = async {
+            shutdown.await;
+            closing.set(()).expect("a port closes once");
+        };
+        tokio::join!(biased; close, OptionFuture::from(monitoring), clients);
+    });
+    Ok(Serving { addresses, url, certificate, task })
+}
+
+/// Returns the URL of the first address for clients. One that other machines can reach is preferred.
+fn default_url(addresses: &[Address]) -> String {
+    let rank = |address: &&Address| (address.access == Access::Monitoring, address.socket.ip().is_loopback());
+    let Address { socket, access } = addresses.iter().min_by_key(rank).expect("a port has an address");
+    format!("http{}://{socket}", if *access == Access::Tls { "s" } else { "" })
 }
 
 fn invalid(message: &str) -> io::Error {
@@ -185,26 +228,20 @@ fn is_header(token: &str) -> bool {
     !token.is_empty() && token.bytes().all(|byte| byte.is_ascii_graphic())
 }
 
-fn listen(address: SocketAddr) -> io::Result<TcpListener> {
-    let listener = StdListener::bind(address).and_then(|listener| {
-        listener.set_nonblocking(true)?;
-        TcpListener::from_std(listener)
-    });
-    listener.map_err(|error| {
-        let why = match error.kind() {
-            io::ErrorKind::AddrInUse => "another program uses it".to_owned(),
-            _ => error.to_string(),
-        };
-        io::Error::new(error.kind(), format!("the HTTP port {address} cannot be opened: {why}"))
-    })
+/// New connection.
+struct Accepted<S> {
+    stream: S,
+    client: SocketAddr,
+    /// Access of the address at which it has arrived.
+    access: Access,
 }
 
 /// Source of connections: a socket, or a simulation.
 trait Listener: Send + 'static {
     type Stream: Send + 'static;
 
-    /// Waits for the next connection. Returns it with the address of its client.
-    fn next(&mut self) -> impl Future<Output = io::Result<(Self::Stream, SocketAddr)>> + Send;
+    /// Waits for the next connection.
+    fn next(&mut self) -> impl Future<Output = io::Result<Accepted<Self::Stream>>> + Send;
 
     /// Serves a connection until it ends.
     fn serve(
@@ -214,23 +251,7 @@ trait Listener: Send + 'static {
     ) -> impl Future<Output = ()> + Send;
 }
 
-impl Listener for TcpListener {
-    type Stream = TcpStream;
-
-    fn next(&mut self) -> impl Future<Output = io::Result<(TcpStream, SocketAddr)>> + Send {
-        self.accept()
-    }
-
-    fn serve(
-        connections: &Connections,
-        stream: TcpStream,
-        link: &Arc<Link>,
-    ) -> impl Future<Output = ()> + Send {
-        connections.handshake_and_requests(stream, link)
-    }
-}
-
-/// Server of all connections.
+/// Server of the connections that share places and a budget.
 struct Connections {
     runtime: Runtime,
     budget: Budget,
@@ -254,17 +275,16 @@ struct Admission {
 }
 
 impl Connections {
-    async fn serve<L: Listener>(self, mut listener: L, shutdown: impl Future<Output = ()> + Send) {
+    async fn serve<L: Listener>(self, mut listener: L) {
         let connections = Arc::new(self);
         let refused = Arc::new(Semaphore::new(REFUSED_CONNECTIONS_MAX));
-        let mut shutdown = pin!(shutdown);
         loop {
             let accepted = tokio::select! {
                 biased;
-                () = &mut shutdown => break,
+                () = connections.closing.wait() => break,
                 accepted = listener.next() => accepted,
             };
-            let (stream, address) = match accepted {
+            let accepted = match accepted {
                 Ok(accepted) => accepted,
                 Err(error) => {
                     tracing::warn!(%error, "HTTP connection not accepted");
@@ -272,19 +292,18 @@ impl Connections {
                     continue;
                 }
             };
-            let admission = connections.admit(address).or_else(|| {
+            let admission = connections.admit(accepted.client, accepted.access).or_else(|| {
                 Some(Admission { _slot: Arc::clone(&refused).try_acquire_owned().ok()?, charge: None })
             });
             if connections.is_crowded() {
                 connections.crowding.notify_waiters();
             }
             if let Some(admission) = admission {
-                let connection = Arc::clone(&connections).connection::<L>(stream, address, admission);
+                let connection = Arc::clone(&connections).connection::<L>(accepted, admission);
                 connections.runtime.spawn("http connection", connection);
             }
         }
         drop(listener);
-        connections.closing.set(()).expect("a port closes once");
         let _ = connections
             .runtime
             .timeout(GRACE, connections.slots.acquire_many(connections.slots_max as u32))
@@ -292,9 +311,9 @@ impl Connections {
     }
 
     /// Returns `None` if there are too many connections, or if the budget has no room for another one.
-    fn admit(&self, address: SocketAddr) -> Option<Admission> {
+    fn admit(&self, address: SocketAddr, access: Access) -> Option<Admission> {
         let slot = Arc::clone(&self.slots).try_acquire_owned().ok()?;
-        let cost = CONNECTION_COST + if self.tls.is_some() { TLS_COST } else { 0 };
+        let cost = CONNECTION_COST + if access == Access::Tls { TLS_COST } else { 0 };
         let charge = self.budget.take(Share::Connections, address, cost).ok()?;
         Some(Admission { _slot: slot, charge: Some(charge) })
     }
@@ -316,11 +335,10 @@ impl Connections {
 
     async fn connection<L: Listener>(
         self: Arc<Self>,
-        stream: L::Stream,
-        address: SocketAddr,
+        Accepted { stream, client: address, access }: Accepted<L::Stream>,
         admission: Admission,
     ) {
-        let link = Arc::new(Link::new(self.budget.clone(), address, admission.charge.is_some()));
+        let link = Arc::new(Link::new(self.budget.clone(), address, access, admission.charge.is_some()));
         tokio::select! {
             biased;
             () = L::serve(&self, stream, &link) => {}
@@ -360,7 +378,9 @@ impl Connections {
         if let Err(error) = options {
             tracing::debug!(%error, "options of an HTTP connection not set");
         }
-        let Some(tls) = &self.tls else { return self.requests(stream, link, None).await };
+        let Some(tls) = self.tls.as_ref().filter(|_| link.access == Access::Tls) else {
+            return self.requests(stream, link, None).await;
+        };
         // Connections above the limits are few, and not charged.
         let cost = if link.is_admitted { HANDSHAKE_COST } else { 0 };
         let handshake = async {

@@ -2,6 +2,7 @@
 
 #![allow(deprecated, reason = "the hooks of the adapter stand for the node")]
 
+mod addresses;
 mod budget;
 mod cancel;
 mod clients;

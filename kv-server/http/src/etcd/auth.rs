@@ -23,7 +23,7 @@ pub(crate) async fn authenticate(
     gateway: &Gateway,
     request: AuthenticateRequest,
 ) -> Result<AuthenticateResponse, Fault> {
-    let (guard, AuthenticateRequest { name, password }) = (&gateway.site.guard, request);
+    let (guard, AuthenticateRequest { name, password }) = (&gateway.site.plain_guard, request);
     let token = if guard.is_token(&password) {
         password
     } else {
@@ -42,7 +42,7 @@ pub(crate) async fn authenticate(
 /// Returns whether requests need a token.
 pub(crate) async fn status(gateway: &Gateway, _: Empty) -> Result<AuthStatusResponse, Fault> {
     let header = Some(recent(gateway).await?);
-    let has_token = gateway.site.guard.has_token();
+    let has_token = gateway.site.plain_guard.has_token();
     match gateway.auth(AuthQuestion::Status).await {
         Ok(AuthAnswer::Status { enabled, revision }) => {
             Ok(AuthStatusResponse { header, enabled: enabled || has_token, auth_revision: revision })

@@ -7,6 +7,7 @@ use kv_client::api::{AuthError, Caller, Login};
 use kv_port::{Credential, Error};
 
 use super::{Form, Router};
+use crate::config::Access;
 use crate::guard::{Denial, Proof, given_token};
 
 /// Client that is let in.
@@ -52,8 +53,14 @@ impl Router {
         parts: &Parts,
         form: Form<'_>,
         path: &str,
+        access: Access,
     ) -> Result<Identified, Unidentified> {
-        let guard = &self.gateway.site.guard;
+        let guard = match access {
+            Access::Plain => &self.gateway.site.plain_guard,
+            Access::Tls => &self.gateway.site.tls_guard,
+            // Scrapers and probes use any name of the host, and the answers have no keys.
+            Access::Monitoring => return Ok(Caller::Anyone.into()),
+        };
         let proof = match guard.check(parts, form.is_open(path, guard.has_token())) {
             Ok(Proof::Token) => return Ok(Caller::Root.into()),
             Err(denial @ (Denial::Host(_) | Denial::Origin(_))) => return Err(denial.into()),

@@ -10,8 +10,8 @@ use rpc_core::runtime::{BoxFuture, Runtime};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::sync::mpsc::UnboundedReceiver;
 
-use super::{Connections, Listener, Serving, limits_of, start};
-use crate::config::Config;
+use super::{Accepted, Connections, Listener, Listeners, Serving, limits_of, start};
+use crate::config::{Access, Config};
 use crate::link::Link;
 
 /// As [`super::serve_node`], for the `connections` with the addresses of their clients, and without TLS. All work runs in
@@ -27,15 +27,15 @@ pub fn serve_streams<T: AsyncRead + AsyncWrite + Unpin + Send + 'static>(
     shutdown: BoxFuture<()>,
 ) -> io::Result<Serving> {
     let limits = limits_of(&config);
-    start(runtime, config, limits, node, connections, shutdown)
+    start(runtime, config, limits, node, Listeners { clients: connections, monitoring: None }, shutdown)
 }
 
 impl<T: AsyncRead + AsyncWrite + Unpin + Send + 'static> Listener for UnboundedReceiver<(T, SocketAddr)> {
     type Stream = T;
 
-    async fn next(&mut self) -> io::Result<(T, SocketAddr)> {
+    async fn next(&mut self) -> io::Result<Accepted<T>> {
         match self.recv().await {
-            Some(connection) => Ok(connection),
+            Some((stream, client)) => Ok(Accepted { stream, client, access: Access::Plain }),
             None => pending().await,
         }
     }

@@ -26,11 +26,11 @@ use crate::etcd::message::{
 use crate::limits::Limits;
 use crate::tls::Tls;
 
-const AUTHORITY: &str = include_str!("authority.pem");
-const SIGNED: &str = include_str!("client.pem");
+pub(super) const AUTHORITY: &str = include_str!("authority.pem");
+pub(super) const SIGNED: &str = include_str!("client.pem");
 const EXPIRED: &str = include_str!("client.expired.pem");
-const UNKNOWN: &str = include_str!("localhost.pem");
-const KEY: &str = include_str!("localhost.key");
+pub(super) const UNKNOWN: &str = include_str!("localhost.pem");
+pub(super) const KEY: &str = include_str!("localhost.key");
 
 fn open(token: Option<&str>) -> (Port, Arc<ClientAuthorities>) {
     let authorities = Arc::new(ClientAuthorities::new(AUTHORITY.as_bytes()).unwrap());
@@ -43,7 +43,7 @@ fn open(token: Option<&str>) -> (Port, Arc<ClientAuthorities>) {
 }
 
 /// Creates a client with a certificate, or with none.
-fn connector(certificate: Option<&str>) -> TlsConnector {
+pub(super) fn connector(certificate: Option<&str>) -> TlsConnector {
     let mut roots = RootCertStore::empty();
     roots.add_parsable_certificates(certificates(UNKNOWN.as_bytes()).unwrap());
     let config = ClientConfig::builder_with_provider(provider()).with_safe_default_protocol_versions();

@@ -66,12 +66,15 @@ pub(crate) struct RunArgs {
     /// Allow unencrypted traffic on addresses other than loopback
     #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     pub(crate) insecure: Option<String>,
-    /// TCP address of the HTTP port, as in 127.0.0.1:2379 [default: no HTTP port]
+    /// TCP addresses of the HTTP port, as in 127.0.0.1:2379 or http://IP:PORT,https://IP:PORT [default: no HTTP port]
     #[arg(long, value_name = "IP:PORT")]
     pub(crate) http: Option<String>,
     /// URL at which others reach the HTTP port, as in http://node1:2379
     #[arg(long, value_name = "URL")]
     pub(crate) http_advertise: Option<String>,
+    /// TCP addresses that serve only metrics and health, without TLS or credentials, as in 0.0.0.0:2381
+    #[arg(long, value_name = "IP:PORT")]
+    pub(crate) http_metrics: Option<String>,
     /// File with the token that HTTP requests must carry
     #[arg(long, value_name = "FILE")]
     pub(crate) http_token_file: Option<String>,
@@ -197,6 +200,7 @@ settings! {
     format_level_max,
     http,
     http_advertise,
+    http_metrics,
     http_token_file,
     http_tls_cert,
     http_tls_key,

@@ -3,6 +3,7 @@
 //! The port has a thread and a tokio runtime of its own, so that its work cannot delay the node. It answers as soon as
 //! the process runs, with errors while the node cannot serve.
 
+mod addresses;
 mod certificate;
 mod client_ca;
 mod metrics;
@@ -15,7 +16,7 @@ use std::time::Duration;
 
 use anyhow::{Context as _, anyhow, bail};
 use kv_client::{Client, SystemNames};
-use kv_http::TlsError;
+use kv_http::{Access, Address, TlsError};
 use kv_server::port::{PortNode, Process};
 use kv_server::server::Server;
 use rpc_core::driver::system;
@@ -30,7 +31,7 @@ use tokio::sync::oneshot;
 use self::certificate::Files;
 use self::client_ca::ClientCa;
 use crate::config::settings::{ConfigError, Settings};
-use crate::config::values::{boolean, member_address, socket_address};
+use crate::config::values::{boolean, member_address};
 use crate::exit::Exit;
 use crate::runtime;
 use crate::text_file::{self, Content};
@@ -70,16 +71,25 @@ pub(crate) fn load(
     settings: &mut Settings,
     path: impl Fn(&str) -> anyhow::Result<PathBuf>,
 ) -> Result<Option<HttpConfig>, ConfigError> {
-    let Some(listen) = settings.optional("http", |text| socket_address(text, "127.0.0.1:2379"))? else {
-        // Variables and files may serve several nodes. An option that has no effect is a mistake.
-        return match DETAILS.into_iter().find(|name| settings.is_typed(name)) {
-            Some(name) => Err(settings.contradiction(name, "has no effect without --http IP:PORT")),
-            None => Ok(None),
-        };
-    };
-    let mut config = kv_http::Config::new(listen);
+    let has_certificate = settings.optional("http_tls_cert", |_| Ok(()))?.is_some();
+    let clients = settings.optional("http", |text| addresses::for_clients(text, has_certificate))?;
+    let clients = clients.unwrap_or_default();
+    let monitoring = settings.optional("http_metrics", |text| addresses::for_monitoring(text, &clients))?;
+    // Variables and files may serve several nodes. An option that has no effect is a mistake.
+    if clients.is_empty()
+        && let Some(name) = DETAILS.into_iter().find(|name| settings.is_typed(name))
+    {
+        return Err(settings.contradiction(name, "has no effect without --http IP:PORT"));
+    }
+    let addresses = [clients.clone(), monitoring.unwrap_or_default()].concat();
+    let Some(first) = addresses.first() else { return Ok(None) };
+    let mut config = kv_http::Config::new(first.socket);
+    config.addresses = addresses;
+    if clients.is_empty() {
+        return Ok(Some(HttpConfig { port: config, tls: None, client_ca: None }));
+    }
     let advertised = settings.optional("http_advertise", url)?;
-    if advertised.is_none() && listen.ip().is_unspecified() {
+    if advertised.is_none() && clients.iter().any(|address| address.socket.ip().is_unspecified()) {
         let problem = "is not an address that clients can use: \
                        add one with --http-advertise, as in http://node1:2379";
         return Err(settings.contradiction("http", problem));
@@ -108,17 +118,31 @@ pub(crate) fn load(
         return Err(settings.contradiction("http_client_ca", "needs --http-tls-cert and --http-tls-key"));
     }
     config.client_authorities = client_ca.as_ref().map(|file| Arc::clone(&file.authorities));
-    let is_protected = config.tls.is_some() && (config.token.is_some() || client_ca.is_some());
-    let is_insecure = settings.optional("http_insecure", boolean)?.unwrap_or(false);
-    if !listen.ip().is_loopback() && !is_protected && !is_insecure {
-        let problem = "is not loopback: use --http-tls-cert and --http-tls-key with --http-token-file or \
-                       --http-client-ca, or add --http-insecure if the network is trusted";
-        return Err(settings.contradiction("http", problem));
+    if !settings.optional("http_insecure", boolean)?.unwrap_or(false) {
+        check_protection(&config, &clients).map_err(|problem| settings.contradiction("http", &problem))?;
     }
     if let Some(interval) = settings.optional("http_progress_interval", progress_interval)? {
         config.progress_interval = interval;
     }
     Ok(Some(HttpConfig { port: config, tls, client_ca }))
+}
+
+/// Checks that clients on other machines need TLS, and a token or a certificate.
+fn check_protection(config: &kv_http::Config, clients: &[Address]) -> Result<(), String> {
+    let has_credentials = config.token.is_some() || config.client_authorities.is_some();
+    for Address { socket, access } in clients.iter().filter(|address| !address.socket.ip().is_loopback()) {
+        let problem = match access {
+            Access::Tls if has_credentials => continue,
+            Access::Plain if config.tls.is_some() => {
+                format!("has http://{socket}, which is not loopback: use https://")
+            }
+            _ => "is not loopback: use --http-tls-cert and --http-tls-key with --http-token-file or \
+                  --http-client-ca"
+                .to_owned(),
+        };
+        return Err(format!("{problem}, or add --http-insecure if the network is trusted"));
+    }
+    Ok(())
 }
 
 /// Parses the URL of a port. Returns it without a slash at its end, and its host.
@@ -169,7 +193,8 @@ fn token(file: &Path) -> anyhow::Result<String> {
 pub(crate) struct HttpPort {
     close: oneshot::Sender<()>,
     closed: oneshot::Receiver<()>,
-    url: String,
+    /// URL at which clients reach the port; `None` if it is only for monitoring.
+    url: Option<String>,
     node: PortNode,
 }
 
@@ -208,8 +233,16 @@ impl HttpPort {
             file.follow(&runtime).map_err(failed)?;
         }
         drop(entered);
-        tracing::info!(address = %serving.address(), "HTTP port open");
-        let (url, (end, closed)) = (serving.url().to_owned(), oneshot::channel());
+        let mut url = None;
+        for Address { socket: address, access } in serving.addresses() {
+            if *access == Access::Monitoring {
+                tracing::info!(%address, "metrics port open");
+            } else {
+                tracing::info!(%address, "HTTP port open");
+                url = Some(serving.url().to_owned());
+            }
+        }
+        let (end, closed) = oneshot::channel();
         let served = node.clone();
         runtime.spawn_thread("http", async move {
             tokio.block_on(async {
@@ -223,13 +256,11 @@ impl HttpPort {
         Ok(Self { close, closed, url, node })
     }
 
-    /// Returns the URL at which clients reach the port.
-    pub(crate) fn url(&self) -> &str {
-        &self.url
-    }
-
     /// Passes the requests of the port to the node from now on.
     pub(crate) fn started(&self, server: &Server) {
+        if let Some(url) = &self.url {
+            server.tell_http_url(url.clone());
+        }
         self.node.start(server);
     }
 
@@ -381,6 +412,14 @@ mod tests {
             (&[anywhere, url], "add --http-insecure if the network is trusted"),
             (&[anywhere, url, with_token], "is not loopback: use --http-tls-cert and --http-tls-key"),
             (&[anywhere, url, certificate], "needs --http-tls-key"),
+            (
+                &[("KV_HTTP", "127.0.0.1:2380,http://0.0.0.0:2379"), url, authority, certificate, key],
+                "has http://0.0.0.0:2379, which is not loopback",
+            ),
+            (
+                &[("KV_HTTP_METRICS", "2381")],
+                "`http_metrics` = `2381` (from KV_HTTP_METRICS) must be IP:PORT",
+            ),
             (&[anywhere, url, key], "needs --http-tls-cert"),
             (&[anywhere, url, with_token, authority], "(from KV_HTTP_CLIENT_CA) needs --http-tls-cert"),
             (&[anywhere, url, certificate, key], "with --http-token-file or --http-client-ca"),

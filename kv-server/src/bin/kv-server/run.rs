@@ -137,7 +137,6 @@ async fn run_node(runtime: Runtime, config: RunConfig, http: Option<HttpPort>) -
         file.fold_denials(&runtime);
     }
     if let Some(http) = &http {
-        server.tell_http_url(http.url().to_owned());
         http.started(&server);
     }
     tracing::info!(node_id = id, %listen, data = %data.display(), "listening");

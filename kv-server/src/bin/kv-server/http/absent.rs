@@ -21,12 +21,13 @@ pub(crate) enum HttpConfig {}
 /// Port that cannot exist.
 pub(crate) enum HttpPort {}
 
-/// Refuses the setting `http`.
+/// Refuses the settings `http` and `http_metrics`.
 pub(crate) fn load(
     settings: &mut Settings,
     _: impl Fn(&str) -> anyhow::Result<PathBuf>,
 ) -> Result<Option<HttpConfig>, ConfigError> {
-    settings.optional("http", |_| Err(anyhow!("needs a program that was built with the feature `http`")))
+    let refuse = |_: &str| Err(anyhow!("needs a program that was built with the feature `http`"));
+    Ok(settings.optional("http", refuse)?.or(settings.optional("http_metrics", refuse)?))
 }
 
 impl HttpPort {
@@ -38,10 +39,6 @@ impl HttpPort {
         _: Option<u64>,
     ) -> Result<Self, Exit> {
         match config {}
-    }
-
-    pub(crate) fn url(&self) -> &str {
-        match *self {}
     }
 
     pub(crate) fn started(&self, _: &Server) {

@@ -1,0 +1,99 @@
+//! The settings `http` and `http_metrics`: lists of addresses to listen on.
+
+use std::net::SocketAddr;
+
+use anyhow::{anyhow, bail};
+use kv_http::{Access, Address};
+
+use crate::config::values::socket_address;
+
+/// Parses the addresses for clients. One without a scheme has TLS if the port `has_certificate`.
+pub(super) fn for_clients(text: &str, has_certificate: bool) -> anyhow::Result<Vec<Address>> {
+    list(text, "127.0.0.1:2379", &[], |scheme| match scheme {
+        None | Some("https") if has_certificate => Ok(Access::Tls),
+        None | Some("http") => Ok(Access::Plain),
+        Some("https") => {
+            bail!("has an address with https://, which needs --http-tls-cert and --http-tls-key")
+        }
+        Some(other) => bail!("has the scheme `{other}`, which must be http or https"),
+    })
+}
+
+/// Parses the addresses for metrics and probes. They must differ from those for `clients`.
+pub(super) fn for_monitoring(text: &str, clients: &[Address]) -> anyhow::Result<Vec<Address>> {
+    list(text, "0.0.0.0:2381", clients, |scheme| match scheme {
+        None | Some("http") => Ok(Access::Monitoring),
+        Some(other) => bail!("has the scheme `{other}`, but the metrics port serves only plain HTTP"),
+    })
+}
+
+/// Parses a list of at least one address. `access` interprets the scheme, if there is one.
+fn list(
+    text: &str,
+    example: &str,
+    taken: &[Address],
+    access: impl Fn(Option<&str>) -> anyhow::Result<Access>,
+) -> anyhow::Result<Vec<Address>> {
+    let mut addresses: Vec<Address> = Vec::new();
+    for item in text.split(',').map(str::trim).filter(|item| !item.is_empty()) {
+        let (scheme, socket) = match item.split_once("://") {
+            Some((scheme, socket)) => (Some(scheme), socket.trim_end_matches('/')),
+            None => (None, item),
+        };
+        let access = access(scheme)?;
+        let socket = socket_address(socket, example).map_err(|problem| match text.contains(',') {
+            true => anyhow!("has `{item}`, which {problem}"),
+            false => problem,
+        })?;
+        // Otherwise, the system would refuse the second one as if another program used it.
+        if let Some(other) = taken.iter().chain(&addresses).find(|other| overlap(other.socket, socket)) {
+            bail!("has {socket}, which overlaps with this node's address {}", other.socket);
+        }
+        addresses.push(Address { socket, access });
+    }
+    if addresses.is_empty() {
+        bail!("must have at least one IP:PORT, as in {example}");
+    }
+    Ok(addresses)
+}
+
+/// Returns whether a process cannot listen on both addresses.
+fn overlap(first: SocketAddr, second: SocketAddr) -> bool {
+    // `[::]` includes the addresses of IPv4.
+    let includes =
+        |all: SocketAddr, one: SocketAddr| all.ip().is_unspecified() && (all.is_ipv6() || one.is_ipv4());
+    first.port() == second.port() && (first == second || includes(first, second) || includes(second, first))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_address_has_tls_by_its_scheme_or_by_the_certificate() {
+        let accesses = |text, has_certificate| -> Vec<Access> {
+            for_clients(text, has_certificate).unwrap().iter().map(|address| address.access).collect()
+        };
+        let text = "http://127.0.0.1:2379/, https://127.0.0.2:2379,[::1]:2379,";
+        assert_eq!(accesses(text, true), [Access::Plain, Access::Tls, Access::Tls]);
+        assert_eq!(accesses("0.0.0.0:2379,[::1]:2379", false), [Access::Plain; 2]);
+    }
+
+    #[test]
+    fn a_wrong_list_is_refused_with_its_reason() {
+        let clients = for_clients("127.0.0.1:2379", false).unwrap();
+        for (parsed, expected) in [
+            (for_clients("https://127.0.0.1:2379", false), "needs --http-tls-cert"),
+            (for_clients("unix://kv.sock", false), "must be http or https"),
+            (for_clients("127.0.0.1:2379,node1:2379", false), "has `node1:2379`, which must be IP:PORT"),
+            (for_clients("127.0.0.1:2379,http://127.0.0.1:2379", true), "overlaps"),
+            (for_clients("0.0.0.0:2379,[::]:2379", false), "overlaps"),
+            (for_clients(",", false), "at least one"),
+            (for_monitoring("0.0.0.0:2379", &clients), "overlaps with this node's address 127.0.0.1:2379"),
+            (for_monitoring("https://127.0.0.1:2381", &clients), "only plain HTTP"),
+        ] {
+            let error = parsed.unwrap_err().to_string();
+            assert!(error.contains(expected), "{error:?} lacks {expected:?}");
+        }
+    }
+}
