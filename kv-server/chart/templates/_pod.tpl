@@ -1,0 +1,55 @@
+{{/* Fields that all pods of the chart share. */}}
+{{- define "kv.pod" -}}
+automountServiceAccountToken: false
+# For a service named `kv`, Kubernetes would set variables that begin with KV_, like the settings.
+enableServiceLinks: false
+securityContext: {{- toYaml .Values.podSecurityContext | nindent 2 }}
+{{- with .Values.image.pullSecrets }}
+imagePullSecrets:
+  {{- range . }}
+  - name: {{ quote . }}
+  {{- end }}
+{{- end }}
+{{- with .Values.nodeSelector }}
+nodeSelector: {{- toYaml . | nindent 2 }}
+{{- end }}
+{{- with .Values.tolerations }}
+tolerations: {{- toYaml . | nindent 2 }}
+{{- end }}
+{{- with .Values.priorityClassName }}
+priorityClassName: {{ quote . }}
+{{- end }}
+{{- end }}
+
+{{/* Fields that all containers of the chart share. */}}
+{{- define "kv.container" -}}
+image: {{ include "kv.image" . | quote }}
+imagePullPolicy: {{ .Values.image.pullPolicy }}
+terminationMessagePolicy: FallbackToLogsOnError
+securityContext:
+  allowPrivilegeEscalation: false
+  readOnlyRootFilesystem: true
+  capabilities:
+    drop: [ALL]
+{{- end }}
+
+{{- define "kv.keyVolume" -}}
+- name: key
+  secret:
+    secretName: {{ include "kv.keySecret" . | quote }}
+    # Mode 0440. The programs refuse a key that other users can read.
+    defaultMode: 288
+    items:
+      - {key: key, path: key}
+{{- end }}
+
+{{/* Specification of the claim for a member's data. */}}
+{{- define "kv.claim" -}}
+accessModes: [ReadWriteOnce]
+{{- with .Values.storage.className }}
+storageClassName: {{ quote . }}
+{{- end }}
+resources:
+  requests:
+    storage: {{ .Values.storage.size }}
+{{- end }}

@@ -1,0 +1,22 @@
+{{- $name := include "kv.name" . }}
+{{- $labels := merge (include "kv.labels" . | fromYaml) .Values.monitoring.labels }}
+{{- if .Values.monitoring.serviceMonitor }}
+---
+apiVersion: monitoring.coreos.com/v1
+kind: ServiceMonitor
+metadata:
+  name: {{ quote $name }}
+  namespace: {{ quote .Release.Namespace }}
+  labels: {{- toYaml $labels | nindent 4 }}
+spec:
+  selector:
+    matchLabels: {{- include "kv.selector" . | nindent 6 }}
+  endpoints:
+    - port: metrics
+      interval: {{ .Values.monitoring.interval }}
+      relabelings:
+        # Alerts and dashboards tell clusters apart by the job. Those of etcd need `etcd` in it.
+        - {action: replace, targetLabel: job, replacement: {{ include "kv.job" . }}}
+        # The address changes with each restart.
+        - {action: replace, targetLabel: instance, sourceLabels: [__meta_kubernetes_pod_name]}
+{{- end }}

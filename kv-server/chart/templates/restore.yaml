@@ -1,0 +1,57 @@
+{{- /* Makes the volume of the first member of a new cluster. It is applied by itself, before the installation. */ -}}
+{{- if .Values.restore.enabled }}
+{{- $name := include "kv.name" . }}
+{{- $survivor := .Values.restore.fromClaim }}
+{{- if eq $survivor (printf "data-%s-0" $name) }}
+  {{- fail "restore.fromClaim is the claim that the new cluster needs: give the new release another name" }}
+{{- end }}
+apiVersion: v1
+kind: PersistentVolumeClaim
+metadata:
+  name: data-{{ $name }}-0
+  namespace: {{ quote .Release.Namespace }}
+  labels: {{- include "kv.selector" . | nindent 4 }}
+  annotations:
+    # In case `restore.enabled` was set for an installation by mistake.
+    helm.sh/resource-policy: keep
+spec: {{- include "kv.claim" . | nindent 2 }}
+---
+apiVersion: v1
+kind: Pod
+metadata:
+  name: {{ $name }}-restore
+  namespace: {{ quote .Release.Namespace }}
+  labels:
+    {{- include "kv.labels" . | nindent 4 }}
+    app.kubernetes.io/component: restore
+spec:
+  {{- include "kv.pod" . | nindent 2 }}
+  {{- with .Values.nodeAffinity }}
+  affinity:
+    nodeAffinity: {{- toYaml . | nindent 6 }}
+  {{- end }}
+  restartPolicy: Never
+  containers:
+    - name: restore
+      {{- include "kv.container" . | nindent 6 }}
+      {{- if $survivor }}
+      args: [recover, /survivor, --id, "0", --members, "0={{ include "kv.members" . | replace "{}" "0" }}", --data, /data]
+      {{- else }}
+      args: [restore, "-", --id, "0", --members, "0={{ include "kv.members" . | replace "{}" "0" }}", --data, /data]
+      stdin: true
+      stdinOnce: true
+      {{- end }}
+      resources: {{- toYaml .Values.resources | nindent 8 }}
+      volumeMounts:
+        - {name: data, mountPath: /data}
+        {{- if $survivor }}
+        - {name: survivor, mountPath: /survivor}
+        {{- end }}
+  volumes:
+    - name: data
+      persistentVolumeClaim: {claimName: data-{{ $name }}-0}
+    {{- with $survivor }}
+    - name: survivor
+      persistentVolumeClaim: {claimName: {{ quote . }}}
+    {{- end }}
+{{- end }}

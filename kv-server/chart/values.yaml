@@ -1,0 +1,105 @@
+# docs/KUBERNETES.md is the manual of this chart.
+
+# Number of members, from 1 to 15. Change it with `helm upgrade`, not with `kubectl scale`.
+replicas: 3
+
+image:
+  # Required: the place to which you pushed the image of the project's Dockerfile.
+  repository: ""
+  # By default, the version of the chart's program.
+  tag: ""
+  pullPolicy: IfNotPresent
+  # Names of secrets.
+  pullSecrets: []
+
+key:
+  # Secret with the cluster's key in the entry `key`. Without it, the chart generates one.
+  existingSecret: ""
+
+tls:
+  # Source of the certificates of the client port: generated, existing, certManager, or none.
+  mode: generated
+  # Lets in only clients with a certificate of the authority in `ca.crt`.
+  clientAuth: true
+  # For `existing`: secret with the entries tls.crt, tls.key and ca.crt.
+  existingSecret: ""
+  # For `certManager`: name and kind of the issuer. Without it, the cluster gets an authority of its own.
+  issuerRef: {}
+  # Further DNS names of the servers' certificate, such as that of a load balancer.
+  extraNames: []
+
+# Further settings of `kv-server run`, as in `history_size: 256MiB`.
+settings: {}
+
+# Kubernetes does not allow changing these after the installation.
+storage:
+  size: 10Gi
+  # By default, the default class of the Kubernetes cluster.
+  className: ""
+
+# A node adapts its limits to the memory limit, which must be at least 256Mi.
+resources:
+  requests:
+    cpu: 100m
+    memory: 1Gi
+  limits:
+    memory: 1Gi
+
+# `preferred` or `required`. With `required`, a pod waits until there is such a place for it.
+spread:
+  # One member on each node.
+  nodes: preferred
+  # Equally many members in each zone.
+  zones: preferred
+
+# Pause between two pods of a rolling update. DNS may return the old address of a pod for 30 s.
+minReadySeconds: 30
+
+# Lets a drain of nodes stop only one member at a time.
+disruptionBudget: true
+
+service:
+  type: ClusterIP
+  annotations: {}
+
+# These need the Prometheus operator.
+monitoring:
+  serviceMonitor: false
+  rules: false
+  interval: 30s
+  # Labels by which your Prometheus selects both.
+  labels: {}
+
+# The job that tells the cluster its size before an upgrade or a rollback.
+resize:
+  enabled: true
+  timeoutSeconds: 120
+
+# Only for `helm template --show-only templates/restore.yaml`.
+restore:
+  enabled: false
+  # Claim with the data of a surviving member. Without it, a backup is read from standard input.
+  fromClaim: ""
+
+# Prefix of all names. By default, the name of the release.
+fullnameOverride: ""
+clusterDomain: cluster.local
+# Listens on IPv6 as well. Needed where pods have no IPv4 address.
+ipv6: false
+
+podAnnotations: {}
+podLabels: {}
+nodeSelector: {}
+nodeAffinity: {}
+tolerations: []
+priorityClassName: ""
+
+# OpenShift assigns the three ids itself: set them to null there.
+podSecurityContext:
+  runAsNonRoot: true
+  runAsUser: 65532
+  runAsGroup: 65532
+  fsGroup: 65532
+  fsGroupChangePolicy: OnRootMismatch
+  seccompProfile:
+    type: RuntimeDefault
