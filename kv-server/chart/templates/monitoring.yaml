@@ -20,3 +20,18 @@ spec:
         # The address changes with each restart.
         - {action: replace, targetLabel: instance, sourceLabels: [__meta_kubernetes_pod_name]}
 {{- end }}
+{{- if .Values.monitoring.rules }}
+{{- if not .Values.monitoring.serviceMonitor }}
+  {{- fail "monitoring.rules needs monitoring.serviceMonitor, whose metrics they read" }}
+{{- end }}
+---
+apiVersion: monitoring.coreos.com/v1
+kind: PrometheusRule
+metadata:
+  name: {{ quote $name }}
+  namespace: {{ quote .Release.Namespace }}
+  labels: {{- toYaml $labels | nindent 4 }}
+{{- /* Each release watches only its own cluster, so that no alert fires twice. */}}
+{{- $rules := .Files.Get "files/alerts.yml" | replace `job=~".*kv.*"` (printf `job="%s"` (include "kv.job" .)) }}
+spec: {{- $rules | nindent 2 }}
+{{- end }}

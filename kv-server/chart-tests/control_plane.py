@@ -1,0 +1,149 @@
+"""A real control plane of Kubernetes on the loopback address. Its API server stores its data in kv-server."""
+
+from __future__ import annotations
+
+import json
+import os
+import secrets
+import ssl
+import subprocess
+import time
+from http.client import HTTPSConnection
+from pathlib import Path
+from typing import Any, Callable
+
+Object = dict[str, Any]
+
+NAMESPACE = "store"
+CORE = f"/api/v1/namespaces/{NAMESPACE}"
+ZONES = ["a", "b", "c"]
+CONTROLLERS = (
+    "statefulset,job,garbagecollector,serviceaccount,endpointslice,disruption,persistentvolume-binder,pvc-protection"
+)
+
+
+def wait_for(what: str, condition: Callable[[], object], seconds: float = 90) -> None:
+    """Waits until the condition holds. An OSError counts as a condition that does not hold yet."""
+    deadline = time.monotonic() + seconds
+    while True:
+        try:
+            last = condition()
+            if last:
+                return
+        except OSError as error:
+            last = error
+        assert time.monotonic() < deadline, f"waited {seconds} s for {what}: {last}"
+        time.sleep(0.2)
+
+
+class ControlPlane:
+    """The processes end with the PID namespace in which the tests run."""
+
+    def __init__(self, programs: Path, folder: Path) -> None:
+        self.folder = folder
+        self.token = secrets.token_hex(16)
+        self.kubeconfig = folder / "kubeconfig"
+        self.certificate = folder / "certificates/apiserver.crt"
+        (folder / "logs").mkdir()
+        self._start_api_server(programs)
+        self._write_kubeconfig()
+        self._add_machines()
+        common = f"--kubeconfig={self.kubeconfig} --leader-elect=false --secure-port=0"
+        self._start("kube-controller-manager", f"{common} --controllers={CONTROLLERS}")
+        self._start("kube-scheduler", common)
+        labels = {f"pod-security.kubernetes.io/{mode}": "restricted" for mode in ["enforce", "warn"]}
+        self.call("POST", "/api/v1/namespaces", {"metadata": {"name": NAMESPACE, "labels": labels}})
+        wait_for("the controllers", lambda: self.get(f"{CORE}/serviceaccounts/default"))
+
+    def call(self, method: str, path: str, body: Object | None = None) -> Object:
+        """Sends a request to the API server. Returns an empty object if the one at `path` is gone or replaced."""
+        kind = "application/merge-patch+json" if method == "PATCH" else "application/json"
+        connection = HTTPSConnection("127.0.0.1", 6443, timeout=60, context=self.trust)
+        try:
+            headers = {"Authorization": f"Bearer {self.token}", "Content-Type": kind}
+            connection.request(method, path, None if body is None else json.dumps(body), headers)
+            response = connection.getresponse()
+            text = response.read().decode()
+        finally:
+            connection.close()
+        if method != "POST" and (response.status in (404, 409) or "metadata.uid" in text and response.status == 422):
+            return {}
+        if response.status >= 300:
+            raise OSError(f"{method} {path}: {response.status} {text}")
+        answer: Object = json.loads(text) if text.startswith("{") else {"text": text}
+        return answer
+
+    def get(self, path: str) -> Object:
+        return self.call("GET", path)
+
+    def endpoints(self, service: str | None = None) -> list[tuple[str, Object]]:
+        """Returns the endpoints that get traffic, each with the name of its service."""
+        found = []
+        for part in self.get(f"/apis/discovery.k8s.io/v1/namespaces/{NAMESPACE}/endpointslices")["items"]:
+            name = part["metadata"]["labels"]["kubernetes.io/service-name"]
+            if service in (None, name):
+                found += [(name, endpoint) for endpoint in part["endpoints"] or [] if endpoint["conditions"]["ready"]]
+        return found
+
+    def run(self, tool: str, *arguments: str, stdin: str = "", succeeds: bool = True) -> str:
+        """Runs helm or kubectl. Returns its output, or its complaint if it must fail."""
+        command = [tool, f"--kubeconfig={self.kubeconfig}", f"--namespace={NAMESPACE}", *arguments]
+        environment = {"PATH": os.environ["PATH"], "HOME": str(self.folder)}
+        done = subprocess.run(
+            command, input=stdin, capture_output=True, text=True, env=environment, timeout=180, check=False
+        )
+        assert (done.returncode == 0) == succeeds, f"{command} ended with {done.returncode}: {done.stderr}"
+        assert "PodSecurity" not in done.stderr, done.stderr
+        return done.stdout if succeeds else done.stderr
+
+    def _start(self, program: str, arguments: str) -> None:
+        with (self.folder / "logs" / f"control-{Path(program).name}.log").open("w") as log:
+            subprocess.Popen([program, *arguments.split()], cwd=self.folder, stdout=log, stderr=log)
+
+    def _start_api_server(self, programs: Path) -> None:
+        self._start(f"{programs}/kv-server", "run --id 1 --members 1=127.0.0.1:7301 --data store --http 127.0.0.1:2379")
+        (self.folder / "tokens").write_text(f"{self.token},admin,admin,system:masters\n")
+        generate = "openssl ecparam -name prime256v1 -genkey -noout -out accounts.key"
+        subprocess.run(generate.split(), cwd=self.folder, check=True)
+        self._start(
+            "kube-apiserver",
+            "--etcd-servers=http://127.0.0.1:2379 --bind-address=127.0.0.1 --advertise-address=198.18.0.1 "
+            "--cert-dir=certificates --token-auth-file=tokens --service-cluster-ip-range=198.19.0.0/24 "
+            "--service-account-issuer=https://localhost --service-account-key-file=accounts.key "
+            "--service-account-signing-key-file=accounts.key "
+            # No controller runs that would remove the taint of a new node.
+            "--disable-admission-plugins=TaintNodesByCondition",
+        )
+
+        def is_ready() -> bool:
+            self.trust = ssl.create_default_context(cafile=self.certificate)
+            return bool(self.get("/readyz"))
+
+        wait_for("the API server", is_ready)
+
+    def _write_kubeconfig(self) -> None:
+        cluster = {"server": "https://127.0.0.1:6443", "certificate-authority": str(self.certificate)}
+        config = {
+            "apiVersion": "v1",
+            "kind": "Config",
+            "clusters": [{"name": "test", "cluster": cluster}],
+            "users": [{"name": "test", "user": {"token": self.token}}],
+            "contexts": [{"name": "test", "context": {"cluster": "test", "user": "test"}}],
+            "current-context": "test",
+        }
+        self.kubeconfig.touch(0o600)
+        self.kubeconfig.write_text(json.dumps(config))
+
+    def _add_machines(self) -> None:
+        """Adds two nodes in each zone, and enough volumes."""
+        room = {"cpu": "8", "memory": "32Gi", "pods": "100"}
+        status = {"capacity": room, "allocatable": room, "conditions": [{"type": "Ready", "status": "True"}]}
+        for zone in ZONES:
+            for name in [f"{zone}-1", f"{zone}-2"]:
+                labels = {"kubernetes.io/hostname": name, "topology.kubernetes.io/zone": zone}
+                self.call("POST", "/api/v1/nodes", {"metadata": {"name": name, "labels": labels}, "status": status})
+        for number in range(16):
+            path = self.folder / "volumes" / str(number)
+            (path / "lost+found").mkdir(parents=True)
+            spec = {"capacity": {"storage": "10Gi"}, "accessModes": ["ReadWriteOnce"], "hostPath": {"path": str(path)}}
+            self.call("POST", "/api/v1/persistentvolumes", {"metadata": {"name": f"volume-{number}"}, "spec": spec})

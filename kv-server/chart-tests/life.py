@@ -1,0 +1,268 @@
+"""The life of a release under a steady writer. Run it with .ci/chart, which makes the namespaces that it needs."""
+
+from __future__ import annotations
+
+import base64
+import json
+import os
+import re
+import subprocess
+import sys
+import threading
+import time
+import traceback
+from pathlib import Path
+from types import TracebackType
+
+from client import SERVICE, Client, Writer, exchange
+from control_plane import CORE, NAMESPACE, ZONES, ControlPlane, Object, wait_for
+from kubelet import IMAGE, Kubelet
+from sandbox import Network
+
+CHART = str(Path(__file__).resolve().parent.parent / "chart")
+STATEFUL_SET = f"/apis/apps/v1/namespaces/{NAMESPACE}/statefulsets/kv"
+# The hosts file has no cache that an update would have to wait for.
+VALUES = f"--set=image.repository={IMAGE},minReadySeconds=0"
+
+
+class Life:
+    def __init__(self, programs: Path, folder: Path) -> None:
+        network = Network(folder)
+        self.api = ControlPlane(programs, folder)
+        self.kubelet = Kubelet(self.api, network, programs)
+        self.pods = self.kubelet.pods
+
+    def upgrade(self, *values: str, succeeds: bool = True) -> str:
+        settings = [f"--set={value}" for value in values]
+        return self.api.run("helm", "upgrade", "kv", CHART, "--reuse-values", *settings, succeeds=succeeds)
+
+    def uninstall(self) -> None:
+        self.api.run("helm", "uninstall", "kv")
+        wait_for("the end of the pods", lambda: not self.api.get(f"{CORE}/pods")["items"])
+
+    def secret(self, name: str) -> Object:
+        entries: Object = self.api.get(f"{CORE}/secrets/{name}")["data"]
+        return entries
+
+    def uids(self, count: int) -> list[str]:
+        return [self.pods[f"kv-{number}"].uid for number in range(count)]
+
+    def settle(self, size: int) -> None:
+        """Waits for `size` ready pods that are the voters, and for further writes. Checks all writes so far."""
+
+        def is_rolled_out() -> bool:
+            manifest = self.api.get(STATEFUL_SET)
+            status = manifest["status"]
+            counts = [status.get(count) for count in ["replicas", "readyReplicas", "updatedReplicas"]]
+            return status.get("observedGeneration") == manifest["metadata"]["generation"] and counts == [size] * 3
+
+        def all_vote() -> bool:
+            members = self.client.members()
+            is_learning = any(member.get("isLearner") for member in members.values())
+            return set(members) == {f"kv-{number}" for number in range(size)} and not is_learning
+
+        wait_for(f"{size} ready pods", is_rolled_out)
+        wait_for(f"{size} endpoints", lambda: len(self.api.endpoints("kv")) == size)
+        wait_for(f"{size} voters", all_vote)
+        self.check_writes()
+
+    def check_writes(self) -> None:
+        before = len(self.writer.acknowledged)
+        wait_for("further writes", lambda: len(self.writer.acknowledged) > before + 5)
+        acknowledged = list(self.writer.acknowledged)
+        wait_for("all acknowledged writes", lambda: not self.writer.missing(acknowledged), seconds=20)
+        assert not self.kubelet.crashes, self.kubelet.crashes
+
+    def install_with_a_wrong_image_and_repair_it(self) -> None:
+        self.api.run("helm", "install", "kv", CHART, VALUES, "--set=image.repository=missing")
+        self.key = self.secret("kv-key")
+        wait_for("three pods", lambda: len(self.pods) == 3)
+        self.upgrade(f"image.repository={IMAGE}")
+        # Kubernetes does not replace pods that were never ready.
+        self.api.run("kubectl", "delete", "pods", "--selector=app.kubernetes.io/component=member", "--wait=false")
+        self.client = Client(self.api, "kv-client")
+        self.writer = Writer(self.client)
+        self.settle(3)
+
+    def use_it_as_the_notes_say(self) -> None:
+        notes = self.api.run("helm", "get", "notes", "kv")
+        assert f"https://{SERVICE}:2379" in notes
+        commands = re.findall(rf"^  kubectl -n {NAMESPACE} (.*)", notes, re.MULTILINE)
+        assert len(commands) == 3, notes
+        for words in map(str.split, commands):
+            if words[0] == "exec":
+                self.pods[words[1]].execute(*words[3:])
+            else:
+                self.api.run("kubectl", *words)
+
+        # A call of gRPC: the prefix of a message, and a RangeRequest for the key of the notes.
+        request = b"\0\0\0\0\x0a" + b"\x0a\x08greeting"
+        curl = (
+            f"curl -sS --noproxy * --http2 --resolve {SERVICE}:2379:{self.client.pick()} --cacert ca.crt "
+            "--cert tls.crt --key tls.key -H content-type:application/grpc --data-binary @- "
+            f"https://{SERVICE}:2379/etcdserverpb.KV/Range"
+        )
+        assert b"hello" in subprocess.check_output(curl.split(), input=request, cwd=self.client.files)
+
+        try:
+            Client(self.api, "kv-client", shows_certificate=False).request("GET", "/kv/greeting")
+        except OSError as refusal:
+            assert "403" in str(refusal), refusal
+        else:
+            raise AssertionError("a client without a certificate was let in")
+        metrics = f"curl -sSf --noproxy * http://{self.client.pick()}:2381/metrics"
+        assert b"etcd_server_has_leader 1" in subprocess.check_output(metrics.split())
+
+        budget = f"/apis/policy/v1/namespaces/{NAMESPACE}/poddisruptionbudgets/kv"
+        wait_for("a budget of one pod", lambda: self.api.get(budget)["status"]["disruptionsAllowed"] == 1)
+
+    def grow_to_five(self) -> None:
+        before = self.uids(3)
+        self.upgrade("replicas=5")
+        self.settle(5)
+        assert self.uids(3) == before, "scaling restarted a pod"
+        # The certificate is older than this pod, and covers the name that it advertises.
+        (url,) = self.client.members()["kv-4"]["clientURLs"]
+        name = url.removeprefix("https://").removesuffix(":2379")
+        assert exchange(self.client.connect(self.pods["kv-4"].sandbox.address, name), "GET", "/kv/greeting") == b"hello"
+
+    def shrink_to_three_without_the_leader(self) -> None:
+        self.pods["kv-0"].execute("/kv-client", "leader", "move", "kv-4")
+        self.upgrade("replicas=3")
+        self.settle(3)
+
+    def roll_back_to_five_over_the_old_volumes(self) -> None:
+        self.api.run("helm", "rollback", "kv")
+        self.settle(5)
+
+    def roll_back_to_three(self) -> None:
+        self.api.run("helm", "rollback", "kv")
+        self.settle(3)
+
+    def update_pod_by_pod(self) -> None:
+        before = self.uids(3)
+        members = self.client.members()
+        self.upgrade("settings.history_size=128MiB")
+        self.settle(3)
+        assert not set(before) & set(self.uids(3))
+        assert self.client.members() == members
+        assert self.secret("kv-key") == self.key
+
+    def lose_a_volume(self) -> None:
+        before = self.client.members()["kv-0"]["ID"]
+        self.api.run("kubectl", "delete", "pvc/data-kv-0", "pod/kv-0", "--wait=false")
+        wait_for("a new member", lambda: self.client.members().get("kv-0", {}).get("ID") not in (None, before))
+        self.settle(3)
+
+    def keep_a_silent_pod(self) -> None:
+        members = self.client.members()
+        self.pods["kv-2"].sandbox.connect(False)
+        wait_for("a service without the silent pod", lambda: len(self.api.endpoints("kv")) == 2)
+        # An upgrade must work meanwhile. This one issues a certificate, which the pods take without a restart.
+        self.upgrade("tls.extraNames={kv.example}")
+        self.check_writes()
+        wait_for("the same members", lambda: self.client.members() == members, seconds=20)
+        self.pods["kv-2"].sandbox.connect(True)
+        self.settle(3)
+        assert self.client.members() == members
+        wait_for("the new certificate", lambda: self.client.connect(self.client.pick(), "kv.example"))
+
+    def refuse_what_kubernetes_would_refuse_too_late(self) -> None:
+        assert "storage.size must stay" in self.upgrade("replicas=1", "storage.size=20Gi", succeeds=False)
+        self.settle(3)
+
+    def change_the_key(self) -> None:
+        pod = self.pods["kv-0"]
+
+        def rewrite(option: str) -> None:
+            keys = pod.filter(base64.b64decode(self.key["key"]), "/kv-server", "keygen", option, "-")
+            self.api.run(
+                "kubectl", "patch", "secret", "kv-key", "-p", json.dumps({"stringData": {"key": keys.decode()}})
+            )
+            self.key = self.secret("kv-key")
+            files = [self.pods[f"kv-{number}"].folder / "key/key" for number in range(3)]
+            wait_for("the new file in all pods", lambda: all(file.read_bytes() == keys for file in files))
+
+        rewrite("--add")
+        wait_for("the new key at all members", lambda: pod.execute("/kv-client", "key", "status"))
+        rewrite("--drop-old")
+        self.settle(3)
+
+    def roll_back_without_the_old_key(self) -> None:
+        self.api.run("helm", "rollback", "kv")
+        assert self.secret("kv-key") == self.key
+        self.settle(3)
+
+    def shrink_to_one(self) -> None:
+        self.upgrade("replicas=1")
+        self.settle(1)
+
+    def reinstall_with_three_over_the_kept_volumes(self) -> None:
+        self.uninstall()
+        self.api.run("helm", "install", "kv", CHART, VALUES)
+        assert self.secret("kv-key") == self.key
+        self.settle(3)
+        zones = sorted(self.pods[f"kv-{number}"].spec["nodeName"][0] for number in range(3))
+        assert zones == ZONES, f"the members run in the zones {zones}"
+
+    def restore_a_backup_with_own_secrets(self) -> None:
+        saved = list(self.writer.acknowledged)
+        backup = self.pods["kv-0"].execute("/kv-client", "snapshot", "save", "-")
+        self.uninstall()
+        self.api.run("kubectl", "delete", "pvc", "--selector=app.kubernetes.io/instance=kv")
+        self.writer.acknowledged = saved
+
+        only = ["--set=restore.enabled=true", "--show-only=templates/restore.yaml"]
+        self.api.run("kubectl", "create", "-f-", stdin=self.api.run("helm", "template", "kv", CHART, VALUES, *only))
+        wait_for("the pod that restores", lambda: "kv-restore" in self.pods and self.pods["kv-restore"].process)
+        self.pods["kv-restore"].attach(backup)
+        self.api.run("kubectl", "wait", "pod/kv-restore", "--for=jsonpath={.status.phase}=Succeeded", "--timeout=60s")
+        self.api.run("kubectl", "delete", "pod/kv-restore")
+        own = "--set=key.existingSecret=kv-key,tls.mode=existing,tls.existingSecret=kv-tls"
+        self.api.run("helm", "install", "kv", CHART, VALUES, own)
+        self.settle(3)
+
+
+STEPS = [
+    Life.install_with_a_wrong_image_and_repair_it,
+    Life.use_it_as_the_notes_say,
+    Life.grow_to_five,
+    Life.shrink_to_three_without_the_leader,
+    Life.roll_back_to_five_over_the_old_volumes,
+    Life.roll_back_to_three,
+    Life.update_pod_by_pod,
+    Life.lose_a_volume,
+    Life.keep_a_silent_pod,
+    Life.refuse_what_kubernetes_would_refuse_too_late,
+    Life.change_the_key,
+    Life.roll_back_without_the_old_key,
+    Life.shrink_to_one,
+    Life.reinstall_with_three_over_the_kept_volumes,
+    Life.restore_a_backup_with_own_secrets,
+]
+
+
+def main(programs: Path, folder: Path) -> None:
+    assert os.getpid() == 1, "run this with .ci/chart"
+
+    def fail(kind: type[BaseException], error: BaseException | None, trace: TracebackType | None) -> None:
+        for log in sorted((folder / "logs").iterdir()):
+            print(f"\n--- {log.name}", *log.read_text(errors="replace").splitlines()[-20:], sep="\n", flush=True)
+        traceback.print_exception(kind, error, trace)
+        os._exit(1)
+
+    sys.excepthook = fail
+    threading.excepthook = lambda failure: fail(failure.exc_type, failure.exc_value, failure.exc_traceback)
+    start = time.monotonic()
+    life = Life(programs, folder)
+    print(f"{time.monotonic() - start:4.0f} s  the API server runs on kv-server", flush=True)
+    for step in STEPS:
+        step(life)
+        pause, life.writer.longest_pause = life.writer.longest_pause, 0
+        title = step.__name__.replace("_", " ")
+        print(f"{time.monotonic() - start:4.0f} s  {title}; longest pause of writes: {pause:.1f} s", flush=True)
+    print(f"none of {len(life.writer.acknowledged)} acknowledged writes was lost")
+
+
+if __name__ == "__main__":
+    main(Path(sys.argv[1]), Path(sys.argv[2]))

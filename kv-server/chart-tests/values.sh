@@ -1,0 +1,45 @@
+#!/usr/bin/env bash
+# Lints the chart with each kind of values, and checks its refusals. Needs helm, and no cluster.
+set -euo pipefail
+chart=$(dirname "$0")/../chart
+export KUBECONFIG=/dev/null
+
+accepts() { # values, text in the manifests
+  local output
+  output=$(helm lint --strict "$chart" --set "image.repository=kv,$1" 2>&1) || { echo "$output"; exit 1; }
+  output=$(helm template kv "$chart" --set "image.repository=kv,$1")
+  grep -qF -- "$2" <<<"$output" || { echo "FAILED: $1 does not render '$2'"; exit 1; }
+}
+refuses() { # values, text in the refusal
+  local output
+  if output=$(helm template kv "$chart" --set "image.repository=kv,$1" 2>&1) || ! grep -qF -- "$2" <<<"$output"; then
+    echo "FAILED: $1 is not refused with '$2': $(head -n 5 <<<"$output")"
+    exit 1
+  fi
+}
+
+accepts replicas=15 'replicas: 15'
+accepts tls.mode=certManager 'selfSigned: {}'
+accepts tls.mode=certManager,tls.issuerRef.name=ours 'issuerRef: {"name":"ours"}'
+accepts tls.mode=none,tls.clientAuth=false KV_HTTP_INSECURE
+accepts monitoring.serviceMonitor=true,monitoring.labels.release=stack 'release: stack'
+accepts spread.nodes=required,spread.zones=required DoNotSchedule
+accepts restore.enabled=true,restore.fromClaim=data-old-1 '[recover, /survivor,'
+accepts ipv6=true,settings.max_request_bytes=2000000 '"2000000"'
+
+refuses image.repository= 'image.repository is required'
+refuses image.repository=host:5000/kv:1 'must not have a tag'
+refuses replicas=0 replicas
+refuses replicas=16 replicas
+refuses replicaCount=5 replicaCount
+refuses storage.size=10 size
+refuses fullnameOverride=my.store 'must begin with a letter'
+refuses tls.mode=existing 'needs tls.existingSecret'
+refuses tls.existingSecret=mine 'needs tls.mode=existing'
+refuses tls.mode=none 'set tls.clientAuth=false'
+refuses settings.members=x 'settings.members cannot be set'
+
+# Tools without `lookup` render the chart again and again. With secrets of their own, nothing may differ.
+own=(template kv "$chart" --set 'image.repository=kv,key.existingSecret=mine,tls.mode=certManager')
+diff <(helm "${own[@]}") <(helm "${own[@]}")
+echo 'the chart accepts good values and refuses bad ones'
