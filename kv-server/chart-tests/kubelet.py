@@ -150,6 +150,9 @@ class Pod:
                     due[kind] = 0
 
     def _probe(self, probe: Object) -> bool:
+        if not self.sandbox.is_connected:
+            # Saves the wait for the timeout.
+            return False
         ports = {port["name"]: port["containerPort"] for port in self.container["ports"]}
         request = probe["httpGet"]
         connection = HTTPConnection(self.sandbox.address, ports[request["port"]], timeout=probe["timeoutSeconds"])

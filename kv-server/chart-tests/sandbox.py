@@ -60,6 +60,7 @@ class Sandbox:
     def __init__(self, network: Network, pod: str, root: Path, programs: Path) -> None:
         self.network = network
         self.root = root
+        self.is_connected = True
         self.number = network.take(pod)
         self.address = f"198.18.0.{self.number}"
         self.link = f"pod{self.number}"
@@ -96,6 +97,7 @@ class Sandbox:
 
     def connect(self, is_connected: bool) -> None:
         run("ip", "link", "set", self.link, "up" if is_connected else "down")
+        self.is_connected = is_connected
 
     def close(self) -> None:
         run("ip", "link", "delete", self.link)
