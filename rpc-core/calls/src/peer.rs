@@ -386,7 +386,7 @@ impl Builder {
         policy.interceptors = interceptors.into();
         policy.space = Space::new(config.message_size_max);
         let random = runtime.clone();
-        let (epoch, client_id) = (runtime.random_u64(), runtime.random_u128());
+        let (epoch, client_id) = (runtime.random_u64(), security.client_id(runtime.random_u128()));
         let endpoint =
             Endpoint::new(config, security, epoch, client_id, Box::new(move || random.random_u64()));
         let inner = Arc::new(Inner {

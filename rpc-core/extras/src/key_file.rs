@@ -1,9 +1,9 @@
 //! Key files. They are created with safe permissions, and refused if other users can read them.
 
 use std::fmt;
-use std::fs::{File, OpenOptions};
+use std::fs::{self, File, OpenOptions};
 use std::io::{self, Read, Write};
-use std::os::unix::fs::{MetadataExt, OpenOptionsExt};
+use std::os::unix::fs::{MetadataExt, OpenOptionsExt, fchown};
 use std::path::{Path, PathBuf};
 use std::str::FromStr;
 
@@ -38,7 +38,41 @@ pub fn write_text(path: &Path, key: &str) -> Result<(), KeyFileError> {
     file.write_all(key.as_bytes()).and_then(|()| file.sync_all()).map_err(failed)
 }
 
-/// Reads the key of a cluster.
+/// Replaces the content of a key file, so that a reader or a crash finds either the earlier keys or `key`. The file
+/// keeps its owner and permissions, and a symbolic link keeps pointing to it.
+///
+/// # Errors
+/// Fails if the file does not exist, or its folder cannot be written. The file is then unchanged.
+pub fn replace_text(path: &Path, key: &str) -> Result<(), KeyFileError> {
+    replace(path, key).map_err(|error| KeyFileError::new(path, Problem::Write(error)))
+}
+
+fn replace(path: &Path, key: &str) -> io::Result<()> {
+    let target = fs::canonicalize(path)?;
+    let before = fs::metadata(&target)?;
+    let Some(folder) = target.parent().filter(|_| before.is_file()) else {
+        return Err(io::Error::other("it is not a regular file"));
+    };
+    let mut temporary = target.clone().into_os_string();
+    temporary.push(format!(".{}.new", std::process::id()));
+    let mut file = OpenOptions::new().write(true).create_new(true).mode(MODE).open(&temporary)?;
+    let mut put_in_place = || {
+        fchown(&file, Some(before.uid()), Some(before.gid()))?;
+        file.set_permissions(before.permissions())?;
+        file.write_all(key.as_bytes())?;
+        file.sync_all()?;
+        fs::rename(&temporary, &target)
+    };
+    if let Err(error) = put_in_place() {
+        // The first error is the one to report.
+        let _ = fs::remove_file(&temporary);
+        return Err(error);
+    }
+    File::open(folder)?.sync_all()
+}
+
+/// Reads the key of a cluster. Of two keys, it returns the old one: [`read_as`] returns both as a
+/// [`KeySet`](rpc_core_transport::security::KeySet).
 ///
 /// # Errors
 /// Fails if the file cannot be read, is readable by other users, or contains no valid key.
@@ -71,6 +105,42 @@ pub fn read_as<K: FromStr<Err = KeyError>>(path: &Path) -> Result<K, KeyFileErro
     // Some editors on Windows write a byte-order mark at the start.
     let text = text.strip_prefix('\u{feff}').unwrap_or(&text);
     text.parse().map_err(|error| KeyFileError::new(path, Problem::NoKey(error)))
+}
+
+/// Key file that is read again and again.
+#[derive(Debug)]
+pub struct Watched<K> {
+    path: PathBuf,
+    /// Keys that were last found, or the text of the last error.
+    last: Result<K, String>,
+}
+
+impl<K: FromStr<Err = KeyError> + Clone + PartialEq> Watched<K> {
+    /// Begins to watch a file from which `keys` were read. Returns `None` for a pipe or a terminal, which can be read
+    /// only once.
+    pub fn new(path: &Path, keys: K) -> Option<Self> {
+        // The process may change its working folder. Links stay: Kubernetes replaces their targets.
+        let path = std::path::absolute(path).ok()?;
+        let is_special = fs::metadata(&path).is_ok_and(|metadata| !metadata.is_file());
+        (!is_special).then_some(Self { path, last: Ok(keys) })
+    }
+
+    /// Reads the file.
+    ///
+    /// # Errors
+    /// As [`read`].
+    pub fn read(&mut self) -> Result<K, KeyFileError> {
+        let found = read_as::<K>(&self.path);
+        self.last = found.as_ref().map(K::clone).map_err(KeyFileError::to_string);
+        found
+    }
+
+    /// Reads the file. Returns `None` if it has the same keys as last time, or the same problem.
+    pub fn read_if_changed(&mut self) -> Option<Result<K, KeyFileError>> {
+        let before = self.last.clone();
+        let found = self.read();
+        (self.last != before).then_some(found)
+    }
 }
 
 /// Error for a key file that cannot be used. Its message says what to do.
@@ -129,7 +199,7 @@ impl std::error::Error for KeyFileError {
 
 #[cfg(test)]
 mod tests {
-    use std::fs::{self, Permissions};
+    use std::fs::Permissions;
     use std::os::unix::fs::{PermissionsExt, symlink};
 
     use super::*;
@@ -162,6 +232,30 @@ mod tests {
         assert!(read(&other).unwrap_err().to_string().ends_with("is UTF-16 text: save it as UTF-8"));
         assert!(read(&folder.join("none")).unwrap_err().to_string().contains("cannot be read"));
         assert!(read(&folder).unwrap_err().to_string().ends_with("cannot be read: is a directory"));
+        fs::remove_dir_all(&folder).unwrap();
+    }
+
+    #[test]
+    fn a_replaced_file_keeps_its_mode_and_links_and_each_change_is_found_once() {
+        let folder = std::env::temp_dir().join(format!("rpc-core-key-watch-{}", std::process::id()));
+        fs::create_dir_all(&folder).unwrap();
+        let (file, link) = (folder.join("key"), folder.join("link"));
+        let (old, new) = (SharedKey::new([1; 32]), SharedKey::new([2; 32]));
+        write(&file, &old).unwrap();
+        fs::set_permissions(&file, Permissions::from_mode(0o400)).unwrap();
+        symlink("key", &link).unwrap();
+        let mut watched = Watched::new(&link, old).unwrap();
+        assert!(watched.read_if_changed().is_none());
+
+        replace_text(&link, "broken").unwrap();
+        assert!(watched.read_if_changed().unwrap().is_err());
+        assert!(watched.read_if_changed().is_none());
+        replace_text(&link, &new.to_text()).unwrap();
+        assert_eq!(watched.read_if_changed().unwrap().unwrap(), new);
+        assert!(link.is_symlink());
+        assert_eq!(fs::metadata(&file).unwrap().mode() & 0o777, 0o400);
+        assert_eq!(fs::read_dir(&folder).unwrap().count(), 2);
+        assert!(Watched::new(Path::new("/dev/null"), new).is_none());
         fs::remove_dir_all(&folder).unwrap();
     }
 

@@ -68,7 +68,7 @@ use self::outbox::{Clock, Head, Outbox};
 use self::path::NewPath;
 use self::recovery::{Fired, Recovery};
 use self::sent::{Key, SentFrame};
-use crate::security::{Handshake, Identity, Pending, Security};
+use crate::security::{Handshake, Identity, KeyId, KeySet, Pending, Security};
 use crate::wire::packet::SHORT_OVERHEAD;
 use crate::wire::seal::Keys;
 use crate::wire::setup::{Init, Params};
@@ -78,7 +78,8 @@ use crate::wire::{SETUP_DATAGRAM_SIZE, close, status};
 pub(crate) struct Cx<'a> {
     pub(crate) now: Instant,
     pub(crate) config: &'a Config,
-    pub(crate) security: &'a Security,
+    /// Protection with each valid key.
+    pub(crate) securities: &'a KeySet<Security>,
     pub(crate) counters: &'a mut Counters,
     pub(crate) events: &'a mut VecDeque<Event>,
     pub(crate) random: &'a mut (dyn FnMut() -> u64 + Send),
@@ -96,6 +97,8 @@ pub(crate) struct Conn {
     /// Bytes of the datagrams sent to the peer, and received from it.
     pub(crate) bytes_sent: u64,
     pub(crate) bytes_received: u64,
+    /// Shared key of the handshake. Until REPLY arrives, it is the newest one that was offered.
+    pub(crate) key: Option<KeyId>,
     initiator: bool,
     phase: Phase,
     keys: Keys,
@@ -173,12 +176,14 @@ enum Phase {
 /// Setup exchange that this side began.
 #[derive(Debug)]
 pub(crate) struct Attempt {
-    pub(crate) init: Init,
-    pub(crate) handshake: Handshake,
+    /// Handshakes in the order of preference: one, or one for each shared key. The acceptor answers one of them.
+    offers: Vec<Offer>,
+    /// Index of the offer whose INIT is sent next.
+    next_offer: usize,
+    /// Number of offers that are sent. The first one is alone until it is repeated, so that no other overtakes it.
+    offers_sent: usize,
     /// Parameters of this side for the third message, if the handshake has one.
-    pub(crate) params: Vec<u8>,
-    /// The whole INIT datagram.
-    setup: Vec<u8>,
+    params: Vec<u8>,
     /// Number of cookies that were returned.
     cookies: u32,
     /// Versions from a version negotiation packet, which is not authenticated.
@@ -186,10 +191,19 @@ pub(crate) struct Attempt {
 }
 
 impl Attempt {
-    pub(crate) fn new(id: ConnId, init: Init, handshake: Handshake, params: Vec<u8>) -> Self {
-        let setup = init.datagram(id.0);
-        Self { init, handshake, params, setup, cookies: 0, supported: None }
+    pub(crate) fn new(offers: Vec<Offer>, params: Vec<u8>) -> Self {
+        assert!(!offers.is_empty(), "a setup exchange without a handshake");
+        Self { offers, next_offer: 0, offers_sent: 1, params, cookies: 0, supported: None }
     }
+}
+
+/// Handshake of an [`Attempt`] with its INIT.
+#[derive(Debug)]
+pub(crate) struct Offer {
+    /// Shared key of the handshake; `None` if there is none, or if REPLY decides it.
+    pub(crate) key: Option<KeyId>,
+    pub(crate) init: Init,
+    pub(crate) handshake: Handshake,
 }
 
 /// Setup exchange that this side answered.
@@ -204,6 +218,7 @@ pub(crate) struct Accepted {
     /// Parameters of the peer, unless they come in the third message.
     pub(crate) params: Option<Params>,
     pub(crate) identity: Identity,
+    pub(crate) key: Option<KeyId>,
     pub(crate) keys: Keys,
 }
 
@@ -255,11 +270,12 @@ impl Conn {
         mut accepted: Accepted,
     ) -> Self {
         let (peer, identity) = (accepted.params.take(), accepted.identity);
+        let key = accepted.key;
         let keys = std::mem::replace(&mut accepted.keys, Keys::None);
         let deadline = cx.now + cx.config.setup_timeout;
         let phase = Phase::Accepting { accepted: Box::new(accepted), due: true, deadline };
         let conn = Self::new(cx, id, remote, remote_id, phase);
-        Self { peer, identity, keys, ..conn }
+        Self { peer, identity, key, keys, ..conn }
     }
 
     fn new(cx: &Cx<'_>, id: ConnId, remote: SocketAddr, remote_id: u64, phase: Phase) -> Self {
@@ -272,6 +288,7 @@ impl Conn {
             remote_id,
             bytes_sent: 0,
             bytes_received: 0,
+            key: cx.securities.newest().key_id(),
             initiator,
             phase,
             keys: Keys::None,
@@ -316,6 +333,15 @@ impl Conn {
         {
             (*next, *backoff) = (*next - *backoff + interval, interval);
         }
+    }
+
+    pub(crate) const fn is_initiator(&self) -> bool {
+        self.initiator
+    }
+
+    /// Returns when the setup exchange began.
+    pub(crate) const fn start(&self) -> Instant {
+        self.start
     }
 
     pub(crate) const fn is_established(&self) -> bool {
@@ -526,12 +552,13 @@ impl Conn {
             Phase::Connecting { deadline, attempt, .. } if *deadline <= now => {
                 let reason = match attempt.supported.take() {
                     Some(supported) => LostReason::Version { supported },
-                    None => LostReason::SetupTimeout { encrypted: cx.security.is_encrypted() },
+                    None => LostReason::SetupTimeout { encrypted: cx.securities.newest().is_encrypted() },
                 };
                 self.end(cx, reason, None);
             }
-            Phase::Connecting { due, next, backoff, .. } => {
+            Phase::Connecting { attempt, due, next, backoff, .. } => {
                 if *next <= now {
+                    attempt.offers_sent = attempt.offers.len();
                     cx.counters.setups_retransmitted += 1;
                     *due = true;
                     *backoff = (*backoff * SETUP_BACKOFF_FACTOR).min(SETUP_BACKOFF_MAX);

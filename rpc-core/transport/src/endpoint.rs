@@ -13,6 +13,7 @@
 //!
 //! The endpoint has no socket, no tasks and no clock, and knows nothing of method names or encodings.
 
+mod keys;
 mod setup;
 
 use std::collections::btree_map::Entry;
@@ -24,13 +25,14 @@ use bytes::Bytes;
 use rpc_core_runtime::Instant;
 pub use rpc_core_runtime::driver::Transmit;
 
+use self::keys::HeldKeys;
 use crate::conn::budget::Budget;
 pub use crate::conn::{
     CallId, Config, ConnId, ConnectionInfo, Counters, Datagram, Ecn, Event, Form, Lane, LostReason, Request,
     SendError,
 };
 use crate::conn::{Conn, Cx};
-use crate::security::{CookieKey, ResetKey, Security};
+use crate::security::{CookieKey, KeyId, Security};
 use crate::wire::SETUP_DATAGRAM_SIZE;
 use crate::wire::packet::{Header, HeaderError};
 
@@ -40,9 +42,7 @@ use crate::wire::packet::{Header, HeaderError};
 pub struct Endpoint {
     config: Config,
     security: Security,
-    reset_key: Option<ResetKey>,
-    /// For connections in the mode of clients without the shared key, whose ids are odd. All others are even then.
-    client_reset_key: Option<ResetKey>,
+    keys: HeldKeys,
     /// Created with the first cookie.
     cookie_key: Option<CookieKey>,
     epoch: u64,
@@ -149,7 +149,7 @@ macro_rules! cx {
         Cx {
             now: $now,
             config: &$endpoint.config,
-            security: &$endpoint.security,
+            securities: &$endpoint.keys.securities,
             counters: &mut $endpoint.counters,
             events: &mut $endpoint.events,
             random: &mut *$endpoint.random,
@@ -175,8 +175,7 @@ impl Endpoint {
         Self {
             budget,
             config,
-            reset_key: security.reset_key(),
-            client_reset_key: security.client_reset_key(),
+            keys: HeldKeys::of(&security, Instant::default()),
             security,
             cookie_key: None,
             epoch,
@@ -203,6 +202,7 @@ impl Endpoint {
 
     /// Opens a new connection to `remote`, even if there is one. Calls can be made on it immediately.
     pub fn connect(&mut self, now: Instant, remote: SocketAddr) -> ConnId {
+        self.follow_keys(now);
         let id = self.unused_id(false);
         let attempt = setup::attempt(self, ConnId(id));
         let mut conn = Conn::initiate(&cx!(self, now), ConnId(id), remote, attempt);
@@ -215,6 +215,7 @@ impl Endpoint {
 
     /// Handles a received datagram.
     pub fn handle_datagram(&mut self, now: Instant, datagram: Datagram) {
+        self.follow_keys(now);
         let way = Way { remote: datagram.from, local: datagram.to };
         let size = datagram.contents.len() as u64;
         self.counters.datagrams_received += 1;
@@ -307,11 +308,15 @@ impl Endpoint {
 
     /// Returns when [`Endpoint::handle_timeout`] must be called. May be earlier than needed, never later.
     pub fn poll_timeout(&self) -> Option<Instant> {
+        if self.has_outdated_keys() {
+            return Some(Instant::default());
+        }
         self.timers.first().map(|(at, _)| *at)
     }
 
     /// Handles every timer that is due at `now`.
     pub fn handle_timeout(&mut self, now: Instant) {
+        self.follow_keys(now);
         while let Some((at, id)) = self.timers.first().copied().filter(|(at, _)| *at <= now) {
             self.timers.remove(&(at, id));
             let Some(slot) = self.conns.get_mut(&id) else { continue };
@@ -435,6 +440,11 @@ impl Endpoint {
         alive.map(|(id, slot)| (ConnId(*id), slot.conn.info()))
     }
 
+    /// Returns the shared key with which a connection was set up, or from which the keys of its client were computed.
+    pub fn key_of(&self, conn: ConnId) -> Option<KeyId> {
+        self.conns.get(&conn.0)?.conn.key
+    }
+
     /// Returns the counters.
     pub fn counters(&self) -> &Counters {
         &self.counters
@@ -543,11 +553,16 @@ impl Endpoint {
             (is_meant && slot.conn.is_unused()).then_some((slot.conn.heard, id))
         });
         let Some((_, id)) = idle.min().filter(|_| self.leaving < LEAVING_MAX) else { return false };
-        self.give_up_place(id);
-        self.leaving += 1;
         self.counters.connections_displaced += 1;
-        self.with(now, ConnId(id), |conn, _| conn.leave());
+        self.ask_to_leave(now, ConnId(id));
         true
+    }
+
+    /// Asks the peer that opened a connection to make its next call on a new one.
+    fn ask_to_leave(&mut self, now: Instant, id: ConnId) {
+        self.give_up_place(id.0);
+        self.leaving += 1;
+        self.with(now, id, |conn, _| conn.leave());
     }
 
     /// Stops counting a connection that a peer opened.
@@ -602,7 +617,7 @@ impl Endpoint {
     fn unused_id(&mut self, is_client: bool) -> u64 {
         loop {
             let mut id = (self.random)();
-            if self.client_reset_key.is_some() {
+            if self.keys.accepts_clients() {
                 id = id & !1 | u64::from(is_client);
             }
             // 0 means "not known yet" in a setup packet.

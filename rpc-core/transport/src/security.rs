@@ -8,6 +8,7 @@ mod cookie;
 #[doc(hidden)]
 pub mod handshake;
 mod key;
+mod key_ring;
 #[doc(hidden)]
 pub mod packet_key;
 mod resolver;
@@ -17,7 +18,8 @@ use std::sync::Arc;
 
 use ring::hmac;
 
-pub use self::key::{ClientKeys, KeyError, NodeKey, PublicKey, SharedKey};
+pub use self::key::{ClientKeys, KeyError, KeyId, NodeKey, PublicKey, SharedKey};
+pub use self::key_ring::{KeyRing, KeySet, RingKeys};
 
 pub(crate) use self::cookie::CookieKey;
 pub(crate) use self::handshake::{Handshake, Pending, Prologue};
@@ -30,6 +32,13 @@ pub struct Security {
     mode: Mode,
     /// Protection of the connections that clients without the shared key open.
     clients: Option<Arc<Self>>,
+    /// Name of the shared key that `mode` has or was computed from. `None` without one.
+    key_id: Option<KeyId>,
+    /// Source of changing keys. With it, `mode` and `clients` only tell the kind of protection, and their keys may be
+    /// outdated: [`Security::present`] has the valid ones.
+    ring: Option<KeyRing>,
+    /// Upper half of the client ids of peers with this protection, if it is not random.
+    label: Option<u64>,
 }
 
 #[derive(Clone)]
@@ -42,15 +51,20 @@ enum Mode {
 type Allowed = Arc<dyn Fn(&PublicKey) -> bool + Send + Sync>;
 
 impl Security {
+    const fn new(mode: Mode, key_id: Option<KeyId>) -> Self {
+        Self { mode, clients: None, key_id, ring: None, label: None }
+    }
+
     /// Disables encryption and authentication. A checksum detects damage, and every peer that can reach the
     /// socket is accepted. For tests and for protected networks.
     pub fn insecure() -> Self {
-        Self { mode: Mode::Insecure, clients: None }
+        Self::new(Mode::Insecure, None)
     }
 
-    /// Encrypts and authenticates packets, and accepts peers with the same `key`.
+    /// Encrypts and authenticates packets, and accepts peers with the same `key`. [`KeyRing`] has keys that can change.
     pub fn shared_key(key: SharedKey) -> Self {
-        Self { mode: Mode::SharedKey(key), clients: None }
+        let id = key.id();
+        Self::new(Mode::SharedKey(key), Some(id))
     }
 
     /// As [`Security::shared_key`], but each side also proves that it holds its own node key. Connections of
@@ -62,7 +76,7 @@ impl Security {
         own: NodeKey,
         allowed: impl Fn(&PublicKey) -> bool + Send + Sync + 'static,
     ) -> Self {
-        Self { mode: Mode::NodeKeys { shared, own, allowed: Arc::new(allowed) }, clients: None }
+        Self::new(Mode::NodeKeys { shared, own, allowed: Arc::new(allowed) }, None)
     }
 
     /// Also accepts clients that do not have the shared key, but [`ClientKeys`] and a key of their own, whose
@@ -70,16 +84,66 @@ impl Security {
     /// effect only on [`Security::shared_key`].
     #[must_use]
     pub fn accept_clients(self, allowed: impl Fn(&PublicKey) -> bool + Send + Sync + 'static) -> Self {
+        self.with_clients(Arc::new(allowed))
+    }
+
+    fn with_clients(self, allowed: Allowed) -> Self {
         let Mode::SharedKey(key) = &self.mode else { return self };
-        let clients = Self::node_keys(key.of_clients(), key.of_server(), allowed);
-        Self { clients: Some(Arc::new(clients)), ..self }
+        let mode = Mode::NodeKeys { shared: key.of_clients(), own: key.of_server(), allowed };
+        Self { clients: Some(Arc::new(Self::new(mode, self.key_id))), ..self }
     }
 
     /// Protects the packets of a client that [`Security::accept_clients`] accepts. It accepts only peers that have
     /// the shared key from which `keys` were computed.
     pub fn client(keys: ClientKeys, own: NodeKey) -> Self {
+        let key_id = Some(keys.id());
         let ClientKeys { shared, server } = keys;
-        Self::node_keys(shared, own, move |key| *key == server)
+        Self { key_id, ..Self::node_keys(shared, own, move |key| *key == server) }
+    }
+
+    /// Makes `label` the upper half of the client id of each peer with this protection. It tells kinds of peers apart,
+    /// but proves nothing: any peer can claim it.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn labelled(self, label: u64) -> Self {
+        Self { label: Some(label), ..self }
+    }
+
+    /// Returns the client id of a peer with this protection, given a random one.
+    #[doc(hidden)]
+    pub fn client_id(&self, random: u128) -> u128 {
+        self.label.map_or(random, |label| u128::from(label) << 64 | random & u128::from(u64::MAX))
+    }
+
+    /// Returns the keys that clients without the shared key need now; `None` if this side has no shared key.
+    pub fn for_clients(&self) -> Option<KeySet<ClientKeys>> {
+        match (self.ring.as_ref().map(KeyRing::keys), &self.mode) {
+            (Some(RingKeys::Shared(keys)), _) => Some(keys.map(SharedKey::for_clients)),
+            (None, Mode::SharedKey(key)) => Some(KeySet::one(key.for_clients())),
+            _ => None,
+        }
+    }
+
+    /// Returns the protection with each key that is valid now.
+    pub(crate) fn present(&self) -> KeySet<Self> {
+        let Some(ring) = &self.ring else { return KeySet::one(self.clone()) };
+        let securities = ring.keys().securities();
+        match self.clients.as_ref().map(|clients| &clients.mode) {
+            Some(Mode::NodeKeys { allowed, .. }) => {
+                securities.map(|security| security.clone().with_clients(Arc::clone(allowed)))
+            }
+            _ => securities,
+        }
+    }
+
+    /// Returns a number that changes whenever the result of [`Security::present`] does.
+    #[inline]
+    pub(crate) fn version(&self) -> u64 {
+        self.ring.as_ref().map_or(0, KeyRing::version)
+    }
+
+    pub(crate) const fn key_id(&self) -> Option<KeyId> {
+        self.key_id
     }
 
     /// Returns whether packets are encrypted.

@@ -57,6 +57,7 @@ impl State {
             client_id: info.client_id,
             epoch: info.epoch,
             identity: info.identity,
+            key: self.endpoint.key_of(connection),
             inbound: info.inbound,
             established: info.established,
             rtt: info.rtt,

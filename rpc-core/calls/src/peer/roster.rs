@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use rpc_core_runtime::Instant;
 use rpc_core_transport::endpoint::{ConnId, LostReason};
-use rpc_core_transport::security::Identity;
+use rpc_core_transport::security::{Identity, KeyId};
 use tokio::sync::broadcast;
 
 /// Events that may wait for one reader. Above the limit the oldest are dropped, and the reader gets
@@ -31,6 +31,8 @@ pub struct PeerInfo {
     pub epoch: u64,
     /// Proven identity of the peer.
     pub identity: Identity,
+    /// Shared key of the connection, or that from which the keys of its client were computed.
+    pub key: Option<KeyId>,
     /// True if the peer opened the connection.
     pub inbound: bool,
     /// True once the setup exchange is complete.
@@ -67,7 +69,7 @@ pub enum PeerEvent {
         /// Boot epoch of the current process.
         now: u64,
     },
-    /// A peer accepts no new calls on this connection, because it is about to close.
+    /// New calls use another connection, because this one is about to close or has an old key.
     Draining {
         /// The connection.
         connection: ConnId,
@@ -191,6 +193,7 @@ mod tests {
             client_id: 1,
             epoch: u64::from(index),
             identity: Identity::None,
+            key: None,
             inbound: true,
             established: true,
             rtt: Duration::ZERO,

@@ -94,7 +94,7 @@ pub enum Event {
         /// The call.
         call: CallId,
     },
-    /// The peer accepts no new calls.
+    /// New calls need another connection: the peer accepts none, or this side has got a newer key.
     Draining {
         /// The connection.
         conn: ConnId,

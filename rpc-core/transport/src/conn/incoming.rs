@@ -14,6 +14,7 @@ use super::{
     CLOSING_MAX, COOKIES_MAX, CallId, Conn, Cx, Datagram, Event, Key, LostReason, Phase, SentFrame, Third,
 };
 use crate::plant;
+use crate::security::Security;
 use crate::wire::frame::{Ack, Frame, Marks, Part, PartHead, RequestHead};
 use crate::wire::packet::{self, SHORT_HEADER_SIZE};
 use crate::wire::seal::Keys;
@@ -38,8 +39,9 @@ impl Conn {
         match &mut self.phase {
             Phase::Connecting { attempt, due, .. } if attempt.cookies < COOKIES_MAX => {
                 attempt.cookies += 1;
-                attempt.init.cookie = Bytes::copy_from_slice(&cookie);
-                attempt.setup = attempt.init.datagram(self.id.0);
+                for offer in &mut attempt.offers {
+                    offer.init.cookie = Bytes::copy_from_slice(&cookie);
+                }
                 *due = true;
             }
             _ => cx.counters.dropped_unexpected += 1,
@@ -52,24 +54,34 @@ impl Conn {
             cx.counters.dropped_unexpected += 1;
             return Ok(false);
         };
-        let Ok(payload) = attempt.handshake.read(message) else {
+        let is_valid = |key| cx.securities.iter().any(|security| security.key_id() == key);
+        // A key may have been dropped since it was offered.
+        let mut offers = attempt.offers.iter_mut().filter(|offer| offer.key.is_none() || is_valid(offer.key));
+        let Some((payload, offer)) =
+            offers.find_map(|offer| Some((offer.handshake.read(message).ok()?, offer)))
+        else {
             cx.counters.dropped_bad_seal += 1;
             return Ok(false);
         };
         let (remote_id, peer) = Params::read_second(payload)?;
-        let identity = attempt.handshake.identity();
-        if !cx.security.allows(&identity) {
+        let identity = offer.handshake.identity();
+        let is_offered = |security: &&Security| offer.key.is_none() || security.key_id() == offer.key;
+        let security = cx.securities.iter().filter(is_offered).find(|security| security.allows(&identity));
+        let Some(security) = security else {
             cx.counters.refused_identities += 1;
             self.end(cx, LostReason::Refused { identity }, None);
             return Ok(false);
-        }
-        if cx.security.has_third_message() {
-            let message = attempt.handshake.write(&attempt.params).map_err(|_| Malformed("handshake"))?;
-            let third = Message { mode: cx.security.wire_mode(), message: message.into() };
+        };
+        self.key = security.key_id();
+        if security.has_third_message() {
+            let handshake = &mut offer.handshake;
+            let message = handshake.use_shared_key(security).and_then(|()| handshake.write(&attempt.params));
+            let message = message.map_err(|_| Malformed("handshake"))?;
+            let third = Message { mode: security.wire_mode(), message: message.into() };
             self.third =
                 Some(Third::new(cx.now, cx.now + cx.config.setup_timeout, third.third(remote_id, self.id.0)));
         }
-        self.keys = Keys::new(cx.now, attempt.handshake.secrets());
+        self.keys = Keys::new(cx.now, offer.handshake.secrets());
         self.identity = identity;
         // After several INITs it is unknown which one was answered (Karn's algorithm, RFC 6298 section 3).
         if *sent == 1 {
@@ -98,7 +110,7 @@ impl Conn {
         let peer = Params::read_only(payload)?;
         self.identity = handshake.identity();
         self.keys = Keys::new(cx.now, handshake.secrets());
-        if !cx.security.allows(&self.identity) {
+        if !cx.securities.newest().allows(&self.identity) {
             cx.counters.refused_identities += 1;
             // The layer above does not know the connection, so it gets no event.
             let until = cx.now + CLOSING_MAX;
@@ -117,7 +129,7 @@ impl Conn {
             // A list with our version in it does not answer our INIT.
             Phase::Connecting { attempt, .. } if !supported.contains(&VERSION) => {
                 // The list may be forged. With encryption, an authentic REPLY may still arrive.
-                if cx.security.is_encrypted() {
+                if cx.securities.newest().is_encrypted() {
                     attempt.supported = Some(supported);
                 } else {
                     self.end(cx, LostReason::Version { supported }, None);

@@ -35,11 +35,15 @@ impl Conn {
     pub(crate) fn pack(&mut self, cx: &mut Cx<'_>, fill: bool, buf: &mut Vec<u8>) -> Option<Packed> {
         match &mut self.phase {
             Phase::Connecting { attempt, due, sent, .. } => {
-                if !std::mem::take(due) {
+                if !*due {
                     return None;
                 }
-                *sent += 1;
-                buf.extend_from_slice(&attempt.setup);
+                buf.extend_from_slice(&attempt.offers[attempt.next_offer].init.datagram(self.id.0));
+                attempt.next_offer = (attempt.next_offer + 1) % attempt.offers_sent;
+                if attempt.next_offer == 0 {
+                    *due = false;
+                    *sent += 1;
+                }
                 Some(Packed::plain(self.remote))
             }
             Phase::Accepting { accepted, due, .. } => {

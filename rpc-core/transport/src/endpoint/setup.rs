@@ -14,8 +14,8 @@ use bytes::Bytes;
 use rpc_core_runtime::Instant;
 
 use super::{Conn, ConnId, Cx, Endpoint, Way, cx};
-use crate::conn::{Accepted, Attempt, SETUP_BACKOFF_MIN};
-use crate::security::{CookieKey, Handshake, Identity, Pending, Prologue, Security};
+use crate::conn::{Accepted, Attempt, Offer, SETUP_BACKOFF_MIN};
+use crate::security::{CookieKey, Handshake, Identity, KeyId, KeySet, Pending, Prologue, Security};
 use crate::wire::packet::{self, LONG_HEADER_SIZE, LongKind, RESET_SIZE, SHORT_HEADER_SIZE};
 use crate::wire::seal::{self, Keys};
 use crate::wire::setup::{self, Init, Message, Params, VERSIONS};
@@ -33,20 +33,42 @@ pub(super) struct Long {
 /// Begins the setup exchange of a new connection.
 pub(super) fn attempt(endpoint: &mut Endpoint, id: ConnId) -> Attempt {
     let prologue = Prologue::new(VERSION, id.0, VERSIONS);
-    let ephemeral = ephemeral(endpoint);
     let params = params(endpoint).payload(None);
-    let payload = if endpoint.security.has_third_message() { Vec::new() } else { params.clone() };
-    let started = Handshake::initiate(&endpoint.security, &prologue, ephemeral)
-        .and_then(|mut handshake| Ok((handshake.write(&payload)?, handshake)));
+    let securities = endpoint.keys.securities.clone();
+    let mut offers = Vec::new();
+    if endpoint.security.has_third_message() {
+        // The shared key is not needed before the third message. The acceptor chooses one of those that are named here.
+        let named: Vec<u8> =
+            securities.iter().rev().filter_map(Security::key_id).flat_map(|id| id.0).collect();
+        offers.push(offer(securities.newest(), None, &prologue, ephemeral(endpoint), &named));
+    } else {
+        // An acceptor is silent about a key that it does not have, so each key has an INIT of its own.
+        for security in securities.iter().rev() {
+            offers.push(offer(security, security.key_id(), &prologue, ephemeral(endpoint), &params));
+        }
+    }
+    Attempt::new(offers, params)
+}
+
+/// Begins a handshake, whose first message has `payload`.
+fn offer(
+    security: &Security,
+    key: Option<KeyId>,
+    prologue: &Prologue,
+    ephemeral: [u8; 32],
+    payload: &[u8],
+) -> Offer {
+    let started = Handshake::initiate(security, prologue, ephemeral)
+        .and_then(|mut handshake| Ok((handshake.write(payload)?, handshake)));
     // The first message uses only local data, so no peer can make it fail.
     let (message, handshake) = started.expect("a handshake with keys of the right length begins");
     let init = Init {
         versions: VERSIONS.to_vec(),
-        mode: endpoint.security.wire_mode(),
+        mode: security.wire_mode(),
         cookie: Bytes::new(),
         message: message.into(),
     };
-    Attempt::new(id, init, handshake, params)
+    Offer { key, init, handshake }
 }
 
 /// Handles a setup packet.
@@ -115,9 +137,13 @@ pub(super) fn on_unknown(
     pn_low: u32,
     datagram: &Bytes,
 ) {
-    let keys = [endpoint.reset_key.as_ref(), endpoint.client_reset_key.as_ref()];
-    let reset = packet::read_reset(datagram, keys[0]);
-    let reset = reset.or_else(|| keys[1].and_then(|key| packet::read_reset(datagram, Some(key))));
+    let of_clients = endpoint.keys.client_resets.iter().filter(|key| key.is_some());
+    let reset = endpoint
+        .keys
+        .resets
+        .iter()
+        .chain(of_clients)
+        .find_map(|key| packet::read_reset(datagram, key.as_ref()));
     if let Some((remote_id, pn_low)) = reset {
         let id = endpoint.by_remote.get(&(way.remote, remote_id)).copied();
         if let Some(id) = id
@@ -146,9 +172,13 @@ pub(super) fn on_unknown(
         return;
     }
     endpoint.counters.resets_sent += 1;
-    let key = endpoint.client_reset_key.as_ref().filter(|_| dcid & 1 == 1).or(endpoint.reset_key.as_ref());
-    let reset = packet::reset(dcid, pn_low, key, &mut endpoint.random);
-    send_stray(endpoint, way, reset);
+    let is_client = endpoint.keys.accepts_clients() && dcid & 1 == 1;
+    let keys = if is_client { &endpoint.keys.client_resets } else { &endpoint.keys.resets };
+    // The key of a forgotten connection is unknown. Two resets are still less than three times the packet.
+    let resets = keys.map(|key| packet::reset(dcid, pn_low, key.as_ref(), &mut endpoint.random));
+    for reset in resets.iter() {
+        send_stray(endpoint, way, reset.clone());
+    }
 }
 
 /// Ends all connections of `client_id` that belong to another process than `epoch`.
@@ -203,10 +233,10 @@ fn on_init(
         endpoint.counters.dropped_downgrade += 1;
         return Ok(());
     }
-    let Some(security) = endpoint.security.accepted(init.mode).cloned() else {
+    if endpoint.security.accepted(init.mode).is_none() {
         endpoint.counters.dropped_wrong_mode += 1;
         return Ok(());
-    };
+    }
     if let Some(slot) =
         endpoint.by_remote.get(&(way.remote, header.scid)).and_then(|id| endpoint.conns.get_mut(id))
     {
@@ -221,7 +251,14 @@ fn on_init(
         return Ok(());
     }
     let id = ConnId(endpoint.unused_id(init.mode != endpoint.security.wire_mode()));
-    let Some(accepted) = accept(endpoint, &security, now, id, header, init)? else {
+    let mut accepted = None;
+    for security in candidates(&endpoint.keys.securities, header, &init) {
+        accepted = accept(endpoint, &security, now, id, header, &init)?;
+        if accepted.is_some() {
+            break;
+        }
+    }
+    let Some(accepted) = accepted else {
         endpoint.counters.dropped_bad_seal += 1;
         return Ok(());
     };
@@ -275,6 +312,24 @@ fn has_all_guests(endpoint: &Endpoint) -> bool {
     endpoint.guests.len() >= GUESTS_MAX
 }
 
+/// Returns the protections with which an INIT may have been made, in the order in which they are tried.
+fn candidates(securities: &KeySet<Security>, header: Long, init: &Init) -> Vec<Security> {
+    let mut candidates: Vec<_> =
+        securities.iter().rev().filter_map(|it| it.accepted(init.mode)).cloned().collect();
+    if let [new, _] = &candidates[..]
+        && new.has_third_message()
+    {
+        // Either key can read this first message, so its payload decides. Clients of earlier versions name no key, and
+        // keep the old one. The ephemeral key is not used for reading.
+        let prologue = Prologue::new(header.version, header.scid, &init.versions);
+        let named = Handshake::accept(new, &prologue, [0; 32]).and_then(|mut it| it.read(&init.message));
+        let named = named.unwrap_or_default();
+        let has_new = new.key_id().is_some_and(|id| named.chunks(KeyId::SIZE).any(|named| named == id.0));
+        candidates.remove(usize::from(has_new));
+    }
+    candidates
+}
+
 /// Reads message 1 and writes message 2; returns `None` if message 1 cannot be read.
 fn accept(
     endpoint: &mut Endpoint,
@@ -282,7 +337,7 @@ fn accept(
     now: Instant,
     id: ConnId,
     header: Long,
-    init: Init,
+    init: &Init,
 ) -> Result<Option<Accepted>, Malformed> {
     let prologue = Prologue::new(header.version, header.scid, &init.versions);
     let ephemeral = ephemeral(endpoint);
@@ -296,11 +351,12 @@ fn accept(
             return Ok(None);
         };
         return Ok(Some(Accepted {
-            first: init.message,
+            first: init.message.clone(),
             setup: reply(second),
             pending: Some(pending),
             params: None,
             identity: Identity::None,
+            key: security.key_id(),
             keys: Keys::None,
         }));
     }
@@ -310,11 +366,12 @@ fn accept(
     let params = Params::read_only(first)?;
     let Ok(second) = handshake.write(&payload) else { return Ok(None) };
     Ok(Some(Accepted {
-        first: init.message,
+        first: init.message.clone(),
         setup: reply(second),
         pending: None,
         params: Some(params),
         identity: handshake.identity(),
+        key: security.key_id(),
         keys: Keys::new(now, handshake.secrets()),
     }))
 }

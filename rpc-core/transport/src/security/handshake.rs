@@ -113,6 +113,14 @@ impl Handshake {
         Ok(payload)
     }
 
+    /// Takes the shared key of `security` for the third message. The second one has shown which key the acceptor uses.
+    pub(crate) fn use_shared_key(&mut self, security: &Security) -> Result<(), HandshakeError> {
+        if let (Some(noise), Mode::NodeKeys { shared, .. }) = (&mut self.noise, &security.mode) {
+            noise.set_psk(3, shared.bytes())?;
+        }
+        Ok(())
+    }
+
     /// Returns the identity of the other side so far. It is proven only when the handshake is complete.
     pub const fn identity(&self) -> Identity {
         self.identity

@@ -4,13 +4,15 @@
 //! rpc-core shared key 1          rpc-core node key 1
 //! <64 hex digits>                <64 hex digits>
 //! ```
-//! Lines end with a newline. White space at the end is ignored.
+//! Lines end with a newline. White space at the end is ignored. A second shared key may follow the first, see
+//! [`KeySet`].
 
 use std::fmt;
 use std::str::FromStr;
 
 use curve25519_dalek::montgomery::MontgomeryPoint;
 
+use super::KeySet;
 use super::packet_key::derive;
 
 const SHARED_TITLE: &str = "rpc-core shared key 1";
@@ -33,6 +35,16 @@ impl SharedKey {
     /// Returns the text format, which contains the secret.
     pub fn to_text(&self) -> String {
         text(SHARED_TITLE, &self.0)
+    }
+
+    /// Returns the public name of this key.
+    pub fn id(&self) -> KeyId {
+        KeyId::of(&self.of_server().public())
+    }
+
+    /// Parses a text with exactly one key.
+    pub(super) fn parse_one(text: &str) -> Result<Self, KeyError> {
+        parse(SHARED_TITLE, text).map(Self)
     }
 
     /// Returns the keys that all clients without this key have. This key cannot be computed from them.
@@ -61,11 +73,38 @@ pub struct ClientKeys {
     pub server: PublicKey,
 }
 
+impl ClientKeys {
+    /// Returns the public name of the shared key from which these keys were computed.
+    pub fn id(&self) -> KeyId {
+        KeyId::of(&self.server)
+    }
+}
+
+/// Public name of a shared key, which tells nothing about its secret. Its text format is 16 hex digits.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub struct KeyId(pub(crate) [u8; Self::SIZE]);
+
+impl KeyId {
+    pub(crate) const SIZE: usize = 8;
+
+    /// Returns the beginning of the servers' public key, which clients without the shared key know too.
+    fn of(server: &PublicKey) -> Self {
+        Self(std::array::from_fn(|index| server.0[index]))
+    }
+}
+
+impl fmt::Display for KeyId {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.0.iter().try_for_each(|byte| write!(f, "{byte:02x}"))
+    }
+}
+
 impl FromStr for SharedKey {
     type Err = KeyError;
 
+    /// Parses a key. Of two keys, it returns the old one.
     fn from_str(text: &str) -> Result<Self, KeyError> {
-        parse(SHARED_TITLE, text).map(Self)
+        text.parse().map(|keys: KeySet<Self>| keys.oldest().clone())
     }
 }
 
