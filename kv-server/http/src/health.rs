@@ -1,34 +1,23 @@
 //! Requests of load balancers and operators: health and metrics.
 
+mod probes;
+
 use std::time::Duration;
 
 use hyper::StatusCode;
 use kv_port::Error;
-use serde_json::json;
 
 use crate::gateway::Gateway;
 use crate::reply::{self, HttpReply, Type};
 
 /// Returns whether a path belongs to this module.
 pub(crate) fn has(path: &str) -> bool {
-    ["/livez", "/readyz", "/health", "/metrics"].contains(&path)
+    path == "/metrics" || probes::has(path)
 }
 
-/// Serves a request for health or metrics.
-pub(crate) async fn serve(gateway: &Gateway, path: &str) -> HttpReply {
-    let problem = match path {
-        "/livez" => dead(gateway).await,
-        "/readyz" | "/health" => unready(gateway).await,
-        _ => return metrics(gateway),
-    };
-    let status = if problem.is_none() { StatusCode::OK } else { StatusCode::SERVICE_UNAVAILABLE };
-    match (path, problem) {
-        // In the form of etcd.
-        ("/health", None) => reply::json(status, &json!({"health": "true"})),
-        ("/health", Some(problem)) => reply::json(status, &json!({"health": "false", "reason": problem})),
-        (_, None) => reply::whole(status, Type::Text, "ok\n"),
-        (_, Some(problem)) => reply::whole(status, Type::Text, format!("{problem}\n")),
-    }
+/// Serves a request for health or metrics. `query` is the text after the `?`.
+pub(crate) async fn serve(gateway: &Gateway, path: &str, query: Option<&str>) -> HttpReply {
+    if probes::has(path) { probes::serve(gateway, path, query).await } else { metrics(gateway) }
 }
 
 /// Returns why the process or its disk does not work.

@@ -300,7 +300,7 @@ impl Router {
             Form::Health => {
                 drop(upload);
                 let _serving = link.serve_guest();
-                return Box::pin(health::serve(&self.gateway, path)).await;
+                return Box::pin(health::serve(&self.gateway, path, parts.uri.query())).await;
             }
             Form::Page => return page::serve(&self.gateway.runtime),
             Form::Misdirected => return reply::whole(StatusCode::NOT_FOUND, Type::Text, ONLY_MONITORING),

@@ -114,7 +114,7 @@ navigate();
 repeat(poll);
 repeat(async () => {
   try {
-    const { ok, body } = await send('/readyz');
-    known.ready = ok ? 'ok' : body.trim();
+    const { ok, body } = await send('/readyz/linearizable_read');
+    known.ready = ok ? 'ok' : body.replace(/^.*? failed: /, '').trim();
   } catch { /* `poll` tells that there is no connection. */ }
 });

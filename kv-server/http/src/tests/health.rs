@@ -27,7 +27,7 @@ async fn a_node_that_is_starting_is_alive() {
     assert_eq!(port.plain("GET", "/livez", "").await.status, 200);
     starting.store(false, Ordering::Relaxed);
     let answer = port.plain("GET", "/livez", "").await;
-    assert_eq!((answer.status.as_u16(), answer.text()), (503, "no answer\n"));
+    assert_eq!((answer.status.as_u16(), answer.text()), (503, "[-]serializable_read failed: no answer\n\n"));
 }
 
 /// As a removed member, whose reads another one answers.

@@ -225,7 +225,9 @@ async fn a_method_that_a_path_does_not_have_is_refused_with_those_that_it_has() 
 #[tokio::test]
 async fn health_is_told_to_load_balancers() {
     let port = Port::open();
-    for (path, expected) in [("/livez", "ok\n"), ("/readyz", "ok\n"), ("/health", "{\"health\":\"true\"}")] {
+    for (path, expected) in
+        [("/livez", "ok\n"), ("/readyz", "ok\n"), ("/health", r#"{"health":"true","reason":""}"#)]
+    {
         assert_eq!(port.plain("GET", path, "").await.text(), expected);
     }
     port.store.state().ready = false;
