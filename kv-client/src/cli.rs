@@ -24,6 +24,7 @@ mod history;
 mod hold;
 mod input;
 mod json;
+mod key;
 mod leader;
 mod learners;
 mod lease;
@@ -62,7 +63,6 @@ use clap::builder::{EnumValueParser, PathBufValueParser};
 use clap::{Args, Parser, Subcommand, ValueEnum};
 use kv_client::terminal;
 use rpc_core::plant;
-use rpc_core::security::Security;
 use tokio::signal::unix::{SignalKind, signal};
 
 use self::context::Context;
@@ -192,6 +192,7 @@ enum Remote {
     User(user::User),
     Role(role::Role),
     Auth(auth::Auth),
+    Key(key::Key),
     Admin(admin::Admin),
     Health(health::Health),
     Wait(wait::Wait),
@@ -230,13 +231,12 @@ fn connect(global: Global, command: Remote) -> Exit {
         Ok(runtime) => runtime,
         Err(error) => return Exit::Failure.because(format_args!("cannot start: {error}")),
     };
-    let security = match global.key_file.as_deref().map(input::key) {
-        None => Security::insecure(),
-        Some(Ok(key)) => key.security(),
-        Some(Err(why)) => return Exit::Usage.because(why),
+    let keys = match global.key_file.as_deref().map(input::key).transpose() {
+        Ok(keys) => keys,
+        Err(why) => return Exit::Usage.because(why),
     };
     let exit = runtime.block_on(async {
-        match Context::new(global, security) {
+        match Context::new(global, keys) {
             Ok(context) => {
                 let exit = run(command, &context).await;
                 context.leave().await;
@@ -328,6 +328,7 @@ async fn dispatch(command: Remote, context: &Context) -> Exit {
         Remote::Snapshot(snapshot) => snapshot.run(context).await,
         Remote::User(user) => user.run(context).await,
         Remote::Role(role) => role.run(context).await,
+        Remote::Key(key) => key.run(context).await,
         Remote::Auth(auth) => auth.run(context).await,
         Remote::Admin(admin) => admin.run(context).await,
         Remote::Health(health) => health.run(context).await,

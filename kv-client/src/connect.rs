@@ -10,7 +10,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use rpc_core::driver::key_file::{self, KeyFileError};
+use rpc_core::driver::key_file::KeyFileError;
 use rpc_core::driver::names::SystemNames;
 use rpc_core::driver::system;
 use rpc_core::driver::udp::UdpSocket;
@@ -21,8 +21,8 @@ use rpc_core::security::Security;
 
 use crate::client::{Client, TIMEOUT_DEFAULT};
 use crate::endpoint::{BadEndpoint, Endpoint};
+use crate::key_source::KeySource;
 use crate::outcome::Refusal;
-use crate::user_key::Key;
 
 /// Options of [`Client::connect`]; `.await` connects.
 #[derive(Clone, Debug)]
@@ -58,7 +58,8 @@ impl Client {
 }
 
 impl Connect {
-    /// Encrypts all packets with the key in this file: that of the cluster, or that of a user.
+    /// Encrypts all packets with the key in this file: that of the cluster, or that of a user. The client reads the
+    /// file again every second, and so follows a change of the cluster's key.
     pub fn key_file(mut self, path: impl Into<PathBuf>) -> Self {
         self.key_file = Some(path.into());
         self
@@ -75,10 +76,9 @@ impl Connect {
         if endpoints.is_empty() {
             return Err(ConnectError::NoEndpoint);
         }
-        let security = match self.key_file {
-            Some(path) => key_file::read_as::<Key>(&path).map_err(ConnectError::KeyFile)?.security(),
-            None => Security::insecure(),
-        };
+        let keys =
+            self.key_file.as_deref().map(KeySource::open).transpose().map_err(ConnectError::KeyFile)?;
+        let security = keys.as_ref().map_or_else(Security::insecure, KeySource::security);
         let handle = tokio::runtime::Handle::try_current().map_err(|_| ConnectError::NoRuntime)?;
         let runtime = system::runtime(handle);
         let mut transport = endpoint::Config { calls_max: CALLS_MAX, ..endpoint::Config::default() };
@@ -89,6 +89,9 @@ impl Connect {
             .config(transport)
             .start(UdpSocket::any().map_err(ConnectError::Socket)?)
             .map_err(|error| ConnectError::Socket(io::Error::other(error)))?;
+        if let Some(keys) = keys {
+            keys.follow(&runtime, peer.clone());
+        }
         let client = Client::builder(runtime, peer)
             .endpoints(endpoints)
             .resolver(Arc::new(SystemNames))

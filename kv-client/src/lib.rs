@@ -37,6 +37,7 @@ mod election;
 mod endpoint;
 pub mod flows;
 mod inner;
+mod key_source;
 mod lease;
 mod ledger;
 mod local;
@@ -72,6 +73,8 @@ pub use commit::Commit;
 pub use connect::{CALLS_MAX, Connect, ConnectError};
 pub use election::{Election, Lead, Leaders};
 pub use endpoint::{BadEndpoint, Endpoint, NoNames};
+#[doc(hidden)]
+pub use key_source::KeySource;
 pub use lease::KeptLease;
 pub use local::{LocalAnswer, LocalCall, LocalNode};
 pub use lock::{HeldLock, Lock};

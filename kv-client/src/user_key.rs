@@ -8,17 +8,20 @@
 //! <64 hex digits>             shared key of all users
 //! <64 hex digits>             public key of the cluster
 //! ```
-//! The last two are computed from the cluster's key, which cannot be computed from them.
+//! The last two are computed from the cluster's key, which cannot be computed from them. While the cluster has two
+//! keys, the last three lines follow once more for the new one. Earlier versions ignore them.
 
 use std::fmt::Write;
-use std::str::FromStr;
+use std::str::{FromStr, Lines};
 
-use rpc_core::security::{ClientKeys, KeyError, NodeKey, PublicKey, Security, SharedKey};
+use rpc_core::security::{
+    ClientKeys, KeyError, KeyRing, KeySet, NodeKey, PublicKey, RingKeys, Security, SharedKey,
+};
 
 /// Content of a key file of a client.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Key {
-    /// Key of the cluster, whose holders may do everything.
+    /// Key of the cluster, whose holders may do everything. Of a file with two keys, it is the old one.
     Cluster(SharedKey),
     /// Key of a user.
     User(UserKey),
@@ -28,7 +31,7 @@ pub enum Key {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct UserKey {
     own: NodeKey,
-    keys: ClientKeys,
+    keys: KeySet<ClientKeys>,
 }
 
 impl Key {
@@ -36,7 +39,7 @@ impl Key {
     pub fn security(self) -> Security {
         match self {
             Self::Cluster(key) => Security::shared_key(key),
-            Self::User(UserKey { own, keys }) => Security::client(keys, own),
+            Self::User(key) => KeyRing::new(key.into_ring_keys()).security(),
         }
     }
 }
@@ -44,7 +47,18 @@ impl Key {
 impl UserKey {
     /// Creates the key of a user of the cluster with the key `cluster`. `random` must be random.
     pub fn new(cluster: &SharedKey, random: [u8; 32]) -> Self {
-        Self { own: NodeKey::new(random), keys: cluster.for_clients() }
+        Self { own: NodeKey::new(random), keys: KeySet::one(cluster.for_clients()) }
+    }
+
+    /// Creates the key of a user from its private key, and the part for each key of the cluster.
+    #[doc(hidden)]
+    pub fn of_parts(own: NodeKey, keys: KeySet<ClientKeys>) -> Self {
+        Self { own, keys }
+    }
+
+    /// Returns the content for a [`KeyRing`].
+    pub fn into_ring_keys(self) -> RingKeys {
+        RingKeys::Client(self.keys, self.own)
     }
 
     /// Returns the public key, which the cluster must know ([`crate::api::AuthChange::SetKey`]).
@@ -54,10 +68,38 @@ impl UserKey {
 
     /// Returns the content of the key file, which contains the secrets.
     pub fn to_text(&self) -> String {
-        let mut text = format!("{TITLE}\n{}{}", self.own.to_text(), self.keys.shared.to_text());
-        // A String never fails.
-        let _ = writeln!(text, "{}", self.keys.server);
+        format!("{TITLE}\n{}{}", self.own.to_text(), Self::cluster_keys_text(&self.keys))
+    }
+
+    /// Returns the lines of a key file that are the same for all users.
+    #[doc(hidden)]
+    pub fn cluster_keys_text(keys: &KeySet<ClientKeys>) -> String {
+        let mut text = String::new();
+        for ClientKeys { shared, server } in keys.iter() {
+            // A String never fails.
+            let _ = writeln!(text, "{}{server}", shared.to_text());
+        }
         text
+    }
+
+    /// Parses the output of [`UserKey::cluster_keys_text`].
+    ///
+    /// # Errors
+    /// Fails if a line is missing or damaged.
+    #[doc(hidden)]
+    pub fn parse_cluster_keys(text: &str) -> Result<KeySet<ClientKeys>, KeyError> {
+        let mut lines = text.lines();
+        let mut next = || {
+            let shared = two_lines(&mut lines).parse()?;
+            Ok(ClientKeys { shared, server: lines.next().unwrap_or_default().parse()? })
+        };
+        let old = next()?;
+        match next() {
+            Ok(new) => Ok(KeySet::two(old, new)),
+            // Other text after the keys has always been ignored.
+            Err(KeyError::Title { .. }) => Ok(KeySet::one(old)),
+            Err(error) => Err(error),
+        }
     }
 }
 
@@ -69,11 +111,14 @@ impl FromStr for UserKey {
         if lines.next().map(str::trim_end) != Some(TITLE) {
             return Err(KeyError::Title { expected: TITLE });
         }
-        let mut two = || [lines.next().unwrap_or_default(), lines.next().unwrap_or_default()].join("\n");
-        let (own, shared) = (two().parse()?, two().parse()?);
-        let server = lines.next().unwrap_or_default().parse()?;
-        Ok(Self { own, keys: ClientKeys { shared, server } })
+        let own = two_lines(&mut lines).parse()?;
+        let rest: Vec<_> = lines.collect();
+        Ok(Self { own, keys: Self::parse_cluster_keys(&rest.join("\n"))? })
     }
+}
+
+fn two_lines(lines: &mut Lines<'_>) -> String {
+    [lines.next().unwrap_or_default(), lines.next().unwrap_or_default()].join("\n")
 }
 
 impl FromStr for Key {
@@ -93,6 +138,16 @@ const TITLE: &str = "kv user key 1";
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_key_for_two_keys_of_the_cluster_begins_as_that_for_the_old_one() {
+        let cluster = KeySet::two(SharedKey::new([3; 32]), SharedKey::new([4; 32]));
+        let key = UserKey::of_parts(NodeKey::new([7; 32]), cluster.map(SharedKey::for_clients));
+        let text = key.to_text();
+        assert!(text.starts_with(&UserKey::new(cluster.oldest(), [7; 32]).to_text()));
+        assert_eq!(text.parse(), Ok(key));
+        assert_eq!(text[..text.len() - 9].parse::<UserKey>(), Err(KeyError::Digits));
+    }
 
     #[test]
     fn a_key_reads_back_from_its_text() {

@@ -10,8 +10,8 @@ use std::time::Duration;
 
 use kv_client::api::{KvError, KvSessionsClient, Transaction, WriteOp};
 use kv_client::{
-    CALLS_MAX, Client, CommitOutcome, Endpoint, Outcome, Reason, Refusal, SystemNames, TIMEOUT_DEFAULT,
-    Token, Write, shell,
+    CALLS_MAX, Client, CommitOutcome, Endpoint, KeySource, Outcome, Reason, Refusal, SystemNames,
+    TIMEOUT_DEFAULT, Token, Write, shell,
 };
 use rpc_core::driver::system;
 use rpc_core::driver::udp::UdpSocket;
@@ -19,7 +19,7 @@ use rpc_core::endpoint;
 use rpc_core::peer::Peer;
 use rpc_core::rpc::Remote;
 use rpc_core::runtime::Runtime;
-use rpc_core::security::Security;
+use rpc_core::security::{KeyRing, Security};
 
 use super::output::{ErrorObject, note, print_json};
 use super::trace_id::{TraceFlag, id_text};
@@ -33,6 +33,8 @@ pub(crate) struct Context {
     pub(crate) quiet: bool,
     pub(crate) token_file: Option<PathBuf>,
     pub(crate) key_file: Option<PathBuf>,
+    /// Keys that were last found in the key file.
+    pub(crate) key_ring: Option<KeyRing>,
     peer: Peer,
     /// Value of `--timeout`.
     timeout: Option<Duration>,
@@ -52,11 +54,16 @@ pub(crate) struct Followed {
 }
 
 impl Context {
-    pub(crate) fn new(global: Global, security: Security) -> io::Result<Self> {
+    pub(crate) fn new(global: Global, keys: Option<KeySource>) -> io::Result<Self> {
+        let key_ring = keys.as_ref().map(|keys| keys.ring().clone());
+        let security = key_ring.as_ref().map_or_else(Security::insecure, KeyRing::security);
         let runtime = system::runtime(tokio::runtime::Handle::current());
         let endpoints = global.endpoints.into_iter().flat_map(|list| list.0).collect();
         let (client, peer) =
             connect(&runtime, security, endpoints, global.timeout.unwrap_or(TIMEOUT_DEFAULT))?;
+        if let Some(keys) = keys {
+            keys.follow(&runtime, peer.clone());
+        }
         Ok(Self {
             runtime,
             client,
@@ -64,6 +71,7 @@ impl Context {
             quiet: global.quiet,
             token_file: global.token_file,
             key_file: global.key_file,
+            key_ring,
             peer,
             timeout: global.timeout,
             in_doubt: Mutex::default(),

@@ -15,8 +15,8 @@ use anyhow::{Context as _, anyhow, bail};
 use bytes::Bytes;
 use clap::builder::{PossibleValue, TypedValueParser};
 use kv_client::api::{TTL_MS_MAX, TTL_MS_MIN, VALUE_SIZE_MAX};
-use kv_client::{BadEndpoint, Endpoint, Key, period};
-use rpc_core::driver::{key_file, text_file};
+use kv_client::{BadEndpoint, Endpoint, KeySource, period};
+use rpc_core::driver::text_file;
 
 use super::Exit;
 
@@ -138,9 +138,9 @@ pub(crate) fn value(argument: OsString) -> Result<Bytes, Exit> {
 }
 
 /// Reads a key file. The error is a sentence that names the file.
-pub(crate) fn key(path: &Path) -> anyhow::Result<Key> {
+pub(crate) fn key(path: &Path) -> anyhow::Result<KeySource> {
     // The text of this error includes its cause already.
-    key_file::read_as(path).map_err(|error| anyhow!("{error}"))
+    KeySource::open(path).map_err(|error| anyhow!("{error}"))
 }
 
 /// Reads the text in `path`, `-` for stdin, of at most `limit` bytes. A byte-order mark is left out.
@@ -206,7 +206,8 @@ const DURATION_MAX: Duration = Duration::from_secs(24 * 3600);
 
 #[cfg(test)]
 mod tests {
-    use rpc_core::security::SharedKey;
+    use rpc_core::driver::key_file;
+    use rpc_core::security::{KeySet, RingKeys, SharedKey};
 
     use super::*;
 
@@ -285,7 +286,7 @@ mod tests {
         let path = folder.path().join("key");
         let expected = SharedKey::new([7; 32]);
         key_file::write(&path, &expected).unwrap();
-        assert_eq!(key(&path).unwrap(), Key::Cluster(expected.clone()));
+        assert_eq!(key(&path).unwrap().ring().keys(), RingKeys::Shared(KeySet::one(expected.clone())));
         let name = path.display();
         // The file keeps its mode.
         let utf16: Vec<u8> = expected.to_text().encode_utf16().flat_map(u16::to_be_bytes).collect();

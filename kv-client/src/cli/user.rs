@@ -5,15 +5,16 @@ use std::path::{Path, PathBuf};
 
 use bytes::Bytes;
 use clap::{Args, Subcommand};
+use kv_client::UserKey;
 use kv_client::api::{AuthChange, AuthQuestion};
-use kv_client::{Key, UserKey};
 use rpc_core::driver::key_file;
+use rpc_core::security::{KeyRing, KeySet, NodeKey, RingKeys, SharedKey};
 
+use super::Exit;
 use super::auth::{change, print_names};
 use super::context::Context;
 use super::output::note;
 use super::password::PasswordFile;
-use super::{Exit, input};
 
 /// Manage users, who may do what their roles allow
 #[derive(Debug, Args)]
@@ -144,7 +145,7 @@ impl User {
 
 /// Returns the file for the key of a new user, or `None` without the cluster's key, which such keys need.
 fn default_file(name: &str, context: &Context) -> Result<Option<PathBuf>, Exit> {
-    if !matches!(context.key_file.as_deref().map(input::key), Some(Ok(Key::Cluster(_)))) {
+    if cluster_keys(context).is_none() {
         return Ok(None);
     }
     let file = PathBuf::from(format!("{name}.key"));
@@ -156,17 +157,23 @@ fn default_file(name: &str, context: &Context) -> Result<Option<PathBuf>, Exit> 
     Ok(Some(file))
 }
 
+/// Returns the keys of the cluster, if the command has them.
+fn cluster_keys(context: &Context) -> Option<KeySet<SharedKey>> {
+    match context.key_ring.as_ref().map(KeyRing::keys) {
+        Some(RingKeys::Shared(keys)) => Some(keys),
+        _ => None,
+    }
+}
+
 /// Creates the key of a user, and writes it to a new file.
 fn create(file: &Path, context: &Context) -> Result<UserKey, Exit> {
     let usage = |why: String| Exit::Usage.because(why);
-    let cluster = context.key_file.as_deref().map(input::key).transpose();
-    let cluster = cluster.map_err(|error| Exit::Usage.because(error))?;
-    let Some(Key::Cluster(cluster)) = cluster else {
+    let Some(cluster) = cluster_keys(context) else {
         return Err(usage("a key for a user needs the cluster's key: pass it with --key-file".to_owned()));
     };
     let mut random = [0; 32];
     context.runtime.fill_random(&mut random);
-    let key = UserKey::new(&cluster, random);
+    let key = UserKey::of_parts(NodeKey::new(random), cluster.map(SharedKey::for_clients));
     key_file::write_text(file, &key.to_text()).map_err(|error| usage(error.to_string()))?;
     Ok(key)
 }
