@@ -26,6 +26,7 @@ use crate::machine::KvMachine;
 use crate::measure::Measures;
 use crate::memory::{MEMORY_FULL, MESSAGE_SIZE_MAX, Shares};
 use crate::service::access::tell_changes;
+use crate::service::members_only::MEMBER_LABEL;
 use crate::service::{Running, Service, ServiceConfig, services};
 
 mod deprecated;
@@ -60,6 +61,8 @@ impl ServerConfig {
     /// Creates a configuration with default limits and timers.
     pub fn new(node: NodeConfig, security: Security) -> Self {
         let transport = Config { ack_delay_max: ACK_DELAY_MAX, calls_max: CALLS_MAX, ..Config::default() };
+        // Also for the other sockets of the node, which are created from this field.
+        let security = security.labelled(MEMBER_LABEL);
         let mut config = Self { node, security, enable_faults: false, requests_max: 16_384, transport };
         config.set_memory(MEMORY_FULL);
         config
@@ -145,7 +148,7 @@ impl Server {
                 boot.hold_level(level);
             }
             let users = Arc::clone(&service);
-            let security = security.accept_clients(move |key| users.knows_key(key));
+            let security = security.labelled(MEMBER_LABEL).accept_clients(move |key| users.knows_key(key));
             let builder = Peer::builder(runtime.clone())
                 .services(boot.services().merge(services(&service)))
                 .security(security)
@@ -158,9 +161,7 @@ impl Server {
             }?;
             let node = boot.start(peer.clone(), resolver);
             service.start(Running { node: node.clone(), peer: peer.clone() });
-            let changed = Arc::clone(&service.auth_changed);
-            runtime
-                .spawn("changed users", tell_changes(runtime.clone(), node.clone(), peer.clone(), changed));
+            runtime.spawn("changed users", tell_changes(Arc::clone(&service), node.clone(), peer.clone()));
             Ok(Self { runtime, node, peer, service, crossing: None })
         })
     }
@@ -197,6 +198,12 @@ impl Server {
     /// before anything is awaited after the start: until then, the answer is that the node has no HTTP port.
     pub fn tell_http_url(&self, url: String) {
         self.service.tell_http_url(url);
+    }
+
+    /// Refuses the requests of clients over UDP, except those for the state of the node. Call this before anything is
+    /// awaited after the start. Without a key, it does not keep out a program that poses as a member.
+    pub fn serve_members_only(&self) {
+        self.service.serve_members_only();
     }
 
     /// Returns the service, for the port in this process.

@@ -61,10 +61,12 @@ mod guesses;
 mod hash;
 mod history;
 mod http;
+mod keys;
 mod learners;
 mod lease_keys;
 mod leases;
 mod logins;
+pub(crate) mod members_only;
 mod operation;
 pub(crate) mod origin;
 mod owners;
@@ -108,6 +110,8 @@ pub(crate) struct Service {
     running: SetOnce<Running>,
     /// Set when the node starts to stop.
     draining: SetOnce<()>,
+    /// Set if the UDP port takes no requests of clients.
+    members_only: OnceLock<()>,
     in_flight: AtomicUsize,
     admission: Admission,
     pub(crate) removal: removal::Removal,
@@ -164,6 +168,7 @@ impl Service {
             faults,
             running: SetOnce::new(),
             draining: SetOnce::new(),
+            members_only: OnceLock::new(),
             in_flight: AtomicUsize::new(0),
             opens: Semaphore::new(write::OPENS_MAX),
             closing: Arc::default(),
@@ -657,6 +662,7 @@ pub(crate) fn services(service: &Arc<Service>) -> rpc_core::rpc::Services {
         .merge(kv_client::api::kv_audit_services(Arc::clone(service)))
         .merge(kv_client::api::kv_auth_services(Arc::clone(service)))
         .merge(kv_client::api::kv_http_services(Arc::clone(service)))
+        .merge(kv_client::api::kv_keys_services(Arc::clone(service)))
         .merge(kv_client::api::kv_learners_services(Arc::clone(service)))
         .merge(kv_client::api::kv_lease_keys_services(Arc::clone(service)))
         .merge(kv_client::api::kv_quorum_services(Arc::clone(service)))

@@ -22,7 +22,7 @@ use raft_node::machine::VersionsRead;
 use raft_node::outcome;
 use rpc_core::peer::{Peer, PeerInfo};
 use rpc_core::rpc::Ctx;
-use rpc_core::runtime::{Instant, Runtime};
+use rpc_core::runtime::Instant;
 use rpc_core::security::{Identity, PublicKey};
 use tokio::sync::Notify;
 
@@ -170,12 +170,14 @@ impl Service {
     /// Returns the client for which a call is made.
     ///
     /// # Errors
-    /// [`Error::Auth`] if the call comes with the key of a user who does not exist any more.
+    /// [`Error::Auth`] if the call comes with the key of a user who does not exist any more. [`KvError::Denied`] if
+    /// the UDP port is for members only.
     pub(super) async fn login(&self, origin: Origin<'_>) -> Result<Login, Error> {
         let ctx = match origin {
             Origin::Call(ctx) => ctx,
             Origin::Port { asker, .. } => return Ok(asker.login.clone()),
         };
+        self.check_sender(ctx)?;
         let Identity::Node(key) = ctx.identity else { return Ok(login_of(ctx)) };
         let running = self.running.wait().await;
         let found = running.node.look(|rows, _| login_with_key(rows, &key));
@@ -262,7 +264,8 @@ pub(super) fn put_key(op: &WriteOp) -> Option<Bytes> {
 
 /// Notifies requests of changes of users and roles, and closes the connections of keys that belong to no user any
 /// more, until the node stops.
-pub(crate) async fn tell_changes(runtime: Runtime, node: Node<KvMachine>, peer: Peer, changed: Arc<Notify>) {
+pub(crate) async fn tell_changes(service: Arc<Service>, node: Node<KvMachine>, peer: Peer) {
+    let Service { runtime, auth_changed: changed, members_only, .. } = &*service;
     let mut was_on = false;
     let mut told = None;
     while runtime.timeout(INTERVAL, node.stopped()).await.is_err() {
@@ -270,10 +273,7 @@ pub(crate) async fn tell_changes(runtime: Runtime, node: Node<KvMachine>, peer: 
         // The node notices a failed disk by itself.
         let (is_on, revision) = node.look(|rows, _| (auth::is_on(rows), revision(rows).unwrap_or_default()));
         if is_on && !was_on && !peer.security().is_encrypted() {
-            tracing::warn!(
-                "authentication is on, but UDP stays open: without a key file, every client that reaches this node \
-                 over UDP is root. Users protect only the HTTP port; start the nodes with --key-file"
-            );
+            warn_of_open_port(members_only.get().is_some());
         }
         was_on = is_on;
         let present = Some((is_on, revision, runtime.wall_ms() / REMINDER_MS));
@@ -288,6 +288,20 @@ pub(crate) async fn tell_changes(runtime: Runtime, node: Node<KvMachine>, peer: 
                 }
             }
         }
+    }
+}
+
+fn warn_of_open_port(is_for_members: bool) {
+    if is_for_members {
+        tracing::warn!(
+            "authentication is on, but the members have no key: a program that reaches this node over UDP and poses as \
+             a member can read and change all keys. Let only members reach that port, or give them a key"
+        );
+    } else {
+        tracing::warn!(
+            "authentication is on, but UDP stays open: without a key file, every client that reaches this node over \
+             UDP is root. Users protect only the HTTP port; start the nodes with --key-file"
+        );
     }
 }
 

@@ -17,7 +17,8 @@ use rpc_core::security::Security;
 
 use self::history::HistoryConfig;
 use self::settings::{ConfigError, Settings, variable_name};
-use self::values::{boolean, key, own_id, path_of, round_trip, socket_address};
+use self::values::{boolean, own_id, path_of, round_trip, socket_address};
+use crate::cluster_keys::ClusterKeys;
 use crate::http::{self, HttpConfig};
 
 mod file;
@@ -60,12 +61,15 @@ pub(crate) struct RunArgs {
     /// Let clients disturb the links of this node, for tests
     #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     pub(crate) enable_faults: Option<String>,
-    /// File with the cluster's key (see keygen). Without it, traffic is not encrypted
+    /// File with the cluster's key (see keygen); it is read again when it changes. Without it, traffic is not encrypted
     #[arg(long, value_name = "FILE")]
     pub(crate) key_file: Option<String>,
     /// Allow unencrypted traffic on addresses other than loopback
     #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     pub(crate) insecure: Option<String>,
+    /// Refuse clients at the UDP port, so that they must use the HTTP port
+    #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
+    pub(crate) members_only: Option<String>,
     /// TCP addresses of the HTTP port, as in 127.0.0.1:2379 or http://IP:PORT,https://IP:PORT [default: no HTTP port]
     #[arg(long, value_name = "IP:PORT")]
     pub(crate) http: Option<String>,
@@ -152,6 +156,9 @@ pub(crate) struct RunConfig {
     pub(crate) data: PathBuf,
     /// File with the cluster's key, for commands that are shown to the user.
     pub(crate) key_file: Option<PathBuf>,
+    /// Keys in that file.
+    pub(crate) keys: Option<ClusterKeys>,
+    pub(crate) members_only: bool,
     pub(crate) log: LogFilter,
     pub(crate) supervised: bool,
     pub(crate) rebuild: bool,
@@ -192,6 +199,7 @@ settings! {
     enable_faults,
     key_file,
     insecure,
+    members_only,
     log,
     replace_lost,
     memory,
@@ -245,8 +253,10 @@ impl RunConfig {
         };
         let insecure = settings.optional("insecure", boolean)?.unwrap_or(false);
         let key_file = settings.optional("key_file", path)?;
-        let security = match &key_file {
-            Some(file) => Security::shared_key(settings.required("key_file", |_| key(file))?),
+        let keys = settings.optional("key_file", |text| ClusterKeys::read(&path(text)?))?;
+        let members_only = settings.optional("members_only", boolean)?.unwrap_or(false);
+        let security = match &keys {
+            Some(keys) => keys.security(),
             None if !listen.ip().is_loopback() && !insecure => {
                 let problem = "is not loopback, and packets are not encrypted: name a --key-file \
                                (kv-server keygen), or add --insecure if the network is trusted";
@@ -291,6 +301,8 @@ impl RunConfig {
             audit_file,
             data,
             key_file,
+            keys,
+            members_only,
             log,
             supervised,
             rebuild,

@@ -10,6 +10,7 @@
 mod allocator;
 mod aside;
 mod audit_file;
+mod cluster_keys;
 mod config;
 mod dev;
 mod etcd_folder;
@@ -56,7 +57,7 @@ enum Verb {
     Restore(offline::RestoreArgs),
     /// Create a data folder from the data of one member, after the loss of a quorum
     Recover(offline::RecoverArgs),
-    /// Create the key that a cluster and its clients share
+    /// Create or change the key that a cluster and its clients share
     Keygen(keygen::KeygenArgs),
     /// Print completions for a shell
     Completions(manual::CompletionsArgs),

@@ -78,11 +78,16 @@ async fn run_node(runtime: Runtime, config: RunConfig, http: Option<HttpPort>) -
         listen,
         data,
         key_file,
+        keys,
+        members_only,
         rebuild,
         replace_lost,
         audit_file,
         ..
     } = config;
+    if let Some(keys) = keys {
+        keys.follow(&runtime).map_err(|error| Exit::Fatal(format!("no signal handlers: {error}")))?;
+    }
     let audit_file = audit_file.map(AuditFile::open).transpose()?;
     // Read every row: the damage may be in one that a start does not need.
     config.node.host.verify = rebuild;
@@ -126,6 +131,9 @@ async fn run_node(runtime: Runtime, config: RunConfig, http: Option<HttpPort>) -
             _ => break started?,
         }
     };
+    if members_only {
+        server.serve_members_only();
+    }
     server.tell_usage(Usage::of_this_process);
     if let Some(memory) = memory {
         server.limit_index(kv_server::memory::index_share(memory));

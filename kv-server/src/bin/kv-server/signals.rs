@@ -1,6 +1,7 @@
 //! Signals that ask the process to stop.
 //!
-//! SIGHUP means that a terminal was closed or that logs were rotated. It never stops a node. It stops `dev`,
+//! SIGHUP means that a terminal was closed or that logs were rotated. It never stops a node, which reads its key
+//! file and certificates again. It stops `dev`,
 //! whose cluster belongs to its terminal, unless `nohup` started it. Some programs rotate their logs at
 //! SIGUSR1 or SIGUSR2, so these have no effect either.
 
