@@ -11,7 +11,7 @@ from . import contract
 from .contract import Bytes, Change, Condition, Conditions, Entry, Found, Values
 from .environment import read_variable
 from .items import AsyncItems, Changes, Pages
-from .key_file import read_key
+from .key_file import KeyFile
 from .lease import AsyncLease, lease_id
 from .nodes import ENDPOINTS, Nodes, to_endpoints
 from .outcome import Committed, Compacted, NotCommitted, OutcomeLost, OutcomeUnknown, Unavailable
@@ -38,7 +38,7 @@ class AsyncClient:
     `endpoints`: nodes as `host:port`, asked in this order; one that can be reached suffices. The default is the
     environment variable `KV_ENDPOINTS`, or else the nodes of `kv-server dev`.
     `key_file`: the key of a user or of the cluster; everything is encrypted then. Needs the package `cryptography`.
-    The default is the environment variable `KV_KEY_FILE`.
+    The default is the environment variable `KV_KEY_FILE`. The client follows changes of the file.
     `timeout`: seconds that a request may take, with all retries, unless it names its own.
     """
 
@@ -54,7 +54,7 @@ class AsyncClient:
             self._endpoints = read_variable("KV_ENDPOINTS", to_endpoints) or to_endpoints(ENDPOINTS)
         else:
             self._endpoints = to_endpoints(endpoints)
-        self._key = read_variable("KV_KEY_FILE", read_key) if key_file is None else read_key(key_file)
+        self._key = read_variable("KV_KEY_FILE", KeyFile) if key_file is None else KeyFile(key_file)
         if self._key:
             try:
                 from .rpc import security  # noqa: F401

@@ -23,7 +23,7 @@ class Client:
     `endpoints`: nodes as `host:port`, asked in this order; one that can be reached suffices. The default is the
     environment variable `KV_ENDPOINTS`, or else the nodes of `kv-server dev`.
     `key_file`: the key of a user or of the cluster; everything is encrypted then. Needs the package `cryptography`.
-    The default is the environment variable `KV_KEY_FILE`.
+    The default is the environment variable `KV_KEY_FILE`. The client follows changes of the file.
     `timeout`: seconds that a request may take, with all retries, unless it names its own.
     """
 

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import os
 import string
+import time
 from collections.abc import Iterator
 from dataclasses import dataclass
 from typing import Union
@@ -11,6 +12,7 @@ from typing import Union
 TITLE = "rpc-core shared key 1"
 USER_TITLE = "kv user key 1"
 PRIVATE_TITLE = "rpc-core node key 1"
+READ_INTERVAL = 1.0  # seconds between two readings of the file of a busy client
 
 
 @dataclass(frozen=True, repr=False)  # no secrets in tracebacks
@@ -28,7 +30,47 @@ Key = Union[bytes, UserKey]
 """The key of a cluster, or of one of its users."""
 
 
+@dataclass(frozen=True, repr=False)
+class Keys:
+    """The content of a key file."""
+
+    newest: Key
+    old: Key | None = None
+    """The key before it, while the cluster changes its key."""
+
+
+class KeyFile:
+    """A key file with the keys that were last found in it. Creating it raises as `read_keys` does."""
+
+    def __init__(self, path: str | os.PathLike[str]) -> None:
+        self.keys = read_keys(path)
+        # The program may change its working folder. Links stay: Kubernetes replaces their targets.
+        self._path = os.path.abspath(path)
+        self._read_at = time.monotonic()
+
+    def read_again(self, interval: float = READ_INTERVAL) -> Keys:
+        """Reads the file unless that was done within `interval`. A file that cannot be used changes nothing."""
+        now = time.monotonic()
+        if now - self._read_at < interval:
+            return self.keys
+        self._read_at = now
+        try:
+            # A pipe can be read only once.
+            found = read_keys(self._path) if os.path.isfile(self._path) else self.keys
+        except (OSError, ValueError):
+            return self.keys
+        if isinstance(found.newest, UserKey) == isinstance(self.keys.newest, UserKey):
+            self.keys = found
+        return self.keys
+
+
 def read_key(path: str | os.PathLike[str]) -> Key:
+    """As `read_keys`. Of two keys, it returns the old one."""
+    keys = read_keys(path)
+    return keys.old or keys.newest
+
+
+def read_keys(path: str | os.PathLike[str]) -> Keys:
     """Raises OSError for a file that cannot be read, ValueError for one that others can use or that holds no key."""
     # Editors on Windows put a byte-order mark before the text.
     with open(os.fspath(path), encoding="utf-8-sig", errors="replace") as file:
@@ -45,16 +87,21 @@ def read_key(path: str | os.PathLike[str]) -> Key:
         raise ValueError(f"key file {path} holds no key: {error}") from None
 
 
-def _parse(text: str) -> Key:
+def _parse(text: str) -> Keys:
     title, _, rest = text.partition("\n")
     if title.rstrip() == TITLE:
-        return _digits(rest)
+        old, has_two, new = rest.partition(TITLE)
+        if not has_two:
+            return Keys(_digits(old))
+        return Keys(_digits(new.lstrip()), old=_digits(old))
     if title.rstrip() != USER_TITLE:
         raise ValueError(f'the first line is not "{TITLE}" or "{USER_TITLE}"')
     lines = iter(rest.split("\n"))
     private = _titled(lines, PRIVATE_TITLE)
-    shared = _titled(lines, TITLE)
-    return UserKey(private, shared, cluster=_digits(next(lines, "")))
+    first = UserKey(private, _titled(lines, TITLE), cluster=_digits(next(lines, "")))
+    if next(lines, "").rstrip() != TITLE:
+        return Keys(first)
+    return Keys(UserKey(private, _digits(next(lines, "")), cluster=_digits(next(lines, ""))), old=first)
 
 
 def _titled(lines: Iterator[str], title: str) -> bytes:

@@ -6,7 +6,7 @@ import asyncio
 import socket
 from typing import Any, Iterable, Optional, Tuple, TypeVar, Union
 
-from .key_file import Key, UserKey
+from .key_file import READ_INTERVAL, KeyFile, Keys, UserKey
 from .rpc.connection import Address, Connection
 from .rpc.errors import RpcError
 from .rpc.peer import Peer
@@ -73,8 +73,9 @@ class Nodes:
     """The endpoints are asked in their order. A node that answered stays preferred; one that failed is avoided for a
     while; the leader that an answer names becomes the preferred node once it was reached from here."""
 
-    def __init__(self, endpoints: list[Endpoint], key: Optional[Key]) -> None:
-        self.endpoints, self.key = endpoints, key
+    def __init__(self, endpoints: list[Endpoint], key_file: Optional[KeyFile]) -> None:
+        self.endpoints, self.key_file = endpoints, key_file
+        self.keys = key_file.keys if key_file else None
         self.peers: dict[int, asyncio.Task[Peer]] = {}  # by address family
         self.connections: dict[Address, asyncio.Task[Connection]] = {}
         self.avoided_until: dict[Address, float] = {}
@@ -90,6 +91,7 @@ class Nodes:
 
     def choose(self, busy: Iterable[Address]) -> Optional[Address]:
         """The node to ask now, which is none of `busy`; `None` if there is none."""
+        self._follow_key_file(READ_INTERVAL)
         now = asyncio.get_running_loop().time()
         known = [self.preferred] if self.preferred else []
         for endpoint in self.endpoints:
@@ -106,6 +108,14 @@ class Nodes:
             is_doubtful = not endpoint.addresses or not self.silent.isdisjoint(endpoint.addresses)
             if now - endpoint.looked_up >= (NAMES_PAUSE if is_doubtful else NAMES_AGE_MAX):
                 endpoint.lookup = asyncio.ensure_future(endpoint.look_up())
+
+    def _follow_key_file(self, interval: float) -> None:
+        """After a change of the keys, open calls go on, and new ones use new connections."""
+        keys = self.key_file.read_again(interval) if self.key_file else None
+        if keys != self.keys:
+            self.keys = keys
+            for connection in filter(None, map(result_of, self.connections.values())):
+                connection.peer_drains = True
 
     # --- what is known of them ---------------------------------------------------------------------------------------
 
@@ -170,8 +180,11 @@ class Nodes:
         family, any_address = (socket.AF_INET, "0.0.0.0") if len(address) == 2 else (socket.AF_INET6, "::")
         task = self.peers.get(family)
         if not task or is_over(task) and result_of(task) is None:
-            task = self.peers[family] = shared(_peer(self.key).bind((any_address, 0), family))
+            task = self.peers[family] = shared(_peer(self.keys).bind((any_address, 0), family))
         peer = await asyncio.shield(task)
+        # The last connection may have ended because its key was dropped.
+        self._follow_key_file(0)
+        _give_keys(peer, self.keys)
         return await peer.connect(address)
 
     def connection(self, address: Address) -> Optional[Connection]:
@@ -206,12 +219,28 @@ class Nodes:
                 socket_of_family.cancel()
 
 
-def _peer(key: Optional[Key]) -> Peer:
+def _peer(keys: Optional[Keys]) -> Peer:
+    key = keys.newest if keys else None
     if isinstance(key, UserKey):
         from .rpc.client_peer import ClientPeer  # It needs `cryptography`, which is optional.
 
         return ClientPeer(key.shared, key.private, key.cluster)
     return Peer(key)
+
+
+def _give_keys(peer: Peer, keys: Optional[Keys]) -> None:
+    """Sets the keys for the next connections of a peer that `_peer` made from the same kind of keys."""
+    if not keys:
+        return
+    if isinstance(keys.newest, UserKey):
+        from .rpc.client_peer import ClientPeer
+
+        assert isinstance(peer, ClientPeer)
+        users = [key for key in (keys.newest, keys.old) if isinstance(key, UserKey)]
+        peer.use_keys(keys.newest.private, {key.cluster: key.shared for key in users})
+    else:
+        assert not isinstance(keys.old, UserKey)
+        peer.key, peer.old_key = keys.newest, keys.old
 
 
 def shared(work: Any) -> asyncio.Task[Any]:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+from collections.abc import Mapping
 
 from cryptography.hazmat.primitives.asymmetric.x25519 import X25519PrivateKey
 
@@ -14,6 +15,7 @@ from .security import Noise
 from .wire import INIT, VERSION, Close, Frame, Long, setup_packet
 
 NOT_ALLOWED = 3  # code of CLOSE
+KEY_ID_SIZE = 8  # bytes
 PAUSE_MIN, PAUSE_MAX = 0.020, 1.0  # seconds between copies of the third message
 
 
@@ -68,15 +70,20 @@ class ClientPeer(Peer):
     def __init__(self, shared: bytes, private: bytes, acceptor: bytes) -> None:
         super().__init__(shared)
         self.mode = NODE_KEYS
-        self._shared, self._acceptor = shared, acceptor
+        self.use_keys(private, {acceptor: shared})
+
+    def use_keys(self, private: bytes, acceptors: Mapping[bytes, bytes]) -> None:
+        """Sets the keys of further connections. `acceptors`: each allowed public key with its shared key."""
+        self._acceptors = acceptors
         self._private = X25519PrivateKey.from_private_bytes(private)
 
     def first_payload(self) -> bytes:
-        return b""
+        return b"".join(public[:KEY_ID_SIZE] for public in self._acceptors)
 
     def handshake(self, initiator: bool, scid: int, versions: list[int]) -> Handshake:
         start = prologue(VERSION, scid, versions)
-        noise = Noise(self.mode, initiator, self._shared, start, static=self._private, expected=self._acceptor)
+        # The second message decides which shared key the third one uses.
+        noise = Noise(self.mode, initiator, b"", start, static=self._private, psks=self._acceptors)
         return ClientHandshake(noise, self.params.write())
 
     def on_reply(self, packet: Long, attempt: Attempt) -> Connection:

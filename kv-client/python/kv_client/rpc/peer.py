@@ -44,6 +44,19 @@ class Attempt:
         self.address, self.handshake, self.message = address, handshake, message
         self.connection: asyncio.Future[Connection] = asyncio.get_running_loop().create_future()
         self.cookie, self.retries = b"", 0
+        self.old: Optional[tuple[Handshake, bytes]] = None
+        """The handshake with the old key and its first message, once they are offered too (section 3.9)."""
+
+    def read_reply(self, message: bytes) -> bytes:
+        """The payload of the second message. Afterwards, `handshake` is the one that was answered."""
+        try:
+            return self.handshake.read(message)
+        except Malformed:
+            if not self.old:
+                raise
+            payload = self.old[0].read(message)
+            self.handshake = self.old[0]
+            return payload
 
 
 class Peer(asyncio.DatagramProtocol):
@@ -54,6 +67,8 @@ class Peer(asyncio.DatagramProtocol):
 
     def __init__(self, key: Optional[bytes] = None, **params: int) -> None:
         self.key, self.mode = key, SHARED_KEY if key else INSECURE
+        self.old_key: Optional[bytes] = None
+        """A second key for acceptors that do not have `key` yet."""
         identity = int.from_bytes(os.urandom(8), "big"), int.from_bytes(os.urandom(16), "big")
         self.params = Params(*identity)._replace(**params)
         self.attempts: dict[int, Attempt] = {}
@@ -145,6 +160,9 @@ class Peer(asyncio.DatagramProtocol):
                 self._send_init(scid, attempt)
                 await asyncio.wait([attempt.connection], timeout=min(pause, deadline - loop.time()))
                 pause = min(1.0, 2 * pause)
+                if self.old_key and not attempt.old and not attempt.connection.done():
+                    old = self._noise(True, self.old_key, scid, [wire.VERSION])
+                    attempt.old = old, old.write(self.first_payload())
             return attempt.connection.result()
         finally:
             del self.attempts[scid]
@@ -153,15 +171,17 @@ class Peer(asyncio.DatagramProtocol):
         return self.params.write()
 
     def handshake(self, initiator: bool, scid: int, versions: List[int]) -> Handshake:
-        if not self.key:
-            return Clear()
+        return self._noise(initiator, self.key, scid, versions) if self.key else Clear()
+
+    def _noise(self, initiator: bool, key: bytes, scid: int, versions: List[int]) -> Handshake:
         from .security import Noise
 
-        return Noise(self.mode, initiator, self.key, prologue(wire.VERSION, scid, versions))
+        return Noise(self.mode, initiator, key, prologue(wire.VERSION, scid, versions))
 
     def _send_init(self, scid: int, attempt: Attempt) -> None:
-        body = init_body([wire.VERSION], self.mode, attempt.cookie, attempt.message)
-        self.transmit(setup_packet(INIT, wire.VERSION, 0, scid, body, padded=True), attempt.address)
+        for message in [attempt.message, attempt.old[1]] if attempt.old else [attempt.message]:
+            body = init_body([wire.VERSION], self.mode, attempt.cookie, message)
+            self.transmit(setup_packet(INIT, wire.VERSION, 0, scid, body, padded=True), attempt.address)
 
     def on_retry(self, packet: Long, attempt: Attempt) -> None:
         attempt.cookie, attempt.retries = packet.body.take(packet.body.u(1)), attempt.retries + 1
@@ -169,7 +189,7 @@ class Peer(asyncio.DatagramProtocol):
             self._send_init(packet.dcid, attempt)
 
     def on_reply(self, packet: Long, attempt: Attempt) -> Connection:
-        payload = Reader(attempt.handshake.read(packet.body.take(packet.body.u(2))))
+        payload = Reader(attempt.read_reply(packet.body.take(packet.body.u(2))))
         remote, theirs = payload.u(8), Params.read(payload)
         packets = attempt.handshake.packets()
         connection = self.connection_type(self, attempt.address, packet.dcid, remote, packets, theirs)

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import hashlib
 import hmac
-from typing import Optional
+from typing import Mapping, Optional
 
 from cryptography.exceptions import InvalidTag
 from cryptography.hazmat.primitives.asymmetric.x25519 import X25519PrivateKey, X25519PublicKey
@@ -35,7 +35,8 @@ def reset_key(shared_key: bytes) -> bytes:
 class Noise:
     """Modes 1 and 2: The Noise Protocol Framework, revision 34, sections 5.1 to 5.3.
 
-    `expected`: the only public node key of the other side that is accepted.
+    `expected`: the only public node key of the other side that is accepted. `psks`: the same for several keys, each
+    with the shared key that replaces `psk` then.
     """
 
     def __init__(
@@ -47,10 +48,12 @@ class Noise:
         static: Optional[X25519PrivateKey] = None,
         ephemeral: Optional[X25519PrivateKey] = None,
         expected: Optional[bytes] = None,
+        psks: Optional[Mapping[bytes, bytes]] = None,
     ) -> None:
         name, messages = PATTERNS[mode]
         self.messages = list(messages)
         self.initiator, self.psk, self.expected = initiator, psk, expected
+        self.psks = psks
         self.own = {"s": static, "e": ephemeral or X25519PrivateKey.generate()}
         self.theirs: dict[str, X25519PublicKey] = {}
         self.hash = self.chain = name  # both names are as long as a hash
@@ -85,8 +88,10 @@ class Noise:
                 elif token == "s":
                     size = 48 if self.key else 32
                     public = self._decrypt_and_hash(message[:size])
-                    if self.expected not in (None, public):
+                    if self.expected not in (None, public) or self.psks and public not in self.psks:
                         raise ValueError("another node key")
+                    if self.psks:
+                        self.psk = self.psks[public]
                     self.theirs["s"] = X25519PublicKey.from_public_bytes(public)
                     message = message[size:]
                 else:
