@@ -25,6 +25,7 @@ pub(crate) mod level;
 mod member_records;
 mod pins;
 mod retention;
+mod roster;
 mod space;
 mod state_check;
 mod ticks;
@@ -56,6 +57,8 @@ pub(crate) fn start(life: &Arc<Lifecycle>, proposals: &Arc<Proposals>) {
         runtime.spawn("session room", sessions::keep(Arc::clone(&life), running.clone(), proposals));
         runtime.spawn("members", end_changes(Arc::clone(&life), running.clone()));
         runtime.spawn("member records", member_records::keep(Arc::clone(&life), running.clone()));
+        runtime.spawn("profile", roster::publish(Arc::clone(&life), running.clone()));
+        runtime.spawn("roster", roster::pursue(Arc::clone(&life)));
         runtime.spawn("watches", end_watches(Arc::clone(&life)));
         runtime.spawn("agreement", state_check::watch(Arc::clone(&life), running.clone()));
         runtime.spawn("shorten the log", shorten_log(Arc::clone(&life), running));

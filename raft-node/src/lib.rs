@@ -38,8 +38,10 @@ mod types;
 pub use config::NodeConfig;
 pub use network::resolver;
 pub use node::{Boot, Node};
-pub use outcome::ChangeError;
-pub use raft_types::{Learner, MemberChange, SnapshotProgress};
+pub use outcome::{ChangeError, RosterError};
+pub use raft_types::{
+    FindError, Learner, MemberChange, Profile, Roster, RosterChange, RosterMember, SnapshotProgress,
+};
 pub use requests::backup;
 pub use state::{host, machine, snapshot};
 pub use storage::StartError;

@@ -22,7 +22,7 @@ use std::time::Duration;
 use openraft::async_runtime::watch::{Watch, WatchReceiver, WatchSender};
 use openraft::errors::Fatal;
 use openraft::{Raft, ServerState};
-use raft_types::MemberChange;
+use raft_types::{MemberChange, Profile};
 use rpc_core::runtime::{Aborted, Instant, Runtime};
 use tokio::sync::SetOnce;
 
@@ -71,6 +71,8 @@ pub(crate) struct Lifecycle {
     pub(crate) history: HistorySettings,
     /// Format level above which this node does not let the cluster go.
     pub(crate) level_hold: OnceLock<u8>,
+    /// Name and URLs that this node publishes.
+    pub(crate) profile: OnceLock<Profile>,
     clock: ClusterClock,
     state: Mutex<State>,
     network: OnceLock<Arc<Network>>,
@@ -86,6 +88,8 @@ struct State {
     formation: Formation,
     /// The node has a cluster, but has not met another member since its start.
     is_stranger: bool,
+    /// Cluster that last answered at the address of each listed member, while this node is empty.
+    clusters_met: BTreeMap<u64, u128>,
 }
 
 /// Node that is a member with a running Raft.
@@ -178,10 +182,16 @@ impl Lifecycle {
             changed: tokio::sync::Mutex::new(None),
             history: HistorySettings::default(),
             level_hold: OnceLock::new(),
+            profile: OnceLock::new(),
             space: DiskSpace::new(disk.clone()),
             disk,
             log,
-            state: Mutex::new(State { is_stranger: identity.cluster.is_some(), identity, formation }),
+            state: Mutex::new(State {
+                is_stranger: identity.cluster.is_some(),
+                identity,
+                formation,
+                clusters_met: BTreeMap::new(),
+            }),
             network: OnceLock::new(),
             running: OnceLock::new(),
             phase,

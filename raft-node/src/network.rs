@@ -73,6 +73,8 @@ pub(crate) mod method {
     pub(crate) const ASK: &str = "ask";
     pub(crate) const READ_INDEX: &str = "read_index";
     pub(crate) const CHANGE: &str = "change";
+    pub(crate) const ROSTER: &str = "roster";
+    pub(crate) const PUBLISH: &str = "publish";
     pub(crate) const MARKS: &str = "marks";
     pub(crate) const LEARNERS: &str = "learners";
     pub(crate) const LEVEL: &str = "level";
@@ -82,7 +84,7 @@ pub(crate) mod method {
     /// Id of [`ASK`].
     pub(crate) const ASK_ID: MethodId = MethodId::of("raft.ask");
     /// Ids of all methods except [`ASK`]. They carry no proposals of clients.
-    pub(crate) const BESIDE_PROPOSALS: [MethodId; 17] = [
+    pub(crate) const BESIDE_PROPOSALS: [MethodId; 19] = [
         MethodId::of("raft.hello"),
         MethodId::of("raft.assign"),
         MethodId::of("raft.append"),
@@ -95,6 +97,8 @@ pub(crate) mod method {
         MethodId::of("raft.snapshot.finish"),
         MethodId::of("raft.read_index"),
         MethodId::of("raft.change"),
+        MethodId::of("raft.roster"),
+        MethodId::of("raft.publish"),
         MethodId::of("raft.marks"),
         MethodId::of("raft.learners"),
         MethodId::of("raft.level"),

@@ -20,7 +20,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use openraft::ServerState;
 use openraft::async_runtime::watch::WatchReceiver;
-use raft_types::{Learner, MemberChange};
+use raft_types::{Learner, MemberChange, Profile, Roster, RosterChange};
 use rpc_core::peer::Peer;
 use rpc_core::rpc::Services;
 use rpc_core::runtime::{Instant, Runtime};
@@ -41,7 +41,7 @@ use crate::measure::Events;
 use crate::network::{Network, method};
 use crate::outcome::{
     Age, ChangeError, CloseOutcome, Consistency, Hint, NodeRefusal, OpenOutcome, Read, ReadError,
-    WriteOutcome,
+    RosterError, WriteOutcome,
 };
 use crate::plant;
 use crate::probe::{self, Probe, ProbedEntry};
@@ -51,6 +51,7 @@ use crate::requests::membership::{self, transfer_deadline, transfer_leadership};
 use crate::requests::proposals::{Proposals, Waiting};
 use crate::requests::propose_error::ProposeError;
 use crate::requests::reads;
+use crate::requests::roster;
 use crate::requests::sessions;
 use crate::requests::space::full_leader;
 use crate::resolver::KnownAddresses;
@@ -682,6 +683,32 @@ impl<S: StateMachine> Node<S> {
     /// not completed in time. It is safe to repeat.
     pub async fn change(&self, change: MemberChange, deadline: Instant) -> Result<u64, ChangeError> {
         self.enter(membership::change(&self.life, &self.proposals, change, deadline)).await
+    }
+
+    /// Returns the members with their names and URLs, as far as this node has applied the log.
+    pub fn roster(&self) -> Roster {
+        roster::roster(&self.life)
+    }
+
+    /// Returns the [id of the member](crate::RosterMember::id) to which a node belongs. Cheap.
+    pub fn member_id(&self, node: u64) -> u64 {
+        self.life.host.member_id(node)
+    }
+
+    /// Sets the name and the URLs of this node, which it writes to the log from format level 7 on. Only the first
+    /// call has an effect.
+    pub fn publish(&self, profile: Profile) {
+        let _ = self.life.profile.set(profile);
+    }
+
+    /// Changes the roster, and returns the id of the member. Waits for a leader if there is none. Requires format
+    /// level 7.
+    ///
+    /// # Errors
+    /// Fails if the change does not fit the members, if the cluster would lose its quorum, or if the change was not
+    /// completed in time.
+    pub async fn change_roster(&self, change: RosterChange, deadline: Instant) -> Result<u64, RosterError> {
+        self.enter(roster::change(&self.life, &self.proposals, change, deadline)).await
     }
 
     /// Returns the progress of the members that receive the state: those without a vote, and voters that

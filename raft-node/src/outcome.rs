@@ -193,6 +193,9 @@ impl std::error::Error for ReadError {}
 /// Reason why a change was not made. The change can be repeated.
 pub type ChangeError = raft_types::ChangeError<NodeRefusal, usize>;
 
+/// Reason why a change of the roster was not made.
+pub type RosterError = raft_types::RosterError<NodeRefusal, usize>;
+
 #[cfg(test)]
 mod tests {
     use rpc_core::rpc::codec;

@@ -8,5 +8,7 @@ pub(crate) mod membership;
 pub(crate) mod proposals;
 pub(crate) mod propose_error;
 pub(crate) mod reads;
+pub(crate) mod registration;
+pub(crate) mod roster;
 pub(crate) mod sessions;
 pub(crate) mod space;

@@ -15,7 +15,7 @@ use openraft::async_runtime::watch::WatchReceiver;
 use openraft::errors::{Fatal, RaftError};
 use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse, TransferLeaderRequest};
 use openraft::type_config::alias::VoteOf;
-use raft_types::MemberChange;
+use raft_types::{MemberChange, RosterChange};
 use rpc_core::rpc::{Ctx, Services};
 use rpc_core::runtime::Instant;
 use serde::Serialize;
@@ -29,9 +29,9 @@ use crate::consensus::lease::is_successor;
 use crate::lifecycle::{Lifecycle, Running};
 use crate::machine::StateMachine;
 use crate::network::messages::{
-    Append, Appended, Ask, AskAnswer, Ballot, Denied, Envelope, Header, KnownCommit, LogEntry, Shortage,
-    SnapshotFinish, SnapshotPart, Stamped, StreamAppend, Supported, Transfer, Transferred, VoteRequest,
-    Voted,
+    Append, Appended, Ask, AskAnswer, Ballot, Denied, Envelope, Header, KnownCommit, LogEntry, Publish,
+    Shortage, SnapshotFinish, SnapshotPart, Stamped, StreamAppend, Supported, Transfer, Transferred,
+    VoteRequest, Voted,
 };
 use crate::network::{SERVICE, method};
 use crate::plant;
@@ -41,6 +41,7 @@ use crate::requests::membership::change_here;
 use crate::requests::proposals::Proposals;
 use crate::requests::propose_error::word_of;
 use crate::requests::reads;
+use crate::requests::roster;
 use crate::snapshot::SnapshotOffer;
 use crate::spans::TraceStep;
 use crate::types::{LogId, TypeConfig};
@@ -100,6 +101,13 @@ pub(crate) fn services(life: &Arc<Lifecycle>, proposals: &Arc<Proposals>) -> Ser
     let methods = served.serve(methods, method::CHANGE, |ctx, called, change: MemberChange| async move {
         Ok(change_here(&called.life, change, ctx.deadline).await)
     });
+    let methods = served.serve(methods, method::ROSTER, |ctx, called, change: RosterChange| async move {
+        Ok(roster::change_here(&called.life, change, ctx.deadline).await)
+    });
+    let methods =
+        served.serve(methods, method::PUBLISH, |ctx, called, Publish { number, profile }| async move {
+            Ok(roster::publish_here(&called.life, called.header.from.id, number, profile, ctx.deadline).await)
+        });
     let methods =
         served.serve(methods, method::MARKS, |_, called, ()| async move { Ok(called.life.host.marks()) });
     let methods = served.serve(methods, method::SPACE, |_, called, ()| async move {

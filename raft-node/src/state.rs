@@ -10,6 +10,7 @@ pub(crate) mod head;
 pub(crate) mod history_limits;
 pub mod host;
 pub mod machine;
+pub(crate) mod registry;
 pub(crate) mod retention;
 pub(crate) mod session;
 pub mod snapshot;

@@ -40,7 +40,12 @@ impl Lifecycle {
                     return Err(Denied::NotRunning);
                 }
                 let listed = self.config.members.iter().any(|(id, _)| *id == header.from.id);
-                (state.identity.clone(), listed || state.formation.vouches(header.from, header.cluster))
+                // The leader may have joined later than the listed members, or list them under other numbers.
+                let is_met = state.clusters_met.values().any(|cluster| *cluster == header.cluster);
+                (
+                    state.identity.clone(),
+                    listed || is_met || state.formation.vouches(header.from, header.cluster),
+                )
             };
             if identity.cluster.is_none() && !(is_meant(&identity, header.to) && believed) {
                 return Err(if is_meant(&identity, header.to) {

@@ -9,6 +9,7 @@ use openraft::async_runtime::watch::{WatchReceiver, WatchSender};
 use super::{Lifecycle, Running};
 use crate::consensus::formation::{Introduction, NextStep};
 use crate::consensus::old_copy::{LogPlace, MemberRecords, Voter, Voters};
+use crate::state::registry::Registration;
 use crate::status::Phase;
 use crate::storage::identity::{Identity, NodeName};
 use crate::types::Member;
@@ -49,7 +50,16 @@ impl Lifecycle {
     /// Returns the name under which the cluster knows the node that introduced itself: found by its id or,
     /// after a replacement, by its address.
     fn known_as(&self, identity: &Identity, other: &Introduction) -> Option<NodeName> {
-        let applied = self.host.membership();
+        let (_, applied, registry) = self.host.members();
+        let is_awaited = |member: &Registration| {
+            let is_there =
+                other.address.as_deref().is_some_and(|address| member.addresses().contains(&address));
+            is_there && member.is_unstarted(&applied)
+        };
+        if registry.members.iter().any(is_awaited) {
+            // It is a new member, even if another one has its number.
+            return None;
+        }
         let mut members: BTreeMap<u64, Member> =
             applied.nodes().map(|(id, member)| (*id, member.clone())).collect();
         if members.is_empty() {
@@ -57,7 +67,8 @@ impl Lifecycle {
         }
         let listed = self.config.members.iter().find(|(id, _)| *id == other.configured);
         let by_address = || {
-            let (_, address) = listed?;
+            // A member that was added later is not in this node's configuration.
+            let address = listed.map(|(_, address)| address).or(other.address.as_ref())?;
             members.iter().find(|(_, member)| member.address == *address)
         };
         let (id, member) = members.get_key_value(&other.name.id).or_else(by_address)?;
@@ -112,6 +123,7 @@ impl Lifecycle {
             let problem = match network.hello(&address, &introduction, deadline).await {
                 Ok(other) => {
                     let mismatch = self.lock().formation.mismatch(id, &other);
+                    self.lock().clusters_met.extend(other.cluster.map(|cluster| (id, cluster)));
                     self.hear(other);
                     mismatch
                 }

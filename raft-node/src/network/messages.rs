@@ -10,6 +10,7 @@ use openraft::alias::{EntryOf, VoteOf};
 use openraft::entry::RaftEntry;
 use openraft::vote::RaftLeaderId;
 use openraft::{EntryPayload, Membership};
+use raft_types::Profile;
 use serde::{Deserialize, Serialize};
 use serde_bytes::ByteArray;
 
@@ -428,6 +429,16 @@ impl Supported {
     pub(crate) fn reads(&self, level: u8) -> bool {
         level <= self.program_level.unwrap_or(self.level)
     }
+}
+
+/// Request of a node that the leader records its profile.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(crate) struct Publish {
+    /// Id in the configuration of the sender.
+    #[serde(rename = "o")]
+    pub(crate) number: u64,
+    #[serde(rename = "p")]
+    pub(crate) profile: Profile,
 }
 
 /// Space on the full disk of a member, in bytes: less than `reserve` is free.

@@ -1,5 +1,7 @@
 //! Changes of the membership and of the leader.
 
+mod registered;
+
 use std::cmp::Reverse;
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -23,6 +25,7 @@ use crate::outcome::{ChangeError, NodeRefusal};
 use crate::requests::learners::learners_here;
 use crate::requests::proposals::{Proposals, ROUTE_BACKOFF, Route, answer_by, deposed, refusal};
 use crate::requests::space::{MemberDisk, disks_of};
+use crate::state::registry::Registration;
 use crate::storage::identity::NodeName;
 use crate::types::{Member, TypeConfig};
 
@@ -43,7 +46,10 @@ pub(crate) async fn change(
     loop {
         let answer = match proposals.route().map_err(ChangeError::Refused)? {
             Route::Here => change_here(life, change.clone(), deadline).await,
-            Route::There(running, leader) => ask_leader(life, &running, &leader, &change, deadline).await,
+            Route::There(running, leader) => {
+                let call = running.network.call(&leader, method::CHANGE, Lane::Normal, deadline, &change);
+                unless_deposed(life, &running, &leader, call).await.unwrap_or_else(Err)
+            }
             Route::Nowhere => Err(ChangeError::Refused(proposals.nobody())),
         };
         let error = match answer {
@@ -70,16 +76,14 @@ pub(crate) async fn change(
     }
 }
 
-/// Asks `leader` to make a change. Many changes end with another leader, so this gives up if another node is
+/// Waits for a `call` that asks `leader` for a change. Many changes end with another leader, so this gives up if another node is
 /// the leader and no answer follows soon.
-async fn ask_leader(
+pub(super) async fn unless_deposed<T>(
     life: &Lifecycle,
     running: &Running,
     leader: &Target,
-    change: &MemberChange,
-    deadline: Instant,
-) -> Result<u64, ChangeError> {
-    let call = running.network.call(leader, method::CHANGE, Lane::Normal, deadline, change);
+    call: impl Future<Output = Result<T, impl ToString>>,
+) -> Result<T, ChangeError> {
     let replaced = async {
         deposed(running.roles.clone(), leader.name.id).await;
         life.runtime.sleep(running.network.answer_timeout()).await;
@@ -87,7 +91,7 @@ async fn ask_leader(
     let error = tokio::select! {
         biased;
         answer = call => match answer {
-            Ok(answer) => return answer,
+            Ok(answer) => return Ok(answer),
             Err(error) => error.to_string(),
         },
         () = replaced => "another node leads now".to_owned(),
@@ -159,12 +163,21 @@ pub(crate) async fn change_here(
 }
 
 /// One change, on the leader.
-struct Work {
-    life: Arc<Lifecycle>,
-    running: Running,
+pub(crate) struct Work {
+    pub(crate) life: Arc<Lifecycle>,
+    pub(crate) running: Running,
 }
 
 impl Work {
+    /// Begins a change. Fails if this node is not the leader.
+    pub(crate) fn of_leader(life: &Arc<Lifecycle>) -> Result<Self, ChangeError> {
+        match life.running() {
+            Some(running) if running.leads() => Ok(Self { life: Arc::clone(life), running: running.clone() }),
+            Some(_) => Err(ChangeError::Refused(NodeRefusal::NotLeader { leader: None })),
+            None => Err(ChangeError::Refused(NodeRefusal::NotMember)),
+        }
+    }
+
     async fn run(&self, change: &MemberChange, deadline: Instant) -> Result<u64, ChangeError> {
         if !self.running.leads() {
             return Err(ChangeError::Refused(NodeRefusal::NotLeader { leader: None }));
@@ -207,7 +220,8 @@ impl Work {
         }
     }
 
-    /// Adds a new member: assigns an id, sends the log, and then gives it a vote. Removes `old`, if given.
+    /// Adds a new member: assigns an id, sends the log, and then gives it a vote unless it is registered as a
+    /// learner. Removes `old`, if given.
     async fn take_in(
         &self,
         newcomer: Newcomer,
@@ -217,14 +231,42 @@ impl Work {
         step: &mut &'static str,
     ) -> Result<u64, ChangeError> {
         self.await_quorum(&old.into_iter().collect(), &self.voters(), None).await?;
+        let (new, gone) = self.add_learner(newcomer, address, old, deadline, step).await?;
+        let id = new.name.id;
+
+        *step = "sending the state to the new member";
+        self.caught_up(&new).await?;
+        if self.registration_of(id).is_some_and(|member| member.learner) {
+            return Ok(id);
+        }
+
+        *step = "giving the new member its vote";
+        let mut voters: BTreeSet<u64> = self.voters().difference(&gone).copied().collect();
+        voters.insert(id);
+        self.await_quorum(&gone, &voters, Some(id)).await?;
+        self.commit(self.running.raft.change_membership(voters, false)).await?;
+        Ok(id)
+    }
+
+    /// Adds a node without a vote. Returns it, and the nodes whose place it takes: `old`, and any at its address.
+    async fn add_learner(
+        &self,
+        newcomer: Newcomer,
+        address: String,
+        old: Option<u64>,
+        deadline: Instant,
+        step: &mut &'static str,
+    ) -> Result<(Target, BTreeSet<u64>), ChangeError> {
         *step = "giving the new member its id";
-        let new = self.assign(newcomer, address, deadline).await?;
+        let number = newcomer.number;
+        let new = self.assign(newcomer, address, old, deadline).await?;
         let id = new.name.id;
 
         // Earlier members at this address no longer exist. The leader would continue to call them.
         let mut gone = self.members_at(&new.address);
         gone.extend(old);
         gone.remove(&id);
+        self.register_successor(&new, number, old, &gone, deadline).await?;
         let voters = self.voters();
         let learners: BTreeSet<u64> = gone.difference(&voters).copied().collect();
         if !learners.is_empty() {
@@ -242,16 +284,13 @@ impl Work {
         } else {
             self.commit(self.running.raft.add_learner(id, member, false)).await?;
         }
+        self.register_node(&new, number, deadline).await?;
+        Ok((new, gone))
+    }
 
-        *step = "sending the state to the new member";
-        self.caught_up(&new).await?;
-
-        *step = "giving the new member its vote";
-        let mut voters: BTreeSet<u64> = self.voters().difference(&gone).copied().collect();
-        voters.insert(id);
-        self.await_quorum(&gone, &voters, Some(id)).await?;
-        self.commit(self.running.raft.change_membership(voters, false)).await?;
-        Ok(id)
+    /// Commits an empty entry, and returns its index. All earlier entries are applied then.
+    pub(crate) async fn commit_blank(&self) -> Result<u64, ChangeError> {
+        Ok(self.commit(self.running.raft.write_blank()).await?.log_id.index)
     }
 
     /// Waits until openraft has committed an entry.
@@ -275,8 +314,10 @@ impl Work {
                     return Err(ChangeError::Refused(NodeRefusal::NotLeader { leader: None }));
                 }
             }
+            self.forget_successor(id, deadline).await?;
             self.commit(self.running.raft.change_membership(voters, false)).await?;
         } else {
+            self.forget_successor(id, deadline).await?;
             let learner = ChangeMembers::RemoveNodes(BTreeSet::from([id]));
             self.commit(self.running.raft.change_membership(learner, false)).await?;
         }
@@ -347,12 +388,14 @@ impl Work {
                 return Err(ChangeError::StillAlive { id });
             }
         }
+        let newcomer =
+            Newcomer { name: other.name, is_named: other.cluster.is_some(), number: other.configured };
         let Some(cluster) = other.cluster else {
             let metrics = self.running.metrics.borrow_watched();
             let mut members = metrics.membership_config.nodes();
             return match members.find(|(_, member)| member.address == address) {
                 Some((id, _)) if old.is_none() => Err(ChangeError::AlreadyMember { id: *id }),
-                _ => Ok(Newcomer::Empty(other.name.incarnation)),
+                _ => Ok(newcomer),
             };
         };
         let known = self.running.member(other.name.id);
@@ -361,11 +404,7 @@ impl Work {
         let half_done = cluster == self.running.cluster
             && known.is_none_or(|known| known.incarnation == other.name.incarnation)
             && (old.is_none() || !self.voters().contains(&other.name.id));
-        if half_done {
-            Ok(Newcomer::Named(other.name))
-        } else {
-            Err(ChangeError::NotEmpty { address: address.to_owned() })
-        }
+        if half_done { Ok(newcomer) } else { Err(ChangeError::NotEmpty { address: address.to_owned() }) }
     }
 
     /// Ensures that the new member has an id that no other node has ever had.
@@ -373,14 +412,12 @@ impl Work {
         &self,
         newcomer: Newcomer,
         address: String,
+        old: Option<u64>,
         deadline: Instant,
     ) -> Result<Target, ChangeError> {
         // This entry is applied after all earlier ones, so the level is that of the cluster.
-        let index = self.commit(self.running.raft.write_blank()).await?.log_id.index;
-        let (name, is_named) = match newcomer {
-            Newcomer::Named(name) => (name, true),
-            Newcomer::Empty(incarnation) => (NodeName { id: 0, incarnation }, false),
-        };
+        let index = self.commit_blank().await?;
+        let Newcomer { name, is_named, number } = newcomer;
         let level = self.life.host.level();
         let target = Target { name, address };
         if level > 0
@@ -392,12 +429,25 @@ impl Work {
             );
             return Err(ChangeError::Unfinished { step });
         }
+        if is_named && old.is_none() && self.was_replaced(name.id) {
+            // Two members would have its id.
+            return Err(ChangeError::NotEmpty { address: target.address });
+        }
+        let awaited = if old.is_none() { self.awaited_at(&target.address) } else { None };
+        let id = match &awaited {
+            _ if is_named => name.id,
+            // Only the first node of a member gets the member's id: it is registered before it learns the id.
+            Some(Registration { id, node: None, .. }) => *id,
+            // The index of a committed entry is unique in a cluster, and so is the id.
+            _ => CONFIGURED_ID_MAX + 1 + index,
+        };
+        let target = Target { name: NodeName { id, ..target.name }, ..target };
+        if let Some(awaited) = awaited {
+            self.register_awaited(&awaited, &target, number, deadline).await?;
+        }
         if is_named {
             return Ok(target);
         }
-        // The index of a committed entry is unique in a cluster, and so is the id.
-        let id = CONFIGURED_ID_MAX + 1 + index;
-        let target = Target { name: NodeName { id, ..target.name }, ..target };
         let network = &self.running.network;
         let assigned: Result<(), _> =
             network.call(&target, method::ASSIGN, Lane::Control, deadline, ()).await;
@@ -549,11 +599,12 @@ pub(crate) fn is_half_changed(running: &Running) -> bool {
 }
 
 /// Node that is about to become a member.
-enum Newcomer {
-    /// Empty node, with its incarnation.
-    Empty(u128),
-    /// Node to which an earlier attempt assigned an id.
-    Named(NodeName),
+struct Newcomer {
+    name: NodeName,
+    /// The node has its id already, from an earlier attempt or because it was a member. Otherwise it is empty.
+    is_named: bool,
+    /// Id in its configuration.
+    number: u64,
 }
 
 /// Time without an answer after which a new member that receives the state counts as unreachable.

@@ -15,6 +15,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::command::{COMMAND_SIZE_MAX, CodecError, Command, FORMAT_VERSION};
 use crate::state::history_limits::HistoryLimits;
+use crate::state::registry::Registration;
 use crate::state::retention::Retention;
 
 /// Content of an entry.
@@ -67,6 +68,14 @@ pub(crate) enum Order {
     /// Sets or ends the retention of the newest revisions. Since format level 7.
     #[serde(rename = "r")]
     Retain(Option<Retention>),
+    /// Sets all registrations, unless the members have changed after the entry at index `seen`. Since format level 7.
+    #[serde(rename = "g")]
+    Register {
+        #[serde(rename = "s")]
+        seen: u64,
+        #[serde(rename = "m")]
+        members: Vec<Registration>,
+    },
     /// As [`Command::Found`], for a cluster that begins at a format level, and at revision 1. Since format level 7.
     #[serde(rename = "f")]
     Found {
@@ -189,6 +198,7 @@ mod tests {
             Order::Submit { wall_ms: 6, body: Bytes::from_static(b"\xff") },
             Order::LimitHistory(HistoryLimits { size_max: u64::MAX, age_ms_max: 7 }),
             Order::Retain(None),
+            Order::Register { seen: 3, members: vec![Registration::of_node(1, "a:1".to_owned())] },
             Order::Found { cluster: u128::MAX, session_lifetime_ms: 1, wall_ms: 2, level: 7 },
         ] {
             let bytes = EntryContent::encode_order(&order, 9).unwrap();

@@ -8,6 +8,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::command::SESSION_LIFETIME_MS_DEFAULT;
 use crate::state::history_limits::HistoryLimits;
+use crate::state::registry::{Registration, Registry};
 use crate::state::retention::Retention;
 use crate::types::{LogId, StoredMembership};
 
@@ -42,6 +43,9 @@ pub(crate) struct StateHead {
     /// the same bytes.
     #[serde(rename = "x", default, skip_serializing_if = "Option::is_none")]
     pub(crate) timeline: Option<Timeline>,
+    /// Registrations of the members. Since format level 7.
+    #[serde(rename = "g", default, skip_serializing_if = "Registry::is_unused")]
+    pub(crate) registry: Registry,
 }
 
 /// Part of the state head since format level 1.
@@ -96,10 +100,12 @@ fn is_zero(number: &u64) -> bool {
 /// - Level 5: nothing new in this crate, as level 2.
 /// - Level 6: versions may have the name of their writer.
 /// - Level 7: one row removes any number of versioned rows, and a large revision leaves the history in steps. The
-///   last minutes of the history are retained, and a new cluster begins at revision 1.
+///   last minutes of the history are retained, and a new cluster begins at revision 1. Members have registrations.
 pub(crate) const LEVEL: u8 = 7;
 /// Format level from which on the last minutes of the history are retained, and a large revision leaves it in steps.
 pub(crate) const RETENTION_LEVEL: u8 = 7;
+/// Format level from which on members have registrations.
+pub(crate) const REGISTRY_LEVEL: u8 = 7;
 /// Lowest format level with which a cluster can begin.
 pub(crate) const FOUNDING_LEVEL: u8 = 7;
 /// Format level from which on versions share rows of the database.
@@ -122,6 +128,7 @@ impl Default for StateHead {
             session_lifetime_ms: SESSION_LIFETIME_MS_DEFAULT,
             rows_hash: 0,
             timeline: None,
+            registry: Registry::default(),
         }
     }
 }
@@ -161,6 +168,22 @@ impl StateHead {
         let first = Timeline { revision, first: revision, oldest: revision, ..Timeline::default() };
         let timeline = self.timeline.get_or_insert(first);
         timeline.level = timeline.level.max(level);
+    }
+
+    /// Sets the membership. The registrations follow it.
+    pub(crate) fn set_membership(&mut self, membership: StoredMembership) {
+        self.registry.follow(&self.membership, &membership);
+        self.membership = membership;
+    }
+
+    /// Sets the registrations with the entry at `index`, unless they or the membership have changed after the entry
+    /// at `seen`. Returns whether it has set them.
+    pub(crate) fn register(&mut self, index: u64, seen: u64, members: Vec<Registration>) -> bool {
+        let changed = self.registry.index.max(self.membership.log_id().map_or(0, |id| id.index));
+        if changed <= seen {
+            self.registry = Registry { index, members };
+        }
+        changed <= seen
     }
 
     /// Sets the cluster clock to that of a leader. One call adds at most [`CLOCK_STEP_MAX_MS`], so that a

@@ -58,6 +58,7 @@ pub use self::watchers::RowRange;
 use crate::disk::{Disk, locked};
 use crate::machine::{HistoryLimits, RowsRead, StateMachine, VersionsRead};
 use crate::snapshot::{SnapshotOffer, SnapshotReceiver, on_thread};
+use crate::state::registry::Registry;
 use crate::state::retention::Retention;
 pub use crate::state::retention::{HistoryBudget, HistoryUse};
 use crate::state::session::Sessions;
@@ -376,6 +377,17 @@ impl<S: StateMachine> Host<S> {
     /// Returns the last applied membership.
     pub(crate) fn membership(&self) -> StoredMembership {
         self.core.replica().head.membership.clone()
+    }
+
+    /// Returns the index of the last applied entry, with the membership and the registrations after it.
+    pub(crate) fn members(&self) -> (u64, StoredMembership, Registry) {
+        let head = &self.core.replica().head;
+        (head.last_applied.map_or(0, |id| id.index), head.membership.clone(), head.registry.clone())
+    }
+
+    /// Returns the id of the member to which a node belongs.
+    pub(crate) fn member_id(&self, node: u64) -> u64 {
+        self.core.replica().head.registry.of_node(node).map_or(node, |member| member.id)
     }
 
     /// Refuses to apply entries from `committed` on, which is the number of entries known to be committed.

@@ -24,6 +24,7 @@ mod overload;
 mod reads;
 mod real;
 mod replacement;
+mod roster;
 mod seeds;
 mod sessions;
 mod slow_disks;

@@ -2,10 +2,14 @@
 //!
 //! Their serde form is part of the protocols between nodes and with clients, so it never changes.
 
+mod roster;
+
 use std::fmt;
 use std::net::SocketAddr;
 
 use serde::{Deserialize, Serialize};
+
+pub use self::roster::{FindError, Profile, Roster, RosterChange, RosterError, RosterMember};
 
 /// Role of a node in a term.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]

@@ -9,6 +9,7 @@ use super::Host;
 use super::forget::FORGOTTEN_PER_TICK;
 use crate::disk::locked;
 use crate::machine::StateMachine;
+use crate::state::registry::Registry;
 use crate::types::{LogId, Member, StoredMembership};
 
 impl<S: StateMachine> Host<S> {
@@ -21,7 +22,7 @@ impl<S: StateMachine> Host<S> {
     }
 
     /// Turns the state into that of a new cluster: another id, revisions raised by `revisions`, one member,
-    /// and no sessions. Returns the last log id.
+    /// and no sessions or registrations. Returns the last log id.
     pub(crate) fn establish_anew(
         &self,
         cluster: u128,
@@ -37,6 +38,7 @@ impl<S: StateMachine> Host<S> {
             }
             let head = &mut replica.head;
             head.membership = StoredMembership::new(Some(last), membership.map_err(io::Error::other)?);
+            head.registry = Registry::default();
             (head.cluster, head.revision_base) =
                 (Some(cluster), head.revision_base.saturating_add(revisions));
             if let Some(timeline) = &mut head.timeline {

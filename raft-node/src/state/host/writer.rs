@@ -55,7 +55,7 @@ impl<S: StateMachine> Writer<'_, S> {
             }
             EntryPayload::Blank => {}
             EntryPayload::Membership(membership) => {
-                head.membership = StoredMembership::new(Some(log_id), membership)
+                head.set_membership(StoredMembership::new(Some(log_id), membership));
             }
             EntryPayload::Normal(Proposal(bytes)) => {
                 // The node must stop: if it skipped the entry, its state would differ from the others.
@@ -140,6 +140,15 @@ impl<S: StateMachine> Writer<'_, S> {
                 if let Some(timeline) = &mut head.timeline {
                     timeline.retention = retention;
                 }
+            }
+            Order::Register { seen, members } => {
+                let verdict =
+                    if head.register(index, seen, members) { Verdict::Applied } else { Verdict::RolledBack };
+                return Ok(Reply::Settled(Record {
+                    verdict,
+                    revision: head.revision(),
+                    detail: Bytes::new(),
+                }));
             }
             Order::Tick { .. } if head.timeline.is_none() => {}
             Order::Tick { wall_ms, frees_space } => return self.tick(index, wall_ms, frees_space),

@@ -1,0 +1,128 @@
+//! Tasks that make the cluster match its roster. Each node publishes its profile. The leader takes in the nodes of
+//! registered members, gives them their votes, and follows them to their new peer URLs.
+//!
+//! The leader decides each step from the applied state alone, so the next leader continues where it stopped.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::future::join_all;
+use rpc_core::endpoint::Lane;
+use rpc_core::rpc::retry::Backoff;
+
+use crate::lifecycle::{Lifecycle, Running};
+use crate::network::messages::Publish;
+use crate::network::method;
+use crate::outcome::{ChangeError, RosterError};
+use crate::requests::membership::{Work, acknowledging};
+use crate::requests::roster::{is_published, publish_here};
+use crate::state::head::REGISTRY_LEVEL;
+use crate::state::registry::{Registration, address_in};
+use crate::types::StoredMembership;
+
+/// Sends this node's profile to the leader whenever the state lacks it, until the node stops.
+pub(super) async fn publish(life: Arc<Lifecycle>, running: Running) {
+    let mut pauses = Backoff::new(PUBLISH_PAUSE_MIN, INTERVAL);
+    while life.pause(pauses.exact()).await {
+        let Some(profile) = life.profile.get() else { continue };
+        if life.host.level() < REGISTRY_LEVEL || is_published(&life, &running, profile) {
+            continue;
+        }
+        let (number, profile) = (life.config.id, profile.clone());
+        let deadline = life.runtime.now() + STEP_TIMEOUT;
+        let published: Result<(), RosterError> = if running.leads() {
+            publish_here(&life, running.name.id, number, profile, deadline).await
+        } else if let Some(leader) = running.leader().filter(|_| life.is_led()) {
+            let request = Publish { number, profile };
+            let answer =
+                running.network.call(&leader, method::PUBLISH, Lane::Control, deadline, request).await;
+            answer.unwrap_or_else(|error| Err(ChangeError::Unfinished { step: error.to_string() }.into()))
+        } else {
+            continue;
+        };
+        match published {
+            Ok(()) => {}
+            Err(RosterError::Invalid { reason }) => {
+                tracing::warn!(reason, "the name and the URLs of this node are not published");
+                life.pause(REFUSED_PAUSE).await;
+            }
+            Err(error) => tracing::debug!(%error, "the name and the URLs of this node are not published yet"),
+        }
+    }
+}
+
+/// Takes the next step for each registered member while this node is the leader, until the node stops.
+pub(super) async fn pursue(life: Arc<Lifecycle>) {
+    // Each problem is logged once, although it is found again in every round.
+    let mut logged = Vec::new();
+    while life.pause(INTERVAL).await {
+        let Ok(work) = Work::of_leader(&life) else { continue };
+        let (_, membership, registry) = life.host.members();
+        let steps = registry.members.iter().map(|member| async {
+            let step = life.runtime.timeout(STEP_TIMEOUT, step(&work, member, &membership)).await;
+            Some((member.id, step.ok()?.err()?))
+        });
+        let problems: Vec<(u64, ChangeError)> = join_all(steps).await.into_iter().flatten().collect();
+        for (member, error) in problems.iter().filter(|problem| !logged.contains(*problem)) {
+            tracing::warn!(member, %error, "a member that was added cannot join yet");
+        }
+        logged = problems;
+    }
+}
+
+async fn step(work: &Work, member: &Registration, membership: &StoredMembership) -> Result<(), ChangeError> {
+    let Work { life, running } = work;
+    let Some((node, listed)) = member.node.and_then(|node| Some((node, membership.get_node(&node)?))) else {
+        return take_in(work, member).await;
+    };
+    if member.successor.is_some() {
+        // The replacement is up to its requester.
+        return Ok(());
+    }
+    let is_voter = membership.voter_ids().any(|voter| voter == node);
+    if !is_voter
+        && !member.learner
+        && acknowledging(running, life.config.timers.election_max).contains(&node)
+        && work.give_vote(node).await?
+    {
+        tracing::info!(member = member.id, "a member has caught up, and votes now");
+    }
+    if member.peer_urls.iter().any(|url| address_in(url) == listed.address) {
+        return Ok(());
+    }
+    // An operator has updated the URLs. The address changes only to one that works, so a mistake costs no quorum.
+    let introduction = life.introduction(None);
+    for address in member.peer_urls.iter().map(|url| address_in(url)) {
+        let deadline = life.runtime.now() + running.network.answer_timeout();
+        if running.network.is_at(address, listed.incarnation, &introduction, deadline).await == Some(true) {
+            running.network.addresses.seen_only_at(listed.incarnation, address.to_owned());
+            break;
+        }
+    }
+    Ok(())
+}
+
+/// Makes the node of an unstarted member a learner, if it answers.
+async fn take_in(work: &Work, member: &Registration) -> Result<(), ChangeError> {
+    let Work { life, running } = work;
+    let introduction = life.introduction(None);
+    for address in member.addresses() {
+        // Other changes must not wait for a node that may never start.
+        let deadline = life.runtime.now() + running.network.answer_timeout();
+        if running.network.hello(address, &introduction, deadline).await.is_ok() {
+            work.take_in_registered(member.id, address, life.runtime.now() + STEP_TIMEOUT).await?;
+            tracing::info!(member = member.id, address, "a member that was added has started");
+            break;
+        }
+    }
+    Ok(())
+}
+
+/// Time between two checks.
+const INTERVAL: Duration = Duration::from_millis(250);
+/// First pause before a node publishes its profile. It doubles up to [`INTERVAL`].
+const PUBLISH_PAUSE_MIN: Duration = Duration::from_millis(5);
+/// Pause after the leader has refused a profile.
+const REFUSED_PAUSE: Duration = Duration::from_secs(60);
+/// Timeout of one step.
+const STEP_TIMEOUT: Duration = Duration::from_secs(10);
