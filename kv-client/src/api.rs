@@ -20,6 +20,7 @@ mod learners;
 mod lease;
 mod lease_keys;
 mod read;
+mod roster;
 mod service;
 mod session;
 mod store;
@@ -57,10 +58,11 @@ pub use lease_keys::{
     KvLeaseKeys, KvLeaseKeysClient, LeaseKeysReply, LeaseKeysRequest, kv_lease_keys_services,
 };
 pub use raft_types::{
-    Consistency, Learner, ListedSession, MemberChange, Role, SessionTable, SessionsEnded, SnapshotProgress,
-    TraceStep,
+    Consistency, FindError, Learner, ListedSession, MemberChange, Role, Roster, RosterChange, RosterMember,
+    SessionTable, SessionsEnded, SnapshotProgress, TraceStep,
 };
 pub use read::{Age, Entry, GetReply, GetRequest, KeyRange, RangeReply, RangeRequest, Versioned};
+pub use roster::{KvRoster, KvRosterClient, RosterError, kv_roster_services, peer_address};
 pub use service::{Kv, KvClient, KvQuorum, KvQuorumClient, kv_quorum_services, kv_services};
 pub use session::{
     CloseRequest, EndSessions, KvSessions, KvSessionsClient, OpenRequest, Opened, SessionsRequest,

@@ -17,8 +17,8 @@ use serde::de::DeserializeOwned;
 
 use crate::api::{
     self, ADDRESS, Caller, ChangeError, Changed, CloseRequest, Consistency, Expect, GetReply, GetRequest,
-    Hint, KvClient, KvError, Login, MemberChange, OpenRequest, ResolveRequest, Resolved, Version,
-    WriteAnswer, WriteOp, WriteReply, WriteRequest,
+    Hint, KvClient, KvError, KvRosterClient, Login, MemberChange, OpenRequest, ResolveRequest, Resolved,
+    Roster, RosterChange, RosterError, Version, WriteAnswer, WriteOp, WriteReply, WriteRequest,
 };
 use crate::endpoint::{Endpoint, NoNames};
 use crate::inner::{Inner, Parts};
@@ -218,6 +218,67 @@ impl Client {
         changed.unwrap_or_else(|| {
             Err(last.unwrap_or(CallError::Method(ChangeError::Refused(KvError::Deadline))))
         })
+    }
+
+    /// Returns the members with their names and URLs. A node of an earlier version has no names, and knows only the
+    /// numbers of members that were never replaced.
+    ///
+    /// # Errors
+    /// Fails if no member answers in time.
+    pub async fn roster(&self) -> Result<Roster, Refusal> {
+        let mut ledger = Ledger::default();
+        let (roster, status) = (self.remotely(KvRosterClient::roster), self.remotely(KvClient::status));
+        let call = |address, answer_by| {
+            let (roster, status) = (roster(address, answer_by), &status);
+            Box::pin(async move {
+                match roster.await {
+                    Err(CallError::Rpc(error)) if error.code == Code::MethodNotFound => {
+                        match status(address, answer_by).await {
+                            Ok(status) => Ok(status.roster()),
+                            Err(CallError::Method(never)) => match never {},
+                            Err(CallError::Rpc(error)) => Err(CallError::Rpc(error)),
+                        }
+                    }
+                    answer => answer,
+                }
+            })
+        };
+        let judge = |answer: Result<Roster, CallError<KvError>>| match answer {
+            Ok(roster) if !roster.members.is_empty() => ControlFlow::Break(roster),
+            Ok(_) => {
+                let empty = KvError::NotMember { phase: "it knows no members".to_owned() };
+                ControlFlow::Continue(ledger.note(CallError::Method(empty)))
+            }
+            Err(error) => ControlFlow::Continue(ledger.note(error)),
+        };
+        let answer = pursue(&self.inner, Kind::Question, self.deadline(), call, judge).await;
+        answer.ok_or_else(|| ledger.refusal(self.endpoints()))
+    }
+
+    /// Adds, promotes, updates or removes a member, and returns its id. Needs format level 7.
+    ///
+    /// # Errors
+    /// Fails if the change was refused, or is not known to be made.
+    pub async fn roster_change(&self, change: RosterChange) -> Result<Changed, CallError<RosterError>> {
+        let mut last = None;
+        let judge = |answer: Result<Changed, CallError<RosterError>>| {
+            let retry = match &answer {
+                Err(CallError::Method(RosterError::Change(ChangeError::Refused(error))))
+                    if error.is_definite() =>
+                {
+                    self.inner.follow(error.leader());
+                    Retry::from(error)
+                }
+                Err(CallError::Rpc(error)) if error.outcome == CallOutcome::NotExecuted => Retry::from(error),
+                // If the change may have been made, no later refusal may hide that.
+                _ => return ControlFlow::Break(answer),
+            };
+            last = answer.err();
+            ControlFlow::Continue(retry)
+        };
+        let call = self.remotely(|node: &KvRosterClient| node.roster_change(change.clone()));
+        let changed = pursue(&self.inner, Kind::Question, self.deadline(), call, judge).await;
+        changed.unwrap_or_else(|| Err(last.unwrap_or_else(|| CallError::Method(KvError::Deadline.into()))))
     }
 
     /// Returns the configured endpoints.
