@@ -21,7 +21,8 @@ use futures_util::future::Either;
 use kv_client::api::{
     AuthAnswer, AuthChange, AuthChanged, AuthQuestion, AuthToken, Caller, Changed, CommitReply, Credentials,
     Health, HistoryReply, KvError, LeaseKeysReply, LeaseKeysRequest, LeasesReply, LeasesRequest, Login,
-    MemberChange, ReadReply, ReadRequest, Resolved, Status, VersionsRequest, WriteOp, WriteReply,
+    MemberChange, ReadReply, ReadRequest, Resolved, Roster, RosterChange, RosterError, Status,
+    VersionsRequest, WriteOp, WriteReply,
 };
 use kv_client::{Client, Token};
 use kv_port::history::{Compaction, KeysHash};
@@ -117,6 +118,23 @@ impl Node for PortNode {
                 Error::Store(KvError::Draining) => Err(MemberError::Request(KvError::Unknown.into())),
                 error => Err(MemberError::Request(error)),
             })
+        })
+    }
+
+    fn roster(&self) -> Answer<Roster> {
+        self.ask(Asker::port(), |call| async move { Ok(call.service().recent_roster(call.deadline).await) })
+    }
+
+    fn member_id(&self, node: u64) -> u64 {
+        self.started().map_or(node, |started| started.running.node.member_id(node))
+    }
+
+    fn change_roster(&self, asker: Asker, change: RosterChange) -> Answer<Result<Changed, RosterError>> {
+        let node = self.clone();
+        Box::pin(async move {
+            let changed = node.perform(asker, |call| members::change_roster(call, change)).await?;
+            // The node has stopped while it had the request.
+            changed.unwrap_or_else(|| Err(KvError::Unknown.into()))
         })
     }
 
@@ -302,7 +320,7 @@ fn view(started: &Started) -> Result<View, Error> {
     let cluster = started.running.cluster()?;
     // A node that has a cluster has an id.
     let (id, term) = started.running.node.id_and_led_term().unwrap_or_default();
-    Ok(View { cluster, id, term })
+    Ok(View { cluster, id: started.running.node.member_id(id), term })
 }
 
 /// Waits for a node that is starting, or that has not found its cluster yet. Clients of etcd send their first request as

@@ -76,6 +76,7 @@ mod removal;
 mod renewals;
 mod requests;
 pub(crate) mod results;
+mod roster;
 mod sessions;
 mod store;
 pub(crate) mod subscriptions;
@@ -666,6 +667,7 @@ pub(crate) fn services(service: &Arc<Service>) -> rpc_core::rpc::Services {
         .merge(kv_client::api::kv_learners_services(Arc::clone(service)))
         .merge(kv_client::api::kv_lease_keys_services(Arc::clone(service)))
         .merge(kv_client::api::kv_quorum_services(Arc::clone(service)))
+        .merge(kv_client::api::kv_roster_services(Arc::clone(service)))
         .merge(kv_client::api::kv_sessions_services(Arc::clone(service)))
         .merge(kv_client::api::kv_store_services(Arc::clone(service)))
         .merge(kv_client::api::kv_terms_services(Arc::clone(service)))

@@ -254,6 +254,7 @@ pub(crate) async fn serve(
         Method::MemberList => call.unary(|request| cluster::members(g, request)).await,
         Method::MemberAdd => call.unary(|request| member::add(g, request)).await,
         Method::MemberRemove => call.unary(|request| member::remove(g, request)).await,
+        Method::MemberUpdate => call.unary(|request| member::update(g, request)).await,
         Method::MemberPromote => call.unary(|request| member::promote(g, request)).await,
         Method::Authenticate => call.unary(|request| auth::authenticate(g, request)).await,
         Method::AuthStatus => call.unary(|request| auth::status(g, request)).await,
@@ -278,13 +279,8 @@ pub(crate) async fn serve(
 
 /// Returns the answer to a request for a method that is not served.
 fn absent(encoding: Encoding, method: &str) -> Fault {
-    let service = method.strip_prefix("/etcdserverpb.").unwrap_or(method).to_ascii_lowercase();
-    let why = if service.starts_with("cluster/") {
-        "start a member with its new address, and it tells the others".to_owned()
-    } else {
-        let path = if encoding == Encoding::Json { "/v3/" } else { "" };
-        format!("this port does not serve {path}{method}")
-    };
+    let path = if encoding == Encoding::Json { "/v3/" } else { "" };
+    let why = format!("this port does not serve {path}{method}");
     match encoding {
         Encoding::Json => Fault::new(Code::NotFound, format!("Not Found: {why}")),
         Encoding::Grpc => Fault::new(Code::Unimplemented, why),

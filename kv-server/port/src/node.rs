@@ -10,7 +10,8 @@ use futures_util::future::Either;
 use kv_client::api::{
     AuthAnswer, AuthChange, AuthChanged, AuthQuestion, AuthToken, Caller, Changed, CommitReply, Credentials,
     Health, HistoryReply, LeaseKeysReply, LeaseKeysRequest, LeasesReply, LeasesRequest, Login, MemberChange,
-    ReadReply, ReadRequest, Resolved, Status, Terms, Transaction, VersionsRequest, WriteOp, WriteReply,
+    ReadReply, ReadRequest, Resolved, Roster, RosterChange, RosterError, Status, Terms, Transaction,
+    VersionsRequest, WriteOp, WriteReply,
 };
 use kv_client::{Client, TIMEOUT_DEFAULT, Token};
 use rpc_core::runtime::BoxFuture;
@@ -63,6 +64,16 @@ pub trait Node: Send + Sync {
 
     /// Changes the membership or the leader.
     fn change_members(&self, asker: Asker, change: MemberChange) -> BoxFuture<Result<Changed, MemberError>>;
+
+    /// Returns the members. With a leader, that includes every change that was answered before.
+    fn roster(&self) -> Answer<Roster>;
+
+    /// Returns the id of the member to which a node belongs.
+    fn member_id(&self, node: u64) -> u64;
+
+    /// Changes the roster. The inner error is the leader's reason against the change. After an outer one, the change may
+    /// have been made unless the error is definite.
+    fn change_roster(&self, asker: Asker, change: RosterChange) -> Answer<Result<Changed, RosterError>>;
 
     /// Checks that the client may make the requests of operators.
     fn check_operator(&self, asker: Asker) -> Answer<()>;
@@ -216,7 +227,7 @@ pub enum Credential<'a> {
 pub struct View {
     /// Id of its cluster.
     pub cluster: u128,
-    /// Id of the member.
+    /// Id of the member, which stays when its node is replaced.
     pub id: u64,
     /// Last term in which the member knew a leader. A node that is cut off starts elections, each in a new term, and
     /// clients that compare terms would then take the other nodes for outdated.

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use kv_client::api::{Changed, KvClient, KvHttpClient, MemberChange, Status};
+use kv_client::api::{Changed, KvClient, KvHttpClient, MemberChange, RosterChange, RosterError, Status};
 use kv_port::{Error, MemberError};
 use rpc_core::rpc::{CallError, Code};
 
@@ -49,6 +49,20 @@ pub(super) async fn change(call: Call, change: MemberChange) -> Result<Changed, 
         // If the change may have been made, no later refusal may hide that.
         if !error.is_definite() || !pauses.wait_after(&error).await {
             return Err(MemberError::Request(error));
+        }
+    }
+}
+
+/// Changes the roster.
+pub(super) async fn change_roster(
+    call: Call,
+    change: RosterChange,
+) -> Result<Result<Changed, RosterError>, Error> {
+    let mut pauses = Pauses::new(call.service().runtime(), call.deadline);
+    loop {
+        match call.service().change_roster_for(call.origin(), change.clone()).await {
+            Err(error) if error.is_definite() && pauses.wait_after(&error).await => {}
+            answer => return answer,
         }
     }
 }

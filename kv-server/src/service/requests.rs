@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use kv_client::api::{AuthChanged, Branch, ChangeError, Changed, CommitReply, Performed, WriteReply};
+use kv_client::api::{AuthChanged, Branch, Changed, CommitReply, Performed, WriteReply};
 use kv_port::{Error, txn};
 use raft_node::measure::Histogram;
 
@@ -112,7 +112,7 @@ pub(super) fn changed(changed: &AuthChanged) -> Answer<'static> {
 }
 
 /// Returns the outcome of a change of the members.
-pub(super) fn members_changed(changed: &Result<Changed, ChangeError>) -> Answer<'static> {
+pub(super) fn members_changed<E>(changed: &Result<Changed, E>) -> Answer<'static> {
     if changed.is_ok() { Answer::OK } else { Answer { code: "refused", ..Answer::OK } }
 }
 

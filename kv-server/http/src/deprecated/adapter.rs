@@ -10,7 +10,7 @@ use kv_client::api::{
     AuthAnswer, AuthChange, AuthChanged, AuthError, AuthQuestion, AuthToken, Caller, ChangeError, Changed,
     CommitReply, Consistency, Credentials, Health, HistoryReply, KeyRange, KvError, LeaseKeysReply,
     LeaseKeysRequest, LeasesReply, LeasesRequest, Login, MemberChange, ReadReply, ReadRequest, RenewRequest,
-    Resolved, Status, VersionsRequest, Wanted, WriteOp, WriteReply,
+    Resolved, Roster, RosterChange, RosterError, Status, VersionsRequest, Wanted, WriteOp, WriteReply,
 };
 use kv_client::{Client, Refusal, Token};
 use kv_port::history::{Compaction, KeysHash};
@@ -243,6 +243,20 @@ impl<S: Store> Node for Adapter<S> {
                 CallError::Rpc(_) => MemberError::Request(KvError::Unknown.into()),
             })
         })
+    }
+
+    fn roster(&self) -> Answer<Roster> {
+        let status = self.status();
+        Box::pin(async move { Ok(status.await?.roster()) })
+    }
+
+    fn member_id(&self, node: u64) -> u64 {
+        node
+    }
+
+    fn change_roster(&self, _: Asker, _: RosterChange) -> Answer<Result<Changed, RosterError>> {
+        let reason = "only the port of a node can add learners and update members".to_owned();
+        Box::pin(ready(Err(KvError::Denied { reason }.into())))
     }
 
     fn check_operator(&self, asker: Asker) -> Answer<()> {

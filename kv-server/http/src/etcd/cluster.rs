@@ -1,6 +1,6 @@
 //! Requests about the cluster.
 
-use kv_client::api;
+use kv_client::api::{Roster, RosterMember};
 use serde_json::{Value, json};
 
 use super::call::{identity, short_id};
@@ -19,21 +19,32 @@ pub(crate) fn version() -> Value {
 
 /// Returns the members. Clients find the other nodes by them when one dies.
 pub(crate) async fn members(gateway: &Gateway, _: Empty) -> Result<MemberListResponse, Fault> {
-    let identity = identity(gateway).await?;
-    let status = gateway.status().await?;
-    let urls = gateway.members.urls(&status, &gateway.site.url).await;
-    let listed = |(member, url): (&api::Member, Option<String>)| Member {
-        id: short_id(member.id.into()),
-        name: format!("node-{}", member.id),
-        peer_urls: vec![peer_url(&member.address)],
-        client_urls: url.into_iter().collect(),
-        is_learner: !member.voter,
-    };
-    let members = status.members.iter().zip(urls).map(listed).collect();
-    Ok(MemberListResponse { header: identity.header(status.revision), members })
+    // This waits for a node that has not found its cluster yet.
+    identity(gateway).await?;
+    list(gateway, gateway.node.roster().await?).await
 }
 
-/// Returns the URL under which the other members reach a node.
-pub(super) fn peer_url(address: &str) -> String {
-    format!("udp://{address}")
+/// Returns the members of `roster` in etcd's form.
+pub(super) async fn list(gateway: &Gateway, mut roster: Roster) -> Result<MemberListResponse, Fault> {
+    let identity = identity(gateway).await?;
+    let status = gateway.status().await?;
+    // Below format level 7, and just after its start, only a member itself knows its URL.
+    if roster.members.iter().any(|member| member.node.is_some() && member.client_urls.is_empty()) {
+        let urls = gateway.members.urls(&status, &gateway.site.url).await;
+        for (node, url) in status.members.iter().zip(urls) {
+            let member = roster.members.iter_mut().find(|member| member.node == Some(node.id));
+            if let Some(member) = member.filter(|member| member.client_urls.is_empty()) {
+                member.client_urls.extend(url);
+            }
+        }
+    }
+    let listed = |member: RosterMember| Member {
+        id: short_id(member.id.into()),
+        is_learner: member.learner || member.node.is_some() && !member.voter,
+        name: member.name,
+        peer_urls: member.peer_urls,
+        client_urls: member.client_urls,
+    };
+    let members = roster.members.into_iter().map(listed).collect();
+    Ok(MemberListResponse { header: identity.header(status.revision), members })
 }

@@ -18,7 +18,8 @@ use crate::gateway::Gateway;
 pub(crate) async fn status(gateway: &Gateway, _: Empty) -> Result<StatusResponse, Fault> {
     let header = recent(gateway).await?;
     let status = gateway.status().await?;
-    let leader = status.leader.as_ref().map_or(0, |leader| short_id(leader.id.into()));
+    let leader =
+        status.leader.as_ref().map_or(0, |leader| short_id(gateway.node.member_id(leader.id).into()));
     let size = int(gateway.node.data_size().unwrap_or_default());
     Ok(StatusResponse {
         header: Some(ResponseHeader { revision: int(status.revision), ..header }),
@@ -45,7 +46,10 @@ pub(crate) async fn alarm(gateway: &Gateway, request: AlarmRequest) -> Result<Al
         // etcdctl reads them to tell whether a node is healthy.
         AlarmAction::Get => {}
     }
-    let no_space = |id: u64| AlarmMember { member_id: short_id(id.into()), alarm: AlarmType::Nospace as i32 };
+    let no_space = |node: u64| AlarmMember {
+        member_id: short_id(gateway.node.member_id(node).into()),
+        alarm: AlarmType::Nospace as i32,
+    };
     let mut alarms: Vec<_> = gateway.node.alarms().await?.into_iter().map(no_space).collect();
     alarms.retain(|alarm| match action {
         AlarmAction::Deactivate => alarm.alarm == request.alarm && alarm.member_id == request.member_id,
@@ -67,14 +71,14 @@ async fn done(gateway: &Gateway) -> Result<Done, Fault> {
 /// Moves the leadership to a member. Any node accepts this, not only the leader as in etcd.
 pub(crate) async fn move_leader(gateway: &Gateway, request: MoveLeaderRequest) -> Result<Done, Fault> {
     gateway.check_operator().await?;
-    let status = gateway.status().await?;
-    let target = status.members.iter().find(|member| short_id(member.id.into()) == request.target_id);
+    let roster = gateway.node.roster().await?;
+    let target = roster.members.iter().find(|member| short_id(member.id.into()) == request.target_id);
     let target = target.filter(|member| member.voter);
     let target =
         target.ok_or_else(|| Fault::new(Code::FailedPrecondition, "etcdserver: bad leader transferee"))?;
-    let change = MemberChange::Lead { id: Some(target.id) };
+    let change = MemberChange::Lead { id: target.node };
     match gateway.change_members(change).await {
         Ok(_) => done(gateway).await,
-        Err(error) => Err(member::fault(error)),
+        Err(error) => Err(member::of_change(error)),
     }
 }

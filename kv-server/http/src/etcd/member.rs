@@ -1,29 +1,43 @@
 //! Changes of the members.
 //!
-//! etcd adds a member before its node runs. Here, the node runs first, with `--join`: it gets the state, and
-//! votes as soon as it has caught up.
+//! As in etcd, a member may be added before its node runs. Unlike there, it has no vote until it has caught up.
+
+mod fault;
+mod unregistered;
 
 use std::time::Duration;
 
-use kv_client::api::{ChangeError, Member, MemberChange, Status};
+use kv_client::api::{MemberChange, Roster, RosterChange, RosterMember, peer_address};
 use kv_port::MemberError;
 
+pub(super) use self::fault::of_change;
+use self::unregistered::{ADDED_TIME_MAX, LEARNED_INTERVAL, learn, take_in};
 use super::call::short_id;
 use super::cluster;
-use super::fault::{Code, Fault};
-use super::message::{Empty, MemberAddRequest, MemberAddResponse, MemberListResponse, MemberRequest};
+use super::fault::Fault;
+use super::message::{
+    Empty, MemberAddRequest, MemberAddResponse, MemberListResponse, MemberRequest, MemberUpdateRequest,
+};
 use crate::gateway::Gateway;
 
-/// Adds the node at an address. It is still a learner in the answer if it needs longer to catch up.
+/// Adds a member. If its node already runs, the answer waits a few seconds for it to join.
 pub(crate) async fn add(gateway: &Gateway, request: MemberAddRequest) -> Result<MemberAddResponse, Fault> {
-    let [url] = &request.peer_urls[..] else {
-        return Err(Fault::invalid("etcdserver: given member URLs are invalid: a member has one address"));
+    let MemberAddRequest { peer_urls, is_learner } = request;
+    let address = first_address(&peer_urls)?;
+    if is_learner || gateway.node.roster().await?.is_replicated {
+        let id = change(gateway, RosterChange::Add { peer_urls, learner: is_learner }).await?;
+        await_running_node(gateway, id, &address).await;
+    } else {
+        take_in(gateway, &address).await?;
+    }
+    let roster = gateway.node.roster().await?;
+    // A node that has lost its leader in the meantime may not know the member yet.
+    let is_added = |member: &&RosterMember| {
+        member.peer_urls.iter().any(|url| peer_address(url).is_ok_and(|other| other == address))
     };
-    let address = address(url)?;
-    take_in(gateway, &address).await?;
-    let MemberListResponse { header, members } = cluster::members(gateway, Empty {}).await?;
-    let url = cluster::peer_url(&address);
-    let member = members.iter().find(|member| member.peer_urls.contains(&url)).cloned();
+    let id = short_id(roster.members.iter().find(is_added).ok_or_else(fault::unknown)?.id.into());
+    let MemberListResponse { header, members } = cluster::list(gateway, roster).await?;
+    let member = members.iter().find(|member| member.id == id).cloned();
     Ok(MemberAddResponse { header, member, members })
 }
 
@@ -32,113 +46,81 @@ pub(crate) async fn remove(
     gateway: &Gateway,
     MemberRequest { id }: MemberRequest,
 ) -> Result<MemberListResponse, Fault> {
-    let id = find(&gateway.status().await?, id)?.id;
-    gateway.change_members(MemberChange::Remove { id }).await.map_err(fault)?;
-    learn(gateway, |members| members.iter().all(|member| member.id != id)).await?;
+    let mut roster = gateway.node.roster().await?;
+    let id = find(&roster, id)?.id;
+    if roster.is_replicated {
+        change(gateway, RosterChange::Remove { id }).await?;
+    } else {
+        gateway.change_members(MemberChange::Remove { id }).await.map_err(of_change)?;
+    }
+    // The next request to this node must not find the member. The node itself is never told that it was removed.
+    learn(gateway, |nodes| nodes.iter().all(|node| gateway.node.member_id(node.id) != id)).await?;
+    roster.members.retain(|member| member.id != id);
+    cluster::list(gateway, roster).await
+}
+
+/// Sets the peer URLs of a member.
+pub(crate) async fn update(
+    gateway: &Gateway,
+    MemberUpdateRequest { id, peer_urls }: MemberUpdateRequest,
+) -> Result<MemberListResponse, Fault> {
+    first_address(&peer_urls)?;
+    let id = find(&gateway.node.roster().await?, id)?.id;
+    change(gateway, RosterChange::Update { id, peer_urls }).await?;
     cluster::members(gateway, Empty {}).await
 }
 
-/// Waits until a learner votes. Members do that by themselves, so it is no error if this one already does.
+/// Gives a vote to a learner that has caught up.
 pub(crate) async fn promote(
     gateway: &Gateway,
     MemberRequest { id }: MemberRequest,
 ) -> Result<MemberListResponse, Fault> {
-    let status = gateway.status().await?;
-    let member = find(&status, id)?;
-    if !member.voter && !take_in(gateway, &member.address).await? {
-        let text = "etcdserver: can only promote a learner member which is in sync with leader";
-        return Err(Fault::new(Code::FailedPrecondition, text));
+    let roster = gateway.node.roster().await?;
+    let member = find(&roster, id)?;
+    if roster.is_replicated {
+        change(gateway, RosterChange::Promote { id: member.id }).await?;
+    } else if !member.voter && !take_in(gateway, &member.address).await? {
+        return Err(fault::not_in_sync());
     }
     cluster::members(gateway, Empty {}).await
 }
 
-/// Makes the node at an address a member, or goes on with that. Returns whether it votes.
-async fn take_in(gateway: &Gateway, address: &str) -> Result<bool, Fault> {
-    let change = MemberChange::Add { address: address.to_owned() };
-    let slow = async {
-        gateway.runtime.sleep(ADDED_TIME_MAX).await;
-        // A learner is an answer. Without one, the change goes on for as long as the caller waits.
-        while gateway.write_time().is_some() && !is_listed(gateway, address).await {
-            gateway.runtime.sleep(LEARNED_INTERVAL).await;
-        }
-    };
-    let changed = tokio::select! {
-        biased;
-        changed = gateway.change_members(change) => Some(changed),
-        () = slow => None,
-    };
-    let is_voter = matches!(changed, Some(Ok(_)));
-    let is_done = |member: &Member| member.address == address && (member.voter || !is_voter);
-    let is_member = learn(gateway, |members| members.iter().any(is_done)).await?;
-    match changed {
-        Some(Ok(_)) => Ok(true),
-        Some(Err(MemberError::Change(ChangeError::Unfinished { .. }))) | None if is_member => Ok(false),
-        Some(Err(error)) => Err(fault(error)),
-        None => Err(unknown()),
+/// Changes the roster, and returns the id of the member.
+async fn change(gateway: &Gateway, change: RosterChange) -> Result<u64, Fault> {
+    match gateway.node.change_roster(gateway.writer(), change).await {
+        Ok(Ok(changed)) => Ok(changed.id),
+        Ok(Err(reason)) => Err(fault::of_roster(reason)),
+        Err(error) => Err(of_change(MemberError::Request(error))),
     }
 }
 
-async fn is_listed(gateway: &Gateway, address: &str) -> bool {
-    gateway.status().await.is_ok_and(|status| status.members.iter().any(|member| member.address == address))
-}
-
-/// Waits until the node of this port knows of a change that the leader has made. Returns whether it does.
-async fn learn(gateway: &Gateway, is_known: impl Fn(&[Member]) -> bool) -> Result<bool, Fault> {
-    let learned = async {
-        while !is_known(&gateway.status().await?.members) {
+/// Waits until the member `id` has the role that it was added for, if an empty node already answers at `address`.
+/// Scripts that start the node first use it as soon as they have the answer.
+async fn await_running_node(gateway: &Gateway, id: u64, address: &str) {
+    let probe = gateway.runtime.timeout(PROBE_TIME_MAX, gateway.node.member(address.to_owned()));
+    if !matches!(probe.await, Ok(Ok(_))) {
+        return;
+    }
+    let joined = async {
+        let is_joining = |member: &RosterMember| !member.voter && (member.node.is_none() || !member.learner);
+        while gateway.node.roster().await.is_ok_and(|roster| roster.get(id).is_some_and(is_joining)) {
             gateway.runtime.sleep(LEARNED_INTERVAL).await;
         }
-        Ok(true)
     };
-    // A call of gRPC that has reached its deadline is answered at once.
-    let is_due = gateway.deadline.is_some() && gateway.write_time().is_none();
-    let time = if is_due { LEARNED_INTERVAL } else { LEARNED_TIME_MAX };
-    gateway.runtime.timeout(time, learned).await.unwrap_or(Ok(false))
+    // The member is added in any case, so half of the caller's time is left for the answer.
+    let patience = gateway.write_time().map_or(ADDED_TIME_MAX, |left| ADDED_TIME_MAX.min(left / 2));
+    let _ = gateway.runtime.timeout(patience, joined).await;
 }
 
-fn find(status: &Status, id: u64) -> Result<&Member, Fault> {
-    let member = status.members.iter().find(|member| short_id(member.id.into()) == id);
-    member.ok_or_else(|| Fault::new(Code::NotFound, "etcdserver: member not found"))
+fn find(roster: &Roster, id: u64) -> Result<&RosterMember, Fault> {
+    roster.members.iter().find(|member| short_id(member.id.into()) == id).ok_or_else(fault::not_found)
 }
 
-/// Returns the address in the URL of a member. `etcdctl` accepts only URLs with a scheme of HTTP.
-fn address(url: &str) -> Result<String, Fault> {
-    let address = url.split_once("://").map_or(url, |(_, address)| address).trim_end_matches('/');
-    match address.parse::<kv_client::Endpoint>() {
-        Ok(address) => Ok(address.to_string()),
-        Err(error) => Err(Fault::invalid(format!("etcdserver: given member URLs are invalid: {error}"))),
-    }
+/// Checks the peer URLs of a member, and returns the address in the first one.
+fn first_address(urls: &[String]) -> Result<String, Fault> {
+    let addresses: Result<Vec<String>, String> = urls.iter().map(|url| peer_address(url)).collect();
+    addresses.ok().and_then(|addresses| addresses.into_iter().next()).ok_or_else(fault::invalid_urls)
 }
 
-/// Converts the error of a change to that of etcd.
-pub(super) fn fault(error: MemberError) -> Fault {
-    let text = match error {
-        MemberError::Request(error) if !error.is_definite() => return unknown(),
-        MemberError::Request(error) => return error.into(),
-        MemberError::Change(ChangeError::UnknownMember { .. }) => {
-            return Fault::new(Code::NotFound, "etcdserver: member not found");
-        }
-        MemberError::Change(ChangeError::AlreadyMember { .. }) => "Peer URLs already exists".to_owned(),
-        MemberError::Change(ChangeError::QuorumAtRisk { .. }) => {
-            "re-configuration failed due to not enough started members".to_owned()
-        }
-        MemberError::Change(error @ ChangeError::Unreachable { .. }) => {
-            format!("{error}: start it with --join first")
-        }
-        MemberError::Change(ChangeError::Unfinished { .. }) => return unknown(),
-        MemberError::Change(error) => error.to_string(),
-    };
-    Fault::new(Code::FailedPrecondition, format!("etcdserver: {text}"))
-}
-
-/// Returns the error for a change that may have been made.
-fn unknown() -> Fault {
-    let text = "etcdserver: the change may be under way or done: see the list of members";
-    Fault::new(Code::DeadlineExceeded, text).of_unknown_outcome()
-}
-
-/// Time in which a new member becomes a voter before the answer. `etcdctl` waits for 5 s.
-const ADDED_TIME_MAX: Duration = Duration::from_secs(4);
-/// Time in which a node learns of a change.
-const LEARNED_TIME_MAX: Duration = Duration::from_millis(500);
-const LEARNED_INTERVAL: Duration = Duration::from_millis(20);
+/// Time in which a node that runs answers.
+const PROBE_TIME_MAX: Duration = Duration::from_millis(100);

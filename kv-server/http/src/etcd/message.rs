@@ -809,6 +809,17 @@ pub struct MemberAddResponse {
     #[serde(skip_serializing_if = "crate::etcd::json::is_default")]
     pub members: ::prost::alloc::vec::Vec<Member>,
 }
+#[derive(serde::Deserialize)]
+#[serde(default)]
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct MemberUpdateRequest {
+    #[prost(uint64, tag = "1")]
+    #[serde(rename = "ID", deserialize_with = "crate::etcd::json::int")]
+    pub id: u64,
+    #[prost(string, repeated, tag = "2")]
+    #[serde(rename = "peerURLs", deserialize_with = "crate::etcd::json::nullable")]
+    pub peer_urls: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+}
 /// Request to remove or to promote a member.
 #[derive(serde::Deserialize)]
 #[serde(default)]

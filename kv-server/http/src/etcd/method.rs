@@ -63,6 +63,7 @@ methods! {
     MemberList: "/etcdserverpb.Cluster/MemberList", "cluster/member/list", Single, Short, BeforeLogin;
     MemberAdd: "/etcdserverpb.Cluster/MemberAdd", "cluster/member/add", Single, Short, Users;
     MemberRemove: "/etcdserverpb.Cluster/MemberRemove", "cluster/member/remove", Single, Short, Users;
+    MemberUpdate: "/etcdserverpb.Cluster/MemberUpdate", "cluster/member/update", Single, Short, Users;
     MemberPromote: "/etcdserverpb.Cluster/MemberPromote", "cluster/member/promote", Single, Short, Users;
     Status: "/etcdserverpb.Maintenance/Status", "maintenance/status", Single, Short, Admitted;
     Alarm: "/etcdserverpb.Maintenance/Alarm", "maintenance/alarm", Single, Short, Users;

@@ -226,8 +226,8 @@ async fn refused_requests_have_the_codes_and_texts_of_etcd() {
         ),
         (
             refused(&client, "Cluster/MemberUpdate", &Empty {}).await,
-            12,
-            "start a member with its new address, and it tells the others",
+            3,
+            "etcdserver: given member URLs are invalid",
         ),
         (refused(&client, "Auth/UserAdd", &Empty {}).await, 9, "etcdserver: root user does not exist"),
         (
@@ -247,7 +247,7 @@ async fn refused_requests_have_the_codes_and_texts_of_etcd() {
     assert_eq!(code, 12);
 }
 
-/// A node runs before it is added. It is a learner until it has the state.
+/// Without a replicated roster, a node runs before it is added. It is a learner until it has the state.
 #[tokio::test]
 async fn members_are_added_promoted_and_removed() {
     let port = Port::open();

@@ -10,9 +10,9 @@ use std::net::SocketAddr;
 use std::path::PathBuf;
 
 use kv_server::server::ServerConfig;
-use raft_node::NodeConfig;
 use raft_node::config::{ROUND_TRIP_DEFAULT, Timers};
 use raft_node::offline::Founder;
+use raft_node::{NodeConfig, Profile};
 use rpc_core::security::Security;
 
 use self::history::HistoryConfig;
@@ -25,6 +25,7 @@ mod file;
 mod history;
 mod log;
 pub(crate) mod memory;
+pub(crate) mod profile;
 pub(crate) mod settings;
 pub(crate) mod values;
 
@@ -42,6 +43,12 @@ pub(crate) struct RunArgs {
     /// All members, with the addresses at which they reach each other: 1=HOST:PORT,2=HOST:PORT,3=HOST:PORT
     #[arg(long, value_name = "LIST")]
     pub(crate) members: Option<String>,
+    /// Name of this member, which it keeps when it is replaced [default: its id in --members]
+    #[arg(long, value_name = "NAME")]
+    pub(crate) name: Option<String>,
+    /// Peer URLs that lists of the members show for this one [default: udp:// with its address]
+    #[arg(long, value_name = "URLS")]
+    pub(crate) peer_advertise: Option<String>,
     /// UDP address to listen on [default: this node's address in --members]
     #[arg(long, value_name = "IP:PORT")]
     pub(crate) listen: Option<String>,
@@ -73,8 +80,8 @@ pub(crate) struct RunArgs {
     /// TCP addresses of the HTTP port, as in 127.0.0.1:2379 or http://IP:PORT,https://IP:PORT [default: no HTTP port]
     #[arg(long, value_name = "IP:PORT")]
     pub(crate) http: Option<String>,
-    /// URL at which others reach the HTTP port, as in http://node1:2379
-    #[arg(long, value_name = "URL")]
+    /// URLs at which others reach the HTTP port, as in http://node1:2379
+    #[arg(long, value_name = "URLS")]
     pub(crate) http_advertise: Option<String>,
     /// TCP addresses that serve only metrics and health, without TLS or credentials, as in 0.0.0.0:2381
     #[arg(long, value_name = "IP:PORT")]
@@ -144,6 +151,7 @@ pub(crate) struct RunArgs {
 #[derive(Clone, Debug)]
 pub(crate) struct RunConfig {
     pub(crate) server: ServerConfig,
+    pub(crate) profile: Profile,
     /// Memory in bytes that the node may use, if it is known.
     pub(crate) memory: Option<u64>,
     pub(crate) history: HistoryConfig,
@@ -191,6 +199,8 @@ macro_rules! settings {
 settings! {
     id,
     members,
+    name,
+    peer_advertise,
     listen,
     data,
     join,
@@ -265,6 +275,8 @@ impl RunConfig {
             None => Security::insecure(),
         };
         let http = http::load(&mut settings, path)?;
+        let client_urls = http.as_ref().map(HttpConfig::advertised).unwrap_or_default();
+        let profile = profile::load(&mut settings, client_urls)?;
         let audit_file = settings.optional("audit_file", path)?;
         let replace_lost = settings.optional("replace_lost", boolean)?.unwrap_or(false);
         let data = settings.required("data", path)?;
@@ -293,6 +305,7 @@ impl RunConfig {
         let format_level_max = settings.optional("format_level_max", values::format_level)?;
         Ok(Self {
             server,
+            profile,
             memory,
             history,
             format_level_max,

@@ -30,6 +30,7 @@ use tokio::sync::oneshot;
 
 use self::certificate::Files;
 use self::client_ca::ClientCa;
+use crate::config::profile;
 use crate::config::settings::{ConfigError, Settings};
 use crate::config::values::{boolean, member_address};
 use crate::exit::Exit;
@@ -44,6 +45,15 @@ pub(crate) struct HttpConfig {
     tls: Option<Files>,
     /// File with the authorities of clients, if their certificates let them in.
     client_ca: Option<ClientCa>,
+    /// URLs of `http_advertise`.
+    advertised: Vec<String>,
+}
+
+impl HttpConfig {
+    /// Returns the URLs that were given for the port.
+    pub(crate) fn advertised(&self) -> Vec<String> {
+        self.advertised.clone()
+    }
 }
 
 /// The program has an HTTP port.
@@ -86,18 +96,17 @@ pub(crate) fn load(
     let mut config = kv_http::Config::new(first.socket);
     config.addresses = addresses;
     if clients.is_empty() {
-        return Ok(Some(HttpConfig { port: config, tls: None, client_ca: None }));
+        return Ok(Some(HttpConfig { port: config, tls: None, client_ca: None, advertised: Vec::new() }));
     }
-    let advertised = settings.optional("http_advertise", url)?;
-    if advertised.is_none() && clients.iter().any(|address| address.socket.ip().is_unspecified()) {
+    let advertised = settings.optional("http_advertise", |text| profile::urls(text, url))?.unwrap_or_default();
+    if advertised.is_empty() && clients.iter().any(|address| address.socket.ip().is_unspecified()) {
         let problem = "is not an address that clients can use: \
                        add one with --http-advertise, as in http://node1:2379";
         return Err(settings.contradiction("http", problem));
     }
-    if let Some((url, host)) = advertised {
-        config.url = Some(url);
-        config.hosts.push(host);
-    }
+    let (advertised, hosts): (Vec<String>, Vec<String>) = advertised.into_iter().unzip();
+    config.url = advertised.first().cloned();
+    config.hosts.extend(hosts);
     config.max_txn_ops = settings.optional("max_txn_ops", txn_ops)?.unwrap_or(config.max_txn_ops);
     config.max_request_bytes =
         settings.optional("max_request_bytes", request_size)?.unwrap_or(config.max_request_bytes);
@@ -124,7 +133,7 @@ pub(crate) fn load(
     if let Some(interval) = settings.optional("http_progress_interval", progress_interval)? {
         config.progress_interval = interval;
     }
-    Ok(Some(HttpConfig { port: config, tls, client_ca }))
+    Ok(Some(HttpConfig { port: config, tls, client_ca, advertised }))
 }
 
 /// Checks that clients on other machines need TLS, and a token or a certificate.
@@ -209,7 +218,7 @@ impl HttpPort {
         security: Security,
         memory: Option<u64>,
     ) -> Result<Self, Exit> {
-        let HttpConfig { port: mut config, tls: files, client_ca } = config;
+        let HttpConfig { port: mut config, tls: files, client_ca, .. } = config;
         let failed = |error: io::Error| Exit::Fatal(format!("the HTTP port cannot be served: {error}"));
         let tokio = runtime::single_thread().map_err(failed)?;
         let runtime = system::runtime(tokio.handle().clone());

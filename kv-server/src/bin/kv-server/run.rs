@@ -72,6 +72,7 @@ async fn run_node(runtime: Runtime, config: RunConfig, http: Option<HttpPort>) -
     let orphaned = orphaned(&runtime, config.supervised);
     let RunConfig {
         server: mut config,
+        mut profile,
         memory,
         history,
         format_level_max,
@@ -146,7 +147,11 @@ async fn run_node(runtime: Runtime, config: RunConfig, http: Option<HttpPort>) -
     }
     if let Some(http) = &http {
         http.started(&server);
+        if profile.client_urls.is_empty() {
+            profile.client_urls.push(http.url().to_owned());
+        }
     }
+    server.node().publish(profile);
     tracing::info!(node_id = id, %listen, data = %data.display(), "listening");
     explain_refusal(&runtime, server.clone(), client, rebuilder);
     explain_joining(&runtime, server.clone(), adding.clone());

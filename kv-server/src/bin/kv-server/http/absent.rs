@@ -18,6 +18,12 @@ pub(crate) const IS_BUILT: bool = false;
 #[derive(Clone, Debug)]
 pub(crate) enum HttpConfig {}
 
+impl HttpConfig {
+    pub(crate) fn advertised(&self) -> Vec<String> {
+        match *self {}
+    }
+}
+
 /// Port that cannot exist.
 pub(crate) enum HttpPort {}
 
