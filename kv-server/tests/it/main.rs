@@ -21,6 +21,7 @@ mod load;
 mod local;
 mod logins;
 #[cfg(feature = "http")]
+mod members;
 mod metrics;
 mod operations;
 mod port;

@@ -98,7 +98,8 @@ pub(crate) fn load(
     if clients.is_empty() {
         return Ok(Some(HttpConfig { port: config, tls: None, client_ca: None, advertised: Vec::new() }));
     }
-    let advertised = settings.optional("http_advertise", |text| profile::urls(text, url))?.unwrap_or_default();
+    let advertised =
+        settings.optional("http_advertise", |text| profile::urls(text, url))?.unwrap_or_default();
     if advertised.is_empty() && clients.iter().any(|address| address.socket.ip().is_unspecified()) {
         let problem = "is not an address that clients can use: \
                        add one with --http-advertise, as in http://node1:2379";
@@ -263,6 +264,11 @@ impl HttpPort {
             drop(end);
         });
         Ok(Self { close, closed, url, node })
+    }
+
+    /// Returns the first URL for clients, if the port serves any.
+    pub(crate) fn url(&self) -> Option<String> {
+        self.url.clone()
     }
 
     /// Passes the requests of the port to the node from now on.

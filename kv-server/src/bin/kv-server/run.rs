@@ -148,7 +148,7 @@ async fn run_node(runtime: Runtime, config: RunConfig, http: Option<HttpPort>) -
     if let Some(http) = &http {
         http.started(&server);
         if profile.client_urls.is_empty() {
-            profile.client_urls.push(http.url().to_owned());
+            profile.client_urls.extend(http.url());
         }
     }
     server.node().publish(profile);

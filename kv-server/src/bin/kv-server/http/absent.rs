@@ -47,6 +47,10 @@ impl HttpPort {
         match config {}
     }
 
+    pub(crate) fn url(&self) -> Option<String> {
+        match *self {}
+    }
+
     pub(crate) fn started(&self, _: &Server) {
         match *self {}
     }
