@@ -13,6 +13,23 @@ pub struct Events {
     pub leader_changes: u64,
     /// Times that it took to make written data durable.
     pub syncs: Histogram,
+    /// Times that it took to write a batch of applied changes to the store. No entry is applied meanwhile.
+    pub saves: Histogram,
+}
+
+/// Traffic between a node and one other member.
+#[doc(hidden)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct MemberTraffic {
+    /// Bytes in the datagrams sent to the member.
+    pub bytes_sent: u64,
+    /// Bytes in the datagrams received from it.
+    pub bytes_received: u64,
+    /// Number of heartbeats, appends and vote requests that it did not answer.
+    pub unanswered: u64,
+    /// Samples of the smoothed round trip time of its connection.
+    pub round_trips: Histogram,
 }
 
 /// Distribution of times, by powers of two of microseconds.

@@ -26,6 +26,7 @@ use self::messages::{Denied, Envelope, Header, KnownCommit, ReadIndex, Supported
 use self::pace::Pace;
 use self::resolver::KnownAddresses;
 use self::rounds::Rounds;
+use self::traffic::Traffic;
 use self::transfers::Transfers;
 use crate::config::Timers;
 use crate::consensus::acks::{Acks, Quorum};
@@ -44,6 +45,7 @@ pub(crate) mod messages;
 mod pace;
 pub mod resolver;
 mod rounds;
+mod traffic;
 pub(crate) mod transfers;
 
 /// Path of this crate's services.
@@ -146,6 +148,7 @@ pub(crate) struct Network {
     pub(crate) addresses: Addresses,
     /// Snapshots that this node sends.
     pub(crate) transfers: Transfers,
+    pub(crate) traffic: Traffic,
     /// Time after sending a message that a quorum answered, during which reads use the lease. `None` disables
     /// lease reads.
     lease: Option<Duration>,
@@ -198,6 +201,7 @@ impl Network {
             unconfirmed,
             addresses,
             transfers,
+            traffic: Traffic::default(),
             lease,
         }
     }
@@ -231,7 +235,23 @@ impl Network {
         if let Err(CallError::Method(Denied::NotMe(other))) = &answer {
             self.addresses.seen_at(other.incarnation, address);
         }
+        // Other methods may fail because a client allows them too little time.
+        if answer.as_ref().is_err_and(is_unanswered)
+            && matches!(method, method::HEARTBEAT | method::APPEND | method::VOTE | method::PRE_VOTE)
+        {
+            self.traffic.count_unanswered(target.name.id);
+        }
         answer
+    }
+
+    /// Adds the present counters and round trip times of the members' connections to [`Network::traffic`].
+    pub(crate) fn sample_traffic(&self) {
+        let (Some(metrics), Some((_, own))) = (self.metrics.get(), self.own.get()) else { return };
+        let membership = metrics.borrow_watched().membership_config.clone();
+        let others = membership.nodes().filter(|(id, _)| **id != own.id).map(|(id, member)| {
+            (*id, self.address_of(&self.addresses.of(member.incarnation, &member.address)))
+        });
+        self.traffic.sample(&others.collect(), &self.peer.peers());
     }
 
     /// Introduces this node to the node at `address`.
@@ -519,6 +539,14 @@ fn is_elsewhere(error: &CallError<Denied>) -> bool {
                 && error.outcome == CallOutcome::NotExecuted
                 && matches!(error.code, Code::ConnectionLost | Code::Timeout)
         }
+    }
+}
+
+/// Returns whether the member that was called has not answered, not even with an error.
+fn is_unanswered(error: &CallError<Denied>) -> bool {
+    match error {
+        CallError::Method(denied) => matches!(denied, Denied::NotMe(_)),
+        CallError::Rpc(error) => matches!(error.code, Code::ConnectionLost | Code::Timeout),
     }
 }
 

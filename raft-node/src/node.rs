@@ -7,7 +7,7 @@
 //! Only these two types name the state machine's type. Everything below them holds an `AnyMachine`, so
 //! Raft is compiled once, in this crate, and not again for each machine.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::future::Future;
 use std::io::ErrorKind;
@@ -37,7 +37,7 @@ use crate::host::{
 use crate::lifecycle::supervisor::Supervisor;
 use crate::lifecycle::{Lifecycle, Running};
 use crate::machine::{HistoryLimits, RowsRead, StateMachine, VersionsRead};
-use crate::measure::Events;
+use crate::measure::{Events, MemberTraffic};
 use crate::network::{Network, method};
 use crate::outcome::{
     Age, ChangeError, CloseOutcome, Consistency, Hint, NodeRefusal, OpenOutcome, Read, ReadError,
@@ -239,7 +239,28 @@ impl<S: StateMachine> Node<S> {
 
     /// Returns the events since the start.
     pub fn events(&self) -> Events {
-        self.life.log.events()
+        Events { saves: self.life.host.save_times(), ..self.life.log.events() }
+    }
+
+    /// Takes a sample for [`Node::member_traffic`]. Call it about once a second: a connection that is closed loses its
+    /// bytes since the last sample.
+    #[doc(hidden)]
+    pub fn sample_member_traffic(&self) {
+        if let Some(running) = self.life.running() {
+            running.network.sample_traffic();
+        }
+    }
+
+    /// Returns the traffic with the other members up to the last sample, by their ids.
+    #[doc(hidden)]
+    pub fn member_traffic(&self) -> BTreeMap<u64, MemberTraffic> {
+        self.life.running().map(|running| running.network.traffic.read()).unwrap_or_default()
+    }
+
+    /// Returns the number of versioned rows that exist, in constant time.
+    #[doc(hidden)]
+    pub fn row_count(&self) -> usize {
+        self.life.host.row_count()
     }
 
     /// Returns the number of proposals that are not answered yet.

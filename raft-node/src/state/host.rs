@@ -57,6 +57,7 @@ use self::watchers::Place;
 pub use self::watchers::RowRange;
 use crate::disk::{Disk, locked};
 use crate::machine::{HistoryLimits, RowsRead, StateMachine, VersionsRead};
+use crate::measure::Histogram;
 use crate::snapshot::{SnapshotOffer, SnapshotReceiver, on_thread};
 use crate::state::registry::Registry;
 use crate::state::retention::Retention;
@@ -264,6 +265,16 @@ impl<S: StateMachine> Host<S> {
     /// Returns the size of the history, and what limits it.
     pub(crate) fn history_use(&self) -> HistoryUse {
         self.core.replica().history_use()
+    }
+
+    /// Returns the number of versioned rows that exist.
+    pub(crate) fn row_count(&self) -> usize {
+        self.core.replica().versions.row_count()
+    }
+
+    /// Returns the times that the saves of the state took.
+    pub(crate) fn save_times(&self) -> Histogram {
+        locked(&self.core.save_times).clone()
     }
 
     /// Returns whether earlier states can be read.

@@ -25,6 +25,7 @@ use super::{Applied, HostConfig};
 use crate::command::Reply;
 use crate::disk::{Disk, join, locked};
 use crate::machine::StateMachine;
+use crate::measure::Histogram;
 use crate::plant;
 use crate::snapshot;
 use crate::state::session::Sessions;
@@ -54,6 +55,8 @@ pub(super) struct Core {
     pub(super) committed: OnceLock<Arc<AtomicU64>>,
     /// Total time in which entries had to wait for bulk removals.
     pub(super) settling_time: Mutex<Duration>,
+    /// Times that the saves took.
+    pub(super) save_times: Mutex<Histogram>,
 }
 
 impl Core {
@@ -80,6 +83,7 @@ impl Core {
             saved,
             committed,
             settling_time: Mutex::default(),
+            save_times: Mutex::default(),
         })
     }
 
@@ -155,6 +159,7 @@ impl Core {
         if replica.unsaved_count == 0 {
             return Ok(());
         }
+        let begun = self.runtime.now();
         let row = |(name, value): (Bytes, Option<Bytes>)| {
             let key = key_of(CLASS_SESSION, &[&name]);
             // Rows of sessions are not created by a single write.
@@ -174,6 +179,7 @@ impl Core {
         drop(replica);
         let mut replica = self.replica_mut();
         (replica.tree, replica.unsaved_count) = (replica.tree.saved(), 0);
+        locked(&self.save_times).record(self.runtime.now() - begun);
         Ok(())
     }
 

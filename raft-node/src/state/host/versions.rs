@@ -186,6 +186,11 @@ impl Versions {
         mem::swap(&mut self.changes, &mut other.changes);
     }
 
+    /// Returns the number of rows that exist. Those of a bulk removal count until it is settled.
+    pub(super) fn row_count(&self) -> usize {
+        self.rows.len()
+    }
+
     /// Returns the approximate memory use of the index in bytes.
     pub(super) fn memory_size(&self) -> usize {
         let rows = self.rows.len() + self.removed.len();
