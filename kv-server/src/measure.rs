@@ -5,12 +5,12 @@ use std::collections::BTreeMap;
 use raft_node::Node;
 use raft_node::disk::Space;
 use raft_node::host::HistoryUse;
-use raft_node::measure::{Events, Histogram};
+use raft_node::measure::{Events, Histogram, MemberTraffic};
 use raft_node::status::Status;
 use rpc_core::endpoint::Counters;
 use rpc_core::peer::Peer;
 
-use crate::machine::{KvMachine, lease};
+use crate::machine::{KvMachine, keys, lease};
 
 /// State and work of a node at one moment.
 #[derive(Clone, Debug)]
@@ -28,6 +28,10 @@ pub struct Measures {
     pub watches: u64,
     /// Number of leases, counted up to [`LEASES_MAX`].
     pub leases: usize,
+    /// Number of keys; `None` until those that were stored before format level 1 are converted.
+    pub keys: Option<usize>,
+    /// Number of stuck flows with the default prefix, counted up to 1,000.
+    pub stuck_flows: usize,
     /// Revision of the last change.
     pub revision: u64,
     /// Oldest revision that can be read.
@@ -39,6 +43,9 @@ pub struct Measures {
     pub format_level: u8,
     /// Packets since the start.
     pub packets: Counters,
+    /// Traffic with each other member.
+    #[doc(hidden)]
+    pub members: BTreeMap<u64, MemberTraffic>,
     /// Space on the file system that holds the data, if the system tells it.
     pub space: Option<Space>,
 }
@@ -56,14 +63,32 @@ pub struct Method {
 pub const LEASES_MAX: usize = 10_000;
 /// Number of leases that are counted at a time. No entry is applied in the meantime.
 const LEASES_PAGE: usize = 1_000;
+/// Range of the keys that mark stuck flows (docs/FLOW-RECORDS.md), and the number at which counting them ends.
+const STUCK_FROM: &[u8] = b"flows/stuck/";
+const STUCK_TO: &[u8] = b"flows/stuck0";
+const STUCK_MAX: usize = 1_000;
 
 impl Measures {
     pub(crate) fn of(node: &Node<KvMachine>, peer: &Peer, requests: BTreeMap<&'static str, Method>) -> Self {
         let methods = peer.method_metrics();
         let open = |name: &str| methods.get(name).map_or(0, |(method, _)| method.in_flight);
         let (span, applied) = node.look(|rows, applied| (rows.span(), *applied));
+        let status = node.status();
+        let mut members = node.member_traffic();
+        // A new member has its series before the first sample.
+        for member in status.members.iter().filter(|member| member.id != status.id) {
+            members.entry(member.id).or_default();
+        }
+        // A row that cannot be read stops the node.
+        let stuck = node
+            .look(|rows, applied| keys::count(rows, STUCK_FROM, Some(STUCK_TO), applied.revision, STUCK_MAX));
+        let has_plain_keys = node.look(|rows, _| keys::has_plain(rows, b"", None));
         Self {
-            status: node.status(),
+            status,
+            members,
+            // Keys are the only versioned rows.
+            keys: matches!(has_plain_keys, Ok(false)).then(|| node.row_count()),
+            stuck_flows: stuck.map_or(0, |(count, _)| count),
             events: node.events(),
             proposals_pending: node.proposals_pending(),
             requests,

@@ -16,6 +16,7 @@ use hyper::Version;
 use hyper::body::{Body, Incoming};
 
 use crate::budget::{Account, Budget, Charge, Full, Share};
+use crate::grpc_counts::GrpcCounts;
 use crate::gzip::Packed;
 use crate::limits::{BODY_TIME_MAX, BODY_WAIT, SMALL_BODY_SIZE_MAX, stream_window};
 use crate::link::{Counted, Link};
@@ -88,12 +89,20 @@ pub(crate) struct Upload {
     /// Charge for the capacity of the buffer.
     charge: Charge,
     failure: Option<Unread>,
+    /// Counter of the bytes that arrive, if this is a call of gRPC.
+    grpc: Option<Arc<GrpcCounts>>,
     _counted: Counted,
 }
 
 impl Upload {
     /// Takes over the body of a request that has just begun. It is charged to `share` while it is small.
-    pub(crate) fn new(link: Arc<Link>, version: Version, body: Incoming, share: Share) -> Self {
+    pub(crate) fn new(
+        link: Arc<Link>,
+        version: Version,
+        body: Incoming,
+        share: Share,
+        grpc: Option<Arc<GrpcCounts>>,
+    ) -> Self {
         link.head_size.store(0, Relaxed);
         Self {
             is_http2: version == Version::HTTP_2,
@@ -103,6 +112,7 @@ impl Upload {
             consumed: 0,
             charge: link.empty(share),
             failure: None,
+            grpc,
             _counted: link.uploads.enter(),
             link,
         }
@@ -302,6 +312,9 @@ impl Upload {
     }
 
     fn append(&mut self, part: &[u8]) -> Result<(), Full> {
+        if let Some(grpc) = &self.grpc {
+            grpc.add_received(part.len());
+        }
         // Fails if it is 0, which it is while no body is paused.
         let _ = self.link.unread_frames.fetch_update(Relaxed, Relaxed, |frames| frames.checked_sub(1));
         if self.buffer.len() + part.len() > self.buffer.capacity() {

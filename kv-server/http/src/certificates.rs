@@ -7,6 +7,8 @@ use std::sync::Arc;
 use tokio_rustls::rustls::crypto::{CryptoProvider, ring};
 use tokio_rustls::rustls::pki_types::pem::{self, PemObject};
 use tokio_rustls::rustls::pki_types::{CertificateDer, PrivateKeyDer};
+use x509_cert::Certificate;
+use x509_cert::der::Decode;
 
 /// Returns the algorithms of TLS.
 #[expect(deprecated, reason = "the provider with post-quantum algorithms needs more than a C compiler")]
@@ -30,6 +32,12 @@ pub(crate) fn certificates(file: &[u8]) -> Result<Vec<CertificateDer<'static>>, 
         Ok(_) => Err("must be a file with a certificate in PEM format".to_owned()),
         Err(_) => Err(DAMAGED_CERTIFICATE.to_owned()),
     }
+}
+
+/// Returns the time at which the first of these certificates expires, in seconds since 1970.
+pub(crate) fn first_expiry(certificates: &[CertificateDer<'_>]) -> Option<u64> {
+    let readable = certificates.iter().filter_map(|certificate| Certificate::from_der(certificate).ok());
+    readable.map(|it| it.tbs_certificate().validity().not_after.to_unix_duration().as_secs()).min()
 }
 
 /// Reads the private key in a file.

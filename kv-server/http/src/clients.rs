@@ -27,7 +27,7 @@ use x509_cert::ext::pkix::{BasicConstraints, ExtendedKeyUsage};
 
 use self::refusal_log::RefusalLog;
 use self::version_1::as_version_3;
-use crate::certificates::{DAMAGED_CERTIFICATE, certificates, provider};
+use crate::certificates::{DAMAGED_CERTIFICATE, certificates, first_expiry, provider};
 
 /// Authorities that sign the certificates of clients. New ones count for new connections.
 #[derive(Debug)]
@@ -106,6 +106,11 @@ impl ClientAuthorities {
             tracing::warn!(?name, %error, skipped, "a client certificate is refused: it {reason}");
         }
         Some(ClientCertificate::Refused(reason))
+    }
+
+    /// Returns the time at which the first of the authorities expires, in seconds since 1970.
+    pub(crate) fn expiry(&self) -> Option<u64> {
+        first_expiry(&self.trusted().listed)
     }
 
     fn trusted(&self) -> Arc<Trusted> {

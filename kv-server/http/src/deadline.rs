@@ -15,12 +15,7 @@ pub(crate) struct Deadline(Instant);
 impl Deadline {
     /// Returns the deadline of a call with these headers that has arrived at `now`.
     pub(crate) fn of(headers: &HeaderMap, now: Instant) -> Self {
-        let timeout = headers.get("grpc-timeout").and_then(|value| parse(value.to_str().ok()?));
-        let time = match timeout {
-            // The answer has the token of the write, and must arrive before the caller gives up.
-            Some(timeout) => timeout - (timeout / 10).min(WAY_BACK_MAX),
-            None => SETTLE_TIME_MAX,
-        };
+        let time = patience(headers).unwrap_or(SETTLE_TIME_MAX);
         Self(now + time.min(SETTLE_TIME_MAX))
     }
 
@@ -28,6 +23,13 @@ impl Deadline {
     pub(crate) fn time_left(self, now: Instant) -> Option<Duration> {
         Some(self.0 - now).filter(|left| *left >= SETTLE_TIME_MIN)
     }
+}
+
+/// Returns the time in which a call must be answered if it has a deadline. An answer may have the token of a write, and
+/// must arrive before the caller gives up.
+pub(crate) fn patience(headers: &HeaderMap) -> Option<Duration> {
+    let timeout = parse(headers.get("grpc-timeout")?.to_str().ok()?)?;
+    Some(timeout - (timeout / 10).min(WAY_BACK_MAX))
 }
 
 /// Parses the header `grpc-timeout`: a number, and a letter for its unit.

@@ -58,12 +58,26 @@ use self::parts::Shape;
 use crate::body::{Upload, Whole};
 use crate::budget::{Account, Share};
 use crate::gateway::Gateway;
+use crate::grpc_counts::GrpcMethod;
 use crate::guard::Denial;
 use crate::leader;
 use crate::limits::{BODY_SIZE_MAX, PART_COST};
 use crate::reply::HttpReply;
 
 pub(crate) use self::cluster::version;
+
+/// Returns all methods for the metrics of gRPC.
+pub(crate) fn grpc_methods() -> impl Iterator<Item = GrpcMethod> {
+    Method::ALL.iter().map(|&(path, method)| {
+        let kind = match method {
+            Method::Watch | Method::LeaseKeepAlive => "bidi_stream",
+            Method::RangeStream => "server_stream",
+            _ if method.body() == Body::Stream => "server_stream",
+            _ => "unary",
+        };
+        GrpcMethod { path, kind, is_timed: kind == "unary" && method.work() == Work::Short }
+    })
+}
 
 /// Method of etcd's API, and the encoding of the request for it.
 #[derive(Clone, Copy, Debug)]
@@ -99,6 +113,11 @@ impl<'a> Target<'a> {
 
     pub(crate) fn is_grpc(self) -> bool {
         self.encoding == Encoding::Grpc
+    }
+
+    /// Returns the position of the method in [`grpc_methods`], if this is a call of gRPC that is served.
+    pub(crate) fn grpc_method(self) -> Option<usize> {
+        self.method.filter(|_| self.is_grpc()).map(|method| method as usize)
     }
 
     /// Returns the name of the encoding for the metrics.

@@ -98,13 +98,14 @@ impl Gateway {
         runtime: Runtime,
         site: Site,
         limits: Limits,
+        traffic: Traffic,
         closing: Arc<SetOnce<()>>,
     ) -> Self {
         let budget = Budget::new(runtime.clone(), limits.memory);
         let shared = Shared {
             members: Members::new(Arc::clone(&node), runtime.clone()),
             leader: Leader::new(),
-            traffic: Traffic::new(),
+            traffic,
             shelf: Arc::new(Shelf::new(&budget, limits.memory / 8)),
             node,
             budget,

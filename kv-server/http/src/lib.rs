@@ -2,13 +2,14 @@
 //! for people with `curl` (docs/HTTP.md).
 //!
 //! The layers, each of which depends only on earlier ones:
-//! - what is observed: `load`, `members`, `traffic`, `leader`
+//! - what is observed: `load`, `members`, `grpc_counts`, `traffic`, `leader`
 //! - the memory budget: `budget`, and the state of a connection: `link`
 //! - what all requests share: `gateway`, with `deadline`, `events`, `settling` and `limits`
 //! - bodies of requests and answers: `body`, `gzip`, `json_size`, `reply`, `stall`
 //! - requests: `etcd`, `plain`, `health` and `page`. Their translation to the store's types has no I/O
 //! - choice of the request by its path: `router`, after the check in `guard`
-//! - connections: `server`, with `authority`, `http2`, `meter`, `outbox`, `pace`, `tls`, `clients` and `certificates`
+//! - connections: `server`, with `authority`, `http2`, `meter`, `outbox`, `pace`, `tls`, `clients`, `certificates`
+//!   and `facts`
 //!
 //! The port has one way to its node, `kv_port::Node`, and knows neither consensus nor storage. `deprecated` has the
 //! adapter for programs that [`serve`] a port with a client, and the translation of etcd's transactions for clusters
@@ -24,7 +25,9 @@ mod deadline;
 mod deprecated;
 mod etcd;
 mod events;
+mod facts;
 mod gateway;
+mod grpc_counts;
 mod guard;
 mod gzip;
 mod health;

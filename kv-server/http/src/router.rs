@@ -7,7 +7,7 @@ use std::time::{Duration, SystemTime};
 use bytes::Bytes;
 use hyper::body::Incoming;
 use hyper::header::{ALLOW, CONNECTION, DATE, HeaderValue, WWW_AUTHENTICATE};
-use hyper::{Method, Request, StatusCode, Version};
+use hyper::{Method, Request, Response, StatusCode, Version};
 use kv_client::api::Caller;
 use kv_port::{Asker, Error};
 use rpc_core::runtime::BoxFuture;
@@ -16,8 +16,9 @@ use self::caller::{Identified, Unidentified};
 use crate::body::{Upload, Whole};
 use crate::budget::{Account, Charge, Full, Share};
 use crate::config::Access;
-use crate::deadline::Deadline;
+use crate::deadline::{self, Deadline};
 use crate::gateway::Gateway;
+use crate::grpc_counts::Counted;
 use crate::guard::Denial;
 use crate::limits::{HEADER_COST, LONG_REQUEST_COST, OPEN_BODY_SIZE_MAX, REQUEST_COST};
 use crate::link::Link;
@@ -30,6 +31,9 @@ mod caller;
 pub(crate) struct Router {
     gateway: Arc<Gateway>,
 }
+
+/// Answer on its way to the connection.
+pub(crate) type CountedReply = Response<Counted<Body>>;
 
 /// Form of a request, which is also that of its errors.
 #[derive(Clone, Copy)]
@@ -110,6 +114,14 @@ impl<'a> Form<'a> {
 
     fn is_grpc(self) -> bool {
         matches!(self, Self::Etcd(target) if target.is_grpc())
+    }
+
+    /// Returns the method for the metrics of gRPC.
+    fn grpc_method(self) -> Option<usize> {
+        match self {
+            Self::Etcd(target) => target.grpc_method(),
+            _ => None,
+        }
     }
 
     /// Returns whether the request may take for ever.
@@ -208,9 +220,11 @@ impl Router {
         self: &Arc<Self>,
         request: Request<Incoming>,
         link: &Arc<Link>,
-    ) -> BoxFuture<Result<HttpReply, Full>> {
+    ) -> BoxFuture<Result<CountedReply, Full>> {
         let path = request.uri().path();
         let form = Form::of(&request, path, link.access);
+        let grpc = &self.gateway.traffic.grpc;
+        let call = form.grpc_method().map(|method| grpc.start(method, deadline::patience(request.headers())));
         let is_guest = !link.has_logged_in() && !form.needs_user(path);
         let is_long = form.is_long(path);
         let body_share = if is_guest { Share::Guests } else { Share::Requests };
@@ -222,14 +236,17 @@ impl Router {
         // health.
         if charge.is_none() && version == Version::HTTP_2 {
             let reply = self.finish(form.busy(NO_MEMORY), form, None);
-            return Box::pin(ready(charge_reply(reply, None, link, version)));
+            let reply = charge_reply(reply, None, link, version);
+            return Box::pin(ready(Counted::reply(reply, call)));
         }
+        let grpc = call.is_some().then(|| Arc::clone(grpc));
         // Boxed because each step of the request stores it again.
-        let request = request.map(|body| Box::new(Upload::new(Arc::clone(link), version, body, body_share)));
+        let request =
+            request.map(|body| Box::new(Upload::new(Arc::clone(link), version, body, body_share, grpc)));
         let router = Arc::clone(self);
         let link = Arc::clone(link);
         // Boxed because hyper and tokio would copy these kilobytes several times.
-        Box::pin(async move { router.answer(request, &link, charge).await })
+        Box::pin(async move { Counted::reply(router.answer(request, &link, charge).await, call) })
     }
 
     async fn answer(

@@ -33,7 +33,10 @@ use crate::authority::Repaired;
 use crate::budget::{Budget, Charge, Full, Share};
 use crate::clients::{ClientAuthorities, ClientCertificate, log_failed_handshake};
 use crate::config::{Access, Address, Config};
+use crate::etcd;
+use crate::facts::Facts;
 use crate::gateway::{Gateway, Site};
+use crate::grpc_counts::GrpcCounts;
 use crate::guard::Guard;
 use crate::limits::{
     CONNECTION_COST, CONNECTION_REQUESTS_MAX, HANDSHAKE_COST, HEAD_SIZE_MAX, Limits, MEMORY_MIN,
@@ -44,9 +47,9 @@ use crate::link::Link;
 use crate::meter::Metered;
 use crate::outbox::Outbox;
 use crate::pace::Paced;
-use crate::reply::HttpReply;
-use crate::router::Router;
+use crate::router::{CountedReply, Router};
 use crate::tls::{self, ServedCertificate};
+use crate::traffic::Traffic;
 
 /// Time in which open requests may end after the port is closed.
 const GRACE: Duration = Duration::from_secs(2);
@@ -176,7 +179,9 @@ fn start(
         url: config.url.clone().unwrap_or_else(|| default_url(&addresses)),
     };
     let url = site.url.clone();
-    let gateway = Arc::new(Gateway::new(node, runtime.clone(), site, limits, Arc::clone(&closing)));
+    let facts = Facts { certificate: certificate.clone(), authorities: authorities.clone() };
+    let traffic = Traffic::new(GrpcCounts::new(runtime.clone(), etcd::grpc_methods()), Box::new(facts));
+    let gateway = Arc::new(Gateway::new(node, runtime.clone(), site, limits, traffic, Arc::clone(&closing)));
     let watched = Arc::clone(&gateway);
     runtime.spawn("http load", async move { watched.members.watch_load(watched.closing()).await });
     let watched = Arc::clone(&gateway);
@@ -460,9 +465,9 @@ struct Requests {
 }
 
 impl Service<Request<Incoming>> for Requests {
-    type Response = HttpReply;
+    type Response = CountedReply;
     type Error = Full;
-    type Future = BoxFuture<Result<HttpReply, Full>>;
+    type Future = BoxFuture<Result<CountedReply, Full>>;
 
     fn call(&self, mut request: Request<Incoming>) -> Self::Future {
         if let Some(certificate) = &self.certificate {

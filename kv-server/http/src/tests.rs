@@ -17,6 +17,7 @@ mod limits;
 mod locks;
 mod members;
 mod memory;
+mod metrics;
 mod page;
 mod plain;
 mod status;

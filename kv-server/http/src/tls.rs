@@ -12,7 +12,7 @@ use tokio_rustls::rustls::server::{ClientHello, ParsedCertificate, ResolvesServe
 use tokio_rustls::rustls::sign::CertifiedKey;
 use tokio_rustls::rustls::{CertificateError, Error, InconsistentKeys, RootCertStore, ServerConfig};
 
-use crate::certificates::{DAMAGED_CERTIFICATE, certificates, ec_key, private_key, provider};
+use crate::certificates::{DAMAGED_CERTIFICATE, certificates, ec_key, first_expiry, private_key, provider};
 use crate::clients::ClientAuthorities;
 
 /// Certificate chain and private key, as they stand in their files: in PEM format, or one each in DER format.
@@ -136,6 +136,11 @@ impl ServedCertificate {
         let pair = Arc::new(tls.pair()?);
         *self.0.write().unwrap_or_else(PoisonError::into_inner) = pair;
         Ok(())
+    }
+
+    /// Returns the time at which the certificate or one of its issuers expires, in seconds since 1970.
+    pub(crate) fn expiry(&self) -> Option<u64> {
+        first_expiry(&self.0.read().unwrap_or_else(PoisonError::into_inner).cert)
     }
 }
 

@@ -1,9 +1,11 @@
 //! Counts of the requests at this port, and the text of `/metrics`: those counts after the metrics of the
 //! node.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use hyper::StatusCode;
+use prometheus_client::collector::Collector;
 use prometheus_client::encoding::EncodeLabelSet;
 use prometheus_client::encoding::text::encode;
 use prometheus_client::metrics::counter::Counter;
@@ -12,8 +14,11 @@ use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::metrics::histogram::{Histogram, exponential_buckets};
 use prometheus_client::registry::Registry;
 
+use crate::grpc_counts::GrpcCounts;
+
 /// Requests at this port since its start.
 pub(crate) struct Traffic {
+    pub(crate) grpc: Arc<GrpcCounts>,
     registry: Registry,
     requests: Family<Answered, Counter>,
     times: Family<Api, Histogram>,
@@ -34,7 +39,8 @@ struct Api {
 }
 
 impl Traffic {
-    pub(crate) fn new() -> Self {
+    /// Creates the counts. The metrics of `others` follow them in the text.
+    pub(crate) fn new(grpc: GrpcCounts, others: Box<dyn Collector>) -> Self {
         let (requests, watches) = (Family::default(), Gauge::default());
         // From 256 µs to 8.4 s.
         let times = || Histogram::new(exponential_buckets(0.000_256, 2.0, 16));
@@ -53,7 +59,10 @@ impl Traffic {
             "Memory that is charged to the budget of the HTTP port",
             memory.clone(),
         );
-        Self { registry, requests, times, watches, memory }
+        let grpc = Arc::new(grpc);
+        registry.register_collector(Box::new(Arc::clone(&grpc)));
+        registry.register_collector(others);
+        Self { grpc, registry, requests, times, watches, memory }
     }
 
     /// Counts an answer. `time` is `None` for a request that may wait for long.

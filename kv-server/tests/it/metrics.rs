@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::http::request;
-use crate::process::{Client, address, free_ports, single};
+use crate::process::{Client, address, free_ports, member, single};
 
 /// Returns the values of the samples, by their name with its labels.
 fn samples(text: &str) -> BTreeMap<&str, f64> {
@@ -28,7 +28,7 @@ async fn the_page_describes_exactly_the_metrics_that_a_node_has() {
 
     let types = text.lines().filter_map(|line| line.strip_prefix("# TYPE ")?.split_once(' '));
     let named = types.map(|(name, kind)| format!("{name}{}", if kind == "counter" { "_total" } else { "" }));
-    let rows = include_str!("../../../docs/METRICS.md").lines();
+    let rows = include_str!("../../../docs/METRICS.md").lines().skip_while(|line| *line != "## Reference");
     let described = rows.filter_map(|row| Some(row.strip_prefix("| `")?.split_once('`')?.0.to_owned()));
     assert_eq!(named.collect::<BTreeSet<_>>(), described.collect::<BTreeSet<_>>());
 
@@ -40,4 +40,86 @@ async fn the_page_describes_exactly_the_metrics_that_a_node_has() {
     assert_eq!((samples["kv_raft_elections_total"], samples["kv_raft_leader_changes_total"]), (1.0, 1.0));
     assert!(samples["kv_fsync_seconds_count"] > 0.0 && samples["kv_data_bytes"] > 0.0, "{text}");
     client.stop("TERM", &mut node).await;
+}
+
+/// Returns the sum of all series of a metric, or `None` if it has none.
+async fn total(client: &Client, port: u16, name: &str) -> Option<f64> {
+    let (_, answer) = request(client, port, "GET", "/metrics", "").await;
+    let samples = samples(answer.split_once("\r\n\r\n").unwrap().1);
+    let series = samples.iter().filter(|(series, _)| series.split('{').next() == Some(name));
+    series.map(|(_, value)| *value).reduce(|sum, value| sum + value)
+}
+
+#[tokio::test]
+async fn keys_and_stuck_flows_are_counted() {
+    let client = Client::start();
+    let (port, folder) = (free_ports(1), tempfile::tempdir().unwrap());
+    let start = || single(port, folder.path()).args(["--http", &address(port).to_string()]).spawn().unwrap();
+    let counts = async || {
+        client.leader(port).await;
+        let keys = total(&client, port, "kv_keys").await;
+        assert_eq!(total(&client, port, "etcd_debugging_mvcc_keys_total").await, keys);
+        [keys.unwrap(), total(&client, port, "kv_flows_stuck").await.unwrap()]
+    };
+    let mut node = start();
+    for key in ["a", "a", "b", "flows/stuck/1", "flows/stuck/2", "flows/stuck0", "flows/steps/1/"] {
+        client.put(port, key, "v").await;
+    }
+    assert_eq!(request(&client, port, "POST", "/v3/lease/grant", r#"{"TTL":600}"#).await.0, 200);
+    assert_eq!(counts().await, [6.0, 2.0], "leases and earlier versions are not keys");
+
+    // All keys from `flows/` to `flows0`.
+    let flows = r#"{"key":"Zmxvd3Mv","range_end":"Zmxvd3Mw"}"#;
+    assert_eq!(request(&client, port, "POST", "/v3/kv/deleterange", flows).await.0, 200);
+    assert_eq!(counts().await, [2.0, 0.0]);
+
+    client.stop("TERM", &mut node).await;
+    node = start();
+    assert_eq!(request(&client, port, "GET", "/kv/a", "").await.0, 200);
+    assert_eq!(counts().await, [2.0, 0.0]);
+    client.stop("TERM", &mut node).await;
+}
+
+#[tokio::test]
+async fn the_traffic_with_members_and_their_silence_are_counted() {
+    const SIZE: f64 = 1_000_000.0;
+    let client = Client::start();
+    let (first, folder) = (free_ports(3), tempfile::tempdir().unwrap());
+    let start = |id| {
+        let metrics = address(first + id - 1).to_string();
+        member(first, id, folder.path()).args(["--http-metrics", &metrics]).spawn().unwrap()
+    };
+    let mut nodes = [1, 2, 3].map(start);
+    let leading = client.leader(first).await as usize - 1;
+    let following = (leading + 1) % 3;
+    let [leader, follower] = [leading, following].map(|place| first + place as u16);
+    let above = async |port, name, least: f64| {
+        client.eventually(name, async || total(&client, port, name).await.filter(|it| *it > least)).await
+    };
+
+    // Letters without a pattern, so that compression cannot halve them.
+    let mut state = 1_u64;
+    let letter = |_| {
+        state = state.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1);
+        char::from(b'!' + ((state >> 33) % 94) as u8)
+    };
+    client.put(leader, "large", &(0..SIZE as usize).map(letter).collect::<String>()).await;
+    above(leader, "etcd_network_peer_sent_bytes_total", SIZE).await;
+    above(follower, "etcd_network_peer_received_bytes_total", SIZE / 2.0).await;
+    for port in [leader, follower] {
+        above(port, "etcd_network_peer_round_trip_time_seconds_count", 1.0).await;
+    }
+    let received = total(&client, leader, "etcd_network_peer_received_bytes_total").await.unwrap();
+    let all = total(&client, leader, "kv_datagram_received_bytes_total").await.unwrap();
+    assert!(all - received > SIZE / 2.0, "the client's bytes are not among the {received} of members");
+
+    // The node that is left has no quorum, whichever role it has.
+    let before = total(&client, leader, "etcd_network_peer_sent_failures_total").await.unwrap();
+    for place in (0..3).filter(|place| *place != leading) {
+        nodes[place].kill().await.unwrap();
+    }
+    above(leader, "etcd_network_peer_sent_failures_total", before).await;
+    let is_leaderless =
+        async || total(&client, leader, "etcd_server_has_leader").await.filter(|it| *it == 0.0);
+    client.eventually("no leader", is_leaderless).await;
 }

@@ -10,6 +10,9 @@ macro_rules! methods {
         }
 
         impl Method {
+            /// Paths of gRPC with their methods, in the order of the variants.
+            pub(super) const ALL: &[(&str, Self)] = &[$(($grpc, Self::$name),)*];
+
             /// Returns the method with this path of gRPC.
             pub(super) fn of_grpc(path: &str) -> Option<Self> {
                 match path {

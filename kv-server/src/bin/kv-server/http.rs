@@ -206,6 +206,8 @@ pub(crate) struct HttpPort {
     /// URL at which clients reach the port; `None` if it is only for monitoring.
     url: Option<String>,
     node: PortNode,
+    /// Runtime of the port's thread.
+    runtime: Runtime,
 }
 
 impl HttpPort {
@@ -263,7 +265,7 @@ impl HttpPort {
             tokio.shutdown_background();
             drop(end);
         });
-        Ok(Self { close, closed, url, node })
+        Ok(Self { close, closed, url, node, runtime })
     }
 
     /// Returns the first URL for clients, if the port serves any.
@@ -277,6 +279,7 @@ impl HttpPort {
             server.tell_http_url(url.clone());
         }
         self.node.start(server);
+        metrics::sample(&self.runtime, server.clone());
     }
 
     /// Closes the port. Open requests have a moment to end.

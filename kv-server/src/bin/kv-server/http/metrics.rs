@@ -17,17 +17,20 @@ use prometheus_client::encoding::text::encode_registry;
 use prometheus_client::encoding::{DescriptorEncoder, EncodeGaugeValue, NoLabelSet};
 use prometheus_client::metrics::MetricType;
 use prometheus_client::registry::Registry;
-use raft_node::measure::Histogram;
+use raft_node::measure::{Histogram, MemberTraffic};
 use raft_node::status::{Role, Status};
 use rpc_core::driver::usage::Usage;
+use rpc_core::runtime::Runtime;
 
 /// Returns the metrics of a node with its data in `folder`. Further metrics may follow, and then the mark of
 /// the end.
 pub(super) fn text(server: &Server, folder: &Path) -> String {
     let (mut registry, mut text) = (Registry::default(), String::new());
-    // The folder has few files. One of them may be removed while it is being counted.
-    let sheet =
-        Sheet { node: server.measure(), data_size: size(folder).ok(), usage: Usage::of_this_process() };
+    let mut node = server.measure();
+    add_missing_outcomes(&mut node.requests);
+    let peers = node.members.iter().map(|(id, traffic)| (format!("{id:x}"), traffic.clone())).collect();
+    // The folder has few files.
+    let sheet = Sheet { node, peers, data_size: size(folder).ok(), usage: Usage::of_this_process() };
     registry.register_collector(Box::new(sheet));
     match encode_registry(&mut text, &registry) {
         Ok(()) => text,
@@ -36,13 +39,44 @@ pub(super) fn text(server: &Server, folder: &Path) -> String {
     }
 }
 
+/// Samples the traffic with the other members as long as the runtime lives.
+pub(super) fn sample(runtime: &Runtime, server: Server) {
+    let clock = runtime.clone();
+    runtime.spawn("member traffic", async move {
+        loop {
+            clock.sleep(SAMPLE_INTERVAL).await;
+            server.node().sample_member_traffic();
+        }
+    });
+}
+
+const SAMPLE_INTERVAL: Duration = Duration::from_secs(1);
+
+/// Adds the outcomes of writes that have not occurred yet. Prometheus sees no increase in the first value of a series.
+fn add_missing_outcomes(requests: &mut BTreeMap<&'static str, Method>) {
+    for method in WRITES {
+        let codes = &mut requests.entry(method).or_default().codes;
+        for code in FAILURES.into_iter().chain(["committed"]) {
+            codes.entry(code).or_default();
+        }
+    }
+}
+
 /// Returns the number of bytes that the files in a folder take.
 pub(super) fn size(folder: &Path) -> io::Result<u64> {
     let mut sum = 0;
     for entry in fs::read_dir(folder)? {
         let entry = entry?;
-        let metadata = entry.metadata()?;
-        sum += if metadata.is_dir() { size(&entry.path())? } else { metadata.blocks() * BLOCK_SIZE };
+        let taken = entry.metadata().and_then(|metadata| match metadata.is_dir() {
+            true => size(&entry.path()),
+            false => Ok(metadata.blocks() * BLOCK_SIZE),
+        });
+        match taken {
+            // The node has removed it meanwhile, or it is the `lost+found` of a volume.
+            Err(error)
+                if matches!(error.kind(), io::ErrorKind::NotFound | io::ErrorKind::PermissionDenied) => {}
+            taken => sum += taken?,
+        }
     }
     Ok(sum)
 }
@@ -54,6 +88,8 @@ const BLOCK_SIZE: u64 = 512;
 #[derive(Debug)]
 struct Sheet {
     node: Measures,
+    /// Traffic with the other members, by their ids as etcd's tools print them.
+    peers: Vec<(String, MemberTraffic)>,
     data_size: Option<u64>,
     usage: Option<Usage>,
 }
@@ -67,7 +103,8 @@ impl Collector for Sheet {
         self.history(&mut writer)?;
         self.packets(&mut writer)?;
         self.process(&mut writer)?;
-        self.etcd(&mut writer)
+        self.etcd(&mut writer)?;
+        self.etcd_peers(&mut writer)
     }
 }
 
@@ -78,6 +115,9 @@ impl Sheet {
         let (last, applied) = (status.last_log_index.unwrap_or_default(), index(status.applied));
         writer.gauge("kv_ready", "1 if the node is a member and knows a leader", flag(status.is_ready()))?;
         writer.gauge("kv_raft_leader", "1 if the node is the leader", flag(status.role == Role::Leader))?;
+        let voters = status.members.iter().filter(|member| member.voter).count();
+        writer.gauge("kv_raft_voters", "Members with a vote", voters as u64)?;
+        writer.gauge("kv_raft_learners", "Members without a vote", (status.members.len() - voters) as u64)?;
         writer.gauge("kv_raft_term", "Current term", status.vote.term)?;
         writer.counter("kv_raft_elections", "Elections in which the node voted", events.elections)?;
         writer.counter(
@@ -109,13 +149,18 @@ impl Sheet {
     fn requests(&self, writer: &mut Writer<'_>) -> fmt::Result {
         let Measures { status, requests, .. } = &self.node;
         writer.requests("kv_requests", "Requests of clients", requests)?;
-        writer.histograms("kv_request_seconds", "Time to answer a request", requests)?;
+        let times = requests.iter().map(|(name, method)| (*name, &method.times));
+        writer.histograms("kv_request_seconds", "Time to answer a request", "method", times)?;
         writer.gauge("kv_watches", "Watches that wait", self.node.watches)?;
         writer.gauge("kv_leases", "Leases, counted up to 10000", self.node.leases as u64)?;
+        writer.gauge("kv_flows_stuck", "Stuck flows, counted up to 1000", self.node.stuck_flows as u64)?;
         writer.gauge("kv_sessions", "Sessions of clients", status.sessions as u64)
     }
 
     fn sizes(&self, writer: &mut Writer<'_>) -> fmt::Result {
+        if let Some(keys) = self.node.keys {
+            writer.gauge("kv_keys", "Keys in the store", keys as u64)?;
+        }
         writer.gauge("kv_revision", "Revision of the last change", self.node.revision)?;
         writer.gauge("kv_revision_oldest", "Oldest revision that can be read", self.node.revision_oldest)?;
         writer.gauge("kv_format_level", "Format level of the data", u64::from(self.node.format_level))?;
@@ -164,10 +209,18 @@ impl Sheet {
             packets.bytes_received,
         )?;
         writer.counter("kv_datagrams_lost", "Datagrams sent that did not arrive", packets.packets_lost)?;
-        writer.drops("kv_datagrams_dropped", "Datagrams received that were not valid", packets.drops())
+        writer.counters(
+            "kv_datagrams_dropped",
+            "Datagrams received that were not valid",
+            "reason",
+            packets.drops(),
+        )
     }
 
     fn process(&self, writer: &mut Writer<'_>) -> fmt::Result {
+        let mut family =
+            writer.0.encode_descriptor("kv_build_info", "1, by version", None, MetricType::Gauge)?;
+        family.encode_family(&[("version", env!("CARGO_PKG_VERSION"))])?.encode_gauge(&1_u64)?;
         let Some(usage) = self.usage else { return Ok(()) };
         let processor = usage.processor.as_secs_f64();
         writer.counter("process_cpu_seconds", "Processor time of the process", processor)?;
@@ -179,7 +232,14 @@ impl Sheet {
     fn etcd(&self, writer: &mut Writer<'_>) -> fmt::Result {
         let Measures { status, events, proposals_pending, requests, .. } = &self.node;
         let Status { committed, applied, .. } = status;
-        writer.gauge("etcd_server_has_leader", "1 if a leader is known", flag(status.leader.is_some()))?;
+        // A leader of etcd steps down when it loses its quorum. Here, it keeps its role.
+        writer.gauge("etcd_server_has_leader", "As kv_ready", flag(status.is_ready()))?;
+        let is_learner = status.members.iter().any(|member| member.id == status.id && !member.voter);
+        writer.gauge(
+            "etcd_server_is_learner",
+            "1 if the node is a member without a vote",
+            flag(is_learner),
+        )?;
         writer.gauge("etcd_server_is_leader", "As kv_raft_leader", flag(status.role == Role::Leader))?;
         writer.counter(
             "etcd_server_leader_changes_seen",
@@ -198,7 +258,14 @@ impl Sheet {
         let failed: u64 = WRITES.iter().filter_map(|name| requests.get(name)).map(failures).sum();
         writer.counter("etcd_server_proposals_failed", "Writes that found no quorum or no space", failed)?;
         writer.histogram("etcd_disk_wal_fsync_duration_seconds", "As kv_fsync_seconds", &events.syncs)?;
+        let help = "Time to write a batch of applied changes to the storage";
+        writer.histogram("etcd_disk_backend_commit_duration_seconds", help, &events.saves)?;
+        if let Some(keys) = self.node.keys {
+            writer.gauge("etcd_debugging_mvcc_keys_total", "As kv_keys", keys as u64)?;
+        }
         if let Some(size) = self.data_size {
+            // The difference is what an operator could gain by defragmenting. A node does that by itself.
+            writer.gauge("etcd_mvcc_db_total_size_in_use_in_bytes", "As kv_data_bytes", size)?;
             writer.gauge("etcd_mvcc_db_total_size_in_bytes", "As kv_data_bytes", size)?;
             if let Some(space) = self.node.space {
                 let quota = size + space.free.saturating_sub(space.reserve());
@@ -207,6 +274,25 @@ impl Sheet {
             }
         }
         Ok(())
+    }
+
+    fn etcd_peers(&self, writer: &mut Writer<'_>) -> fmt::Result {
+        let by_peer = |count: fn(&MemberTraffic) -> u64| {
+            self.peers.iter().map(move |(id, it)| (id.as_str(), count(it)))
+        };
+        let (name, help) = ("etcd_network_peer_sent_bytes", "Bytes in datagrams to a member");
+        writer.counters(name, help, "To", by_peer(|it| it.bytes_sent))?;
+        let (name, help) = ("etcd_network_peer_received_bytes", "Bytes in datagrams from a member");
+        writer.counters(name, help, "From", by_peer(|it| it.bytes_received))?;
+        let (name, help) = ("etcd_network_peer_sent_failures", "Messages that a member did not answer");
+        writer.counters(name, help, "To", by_peer(|it| it.unanswered))?;
+        let times = self.peers.iter().map(|(id, traffic)| (id.as_str(), &traffic.round_trips));
+        writer.histograms(
+            "etcd_network_peer_round_trip_time_seconds",
+            "Round trip time to a member",
+            "To",
+            times,
+        )
     }
 }
 
@@ -271,16 +357,18 @@ impl Writer<'_> {
         metric.encode_histogram::<NoLabelSet>(times.sum().as_secs_f64(), times.count(), &buckets(times), None)
     }
 
-    fn histograms(
+    /// Writes a histogram for each value of a label.
+    fn histograms<'a>(
         &mut self,
         name: &str,
         help: &str,
-        methods: &BTreeMap<&'static str, Method>,
+        label: &str,
+        histograms: impl Iterator<Item = (&'a str, &'a Histogram)>,
     ) -> fmt::Result {
         let mut family = self.0.encode_descriptor(name, help, None, MetricType::Histogram)?;
-        for (method, Method { times, .. }) in methods {
+        for (value, times) in histograms {
             let (sum, count) = (times.sum().as_secs_f64(), times.count());
-            let labels = [("method", *method)];
+            let labels = [(label, value)];
             family.encode_family(&labels)?.encode_histogram::<NoLabelSet>(
                 sum,
                 count,
@@ -302,15 +390,17 @@ impl Writer<'_> {
         Ok(())
     }
 
-    fn drops<const N: usize>(
+    /// Writes a counter for each value of a label.
+    fn counters<'a>(
         &mut self,
         name: &str,
         help: &str,
-        drops: [(&'static str, u64); N],
+        label: &str,
+        counts: impl IntoIterator<Item = (&'a str, u64)>,
     ) -> fmt::Result {
         let mut family = self.0.encode_descriptor(name, help, None, MetricType::Counter)?;
-        for (reason, count) in drops {
-            let labels = [("reason", reason)];
+        for (value, count) in counts {
+            let labels = [(label, value)];
             family.encode_family(&labels)?.encode_counter::<NoLabelSet, _, u64>(&count, None)?;
         }
         Ok(())
