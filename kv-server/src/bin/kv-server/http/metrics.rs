@@ -28,7 +28,9 @@ pub(super) fn text(server: &Server, folder: &Path) -> String {
     let (mut registry, mut text) = (Registry::default(), String::new());
     let mut node = server.measure();
     add_missing_outcomes(&mut node.requests);
-    let peers = node.members.iter().map(|(id, traffic)| (format!("{id:x}"), traffic.clone())).collect();
+    // While a member is replaced, two nodes have its id. The newer one has the higher number, and so comes last.
+    let label = |id| format!("{:x}", server.node().member_id(id));
+    let peers = node.members.iter().map(|(id, traffic)| (label(*id), traffic.clone())).collect();
     // The folder has few files.
     let sheet = Sheet { node, peers, data_size: size(folder).ok(), usage: Usage::of_this_process() };
     registry.register_collector(Box::new(sheet));
@@ -89,7 +91,7 @@ const BLOCK_SIZE: u64 = 512;
 struct Sheet {
     node: Measures,
     /// Traffic with the other members, by their ids as etcd's tools print them.
-    peers: Vec<(String, MemberTraffic)>,
+    peers: BTreeMap<String, MemberTraffic>,
     data_size: Option<u64>,
     usage: Option<Usage>,
 }
