@@ -107,6 +107,16 @@ impl Cluster {
 
     /// As [`Cluster::start`], with the format level at which the node holds the cluster.
     pub(crate) async fn start_holding(&self, node: u64, level_max: Option<u8>) {
+        self.start_changed(node, level_max, |_| {}).await;
+    }
+
+    /// As [`Cluster::start_holding`], with further settings of this node.
+    pub(crate) async fn start_changed(
+        &self,
+        node: u64,
+        level_max: Option<u8>,
+        change: impl FnOnce(&mut ServerConfig),
+    ) {
         let runtime = self.world.start(node);
         let socket = self.world.bind(node, address(node));
         let disk = self.disks[&node].open(&runtime);
@@ -114,6 +124,7 @@ impl Cluster {
         let mut config = ServerConfig::new(NodeConfig::new(node, members), Security::insecure());
         config.node.host.unsaved_size_max = UNSAVED_SIZE_MAX;
         (self.configure)(&mut config);
+        change(&mut config);
         let starting =
             Server::start_holding(runtime.clone(), disk, socket, config, Arc::new(Literal), level_max);
         let server = runtime.spawn("start", starting).await.unwrap().unwrap();

@@ -87,6 +87,8 @@ async fn users_have_their_rights_also_after_a_restart() {
         ("POST", "/v3/auth/user/get", r#"{"name":"alice"}"#, [400, 200, 200]),
         ("GET", "/", "", [200, 200, 200]),
         ("GET", "/readyz", "", [200, 200, 200]),
+        ("GET", "/readyz/serializable_read", "", [200, 200, 200]),
+        ("GET", "/health?serializable=true", "", [200, 200, 200]),
     ] {
         let found = [
             ask(method, path, "", body).await.0,

@@ -15,6 +15,7 @@ mod history;
 mod http;
 #[cfg(feature = "http")]
 mod http_users;
+mod key_change;
 mod library;
 #[cfg(feature = "http")]
 mod load;
@@ -22,6 +23,9 @@ mod local;
 mod logins;
 #[cfg(feature = "http")]
 mod members;
+#[cfg(feature = "http")]
+mod members_only;
+#[cfg(feature = "http")]
 mod metrics;
 mod operations;
 mod port;

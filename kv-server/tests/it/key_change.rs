@@ -1,0 +1,201 @@
+//! Change of the cluster's key: under load in a simulated world, and with the key file of a process.
+
+use std::collections::BTreeMap;
+use std::fs;
+use std::process::Stdio;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures_util::future::{join, join_all, join3};
+use kv_client::Client;
+use kv_client::api::{Access, At, AuthChange, KeyRange, KvKeysClient, WriteReply};
+use kv_port::{Asker, Node};
+use rpc_core::peer::Peer;
+use rpc_core::security::{KeyRing, KeySet, NodeKey, RingKeys, Security, SharedKey};
+
+use crate::cluster::{ALL, CALL, Cluster, address, key, others, put, simulate};
+use crate::process::{self, free_ports, kv_server, lines, signal, single};
+use crate::users::{add, change, enable, written};
+
+const OLD: SharedKey = SharedKey::new([1; 32]);
+const NEW: SharedKey = SharedKey::new([2; 32]);
+const ALICE: NodeKey = NodeKey::new([3; 32]);
+const SECOND: Duration = Duration::from_secs(1);
+
+/// Key file of a node or a client.
+#[derive(Clone)]
+struct File(KeyRing);
+
+impl File {
+    fn of_cluster() -> Self {
+        Self(KeyRing::new(RingKeys::Shared(KeySet::one(OLD))))
+    }
+
+    fn of_alice() -> Self {
+        Self(KeyRing::new(RingKeys::Client(KeySet::one(OLD.for_clients()), ALICE)))
+    }
+
+    fn write(&self, keys: &KeySet<SharedKey>) {
+        let keys = match self.0.keys() {
+            RingKeys::Shared(_) => RingKeys::Shared(keys.clone()),
+            _ => RingKeys::Client(keys.map(SharedKey::for_clients), ALICE),
+        };
+        assert!(self.0.replace(keys));
+    }
+}
+
+async fn start(cluster: &Cluster, node: u64, file: &File) {
+    cluster.start_changed(node, None, |config| config.security = file.0.security()).await;
+}
+
+/// Writes, reads and watches a key, and holds a lease, until `is_over`. No request may fail or take long.
+async fn use_client(cluster: &Cluster, client: &Client, name: &str, is_over: &AtomicBool) {
+    let lease = client.grant(2 * SECOND).await.unwrap();
+    let after = At { cluster: None, revision: client.get(key(name)).await.unwrap().revision };
+    let mut changes = client.follow(KeyRange::of_key(key(name)), after, false);
+    while !is_over.load(Ordering::Relaxed) {
+        let begun = cluster.clock.now();
+        let (seen, outcome) = join(changes.next(), client.put(key(name), "v")).await;
+        assert_eq!((written(&outcome), seen.unwrap().len()), (Ok(()), 1));
+        client.get(key(name)).await.unwrap();
+        assert!(cluster.clock.now() - begun < SECOND / 4, "{name}: {:?}", cluster.clock.now() - begun);
+        cluster.clock.sleep(SECOND / 5).await;
+    }
+    assert!(!lease.is_lost());
+}
+
+/// Writes through the HTTP port of a node until `is_over`.
+async fn use_port(cluster: &Cluster, node: u64, is_over: &AtomicBool) {
+    let port = cluster.port(node);
+    while !is_over.load(Ordering::Relaxed) {
+        let reply = port.write(Asker::port(), put("port", "v")).await;
+        assert!(matches!(reply, Ok(WriteReply::Committed { .. })), "{reply:?}");
+        cluster.clock.sleep(SECOND / 5).await;
+    }
+}
+
+/// Waits until no client of `nodes` depends on the old key, as `kv-client key wait` does.
+async fn wait_for_clients(cluster: &Cluster, operator: &Peer, nodes: &[u64]) {
+    for node in nodes {
+        let keys = KvKeysClient::new(operator.remote(address(*node)));
+        let is_ready = async || {
+            let used = keys.key_use().timeout(CALL).await.unwrap();
+            (used.keys.len() == 2 && used.old_count == 0).then_some(())
+        };
+        cluster.eventually("no client with the old key", is_ready).await;
+    }
+}
+
+#[test]
+fn no_request_fails_in_any_order_and_with_a_node_down() {
+    for seed in 0..2 {
+        let with_old_key =
+            |config: &mut kv_server::server::ServerConfig| config.security = Security::shared_key(OLD);
+        simulate(seed, 3, with_old_key, async move |cluster: Cluster| {
+            let files = BTreeMap::from(ALL.map(|node| (node, File::of_cluster())));
+            for (node, file) in &files {
+                cluster.crash(*node);
+                start(&cluster, *node, file).await;
+            }
+            let leader = cluster.leader(&ALL).await;
+            let (root_file, alice_file) = (File::of_cluster(), File::of_alice());
+            let (root, root_peer) = cluster.connect(9_001, root_file.0.security());
+            add(&root, "alice", "a", Access::ReadWrite).await;
+            let public = Bytes::copy_from_slice(&ALICE.public().0);
+            change(&root, AuthChange::SetKey { name: "alice".to_owned(), key: public }).await;
+            enable(&root).await;
+            let (alice, _) = cluster.connect(9_002, alice_file.0.security());
+            let term = cluster.server(leader).node().status().vote.term;
+
+            let down = (seed % 2 == 1).then(|| others(leader)[0]);
+            let running: Vec<u64> = ALL.into_iter().filter(|node| Some(*node) != down).collect();
+            if let Some(node) = down {
+                cluster.crash(node);
+            }
+            // The clients find the leader.
+            for client in [&root, &alice] {
+                assert_eq!(written(&client.put("a0", "v").await), Ok(()));
+            }
+            let is_over = AtomicBool::new(false);
+            let operator = async {
+                let mut all: Vec<&File> = files.values().chain([&root_file, &alice_file]).collect();
+                for keys in [KeySet::two(OLD, NEW), KeySet::one(NEW)] {
+                    all.sort_by_cached_key(|_| cluster.clock.random_u64());
+                    for file in &all {
+                        cluster.clock.sleep(SECOND / 2).await;
+                        file.write(&keys);
+                    }
+                    if keys.has_two() {
+                        wait_for_clients(&cluster, &root_peer, &running).await;
+                    }
+                }
+                cluster.clock.sleep(3 * SECOND).await;
+                is_over.store(true, Ordering::Relaxed);
+            };
+            let clients =
+                join(use_client(&cluster, &root, "r", &is_over), use_client(&cluster, &alice, "a", &is_over));
+            join3(
+                operator,
+                clients,
+                join_all(running.iter().map(|node| use_port(&cluster, *node, &is_over))),
+            )
+            .await;
+            assert_eq!(cluster.server(leader).node().status().vote.term, term, "there was an election");
+
+            if let Some(node) = down {
+                start(&cluster, node, &files[&node]).await;
+                let is_ready =
+                    async || root.node(address(node)).status().await.ok().filter(|status| status.ready);
+                cluster.eventually("the node that was down", is_ready).await;
+            }
+            for (port, file) in [(9_003, File::of_cluster()), (9_004, File::of_alice())] {
+                let (old, _) = cluster.connect(port, file.0.security());
+                assert!(old.get("a").await.is_err(), "the old key opens something");
+            }
+        });
+    }
+}
+
+#[tokio::test]
+async fn a_node_follows_its_key_file_and_keeps_its_keys_if_that_is_broken() {
+    let (port, folder) = (free_ports(1), tempfile::tempdir().unwrap());
+    let file = folder.path().join("key");
+    let keygen = |flag: &str| kv_server(&["keygen", flag, file.to_str().unwrap()]);
+    let printed = async |flag: &str| {
+        let output = keygen(flag).output().await.unwrap();
+        assert!(output.status.success(), "{output:?}");
+        String::from_utf8(output.stdout).unwrap()
+    };
+    printed("--out").await;
+    let (old, old_id) = (process::Client::with_key(&file), printed("--show").await);
+    let mut command = single(port, &folder.path().join("data"));
+    command.arg("--key-file").arg(&file).env("KV_LOG", "info").stderr(Stdio::piped());
+    let mut node = command.spawn().unwrap();
+    let mut log = lines(node.stderr.take());
+    old.put(port, "k", "1").await;
+    signal("HUP", node.id().unwrap());
+    assert!(old.line_with(&mut log, "key file read again").await.contains(old_id.trim()));
+
+    let intact = fs::read(&file).unwrap();
+    fs::write(&file, "broken").unwrap();
+    assert!(old.line_with(&mut log, "the node keeps its keys").await.contains("holds no key"));
+    old.refused(keygen("--add"), 1, &["holds no key"]).await;
+    old.put(port, "k", "2").await;
+
+    fs::write(&file, intact).unwrap();
+    printed("--add").await;
+    old.line_with(&mut log, printed("--show").await.trim()).await;
+    old.refused(keygen("--add"), 1, &["--add", "two keys already"]).await;
+    old.put(port, "k", "3").await;
+
+    for _ in 0..2 {
+        printed("--drop-old").await;
+    }
+    let new_id = printed("--show").await;
+    assert_ne!(new_id, old_id);
+    assert!(!old.line_with(&mut log, new_id.trim()).await.contains(old_id.trim()));
+    assert_eq!(process::Client::with_key(&file).get(port, "k").await, Some(key("3")));
+    assert!(old.at(port).version().timeout(SECOND / 2).await.is_err());
+    old.stop("TERM", &mut node).await;
+}
