@@ -111,6 +111,8 @@ async fn a_member_joins_as_kubeadm_makes_it() {
     assert_eq!(etcd(&client, second, "kv/range", json!({"key": "aw=="})).await["kvs"][0]["value"], "dg==");
     let status = etcd(&client, second, "maintenance/status", json!({})).await;
     assert_eq!((&status["header"]["member_id"], &status["isLearner"]), (id, &json!(true)));
+    let (code, report) = request(&client, second, "GET", "/readyz", "").await;
+    assert!(code == 503 && report.contains("[-]non_learner failed: not supported for learner"), "{report}");
 
     // A busy machine may delay the learner, and kubeadm repeats the request too.
     let is_promoted = async || Some(promote().await).filter(|answer| answer["message"] != not_in_sync);
