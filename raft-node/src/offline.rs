@@ -147,6 +147,15 @@ pub async fn inspect<S: StateMachine>(
     })
 }
 
+/// Returns the id in the configuration with which a disk was created, without opening it; `None` if it is empty.
+///
+/// # Errors
+/// Fails if the identity of the node cannot be read.
+#[doc(hidden)]
+pub fn configured_id(files: &dyn Files) -> Result<Option<u64>, StartError> {
+    Ok(Identity::read(files).map_err(crate::storage::damaged)?.map(|identity| identity.configured))
+}
+
 /// Reads and verifies a whole snapshot file.
 ///
 /// # Errors

@@ -122,7 +122,7 @@ pub(crate) fn other_state(index: u64) -> String {
 /// Record in the store that contains the mark.
 const REFUSED: &str = "refused";
 
-fn damaged(error: IdentityError) -> StartError {
+pub(crate) fn damaged(error: IdentityError) -> StartError {
     match error {
         IdentityError::Disk(error) => StartError::Disk(error),
         damaged => StartError::Damaged(damaged.to_string()),

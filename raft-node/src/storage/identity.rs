@@ -19,7 +19,7 @@ use rpc_core::rpc::codec;
 use rpc_core::runtime::Runtime;
 use serde::{Deserialize, Serialize};
 
-use crate::disk::Disk;
+use crate::disk::{Disk, Files};
 use crate::types::Member;
 
 /// Identity of this node.
@@ -40,7 +40,12 @@ pub(crate) struct Identity {
 impl Identity {
     /// Reads the identity from `disk`. Returns `None` if there is none; the disk must then be empty.
     pub(crate) fn load(disk: &Disk) -> Result<Option<Self>, IdentityError> {
-        let size = match disk.files.size(FILE) {
+        Self::read(&*disk.files)
+    }
+
+    /// As [`Identity::load`], from the files of a disk that need not be open.
+    pub(crate) fn read(files: &dyn Files) -> Result<Option<Self>, IdentityError> {
+        let size = match files.size(FILE) {
             Ok(size) => size,
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
             Err(error) => return Err(IdentityError::Disk(error)),
@@ -48,7 +53,7 @@ impl Identity {
         if size > FILE_SIZE_MAX {
             return Err(IdentityError::Damaged("it is too long"));
         }
-        let bytes = disk.files.read(FILE, 0, size as usize).map_err(IdentityError::Disk)?;
+        let bytes = files.read(FILE, 0, size as usize).map_err(IdentityError::Disk)?;
         Self::decode(&bytes).map(Some)
     }
 
