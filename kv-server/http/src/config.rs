@@ -13,6 +13,7 @@ use crate::clients::ClientAuthorities;
 use crate::deprecated::hooks::{Compactions, DataSize, EventClusters, LocalRead, Metrics, Users};
 use crate::limits::{MEMORY_DEFAULT, REQUEST_SIZE_DEFAULT, TXN_OPS_DEFAULT};
 use crate::tls::Tls;
+use crate::tls_rules::TlsRules;
 
 /// Configuration of the HTTP port. [`Config::new`] sets everything but the address to its default.
 #[derive(Clone)]
@@ -28,9 +29,13 @@ pub struct Config {
     pub token: Option<String>,
     /// Names of this port in the header `Host`, if there is no token. IP addresses, `localhost` and names
     /// without a dot are always allowed. This keeps web pages out whose name resolves to this machine.
+    /// `*` allows all names.
     pub hosts: Vec<String>,
     /// Certificate and key. Default: none, and the traffic is not encrypted.
     pub tls: Option<Tls>,
+    /// Restrictions of TLS. Default: none.
+    #[doc(hidden)]
+    pub tls_rules: TlsRules,
     /// Authorities that sign the certificates of clients. Requests need a certificate or the token then.
     /// Needs `tls`. Default: none, and clients are not asked for a certificate.
     pub client_authorities: Option<Arc<ClientAuthorities>>,
@@ -116,6 +121,7 @@ impl Config {
             token: None,
             hosts: Vec::new(),
             tls: None,
+            tls_rules: TlsRules::default(),
             client_authorities: None,
             connections: 512,
             memory: MEMORY_DEFAULT,

@@ -64,6 +64,7 @@ use crate::leader;
 use crate::limits::{BODY_SIZE_MAX, PART_COST};
 use crate::reply::HttpReply;
 
+pub use self::cluster::ETCD_VERSION;
 pub(crate) use self::cluster::version;
 
 /// Returns all methods for the metrics of gRPC.

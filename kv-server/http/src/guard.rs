@@ -31,6 +31,8 @@ pub(crate) struct Guard {
     url: Option<String>,
     /// True if a certificate lets clients in.
     has_certificates: bool,
+    /// True if the common name in a certificate is a user.
+    has_certificate_users: bool,
 }
 
 /// Reason why a request is refused.
@@ -95,6 +97,7 @@ impl Guard {
             scheme: if is_tls { "https" } else { "http" },
             url: None,
             has_certificates: false,
+            has_certificate_users: true,
         }
     }
 
@@ -106,6 +109,11 @@ impl Guard {
     /// Lets clients in that have a trusted certificate, instead of all or beside those with the token.
     pub(crate) fn with_certificates(self, has_certificates: bool) -> Self {
         Self { has_certificates, ..self }
+    }
+
+    /// Sets whether the common name in a certificate is a user.
+    pub(crate) fn with_certificate_users(self, has_certificate_users: bool) -> Self {
+        Self { has_certificate_users, ..self }
     }
 
     /// Checks a request. Requests for `is_open` paths need neither token nor certificate.
@@ -130,7 +138,9 @@ impl Guard {
         let given = given_token(request);
         match request.extensions.get() {
             _ if self.is_token(given) => Ok(Proof::Token),
-            Some(ClientCertificate::Trusted(name)) => Ok(Proof::Certificate(name.clone())),
+            Some(ClientCertificate::Trusted(name)) => {
+                Ok(Proof::Certificate(name.clone().filter(|_| self.has_certificate_users)))
+            }
             _ if is_open => Ok(Proof::None),
             // Clients of etcd that have sent a token log in again if they are told that it is wrong.
             Some(ClientCertificate::Refused(problem)) if given.is_empty() || !self.has_token() => {
@@ -189,7 +199,7 @@ impl Guard {
         !name.contains('.')
             || PRIVATE_DOMAINS.iter().any(|domain| name.ends_with(domain))
             || address.parse::<IpAddr>().is_ok()
-            || self.hosts.iter().any(|own| own.eq_ignore_ascii_case(&name))
+            || self.hosts.iter().any(|own| own == "*" || own.eq_ignore_ascii_case(&name))
     }
 }
 

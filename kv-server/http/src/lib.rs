@@ -51,14 +51,18 @@ mod stall;
 #[cfg(test)]
 mod tests;
 mod tls;
+mod tls_rules;
 mod traffic;
 
 pub use clients::ClientAuthorities;
 pub use config::{Access, Address, Config};
 #[allow(deprecated, reason = "released programs use these names")]
 pub use deprecated::{Compactions, DataSize, EventClusters, LocalRead, Metrics, Users, serve};
+#[doc(hidden)]
+pub use etcd::ETCD_VERSION;
 pub use server::{Serving, serve_node};
 pub use tls::{ServedCertificate, Tls, TlsError};
+pub use tls_rules::TlsRules;
 
 /// Parts for the fault tests. They are not a public API.
 #[doc(hidden)]

@@ -163,7 +163,10 @@ fn start(
     if authorities.is_some() && certificate.is_none() {
         return Err(invalid("the HTTP port needs a TLS certificate to ask clients for theirs"));
     }
-    let tls = certificate.clone().map(|it| tls::acceptor(it, authorities.clone())).transpose()?;
+    let tls = certificate
+        .clone()
+        .map(|it| tls::acceptor(it, authorities.clone(), &config.tls_rules))
+        .transpose()?;
     if tls.is_none() && addresses.iter().any(|address| address.access == Access::Tls) {
         return Err(invalid("the HTTP port needs a TLS certificate for its address with TLS"));
     }
@@ -175,7 +178,9 @@ fn start(
         txn_ops_max: config.max_txn_ops.min(Config::MAX_TXN_OPS_MAX),
         request_size_max: config.max_request_bytes.min(Config::MAX_REQUEST_BYTES_MAX),
         plain_guard: guard(false),
-        tls_guard: guard(true).with_certificates(authorities.is_some()),
+        tls_guard: guard(true)
+            .with_certificates(authorities.is_some())
+            .with_certificate_users(config.tls_rules.has_certificate_users),
         url: config.url.clone().unwrap_or_else(|| default_url(&addresses)),
     };
     let url = site.url.clone();

@@ -14,6 +14,7 @@ use tokio_rustls::rustls::{CertificateError, Error, InconsistentKeys, RootCertSt
 
 use crate::certificates::{DAMAGED_CERTIFICATE, certificates, ec_key, first_expiry, private_key, provider};
 use crate::clients::ClientAuthorities;
+use crate::tls_rules::TlsRules;
 
 /// Certificate chain and private key, as they stand in their files: in PEM format, or one each in DER format.
 #[derive(Clone, PartialEq, Eq)]
@@ -154,8 +155,10 @@ impl ResolvesServerCert for ServedCertificate {
 pub(crate) fn acceptor(
     certificate: Arc<ServedCertificate>,
     authorities: Option<Arc<ClientAuthorities>>,
+    rules: &TlsRules,
 ) -> io::Result<TlsAcceptor> {
-    let config = ServerConfig::builder_with_provider(provider()).with_safe_default_protocol_versions();
+    let config = ServerConfig::builder_with_provider(rules.provider().into())
+        .with_protocol_versions(&rules.versions());
     let config = config.map_err(io::Error::other)?;
     let config = match authorities {
         Some(authorities) => config.with_client_cert_verifier(authorities),

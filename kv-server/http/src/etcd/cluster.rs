@@ -9,12 +9,12 @@ use super::message::{Empty, Member, MemberListResponse};
 use crate::gateway::Gateway;
 
 /// Version of etcd whose API is served. Tools choose paths and features by it.
-pub(crate) const ETCD_VERSION: &str = "3.5.24";
+pub const ETCD_VERSION: &str = "3.6.14";
 
 /// Returns the versions that `/version` reports.
 pub(crate) fn version() -> Value {
     // Some clients accept only these two fields.
-    json!({"etcdserver": ETCD_VERSION, "etcdcluster": "3.5.0"})
+    json!({"etcdserver": ETCD_VERSION, "etcdcluster": "3.6.0"})
 }
 
 /// Returns the members. Clients find the other nodes by them when one dies.

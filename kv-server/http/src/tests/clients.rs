@@ -191,6 +191,35 @@ async fn the_common_name_of_a_certificate_is_the_user() {
     assert_eq!(*readers.0.lock().unwrap(), [Caller::User("kube-apiserver".to_owned())]);
 }
 
+#[tokio::test]
+async fn a_certificate_can_let_a_client_in_without_naming_its_user() {
+    let readers = Arc::new(Readers::default());
+    let port = Port::with(Limits::default(), |config| {
+        config.tls = Some(Tls { certificate: UNKNOWN.into(), key: KEY.into() });
+        config.client_authorities = Some(Arc::new(ClientAuthorities::new(AUTHORITY.as_bytes()).unwrap()));
+        config.users = Some(Arc::clone(&readers) as _);
+        config.tls_rules.has_certificate_users = false;
+    });
+    for (certificate, status) in [(Some(SIGNED), 401), (None, 403)] {
+        let stream = connect(&port, &connector(certificate)).await;
+        let mut client = Client::over(stream, port.serving.address()).await;
+        assert_eq!(client.send("GET", "/kv/k", &[], "").await.status, status);
+    }
+    assert_eq!(*readers.0.lock().unwrap(), []);
+}
+
+#[tokio::test]
+async fn versions_and_cipher_suites_can_be_restricted() {
+    const ALLOWED: &str = "TLS_ECDHE_ECDSA_WITH_CHACHA20_POLY1305_SHA256";
+    let port = Port::with(Limits::default(), |config| {
+        config.tls = Some(Tls { certificate: UNKNOWN.into(), key: KEY.into() });
+        config.tls_rules.has_tls_1_3 = false;
+        config.tls_rules.suites = vec!["TLS_RSA_WITH_RC4_128_SHA".to_owned(), ALLOWED.to_owned()];
+    });
+    let stream = connect(&port, &connector(None)).await;
+    assert_eq!(stream.get_ref().1.negotiated_cipher_suite().unwrap().suite().as_str(), Some(ALLOWED));
+}
+
 /// A resumed session has the certificate of the first one, without a check of TLS.
 #[tokio::test]
 async fn replaced_authorities_count_for_resumed_sessions() {

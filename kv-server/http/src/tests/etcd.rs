@@ -366,7 +366,7 @@ async fn a_range_of_many_pages_is_one_answer_at_one_revision() {
 async fn tools_find_the_version_the_status_and_the_members() {
     let port = Port::with(Limits::default(), |config| config.data_size = Some(Arc::new(|| Some(4_096))));
     let version = port.plain("GET", "/version", "").await.json();
-    assert!(version["etcdserver"].as_str().unwrap().starts_with("3.5."), "{version}");
+    assert!(version["etcdserver"].as_str().unwrap().starts_with("3.6."), "{version}");
     let (_, status) = port.etcd("/v3/maintenance/status", "{}").await;
     assert_eq!(
         (&status["leader"], &status["raftTerm"], &status["dbSize"], status.get("errors")),

@@ -95,7 +95,7 @@ async fn both_forms_have_the_same_answers() {
     let status: StatusResponse =
         compare(both, ("/v3/maintenance/status", none()), ("etcdserverpb.Maintenance/Status", &Empty {}))
             .await;
-    assert!(status.version.starts_with("3.5."), "{status:?}");
+    assert!(status.version.starts_with("3.6."), "{status:?}");
     for method in ["Hash", "HashKV"] {
         let method = format!("etcdserverpb.Maintenance/{method}");
         let _: HashResponse =
