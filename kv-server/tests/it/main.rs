@@ -3,6 +3,8 @@
 #![expect(clippy::unwrap_used, reason = "a test that cannot go on fails")]
 
 #[cfg(feature = "http")]
+mod as_etcd;
+#[cfg(feature = "http")]
 mod audit;
 mod bulk;
 mod cluster;

@@ -20,6 +20,7 @@ use self::settings::{ConfigError, Settings, variable_name};
 use self::values::{boolean, own_id, path_of, round_trip, socket_address};
 use crate::cluster_keys::ClusterKeys;
 use crate::http::{self, HttpConfig};
+use crate::text_file::Content;
 
 mod file;
 mod history;
@@ -145,6 +146,9 @@ pub(crate) struct RunArgs {
     /// The temporary folder of the cluster, which its last node removes
     #[arg(long, hide = true, value_name = "DIR")]
     pub(crate) temporary: Option<PathBuf>,
+    /// Other users may be able to read the key of the TLS certificate, as etcd allows it
+    #[arg(skip)]
+    pub(crate) is_tls_key_shared: bool,
 }
 
 /// Configuration of `kv-server run`.
@@ -243,6 +247,7 @@ impl RunConfig {
         environment: impl Fn(&str) -> Option<String>,
     ) -> Result<Self, ConfigError> {
         let (supervised, rebuild) = (args.supervised, args.rebuild);
+        let tls_key = if args.is_tls_key_shared { Content::Public } else { Content::Secret };
         let home = environment("HOME");
         let path = |text: &str| path_of(text, home.as_deref());
         let mut settings = Settings::collect(args.config.take(), args.into_flags(), environment)?;
@@ -274,7 +279,7 @@ impl RunConfig {
             }
             None => Security::insecure(),
         };
-        let http = http::load(&mut settings, path)?;
+        let http = http::load(&mut settings, path, tls_key)?;
         let client_urls = http.as_ref().map(HttpConfig::advertised).unwrap_or_default();
         let profile = profile::load(&mut settings, client_urls)?;
         let audit_file = settings.optional("audit_file", path)?;

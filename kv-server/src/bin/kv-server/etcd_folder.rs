@@ -9,15 +9,20 @@ use crate::exit::Exit;
 
 /// Refuses a folder that has the data of etcd, and none of a node.
 pub(crate) fn refuse(folder: &Path) -> Result<(), Exit> {
+    let advice = "it has the data of etcd, which must be imported into a new folder: run etcd, and type \
+                  `etcdctl snapshot save FILE`, then `kv-server restore FILE --id N --members LIST --data NEW`. \
+                  If etcd no longer starts, FILE can be member/snap/db";
+    refuse_with(folder, advice)
+}
+
+/// As [`refuse`], with another text of the error.
+pub(crate) fn refuse_with(folder: &Path, advice: &str) -> Result<(), Exit> {
     let Some(database) = database_in(folder) else { return Ok(()) };
     if folder.join("sled").is_dir() {
         // An earlier version has started here, and clients may have written since.
         tracing::warn!(database = %database.display(), "the data folder also has data of etcd, which is not served");
         return Ok(());
     }
-    let advice = "it has the data of etcd, which must be imported into a new folder: run etcd, and type \
-                  `etcdctl snapshot save FILE`, then `kv-server restore FILE --id N --members LIST --data NEW`. \
-                  If etcd no longer starts, FILE can be member/snap/db";
     Err(Exit::Folder { folder: folder.to_owned(), error: io::Error::other(advice) })
 }
 

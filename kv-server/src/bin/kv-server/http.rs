@@ -56,6 +56,12 @@ impl HttpConfig {
     }
 }
 
+impl HttpConfig {
+    pub(crate) fn port_mut(&mut self) -> &mut kv_http::Config {
+        &mut self.port
+    }
+}
+
 /// The program has an HTTP port.
 pub(crate) const IS_BUILT: bool = true;
 
@@ -76,10 +82,12 @@ const CLOSE_TIME_MAX: Duration = Duration::from_secs(3);
 /// Time limit for closing the sessions of the port.
 const SESSIONS_TIME_MAX: Duration = Duration::from_millis(500);
 
-/// Returns the configuration of the port, or `None` if there is none. `path` parses a path.
+/// Returns the configuration of the port, or `None` if there is none. `path` parses a path, and `key_content` says
+/// who may be able to read the key of the certificate.
 pub(crate) fn load(
     settings: &mut Settings,
     path: impl Fn(&str) -> anyhow::Result<PathBuf>,
+    key_content: Content,
 ) -> Result<Option<HttpConfig>, ConfigError> {
     let has_certificate = settings.optional("http_tls_cert", |_| Ok(()))?.is_some();
     let clients = settings.optional("http", |text| addresses::for_clients(text, has_certificate))?;
@@ -114,7 +122,7 @@ pub(crate) fn load(
     config.token = settings.optional("http_token_file", |text| token(&path(text)?))?;
     let certificate = settings.optional("http_tls_cert", &path)?;
     let tls = match (certificate, settings.optional("http_tls_key", &path)?) {
-        (Some(certificate), Some(key)) => Some(Files { certificate, key }),
+        (Some(certificate), Some(key)) => Some(Files { certificate, key, key_content }),
         (None, None) => None,
         (Some(_), None) => return Err(settings.contradiction("http_tls_cert", "needs --http-tls-key")),
         (None, Some(_)) => return Err(settings.contradiction("http_tls_key", "needs --http-tls-cert")),

@@ -1,5 +1,5 @@
-//! The command `kv-server`: one node (`run`), a cluster on this machine (`dev`), a new key (`keygen`), and
-//! work on the data of a stopped node (`inspect`, `verify`, `restore`, `recover`).
+//! The command `kv-server`: one node (`run`, `etcd`), a cluster on this machine (`dev`), a new key (`keygen`),
+//! and work on the data of a stopped node (`inspect`, `verify`, `restore`, `recover`).
 //!
 //! Exit codes: 0 done, 1 failure (taken port, unwritable or damaged data folder, failed disk, key file), 2
 //! usage or configuration, 7 the data folder belongs to another node or cluster, 130 and 143 stopped at once
@@ -13,12 +13,16 @@ mod audit_file;
 mod cluster_keys;
 mod config;
 mod dev;
+#[cfg(feature = "http")]
+mod etcd;
 mod etcd_folder;
+mod etcd_member;
 mod exit;
 #[cfg_attr(not(feature = "http"), path = "http/absent.rs")]
 mod http;
 mod keygen;
 mod manual;
+mod notify;
 mod offline;
 mod output;
 mod rebuild;
@@ -49,6 +53,10 @@ enum Verb {
     Run(Box<config::RunArgs>),
     /// Run a cluster on this machine, without configuration
     Dev(dev::DevArgs),
+    /// Run one node with the flags of etcd, as this program does under the name `etcd`
+    #[cfg(feature = "http")]
+    #[command(disable_help_flag = true)]
+    Etcd(etcd::EtcdArgs),
     /// Verify a stopped node's data folder and show its contents
     Inspect(offline::InspectArgs),
     /// Verify a snapshot file
@@ -67,15 +75,32 @@ enum Verb {
     Version,
 }
 
+/// Returns whether the program was started under this name.
+#[cfg(any(feature = "client", feature = "http"))]
+fn is_named(name: &str) -> bool {
+    std::env::args_os().next().is_some_and(|path| std::path::Path::new(&path).ends_with(name))
+}
+
+/// Returns the command that the name of the program and its arguments ask for.
+fn verb() -> Verb {
+    #[cfg(feature = "http")]
+    if is_named("etcd") {
+        return Verb::Etcd(etcd::EtcdArgs { flags: std::env::args_os().skip(1).collect() });
+    }
+    Cli::parse().command
+}
+
 fn main() -> ExitCode {
     #[cfg(feature = "client")]
-    if std::env::args_os().next().is_some_and(|name| std::path::Path::new(&name).ends_with("kv-client")) {
+    if is_named("kv-client") {
         kv_client::run_command();
     }
     let _finish = output::Finish;
-    let done = match Cli::parse().command {
+    let done = match verb() {
         Verb::Run(args) => run::run(*args),
         Verb::Dev(args) => dev::dev(args),
+        #[cfg(feature = "http")]
+        Verb::Etcd(args) => etcd::etcd(args),
         Verb::Inspect(args) => offline::inspect(args),
         Verb::Verify(args) => offline::verify(args),
         Verb::Restore(args) => offline::restore(args),

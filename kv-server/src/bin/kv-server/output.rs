@@ -31,6 +31,11 @@ const RETRY: Duration = Duration::from_millis(20);
 
 static STDERR: OnceLock<Lines> = OnceLock::new();
 static STDOUT: OnceLock<Lines> = OnceLock::new();
+/// Destinations of the log, if it does not go to standard error alone.
+static LOG: OnceLock<Vec<Lines>> = OnceLock::new();
+
+/// Destination of text.
+pub(crate) type Stream = Box<dyn Write + Send>;
 
 /// Prints a message about the process itself to standard error, regardless of the log filter.
 pub(crate) fn tell(message: &str) {
@@ -53,12 +58,20 @@ pub(crate) fn print(result: &(impl AsRef<[u8]> + ?Sized)) -> Result<(), Exit> {
     }
 }
 
+/// Sends the log to these streams instead of standard error, if there are any. Must precede [`start_log`].
+#[cfg(feature = "http")]
+pub(crate) fn log_to(streams: Vec<Stream>) {
+    if !streams.is_empty() {
+        LOG.get_or_init(|| streams.into_iter().map(Lines::start).collect());
+    }
+}
+
 /// Starts to write the events of this process that pass the filter to standard error.
 pub(crate) fn start_log(filter: &LogFilter) {
     tracing_subscriber::fmt()
         .with_env_filter(EnvFilter::new(&filter.text))
         .with_writer(|| Log)
-        .with_ansi(has_colours(&io::stderr()))
+        .with_ansi(LOG.get().is_none() && has_colours(&io::stderr()))
         .fmt_fields(log_fields())
         .init();
     if let Some(problem) = &filter.problem {
@@ -71,7 +84,10 @@ struct Log;
 
 impl Write for Log {
     fn write(&mut self, event: &[u8]) -> io::Result<usize> {
-        stderr().push(event);
+        match LOG.get() {
+            Some(streams) => streams.iter().for_each(|lines| lines.push(event)),
+            None => stderr().push(event),
+        }
         Ok(event.len())
     }
 
@@ -86,7 +102,8 @@ pub(crate) struct Finish;
 
 impl Drop for Finish {
     fn drop(&mut self) {
-        for lines in [&STDERR, &STDOUT].into_iter().filter_map(OnceLock::get) {
+        let standard = [&STDERR, &STDOUT].into_iter().filter_map(OnceLock::get);
+        for lines in standard.chain(LOG.get().into_iter().flatten()) {
             lines.finish();
         }
     }
@@ -98,7 +115,7 @@ fn stderr() -> &'static Lines {
 
 /// Returns the stream without the lock and the buffer of the standard library, which a blocked write must not
 /// hold.
-fn stream(standard: &impl AsFd) -> Box<dyn Write + Send> {
+pub(crate) fn stream(standard: &impl AsFd) -> Stream {
     match standard.as_fd().try_clone_to_owned() {
         Ok(descriptor) => Box::new(File::from(descriptor)),
         Err(_) => Box::new(io::sink()),
@@ -123,7 +140,7 @@ struct Queue {
 }
 
 impl Lines {
-    fn start(stream: Box<dyn Write + Send>) -> Self {
+    fn start(stream: Stream) -> Self {
         let shared = Arc::new(Shared::default());
         let writer = shared.clone();
         // Without the thread, the queue fills up and further lines are dropped.
@@ -153,7 +170,7 @@ impl Shared {
     }
 
     /// Writes all queued lines to `stream` until the process ends.
-    fn write_to(&self, mut stream: Box<dyn Write + Send>) {
+    fn write_to(&self, mut stream: Stream) {
         let mut is_cut = false;
         loop {
             let is_empty = |queue: &mut Queue| queue.text.is_empty();

@@ -22,8 +22,10 @@ use crate::allocator::return_memory_soon;
 use crate::audit_file::AuditFile;
 use crate::config::{RunArgs, RunConfig};
 use crate::etcd_folder;
+use crate::etcd_member::EtcdMember;
 use crate::exit::Exit;
 use crate::http::HttpPort;
+use crate::notify;
 use crate::output;
 use crate::rebuild::Rebuilder;
 use crate::removal::explain_removal;
@@ -42,11 +44,30 @@ pub(crate) fn run(args: RunArgs) -> Result<(), Exit> {
     });
     let _removed_at_the_end = temporary.transpose()?;
     let variable = |name: &str| Some(std::env::var_os(name)?.to_string_lossy().into_owned());
-    let mut config = RunConfig::load(args, variable)?;
+    let config = RunConfig::load(args, variable)?;
+    prepare(&config);
+    serve(config, Launch::default())
+}
+
+/// Differences of a start from that of `kv-server run`.
+#[derive(Default)]
+pub(crate) struct Launch {
+    /// Set if the node runs as `etcd`.
+    pub(crate) etcd: Option<EtcdMember>,
+    /// Socket that keeps the node's port free until the node takes it.
+    pub(crate) reserved: Option<std::net::UdpSocket>,
+}
+
+/// Sets up the allocator and the log. The process may start again for that.
+pub(crate) fn prepare(config: &RunConfig) {
     if config.memory.is_some_and(|memory| memory < MEMORY_FULL) {
         return_memory_soon();
     }
     output::start_log(&config.log);
+}
+
+/// Runs a node, after [`prepare`], until a signal stops it.
+pub(crate) fn serve(mut config: RunConfig, launch: Launch) -> Result<(), Exit> {
     etcd_folder::refuse(&config.data)?;
     let open = |http| {
         HttpPort::open(
@@ -61,13 +82,18 @@ pub(crate) fn run(args: RunArgs) -> Result<(), Exit> {
     let tokio =
         runtime::single_thread().map_err(|error| Exit::Fatal(format!("no tokio runtime: {error}")))?;
     let runtime = system::runtime(tokio.handle().clone());
-    let ended = tokio.block_on(runtime.enter(run_node(runtime.clone(), config, http)));
+    let ended = tokio.block_on(runtime.enter(run_node(runtime.clone(), config, http, launch)));
     // A name lookup may still block one of the threads; its result is no longer needed.
     tokio.shutdown_background();
     ended
 }
 
-async fn run_node(runtime: Runtime, config: RunConfig, http: Option<HttpPort>) -> Result<(), Exit> {
+async fn run_node(
+    runtime: Runtime,
+    config: RunConfig,
+    http: Option<HttpPort>,
+    launch: Launch,
+) -> Result<(), Exit> {
     let mut signals = Signals::new().map_err(|error| Exit::Fatal(format!("no signal handlers: {error}")))?;
     let orphaned = orphaned(&runtime, config.supervised);
     let RunConfig {
@@ -98,13 +124,17 @@ async fn run_node(runtime: Runtime, config: RunConfig, http: Option<HttpPort>) -
     let others: Vec<String> = others.into_iter().map(|(_, address)| address).collect();
     let own = own.into_iter().next().map_or_else(|| listen.to_string(), |(_, address)| address);
     let client = shell::command_line("kv-client", &others.join(","), key_file.as_deref());
-    let adding = format!("{client} member add {}", shell::quote(&own));
+    let adding = match &launch.etcd {
+        Some(member) => member.adding.clone(),
+        None => format!("{client} member add {}", shell::quote(&own)),
+    };
     let rebuilder = if rebuild || replace_lost && !others.is_empty() {
         let security = config.security.clone();
         Some(Rebuilder::new(&runtime, security, (id, own), &others, client.clone(), rebuild)?)
     } else {
         None
     };
+    drop(launch.reserved);
     let server = loop {
         // Bind the socket first: if the port is in use, no folder must be left behind. Nothing is sent before
         // the identity is durable.
@@ -153,7 +183,15 @@ async fn run_node(runtime: Runtime, config: RunConfig, http: Option<HttpPort>) -
     }
     server.node().publish(profile);
     tracing::info!(node_id = id, %listen, data = %data.display(), "listening");
-    explain_refusal(&runtime, server.clone(), client, rebuilder);
+    if let Some(member) = &launch.etcd {
+        member.report(&runtime, &server);
+    } else {
+        // The node does not wait for a quorum, so that members can be started one after the other.
+        notify::ready();
+    }
+    if launch.etcd.is_none() || rebuilder.is_some() {
+        explain_refusal(&runtime, server.clone(), client, rebuilder);
+    }
     explain_joining(&runtime, server.clone(), adding.clone());
     explain_removal(&runtime, server.clone(), config.security.clone(), adding);
 
@@ -172,6 +210,7 @@ async fn run_node(runtime: Runtime, config: RunConfig, http: Option<HttpPort>) -
         signal = signals.next() => tracing::info!(node_id = id, %signal, "stopping"),
         () = orphaned => tracing::info!(node_id = id, "stopping: the process that started this node has ended"),
     }
+    notify::stopping();
     let stopping = runtime.now();
     let stopped = async {
         // While the port closes, the node still serves its open requests.

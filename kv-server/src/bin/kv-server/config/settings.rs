@@ -156,6 +156,22 @@ impl ConfigError {
     }
 }
 
+#[cfg(feature = "http")]
+impl ConfigError {
+    /// Adds the text of the setting, and its source.
+    pub(crate) fn with_value(self, value: &str, origin: Option<&str>) -> Self {
+        Self { value: Some(value.to_owned()), origin: origin.map(str::to_owned), ..self }
+    }
+
+    pub(crate) fn setting(&self) -> &str {
+        &self.setting
+    }
+
+    pub(crate) fn problem(&self) -> &str {
+        &self.problem
+    }
+}
+
 impl fmt::Display for ConfigError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "setting `{}`", self.setting)?;

@@ -10,6 +10,7 @@ use rpc_core::security::Security;
 
 use crate::config::settings::{ConfigError, Settings};
 use crate::exit::Exit;
+use crate::text_file::Content;
 
 /// The program has no HTTP port.
 pub(crate) const IS_BUILT: bool = false;
@@ -31,6 +32,7 @@ pub(crate) enum HttpPort {}
 pub(crate) fn load(
     settings: &mut Settings,
     _: impl Fn(&str) -> anyhow::Result<PathBuf>,
+    _: Content,
 ) -> Result<Option<HttpConfig>, ConfigError> {
     let refuse = |_: &str| Err(anyhow!("needs a program that was built with the feature `http`"));
     Ok(settings.optional("http", refuse)?.or(settings.optional("http_metrics", refuse)?))

@@ -21,6 +21,8 @@ pub(super) const INTERVAL: Duration = Duration::from_secs(5);
 pub(crate) struct Files {
     pub(crate) certificate: PathBuf,
     pub(crate) key: PathBuf,
+    /// `Secret` if other users must not be able to read the key.
+    pub(crate) key_content: Content,
 }
 
 impl Files {
@@ -31,7 +33,7 @@ impl Files {
     pub(crate) fn read(&self) -> Result<Tls, TlsError> {
         let certificate = text_file::read(&self.certificate, Content::Public)
             .map_err(|error| TlsError::Certificate(format!("{error:#}")))?;
-        let key = text_file::read(&self.key, Content::Secret).map_err(|error| format!("{error:#}"));
+        let key = text_file::read(&self.key, self.key_content).map_err(|error| format!("{error:#}"));
         let tls = Tls { certificate, key: key.clone().unwrap_or_default() };
         match (tls.check(), key) {
             // If the two files were exchanged, that is what the user must know.
@@ -126,7 +128,11 @@ mod tests {
         );
         point_to("1", first, first_key);
         let data = folder.path().join("data");
-        let files = Files { certificate: data.join("tls.crt"), key: data.join("tls.key") };
+        let files = Files {
+            certificate: data.join("tls.crt"),
+            key: data.join("tls.key"),
+            key_content: Content::Secret,
+        };
         let tls = files.read().unwrap();
         let served = Arc::new(ServedCertificate::new(&tls).unwrap());
         let runtime = system::runtime(tokio::runtime::Handle::current());

@@ -1,0 +1,132 @@
+//! The members and this node's UDP socket, from etcd's names and peer URLs.
+//!
+//! etcd has names where a node has numbers. The founders of a cluster have the same `--initial-cluster`, so a
+//! member's number is its position in that list, sorted by name. Later members have other lists, and are found by
+//! their addresses. Once there is data, the number in the folder counts, because the list may have changed.
+
+use std::collections::BTreeMap;
+use std::net::{SocketAddr, UdpSocket};
+
+use anyhow::{Context as _, bail};
+
+use super::given::Given;
+use super::url::{Listener, Url, joined};
+use crate::config::settings::ConfigError;
+
+const PORT_DEFAULT: u16 = 2380;
+/// Default of `--initial-cluster`. As in etcd, it stands for this member alone, whatever its name is.
+const CLUSTER_DEFAULT: &str = "default=http://localhost:2380";
+
+/// This node among the members.
+pub(super) struct Peers {
+    pub(super) id: u64,
+    /// `HOST:PORT` of each member by its number, including this one.
+    members: BTreeMap<u64, String>,
+    /// Peer URLs of this node.
+    pub(super) advertised: Vec<Url>,
+    pub(super) listen: SocketAddr,
+    /// Socket that holds the port, if the system has chosen it.
+    pub(super) reserved: Option<UdpSocket>,
+    pub(super) is_joining: bool,
+}
+
+/// Member in `--initial-cluster`.
+struct Listed {
+    name: String,
+    urls: Vec<Url>,
+}
+
+impl Peers {
+    /// Reads the flags. `stored` is the number in the data folder, if there is one.
+    pub(super) fn new(given: &Given, name: &str, stored: Option<u64>) -> Result<Self, ConfigError> {
+        let is_joining = given.parsed("initial-cluster-state", is_existing)?.unwrap_or(false);
+        let mut listed = given.parsed("initial-cluster", cluster)?.unwrap_or_default();
+        let position = listed.iter().position(|member| member.name == name);
+        if position.is_none() && !listed.is_empty() && stored.is_none() {
+            return Err(
+                given.error("initial-cluster", &format!("must have this member, whose --name is `{name}`"))
+            );
+        }
+        let own_entry = position.map(|position| listed.remove(position).urls);
+        let advertised = given.parsed("initial-advertise-peer-urls", Url::parse_list)?;
+        if let (Some(entry), Some(advertised), None) = (&own_entry, &advertised, stored)
+            // Hosts may differ, because a name and its address are the same for etcd.
+            && !advertised.iter().any(|url| url.port == entry[0].port)
+        {
+            let problem = format!("must be the URL of `{name}` in --initial-cluster, which is {}", entry[0]);
+            return Err(given.error("initial-advertise-peer-urls", &problem));
+        }
+        let advertised = advertised.or_else(|| own_entry.clone()).filter(|urls| urls[0].port != 0);
+
+        let listeners = given.parsed("listen-peer-urls", Url::parse_listeners)?.unwrap_or_default();
+        let mut listener = choose(&listeners, advertised.as_ref().map(|urls| &urls[0]));
+        let mut reserved = None;
+        if listener.url.port == 0 {
+            let failed = |error| given.error("listen-peer-urls", &format!("cannot be opened: {error}"));
+            let socket = UdpSocket::bind(listener.address()).map_err(failed)?;
+            listener.url.port = socket.local_addr().map_err(failed)?.port();
+            reserved = Some(socket);
+        }
+        let advertised = advertised.unwrap_or_else(|| vec![listener.url.clone()]);
+
+        // Founders must use the same address for this node, so the list goes first until there is data.
+        let own =
+            own_entry.as_ref().filter(|urls| stored.is_none() && urls[0].port != 0).unwrap_or(&advertised);
+        let own_address = own[0].reachable().address();
+        let id = stored.unwrap_or_else(|| position.unwrap_or_default() as u64 + 1);
+        // After a change of its name, the list has this node under the old one.
+        let others = listed.iter().map(|member| member.urls[0].reachable().address());
+        let others = others.filter(|address| stored.is_none() || *address != own_address);
+        let mut members: BTreeMap<_, _> = (1..).filter(|number| *number != id).zip(others).collect();
+        members.insert(id, own_address);
+        Ok(Self { id, members, advertised, listen: listener.address(), reserved, is_joining })
+    }
+
+    /// Returns whether the flags describe a cluster of only this node.
+    pub(super) fn is_alone(&self) -> bool {
+        self.members.len() == 1 && !self.is_joining
+    }
+
+    /// Returns the text of the setting `members`.
+    pub(super) fn members(&self) -> String {
+        joined(self.members.iter().map(|(id, address)| format!("{id}={address}")))
+    }
+}
+
+fn is_existing(state: &str) -> anyhow::Result<bool> {
+    match state {
+        "new" => Ok(false),
+        "existing" => Ok(true),
+        _ => bail!("must be new or existing"),
+    }
+}
+
+/// Parses `--initial-cluster`, and sorts the members by name. A name is repeated for each of its URLs.
+fn cluster(text: &str) -> anyhow::Result<Vec<Listed>> {
+    let mut members: Vec<Listed> = Vec::new();
+    if text == CLUSTER_DEFAULT {
+        return Ok(members);
+    }
+    for item in text.split(',').map(str::trim).filter(|item| !item.is_empty()) {
+        let (name, url) =
+            item.split_once('=').with_context(|| format!("has `{item}`, which must be NAME=URL"))?;
+        let url = Url::parse(url)?;
+        // Members that were added but have not started have no names.
+        match members.iter_mut().find(|member| member.name == name && !name.is_empty()) {
+            Some(member) => member.urls.push(url),
+            None => members.push(Listed { name: name.to_owned(), urls: vec![url] }),
+        }
+    }
+    members.sort_by(|one, other| one.name.cmp(&other.name));
+    Ok(members)
+}
+
+/// Returns the listener that the other members reach at `advertised`, because a node has only one socket.
+fn choose(listeners: &[Listener], advertised: Option<&Url>) -> Listener {
+    let distance = |listener: &&Listener| {
+        let has_other_port = advertised.is_some_and(|url| url.port != listener.url.port);
+        let has_other_host = advertised.is_some_and(|url| url.host != listener.url.host);
+        (has_other_port, has_other_host, listener.ip.is_loopback())
+    };
+    listeners.iter().min_by_key(distance).cloned().unwrap_or_else(|| Listener::localhost(PORT_DEFAULT))
+}

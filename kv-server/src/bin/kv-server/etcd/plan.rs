@@ -1,0 +1,204 @@
+//! From etcd's flags to the configuration of a node.
+
+use std::fs::OpenOptions;
+use std::io;
+use std::os::unix::fs::OpenOptionsExt;
+use std::path::Path;
+use std::time::Duration;
+
+use anyhow::{Context as _, bail};
+use kv_client::shell;
+use raft_node::{disk, offline};
+
+use super::given::{Given, Variables};
+use super::peers::Peers;
+use super::table::{self, Treatment};
+use super::url::{Url, joined};
+use super::{clients, key};
+use crate::config::settings::ConfigError;
+use crate::config::{RunArgs, RunConfig};
+use crate::etcd_folder;
+use crate::etcd_member::EtcdMember;
+use crate::exit::Exit;
+use crate::output::{self, Stream};
+use crate::run::Launch;
+
+const MINUTE: Duration = Duration::from_secs(60);
+const HOUR: Duration = Duration::from_secs(3_600);
+const DAY: Duration = Duration::from_secs(24 * 3_600);
+
+/// Node that etcd's flags describe.
+pub(super) struct Plan {
+    pub(super) config: RunConfig,
+    pub(super) launch: Launch,
+    /// Flags, variables and keys that have no effect.
+    pub(super) unused: Vec<String>,
+}
+
+impl Plan {
+    /// Translates the flags. Settings that they leave open may be set by `KV_*` variables. Creates the key file of a
+    /// new member that is alone.
+    pub(super) fn new(given: &Given, variables: &Variables) -> Result<Self, Exit> {
+        let name = given.text("name").unwrap_or("default");
+        let data = given.text("data-dir").map_or_else(|| format!("{name}.etcd"), str::to_owned);
+        // `run` would take `~` for the home folder, and etcd does not.
+        let data = if data.starts_with(['~', '$']) { format!("./{data}") } else { data };
+        let folder = Path::new(&data);
+        etcd_folder::refuse_with(folder, IMPORT)?;
+        let stored = offline::configured_id(&*disk::real::files(folder))
+            .map_err(|error| Exit::Start { folder: folder.to_owned(), error })?;
+        let peers = Peers::new(given, name, stored)?;
+
+        let mut idle = Vec::new();
+        let mut args = RunArgs {
+            id: Some(peers.id.to_string()),
+            name: Some(name.to_owned()),
+            members: Some(peers.members()),
+            peer_advertise: Some(joined(&peers.advertised)),
+            listen: Some(peers.listen.to_string()),
+            join: Some(peers.is_joining.to_string()),
+            data: Some(data.clone()),
+            max_txn_ops: limit(given, "max-txn-ops")?,
+            max_request_bytes: limit(given, "max-request-bytes")?,
+            history_age: history_age(given, &mut idle)?,
+            http_progress_interval: progress_interval(given)?,
+            log: log_level(given)?,
+            ..RunArgs::default()
+        };
+        let rules = clients::translate(given, &mut args, &mut idle)?;
+
+        // A TOML file would be a fourth source of settings.
+        let variable = |name: &str| variables.get(name).filter(|_| name != "KV_CONFIG").cloned();
+        if variable("KV_KEY_FILE").is_none_or(|file| file.trim().is_empty()) {
+            match key::find(given, &peers, folder, stored.is_none())? {
+                Some(file) => args.key_file = Some(file.display().to_string()),
+                None => {
+                    args.insecure = Some(true.to_string());
+                    // Calls of clients on the peer port would bypass users and client certificates.
+                    args.members_only = Some(true.to_string());
+                }
+            }
+        }
+        let mut config = RunConfig::load(args, variable).map_err(|error| in_terms_of_etcd(error, given))?;
+        if let Some(http) = &mut config.http {
+            rules.apply(http.port_mut());
+        }
+        let adding = format!(
+            "etcdctl member add {} --peer-urls {}",
+            shell::quote(name),
+            shell::quote(&joined(peers.advertised.iter().map(Url::reachable)))
+        );
+        let launch = Launch { etcd: Some(EtcdMember { adding }), reserved: peers.reserved };
+        Ok(Self { config, launch, unused: given.unused(&idle) })
+    }
+}
+
+/// Advice for a data folder of etcd.
+const IMPORT: &str = "it has the data of etcd, which must be imported: run etcd, type `etcdctl snapshot save FILE`, \
+                      stop etcd, move its folder away, and type `kv-server restore FILE --id 1 --members \
+                      1=PEER_HOST:PEER_PORT --data FOLDER` (see FROM-ETCD.md)";
+
+/// Returns the error about a setting as one about the flag that it came from.
+fn in_terms_of_etcd(error: ConfigError, given: &Given) -> ConfigError {
+    let is_source = |flag: &table::Flag| {
+        matches!(flag.row.treatment, Treatment::Setting(setting) if setting == error.setting())
+            && given.text(flag.name).is_some()
+    };
+    match table::flags().find(is_source) {
+        Some(flag) => given.error(flag.name, error.problem()),
+        None => error,
+    }
+}
+
+/// Returns a limit of requests, unless it is 0.
+fn limit(given: &Given, flag: &str) -> Result<Option<String>, ConfigError> {
+    let limit = given.parsed(flag, |text| text.parse::<u64>().ok().context("must be a whole number"))?;
+    Ok(limit.filter(|limit| *limit > 0).map(|limit| limit.to_string()))
+}
+
+fn history_age(given: &Given, idle: &mut Vec<&'static str>) -> Result<Option<String>, ConfigError> {
+    const MODE: &str = "auto-compaction-mode";
+    const RETENTION: &str = "auto-compaction-retention";
+    match given.text(MODE) {
+        None | Some("periodic") => {}
+        // The history is limited by its size and age, and not by a number of revisions.
+        Some("revision") => {
+            idle.extend([MODE, RETENTION]);
+            return Ok(None);
+        }
+        Some(_) => return Err(given.error(MODE, "must be periodic or revision")),
+    }
+    let age = given.parsed(RETENTION, |text| {
+        text.parse::<u32>().map(|hours| HOUR * hours).or_else(|_| duration(text))
+    })?;
+    Ok(age.filter(|age| !age.is_zero()).map(|age| format!("{}s", age.clamp(MINUTE, DAY * 400).as_secs())))
+}
+
+fn progress_interval(given: &Given) -> Result<Option<String>, ConfigError> {
+    let interval = given.parsed("watch-progress-notify-interval", duration)?.filter(|time| !time.is_zero());
+    Ok(interval.map(|time| format!("{}ms", time.clamp(Duration::from_millis(100), DAY).as_millis())))
+}
+
+/// Parses a duration of Go, such as `1h30m` or `0.5s`. A YAML file has a number of nanoseconds instead.
+fn duration(text: &str) -> anyhow::Result<Duration> {
+    const PROBLEM: &str = "must be a duration, as in 30s or 1h30m";
+    if let Ok(nanoseconds) = text.parse() {
+        return Ok(Duration::from_nanos(nanoseconds));
+    }
+    let is_numeric = |character: char| character.is_ascii_digit() || character == '.';
+    let mut seconds = 0.0;
+    let mut rest = text;
+    while !rest.is_empty() {
+        let (number, tail) = rest.split_at(rest.find(|it| !is_numeric(it)).context(PROBLEM)?);
+        let (unit, tail) = tail.split_at(tail.find(is_numeric).unwrap_or(tail.len()));
+        let unit_in_seconds = match unit {
+            "ns" => 1e-9,
+            "us" | "µs" => 1e-6,
+            "ms" => 1e-3,
+            "s" => 1.0,
+            "m" => 60.0,
+            "h" => 3_600.0,
+            _ => bail!(PROBLEM),
+        };
+        seconds += number.parse::<f64>().ok().context(PROBLEM)? * unit_in_seconds;
+        rest = tail;
+    }
+    Duration::try_from_secs_f64(seconds).ok().context(PROBLEM)
+}
+
+fn log_level(given: &Given) -> Result<Option<String>, ConfigError> {
+    if given.is_on("debug")? {
+        return Ok(Some("debug".to_owned()));
+    }
+    given.parsed("log-level", |text| match text.to_ascii_lowercase().as_str() {
+        level @ ("debug" | "info" | "warn" | "error") => Ok(level.to_owned()),
+        "dpanic" | "panic" | "fatal" => Ok("error".to_owned()),
+        _ => bail!("must be debug, info, warn, error, panic or fatal"),
+    })
+}
+
+/// Opens the destinations of the log. Returns none if there is only standard error.
+pub(super) fn log_outputs(given: &Given) -> Result<Vec<Stream>, ConfigError> {
+    let flag = if given.text("log-outputs").is_some() { "log-outputs" } else { "log-output" };
+    let mut names = given.list(flag);
+    for name in &mut names {
+        // Under systemd, standard error goes to the journal.
+        if matches!(*name, "default" | "systemd/journal") {
+            *name = "stderr";
+        }
+    }
+    names.sort_unstable();
+    names.dedup();
+    if names == ["stderr"] {
+        return Ok(Vec::new());
+    }
+    let open = |name: &str| match name {
+        "stderr" => Ok(output::stream(&io::stderr())),
+        "stdout" => Ok(output::stream(&io::stdout())),
+        file => match OpenOptions::new().append(true).create(true).mode(0o640).open(file) {
+            Ok(file) => Ok(Box::new(file) as Stream),
+            Err(error) => Err(given.error(flag, &format!("has `{file}`, which cannot be opened: {error}"))),
+        },
+    };
+    names.into_iter().map(open).collect()
+}

@@ -1,0 +1,117 @@
+//! URLs in etcd's flags. Errors continue a sentence that begins with the flag.
+
+use std::fmt;
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
+
+use anyhow::{Context as _, bail};
+
+/// `http://HOST:PORT` or `https://HOST:PORT`.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) struct Url {
+    pub(super) is_tls: bool,
+    /// Name or IP address. An IPv6 address has its brackets.
+    pub(super) host: String,
+    pub(super) port: u16,
+}
+
+impl Url {
+    pub(super) fn localhost(port: u16) -> Self {
+        Self { is_tls: false, host: "localhost".to_owned(), port }
+    }
+
+    pub(super) fn parse(text: &str) -> anyhow::Result<Self> {
+        let (is_tls, address) = match text.split_once("://") {
+            Some(("http", address)) => (false, address),
+            Some(("https", address)) => (true, address),
+            _ if text.starts_with("unix") => bail!("has `{text}`, but Unix sockets are not supported"),
+            _ => bail!("has `{text}`, which must begin with http:// or https://"),
+        };
+        let parts = address.trim_end_matches('/').rsplit_once(':').filter(|(host, _)| !host.is_empty());
+        let url = parts
+            .and_then(|(host, port)| Some(Self { is_tls, host: host.to_owned(), port: port.parse().ok()? }));
+        url.with_context(|| format!("has `{text}`, which must have a host and a port, and no path"))
+    }
+
+    /// Parses URLs with commas between them. There is at least one.
+    pub(super) fn parse_list(text: &str) -> anyhow::Result<Vec<Self>> {
+        let items = text.split(',').map(str::trim).filter(|item| !item.is_empty());
+        let urls = items.map(Self::parse).collect::<anyhow::Result<Vec<_>>>()?;
+        if urls.is_empty() {
+            bail!("must have at least one URL");
+        }
+        Ok(urls)
+    }
+
+    /// As [`Url::parse_list`], with the address to listen on for each URL.
+    pub(super) fn parse_listeners(text: &str) -> anyhow::Result<Vec<Listener>> {
+        let listener = |url: Self| {
+            let ip = if url.host == "localhost" { Some(Ipv4Addr::LOCALHOST.into()) } else { url.ip() };
+            let ip =
+                ip.with_context(|| format!("has `{url}`, which must have an IP address or localhost"))?;
+            Ok(Listener { ip, url })
+        };
+        Self::parse_list(text)?.into_iter().map(listener).collect()
+    }
+
+    fn ip(&self) -> Option<IpAddr> {
+        match self.host.strip_prefix('[').and_then(|host| host.strip_suffix(']')) {
+            Some(host) => host.parse().ok().map(IpAddr::V6),
+            None => self.host.parse().ok().map(IpAddr::V4),
+        }
+    }
+
+    /// Returns the URL with loopback in the place of `0.0.0.0` or `[::]`. Fixtures advertise these, and a
+    /// connection to them reaches loopback.
+    pub(super) fn reachable(&self) -> Self {
+        let host = match self.ip().filter(IpAddr::is_unspecified) {
+            Some(IpAddr::V4(_)) => Ipv4Addr::LOCALHOST.to_string(),
+            Some(IpAddr::V6(_)) => format!("[{}]", Ipv6Addr::LOCALHOST),
+            None => self.host.clone(),
+        };
+        Self { host, ..*self }
+    }
+
+    /// Returns `HOST:PORT`.
+    pub(super) fn address(&self) -> String {
+        format!("{}:{}", self.host, self.port)
+    }
+
+    fn scheme(&self) -> &'static str {
+        if self.is_tls { "https" } else { "http" }
+    }
+}
+
+impl fmt::Display for Url {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}://{}", self.scheme(), self.address())
+    }
+}
+
+/// URL to listen on.
+#[derive(Clone, Debug)]
+pub(super) struct Listener {
+    pub(super) url: Url,
+    pub(super) ip: IpAddr,
+}
+
+impl Listener {
+    pub(super) fn localhost(port: u16) -> Self {
+        Self { url: Url::localhost(port), ip: Ipv4Addr::LOCALHOST.into() }
+    }
+
+    pub(super) fn address(&self) -> SocketAddr {
+        (self.ip, self.url.port).into()
+    }
+}
+
+/// Shows the URL with its IP address.
+impl fmt::Display for Listener {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}://{}", self.url.scheme(), self.address())
+    }
+}
+
+/// Returns the items with commas between them.
+pub(super) fn joined(items: impl IntoIterator<Item = impl ToString>) -> String {
+    items.into_iter().map(|item| item.to_string()).collect::<Vec<_>>().join(",")
+}

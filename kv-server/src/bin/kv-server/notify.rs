@@ -1,0 +1,37 @@
+//! Messages to systemd, for units with `Type=notify` (see sd_notify(3)).
+
+use std::ffi::OsStr;
+use std::io;
+use std::os::unix::net::{SocketAddr, UnixDatagram};
+
+/// Reports that the start is complete.
+pub(crate) fn ready() {
+    send("READY=1");
+}
+
+/// Reports that the node has begun to stop.
+pub(crate) fn stopping() {
+    send("STOPPING=1");
+}
+
+fn send(message: &str) {
+    let Some(name) = std::env::var_os("NOTIFY_SOCKET").filter(|name| !name.is_empty()) else { return };
+    let sent = UnixDatagram::unbound().and_then(|socket| {
+        // A supervisor that does not read must not block the node.
+        socket.set_nonblocking(true)?;
+        socket.send_to_addr(message.as_bytes(), &address(&name)?)
+    });
+    if let Err(error) = sent {
+        tracing::warn!(%error, socket = %name.display(), "systemd was not told {message}");
+    }
+}
+
+/// Returns the address of a socket: a path, or `@` and an abstract name.
+fn address(name: &OsStr) -> io::Result<SocketAddr> {
+    #[cfg(target_os = "linux")]
+    if let Some(name) = name.as_encoded_bytes().strip_prefix(b"@") {
+        use std::os::linux::net::SocketAddrExt;
+        return SocketAddr::from_abstract_name(name);
+    }
+    SocketAddr::from_pathname(name)
+}
