@@ -23,6 +23,7 @@ accepts tls.mode=certManager 'selfSigned: {}'
 accepts tls.mode=certManager,tls.issuerRef.name=ours 'issuerRef: {"name":"ours"}'
 accepts tls.mode=none,tls.clientAuth=false KV_HTTP_INSECURE
 accepts monitoring.serviceMonitor=true,monitoring.labels.release=stack 'release: stack'
+accepts monitoring.serviceMonitor=true,monitoring.rules=true 'up{job="kv-etcd/default/kv"}'
 accepts spread.nodes=required,spread.zones=required DoNotSchedule
 accepts restore.enabled=true,restore.fromClaim=data-old-1 '[recover, /survivor,'
 accepts ipv6=true,settings.max_request_bytes=2000000 '"2000000"'
@@ -37,7 +38,12 @@ refuses fullnameOverride=my.store 'must begin with a letter'
 refuses tls.mode=existing 'needs tls.existingSecret'
 refuses tls.existingSecret=mine 'needs tls.mode=existing'
 refuses tls.mode=none 'set tls.clientAuth=false'
+refuses monitoring.rules=true 'needs monitoring.serviceMonitor'
 refuses settings.members=x 'settings.members cannot be set'
+
+# A link would make helm print a warning with each command, and would break a copy of the chart's folder.
+cmp "$chart/../monitoring/alerts.yml" "$chart/files/alerts.yml" ||
+  { echo 'FAILED: copy kv-server/monitoring/alerts.yml to kv-server/chart/files'; exit 1; }
 
 # Tools without `lookup` render the chart again and again. With secrets of their own, nothing may differ.
 own=(template kv "$chart" --set 'image.repository=kv,key.existingSecret=mine,tls.mode=certManager')

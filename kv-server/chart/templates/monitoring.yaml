@@ -32,6 +32,6 @@ metadata:
   namespace: {{ quote .Release.Namespace }}
   labels: {{- toYaml $labels | nindent 4 }}
 {{- /* Each release watches only its own cluster, so that no alert fires twice. */}}
-{{- $rules := .Files.Get "files/alerts.yml" | replace `job=~".*kv.*"` (printf `job="%s"` (include "kv.job" .)) }}
+{{- $rules := regexReplaceAllLiteral `job=~"[^"]*"` (.Files.Get "files/alerts.yml") (printf `job="%s"` (include "kv.job" .)) }}
 spec: {{- $rules | nindent 2 }}
 {{- end }}
