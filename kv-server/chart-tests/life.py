@@ -184,7 +184,7 @@ class Life:
             wait_for("the new file in all pods", lambda: all(file.read_bytes() == keys for file in files))
 
         rewrite("--add")
-        wait_for("the new key at all members", lambda: pod.execute("/kv-client", "key", "status"))
+        pod.execute("/kv-client", "key", "wait")
         rewrite("--drop-old")
         self.settle(3)
 
