@@ -43,6 +43,8 @@ pub use raft_types::{
     FindError, Learner, MemberChange, Profile, Roster, RosterChange, RosterMember, SnapshotProgress,
 };
 pub use requests::backup;
+#[doc(hidden)]
+pub use state::cluster_size::{ClusterSize, SIZE_LEVEL};
 pub use state::{host, machine, snapshot};
 pub use storage::StartError;
 

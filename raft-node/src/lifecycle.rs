@@ -218,6 +218,11 @@ impl Lifecycle {
         self.consider();
     }
 
+    /// Accepts introductions of nodes that the configuration does not list from now on.
+    pub(crate) fn hear_unlisted(&self) {
+        self.lock().formation.hears_unlisted = true;
+    }
+
     /// Returns the identity of this node.
     pub(crate) fn identity(&self) -> Identity {
         self.lock().identity.clone()

@@ -4,6 +4,7 @@
 
 pub(crate) mod any_machine;
 pub(crate) mod client_command;
+pub(crate) mod cluster_size;
 pub(crate) mod entry;
 pub(crate) mod hash;
 pub(crate) mod head;

@@ -73,19 +73,21 @@ pub(crate) struct Formation {
     own: NodeName,
     members: BTreeMap<u64, String>,
     joining: bool,
+    /// Introductions of nodes that are not listed are recorded too.
+    pub(crate) hears_unlisted: bool,
     heard: BTreeMap<u64, Introduction>,
 }
 
 impl Formation {
     /// Creates the state of an empty node. `members` are the listed members, including this one.
     pub(crate) fn new(own: NodeName, members: BTreeMap<u64, String>, joining: bool) -> Self {
-        Self { own, members, joining, heard: BTreeMap::new() }
+        Self { own, members, joining, hears_unlisted: false, heard: BTreeMap::new() }
     }
 
     /// Records the introduction of a listed member. It replaces an earlier one.
     pub(crate) fn hear(&mut self, introduction: Introduction) {
         let slot = introduction.configured;
-        if self.members.contains_key(&slot) && slot != self.own.id {
+        if (self.hears_unlisted || self.members.contains_key(&slot)) && slot != self.own.id {
             self.heard.insert(slot, introduction);
         }
     }

@@ -76,6 +76,12 @@ pub(crate) enum Order {
         #[serde(rename = "m")]
         members: Vec<Registration>,
     },
+    /// Sets the number of voters that the cluster shall have. Since format level 7.
+    #[serde(rename = "z")]
+    Resize {
+        #[serde(rename = "v")]
+        voters: u64,
+    },
     /// As [`Command::Found`], for a cluster that begins at a format level, and at revision 1. Since format level 7.
     #[serde(rename = "f")]
     Found {
@@ -199,6 +205,7 @@ mod tests {
             Order::LimitHistory(HistoryLimits { size_max: u64::MAX, age_ms_max: 7 }),
             Order::Retain(None),
             Order::Register { seen: 3, members: vec![Registration::of_node(1, "a:1".to_owned())] },
+            Order::Resize { voters: 3 },
             Order::Found { cluster: u128::MAX, session_lifetime_ms: 1, wall_ms: 2, level: 7 },
         ] {
             let bytes = EntryContent::encode_order(&order, 9).unwrap();

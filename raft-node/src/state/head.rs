@@ -7,6 +7,7 @@ use rpc_core::rpc::codec;
 use serde::{Deserialize, Serialize};
 
 use crate::command::SESSION_LIFETIME_MS_DEFAULT;
+use crate::state::cluster_size::ClusterSize;
 use crate::state::history_limits::HistoryLimits;
 use crate::state::registry::{Registration, Registry};
 use crate::state::retention::Retention;
@@ -84,6 +85,9 @@ pub(crate) struct Timeline {
     /// Cluster clock of the last change that left the history although the retention covered it.
     #[serde(rename = "c", default, skip_serializing_if = "Option::is_none")]
     pub(crate) cut_ms: Option<u64>,
+    /// Size that an operator has ordered for the cluster. Since format level 7.
+    #[serde(rename = "z", default, skip_serializing_if = "Option::is_none")]
+    pub(crate) size: Option<ClusterSize>,
 }
 
 fn is_zero(number: &u64) -> bool {

@@ -59,6 +59,7 @@ use crate::disk::{Disk, locked};
 use crate::machine::{HistoryLimits, RowsRead, StateMachine, VersionsRead};
 use crate::measure::Histogram;
 use crate::snapshot::{SnapshotOffer, SnapshotReceiver, on_thread};
+use crate::state::cluster_size::ClusterSize;
 use crate::state::registry::Registry;
 use crate::state::retention::Retention;
 pub use crate::state::retention::{HistoryBudget, HistoryUse};
@@ -260,6 +261,11 @@ impl<S: StateMachine> Host<S> {
     /// Returns the rule that keeps the newest revisions beyond these limits.
     pub(crate) fn retention(&self) -> Option<Retention> {
         self.core.replica().head.timeline?.retention
+    }
+
+    /// Returns the size that was ordered for the cluster.
+    pub(crate) fn cluster_size(&self) -> Option<ClusterSize> {
+        self.core.replica().head.timeline?.size
     }
 
     /// Returns the size of the history, and what limits it.

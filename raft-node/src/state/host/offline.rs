@@ -44,6 +44,7 @@ impl<S: StateMachine> Host<S> {
             if let Some(timeline) = &mut head.timeline {
                 (timeline.revision, timeline.restored_ms) =
                     (timeline.revision.saturating_add(revisions), head.time_ms);
+                timeline.size = None;
             }
             replica.unsaved_count += 1;
             Ok(())

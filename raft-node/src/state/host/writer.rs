@@ -15,6 +15,7 @@ use crate::command::{Command, DETAIL_SIZE_MAX, Record, Reply, Verdict};
 use crate::disk::damaged;
 use crate::machine::{ApplyContext, HistoryLimits, Moment, StateMachine};
 use crate::plant;
+use crate::state::cluster_size::ClusterSize;
 use crate::state::entry::{Action, EntryContent, Order};
 use crate::state::head::{LARGE_LEVEL, StateHead};
 use crate::state::session::{Admission, Sessions};
@@ -149,6 +150,11 @@ impl<S: StateMachine> Writer<'_, S> {
                     revision: head.revision(),
                     detail: Bytes::new(),
                 }));
+            }
+            Order::Resize { voters } => {
+                if let Some(timeline) = &mut head.timeline {
+                    timeline.size = Some(ClusterSize { voters, index });
+                }
             }
             Order::Tick { .. } if head.timeline.is_none() => {}
             Order::Tick { wall_ms, frees_space } => return self.tick(index, wall_ms, frees_space),

@@ -1,0 +1,40 @@
+//! Methods for programs that add and remove members to reach an ordered size.
+
+use raft_types::MemberChange;
+use rpc_core::runtime::Instant;
+
+use super::Node;
+use crate::machine::StateMachine;
+use crate::outcome::ChangeError;
+use crate::requests::membership;
+use crate::state::cluster_size::{ClusterSize, SIZE_LEVEL};
+use crate::state::entry::Order;
+
+impl<S: StateMachine> Node<S> {
+    /// Returns the size in the applied state; `None` if none was ever ordered.
+    #[doc(hidden)]
+    pub fn cluster_size(&self) -> Option<ClusterSize> {
+        self.life.host.cluster_size()
+    }
+
+    /// Stores a size, if this node is the leader and the format level allows it. Returns whether the size is known to
+    /// be applied.
+    #[doc(hidden)]
+    pub async fn order_size(&self, voters: u64, deadline: Instant) -> bool {
+        let Some(running) = self.life.running().filter(|_| self.level() >= SIZE_LEVEL) else { return false };
+        self.enter(self.proposals.order(running, &Order::Resize { voters }, deadline)).await.is_some()
+    }
+
+    /// As [`Node::change`], but fails if this node is not the leader, or does not remain it. For changes that were
+    /// decided on this node's state.
+    #[doc(hidden)]
+    pub async fn change_here(&self, change: MemberChange, deadline: Instant) -> Result<u64, ChangeError> {
+        self.enter(membership::change_here(&self.life, change, deadline)).await
+    }
+
+    /// Lets an empty node be added by a leader that its configuration does not list.
+    #[doc(hidden)]
+    pub fn hear_unlisted(&self) {
+        self.life.hear_unlisted();
+    }
+}
