@@ -23,6 +23,7 @@ mod read;
 mod roster;
 mod service;
 mod session;
+mod size;
 mod store;
 mod terms;
 #[cfg(test)]
@@ -67,6 +68,10 @@ pub use service::{Kv, KvClient, KvQuorum, KvQuorumClient, kv_quorum_services, kv
 pub use session::{
     CloseRequest, EndSessions, KvSessions, KvSessionsClient, OpenRequest, Opened, SessionsRequest,
     kv_sessions_services,
+};
+#[doc(hidden)]
+pub use size::{
+    CLUSTER_SIZE_MAX, KvSize, KvSizeClient, Place, PlaceRequest, ResizeRequest, Resized, kv_size_services,
 };
 pub use store::{KvStore, KvStoreClient, kv_store_services};
 pub use terms::{CommitWithRequest, KvTerms, KvTermsClient, Terms, kv_terms_services};

@@ -5,6 +5,7 @@
 //! - its state in snapshot files of etcd: `etcd_snapshot`
 //! - one write from admission to its outcome: `proposal`
 //! - state and work of a node for operators: [`measure`], and requests for auditors: [`audit`]
+//! - rules for a cluster whose members follow a size: `size`
 //! - requests of clients: `service`
 //! - division of a node's memory: [`memory`]
 //! - node on a given runtime, disk and socket: [`server`]
@@ -28,3 +29,5 @@ mod proposal;
 mod refusal;
 pub mod server;
 mod service;
+#[doc(hidden)]
+pub mod size;

@@ -30,6 +30,7 @@ use crate::service::members_only::MEMBER_LABEL;
 use crate::service::{Running, Service, ServiceConfig, services};
 
 mod deprecated;
+mod size;
 
 pub use raft_node::StartError;
 

@@ -78,6 +78,7 @@ mod requests;
 pub(crate) mod results;
 mod roster;
 mod sessions;
+mod size;
 mod store;
 pub(crate) mod subscriptions;
 pub(crate) mod tokens;
@@ -116,6 +117,7 @@ pub(crate) struct Service {
     in_flight: AtomicUsize,
     admission: Admission,
     pub(crate) removal: removal::Removal,
+    pub(crate) sizing: size::Sizing,
     /// Permits for opening sessions. The other clients wait in order, so that those that already have a
     /// session are served first.
     opens: Semaphore,
@@ -163,6 +165,7 @@ impl Service {
             turns: Turns::new(runtime.clone(), config.answers_size_max),
             admission: Admission::new(runtime.clone(), config.writes_size_max),
             removal: removal::Removal::default(),
+            sizing: size::Sizing::default(),
             config,
             started: runtime.now(),
             runtime,
@@ -669,6 +672,7 @@ pub(crate) fn services(service: &Arc<Service>) -> rpc_core::rpc::Services {
         .merge(kv_client::api::kv_quorum_services(Arc::clone(service)))
         .merge(kv_client::api::kv_roster_services(Arc::clone(service)))
         .merge(kv_client::api::kv_sessions_services(Arc::clone(service)))
+        .merge(kv_client::api::kv_size_services(Arc::clone(service)))
         .merge(kv_client::api::kv_store_services(Arc::clone(service)))
         .merge(kv_client::api::kv_terms_services(Arc::clone(service)))
 }

@@ -35,6 +35,7 @@ mod process;
 mod reads;
 mod run;
 mod simulation;
+mod size;
 mod state;
 mod strace;
 mod subscriptions;

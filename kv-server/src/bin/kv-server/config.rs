@@ -10,12 +10,14 @@ use std::net::SocketAddr;
 use std::path::PathBuf;
 
 use kv_server::server::ServerConfig;
+use kv_server::size::SizeConfig;
 use raft_node::config::{ROUND_TRIP_DEFAULT, Timers};
 use raft_node::offline::Founder;
 use raft_node::{NodeConfig, Profile};
 use rpc_core::security::Security;
 
 use self::history::HistoryConfig;
+use self::members::Members;
 use self::settings::{ConfigError, Settings, variable_name};
 use self::values::{boolean, own_id, path_of, round_trip, socket_address};
 use crate::cluster_keys::ClusterKeys;
@@ -25,6 +27,7 @@ use crate::text_file::Content;
 mod file;
 mod history;
 mod log;
+mod members;
 pub(crate) mod memory;
 pub(crate) mod profile;
 pub(crate) mod settings;
@@ -41,9 +44,14 @@ pub(crate) struct RunArgs {
     /// Id of this node in --members, or a host name that ends with it, as in kv-0
     #[arg(long, value_name = "N", allow_negative_numbers = true)]
     pub(crate) id: Option<String>,
-    /// All members, with the addresses at which they reach each other: 1=HOST:PORT,2=HOST:PORT,3=HOST:PORT
+    /// All members, with the addresses at which they reach each other: 1=HOST:PORT,2=HOST:PORT,3=HOST:PORT. With
+    /// --size, one address with {} for the number from 0, as in kv-{}.kv:7301
     #[arg(long, value_name = "LIST")]
     pub(crate) members: Option<String>,
+    /// Number of members of a new cluster, for a pattern in --members. Nodes then join and heal by themselves, and
+    /// `kv-client member resize` changes the size
+    #[arg(long, value_name = "N", allow_negative_numbers = true)]
+    pub(crate) size: Option<String>,
     /// Name of this member, which it keeps when it is replaced [default: its id in --members]
     #[arg(long, value_name = "NAME")]
     pub(crate) name: Option<String>,
@@ -159,6 +167,8 @@ pub(crate) struct RunConfig {
     /// Memory in bytes that the node may use, if it is known.
     pub(crate) memory: Option<u64>,
     pub(crate) history: HistoryConfig,
+    /// Set if the members come from a pattern.
+    pub(crate) size: Option<SizeConfig>,
     /// Format level above which this node does not let the cluster go.
     pub(crate) format_level_max: Option<u8>,
     pub(crate) listen: SocketAddr,
@@ -203,6 +213,7 @@ macro_rules! settings {
 settings! {
     id,
     members,
+    size,
     name,
     peer_advertise,
     listen,
@@ -252,8 +263,9 @@ impl RunConfig {
         let path = |text: &str| path_of(text, home.as_deref());
         let mut settings = Settings::collect(args.config.take(), args.into_flags(), environment)?;
         let id = settings.required("id", own_id)?;
-        let members = settings.required("members", values::members)?;
-        let joining = settings.optional("join", boolean)?.unwrap_or(false);
+        let Members { listed: members, size } = Members::load(&mut settings, id)?;
+        let is_beyond_size = size.as_ref().is_some_and(|it| id >= it.size);
+        let joining = settings.optional("join", boolean)?.unwrap_or(false) || is_beyond_size;
         let own = members.iter().find(|(member, _)| *member == id).map(|(_, address)| address.clone());
         if own.is_none() {
             return Err(settings.contradiction("members", &format!("must hold this node's own id {id}")));
@@ -313,6 +325,7 @@ impl RunConfig {
             profile,
             memory,
             history,
+            size,
             format_level_max,
             listen,
             http,
@@ -371,7 +384,7 @@ impl FounderConfig {
         let flags = RunArgs { id, members, ..RunArgs::default() }.into_flags();
         let mut settings = Settings::collect(config, flags, environment)?;
         let id = settings.required("id", own_id)?;
-        let members = settings.required("members", values::members)?;
+        let members = Members::of_founder(&mut settings, id)?;
         let (own, others): (Vec<_>, Vec<_>) = members.into_iter().partition(|(member, _)| *member == id);
         let Some((id, address)) = own.into_iter().next() else {
             return Err(settings.contradiction("members", &format!("must hold the founder's id {id}")));

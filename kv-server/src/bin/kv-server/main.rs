@@ -21,6 +21,7 @@ mod exit;
 #[cfg_attr(not(feature = "http"), path = "http/absent.rs")]
 mod http;
 mod keygen;
+mod larger_cluster;
 mod manual;
 mod notify;
 mod offline;

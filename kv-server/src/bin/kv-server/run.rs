@@ -25,6 +25,7 @@ use crate::etcd_folder;
 use crate::etcd_member::EtcdMember;
 use crate::exit::Exit;
 use crate::http::HttpPort;
+use crate::larger_cluster;
 use crate::notify;
 use crate::output;
 use crate::rebuild::Rebuilder;
@@ -101,6 +102,7 @@ async fn run_node(
         mut profile,
         memory,
         history,
+        size,
         format_level_max,
         listen,
         data,
@@ -118,6 +120,9 @@ async fn run_node(
     let audit_file = audit_file.map(AuditFile::open).transpose()?;
     // Read every row: the damage may be in one that a start does not need.
     config.node.host.verify = rebuild;
+    if let Some(size) = &size {
+        larger_cluster::join_if_found(&runtime, size, &mut config).await?;
+    }
     let id = config.node.id;
     let (own, others): (Vec<_>, Vec<_>) =
         config.node.members.iter().cloned().partition(|(member, _)| *member == id);
@@ -135,6 +140,7 @@ async fn run_node(
         None
     };
     drop(launch.reserved);
+    let names = Arc::new(NameCache::new(runtime.clone(), listen));
     let server = loop {
         // Bind the socket first: if the port is in use, no folder must be left behind. Nothing is sent before
         // the identity is durable.
@@ -147,7 +153,7 @@ async fn run_node(
                 return Ok(());
             }
         };
-        let names = Arc::new(NameCache::new(runtime.clone(), listen));
+        let names = Arc::clone(&names);
         let started = match disk {
             Ok(disk) => {
                 Server::start_holding(runtime.clone(), disk, socket, config.clone(), names, format_level_max)
@@ -189,10 +195,14 @@ async fn run_node(
         // The node does not wait for a quorum, so that members can be started one after the other.
         notify::ready();
     }
-    if launch.etcd.is_none() || rebuilder.is_some() {
-        explain_refusal(&runtime, server.clone(), client, rebuilder);
+    if let Some(size) = size {
+        server.keep_size(size, others, names);
+    } else {
+        if launch.etcd.is_none() || rebuilder.is_some() {
+            explain_refusal(&runtime, server.clone(), client, rebuilder);
+        }
+        explain_joining(&runtime, server.clone(), adding.clone());
     }
-    explain_joining(&runtime, server.clone(), adding.clone());
     explain_removal(&runtime, server.clone(), config.security.clone(), adding);
 
     tokio::select! {

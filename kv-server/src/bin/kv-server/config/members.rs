@@ -1,0 +1,108 @@
+//! The settings `members` and `size`: a list of members, or a pattern for their addresses and their number.
+
+use anyhow::{anyhow, bail};
+use kv_client::api::CLUSTER_SIZE_MAX;
+use kv_server::size::{Pattern, SizeConfig};
+
+use super::settings::{ConfigError, Settings};
+use super::values;
+
+/// Members as the settings of one node name them.
+pub(super) struct Members {
+    /// Ids with their addresses.
+    pub(super) listed: Vec<(u64, String)>,
+    /// Set if they come from a pattern.
+    pub(super) size: Option<SizeConfig>,
+}
+
+impl Members {
+    /// Loads the members of the node `id`.
+    pub(super) fn load(settings: &mut Settings, id: u64) -> Result<Self, ConfigError> {
+        let size = settings.optional("size", size)?;
+        let Some(pattern) = settings.required("members", pattern)? else {
+            if size.is_some() {
+                return Err(
+                    settings.contradiction("size", "needs a pattern in --members, as in kv-{}.kv:7301")
+                );
+            }
+            return Ok(Self { listed: settings.required("members", values::members)?, size: None });
+        };
+        let Some(size) = size else {
+            return Err(settings.contradiction("members", "is a pattern, which needs --size"));
+        };
+        if id >= CLUSTER_SIZE_MAX {
+            let problem = format!("must be below {CLUSTER_SIZE_MAX} with a pattern in --members");
+            return Err(settings.contradiction("id", &problem));
+        }
+        let replaces_lost = settings.optional("replace_lost", values::boolean)?.unwrap_or(true);
+        let size = SizeConfig { pattern, number: id, size, replaces_lost };
+        Ok(Self { listed: size.members(), size: Some(size) })
+    }
+
+    /// Loads the members of a cluster that the node `id` founds alone. With a pattern, that needs no size.
+    pub(super) fn of_founder(settings: &mut Settings, id: u64) -> Result<Vec<(u64, String)>, ConfigError> {
+        match settings.required("members", pattern)? {
+            // The other nodes add themselves.
+            Some(pattern) => Ok(vec![(id, pattern.address(id))]),
+            None => settings.required("members", values::members),
+        }
+    }
+}
+
+/// Parses a pattern. Returns `None` for a text without `{}`.
+fn pattern(text: &str) -> anyhow::Result<Option<Pattern>> {
+    let Some(pattern) = Pattern::of(text) else { return Ok(None) };
+    if text.matches("{}").count() > 1 || text.contains(['=', ',']) {
+        bail!("must be a list without {{}}, or one HOST:PORT with one {{}}, as in kv-{{}}.kv:7301");
+    }
+    let first = pattern.address(0);
+    values::member_address(&first)
+        .map_err(|problem| anyhow!("gives the address `{first}`, which {problem}"))?;
+    Ok(Some(pattern))
+}
+
+fn size(text: &str) -> anyhow::Result<u64> {
+    let size = text.trim().parse().ok().filter(|size| (1..=CLUSTER_SIZE_MAX).contains(size));
+    size.ok_or_else(|| anyhow!("must be a whole number from 1 to {CLUSTER_SIZE_MAX}"))
+}
+
+#[cfg(test)]
+mod tests {
+    use crate::config::{RunArgs, RunConfig};
+
+    fn load(id: &str, members: &str, size: Option<&str>) -> Result<RunConfig, String> {
+        let args = RunArgs {
+            id: Some(id.to_owned()),
+            members: Some(members.to_owned()),
+            size: size.map(str::to_owned),
+            listen: Some("127.0.0.1:7301".to_owned()),
+            data: Some("data".to_owned()),
+            ..RunArgs::default()
+        };
+        RunConfig::load(args, |_| None).map_err(|error| error.to_string())
+    }
+
+    #[test]
+    fn a_pattern_lists_the_size_and_a_node_beyond_it_founds_nothing() {
+        let node = load("kv-1", "kv-{}.kv:7301", Some("3")).unwrap().server.node;
+        assert_eq!((node.members.len(), node.address(), node.joining), (3, "kv-1.kv:7301", false));
+        let node = load("kv-4", "kv-{}.kv:7301", Some("3")).unwrap().server.node;
+        assert_eq!((node.members.len(), node.address(), node.joining), (5, "kv-4.kv:7301", true));
+    }
+
+    #[test]
+    fn each_mistake_names_its_flag() {
+        for (id, members, size, expected) in [
+            ("0", "kv-{}:7301", None, "(from --members) is a pattern, which needs --size"),
+            ("0", "0=kv-0:7301", Some("3"), "(from --size) needs a pattern in --members"),
+            ("0", "kv-{}:7301", Some("0"), "(from --size) must be a whole number from 1 to 15"),
+            ("0", "kv-{}:7301", Some("16"), "(from --size) must be a whole number from 1 to 15"),
+            ("15", "kv-{}:7301", Some("3"), "(from --id) must be below 15"),
+            ("0", "{}=kv-{}:7301", Some("3"), "(from --members) must be a list without {}, or one HOST:PORT"),
+            ("0", "kv-{}", Some("3"), "(from --members) gives the address `kv-0`, which must be HOST:PORT"),
+        ] {
+            let message = load(id, members, size).unwrap_err();
+            assert!(message.contains(expected), "{message:?} lacks {expected:?}");
+        }
+    }
+}
