@@ -1,4 +1,6 @@
-//! `member add|remove|replace`
+//! `member add|remove|replace|resize`
+
+mod resize;
 
 use std::time::Duration;
 
@@ -26,6 +28,7 @@ enum Verb {
     Add(Add),
     Remove(Remove),
     Replace(Replace),
+    Resize(resize::Resize),
 }
 
 /// Add an empty node: it gets an id, copies the state, and becomes a voter once it has caught up
@@ -80,6 +83,7 @@ struct ReplacedObject {
 impl Member {
     pub(crate) async fn run(self, context: &Context) -> Exit {
         match self.verb {
+            Verb::Resize(resize) => resize.run(context).await,
             Verb::Add(Add { address }) => {
                 let added = MemberChange::Add { address: address.to_string() };
                 let describe =
@@ -132,35 +136,46 @@ pub(super) async fn change<T: Serialize>(
             changed
         }
     };
-    let error = match changed {
-        Ok(changed) => {
+    match (changed, seen, again) {
+        (Ok(changed), ..) => {
             let (object, sentence) = describe(changed.id);
-            let printed = match context.format {
-                Format::Json => print_json(&object),
-                Format::Simple if context.quiet => Ok(()),
-                Format::Simple => print_line(&sentence),
-            };
-            return printed.err().unwrap_or(Exit::Done);
+            report(context, &object, &sentence)
         }
-        Err(error) => error,
+        // The node is already a member, whatever the error is.
+        (Err(error), Some(seen), Some(again)) => {
+            let (exit, code) = judge(&error);
+            context.fail(
+                exit,
+                code,
+                format!("{error}. But the cluster took it in: {}; {again}", sentence(&seen)),
+            )
+        }
+        (Err(error), ..) => fail(context, &error),
+    }
+}
+
+/// Prints the result of a change.
+fn report(context: &Context, object: &impl Serialize, sentence: &str) -> Exit {
+    let printed = match context.format {
+        Format::Json => print_json(object),
+        Format::Simple if context.quiet => Ok(()),
+        Format::Simple => print_line(sentence),
     };
-    let (exit, code) = judge(&error);
-    let message = match &error {
+    printed.err().unwrap_or(Exit::Done)
+}
+
+/// Prints the reason why a change failed.
+fn fail(context: &Context, error: &CallError<ChangeError>) -> Exit {
+    let (exit, code) = judge(error);
+    let message = match error {
         _ if exit == Exit::Unknown => {
             format!(
                 "{error}. The change may be under way or done: check with `{}`, then repeat",
                 context.line("status")
             )
         }
-        CallError::Rpc(_) if !context.is_answered() => context.silence(),
+        _ if !context.is_answered() => context.silence(),
         error => format!("not changed: {error}"),
-    };
-    let message = match (seen, again) {
-        // The node is already a member, whatever the error is.
-        (Some(seen), Some(again)) => {
-            format!("{error}. But the cluster took it in: {}; {again}", sentence(&seen))
-        }
-        _ => message,
     };
     context.fail(exit, code, message)
 }

@@ -50,7 +50,8 @@ pub(crate) async fn resolve(
     address(client, runtime, name, deadline).await.map(|address| client.node(address))
 }
 
-async fn address(
+/// As [`resolve`], but returns the address.
+pub(crate) async fn address(
     client: &Client,
     runtime: &Runtime,
     name: &str,

@@ -1,5 +1,6 @@
 //! `status`
 
+mod check;
 mod level;
 mod quorum;
 
@@ -13,7 +14,8 @@ use kv_client::calendar::rfc3339;
 use kv_client::shell::quote;
 use serde::Serialize;
 
-use self::level::{FormatLevel, counter};
+use self::level::FormatLevel;
+pub(super) use self::level::counter;
 use super::context::Context;
 use super::nodes::NodeAnswer;
 use super::output::{print_json, print_line};
@@ -23,20 +25,23 @@ use super::{Exit, Format, learners, nodes};
 ///
 /// Asks the endpoints and the members that they name, each node for itself.
 #[derive(Debug, Args)]
-pub(crate) struct Status {}
+pub(crate) struct Status {
+    /// Print one line, and exit with 0 if the cluster is healthy, 4 if it is degraded, and 5 without a quorum
+    #[arg(long)]
+    check: bool,
+}
 
 impl Status {
     pub(crate) async fn run(self, context: &Context) -> Exit {
         let timeout = context.client_with_default(TIMEOUT_DEFAULT).timeout();
+        if self.check {
+            return check::run(context, timeout).await;
+        }
         let asked = nodes::find(context, timeout).await;
         if asked.iter().all(|node| node.answer.is_err()) {
             return context.fail(Exit::NotApplied, "unreachable", context.silence());
         }
-        let leader = leader(&asked).map(|leader| leader.id);
-        let is_leader = |node: &&NodeAnswer<api::Status>| {
-            node.answer.as_ref().is_ok_and(|status| Some(status.id) == leader)
-        };
-        let leader = asked.iter().find(is_leader).map(|node| node.name.as_str());
+        let leader = leader(&asked).and_then(|leader| address_of(&asked, leader.id));
         let learners = learners::learners(context, leader, timeout).await.unwrap_or_default();
         let printed = match context.format {
             Format::Json => print_json(&StatusObject::new(&asked, &learners)),
@@ -165,6 +170,12 @@ fn reference(asked: &[NodeAnswer<api::Status>]) -> Option<&api::Status> {
 
 fn role(status: &api::Status, asked: &[NodeAnswer<api::Status>]) -> String {
     if is_removed(status, asked) { "removed".to_owned() } else { status.role.to_string() }
+}
+
+/// Returns the address at which the node `id` answered.
+fn address_of(asked: &[NodeAnswer<api::Status>], id: u64) -> Option<&str> {
+    let node = asked.iter().find(|node| node.answer.as_ref().is_ok_and(|status| status.id == id))?;
+    Some(&node.name)
 }
 
 /// Returns the nodes that answered.
@@ -366,7 +377,7 @@ mod tests {
         format!("kv-client member add {address}")
     }
 
-    fn asked(id: u64, role: Role, term: u64, members: &[u64]) -> NodeAnswer<api::Status> {
+    pub(super) fn asked(id: u64, role: Role, term: u64, members: &[u64]) -> NodeAnswer<api::Status> {
         let member = |id: &u64| api::Member {
             id: *id,
             address: format!("10.0.0.{id}:7301"),

@@ -88,6 +88,6 @@ impl<'a> FormatLevel<'a> {
 }
 
 /// Returns a counter of a node, if its version has it.
-pub(super) fn counter(status: &api::Status, name: &str) -> Option<u64> {
+pub(crate) fn counter(status: &api::Status, name: &str) -> Option<u64> {
     status.counters.iter().find(|(found, _)| found == name).map(|(_, value)| *value)
 }

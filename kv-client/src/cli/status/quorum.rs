@@ -18,6 +18,20 @@ pub(super) fn id_at(asked: &[NodeAnswer<Status>], address: &str) -> Option<u64> 
 
 /// If too few voters answer, says so, and which ones are missing.
 pub(super) fn loss(asked: &[NodeAnswer<Status>]) -> Option<String> {
+    let Shortage { count, missing } = shortage(asked)?;
+    Some(format!("THE QUORUM IS LOST: {count}.\n Start {missing}"))
+}
+
+/// Lack of voters, as parts of a sentence.
+pub(super) struct Shortage {
+    /// Numbers of the voters that answer, and that are needed.
+    pub(super) count: String,
+    /// Voters that do not answer.
+    pub(super) missing: String,
+}
+
+/// Returns the lack of voters, if too few answer.
+pub(super) fn shortage(asked: &[NodeAnswer<Status>]) -> Option<Shortage> {
     let voters = || members(asked).iter().filter(|member| member.voter);
     let missing: Vec<_> =
         voters().filter(|voter| answered(asked).all(|status| status.id != voter.id)).collect();
@@ -29,8 +43,6 @@ pub(super) fn loss(asked: &[NodeAnswer<Status>]) -> Option<String> {
     let missing: Vec<_> =
         missing.into_iter().map(|voter| format!("node {} ({})", voter.id, voter.address)).collect();
     let verb = if answering == 1 { "answers" } else { "answer" };
-    Some(format!(
-        "THE QUORUM IS LOST: {answering} of {count} voters {verb}, {needed} are needed.\n Start {}",
-        missing.join(" or ")
-    ))
+    let count = format!("{answering} of {count} voters {verb}, {needed} are needed");
+    Some(Shortage { count, missing: missing.join(" or ") })
 }

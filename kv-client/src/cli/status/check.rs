@@ -1,0 +1,158 @@
+//! `status --check`: one verdict about the cluster, for scripts and monitors.
+
+use std::time::Duration;
+
+use kv_client::api::{KvQuorumClient, Learner, Member, Role, Status};
+use serde::Serialize;
+
+use super::{answered, clusters, counter, disagreement, leader, quorum};
+use crate::cli::context::Context;
+use crate::cli::nodes::{self, NodeAnswer};
+use crate::cli::output::{print_json, print_line};
+use crate::cli::{Exit, Format, learners};
+
+/// Result of a check. It is also its JSON.
+#[derive(Debug, Serialize)]
+struct Verdict {
+    health: Health,
+    reason: String,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "snake_case")]
+enum Health {
+    Healthy,
+    Degraded,
+    NoQuorum,
+}
+
+/// Checks the cluster, and prints one line.
+pub(super) async fn run(context: &Context, timeout: Duration) -> Exit {
+    let mut verdict = check(context, timeout).await;
+    if verdict.health == Health::NoQuorum && context.is_answered() {
+        // An election is no reason for an alarm.
+        context.runtime.sleep(ELECTION_TIME).await;
+        verdict = check(context, timeout).await;
+    }
+    let (word, exit) = match verdict.health {
+        Health::Healthy => ("healthy", Exit::Done),
+        Health::Degraded => ("degraded", Exit::ConditionFailed),
+        Health::NoQuorum => ("no quorum", Exit::NotApplied),
+    };
+    let printed = match context.format {
+        Format::Json => print_json(&verdict),
+        Format::Simple if context.quiet => Ok(()),
+        Format::Simple => print_line(&format!("{word}: {}", verdict.reason)),
+    };
+    // A closed pipe must not turn an alarm into success.
+    printed.err().filter(|_| exit == Exit::Done).unwrap_or(exit)
+}
+
+async fn check(context: &Context, timeout: Duration) -> Verdict {
+    let asked = nodes::find(context, timeout).await;
+    if answered(&asked).next().is_none() {
+        return Verdict { health: Health::NoQuorum, reason: context.silence() };
+    }
+    if let Some(leader) = leader(&asked).filter(|leader| leader.ready) {
+        let address = super::address_of(&asked, leader.id);
+        let learners = learners::learners(context, address, timeout).await.unwrap_or_default();
+        return with_leader(leader, &asked, &learners);
+    }
+    if is_led(context, &asked, timeout).await {
+        let reason = "the cluster serves, but its leader does not answer this command".to_owned();
+        return Verdict { health: Health::Degraded, reason };
+    }
+    Verdict { health: Health::NoQuorum, reason: without_leader(&asked) }
+}
+
+/// Returns whether a follower reaches a leader that has a quorum.
+async fn is_led(context: &Context, asked: &[NodeAnswer<Status>], timeout: Duration) -> bool {
+    let follows = |status: &Status| status.ready && status.role != Role::Leader;
+    let Some(node) = asked.iter().find(|node| node.answer.as_ref().is_ok_and(follows)) else { return false };
+    let deadline = context.runtime.now() + timeout;
+    let Ok(address) = nodes::address(&context.client, &context.runtime, &node.name, deadline).await else {
+        return false;
+    };
+    KvQuorumClient::new(context.remote(address)).reaches_quorum().deadline(deadline).await.unwrap_or(false)
+}
+
+/// Judges a cluster whose leader has a quorum. Members without a vote do not count.
+fn with_leader(leader: &Status, asked: &[NodeAnswer<Status>], learners: &[Learner]) -> Verdict {
+    let voters: Vec<&Member> = leader.members.iter().filter(|member| member.voter).collect();
+    let mut problems = Vec::new();
+    for voter in &voters {
+        // The leader's view counts: this command may be unable to reach a node that works.
+        let follows = voter.id == leader.id || voter.ack_age_ms.is_some_and(|age| age < SILENCE_MS_MAX);
+        let node = format!("node {} ({})", voter.id, voter.address);
+        if learners.iter().any(|learner| learner.id == voter.id && learner.answers) {
+            problems.push(format!("{node} receives a snapshot"));
+        } else if !follows {
+            problems.push(format!("{node} does not answer the leader"));
+        } else if let Some(status) =
+            answered(asked).find(|it| it.incarnation == voter.incarnation && !it.ready)
+        {
+            problems.push(format!("{node} is not ready: {}", status.phase));
+        }
+    }
+    if let Some(size) = counter(leader, "cluster_size").filter(|size| (voters.len() as u64) < *size) {
+        problems.push(format!("the size is {size}, but the number of voters is {}", voters.len()));
+    }
+    if clusters(asked).len() > 1 {
+        problems.push("nodes of different clusters answered".to_owned());
+    }
+    problems.extend(disagreement(asked).map(|text| text.replace("WARNING: ", "")));
+    if problems.is_empty() {
+        let reason = format!("node {0} leads, and {1} of {1} voters are up", leader.id, voters.len());
+        return Verdict { health: Health::Healthy, reason };
+    }
+    Verdict { health: Health::Degraded, reason: problems.join("; ") }
+}
+
+/// Returns the reason why there is no quorum.
+fn without_leader(asked: &[NodeAnswer<Status>]) -> String {
+    match quorum::shortage(asked) {
+        Some(shortage) => format!("{}; start {}", shortage.count, shortage.missing),
+        None if clusters(asked).is_empty() => "the nodes have not formed a cluster yet".to_owned(),
+        None => "enough voters answer this command, but they have no leader".to_owned(),
+    }
+}
+
+/// Time without an answer after which the leader counts a voter as down.
+const SILENCE_MS_MAX: u64 = 1_000;
+/// Time in which a cluster with a quorum elects a leader.
+const ELECTION_TIME: Duration = Duration::from_secs(1);
+
+#[cfg(test)]
+mod tests {
+    use super::super::tests::asked;
+    use super::*;
+
+    /// Judges three nodes, after `change` has changed the status of the leader.
+    fn judged(change: fn(&mut Status)) -> (Health, String) {
+        let mut nodes: Vec<_> = (1..=3).map(|id| asked(id, Role::Follower, 2, &[1, 2, 3])).collect();
+        let mut leader = nodes.remove(0).answer.unwrap();
+        for member in &mut leader.members[1..] {
+            member.ack_age_ms = Some(40);
+        }
+        change(&mut leader);
+        let Verdict { health, reason } = with_leader(&leader, &nodes, &[]);
+        (health, reason)
+    }
+
+    #[test]
+    fn a_silent_or_missing_voter_degrades_the_cluster_and_a_learner_does_not() {
+        assert_eq!(judged(|_| {}), (Health::Healthy, "node 1 leads, and 3 of 3 voters are up".to_owned()));
+        let silent = judged(|leader| leader.members[2].ack_age_ms = Some(5_000));
+        assert_eq!(
+            silent,
+            (Health::Degraded, "node 3 (10.0.0.3:7301) does not answer the leader".to_owned())
+        );
+        let small = judged(|leader| leader.counters = vec![("cluster_size".to_owned(), 5)]);
+        assert_eq!(small, (Health::Degraded, "the size is 5, but the number of voters is 3".to_owned()));
+        let learner = judged(|leader| {
+            leader.members[2].voter = false;
+            leader.members[2].ack_age_ms = None;
+        });
+        assert_eq!(learner.0, Health::Healthy);
+    }
+}
