@@ -54,11 +54,11 @@ pub struct PlaceRequest {
     pub applied: Option<u64>,
 }
 
-/// Answer to a [`PlaceRequest`]. In all cases but the first, the node has no vote.
+/// Answer to a [`PlaceRequest`]. In all cases but the first, the node has no place.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Place {
-    /// The node is a voter.
-    Voter,
+    /// The node is a voter, or a learner that an operator wants to stay one.
+    Member,
     /// The size does not include the node's number.
     BeyondSize {
         /// Size that counts.

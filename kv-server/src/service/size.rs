@@ -8,7 +8,6 @@ use kv_client::api::{
     ResizeRequest, Resized,
 };
 use raft_node::SIZE_LEVEL;
-use raft_node::config::CONFIGURED_ID_MAX;
 use raft_node::outcome::Consistency;
 use raft_node::status::{MemberStatus, Role};
 use rpc_core::rpc::Ctx;
@@ -100,7 +99,7 @@ impl<'a> Leader<'a> {
         }
         let id = self.change(change).await?;
         tracing::info!(number = request.number, id, "a node has taken its place");
-        Ok(Place::Voter)
+        Ok(Place::Member)
     }
 
     async fn resize(&self, size: u64) -> Result<Resized, ChangeError> {
@@ -194,16 +193,23 @@ impl<'a> Leader<'a> {
 
     fn view(&self) -> View {
         let status = self.running.node.status();
-        let member = |member: &MemberStatus| plan::Member {
-            id: member.id,
-            incarnation: member.incarnation,
-            // The first members have their numbers as ids, whatever their addresses were at that time.
-            number: match member.id {
-                0..=CONFIGURED_ID_MAX => Some(member.id),
-                _ => self.pattern.number(&member.address),
-            },
-            is_voter: member.voter,
-            answers: member.id == status.id || member.ack_age.is_some_and(|age| age < SILENCE_MAX),
+        let roster = self.running.node.roster();
+        let member = |member: &MemberStatus| {
+            let listed = roster.of_node(member.id);
+            // A node that is still replacing a read replica is not that replica yet.
+            let is_replica =
+                !member.voter && listed.is_some_and(|it| it.learner && it.node == Some(member.id));
+            // A member may have joined under another address, before the nodes had the pattern. The number of a read
+            // replica outside the pattern means nothing here.
+            let configured = listed.filter(|it| !it.learner).and_then(|it| it.number);
+            plan::Member {
+                id: member.id,
+                incarnation: member.incarnation,
+                number: self.pattern.number(&member.address).or(configured),
+                is_voter: member.voter,
+                is_replica,
+                answers: member.id == status.id || member.ack_age.is_some_and(|age| age < SILENCE_MAX),
+            }
         };
         View {
             cluster: status.cluster,

@@ -105,7 +105,7 @@ impl Applicant {
     fn problem(&self, answer: Result<Place, ChangeError>) -> Option<String> {
         let number = self.config.number;
         Some(match answer {
-            Ok(Place::Voter) | Err(ChangeError::Refused(KvError::Busy { .. })) => return None,
+            Ok(Place::Member) | Err(ChangeError::Refused(KvError::Busy { .. })) => return None,
             Ok(Place::BeyondSize { size }) => format!(
                 "it has the number {number}, and the cluster has the size {size}. It waits for `kv-client member resize`"
             ),

@@ -21,9 +21,11 @@ pub(crate) struct View {
 pub(crate) struct Member {
     pub(crate) id: u64,
     pub(crate) incarnation: u128,
-    /// `None` for a member outside the pattern, such as a read replica.
+    /// `None` for a member outside the pattern.
     pub(crate) number: Option<u64>,
     pub(crate) is_voter: bool,
+    /// An operator wants the member to stay a learner. It does not count towards the size.
+    pub(crate) is_replica: bool,
     pub(crate) answers: bool,
 }
 
@@ -44,8 +46,8 @@ pub(crate) fn admission(view: &View, request: &PlaceRequest) -> Admission {
         return Admission::Answer(Place::Foreign);
     }
     let own = view.members.iter().find(|member| member.incarnation == request.incarnation);
-    if own.is_some_and(|own| own.is_voter) {
-        return Admission::Answer(Place::Voter);
+    if own.is_some_and(|own| own.is_voter || own.is_replica) {
+        return Admission::Answer(Place::Member);
     }
     // An interrupted replacement leaves a learner beside the voter. It is the voter that must go.
     let others = view.members.iter().filter(|member| member.incarnation != request.incarnation);
@@ -53,8 +55,8 @@ pub(crate) fn admission(view: &View, request: &PlaceRequest) -> Admission {
 
     let size = view.size.map_or(request.size, |size| size.voters);
     // A node's own setting may be outdated, so it does not keep a lost voter from healing.
-    let heals_voter = view.size.is_none() && holder.is_some_and(|holder| holder.is_voter);
-    if request.number >= size && !heals_voter {
+    let heals = holder.is_some_and(|holder| holder.is_replica || holder.is_voter && view.size.is_none());
+    if request.number >= size && !heals {
         return Admission::Answer(Place::BeyondSize { size });
     }
     if let Some(holder) = holder {
@@ -62,7 +64,7 @@ pub(crate) fn admission(view: &View, request: &PlaceRequest) -> Admission {
         let is_outdated = request.cluster.is_some() && request.id < holder.id;
         return if holder.answers || is_outdated {
             Admission::Answer(Place::Taken { id: holder.id })
-        } else if holder.is_voter && !request.replaces_lost {
+        } else if (holder.is_voter || holder.is_replica) && !request.replaces_lost {
             Admission::Answer(Place::Lost { id: holder.id })
         } else {
             Admission::Replace(holder.id)
@@ -105,7 +107,8 @@ pub(crate) fn resize(view: &View, size: u64) -> Resize {
     if let Some(voter) = voters().find(|voter| voter.number.is_none()) {
         return Resize::Unnumbered(voter.id);
     }
-    let is_surplus = |member: &Member| member.number.is_some_and(|number| number >= size);
+    let is_surplus =
+        |member: &Member| !member.is_replica && member.number.is_some_and(|number| number >= size);
     if voters().any(is_surplus) {
         let remaining = || voters().filter(|voter| !is_surplus(voter));
         let alive: Vec<u64> = remaining().filter(|voter| voter.answers).map(|voter| voter.id).collect();
@@ -138,14 +141,16 @@ mod tests {
     /// Log index of the size in all views.
     const ORDERED_AT: u64 = 100;
 
-    /// Returns a view with a member for each character: `v` is a voter and `l` a learner, `V` and `L` are silent, and
-    /// `-` is none. The position is the number, the id and the incarnation. Member 0 leads.
+    /// Returns a view with a member for each character: `v` is a voter, `l` a learner that joins, `r` a read replica,
+    /// and `-` none. Capitals are silent.
+    /// The position is the number, the id and the incarnation. Member 0 leads.
     fn view(members: &str, size: Option<u64>) -> View {
         let member = |(number, kind): (u64, char)| Member {
             id: number,
             incarnation: number.into(),
             number: Some(number),
             is_voter: kind.eq_ignore_ascii_case(&'v'),
+            is_replica: kind.eq_ignore_ascii_case(&'r'),
             answers: kind.is_lowercase(),
         };
         View {
@@ -173,7 +178,7 @@ mod tests {
         let assigned = |request| PlaceRequest { cluster: Some(7), id: 1_050, ..request };
         let foreign = |request| PlaceRequest { cluster: Some(8), ..request };
         let table = [
-            ("a voter", view("vvv", Some(1)), with_data(2, 1, 5), Answer(Place::Voter)),
+            ("a voter", view("vvv", Some(1)), with_data(2, 1, 5), Answer(Place::Member)),
             ("grown by the setting", view("vvv", None), empty(3, 5), Add),
             ("more pods than the setting", view("vvv", None), empty(3, 3), beyond(3)),
             ("grown by the log", view("vvv", Some(5)), empty(4, 3), Add),
@@ -187,6 +192,8 @@ mod tests {
             ("half added", view("vvvl", Some(5)), with_data(3, 5, 120), Add),
             ("half added and wiped", view("vvvL", Some(5)), cautious(empty(3, 5)), Replace(3)),
             ("a learner beyond the size", view("vvvl", Some(3)), with_data(3, 5, 120), beyond(3)),
+            ("a read replica", view("vvvr", Some(5)), with_data(3, 5, 120), Answer(Place::Member)),
+            ("a lost read replica", view("vvvR", Some(3)), empty(3, 3), Replace(3)),
             ("lost", view("vVv", Some(3)), empty(1, 3), Replace(1)),
             ("lost, old setting", view("vvvvV", None), empty(4, 3), Replace(4)),
             ("lost, about to be removed", view("vvvvV", Some(3)), empty(4, 5), beyond(3)),
@@ -228,6 +235,7 @@ mod tests {
             ("vvvVV", 2, 0, remove(&[4, 3, 2])),
             ("vVvVv", 3, 0, remove(&[3, 4])),
             ("vvvl", 3, 0, remove(&[3])),
+            ("vvvr", 2, 0, remove(&[2])),
             ("Vvvvv", 3, 4, Resize::HandOver(1)),
             ("vVvvv", 2, 0, risk(&[0], 2)),
             ("Vvv", 1, 1, risk(&[], 1)),

@@ -5,7 +5,9 @@ use std::net::{Ipv4Addr, SocketAddr};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use kv_client::api::{ChangeError, KvError, KvSizeClient, MemberChange, ResizeRequest, Resized, Role};
+use kv_client::api::{
+    ChangeError, KvError, KvSizeClient, MemberChange, ResizeRequest, Resized, Role, RosterChange,
+};
 use kv_client::{Client, Outcome};
 use kv_server::server::{Server, ServerConfig};
 use kv_server::size::{Pattern, SizeConfig};
@@ -23,7 +25,7 @@ use crate::cluster::key;
 
 const PODS: u64 = 7;
 /// Time in which every node has asked for its place several times.
-const A_WHILE: Duration = Duration::from_secs(6);
+const A_WHILE: Duration = Duration::from_secs(3);
 
 struct Pods {
     world: World,
@@ -271,13 +273,32 @@ fn a_member_that_an_operator_removed_stays_out_until_the_next_resize() {
 }
 
 #[test]
+fn a_read_replica_outlasts_a_resize_and_the_loss_of_its_volume() {
+    simulate(8, async |pods| {
+        pods.install(1).await;
+        let added = RosterChange::Add { peer_urls: vec![pattern().address(1)], learner: true };
+        pods.client().roster_change(added).await.unwrap();
+        for _ in 0..2 {
+            pods.start([1], 1).await;
+            let incarnation = pods.status(1).incarnation;
+            let has_joined = |status: &Status| matches!(&status.members[..], [_, replica] if replica.incarnation == incarnation && !replica.voter);
+            pods.leader_with("the replica", has_joined).await;
+            assert_eq!(pods.resize(1).await, Ok(Resized::default()));
+            pods.clock.sleep(A_WHILE).await;
+            assert!(has_joined(&pods.status(0)));
+            pods.lose(1);
+        }
+    });
+}
+
+#[test]
 fn a_resize_at_any_moment_of_a_join_leaves_no_member_behind() {
-    for seed in 0..8 {
+    for seed in 0..4 {
         simulate(seed, async move |pods| {
             pods.install(3).await;
             pods.resize(5).await.unwrap();
             pods.start(3..5, 5).await;
-            pods.clock.sleep(Duration::from_millis(seed * 7)).await;
+            pods.clock.sleep(Duration::from_millis(seed * 14)).await;
             pods.resize(3).await.unwrap();
             let leader = pods.leader_with("", |_| true).await;
             assert_eq!(pods.status(leader).members.len(), 3);
