@@ -10,7 +10,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-use kv_client::api::{ChangeError, Member, MemberChange};
+use kv_client::api::{ChangeError, Member, MemberChange, RosterMember};
 use kv_client::shell::quote;
 use kv_client::{Client, Endpoint, SystemNames};
 use kv_server::server::{Refused, Server};
@@ -114,6 +114,9 @@ impl Rebuilder {
                 if votes || !self.is_asked_for && status.id == self.id {
                     return None;
                 }
+                if self.is_own_member(status.id).await {
+                    return None;
+                }
                 if let Some(members) = self.members().await {
                     let mut voters = members.iter().filter(|member| member.voter);
                     if voters.clone().any(|member| member.id == status.id) {
@@ -125,6 +128,15 @@ impl Rebuilder {
             }
             self.runtime.sleep(PAUSE).await;
         }
+    }
+
+    /// Returns whether the node `id` was added as a member of its own: as a learner, or before it started. The leader
+    /// gives such a node its vote, if it is to have one.
+    async fn is_own_member(&self, id: u64) -> bool {
+        let Ok(roster) = self.client.with_timeout(CHECK).roster().await else { return false };
+        let is_own =
+            |member: &RosterMember| member.node.map_or(member.address == self.own, |node| node == id);
+        roster.is_replicated && roster.members.iter().any(is_own)
     }
 
     /// Returns the members, as reported by the first node that knows a leader.
@@ -149,7 +161,9 @@ impl Rebuilder {
         loop {
             match self.client.member_change(change.clone()).await {
                 Ok(changed) => {
-                    tell(&format!("node {old} is rebuilt: it votes as node {}", changed.id));
+                    let is_learner = server.node().roster().of_node(changed.id).is_some_and(|it| it.learner);
+                    let role = if is_learner { "is a learner" } else { "votes" };
+                    tell(&format!("node {old} is rebuilt: it {role} as node {}", changed.id));
                     return;
                 }
                 Err(CallError::Method(ChangeError::UnknownMember { .. })) => {
