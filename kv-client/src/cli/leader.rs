@@ -1,11 +1,12 @@
-//! `leader move [ID]`
+//! `leader move [MEMBER]`
 
 use clap::{Args, Subcommand};
 use kv_client::api::MemberChange;
 use serde::Serialize;
 
 use super::context::Context;
-use super::{Exit, input, member};
+use super::member::named::{Named, label};
+use super::{Exit, member};
 
 /// Move the leadership to another member
 #[derive(Debug, Args)]
@@ -19,12 +20,11 @@ enum Verb {
     Move(Move),
 }
 
-/// Move the leadership to a member; without ID to the one with most of the log
+/// Move the leadership to a member; without MEMBER to the one with most of the log
 #[derive(Debug, Args)]
 struct Move {
-    /// Id of the new leader
-    #[arg(value_parser = input::number(0..=u64::MAX))]
-    id: Option<u64>,
+    /// Name, number or id of the new leader
+    member: Option<String>,
 }
 
 #[derive(Debug, Serialize)]
@@ -34,8 +34,26 @@ struct LeaderObject {
 
 impl Leader {
     pub(crate) async fn run(self, context: &Context) -> Exit {
-        let Verb::Move(Move { id }) = self.verb;
+        let Verb::Move(Move { member }) = self.verb;
+        let id = match member {
+            None => None,
+            Some(text) => match voter(context, &text).await {
+                Ok(id) => Some(id),
+                Err(exit) => return exit,
+            },
+        };
         let describe = |leader| (LeaderObject { leader }, format!("node {leader} leads"));
         member::change(context, MemberChange::Lead { id }, describe).await
+    }
+}
+
+/// Returns the id of the node that `text` means, unless it is known to be a learner.
+async fn voter(context: &Context, text: &str) -> Result<u64, Exit> {
+    match Named::find(context, text).await? {
+        Named::Listed(member) if member.learner => {
+            let message = format!("not changed: {} is a learner, which cannot lead", label(&member));
+            Err(context.fail(Exit::NotApplied, "refused", message))
+        }
+        named => named.node(context),
     }
 }

@@ -41,7 +41,8 @@ pub(super) fn sentence(learner: &Learner) -> String {
     format!("node {} {part}: {}{silence}", learner.id, how_far(learner))
 }
 
-fn how_far(learner: &Learner) -> String {
+/// Returns how much of the state a member has, as a clause.
+pub(super) fn how_far(learner: &Learner) -> String {
     let Some(snapshot) = learner.snapshot else {
         let [matched, last] = [learner.matched, learner.last_log].map(|index| index.unwrap_or(0));
         return format!("it holds the log up to {matched} of {last}");
@@ -154,7 +155,7 @@ fn is_half_done(error: &CallError<ChangeError>) -> bool {
 }
 
 /// Returns whether the member has made progress since `before`.
-fn is_ahead(now: &Learner, before: &Learner) -> bool {
+pub(super) fn is_ahead(now: &Learner, before: &Learner) -> bool {
     let bytes =
         |learner: &Learner| learner.snapshot.map_or([0; 3], |it| [it.written, it.received, it.installed]);
     let steps = bytes(now).into_iter().zip(bytes(before));
@@ -168,7 +169,7 @@ const LOOK_TIMEOUT: Duration = Duration::from_secs(5);
 /// Timeout for the answer of one node. The leader waits half a second for the members that it asks.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(1);
 /// Time between two lines if they cannot be updated.
-const LINE_INTERVAL: Duration = Duration::from_secs(10);
+pub(super) const LINE_INTERVAL: Duration = Duration::from_secs(10);
 
 #[cfg(test)]
 mod tests {

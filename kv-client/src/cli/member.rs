@@ -1,22 +1,26 @@
-//! `member add|remove|replace|resize`
+//! `member list|add|promote|update|remove|replace|resize`
 
+mod add;
+pub(super) mod list;
+pub(super) mod named;
 mod resize;
 
 use std::time::Duration;
 
 use clap::{Args, Subcommand};
 use kv_client::Endpoint;
-use kv_client::api::{ChangeError, KvError, MemberChange};
+use kv_client::api::{ChangeError, KvError, MemberChange, RosterChange, RosterError, peer_address};
 use kv_client::shell::quote;
-use rpc_core::rpc::{CallError, CallOutcome};
+use rpc_core::rpc::{CallError, CallOutcome, Code};
 use serde::Serialize;
 
+use self::named::Named;
 use super::context::Context;
 use super::learners::{Newcomer, sentence};
 use super::output::{print_json, print_line};
-use super::{Exit, Format, input};
+use super::{Exit, Format};
 
-/// Add, remove and replace members of the cluster
+/// List, add, remove and replace members of the cluster
 #[derive(Debug, Args)]
 pub(crate) struct Member {
     #[command(subcommand)]
@@ -25,29 +29,37 @@ pub(crate) struct Member {
 
 #[derive(Debug, Subcommand)]
 enum Verb {
-    Add(Add),
+    List(list::List),
+    Add(add::Add),
+    Promote(Promote),
+    Update(Update),
     Remove(Remove),
     Replace(Replace),
     Resize(resize::Resize),
 }
 
-/// Add an empty node: it gets an id, copies the state, and becomes a voter once it has caught up
-///
-/// Waits as long as the node makes progress, unless --timeout is given. If the command ends earlier, run it
-/// again to continue.
+/// Give a vote to a learner that has caught up
 #[derive(Debug, Args)]
-struct Add {
-    /// Address of the empty node
-    #[arg(value_name = "HOST:PORT")]
-    address: Endpoint,
+struct Promote {
+    /// Name, number or id of the learner
+    member: String,
+}
+
+/// Set the peer URLs of a member; the others call it there as soon as it answers there
+#[derive(Debug, Args)]
+struct Update {
+    /// Name, number or id of the member
+    member: String,
+    /// New address or peer URLs, separated by commas
+    #[arg(value_name = "HOST:PORT", required = true, value_delimiter = ',', value_parser = peer_url)]
+    urls: Vec<String>,
 }
 
 /// Remove a member, dead or alive; no other node gets its id
 #[derive(Debug, Args)]
 struct Remove {
-    /// Id of the member
-    #[arg(value_parser = input::number(0..=u64::MAX))]
-    id: u64,
+    /// Name, number or id of the member
+    member: String,
 }
 
 /// Replace a member that lost its data with an empty node, which gets a new id
@@ -56,17 +68,21 @@ struct Remove {
 /// again to continue.
 #[derive(Debug, Args)]
 struct Replace {
-    /// Id of the lost member
-    #[arg(value_parser = input::number(0..=u64::MAX))]
-    id: u64,
+    /// Name, number or id of the lost member
+    member: String,
     /// Address of the empty node, if it differs from that of the lost member
     #[arg(long, value_name = "HOST:PORT")]
     address: Option<Endpoint>,
 }
 
 #[derive(Debug, Serialize)]
-struct AddedObject {
-    added: u64,
+struct PromotedObject {
+    promoted: u64,
+}
+
+#[derive(Debug, Serialize)]
+struct UpdatedObject {
+    updated: u64,
 }
 
 #[derive(Debug, Serialize)]
@@ -82,29 +98,97 @@ struct ReplacedObject {
 
 impl Member {
     pub(crate) async fn run(self, context: &Context) -> Exit {
-        match self.verb {
-            Verb::Resize(resize) => resize.run(context).await,
-            Verb::Add(Add { address }) => {
-                let added = MemberChange::Add { address: address.to_string() };
-                let describe =
-                    |id| (AddedObject { added: id }, format!("the node at {address} votes as node {id}"));
-                change(context, added, describe).await
+        let ran = match self.verb {
+            Verb::List(list) => list.run(context).await,
+            Verb::Add(add) => add.run(context).await,
+            Verb::Promote(promote) => promote.run(context).await,
+            Verb::Update(update) => update.run(context).await,
+            Verb::Remove(remove) => remove.run(context).await,
+            Verb::Replace(replace) => replace.run(context).await,
+            Verb::Resize(resize) => Ok(resize.run(context).await),
+        };
+        ran.unwrap_or_else(|failure| failure)
+    }
+}
+
+impl Promote {
+    async fn run(self, context: &Context) -> Result<Exit, Exit> {
+        let member = named::listed(context, &self.member).await?;
+        change_roster(context, RosterChange::Promote { id: member.id }).await?;
+        let sentence = format!("{} votes", named::label(&member));
+        Ok(report(context, &PromotedObject { promoted: member.id }, &sentence))
+    }
+}
+
+impl Update {
+    async fn run(self, context: &Context) -> Result<Exit, Exit> {
+        let member = named::listed(context, &self.member).await?;
+        let sentence = format!("{} has the peer URLs {}", named::label(&member), self.urls.join(","));
+        change_roster(context, RosterChange::Update { id: member.id, peer_urls: self.urls }).await?;
+        Ok(report(context, &UpdatedObject { updated: member.id }, &sentence))
+    }
+}
+
+impl Remove {
+    async fn run(self, context: &Context) -> Result<Exit, Exit> {
+        let describe = |id| (RemovedObject { removed: id }, format!("node {id} is no longer a member"));
+        match Named::find(context, &self.member).await? {
+            // The member has no node yet, or two during a replacement.
+            Named::Listed(member) if member.node.is_none() || member.successor.is_some() => {
+                change_roster(context, RosterChange::Remove { id: member.id }).await?;
+                let (object, sentence) = describe(member.node.unwrap_or(member.id));
+                Ok(report(context, &object, &sentence))
             }
-            Verb::Remove(Remove { id }) => {
-                let describe =
-                    |id| (RemovedObject { removed: id }, format!("node {id} is no longer a member"));
-                change(context, MemberChange::Remove { id }, describe).await
-            }
-            Verb::Replace(Replace { id: old, address }) => {
-                let address = address.map(|address| address.to_string());
-                let describe = |new| {
-                    let sentence = format!("node {old} is replaced: its successor votes as node {new}");
-                    (ReplacedObject { old, new }, sentence)
-                };
-                change(context, MemberChange::Replace { old, address }, describe).await
-            }
+            named => Ok(change(context, MemberChange::Remove { id: named.node(context)? }, describe).await),
         }
     }
+}
+
+impl Replace {
+    async fn run(self, context: &Context) -> Result<Exit, Exit> {
+        let named = Named::find(context, &self.member).await?;
+        let old = named.node(context)?;
+        let role = match named {
+            Named::Listed(member) if member.learner => "is a learner",
+            _ => "votes",
+        };
+        let describe = |new| {
+            let sentence = format!("node {old} is replaced: its successor {role} as node {new}");
+            (ReplacedObject { old, new }, sentence)
+        };
+        let address = self.address.map(|address| address.to_string());
+        Ok(change(context, MemberChange::Replace { old, address }, describe).await)
+    }
+}
+
+/// Parses `HOST:PORT`, with or without a scheme before it.
+fn peer_url(text: &str) -> Result<String, String> {
+    if text.contains("://") {
+        peer_address(text).map(|_| text.to_owned())
+    } else {
+        text.parse::<Endpoint>().map(|address| address.to_string()).map_err(|error| error.to_string())
+    }
+}
+
+/// Changes the roster, or prints the reason why that failed.
+async fn change_roster(context: &Context, change: RosterChange) -> Result<(), Exit> {
+    let changed = context.client_with_default(TIMEOUT_DEFAULT).roster_change(change).await;
+    changed.map(drop).map_err(|error| fail_roster(context, error))
+}
+
+/// As [`fail`], for a change of the roster.
+fn fail_roster(context: &Context, error: CallError<RosterError>) -> Exit {
+    let error = match error {
+        CallError::Rpc(error) => return fail(context, &CallError::Rpc(error)),
+        CallError::Method(RosterError::Change(error)) => return fail(context, &CallError::Method(error)),
+        CallError::Method(error) => error,
+    };
+    let (exit, code) = match error {
+        RosterError::NotLearner { .. } => (Exit::ConditionFailed, "not_learner"),
+        RosterError::NotInSync { .. } => (Exit::ConditionFailed, "not_in_sync"),
+        _ => (Exit::Usage, "usage"),
+    };
+    context.fail(exit, code, format!("not changed: {error}"))
 }
 
 /// Changes the membership and prints the result. `describe` converts the id in the answer to JSON and to a
@@ -174,6 +258,9 @@ fn fail(context: &Context, error: &CallError<ChangeError>) -> Exit {
                 context.line("status")
             )
         }
+        _ if exit == Exit::Denied && matches!(error, CallError::Rpc(_)) => {
+            "not changed: the node runs an older version, which does not have this command".to_owned()
+        }
         _ if !context.is_answered() => context.silence(),
         error => format!("not changed: {error}"),
     };
@@ -182,6 +269,7 @@ fn fail(context: &Context, error: &CallError<ChangeError>) -> Exit {
 
 fn judge(error: &CallError<ChangeError>) -> (Exit, &'static str) {
     match error {
+        CallError::Rpc(error) if error.code == Code::MethodNotFound => (Exit::Denied, "denied"),
         CallError::Rpc(error) if error.outcome == CallOutcome::NotExecuted => {
             (Exit::NotApplied, "unreachable")
         }

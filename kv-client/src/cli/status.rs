@@ -3,13 +3,14 @@
 mod check;
 mod level;
 mod quorum;
+mod roster;
 
 use std::time::Duration;
 
 use clap::Args;
 use comfy_table::presets::NOTHING;
 use comfy_table::{CellAlignment, Table};
-use kv_client::api::{self, Learner, Role};
+use kv_client::api::{self, Learner, Role, Roster};
 use kv_client::calendar::rfc3339;
 use kv_client::shell::quote;
 use serde::Serialize;
@@ -17,6 +18,7 @@ use serde::Serialize;
 use self::level::FormatLevel;
 pub(super) use self::level::counter;
 use super::context::Context;
+use super::member::list::ListedObject;
 use super::nodes::NodeAnswer;
 use super::output::{print_json, print_line};
 use super::{Exit, Format, learners, nodes};
@@ -43,11 +45,12 @@ impl Status {
         }
         let leader = leader(&asked).and_then(|leader| address_of(&asked, leader.id));
         let learners = learners::learners(context, leader, timeout).await.unwrap_or_default();
+        let roster = roster::ask(context, &asked, timeout).await;
         let printed = match context.format {
-            Format::Json => print_json(&StatusObject::new(&asked, &learners)),
+            Format::Json => print_json(&StatusObject::new(&asked, &learners, &roster)),
             Format::Simple => {
                 let adding = |address: &str| context.line(&format!("member add {}", quote(address)));
-                print_line(&text(&asked, &learners, adding))
+                print_line(&text(&asked, &learners, &roster, adding))
             }
         };
         printed.err().unwrap_or(Exit::Done)
@@ -56,10 +59,19 @@ impl Status {
 
 /// Returns a table of all nodes, and notes about the whole cluster, in at most 80 columns. `adding` returns
 /// the command that adds the node at an address.
-fn text(asked: &[NodeAnswer<api::Status>], learners: &[Learner], adding: impl Fn(&str) -> String) -> String {
+fn text(
+    asked: &[NodeAnswer<api::Status>],
+    learners: &[Learner],
+    roster: &Roster,
+    adding: impl Fn(&str) -> String,
+) -> String {
     let mut table = Table::new();
     table.load_style(NOTHING);
-    table.set_header(["node", "address", "role", "term", "log", "applied", "version", "state"]);
+    // The last column is empty unless a member has a name other than the id of its node.
+    let has_names = roster::has_names(roster);
+    let name_of = |id: Option<u64>| if has_names { roster::name_of(roster, id) } else { String::new() };
+    let last = if has_names { "name" } else { "" };
+    table.set_header(["node", "address", "role", "term", "log", "applied", "version", "state", last]);
     for (index, column) in table.column_iter_mut().enumerate() {
         column.set_padding((0, 1));
         if (3..=5).contains(&index) {
@@ -92,14 +104,16 @@ fn text(asked: &[NodeAnswer<api::Status>], learners: &[Learner], adding: impl Fn
                     index_or_dash(status.applied),
                     status.version.clone(),
                     state(status).to_owned(),
+                    name_of(status.cluster.map(|_| status.id)),
                 ]);
             }
             Err(why) => {
                 if why != NO_ANSWER {
                     notes.push(format!("{name}: {why}"));
                 }
-                let id = quorum::id_at(asked, name).map_or_else(|| "?".to_owned(), |id| id.to_string());
-                table.add_row([id.as_str(), name, NO_ANSWER]);
+                let id = quorum::id_at(asked, name);
+                let node = id.map_or_else(|| "?".to_owned(), |id| id.to_string());
+                table.add_row([node.as_str(), name, NO_ANSWER, "", "", "", "", "", &name_of(id)]);
             }
         }
     }
@@ -119,7 +133,7 @@ fn text(asked: &[NodeAnswer<api::Status>], learners: &[Learner], adding: impl Fn
     notes.extend(format_level(asked).iter().flat_map(FormatLevel::lines));
     notes.extend(history(asked));
     notes.extend(short_history(asked));
-    notes.extend(learners.iter().map(learners::sentence));
+    notes.extend(roster::without_vote(roster, learners));
     notes.extend(disagreement(asked));
     format!("{}\n\n {}", table.trim_fmt(), notes.join("\n "))
 }
@@ -246,6 +260,8 @@ struct StatusObject<'a> {
     nodes: Vec<NodeObject<'a>>,
     /// With the field names of the wire, which are as fixed as those of the JSON.
     learners: &'a [Learner],
+    /// As in `member list`.
+    members: Vec<ListedObject<'a>>,
 }
 
 #[derive(Debug, Serialize)]
@@ -294,7 +310,7 @@ struct MemberObject<'a> {
 }
 
 impl<'a> StatusObject<'a> {
-    fn new(asked: &'a [NodeAnswer<api::Status>], learners: &'a [Learner]) -> Self {
+    fn new(asked: &'a [NodeAnswer<api::Status>], learners: &'a [Learner], roster: &'a Roster) -> Self {
         let leader = leader(asked).map(|status| status.id);
         let clusters = clusters(asked);
         let cluster = match clusters.as_slice() {
@@ -308,7 +324,14 @@ impl<'a> StatusObject<'a> {
             }
             Err(error) => NodeObject::Silent { address: &node.name, error },
         });
-        Self { cluster, leader, format: format_level(asked), nodes: nodes.collect(), learners }
+        Self {
+            cluster,
+            leader,
+            format: format_level(asked),
+            nodes: nodes.collect(),
+            learners,
+            members: ListedObject::all(roster),
+        }
     }
 }
 
@@ -420,13 +443,13 @@ mod tests {
     fn a_lost_quorum_is_told_with_the_nodes_that_are_missing() {
         let mut nodes: Vec<_> = (1..=3).map(|id| asked(id, Role::Follower, 2, &[1, 2, 3])).collect();
         nodes[1].answer = Err(NO_ANSWER.to_owned());
-        let one_missing = text(&nodes, &[], adding);
+        let one_missing = text(&nodes, &[], &Roster::default(), adding);
         assert!(!one_missing.contains("QUORUM"), "{one_missing}");
         assert!(one_missing.lines().any(|line| line.starts_with("2 ") && line.contains(NO_ANSWER)));
         nodes[2].answer = Err(NO_ANSWER.to_owned());
         let expected = "THE QUORUM IS LOST: 1 of 3 voters answers, 2 are needed.\n \
                         Start node 2 (10.0.0.2:7301) or node 3 (10.0.0.3:7301)";
-        assert!(text(&nodes, &[], adding).contains(expected));
+        assert!(text(&nodes, &[], &Roster::default(), adding).contains(expected));
     }
 
     #[test]
@@ -465,7 +488,7 @@ mod tests {
             "  node 4 holds it: it does not answer",
         ];
         assert_eq!(format_level(&nodes).unwrap().lines(), expected);
-        let json = serde_json::to_value(StatusObject::new(&nodes, &[])).unwrap();
+        let json = serde_json::to_value(StatusObject::new(&nodes, &[], &Roster::default())).unwrap();
         let held = serde_json::json!({"id": 2, "address": "10.0.0.2:7301", "reason": "setting", "level": 6});
         assert_eq!((&json["format"]["level"], &json["format"]["held_by"][1]), (&6.into(), &held));
 
@@ -499,7 +522,7 @@ mod tests {
         let nodes = [asked(1, Role::Leader, 2, &[1, 2]), asked(2, Role::Follower, 2, &[1, 2]), old_leader];
         let removed: Vec<bool> = answered(&nodes).map(|status| is_removed(status, &nodes)).collect();
         assert_eq!(removed, [false, false, true]);
-        let text = text(&nodes, &[], adding);
+        let text = text(&nodes, &[], &Roster::default(), adding);
         assert!(text.lines().any(|line| line.contains("10.0.0.3") && line.contains("removed")), "{text}");
         assert!(text.ends_with("take it back:\n   kv-client member add 10.0.0.3:7301"), "{text}");
         // A node that has not been a member yet was never removed. Without a leader, this is unknown.
@@ -516,7 +539,7 @@ mod tests {
             let Ok(status) = &mut nodes[0].answer else { panic!("it answers") };
             status.insecure = insecure;
             status.counters = vec![("auth_enabled".to_owned(), enabled)];
-            assert_eq!(text(&nodes, &[], adding).contains("UDP stays open"), is_open);
+            assert_eq!(text(&nodes, &[], &Roster::default(), adding).contains("UDP stays open"), is_open);
         }
     }
 
@@ -531,7 +554,7 @@ mod tests {
             }
         }
         nodes[2].answer = Err(NO_ANSWER.to_owned());
-        let text = text(&nodes, &[], adding);
+        let text = text(&nodes, &[], &Roster::default(), adding);
         assert!(text.contains(NO_ANSWER), "{text}");
         assert!(text.contains("differ at log index 12345678"), "{text}");
         assert!(text.lines().all(|line| line.len() <= 80), "{text}");

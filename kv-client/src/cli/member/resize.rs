@@ -6,7 +6,7 @@ use clap::Args;
 use kv_client::api::{
     CLUSTER_SIZE_MAX, ChangeError, KvError, KvSizeClient, ResizeRequest, Resized, Role, Status,
 };
-use rpc_core::rpc::{CallError, CallOutcome};
+use rpc_core::rpc::{CallError, CallOutcome, Code};
 use rpc_core::runtime::Instant;
 use serde::Serialize;
 
@@ -101,10 +101,12 @@ async fn ask_leader(
 
 /// Returns whether another attempt would fail in the same way.
 fn is_final(error: &CallError<ChangeError>) -> bool {
-    matches!(
-        error,
-        CallError::Method(ChangeError::QuorumAtRisk { .. } | ChangeError::Refused(KvError::Denied { .. }))
-    )
+    match error {
+        CallError::Method(error) => {
+            matches!(error, ChangeError::QuorumAtRisk { .. } | ChangeError::Refused(KvError::Denied { .. }))
+        }
+        CallError::Rpc(error) => error.code == Code::MethodNotFound,
+    }
 }
 
 fn is_unknown(error: &CallError<ChangeError>) -> bool {
