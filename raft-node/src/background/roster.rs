@@ -67,6 +67,10 @@ pub(super) async fn pursue(life: Arc<Lifecycle>) {
             tracing::warn!(member, %error, "a member that was added cannot join yet");
         }
         logged = problems;
+        if !logged.is_empty() {
+            // Each attempt adds entries to the log.
+            life.pause(RETRY_PAUSE).await;
+        }
     }
 }
 
@@ -122,6 +126,8 @@ async fn take_in(work: &Work, member: &Registration) -> Result<(), ChangeError> 
 const INTERVAL: Duration = Duration::from_millis(250);
 /// First pause before a node publishes its profile. It doubles up to [`INTERVAL`].
 const PUBLISH_PAUSE_MIN: Duration = Duration::from_millis(5);
+/// Additional pause after a step has failed.
+const RETRY_PAUSE: Duration = Duration::from_secs(1);
 /// Pause after the leader has refused a profile.
 const REFUSED_PAUSE: Duration = Duration::from_secs(60);
 /// Timeout of one step.

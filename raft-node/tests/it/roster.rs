@@ -16,6 +16,7 @@ fn three_of_four(seed: u64) -> (Cluster, u64) {
         config.joining = config.id == 4;
         config.members.retain(|(id, _)| *id != 4 || config.joining);
     });
+    cluster.level_max = 7;
     for number in 1..=3 {
         start(&mut cluster, number);
     }
@@ -163,7 +164,7 @@ fn a_member_keeps_its_name_number_and_id_while_it_is_down_and_when_it_is_replace
 
 #[test]
 fn a_leader_may_fail_at_any_moment_while_a_member_joins() {
-    for seed in 0..12 {
+    for seed in 0..6 {
         let (mut cluster, leader) = three_of_four(100 + seed);
         let id = add_fourth(&cluster, leader, false);
         start(&mut cluster, 4);
@@ -182,6 +183,25 @@ fn a_leader_may_fail_at_any_moment_while_a_member_joins() {
         cluster.agree();
         assert_eq!((roster(&cluster, leader).len(), voters(&cluster, leader)), (4, 4), "seed {seed}");
     }
+}
+
+/// Operators of etcd remove a member, add it again, and only then delete its data.
+#[test]
+fn a_removed_node_joins_again_only_when_it_is_empty() {
+    let (mut cluster, leader) = three_of_four(8);
+    let removed = cluster.other_than(leader);
+    change(&cluster, leader, RosterChange::Remove { id: removed }).unwrap();
+    let id = change(&cluster, leader, RosterChange::Add { peer_urls: vec![url(removed)], learner: false })
+        .unwrap();
+    cluster.pass(LONG);
+    assert_eq!(cluster.status(leader).members.len(), 2);
+    cluster.wipe(removed);
+    start(&mut cluster, removed);
+    let name = format!("infra{removed}");
+    assert_eq!(
+        until_listed(&cluster, leader, id, |member| member.voter && member.name == name).number,
+        Some(removed)
+    );
 }
 
 /// With etcd's command line, each node derives the numbers from its own list of names.

@@ -24,9 +24,10 @@ impl Work {
         let _changed = self.life.changed.lock().await;
         settle(&self.running).await.map_err(refused)?;
         let newcomer = self.meet(None, address, deadline).await?;
-        if newcomer.is_named && self.running.member(newcomer.name.id).is_some() {
-            // This is another address of a member.
-            return Err(ChangeError::AlreadyMember { id: newcomer.name.id });
+        if newcomer.is_named && self.registration_of(newcomer.name.id).is_none_or(|member| member.id != id) {
+            // This is another member, or a removed one whose data the operator is about to delete. With a vote, it
+            // would count as a failed member then.
+            return Err(ChangeError::NotEmpty { address: address.to_owned() });
         }
         // The member may have been removed, also by an earlier leader.
         self.commit_blank().await?;
