@@ -149,10 +149,14 @@ class Life:
         assert self.secret("kv-key") == self.key
 
     def lose_a_volume(self) -> None:
-        before = self.client.members()["kv-0"]["ID"]
+        members = self.client.members()
+        claim = f"{CORE}/persistentvolumeclaims/data-kv-0"
+        before = self.api.get(claim)["spec"]["volumeName"]
         self.api.run("kubectl", "delete", "pvc/data-kv-0", "pod/kv-0", "--wait=false")
-        wait_for("a new member", lambda: self.client.members().get("kv-0", {}).get("ID") not in (None, before))
+        wait_for("a new volume", lambda: self.api.get(claim).get("spec", {}).get("volumeName", before) != before)
         self.settle(3)
+        assert self.client.members() == members
+        assert self.pods["kv-0"].execute("/kv-client", "get", "greeting", "--consistency", "stale") == b"hello\n"
 
     def keep_a_silent_pod(self) -> None:
         members = self.client.members()
