@@ -81,11 +81,13 @@ class Writer:
         self.longest_pause = 0.0
         threading.Thread(target=self._write, daemon=True).start()
 
-    def missing(self, keys: list[str]) -> set[str]:
-        """Returns those of the keys that the cluster does not have."""
+    def check(self, keys: list[str]) -> bool:
+        """Asserts that the cluster has all these keys. Only a read that fails may be repeated."""
         bounds = {"key": base64.b64encode(b"w/").decode(), "range_end": base64.b64encode(b"w0").decode()}
         present = self.client.etcd("kv/range", {**bounds, "keys_only": True}).get("kvs", [])
-        return set(keys) - {base64.b64decode(row["key"]).decode() for row in present}
+        lost = set(keys) - {base64.b64decode(row["key"]).decode() for row in present}
+        assert not lost, f"acknowledged writes are lost: {sorted(lost)}"
+        return True
 
     def _write(self) -> None:
         connection = None

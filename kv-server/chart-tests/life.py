@@ -70,7 +70,7 @@ class Life:
         before = len(self.writer.acknowledged)
         wait_for("further writes", lambda: len(self.writer.acknowledged) > before + 5)
         acknowledged = list(self.writer.acknowledged)
-        wait_for("all acknowledged writes", lambda: not self.writer.missing(acknowledged), seconds=20)
+        wait_for("a read of all keys", lambda: self.writer.check(acknowledged))
         assert not self.kubelet.crashes, self.kubelet.crashes
 
     def install_with_a_wrong_image_and_repair_it(self) -> None:
@@ -165,7 +165,7 @@ class Life:
         # An upgrade must work meanwhile. This one issues a certificate, which the pods take without a restart.
         self.upgrade("tls.extraNames={kv.example}")
         self.check_writes()
-        wait_for("the same members", lambda: self.client.members() == members, seconds=20)
+        wait_for("the same members", lambda: self.client.members() == members)
         self.pods["kv-2"].sandbox.connect(True)
         self.settle(3)
         assert self.client.members() == members
