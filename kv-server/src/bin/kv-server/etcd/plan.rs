@@ -45,8 +45,7 @@ impl Plan {
         let data = if data.starts_with(['~', '$']) { format!("./{data}") } else { data };
         let folder = Path::new(&data);
         etcd_folder::refuse_with(folder, IMPORT)?;
-        let stored = offline::configured_id(&*disk::real::files(folder))
-            .map_err(|error| Exit::Start { folder: folder.to_owned(), error })?;
+        let stored = stored_id(folder);
         let peers = Peers::new(given, name, stored)?;
 
         let mut idle = Vec::new();
@@ -91,6 +90,12 @@ impl Plan {
         let launch = Launch { etcd: Some(EtcdMember { adding }), reserved: peers.reserved };
         Ok(Self { config, launch, unused: given.unused(&idle) })
     }
+}
+
+/// Returns the number that the node had at its first start, or `None` if the folder is new.
+fn stored_id(folder: &Path) -> Option<u64> {
+    // A folder whose identity cannot be read is not new. Any number will do, because the start fails with the reason.
+    offline::configured_id(&*disk::real::files(&folder.join("files"))).unwrap_or(Some(1))
 }
 
 /// Advice for a data folder of etcd.
