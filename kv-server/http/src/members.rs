@@ -11,7 +11,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use kv_client::api::{Member, Role, Status};
+use kv_client::api::{Member, Role, Roster, Status};
 use kv_port::Node;
 use rpc_core::runtime::{Instant, Runtime};
 use serde::Serialize;
@@ -76,6 +76,8 @@ pub(crate) struct Overview {
 #[derive(Debug, Serialize)]
 struct Row {
     id: u64,
+    /// Name that the member keeps when its node is replaced.
+    name: Option<String>,
     address: String,
     voter: bool,
     answers: bool,
@@ -110,9 +112,11 @@ impl Members {
 
     /// Returns the present state. Requests that arrive at the same time share the questions to the members.
     pub(crate) async fn overview(&self) -> Overview {
+        let roster = self.runtime.timeout(ANSWER_TIME_MAX, self.node.roster()).await;
+        let roster = roster.ok().and_then(Result::ok);
         let mut known = self.known.lock().await;
         self.ask(&mut known).await;
-        known.overview(self.runtime.now())
+        known.overview(self.runtime.now(), roster.as_ref())
     }
 
     /// Returns the URLs of the HTTP ports of all members, in the order of `status`; `None` for a node without
@@ -198,7 +202,7 @@ impl Known {
         }
     }
 
-    fn overview(&self, now: Instant) -> Overview {
+    fn overview(&self, now: Instant, roster: Option<&Roster>) -> Overview {
         // An isolated leader of an older term may not know yet that it was replaced.
         let leader =
             self.present().filter(|status| status.role == Role::Leader).max_by_key(|status| status.term);
@@ -214,6 +218,7 @@ impl Known {
             let holds = if is_leader { last } else { member.matched };
             Row {
                 id: member.id,
+                name: roster.and_then(|roster| roster.of_node(member.id)).map(|listed| listed.name.clone()),
                 address: member.address.clone(),
                 voter: member.voter,
                 answers: status.is_some(),

@@ -27,7 +27,8 @@ function memberRow(member, own) {
   const role = member.answers ? member.role : 'no answer';
   const lag = member.lag === null ? '–' : member.lag === 0 ? '0' : plural(member.lag, 'entry', 'entries');
   const contact = member.contact_ms === null ? 'never' : member.contact_ms < 2000 ? 'now' : `${duration(member.contact_ms)} ago`;
-  const notes = [member.id === own && 'this node', !member.voter && 'no vote'].filter(Boolean).join(', ');
+  const name = member.name && member.name !== String(member.id) && `name: ${member.name}`;
+  const notes = [name, member.id === own && 'this node', !member.voter && 'no vote'].filter(Boolean).join(', ');
   return h('tr', { className: member.answers ? '' : 'silent' },
     h('th', { scope: 'row' }, `Node ${member.id}`, notes && h('small', {}, notes)),
     h('td', { className: `role ${role.replace(' ', '-')}`, 'data-name': 'Role' }, role),

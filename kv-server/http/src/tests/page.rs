@@ -122,4 +122,5 @@ async fn members_that_do_not_answer_are_listed() {
     };
     assert_eq!(member(0), (json!(true), json!("leader"), json!(0)));
     assert_eq!(member(1), (json!(false), Value::Null, Value::Null));
+    assert_eq!(cluster["members"][1]["name"], json!("2"), "a silent member keeps its name");
 }
