@@ -3,6 +3,8 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use raft_node::resolver::REFRESH_INTERVAL;
+
 use crate::cluster::{Cluster, Names};
 use crate::seeds;
 
@@ -91,5 +93,24 @@ fn members_keep_their_names_when_the_addresses_behind_these_are_exchanged() {
         let leader = cluster.leader();
         cluster.add(leader, &mut session, 1);
         cluster.agree();
+    }
+}
+
+#[test]
+fn the_name_of_a_silent_member_is_looked_up_before_the_regular_refresh() {
+    let mut cluster = Cluster::new(262, 3);
+    cluster.names = Some(Names::default());
+    cluster.start_all();
+    let follower = cluster.leader() % 3 + 1;
+    // Two moves in a row, so that a regular refresh cannot follow both by chance.
+    for _ in 0..2 {
+        cluster.crash(follower);
+        cluster.pass(REFRESH_INTERVAL * 2);
+        if !cluster.moved.remove(&follower) {
+            cluster.moved.insert(follower);
+        }
+        cluster.start(follower);
+        cluster.pass(REFRESH_INTERVAL * 2 / 5);
+        assert!(cluster.status(follower).is_ready(), "{:?}", cluster.status(follower));
     }
 }
