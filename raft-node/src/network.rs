@@ -535,8 +535,7 @@ fn is_elsewhere(error: &CallError<Denied>) -> bool {
     match error {
         CallError::Method(denied) => matches!(denied, Denied::NotMe(_)),
         CallError::Rpc(error) => {
-            error.origin.is_none()
-                && error.outcome == CallOutcome::NotExecuted
+            error.outcome == CallOutcome::NotExecuted
                 && matches!(error.code, Code::ConnectionLost | Code::Timeout)
         }
     }
