@@ -14,7 +14,7 @@ use raft_node::disk::RESERVE_MAX;
 use raft_node::disk::sim::{CutPoint, SimDisk, SimDiskOptions};
 use raft_node::machine::HistoryLimits;
 use raft_node::resolver::Literal;
-use raft_node::{MemberChange, NodeConfig};
+use raft_node::{MemberChange, NodeConfig, Profile};
 use rpc_core::peer::Peer;
 use rpc_core::random::SeededRandom;
 use rpc_core::runtime::{BoxFuture, Instant, Runtime};
@@ -273,6 +273,8 @@ impl SimCluster {
     }
 
     fn started(&self, node: u64, server: &Server) {
+        // As a process does, so that registrations pass through snapshots, replacements and the comparison of states.
+        server.node().publish(Profile::new(format!("node{node}"), Vec::new(), Vec::new()));
         if self.options.has_small_history {
             server.limit_history(SMALL_HISTORY);
         }
