@@ -24,6 +24,8 @@ pub struct Measures {
     pub proposals_pending: usize,
     /// Client requests since the start, by method.
     pub requests: BTreeMap<&'static str, Method>,
+    /// Number of writes since the start that found no quorum in time, or no space.
+    pub failed_writes: u64,
     /// Number of watches that wait on this node.
     pub watches: u64,
     /// Number of leases, counted up to [`LEASES_MAX`].
@@ -59,6 +61,13 @@ pub struct Method {
     pub times: Histogram,
 }
 
+/// Methods that write keys.
+#[doc(hidden)]
+pub const WRITES: [&str; 2] = ["write", "commit"];
+/// Codes of writes that failed, although the request was right.
+#[doc(hidden)]
+pub const FAILURES: [&str; 6] = ["unknown", "no_quorum", "not_leader", "deadline", "disk", "disk_full"];
+
 /// Number of leases at which counting ends, so that it does not take long.
 pub const LEASES_MAX: usize = 10_000;
 /// Number of leases that are counted at a time. No entry is applied in the meantime.
@@ -69,7 +78,12 @@ const STUCK_TO: &[u8] = b"flows/stuck0";
 const STUCK_MAX: usize = 1_000;
 
 impl Measures {
-    pub(crate) fn of(node: &Node<KvMachine>, peer: &Peer, requests: BTreeMap<&'static str, Method>) -> Self {
+    pub(crate) fn of(
+        node: &Node<KvMachine>,
+        peer: &Peer,
+        requests: BTreeMap<&'static str, Method>,
+        failed_writes: u64,
+    ) -> Self {
         let methods = peer.method_metrics();
         let open = |name: &str| methods.get(name).map_or(0, |(method, _)| method.in_flight);
         let (span, applied) = node.look(|rows, applied| (rows.span(), *applied));
@@ -92,6 +106,7 @@ impl Measures {
             events: node.events(),
             proposals_pending: node.proposals_pending(),
             requests,
+            failed_writes,
             watches: open("kv.watch") + open("kv.changes"),
             leases: leases(node),
             revision: applied.revision,

@@ -174,7 +174,7 @@ impl Server {
 
     /// Returns what operators watch.
     pub fn measure(&self) -> Measures {
-        Measures::of(&self.node, &self.peer, self.service.requests())
+        Measures::of(&self.node, &self.peer, self.service.requests(), self.service.failed_writes())
     }
 
     /// Adds the result of `usage` to the counters in the status: processor time and memory of the process.

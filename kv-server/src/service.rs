@@ -34,7 +34,7 @@ use tracing::Instrument;
 
 use crate::audit::AuditLog;
 use crate::machine::KvMachine;
-use crate::measure::Method;
+use crate::measure::{FAILURES, Method, WRITES};
 use crate::refusal;
 use access::Access;
 use admission::{Admission, Applicant, Client, Load, Turn};
@@ -241,6 +241,18 @@ impl Service {
         self.requests.read()
     }
 
+    /// Counts a write that has ended with `error`, unless its client is to blame.
+    pub(crate) fn count_failed_write(&self, error: &Error) {
+        if FAILURES.contains(&error.code()) {
+            self.requests.failed_writes.fetch_add(1, Ordering::Relaxed);
+        }
+    }
+
+    /// Returns the number of writes that have failed since the start.
+    pub(crate) fn failed_writes(&self) -> u64 {
+        self.requests.failed_writes.load(Ordering::Relaxed)
+    }
+
     /// Starts to serve requests.
     pub(crate) fn start(&self, running: Running) {
         let node = running.node.clone();
@@ -298,11 +310,16 @@ impl Service {
             },
             (decided, _) => decided,
         };
+        // The port repeats its writes, and counts their failures at the end.
+        let is_remote_write = matches!(origin, Origin::Call(_)) && WRITES.contains(&method);
         let (running, access) = match decided {
             Ok(authorized) => authorized,
             Err(error) => {
                 self.counts.add(&error);
                 self.requests.refused(method, &error);
+                if is_remote_write {
+                    self.count_failed_write(&error);
+                }
                 tracing::debug!(node_id = self.config.node_id, method, client = %address, %error, "refused");
                 if let Some(audited) = audited {
                     Box::pin(audited.end(self.runtime.wall_ms(), Err(&error))).await;
@@ -311,7 +328,17 @@ impl Service {
             }
         };
         let permit = Some(permit);
-        Ok(Admitted { service: self, running, method, address, access, deadline, permit, audited })
+        Ok(Admitted {
+            service: self,
+            running,
+            method,
+            is_remote_write,
+            address,
+            access,
+            deadline,
+            permit,
+            audited,
+        })
     }
 
     /// Waits until the node has room for more work of a client. Work of the port itself needs no turn.
@@ -402,6 +429,8 @@ struct Admitted<'a> {
     service: &'a Service,
     running: &'a Running,
     method: &'static str,
+    /// True for a write of keys that has come over UDP.
+    is_remote_write: bool,
     address: SocketAddr,
     access: Access,
     /// Time at which the answer must be sent.
@@ -467,6 +496,9 @@ impl Admitted<'_> {
             Err(error) => error.code(),
         };
         requests.served(self.method, code, latency);
+        if let (true, Err(error)) = (self.is_remote_write, &result) {
+            self.service.count_failed_write(error);
+        }
         match &result {
             Ok(_) => tracing::debug!(parent: &span, outcome, latency_us),
             Err(error) => tracing::debug!(parent: &span, outcome, latency_us, %error),

@@ -60,6 +60,7 @@ pub use config::{Access, Address, Config};
 pub use deprecated::{Compactions, DataSize, EventClusters, LocalRead, Metrics, Users, serve};
 #[doc(hidden)]
 pub use etcd::ETCD_VERSION;
+pub use etcd::call::short_id;
 pub use server::{Serving, serve_node};
 pub use tls::{ServedCertificate, Tls, TlsError};
 pub use tls_rules::TlsRules;

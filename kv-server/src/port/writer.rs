@@ -147,7 +147,8 @@ impl Write<'_> {
         let error = loop {
             if self.token().is_none() && writer.check_room().is_err() {
                 // Boxed because it is large, and few writes need it.
-                Box::pin(writer.make_room(deadline)).await?;
+                let room = Box::pin(writer.make_room(deadline)).await;
+                room.inspect_err(|error| writer.service.count_failed_write(error))?;
             }
             let begun = runtime.boot_time();
             let error = match attempt().await {
@@ -175,6 +176,7 @@ impl Write<'_> {
                 break error;
             }
         };
+        writer.service.count_failed_write(&error);
         let Some(token) = self.token().filter(|_| may_be_proposed) else { return Err(error.into()) };
         // A refusal holds for the last attempt, and no further one would be admitted to settle the earlier ones.
         if error.is_definite()

@@ -3,6 +3,7 @@
 //! Methods and codes are words of this program, so that their number has a limit.
 
 use std::collections::BTreeMap;
+use std::sync::atomic::AtomicU64;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
@@ -12,7 +13,7 @@ use raft_node::measure::Histogram;
 
 use super::results::Settled;
 use super::turns::AnswerSize;
-use crate::measure::Method;
+use crate::measure::{Method, WRITES};
 
 /// Parts of an answer for the metrics and the audit log.
 pub(super) struct Answer<'a> {
@@ -34,7 +35,12 @@ impl Answer<'_> {
 
 /// Requests since the start.
 #[derive(Default)]
-pub(super) struct Requests(Mutex<BTreeMap<&'static str, Method>>);
+pub(super) struct Requests {
+    /// Each attempt of the port is a request here.
+    methods: Mutex<BTreeMap<&'static str, Method>>,
+    /// Writes that have failed. Each counts once, however often the port has repeated it.
+    pub(super) failed_writes: AtomicU64,
+}
 
 impl Requests {
     /// Counts a request that was refused before any work.
@@ -77,14 +83,12 @@ impl Requests {
     }
 
     fn lock(&self) -> MutexGuard<'_, BTreeMap<&'static str, Method>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.methods.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
 /// Methods that read keys. Watches are not among them, because they wait.
 const READS: [&str; 4] = ["get", "range", "read", "versions"];
-/// Methods that write keys.
-const WRITES: [&str; 2] = ["write", "commit"];
 
 /// Returns the summary of a read.
 pub(super) fn read<T: AnswerSize>(reply: &T) -> Answer<'_> {

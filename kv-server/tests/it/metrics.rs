@@ -86,8 +86,8 @@ async fn the_traffic_with_members_and_their_silence_are_counted() {
     let client = Client::start();
     let (first, folder) = (free_ports(3), tempfile::tempdir().unwrap());
     let start = |id| {
-        let metrics = address(first + id - 1).to_string();
-        member(first, id, folder.path()).args(["--http-metrics", &metrics]).spawn().unwrap()
+        let http = address(first + id - 1).to_string();
+        member(first, id, folder.path()).args(["--http", &http]).spawn().unwrap()
     };
     let mut nodes = [1, 2, 3].map(start);
     let leading = client.leader(first).await as usize - 1;
@@ -103,7 +103,11 @@ async fn the_traffic_with_members_and_their_silence_are_counted() {
         state = state.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1);
         char::from(b'!' + ((state >> 33) % 94) as u8)
     };
-    client.put(leader, "large", &(0..SIZE as usize).map(letter).collect::<String>()).await;
+    let value: String = (0..SIZE as usize / 2).map(letter).collect();
+    for key in ["a", "b", "c"] {
+        client.put(leader, key, &value).await;
+    }
+    above(follower, "etcd_disk_backend_commit_duration_seconds_count", 0.0).await;
     above(leader, "etcd_network_peer_sent_bytes_total", SIZE).await;
     above(follower, "etcd_network_peer_received_bytes_total", SIZE / 2.0).await;
     for port in [leader, follower] {
@@ -122,4 +126,22 @@ async fn the_traffic_with_members_and_their_silence_are_counted() {
     let is_leaderless =
         async || total(&client, leader, "etcd_server_has_leader").await.filter(|it| *it == 0.0);
     client.eventually("no leader", is_leaderless).await;
+
+    let failed = total(&client, leader, "etcd_server_proposals_failed_total").await.unwrap();
+    assert_ne!(request(&client, leader, "PUT", "/kv/a", "v").await.0, 200);
+    let after = total(&client, leader, "etcd_server_proposals_failed_total").await.unwrap();
+    assert_eq!(after - failed, 1.0, "a write counts once, however often the port repeats it");
+}
+
+#[tokio::test]
+async fn the_metrics_port_works_without_a_port_for_clients() {
+    let client = Client::start();
+    let (port, folder) = (free_ports(1), tempfile::tempdir().unwrap());
+    let mut node =
+        single(port, folder.path()).args(["--http-metrics", &address(port).to_string()]).spawn().unwrap();
+    client.put(port, "k", "v").await;
+    assert_eq!(request(&client, port, "GET", "/readyz/linearizable_read", "").await.0, 200);
+    assert_eq!(total(&client, port, "kv_keys").await, Some(1.0));
+    assert_eq!(request(&client, port, "GET", "/kv/k", "").await.0, 404);
+    client.stop("TERM", &mut node).await;
 }

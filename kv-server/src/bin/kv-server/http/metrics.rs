@@ -10,7 +10,7 @@ use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 use std::time::Duration;
 
-use kv_server::measure::{Measures, Method};
+use kv_server::measure::{FAILURES, Measures, Method, WRITES};
 use kv_server::server::Server;
 use prometheus_client::collector::Collector;
 use prometheus_client::encoding::text::encode_registry;
@@ -29,7 +29,7 @@ pub(super) fn text(server: &Server, folder: &Path) -> String {
     let mut node = server.measure();
     add_missing_outcomes(&mut node.requests);
     // While a member is replaced, two nodes have its id. The newer one has the higher number, and so comes last.
-    let label = |id| format!("{:x}", server.node().member_id(id));
+    let label = |id| format!("{:x}", kv_http::short_id(server.node().member_id(id).into()));
     let peers = node.members.iter().map(|(id, traffic)| (label(*id), traffic.clone())).collect();
     // The folder has few files.
     let sheet = Sheet { node, peers, data_size: size(folder).ok(), usage: Usage::of_this_process() };
@@ -232,7 +232,7 @@ impl Sheet {
     /// Writes the metrics that dashboards and alerts for etcd read, as far as they have the same meaning
     /// here.
     fn etcd(&self, writer: &mut Writer<'_>) -> fmt::Result {
-        let Measures { status, events, proposals_pending, requests, .. } = &self.node;
+        let Measures { status, events, proposals_pending, failed_writes, .. } = &self.node;
         let Status { committed, applied, .. } = status;
         // A leader of etcd steps down when it loses its quorum. Here, it keeps its role.
         writer.gauge("etcd_server_has_leader", "As kv_ready", flag(status.is_ready()))?;
@@ -257,8 +257,11 @@ impl Sheet {
             "As kv_raft_proposals_pending",
             *proposals_pending as u64,
         )?;
-        let failed: u64 = WRITES.iter().filter_map(|name| requests.get(name)).map(failures).sum();
-        writer.counter("etcd_server_proposals_failed", "Writes that found no quorum or no space", failed)?;
+        writer.counter(
+            "etcd_server_proposals_failed",
+            "Writes that found no quorum or no space",
+            *failed_writes,
+        )?;
         writer.histogram("etcd_disk_wal_fsync_duration_seconds", "As kv_fsync_seconds", &events.syncs)?;
         let help = "Time to write a batch of applied changes to the storage";
         writer.histogram("etcd_disk_backend_commit_duration_seconds", help, &events.saves)?;
@@ -296,15 +299,6 @@ impl Sheet {
             times,
         )
     }
-}
-
-/// Methods that write keys.
-const WRITES: [&str; 2] = ["write", "commit"];
-/// Codes of writes that failed, although the request was right.
-const FAILURES: [&str; 5] = ["unknown", "no_quorum", "deadline", "disk", "disk_full"];
-
-fn failures(method: &Method) -> u64 {
-    FAILURES.iter().filter_map(|code| method.codes.get(code)).sum()
 }
 
 fn flag(is_set: bool) -> u64 {
