@@ -16,8 +16,14 @@ use rpc_core::security::Security;
 use crate::output;
 
 /// Prints to standard error, regardless of the log filter, that this node was removed, and `command`, which
-/// takes it back. Tells the HTTP port too.
-pub(crate) fn explain_removal(runtime: &Runtime, server: Server, security: Security, command: String) {
+/// takes it back. Tells the HTTP port too. Without `command`, prints nothing: a node in a cluster with a size logs the
+/// leader's reason instead.
+pub(crate) fn explain_removal(
+    runtime: &Runtime,
+    server: Server,
+    security: Security,
+    command: Option<String>,
+) {
     let clock = runtime.clone();
     runtime.spawn("removal", async move {
         let mut is_logged = false;
@@ -26,10 +32,12 @@ pub(crate) fn explain_removal(runtime: &Runtime, server: Server, security: Secur
             let status = server.node().status();
             let is_alone = status.phase == Phase::Running && status.leader.is_none();
             if is_alone && !is_logged && is_removed(&clock, &security, &status).await {
+                if let Some(command) = &command {
                 output::tell(&format!(
                     "this node was removed from the cluster, and serves nothing. Stop it, or take it back:\n  \
                      {command}"
                 ));
+}
                 is_logged = true;
             }
             is_logged &= is_alone;

@@ -195,15 +195,20 @@ async fn run_node(
         // The node does not wait for a quorum, so that members can be started one after the other.
         notify::ready();
     }
+    explain_removal(
+        &runtime,
+        server.clone(),
+        config.security.clone(),
+        size.is_none().then(|| adding.clone()),
+    );
     if let Some(size) = size {
         server.keep_size(size, others, names);
     } else {
         if launch.etcd.is_none() || rebuilder.is_some() {
             explain_refusal(&runtime, server.clone(), client, rebuilder);
         }
-        explain_joining(&runtime, server.clone(), adding.clone());
+        explain_joining(&runtime, server.clone(), adding);
     }
-    explain_removal(&runtime, server.clone(), config.security.clone(), adding);
 
     tokio::select! {
         biased;
