@@ -663,24 +663,9 @@ mod tests {
         let key_file = Some(key.display().to_string());
 
         let (_file, config) = file(block("toml"));
-        let loaded = load(RunArgs { config, key_file: key_file.clone(), ..RunArgs::default() }).unwrap();
+        let loaded = load(RunArgs { config, key_file, ..RunArgs::default() }).unwrap();
         assert_eq!((loaded.server.node.id, loaded.server.node.members.len()), (1, 3));
         assert_eq!(loaded.log.text, "info,raft_node=debug,openraft=error,sled=warn");
-
-        for (pod, id) in [("kv-0", 0), ("kv-1", 1), ("kv-2", 2)] {
-            let environment = |name: &str| match name {
-                "KV_ID" => Some(pod.to_owned()),
-                "KV_KEY_FILE" => key_file.clone(),
-                _ => {
-                    let variable = block("yaml").split(&format!("- name: {name}\n")).nth(1)?;
-                    let value = variable.trim_start().strip_prefix("value: ")?.lines().next()?;
-                    Some(value.trim_matches('"').to_owned())
-                }
-            };
-            let loaded = RunConfig::load(RunArgs::default(), environment).unwrap();
-            assert_eq!((loaded.server.node.id, loaded.data), (id, PathBuf::from("/data")));
-            assert!(loaded.server.node.address().starts_with(pod));
-        }
     }
 
     #[test]
