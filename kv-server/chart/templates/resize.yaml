@@ -75,6 +75,8 @@ metadata:
   namespace: {{ quote .Release.Namespace }}
   labels: {{- include "kv.labels" . | nindent 4 }}
 spec:
+  # After a failed upgrade, Helm loses track of it. A later installation must not find it finished.
+  ttlSecondsAfterFinished: 60
   {{- include "kv.resizeJob" . }}
 {{- end }}
 {{- end }}
