@@ -155,7 +155,10 @@ impl Roster {
                 [] => {}
                 [member] => return Ok(member),
                 _ => {
-                    return Err(FindError::Ambiguous(text.to_owned(), found.iter().map(|it| it.id).collect()));
+                    return Err(FindError::Ambiguous(
+                        text.to_owned(),
+                        found.iter().map(|it| it.id).collect(),
+                    ));
                 }
             }
         }
