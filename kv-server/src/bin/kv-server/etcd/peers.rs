@@ -1,13 +1,16 @@
 //! The members and this node's UDP socket, from etcd's names and peer URLs.
 //!
 //! etcd has names where a node has numbers. The founders of a cluster have the same `--initial-cluster`, so a
-//! member's number is its position in that list, sorted by name. Later members have other lists, and are found by
-//! their addresses. Once there is data, the number in the folder counts, because the list may have changed.
+//! member's number is its position in that list, sorted by name. Later members have other lists, so their numbers
+//! come from their names, and they are found by their addresses. Once there is data, the number in the folder counts,
+//! because the list may have changed.
 
 use std::collections::BTreeMap;
 use std::net::{SocketAddr, UdpSocket};
+use std::ops::Range;
 
 use anyhow::{Context as _, bail};
+use ring::digest::{SHA256, digest};
 
 use super::given::Given;
 use super::url::{Listener, Url, joined};
@@ -16,6 +19,8 @@ use crate::config::settings::ConfigError;
 const PORT_DEFAULT: u16 = 2380;
 /// Default of `--initial-cluster`. As in etcd, it stands for this member alone, whatever its name is.
 const CLUSTER_DEFAULT: &str = "default=http://localhost:2380";
+/// Numbers of members that join later. Founders have lower ones.
+const LATER_NUMBERS: Range<u64> = 100..1_000;
 
 /// This node among the members.
 pub(super) struct Peers {
@@ -73,7 +78,11 @@ impl Peers {
         let own =
             own_entry.as_ref().filter(|urls| stored.is_none() && urls[0].port != 0).unwrap_or(&advertised);
         let own_address = own[0].reachable().address();
-        let id = stored.unwrap_or_else(|| position.unwrap_or_default() as u64 + 1);
+        let id = match stored {
+            Some(id) => id,
+            None if is_joining => later_number(name),
+            None => position.unwrap_or_default() as u64 + 1,
+        };
         // After a change of its name, the list has this node under the old one.
         let others = listed.iter().map(|member| member.urls[0].reachable().address());
         let others = others.filter(|address| stored.is_none() || *address != own_address);
@@ -91,6 +100,14 @@ impl Peers {
     pub(super) fn members(&self) -> String {
         joined(self.members.iter().map(|(id, address)| format!("{id}={address}")))
     }
+}
+
+/// Returns the number of a member that joins. Its position in the list may be the number of a founder, and a command
+/// with that number would then mean either of them.
+fn later_number(name: &str) -> u64 {
+    let hash = digest(&SHA256, name.as_bytes());
+    let hash = hash.as_ref().iter().take(8).fold(0, |number, byte| number << 8 | u64::from(*byte));
+    LATER_NUMBERS.start + hash % (LATER_NUMBERS.end - LATER_NUMBERS.start)
 }
 
 fn is_existing(state: &str) -> anyhow::Result<bool> {

@@ -240,6 +240,15 @@ fn founders_agree_on_their_numbers_and_the_folder_keeps_them() {
 }
 
 #[test]
+fn a_member_that_joins_has_a_number_that_no_founder_has() {
+    let given = read(&format!("{THREE} --initial-cluster-state existing")).unwrap().0;
+    let number = |name, stored| Peers::new(&given, name, stored).unwrap().id;
+    let numbers = [number("a", None), number("b", None)];
+    assert!(numbers.iter().all(|it| (100..1_000).contains(it)) && numbers[0] != numbers[1], "{numbers:?}");
+    assert_eq!(number("b", Some(2)), 2);
+}
+
+#[test]
 fn peer_tls_needs_the_key_which_only_a_new_member_that_is_alone_makes() {
     let folder = Folder::new();
     let key = folder.path().join("kv-cluster.key");
