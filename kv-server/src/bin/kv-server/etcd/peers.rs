@@ -61,10 +61,21 @@ impl Peers {
             let problem = format!("must be the URL of `{name}` in --initial-cluster, which is {}", entry[0]);
             return Err(given.error("initial-advertise-peer-urls", &problem));
         }
+        let is_advertised = advertised.is_some();
         let advertised = advertised.or_else(|| own_entry.clone()).filter(|urls| urls[0].port != 0);
 
         let listeners = given.parsed("listen-peer-urls", Url::parse_listeners)?.unwrap_or_default();
         let mut listener = choose(&listeners, advertised.as_ref().map(|urls| &urls[0]));
+        // Only a flag that says so can mean a forwarded port. Otherwise no other member would ever reach this one.
+        if let (Some([entry, ..]), false, None) = (own_entry.as_deref(), is_advertised, stored)
+            && ![0, listener.url.port].contains(&entry.port)
+        {
+            let problem = format!(
+                "has {entry} for this member, which listens at {}: set --listen-peer-urls to that port",
+                listener.url
+            );
+            return Err(given.error("initial-cluster", &problem));
+        }
         let mut reserved = None;
         if listener.url.port == 0 {
             let failed = |error| given.error("listen-peer-urls", &format!("cannot be opened: {error}"));

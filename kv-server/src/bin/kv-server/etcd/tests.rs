@@ -207,9 +207,10 @@ fn every_mistake_is_one_sentence_that_names_the_flag() {
         (THREE, "must have this member, whose --name is `default`"),
         (&format!("{THREE} --name a --initial-advertise-peer-urls http://a:1"), "which is http://a:2380"),
         (
-            "--name a --initial-cluster a=http://a:1,b=http://a:1",
-            "(from --initial-cluster) has the address `a:1` twice",
+            "--name a --initial-cluster a=http://a:2380,b=http://a:2380",
+            "(from --initial-cluster) has the address `a:2380` twice",
         ),
+        ("--name a --initial-cluster a=http://a:1,b=http://b:1", "set --listen-peer-urls to that port"),
         ("--initial-cluster-state old", "must be new or existing"),
         ("--config-file DIR/none", "`config-file` = `"),
     ] {
