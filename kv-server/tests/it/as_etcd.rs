@@ -102,9 +102,10 @@ async fn with_data_the_initial_cluster_no_longer_counts() {
     client.stop("TERM", &mut second).await;
 
     fs::remove_dir_all(folder.path().join("b")).unwrap();
-    let mut lost = etcd("b", port + 2, folder.path()).arg(&both).spawn().unwrap();
-    client.line_with(&mut lines(lost.stderr.take()), "etcdctl member add b --peer-urls").await;
-    client.stop("TERM", &mut lost).await;
+    let mut lost = etcd("b", port + 2, folder.path());
+    lost.arg(&both);
+    let (code, said) = client.failure(lost).await;
+    assert!(code == 1 && said.contains("etcdctl member add b --peer-urls"), "{code}: {said}");
     client.stop("TERM", &mut first).await;
 }
 

@@ -201,6 +201,13 @@ async fn run_node(
         config.security.clone(),
         size.is_none().then(|| adding.clone()),
     );
+    let must_be_replaced_by_hand = size.is_none() && rebuilder.is_none();
+    let lost = async {
+        match launch.etcd.as_ref().filter(|_| must_be_replaced_by_hand) {
+            Some(member) => member.lost(&runtime, &server).await,
+            None => std::future::pending().await,
+        }
+    };
     if let Some(size) = size {
         server.keep_size(size, others, names);
     } else {
@@ -222,6 +229,7 @@ async fn run_node(
             };
             return Err(exit(reason));
         }
+        exit = lost => return Err(exit),
         signal = signals.next() => tracing::info!(node_id = id, %signal, "stopping"),
         () = orphaned => tracing::info!(node_id = id, "stopping: the process that started this node has ended"),
     }
