@@ -126,6 +126,7 @@ async fn the_traffic_with_members_and_their_silence_are_counted() {
     let is_leaderless =
         async || total(&client, leader, "etcd_server_has_leader").await.filter(|it| *it == 0.0);
     client.eventually("no leader", is_leaderless).await;
+    assert_eq!(total(&client, leader, "etcd_server_is_leader").await, Some(0.0));
 
     let failed = total(&client, leader, "etcd_server_proposals_failed_total").await.unwrap();
     assert_ne!(request(&client, leader, "PUT", "/kv/a", "v").await.0, 200);

@@ -242,7 +242,8 @@ impl Sheet {
             "1 if the node is a member without a vote",
             flag(is_learner),
         )?;
-        writer.gauge("etcd_server_is_leader", "As kv_raft_leader", flag(status.role == Role::Leader))?;
+        let is_leader = status.role == Role::Leader && status.is_ready();
+        writer.gauge("etcd_server_is_leader", "1 if the node leads and has a quorum", flag(is_leader))?;
         writer.counter(
             "etcd_server_leader_changes_seen",
             "As kv_raft_leader_changes",
