@@ -57,7 +57,11 @@ pub(super) async fn roster(context: &Context) -> Result<Roster, Exit> {
 }
 
 fn choose(context: &Context, roster: &Roster, text: &str) -> Result<RosterMember, Exit> {
-    let member = roster.find(text).map_err(|error| match error {
+    let found = roster.find(text).or_else(|error| match error {
+        FindError::Unknown(_) => of_etcdctl(roster, text).ok_or(error),
+        _ => Err(error),
+    });
+    let member = found.map_err(|error| match error {
         FindError::Ambiguous(..) => context.fail(Exit::Usage, "ambiguous_member", error.to_string()),
         _ => context.fail(Exit::NotFound, "unknown_member", error.to_string()),
     })?;
@@ -72,6 +76,16 @@ fn choose(context: &Context, roster: &Roster, text: &str) -> Result<RosterMember
         ));
     }
     Ok(member.clone())
+}
+
+/// Returns the member with this id as `etcdctl` prints it, in hexadecimal. Digits alone are decimal, and a text that
+/// begins with a letter is a name, so these need `0x`.
+fn of_etcdctl<'a>(roster: &'a Roster, text: &str) -> Option<&'a RosterMember> {
+    let is_plainly_hexadecimal =
+        text.starts_with(|it: char| it.is_ascii_digit()) && text.parse::<u64>().is_err();
+    let digits = text.strip_prefix("0x").or_else(|| is_plainly_hexadecimal.then_some(text))?;
+    let id = u64::from_str_radix(digits, 16).ok()?;
+    roster.members.iter().find(|member| member.id == id)
 }
 
 /// Returns the member for a sentence: its node, and its name if that says more.
