@@ -40,6 +40,10 @@ refuses tls.existingSecret=mine 'needs tls.mode=existing'
 refuses tls.mode=none 'set tls.clientAuth=false'
 refuses monitoring.rules=true 'needs monitoring.serviceMonitor'
 refuses settings.members=x 'settings.members cannot be set'
+refuses settings.histroy_size=1GiB 'settings.histroy_size is not a setting'
+for setting in $(sed -n 's/^| `\([a-z0-9_]*\)` |.*/\1/p' "$chart/../CONFIG.md"); do
+  grep -qF "\"$setting\"" "$chart/templates/_checks.tpl" || { echo "FAILED: _checks.tpl lacks the setting $setting"; exit 1; }
+done
 
 # A link would make helm print a warning with each command, and would break a copy of the chart's folder.
 cmp "$chart/../monitoring/alerts.yml" "$chart/files/alerts.yml" ||

@@ -30,9 +30,15 @@
 
 {{- $own := list "id" "name" "members" "size" "join" "listen" "data" "key_file" "replace_lost" "config" "endpoints"
   "http" "http_advertise" "http_metrics" "http_tls_cert" "http_tls_key" "http_client_ca" "http_insecure" -}}
+{{/* The server ignores a variable that it does not know, so a misspelt setting would have no effect. */}}
+{{- $others := list "peer_advertise" "lease_reads" "round_trip" "enable_faults" "insecure" "members_only" "memory"
+  "history_size" "history_age" "format_level_max" "http_token_file" "http_progress_interval" "max_txn_ops"
+  "max_request_bytes" "audit_file" "log" -}}
 {{- range $setting, $_ := .Values.settings -}}
   {{- if has $setting $own -}}
     {{- fail (printf "settings.%s cannot be set, because the chart manages it" $setting) -}}
+  {{- else if not (has $setting $others) -}}
+    {{- fail (printf "settings.%s is not a setting of kv-server: see docs/CONFIG.md" $setting) -}}
   {{- end -}}
 {{- end -}}
 {{- range $label, $_ := .Values.podLabels -}}
