@@ -390,8 +390,13 @@ impl Upload {
         let share = if self.share() == Share::Guests { Share::Guests } else { Share::Backlog };
         async move {
             // With HTTP/1, the rest waits in the socket.
-            let window = if is_http2 { stream_window(link.budget.limit(Share::Backlog)) } else { 0 };
-            let Ok(_charge) = link.take(share, window) else { return Full };
+            let backlog = link.budget.limit(Share::Backlog);
+            let window = if is_http2 { stream_window(backlog) } else { 0 };
+            // The frames that wait are charged to the backlog too. If they find no room, the connection ends with all
+            // its requests, so windows must not take the last of it.
+            let for_frames = if share == Share::Backlog { (2 * window).min(backlog / 8) } else { 0 };
+            let Ok(mut charge) = link.take(share, window + for_frames) else { return Full };
+            charge.shrink_to(window);
             let _paused = link.paused.enter();
             pending().await
         }
