@@ -23,9 +23,21 @@ use crate::types::StoredMembership;
 /// Sends this node's profile to the leader whenever the state lacks it, until the node stops.
 pub(super) async fn publish(life: Arc<Lifecycle>, running: Running) {
     let mut pauses = Backoff::new(PUBLISH_PAUSE_MIN, INTERVAL);
-    while life.pause(pauses.exact()).await {
-        let Some(profile) = life.profile.get() else { continue };
-        if life.host.level() < REGISTRY_LEVEL || is_published(&life, &running, profile) {
+    let mut pause = pauses.exact();
+    while life.pause(pause).await {
+        pause = pauses.exact();
+        let Some(profile) = life.profile.get() else {
+            // A program sets the profile right after the start, or never.
+            if pause >= INTERVAL {
+                pause = IDLE_PAUSE;
+            }
+            continue;
+        };
+        if life.host.level() < REGISTRY_LEVEL {
+            continue;
+        }
+        if is_published(&life, &running, profile) {
+            pause = IDLE_PAUSE;
             continue;
         }
         let (number, profile) = (life.config.id, profile.clone());
@@ -126,6 +138,8 @@ async fn take_in(work: &Work, member: &Registration) -> Result<(), ChangeError> 
 const INTERVAL: Duration = Duration::from_millis(250);
 /// First pause before a node publishes its profile. It doubles up to [`INTERVAL`].
 const PUBLISH_PAUSE_MIN: Duration = Duration::from_millis(5);
+/// Pause while there is nothing to publish, so that an idle node seldom wakes.
+const IDLE_PAUSE: Duration = Duration::from_secs(1);
 /// Additional pause after a step has failed.
 const RETRY_PAUSE: Duration = Duration::from_secs(1);
 /// Pause after the leader has refused a profile.
