@@ -38,7 +38,9 @@ impl EtcdMember {
             tracing::info!("ready to serve client requests");
             notify::ready();
         });
-        let (clock, node, adding) = (runtime.clone(), server.clone(), self.adding.clone());
+        let clock = runtime.clone();
+        let node = server.clone();
+        let adding = self.adding.clone();
         runtime.spawn("joining", async move {
             clock.sleep(JOINING_TIME).await;
             if node.node().status().phase == Phase::Joining {
