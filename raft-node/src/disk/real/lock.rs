@@ -20,7 +20,19 @@ pub(super) const FILE: &str = "LOCK";
 
 /// Lock of a data folder. It is released when the last clone is dropped.
 #[derive(Clone, Debug)]
-pub(super) struct Lock(Arc<File>);
+pub(super) struct Lock(Arc<Locked>);
+
+#[derive(Debug)]
+struct Locked {
+    file: File,
+}
+
+impl Drop for Locked {
+    fn drop(&mut self) {
+        // Closing is not enough: a child that another thread is starting has a copy of the descriptor until its `exec`.
+        let _ = self.file.unlock();
+    }
+}
 
 impl Lock {
     /// Locks `folder`.
@@ -31,7 +43,7 @@ impl Lock {
         let unusable = |error| OpenError::Unusable { folder: folder.to_owned(), error };
         let file = private().open(folder.join(FILE)).map_err(unusable)?;
         match file.try_lock() {
-            Ok(()) => Ok(Self(Arc::new(file))),
+            Ok(()) => Ok(Self(Arc::new(Locked { file }))),
             Err(TryLockError::WouldBlock) => Err(OpenError::InUse { folder: folder.to_owned() }),
             Err(TryLockError::Error(error)) => Err(unusable(error)),
         }
@@ -40,11 +52,28 @@ impl Lock {
     /// Returns whether the last sync of the database failed.
     pub(super) fn has_failed_sync(&self) -> io::Result<bool> {
         let mut byte = [0];
-        Ok(self.0.read_at(&mut byte, 0)? == 1 && byte == [1])
+        Ok(self.0.file.read_at(&mut byte, 0)? == 1 && byte == [1])
     }
 
     /// Records whether the last sync of the database failed. Allocates disk space only on the first call.
     pub(super) fn set_failed_sync(&self, failed: bool) -> io::Result<()> {
-        self.0.write_all_at(&[u8::from(failed)], 0)
+        self.0.file.write_all_at(&[u8::from(failed)], 0)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_copy_of_the_descriptor_does_not_keep_the_lock() {
+        let folder = tempfile::tempdir().unwrap();
+        let lock = Lock::take(folder.path()).unwrap();
+        let _inherited = lock.0.file.try_clone().unwrap();
+        let clone = lock.clone();
+        drop(lock);
+        assert!(matches!(Lock::take(folder.path()), Err(OpenError::InUse { .. })));
+        drop(clone);
+        Lock::take(folder.path()).unwrap();
     }
 }
