@@ -61,9 +61,12 @@ fn new_rows_take_the_space_of_removed_ones() {
     store.remove_range("rows", &300u32.to_be_bytes(), None).unwrap();
     reclaim();
     let (size, spare) = (file_size(), store.spare());
-    let written = (2_500..).take_while(|_| store.spare() > 0).inspect(|number| write(*number)).count();
+    let written = (2_500..10_000).take_while(|_| store.spare() > 0).inspect(|number| write(*number)).count();
     assert!(written * PIECE_SIZE_MAX > SEGMENT_SIZE, "{written} rows, {spare} bytes were spare");
-    assert!(file_size() <= size + (16 << 20), "it grew from {size} to {} bytes", file_size());
+    // sled frees a segment only after its threads and all readers of this process have moved on, so on a busy machine it
+    // first takes some of the three that are reserved for it. Without reuse, the file and its spare space grow without end.
+    let size_max = size.next_multiple_of(SEGMENT_SIZE as u64) + 3 * SEGMENT_SIZE as u64;
+    assert!(file_size() <= size_max, "it grew from {size} to {} bytes", file_size());
 }
 
 /// The power fails while the database saves a full file, and again before the next process has done it.
