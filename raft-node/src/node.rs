@@ -7,6 +7,7 @@
 //! Only these two types name the state machine's type. Everything below them holds an `AnyMachine`, so
 //! Raft is compiled once, in this crate, and not again for each machine.
 
+mod notes;
 mod size;
 
 use std::collections::{BTreeMap, BTreeSet};

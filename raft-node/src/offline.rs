@@ -225,7 +225,7 @@ async fn restore_input(
 ) -> Result<Founded, StartError> {
     let host = empty(runtime, disk, machine)?;
     host.snapshots.load(snapshot.into()).await.map_err(StartError::from_io)?;
-    establish(runtime, disk, host, founder, true).await.map_err(StartError::from_io)
+    establish(runtime, disk, host, founder, &[], true).await.map_err(StartError::from_io)
 }
 
 /// Initializes an empty disk for the founder of a new cluster, with the rows that `machine` makes of these
@@ -242,18 +242,78 @@ pub async fn import<S: StateMachine>(
     machine: Arc<S>,
     founder: &Founder,
 ) -> Result<Founded, StartError> {
-    let mut host = empty(runtime, disk, machine)?;
-    host.begin_after(revision).map_err(StartError::from_io)?;
-    let raise = Order::Raise { level: host.machine.level_max() };
-    let submit = |command: io::Result<Bytes>| command.map(|body| Order::Submit { wall_ms: 0, body });
-    let orders = (1..).zip(std::iter::once(Ok(raise)).chain(commands.map(submit)));
-    let entries = orders.map(|(index, order)| {
-        let content = EntryContent::encode_order(&order?, 0).map_err(io::Error::other)?;
-        let id = LogId::new(LeaderIdOf::<TypeConfig> { term: 1, node_id: founder.id }, index);
-        Ok((EntryOf::<TypeConfig>::new(id, EntryPayload::Normal(Proposal(content))), None))
-    });
-    host.apply(stream::iter(entries)).await.map_err(StartError::from_io)?;
-    establish(runtime, disk, host, founder, false).await.map_err(StartError::from_io)
+    let mut importer = Importer::begin(runtime, disk, machine, revision + 1, founder).await?;
+    importer.apply(commands).await?;
+    importer.finish(&[]).await
+}
+
+/// Import whose commands arrive in steps, as [`import`].
+#[doc(hidden)]
+pub struct Importer<'a> {
+    runtime: &'a Runtime,
+    disk: &'a Disk,
+    founder: &'a Founder,
+    host: AnyHost,
+}
+
+impl<'a> Importer<'a> {
+    /// Begins with an empty state at `revision`, which is at least 1.
+    ///
+    /// # Errors
+    /// Fails if the disk is not empty, or fails.
+    pub async fn begin(
+        runtime: &'a Runtime,
+        disk: &'a Disk,
+        machine: Arc<dyn StateMachine>,
+        revision: u64,
+        founder: &'a Founder,
+    ) -> Result<Self, StartError> {
+        let host = empty(runtime, disk, machine)?;
+        // The entry that raises the level counts as a revision.
+        host.begin_after(revision.saturating_sub(1)).map_err(StartError::from_io)?;
+        let raise = Order::Raise { level: host.machine.level_max() };
+        let mut importer = Self { runtime, disk, founder, host };
+        importer.apply_orders([Ok(raise)].into_iter()).await?;
+        Ok(importer)
+    }
+
+    /// Applies commands, and then drops the history that they have made.
+    ///
+    /// # Errors
+    /// Fails if the disk fails, or with the error of a command.
+    pub async fn apply(
+        &mut self,
+        commands: impl Iterator<Item = io::Result<Bytes>> + Send,
+    ) -> Result<(), StartError> {
+        self.apply_orders(commands.map(|command| command.map(|body| Order::Submit { wall_ms: 0, body })))
+            .await?;
+        self.host.forget_history().map_err(StartError::from_io)
+    }
+
+    /// Marks the disk as the founder's. The founder adds the nodes at the addresses `awaited` once they run.
+    ///
+    /// # Errors
+    /// Fails if the disk fails.
+    pub async fn finish(mut self, awaited: &[String]) -> Result<Founded, StartError> {
+        // The id of a member is made of the index of an entry. These entries change nothing.
+        self.apply_orders(awaited.iter().map(|_| Ok(Order::Retain(None)))).await?;
+        let Self { runtime, disk, founder, host } = self;
+        establish(runtime, disk, host, founder, awaited, false).await.map_err(StartError::from_io)
+    }
+
+    async fn apply_orders(
+        &mut self,
+        orders: impl Iterator<Item = io::Result<Order>> + Send,
+    ) -> Result<(), StartError> {
+        let leader = LeaderIdOf::<TypeConfig> { term: 1, node_id: self.founder.id };
+        let first = self.host.applied().index().unwrap_or(0) + 1;
+        let entries = (first..).zip(orders).map(move |(index, order)| {
+            let content = EntryContent::encode_order(&order?, 0).map_err(io::Error::other)?;
+            let payload = EntryPayload::Normal(Proposal(content));
+            Ok((EntryOf::<TypeConfig>::new(LogId::new(leader, index), payload), None))
+        });
+        self.host.apply(stream::iter(entries)).await.map_err(StartError::from_io)
+    }
 }
 
 /// Initializes an empty disk for the founder of a new cluster, with all data on `old`, the disk of a member
@@ -283,7 +343,7 @@ pub async fn recover<S: StateMachine>(
         Ok(host.applied().revision == committed)
     };
     let keeps_history = copied.await.map_err(StartError::from_io)?;
-    establish(runtime, disk, host, founder, keeps_history).await.map_err(StartError::from_io)
+    establish(runtime, disk, host, founder, &[], keeps_history).await.map_err(StartError::from_io)
 }
 
 /// Turns the state in `host` into that of a new cluster, and the disk into that of its founder. Both are
@@ -293,14 +353,15 @@ async fn establish(
     disk: &Disk,
     host: AnyHost,
     founder: &Founder,
+    awaited: &[String],
     keeps_history: bool,
 ) -> io::Result<Founded> {
     let cluster = runtime.random_u128();
     let mut identity = Identity::draw(runtime, founder.id);
     identity.cluster = Some(cluster);
     let member = Member { incarnation: identity.incarnation, address: founder.address.clone() };
-    let step = least_revision(runtime.wall_ms()).saturating_sub(host.applied().revision).max(REVISION_STEP);
-    let last = host.establish_anew(cluster, step, (founder.id, member))?;
+    let step = revisions_to_skip(host.applied().revision, runtime.wall_ms());
+    let last = host.establish_anew(cluster, step, (founder.id, member), awaited)?;
     if !keeps_history {
         host.forget_history()?;
     }
@@ -309,6 +370,20 @@ async fn establish(
     identity.store(disk).await?;
     let StateSummary { rows, revision, .. } = summary(&host)?;
     Ok(Founded { cluster, index: last.index, revision, rows })
+}
+
+/// Returns the number of revisions that a cluster skips if it is founded at this time from a state at `revision`.
+#[doc(hidden)]
+pub fn revisions_to_skip(revision: u64, wall_ms: u64) -> u64 {
+    let least = least_revision(wall_ms);
+    if least == 0 {
+        return REVISION_STEP;
+    }
+    // A cluster that was restored recently is near `least` already. Whole steps above `least` keep two restores of its
+    // backup apart, as their times are.
+    let lacking = revision.saturating_add(REVISION_STEP).saturating_sub(least);
+    let first = least.saturating_add(lacking.div_ceil(REVISION_STEP).saturating_mul(REVISION_STEP));
+    first.saturating_sub(revision).max(REVISION_STEP)
 }
 
 /// Returns the least revision of a cluster that is founded at this time. The same backup can be restored
@@ -370,3 +445,23 @@ const LEAST_REVISION_BEGIN_MS: u64 = 1_735_689_600_000;
 /// Revisions that a cluster can have per millisecond on average, without those of a later restore reaching
 /// them.
 const REVISIONS_PER_MS_MAX: u64 = 100;
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_backup_of_a_restored_cluster_that_is_restored_twice_repeats_no_revision() {
+        let restore = |revision, wall_ms| revision + revisions_to_skip(revision, wall_ms);
+        let mut wall_ms = 1_800_000_000_000;
+        let mut backup = 500;
+        for _ in 0..4 {
+            let first = restore(backup, wall_ms);
+            let second = restore(backup, wall_ms + 60_000);
+            assert!(first >= backup + REVISION_STEP);
+            assert!(second >= first + 60_000 * REVISIONS_PER_MS_MAX, "{first} and {second}");
+            backup = second + 500;
+            wall_ms += 120_000;
+        }
+    }
+}

@@ -16,6 +16,7 @@ mod forget;
 mod held_export;
 mod history;
 mod marks;
+mod notes;
 mod offline;
 mod pinned;
 mod pins;
@@ -49,6 +50,7 @@ pub use self::export::ExportedRow;
 pub use self::held_export::Export;
 pub use self::history::{Compacted, RowChange};
 pub(crate) use self::marks::Mark;
+pub use self::notes::Note;
 pub use self::pins::{Pin, PinError};
 pub use self::raft::{SnapshotBuilder, SnapshotSource};
 use self::snapshots::Snapshots;
@@ -221,6 +223,23 @@ impl<S: StateMachine> Host<S> {
         pinned::read_pinned(&View::of(&replica), &replica.pinned, pin, read)
     }
 
+    /// Keeps the newest notes from now on, up to `size_max` bytes.
+    pub(crate) fn keep_notes(&self, size_max: usize) {
+        self.core.replica_mut().notes.size_max = size_max;
+    }
+
+    /// Returns the notes of the entries after `index`, or `None` if some are not kept.
+    pub(crate) fn notes_after(&self, index: u64) -> Option<Vec<Note>> {
+        self.core.replica().notes.after(index)
+    }
+
+    /// Returns the watermark, unless its revision is ahead of its entry: while a bulk removal is being settled, or
+    /// after an entry has failed.
+    pub(crate) fn settled(&self) -> Option<Applied> {
+        let replica = self.core.replica();
+        (!replica.is_torn && replica.versions.unsettled_revision().is_none()).then_some(replica.applied)
+    }
+
     /// Ends the pins of stalled readers, and those whose space the disk needs. Call it once per second.
     pub(crate) fn check_pins(&self) {
         if self.core.replica().pinned.is_empty() {
@@ -246,6 +265,12 @@ impl<S: StateMachine> Host<S> {
     /// keys.
     pub fn index_size(&self) -> usize {
         self.core.replica().versions.memory_size()
+    }
+
+    /// Returns the number of the last applied entry.
+    pub(crate) fn entry_number(&self) -> u64 {
+        let head = &self.core.replica().head;
+        head.entry_number(head.last_applied.map_or(0, |last| last.index))
     }
 
     /// Returns the format level of the state.

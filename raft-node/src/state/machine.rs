@@ -5,6 +5,7 @@ use std::ops::ControlFlow;
 
 use bytes::Bytes;
 
+pub use self::copied::CopiedRows;
 pub use self::memo::Memo;
 pub use self::row_set::{Removed, RowSet};
 pub use self::versioned::{
@@ -14,6 +15,7 @@ pub use self::versioned::{
 use crate::command::{COMMAND_SIZE_MAX, SESSIONS_MAX};
 use crate::state::head::LEVEL;
 
+mod copied;
 mod memo;
 mod row_set;
 mod versioned;

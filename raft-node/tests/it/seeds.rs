@@ -2,7 +2,8 @@
 
 use std::ops::Range;
 
-/// Returns the first two of `seeds`, which keeps `cargo test` short. With `ALL_SEEDS=1`, as in CI, returns all.
+/// Returns the first two of `seeds`, which keeps `cargo test` short. With `ALL_SEEDS=1`, as in `.ci/search`,
+/// returns all.
 pub(crate) fn chosen(seeds: Range<u64>) -> impl Iterator<Item = u64> {
     let count = if std::env::var_os("ALL_SEEDS").is_some() { usize::MAX } else { 2 };
     seeds.take(count)

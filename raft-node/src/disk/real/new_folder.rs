@@ -37,10 +37,7 @@ impl NewFolder {
         let made = missing_folders(folder);
         fs::create_dir_all(folder).map_err(unusable)?;
         if !is_unfinished(folder) {
-            if !is_empty(folder).map_err(unusable)? {
-                let reason = "it is not empty, and nothing is overwritten";
-                return Err(unusable(io::Error::new(io::ErrorKind::AlreadyExists, reason)));
-            }
+            Self::check(folder)?;
             let mark = folder.join(FILE);
             File::create(&mark).and_then(|_| sync_new(&[&mark, folder])).map_err(unusable)?;
         }
@@ -50,6 +47,20 @@ impl NewFolder {
         let lock = Lock::take(folder)?;
         clear(folder).map_err(unusable)?;
         Ok(Self { folder: folder.to_owned(), disk: open_locked(folder, lock, None)? })
+    }
+
+    /// Checks, without changing anything, that [`NewFolder::make`] would overwrite nothing.
+    ///
+    /// # Errors
+    /// As [`NewFolder::make`].
+    #[doc(hidden)]
+    pub fn check(folder: &Path) -> Result<(), OpenError> {
+        let unusable = |error| OpenError::Unusable { folder: folder.to_owned(), error };
+        if folder.exists() && !is_unfinished(folder) && !is_empty(folder).map_err(unusable)? {
+            let reason = "it is not empty, and nothing is overwritten";
+            return Err(unusable(io::Error::new(io::ErrorKind::AlreadyExists, reason)));
+        }
+        Ok(())
     }
 
     /// Returns the disk to fill.

@@ -142,6 +142,12 @@ impl Chain {
         }
     }
 
+    /// Returns the size of the value in memory.
+    pub(super) fn value_size(&self) -> usize {
+        let shared = if let Self::Many(many) = self { many.shared.len() } else { 0 };
+        self.newest().parts().1.len() + shared
+    }
+
     /// Returns the newest version, which may be a removal.
     pub(super) fn version(&self) -> Version {
         self.newest().parts().0.version

@@ -198,6 +198,7 @@ impl Core {
             new.versions.swap_changes(&mut replica.versions);
             new.history.add(Vec::new(), revision);
         }
+        new.notes.size_max = replica.notes.size_max;
         self.saved.store(entry_count(&new), Ordering::Relaxed);
         let old = (mem::replace(&mut *replica, new), mem::replace(&mut *sessions, table));
         drop(replica);

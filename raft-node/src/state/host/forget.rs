@@ -104,7 +104,7 @@ impl Replica {
         Ok(work)
     }
 
-    fn remove_rows(&mut self, Forgotten { key, versions, .. }: &Forgotten) -> io::Result<()> {
+    pub(super) fn remove_rows(&mut self, Forgotten { key, versions, .. }: &Forgotten) -> io::Result<()> {
         for kept in versions.iter().filter(|kept| kept.has_row()) {
             self.machine_hash = self.machine_hash.wrapping_sub(kept.hash);
             let removed_size = self.removed_size.get_mut();

@@ -13,6 +13,7 @@ use crate::disk::locked;
 pub struct Export {
     core: Arc<Core>,
     id: u64,
+    index: u64,
     revision: u64,
 }
 
@@ -29,9 +30,15 @@ impl Export {
         core.save(&mut sessions)?;
         let cursor = ExportCursor::new(&core.replica());
         let revision = core.replica().head.revision();
+        let index = core.replica().applied.index().unwrap_or_default();
         let id = locked(&core.cuts).add_export(cursor);
         drop(sessions);
-        Ok(Some(Self { core: Arc::clone(core), id, revision }))
+        Ok(Some(Self { core: Arc::clone(core), id, index, revision }))
+    }
+
+    /// Returns the index of the last entry in the exported state.
+    pub fn index(&self) -> u64 {
+        self.index
     }
 
     /// Returns the revision of the exported state.

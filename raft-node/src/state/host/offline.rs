@@ -7,9 +7,10 @@ use openraft::Membership;
 
 use super::Host;
 use super::forget::FORGOTTEN_PER_TICK;
+use crate::config::CONFIGURED_ID_MAX;
 use crate::disk::locked;
 use crate::machine::StateMachine;
-use crate::state::registry::Registry;
+use crate::state::registry::{Registration, Registry};
 use crate::types::{LogId, Member, StoredMembership};
 
 impl<S: StateMachine> Host<S> {
@@ -22,12 +23,13 @@ impl<S: StateMachine> Host<S> {
     }
 
     /// Turns the state into that of a new cluster: another id, revisions raised by `revisions`, one member,
-    /// and no sessions or registrations. Returns the last log id.
+    /// and no sessions. Only the nodes at the addresses `awaited` are registered. Returns the last log id.
     pub(crate) fn establish_anew(
         &self,
         cluster: u128,
         revisions: u64,
         (id, member): (u64, Member),
+        awaited: &[String],
     ) -> io::Result<LogId> {
         let empty = || io::Error::new(io::ErrorKind::InvalidInput, "nothing was ever applied to this state");
         let last = self.applied().log_id.ok_or_else(empty)?;
@@ -38,7 +40,15 @@ impl<S: StateMachine> Host<S> {
             }
             let head = &mut replica.head;
             head.membership = StoredMembership::new(Some(last), membership.map_err(io::Error::other)?);
-            head.registry = Registry::default();
+            // Later members get their ids from the indexes of later entries.
+            let ids = (CONFIGURED_ID_MAX + 1..).take_while(|id| *id <= CONFIGURED_ID_MAX + 1 + last.index);
+            let register = |(id, address): (u64, &String)| Registration {
+                id,
+                address: address.clone(),
+                ..Registration::default()
+            };
+            head.registry = Registry { index: 0, members: ids.zip(awaited).map(register).collect() };
+            assert_eq!(head.registry.members.len(), awaited.len(), "the log has an entry for each id");
             (head.cluster, head.revision_base) =
                 (Some(cluster), head.revision_base.saturating_add(revisions));
             if let Some(timeline) = &mut head.timeline {

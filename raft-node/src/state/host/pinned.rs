@@ -82,6 +82,11 @@ impl Pinned {
         self.begin.is_some()
     }
 
+    /// Ends all pins behind the history, because that does not continue their revisions.
+    pub(super) fn give_up(&mut self) {
+        self.begin = None;
+    }
+
     /// Copies a change that leaves the history, before the rows of its versions are removed from `tree`.
     pub(super) fn add(&mut self, tree: &Tree, history: &Versions, forgotten: &Forgotten) {
         let Forgotten { revision, key, versions } = forgotten;

@@ -8,6 +8,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use bytes::Bytes;
 
 use super::history::{History, RowChange};
+use super::notes::Notes;
 use super::pinned::Pinned;
 use super::row::{
     CLASS_HEAD, CLASS_SESSION, CLASS_VERSION, CLASS_VERSION_VALUE, CLASSES_END, Origin, Row, damaged,
@@ -38,6 +39,7 @@ pub(super) struct Replica {
     /// Changes of the plain rows: those of this round, and the earlier ones.
     pub(super) row_changes: Vec<RowChange>,
     pub(super) history: History,
+    pub(super) notes: Notes,
     /// Watermark and sessions at the end of the last round.
     pub(super) applied: Applied,
     pub(super) sessions: SessionsSummary,
@@ -128,6 +130,7 @@ impl Replica {
             pinned,
             machine_hash: head.rows_hash.wrapping_sub(table.hash()),
             history: History::new(head.revision()),
+            notes: Notes::new(head.last_applied.map_or(0, |last| last.index)),
             head,
             memo: Memo::default(),
             row_changes: Vec::new(),

@@ -325,6 +325,17 @@ impl Versions {
         }
     }
 
+    /// Removes a row without a change. The history must be empty, so that the row has only one version.
+    pub(super) fn discard(&mut self, key: &[u8]) -> Option<Forgotten> {
+        assert!(self.changes.is_empty(), "the history is empty");
+        let (key, chain) = self.rows.remove_entry(key)?;
+        let (kept, _) = chain.newest().parts();
+        self.tags.change(&key, kept.version.tag, 0);
+        self.keys_size -= key.len();
+        self.values_size -= chain.value_size();
+        Some(Forgotten { revision: kept.version.revision, key, versions: SmallVec::from_slice(&[kept]) })
+    }
+
     /// Removes the oldest change from the history, if it has this revision.
     pub(super) fn forget_change(&mut self, revision: u64) -> Option<Forgotten> {
         let ChangedRow { key, .. } = self.changes.pop_front_if(|change| change.revision == revision)?;

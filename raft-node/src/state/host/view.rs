@@ -1,6 +1,7 @@
 //! Rows of the machine, as a reader sees them, or the command of one entry with its own changes.
 
 mod bulk;
+mod copied;
 
 use std::io;
 use std::ops::{ControlFlow, Deref};
@@ -9,13 +10,14 @@ use bytes::Bytes;
 
 use super::chain::Kept;
 use super::history::RowChange;
+use super::notes::Note;
 use super::replica::Replica;
 use super::row::{CLASS_USER, CLASS_VERSION, CLASS_VERSION_VALUE, Origin, damaged, key_of};
 use super::tree::Tree;
 use super::version_row::{VersionRow, version_key};
 use crate::machine::{
-    Memo, Moment, ROW_KEY_SIZE_MAX, ROW_VALUE_SIZE_MAX, Removed, RowSet, RowVisitor, Rows, RowsRead, Span,
-    Version, VersionVisitor, VersionedRows, VersionsRead, WRITER_SIZE_MAX, Written,
+    CopiedRows, Memo, Moment, ROW_KEY_SIZE_MAX, ROW_VALUE_SIZE_MAX, Removed, RowSet, RowVisitor, Rows,
+    RowsRead, Span, Version, VersionVisitor, VersionedRows, VersionsRead, WRITER_SIZE_MAX, Written,
 };
 use crate::plant;
 use crate::state::head::{LARGE_LEVEL, RETENTION_LEVEL, Timeline, WRITERS_LEVEL};
@@ -363,6 +365,24 @@ impl VersionedRows for View<&mut Replica> {
             self.seal_bulk();
             self.has_revision = false;
         }
+    }
+
+    fn resume_revision(&mut self) {
+        self.has_revision = true;
+    }
+
+    fn copied(&mut self) -> Option<&mut dyn CopiedRows> {
+        Some(self)
+    }
+
+    fn note(&mut self, content: Bytes) {
+        self.replica.notes.add(Note {
+            index: self.origin.index,
+            revision: self.timeline.revision,
+            is_late: !self.has_revision,
+            wall_ms: self.moment.wall_ms,
+            content,
+        });
     }
 
     fn set_writer(&mut self, mut writer: Bytes) {

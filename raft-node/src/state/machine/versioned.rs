@@ -9,6 +9,7 @@ use std::ops::ControlFlow;
 
 use bytes::Bytes;
 
+use super::copied::CopiedRows;
 use super::memo::Memo;
 use super::row_set::{Removed, RowSet};
 use super::{Rows, RowsRead};
@@ -224,6 +225,21 @@ pub trait VersionedRows: Rows + VersionsRead {
 
     /// Ends the present revision: later changes of this command get the next one.
     fn end_revision(&mut self);
+
+    /// Gives the next changes the last revision of the command before. This is only for an import, which nothing reads
+    /// meanwhile, and whose revisions may be larger than a command.
+    #[doc(hidden)]
+    fn resume_revision(&mut self) {}
+
+    /// Returns these rows as a copy of another store, if they can be one.
+    #[doc(hidden)]
+    fn copied(&mut self) -> Option<&mut dyn CopiedRows> {
+        None
+    }
+
+    /// Reports a change of plain rows to the readers of [`Node::notes_after`](crate::Node::notes_after).
+    #[doc(hidden)]
+    fn note(&mut self, _content: Bytes) {}
 
     /// Names the writer of the changes that this command makes from now on. The name is stored with each
     /// version, beginning with format level 6, and cut to [`WRITER_SIZE_MAX`] bytes.

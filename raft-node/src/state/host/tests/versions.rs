@@ -515,7 +515,7 @@ fn kept(host: &Host<Steps>, revisions: &[u64]) -> Vec<u64> {
 fn revisions_that_a_restored_cluster_skipped_are_not_kept_on_any_node() {
     const STEP: u64 = REVISION_STEP;
     let member = Member { incarnation: 1, address: "127.0.0.1:1".to_owned() };
-    let establish_anew = |host: &Host<Steps>| host.establish_anew(5, STEP, (1, member.clone())).unwrap();
+    let establish_anew = |host: &Host<Steps>| host.establish_anew(5, STEP, (1, member.clone()), &[]).unwrap();
     let disk = TestDisk::default();
     let backup = host(&disk, ALL);
     backup.run(vec![raise(1), submit(2, "set a 1 1"), submit(3, "set a 1 2")], 9);
@@ -555,7 +555,7 @@ fn a_recovered_state_without_its_history_is_whole() {
     host_one.run(entries, 50);
     let newest = host_one.applied().revision;
     let member = Member { incarnation: 1, address: "127.0.0.1:1".to_owned() };
-    host_one.establish_anew(5, REVISION_STEP, (1, member)).unwrap();
+    host_one.establish_anew(5, REVISION_STEP, (1, member), &[]).unwrap();
     host_one.forget_history().unwrap();
     let present = model.remove(&newest).unwrap();
     let model = Model::from([(newest + REVISION_STEP, present)]);
