@@ -1,0 +1,44 @@
+//! Errors of reading backups.
+
+use std::fmt;
+use std::io;
+
+/// Reason why a backup cannot be read.
+#[derive(Debug)]
+pub enum Error {
+    /// The target failed. Another attempt may succeed.
+    Target(io::Error),
+    /// An object is missing, or does not hold what was uploaded.
+    Damaged {
+        /// Name of the object.
+        object: String,
+        /// End of a sentence that begins with that name.
+        reason: String,
+    },
+    /// The backups do not have the requested state. The text says why, and what they have.
+    Unreachable(String),
+}
+
+impl Error {
+    pub(crate) fn damaged(object: &str, reason: impl Into<String>) -> Self {
+        Self::Damaged { object: object.to_owned(), reason: reason.into() }
+    }
+}
+
+impl fmt::Display for Error {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Target(error) => error.fmt(f),
+            Self::Damaged { object, reason } => write!(f, "{object} {reason}"),
+            Self::Unreachable(reason) => f.write_str(reason),
+        }
+    }
+}
+
+impl std::error::Error for Error {}
+
+impl From<io::Error> for Error {
+    fn from(error: io::Error) -> Self {
+        Self::Target(error)
+    }
+}

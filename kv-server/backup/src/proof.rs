@@ -1,0 +1,182 @@
+//! Search for a chain that really has a state: it is read whole, and damaged pieces are avoided if that is possible.
+
+use chrono::{DateTime, SecondsFormat};
+
+use crate::archive::Archive;
+use crate::catalogue::{Catalogue, Chain, Piece, Shortfall, Until};
+use crate::error::Error;
+use crate::reader::{Reached, Reader};
+use crate::record::Record;
+
+/// Chain that was read without an error.
+#[derive(Clone, Debug)]
+pub struct Proof {
+    /// Chain.
+    pub chain: Chain,
+    /// State that it leads to.
+    pub reached: Reached,
+    /// Number of keys in the full snapshot.
+    pub key_count: u64,
+    /// Sentences about damaged pieces that the chain avoids.
+    pub avoided: Vec<String>,
+}
+
+/// Finds and reads a chain with the requested state.
+///
+/// # Errors
+/// Fails if the target does. If there is no such chain, [`Error::Unreachable`] names what is damaged or missing, and
+/// the last revision before it that can be restored.
+pub async fn prove(archive: &Archive, mut catalogue: Catalogue, until: Until) -> Result<Proof, Error> {
+    let keys = archive.keys();
+    catalogue.exclude(|Piece { path, key_id, .. }| {
+        (!keys.has(key_id))
+            .then(|| format!("{path} needs the backup key {key_id}, but the key file has {}", keys.id()))
+    });
+    let mut shortfall = match search(archive, &mut catalogue, until).await? {
+        Ok(proof) => return Ok(proof),
+        Err(shortfall) => shortfall,
+    };
+    let cause = cause(&catalogue, &shortfall, until);
+    if shortfall == Shortfall::TooEarly {
+        return Err(Error::Unreachable(cause));
+    }
+    // The advice must hold, so that chain is read too. It may be damaged in turn.
+    while let Shortfall::Ends { last, .. } = shortfall {
+        match search(archive, &mut catalogue, Until::Revision(last.end.revision)).await? {
+            Ok(Proof { reached: Reached { revision, time_ms }, .. }) => {
+                let advice =
+                    format!("the last revision that can be reached is {revision}, of {}", time(time_ms));
+                return Err(Error::Unreachable(format!("{cause}; {advice}")));
+            }
+            Err(earlier) => shortfall = earlier,
+        }
+    }
+    Err(Error::Unreachable(format!("{cause}; no earlier revision can be reached")))
+}
+
+/// Reads chains until one is sound. Each damaged piece is excluded from `catalogue`.
+async fn search(
+    archive: &Archive,
+    catalogue: &mut Catalogue,
+    until: Until,
+) -> Result<Result<Proof, Shortfall>, Error> {
+    let mut avoided = Vec::new();
+    loop {
+        let chain = match catalogue.chain_until(until) {
+            Ok(chain) => chain,
+            Err(shortfall) => return Ok(Err(shortfall)),
+        };
+        match read(archive, &chain, until).await {
+            Ok((reached, key_count)) => {
+                // A newer snapshot that the listing shows to be broken is worth a word, too.
+                let skipped = catalogue.broken.iter().filter(|(piece, problem)| {
+                    piece.end > chain.full.end && piece.end <= chain.last().end && !avoided.contains(problem)
+                });
+                let skipped: Vec<String> = skipped.map(|(_, problem)| problem.clone()).collect();
+                avoided.extend(skipped);
+                return Ok(Ok(Proof { chain, reached, key_count, avoided }));
+            }
+            Err(Error::Damaged { object, reason }) => {
+                let problem = format!("{object} {reason}");
+                let path = object.rsplit_once('/').and_then(|(folder, name)| {
+                    name.split_once('.').map(|(piece, _)| format!("{folder}/{piece}"))
+                });
+                let broken_count = catalogue.broken.len();
+                catalogue.exclude(|piece| (Some(&piece.path) == path.as_ref()).then(|| problem.clone()));
+                assert!(catalogue.broken.len() > broken_count, "{object} belongs to a piece of the chain");
+                avoided.push(problem);
+            }
+            Err(error) => return Err(error),
+        }
+    }
+}
+
+/// Reads a chain. Returns the state that it leads to, and the number of keys in its snapshot.
+async fn read(archive: &Archive, chain: &Chain, until: Until) -> Result<(Reached, u64), Error> {
+    let mut reader = Reader::new(archive, chain, until)?;
+    let mut key_count = 0;
+    while let Some(batch) = reader.next().await? {
+        if batch.is_full {
+            key_count +=
+                batch.records.iter().filter(|record| matches!(record, Record::Key(_))).count() as u64;
+        }
+    }
+    Ok((reader.reached(), key_count))
+}
+
+/// Returns a sentence that says why a state cannot be reached.
+fn cause(catalogue: &Catalogue, shortfall: &Shortfall, until: Until) -> String {
+    let mut broken = catalogue.broken.iter();
+    match shortfall {
+        Shortfall::TooEarly => {
+            let could_serve = |piece: &Piece| match until {
+                Until::Latest => true,
+                Until::Revision(revision) => piece.end.revision <= revision,
+                Until::TimeMs(time_ms) => piece.time_ms <= time_ms,
+            };
+            let full = broken.rfind(|(piece, _)| piece.begin() == piece.end && could_serve(piece));
+            match (full, catalogue.fulls.first()) {
+                (Some((_, problem)), _) => problem.clone(),
+                (None, Some(first)) => {
+                    format!(
+                        "the backups begin at revision {}, of {}",
+                        first.end.revision,
+                        time(first.time_ms)
+                    )
+                }
+                (None, None) => format!("{} has no full snapshot", catalogue.series.fulls_folder()),
+            }
+        }
+        Shortfall::Ends { last, next } => {
+            let continues = |piece: &Piece| piece.begin() <= last.end && last.end < piece.end;
+            match (broken.find(|(piece, _)| continues(piece)), next) {
+                (Some((_, problem)), _) => problem.clone(),
+                (None, Some(next)) => format!(
+                    "the changes between revisions {} and {} are missing, after the piece {}",
+                    last.end.revision, next.revision, last.path
+                ),
+                (None, None) => "the backups end before that revision".to_owned(),
+            }
+        }
+    }
+}
+
+/// Returns the series in which to look for a state, or `None` if the operator must choose.
+///
+/// A target has several after a restore, since the new cluster has a new id, but also if a cluster lost all of its
+/// data and began anew. An empty store must not pass for the latest backup then.
+pub fn choose(catalogues: &[Catalogue], until: Until) -> Option<&Catalogue> {
+    let first = |catalogue: &Catalogue| catalogue.pieces().min_by_key(|piece| piece.end).cloned();
+    let last = |catalogue: &Catalogue| catalogue.pieces().max_by_key(|piece| piece.end).cloned();
+    let spans: Vec<(&Catalogue, Piece, Piece)> =
+        catalogues.iter().filter_map(|it| Some((it, first(it)?, last(it)?))).collect();
+    if let [(only, ..)] = spans[..] {
+        return Some(only);
+    }
+    let candidates: Vec<_> = spans
+        .iter()
+        .filter(|(_, first, last)| match until {
+            Until::Latest => true,
+            Until::Revision(revision) => (first.begin().revision..=last.end.revision).contains(&revision),
+            Until::TimeMs(time_ms) => first.time_ms <= time_ms,
+        })
+        .collect();
+    // A restored cluster begins after the end of its source, far above its revisions.
+    let is_superseded = |last: &Piece| {
+        candidates.iter().any(|(_, first, _)| {
+            first.time_ms > last.time_ms
+                && first.end.revision.saturating_sub(last.end.revision) >= RESTORE_STEP_MIN
+        })
+    };
+    let mut current = candidates.iter().filter(|(.., last)| !is_superseded(last));
+    let (chosen, ..) = current.next()?;
+    current.next().is_none().then_some(*chosen)
+}
+
+fn time(time_ms: u64) -> String {
+    let time = i64::try_from(time_ms).ok().and_then(DateTime::from_timestamp_millis).unwrap_or_default();
+    time.to_rfc3339_opts(SecondsFormat::Millis, true)
+}
+
+/// Half of the revisions that a restore skips. It may go back to an earlier moment, and skips from there.
+const RESTORE_STEP_MIN: u64 = 500_000_000_000;

@@ -1,0 +1,165 @@
+//! Records of a chain in their order, up to a state. It holds a few parts in memory, however long the chain is.
+
+use bytes::Bytes;
+use futures_util::stream::{self, BoxStream, StreamExt};
+
+use crate::archive::Archive;
+use crate::catalogue::{Chain, Piece, Until};
+use crate::error::Error;
+use crate::name::{Kind, Position};
+use crate::record::Record;
+
+/// Records of one part.
+#[derive(Debug)]
+pub struct Batch {
+    /// They belong to the full snapshot, and not to the changes after it.
+    pub is_full: bool,
+    /// Records that are new and not beyond the requested state, without [`Record::Step`].
+    pub records: Vec<Record>,
+}
+
+/// State after the records that were read.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Reached {
+    /// Revision of the last change of keys.
+    pub revision: u64,
+    /// Time of the last change or of the full snapshot, in milliseconds since the Unix epoch.
+    pub time_ms: u64,
+}
+
+/// Reader of a chain.
+pub struct Reader {
+    parts: BoxStream<'static, Result<Downloaded, Error>>,
+    until: Until,
+    /// End of the last piece that was read whole. A segment may repeat changes up to it.
+    known: Position,
+    reached: Reached,
+    /// The present revision or step was read before.
+    is_repeated: bool,
+    is_done: bool,
+}
+
+/// Part of a piece, before its download.
+struct Wanted {
+    name: String,
+    size: u64,
+    key_id: String,
+    is_full: bool,
+    /// End of the piece, if this is its last part.
+    end: Option<Position>,
+}
+
+struct Downloaded {
+    part: Wanted,
+    content: Bytes,
+}
+
+impl Reader {
+    /// Starts to read a chain of a [`Catalogue`](crate::Catalogue).
+    ///
+    /// # Errors
+    /// Fails if a part is not listed.
+    pub fn new(archive: &Archive, chain: &Chain, until: Until) -> Result<Self, Error> {
+        let mut wanted = Vec::new();
+        for piece in [&chain.full].into_iter().chain(&chain.segments) {
+            wanted.extend(parts_of(piece)?);
+        }
+        let archive = archive.clone();
+        let download = move |part: Wanted| {
+            let archive = archive.clone();
+            async move {
+                let content = archive.get(&part.name, part.size, &part.key_id).await?;
+                Ok(Downloaded { part, content })
+            }
+        };
+        Ok(Self {
+            parts: stream::iter(wanted).map(download).buffered(DOWNLOADS_MAX).boxed(),
+            until,
+            known: chain.full.end,
+            reached: Reached { revision: chain.full.end.revision, time_ms: chain.full.time_ms },
+            is_repeated: false,
+            is_done: false,
+        })
+    }
+
+    /// Returns the state after the records so far.
+    pub fn reached(&self) -> Reached {
+        self.reached
+    }
+
+    /// Returns the next records, or `None` once the requested state is reached.
+    ///
+    /// # Errors
+    /// Fails if the target does, or if a part is missing or damaged.
+    pub async fn next(&mut self) -> Result<Option<Batch>, Error> {
+        if self.is_done {
+            return Ok(None);
+        }
+        let Some(downloaded) = self.parts.next().await else { return Ok(None) };
+        let Downloaded { part, mut content } = downloaded?;
+        let mut records = Vec::new();
+        while !content.is_empty() && !self.is_done {
+            let record = Record::decode(&mut content)
+                .ok_or_else(|| Error::damaged(&part.name, "has a record that needs a newer version"))?;
+            if part.is_full || self.accept(&record, &part.name)? {
+                records.push(record);
+            }
+        }
+        if let Some(end) = part.end.filter(|_| !self.is_done) {
+            if self.reached.revision != end.revision {
+                return Err(self.lacks_revision(&part.name));
+            }
+            self.known = end;
+        }
+        Ok(Some(Batch { is_full: part.is_full, records }))
+    }
+
+    /// Follows a record of a segment. Returns whether it is passed on.
+    fn accept(&mut self, record: &Record, object: &str) -> Result<bool, Error> {
+        let (time_ms, is_after_revision) = match *record {
+            Record::Revision { revision, time_ms } => {
+                self.is_repeated = revision <= self.known.revision;
+                (time_ms, true)
+            }
+            Record::Step { index, time_ms, is_late } => {
+                self.is_repeated = index <= self.known.index;
+                (time_ms, is_late)
+            }
+            _ => return Ok(!self.is_repeated),
+        };
+        if self.is_repeated {
+            return Ok(false);
+        }
+        self.is_done = match self.until {
+            Until::Latest => false,
+            Until::Revision(revision) => is_after_revision && self.reached.revision == revision,
+            Until::TimeMs(until_ms) => is_after_revision && time_ms > until_ms,
+        };
+        if self.is_done {
+            return Ok(false);
+        }
+        self.reached.time_ms = time_ms;
+        let Record::Revision { revision, .. } = *record else { return Ok(false) };
+        if revision != self.reached.revision + 1 {
+            return Err(self.lacks_revision(object));
+        }
+        self.reached.revision = revision;
+        Ok(true)
+    }
+
+    fn lacks_revision(&self, object: &str) -> Error {
+        Error::damaged(object, format!("does not continue revision {}", self.reached.revision))
+    }
+}
+
+fn parts_of(piece: &Piece) -> Result<Vec<Wanted>, Error> {
+    let parts = piece.parts().map_err(|name| Error::damaged(&name, "is missing"))?;
+    let is_full = piece.kind == Kind::Full;
+    let wanted = |(name, size)| Wanted { name, size, key_id: piece.key_id.clone(), is_full, end: None };
+    let mut parts: Vec<Wanted> = parts.into_iter().map(wanted).collect();
+    parts.last_mut().expect("a piece has a last part").end = Some(piece.end);
+    Ok(parts)
+}
+
+/// Number of parts that are downloaded at once. Most segments are small, so the round trips dominate.
+const DOWNLOADS_MAX: usize = 8;

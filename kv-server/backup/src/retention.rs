@@ -1,0 +1,84 @@
+//! Removal of old backups.
+
+use std::collections::BTreeMap;
+use std::io;
+
+use crate::archive::Archive;
+use crate::catalogue::{Catalogue, Piece};
+use crate::name::{HOUR_MS, Series};
+
+/// Numbers of hours, days and weeks whose first full snapshot is kept. Only periods that have one count, so neither a
+/// pause of the backups nor a wrong clock makes old ones go.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Keep {
+    /// Hours, at least one. All changes since the first of these snapshots are kept too.
+    pub hours: usize,
+    /// Days, in UTC.
+    pub days: usize,
+    /// Weeks, which begin on Monday.
+    pub weeks: usize,
+}
+
+impl Default for Keep {
+    fn default() -> Self {
+        Self { hours: 24, days: 7, weeks: 4 }
+    }
+}
+
+/// Removes the pieces that are not kept. Call this only after a full snapshot was uploaded and verified: the newest one
+/// always stays with its changes, so that there is a chain that can be restored.
+///
+/// # Errors
+/// Fails if the target does.
+pub async fn prune(archive: &Archive, series: Series, keep: Keep) -> io::Result<()> {
+    let catalogue = Catalogue::load(archive, series).await?;
+    for piece in outdated(&catalogue, keep) {
+        piece.remove(archive).await?;
+    }
+    Ok(())
+}
+
+/// Returns the pieces to remove.
+fn outdated(catalogue: &Catalogue, keep: Keep) -> Vec<&Piece> {
+    let Some(newest) = catalogue.fulls.last() else { return Vec::new() };
+    let hourly = first_of_periods(catalogue, keep.hours.max(1), |time_ms| time_ms / HOUR_MS);
+    let daily = first_of_periods(catalogue, keep.days, |time_ms| time_ms / DAY_MS);
+    // The Unix epoch was a Thursday.
+    let weekly = first_of_periods(catalogue, keep.weeks, |time_ms| (time_ms / DAY_MS + 3) / 7);
+    // From here on, every moment stays restorable.
+    let window = hourly.iter().map(|full| full.end).fold(newest.end, Ord::min);
+    let mut outdated = Vec::new();
+    let mut reached = None;
+    for full in &catalogue.fulls {
+        let is_scheduled = [&hourly, &daily, &weekly].iter().any(|kept| kept.contains(&full));
+        // The changes after a gap are of no use without the snapshot that follows it.
+        let follows_gap = full.end >= window && reached < Some(full.end);
+        if !is_scheduled && !follows_gap && full != newest {
+            outdated.push(full);
+        } else if follows_gap {
+            reached = Some(catalogue.chain_from(full).last().end);
+        }
+    }
+    let broken = catalogue.broken.iter().map(|(piece, _)| piece);
+    outdated.extend(catalogue.segments.iter().chain(broken).filter(|piece| piece.end <= window));
+    // Another node may still be uploading the recent ones.
+    let is_abandoned =
+        |piece: &&Piece| piece.end < newest.end && piece.time_ms.saturating_add(DAY_MS) < newest.time_ms;
+    outdated.extend(catalogue.unfinished.iter().filter(is_abandoned));
+    outdated
+}
+
+/// Returns the first full snapshot in each of the last `count` periods that have one.
+fn first_of_periods(catalogue: &Catalogue, count: usize, period_of: impl Fn(u64) -> u64) -> Vec<&Piece> {
+    let mut firsts = BTreeMap::new();
+    for full in &catalogue.fulls {
+        firsts.entry(period_of(full.time_ms)).or_insert(full);
+    }
+    // The log decides which are the last ones: a clock may have been ahead.
+    let mut firsts: Vec<&Piece> = firsts.into_values().collect();
+    firsts.sort_by_key(|full| std::cmp::Reverse(full.end));
+    firsts.truncate(count);
+    firsts
+}
+
+const DAY_MS: u64 = 24 * HOUR_MS;

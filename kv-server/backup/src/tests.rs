@@ -1,0 +1,351 @@
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use rpc_core::security::{KeySet, SharedKey};
+use rpc_core::sim::World;
+
+use super::*;
+use crate::writer::PART_SIZE_FULL;
+
+const SERIES: Series = Series { cluster: 7, rollbacks: 0 };
+const HOUR: Duration = Duration::from_secs(3_600);
+
+/// Backups of a store in which revision N sets the key `k` to N, at index 10 N.
+#[derive(Clone)]
+struct Site {
+    memory: Arc<Memory>,
+    archive: Archive,
+    series: Series,
+}
+
+fn keys(byte: u8) -> Keys {
+    Keys::new(&KeySet::one(SharedKey::new([byte; 32])))
+}
+
+fn on_site<F: Future<Output = ()> + Send + 'static>(test: impl FnOnce(Site) -> F) {
+    let world = World::new(1);
+    let memory = Arc::new(Memory::default());
+    let archive = Archive::new(world.observer(), Arc::clone(&memory) as _, keys(1));
+    world.run(test(Site { memory, archive, series: SERIES }));
+}
+
+fn at(revision: u64) -> Position {
+    Position { index: 10 * revision, revision }
+}
+
+fn version(revision: u64, value: Bytes) -> Record {
+    Record::Key(KeyVersion {
+        key: "k".into(),
+        value,
+        created: 1,
+        modified: revision,
+        version: revision,
+        lease: 0,
+    })
+}
+
+impl Site {
+    async fn full(&self, revision: u64) {
+        let mut writer = PieceWriter::new(&self.archive, self.series, Kind::Full, at(revision));
+        writer.add(&version(revision, "secret value".into())).await.unwrap();
+        writer.finish().await.unwrap();
+    }
+
+    /// Uploads the revisions after `begin`, a second later. Each is followed by a lease with its number.
+    async fn segment(&self, begin: u64, end: u64) {
+        self.archive.runtime.sleep(Duration::from_secs(1)).await;
+        let time_ms = self.archive.runtime.wall_ms();
+        let mut writer = PieceWriter::new(&self.archive, self.series, Kind::Changes(at(begin)), at(end));
+        for revision in begin + 1..=end {
+            for record in [
+                Record::Revision { revision, time_ms },
+                version(revision, "secret value".into()),
+                Record::Step { index: 10 * revision, time_ms, is_late: true },
+                Record::Lease { id: revision, ttl_ms: 1, outlives_keys: false },
+            ] {
+                writer.add(&record).await.unwrap();
+            }
+        }
+        writer.finish().await.unwrap();
+    }
+
+    /// Uploads a full snapshot with a lease that was granted after the revision, a second later.
+    async fn late_full(&self, revision: u64, lease: u64) {
+        self.archive.runtime.sleep(Duration::from_secs(1)).await;
+        let end = Position { index: 10 * revision + 5, revision };
+        let mut writer = PieceWriter::new(&self.archive, self.series, Kind::Full, end);
+        writer.add(&version(revision, "secret value".into())).await.unwrap();
+        writer.add(&Record::Lease { id: lease, ttl_ms: 1, outlives_keys: false }).await.unwrap();
+        writer.finish().await.unwrap();
+    }
+
+    async fn catalogue(&self) -> Catalogue {
+        Catalogue::load(&self.archive, self.series).await.unwrap()
+    }
+
+    async fn prove(&self, until: Until) -> Result<Proof, String> {
+        prove(&self.archive, self.catalogue().await, until).await.map_err(|error| error.to_string())
+    }
+
+    /// Returns the revisions of the keys and the ids of the leases that a restore gets.
+    async fn read(&self, until: Until) -> (Vec<u64>, Vec<u64>) {
+        let mut reader = Reader::new(&self.archive, &self.prove(until).await.unwrap().chain, until).unwrap();
+        let (mut revisions, mut leases) = (Vec::new(), Vec::new());
+        while let Some(batch) = reader.next().await.unwrap() {
+            for record in batch.records {
+                match record {
+                    Record::Key(key) => revisions.push(key.modified),
+                    Record::Lease { id, .. } => leases.push(id),
+                    _ => {}
+                }
+            }
+        }
+        (revisions, leases)
+    }
+
+    fn name_with(&self, part: &str) -> String {
+        self.memory.objects().keys().find(|name| name.contains(part)).unwrap().clone()
+    }
+
+    fn flip_a_bit(&self, name: &str, place: usize) {
+        let mut objects = self.memory.objects();
+        let mut content = objects[name].to_vec();
+        content[place] ^= 1;
+        objects.insert(name.to_owned(), content.into());
+    }
+}
+
+#[test]
+fn segments_of_two_uploaders_give_each_change_once() {
+    on_site(async |site| {
+        site.segment(1, 3).await;
+        site.full(2).await;
+        site.segment(1, 4).await;
+        site.segment(3, 6).await;
+        site.segment(4, 5).await;
+        assert_eq!(site.read(Until::Latest).await, (vec![2, 3, 4, 5, 6], vec![3, 4, 5, 6]));
+        assert_eq!(site.read(Until::Revision(5)).await, (vec![2, 3, 4, 5], vec![3, 4]));
+        assert!(
+            site.prove(Until::Revision(1)).await.unwrap_err().starts_with("the backups begin at revision 2")
+        );
+        assert!(site.prove(Until::Revision(7)).await.unwrap_err().contains("can be reached is 6"));
+    });
+}
+
+#[test]
+fn a_time_is_refused_if_it_lies_in_a_gap() {
+    on_site(async |site| {
+        let now = || Until::TimeMs(site.archive.runtime.wall_ms());
+        site.full(1).await;
+        site.segment(1, 2).await;
+        let early = now();
+        site.segment(2, 3).await;
+        let in_gap = now();
+        assert_eq!(site.read(in_gap).await.0, [1, 2, 3], "so far, the cluster may have been quiet");
+        site.archive.runtime.sleep(HOUR).await;
+        site.full(9).await;
+        assert_eq!(site.read(early).await.0, [1, 2]);
+        let refusal = site.prove(in_gap).await.unwrap_err();
+        assert!(
+            refusal.contains("between revisions 3 and 9") && refusal.contains("reached is 3"),
+            "{refusal}"
+        );
+        assert_eq!(site.read(now()).await.0, [9]);
+    });
+}
+
+#[test]
+fn a_revision_has_none_of_the_leases_of_a_later_snapshot_with_its_number() {
+    on_site(async |site| {
+        site.full(1).await;
+        site.late_full(1, 98).await;
+        assert_eq!(site.read(Until::Revision(1)).await, (vec![1], vec![]));
+        site.segment(1, 2).await;
+        site.late_full(2, 99).await;
+        assert_eq!(site.read(Until::Revision(2)).await, (vec![1, 2], vec![98]));
+        site.late_full(7, 100).await;
+        assert_eq!(site.read(Until::Revision(7)).await, (vec![7], vec![100]), "after a gap");
+    });
+}
+
+#[test]
+fn a_time_is_refused_if_a_segment_without_keys_is_damaged() {
+    on_site(async |site| {
+        site.full(1).await;
+        let time_ms = site.archive.runtime.wall_ms();
+        site.archive.runtime.sleep(HOUR).await;
+        let end = Position { index: 11, revision: 1 };
+        let mut writer = PieceWriter::new(&site.archive, SERIES, Kind::Changes(at(1)), end);
+        for record in [Record::Step { index: 11, time_ms, is_late: true }, Record::LeaseEnded(1)] {
+            writer.add(&record).await.unwrap();
+        }
+        writer.finish().await.unwrap();
+        let name = site.name_with("/changes/");
+        site.flip_a_bit(&name, 50);
+        let refusal = site.prove(Until::TimeMs(time_ms + 1)).await.unwrap_err();
+        assert!(refusal.starts_with(&format!("{name} is damaged")), "{refusal}");
+    });
+}
+
+#[test]
+fn any_damage_is_named_with_the_last_revision_before_it() {
+    on_site(async |site| {
+        site.full(1).await;
+        for revision in 1..5 {
+            site.segment(revision, revision + 1).await;
+        }
+        assert!(site.memory.objects().values().all(|it| !it.windows(6).any(|it| it == b"secret")));
+        let name = site.name_with("-3-30-4-40-");
+        let size = site.memory.objects()[&name].len();
+        for place in 0..size {
+            site.flip_a_bit(&name, place);
+            let refusal = site.prove(Until::Latest).await.unwrap_err();
+            assert!(refusal.starts_with(&format!("{name} is damaged")), "{refusal}");
+            assert!(refusal.contains("reached is 3,"), "{refusal}");
+            site.flip_a_bit(&name, place);
+        }
+        let earlier = site.name_with("-2-20-3-30-");
+        let other = site.memory.objects()[&earlier].clone();
+        site.memory.objects().insert(name.clone(), other);
+        assert!(
+            site.prove(Until::Latest).await.unwrap_err().contains("is damaged"),
+            "a name is authenticated"
+        );
+        site.memory.objects().remove(&name);
+        site.flip_a_bit(&earlier, 50);
+        let refusal = site.prove(Until::Latest).await.unwrap_err();
+        assert!(refusal.contains("between revisions 3 and 4 are missing"), "{refusal}");
+        assert!(refusal.contains("reached is 2,"), "the advice was verified: {refusal}");
+    });
+}
+
+#[test]
+fn an_older_snapshot_takes_the_place_of_a_damaged_one() {
+    on_site(async |site| {
+        site.full(1).await;
+        site.segment(1, 3).await;
+        let mut large = PieceWriter::new(&site.archive, SERIES, Kind::Full, at(3));
+        for _ in 0..3 {
+            large.add(&version(3, vec![0; PART_SIZE_FULL].into())).await.unwrap();
+        }
+        assert_eq!(site.read(Until::Latest).await.0, [1, 2, 3], "an unfinished piece does not count");
+        large.finish().await.unwrap();
+        assert_eq!(site.read(Until::Latest).await.0, [3, 3, 3]);
+        let second = site.memory.objects().keys().find(|name| name.ends_with(".1")).unwrap().clone();
+        site.flip_a_bit(&second, 60);
+        assert_eq!(site.prove(Until::Latest).await.unwrap().avoided, [format!("{second} is damaged")]);
+        site.memory.objects().remove(&second);
+        assert_eq!(site.prove(Until::Latest).await.unwrap().avoided, [format!("{second} is missing")]);
+        assert_eq!(site.read(Until::Latest).await.0, [1, 2, 3]);
+    });
+}
+
+#[test]
+fn another_key_is_named() {
+    on_site(async |site| {
+        site.full(1).await;
+        let with = |keys| Site {
+            archive: Archive::new(site.archive.runtime.clone(), site.memory.clone(), keys),
+            ..site.clone()
+        };
+        let refusal = with(keys(2)).prove(Until::Latest).await.unwrap_err();
+        assert!(refusal.contains(&format!("needs the backup key {}", keys(1).id())), "{refusal}");
+        let both = Keys::new(&KeySet::two(SharedKey::new([1; 32]), SharedKey::new([2; 32])));
+        assert_eq!(with(both).read(Until::Latest).await.0, [1]);
+    });
+}
+
+#[test]
+fn retention_keeps_hours_with_their_changes_and_days_and_weeks() {
+    on_site(async |site| {
+        let keep = Keep { hours: 3, days: 2, weeks: 3 };
+        let last = 20 * 24;
+        site.full(1).await;
+        for revision in 2..=last {
+            site.segment(revision - 1, revision).await;
+            site.archive.runtime.sleep(HOUR - Duration::from_secs(1)).await;
+            site.full(revision).await;
+            prune(&site.archive, SERIES, keep).await.unwrap();
+            assert_eq!(site.prove(Until::Latest).await.unwrap().reached.revision, revision);
+        }
+        let catalogue = site.catalogue().await;
+        assert_eq!(catalogue.segments.iter().map(|it| it.end.revision).collect::<Vec<_>>(), [last - 1, last]);
+        let ages: Vec<u64> = catalogue.fulls.iter().rev().map(|full| last - full.end.revision).collect();
+        assert!(ages.starts_with(&[0, 1, 2]) && ages.len() <= 3 + 2 + 3, "{ages:?}");
+        assert!(ages.iter().any(|age| (24..48).contains(age)), "the day before: {ages:?}");
+        assert!((14 * 24..21 * 24).contains(ages.last().unwrap()), "the third week: {ages:?}");
+
+        // A gap, and a pause of a year, cost no chain.
+        site.archive.runtime.sleep(365 * 24 * HOUR).await;
+        for revision in [1_000, 2_000, 3_000] {
+            site.full(revision).await;
+            site.segment(revision, revision + 1).await;
+        }
+        prune(&site.archive, SERIES, keep).await.unwrap();
+        for revision in [last, 1_001, 2_001, 3_001] {
+            site.prove(Until::Revision(revision)).await.unwrap();
+        }
+    });
+}
+
+#[test]
+fn a_cluster_that_began_empty_does_not_pass_for_the_latest_backup() {
+    on_site(async |site| {
+        let of = |cluster| Site { series: Series { cluster, rollbacks: 0 }, ..site.clone() };
+        let chosen = |catalogues: &[Catalogue], until| choose(catalogues, until).map(|it| it.series.cluster);
+        let mut catalogues = Vec::new();
+        for (cluster, revision) in [(1, 500), (2, 5_000_000_000_000), (3, 1)] {
+            of(cluster).full(revision).await;
+            catalogues.push(of(cluster).catalogue().await);
+            site.archive.runtime.sleep(HOUR).await;
+        }
+        assert_eq!(chosen(&catalogues[..2], Until::Latest), Some(2), "it was restored from the first");
+        assert_eq!(chosen(&catalogues[..2], Until::TimeMs(catalogues[0].fulls[0].time_ms + 1)), Some(1));
+        assert_eq!(chosen(&catalogues, Until::Revision(500)), Some(1));
+        assert_eq!(chosen(&catalogues, Until::Latest), None);
+    });
+}
+
+#[test]
+fn the_format_of_records_is_pinned() {
+    let records = [
+        Record::Revision { revision: 1, time_ms: 2 },
+        Record::Key(KeyVersion {
+            key: "k".into(),
+            value: "v".into(),
+            created: 1,
+            modified: 2,
+            version: 3,
+            lease: 4,
+        }),
+        Record::Deleted("k".into()),
+        Record::Step { index: 1, time_ms: 2, is_late: true },
+        Record::Lease { id: 1, ttl_ms: 2, outlives_keys: false },
+        Record::LeaseEnded(1),
+        Record::Access { row: "r".into(), value: Some("v".into()) },
+        Record::Access { row: "r".into(), value: None },
+    ];
+    // A capital letter stands for a number of 8 bytes.
+    let pinned = [
+        "\x01AB",
+        "\x02ABCD\0\0\0\x01k\0\0\0\x01v",
+        "\x03\0\0\0\x01k",
+        "\x04AB\x01",
+        "\x05AB\0",
+        "\x06A",
+        "\x07\0\0\0\x01r\0\0\0\x01v",
+        "\x08\0\0\0\x01r",
+    ];
+    for (record, pinned) in records.into_iter().zip(pinned) {
+        let expand = |byte: u8| {
+            if byte.is_ascii_uppercase() { u64::from(byte - b'@').to_be_bytes().to_vec() } else { vec![byte] }
+        };
+        let pinned: Bytes = pinned.bytes().flat_map(expand).collect();
+        let mut encoded = Vec::new();
+        record.encode(&mut encoded);
+        assert_eq!(encoded, pinned);
+        assert_eq!(Record::decode(&mut pinned.slice(..pinned.len() - 1)), None);
+        assert_eq!(Record::decode(&mut pinned.clone()), Some(record));
+    }
+}
