@@ -13,12 +13,14 @@ mod audit;
 mod auth;
 mod candidates;
 mod error;
+mod follow;
 mod history;
 mod http;
 mod keys;
 mod learners;
 mod lease;
 mod lease_keys;
+mod past;
 mod read;
 mod roster;
 mod service;
@@ -47,6 +49,11 @@ pub use auth::{
 };
 pub use candidates::{Candidacy, Candidates, Position};
 pub use error::{Hint, KvError, Limited};
+#[doc(hidden)]
+pub use follow::{
+    Finding, FollowOrder, FollowPhase, FollowStatus, Following, InspectRequest, Inspected, KvFollow,
+    KvFollowClient, NextPage, SourceConfig, SourceKind, Standby, Switched, kv_follow_services,
+};
 pub use history::{
     At, Change, ChangesReply, ChangesRequest, Item, ReadReply, ReadRequest, Version as KeyVersion,
     VersionsReply, VersionsRequest, Wanted,
@@ -57,6 +64,10 @@ pub use learners::{KvLearners, KvLearnersClient, Learners, kv_learners_services}
 pub use lease::{Lease, LeasesReply, LeasesRequest, RenewRequest, Renewed, check_ttl, no_lease};
 pub use lease_keys::{
     KvLeaseKeys, KvLeaseKeysClient, LeaseKeysReply, LeaseKeysRequest, kv_lease_keys_services,
+};
+#[doc(hidden)]
+pub use past::{
+    BackupStatus, KvPast, KvPastClient, PastKey, PastPage, PastReply, PastRequest, Point, kv_past_services,
 };
 pub use raft_types::{
     Consistency, FindError, Learner, ListedSession, MemberChange, Role, Roster, RosterChange, RosterMember,

@@ -6,7 +6,9 @@ mod auth;
 mod batch;
 mod bench;
 mod branches;
+mod bulk;
 mod cas;
+mod child;
 mod completions;
 mod context;
 mod delete;
@@ -15,13 +17,16 @@ mod earlier;
 mod elect;
 mod environment;
 mod exit;
+mod export;
 mod flow;
 mod follow;
+mod formats;
 mod get;
 mod guarded;
 mod health;
 mod history;
 mod hold;
+mod import;
 mod input;
 mod json;
 mod key;
@@ -29,6 +34,7 @@ mod leader;
 mod learners;
 mod lease;
 mod lease_id;
+mod leased;
 mod list;
 mod lock;
 mod log;
@@ -38,12 +44,17 @@ mod nodes;
 mod output;
 mod password;
 mod put;
+mod question;
 mod read;
 mod reader;
 mod resolve;
 mod results;
+mod revert;
 mod role;
+mod settings;
+mod signals;
 mod snapshot;
+mod standby;
 mod status;
 mod token_file;
 mod trace;
@@ -107,8 +118,8 @@ struct Global {
         value_name = "FILE"
     )]
     key_file: Option<PathBuf>,
-    /// Time for the whole command, as in 500ms, 5s or 2m [default: 5s; snapshot 10m, member and leader 60s,
-    /// wait 30s, health and admin 2s, status and trace 1s; lock and elect wait without a limit]
+    /// Time for the whole command, as in 500ms, 5s or 1h30m [default: 5s; snapshot 10m, follow switch 2m, member and
+    /// leader 60s, wait 30s, health and admin 2s, status and trace 1s; lock and elect wait without a limit]
     #[arg(
         long,
         global = true,
@@ -138,6 +149,19 @@ struct Global {
         value_name = "FILE"
     )]
     token_file: Option<PathBuf>,
+    /// TOML file with defaults for endpoints, key_file, timeout and output; /dev/null for none [default:
+    /// ~/.config/kv/client.toml, or else /etc/kv/client.toml]
+    #[arg(
+        long,
+        global = true,
+        env = kv_client::settings_file::VARIABLE,
+        hide_env_values = true,
+        value_parser = Trimmed(PathBufValueParser::new()),
+        value_name = "FILE"
+    )]
+    config: Option<PathBuf>,
+    #[arg(skip)]
+    file_role: settings::FileRole,
     /// Print results and errors only
     #[arg(short, long, global = true)]
     quiet: bool,
@@ -179,6 +203,9 @@ enum Remote {
     Cas(cas::Cas),
     Txn(txn::Txn),
     Batch(batch::Batch),
+    Import(import::Import),
+    Export(export::Export),
+    Revert(revert::Revert),
     Resolve(resolve::Resolve),
     Lease(lease::Lease),
     Lock(lock::Lock),
@@ -189,6 +216,7 @@ enum Remote {
     Member(member::Member),
     Leader(leader::Leader),
     Snapshot(snapshot::Snapshot),
+    Follow(standby::Follow),
     User(user::User),
     Role(role::Role),
     Auth(auth::Auth),
@@ -254,9 +282,12 @@ fn connect(global: Global, command: Remote) -> Exit {
 /// caught.
 async fn run(command: Remote, context: &Context) -> Exit {
     // These commands handle signals themselves: they release the lock, or end the command that they run.
-    let has_lock = matches!(command, Remote::Lock(_) | Remote::Elect(_));
+    let handles_signals = match &command {
+        Remote::Watch(watch) => watch.runs_command(),
+        command => matches!(command, Remote::Lock(_) | Remote::Elect(_)),
+    };
     // This command prints its report.
-    let ends_itself = has_lock || matches!(command, Remote::Bench(_));
+    let ends_itself = handles_signals || matches!(command, Remote::Bench(_));
     let interrupted = async {
         if ends_itself || tokio::signal::ctrl_c().await.is_err() {
             std::future::pending::<()>().await;
@@ -264,15 +295,18 @@ async fn run(command: Remote, context: &Context) -> Exit {
     };
     let terminated = async {
         match signal(SignalKind::terminate()) {
-            Ok(mut terminate) if !has_lock => {
+            Ok(mut terminate) if !handles_signals => {
                 terminate.recv().await;
             }
             _ => std::future::pending().await,
         }
     };
     let hung_up = async {
-        let handler =
-            if has_lock || terminal::is_hangup_ignored() { None } else { signal(SignalKind::hangup()).ok() };
+        let handler = if handles_signals || terminal::is_hangup_ignored() {
+            None
+        } else {
+            signal(SignalKind::hangup()).ok()
+        };
         match handler {
             Some(mut hangup) => {
                 hangup.recv().await;
@@ -316,6 +350,9 @@ async fn dispatch(command: Remote, context: &Context) -> Exit {
         Remote::Cas(cas) => cas.run(context).await,
         Remote::Txn(txn) => txn.run(context).await,
         Remote::Batch(batch) => batch.run(context).await,
+        Remote::Import(import) => import.run(context).await,
+        Remote::Export(export) => export.run(context).await,
+        Remote::Revert(revert) => revert.run(context).await,
         Remote::Resolve(resolve) => resolve.run(context).await,
         Remote::Lease(lease) => lease.run(context).await,
         Remote::Lock(lock) => lock.run(context).await,
@@ -326,6 +363,7 @@ async fn dispatch(command: Remote, context: &Context) -> Exit {
         Remote::Member(member) => member.run(context).await,
         Remote::Leader(leader) => leader.run(context).await,
         Remote::Snapshot(snapshot) => snapshot.run(context).await,
+        Remote::Follow(follow) => follow.run(context).await,
         Remote::User(user) => user.run(context).await,
         Remote::Role(role) => role.run(context).await,
         Remote::Key(key) => key.run(context).await,

@@ -97,6 +97,8 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 pub use self::ballot::{Aborted, Ballot, Ballots, BallotsClient, Decision, Vote, ballots_services};
+#[doc(hidden)]
+pub use self::cancel::Cancellation;
 pub use self::commit_error::{CommitError, PartyError};
 pub use self::find::{FlowFilter, FlowSearch};
 pub use self::flow::{Flow, Step};
@@ -374,11 +376,17 @@ impl Flows {
 
     /// Undoes the steps of a flow, as after an error of its function. The flow then ends as
     /// [abandoned](FlowState::Abandoned), with this reason, because there is no error for
-    /// [`FlowOutcome::Undone`].
+    /// [`FlowOutcome::Undone`]. A flow that has nothing to undo ends even if no worker serves its kind.
     ///
     /// # Errors
     /// Fails if the flow has ended, if its function has returned, or if the change is not known to be made.
     pub async fn cancel(&self, id: &str, reason: &str) -> Result<(), OperateError> {
+        self.cancel_and_report(id, reason).await.map(drop)
+    }
+
+    /// As [`Flows::cancel`], and returns what happens to the flow next.
+    #[doc(hidden)]
+    pub async fn cancel_and_report(&self, id: &str, reason: &str) -> Result<Cancellation, OperateError> {
         cancel::cancel(&self.shared.worker.store, id, reason).await
     }
 

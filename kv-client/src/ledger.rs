@@ -7,11 +7,14 @@ use std::time::Duration;
 
 use rpc_core::rpc::{CallError, CallOutcome, Code, RpcError};
 
-use crate::api::KvError;
+use crate::api::{KvError, Standby};
 use crate::endpoint::Endpoint;
 use crate::outcome::{Reason, Refusal, WriteError};
 use crate::plant;
 use crate::token::Token;
+
+/// Number of attempts in a row that a standby may refuse: more than it has nodes.
+const FOLLOWERS_ASKED_MAX: usize = 7;
 
 /// Failed attempts of one request so far.
 #[derive(Debug, Default)]
@@ -22,6 +25,8 @@ pub(crate) struct Ledger {
     refusal: Option<KvError>,
     /// Last reason why a node did not answer.
     silence: Option<String>,
+    /// Number of refusals by nodes that follow another cluster, since any other failure.
+    follower_count: usize,
 }
 
 /// Advice for the next attempt after one that failed.
@@ -41,9 +46,18 @@ pub(crate) enum Retry {
 impl Ledger {
     /// Records the failure of one attempt.
     pub(crate) fn note(&mut self, error: CallError<KvError>) -> Retry {
+        let is_follower =
+            matches!(&error, CallError::Method(error) if Standby::of(error) == Some(Standby::Follows));
+        self.follower_count = if is_follower { self.follower_count + 1 } else { 0 };
         match error {
             CallError::Method(error) => {
-                let retry = Retry::from(&error);
+                // A client that knows only the standby gets its answer soon. One that also knows a fenced source waits for
+                // the switch.
+                let retry = if self.follower_count > FOLLOWERS_ASKED_MAX {
+                    Retry::Never
+                } else {
+                    Retry::from(&error)
+                };
                 self.maybe_proposed |= !error.is_definite();
                 self.refusal = Some(error);
                 retry
@@ -102,6 +116,8 @@ impl From<&KvError> for Retry {
             KvError::Busy { retry_after_ms } => {
                 Self::Again { after: Some(Duration::from_millis(*retry_after_ms)), elsewhere: false }
             }
+            // Another endpoint may belong to the other cluster.
+            KvError::Denied { .. } if Standby::of(error).is_some() => Self::Again { after: None, elsewhere: true },
             KvError::RecordsFull | KvError::Unknown => Self::Again { after: None, elsewhere: false },
             KvError::NotLeader { .. }
             | KvError::NoQuorum

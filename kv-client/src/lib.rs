@@ -49,6 +49,9 @@ mod outcome;
 #[doc(hidden)]
 pub mod period;
 pub mod plant;
+#[cfg(feature = "cli")]
+#[doc(hidden)]
+pub mod point;
 mod pursuit;
 mod queue;
 mod results;
@@ -56,6 +59,8 @@ mod router;
 mod sequences;
 #[doc(hidden)]
 pub mod session;
+#[doc(hidden)]
+pub mod settings_file;
 #[doc(hidden)]
 pub mod shell;
 #[doc(hidden)]

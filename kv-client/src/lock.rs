@@ -76,8 +76,13 @@ impl Lock {
             return Ok(None);
         }
         let candidate = self.queue.enter(self.value.clone()).await?;
-        // Another client may have entered in the meantime.
-        Ok(candidate.is_first().await?.then_some(HeldLock { candidate }))
+        if candidate.is_first().await? {
+            return Ok(Some(HeldLock { candidate }));
+        }
+        // Another client has entered in the meantime. A program that ends now would leave its key in the queue, so
+        // the removal is awaited. If it fails, the key ends with its lease.
+        let _ = candidate.leave().await;
+        Ok(None)
     }
 
     /// Waits until this client holds the lock. If the future is dropped, it leaves the queue in the

@@ -3,9 +3,12 @@
 //! The layers, each of which depends only on earlier ones:
 //! - replicated state machine: [`machine`]
 //! - its state in snapshot files of etcd: `etcd_snapshot`
+//! - limit of the memory for its keys: `index_limit`
 //! - one write from admission to its outcome: `proposal`
 //! - state and work of a node for operators: [`measure`], and requests for auditors: [`audit`]
 //! - rules for a cluster whose members follow a size: `size`
+//! - upload of backups, and reads from them: `backup`
+//! - following another cluster, and being followed: `follow`
 //! - requests of clients: `service`
 //! - division of a node's memory: [`memory`]
 //! - node on a given runtime, disk and socket: [`server`]
@@ -15,8 +18,13 @@
 //! The binary `kv-server` adds configuration, signals and the development cluster.
 
 pub mod audit;
+#[doc(hidden)]
+pub mod backup;
 mod crossing;
 mod etcd_snapshot;
+#[doc(hidden)]
+pub mod follow;
+mod index_limit;
 pub mod machine;
 pub mod measure;
 pub mod memory;
@@ -31,3 +39,4 @@ pub mod server;
 mod service;
 #[doc(hidden)]
 pub mod size;
+mod whole;

@@ -11,11 +11,13 @@
 //! users and roles (`auth`), and a command names the client for which it was proposed (`sender`), whose rights are
 //! checked once more when it is applied (`rights`). Since level 6, versions have the name of that client, and users
 //! may have keys. Since level 7, a command names the login of its client, tokens in use are extended (`token_ends`),
-//! a password may have the hash of etcd, and the machine performs etcd's transactions (`txn`).
+//! a password may have the hash of etcd, the machine performs etcd's transactions (`txn`), and a cluster can follow
+//! another one (`follow`).
 
 use std::io;
 
 use bytes::{BufMut, Bytes, BytesMut};
+use kv_backup::Record;
 use kv_client::api::{Caller, Login};
 use raft_node::host::RowRange;
 use raft_node::machine::{ApplyContext, Moment, Rows, RowsRead, StateMachine, VersionedRows, VersionsRead};
@@ -23,13 +25,16 @@ use rpc_core::rpc::codec::{self, CodecError};
 use serde::{Deserialize, Serialize};
 
 use self::transaction::{Rejection, TransactionAnswer, TransactionCommand};
+use crate::plant;
 
 pub(crate) mod auth;
 pub(crate) mod compaction;
 pub(crate) mod export;
+pub(crate) mod follow;
 pub(crate) mod import;
 pub(crate) mod keys;
 pub(crate) mod lease;
+pub(crate) mod replay;
 pub(crate) mod rights;
 pub(crate) mod sender;
 pub(crate) mod token_ends;
@@ -165,6 +170,8 @@ const CLASS_USER_KEY: u8 = 11;
 const CLASS_TOKEN: u8 = 12;
 /// First byte of the rows for the ends of extended tokens.
 const CLASS_TOKEN_END: u8 = 13;
+/// First byte of the rows about following another cluster.
+const CLASS_FOLLOW: u8 = 14;
 /// Format number of commands and answers since format level 1.
 const FORMAT_TRANSACTION: u8 = 2;
 /// Format level since which transactions may have terms.
@@ -183,6 +190,8 @@ pub(crate) const LEVEL_LOGINS: u8 = 7;
 pub(crate) const LEVEL_BULK: u8 = 7;
 /// Format level since which there are transactions with etcd's semantics.
 pub(crate) const LEVEL_TXN: u8 = 7;
+/// Format level since which a cluster can follow another one, and be followed.
+pub(crate) const LEVEL_FOLLOW: u8 = 7;
 /// Encoded answer to a put that created its key.
 const CREATED: &[u8] = b"\x01\xa1\x67Written\xa1\x67existed\xf4";
 /// Encoded answer to a put that replaced a value.
@@ -360,6 +369,14 @@ impl StateMachine for KvMachine {
         rows: &mut dyn VersionedRows,
         command: &Bytes,
     ) -> io::Result<Bytes> {
+        if moment.level >= LEVEL_FOLLOW
+            && let Some(command) = follow::Command::decode(command)
+        {
+            return answer(&TransactionAnswer::Followed(follow::perform(rows, moment, command)?));
+        }
+        if let Some(standby) = follow::standby(rows).filter(|_| !plant::FENCE_ONLY_AT_THE_DOOR.is_planted()) {
+            return answer(&TransactionAnswer::Refused(Rejection::Standby(standby)));
+        }
         // Before, a command with a sender is refused, as by a program that does not know it.
         let sent = sender::split(command).filter(|(sender, _)| moment.level >= sender::level(sender));
         let command = match &sent {
@@ -410,17 +427,27 @@ impl StateMachine for KvMachine {
     }
 
     fn tick(&self, moment: &Moment, rows: &mut dyn VersionedRows) -> io::Result<u64> {
-        Ok(keys::adopt_some(rows)? + lease::end_emptied(rows, moment.level)? + lease::end_due(rows, moment)?)
+        let done = keys::adopt_some(rows)? + follow::tick(rows, moment)?;
+        if !ends_leases(rows) {
+            return Ok(done);
+        }
+        Ok(done + lease::end_emptied(rows, moment.level)? + lease::end_due(rows, moment)?)
     }
 
     fn due_ms(&self, rows: &dyn VersionsRead) -> io::Result<Option<u64>> {
-        if !keys::are_adopted(rows) || lease::may_be_emptied(rows)? {
+        if !keys::are_adopted(rows) || follow::has_work(rows) {
             return Ok(Some(0));
         }
-        lease::next_end(rows)
+        if !ends_leases(rows) {
+            return Ok(None);
+        }
+        if lease::may_be_emptied(rows)? { Ok(Some(0)) } else { lease::next_end(rows) }
     }
 
     fn frees_space(&self, command: &Bytes) -> bool {
+        if let Some(command) = follow::Command::decode(command) {
+            return command.is_small();
+        }
         let sent = sender::split(command);
         let command = sent.as_ref().map_or(command, |(_, command)| command);
         if let Some(txn) = txn::encoding::decode(command) {
@@ -442,6 +469,11 @@ impl StateMachine for KvMachine {
             _ => false,
         }
     }
+}
+
+/// Returns whether the cluster decides when leases end. Each end may be a revision, which a standby must not have.
+fn ends_leases(rows: &dyn VersionsRead) -> bool {
+    follow::standby(rows).is_none() || plant::STANDBY_ENDS_LEASES.is_planted()
 }
 
 /// Returns the name that versions of a command have: that of its user. It is empty while authentication is off,
@@ -546,6 +578,13 @@ impl Keys for VersionedKeys<'_> {
         }
         Ok(before.is_some())
     }
+}
+
+/// Reports a change of leases or users to the backups. Those of keys are in the history.
+fn note(rows: &mut dyn VersionedRows, change: &Record) {
+    let mut content = Vec::new();
+    change.encode(&mut content);
+    rows.note(content.into());
 }
 
 /// Encodes the answer to a command of format 2.

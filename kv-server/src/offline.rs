@@ -6,14 +6,16 @@ use std::io;
 use std::pin::Pin;
 use std::sync::Arc;
 
+use kv_backup::Reader;
 use raft_node::disk::{Disk, Files};
-use raft_node::offline::{self, Founded, Founder, Inspection, SnapshotStream};
+use raft_node::offline::{self, Founded, Founder, Importer, Inspection, SnapshotStream};
 use rpc_core::runtime::Runtime;
 
 pub use crate::etcd_snapshot::EtcdUsers;
 use crate::machine::KvMachine;
 use crate::machine::import::{Import, ImportCommand};
 pub use crate::machine::import::{Imported, can_keep_lease, revision_for_lease};
+use crate::machine::replay::{self, Replay};
 use crate::server::StartError;
 
 type Operation<'a, T> = Pin<Box<dyn Future<Output = Result<T, StartError>> + Send + 'a>>;
@@ -68,6 +70,28 @@ pub fn import_with_users<'a>(
     let users = users.into_commands(runtime).into_iter().map(|command| ImportCommand::Auth(command).encode());
     let commands = users.chain(records.map(|record| ImportCommand::Record(record?).encode()));
     Box::pin(offline::import(runtime, revision, commands, disk, Arc::new(Import), founder))
+}
+
+/// Initializes an empty disk with the state that a chain of backups leads to. The founder takes in the nodes at the
+/// addresses `awaited` once they run.
+#[doc(hidden)]
+pub fn restore_backup<'a>(
+    runtime: &'a Runtime,
+    mut backup: Reader,
+    disk: &'a Disk,
+    founder: &'a Founder,
+    awaited: &'a [String],
+) -> Operation<'a, Founded> {
+    Box::pin(async move {
+        let revision = backup.reached().revision;
+        let mut importer = Importer::begin(runtime, disk, Arc::new(Replay), revision, founder).await?;
+        while let Some(batch) =
+            backup.next().await.map_err(|error| StartError::Disk(io::Error::other(error)))?
+        {
+            importer.apply(replay::commands(&batch).into_iter().map(Ok)).await?;
+        }
+        importer.finish(awaited).await
+    })
 }
 
 /// Initializes an empty disk with all data of a member of a lost cluster, as [`offline::recover`].

@@ -1,8 +1,8 @@
-//! Bugs that can be planted in the ways of the HTTP port ([`rpc_core::plant`]). Each changes one line.
+//! Bugs that can be planted in the ways of the HTTP port, and in following ([`rpc_core::plant`]). Each changes one line.
 
 use rpc_core::plant::Bug;
 
-/// Bugs of this crate.
+/// Bugs in the ways of the HTTP port.
 pub const BUGS: [Bug; 13] = [
     TXN_READ_UNCONFIRMED,
     TXN_MISSES_OWN_WRITES,
@@ -18,6 +18,38 @@ pub const BUGS: [Bug; 13] = [
     START_EXCLUDED,
     PROGRESS_AT_ONCE,
 ];
+
+/// Bugs of following and switching. They need two clusters.
+pub const SWITCH_BUGS: [Bug; 9] = [
+    FOLLOWER_READ_UNCONFIRMED,
+    FOLLOWER_SERVES_MIXTURE,
+    FOLLOWER_DROPS_LEASE,
+    STANDBY_ENDS_LEASES,
+    FENCE_ONLY_AT_THE_DOOR,
+    SWITCH_BEFORE_CAUGHT_UP,
+    SWITCH_SHORTENS_LEASES,
+    SWITCH_REPEATS_LEASE_IDS,
+    FORCE_SKIPS_NOTHING,
+];
+
+pub(crate) const FOLLOWER_READ_UNCONFIRMED: Bug =
+    Bug::new("follower-read-unconfirmed", "a standby answers a linearizable read without asking its source");
+pub(crate) const FOLLOWER_SERVES_MIXTURE: Bug =
+    Bug::new("follower-serves-mixture", "a standby answers reads while it installs a new copy");
+pub(crate) const FOLLOWER_DROPS_LEASE: Bug =
+    Bug::new("follower-drops-lease", "a standby applies a put without the lease of its key");
+pub(crate) const STANDBY_ENDS_LEASES: Bug =
+    Bug::new("standby-ends-leases", "a standby or a fenced cluster ends leases by its own clock");
+pub(crate) const FENCE_ONLY_AT_THE_DOOR: Bug =
+    Bug::new("fence-only-at-the-door", "a write that was admitted before the fence is applied after it");
+pub(crate) const SWITCH_BEFORE_CAUGHT_UP: Bug =
+    Bug::new("switch-before-caught-up", "a switch does not wait for the last revisions of the fenced source");
+pub(crate) const SWITCH_SHORTENS_LEASES: Bug =
+    Bug::new("switch-shortens-leases", "after a switch, a lease counts from the time when it was copied");
+pub(crate) const SWITCH_REPEATS_LEASE_IDS: Bug =
+    Bug::new("switch-repeats-lease-ids", "after a switch, a lease gets an id that the source has given");
+pub(crate) const FORCE_SKIPS_NOTHING: Bug =
+    Bug::new("force-skips-nothing", "a forced switch continues with the next revision");
 
 pub(crate) const TXN_READ_UNCONFIRMED: Bug = Bug::new(
     "txn-read-unconfirmed",

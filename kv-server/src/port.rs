@@ -19,10 +19,10 @@ use std::time::Duration;
 
 use futures_util::future::Either;
 use kv_client::api::{
-    AuthAnswer, AuthChange, AuthChanged, AuthQuestion, AuthToken, Caller, Changed, CommitReply, Credentials,
-    Health, HistoryReply, KvError, LeaseKeysReply, LeaseKeysRequest, LeasesReply, LeasesRequest, Login,
-    MemberChange, ReadReply, ReadRequest, Resolved, Roster, RosterChange, RosterError, Status,
-    VersionsRequest, WriteOp, WriteReply,
+    AuthAnswer, AuthChange, AuthChanged, AuthQuestion, AuthToken, BackupStatus, Caller, Changed, CommitReply,
+    Credentials, FollowStatus, Health, HistoryReply, KvError, LeaseKeysReply, LeaseKeysRequest, LeasesReply,
+    LeasesRequest, Login, MemberChange, ReadReply, ReadRequest, Resolved, Roster, RosterChange, RosterError,
+    Status, VersionsRequest, WriteOp, WriteReply,
 };
 use kv_client::{Client, Token};
 use kv_port::history::{Compaction, KeysHash};
@@ -108,6 +108,14 @@ impl Node for PortNode {
 
     fn member(&self, address: String) -> Answer<(Status, Option<String>)> {
         self.ask(Asker::port(), |call| members::member(call, address))
+    }
+
+    fn backup_status(&self, address: Option<String>) -> Answer<Option<BackupStatus>> {
+        self.ask(Asker::port(), |call| members::backup_status(call, address))
+    }
+
+    fn follow_status(&self, asks_leader: bool) -> Answer<FollowStatus> {
+        self.ask(Asker::port(), move |call| async move { Ok(call.service().relations(asks_leader).await?) })
     }
 
     fn change_members(&self, asker: Asker, change: MemberChange) -> BoxFuture<Result<Changed, MemberError>> {

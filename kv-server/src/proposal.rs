@@ -7,8 +7,8 @@ use std::io;
 
 use bytes::Bytes;
 use kv_client::api::{
-    Caller, Expect, KEY_SIZE_MAX, KvError, Login, NAME_SIZE_MAX, ResolveRequest, Resolved, Txn, Unknowable,
-    VALUE_SIZE_MAX, WriteOp, WriteReply, WriteRequest,
+    Caller, Expect, KEY_SIZE_MAX, KvError, Login, NAME_SIZE_MAX, ResolveRequest, Resolved, Standby, Txn,
+    Unknowable, VALUE_SIZE_MAX, WriteOp, WriteReply, WriteRequest,
 };
 use kv_port::Error;
 use raft_node::Node;
@@ -50,7 +50,29 @@ pub(crate) async fn write(
     match TransactionAnswer::decode(&record.detail) {
         // The right was taken away after the request was admitted.
         Some(TransactionAnswer::Refused(Rejection::Denied(error))) => Err(error.into()),
+        Some(TransactionAnswer::Refused(Rejection::Standby(standby))) => Err(too_late(standby).into()),
         _ => Ok(reply(&record)?),
+    }
+}
+
+/// Returns the error of a write that was admitted just before the cluster became a standby.
+pub(crate) fn too_late(standby: Standby) -> KvError {
+    standby.error(match standby {
+        Standby::Follows => "a source, and takes no writes",
+        Standby::Fenced => "for a switch to its standby",
+    })
+}
+
+/// Proposes a command about following, and returns its outcome.
+pub(crate) async fn follow(
+    node: &Node<KvMachine>,
+    command: &machine::follow::Command,
+    deadline: Instant,
+) -> Result<machine::follow::Outcome, KvError> {
+    let command = command.encode().map_err(|error| KvError::Disk { reason: error.to_string() })?;
+    match TransactionAnswer::decode(&settled(node.submit(command, deadline).await, node)?.detail) {
+        Some(TransactionAnswer::Followed(outcome)) => Ok(outcome),
+        _ => Err(KvError::Unknown),
     }
 }
 
@@ -200,6 +222,7 @@ fn reply_of_transaction(revision: u64, answer: &TransactionAnswer) -> WriteReply
         // A renewal has no token.
         TransactionAnswer::Refused(_)
         | TransactionAnswer::Renewed(_)
+        | TransactionAnswer::Followed(_)
         | TransactionAnswer::AuthChanged(Some(_)) => WriteReply::Rejected { revision },
     }
 }

@@ -22,14 +22,17 @@ use rpc_core::security::Security;
 
 use crate::audit::AuditLog;
 use crate::crossing::Crossing;
+use crate::follow::Follow;
+use crate::follow::cluster::MEMBER_LABEL;
 use crate::machine::KvMachine;
 use crate::measure::Measures;
 use crate::memory::{MEMORY_FULL, MESSAGE_SIZE_MAX, Shares};
 use crate::service::access::tell_changes;
-use crate::service::members_only::MEMBER_LABEL;
 use crate::service::{Running, Service, ServiceConfig, services};
 
+mod backup;
 mod deprecated;
+mod follow;
 mod size;
 
 pub use raft_node::StartError;
@@ -87,6 +90,7 @@ pub struct Server {
     node: Node<KvMachine>,
     peer: Peer,
     service: Arc<Service>,
+    follow: Arc<Follow>,
     /// Set by the deprecated `called_from`.
     crossing: Option<Arc<Crossing<deprecated::Inside>>>,
 }
@@ -160,10 +164,13 @@ impl Server {
                 Some(faults) => start_peer(builder, FaultySocket::new(socket, faults, runtime.clone())),
                 None => start_peer(builder, socket),
             }?;
-            let node = boot.start(peer.clone(), resolver);
-            service.start(Running { node: node.clone(), peer: peer.clone() });
+            let node = boot.start(peer.clone(), Arc::clone(&resolver));
+            let index_limit = Arc::clone(&service.index_limit);
+            let follow =
+                Arc::new(Follow::new(runtime.clone(), node.clone(), peer.clone(), resolver, index_limit));
+            service.start(Running { node: node.clone(), peer: peer.clone(), follow: Arc::clone(&follow) });
             runtime.spawn("changed users", tell_changes(Arc::clone(&service), node.clone(), peer.clone()));
-            Ok(Self { runtime, node, peer, service, crossing: None })
+            Ok(Self { runtime, node, peer, service, follow, crossing: None })
         })
     }
 
@@ -190,9 +197,10 @@ impl Server {
     }
 
     /// Limits the memory for the index of the keys, which grows with their number and size. While it is
-    /// larger than `size_max` bytes, only writes that remove keys are accepted. Default: unlimited.
+    /// larger than `size_max` bytes, only writes that remove keys are accepted, and a standby pauses. Default:
+    /// unlimited.
     pub fn limit_index(&self, size_max: usize) {
-        self.service.limit_index(size_max);
+        self.service.index_limit.set(size_max);
     }
 
     /// Sets the URL at which clients reach the HTTP port of this node. Other nodes ask for it. Call this
@@ -214,7 +222,7 @@ impl Server {
 
     /// Returns the Raft node and its peer.
     pub(crate) fn running(&self) -> Running {
-        Running { node: self.node.clone(), peer: self.peer.clone() }
+        Running { node: self.node.clone(), peer: self.peer.clone(), follow: Arc::clone(&self.follow) }
     }
 
     /// Sets the limits of the cluster's history while this node is the leader. Only the first call has an

@@ -33,6 +33,9 @@ use tokio::sync::{Notify, Semaphore, SetOnce};
 use tracing::Instrument;
 
 use crate::audit::AuditLog;
+use crate::backup::Backups;
+use crate::follow::Follow;
+use crate::index_limit::IndexLimit;
 use crate::machine::KvMachine;
 use crate::measure::{FAILURES, Method, WRITES};
 use crate::refusal;
@@ -56,6 +59,7 @@ mod auth;
 mod bound_leases;
 mod compaction;
 mod extensions;
+mod follow;
 mod grants;
 mod guesses;
 mod hash;
@@ -71,6 +75,7 @@ mod operation;
 pub(crate) mod origin;
 mod owners;
 mod passwords;
+mod past;
 mod read;
 mod removal;
 mod renewals;
@@ -133,21 +138,26 @@ pub(crate) struct Service {
     owners: Owners,
     /// Notified after users or roles have changed, and every few minutes.
     pub(crate) auth_changed: Arc<Notify>,
+    /// Notified when the cluster is fenced. Requests that wait for changes then end.
+    fenced: Notify,
     /// Reads the resource usage of this process. Not set in a simulation, which must not depend on the
     /// machine.
     usage: OnceLock<fn() -> Option<Usage>>,
-    /// Maximum memory in bytes for the index of the keys. Not set: unlimited.
-    index_size_max: OnceLock<usize>,
+    pub(crate) index_limit: Arc<IndexLimit>,
     /// URL of the node's HTTP port. Not set if it has none.
     http_url: OnceLock<String>,
     /// Not set if there is none.
     audit_log: OnceLock<Arc<dyn AuditLog>>,
+    /// Not set if the node makes none.
+    pub(crate) backups: OnceLock<Arc<Backups>>,
 }
 
 /// Node and peer of a running service.
 pub(crate) struct Running {
     pub(crate) node: Node<KvMachine>,
     pub(crate) peer: Peer,
+    /// Reads of keys go through it, because the cluster may be a standby.
+    pub(crate) follow: Arc<Follow>,
 }
 
 /// Number of requests since the start, by outcome.
@@ -184,10 +194,12 @@ impl Service {
             extensions: Extensions::default(),
             owners: Owners::default(),
             auth_changed: Arc::default(),
+            fenced: Notify::new(),
             usage: OnceLock::new(),
-            index_size_max: OnceLock::new(),
+            index_limit: Arc::default(),
             http_url: OnceLock::new(),
             audit_log: OnceLock::new(),
+            backups: OnceLock::new(),
         }
     }
 
@@ -195,13 +207,6 @@ impl Service {
     pub(crate) fn tell_usage(&self, usage: fn() -> Option<Usage>) {
         // Only the first call has an effect.
         let _ = self.usage.set(usage);
-    }
-
-    /// Refuses writes from now on while the index of the keys takes more than `size_max` bytes, except for
-    /// those that only remove keys.
-    pub(crate) fn limit_index(&self, size_max: usize) {
-        // Only the first call has an effect.
-        let _ = self.index_size_max.set(size_max);
     }
 
     /// Adds events to this log from now on.
@@ -212,14 +217,8 @@ impl Service {
 
     /// Checks the limit for the index of the keys, which every node holds in memory.
     fn check_index(&self, running: &Running, frees_space: bool) -> Result<(), KvError> {
-        // The last minutes of the history have a budget of their own.
-        let retained = || {
-            let history = running.node.history_use();
-            history.budget.map_or(0, |budget| budget.memory_max.min(history.memory_size)) as usize
-        };
-        let size = running.node.index_size();
-        match self.index_size_max.get() {
-            Some(&max) if !frees_space && size > max && size - max > retained() => Err(KvError::Denied {
+        match self.index_limit.exceeded(&running.node) {
+            Some(max) if !frees_space => Err(KvError::Denied {
                 reason: format!(
                     "the keys take more than the {} MiB of memory that this node has for them: remove some, or \
                      start the nodes with more --memory",
@@ -287,7 +286,7 @@ impl Service {
         let address = origin.address();
         let method = operation.method();
         let mut permit = Permit::new(&self.in_flight);
-        let login = self.login(origin).await;
+        let login = self.login(origin, &operation).await;
         let audited = self.audited(origin, login.as_ref().ok().map(|login| &login.caller), &operation);
         let deadline = answer_by(self.runtime.now(), origin.deadline());
         let decided = if permit.number > self.config.requests_max {
@@ -300,6 +299,10 @@ impl Service {
                 Err(error) => Err(error),
             }
         };
+        let decided = decided.and_then(|(running, access)| {
+            running.check_standby(&operation)?;
+            Ok((running, access))
+        });
         let decided = match (decided, operation.load()) {
             (Ok((running, access)), Some(load)) => match self.take_turn(origin, &access.login, load).await {
                 Ok(turn) => {
@@ -697,16 +700,19 @@ pub(crate) fn services(service: &Arc<Service>) -> rpc_core::rpc::Services {
     kv_client::api::kv_services(Arc::clone(service))
         .merge(kv_client::api::kv_audit_services(Arc::clone(service)))
         .merge(kv_client::api::kv_auth_services(Arc::clone(service)))
+        .merge(kv_client::api::kv_follow_services(Arc::clone(service)))
         .merge(kv_client::api::kv_http_services(Arc::clone(service)))
         .merge(kv_client::api::kv_keys_services(Arc::clone(service)))
         .merge(kv_client::api::kv_learners_services(Arc::clone(service)))
         .merge(kv_client::api::kv_lease_keys_services(Arc::clone(service)))
+        .merge(kv_client::api::kv_past_services(Arc::clone(service)))
         .merge(kv_client::api::kv_quorum_services(Arc::clone(service)))
         .merge(kv_client::api::kv_roster_services(Arc::clone(service)))
         .merge(kv_client::api::kv_sessions_services(Arc::clone(service)))
         .merge(kv_client::api::kv_size_services(Arc::clone(service)))
         .merge(kv_client::api::kv_store_services(Arc::clone(service)))
         .merge(kv_client::api::kv_terms_services(Arc::clone(service)))
+        .merge(crate::follow::cluster::followed_services(Arc::clone(service)))
 }
 
 impl fmt::Debug for Service {

@@ -61,7 +61,7 @@ impl Audit {
 
     async fn print(&self, context: &Context) -> Result<Exit, Refusal> {
         let (client, keys, after) = (&context.client, self.follow.keys(), self.follow.after());
-        let last = if self.no_wait { Some(self.follow.now(context).await?) } else { None };
+        let last = if self.no_wait { Some(Follow::now(keys.clone(), context).await?) } else { None };
         let at = after.unwrap_or(At { cluster: None, revision: 0 });
         let (audit, origin) = (client.audit(keys.clone(), at), after.is_none().then_some(at));
         self.follow.print(AuditFeed { client, keys, audit, origin, last }, context).await

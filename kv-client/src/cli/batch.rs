@@ -9,10 +9,12 @@ use anyhow::{Context as _, anyhow};
 use bytes::Bytes;
 use clap::Args;
 use futures_util::{StreamExt as _, stream};
-use kv_client::api::{Consistency, Operation, OperationResult, Transaction, WriteOp, check_key};
+use kv_client::api::{
+    Condition, Consistency, Operation, OperationResult, Test, Transaction, WriteOp, check_key,
+};
 use kv_client::{Outcome, Reason};
-use serde::Deserialize;
 use serde::de::IgnoredAny;
+use serde::{Deserialize, Deserializer};
 
 use self::order::{Order, Turn};
 use super::context::Context;
@@ -21,12 +23,15 @@ use super::json::{self, Object};
 use super::output::{ErrorObject, WriteObject, from_base64, json, note, print_line};
 use super::trace_id::TraceFlag;
 use super::write::{self, WriteResult};
-use super::{Exit, input, read};
+use super::{Exit, cas, input, read};
 
 /// Do many puts, gets and deletes at once
 ///
 /// Reads one JSON object per line and prints one per line, in the same order. Each request has its own
 /// outcome. Lines with the same key take effect in their order, all others at the same time.
+///
+/// With `"if_rev":N`, a put or delete takes effect only if the key was last written at revision N; 0 means that it
+/// does not exist. `rev` and `mod_rev`, as `list` prints them, are not conditions.
 ///
 /// Puts of keys with a `lease`, as `list` prints it, are left out: it is a lease of the cluster that was
 /// listed.
@@ -47,15 +52,16 @@ struct Line {
     key_b64: Option<String>,
     value: Option<String>,
     value_b64: Option<String>,
+    #[serde(default, deserialize_with = "condition")]
+    if_rev: Option<u64>,
+    /// These two look like conditions, and are none.
+    rev: Option<IgnoredAny>,
+    mod_rev: Option<IgnoredAny>,
     /// Printed by `list` with a key, and ignored here.
     #[serde(rename = "found")]
     _found: Option<IgnoredAny>,
     #[serde(rename = "event")]
     _event: Option<IgnoredAny>,
-    #[serde(rename = "rev")]
-    _rev: Option<IgnoredAny>,
-    #[serde(rename = "mod_rev")]
-    _mod_rev: Option<IgnoredAny>,
     #[serde(rename = "create_rev")]
     _create_rev: Option<IgnoredAny>,
     #[serde(rename = "version")]
@@ -69,6 +75,19 @@ struct Line {
     _consistency: Option<IgnoredAny>,
     #[serde(rename = "age_ms")]
     _age_ms: Option<IgnoredAny>,
+}
+
+/// Reads `if_rev`. Null is the `mod_rev` of a key that does not exist, so it is a condition too.
+fn condition<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<u64>, D::Error> {
+    Ok(Some(Option::<u64>::deserialize(deserializer)?.unwrap_or(0)))
+}
+
+/// Content of the input.
+#[derive(Debug, Default)]
+struct Parsed {
+    requests: Vec<Request>,
+    /// Number of the first line that writes with a revision, but without a condition.
+    ignored_revision: Option<usize>,
 }
 
 #[derive(Clone, Copy, Debug, Deserialize)]
@@ -91,6 +110,12 @@ enum Request {
     Delete {
         key: Bytes,
     },
+    /// Put, or without a value a delete, if the key was last written at this revision; 0 if it does not exist.
+    Conditional {
+        key: Bytes,
+        value: Option<Bytes>,
+        revision: u64,
+    },
     /// Put of a key that belongs to a lease. Without it, the key would stay for ever, such as that of a lock,
     /// and the cluster may have another lease with the same id. So it is left out.
     Leased {
@@ -104,11 +129,18 @@ impl Batch {
             return Exit::Usage
                 .because("a token file holds one token, but a batch has many: each line names its own");
         }
-        let requests = match input::text(&self.file, BATCH_SIZE_MAX).map(|text| parse(&text)) {
-            Ok(Ok(requests)) => requests,
-            Ok(Err(mistake)) => return input::refused(&self.file, &mistake),
-            Err(exit) => return exit,
-        };
+        let Parsed { requests, ignored_revision } =
+            match input::text(&self.file, BATCH_SIZE_MAX).map(|text| parse(&text)) {
+                Ok(Ok(parsed)) => parsed,
+                Ok(Err(mistake)) => return input::refused(&self.file, &mistake),
+                Err(exit) => return exit,
+            };
+        if let Some(line) = ignored_revision.filter(|_| !context.quiet) {
+            note(format_args!(
+                "`rev` and `mod_rev` are ignored (first in line {line}); to write only if the key is unchanged, \
+                 give its `mod_rev` as `if_rev`"
+            ));
+        }
         let leased = requests.iter().filter(|request| matches!(request, Request::Leased { .. })).count();
         if leased > 0 {
             note(format_args!("{leased} of {} keys left out: {LEFT_OUT}", requests.len()));
@@ -135,16 +167,24 @@ impl Batch {
     }
 }
 
-fn parse(text: &str) -> anyhow::Result<Vec<Request>> {
+fn parse(text: &str) -> anyhow::Result<Parsed> {
     // Files that were joined have a byte-order mark in the middle.
     let lines = text.lines().map(|line| line.trim_start_matches('\u{feff}'));
     let lines = (1..).zip(lines).filter(|(_, line)| !line.trim().is_empty());
-    let request = |(number, line)| {
-        let parsed =
-            json::parse::<Object<Line>>(line).map_err(|mistake| anyhow!("{}", mistake.on_line(number)))?;
-        Request::try_from(parsed.0).with_context(|| format!("line {number}"))
-    };
-    lines.map(request).collect()
+    let mut parsed = Parsed::default();
+    for (number, line) in lines {
+        let Object(line) = json::parse::<Object<Line>>(line).map_err(|mistake| {
+            let is_other_format = parsed.requests.is_empty() && !line.contains(r#""op""#);
+            anyhow!("{}{}", mistake.on_line(number), if is_other_format { IMPORT_ADVICE } else { "" })
+        })?;
+        let has_revision = line.rev.is_some() || line.mod_rev.is_some();
+        let request = Request::try_from(line).with_context(|| format!("line {number}"))?;
+        if has_revision && matches!(request, Request::Put { .. } | Request::Delete { .. }) {
+            parsed.ignored_revision.get_or_insert(number);
+        }
+        parsed.requests.push(request);
+    }
+    Ok(parsed)
 }
 
 impl TryFrom<Line> for Request {
@@ -153,12 +193,15 @@ impl TryFrom<Line> for Request {
     fn try_from(line: Line) -> anyhow::Result<Self> {
         let key = bytes("key", line.key, line.key_b64)?.context("`key` or `key_b64` is missing")?;
         let value = bytes("value", line.value, line.value_b64)?;
-        match (line.op, value) {
-            (Op::Put, Some(_)) if line.lease.is_some() => Ok(Self::Leased { key }),
-            (Op::Put, Some(value)) => Ok(Self::Put { key, value }),
-            (Op::Put, None) => Err(anyhow!("`value` or `value_b64` is missing")),
-            (Op::Delete, _) => Ok(Self::Delete { key }),
-            (Op::Get, _) => Ok(Self::Get { key }),
+        match (line.op, value, line.if_rev) {
+            (Op::Put, None, _) => Err(anyhow!("`value` or `value_b64` is missing")),
+            (Op::Put, Some(_), _) if line.lease.is_some() => Ok(Self::Leased { key }),
+            (Op::Put, Some(value), None) => Ok(Self::Put { key, value }),
+            (Op::Put, value, Some(revision)) => Ok(Self::Conditional { key, value, revision }),
+            (Op::Delete, _, None) => Ok(Self::Delete { key }),
+            (Op::Delete, _, Some(revision)) => Ok(Self::Conditional { key, value: None, revision }),
+            (Op::Get, _, None) => Ok(Self::Get { key }),
+            (Op::Get, _, Some(_)) => Err(anyhow!("`if_rev` is a condition of a put or delete, not of a get")),
         }
     }
 }
@@ -282,7 +325,11 @@ impl Answer {
 impl Request {
     fn key(&self) -> &Bytes {
         match self {
-            Self::Put { key, .. } | Self::Get { key } | Self::Delete { key } | Self::Leased { key } => key,
+            Self::Put { key, .. }
+            | Self::Get { key }
+            | Self::Delete { key }
+            | Self::Conditional { key, .. }
+            | Self::Leased { key } => key,
         }
     }
 
@@ -314,9 +361,16 @@ impl Request {
 
     /// Runs the request alone.
     async fn run(self, context: &Context) -> Answer {
-        let op = match self {
-            Self::Put { key, value } => WriteOp::Put { key, value },
-            Self::Delete { key } => WriteOp::Delete { key },
+        let op: write::Request = match self {
+            Self::Put { key, value } => WriteOp::Put { key, value }.into(),
+            Self::Delete { key } => WriteOp::Delete { key }.into(),
+            Self::Conditional { key, value: Some(value), revision } => {
+                WriteOp::Cas { key, expect: cas::written_at(revision), value }.into()
+            }
+            Self::Conditional { key, value: None, revision } => {
+                let unchanged = Condition::equal(key.clone(), Test::Modified(revision));
+                Transaction::default().when(unchanged).then(Operation::delete(key)).into()
+            }
             Self::Get { key } => return get(&key, context).await,
             Self::Leased { .. } => {
                 let line = json(&WriteObject::not_sent("leased", LEFT_OUT.to_owned()));
@@ -346,6 +400,9 @@ async fn get(key: &Bytes, context: &Context) -> Answer {
 /// Reason why a put is left out.
 const LEFT_OUT: &str = "the key belongs to a lease, which its owner renews where it was listed; to put it \
                         without one, remove `lease` from the line";
+/// End of the error for a file in another format.
+const IMPORT_ADVICE: &str =
+    "; to load keys from a file, such as the output of `list`, use `kv-client import`";
 /// Maximum size of the input in bytes.
 const BATCH_SIZE_MAX: u64 = 64 << 20;
 /// Maximum number of requests in flight.
@@ -366,11 +423,11 @@ mod tests {
         let listed = r#"{"op":"put","found":true,"key_b64":"/w==","value_b64":"AAr/","rev":9,"mod_rev":5,
             "create_rev":3,"version":2,"lease":null,"consistency":"linearizable","age_ms":null}"#;
         let put = Request::Put { key: b"\xff".as_slice().into(), value: b"\0\n\xff".as_slice().into() };
-        assert_eq!(parse(&listed.replace('\n', "")).unwrap(), vec![put]);
+        assert_eq!(parse(&listed.replace('\n', "")).unwrap().requests, vec![put]);
         let leased = r#"{"op":"put","key":"lock/1f","value":"","rev":9,"lease":"1f"}"#;
-        assert_eq!(parse(leased).unwrap(), vec![Request::Leased { key: "lock/1f".into() }]);
+        assert_eq!(parse(leased).unwrap().requests, vec![Request::Leased { key: "lock/1f".into() }]);
         let deleted = "\r\n\u{feff}{\"op\":\"delete\",\"event\":\"delete\",\"key\":\"k\",\"rev\":10}\r\n\r\n";
-        assert_eq!(parse(deleted).unwrap(), vec![Request::Delete { key: "k".into() }]);
+        assert_eq!(parse(deleted).unwrap().requests, vec![Request::Delete { key: "k".into() }]);
     }
 
     #[test]
@@ -393,11 +450,20 @@ mod tests {
     }
 
     #[test]
+    fn a_file_in_another_format_is_sent_to_import() {
+        let is_advised = |text| parse(text).unwrap_err().to_string().ends_with(IMPORT_ADVICE);
+        assert!(is_advised("A=1") && is_advised(r#"{"key":"k","value":"v"}"#));
+        assert!(!is_advised(r#"{"op":"burn"}"#));
+    }
+
+    #[test]
     fn a_wrong_line_is_named_with_its_key() {
         let table = [
             (r#"{"op":"put","key":"k","value":5}"#, "line 2, column 31: `value`: invalid type: integer `5`"),
             (r#"{"op":"burn","key":"k"}"#, "`op`: unknown variant `burn`"),
             (r#"{"op":"put","key":"k"}"#, "line 2: `value` or `value_b64` is missing"),
+            (r#"{"op":"get","key":"k","if_rev":5}"#, "line 2: `if_rev` is a condition of a put or delete"),
+            (r#"{"op":"delete","key":"k","if_rev":"5"}"#, "`if_rev`: invalid type: string"),
             (r#"{"op":"get"}"#, "line 2: `key` or `key_b64` is missing"),
             (r#"{"op":"get","key":"k","key_b64":"aw=="}"#, "line 2: give `key` or `key_b64`, not both"),
             (r#"{"op":"get","key_b64":"k"}"#, "line 2: `key_b64` is not base 64"),

@@ -11,7 +11,7 @@ use std::time::Duration;
 use kv_client::api::{KvError, KvSessionsClient, Transaction, WriteOp};
 use kv_client::{
     CALLS_MAX, Client, CommitOutcome, Endpoint, KeySource, Outcome, Reason, Refusal, SystemNames,
-    TIMEOUT_DEFAULT, Token, Write, shell,
+    TIMEOUT_DEFAULT, Token, Write, settings_file, shell,
 };
 use rpc_core::driver::system;
 use rpc_core::driver::udp::UdpSocket;
@@ -22,6 +22,7 @@ use rpc_core::runtime::Runtime;
 use rpc_core::security::{KeyRing, Security};
 
 use super::output::{ErrorObject, note, print_json};
+use super::settings::FileRole;
 use super::trace_id::{TraceFlag, id_text};
 use super::{ENDPOINTS_DEFAULT, Exit, Format, Global};
 
@@ -35,6 +36,7 @@ pub(crate) struct Context {
     pub(crate) key_file: Option<PathBuf>,
     /// Keys that were last found in the key file.
     pub(crate) key_ring: Option<KeyRing>,
+    file_role: FileRole,
     peer: Peer,
     /// Value of `--timeout`.
     timeout: Option<Duration>,
@@ -55,6 +57,9 @@ pub(crate) struct Followed {
 
 impl Context {
     pub(crate) fn new(global: Global, keys: Option<KeySource>) -> io::Result<Self> {
+        if let FileRole::Used(file) = &global.file_role {
+            tracing::info!(file = %file.display(), "settings read");
+        }
         let key_ring = keys.as_ref().map(|keys| keys.ring().clone());
         let security = key_ring.as_ref().map_or_else(Security::insecure, KeyRing::security);
         let runtime = system::runtime(tokio::runtime::Handle::current());
@@ -72,6 +77,7 @@ impl Context {
             token_file: global.token_file,
             key_file: global.key_file,
             key_ring,
+            file_role: global.file_role,
             peer,
             timeout: global.timeout,
             in_doubt: Mutex::default(),
@@ -207,7 +213,7 @@ impl Context {
             }
             None => "Are the servers running? If they use a key, pass --key-file",
         };
-        format!("no node answered (tried {endpoints}). {advice}")
+        format!("no node answered (tried {endpoints}). {advice}{}", self.file_role.explanation())
     }
 
     /// Returns the service for sessions of the node at `address`.
@@ -234,7 +240,12 @@ impl Context {
     /// Returns a complete command line for the same cluster.
     pub(crate) fn line(&self, command: &str) -> String {
         let endpoints = Some(self.endpoints()).filter(|endpoints| endpoints != ENDPOINTS_DEFAULT);
+        let is_partial = endpoints.is_none() || self.key_file.is_none();
         let line = shell::command_line("kv-client", &endpoints.unwrap_or_default(), self.key_file.as_deref());
+        // A settings file would fill in what the line leaves out, and may belong to another cluster.
+        if is_partial && settings_file::find().is_some() {
+            return format!("{line} --config {} {command}", settings_file::NONE);
+        }
         format!("{line} {command}")
     }
 

@@ -5,7 +5,8 @@ use std::ffi::OsString;
 use clap::Args;
 
 use super::context::Context;
-use super::hold::{self, Name, Signals, TtlFlag};
+use super::hold::{self, Name, TtlFlag};
+use super::signals::Signals;
 use super::{Exit, input, reader};
 
 /// Campaign in an election, and lead until interrupted

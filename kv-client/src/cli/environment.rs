@@ -1,4 +1,4 @@
-//! The command line, and the environment variables that replace its global flags.
+//! The command line, and the environment variables and the file that replace its global flags.
 
 use std::env;
 use std::ffi::OsString;
@@ -8,10 +8,10 @@ use clap::builder::Resettable;
 use clap::error::{ContextKind, ContextValue, ErrorKind};
 use clap::{ArgMatches, CommandFactory as _, FromArgMatches as _};
 
-use super::{Arguments, Exit, input, output};
+use super::{Arguments, Command, Exit, input, output, settings};
 
-/// Parses the command line, and the environment for missing flags. An empty variable counts as not set. Wrong
-/// usage ends the process.
+/// Parses the command line, and the environment and the settings file for missing flags. An empty variable counts
+/// as not set. Wrong usage ends the process.
 pub(super) fn parse() -> Arguments {
     let mut command = Arguments::command();
     let flags = command.get_arguments().filter_map(|flag| {
@@ -49,14 +49,21 @@ pub(super) fn parse() -> Arguments {
         }
         parsed => parsed,
     };
-    parsed.and_then(|matches| Arguments::from_arg_matches(&matches)).unwrap_or_else(|error| {
+    let parsed = parsed.and_then(|matches| Ok((Arguments::from_arg_matches(&matches)?, matches)));
+    let (mut arguments, matches) = parsed.unwrap_or_else(|error| {
         // A closed stdout or stderr does not change the exit code.
         let _ = error.print();
         if let Some(name) = variable_of(&error, &command) {
             output::note(format_args!("the value comes from the environment variable {name}"));
         }
         process::exit(error.exit_code())
-    })
+    });
+    if matches!(arguments.command, Command::Remote(_))
+        && let Err(exit) = settings::apply(&mut arguments.global, &matches)
+    {
+        process::exit(exit.code());
+    }
+    arguments
 }
 
 /// Returns a note about a word that looks like an option and was read as text: it is similar to an option, or

@@ -164,6 +164,7 @@ fn describe(found: &FoundFlow, steps: &[StepInfo], context: &Context) -> String 
     let flow = &found.info;
     let mut text = format!("flow {} of {} is {}", flow.id, flow.kind, found.status());
     text += &found.sleeps_in.as_ref().map(|step| format!(" in step {step}")).unwrap_or_default();
+    text += &found.wakes_ms.map(|wakes| format!(" until {}", rfc3339(wakes))).unwrap_or_default();
     match &flow.state {
         FlowState::Done(value) | FlowState::Undone(value) => text += &format!(": {}", decoded(value)),
         FlowState::Stuck(stuck) | FlowState::Abandoned(stuck) => text += &format!(": {stuck}"),

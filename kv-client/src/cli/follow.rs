@@ -43,7 +43,18 @@ pub(super) trait Feed {
     }
 }
 
+/// Feed with the number of changes that are still wanted.
+pub(super) struct Following<F> {
+    feed: F,
+    left: u64,
+}
+
 impl Follow {
+    /// Returns whether any argument selects keys.
+    pub(super) fn has_keys(&self) -> bool {
+        self.keys.is_given()
+    }
+
     pub(super) fn keys(&self) -> KeyRange {
         self.keys.clone().into()
     }
@@ -53,35 +64,23 @@ impl Follow {
         self.after.map(|revision| At { cluster: self.cluster, revision })
     }
 
-    /// Returns the current revision.
+    /// Returns the current revision, by a read of the watched keys.
     #[expect(deprecated, reason = "every version of the server has this request")]
-    pub(super) async fn now(&self, context: &Context) -> Result<u64, Refusal> {
-        let (keys, consistency) = (self.keys(), Consistency::Linearizable);
-        let request = RangeRequest { keys, limit: 0, values: false, consistency };
+    pub(super) async fn now(keys: KeyRange, context: &Context) -> Result<u64, Refusal> {
+        let request = RangeRequest { keys, limit: 0, values: false, consistency: Consistency::Linearizable };
         Ok(context.client.range(request).await?.revision)
     }
 
+    /// Returns the changes of a feed up to `--limit`.
+    pub(super) fn following<F: Feed>(&self, feed: F) -> Following<F> {
+        Following { feed, left: self.limit.unwrap_or(u64::MAX) }
+    }
+
     /// Prints changes until the feed ends, `--limit` is reached, or stdout is closed.
-    pub(super) async fn print(&self, mut feed: impl Feed, context: &Context) -> Result<Exit, Refusal> {
-        let (mut left, mut is_silent) = (self.limit.unwrap_or(u64::MAX), false);
-        while left > 0 {
-            let mut changes = match feed.next().await {
-                Ok(Some(changes)) => changes,
-                Ok(None) => break,
-                Err(refusal) if refusal.is_final() || !feed.waits() => return Err(refusal),
-                Err(refusal) => {
-                    if !std::mem::replace(&mut is_silent, true) {
-                        let why = context.explain(&refusal);
-                        let stop = if why.ends_with('?') { "" } else { "." };
-                        note(format_args!("{why}{stop} Still trying; no change will be missed"));
-                    }
-                    continue;
-                }
-            };
-            is_silent = false;
-            changes.truncate(usize::try_from(left).unwrap_or(usize::MAX));
-            left -= changes.len() as u64;
-            let text = feed.text(&changes, context.format, Fields::of_stdout());
+    pub(super) async fn print(&self, feed: impl Feed, context: &Context) -> Result<Exit, Refusal> {
+        let mut following = self.following(feed);
+        while let Some(changes) = following.next(context).await? {
+            let text = following.feed.text(&changes, context.format, Fields::of_stdout());
             match text.and_then(|text| print_while_read(&text)) {
                 Ok(true) => {}
                 Ok(false) => break,
@@ -89,6 +88,32 @@ impl Follow {
             }
         }
         Ok(Exit::Done)
+    }
+}
+
+impl<F: Feed> Following<F> {
+    /// Returns the next changes, or `None` at the end. Says once that it waits for a cluster that cannot answer.
+    pub(super) async fn next(&mut self, context: &Context) -> Result<Option<Vec<F::Change>>, Refusal> {
+        let mut is_told = false;
+        while self.left > 0 {
+            match self.feed.next().await {
+                Ok(Some(mut changes)) => {
+                    changes.truncate(usize::try_from(self.left).unwrap_or(usize::MAX));
+                    self.left -= changes.len() as u64;
+                    return Ok(Some(changes));
+                }
+                Ok(None) => break,
+                Err(refusal) if refusal.is_final() || !self.feed.waits() => return Err(refusal),
+                Err(_) if is_told => {}
+                Err(refusal) => {
+                    is_told = true;
+                    let why = context.explain(&refusal);
+                    let stop = if why.ends_with('?') { "" } else { "." };
+                    note(format_args!("{why}{stop} Still trying; no change will be missed"));
+                }
+            }
+        }
+        Ok(None)
     }
 }
 

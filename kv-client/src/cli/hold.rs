@@ -2,24 +2,21 @@
 
 use std::convert::Infallible;
 use std::ffi::OsString;
-use std::future::poll_fn;
-use std::task::Poll;
+use std::fmt;
 use std::time::Duration;
-use std::{fmt, io};
 
 use bytes::Bytes;
 use clap::Args;
 use kv_client::api::{Item, KEY_SIZE_MAX};
 use kv_client::{AcquireError, HeldLock, Lock, Refusal, TIMEOUT_DEFAULT, TTL_DEFAULT, WriteError, terminal};
-use rustix::process::Signal as Number;
 use serde::Serialize;
 use tokio::select;
-use tokio::signal::unix::{Signal, SignalKind, signal};
 
 use super::context::Context;
 use super::get::PairObject;
 use super::lease_id::LeaseId;
 use super::output::{note, print_json, print_line};
+use super::signals::{Signals, interrupted};
 use super::{Exit, Format, SILENCE, input, reader};
 
 /// Flag `--ttl`.
@@ -55,59 +52,16 @@ impl Name {
         let message = format!("the name must have 1 to {NAME_SIZE_MAX} bytes, but has {}", name.len());
         Err(context.fail(Exit::Limit, code, message))
     }
+
+    pub(crate) fn as_bytes(&self) -> &[u8] {
+        &self.0
+    }
 }
 
 impl fmt::Display for Name {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "`{}`", terminal::field(&self.0))
     }
-}
-
-/// Signals to this process.
-pub(crate) struct Signals {
-    /// Signals that end a process unless it catches them.
-    ends: Vec<(Number, Signal)>,
-    /// Ctrl-Z. A stopped process cannot renew its lease.
-    stop: Signal,
-}
-
-impl Signals {
-    /// Catches the signals from now on.
-    pub(crate) fn catch() -> Result<Self, Exit> {
-        let catch = |number: Number| signal(SignalKind::from_raw(number.as_raw()));
-        // With `nohup`, a lock outlives its terminal.
-        let is_caught = |number: &Number| *number != Number::HUP || !terminal::is_hangup_ignored();
-        let ends = [Number::INT, Number::TERM, Number::HUP, Number::QUIT].into_iter().filter(is_caught);
-        let ends = ends.map(|number| Ok((number, catch(number)?))).collect::<io::Result<Vec<_>>>();
-        ends.and_then(|ends| Ok(Self { ends, stop: catch(Number::TSTP)? }))
-            .map_err(|error| Exit::Failure.because(format_args!("cannot catch signals: {error}")))
-    }
-
-    /// Waits for the next signal that ends a process. Ctrl-Z has no effect.
-    pub(crate) async fn next(&mut self) -> Number {
-        poll_fn(|cx| {
-            while let Poll::Ready(Some(())) = self.stop.poll_recv(cx) {
-                note("not stopped, because a stopped process cannot renew its lease");
-            }
-            for (number, signal) in &mut self.ends {
-                if signal.poll_recv(cx).is_ready() {
-                    return Poll::Ready(*number);
-                }
-            }
-            Poll::Pending
-        })
-        .await
-    }
-}
-
-/// Returns the exit of a command that a signal ended.
-fn interrupted(signal: Number) -> Exit {
-    let exit = match signal {
-        Number::INT => Exit::Interrupted,
-        Number::TERM => Exit::Terminated,
-        other => Exit::Command(128 + other.as_raw()),
-    };
-    exit.because("interrupted")
 }
 
 /// JSON of a lock that is held.
@@ -155,6 +109,28 @@ pub(crate) async fn acquire(
         (Ok(None), None) => Err(too_late(name, context).await),
         (Err(error), _) => Err(not_acquired(name, &error, context)),
     }
+}
+
+/// Acquires the lock if no other process holds it or waits for it.
+pub(crate) async fn acquire_at_once(
+    lock: &Lock,
+    name: &Name,
+    signals: &mut Signals,
+    context: &Context,
+) -> Result<HeldLock, Exit> {
+    // The client of `lock` may wait longer than `--timeout`.
+    let observer = Lock::new(&context.client, name.0.clone());
+    let holder = signals.until(observer.holder()).await?;
+    let holder = holder.map_err(|refusal| not_acquired(name, &AcquireError::Read(refusal), context))?;
+    if holder.is_none() {
+        // Not interrupted by signals, because the key could stay behind.
+        let held = lock.try_acquire().await.map_err(|error| not_acquired(name, &error, context))?;
+        if let Some(held) = held {
+            return Ok(held);
+        }
+    }
+    let holder = holder.map_or_else(|| "another process was faster".to_owned(), |holder| held_by(&holder));
+    Err(context.fail(Exit::ConditionFailed, "held", format!("{name} is not acquired: {holder}")))
 }
 
 /// Prints which process holds the lock if the wait takes long. Never completes.

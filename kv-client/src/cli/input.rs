@@ -83,29 +83,27 @@ impl FromStr for Endpoints {
     }
 }
 
-/// Reads `500ms`, `5s`, `2m`, `1h`; a bare number is seconds.
-pub(crate) fn duration(text: &str) -> anyhow::Result<Duration> {
-    let split = text.find(|digit: char| !digit.is_ascii_digit() && digit != '.').unwrap_or(text.len());
-    let (number, unit) = text.split_at(split);
-    let seconds_each = match unit {
-        "ms" => 0.001,
-        "" | "s" => 1.0,
-        "m" => 60.0,
-        "h" => 3600.0,
-        _ => bail!("use a number and ms, s, m or h, as in 500ms"),
-    };
-    let number: f64 = number.parse().map_err(|_| anyhow!("use a number and ms, s, m or h, as in 500ms"))?;
-    match Duration::try_from_secs_f64(number * seconds_each) {
-        Ok(duration) if !duration.is_zero() && duration <= DURATION_MAX => Ok(duration),
-        _ => Err(anyhow!("must be more than 0 and at most 24h")),
-    }
+/// Reads a duration of any length: `500ms`, `1h30m`, `7d`; a bare number is seconds.
+pub(crate) fn any_duration(text: &str) -> anyhow::Result<Duration> {
+    period::duration(text).with_context(|| format!("must be {}", period::FORM))
 }
 
-/// Reads the time to live of a lease: `30s`, `5m`, `2h`, `7d`; a bare number is seconds.
+/// Reads a time to wait or to run.
+pub(crate) fn duration(text: &str) -> anyhow::Result<Duration> {
+    let duration = any_duration(text)?;
+    if duration.is_zero() || duration > DURATION_MAX {
+        bail!("must be more than 0 and at most 24h");
+    }
+    Ok(duration)
+}
+
+/// Reads the time to live of a lease.
 pub(crate) fn ttl(text: &str) -> anyhow::Result<Duration> {
-    let seconds = period::parse(text).context(TTL_FORM)?;
-    let is_allowed = (TTL_MS_MIN..=TTL_MS_MAX).contains(&seconds.saturating_mul(1_000));
-    if is_allowed { Ok(Duration::from_secs(seconds)) } else { Err(anyhow!("must be 1s to 400d")) }
+    let ttl_ms = milliseconds(any_duration(text)?);
+    if !(TTL_MS_MIN..=TTL_MS_MAX).contains(&ttl_ms) {
+        bail!("must be 1s to 400d");
+    }
+    Ok(Duration::from_millis(ttl_ms))
 }
 
 pub(crate) fn milliseconds(duration: Duration) -> u64 {
@@ -199,8 +197,6 @@ fn read(source: impl Read, name: &str) -> Result<Bytes, Exit> {
     Ok(value.into())
 }
 
-/// Error for a text that is not a time to live.
-const TTL_FORM: &str = "use a whole number and s, m, h or d, as in 30s";
 /// Maximum timeout.
 const DURATION_MAX: Duration = Duration::from_secs(24 * 3600);
 
@@ -213,26 +209,26 @@ mod tests {
 
     #[test]
     fn durations_have_units() {
-        let table = [("500ms", 500), ("5s", 5_000), ("5", 5_000), ("1.5s", 1_500), ("2m", 120_000)];
+        let table = [("500ms", 500), ("5s", 5_000), ("5", 5_000), ("1.5s", 1_500), ("1d", 86_400_000)];
         for (text, ms) in table {
             assert_eq!(duration(text).unwrap(), Duration::from_millis(ms), "{text}");
         }
-        for text in ["", "s", "5x", "-1s", "0s", "25h", "1e9s", "..s", "5 s"] {
+        for text in ["", "s", "5x", "-1s", "0s", "25h", "1e9s", "..s"] {
             assert!(duration(text).is_err(), "{text}");
         }
     }
 
     #[test]
     fn a_time_to_live_is_one_second_to_400_days() {
-        let table = [("30s", 30), ("30", 30), ("5m", 300), ("2h", 7_200), ("400d", 34_560_000)];
+        let table = [("30s", 30), ("30", 30), ("5000ms", 5), ("1.5h", 5_400), ("400d", 34_560_000)];
         for (text, seconds) in table {
             assert_eq!(ttl(text).unwrap(), Duration::from_secs(seconds), "{text}");
         }
-        for text in ["0", "0s", "401d", "99999999999999999999s", "9999999999999999999d"] {
+        for text in ["0", "500ms", "401d", "99999999999999999999s", "9999999999999999999d"] {
             assert_eq!(ttl(text).unwrap_err().to_string(), "must be 1s to 400d", "{text}");
         }
-        for text in ["", "s", "1.5s", "500ms", "-1s", "5 s", "5w"] {
-            assert_eq!(ttl(text).unwrap_err().to_string(), TTL_FORM, "{text}");
+        for text in ["", "s", "-1s", "5w"] {
+            assert_eq!(ttl(text).unwrap_err().to_string(), format!("must be {}", period::FORM), "{text}");
         }
     }
 

@@ -40,6 +40,14 @@ pub(crate) struct Keys {
     /// Only keys that begin with PREFIX; all keys if omitted
     #[arg(allow_hyphen_values = true)]
     prefix: Option<OsString>,
+    /// The same as the argument PREFIX, as in `delete`
+    #[arg(
+        long = "prefix",
+        value_name = "PREFIX",
+        conflicts_with_all = ["prefix", "from", "to"],
+        allow_hyphen_values = true
+    )]
+    prefix_option: Option<OsString>,
     /// Only keys from this one on
     #[arg(long, value_name = "KEY", conflicts_with = "prefix", allow_hyphen_values = true)]
     from: Option<OsString>,
@@ -48,9 +56,16 @@ pub(crate) struct Keys {
     to: Option<OsString>,
 }
 
+impl Keys {
+    /// Returns whether any argument selects keys.
+    pub(super) fn is_given(&self) -> bool {
+        [&self.prefix, &self.prefix_option, &self.from, &self.to].into_iter().any(Option::is_some)
+    }
+}
+
 impl From<Keys> for KeyRange {
     fn from(keys: Keys) -> Self {
-        match keys.prefix {
+        match keys.prefix.or(keys.prefix_option) {
             Some(prefix) => Self::of_prefix(input::bytes(prefix)),
             None => {
                 Self { from: keys.from.map(input::bytes).unwrap_or_default(), to: keys.to.map(input::bytes) }

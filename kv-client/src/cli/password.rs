@@ -31,6 +31,15 @@ impl PasswordFile {
             Some(path) => first_line(path),
         }
     }
+
+    /// As [`PasswordFile::read`], for a password that exists already. The terminal asks for it once.
+    pub(crate) fn read_once(&self) -> Result<String, Exit> {
+        if self.password_file.is_none() && io::stdin().is_terminal() {
+            hidden("Password: ")
+        } else {
+            self.read()
+        }
+    }
 }
 
 fn first_line(path: &Path) -> Result<String, Exit> {

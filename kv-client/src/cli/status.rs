@@ -1,26 +1,31 @@
 //! `status`
 
+mod backup;
 mod check;
 mod level;
 mod quorum;
 mod roster;
+mod standby;
 
 use std::time::Duration;
 
 use clap::Args;
 use comfy_table::presets::NOTHING;
 use comfy_table::{CellAlignment, Table};
+use futures_util::future::join3;
 use kv_client::api::{self, Learner, Role, Roster};
 use kv_client::calendar::rfc3339;
 use kv_client::shell::quote;
 use serde::Serialize;
 
+use self::backup::BackupObject;
 use self::level::FormatLevel;
 pub(super) use self::level::counter;
 use super::context::Context;
 use super::member::list::ListedObject;
 use super::nodes::NodeAnswer;
 use super::output::{print_json, print_line};
+use super::standby::StandbyObject;
 use super::{Exit, Format, learners, nodes};
 
 /// Show the state of every node
@@ -45,12 +50,26 @@ impl Status {
         }
         let leader = leader(&asked).and_then(|leader| address_of(&asked, leader.id));
         let learners = learners::learners(context, leader, timeout).await.unwrap_or_default();
-        let roster = roster::ask(context, &asked, timeout).await;
+        let answering =
+            leader.or_else(|| asked.iter().find(|node| node.answer.is_ok()).map(|node| node.name.as_str()));
+        let (roster, backup, standby) = join3(
+            roster::ask(context, &asked, timeout),
+            backup::ask(context, leader, timeout),
+            standby::ask(context, answering, timeout),
+        )
+        .await;
         let printed = match context.format {
-            Format::Json => print_json(&StatusObject::new(&asked, &learners, &roster)),
+            Format::Json => {
+                let backup = backup.as_ref().map(BackupObject::new);
+                let follow = standby.as_ref().map(StandbyObject::new);
+                print_json(&StatusObject { backup, follow, ..StatusObject::new(&asked, &learners, &roster) })
+            }
             Format::Simple => {
                 let adding = |address: &str| context.line(&format!("member add {}", quote(address)));
-                print_line(&text(&asked, &learners, &roster, adding))
+                let mut lines = vec![text(&asked, &learners, &roster, adding)];
+                lines.extend(backup.iter().flat_map(backup::lines));
+                lines.extend(standby.iter().flat_map(super::standby::lines));
+                print_line(&lines.join("\n "))
             }
         };
         printed.err().unwrap_or(Exit::Done)
@@ -262,6 +281,12 @@ struct StatusObject<'a> {
     learners: &'a [Learner],
     /// As in `member list`.
     members: Vec<ListedObject<'a>>,
+    /// Left out unless the leader makes backups.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    backup: Option<BackupObject<'a>>,
+    /// Left out unless the cluster follows a source or is fenced.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    follow: Option<StandbyObject<'a>>,
 }
 
 #[derive(Debug, Serialize)]
@@ -331,6 +356,8 @@ impl<'a> StatusObject<'a> {
             nodes: nodes.collect(),
             learners,
             members: ListedObject::all(roster),
+            backup: None,
+            follow: None,
         }
     }
 }

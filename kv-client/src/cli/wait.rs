@@ -3,14 +3,14 @@
 use std::time::Duration;
 
 use clap::Args;
-use kv_client::api::{Consistency, KvError, LeasesRequest};
+use kv_client::api::{Consistency, KvError, LeasesRequest, Standby};
 use kv_client::{Client, Refusal};
 use serde::Serialize;
 use tokio::select;
 
 use super::context::Context;
 use super::output::{print_json, print_line};
-use super::{Exit, Format, reader};
+use super::{Exit, Format, nodes, reader};
 
 /// Wait until the cluster is ready: a quorum answers a linearizable read
 #[derive(Debug, Args)]
@@ -43,7 +43,11 @@ async fn ready(context: &Context) -> Exit {
     let mut last: Option<Refusal> = None;
     loop {
         let left = deadline - context.runtime.now();
-        match read_revision(&context.client.with_timeout(left.min(TRY))).await {
+        let read = match read_revision(&context.client.with_timeout(left.min(TRY))).await {
+            Err(Refusal::Node(error)) if Standby::of(&error).is_some() => standby_revision(context).await,
+            read => read,
+        };
+        match read {
             Ok(revision) => {
                 let printed = match context.format {
                     Format::Json => print_json(&ReadyObject { ready: true, rev: revision }),
@@ -68,12 +72,25 @@ async fn ready(context: &Context) -> Exit {
 async fn read_revision(client: &Client) -> Result<u64, Refusal> {
     let request = LeasesRequest { from: 0, limit: 1, keys: false, consistency: Consistency::Linearizable };
     match client.leases(request).await {
+        Err(Refusal::Node(error)) if Standby::of(&error).is_some() => Err(error.into()),
         // A version without leases has no users either.
         Err(refusal @ Refusal::Node(KvError::Denied { .. })) if !refusal.is_denial() => {
             Ok(client.get(KEY).await?.revision)
         }
         reply => Ok(reply?.at.revision),
     }
+}
+
+/// Returns the revision of a standby or a fenced cluster that has a quorum. It must count as ready without its source,
+/// because that is when it is needed.
+async fn standby_revision(context: &Context) -> Result<u64, Refusal> {
+    let asked = nodes::find(context, TRY).await;
+    let ready = asked.iter().filter_map(|node| node.answer.as_ref().ok()).filter(|status| status.ready);
+    let revision = ready.map(|status| status.revision).max();
+    if revision.is_none() {
+        context.runtime.sleep(TRY / 10).await;
+    }
+    revision.ok_or_else(|| KvError::NoQuorum.into())
 }
 
 const TIMEOUT_DEFAULT: Duration = Duration::from_secs(30);

@@ -1,25 +1,40 @@
-//! `watch [PREFIX]`
+//! `watch [PREFIX] [-- COMMAND ARGS..]`
+
+mod hook;
+
+use std::ffi::OsString;
 
 use clap::Args;
 use kv_client::api::{At, Change, Item, KeyChange, KeyRange, KvError};
-use kv_client::{Changes, Client, Refusal};
+use kv_client::{Changes, Client, Refusal, terminal};
 use serde::Serialize;
 
+use self::hook::Hook;
+use super::child::CommandLine;
 use super::context::Context;
 use super::follow::{self, Feed, Follow};
 use super::get::{PairObject, ValueObject};
 use super::output::{Fields, json, note};
 use super::read::Metadata;
-use super::{Exit, Format};
+use super::{Exit, Format, input};
 
-/// Print the changes of keys as they happen, until interrupted
+/// Print the changes of keys as they happen, or run a command for each change
+///
+/// The command runs once for each change, in order, and without a shell. It gets the new value on stdin, and finds
+/// KV_WATCH_EVENT (put or delete), KV_WATCH_KEY, KV_WATCH_VALUE and KV_WATCH_REV in its environment. If it fails, the
+/// watch says so and continues.
+///
+///   kv-client watch config/ -- systemctl reload app
 #[derive(Debug, Args)]
 pub(crate) struct Watch {
     #[command(flatten)]
     follow: Follow,
-    /// Print the value before each change too, in JSON with its metadata
+    /// Print the value before each change too, in JSON with its metadata. A command gets it in KV_WATCH_PREVIOUS
     #[arg(long)]
     previous: bool,
+    /// Command to run for each change, after `--`. To run a single word for all keys, give "" as PREFIX
+    #[arg(last = true, value_name = "COMMAND")]
+    command: Vec<OsString>,
 }
 
 /// JSON of a change.
@@ -61,7 +76,11 @@ struct WatchFeed<'a> {
 
 impl Watch {
     pub(crate) async fn run(self, context: &Context) -> Exit {
-        follow::while_read(self.print(context)).await.unwrap_or_else(|refusal| match &refusal {
+        let ended = match self.command() {
+            Some(command) => self.run_for_each(command, context).await,
+            None => follow::while_read(self.print(context)).await,
+        };
+        ended.unwrap_or_else(|refusal| match &refusal {
             Refusal::Node(KvError::ForeignCluster { .. }) => {
                 let why = context.explain(&refusal);
                 let message = format!("cannot watch: {why}, not to that of the watch; read the keys again");
@@ -71,19 +90,67 @@ impl Watch {
         })
     }
 
+    /// Returns whether a command runs for each change.
+    pub(crate) fn runs_command(&self) -> bool {
+        self.command().is_some()
+    }
+
+    fn command(&self) -> Option<CommandLine<'_>> {
+        CommandLine::new(&self.command).filter(|_| self.escaped_prefix().is_none())
+    }
+
+    /// Returns the prefix in `watch -- PREFIX`, which is how all commands take a key that looks like an option.
+    fn escaped_prefix(&self) -> Option<&OsString> {
+        match &self.command[..] {
+            [prefix] if !self.follow.has_keys() => Some(prefix),
+            _ => None,
+        }
+    }
+
     async fn print(&self, context: &Context) -> Result<Exit, Refusal> {
+        if let Some(prefix) = self.escaped_prefix().map(|prefix| prefix.as_encoded_bytes())
+            && !prefix.starts_with(b"-")
+            && !context.quiet
+        {
+            let prefix = terminal::field(prefix);
+            note(format_args!(
+                "`{prefix}` is read as the prefix; to run it for all keys, write \"\" before `--`"
+            ));
+        }
+        self.follow.print(self.begin(context).await?, context).await
+    }
+
+    async fn run_for_each(&self, command: CommandLine<'_>, context: &Context) -> Result<Exit, Refusal> {
+        let mut hook = match Hook::new(command) {
+            Ok(hook) => hook,
+            Err(exit) => return Ok(exit),
+        };
+        let feed = match hook.until_signal(self.begin(context)).await {
+            Ok(feed) => feed?,
+            Err(exit) => return Ok(exit),
+        };
+        let after = feed.changes.at().revision;
+        hook.run(self.follow.following(feed), after, context).await
+    }
+
+    /// Returns the changes after `--after`, or else from now on.
+    async fn begin<'a>(&self, context: &'a Context) -> Result<WatchFeed<'a>, Refusal> {
+        let keys = match self.escaped_prefix() {
+            Some(prefix) => KeyRange::of_prefix(input::bytes(prefix.clone())),
+            None => self.follow.keys(),
+        };
         let at = match self.follow.after() {
             Some(at) => at,
-            None => At { cluster: None, revision: self.follow.now(context).await? },
+            None => At { cluster: None, revision: Follow::now(keys.clone(), context).await? },
         };
         if !context.quiet {
             note(format_args!("watching changes after revision {}", at.revision));
         }
-        let (client, keys, previous) = (&context.client, self.follow.keys(), self.previous);
+        let client = &context.client;
+        let previous = self.previous;
         let changes = client.follow(keys.clone(), at, previous);
         let can_be_older = !previous && at.cluster.is_none();
-        let feed = WatchFeed { client, keys, previous, changes, can_be_older, older: None };
-        self.follow.print(feed, context).await
+        Ok(WatchFeed { client, keys, previous, changes, can_be_older, older: None })
     }
 }
 

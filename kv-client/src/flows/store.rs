@@ -201,12 +201,16 @@ impl Store {
         Ok(self.item(&self.keys.stopped(lease)).await?.0.is_some())
     }
 
+    /// Returns the record of each worker that serves this kind: all its kinds, and its marks.
+    pub(super) async fn workers_of(&self, kind: &str) -> Result<Vec<Vec<String>>, Refusal> {
+        let (workers, _) = self.items(self.keys.workers()).await?;
+        let workers = workers.iter().filter_map(|worker| unpack::<Vec<String>>(worker).ok());
+        Ok(workers.filter(|kinds| kinds.iter().any(|served| served == kind)).collect())
+    }
+
     /// Returns whether a worker of an earlier version serves this kind.
     pub(super) async fn has_old_worker(&self, kind: &str) -> Result<bool, Refusal> {
-        let (workers, _) = self.items(self.keys.workers()).await?;
-        let mut kinds = workers.iter().filter_map(|worker| unpack::<Vec<String>>(worker).ok());
-        let serves = |kinds: &[String], kind: &str| kinds.iter().any(|served| served == kind);
-        Ok(kinds.any(|kinds| serves(&kinds, kind) && !serves(&kinds, CANCELS)))
+        Ok(self.workers_of(kind).await?.iter().any(|kinds| !kinds.iter().any(|mark| mark == CANCELS)))
     }
 
     /// Returns whether a flow has neither ended nor a worker.

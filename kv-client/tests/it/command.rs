@@ -32,7 +32,7 @@ impl Real {
         Self::start_with(Security::insecure())
     }
 
-    fn start_with(security: Security) -> Self {
+    pub(crate) fn start_with(security: Security) -> Self {
         Self::start_serving(security, |table| {
             kv_services(table.node(1)).merge(kv_sessions_services(table.node(1)))
         })
@@ -105,8 +105,12 @@ fn command(endpoint: &str, arguments: &[&str]) -> Command {
     let mut command = Command::new("/usr/bin/env");
     command.args(["--default-signal=HUP", env!("CARGO_BIN_EXE_kv-client")]).args(arguments);
     command.env_clear().env("KV_ENDPOINTS", endpoint).kill_on_drop(true).stdin(Stdio::null());
+    command.envs(NO_SETTINGS);
     command
 }
+
+/// Environment in which a command does not read the settings file of the person who runs the tests.
+pub(crate) const NO_SETTINGS: [(&str, &str); 1] = [("KV_CLIENT_CONFIG", "/dev/null")];
 
 /// Result of a command.
 #[derive(Debug)]
@@ -324,7 +328,7 @@ async fn bench_refuses_more_than_connections_or_the_machine_carry() {
     let many = without_server(&["bench", "--watches", "3000"]).await;
     many.says(2, "--watches 3000 with --clients 1 needs --connections 4 or more");
     let line = format!("ulimit -n 50; exec {} bench --connections 100", env!("CARGO_BIN_EXE_kv-client"));
-    let few = ended(Command::new("sh").args(["-c", &line]).output().await.unwrap());
+    let few = ended(Command::new("sh").args(["-c", &line]).envs(NO_SETTINGS).output().await.unwrap());
     few.says(1, "kv-client: cannot open 100 UDP sockets, only ");
     assert!(few.stderr.trim_end().ends_with("`ulimit -n 200` allows them"), "{few:?}");
 }
@@ -566,6 +570,7 @@ async fn a_reader_that_went_away_is_no_panic() {
     let script = format!("{} get k --raw | true; exit ${{PIPESTATUS[0]}}", env!("CARGO_BIN_EXE_kv-client"));
     real.table.lock().keyspace.set(1, "k".into(), Some(vec![7; 1_000_000].into()), None);
     let mut shell = Command::new("bash");
+    shell.envs(NO_SETTINGS);
     let shell = shell.args(["-c", &script]).env("KV_ENDPOINTS", &real.endpoint).output().await.unwrap();
     let shell = ended(shell);
     assert_eq!((shell.code, shell.stderr.as_str()), (Some(0), ""));
@@ -762,7 +767,7 @@ async fn wrong_usage_is_2_and_a_limit_is_8_before_anything_is_sent() {
         (&[], 2, "Usage"),
         (&["frobnicate"], 2, "frobnicate"),
         (&["put", "k"], 2, "Usage: kv-client put <KEY> <VALUE>\n"),
-        (&["list", "--prefix", "a/"], 2, "unexpected argument '--prefix'"),
+        (&["list", "b/", "--prefix", "a/"], 2, "cannot be used with '--prefix <PREFIX>'"),
         (&["bench", "--value-size", "3MiB"], 2, "must be a size of at most 2MiB"),
         (&["--endpoints", "nonsense", "get", "k"], 2, "bad address `nonsense`"),
         (&["get", "k", "--timeout", "soon"], 2, "soon"),
@@ -922,7 +927,8 @@ async fn a_printed_command_line_works_as_printed() {
     assert_eq!(put.code, Some(6), "{put:?}");
     real.table.heal();
     let line = put.stderr.lines().last().unwrap().replacen("kv-client", env!("CARGO_BIN_EXE_kv-client"), 1);
-    ended(Command::new("sh").args(["-c", &line]).output().await.unwrap()).says(5, "rolled back");
+    ended(Command::new("sh").args(["-c", &line]).envs(NO_SETTINGS).output().await.unwrap())
+        .says(5, "rolled back");
 }
 
 #[tokio::test]

@@ -139,6 +139,7 @@ async fn flows_are_started_found_and_cancelled_by_commands() {
     real.run(&["flow", "result", "t0"]).await.says(4, "flow t0 has no result, because it is sleeping");
     let list = real.run(&["flow", "list"]).await;
     assert_eq!(words(list.text()), ["t0 trip/1 running", "daily/report daily/report scheduled"]);
+    assert!(list.text().contains("Z\tsleeps in step `nap`\n"), "{list:?}");
     let all = real.run(&["flow", "list", "--all", "--kind", "trip/1"]).await;
     assert_eq!(words(all.text()), ["t0 trip/1 running", "t1 trip/1 done", "t9 trip/1 undone"]);
     let json = real.run(&["flow", "list", "--text", "t0", "--output", "json"]).await.json();
@@ -151,6 +152,11 @@ async fn flows_are_started_found_and_cancelled_by_commands() {
     let result = real.run(&["flow", "result", "t0", "--wait", "10s"]).await;
     result.says(4, "flow t0 has no result, because it is abandoned: closed");
     real.run(&["flow", "cancel", "t0"]).await.says(4, "flow t0 is not changed: the flow has ended");
+
+    assert_eq!(real.run(&["flow", "start", "tirp/1", "typo", "4"]).await.code, Some(0));
+    let cancelled = real.run(&["flow", "cancel", "typo"]).await;
+    assert_eq!(cancelled.text(), "flow typo is cancelled and has ended: it had nothing to undo\n");
+    real.run(&["flow", "result", "typo"]).await.says(4, "because it is abandoned: an operator cancelled");
 }
 
 /// Log of this process.

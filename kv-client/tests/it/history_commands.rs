@@ -160,6 +160,28 @@ async fn keys_of_a_lease_are_not_copied_to_another_cluster() {
 }
 
 #[tokio::test]
+async fn only_if_rev_is_a_condition_in_a_batch() {
+    let real = Real::start_with_history();
+    let a = json_of(&real, &["put", "a", "old"]).await["rev"].clone();
+    let b = json_of(&real, &["put", "b", "old"]).await["rev"].clone();
+    let table = [
+        (json!({"op": "put", "key": "a", "value": "1", "if_rev": b}), "not_committed"),
+        (json!({"op": "put", "key": "a", "value": "2", "if_rev": a}), "committed"),
+        (json!({"op": "put", "key": "a", "value": "3", "if_rev": null}), "not_committed"),
+        (json!({"op": "delete", "key": "a", "if_rev": a}), "not_committed"),
+        (json!({"op": "delete", "key": "b", "if_rev": b}), "committed"),
+        (json!({"op": "put", "key": "c", "value": "4", "if_rev": 0}), "committed"),
+        (json!({"op": "put", "key": "c", "value": "5", "rev": 1}), "committed"),
+    ];
+    let lines = table.each_ref().map(|(line, _)| line.to_string()).join("\n");
+    let batch = real.run_with(&["batch"], lines).await;
+    batch.says(4, "`rev` and `mod_rev` are ignored (first in line 7)");
+    let outcome = |line| serde_json::from_str::<Value>(line).unwrap()["outcome"].clone();
+    assert_eq!(batch.text().lines().map(outcome).collect::<Vec<_>>(), table.map(|(_, outcome)| outcome));
+    assert_eq!(text_of(&real, &["list", "--values"]).await, "a\t2\nc\t5\n");
+}
+
+#[tokio::test]
 async fn a_key_with_a_time_to_live_ends_with_its_lease() {
     let real = Real::start_with_history();
     let put = json_of(&real, &["put", "a", "1", "--ttl", "30s"]).await;

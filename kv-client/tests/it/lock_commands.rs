@@ -4,6 +4,7 @@ use std::process::Stdio;
 use std::time::Duration;
 
 use kv_client::api::KvError;
+use kv_client::calendar::rfc3339;
 use tokio::io::{AsyncBufReadExt as _, AsyncWriteExt as _, BufReader};
 use tokio::process::{Child, Command};
 
@@ -11,7 +12,7 @@ use crate::command::{Real, ended, interrupt, interrupted};
 use crate::played::Manner;
 
 /// Starts a command and waits for its first line on stdout.
-async fn started(real: &Real, arguments: &[&str]) -> (Child, String) {
+pub(crate) async fn started(real: &Real, arguments: &[&str]) -> (Child, String) {
     let mut child = real.begin(arguments);
     let mut stdout = BufReader::new(child.stdout.take().unwrap());
     let mut line = String::new();
@@ -73,6 +74,78 @@ async fn a_lock_waits_and_tells_for_which_process() {
 }
 
 #[tokio::test]
+async fn with_no_wait_a_lock_that_is_held_ends_the_command() {
+    let real = Real::start_with_history();
+    let (holder, _) = started(&real, &["lock", "jobs", "--no-wait"]).await;
+    let refused = real.run(&["lock", "jobs", "--no-wait", "--", "echo", "ran"]).await;
+    refused.says(4, &format!("`jobs` is not acquired: held by process {} on ", holder.id().unwrap()));
+    assert_eq!((refused.text(), real.table.keys().len()), ("", 1));
+    interrupted(holder, "-INT").await;
+    assert_eq!(real.run(&["lock", "jobs", "--no-wait", "--", "echo", "ran"]).await.text(), "ran\n");
+    assert_eq!(real.table.keys(), [""; 0]);
+}
+
+/// Arguments for a job with a period so long that no test sees its end.
+const ONCE: [&str; 6] = ["lock", "jobs", "--once-per", "400d", "--no-wait", "--"];
+
+#[tokio::test]
+async fn one_of_many_callers_runs_the_job_of_a_period() {
+    let real = Real::start_with_history();
+    let job = [&ONCE[..], &["sh", "-c", "echo ran; exit 7"]].concat();
+    for _ in 0..2 {
+        let mut codes = Vec::new();
+        let callers: Vec<_> = (0..4).map(|_| real.begin(&job)).collect();
+        for caller in callers {
+            let caller = ended(caller.wait_with_output().await.unwrap());
+            assert!(caller.text() == "ran\n" || caller.stderr.contains("skipped: "), "{caller:?}");
+            codes.extend(caller.code);
+        }
+        codes.sort_unstable();
+        assert_eq!(codes, [0, 0, 0, 7]);
+        real.run(&job).await.says(0, "skipped: `jobs` was started in this period, at 2");
+        assert_eq!(real.table.keys(), ["jobs.last-run"]);
+        real.run(&["put", "jobs.last-run", "2001-01-01T00:00:00.000Z by another"]).await;
+    }
+    for (value, problem) in
+        [("2999-01-01T00:00:00.000Z by another", "in the future"), ("mine", "another value")]
+    {
+        real.run(&["put", "jobs.last-run", value]).await;
+        real.run(&job).await.says(1, problem);
+        assert_eq!(real.run(&["get", "jobs.last-run", "--raw"]).await.text(), value);
+    }
+}
+
+#[tokio::test]
+async fn a_job_that_does_not_start_leaves_its_period_to_others() {
+    let real = Real::start_with_history();
+    real.run(&ONCE[..5]).await.says(2, "<COMMAND>");
+    real.run(&[&ONCE[..], &["/does/not/exist"]].concat()).await.says(127, "cannot run");
+    let job = [&ONCE[..], &["echo", "ran"]].concat();
+    let (holder, _) = started(&real, &["lock", "jobs"]).await;
+    real.run(&job).await.says(4, "held by");
+    interrupted(holder, "-INT").await;
+    assert_eq!(real.run(&job).await.text(), "ran\n");
+}
+
+#[tokio::test]
+async fn a_job_that_has_waited_into_a_later_period_does_not_run_again_in_it() {
+    let real = Real::start_with_history();
+    let (holder, _) = started(&real, &["lock", "jobs"]).await;
+    let waiting = real.begin(&["lock", "jobs", "--once-per", "1s", "--", "echo", "ran"]);
+    real.until(|table| table.keys().len() == 3).await;
+    let taken_ms = real.runtime.wall_ms();
+    real.until(|_| real.runtime.wall_ms() / 1_000 > taken_ms / 1_000).await;
+    // By a clock that is ahead, so that it counts however long the rest takes.
+    let other = format!("{} by another", rfc3339(taken_ms + 600_000));
+    real.run(&["put", "jobs.last-run", &other]).await;
+    interrupted(holder, "-INT").await;
+    let waiting = ended(waiting.wait_with_output().await.unwrap());
+    assert_eq!(waiting.text(), "");
+    waiting.says(0, "skipped: ");
+    assert_eq!(real.table.keys(), ["jobs.last-run"]);
+}
+
+#[tokio::test]
 async fn a_waiting_lock_reports_nodes_that_do_not_answer() {
     let real = Real::start_with_history();
     let (_holder, _) = started(&real, &["lock", "jobs"]).await;
@@ -106,6 +179,7 @@ async fn with_nohup_a_lock_outlives_its_terminal() {
     let script = r#"trap '' HUP; exec "$0" lock jobs -- cat"#;
     let mut command = Command::new("sh");
     command.args(["-c", script, env!("CARGO_BIN_EXE_kv-client")]).env("KV_ENDPOINTS", &real.endpoint);
+    command.envs(crate::command::NO_SETTINGS);
     let mut child = command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().unwrap();
     let (mut stdin, mut stdout) = (child.stdin.take().unwrap(), BufReader::new(child.stdout.take().unwrap()));
     let mut line = String::new();

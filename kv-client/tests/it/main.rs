@@ -2,6 +2,8 @@
 
 #![expect(clippy::unwrap_used, reason = "a test that cannot go on says so by panicking")]
 
+#[cfg(feature = "cli")]
+mod backup_status;
 mod chaos;
 #[cfg(feature = "cli")]
 mod command;
@@ -11,6 +13,8 @@ mod flow_commands;
 mod flows;
 #[cfg(feature = "cli")]
 mod history_commands;
+#[cfg(feature = "cli")]
+mod import_commands;
 mod keyspace;
 mod leases;
 #[cfg(feature = "cli")]
@@ -20,7 +24,11 @@ mod output_commands;
 mod played;
 mod recipes;
 mod routing;
+#[cfg(feature = "cli")]
+mod settings_file;
 mod store;
 #[cfg(feature = "cli")]
 mod user_commands;
+#[cfg(feature = "cli")]
+mod watch_commands;
 mod writes;

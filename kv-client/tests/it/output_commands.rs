@@ -7,7 +7,7 @@ use std::time::Duration;
 use kv_client::api::KvError;
 use tokio::process::{Child, Command};
 
-use crate::command::{Real, ended};
+use crate::command::{NO_SETTINGS, Real, ended};
 use crate::played::Manner;
 
 /// Runs a command on a terminal of its own, and returns what the terminal receives.
@@ -15,7 +15,7 @@ async fn on_terminal(real: &Real, arguments: &str) -> String {
     let command = format!("{} {arguments}", env!("CARGO_BIN_EXE_kv-client"));
     let mut script = Command::new("script");
     // `script` starts the user's shell otherwise, and the lines here are for any POSIX shell.
-    script.env("SHELL", "/bin/sh").env("KV_ENDPOINTS", &real.endpoint);
+    script.env("SHELL", "/bin/sh").env("KV_ENDPOINTS", &real.endpoint).envs(NO_SETTINGS);
     script.args(["-qec", &command, "/dev/null"]);
     let shown = ended(script.stdin(std::process::Stdio::null()).output().await.unwrap());
     shown.text().replace("\r\n", "\n")

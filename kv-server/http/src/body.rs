@@ -18,7 +18,7 @@ use hyper::body::{Body, Incoming};
 use crate::budget::{Account, Budget, Charge, Full, Share};
 use crate::grpc_counts::GrpcCounts;
 use crate::gzip::Packed;
-use crate::limits::{BODY_TIME_MAX, BODY_WAIT, SMALL_BODY_SIZE_MAX, stream_window};
+use crate::limits::{BODY_TIME_MAX, BODY_WAIT, DISCARD_TIME_MAX, SMALL_BODY_SIZE_MAX, stream_window};
 use crate::link::{Counted, Link};
 
 /// A body makes progress whenever another one of this many parts has arrived. A client that is fast enough
@@ -198,6 +198,10 @@ impl Upload {
             None => Ok(()),
         };
         match received {
+            Err(unread @ Unread::TooLarge { .. }) => {
+                self.discard().await;
+                self.fail(unread);
+            }
             Err(unread) => self.fail(unread),
             Ok(()) if self.len() > whole.size_max => self.fail(Unread::TooLarge { size_max: whole.size_max }),
             // Only a body that is longer than its prefix says has not ended. Its decoder refuses it.
@@ -311,12 +315,47 @@ impl Upload {
         }
     }
 
-    fn append(&mut self, part: &[u8]) -> Result<(), Full> {
+    /// Drops a body that the request has no use for.
+    ///
+    /// With HTTP/2, an answer before the end of the body resets the stream, and curl then reports that instead of the
+    /// answer. So a body with an announced length is first read to its end. Any other may never end.
+    pub(crate) async fn discard(&mut self) {
+        self.free();
+        if let Some(body) = self.body.take()
+            && self.is_http2
+            && self.content_length.is_some()
+        {
+            // Boxed because it is large, and few requests get here.
+            Box::pin(self.skip(body)).await;
+        }
+    }
+
+    /// Reads a body and keeps nothing. Gives up if that takes long, or if others need the memory of the request.
+    async fn skip(&self, mut body: Incoming) {
+        let budget = self.budget();
+        let read = async {
+            while let Some(Ok(frame)) = poll_fn(|cx| Pin::new(&mut body).poll_frame(cx)).await {
+                self.count_frame(frame.data_ref().map_or(0, Bytes::len));
+            }
+        };
+        tokio::select! {
+            biased;
+            () = budget.shortage(self.share()) => {}
+            () = budget.shortage(Share::Connections) => {}
+            _ = budget.runtime().timeout(DISCARD_TIME_MAX, read) => {}
+        }
+    }
+
+    fn count_frame(&self, size: usize) {
         if let Some(grpc) = &self.grpc {
-            grpc.add_received(part.len());
+            grpc.add_received(size);
         }
         // Fails if it is 0, which it is while no body is paused.
         let _ = self.link.unread_frames.fetch_update(Relaxed, Relaxed, |frames| frames.checked_sub(1));
+    }
+
+    fn append(&mut self, part: &[u8]) -> Result<(), Full> {
+        self.count_frame(part.len());
         if self.buffer.len() + part.len() > self.buffer.capacity() {
             self.buffer.drain(..self.consumed);
             self.consumed = 0;

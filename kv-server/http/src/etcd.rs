@@ -193,7 +193,9 @@ impl<'a> Target<'a> {
             }
             Denial::User => AuthError::UserEmpty.into(),
             Denial::Token => Fault::new(Code::Unauthenticated, "etcdserver: invalid auth token"),
-            Denial::Certificate(_) => Fault::new(Code::Unauthenticated, denial.to_string()),
+            Denial::Password | Denial::Certificate(_) => {
+                Fault::new(Code::Unauthenticated, denial.to_string())
+            }
             // The text says what to type. Patroni shows it, unless the code is PERMISSION_DENIED.
             Denial::Host(_) => Fault::invalid(denial.to_string()),
             Denial::Origin(_) => Fault::new(Code::PermissionDenied, denial.to_string()),
@@ -230,6 +232,7 @@ pub(crate) async fn serve(
     account: &Arc<Account>,
 ) -> HttpReply {
     let Some(method) = method.filter(|_| request.method() == hyper::Method::POST) else {
+        request.body_mut().discard().await;
         return encoding.refuse(&absent(encoding, path));
     };
     let needs_leader =

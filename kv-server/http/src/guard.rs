@@ -14,9 +14,12 @@ use std::fmt;
 use std::net::IpAddr;
 use std::sync::Arc;
 
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
 use hyper::Version;
 use hyper::header::{AUTHORIZATION, CONTENT_TYPE, HOST, HeaderName, ORIGIN};
 use hyper::http::request::Parts;
+use kv_client::api::Credentials;
 use subtle::ConstantTimeEq;
 
 use crate::clients::ClientCertificate;
@@ -44,6 +47,8 @@ pub(crate) enum Denial {
     Origin(String),
     /// The token is missing or wrong.
     Token,
+    /// The name or the password in the request is wrong.
+    Password,
     /// The store requires a user, and the request has none.
     User,
     /// The certificate of the client is missing or not trusted. The text says why.
@@ -78,9 +83,10 @@ impl fmt::Display for Denial {
                  port, let the proxy send X-Forwarded-Host and X-Forwarded-Proto"
             ),
             Self::Token => f.write_str("the token is missing or wrong: send `Authorization: Bearer TOKEN`"),
+            Self::Password => f.write_str("the name or the password is wrong"),
             Self::User => f.write_str(
-                "this store needs a user: send `Authorization: Bearer TOKEN` with the token that POST \
-                 /v3/auth/authenticate returns for a name and a password",
+                "this store needs a user: send a name and a password, as `curl -u NAME:PASSWORD` does, or \
+                 `Authorization: Bearer TOKEN` with the token that POST /v3/auth/authenticate returns for them",
             ),
             Self::Certificate(problem) => write!(f, "the client certificate {problem}"),
         }
@@ -136,8 +142,10 @@ impl Guard {
             };
         }
         let given = given_token(request);
+        // As in a login, the token is the password of every name.
+        let is_password = || given_credentials(request).is_some_and(|given| self.is_token(&given.password));
         match request.extensions.get() {
-            _ if self.is_token(given) => Ok(Proof::Token),
+            _ if self.is_token(given) || is_password() => Ok(Proof::Token),
             Some(ClientCertificate::Trusted(name)) => {
                 Ok(Proof::Certificate(name.clone().filter(|_| self.has_certificate_users)))
             }
@@ -221,6 +229,18 @@ pub(crate) fn given_token(request: &Parts) -> &str {
     }
 }
 
+/// Returns the name and the password in `Authorization: Basic` (RFC 7617), if the request has such a header.
+pub(crate) fn given_credentials(request: &Parts) -> Option<Credentials> {
+    let (scheme, encoded) = request.headers.get(AUTHORIZATION)?.to_str().ok()?.split_once(' ')?;
+    if !scheme.eq_ignore_ascii_case("basic") {
+        return None;
+    }
+    let text = String::from_utf8(STANDARD.decode(encoded.trim()).ok()?).ok()?;
+    // A password may have colons.
+    let (name, password) = text.split_once(':')?;
+    Some(Credentials { name: name.to_owned(), password: password.to_owned() })
+}
+
 const CERTIFICATE_MISSING: &str =
     "is missing: this port needs one of an authority that it trusts (--http-client-ca)";
 
@@ -292,6 +312,19 @@ mod tests {
         let denial = Denial::Host("kv.example:2379".to_owned()).to_string();
         assert!(denial.contains("--http-advertise http://kv.example:2379 or"), "{denial}");
         assert_eq!(check(&guard, &[], false), Ok(()), "old clients send no host");
+    }
+
+    #[test]
+    fn the_token_is_the_password_of_every_name() {
+        let guard = Guard::new(Some("se:cret".to_owned()), Vec::new(), false);
+        let check = |header: &str| check(&guard, &[("authorization", header)], false);
+        for given in ["root:se:cret", ":se:cret"] {
+            assert_eq!(check(&format!("basic {}", STANDARD.encode(given))), Ok(()), "{given}");
+        }
+        for given in [&b"se:cret"[..], b"root:se", b"root:", b"", b"\xff:se:cret"] {
+            assert_eq!(check(&format!("Basic {}", STANDARD.encode(given))), Err(Denial::Token), "{given:?}");
+        }
+        assert_eq!(check("Basic root:se:cret"), Err(Denial::Token));
     }
 
     #[test]

@@ -42,7 +42,10 @@ pub(crate) async fn unready(gateway: &Gateway) -> Option<String> {
 /// Returns why no read is possible. A leader that has lost its quorum still takes itself for the leader.
 async fn unread(gateway: &Gateway, mut is_ready: bool) -> Option<String> {
     let served = async {
-        gateway.present().await?;
+        // A standby must stay in service when its source is lost, because that is when it is needed.
+        if gateway.node.follow_status(false).await?.following.is_none() {
+            gateway.present().await?;
+        }
         // For a node that was removed or is cut off, another member has answered. On a busy machine, a member
         // may hear from its leader late.
         while !is_ready {

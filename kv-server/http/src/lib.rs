@@ -13,7 +13,7 @@
 //!
 //! The port has one way to its node, `kv_port::Node`, and knows neither consensus nor storage. `deprecated` has the
 //! adapter for programs that [`serve`] a port with a client, and the translation of etcd's transactions for clusters
-//! below format level 7.
+//! below format level 7. `source` is no part of the port: it is the client with which a cluster follows etcd.
 
 mod authority;
 mod body;
@@ -47,6 +47,7 @@ mod reply;
 mod router;
 mod server;
 mod settling;
+mod source;
 mod stall;
 #[cfg(test)]
 mod tests;
@@ -62,6 +63,8 @@ pub use deprecated::{Compactions, DataSize, EventClusters, LocalRead, Metrics, U
 pub use etcd::ETCD_VERSION;
 pub use etcd::call::short_id;
 pub use server::{Serving, serve_node};
+#[doc(hidden)]
+pub use source::etcd_source;
 pub use tls::{ServedCertificate, Tls, TlsError};
 pub use tls_rules::TlsRules;
 

@@ -74,6 +74,8 @@ pub(crate) const PARTS_MAX: usize = kv_port::txn::PARTS_MAX;
 pub(crate) const BODY_WAIT: Duration = Duration::from_secs(30);
 /// Maximum time in which a body must arrive, without the time for which it waits for memory.
 pub(crate) const BODY_TIME_MAX: Duration = Duration::from_secs(30);
+/// Maximum time for which an answer waits for the end of a body that its request has no use for.
+pub(crate) const DISCARD_TIME_MAX: Duration = Duration::from_secs(3);
 /// Maximum size of one message in the body of a stream, in bytes.
 pub(crate) const MESSAGE_SIZE_MAX: usize = 64 * 1024;
 /// Maximum size of the request line and the headers together, in bytes. A key of 4 KiB takes 12 KiB.

@@ -11,7 +11,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use kv_client::api::{Member, Role, Roster, Status};
+use kv_client::api::{BackupStatus, FollowPhase, FollowStatus, Member, Role, Roster, Status};
 use kv_port::Node;
 use rpc_core::runtime::{Instant, Runtime};
 use serde::Serialize;
@@ -39,6 +39,9 @@ struct Known {
     counted: BTreeMap<u64, Counts>,
     sampled: Option<Instant>,
     loads: VecDeque<(Instant, Load)>,
+    /// Last state of the backups that a leader has reported, with the time of the question.
+    backup: Option<(Instant, BackupStatus)>,
+    backup_asked: Option<Instant>,
 }
 
 struct MemberAnswer {
@@ -70,6 +73,55 @@ pub(crate) struct Overview {
     members: Vec<Row>,
     /// Load over the last minutes, oldest first.
     load: Vec<Sample>,
+    /// Null if the cluster makes no backups.
+    backup: Option<Backup>,
+    /// Null unless the cluster follows a source or is fenced.
+    standby: Option<Standby>,
+}
+
+/// State of a cluster that takes no writes, because another one does.
+#[derive(Debug, Serialize)]
+struct Standby {
+    /// `fenced`, or the phase of a follower.
+    state: &'static str,
+    /// Kind and addresses of the source, in words.
+    source: Option<String>,
+    lag_ms: Option<u64>,
+    /// Number of keys that a new copy has passed.
+    copied_keys: Option<u64>,
+    /// Reason why it has halted, or why the last attempt failed.
+    error: Option<String>,
+}
+
+impl Standby {
+    fn of(status: FollowStatus) -> Option<Self> {
+        let Some(following) = status.following else {
+            let fenced = Self { state: "fenced", source: None, lag_ms: None, copied_keys: None, error: None };
+            return status.fenced_for.map(|_| fenced);
+        };
+        Some(Self {
+            state: following.phase.name(),
+            source: Some(following.kind.at(&following.endpoints)),
+            lag_ms: following.lag_ms,
+            copied_keys: following.copied_keys,
+            error: if let FollowPhase::Halted(reason) = following.phase {
+                Some(reason)
+            } else {
+                following.error
+            },
+        })
+    }
+}
+
+/// State of the backups.
+#[derive(Debug, PartialEq, Serialize)]
+struct Backup {
+    /// Newest revision that can be restored; null if there is none yet.
+    rev: Option<u64>,
+    /// Time since the backups last held every committed write.
+    age_ms: u64,
+    /// Reason why the last upload failed.
+    error: Option<String>,
 }
 
 /// Member of the cluster. Fields that only the member knows are null if it does not answer.
@@ -114,9 +166,12 @@ impl Members {
     pub(crate) async fn overview(&self) -> Overview {
         let roster = self.runtime.timeout(ANSWER_TIME_MAX, self.node.roster()).await;
         let roster = roster.ok().and_then(Result::ok);
+        let relations = self.runtime.timeout(ANSWER_TIME_MAX, self.node.follow_status(true)).await;
+        let standby = relations.ok().and_then(Result::ok).and_then(Standby::of);
         let mut known = self.known.lock().await;
         self.ask(&mut known).await;
-        known.overview(self.runtime.now(), roster.as_ref())
+        self.ask_for_backup(&mut known).await;
+        Overview { standby, ..known.overview(self.runtime.now(), roster.as_ref()) }
     }
 
     /// Returns the URLs of the HTTP ports of all members, in the order of `status`; `None` for a node without
@@ -169,6 +224,23 @@ impl Members {
         }
         known.asked = Some(now);
     }
+
+    /// Asks the leader for the state of the backups. Without an answer, the last one stays and grows older.
+    async fn ask_for_backup(&self, known: &mut Known) {
+        let now = self.runtime.now();
+        if known.backup_asked.is_some_and(|asked| now - asked < ASKED_AGE_MAX) {
+            return;
+        }
+        known.backup_asked = Some(now);
+        let Some(leader) = known.leader() else { return };
+        let Some(member) = leader.members.iter().find(|member| member.id == leader.id) else { return };
+        // Behind NAT, a node may not reach its own address.
+        let address = (member.id != known.own).then(|| member.address.clone());
+        let answer = self.node.backup_status(address);
+        if let Ok(Ok(status)) = self.runtime.timeout(ANSWER_TIME_MAX, answer).await {
+            known.backup = status.map(|status| (now, status));
+        }
+    }
 }
 
 impl Known {
@@ -182,6 +254,11 @@ impl Known {
     /// Returns the answers to the last questions.
     fn present(&self) -> impl Iterator<Item = &Arc<Status>> {
         self.answers.values().filter(|answer| Some(answer.at) == self.asked).map(|answer| &answer.status)
+    }
+
+    fn leader(&self) -> Option<&Arc<Status>> {
+        // An isolated leader of an older term may not know yet that it was replaced.
+        self.present().filter(|status| status.role == Role::Leader).max_by_key(|status| status.term)
     }
 
     fn sample(&mut self, now: Instant) {
@@ -203,9 +280,7 @@ impl Known {
     }
 
     fn overview(&self, now: Instant, roster: Option<&Roster>) -> Overview {
-        // An isolated leader of an older term may not know yet that it was replaced.
-        let leader =
-            self.present().filter(|status| status.role == Role::Leader).max_by_key(|status| status.term);
+        let leader = self.leader();
         let newest = self.present().max_by_key(|status| (status.term, status.revision));
         let listed = leader.map_or(&self.listed, |leader| &leader.members);
         let is_present = |id: u64| self.present().any(|status| status.id == id);
@@ -245,6 +320,12 @@ impl Known {
                 .iter()
                 .map(|(at, load)| Sample { age_ms: milliseconds(now - *at), load: load.clone() })
                 .collect(),
+            backup: self.backup.as_ref().map(|(at, status)| Backup {
+                rev: status.revision,
+                age_ms: status.age_ms.saturating_add(milliseconds(now - *at)),
+                error: status.error.clone(),
+            }),
+            standby: None,
         }
     }
 }
@@ -256,4 +337,20 @@ fn counter(status: &Status, name: &str) -> Option<u64> {
 
 fn milliseconds(time: Duration) -> u64 {
     u64::try_from(time.as_millis()).unwrap_or(u64::MAX)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_backup_grows_older_while_no_leader_answers() {
+        let at = |seconds: u64| Instant::from_nanos(seconds * 1_000_000_000);
+        let mut status = BackupStatus::default();
+        status.revision = Some(7);
+        status.age_ms = 500;
+        let known = Known { backup: Some((at(10), status)), ..Known::default() };
+        let expected = Backup { rev: Some(7), age_ms: 60_500, error: None };
+        assert_eq!(known.overview(at(70), None).backup, Some(expected));
+    }
 }

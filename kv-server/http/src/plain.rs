@@ -6,6 +6,7 @@ mod flows;
 mod folders;
 mod outcome;
 mod query;
+mod rights;
 mod text;
 mod watch;
 
@@ -62,11 +63,12 @@ pub(crate) async fn serve(
     request: Request<Box<Upload>>,
     account: &Account,
 ) -> HttpReply {
-    let (parts, upload) = request.into_parts();
+    let (parts, mut upload) = request.into_parts();
     let body = match whole_body(&parts.method) {
         Some(_) => upload.into_bytes(account),
         None => {
             // Otherwise, HTTP/2 would collect a body that is never read.
+            upload.discard().await;
             drop(upload);
             Ok(Bytes::new())
         }

@@ -1,18 +1,20 @@
 //! Choice of the request by its path, after the checks that all requests have in common.
 
 use std::future::ready;
+use std::ops::ControlFlow::{self, Break, Continue};
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
 use bytes::Bytes;
 use hyper::body::Incoming;
 use hyper::header::{ALLOW, CONNECTION, DATE, HeaderValue, WWW_AUTHENTICATE};
+use hyper::http::request::Parts;
 use hyper::{Method, Request, Response, StatusCode, Version};
 use kv_client::api::Caller;
 use kv_port::{Asker, Error};
 use rpc_core::runtime::BoxFuture;
 
-use self::caller::{Identified, Unidentified};
+use self::identity::{Identified, Unidentified};
 use crate::body::{Upload, Whole};
 use crate::budget::{Account, Charge, Full, Share};
 use crate::config::Access;
@@ -26,6 +28,8 @@ use crate::reply::{self, Body, HttpReply, Type};
 use crate::{etcd, health, page, plain};
 
 mod caller;
+mod identity;
+mod password;
 
 /// Router of all requests. Only memory limits their number, and the node decides the order in which they are served.
 pub(crate) struct Router {
@@ -183,11 +187,12 @@ impl<'a> Form<'a> {
         let mut reply = match (self, denial) {
             (Self::Etcd(target), _) => target.denied(denial),
             (Self::Version, _) => etcd::Target::VERSION.denied(denial),
-            (_, Denial::Token | Denial::User) => {
+            (_, Denial::Token | Denial::Password | Denial::User) => {
                 plain::error(StatusCode::UNAUTHORIZED, "denied", &denial.to_string())
             }
             _ => plain::error(StatusCode::FORBIDDEN, "denied", &denial.to_string()),
         };
+        // `Basic` is not offered: browsers would ask for a password themselves, and send it until they are closed.
         if reply.status() == StatusCode::UNAUTHORIZED {
             reply.headers_mut().insert(WWW_AUTHENTICATE, HeaderValue::from_static("Bearer"));
         }
@@ -281,6 +286,53 @@ impl Router {
         reply
     }
 
+    /// Makes the checks that come before the body is read. Breaks with the answer if the request is refused, or needs
+    /// nothing else.
+    async fn screen(
+        &self,
+        (parts, upload): (&Parts, &mut Upload),
+        (form, path): (Form<'_>, &str),
+        link: &Link,
+        is_charged: bool,
+    ) -> ControlFlow<HttpReply, Identified> {
+        if matches!(form, Form::Etcd(_) | Form::Plain) && self.gateway.node.is_removed() {
+            return Break(form.removed());
+        }
+        let identified = match upload.during(self.caller(parts, form, path, link)).await {
+            Ok(identified) => identified,
+            Err(Unidentified::Unavailable(error)) => return Break(form.unavailable(error)),
+            Err(Unidentified::Busy) => return Break(form.busy("too many logins; try again later")),
+            Err(Unidentified::Denied(denial)) => {
+                let stranger = Asker { address: Some(link.address), ..Asker::new(Caller::Anyone) };
+                let request = format!("{} {path}", parts.method);
+                let audit = self.gateway.node.audit_refused(stranger, request, denial.to_string());
+                tokio::join!(biased; audit, upload.discard());
+                return Break(form.denied(&denial));
+            }
+        };
+        if let Some(allowed) = form.methods(path)
+            && !allowed.split(", ").any(|method| method == parts.method.as_str())
+        {
+            return Break(form.not_allowed(&parts.method, allowed));
+        }
+        Break(match form {
+            Form::Version => reply::json(StatusCode::OK, &etcd::version()),
+            // A busy port is not a reason to restart the node.
+            Form::Health => {
+                upload.discard().await;
+                let _serving = link.serve_guest();
+                Box::pin(health::serve(&self.gateway, path, parts.uri.query())).await
+            }
+            Form::Page => page::serve(&self.gateway.runtime),
+            Form::Misdirected => reply::whole(StatusCode::NOT_FOUND, Type::Text, ONLY_MONITORING),
+            Form::Etcd(_) | Form::Plain if !link.is_admitted => {
+                form.busy("too many connections; try again later")
+            }
+            Form::Etcd(_) | Form::Plain if !is_charged => form.busy(NO_MEMORY),
+            Form::Etcd(_) | Form::Plain => return Continue(identified),
+        })
+    }
+
     async fn serve(
         &self,
         request: Request<Box<Upload>>,
@@ -291,44 +343,14 @@ impl Router {
         let (parts, mut upload) = request.into_parts();
         let deadline = form.is_grpc().then(|| Deadline::of(&parts.headers, self.gateway.runtime.now()));
         let address = Some(link.address);
-        if matches!(form, Form::Etcd(_) | Form::Plain) && self.gateway.node.is_removed() {
-            return form.removed();
-        }
-        let Identified { login, token } =
-            match upload.during(self.caller(&parts, form, path, link.access)).await {
-                Ok(identified) => identified,
-                Err(Unidentified::Unavailable(error)) => return form.unavailable(error),
-                Err(Unidentified::Denied(denial)) => {
-                    drop(upload);
-                    let stranger = Asker { address, ..Asker::new(Caller::Anyone) };
-                    let request = format!("{} {path}", parts.method);
-                    self.gateway.node.audit_refused(stranger, request, denial.to_string()).await;
-                    return form.denied(&denial);
-                }
-            };
-        if let Some(allowed) = form.methods(path)
-            && !allowed.split(", ").any(|method| method == parts.method.as_str())
-        {
-            return form.not_allowed(&parts.method, allowed);
-        }
-        match form {
-            Form::Version => return reply::json(StatusCode::OK, &etcd::version()),
-            // A busy port is not a reason to restart the node.
-            Form::Health => {
-                drop(upload);
-                let _serving = link.serve_guest();
-                return Box::pin(health::serve(&self.gateway, path, parts.uri.query())).await;
+        let screened = self.screen((&parts, &mut upload), (form, path), link, is_charged).await;
+        let Identified { login, token } = match screened {
+            Continue(identified) => identified,
+            Break(reply) => {
+                upload.discard().await;
+                return reply;
             }
-            Form::Page => return page::serve(&self.gateway.runtime),
-            Form::Misdirected => return reply::whole(StatusCode::NOT_FOUND, Type::Text, ONLY_MONITORING),
-            Form::Etcd(_) | Form::Plain => {}
-        }
-        if !link.is_admitted {
-            return form.busy("too many connections; try again later");
-        }
-        if !is_charged {
-            return form.busy(NO_MEMORY);
-        }
+        };
         if form.needs_user(path) || login.caller != Caller::Anyone {
             link.set_logged_in();
         }

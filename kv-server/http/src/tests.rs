@@ -4,9 +4,9 @@
 
 mod addresses;
 mod budget;
-mod cancel;
 mod clients;
 mod etcd;
+mod frames;
 mod gone;
 mod grpc;
 mod grpc_client;

@@ -9,6 +9,7 @@ import http.client
 import json
 import os
 import pathlib
+import random
 import re
 import shutil
 import signal
@@ -20,7 +21,8 @@ import time
 import unittest
 import urllib.parse
 
-from playwright.sync_api import expect, sync_playwright
+from playwright.sync_api import Locator, Route, expect, sync_playwright
+from playwright.sync_api import Page as Tab
 
 sys.path.append(str(pathlib.Path(__file__).parents[3] / "kv-client/python"))
 from kv_client.rpc import cbor  # noqa: E402
@@ -64,17 +66,41 @@ def encode(data):
     return base64.b64encode(data).decode()
 
 
+def button(page: Tab, name: str) -> Locator:
+    return page.get_by_role("button", name=name, exact=True)
+
+
+def log_in(page: Tab, user: str, password: str) -> None:
+    page.get_by_label("User").fill(user)
+    page.get_by_label("Password or token").fill(password)
+    button(page, "Log in").click()
+
+
+def upload(page: Tab, name: str, content: bytes) -> None:
+    with page.expect_file_chooser() as chooser:
+        button(page, "Upload").click()
+    chooser.value.set_files({"name": name, "mimeType": "application/octet-stream", "buffer": content})
+
+
+def download(page: Tab, label: str = "Download") -> tuple[str, bytes]:
+    """Returns the name and the content of the file that a button saves."""
+    with page.expect_download() as saved:
+        button(page, label).click()
+    return saved.value.suggested_filename, saved.value.path().read_bytes()
+
+
 class Port:
     """HTTP port of a node, without a browser."""
 
     def __init__(self, port):
         self.connection = http.client.HTTPConnection("127.0.0.1", port, timeout=20)
         self.url = f"http://127.0.0.1:{port}/"
+        self.headers = {}
 
     def ask(self, method, path, body):
         # The node may have closed a connection that was idle while the browser worked.
         self.connection.close()
-        self.connection.request(method, path, json.dumps(body))
+        self.connection.request(method, path, json.dumps(body), self.headers)
         answer = self.connection.getresponse()
         text = answer.read()
         assert answer.status == 200, text
@@ -107,6 +133,28 @@ class Port:
         self.put((key.encode(), value) for key, value in pairs)
         self.post("/v3/kv/deleterange", {"key": encode(f"flows/active/{id}".encode())})
         self.post("/v3/kv/deleterange", {"key": encode(f"flows/waiting/{id}".encode())})
+
+    def add_user(self, name: str, *permissions: tuple[str, bytes, bytes]) -> None:
+        """Adds a user whose password is its name, with a role of the same name."""
+        self.post("/v3/auth/user/add", {"name": name, "password": name})
+        if name != "root":
+            self.post("/v3/auth/role/add", {"name": name})
+        self.post("/v3/auth/user/grant", {"user": name, "role": name})
+        for permission in permissions:
+            self.grant(name, *permission)
+
+    def grant(self, role: str, access: str, key: bytes, end: bytes) -> None:
+        permission = {"permType": access, "key": encode(key), "range_end": encode(end)}
+        self.post("/v3/auth/role/grant", {"name": role, "perm": permission})
+
+    def require_users(self) -> None:
+        """Turns authentication on, and continues as root."""
+        self.add_user("root")
+        self.post("/v3/auth/enable", {})
+        self.act_as("root")
+
+    def act_as(self, name: str) -> None:
+        self.headers = {"Authorization": self.post("/v3/auth/authenticate", {"name": name, "password": name})["token"]}
 
     def get(self, key):
         kvs = self.post("/v3/kv/range", {"key": encode(key)}).get("kvs", [])
@@ -159,7 +207,7 @@ class Page(unittest.TestCase):
         reports = []
         page.on("pageerror", lambda error: reports.append(str(error)))
         page.on("console", lambda message: reports.append(message.text))
-        page.on("request", lambda request: request.url.startswith((url, "data:")) or reports.append(request.url))
+        page.on("request", lambda request: request.url.startswith((url, "data:", f"blob:{url}")) or reports.append(request.url))
         # What a browser says by itself about an answer with an error is no fault of the page.
         self.addCleanup(lambda: self.assertEqual([it for it in reports if "Failed to load resource" not in it], []))
         page.goto(f"{url}#/{view}")
@@ -228,7 +276,7 @@ class Page(unittest.TestCase):
         print(f"found by their beginning in {typed:.2f} s, anywhere in {time.monotonic() - begun - typed:.2f} s")
         self.assertLess(typed, 2)
         page.get_by_role("searchbox").fill("")
-        page.get_by_role("link", name="user/").click()
+        page.get_by_role("link", name="user/", exact=True).click()
         expect(page.locator(".found p")).to_have_text(f"{KEYS:,} keys")
         expect(page.get_by_role("searchbox")).to_have_value("user/")
         page.get_by_role("link", name="Next").click()
@@ -282,7 +330,7 @@ class Page(unittest.TestCase):
             self.assert_fits(page)
             self.picture(page, f"leases-{size}-light")
         self.port.post("/v3/lease/revoke", {"ID": lease})
-        expect(page.locator(".hint").first).to_contain_text("Nobody holds a lock.")
+        expect(page.locator(".hint").first).to_contain_text("No lock is held.")
 
     def start_alone(self, *options):
         """Starts a cluster of one node for this test. Returns its port."""
@@ -393,19 +441,194 @@ class Page(unittest.TestCase):
         page.wait_for_timeout(4500)
         self.assertEqual([url for url in asked if "/flows" in url], [])
 
-    def test_rights(self):
+    def test_a_user_starts_at_their_prefix_and_logs_out(self) -> None:
         port = self.start_alone()
         port.start("order-1")
-        for name in "root", "alice":
-            port.post("/v3/auth/user/add", {"name": name, "password": name})
-        port.post("/v3/auth/user/grant", {"user": "root", "role": "root"})
-        port.post("/v3/auth/enable", {})
-        page = self.open("flows", url=port.url)
-        page.get_by_label("User").fill("alice")
-        page.get_by_label("Token").fill("alice")
-        page.get_by_role("button", name="Open").click()
-        expect(page.locator(".found")).to_have_text(re.compile("The flows cannot be read. .*`alice` may not read"))
+        port.put([(b"team/app/limit", b"10"), (b"team/app/db/url", b"postgres://db"), (b"team/secret", b"1")])
+        port.add_user("alice", ("READWRITE", b"team/app/", b"team/app0"))
+        port.add_user("<b>nobody</b>")
+        port.require_users()
+        page = self.open(url=port.url)
+        log_in(page, "alice", "wrong")
+        expect(page.locator("dialog .bad")).to_contain_text("Authentication failed")
+        self.picture(page, "login")
+        log_in(page, "alice", "alice")
+        expect(page.locator("#account .user")).to_have_text("Logged in as alice")
+        expect(page.get_by_role("searchbox")).to_have_value("team/app/")
+        expect(page.locator(".list a")).to_have_text(["db/", "team/app/limit10"])
+        page.get_by_role("link", name="New key").click()
+        expect(page.get_by_role("textbox", name="Key")).to_have_value("team/app/")
         expect(page.get_by_role("link", name="Flows")).to_be_hidden()
+        page.goto(f"{port.url}#/flows")
+        expect(page.locator(".found")).to_have_text(re.compile("The flows cannot be read. .*`alice` may not read"))
+
+        page.goto(f"{port.url}#/keys?key=team/app/limit")
+        page.locator("textarea").fill("11")
+        page.once("dialog", lambda question: question.dismiss())
+        button(page, "Log out").click()
+        expect(page.locator("textarea")).to_have_value("11")
+        page.once("dialog", lambda question: question.accept())
+        button(page, "Log out").click()
+        expect(page.get_by_role("heading", name="Log in")).to_be_visible()
+        self.assertEqual((page.url, page.evaluate("sessionStorage.length")), (port.url, 0))
+        log_in(page, "<b>nobody</b>", "<b>nobody</b>")
+        expect(page.locator("#account .user")).to_have_text("Logged in as <b>nobody</b>")
+        expect(page.locator(".found p")).to_contain_text("You may not read any key.")
+        expect(page.get_by_role("link", name="New key")).to_be_hidden()
+
+    def test_a_user_sees_the_keys_of_all_their_permissions(self) -> None:
+        port = self.start_alone()
+        names = b"app/limit app/db/url config/a config/m config/z inbox/1 motd motd2 secret/limit".split()
+        port.put((name, b'{"of":"%s"}' % name) for name in names)
+        for name in b"app/nightly", b"secret/nightly":
+            lease = port.post("/v3/lease/grant", {"TTL": 600})["ID"]
+            port.post("/v3/lock/lock", {"name": encode(name), "lease": lease})
+        rights = [("READWRITE", b"app/", b"app0"), ("READ", b"config/a", b"config/n"), ("READ", b"motd", b"")]
+        port.add_user("bob", *rights, ("WRITE", b"inbox/", b"inbox0"))
+        port.require_users()
+        page = self.open("keys", url=port.url)
+        log_in(page, "bob", "bob")
+        named = ["app/", "config/a up to config/nread only", "motdread only", "inbox/write only"]
+        expect(page.locator(".rights .mono")).to_have_text(named)
+        expect(page.locator(".list .folder")).to_have_text(["app/", "config/"])
+        expect(page.locator(".found p")).to_have_text("6 keys")
+        page.locator(".list .key", has_text="motd").click()
+        expect(page.locator(".detail article > p")).to_contain_text("read only")
+        expect(page.locator("textarea")).not_to_be_editable()
+        expect(page.locator(".detail button:visible")).to_have_text(["Format JSON", "Download"])
+        self.picture(page, "user-wide")
+        page.set_viewport_size({"width": 390, "height": 844})
+        page.get_by_role("link", name="All keys").click()
+        self.assert_fits(page)
+        self.picture(page, "user-narrow")
+        page.goto(f"{port.url}#/keys?find=limit&any=1")
+        expect(page.locator(".list .key")).to_have_text(["app/limit"])
+        page.get_by_role("link", name="Leases").click()
+        expect(page.locator("tbody tr")).to_have_count(3)
+        expect(page.locator("tbody tr").first).to_contain_text("app/nightly")
+        expect(page.locator("main")).to_contain_text("1 key that you may not read")
+        self.picture(page, "user-leases-narrow")
+
+        port.act_as("bob")
+        self.assertNotIn("secret", json.dumps(port.ask("GET", "/leases?readable", None)))
+        # Pages of any size have each key once, with its own value.
+        expected = [b"config/a", b"config/m", b"motd"]
+        for limit in 1, 2, 3:
+            found, start = [], {"key": "b"}
+            while start:
+                answer = port.ask("GET", f"/keys?readable&limit={limit}&from={start['key']}", None)
+                found += [(item["key"].encode(), json.loads(item["value"])["of"].encode()) for item in answer["keys"]]
+                start = answer["next"]
+            self.assertEqual(found, [(name, name) for name in expected])
+
+    def test_files(self) -> None:
+        port = self.start_alone()
+        page = self.open("keys?find=img/&create=1", url=port.url)
+        # More than etcd's API takes.
+        large = random.Random(1).randbytes(1_900_000)
+        upload(page, "logo.png", large)
+        expect(page.get_by_role("textbox", name="Key")).to_have_value("img/logo.png")
+        button(page, "Create").click()
+        expect(page.locator(".detail article > p")).to_contain_text("1.9 MB")
+        self.assertEqual(download(page), ("logo.png", large))
+        self.picture(page, "binary-wide")
+        upload(page, "huge.bin", bytes(3_000_000))
+        expect(page.locator(".detail .bad")).to_have_text("huge.bin has 3 MB, but a value can have at most 2 MiB.")
+        expect(button(page, "Save")).to_be_disabled()
+        for count, content in enumerate([bytes(range(256)), b"\xef\xbb\xbfa\r\n\\x41", b""], start=2):
+            upload(page, "next", content)
+            button(page, "Save").click()
+            expect(page.locator(".version")).to_have_count(count)
+            self.assertEqual(port.get(b"img/logo.png"), content)
+            self.assertEqual(download(page)[1], content)
+        page.locator(".version summary").last.click()
+        self.assertEqual(download(page, "Download this version")[1], large)
+
+        # A large upload does not replace a version that the page has not seen.
+        def write_first(route: Route) -> None:
+            port.put([(b"img/logo.png", b"theirs")])
+            route.continue_()
+
+        page.route("**/kv/img*", write_first, times=1)
+        upload(page, "again.png", large)
+        button(page, "Save").click()
+        expect(page.locator(".outcome")).to_contain_text("Not committed. Another client has written")
+        self.assertEqual(port.get(b"img/logo.png"), b"theirs")
+        page.set_viewport_size({"width": 390, "height": 844})
+        self.assert_fits(page)
+        self.picture(page, "binary-narrow")
+
+    def test_formatted_json_keeps_its_tokens(self) -> None:
+        port = self.start_alone()
+        stored = r'{"id":12345678901234567890,"2":1.50,"1":[],"1":["a, \"b\": [\u00e9\\",{}]}'
+        lines = ["{", '  "id": 12345678901234567890,', '  "2": 1.50,', '  "1": [],', '  "1": [']
+        formatted = "\n".join([*lines, r'    "a, \"b\": [\u00e9\\",', "    {}", "  ]", "}"])
+        port.put([(b"config", b"[1]")])
+        page = self.open("keys?key=config", url=port.url)
+        field = page.locator("textarea")
+        button(page, "Format JSON").click()
+        # Formatting alone is no edit, so a write of another client is no conflict.
+        port.put([(b"config", stored.encode())])
+        expect(field).to_have_value(formatted)
+        self.picture(page, "json-wide")
+        button(page, "Compact JSON").click()
+        expect(field).to_have_value(stored)
+        button(page, "Format JSON").click()
+        button(page, "Save").click()
+        expect(page.locator(".outcome")).to_contain_text("Committed")
+        self.assertEqual(port.get(b"config"), formatted.encode())
+        field.fill('{"a": 1,}')
+        button(page, "Format JSON").click()
+        expect(page.locator(".detail .bad")).to_contain_text("This is not valid JSON.")
+        expect(field).to_have_value('{"a": 1,}')
+
+    def test_the_list_is_as_fresh_as_the_editor(self) -> None:
+        port = self.start_alone()
+        port.put([(b"a", b"1"), (b"b/1", b"1")])
+        page = self.open("keys?key=a", url=port.url)
+        expect(page.locator(".found p")).to_have_text("2 keys")
+        port.put([(b"c", b"1")])
+        # A change by another client takes two polls if the first one finds the list still loading.
+        expect(page.locator(".found p")).to_have_text("3 keys", timeout=15_000)
+        # From now on, only the editor can tell the list about a change.
+        page.route("**/cluster", lambda _: None)
+        page.locator("textarea").fill("2")
+        button(page, "Save").click()
+        expect(page.locator(".list .value")).to_have_text(["2", "1"])
+        button(page, "Delete").click()
+        button(page, "Delete it").click()
+        expect(page.locator(".list .key")).to_have_text(["c"])
+        expect(page.locator(".found p")).to_have_text("2 keys")
+
+    def test_a_cluster_that_has_run_for_long(self) -> None:
+        port = self.start_alone()
+        cluster = until(lambda: (it := port.ask("GET", "/cluster", None))["leader"] and it, "a leader")
+        self.assertIsNone(cluster["backup"])
+        # A node takes a sample a little less often than every five seconds, and keeps 60.
+        ages = range(318_000, 0, -5_300)
+        cluster["load"] = [{"age_ms": age, "reads": age % 700, "writes": 9, "p50_us": 900, "p99_us": age} for age in ages]
+        page = self.open("keys", url=port.url)
+        page.route("**/cluster", lambda route: route.fulfill(json=cluster))
+        cluster["backup"] = {"rev": 1234, "age_ms": 4000, "error": None}
+        page.get_by_role("link", name="Cluster").click()
+        expect(page.locator(".backup.quiet")).to_have_text("The newest backup is 4 s old, and restores revision 1,234.")
+        boxes = page.locator("svg .line").evaluate_all("lines => lines.map(it => [it.getBBox().x, it.getBBox().width])")
+        self.assertEqual([0 <= left and 90 < left + width <= 100 for left, width in boxes], [True] * 4)
+        cluster["backup"] = {"rev": 1234, "age_ms": 7_200_000, "error": "<b>no such bucket</b>"}
+        expect(page.locator(".backup.warn")).to_have_text(re.compile("2 h old.*failed: <b>no such bucket</b>"))
+        self.picture(page, "backup-wide")
+        page.set_viewport_size({"width": 390, "height": 844})
+        self.assert_fits(page)
+        self.picture(page, "backup-narrow")
+
+    def test_backups(self) -> None:
+        key = f"{self.folder}/backup.key"
+        subprocess.run([SERVER, "keygen", "--out", key], check=True, capture_output=True)
+        options = ["--backup-to", f"{self.folder}/backups", "--backup-key-file", key, "--backup-every", "1s"]
+        port = self.start_alone(*options)
+        port.put([(b"a", b"1")])
+        page = self.open("cluster", url=port.url)
+        expect(page.locator(".backup.quiet")).to_contain_text("restores revision 2.", timeout=15_000)
 
     def test_token(self):
         token = SCRATCH / "token"
@@ -413,10 +636,11 @@ class Page(unittest.TestCase):
         token.chmod(0o600)
         alone = self.start_alone("--http-token-file", str(token))
         page = self.open("cluster", url=alone.url)
-        for given, title in ("wrong", "This is not the token"), ("secret", "The node answers."):
-            page.get_by_label("Token").fill(given)
-            page.get_by_role("button", name="Open").click()
-            expect(page.get_by_role("heading", name=title)).to_be_visible()
+        log_in(page, "", "wrong")
+        expect(page.locator("dialog .bad")).to_contain_text("The token is wrong")
+        log_in(page, "", "secret")
+        expect(page.get_by_role("heading", name="The node answers.")).to_be_visible()
+        expect(page.locator("#account")).to_have_text("Logged in as rootLog out")
         self.assertEqual(page.evaluate("Object.keys(localStorage).length + document.cookie.length"), 0)
 
     def test_z_failures(self):
@@ -460,6 +684,6 @@ class Page(unittest.TestCase):
 
 if __name__ == "__main__":
     SERVER, SCRATCH = os.path.abspath(sys.argv[1]), pathlib.Path(sys.argv[2]).absolute()
-    signal.signal(signal.SIGALRM, lambda *_: sys.exit("the tests took longer than 240 s"))
-    signal.alarm(240)
+    signal.signal(signal.SIGALRM, lambda *_: sys.exit("the tests took longer than 480 s"))
+    signal.alarm(480)
     unittest.main(argv=[sys.argv[0], *sys.argv[3:]])

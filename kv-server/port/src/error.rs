@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-use kv_client::api::{AuthError, ChangeError, Hint, KvError, no_lease};
+use kv_client::api::{AuthError, ChangeError, Hint, KvError, Standby, no_lease};
 use kv_client::{Refusal, Token, TokenError};
 
 /// Reason why a request was not served. It had no effect, unless [`Error::is_definite`] is false.
@@ -64,7 +64,9 @@ impl Error {
 
     /// Returns whether the same request would be refused again.
     pub fn is_final(&self) -> bool {
-        Refusal::from(self.clone()).is_final()
+        // The other cluster may serve it, or this one after the switch.
+        let is_standby = matches!(self, Self::Store(error) if Standby::of(error).is_some());
+        !is_standby && Refusal::from(self.clone()).is_final()
     }
 
     /// Returns the reason as one word, for programs (listed in docs/JSON.md).

@@ -8,6 +8,7 @@ pub mod answers;
 mod error;
 pub mod history;
 mod node;
+pub mod source;
 pub mod txn;
 pub mod watch;
 

@@ -8,10 +8,10 @@ use std::time::Duration;
 
 use futures_util::future::Either;
 use kv_client::api::{
-    AuthAnswer, AuthChange, AuthChanged, AuthQuestion, AuthToken, Caller, Changed, CommitReply, Credentials,
-    Health, HistoryReply, LeaseKeysReply, LeaseKeysRequest, LeasesReply, LeasesRequest, Login, MemberChange,
-    ReadReply, ReadRequest, Resolved, Roster, RosterChange, RosterError, Status, Terms, Transaction,
-    VersionsRequest, WriteOp, WriteReply,
+    AuthAnswer, AuthChange, AuthChanged, AuthQuestion, AuthToken, BackupStatus, Caller, Changed, CommitReply,
+    Credentials, FollowStatus, Health, HistoryReply, LeaseKeysReply, LeaseKeysRequest, LeasesReply,
+    LeasesRequest, Login, MemberChange, ReadReply, ReadRequest, Resolved, Roster, RosterChange, RosterError,
+    Status, Terms, Transaction, VersionsRequest, WriteOp, WriteReply,
 };
 use kv_client::{Client, TIMEOUT_DEFAULT, Token};
 use rpc_core::runtime::BoxFuture;
@@ -61,6 +61,13 @@ pub trait Node: Send + Sync {
 
     /// Returns the status of the member at `address` (`host:port`), and the URL of its port if it has one.
     fn member(&self, address: String) -> Answer<(Status, Option<String>)>;
+
+    /// Returns the state of the backups as the member at `address` knows it, or this node without an address; `None` if
+    /// it makes none.
+    fn backup_status(&self, address: Option<String>) -> Answer<Option<BackupStatus>>;
+
+    /// Returns the relations to other clusters: as the leader knows them if `asks_leader` and it answers.
+    fn follow_status(&self, asks_leader: bool) -> Answer<FollowStatus>;
 
     /// Changes the membership or the leader.
     fn change_members(&self, asker: Asker, change: MemberChange) -> BoxFuture<Result<Changed, MemberError>>;

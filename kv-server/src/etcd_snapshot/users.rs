@@ -52,12 +52,34 @@ impl EtcdUsers {
                 Ok(())
             })?;
         }
-        if users.is_on && !users.has_root {
+        users.checked()
+    }
+
+    /// As [`EtcdUsers::read`], for users and roles that were read before.
+    pub(crate) fn of(
+        is_on: bool,
+        roles: Vec<Role>,
+        mut users: Vec<User>,
+        left_out: &mut LeftOut<'_>,
+    ) -> io::Result<Self> {
+        let mut all = Self { is_on, ..Self::default() };
+        for role in roles {
+            all.add_role(role, left_out);
+        }
+        users.sort_by_key(|user| user.name != ROOT.as_bytes());
+        for user in users {
+            all.add_user(user, left_out);
+        }
+        all.checked()
+    }
+
+    fn checked(self) -> io::Result<Self> {
+        if self.is_on && !self.has_root {
             // etcd does not let this happen.
             let what = "it is damaged: authentication is on, but there is no user root with the role root";
             return Err(io::Error::new(io::ErrorKind::InvalidData, what));
         }
-        Ok(users)
+        Ok(self)
     }
 
     /// Returns whether requests need a user.

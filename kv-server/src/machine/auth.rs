@@ -9,19 +9,23 @@
 //! Settings, users and roles are CBOR. While authentication is on, a bit of the machine's mark is set, so that a
 //! request needs no row to learn that it is off.
 
+mod copy;
+
 use std::io;
 use std::ops::ControlFlow;
 
 use bytes::{BufMut, Bytes, BytesMut};
+use kv_backup::Record;
 use kv_client::api::{AuthError, KeyRange, Permission, ROOT};
 use raft_node::machine::{Memo, RowsRead, VersionedRows, VersionsRead};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
+pub(crate) use self::copy::AccessRows;
 use super::token_ends::{self, Extension};
 use super::{
     CLASS_AUTH, CLASS_ROLE, CLASS_USER, CLASS_USER_KEY, FORMAT, LEVEL_KEYS, LEVEL_LOGINS, LEVEL_USERS,
-    decode, encode_as,
+    decode, encode_as, note,
 };
 
 /// Command that changes users or roles. Part of the log format.
@@ -326,7 +330,7 @@ fn perform(rows: &mut dyn VersionedRows, settings: &mut Settings, command: AuthC
             let user = user(rows, &name)?.ok_or(AuthError::UserNotFound)?;
             forget_key(rows, &user)?;
             settings.users = settings.users.saturating_sub(1);
-            rows.delete(&row_of_user(&name))?;
+            set_row(rows, &row_of_user(&name), None)?;
         }
         AuthCommand::ChangePassword(name, password) => {
             let user = user(rows, &name)?.ok_or(AuthError::UserNotFound)?;
@@ -357,7 +361,7 @@ fn perform(rows: &mut dyn VersionedRows, settings: &mut Settings, command: AuthC
                 return Err(AuthError::UserExists.into());
             }
             forget_key(rows, &before)?;
-            rows.put(&row_of_key(&key), Bytes::copy_from_slice(name.as_bytes()))?;
+            set_row(rows, &row_of_key(&key), Some(Bytes::copy_from_slice(name.as_bytes())))?;
             write(rows, &row_of_user(&name), &User { key, ..before })?;
         }
         AuthCommand::GrantRole(name, granted) => {
@@ -393,7 +397,7 @@ fn perform(rows: &mut dyn VersionedRows, settings: &mut Settings, command: AuthC
             }
             role(rows, &name)?.ok_or(AuthError::RoleNotFound)?;
             settings.roles = settings.roles.saturating_sub(1);
-            rows.delete(&named(CLASS_ROLE, &name))?;
+            set_row(rows, &named(CLASS_ROLE, &name), None)?;
             take_from_users(rows, &name)?;
         }
         AuthCommand::GrantPermission(name, permission) => {
@@ -433,7 +437,7 @@ fn place_of(role: &Role, keys: &KeyRange) -> Result<usize, usize> {
 
 /// Removes the row of the key of a user, if there is one.
 fn forget_key(rows: &mut dyn VersionedRows, user: &User) -> io::Result<()> {
-    if user.key.is_empty() { Ok(()) } else { rows.delete(&row_of_key(&user.key)) }
+    if user.key.is_empty() { Ok(()) } else { set_row(rows, &row_of_key(&user.key), None) }
 }
 
 /// Returns the key of the row of a user.
@@ -484,7 +488,34 @@ fn read<T: DeserializeOwned>(rows: &(impl RowsRead + ?Sized), key: &[u8]) -> io:
 }
 
 fn write(rows: &mut dyn VersionedRows, key: &[u8], value: &impl Serialize) -> io::Result<()> {
-    rows.put(key, encode_as(FORMAT, value, 0).map_err(io::Error::other)?)
+    set_row(rows, key, Some(encode_as(FORMAT, value, 0).map_err(io::Error::other)?))
+}
+
+/// Sets or removes a row. Every change of this module goes through here, so that the backups have it.
+fn set_row(rows: &mut dyn VersionedRows, key: &[u8], value: Option<Bytes>) -> io::Result<()> {
+    note(rows, &Record::Access { row: Bytes::copy_from_slice(key), value: value.clone() });
+    match value {
+        Some(value) => rows.put(key, value),
+        None => rows.delete(key),
+    }
+}
+
+/// Returns whether a row is one of this module.
+pub(super) fn has_row(key: &[u8]) -> bool {
+    matches!(key.first(), Some(&(CLASS_AUTH | CLASS_USER | CLASS_ROLE | CLASS_USER_KEY)))
+}
+
+/// Sets or removes a row as a backup has it.
+pub(super) fn restore_row(rows: &mut dyn VersionedRows, key: &[u8], value: Option<Bytes>) -> io::Result<()> {
+    if !has_row(key) {
+        return Err(damaged());
+    }
+    set_row(rows, key, value)?;
+    if key == [CLASS_AUTH] {
+        let on = if settings(rows)?.secret.is_empty() { 0 } else { AUTH_ON };
+        rows.set_mark(rows.mark() & !AUTH_ON | on);
+    }
+    Ok(())
 }
 
 fn damaged() -> io::Error {

@@ -5,12 +5,13 @@ use std::io;
 use std::ops::Bound;
 
 use bytes::Bytes;
+use kv_backup::{KeyVersion, Record};
 use raft_node::host::ExportedRow;
 use raft_node::machine::{RowVisitor, RowsRead, Version};
 
 use super::keys::Found;
 use super::lease::{self, Lease};
-use super::{CLASS_AUTH, CLASS_KEY, CLASS_LEASE, CLASS_ROLE, CLASS_USER, Row};
+use super::{CLASS_AUTH, CLASS_KEY, CLASS_LEASE, CLASS_ROLE, CLASS_USER, Row, auth};
 
 /// Content of a row.
 pub(crate) enum Exported {
@@ -53,6 +54,32 @@ impl Exported {
             _ => Self::Other,
         })
     }
+}
+
+/// Returns the record that a backup keeps of a row, if it needs one.
+///
+/// # Errors
+/// Fails if the row is damaged.
+pub(crate) fn record(row: ExportedRow) -> io::Result<Option<Record>> {
+    if auth::has_row(&row.key) {
+        return Ok(Some(Record::Access { row: row.key, value: Some(row.value) }));
+    }
+    if row.key.first() == Some(&CLASS_LEASE) {
+        return Ok(Some(Lease::decode(row.value)?.record(lease::number(&row.key, 1)?)));
+    }
+    Ok(match Exported::decode(row)? {
+        Exported::Key { key, version, value } => Some(key_record(key, &version, value)),
+        _ => None,
+    })
+}
+
+/// Returns the record of a version of a key.
+pub(crate) fn key_record(key: Bytes, version: &Version, value: Bytes) -> Record {
+    if version.is_removal() {
+        return Record::Deleted(key);
+    }
+    let Version { revision: modified, created, number, tag: lease, .. } = *version;
+    Record::Key(KeyVersion { key, value, created, modified, version: number, lease })
 }
 
 /// Rows of users, roles and their settings, which [`auth`](super::auth) can read.

@@ -22,11 +22,13 @@ use std::io;
 use std::ops::{ControlFlow, Range};
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
+use kv_backup::Record;
+use kv_port::source::SourceLease;
 use raft_node::machine::{Moment, RowSet, RowsRead, VersionedRows, VersionsRead};
 
 use super::{
     CHANGED_KEYS_MAX, CLASS_ATTACHED, CLASS_END, CLASS_LEASE, CLASS_LEASES, FORMAT, LEVEL_BULK, LEVEL_LARGE,
-    LEVEL_TERMS, row_key,
+    LEVEL_TERMS, note, row_key,
 };
 use crate::plant;
 
@@ -48,6 +50,16 @@ impl Lease {
     /// not. Every lease has its full time again then, but its row is changed only when the old time is over.
     pub(crate) fn end_since_ms(&self, restored_ms: u64) -> u64 {
         if restored_ms == 0 { self.end_ms } else { self.end_ms.max(restored_ms.saturating_add(self.ttl_ms)) }
+    }
+
+    /// Returns what a follower keeps of the lease with this id.
+    pub(crate) fn for_follower(&self, id: u64) -> SourceLease {
+        SourceLease { id, ttl_ms: self.ttl_ms, outlives_keys: self.outlives_keys }
+    }
+
+    /// Returns what a backup keeps of the lease with this id.
+    pub(super) fn record(&self, id: u64) -> Record {
+        Record::Lease { id, ttl_ms: self.ttl_ms, outlives_keys: self.outlives_keys }
     }
 
     fn encode(self) -> Bytes {
@@ -207,13 +219,34 @@ pub(super) fn grant(
     ttl_ms: u64,
 ) -> io::Result<u64> {
     let end_ms = moment.clock_ms.saturating_add(ttl_ms);
-    set_end(rows, lease, None, Lease { ttl_ms, end_ms, listed: 0, outlives_keys: false })?;
+    let granted = Lease { ttl_ms, end_ms, listed: 0, outlives_keys: false };
+    set_end(rows, lease, None, granted)?;
+    note(rows, &granted.record(lease));
     let given_max = if moment.level < LEVEL_TERMS { None } else { Some(given_max(rows, moment)?) };
     let Summary { count, checked_ms, .. } = Summary::read(rows)?;
     // Without leases, ticks check nothing.
     let checked_ms = if count == 0 { moment.clock_ms } else { checked_ms };
     Summary { count: count + 1, checked_ms, given_max }.write(rows)?;
     Ok(lease)
+}
+
+/// Makes a lease as the source of this cluster has it.
+pub(super) fn copy(rows: &mut dyn VersionedRows, moment: &Moment, wanted: SourceLease) -> io::Result<()> {
+    let SourceLease { id, ttl_ms, outlives_keys } = wanted;
+    if find(rows, id)?.is_none() {
+        grant(rows, moment, id, ttl_ms)?;
+    }
+    let Some(found) = find(rows, id)?.filter(|found| found.for_follower(id) != wanted) else { return Ok(()) };
+    let corrected = Lease { ttl_ms, end_ms: moment.clock_ms.saturating_add(ttl_ms), outlives_keys, ..found };
+    // A restore takes the time to live only from the first record of a lease.
+    note(rows, &Record::LeaseEnded(id));
+    note(rows, &corrected.record(id));
+    set_end(rows, id, Some(found.end_ms), corrected)
+}
+
+/// Ends a lease that has no keys. That takes no revision.
+pub(super) fn end_if_empty(rows: &mut dyn VersionedRows, lease: u64) -> io::Result<()> {
+    if first_key(rows, lease, b"").is_none() { end(rows, lease).map(drop) } else { Ok(()) }
 }
 
 /// Gives a lease its full time from now on. Returns whether it exists.
@@ -241,11 +274,17 @@ pub(super) fn end(rows: &mut dyn VersionedRows, lease: u64) -> io::Result<Option
             rows.delete(&attached(lease, &key))?;
         }
     }
+    remove(rows, lease, found)?;
+    Ok(Some(count))
+}
+
+/// Removes the rows of a lease, but not its keys.
+pub(super) fn remove(rows: &mut dyn VersionedRows, lease: u64, found: Lease) -> io::Result<()> {
     rows.delete(&numbered(CLASS_END, &[found.end_ms, lease]))?;
     rows.delete(&numbered(CLASS_LEASE, &[lease]))?;
+    note(rows, &Record::LeaseEnded(lease));
     let summary = Summary::read(rows)?;
-    Summary { count: summary.count.saturating_sub(1), ..summary }.write(rows)?;
-    Ok(Some(count))
+    Summary { count: summary.count.saturating_sub(1), ..summary }.write(rows)
 }
 
 /// Ends a lease that belongs to one key, if it has lost it. Does nothing with other leases, and before format
@@ -260,14 +299,18 @@ pub(super) fn end_lost(rows: &mut dyn VersionedRows, level: u8, lease: u64) -> i
 
 /// Keeps a new lease without keys from ever ending with a key. A client has chosen its id in [`BOUND`] by chance.
 pub(super) fn unbind_empty(rows: &mut dyn VersionedRows, lease: u64) -> io::Result<()> {
-    if rows.level() >= LEVEL_BULK
-        && BOUND.contains(&lease)
-        && first_key(rows, lease, b"").is_none()
-        && let Some(found) = find(rows, lease)?
-    {
-        put(rows, lease, Lease { outlives_keys: true, ..found })?;
+    if rows.level() >= LEVEL_BULK && BOUND.contains(&lease) && first_key(rows, lease, b"").is_none() {
+        unbind(rows, lease)?;
     }
     Ok(())
+}
+
+/// Keeps a lease from ending with its last key.
+pub(super) fn unbind(rows: &mut dyn VersionedRows, lease: u64) -> io::Result<()> {
+    let Some(found) = find(rows, lease)? else { return Ok(()) };
+    let unbound = Lease { outlives_keys: true, ..found };
+    note(rows, &unbound.record(lease));
+    put(rows, lease, unbound)
 }
 
 /// Lets the next ticks look for bound leases without keys. A command has removed too many keys to do that itself.

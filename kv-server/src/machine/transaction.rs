@@ -11,14 +11,18 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::{io, mem};
 
 use bytes::Bytes;
-use kv_client::api::{Attach, AuthError, Condition, KeyRange, Operation, Relation, Terms, Test, Transaction};
+use kv_client::api::{
+    Attach, AuthError, Condition, KeyRange, Operation, Relation, Standby, Terms, Test, Transaction,
+};
 use raft_node::machine::{Moment, RowSet, Version, VersionedRows, VersionsRead};
 use raft_node::plant;
 use serde::{Deserialize, Serialize};
 
 use self::ranges::RemovedRange;
 use super::auth::AuthCommand;
-use super::{CHANGED_KEYS_MAX, KEY_SIZE_MAX, LEVEL_BULK, LEVEL_LARGE, keys, lease, row_key, value_size_max};
+use super::{
+    CHANGED_KEYS_MAX, KEY_SIZE_MAX, LEVEL_BULK, LEVEL_LARGE, follow, keys, lease, row_key, value_size_max,
+};
 
 /// Command of format 2.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -81,6 +85,9 @@ pub(crate) enum TransactionAnswer {
     /// Users or roles are changed, or the reason why they are not.
     #[serde(rename = "a")]
     AuthChanged(Option<AuthError>),
+    /// Outcome of a command about following. Since format level 7.
+    #[serde(rename = "o")]
+    Followed(follow::Outcome),
 }
 
 /// Reason why a transaction was refused.
@@ -127,6 +134,9 @@ pub(crate) enum Rejection {
     /// Too many keys have changed since the comparisons were checked.
     #[serde(rename = "o")]
     Outpaced,
+    /// The cluster has begun to follow another one, or was fenced, after the command was admitted.
+    #[serde(rename = "s")]
+    Standby(Standby),
 }
 
 /// Performs a transaction. It has terms only since format level 2.

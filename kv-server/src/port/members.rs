@@ -2,28 +2,37 @@
 
 use std::time::Duration;
 
-use kv_client::api::{Changed, KvClient, KvHttpClient, MemberChange, RosterChange, RosterError, Status};
+use kv_client::api::{
+    BackupStatus, Changed, KvClient, KvHttpClient, KvPastClient, MemberChange, RosterChange, RosterError,
+    Status,
+};
 use kv_port::{Error, MemberError};
-use rpc_core::rpc::{CallError, Code};
+use rpc_core::rpc::{CallError, Code, Remote};
 
 use super::handle::Call;
 use super::repeat::Pauses;
 
-/// Asks another member for its status and the URL of its port, as a client does.
-pub(super) async fn member(call: Call, address: String) -> Result<(Status, Option<String>), Error> {
+/// Returns the member at `address` for calls.
+async fn remote(call: &Call, address: &str) -> Result<Remote, Error> {
     let unreachable = |why: &str| Error::Unreachable(format!("{address}: {why}"));
     let running = call.service().running().ok_or_else(|| unreachable("this node does not run"))?;
     // A follower may never have needed the name of another follower. The first question starts its lookup.
     let runtime = call.service().runtime();
     let resolved_by = runtime.now() + ANSWER_TIME_MAX;
     let found = loop {
-        match running.node.address_of(&address) {
+        match running.node.address_of(address) {
             Some(found) => break found,
             None if runtime.now() < resolved_by => runtime.sleep(LOOKUP_PAUSE).await,
             None => return Err(unreachable("no IP address is known")),
         }
     };
-    let remote = running.peer.remote(found);
+    Ok(running.peer.remote(found))
+}
+
+/// Asks another member for its status and the URL of its port, as a client does.
+pub(super) async fn member(call: Call, address: String) -> Result<(Status, Option<String>), Error> {
+    let unreachable = |why: &str| Error::Unreachable(format!("{address}: {why}"));
+    let remote = remote(&call, &address).await?;
     let status = match KvClient::new(remote.clone()).status().timeout(ANSWER_TIME_MAX).once().await {
         Ok(status) => status,
         Err(CallError::Method(never)) => match never {},
@@ -35,6 +44,24 @@ pub(super) async fn member(call: Call, address: String) -> Result<(Status, Optio
         // Earlier versions do not tell it.
         Err(CallError::Rpc(error)) if error.code == Code::MethodNotFound => Ok((status, None)),
         Err(CallError::Rpc(error)) => Err(unreachable(&error.message)),
+    }
+}
+
+/// Asks another member for the state of the backups, or this node without an address.
+pub(super) async fn backup_status(
+    call: Call,
+    address: Option<String>,
+) -> Result<Option<BackupStatus>, Error> {
+    let Some(address) = address else {
+        return Ok(call.service().backups.get().map(|backups| backups.status()));
+    };
+    let member = KvPastClient::new(remote(&call, &address).await?);
+    match member.backup_status().timeout(ANSWER_TIME_MAX).once().await {
+        Ok(status) => Ok(status),
+        Err(CallError::Method(error)) => Err(error.into()),
+        // Earlier versions make no backups.
+        Err(CallError::Rpc(error)) if error.code == Code::MethodNotFound => Ok(None),
+        Err(CallError::Rpc(error)) => Err(Error::Unreachable(format!("{address}: {}", error.message))),
     }
 }
 

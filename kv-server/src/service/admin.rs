@@ -26,7 +26,7 @@ use super::operation::Operation;
 use super::origin::Origin;
 use super::{Running, Service, requests, version};
 use crate::machine::KvMachine;
-use crate::refusal;
+use crate::{refusal, whole};
 
 impl Service {
     /// Changes the membership or the leader, in one attempt. The inner error is the leader's reason against the change.
@@ -130,8 +130,8 @@ async fn member_change(
 }
 
 pub(super) async fn snapshot(running: &Running, deadline: Instant) -> Result<SnapshotOffer, KvError> {
-    let taken = running.node.backup(deadline).await;
-    let Backup { offer, index, revision } = taken.map_err(|error| refusal::of_read(error, &running.node))?;
+    let Backup { offer, index, revision } =
+        whole::only_whole(&running.node, running.node.backup(deadline)).await?;
     Ok(SnapshotOffer { name: offer.name, size: offer.size, crc: offer.crc, index, revision })
 }
 

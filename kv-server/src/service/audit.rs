@@ -3,6 +3,7 @@
 use std::net::SocketAddr;
 use std::sync::Arc;
 
+use bytes::Bytes;
 use kv_client::api::{
     AuthChange, AuthError, Branch, Caller, KeyRange, KvError, Operation as Step, OperationResult,
     Transaction, WriteOp,
@@ -31,6 +32,8 @@ enum Subject {
     Commit(Transaction),
     Txn(Txn),
     Rights(AuthChange),
+    /// All keys are given up for those of a source.
+    Replace,
     /// The request changes neither keys nor rights.
     Other,
 }
@@ -54,6 +57,7 @@ impl Service {
             Operation::Commit(transaction, _) => Subject::Commit((*transaction).clone()),
             Operation::WriteTxn(txn) => Subject::Txn((*txn).clone()),
             Operation::AuthChange(change) => Subject::Rights((*change).clone()),
+            Operation::Follow { replaces: true } => Subject::Replace,
             _ => Subject::Other,
         };
         let user = match (caller, operation) {
@@ -131,6 +135,7 @@ impl Subject {
                 collect_txn(&txn, txn_branch, &mut changes);
                 changes
             }
+            Self::Replace => vec![KeyChange::Delete(KeyRange::of_prefix(Bytes::new()))],
             Self::Other => Vec::new(),
         };
         (!changes.is_empty()).then_some(Effect::Changed { revision, changes })

@@ -22,7 +22,7 @@ use super::tokens::Signer;
 use super::{Running, Service, passwords, requests};
 use crate::machine::auth::{self, AuthCommand, Settings, User};
 use crate::machine::transaction::{Rejection, TransactionAnswer, TransactionCommand};
-use crate::machine::{LEVEL_KEYS, LEVEL_LOGINS, LEVEL_USERS};
+use crate::machine::{LEVEL_KEYS, LEVEL_LOGINS, LEVEL_USERS, follow};
 use crate::{proposal, refusal};
 
 impl KvAuth for Service {
@@ -151,6 +151,7 @@ impl Service {
         let Credentials { name, password } = credentials;
         // Of many logins at once, only those that have computed the hash replace it.
         let needs_rehash = checked == Checked::Right
+            && running.node.look(|rows, _| follow::standby(rows).is_none())
             && stored.is_some_and(|stored| passwords::needs_rehash(&password, stored));
         let user = user.filter(|_| checked != Checked::Wrong).ok_or(AuthError::Failed)?;
         let token = signer.token(&name, user.since, self.runtime.wall_ms());
@@ -238,6 +239,9 @@ fn changed(record: &Record) -> Result<AuthChanged, Error> {
             Ok(AuthChanged::Refused(error))
         }
         (Verdict::Applied, Some(TransactionAnswer::Refused(Rejection::Denied(error)))) => Err(error.into()),
+        (Verdict::Applied, Some(TransactionAnswer::Refused(Rejection::Standby(standby)))) => {
+            Err(proposal::too_late(standby).into())
+        }
         // Nobody resolves a change while it is sent. Its answer is then the outcome.
         _ => Err(KvError::Unknown.into()),
     }

@@ -9,7 +9,7 @@ use super::Service;
 use super::operation::Operation;
 use super::origin::Origin;
 use crate::machine::LEVEL_LARGE;
-use crate::refusal;
+use crate::whole;
 
 impl KvHttp for Service {
     async fn http_address(&self, _ctx: Ctx) -> Result<HttpAddress, Never> {
@@ -36,8 +36,7 @@ impl Service {
     pub(crate) async fn export(&self, origin: Origin<'_>) -> Result<Export, Error> {
         let admitted = self.admit(origin, Operation::Snapshot).await?;
         let (node, deadline) = (&admitted.running.node, admitted.deadline);
-        let work = async { node.export(deadline).await.map_err(|error| refusal::of_read(error, node)) };
-        admitted.serve(work).await
+        admitted.serve(whole::only_whole(node, node.export(deadline))).await
     }
 
     /// Returns whether the HTTP ports of all members know ids of events that name the cluster.

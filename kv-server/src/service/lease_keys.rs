@@ -13,7 +13,6 @@ use super::Service;
 use super::operation::Operation;
 use super::origin::Origin;
 use crate::machine::lease;
-use crate::refusal;
 
 impl KvLeaseKeys for Service {
     async fn lease_keys(&self, ctx: Ctx, request: LeaseKeysRequest) -> Result<LeaseKeysReply, KvError> {
@@ -31,11 +30,11 @@ impl Service {
         let LeaseKeysRequest { lease, after, consistency, .. } = request;
         let listing = LeasesRequest { from: lease, limit: 1, keys: true, consistency };
         let admitted = self.admit(origin, Operation::Leases(&listing)).await?;
-        let (node, deadline) = (&admitted.running.node, admitted.deadline);
+        let (running, deadline) = (admitted.running, admitted.deadline);
         let read = async {
             let read =
-                node.read_versions(consistency.into(), deadline, |rows| page(rows, lease, &after)).await;
-            read.map(|read| read.value).map_err(|error| refusal::of_read(error, node))
+                running.follow.read(consistency.into(), deadline, |rows| page(rows, lease, &after)).await;
+            read.map(|read| read.value)
         };
         admitted.serve(read).await
     }

@@ -10,8 +10,7 @@ use raft_node::outcome::Read;
 use rpc_core::runtime::Instant;
 
 use super::{Running, Service};
-use crate::machine::{CHANGED_KEYS_MAX, lease};
-use crate::refusal;
+use crate::machine::{CHANGED_KEYS_MAX, follow, lease};
 
 pub(super) async fn list(
     service: &Service,
@@ -29,10 +28,9 @@ pub(super) async fn list(
             found.into_iter().map(|(id, found)| describe(rows, id, found, keys)).collect();
         Ok((leases?, next))
     };
-    let read = running.node.read_versions(consistency.into(), deadline, page).await;
     let Read { value: (leases, next), revision, .. } =
-        read.map_err(|error| refusal::of_read(error, &running.node))?;
-    Ok(LeasesReply { leases, next, at: At { cluster: Some(running.cluster()?), revision } })
+        running.follow.read(consistency.into(), deadline, page).await?;
+    Ok(LeasesReply { leases, next, at: At { cluster: Some(running.lineage()?), revision } })
 }
 
 fn describe(rows: &dyn VersionsRead, lease: u64, found: lease::Lease, with_keys: bool) -> io::Result<Lease> {
@@ -43,6 +41,10 @@ fn describe(rows: &dyn VersionsRead, lease: u64, found: lease::Lease, with_keys:
             if keys.len() < CHANGED_KEYS_MAX { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
         });
     }
-    let left_ms = found.end_since_ms(rows.restored_ms()).saturating_sub(rows.clock_ms());
+    let left_ms = match follow::standby(rows) {
+        // Its time begins with the switch.
+        Some(_) => found.ttl_ms,
+        None => found.end_since_ms(rows.restored_ms()).saturating_sub(rows.clock_ms()),
+    };
     Ok(Lease { lease, ttl_ms: found.ttl_ms, left_ms, count: lease::key_count(rows, lease), keys })
 }

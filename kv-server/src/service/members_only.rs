@@ -9,9 +9,7 @@ use rpc_core::rpc::Ctx;
 use rpc_core::security::Identity;
 
 use super::Service;
-
-/// Upper half of the client id of each socket of a node.
-pub(crate) const MEMBER_LABEL: u64 = u64::from_be_bytes(*b"kvmember");
+use crate::follow::cluster::MEMBER_LABEL;
 
 impl Service {
     /// Refuses the requests of clients over UDP from now on.

@@ -43,6 +43,11 @@ pub(super) enum Operation<'a> {
     Authenticate(&'a str),
     /// Request that the HTTP port serves itself, and that only operators may make.
     Operate,
+    /// Order or check about following another cluster.
+    Follow {
+        /// It gives up all keys of this cluster.
+        replaces: bool,
+    },
     MemberChange,
     Snapshot,
     Connections,
@@ -66,7 +71,9 @@ impl Operation<'_> {
     /// Returns the way in which the operation comes to obey the latest rights.
     pub(super) fn confirmation(&self) -> Confirmation {
         match self {
-            Self::MemberChange | Self::Snapshot | Self::EndSessions => Confirmation::Required,
+            Self::Follow { .. } | Self::MemberChange | Self::Snapshot | Self::EndSessions => {
+                Confirmation::Required
+            }
             Self::Operate | Self::Connections | Self::Sessions | Self::Faults => Confirmation::IfLed,
             Self::OpenSession
             | Self::CloseSession
@@ -113,6 +120,7 @@ impl Operation<'_> {
             | Self::AuthChange(_)
             | Self::Authenticate(_)
             | Self::Operate
+            | Self::Follow { .. }
             | Self::MemberChange
             | Self::Snapshot
             | Self::Connections
@@ -143,6 +151,7 @@ impl Operation<'_> {
             Self::AuthChange(_) => "auth_change",
             Self::Authenticate(_) => "authenticate",
             Self::Operate => "operate",
+            Self::Follow { .. } => "follow",
             Self::MemberChange => "member_change",
             Self::Snapshot => "snapshot",
             Self::Connections => "connections",
@@ -155,6 +164,19 @@ impl Operation<'_> {
     /// Returns whether a stopping node refuses the operation.
     pub(super) fn is_client_work(&self) -> bool {
         !matches!(self, Self::Faults | Self::Connections | Self::Sessions)
+    }
+
+    /// Returns whether the operation changes keys, leases or users, or prepares that.
+    pub(super) fn is_write(&self) -> bool {
+        matches!(
+            self,
+            Self::OpenSession
+                | Self::Write(_)
+                | Self::Commit(..)
+                | Self::WriteTxn(_)
+                | Self::Renew(_)
+                | Self::AuthChange(_)
+        )
     }
 
     /// Returns whether the answer shows the state at the time of the answer.
@@ -179,6 +201,7 @@ impl Operation<'_> {
             | Self::AuthChange(_)
             | Self::Authenticate(_)
             | Self::Operate
+            | Self::Follow { .. }
             | Self::MemberChange
             | Self::Snapshot
             | Self::Connections
@@ -215,6 +238,7 @@ impl Operation<'_> {
             Self::Auth(AuthQuestion::Status | AuthQuestion::Users | AuthQuestion::Roles)
             | Self::AuthChange(_)
             | Self::Operate
+            | Self::Follow { .. }
             | Self::MemberChange
             | Self::Snapshot
             | Self::Connections
@@ -243,6 +267,7 @@ impl Operation<'_> {
             | Self::Auth(_)
             | Self::Authenticate(_)
             | Self::Operate
+            | Self::Follow { .. }
             | Self::MemberChange
             | Self::Snapshot
             | Self::Connections

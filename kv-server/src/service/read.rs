@@ -12,10 +12,9 @@ use raft_node::machine::{VersionsRead, Written};
 use raft_node::outcome::{self, Consistency, Read};
 use rpc_core::runtime::Instant;
 
-use super::{Running, Service};
+use super::{Running, Service, access};
 use crate::machine::keys::{self, Found, PLAIN_SIZE_FULL};
 use crate::machine::row_key;
-use crate::refusal;
 
 pub(super) async fn get(
     running: &Running,
@@ -29,8 +28,7 @@ pub(super) async fn get(
         }
         None => Ok(None),
     };
-    let read = running.node.read_versions(consistency.into(), deadline, find).await;
-    let Read { value, revision, age: of } = read.map_err(|error| refusal::of_read(error, &running.node))?;
+    let Read { value, revision, age: of } = running.follow.read(consistency.into(), deadline, find).await?;
     Ok(GetReply { value, revision, age: age(of), leader: running.other_leader() })
 }
 
@@ -49,9 +47,8 @@ pub(super) async fn range(
         let what = if values { Wanted::Values } else { Wanted::Keys };
         Page::read(rows, &keys, rows.span().newest, limit, what, &mut 0)
     };
-    let read = running.node.read_versions(consistency.into(), deadline, page).await;
     let Read { value: Page { items, next, .. }, revision, age: of } =
-        read.map_err(|error| refusal::of_read(error, &running.node))?;
+        running.follow.read(consistency.into(), deadline, page).await?;
     let entry = |Item { key, value, modified, .. }| Entry { key, value, mod_revision: modified };
     let entries = items.into_iter().map(entry).collect();
     Ok(RangeReply { entries, next, revision, age: age(of), leader: running.other_leader() })
@@ -82,8 +79,7 @@ pub(super) async fn read(
         }
         Page::read(rows, &keys, revision, limit, what, &mut 0).map(|page| Ok((page, revision)))
     };
-    let read = running.node.read_versions(consistency, deadline, page).await;
-    let Read { value, age: of, .. } = read.map_err(|error| refusal::of_read(error, &running.node))?;
+    let Read { value, age: of, .. } = running.follow.read(consistency, deadline, page).await?;
     let (Page { items, count, next }, revision) = value.map_err(|(revision, first, kept)| {
         // A listing has the cluster of its first page. If that was read before the cluster kept any history,
         // the client goes on with the present state.
@@ -93,7 +89,7 @@ pub(super) async fn read(
         }
     })?;
     let age = if at.is_some() { Age::Linearizable } else { age(of) };
-    let (cluster, leader) = (running.cluster()?, running.other_leader());
+    let (cluster, leader) = (running.lineage()?, running.other_leader());
     Ok(ReadReply { items, count, next, revision, cluster, age, leader })
 }
 
@@ -107,16 +103,15 @@ pub(super) async fn versions(
     let VersionsRequest { key, before, limit } = request;
     service.require_versions(running, deadline).await?;
     if let Some(At { cluster: Some(cluster), .. }) = before {
-        running.check_cluster(cluster)?;
+        running.check_lineage(cluster)?;
     }
     let before = before.map_or(u64::MAX, |before| before.revision);
     let all =
         |rows: &dyn VersionsRead| versions_before(rows, &key, before, limit.min(PAGE_KEYS_MAX) as usize);
-    let read = running.node.read_versions(Consistency::Linearizable, deadline, all).await;
     let Read { value: (found, more, oldest), revision, .. } =
-        read.map_err(|error| refusal::of_read(error, &running.node))?;
+        running.follow.read(Consistency::Linearizable, deadline, all).await?;
     let (versions, writers) = found.into_iter().unzip();
-    let versions = VersionsReply { versions, more, oldest, revision, cluster: running.cluster()? };
+    let versions = VersionsReply { versions, more, oldest, revision, cluster: running.lineage()? };
     Ok(HistoryReply { versions, writers })
 }
 
@@ -159,20 +154,27 @@ pub(super) fn writer(written: &Written) -> Option<String> {
 /// Waits until this node has applied a revision. It asks the leader if it has not reached it yet.
 pub(super) async fn reach(running: &Running, at: At, deadline: Instant) -> Result<(), KvError> {
     if let Some(cluster) = at.cluster {
-        running.check_cluster(cluster)?;
+        running.check_lineage(cluster)?;
     }
     if running.node.look(|rows, _| rows.span().newest) >= at.revision {
         return Ok(());
     }
     let newest = |rows: &dyn VersionsRead| Ok(rows.span().newest);
-    let read = running.node.read_versions(Consistency::Linearizable, deadline, newest).await;
-    let newest = read.map_err(|error| refusal::of_read(error, &running.node))?.value;
+    let newest = running.follow.read(Consistency::Linearizable, deadline, newest).await?.value;
     if newest >= at.revision {
         return Ok(());
     }
     Err(KvError::Denied {
         reason: format!("revision {} does not exist yet; the newest is {newest}", at.revision),
     })
+}
+
+/// Waits until this node has applied a revision that its cluster has committed, even if that is fenced by now.
+pub(super) async fn reach_own(running: &Running, revision: u64, deadline: Instant) -> Result<(), KvError> {
+    if running.node.look(|rows, _| rows.span().newest) < revision {
+        access::catch_up(&running.node, deadline).await?;
+    }
+    Ok(())
 }
 
 /// Page of keys.

@@ -41,7 +41,7 @@ impl Service {
         let login = admitted.access.login.clone();
         let work = async {
             if let Some(cluster) = cluster {
-                running.check_cluster(cluster)?;
+                running.check_lineage(cluster)?;
             }
             self.require_versions(running, deadline).await?;
             self.renew_admitted(running, &login, leases, deadline).await
@@ -214,6 +214,9 @@ impl Proposer {
                 .map(|at| bits.get(at / 8).is_some_and(|byte| byte >> (at % 8) & 1 == 1))
                 .collect()),
             Some(TransactionAnswer::Refused(Rejection::Denied(error))) => Err(error.into()),
+            Some(TransactionAnswer::Refused(Rejection::Standby(standby))) => {
+                Err(proposal::too_late(standby).into())
+            }
             _ => Err(KvError::Unknown.into()),
         }
     }

@@ -7,7 +7,7 @@ use std::sync::atomic::AtomicU64;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use kv_client::api::{AuthChanged, Branch, Changed, CommitReply, Performed, WriteReply};
+use kv_client::api::{AuthChanged, Branch, Changed, CommitReply, FollowStatus, Performed, WriteReply};
 use kv_port::{Error, txn};
 use raft_node::measure::Histogram;
 
@@ -118,6 +118,11 @@ pub(super) fn changed(changed: &AuthChanged) -> Answer<'static> {
 /// Returns the outcome of a change of the members.
 pub(super) fn members_changed<E>(changed: &Result<Changed, E>) -> Answer<'static> {
     if changed.is_ok() { Answer::OK } else { Answer { code: "refused", ..Answer::OK } }
+}
+
+/// Returns the outcome of an order about following.
+pub(super) fn ordered(status: &FollowStatus) -> Answer<'static> {
+    Answer { revision: Some(status.revision), ..Answer::OK }
 }
 
 /// Returns the outcome of a transaction.

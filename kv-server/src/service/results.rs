@@ -4,7 +4,7 @@
 use std::io;
 
 use kv_client::api::{
-    At, Branch, CommitReply, KvError, Operation, OperationResult, Performed, Transaction, Wanted, no_lease,
+    Branch, CommitReply, KvError, Operation, OperationResult, Performed, Transaction, Wanted, no_lease,
 };
 use kv_port::Error;
 use raft_node::command::{Record, Verdict};
@@ -12,9 +12,10 @@ use raft_node::machine::VersionsRead;
 use rpc_core::runtime::Instant;
 
 use super::Running;
-use super::read::{Page, reach};
+use super::read::{Page, reach_own};
 use crate::machine::CHANGED_KEYS_MAX;
 use crate::machine::transaction::{Path, Rejection, TransactionAnswer};
+use crate::proposal;
 
 /// Outcome of a transaction that the log has settled.
 pub(crate) enum Settled {
@@ -62,8 +63,7 @@ pub(super) async fn settled(
             if reads(transaction) {
                 // The write is settled, but this node may not have applied it yet. A repeated request finds
                 // it.
-                let seen = At { cluster: None, revision: seen };
-                reach(running, seen, deadline).await.map_err(|_| KvError::Unknown)?;
+                reach_own(running, seen, deadline).await.map_err(|_| KvError::Unknown)?;
             }
             let branch = running.node.look(|rows, _| {
                 let (numbers, size) = (&mut Path::numbers(&path), &mut 0);
@@ -75,10 +75,15 @@ pub(super) async fn settled(
         Some(TransactionAnswer::ConditionFailed { modified, number }) => {
             Ok(Settled::Answered(CommitReply::ConditionFailed { revision, modified, number }))
         }
+        // As an error, it lets the client try the other cluster.
+        Some(TransactionAnswer::Refused(Rejection::Standby(standby))) => Err(proposal::too_late(standby)),
         Some(TransactionAnswer::Refused(rejection)) => Ok(Settled::Rejected { revision, rejection }),
         // The write is settled, but a newer version encoded the result, and this version cannot decode it.
         Some(
-            TransactionAnswer::Renewed(_) | TransactionAnswer::Compacted | TransactionAnswer::AuthChanged(_),
+            TransactionAnswer::Renewed(_)
+            | TransactionAnswer::Followed(_)
+            | TransactionAnswer::Compacted
+            | TransactionAnswer::AuthChanged(_),
         )
         | None => Err(KvError::Unknown),
     }
@@ -138,6 +143,7 @@ pub(super) fn error(rejection: Rejection) -> Error {
         Rejection::NoLease(lease @ 1..) => Error::LeaseNotFound(lease),
         Rejection::LeaseExists(lease) => Error::LeaseExists(lease),
         Rejection::Denied(error) => error.into(),
+        Rejection::Standby(standby) => proposal::too_late(standby).into(),
         other => KvError::Denied { reason: sentence(other) }.into(),
     }
 }
@@ -164,6 +170,7 @@ pub(super) fn sentence(refused: Rejection) -> String {
         Rejection::NoLease(0) => "a key is put with a new lease, but none was granted".to_owned(),
         Rejection::NoLease(lease) => no_lease(lease),
         Rejection::Denied(error) => error.to_string(),
+        Rejection::Standby(standby) => proposal::too_late(standby).to_string(),
         Rejection::KeyNotFound => "a put keeps the value or the lease of a key that does not exist".to_owned(),
         Rejection::Compacted => "a range asks for a revision that is no longer kept".to_owned(),
         Rejection::FutureRevision => "a range asks for a revision that does not exist yet".to_owned(),

@@ -16,7 +16,7 @@ use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
-use kv_client::api::{Caller, Change, KeyRange, KvError, Login};
+use kv_client::api::{Caller, Change, KeyRange, KvError, Login, Standby};
 use kv_port::Error;
 use kv_port::watch::{Page, Position, Update, Watch};
 use raft_node::host::{Compacted, Pin, PinError};
@@ -26,8 +26,9 @@ use rpc_core::runtime::BoxFuture;
 pub(crate) use self::hub::Hub;
 use self::pages::{Feed, Planner};
 use self::registry::{NewWatch, Next, Turn, WatchId};
+use crate::follow::fenced;
 use crate::machine::rights::{self, Needs};
-use crate::machine::{auth, compaction};
+use crate::machine::{auth, compaction, follow};
 use crate::plant;
 
 /// Watches of one stream.
@@ -61,6 +62,7 @@ impl Subscriber {
             // There is no history yet, as in the first moments of a cluster.
             return Err(KvError::NotLeader { leader: None }.into());
         }
+        self.check_fence()?;
         self.check_rights(&watch.keys)?;
         // While the registry is locked, the hub gets no further than the revision that is read here.
         let mut registry = self.hub.registry();
@@ -148,6 +150,7 @@ impl Subscriber {
 
     /// Looks for the next changes of a watch, with one read of the history at most.
     fn take_turn(&mut self, mut turn: Turn, mut planner: Planner) -> Result<Option<Update>, Error> {
+        self.check_fence()?;
         let needs_rights = self.check_rights(&turn.feed.keys)?;
         if needs_rights && !self.hub.node.hears_leader() {
             // The rights may have changed without this node.
@@ -202,6 +205,14 @@ impl Subscriber {
             Ok(found) => found,
             Err(PinError::Lost { oldest }) => Err(compacted(oldest)),
             Err(PinError::Disk(error)) => Err(Error::disk(error)),
+        }
+    }
+
+    /// Checks that the changes have not moved to another cluster, where the client must continue.
+    fn check_fence(&self) -> Result<(), Error> {
+        match self.hub.node.look(|rows, _| follow::standby(rows)) {
+            Some(Standby::Fenced) => Err(fenced().into()),
+            Some(Standby::Follows) | None => Ok(()),
         }
     }
 

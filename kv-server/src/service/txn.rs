@@ -21,7 +21,7 @@ use super::admission::Load;
 use super::operation::Operation;
 use super::origin::{Named, Origin, WriteId};
 use super::requests::Answer;
-use super::{Running, Service, access, results};
+use super::{Running, Service, results};
 use crate::machine::transaction::{Path, Rejection, TransactionAnswer};
 use crate::machine::txn::{KEPT_SIZE_MAX, RANGE_DELETES_MAX, compare, encoding};
 use crate::machine::walk::Effort;
@@ -57,8 +57,10 @@ impl Service {
                 // A node that has no state yet would answer that there are no keys.
                 running.cluster()?;
             } else {
-                access::catch_up(&running.node, deadline).await?;
+                running.follow.catch_up(deadline).await?;
             }
+            // A new copy that begins after this ends the pin of the reading.
+            running.follow.check_readable()?;
             let reading = Reading::begin(&running.node, &self.turnstile, txn);
             let revision = reading.newest();
             let outcome = Outcome { seen: revision, revision, path: None };

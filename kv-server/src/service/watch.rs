@@ -53,7 +53,7 @@ pub(super) async fn changes(
     }
     let next = |rows: &RowRange, after, search: &mut Search| next(running, rows, after, previous, search);
     let (changes, revision) = wait(service, running, (keys, after, wait_ms), deadline, next).await?;
-    Ok(ChangesReply { changes, revision, cluster: running.cluster()? })
+    Ok(ChangesReply { changes, revision, cluster: running.lineage()? })
 }
 
 /// Returns the changes of `keys` after a revision, or waits for one for up to `wait_ms`. Also returns the revision up
@@ -89,6 +89,7 @@ pub(super) async fn wait<T: AnswerSize>(
             continue;
         }
         after = after.max(revision);
+        running.follow.check_readable()?;
         if service.draining.initialized() {
             return Err(KvError::Draining);
         }
@@ -107,10 +108,12 @@ pub(super) async fn wait<T: AnswerSize>(
             tokio::task::yield_now().await;
             continue;
         }
+        let fenced = service.fenced.notified();
         let over = async {
             tokio::select! {
                 biased;
                 _ = service.draining.wait() => {}
+                () = fenced => {}
                 () = service.runtime.sleep_until(end) => {}
             }
         };

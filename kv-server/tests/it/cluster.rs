@@ -15,6 +15,7 @@ use kv_client::{Client, Outcome};
 use kv_server::port::PortNode;
 use kv_server::server::{Server, ServerConfig};
 use raft_node::NodeConfig;
+use raft_node::disk::Disk;
 use raft_node::disk::sim::{SimDisk, SimDiskOptions};
 use raft_node::resolver::Literal;
 use rpc_core::driver::fault::LinkPolicy;
@@ -37,7 +38,7 @@ pub(crate) struct Cluster {
     pub(crate) clock: Runtime,
     pub(crate) client: Peer,
     disks: Arc<BTreeMap<u64, SimDisk>>,
-    servers: Arc<Mutex<BTreeMap<u64, Server>>>,
+    servers: Arc<Mutex<BTreeMap<u64, (Server, Runtime)>>>,
     configure: fn(&mut ServerConfig),
 }
 
@@ -100,6 +101,20 @@ pub(crate) fn put(name: &str, value: &str) -> WriteOp {
 }
 
 impl Cluster {
+    /// Starts another cluster in the same world, whose nodes have these ids.
+    pub(crate) async fn other_site(&self, nodes: &[u64]) -> Self {
+        let disk = |node: &u64| (*node, SimDisk::new(self.world.fork_random(), SimDiskOptions::default()));
+        let site = Self {
+            disks: Arc::new(nodes.iter().map(disk).collect()),
+            servers: Arc::default(),
+            ..self.clone()
+        };
+        for node in nodes {
+            site.start(*node).await;
+        }
+        site
+    }
+
     /// Starts a node. A restarted node keeps its disk.
     pub(crate) async fn start(&self, node: u64) {
         self.start_holding(node, None).await;
@@ -128,7 +143,7 @@ impl Cluster {
         let starting =
             Server::start_holding(runtime.clone(), disk, socket, config, Arc::new(Literal), level_max);
         let server = runtime.spawn("start", starting).await.unwrap().unwrap();
-        self.servers.lock().unwrap().insert(node, server);
+        self.servers.lock().unwrap().insert(node, (server, runtime));
     }
 
     /// Cuts the power of a node.
@@ -143,6 +158,12 @@ impl Cluster {
         self.disks[&node].wipe();
     }
 
+    /// Returns the cluster on images of its disks. All nodes must have crashed, and only one of the two may run at a time.
+    pub(crate) fn copy(&self) -> Self {
+        let disks = self.disks.iter().map(|(node, disk)| (*node, disk.copy()));
+        Self { disks: Arc::new(disks.collect()), servers: Arc::default(), ..self.clone() }
+    }
+
     /// Makes the next sync of a node's disk fail.
     pub(crate) fn fail_disk(&self, node: u64) {
         self.disks[&node].fail_syncs(1);
@@ -154,7 +175,19 @@ impl Cluster {
     }
 
     pub(crate) fn server(&self, node: u64) -> Server {
-        self.servers.lock().unwrap()[&node].clone()
+        self.servers.lock().unwrap()[&node].0.clone()
+    }
+
+    /// Returns the runtime of a running node. Its tasks end when the node crashes.
+    pub(crate) fn runtime(&self, node: u64) -> Runtime {
+        self.servers.lock().unwrap()[&node].1.clone()
+    }
+
+    /// Returns a runtime and the disk of a crashed node. Crash it again before it starts.
+    pub(crate) fn offline(&self, node: u64) -> (Runtime, Disk) {
+        let runtime = self.world.start(node);
+        let disk = self.disks[&node].open(&runtime);
+        (runtime, disk)
     }
 
     /// Returns a node as its port sees it. Each call creates another port, with its own sessions.

@@ -1,5 +1,7 @@
 //! Users at the HTTP port of a real node.
 
+use std::time::Duration;
+
 use kv_client::api::{Access, AuthChange, AuthChanged, KeyRange, Permission, ROOT};
 use serde_json::Value;
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
@@ -100,6 +102,28 @@ async fn users_have_their_rights_also_after_a_restart() {
     let (status, answer) = ask("POST", "/v3/kv/range", &format!("{token}x"), range).await;
     assert_eq!((status, &json(&answer)["error"]), (401, &"etcdserver: invalid auth token".into()));
 
+    // As `curl -u` sends them: alice:alice's, alice:root's, and nobody:alice's.
+    let [right, wrong, nobody] = ["YWxpY2U6YWxpY2Uncw==", "YWxpY2U6cm9vdCdz", "bm9ib2R5OmFsaWNlJ3M="];
+    let basic = async |method: &str, path: &str, encoded: &str, body: &str| {
+        request_with(&client, port, method, path, &format!("authorization: Basic {encoded}\r\n"), body).await
+    };
+    for (method, path, encoded, body, expected) in [
+        ("PUT", "/kv/app/2", right, "y", 200),
+        ("PUT", "/kv/b", right, "y", 403),
+        ("POST", "/v3/kv/range", right, range, 200),
+        ("POST", "/v3/kv/range", wrong, range, 401),
+        ("GET", "/kv/app/1", nobody, "", 401),
+        ("GET", "/kv/app/1", "no base 64", "", 401),
+    ] {
+        assert_eq!(basic(method, path, encoded, body).await.0, expected, "{method} {path} {encoded}");
+    }
+    // A new guess, alice:x, makes even the right password wait.
+    let begun = client.runtime.now();
+    let (status, answer) = basic("GET", "/kv/app/1", "YWxpY2U6eA==", "").await;
+    assert!(status == 401 && answer.contains("password is wrong") && !answer.contains("Basic"), "{answer}");
+    assert_eq!(basic("GET", "/kv/app/1", right, "").await.0, 200);
+    assert!(client.runtime.now() - begun >= Duration::from_millis(100));
+
     // An open watch ends with the right for it.
     let header = format!("authorization: Bearer {token}\r\n");
     let watch = connect_with(&client, port, "GET", "/watch/app/", &header, 0).await;
@@ -121,6 +145,7 @@ async fn users_have_their_rights_also_after_a_restart() {
     requests.write_all(create).await.unwrap();
     client.line_with(&mut answers, r#""created":true"#).await;
     change(&client, port, AuthChange::ChangePassword { name: name("alice"), password: name("new") }).await;
+    assert_eq!(basic("GET", "/kv/app/1", right, "").await.0, 401, "the old password is not remembered");
     requests.write_all(create).await.unwrap();
     client.line_with(&mut answers, "invalid auth token").await;
     client.put(port, "app/1", "w").await;
@@ -138,5 +163,6 @@ async fn users_have_their_rights_also_after_a_restart() {
 
     change(&client, port, AuthChange::Disable).await;
     assert_eq!(ask("GET", "/kv/app/1", "", "").await.0, 200);
+    assert_eq!(basic("GET", "/kv/app/1", wrong, "").await.0, 200, "it may be the password of a proxy");
     client.stop("TERM", &mut node).await;
 }

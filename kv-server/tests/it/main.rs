@@ -6,17 +6,22 @@
 mod as_etcd;
 #[cfg(feature = "http")]
 mod audit;
+mod backup_commands;
+mod backups;
 mod bulk;
 mod cluster;
 mod dev;
 #[cfg(feature = "http")]
 mod flows;
+mod follow;
 #[cfg(feature = "http")]
 mod full_disks;
 mod history;
 mod http;
 #[cfg(feature = "http")]
 mod http_users;
+#[cfg(feature = "http")]
+mod init;
 mod key_change;
 mod library;
 #[cfg(feature = "http")]

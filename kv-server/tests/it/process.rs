@@ -59,6 +59,7 @@ pub(crate) fn kv_server(arguments: &[&str]) -> Command {
     {
         command.env_remove(format!("KV_{name}"));
     }
+    command.env("KV_CLIENT_CONFIG", "/dev/null");
     command.args(arguments).env("KV_LOG", "off").stdin(Stdio::null()).kill_on_drop(true);
     command
 }

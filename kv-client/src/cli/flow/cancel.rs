@@ -1,7 +1,7 @@
 //! `flow cancel`
 
 use clap::Args;
-use kv_client::flows::{Flows, OperateError};
+use kv_client::flows::{Cancellation, Flows, OperateError};
 use rpc_core::gather::{Reply, scatter};
 
 use super::changed;
@@ -13,7 +13,7 @@ use crate::cli::output::note;
 /// Undo the steps of flows, as after an error, and end them
 ///
 /// The flows end as abandoned, with the reason. With options instead of ids, all flows are cancelled that `flow
-/// list` prints with the same options.
+/// list` prints with the same options. A flow that has nothing to undo ends even if no worker serves its kind.
 #[derive(Debug, Args)]
 pub(super) struct Cancel {
     /// Ids of the flows
@@ -37,18 +37,25 @@ impl Cancel {
         let ids = if is_selected { find(flows, selection, context).await? } else { ids };
         let mut exit = Exit::Done;
         for ids in ids.chunks(AT_ONCE) {
-            let cancelling = ids.iter().map(|id| flows.cancel(id, &reason));
+            let cancelling = ids.iter().map(|id| flows.cancel_and_report(id, &reason));
             let cancelled = scatter(cancelling).all().await;
             for (id, cancelled) in ids.iter().zip(&cancelled) {
                 let cancelled = match cancelled {
-                    Reply::Ok(()) => Ok(()),
+                    Reply::Ok(cancellation) => Ok(*cancellation),
                     // The flow has ended or changed since it was selected.
                     Reply::Failed(OperateError::HasEnded | OperateError::IsUndone) if is_selected => continue,
                     Reply::Failed(error) => Err(error.clone()),
                     // All calls are awaited.
                     _ => continue,
                 };
-                if let Err(failed) = changed(cancelled, id, "undoing", "is being undone", context) {
+                let what = match cancelled {
+                    Ok(Cancellation::Ended) => "is cancelled and has ended: it had nothing to undo",
+                    Ok(Cancellation::WithoutWorker) => {
+                        "is undone when a worker serves its kind, which none does now; `flow abandon` ends it as it is"
+                    }
+                    Ok(Cancellation::Undoing) | Err(_) => "is being undone",
+                };
+                if let Err(failed) = changed(cancelled.map(drop), id, "undoing", what, context) {
                     exit = failed;
                 }
             }

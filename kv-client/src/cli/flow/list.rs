@@ -12,7 +12,7 @@ use crate::cli::context::Context;
 use crate::cli::output::{json, print_while_read};
 use crate::cli::{Exit, Format};
 
-/// Print flows: id, kind, state, start, trouble
+/// Print flows: id, kind, state, start, and its trouble or sleep
 ///
 /// Without an option, these are the flows that have not ended, those that are stuck, and the schedules.
 #[derive(Debug, Args)]
@@ -74,8 +74,9 @@ fn flow_line(flow: &FoundFlow, context: &Context) -> Result<String, Exit> {
         Format::Json => json(&object(flow))?,
         Format::Simple => {
             let FlowInfo { id, kind, state, started_ms, .. } = &flow.info;
-            let trouble = trouble(&flow.info).map(|trouble| format!("\t{trouble}")).unwrap_or_default();
-            format!("{id}\t{kind}\t{}\t{}{trouble}", state.status(), rfc3339(*started_ms))
+            let sleep = || flow.sleeps_in.as_ref().map(|step| format!("sleeps in step `{step}`"));
+            let remark = trouble(&flow.info).or_else(sleep).map(|it| format!("\t{it}")).unwrap_or_default();
+            format!("{id}\t{kind}\t{}\t{}{remark}", state.status(), rfc3339(*started_ms))
         }
     };
     Ok(line + "\n")

@@ -2,13 +2,11 @@
 
 use std::time::Duration;
 
-use anyhow::Context as _;
 use clap::Args;
 use kv_client::flows::{FlowFilter, FlowStatus};
-use kv_client::period;
 use rpc_core::runtime::Runtime;
 
-use crate::cli::input::milliseconds;
+use crate::cli::input::{any_duration, milliseconds};
 
 /// Options that select flows. All that are given must hold.
 #[derive(Clone, Debug, Args)]
@@ -21,10 +19,10 @@ pub(super) struct Selection {
     #[arg(long = "state", value_name = "STATE")]
     states: Vec<FlowStatus>,
     /// Only flows that were started longer ago than this, as in 30m, 12h or 7d
-    #[arg(long, value_name = "TIME", value_parser = age)]
+    #[arg(long, value_name = "TIME", value_parser = any_duration)]
     older_than: Option<Duration>,
     /// Only flows that were started in this time until now
-    #[arg(long, value_name = "TIME", value_parser = age)]
+    #[arg(long, value_name = "TIME", value_parser = any_duration)]
     newer_than: Option<Duration>,
     /// Only flows with this text in their id, result, error or reason
     #[arg(long, value_name = "TEXT")]
@@ -49,9 +47,4 @@ impl Selection {
             text: self.text,
         }
     }
-}
-
-fn age(text: &str) -> anyhow::Result<Duration> {
-    let seconds = period::parse(text);
-    seconds.map(Duration::from_secs).context("use a whole number and s, m, h or d, as in 12h")
 }

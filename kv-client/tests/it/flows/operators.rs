@@ -74,6 +74,32 @@ fn a_stuck_flow_can_be_cancelled() {
     });
 }
 
+#[test]
+fn a_flow_without_a_worker_ends_at_once_unless_it_has_steps_to_undo() {
+    simulate(439, async |sim, [client, operator]| {
+        let worker = sim.serve_seats(&client);
+        let flows = Flows::new(&operator);
+        flows.start(TRIP, "begun", 0).await.unwrap();
+        sim.until(|| sim.has("steps/begun/wait")).await;
+        drop(worker);
+        sim.clock.sleep(60 * SECOND).await;
+        flows.start(TRIP, "new", 0).await.unwrap();
+        for id in ["begun", "new"] {
+            flows.cancel(id, "retired").await.unwrap();
+        }
+        let abandoned = FlowState::Abandoned(Stuck { step: None, reason: "retired".to_owned() });
+        assert_eq!(flows.show("new").await.unwrap().unwrap().0.state, abandoned);
+        assert!(!sim.has("waiting/new") && !sim.has("steps/new/"));
+        assert_eq!(flows.cancel("begun", "again").await, Err(OperateError::IsUndone));
+        assert_eq!(flows.show("begun").await.unwrap().unwrap().0.state, FlowState::Waiting);
+
+        sim.is_up.store(true, Relaxed);
+        let _worker = sim.serve_seats(&client);
+        assert_eq!(flows.ended("begun").await.unwrap().info.state, abandoned);
+        assert_eq!(sim.names(), ["seat", "free"]);
+    });
+}
+
 /// The record of the other worker is that of an earlier version.
 #[test]
 fn a_flow_is_not_cancelled_while_a_worker_would_take_that_for_an_error() {

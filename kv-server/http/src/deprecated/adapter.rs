@@ -7,10 +7,11 @@ use std::time::Duration;
 
 use futures_util::future::{Either, try_join_all};
 use kv_client::api::{
-    AuthAnswer, AuthChange, AuthChanged, AuthError, AuthQuestion, AuthToken, Caller, ChangeError, Changed,
-    CommitReply, Consistency, Credentials, Health, HistoryReply, KeyRange, KvError, LeaseKeysReply,
-    LeaseKeysRequest, LeasesReply, LeasesRequest, Login, MemberChange, ReadReply, ReadRequest, RenewRequest,
-    Resolved, Roster, RosterChange, RosterError, Status, VersionsRequest, Wanted, WriteOp, WriteReply,
+    AuthAnswer, AuthChange, AuthChanged, AuthError, AuthQuestion, AuthToken, BackupStatus, Caller,
+    ChangeError, Changed, CommitReply, Consistency, Credentials, FollowStatus, Health, HistoryReply,
+    KeyRange, KvError, LeaseKeysReply, LeaseKeysRequest, LeasesReply, LeasesRequest, Login, MemberChange,
+    ReadReply, ReadRequest, RenewRequest, Resolved, Roster, RosterChange, RosterError, Status,
+    VersionsRequest, Wanted, WriteOp, WriteReply,
 };
 use kv_client::{Client, Refusal, Token};
 use kv_port::history::{Compaction, KeysHash};
@@ -229,6 +230,14 @@ impl<S: Store> Node for Adapter<S> {
 
     fn member(&self, address: String) -> Answer<(Status, Option<String>)> {
         self.ask(&Asker::port(), |store| async move { store.member(&address).await })
+    }
+
+    fn follow_status(&self, _: bool) -> Answer<FollowStatus> {
+        Box::pin(ready(Ok(FollowStatus::default())))
+    }
+
+    fn backup_status(&self, _: Option<String>) -> Answer<Option<BackupStatus>> {
+        Box::pin(ready(Ok(None)))
     }
 
     fn change_members(&self, asker: Asker, change: MemberChange) -> BoxFuture<Result<Changed, MemberError>> {

@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 use std::fmt::Display;
 
 use hyper::StatusCode;
-use kv_client::api::{AuthError, KvError};
+use kv_client::api::{AuthError, KvError, Standby};
 use kv_client::{Reason, Refusal, Token};
 use kv_port::txn::TxnError;
 use kv_port::{Error, WriteError};
@@ -366,6 +366,10 @@ impl From<KvError> for Fault {
             | KvError::Disk { .. } => (Code::Unavailable, None),
             // Only a read ends with this error; a write has a token then.
             KvError::Unknown => (Code::Unavailable, None),
+            // Clients keep their leases and watches after this code, and try another endpoint.
+            KvError::Denied { reason } if Standby::of(&error).is_some() => {
+                (Code::Unavailable, Some(reason.as_str()))
+            }
             KvError::Denied { .. } => (Code::FailedPrecondition, None),
             // The answer to the write was received before. It says nothing about its effect.
             KvError::Stale => (Code::Internal, None),

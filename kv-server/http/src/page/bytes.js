@@ -4,6 +4,23 @@ const encoder = new TextEncoder();
 const decoder = new TextDecoder('utf-8', { ignoreBOM: true });
 const hex = byte => byte.toString(16).padStart(2, '0');
 
+const same = (one, other) => one.length === other.length && one.every((byte, at) => byte === other[at]);
+
+/** Compares bytes in the order of keys. Returns a number below 0 if the first ones come first. */
+function compare(one, other) {
+  const at = one.findIndex((byte, at) => byte !== other[at]);
+  return at < 0 || at >= other.length ? one.length - other.length : one[at] - other[at];
+}
+
+function isUtf8(bytes) {
+  try {
+    new TextDecoder('utf-8', { fatal: true }).decode(bytes);
+    return true;
+  } catch {
+    return false;
+  }
+}
+
 const fromBase64 = text => Uint8Array.from(atob(text), character => character.charCodeAt(0));
 
 function toBase64(bytes) {
@@ -76,6 +93,8 @@ function parts(bytes) {
 function shown(bytes) {
   return parts(bytes).map(([text, is_escape]) => is_escape ? h('i', {}, text) : text);
 }
+
+const textOf = text => shown(encoder.encode(text));
 
 /** Returns nodes that show bytes in as many lines as they have. */
 const shownLines = bytes => parts(bytes).map(([text, is_escape]) => !is_escape ? text : text === '\\n' ? '\n' : h('i', {}, text));

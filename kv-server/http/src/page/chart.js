@@ -14,10 +14,12 @@ function ceiling(value) {
 }
 
 /**
- * Returns a figure. `samples` have their age in `age_ms`, oldest first; `series` names their fields. A field that is
+ * Returns a figure. The samples have their age in `age_ms`, oldest first; `series` names their fields. A field that is
  * null is a gap in its line. Under the pointer, the numbers beside the names are those of that time.
  */
-function chart(title, samples, series, format) {
+function chart(title, all, series, format) {
+  // The node keeps a fixed number of samples, and the first of them can be older than the left edge.
+  const samples = all.filter(sample => sample.age_ms <= CHART_MS);
   const top = ceiling(Math.max(...samples.flatMap(sample => series.map(([field]) => sample[field] ?? 0))));
   const x = sample => 100 - sample.age_ms / CHART_MS * 100;
   const path = field => samples.reduce((path, sample, index) => {

@@ -1,7 +1,10 @@
 // View of the cluster: its members, and their load.
 
+// Age from which a backup is shown as a warning: a minute more than the longest `backup_every`.
+const BACKUP_AGE_LATE_MS = 360000;
+
 /** Returns the state of the cluster in two sentences, with how bad it is, and what to type if it stays so. */
-function state({ members, leader }, ready) {
+function state({ members, leader, standby }, ready) {
   const voters = members.filter(member => member.voter);
   const answering = voters.filter(member => member.answers).length;
   const quorum = Math.floor(voters.length / 2) + 1;
@@ -13,6 +16,8 @@ function state({ members, leader }, ready) {
     return ['bad', 'The quorum is lost.', `${silence} ${needed}`, ['If they are gone for good:', 'kv-server recover FOLDER --dry-run']];
   }
   if (leader === null) return ['warn', 'There is no leader.', 'An election takes a moment. Requests wait for it.'];
+  if (standby?.state === 'fenced') return ['warn', 'This cluster is fenced.', 'Its standby is taking over, or has done so. It serves no client.'];
+  if (standby?.state === 'halted') return ['bad', 'Following has halted.', 'It keeps its copy, and serves stale reads.', ['To see what you can do:', 'kv-client follow status']];
   if (ready !== 'ok') return ['bad', 'Reads are not answered.', sentence(ready)];
   const spare = answering - quorum;
   const reserve = spare > 0 ? `The cluster can lose ${plural(spare, 'voter')}.`
@@ -21,6 +26,23 @@ function state({ members, leader }, ready) {
   if (silent.length > 0) return ['warn', silence, `Node ${leader} leads. ${reserve}`, removal];
   const all = members.length === 1 ? 'The node answers.' : `All ${members.length} members answer.`;
   return ['good', all, `Node ${leader} leads. ${reserve}`];
+}
+
+/** Returns how far the backups reach, and why they fail if they do. */
+function backupLine({ rev, age_ms, error }) {
+  const is_bad = error !== null || age_ms > BACKUP_AGE_LATE_MS;
+  const reach = rev === null ? `No backup can be restored yet, after ${duration(age_ms)}.`
+    : `The newest backup is ${age_ms < 1000 ? 'less than 1 s' : duration(age_ms)} old, and restores revision ${number(rev)}.`;
+  return h('p', { className: `backup ${is_bad ? 'warn' : 'quiet'}` }, reach, error !== null && ` The last attempt failed: ${error}`);
+}
+
+/** Returns what the cluster follows, and how far it is behind. */
+function standbyLine({ state, source, lag_ms, copied_keys, error }) {
+  const lag = lag_ms === null ? 'The lag is not known yet.' : `It is ${lag_ms < 1000 ? 'less than 1 s' : duration(lag_ms)} behind.`;
+  const step = { switching: 'A switch has begun.', ready: 'The source is fenced, and the switch waits for its last step.' }[state];
+  const parts = [`This cluster follows ${source}, and takes no writes.`, copied_keys === null ? lag : `It has copied ${plural(copied_keys, 'key')} so far.`,
+    step, error && sentence(error)];
+  return h('p', { className: `standby ${error ? 'warn' : ''}` }, parts.filter(Boolean).join(' '));
 }
 
 function memberRow(member, own) {
@@ -44,23 +66,27 @@ function memberRow(member, own) {
 function clusterView(root) {
   const headline = h('section', { className: 'headline' });
   const members = h('section');
-  const load = h('section', { className: 'charts' });
+  // Unlike `:hover`, these events end when a finger leaves the screen.
+  let is_pointed_at = false;
+  const load = h('section', { className: 'charts', onpointerenter: () => { is_pointed_at = true; }, onpointerleave: () => { is_pointed_at = false; } });
   root.append(headline, members, load);
   const columns = ['Member', 'Role', 'Lag', 'Last contact', 'Running for', 'Version', 'Memory', 'Free disk', 'Address'];
   return {
     refresh({ cluster, ready }) {
       const [level, title, detail, remedy] = state(cluster, ready);
       const is_open = cluster.members.some(member => member.encrypted === false);
-      update(headline, [level, title, detail, cluster.rev, is_open], () => [
+      update(headline, [level, title, detail, cluster.rev, is_open, cluster.backup, cluster.standby], () => [
         h('h1', { className: level }, title),
         h('p', {}, detail, ' ', h('span', { className: 'quiet' }, `Revision ${number(cluster.rev)}.${is_open ? ' Traffic is not encrypted.' : ''}`)),
         remedy && h('p', { className: 'hint' }, `${remedy[0]} `, h('code', {}, remedy[1])),
+        cluster.standby?.source && standbyLine(cluster.standby),
+        cluster.backup && backupLine(cluster.backup),
       ]);
       update(members, [cluster.members, cluster.node], () => h('table', { className: 'members' },
         h('thead', {}, h('tr', {}, columns.map(name => h('th', { scope: 'col' }, name)))),
         h('tbody', {}, cluster.members.map(member => memberRow(member, cluster.node)))));
       // A chart that is being read stays.
-      if (load.matches(':hover') && load.hasChildNodes()) return;
+      if (is_pointed_at && load.hasChildNodes()) return;
       load.replaceChildren(
         chart('Requests per second', cluster.load, [['reads', 'reads'], ['writes', 'writes']], value => short.format(value)),
         chart('Latency', cluster.load, [['p50_us', 'half within'], ['p99_us', '99 % within']], latency));

@@ -12,6 +12,8 @@ function h(tag, properties = {}, ...children) {
   return element;
 }
 
+const action = (name, onclick, className = '') => h('button', { type: 'button', onclick, className }, name);
+
 const grouped = new Intl.NumberFormat('en');
 const short = new Intl.NumberFormat('en', { maximumSignificantDigits: 3, notation: 'compact' });
 const clock = new Intl.DateTimeFormat('en-GB', { dateStyle: 'medium', timeStyle: 'medium' });

@@ -4,33 +4,9 @@
 const drafts = new Map();
 window.addEventListener('beforeunload', event => { if (drafts.size > 0) event.preventDefault(); });
 
-const same = (one, other) => one.length === other.length && one.every((byte, at) => byte === other[at]);
+// Part of an earlier version that is shown, in bytes.
+const SHOWN_SIZE_MAX = 65536;
 
-/** Returns the text field for a value, and functions that read and set it. */
-function valueField(on_change) {
-  const area = h('textarea', { spellcheck: false, 'aria-label': 'Value', rows: 8, oninput: on_change });
-  const note = h('p', { className: 'quiet' });
-  let is_escaped = false;
-  return {
-    elements: [area, note],
-    area,
-    set(bytes) {
-      is_escaped = !isText(bytes);
-      area.value = is_escaped ? escaped(bytes) : decoder.decode(bytes);
-      area.rows = Math.min(Math.max(area.value.split('\n', 24).length + 1, 5), 22);
-      note.textContent = is_escaped ? 'The value has bytes that are not text. They are written as \\xNN, and a backslash as \\\\.' : '';
-    },
-    /** Fails if an escape is not complete. */
-    get: () => is_escaped ? unescaped(area.value) : encoder.encode(area.value),
-    draft: () => ({ text: area.value, is_escaped }),
-    restore(draft) {
-      is_escaped = draft.is_escaped;
-      area.value = draft.text;
-    },
-  };
-}
-
-const action = (name, onclick, className = '') => h('button', { type: 'button', onclick, className }, name);
 const back = query => h('a', { className: 'back', href: address('keys', query) }, 'All keys');
 
 /** Shows the outcome of a write. `again` sends it once more, and `settled` gets the outcome that a token was settled to. */
@@ -54,15 +30,20 @@ function tellOutcome(place, result, again, settled) {
   place.replaceChildren(...texts[outcome]().filter(Boolean));
 }
 
-function keyPane(name, query) {
+/** Returns the pane of one key. `changed` is called when it finds a new version, whichever client has written it. */
+function keyPane(name, query, changed) {
   const key = fromAddress(name);
   const outcome = h('div', { className: 'outcome', role: 'status' });
   const meta = h('p', { className: 'quiet' }, 'Loading');
   const versions = h('div', { className: 'versions' });
-  const field = valueField(() => {
-    if (base) drafts.set(name, { ...field.draft(), base });
+  const keep = () => {
+    drafts.set(name, { ...field.draft(), base });
     buttons();
-  });
+  };
+  // To format a value for reading is no change that would have to be saved or discarded.
+  const field = valueField(keep, () => drafts.has(name) ? keep() : buttons());
+  const export_value = action('Download', () => download(key, present.value));
+  field.addTool(export_value);
   const save = action('Save', () => put(), 'main');
   const discard = action('Discard changes', () => take(present));
   const remove = action('Delete', () => ask());
@@ -76,17 +57,22 @@ function keyPane(name, query) {
 
   const buttons = () => {
     const is_changed = drafts.has(name);
-    save.disabled = is_busy || is_conflict || !is_changed && present !== null;
+    const is_read_only = !mayWrite(key);
+    field.setReadOnly(is_read_only);
+    export_value.hidden = present === null;
+    save.hidden = is_read_only;
+    save.disabled = is_read_only || is_busy || is_conflict || !is_changed && !field.isReformatted() && present !== null;
     save.textContent = present === null ? 'Create again' : 'Save';
-    discard.hidden = !is_changed;
-    remove.hidden = is_changed || present === null;
+    discard.hidden = !is_changed && !field.isReformatted();
+    discard.textContent = is_changed ? 'Discard changes' : 'Show as stored';
+    remove.hidden = is_read_only || is_changed || present === null;
     remove.disabled = is_busy;
   };
   const describe = () => {
     const { revision, version, created, lease, value } = present ?? nothing;
     meta.textContent = present === null ? 'This key does not exist.'
       : [size(value.length), `revision ${number(revision)}`, `${plural(version, 'write')} since revision ${number(created)}`,
-        lease && `lease ${lease}`].filter(Boolean).join(' · ');
+        lease && `lease ${lease}`, !mayWrite(key) && 'read only'].filter(Boolean).join(' · ');
     form.hidden = false;
     buttons();
   };
@@ -118,12 +104,12 @@ function keyPane(name, query) {
     const mine = () => {
       is_conflict = false;
       base = present ?? nothing;
-      drafts.set(name, { ...field.draft(), base });
+      keep();
       put();
     };
     const what = present === null ? 'Another client has deleted the key.' : `Another client has written revision ${number(present.revision)}.`;
     outcome.className = 'outcome not_committed';
-    outcome.replaceChildren(is_refused ? h('b', {}, 'Not committed. ') : '', what, ' Your text is still here. ',
+    outcome.replaceChildren(is_refused ? h('b', {}, 'Not committed. ') : '', what, ' Your value is still here. ',
       action('Show the new value', () => take(present)), action('Save mine instead', mine));
   };
   const put = async () => {
@@ -134,6 +120,7 @@ function keyPane(name, query) {
       outcome.className = 'outcome not_committed';
       return outcome.replaceChildren(error.message);
     }
+    if (field.isReformatted()) keep();
     await change(value);
   };
   const change = async value => {
@@ -148,10 +135,12 @@ function keyPane(name, query) {
       present = found;
       const is_done = value === null ? found === null : found !== null && same(found.value, value);
       if (!is_done) {
+        // `refresh` must not tell the same conflict again, without the outcome.
+        told = (present ?? nothing).revision;
         describe();
-        return conflict(true);
-      }
-      tellWritten();
+        conflict(true);
+        changed();
+      } else tellWritten();
       return refresh();
     }
     await finish(result, value);
@@ -185,7 +174,7 @@ function keyPane(name, query) {
     if (!draft) {
       if (base?.revision !== (present ?? nothing).revision || form.hidden) {
         base = present ?? nothing;
-        field.set(base.value);
+        field.follow(base.value);
       }
     } else if (form.hidden) {
       base = draft.base;
@@ -198,13 +187,14 @@ function keyPane(name, query) {
       if (present !== null && isWritten(present.value)) tellWritten();
       else conflict(false);
     }
+    if (told !== null && told !== newest) changed();
     told = newest;
-    update(versions, found, () => historyOf(key, found, old => {
+    const reuse = old => {
       field.set(old);
-      drafts.set(name, { ...field.draft(), base });
-      buttons();
-      field.area.focus();
-    }));
+      keep();
+      field.focus();
+    };
+    update(versions, [found, mayWrite(key)], () => historyOf(key, found, reuse));
   };
   element.addEventListener('keydown', event => {
     if ((event.ctrlKey || event.metaKey) && ['Enter', 's'].includes(event.key)) {
@@ -229,8 +219,11 @@ function historyOf(key, { versions, more, oldest }, reuse) {
       if (whole.hasChildNodes()) return;
       try {
         const old = value.length === length ? value : (await readKey(key, rev)).value;
-        whole.replaceChildren(...shownLines(old));
-        whole.after(action('Edit this version', () => reuse(old)));
+        if (isLargeBinary(old)) whole.append(dump(old));
+        else for (const part of shownLines(old.subarray(0, SHOWN_SIZE_MAX))) whole.append(part);
+        if (!isLargeBinary(old) && old.length > SHOWN_SIZE_MAX) whole.append(h('em', {}, ` and ${size(old.length - SHOWN_SIZE_MAX)} more`));
+        whole.after(action('Download this version', () => download(key, old)));
+        if (mayWrite(key)) whole.after(action('Edit this version', () => reuse(old)));
       } catch (error) {
         whole.replaceChildren(error.message);
       }
@@ -242,10 +235,16 @@ function historyOf(key, { versions, more, oldest }, reuse) {
     h('p', { className: 'quiet' }, more ? 'There are older versions.' : `History is kept from revision ${number(oldest)} on.`)];
 }
 
-function newKeyPane(query) {
+/** Returns the pane that creates a key. `changed` is called after that. */
+function newKeyPane(query, changed) {
   const outcome = h('div', { className: 'outcome', role: 'status' });
   const name = h('input', { type: 'text', 'aria-label': 'Key', placeholder: 'Key, as in config/limit', spellcheck: false, autocomplete: 'off', autocapitalize: 'off' });
-  const field = valueField(() => {});
+  // The key starts in the folder that is listed, if a text field can hold its name.
+  const folder = fromAddress(query.any ? '' : query.find.slice(0, query.find.lastIndexOf('/') + 1));
+  if (line(folder) === decoder.decode(folder)) name.value = line(folder);
+  const field = valueField(file => {
+    if (file && (name.value === '' || name.value.endsWith('/'))) name.value += file.name;
+  });
   const create = async event => {
     event?.preventDefault();
     const key = encoder.encode(name.value);
@@ -254,12 +253,22 @@ function newKeyPane(query) {
       outcome.replaceChildren('A key has at least one character.');
       return name.focus();
     }
+    let value;
+    try {
+      value = field.get();
+    } catch (error) {
+      outcome.className = 'outcome not_committed';
+      return outcome.replaceChildren(error.message);
+    }
     outcome.className = 'outcome';
     outcome.replaceChildren('Waiting for a majority');
-    finish(await write(key, 0, field.get(), false), address('keys', { ...query, key: toAddress(key) }));
+    finish(await write(key, 0, value, false), address('keys', { ...query, key: toAddress(key) }));
   };
   const finish = (result, place) => {
-    if (result.outcome === 'committed') return location.replace(place);
+    if (result.outcome === 'committed') {
+      changed();
+      return location.replace(place);
+    }
     if (!result.present) return tellOutcome(outcome, result, () => create(), settled => finish(settled, place));
     outcome.className = 'outcome not_committed';
     outcome.replaceChildren(h('b', {}, 'Not committed. '), 'The key exists already. ', h('a', { href: place }, 'Show it'));

@@ -7,7 +7,6 @@ const UNFINISHED = 'state=waiting&state=running&state=undoing';
 
 const day = new Intl.DateTimeFormat('en-GB', { dateStyle: 'medium' });
 const minute = new Intl.DateTimeFormat('en-GB', { timeStyle: 'short' });
-const textOf = text => shown(encoder.encode(text));
 const age = ms => duration(Math.max(Date.now() - ms, 0));
 
 /** Returns a time of this day as its minute, and any other as its day. */

@@ -1,6 +1,8 @@
 // View of the keys: a search, one page of the keys that it finds, and the key that is selected.
 
 const PAGE_KEYS = 100;
+/** Up to this number, the keys are counted again with every page. A larger count rests between two runs. */
+const CHEAP_COUNT_MAX = 1000;
 
 function keyLink(item, query, selected) {
   const key = bytesOf(item, 'key');
@@ -19,62 +21,101 @@ function folderLink(folder, prefix) {
 /** Returns the folder around a folder. */
 const outer = folder => folder.slice(0, folder.slice(0, -1).lastIndexOf('/') + 1);
 
+/** Returns whether a page has all keys with its prefix. */
+const isWhole = page => !page.from && !page.next && !page.folders?.length;
+
 function keysView(root) {
   const search = h('input', { type: 'search', placeholder: 'Find keys', 'aria-label': 'Find keys',
     spellcheck: false, autocomplete: 'off', autocapitalize: 'off' });
   const anywhere = h('input', { type: 'checkbox' });
   const found = h('p', { role: 'status' }, 'Loading');
+  const rights = h('p', { className: 'rights' });
   const list = h('ol', { className: 'list' });
   const pages = h('nav', { className: 'pages', 'aria-label': 'Pages of keys' });
   const detail = h('section', { className: 'detail', 'aria-label': 'Selected key' });
   const create = h('a', { className: 'button', href: '#' }, 'New key');
   const browser = h('section', { className: 'browser', 'aria-label': 'Keys' },
-    h('div', { className: 'tools' }, search, create),
+    h('div', { className: 'tools' }, search, create), rights,
     h('div', { className: 'found' }, found, h('label', {}, anywhere, 'anywhere in the key')), list, pages);
   root.append(h('div', { className: 'panes' }, browser, detail));
 
   const before = new Map();
-  let query = {}, pane = null, opened = '', counted = { find: null, at: 0, text: '' }, turn = 0, is_stale = false, rest_until = 0;
+  // `page` is what was found last, and `counted` the last number of keys with a prefix.
+  let query = {}, page = null, counted = { find: null, text: '' }, pane = null, opened = '', turn = 0, is_stale = false, rest_until = 0;
 
   const load = async () => {
     const mine = ++turn, begun = Date.now();
     // A change does not restart a search that is still running.
     [is_stale, rest_until] = [false, Infinity];
     const { find = '', from = '', any } = query;
-    const is_search = any && find;
+    const is_search = Boolean(any && find);
     // A search for the beginning of a key lists all keys that it finds; the rest are shown as folders.
     const is_folder = !is_search && (find === '' || find.endsWith('/'));
-    const is_counted = !is_search && (counted.find !== find || Date.now() - counted.at > 30000);
-    const ask = from => read(`/keys?${is_search ? 'contains' : 'prefix'}=${find}&from=${from}&limit=${PAGE_KEYS}${is_folder ? '&folders' : ''}${is_counted ? '&count' : ''}`);
+    const ask = from => read(`/keys?readable&${is_search ? 'contains' : 'prefix'}=${find}&from=${from}&limit=${PAGE_KEYS}${is_folder ? '&folders' : ''}`);
     try {
-      let page = await ask(from);
+      let part = await ask(from);
       // One request looks at a part of the keys only.
-      while (mine === turn && page.keys.length === 0 && !page.folders?.length && page.next) page = await ask(toAddress(bytesOf(page.next, 'key')));
+      while (mine === turn && part.keys.length === 0 && !part.folders?.length && part.next) part = await ask(toAddress(bytesOf(part.next, 'key')));
       if (mine !== turn) return;
+      // A page is cheap, and follows every change. Only a search in all keys rests.
       const now = Date.now();
-      rest_until = now + LOAD_REST * (now - begun);
-      if (is_counted) counted = { find, at: Date.now(), text: `${number(page.count)}${page.more ? '+' : ''} ${page.count === 1 ? 'key' : 'keys'}` };
-      show(page, is_search);
+      rest_until = is_search ? now + LOAD_REST * (now - begun) : 0;
+      page = { ...part, find, from, any, is_search };
+      // A number that is not needed now is not kept up to date.
+      if (is_search || isWhole(page)) counted = { find: null, text: '' };
+      else if (counted.find !== find || counted.is_cheap) count.run();
+      show();
     } catch (error) {
       if (mine !== turn) return;
       rest_until = 0;
+      is_stale = true;
       if (error instanceof Silence) return;
-      found.textContent = `The keys cannot be read. ${error.message}`;
+      page = null;
       found.className = 'bad';
+      update(found, error.message, () => `The keys cannot be read. ${error.message}`);
     }
   };
 
-  const show = (page, is_search) => {
-    const { find = '', from = '', any } = query;
+  // Counting reads all keys with the prefix, so the list does not wait for it.
+  const count = repeated(async () => {
+    if (page === null || page.is_search || isWhole(page)) return;
+    const { find } = page;
+    try {
+      const { count, more } = await read(`/keys?readable&prefix=${find}&limit=1&count`);
+      counted = { find, text: more ? `${number(count)}+ keys` : plural(count, 'key'), is_cheap: count <= CHEAP_COUNT_MAX };
+      show();
+    } catch { /* `load` reports the error. */ }
+  });
+
+  /** Reads the list again at once, because the editor shows something newer. */
+  const changed = async () => {
+    await load();
+    count.run();
+  };
+
+  const summary = () => {
+    const { find, from, is_search, keys, next } = page;
+    if (is_search) return `${plural(keys.length, 'key')}${next || from ? ' on this page' : ''}`;
+    if (!isWhole(page)) return counted.find === find ? counted.text : 'Counting';
+    if (keys.length > 0) return plural(keys.length, 'key');
+    if (account.read.length === 0) return 'You may not read any key. An administrator can grant you a role.';
+    if (!readsAll()) return find ? 'None of your keys begins with this.' : 'You have no keys yet.';
+    return find ? 'No key begins with this.' : 'There are no keys yet.';
+  };
+
+  const show = () => {
+    update(rights, account.answer, rightsLinks);
+    create.hidden = account.write.length === 0;
+    if (page === null) return;
+    const { find, from, any, is_search } = page;
+    const is_empty = find !== '' && !is_search && isWhole(page) && page.keys.length === 0;
     found.className = '';
-    found.textContent = is_search ? (page.next || from ? `${plural(page.keys.length, 'key')} on this page` : plural(page.keys.length, 'key'))
-      : page.keys.length > 0 || page.folders?.length > 0 || from ? counted.text : find ? 'No key begins with this.' : 'There are no keys yet.';
-    if (find && !is_search && !from && page.keys.length === 0 && !page.folders?.length) {
-      found.append(' ', h('a', { href: address('keys', { find, any: '1' }) }, 'Search anywhere'));
-    }
+    update(found, [summary(), is_empty && find], () => [
+      summary(), is_empty && h('a', { href: address('keys', { find, any: '1' }) }, ' Search anywhere'),
+    ]);
     const prefix = page.folders ? fromAddress(find).length : 0;
-    update(list, [page.keys, page.folders, query], () => [
-      page.folders && find && h('li', {}, h('a', { className: 'folder', href: address('keys', { find: outer(find) }) }, '../')),
+    update(list, [page.keys, page.folders, find, from, any, query.key, account.answer], () => [
+      page.folders && find && find !== toAddress(homeFolder()) && h('li', {}, h('a', { className: 'folder', href: address('keys', { find: outer(find) }) }, '../')),
       (page.folders ?? []).map(folder => folderLink(folder, prefix)),
       page.keys.map(item => keyLink(item, { find, any, from }, query.key)),
     ].flat());
@@ -112,7 +153,7 @@ function keysView(root) {
       const wanted = is_new ? 'new' : key === undefined ? null : `key ${key}`;
       if (wanted !== opened) {
         opened = wanted;
-        pane = wanted && (is_new ? newKeyPane({ find, any, from }) : keyPane(key, { find, any, from }));
+        pane = wanted && (is_new ? newKeyPane({ find, any, from }, changed) : keyPane(key, { find, any, from }, changed));
         detail.replaceChildren(pane ? pane.element : h('p', { className: 'hint' }, 'Select a key to see its value and its history.',
           h('br'), h('kbd', {}, '/'), ' search  ', h('kbd', {}, '↓'), ' next key'));
         root.firstChild.classList.toggle('open', pane !== null);
@@ -121,10 +162,16 @@ function keysView(root) {
       }
       if (is_search) load();
     },
+    rightsChanged() {
+      changed();
+      pane?.refresh();
+    },
     refresh({ is_changed }) {
       is_stale ||= is_changed;
       if (is_stale && Date.now() > rest_until) load();
       if (is_changed) pane?.refresh();
+      count.follow(is_changed);
+      show();
     },
   };
 }

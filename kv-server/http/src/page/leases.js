@@ -18,7 +18,7 @@ async function locksOf(leases) {
     }
   }
   const find = async prefix => {
-    const { keys } = await read(`/keys?prefix=${prefix}&limit=500`);
+    const { keys } = await read(`/keys?prefix=${prefix}&limit=500&readable`);
     const queue = keys.filter(item => item.lease && lockOf(bytesOf(item, 'key'), item.lease) !== null);
     return { prefix, queue: queue.sort((one, other) => one.create_rev - other.create_rev) };
   };
@@ -47,7 +47,7 @@ function leaseRow({ lease, ttl_ms, left_ms, count, keys }) {
   return h('tr', {},
     h('th', { scope: 'row', className: 'mono' }, lease),
     h('td', { 'data-name': 'Ends in' }, duration(left_ms), h('small', {}, `of ${duration(ttl_ms)}`)),
-    h('td', { 'data-name': 'Keys', className: 'mono links' }, keys.slice(0, 3).map(link), rest > 0 && h('small', {}, `and ${number(rest)} more`),
+    h('td', { 'data-name': 'Keys', className: 'mono links' }, keys.slice(0, 3).map(link), rest > 0 && h('small', {}, keys.length > 0 ? `and ${number(rest)} more` : `${plural(rest, 'key')} that you may not read`),
       count === 0 && '–'));
 }
 
@@ -59,12 +59,12 @@ function leasesView(root) {
   root.append(locks, all);
   const load = async () => {
     try {
-      const page = await read('/leases?limit=200');
+      const page = await read('/leases?limit=200&readable');
       const found = await locksOf(page.leases);
-      update(locks, [found, page.leases], () => [
+      update(locks, [found, page.leases, readsAll()], () => [
         h('h2', {}, 'Locks and elections'),
         found.length === 0
-          ? h('p', { className: 'hint' }, 'Nobody holds a lock. ', h('code', {}, 'kv-client lock NAME -- COMMAND'), ' takes one.')
+          ? h('p', { className: 'hint' }, readsAll() ? 'No lock is held. ' : 'No lock is held among your keys. ', h('code', {}, 'kv-client lock NAME -- COMMAND'), ' takes one.')
           : table(['Name', 'Held by', 'Fencing token', 'Waiting', 'Ends in'], found.map(lock => lockRow(lock, page.leases))),
       ]);
       update(all, page.leases, () => [

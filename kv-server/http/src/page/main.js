@@ -1,9 +1,11 @@
 // Which view is shown, and what keeps it up to date.
 
 const POLL_MS = 2000;
+const ACCOUNT_POLL_MS = 10000;
 const views = { cluster: clusterView, keys: keysView, leases: leasesView, flows: flowsView };
 const place = { view: document.getElementById('view'), link: document.getElementById('link'), alarm: document.getElementById('alarm') };
 const known = { cluster: null, ready: 'ok', lost_at: null, is_changed: false };
+const keys_link = document.querySelector('nav a[href="#/keys"]');
 const flows_link = document.querySelector('nav a[href="#/flows"]');
 let view = null, view_name = null, may_have_flows = true;
 
@@ -23,7 +25,7 @@ function navigate() {
     place.view.className = wanted;
     view = views[wanted](place.view);
     for (const link of document.querySelectorAll('header nav a')) {
-      if (link.hash === `#/${wanted}`) link.setAttribute('aria-current', 'page');
+      if (link.hash.split('?')[0] === `#/${wanted}`) link.setAttribute('aria-current', 'page');
       else link.removeAttribute('aria-current');
     }
   }
@@ -68,42 +70,39 @@ async function poll() {
 }
 
 /** Repeats a task while the page can be seen. */
-async function repeat(task) {
+async function repeat(task, pause = () => POLL_MS) {
   for (;;) {
     if (document.hidden) await new Promise(seen => document.addEventListener('visibilitychange', seen, { once: true }));
     await task();
-    await new Promise(later => setTimeout(later, POLL_MS));
+    await new Promise(later => setTimeout(later, pause()));
   }
 }
 
-/** Asks for the token of the port, or for a user, and starts again with it. */
-function askForToken() {
-  if (document.querySelector('dialog')) return;
-  const name = h('input', { 'aria-label': 'User', placeholder: 'User (none for a token)', autocomplete: 'username' });
-  const input = h('input', { type: 'password', 'aria-label': 'Token', placeholder: 'Password or token', required: true, autocomplete: 'off' });
-  const problem = h('p', { className: 'bad', role: 'alert' });
-  const use = async event => {
-    event.preventDefault();
-    try {
-      token.set(name.value ? await logIn(name.value, input.value) : input.value.trim());
-      location.reload();
-    } catch (error) {
-      problem.textContent = error.message;
-    }
-  };
-  const dialog = h('dialog', { oncancel: event => event.preventDefault() }, h('form', { onsubmit: use },
-    h('h1', {}, token.get() ? 'This is not the token, or it has ended' : 'This port needs a token or a user'),
-    h('p', {}, 'The token is in the file that the node was started with (', h('code', {}, '--http-token-file'), '). This tab forgets it when it is closed.'),
-    name, input, problem, h('div', { className: 'actions' }, h('button', { className: 'main' }, 'Open'))));
-  document.body.append(dialog);
-  dialog.showModal();
+/** Shows the user, and follows changes of the rights, which have no revision. */
+async function pollAccount() {
+  const is_first = account.answer === null;
+  try {
+    if (!await readAccount()) return;
+  } catch {
+    // `poll` tells that there is no connection.
+    return;
+  }
+  update(document.getElementById('account'), account.user, accountLine);
+  keys_link.href = address('keys', { find: toAddress(homeFolder()) });
+  // A user with rights for some keys has come for those.
+  if (is_first && !readsAll() && ['', '#/', '#/keys'].includes(location.hash)) {
+    history.replaceState(null, '', keys_link.href);
+    navigate();
+  }
+  // Nothing changes for the usual user with all rights.
+  if (!is_first || !covers(account.write, EVERY_KEY) || !readsAll()) view.rightsChanged?.();
 }
 
 document.addEventListener('keydown', event => {
   if (event.key !== '/' || event.ctrlKey || event.metaKey || /^(INPUT|TEXTAREA)$/.test(document.activeElement.tagName)) return;
   event.preventDefault();
   if (!view.focus) {
-    history.pushState(null, '', '#/keys');
+    history.pushState(null, '', keys_link.href);
     navigate();
   }
   view.focus();
@@ -112,6 +111,7 @@ document.title = `${location.host} · kv`;
 window.addEventListener('hashchange', navigate);
 navigate();
 repeat(poll);
+repeat(pollAccount, () => account.answer === null ? POLL_MS : ACCOUNT_POLL_MS);
 repeat(async () => {
   try {
     const { ok, body } = await send('/readyz/linearizable_read');

@@ -2,6 +2,8 @@
 
 // What changes all the time is read again after so many times the time that reading it took.
 const LOAD_REST = 20;
+// Larger values are written with a plain request, because etcd's API takes only 1.5 MiB by default.
+const TXN_VALUE_SIZE_MAX = 1024 * 1024;
 
 /** The node did not answer. */
 class Silence extends Error {}
@@ -9,13 +11,18 @@ class Silence extends Error {}
 class Refusal extends Error {}
 
 // The token stays in this tab: it is gone when the tab is closed.
-const token = { get: () => sessionStorage.getItem('token') ?? '', set: text => sessionStorage.setItem('token', text) };
+const token = {
+  get: () => sessionStorage.getItem('token') ?? '',
+  set: text => sessionStorage.setItem('token', text),
+  forget: () => sessionStorage.removeItem('token'),
+};
 
-/** Sends a request: GET without a body, else POST. Returns any answer. */
-async function send(path, body) {
-  const headers = token.get() ? { authorization: `Bearer ${token.get()}` } : {};
+/** Sends a request: GET without a body, PUT with bytes, else POST with JSON. Returns any answer. */
+async function send(path, body, conditions = {}) {
+  const headers = { ...conditions, ...token.get() && { authorization: `Bearer ${token.get()}` } };
   const request = { headers, cache: 'no-store', signal: AbortSignal.timeout(20000) };
-  if (body !== undefined) Object.assign(request, { method: 'POST', body: JSON.stringify(body) });
+  if (body instanceof Uint8Array) Object.assign(request, { method: 'PUT', body });
+  else if (body !== undefined) Object.assign(request, { method: 'POST', body: JSON.stringify(body) });
   let answer, text;
   try {
     answer = await fetch(path, request);
@@ -100,19 +107,40 @@ const itemOf = kv => ({
  * is lost, and a second attempt does no harm. `value` is `null` to remove the key.
  */
 async function write(key, revision, value, has_lease) {
+  try {
+    // Only a transaction can keep the lease of the key.
+    const is_plain = value?.length > TXN_VALUE_SIZE_MAX && !has_lease;
+    return await (is_plain ? writePlain(key, revision, value) : writeTxn(key, revision, value, has_lease));
+  } catch (error) {
+    if (error instanceof Refusal) return { outcome: 'not_committed', reason: error.message };
+    return { outcome: 'unknown', token: null };
+  }
+}
+
+/** Sends a write. A proxy that reports a failure of the node cannot know whether the write was applied. */
+async function sendWrite(path, body, conditions) {
+  const answer = await send(path, body, conditions);
+  if (answer.status >= 500 && typeof answer.body === 'string') throw new Silence('The node does not answer.');
+  return answer;
+}
+
+async function writePlain(key, revision, value) {
+  const condition = revision === 0 ? { 'if-none-match': '*' } : { 'if-match': `"${revision}"` };
+  // With a plain slash, the browser would take a `..` in the key for a part of the path.
+  const { body: said } = await sendWrite(`/kv/${toAddress(key).replaceAll('/', '%2f')}`, value, condition);
+  if (said.outcome === 'committed') return { outcome: 'committed', revision: said.rev };
+  if (said.outcome === 'unknown') return { outcome: 'unknown', token: said.token };
+  if (said.reason === 'condition_failed') return { outcome: 'not_committed', present: await readKey(key) };
+  return { outcome: 'not_committed', reason: sentence(said.message ?? said) };
+}
+
+async function writeTxn(key, revision, value, has_lease) {
   const name = toBase64(key);
-  const compare = revision === 0 ? { target: 'CREATE', create_revision: '0' } : { target: 'MOD', mod_revision: String(revision) };
+  const condition = revision === 0 ? { target: 'CREATE', create_revision: '0' } : { target: 'MOD', mod_revision: String(revision) };
   const change = value === null ? { request_delete_range: { key: name } }
     : { request_put: { key: name, value: toBase64(value), ignore_lease: has_lease } };
-  const body = { compare: [{ key: name, ...compare }], success: [change], failure: [{ request_range: { key: name } }] };
-  let answer;
-  try {
-    answer = await send('/v3/kv/txn', body);
-  } catch (error) {
-    if (error instanceof Silence) return { outcome: 'unknown', token: null };
-    return { outcome: 'not_committed', reason: error.message };
-  }
-  const { ok, body: said } = answer;
+  const body = { compare: [{ key: name, ...condition }], success: [change], failure: [{ request_range: { key: name } }] };
+  const { ok, body: said } = await sendWrite('/v3/kv/txn', body);
   if (ok && said.succeeded) return { outcome: 'committed', revision: Number(said.header.revision) };
   if (ok) {
     const [found] = said.responses?.[0]?.response_range?.kvs ?? [];

@@ -1,25 +1,27 @@
-//! Requests of people who look around: members, a page of keys, the history of a key, leases. The answers are
-//! short, however many keys there are and however large their values are.
+//! Requests of people who look around: members, their own rights, a page of keys, the history of a key, leases. The
+//! answers are short, however many keys there are and however large their values are.
 
 use bytes::Bytes;
 use hyper::StatusCode;
 use kv_client::api::{
-    At, Consistency, HistoryReply, Item, KeyRange, KeyVersion, Lease, LeasesRequest, PAGE_COUNT_MAX,
-    PAGE_KEYS_MAX, PAGE_SIZE_FULL, ReadReply, ReadRequest, VersionsRequest, Wanted, check_key,
+    At, Caller, Consistency, HistoryReply, Item, KeyRange, KeyVersion, Lease, LeasesReply, LeasesRequest,
+    PAGE_COUNT_MAX, PAGE_KEYS_MAX, PAGE_SIZE_FULL, ReadReply, ReadRequest, VersionsRequest, Wanted,
+    check_key,
 };
-use kv_port::Error;
+use kv_port::{Asker, Error};
 use serde::Serialize;
 
 use super::folders;
 use super::outcome::{lease_id, refused};
 use super::query::Parameters;
+use super::rights::Rights;
 use super::text::KeyObject;
 use crate::gateway::Gateway;
 use crate::reply::{self, HttpReply};
 
 /// Returns whether a path belongs to this module.
 pub(super) fn has(path: &str) -> bool {
-    ["/cluster", "/keys", "/history", "/leases"].contains(&path)
+    ["/cluster", "/whoami", "/keys", "/history", "/leases"].contains(&path)
 }
 
 /// Serves a request.
@@ -30,6 +32,7 @@ pub(super) async fn serve(
 ) -> Result<HttpReply, String> {
     let answer = match path {
         "/cluster" => cluster(gateway, parameters).await,
+        "/whoami" => whoami(gateway, parameters).await,
         "/keys" => keys(gateway, parameters).await,
         "/history" => history(gateway, parameters).await,
         _ => leases(gateway, parameters).await,
@@ -77,6 +80,45 @@ const LEASE_KEYS_MAX: usize = 20;
 async fn cluster(gateway: &Gateway, parameters: Parameters) -> Result<HttpReply, Problem> {
     parameters.finish()?;
     Ok(reply::json(StatusCode::OK, &gateway.members.overview().await))
+}
+
+/// Client of a request, with the keys that it may read and write.
+#[derive(Serialize)]
+struct Identity<'a> {
+    /// Name of the user; null for a client that needs none.
+    user: Option<&'a str>,
+    read: Vec<Range<'a>>,
+    write: Vec<Range<'a>>,
+}
+
+/// Range of keys.
+#[derive(Serialize)]
+struct Range<'a> {
+    from: KeyObject<'a>,
+    /// First key after the range; null if it has no end.
+    to: Option<KeyObject<'a>>,
+}
+
+/// Returns the user of the request and its rights.
+async fn whoami(gateway: &Gateway, parameters: Parameters) -> Result<HttpReply, Problem> {
+    parameters.finish()?;
+    let Rights { read, write } = Rights::of_client(gateway).await?;
+    let identity = Identity {
+        user: gateway.login.caller.name(),
+        read: read.iter().map(range).collect(),
+        write: write.iter().map(range).collect(),
+    };
+    Ok(reply::json(StatusCode::OK, &identity))
+}
+
+fn range(keys: &KeyRange) -> Range<'_> {
+    Range { from: KeyObject::new(&keys.from, None), to: keys.to.as_ref().map(|to| KeyObject::new(to, None)) }
+}
+
+/// Returns the rights that limit a list. Unless the request asks for `readable` keys only, the list has all keys, and
+/// the node refuses it to a client that may not read them.
+async fn limiting_rights(gateway: &Gateway, is_readable_only: bool) -> Result<Rights, Error> {
+    if is_readable_only { Rights::of_client(gateway).await } else { Ok(Rights::all()) }
 }
 
 /// Key with its metadata, and the beginning of its value.
@@ -144,32 +186,35 @@ async fn keys(gateway: &Gateway, mut parameters: Parameters) -> Result<HttpReply
     let limit = limit(&mut parameters)?;
     let (is_counted, has_folders) =
         (parameters.take("count").is_some(), parameters.take("folders").is_some());
+    let is_readable_only = parameters.take("readable").is_some();
     parameters.finish()?;
     let all = keys.clone();
     if let Some(from) = from {
         keys.from = from.max(keys.from);
     }
     keys.check().map_err(Error::from)?;
+    let rights = limiting_rights(gateway, is_readable_only).await?;
     let consistency = Consistency::Linearizable;
     let request = ReadRequest { keys, at: None, limit, what: Wanted::Keys, consistency };
     let (page, folders) = match &part {
-        Some(part) => (search(gateway, request.clone(), part).await?, None),
+        Some(part) => (search(gateway, &rights, request.clone(), part).await?, None),
         None if has_folders => {
-            let (page, folders) = folders::read(gateway, request.clone(), prefix_size).await?;
+            let (page, folders) = folders::read(gateway, &rights, request.clone(), prefix_size).await?;
             (page, Some(folders))
         }
-        None => (gateway.read(request.clone()).await?, None),
+        None => (rights.read(gateway, request.clone()).await?, None),
     };
     let at = Some(At { cluster: Some(page.cluster), revision: page.revision });
     let request = ReadRequest { at, what: Wanted::Values, ..request };
+    let has_gaps = part.is_some() || folders.is_some() || !rights.reads_all();
     let values = match page.items.as_slice() {
         [] => Vec::new(),
-        found if part.is_some() || folders.is_some() => values(gateway, request, found).await?,
+        found if has_gaps => values(gateway, request, found).await?,
         // A page with values ends early if they are large. The keys after it are listed without values.
         _ => gateway.read(request).await?.items,
     };
     let (count, more) = match is_counted {
-        true => count(gateway, all, at).await.map(|(count, more)| (Some(count), more))?,
+        true => count(gateway, &rights, all, at).await.map(|(count, more)| (Some(count), more))?,
         false => (None, false),
     };
     let value = |index: usize| values.get(index).and_then(|item| item.value.as_deref());
@@ -181,12 +226,17 @@ async fn keys(gateway: &Gateway, mut parameters: Parameters) -> Result<HttpReply
 
 /// Returns the keys that contain `part`, up to the limit of the request. If there are few of them, the page
 /// ends after [`SEARCH_PAGES_MAX`] pages of keys.
-async fn search(gateway: &Gateway, request: ReadRequest, part: &[u8]) -> Result<ReadReply, Error> {
+async fn search(
+    gateway: &Gateway,
+    rights: &Rights,
+    request: ReadRequest,
+    part: &[u8],
+) -> Result<ReadReply, Error> {
     let limit = request.limit as usize;
     let mut request = ReadRequest { limit: PAGE_KEYS_MAX, ..request };
     let (mut found, mut pages) = (Vec::new(), 0);
     loop {
-        let mut page = gateway.read(request.clone()).await?;
+        let mut page = rights.read(gateway, request.clone()).await?;
         let next = request.next(&page);
         found.extend(page.items.into_iter().filter(|item| item.key.windows(part.len()).any(|it| it == part)));
         pages += 1;
@@ -219,12 +269,17 @@ async fn values(gateway: &Gateway, request: ReadRequest, keys: &[Item]) -> Resul
 }
 
 /// Returns the number of keys, up to about [`COUNT_MAX`], and whether there are more.
-async fn count(gateway: &Gateway, keys: KeyRange, at: Option<At>) -> Result<(u64, bool), Error> {
+async fn count(
+    gateway: &Gateway,
+    rights: &Rights,
+    keys: KeyRange,
+    at: Option<At>,
+) -> Result<(u64, bool), Error> {
     let (what, consistency) = (Wanted::Count, Consistency::Linearizable);
     let mut request = ReadRequest { keys, at, limit: PAGE_COUNT_MAX, what, consistency };
     let mut count = 0;
     loop {
-        let page = gateway.read(request.clone()).await?;
+        let page = rights.read(gateway, request.clone()).await?;
         count += page.count;
         match request.next(&page) {
             Some(next) if count < COUNT_MAX => request = next,
@@ -333,12 +388,30 @@ async fn leases(gateway: &Gateway, mut parameters: Parameters) -> Result<HttpRep
         None => 0,
     };
     let limit = limit(&mut parameters)?;
+    let is_readable_only = parameters.take("readable").is_some();
     parameters.finish()?;
     let request = LeasesRequest { from, limit, keys: true, consistency: Consistency::Linearizable };
-    let page = gateway.leases(request).await?;
+    let page = if limiting_rights(gateway, is_readable_only).await?.reads_all() {
+        gateway.leases(request).await?
+    } else {
+        leases_with_readable_keys(gateway, request).await?
+    };
     let leases = page.leases.iter().map(lease).collect();
     let next = page.next.map(lease_id);
     Ok(reply::json(StatusCode::OK, &Leases { rev: page.at.revision, leases, next }))
+}
+
+/// Returns a page of leases without the keys that the client may not read. Every user may see the rest.
+async fn leases_with_readable_keys(gateway: &Gateway, request: LeasesRequest) -> Result<LeasesReply, Error> {
+    // The node would refuse the client the whole page for one such key.
+    let port = Asker { login: Caller::Root.into(), ..gateway.asker() };
+    let mut page = gateway.node.leases(port, request).await?;
+    // The rights are read last, so that the page has no key that was written after the client lost its right.
+    let rights = Rights::of_client(gateway).await?;
+    for lease in &mut page.leases {
+        lease.keys.retain(|key| rights.may_read(key));
+    }
+    Ok(page)
 }
 
 fn lease(lease: &Lease) -> ListedLease<'_> {

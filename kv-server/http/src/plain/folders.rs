@@ -4,19 +4,21 @@ use bytes::Bytes;
 use kv_client::api::{KeyRange, ReadReply, ReadRequest};
 use kv_port::Error;
 
+use super::rights::Rights;
 use crate::gateway::Gateway;
 
 /// Returns the keys that lie directly in a folder, and the folders there, up to the limit of the request for both
 /// together. Names begin behind `prefix_size` bytes. The keys of a folder are skipped, however many they are.
 pub(super) async fn read(
     gateway: &Gateway,
+    rights: &Rights,
     mut request: ReadRequest,
     prefix_size: usize,
 ) -> Result<(ReadReply, Vec<Bytes>), Error> {
     let limit = request.limit as usize;
     let (mut keys, mut folders) = (Vec::new(), Vec::<Bytes>::new());
     loop {
-        let mut page = gateway.read(request.clone()).await?;
+        let mut page = rights.read(gateway, request.clone()).await?;
         let next = request.next(&page);
         for item in std::mem::take(&mut page.items) {
             if folders.last().is_some_and(|folder| item.key.starts_with(folder)) {

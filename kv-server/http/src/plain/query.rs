@@ -6,6 +6,7 @@ use bytes::Bytes;
 use hyper::HeaderMap;
 use hyper::header::{HeaderName, IF_MATCH, IF_NONE_MATCH};
 use kv_client::api::{Condition, Relation, Test};
+use kv_client::period;
 use percent_encoding::percent_decode_str;
 
 /// Parameters after the `?` of a request.
@@ -50,8 +51,11 @@ impl Parameters {
     pub(super) fn take_time(&mut self, name: &str) -> Result<Option<Duration>, String> {
         let Some(value) = self.take(name) else { return Ok(None) };
         let text = String::from_utf8_lossy(&value);
-        let bad = || format!("`{name}={text}`: a time is a whole number with ms, s, m, h or d, as in 30s");
-        parse_time(&text).map(Some).ok_or_else(bad)
+        match period::duration(&text) {
+            Some(time) if time <= Duration::from_millis(u64::MAX) => Ok(Some(time)),
+            Some(_) => Err(format!("`{name}={text}`: this time is too long")),
+            None => Err(format!("`{name}={text}`: a time is {}", period::FORM)),
+        }
     }
 
     /// Checks that every parameter was taken. A request with a typing error must not be served without it.
@@ -64,20 +68,6 @@ impl Parameters {
             )),
         }
     }
-}
-
-fn parse_time(text: &str) -> Option<Duration> {
-    let digits = text.find(|character: char| !character.is_ascii_digit())?;
-    let (number, unit) = text.split_at(digits);
-    let unit_ms = match unit {
-        "ms" => 1,
-        "s" => 1_000,
-        "m" => 60_000,
-        "h" => 3_600_000,
-        "d" => 86_400_000,
-        _ => return None,
-    };
-    number.parse::<u64>().ok()?.checked_mul(unit_ms).map(Duration::from_millis)
 }
 
 /// Returns the conditions of a write: `If-Match` and `If-None-Match` with the revision of the last write to
@@ -157,7 +147,10 @@ mod tests {
         for query in ["rev=", "rev=-1", "rev=a"] {
             assert!(Parameters::new(Some(query)).take_revision("rev").is_err(), "{query}");
         }
-        for query in ["ttl", "ttl=", "ttl=30", "ttl=s", "ttl=1.5s", "ttl=1w", "ttl=99999999999999999999d"] {
+        for query in ["ttl=90", "ttl=1.5m", "ttl=1m30s", "ttl=90000ms"] {
+            assert_eq!(Parameters::new(Some(query)).take_time("ttl"), Ok(Some(Duration::from_secs(90))));
+        }
+        for query in ["ttl", "ttl=", "ttl=s", "ttl=1w", "ttl=99999999999999999999d"] {
             assert!(Parameters::new(Some(query)).take_time("ttl").is_err(), "{query}");
         }
     }

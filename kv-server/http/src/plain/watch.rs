@@ -81,7 +81,15 @@ async fn begin(
     if let Some(At { cluster: named, revision }) = after {
         // A revision that this cluster has not reached was given by another one.
         let is_ahead = has_caught_up && revision > subscription.revision();
-        if is_ahead || named.is_some_and(|named| named != cluster) {
+        let mut other = named.filter(|named| *named != cluster);
+        if other.is_some() {
+            // The revisions of a source continue in its follower.
+            let relations = gateway.node.follow_status(false).await?;
+            let source =
+                relations.following.map(|it| it.cluster).or_else(|| relations.switched.map(|it| it.cluster));
+            other = other.filter(|other| Some(*other) != source);
+        }
+        if is_ahead || other.is_some() {
             return Err(KvError::ForeignCluster { cluster }.into());
         }
     }

@@ -1,50 +1,14 @@
-//! Client of a request: from its token or its certificate to its login.
-
-use std::sync::Arc;
+//! Client of a request: from its token, its password or its certificate to its login.
 
 use hyper::http::request::Parts;
-use kv_client::api::{AuthError, Caller, Login};
-use kv_port::{Credential, Error};
+use kv_client::api::Caller;
+use kv_port::Credential;
 
+use super::identity::{Identified, Unidentified};
 use super::{Form, Router};
 use crate::config::Access;
-use crate::guard::{Denial, Proof, given_token};
-
-/// Client that is let in.
-pub(super) struct Identified {
-    pub(super) login: Login,
-    /// Token of its user, if it has sent one.
-    pub(super) token: Option<Arc<str>>,
-}
-
-/// Reason why a client is not let in.
-pub(super) enum Unidentified {
-    Denied(Denial),
-    /// The node cannot tell now who the client is, or whether it needs a user.
-    Unavailable(Error),
-}
-
-impl From<Caller> for Identified {
-    fn from(caller: Caller) -> Self {
-        Self { login: caller.into(), token: None }
-    }
-}
-
-impl From<Denial> for Unidentified {
-    fn from(denial: Denial) -> Self {
-        Self::Denied(denial)
-    }
-}
-
-impl From<Error> for Unidentified {
-    fn from(error: Error) -> Self {
-        match error.auth() {
-            Some(AuthError::UserEmpty) => Self::Denied(Denial::User),
-            Some(_) => Self::Denied(Denial::Token),
-            None => Self::Unavailable(error),
-        }
-    }
-}
+use crate::guard::{Denial, Proof, given_credentials, given_token};
+use crate::link::Link;
 
 impl Router {
     /// Returns the client of a request, or the reason why it is refused.
@@ -53,9 +17,9 @@ impl Router {
         parts: &Parts,
         form: Form<'_>,
         path: &str,
-        access: Access,
+        link: &Link,
     ) -> Result<Identified, Unidentified> {
-        let guard = match access {
+        let guard = match link.access {
             Access::Plain => &self.gateway.site.plain_guard,
             Access::Tls => &self.gateway.site.tls_guard,
             // Scrapers and probes use any name of the host, and the answers have no keys.
@@ -71,9 +35,16 @@ impl Router {
             return Ok(Caller::Anyone.into());
         }
         let node = &self.gateway.node;
-        // As in etcd, a token counts more than a certificate.
+        // As in etcd, a token or a password counts more than a certificate.
         let token = given_token(parts);
-        if !token.is_empty() {
+        if let Some(credentials) = given_credentials(parts) {
+            // A password is checked only where a login is: without a token, the port first needs its certificate.
+            guard.check(parts, guard.has_token())?;
+            // Boxed because each request would have its memory.
+            if let Some(identified) = Box::pin(self.log_in(credentials, link)).await? {
+                return Ok(identified);
+            }
+        } else if !token.is_empty() {
             let login = node.identify(Credential::Token(token)).await?;
             if login.caller != Caller::Anyone {
                 return Ok(Identified { login, token: Some(token.into()) });

@@ -123,4 +123,12 @@ async fn members_that_do_not_answer_are_listed() {
     assert_eq!(member(0), (json!(true), json!("leader"), json!(0)));
     assert_eq!(member(1), (json!(false), Value::Null, Value::Null));
     assert_eq!(cluster["members"][1]["name"], json!("2"), "a silent member keeps its name");
+    assert_eq!(cluster.get("backup"), Some(&Value::Null));
+}
+
+#[tokio::test]
+async fn without_users_a_client_has_no_name_and_all_rights() {
+    let all = json!([{"from": {"key": ""}, "to": null}]);
+    let identity = Port::open().plain("GET", "/whoami", "").await.json();
+    assert_eq!(identity, json!({"user": null, "read": all, "write": all}));
 }

@@ -16,6 +16,7 @@ use raft_node::offline::Founder;
 use raft_node::{NodeConfig, Profile};
 use rpc_core::security::Security;
 
+use self::backup::{BackupArgs, BackupConfig, BackupPlace};
 use self::history::HistoryConfig;
 use self::members::Members;
 use self::settings::{ConfigError, Settings, variable_name};
@@ -24,6 +25,7 @@ use crate::cluster_keys::ClusterKeys;
 use crate::http::{self, HttpConfig};
 use crate::text_file::Content;
 
+pub(crate) mod backup;
 mod file;
 mod history;
 mod log;
@@ -34,9 +36,9 @@ pub(crate) mod settings;
 pub(crate) mod values;
 
 /// End of the output of `kv-server run --help`.
-pub(crate) const SOURCES: &str = "Each option but --rebuild can also be set by a variable (KV_ID for --id) \
-                                  or in the file of --config. Options win over variables, and variables \
-                                  over the file.";
+pub(crate) const SOURCES: &str = "Each option but --rebuild and --check can also be set by a variable (KV_ID \
+                                  for --id) or in the file of --config. Options win over variables, and \
+                                  variables over the file.";
 
 /// Options of `kv-server run`. Each may be set in the environment (`KV_ID`) or in the file (`id`) instead.
 #[derive(Clone, Debug, Default, clap::Args)]
@@ -135,6 +137,17 @@ pub(crate) struct RunArgs {
     /// File to which this node adds changes of keys and rights, and denied requests, as JSON lines
     #[arg(long, value_name = "FILE")]
     pub(crate) audit_file: Option<String>,
+    #[command(flatten)]
+    pub(crate) backup: BackupArgs,
+    /// Time between two uploads of the changes [default: 2s]
+    #[arg(long, value_name = "TIME")]
+    pub(crate) backup_every: Option<String>,
+    /// Time between two full snapshots in the backups [default: 1h]
+    #[arg(long, value_name = "TIME")]
+    pub(crate) backup_full_every: Option<String>,
+    /// Numbers of hourly, daily and weekly backups to keep [default: 24h,7d,4w]
+    #[arg(long, value_name = "LIST")]
+    pub(crate) backup_keep: Option<String>,
     /// Events to log to standard error: off, error, warn, info, debug, trace, or target=level,...
     #[arg(long, value_name = "FILTER")]
     pub(crate) log: Option<String>,
@@ -167,6 +180,7 @@ pub(crate) struct RunConfig {
     /// Memory in bytes that the node may use, if it is known.
     pub(crate) memory: Option<u64>,
     pub(crate) history: HistoryConfig,
+    pub(crate) backup: Option<BackupConfig>,
     /// Set if the members come from a pattern.
     pub(crate) size: Option<SizeConfig>,
     /// Format level above which this node does not let the cluster go.
@@ -204,7 +218,7 @@ macro_rules! settings {
         impl RunArgs {
             /// Returns the settings that are given as flags.
             fn into_flags(self) -> Vec<(&'static str, Option<String>)> {
-                vec![$((stringify!($name), self.$name)),*]
+                [$((stringify!($name), self.$name)),*].into_iter().chain(self.backup.into_flags()).collect()
             }
         }
     };
@@ -243,12 +257,21 @@ settings! {
     max_txn_ops,
     max_request_bytes,
     audit_file,
+    backup_every,
+    backup_full_every,
+    backup_keep,
 }
 
 impl RunConfig {
     /// Returns the environment variables of a node, except for that of the log filter.
     pub(crate) fn environment() -> impl Iterator<Item = String> {
-        SETTINGS.iter().copied().filter(|name| *name != "log").chain(["config"]).map(variable_name)
+        SETTINGS
+            .iter()
+            .copied()
+            .chain(backup::SETTINGS)
+            .filter(|name| *name != "log")
+            .chain(["config"])
+            .map(variable_name)
     }
 
     /// Combines the settings from all sources. `environment` returns the value of a variable, with
@@ -319,12 +342,14 @@ impl RunConfig {
             server.set_memory(memory);
         }
         let history = HistoryConfig::load(&mut settings)?;
+        let backup = BackupConfig::load(&mut settings, path)?;
         let format_level_max = settings.optional("format_level_max", values::format_level)?;
         Ok(Self {
             server,
             profile,
             memory,
             history,
+            backup,
             size,
             format_level_max,
             listen,
@@ -362,12 +387,34 @@ pub(crate) struct FounderArgs {
     config: Option<String>,
 }
 
+impl FounderArgs {
+    /// Returns the file of `--config`.
+    pub(crate) fn config(&self) -> Option<String> {
+        self.config.clone()
+    }
+}
+
+/// Loads the place of the backups for a command other than `run`, from the same sources.
+pub(crate) fn backup_place(backup: BackupArgs, config: Option<String>) -> Result<BackupPlace, ConfigError> {
+    let environment = |name: &str| Some(std::env::var_os(name)?.to_string_lossy().into_owned());
+    let home = environment("HOME");
+    let flags = RunArgs { backup, ..RunArgs::default() }.into_flags();
+    let mut settings = Settings::collect(config, flags, environment)?;
+    let place = BackupPlace::load(&mut settings, |text| path_of(text, home.as_deref()))?;
+    if place.is_missing_folder() {
+        return Err(settings.contradiction("backup_to", "is no folder on this machine"));
+    }
+    Ok(place)
+}
+
 /// Configuration of the first member of a new cluster.
 #[derive(Clone, Debug)]
 pub(crate) struct FounderConfig {
     pub(crate) founder: Founder,
     /// Addresses of the other members.
     pub(crate) others: Vec<String>,
+    /// Lowest id of all members.
+    pub(crate) first_id: u64,
     pub(crate) data: PathBuf,
     pub(crate) key_file: Option<PathBuf>,
 }
@@ -391,6 +438,7 @@ impl FounderConfig {
         };
         Ok(Self {
             founder: Founder { id, address },
+            first_id: others.iter().map(|(other, _)| *other).fold(id, u64::min),
             others: others.into_iter().map(|(_, address)| address).collect(),
             data: match data {
                 Some(data) => data,
@@ -631,7 +679,7 @@ mod tests {
         assert_eq!(timers("300 ms").election_max, Timers::default().election_max * 2);
         for (args, problem) in [
             (far("401ms"), "must be 1ms to 400ms"),
-            (far("0.3s"), "must be 1ms to 400ms"),
+            (far("300"), "must be 1ms to 400ms"),
             (
                 RunArgs { lease_reads: Some("true".to_owned()), ..far("300ms") },
                 "does not go together with lease_reads",

@@ -13,6 +13,7 @@ use std::process::ExitStatus;
 use std::time::Duration;
 
 use anyhow::anyhow;
+use kv_client::settings_file;
 use kv_client::shell::{self, quote};
 use rpc_core::runtime::Runtime;
 use rpc_core::security::Security;
@@ -244,17 +245,28 @@ fn client(program: &Path, addresses: &[SocketAddr], key_file: Option<&Path>) -> 
     let is_default = addresses.iter().take(3).map(SocketAddr::port).eq(PORT_DEFAULT..PORT_DEFAULT + 3);
     let endpoints: Vec<String> = addresses.iter().map(SocketAddr::to_string).collect();
     let endpoints = if is_default { String::new() } else { endpoints.join(",") };
-    shell::command_line(&client, &endpoints, key_file)
+    let line = shell::command_line(&client, &endpoints, key_file);
+    match settings_file::find() {
+        Some(_) => format!("{line} --config {}", settings_file::NONE),
+        None => line,
+    }
 }
 
 fn announce(client: &str, url: Option<&str>, took: Duration, is_temporary: bool) {
     let seconds = took.as_secs_f64();
     let data = if is_temporary { "and removes its data" } else { "and keeps its data" };
     let curl = url.map(|url| format!("\n  curl {url}/kv/greeting")).unwrap_or_default();
+    let settings = settings_file::find().map(|file| {
+        format!(
+            "Without --config, kv-client uses the cluster in {}, which may be another one.\n",
+            file.display()
+        )
+    });
+    let settings = settings.unwrap_or_default();
     say(&format!(
         "ready: first write after {seconds:.2} s. Now type in another terminal:\n\n  \
          {client} put greeting hello{curl}\n\n\
-         Ctrl-C stops the cluster {data}."
+         {settings}Ctrl-C stops the cluster {data}."
     ));
 }
 

@@ -17,6 +17,8 @@ use crate::signals::Signal;
 pub(crate) enum Exit {
     /// The configuration cannot be used.
     Config(ConfigError),
+    /// Arguments contradict each other, as this sentence says.
+    Arguments(String),
     /// The address to listen on is not available.
     Listen { address: SocketAddr, error: std::io::Error },
     /// The HTTP port was not opened.
@@ -28,6 +30,8 @@ pub(crate) enum Exit {
     Folder { folder: PathBuf, error: std::io::Error },
     /// The file cannot be read, or is damaged.
     File { file: PathBuf, error: std::io::Error },
+    /// The backups cannot be read, or do not have what is asked for.
+    Backups(String),
     /// The result cannot be printed.
     Output(std::io::Error),
     /// The key file was not written.
@@ -58,7 +62,7 @@ impl Exit {
 
     pub(crate) fn code(&self) -> u8 {
         match self {
-            Self::Config(_) => 2,
+            Self::Config(_) | Self::Arguments(_) => 2,
             Self::Start { error, .. } => match error {
                 StartError::Config(_) => 2,
                 StartError::Foreign { .. } => 7,
@@ -71,6 +75,7 @@ impl Exit {
             | Self::Taken { .. }
             | Self::Folder { .. }
             | Self::File { .. }
+            | Self::Backups(_)
             | Self::Output(_)
             | Self::KeyFile(_)
             | Self::Disk(_)
@@ -85,6 +90,7 @@ impl fmt::Display for Exit {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Config(error) => error.fmt(f),
+            Self::Arguments(sentence) => f.write_str(sentence),
             Self::Listen { address, error } if error.kind() == std::io::ErrorKind::AddrInUse => {
                 write!(f, "UDP port {} of {} is taken by another process", address.port(), address.ip())
             }
@@ -108,6 +114,7 @@ impl fmt::Display for Exit {
                 write!(f, "data folder {}: {}", folder.display(), reason(folder, error))
             }
             Self::File { file, error } => write!(f, "{}: {error}", file.display()),
+            Self::Backups(reason) => f.write_str(reason),
             Self::Output(error) => write!(f, "cannot write to stdout: {error}"),
             Self::KeyFile(error) => error.fmt(f),
             Self::Disk(error @ OpenError::Damaged { .. }) => write!(f, "{error}\n{REBUILD}"),

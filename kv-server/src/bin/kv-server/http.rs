@@ -15,7 +15,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context as _, anyhow, bail};
-use kv_client::{Client, SystemNames};
+use kv_client::{Client, SystemNames, period};
 use kv_http::{Access, Address, TlsError};
 use kv_server::port::{PortNode, Process};
 use kv_server::server::Server;
@@ -174,11 +174,7 @@ fn url(text: &str) -> anyhow::Result<(String, String)> {
 }
 
 fn progress_interval(text: &str) -> anyhow::Result<Duration> {
-    let interval = match text.trim().strip_suffix("ms") {
-        Some(number) => number.parse().ok().map(Duration::from_millis),
-        None => kv_client::period::parse(text.trim()).map(Duration::from_secs),
-    };
-    let interval = interval.context("must be a number and ms, s, m or h, as in 5s")?;
+    let interval = period::duration(text).with_context(|| format!("must be {}", period::FORM))?;
     if !(Duration::from_millis(100)..=Duration::from_secs(24 * 3_600)).contains(&interval) {
         bail!("must be 100ms to 24h");
     }
@@ -383,7 +379,7 @@ mod tests {
         };
         assert_eq!(["", "250ms", "10m"].map(interval_ms), [Ok(5_000), Ok(250), Ok(600_000)]);
         assert!(interval_ms("0").unwrap_err().ends_with("must be 100ms to 24h"));
-        assert!(interval_ms("soon").unwrap_err().ends_with("as in 5s"));
+        assert!(interval_ms("soon").unwrap_err().ends_with(kv_client::period::FORM));
     }
 
     #[test]

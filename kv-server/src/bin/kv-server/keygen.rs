@@ -46,10 +46,8 @@ fn create(file: &Path) -> Result<(), Exit> {
         return runtime::run(async |runtime| print(&random(&runtime).to_text()));
     }
     runtime::run(async |runtime| make(&runtime, file))?;
-    print(&format!(
-        "{}: a new key. Copy it to every node and client, readable by its owner only\n",
-        file.display()
-    ))
+    let holders = if is_for_backups(file) { "node and to a safe place" } else { "node and client" };
+    print(&format!("{}: a new key. Copy it to every {holders}, readable by its owner only\n", file.display()))
 }
 
 /// Creates `file` with a new random key.
@@ -67,13 +65,22 @@ fn add(file: &Path) -> Result<(), Exit> {
         )));
     }
     let new = runtime::run(async |runtime| Ok(random(&runtime)))?;
-    let next = "Copy it to every node and client, then run `kv-client key wait`";
+    let next = if is_for_backups(file) {
+        "Copy it to every node, and restart them. Keep the old key as long as there are backups that need it"
+    } else {
+        "Copy it to every node and client, then run `kv-client key wait`"
+    };
     write(file, &KeySet::two(before.oldest().clone(), new), next)
 }
 
 /// Keeps only the new key. It may be repeated: a file with one key stays as it is.
 fn drop_old(file: &Path) -> Result<(), Exit> {
-    write(file, &KeySet::one(read(file)?.newest().clone()), "Copy it to every node and client")
+    let next = if is_for_backups(file) {
+        "Backups under the old key now need an earlier copy of this file. Copy it to every node"
+    } else {
+        "Copy it to every node and client"
+    };
+    write(file, &KeySet::one(read(file)?.newest().clone()), next)
 }
 
 fn read(file: &Path) -> Result<KeySet<SharedKey>, Exit> {
@@ -95,11 +102,17 @@ fn write(file: &Path, keys: &KeySet<SharedKey>, next: &str) -> Result<(), Exit> 
     print(&format!("{}: {}. {next}\n", file.display(), describe(keys)))
 }
 
+/// Returns whether a file is named as a backup key. The content does not say so, and only the advice depends on it.
+fn is_for_backups(file: &Path) -> bool {
+    file.file_name().is_some_and(|name| name.to_string_lossy().contains("backup"))
+}
+
 fn is_stream(file: &Path) -> bool {
     file.as_os_str() == "-"
 }
 
-fn random(runtime: &Runtime) -> SharedKey {
+/// Returns a new key.
+pub(crate) fn random(runtime: &Runtime) -> SharedKey {
     let mut bytes = [0; 32];
     runtime.fill_random(&mut bytes);
     SharedKey::new(bytes)

@@ -1,5 +1,5 @@
-//! The command `kv-server`: one node (`run`, `etcd`), a cluster on this machine (`dev`), a new key (`keygen`),
-//! and work on the data of a stopped node (`inspect`, `verify`, `restore`, `recover`).
+//! The command `kv-server`: one node (`run`, `etcd`), a cluster on this machine (`dev`), the files for a new
+//! cluster (`init`, `keygen`), and work on the data of a stopped node (`inspect`, `verify`, `restore`, `recover`).
 //!
 //! Exit codes: 0 done, 1 failure (taken port, unwritable or damaged data folder, failed disk, key file), 2
 //! usage or configuration, 7 the data folder belongs to another node or cluster, 130 and 143 stopped at once
@@ -10,6 +10,8 @@
 mod allocator;
 mod aside;
 mod audit_file;
+mod backups;
+mod check;
 mod cluster_keys;
 mod config;
 mod dev;
@@ -20,6 +22,7 @@ mod etcd_member;
 mod exit;
 #[cfg_attr(not(feature = "http"), path = "http/absent.rs")]
 mod http;
+mod init;
 mod keygen;
 mod larger_cluster;
 mod manual;
@@ -31,6 +34,7 @@ mod removal;
 mod run;
 mod runtime;
 mod signals;
+mod sources;
 mod temporary;
 mod text_file;
 
@@ -51,7 +55,15 @@ struct Cli {
 enum Verb {
     /// Run one node
     #[command(after_help = config::SOURCES)]
-    Run(Box<config::RunArgs>),
+    Run {
+        #[command(flatten)]
+        args: Box<config::RunArgs>,
+        /// Only check the settings and the key and certificate files; open neither the data nor a port
+        #[arg(long, conflicts_with = "rebuild")]
+        check: bool,
+    },
+    /// Write the settings, keys and certificates of a secure cluster, in a folder for each machine
+    Init(init::InitArgs),
     /// Run a cluster on this machine, without configuration
     Dev(dev::DevArgs),
     /// Run one node with the flags of etcd, as this program does under the name `etcd`
@@ -60,9 +72,12 @@ enum Verb {
     Etcd(etcd::EtcdArgs),
     /// Verify a stopped node's data folder and show its contents
     Inspect(offline::InspectArgs),
-    /// Verify a snapshot file
+    /// List or verify the backups that a cluster has made
+    #[command(subcommand)]
+    Backup(offline::BackupVerb),
+    /// Verify a snapshot file, or the backups
     Verify(offline::VerifyArgs),
-    /// Create a data folder from a snapshot, for the first member of a new cluster
+    /// Create a new cluster from a snapshot file, or from the backups at a time or revision
     Restore(offline::RestoreArgs),
     /// Create a data folder from the data of one member, after the loss of a quorum
     Recover(offline::RecoverArgs),
@@ -98,11 +113,14 @@ fn main() -> ExitCode {
     }
     let _finish = output::Finish;
     let done = match verb() {
-        Verb::Run(args) => run::run(*args),
+        Verb::Run { args, check: false } => run::run(*args),
+        Verb::Run { args, check: true } => check::check(*args),
+        Verb::Init(args) => init::init(args),
         Verb::Dev(args) => dev::dev(args),
         #[cfg(feature = "http")]
         Verb::Etcd(args) => etcd::etcd(args),
         Verb::Inspect(args) => offline::inspect(args),
+        Verb::Backup(verb) => offline::backup(verb),
         Verb::Verify(args) => offline::verify(args),
         Verb::Restore(args) => offline::restore(args),
         Verb::Recover(args) => offline::recover(args),

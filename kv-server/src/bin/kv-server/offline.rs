@@ -1,5 +1,5 @@
-//! Commands for the data folder of a stopped node (`inspect`, `restore`, `recover`) and for a snapshot file
-//! (`verify`).
+//! Commands for the data folder of a stopped node (`inspect`, `restore`, `recover`) for a snapshot file (`verify`), and
+//! for backups (`backup`).
 
 use std::io::{Read, Seek as _};
 use std::path::{Path, PathBuf};
@@ -10,15 +10,19 @@ use raft_node::disk::real::{self, NewFolder};
 use raft_node::offline::{Inspection, SnapshotStream, SnapshotSummary, verify_stream};
 use rpc_core::runtime::Runtime;
 
+use self::from_backups::ChainArgs;
 use self::from_etcd::Snapshot;
 use self::report::{Format, NewCluster};
 use self::source::{Source, failed};
+use crate::config::backup::BackupArgs;
 use crate::config::{FounderArgs, FounderConfig};
 use crate::etcd_folder;
 use crate::exit::Exit;
 use crate::runtime::run;
 
+mod backup_list;
 mod findings;
+mod from_backups;
 mod from_etcd;
 mod report;
 mod source;
@@ -39,7 +43,14 @@ pub(crate) struct InspectArgs {
 #[derive(Clone, Debug, Args)]
 pub(crate) struct VerifyArgs {
     /// Snapshot file, as for `restore`; `-` reads stdin
-    file: PathBuf,
+    #[arg(required_unless_present_any = ["until", "backup_to", "config"])]
+    #[arg(conflicts_with_all = ["until", "backup_to", "config"])]
+    file: Option<PathBuf>,
+    #[command(flatten)]
+    backups: ChainArgs,
+    /// TOML file of `run`, for the place of the backups
+    #[arg(long, value_name = "FILE")]
+    config: Option<String>,
     /// Output format; docs/CONFIG.md describes the JSON
     #[arg(long, value_enum, default_value_t = Format::Simple)]
     output: Format,
@@ -47,11 +58,15 @@ pub(crate) struct VerifyArgs {
 
 /// Flags of `kv-server restore`.
 #[derive(Clone, Debug, Args)]
+#[command(group = clap::ArgGroup::new("source").args(["file", "until"]).required(true))]
 pub(crate) struct RestoreArgs {
     /// Snapshot file from `kv-client snapshot save`, or of etcd 3.4 to 3.6 from `etcdctl snapshot save` or
     /// `member/snap/db`. It may be packed with gzip or zip; `-` reads stdin. What is packed or comes from a pipe is
-    /// first copied to the disk of the data folder, and verified there
-    file: PathBuf,
+    /// first copied to the disk of the data folder, and verified there. Without it, --until selects a backup
+    #[arg(conflicts_with_all = ["cluster", "backup_to"])]
+    file: Option<PathBuf>,
+    #[command(flatten)]
+    backups: ChainArgs,
     #[command(flatten)]
     new: FounderArgs,
     /// Output format; docs/CONFIG.md describes the JSON
@@ -76,11 +91,49 @@ pub(crate) struct RecoverArgs {
     output: Format,
 }
 
+/// Subcommands of `kv-server backup`.
+#[derive(Clone, Debug, clap::Subcommand)]
+pub(crate) enum BackupVerb {
+    /// Show the revisions and times that can be restored
+    List {
+        #[command(flatten)]
+        place: BackupArgs,
+        #[command(flatten)]
+        common: CommonArgs,
+    },
+    /// Download and check all that a restore needs, without restoring it
+    Verify {
+        #[command(flatten)]
+        backups: ChainArgs,
+        #[command(flatten)]
+        common: CommonArgs,
+    },
+}
+
+/// Flags of all subcommands of `kv-server backup`.
+#[derive(Clone, Debug, Args)]
+pub(crate) struct CommonArgs {
+    /// TOML file of `run`, for the place of the backups
+    #[arg(long, value_name = "FILE")]
+    config: Option<String>,
+    /// Output format; docs/BACKUPS.md describes the JSON
+    #[arg(long, value_enum, default_value_t = Format::Simple)]
+    output: Format,
+}
+
 /// Lets `recover --dry-run` do without the flags of a new cluster.
 fn optional_in_dry_run(flag: clap::Arg) -> clap::Arg {
     match flag.get_id().as_str() {
         "id" | "members" | "data" => flag.required_unless_present("dry_run"),
         _ => flag,
+    }
+}
+
+/// Lists or verifies backups.
+pub(crate) fn backup(verb: BackupVerb) -> Result<(), Exit> {
+    match verb {
+        BackupVerb::List { place, common } => backup_list::list(place, common.config, common.output),
+        BackupVerb::Verify { backups, common } => from_backups::verify(backups, common.config, common.output),
     }
 }
 
@@ -93,7 +146,8 @@ pub(crate) fn inspect(args: InspectArgs) -> Result<(), Exit> {
 
 /// Verifies a snapshot file and prints a summary of its content.
 pub(crate) fn verify(args: VerifyArgs) -> Result<(), Exit> {
-    let VerifyArgs { file, output } = args;
+    let VerifyArgs { file, backups, config, output } = args;
+    let Some(file) = file else { return from_backups::verify(backups, config, output) };
     let source = Source::open(&file, &std::env::temp_dir())?;
     let name = source.name.clone();
     if source.is_etcd {
@@ -106,8 +160,14 @@ pub(crate) fn verify(args: VerifyArgs) -> Result<(), Exit> {
 
 /// Creates the data folder of the first member of a new cluster from a snapshot.
 pub(crate) fn restore(args: RestoreArgs) -> Result<(), Exit> {
-    let RestoreArgs { file, new, output } = args;
-    let FounderConfig { founder, others, data, key_file } = FounderConfig::load(new)?;
+    let RestoreArgs { file, backups, new, output } = args;
+    let Some(file) = file else { return from_backups::restore(backups, new, output) };
+    if file == Path::new("latest") && !file.exists() {
+        return Err(Exit::Arguments(
+            "there is no file `latest`; for the newest backup, use --until latest".to_owned(),
+        ));
+    }
+    let FounderConfig { founder, others, data, key_file, .. } = FounderConfig::load(new)?;
     let source = Source::open(&file, &data)?;
     let name = source.name.clone();
     let is_etcd = source.is_etcd;
@@ -144,7 +204,7 @@ pub(crate) fn recover(args: RecoverArgs) -> Result<(), Exit> {
         let inspection = run(async |runtime| look(&runtime, &from).await)?;
         return report::recovery(&from, &inspection, output);
     }
-    let FounderConfig { founder, others, data, key_file } = FounderConfig::load(new)?;
+    let FounderConfig { founder, others, data, key_file, .. } = FounderConfig::load(new)?;
     etcd_folder::refuse(&from)?;
     let founded = run(async |runtime| {
         let old = real::open_existing(&from).map_err(Exit::Disk)?;

@@ -20,6 +20,7 @@ use tokio::sync::oneshot;
 
 use crate::allocator::return_memory_soon;
 use crate::audit_file::AuditFile;
+use crate::backups;
 use crate::config::{RunArgs, RunConfig};
 use crate::etcd_folder;
 use crate::etcd_member::EtcdMember;
@@ -32,6 +33,7 @@ use crate::rebuild::Rebuilder;
 use crate::removal::explain_removal;
 use crate::runtime;
 use crate::signals::Signals;
+use crate::sources::Machine;
 use crate::temporary::Temporary;
 
 /// Time limit of a graceful stop, in which the node transfers leadership and answers open requests. Container
@@ -102,6 +104,7 @@ async fn run_node(
         mut profile,
         memory,
         history,
+        backup,
         size,
         format_level_max,
         listen,
@@ -171,12 +174,16 @@ async fn run_node(
     if members_only {
         server.serve_members_only();
     }
+    server.reach_sources(Arc::new(Machine { runtime: runtime.clone(), folder: data.clone() }));
     server.tell_usage(Usage::of_this_process);
     if let Some(memory) = memory {
         server.limit_index(kv_server::memory::index_share(memory));
         server.node().limit_history_memory(kv_server::memory::history_share(memory));
     }
     history.apply(&server);
+    if let Some(backup) = backup {
+        backups::start(&runtime, &server, backup)?;
+    }
     if let Some(file) = &audit_file {
         server.audit(Arc::clone(file) as _);
         file.fold_denials(&runtime);

@@ -6,6 +6,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use bytes::Bytes;
+use kv_client::api::Standby;
 use kv_port::watch::Position;
 use raft_node::Node;
 use raft_node::host::{Pin, PinError};
@@ -16,7 +17,7 @@ use tokio::task::yield_now;
 
 use super::pages::{LOOKED_AT_MAX, each_change};
 use super::registry::Registry;
-use crate::machine::{KvMachine, auth};
+use crate::machine::{KvMachine, auth, follow};
 use crate::plant;
 
 /// Shared state of all subscriptions of a port.
@@ -64,6 +65,9 @@ impl Hub {
             if rights != checked_rights {
                 checked_rights = rights;
                 self.registry().check_rights_again();
+            }
+            if self.node.look(|rows, _| follow::standby(rows)) == Some(Standby::Fenced) {
+                self.registry().check_all_again();
             }
             // The streams run before the next comparison, however fast entries are applied.
             yield_now().await;

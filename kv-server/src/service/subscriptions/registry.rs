@@ -261,8 +261,17 @@ impl Registry {
 
     /// Gives a turn, in which its rights are checked, to each watch whose client can lose them.
     pub(super) fn check_rights_again(&mut self) {
+        self.give_turns(|stream| stream.has_rights);
+    }
+
+    /// Gives a turn to each watch, in which it finds that the cluster is fenced.
+    pub(super) fn check_all_again(&mut self) {
+        self.give_turns(|_| true);
+    }
+
+    fn give_turns(&mut self, is_concerned: impl Fn(&Stream) -> bool) {
         let seen = Arc::clone(self.seen());
-        for (number, stream) in self.streams.iter_mut().filter(|(_, stream)| stream.has_rights) {
+        for (number, stream) in self.streams.iter_mut().filter(|(_, stream)| is_concerned(stream)) {
             let mut waiting = Vec::new();
             for (id, watch) in &mut stream.watches {
                 let watch_id = WatchId { stream: *number, id: *id };

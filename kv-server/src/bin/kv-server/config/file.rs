@@ -4,9 +4,10 @@ use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::fmt;
 use std::ops::Range;
-use std::path::Path;
+use std::path::{self, Path};
 
-use anyhow::anyhow;
+use anyhow::{Context as _, anyhow, bail};
+use serde::Deserialize;
 use toml::{Spanned, Value};
 
 use crate::text_file::{self, Content};
@@ -35,17 +36,66 @@ impl fmt::Display for Place {
 pub(super) fn read(path: &Path) -> anyhow::Result<Vec<Setting>> {
     let bytes = text_file::read(path, Content::Public)?;
     let text = decode(&bytes)?;
-    let table: BTreeMap<Spanned<String>, Spanned<Value>> =
+    let mut table: BTreeMap<Spanned<String>, Spanned<Value>> =
         toml::from_str(text).map_err(|error| anyhow!(syntax_error(text, &error)))?;
+    refuse_settings_among_members(text)?;
+    let is_relative_to_file = match table.remove(RELATIVE_TO_FILE) {
+        Some(value) => value.get_ref().as_bool().with_context(|| {
+            format!("is wrong at {}: `{RELATIVE_TO_FILE}` must be true or false", place(text, value.span()))
+        })?,
+        None => false,
+    };
     let entries = table.into_iter().map(|(key, value)| {
         let (key, place) = (key.into_inner(), place(text, value.span()));
         match text_of(value.get_ref()) {
+            Some(text) if is_relative_to_file && is_relative_path(&key, &text) => {
+                Ok(Setting { key, text: beside(path, &text), place })
+            }
             Some(text) => Ok(Setting { key, text, place }),
             None => Err(anyhow!("is wrong at {place}: `{key}` must be a text, a number, a list or a table")),
         }
     });
     entries.collect()
 }
+
+/// Refuses a setting that was appended to a file which ends with the table `[members]`. TOML makes it a member.
+fn refuse_settings_among_members(text: &str) -> anyhow::Result<()> {
+    #[derive(Deserialize)]
+    struct WithTable {
+        members: BTreeMap<Spanned<String>, Value>,
+    }
+
+    // The members may also be a text or a list, or be missing.
+    let Ok(WithTable { members }) = toml::from_str(text) else { return Ok(()) };
+    let names = members.keys().filter(|key| key.get_ref().starts_with(char::is_alphabetic));
+    let Some(name) = names.min_by_key(|key| key.span().start) else { return Ok(()) };
+    bail!(
+        "has `{}` inside [members] at line {}, where each key must be the number of a member: move settings above \
+         the line [members]",
+        name.get_ref(),
+        place(text, name.span()).line
+    )
+}
+
+/// Returns whether the setting `key` is a path, and `text` one that would start at the working folder.
+fn is_relative_path(key: &str, text: &str) -> bool {
+    let is_path = match key {
+        "data" | "http_tls_cert" | "http_tls_key" | "http_client_ca" => true,
+        "backup_to" => !text.contains("://"),
+        _ => key.ends_with("_file"),
+    };
+    is_path && !text.is_empty() && !text.starts_with(['/', '~', '$'])
+}
+
+/// Returns the path `relative`, starting at the folder of `file`.
+fn beside(file: &Path, relative: &str) -> String {
+    // It is absolute, so that commands which are shown with it work in any folder.
+    let path = file.with_file_name(relative);
+    path::absolute(&path).unwrap_or(path).display().to_string()
+}
+
+/// Key with which a file makes its relative paths start at its own folder. It is not a setting of the node.
+const RELATIVE_TO_FILE: &str = "relative_to_file";
 
 fn decode(bytes: &[u8]) -> anyhow::Result<&str> {
     std::str::from_utf8(bytes).map_err(|error| {

@@ -42,8 +42,8 @@ fn size_max(text: &str) -> anyhow::Result<u64> {
 
 /// Parses the maximum age. Returns it in milliseconds.
 fn age_max(text: &str) -> anyhow::Result<u64> {
-    match period::parse(text.trim()) {
-        None => Err(anyhow!("must be a number and s, m, h or d, as in 24h")),
+    match period::parse(text) {
+        None => Err(anyhow!("must be {}", period::FORM)),
         Some(seconds) if !(AGE_MIN_S..=AGE_MAX_S).contains(&seconds) => Err(anyhow!("must be 1m to 400d")),
         Some(seconds) => Ok(seconds * 1_000),
     }

@@ -6,6 +6,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use anyhow::{Context as _, anyhow, bail};
+use kv_client::period;
 use kv_server::machine::KvMachine;
 use raft_node::config::CONFIGURED_ID_MAX;
 use raft_node::machine::StateMachine;
@@ -96,9 +97,9 @@ pub(crate) fn socket_address(text: &str, example: &str) -> anyhow::Result<Socket
 
 /// Parses the longest round trip between two members.
 pub(super) fn round_trip(text: &str) -> anyhow::Result<Duration> {
-    let time = text.trim().strip_suffix("ms").and_then(|number| number.trim_end().parse().ok());
-    match time {
-        Some(time) if (1..=ROUND_TRIP_MS_MAX).contains(&time) => Ok(Duration::from_millis(time)),
+    let allowed = Duration::from_millis(1)..=Duration::from_millis(ROUND_TRIP_MS_MAX);
+    match period::duration(text) {
+        Some(time) if allowed.contains(&time) => Ok(time),
         _ => Err(anyhow!("must be 1ms to {ROUND_TRIP_MS_MAX}ms")),
     }
 }

@@ -76,7 +76,7 @@ static TABLE: &[Row] = &[
         "the cluster's key takes the place of the certificates, which are not read"),
     row("auto-tls!", Ignored, "no certificate is made, so an `https://` address without `--cert-file` is refused"),
     row("client-cert-file client-key-file self-signed-cert-validity peer-skip-client-san-verification!+", Ignored,
-        "a node opens no TLS connections"),
+        "members do not talk TLS"),
     row("initial-cluster-token", Ignored, "each new cluster gets a random id"),
     row("heartbeat-interval election-timeout initial-election-tick-advance! pre-vote! raft-read-timeout \
          raft-write-timeout", Ignored, "nodes measure their round trips"),

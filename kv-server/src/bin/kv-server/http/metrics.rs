@@ -10,6 +10,7 @@ use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 use std::time::Duration;
 
+use kv_client::api::{BackupStatus, FollowPhase, FollowStatus};
 use kv_server::measure::{FAILURES, Measures, Method, WRITES};
 use kv_server::server::Server;
 use prometheus_client::collector::Collector;
@@ -32,7 +33,20 @@ pub(super) fn text(server: &Server, folder: &Path) -> String {
     let label = |id| format!("{:x}", kv_http::short_id(server.node().member_id(id).into()));
     let peers = node.members.iter().map(|(id, traffic)| (label(*id), traffic.clone())).collect();
     // The folder has few files.
-    let sheet = Sheet { node, peers, data_size: size(folder).ok(), usage: Usage::of_this_process() };
+    let backups = server.backups().map(|backups| BackupMeasures {
+        status: backups.status(),
+        failure_count: backups.failure_count(),
+        uploaded_size: backups.uploaded_size(),
+    });
+    let relations = server.follow_status().unwrap_or_default();
+    let sheet = Sheet {
+        node,
+        peers,
+        backups,
+        relations,
+        data_size: size(folder).ok(),
+        usage: Usage::of_this_process(),
+    };
     registry.register_collector(Box::new(sheet));
     match encode_registry(&mut text, &registry) {
         Ok(()) => text,
@@ -92,8 +106,17 @@ struct Sheet {
     node: Measures,
     /// Traffic with the other members, by their ids as etcd's tools print them.
     peers: BTreeMap<String, MemberTraffic>,
+    backups: Option<BackupMeasures>,
+    relations: FollowStatus,
     data_size: Option<u64>,
     usage: Option<Usage>,
+}
+
+#[derive(Debug)]
+struct BackupMeasures {
+    status: BackupStatus,
+    failure_count: u64,
+    uploaded_size: u64,
 }
 
 impl Collector for Sheet {
@@ -103,6 +126,8 @@ impl Collector for Sheet {
         self.requests(&mut writer)?;
         self.sizes(&mut writer)?;
         self.history(&mut writer)?;
+        self.backups(&mut writer)?;
+        self.following(&mut writer)?;
         self.packets(&mut writer)?;
         self.process(&mut writer)?;
         self.etcd(&mut writer)?;
@@ -146,6 +171,45 @@ impl Sheet {
         writer.gauges("kv_raft_member_lag_entries", "Entries that a member lacks, on the leader", lags)?;
         let ages = others().filter_map(|member| Some((member.id, member.ack_age?.as_secs_f64())));
         writer.gauges("kv_raft_member_contact_seconds", "Time since a member answered, on the leader", ages)
+    }
+
+    fn following(&self, writer: &mut Writer<'_>) -> fmt::Result {
+        let FollowStatus { revision, following, fenced_for, .. } = &self.relations;
+        let following = following.as_ref();
+        writer.gauge("kv_following", "1 if the cluster follows a source", flag(following.is_some()))?;
+        let lag = match following.map(|it| it.lag_ms) {
+            None => 0.0,
+            // An alert must also see a follower that has never caught up.
+            Some(None) => f64::INFINITY,
+            Some(Some(lag_ms)) => Duration::from_millis(lag_ms).as_secs_f64(),
+        };
+        writer.gauge("kv_follow_lag_seconds", "Time since the node had all that its source had", lag)?;
+        let behind = following.map_or(0, |it| it.source_revision.saturating_sub(*revision));
+        writer.gauge("kv_follow_lag_revisions", "Revisions that the source is known to be ahead", behind)?;
+        let is_halted = following.is_some_and(|it| matches!(it.phase, FollowPhase::Halted(_)));
+        writer.gauge("kv_follow_halted", "1 if following waits for an operator", flag(is_halted))?;
+        writer.gauge("kv_fenced", "1 if the cluster is fenced for its standby", flag(fenced_for.is_some()))
+    }
+
+    fn backups(&self, writer: &mut Writer<'_>) -> fmt::Result {
+        let backups = self.backups.as_ref();
+        let uploading = backups.map(|backups| &backups.status).filter(|status| status.is_uploading);
+        let age = uploading.map(|status| Duration::from_millis(status.age_ms).as_secs_f64());
+        writer.gauge_if(
+            "kv_backup_age_seconds",
+            "Time since the backups held every write, on the leader",
+            age,
+        )?;
+        let revision = uploading.and_then(|status| status.revision);
+        writer.gauge_if(
+            "kv_backup_revision",
+            "Newest revision that can be restored, on the leader",
+            revision,
+        )?;
+        let failures = backups.map(|backups| backups.failure_count);
+        writer.counter_if("kv_backup_failures", "Attempts to upload that failed", failures)?;
+        let uploaded = backups.map(|backups| backups.uploaded_size);
+        writer.counter_if("kv_backup_uploaded_bytes", "Size of the uploaded backups", uploaded)
     }
 
     fn requests(&self, writer: &mut Writer<'_>) -> fmt::Result {
@@ -333,6 +397,18 @@ impl Writer<'_> {
 
     fn gauge(&mut self, name: &str, help: &str, value: impl EncodeGaugeValue) -> fmt::Result {
         self.0.encode_descriptor(name, help, None, MetricType::Gauge)?.encode_gauge(&value)
+    }
+
+    /// Describes a counter, and writes its value if it has one.
+    fn counter_if(&mut self, name: &str, help: &str, value: Option<u64>) -> fmt::Result {
+        let mut metric = self.0.encode_descriptor(name, help, None, MetricType::Counter)?;
+        value.map_or(Ok(()), |value| metric.encode_counter::<NoLabelSet, _, u64>(&value, None))
+    }
+
+    /// Describes a gauge, and writes its value if it has one.
+    fn gauge_if(&mut self, name: &str, help: &str, value: Option<impl EncodeGaugeValue>) -> fmt::Result {
+        let mut metric = self.0.encode_descriptor(name, help, None, MetricType::Gauge)?;
+        value.map_or(Ok(()), |value| metric.encode_gauge(&value))
     }
 
     /// Writes a value for each member.

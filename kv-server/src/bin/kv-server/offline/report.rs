@@ -227,7 +227,7 @@ pub(super) fn import_notes(snapshot: &Snapshot, has_key_file: bool) -> Vec<Strin
     notes
 }
 
-fn note_lines(notes: &[String]) -> String {
+pub(super) fn note_lines(notes: &[String]) -> String {
     notes.iter().map(|note| format!("Note: {note}\n")).collect()
 }
 
@@ -365,7 +365,7 @@ fn position(position: LogPosition) -> PositionObject {
 }
 
 /// Returns a number of things in words: `1 row`, `2 rows`.
-fn count(number: u64, thing: &str) -> String {
+pub(super) fn count(number: u64, thing: &str) -> String {
     format!("{number} {thing}{}", if number == 1 { "" } else { "s" })
 }
 
@@ -373,7 +373,7 @@ fn hex(id: u128) -> String {
     format!("{id:032x}")
 }
 
-fn print_json(object: &impl Serialize) -> Result<(), Exit> {
+pub(super) fn print_json(object: &impl Serialize) -> Result<(), Exit> {
     let json = serde_json::to_string(object).map_err(|error| Exit::Output(error.into()))?;
     print(&format!("{json}\n"))
 }

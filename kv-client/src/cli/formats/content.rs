@@ -1,0 +1,85 @@
+//! Keys and values on their way from or to a file.
+
+use anyhow::{anyhow, bail, ensure};
+use bytes::Bytes;
+use indicatif::HumanBytes;
+use kv_client::terminal;
+
+/// Key with its value.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Pair {
+    pub(crate) key: Bytes,
+    pub(crate) value: Bytes,
+    /// Lease of the key, in the cluster that it comes from.
+    pub(crate) lease: Option<u64>,
+    /// Line of the file, from 1. It is 0 if the pair is not from a text file.
+    pub(crate) line: usize,
+}
+
+impl Pair {
+    pub(crate) fn new(line: usize, key: impl Into<Bytes>, value: impl Into<Bytes>) -> Self {
+        Self { key: key.into(), value: value.into(), lease: None, line }
+    }
+
+    /// Returns the beginning of a message about this pair.
+    pub(crate) fn place(&self) -> String {
+        if self.line == 0 { String::new() } else { format!("line {}: ", self.line) }
+    }
+
+    /// Returns the key, for formats that hold only text.
+    pub(crate) fn key_text(&self) -> anyhow::Result<&str> {
+        str::from_utf8(&self.key).map_err(|_| anyhow!("the key {} is not text", quoted(&self.key)))
+    }
+
+    /// Returns the value, for formats that hold only text.
+    pub(crate) fn value_text(&self) -> anyhow::Result<&str> {
+        str::from_utf8(&self.value).map_err(|_| anyhow!("the value of {} is not text", quoted(&self.key)))
+    }
+}
+
+/// Content of a file that was read.
+#[derive(Debug, Default)]
+pub(crate) struct Content {
+    pub(crate) pairs: Vec<Pair>,
+    /// Sentences about the parts of the file that are not imported.
+    pub(crate) notes: Vec<String>,
+    /// Bytes of all keys and values. Long paths and YAML aliases make them larger than their file.
+    size: u64,
+}
+
+impl Content {
+    pub(crate) fn add(&mut self, pair: Pair) -> anyhow::Result<()> {
+        self.size += (pair.key.len() + pair.value.len()) as u64;
+        ensure!(self.size <= SIZE_MAX, "the keys and values are larger than {}", HumanBytes(SIZE_MAX));
+        self.pairs.push(pair);
+        Ok(())
+    }
+
+    /// Sorts the pairs by key, and removes exact repetitions.
+    ///
+    /// # Errors
+    /// Fails if a key has two different values.
+    pub(crate) fn sort(&mut self) -> anyhow::Result<()> {
+        self.pairs.sort_unstable_by(|a, b| a.key.cmp(&b.key).then(a.line.cmp(&b.line)));
+        self.pairs.dedup_by(|a, b| a.key == b.key && a.value == b.value && a.lease == b.lease);
+        if let Some([first, second]) = self.pairs.windows(2).find(|two| two[0].key == two[1].key) {
+            let key = quoted(&first.key);
+            bail!("{}the key {key} has another value in line {}; remove one", second.place(), first.line);
+        }
+        Ok(())
+    }
+}
+
+/// Returns a key or another text of the user for a message: in backticks, on one line, and not too long.
+pub(crate) fn quoted(bytes: impl AsRef<[u8]>) -> String {
+    let text = terminal::field(bytes.as_ref());
+    match text.char_indices().nth(QUOTED_CHARACTERS_MAX) {
+        Some((end, _)) => format!("`{}..`", &text[..end]),
+        None => format!("`{text}`"),
+    }
+}
+
+/// Maximum size in bytes of a file, and of its keys and values. `import` checks all of them in memory before it
+/// writes the first one.
+pub(crate) const SIZE_MAX: u64 = 2 << 30;
+const QUOTED_CHARACTERS_MAX: usize = 120;

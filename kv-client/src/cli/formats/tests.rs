@@ -1,0 +1,234 @@
+//! All formats from the outside: files as people save them, mistakes, and round trips.
+
+use std::fs;
+use std::os::unix::fs::symlink;
+use std::path::Path;
+
+use rpc_core::random::SeededRandom;
+
+use super::{Columns, FileFormat, Pair, folder, read, write};
+
+/// Reads a file, and returns its pairs as `key=value`, or the error.
+fn pairs_with(name: &str, bytes: impl AsRef<[u8]>, columns: &Columns) -> Result<Vec<String>, String> {
+    let error = |error| format!("{error:#}");
+    let (_, mut content) = read(Path::new(name), bytes.as_ref().to_vec(), None, columns).map_err(error)?;
+    content.sort().map_err(error)?;
+    let line =
+        |pair: &Pair| String::from_utf8_lossy(&[&pair.key[..], b"=", &pair.value].concat()).into_owned();
+    Ok(content.pairs.iter().map(line).collect())
+}
+
+fn pairs(name: &str, bytes: impl AsRef<[u8]>) -> Result<Vec<String>, String> {
+    pairs_with(name, bytes, &Columns::Usual)
+}
+
+#[test]
+fn every_format_is_detected_however_it_is_saved() {
+    let files = [
+        "{\"key\":\"db/port\",\"value\":1.10}\n\n{\"key_b64\":\"b24=\",\"value\":true}\n",
+        "[{\"key\":\"db/port\",\"value\":\"1.10\"},\n{\"key\":\"on\",\"value\":\"true\"}]",
+        "{\n \"db\": {\"port\": 1.10},\n \"on\": true\n}\n",
+        "# settings\ndb:\n  port: 1.10\non: true\n",
+        "# settings\nexport db/port = \"1.10\" # why\n\non=true # yes\n",
+        "key,value\ndb/port,1.10\non,true",
+        "sep=;\nSettings;;\n;;\nValue;Key;\n1.10;db/port;\n;;\n\"true\";on;\n",
+        "name\tnote\tvalue\ndb/port \t\t1.10\n# comment\nName\tnote\tValue\non\tx\ttrue\n",
+        "key, value\ndb/port, \"1.10\"\non, true\n",
+        r#"[{"key":"db/port","flags":0,"value":"MS4xMA=="},{"key":"on","flags":7,"value":"dHJ1ZQ=="}]"#,
+        concat!(
+            r#"{"header":{"revision":3},"kvs":[{"key":"ZGIvcG9ydA==","mod_revision":2,"value":"MS4xMA=="},"#,
+            r#"{"key":"b24=","value":"dHJ1ZQ=="}],"count":2}"#
+        ),
+    ];
+    for file in files {
+        let windows = format!("\u{feff}{}", file.replace('\n', "\r\n"));
+        let utf16: Vec<u8> = windows.encode_utf16().flat_map(u16::to_le_bytes).collect();
+        let old_mac = file.replace('\n', "\r");
+        let mixed = format!("{old_mac}\n");
+        let converted_twice = file.replace('\n', "\r\r\n");
+        let texts = [file, &windows, &old_mac, &mixed, &converted_twice];
+        for bytes in texts.map(str::as_bytes).into_iter().chain([&utf16[..]]) {
+            assert_eq!(
+                pairs("-", bytes),
+                Ok(vec!["db/port=1.10".to_owned(), "on=true".to_owned()]),
+                "{file}"
+            );
+        }
+    }
+}
+
+#[test]
+fn values_keep_their_spelling() {
+    let table: [(&str, &str, &[&str]); 8] = [
+        (
+            "a.json",
+            r#"{"a":123456789012345678901234567890,"b":1e3,"c":null}"#,
+            &["a=123456789012345678901234567890", "b=1e3", "c="],
+        ),
+        ("a.json", r#"{"a":[1.0, {"b":"\ud83d\ude00"}],"c":{}}"#, &["a=[1.0,{\"b\":\"😀\"}]", "c={}"]),
+        (
+            "a.yml",
+            "a: no\nb: 010\nc:\nd: [x, 1, '2']\nnull: |\n  l\n",
+            &["a=no", "b=010", "c=", "d=[\"x\",1,\"2\"]", "null=l\n"],
+        ),
+        ("a.yml", "a: &a {x: 1, y: 2}\nb:\n  <<: *a\n  y: 3\n", &["a/x=1", "a/y=2", "b/x=1", "b/y=3"]),
+        (".env", "A='x\\n#\ny'\nB=\"\\\"\\n\"\nC=a#b=$A\nD=\n", &["A=x\\n#\ny", "B=\"\n", "C=a#b=$A", "D="]),
+        ("a.csv", "key,value\na,\"x,\"\"y\"\"\nz\"\nb, 5\" \nc,\n", &["a=x,\"y\"\nz", "b= 5\" ", "c="]),
+        ("a.csv", "key,value\na,'=1\nb,'-x'\nc,'x\nd,-1\n", &["a==1", "b='-x'", "c='x", "d=-1"]),
+        ("-", "{\"key\":\"a\",\"value\":\"b\"}\n", &["a=b"]),
+    ];
+    for (name, file, expected) in table {
+        assert_eq!(pairs(name, file).unwrap(), expected, "{file}");
+    }
+    let named = Columns::Named { key: "Setting".to_owned(), value: "Wert".to_owned() };
+    assert_eq!(pairs_with("-", "wert;setting\n1,5;a\n", &named).unwrap(), ["a=1,5"]);
+    assert_eq!(pairs_with("-", "a\t1,5\nb\t2\n", &Columns::Unnamed).unwrap(), ["a=1,5", "b=2"]);
+    for file in ["a;1,5\n", "a;1,5;\nb;2,5;\n"] {
+        assert!(
+            pairs_with("-", file, &Columns::Unnamed).unwrap_err().contains("several characters"),
+            "{file}"
+        );
+    }
+}
+
+#[test]
+fn a_mistake_names_its_line_and_cause() {
+    let good = "{\"key\":\"a\",\"value\":\"1\"}\n";
+    let second = |line: &str| format!("{good}{line}");
+    let table = [
+        ("-", second(r#"{"key":"b","value":"1","ttl":5}"#), "line 2: unknown field `ttl`"),
+        ("-", second(r#"{"key":"b","value":"1","if_rev":5}"#), "line 2: unknown field `if_rev`"),
+        ("-", second(r#"{"key":"b","value":"1","rev":5}"#), "line 2: `rev` looks like a condition"),
+        ("-", second(r#"{"op":"delete","key":"b"}"#), "line 2: `import` only puts keys"),
+        ("-", second(r#"{"key":"b"}"#), "line 2: `value` is missing"),
+        ("-", second(r#"{"key":"b","value_b64":"?"}"#), "line 2: `value_b64` is not base 64"),
+        ("-", second(r#"{"key":"a","value":"2"}"#), "line 2: the key `a` has another value in line 1"),
+        ("-", second(r#"{"key":"b","value":"1""#), "line 2: expected `,` or `}`, but the file ends"),
+        ("a.json", good.into(), "--format jsonl"),
+        ("-", r#"[{"key":"a","value":"abcd"}]"#.into(), "--format consul"),
+        ("-", r#"{"header":{"revision":1},"kvs":[{"key":"YQ=="}]}"#.into(), "--keys-only"),
+        ("-", "{\"a/b\":1,\n\"a\":{\"b\":2}}".into(), "line 2: the key `a/b` has another value"),
+        ("-", "{\"a\":1,\n}".into(), "line 1: JSON allows no comma"),
+        ("-", "{\"a\":01}".into(), "line 1: expected a value"),
+        ("-", "{\"a\":\"\\é\"}".into(), "invalid escape"),
+        ("-", "{\"a\":".repeat(1_000), "more than 100 levels"),
+        ("-", "a: 1\n---\nb: 2\n".into(), "line 3: a second YAML document"),
+        ("-", "a: 1\nb: !vault x\n".into(), "line 2: the tag `!vault`"),
+        ("-", "a: &a\n  b: *a\n".into(), "line 2: an alias is inside its own anchor"),
+        ("a.yaml", "- ".repeat(1_000), "more than 100 levels"),
+        ("-", "A='1\n2'\nB\n".into(), "line 3: expected NAME=value"),
+        ("-", "A=\"1\nB=\"2\"\n".into(), "line 1: `2\"` follows the closing quote"),
+        ("a.csv", "a,1\nb,2\n".into(), "--no-header"),
+        ("-", "key,value\n\na,1,5\n".into(), "line 3: the row has more than 2 cells"),
+        ("-", "key,value\na,\"1\nb,2\n".into(), "line 2: a quote is not closed"),
+        ("-", "key,value\na,\"1\nb,\"2\"\n".into(), "line 2: text follows a closing quote"),
+        ("-", "key,value\na,\"1\n2\"\nTotal\n".into(), "line 4: the value: its cell is missing"),
+        ("-", "key, value, note\na, \"x,y\"\n".into(), "line 2: remove the space before the quote"),
+        ("-", "key, value\na, \"x\nb, 2\n".into(), "line 2: remove the space before the quote"),
+        ("-", "key,value,\"a\n(b, c)\"\nd,1,x\n".into(), "line 1: the header must fit on one line"),
+        ("-", "key,value,ttl\n".into(), "the column `ttl`"),
+        ("-", "Date: today\nkey,value\n".into(), "--format yaml or --format csv"),
+        ("a.toml", "a = 1\n".into(), "does not read .toml"),
+        ("-", "hello\n".into(), "its format is unknown"),
+    ];
+    for (name, file, expected) in table {
+        let error = pairs(name, &file).unwrap_err();
+        assert!(error.contains(expected), "{file}: {error}");
+    }
+    assert!(pairs("-", b"A=1\nB=caf\xe9\n").unwrap_err().contains("line 2 is not text in UTF-8"));
+}
+
+#[test]
+fn aliases_cannot_fill_the_memory() {
+    let mut bomb = "a0: &a0 [x]\n".to_owned();
+    let mut chain = bomb.clone();
+    for level in 1..200 {
+        let alias = format!("*a{}", level - 1);
+        bomb.push_str(&format!("a{level}: &a{level} [{}]\n", [alias.as_str(); 9].join(",")));
+        chain.push_str(&format!("a{level}: &a{level} [{alias}]\n"));
+    }
+    assert!(pairs("-", bomb).unwrap_err().contains("the aliases expand to more than"));
+    assert!(pairs("-", chain).unwrap_err().contains("more than 100 levels"));
+}
+
+/// Returns up to `parts_max` pieces that mean something in one of the formats.
+fn tricky(random: &mut SeededRandom, parts_max: u64) -> Vec<u8> {
+    let texts = "a,b,A_1,a,b,/,/,/,key,value,KEY,null,no,1.0,-,=,+,@,',\",\\,#, ,\t,\n,\r,;,|,$a,`,:,<<,~,.,..,{,[,é,\0,\
+                 \u{85},\u{feff},\u{2028},---,!,&,*,%,?";
+    let mut pieces: Vec<&[u8]> = texts.split(',').map(str::as_bytes).collect();
+    pieces.extend([&b","[..], b"\xff", b"\xf8"]);
+    let count = random.below(parts_max + 1);
+    (0..count).flat_map(|_| pieces[random.below(pieces.len() as u64) as usize]).copied().collect()
+}
+
+#[test]
+fn what_is_written_is_read_back_exactly_or_refused() {
+    use FileFormat::{Consul, Csv, Env, Etcd, Json, Jsonl, Yaml};
+    let mut random = SeededRandom::new(1);
+    for format in [Jsonl, Json, Yaml, Env, Csv, Consul, Etcd] {
+        let mut written = 0;
+        for round in 0..1_500 {
+            let mut pairs = Vec::new();
+            for index in 0..random.below(4) {
+                let key = match format {
+                    Env if round % 2 == 0 => format!("K{index}").into_bytes(),
+                    _ if round == 1 => ["\"".repeat(2_000), "/k".repeat(500)].concat().into_bytes(),
+                    _ => tricky(&mut random, 4),
+                };
+                pairs.push(Pair::new(0, key, tricky(&mut random, 5)));
+            }
+            pairs.retain(|pair| !pair.key.is_empty());
+            pairs.sort_by(|a, b| a.key.cmp(&b.key));
+            pairs.dedup_by(|a, b| a.key == b.key);
+            let Ok(bytes) = write(format, &pairs, 7) else {
+                assert!(!matches!(format, Jsonl | Csv | Etcd), "{format} holds any bytes: {pairs:?}");
+                continue;
+            };
+            let text = String::from_utf8(bytes.clone()).unwrap();
+            let mut back = match read(Path::new("-"), bytes, None, &Columns::Usual) {
+                Ok((_, content)) => content.pairs,
+                Err(error) => panic!("{format}: {error:#}\n{text}"),
+            };
+            for pair in &mut back {
+                pair.line = 0;
+            }
+            assert_eq!(back, pairs, "{format}:\n{text}");
+            if format == Csv {
+                let cells =
+                    text.split([',', ';', '\t', '\n']).map(|cell| cell.trim_start_matches(['"', ' ']));
+                assert!(cells.filter(|cell| cell.starts_with(['=', '+', '-', '@'])).count() == 0, "{text}");
+            }
+            written += 1;
+        }
+        assert!(written > 500, "{format}: {written}");
+    }
+}
+
+#[test]
+fn no_key_leads_out_of_a_folder() {
+    let check = |keys: &[&'static str]| {
+        folder::check(&keys.iter().map(|key| Pair::new(0, *key, "")).collect::<Vec<_>>())
+    };
+    check(&[".env", "a-b", "a/b/c", "a/d"]).unwrap();
+    for key in ["/etc/x", "../x", "a/../../x", "a/./b", "a//b", "a/", "a\0", ".git/config", "a/.GIT/hooks/x"]
+    {
+        assert!(check(&[key]).is_err(), "{key}");
+    }
+    assert!(check(&["a", "a-b", "a/b"]).unwrap_err().to_string().contains("both a file and the folder"));
+}
+
+#[test]
+fn links_are_followed_only_inside_the_folder() {
+    let outer = tempfile::tempdir().unwrap();
+    let root = outer.path().join("volume");
+    fs::create_dir_all(root.join("..data")).unwrap();
+    fs::write(root.join("..data/a"), "1\r\n").unwrap();
+    fs::write(outer.path().join("other"), "2").unwrap();
+    symlink("..data/a", root.join("a")).unwrap();
+    assert_eq!(folder::read(&root).unwrap().pairs, [Pair::new(0, "a", "1\r\n")]);
+    for (target, expected) in [("../other", "leads out of the folder"), (".", "leads in a circle")] {
+        symlink(target, root.join("link")).unwrap();
+        assert!(folder::read(&root).unwrap_err().to_string().contains(expected), "{target}");
+        fs::remove_file(root.join("link")).unwrap();
+    }
+}

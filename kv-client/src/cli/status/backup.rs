@@ -1,0 +1,70 @@
+//! State of the backups, as the leader reports it.
+
+use std::time::Duration;
+
+use kv_client::api::{BackupStatus, KvPastClient};
+use kv_client::terminal;
+use serde::Serialize;
+
+use crate::cli::context::Context;
+use crate::cli::nodes;
+
+/// Age from which the backups count as behind. The alert `KvBackupStale` has the same limit.
+const AGE_MS_MAX: u64 = 5 * 60 * 1_000;
+
+/// Returns the state of the backups, or `None` if the leader makes none, runs an earlier version, or does not answer.
+pub(super) async fn ask(context: &Context, leader: Option<&str>, timeout: Duration) -> Option<BackupStatus> {
+    let deadline = context.runtime.now() + timeout;
+    let address = nodes::address(&context.client, &context.runtime, leader?, deadline).await.ok()?;
+    KvPastClient::new(context.remote(address)).backup_status().deadline(deadline).once().await.ok()?
+}
+
+/// Returns the notes below the table of nodes.
+pub(super) fn lines(status: &BackupStatus) -> Vec<String> {
+    let age = age(status.age_ms);
+    let state = match status.revision {
+        Some(revision) => format!("revision {revision} can be restored, {age} old"),
+        None if status.is_uploading => format!("none yet after {age}"),
+        None => "the leader has not begun to upload".to_owned(),
+    };
+    let is_behind = status.error.is_some() || status.age_ms >= AGE_MS_MAX;
+    let mut lines = vec![
+        format!("{}backups: {state}", if is_behind { "WARNING: " } else { "" }),
+        format!("  in {}", terminal::field(status.target.as_bytes())),
+    ];
+    if let Some(error) = &status.error {
+        lines.push(format!("  the last attempt failed: {}", terminal::field(error.as_bytes())));
+    }
+    lines
+}
+
+fn age(ms: u64) -> String {
+    match ms / 1_000 {
+        seconds @ 0..120 => format!("{seconds} s"),
+        seconds @ 120..7_200 => format!("{} min", seconds / 60),
+        seconds @ 7_200..172_800 => format!("{} h", seconds / 3_600),
+        seconds => format!("{} days", seconds / 86_400),
+    }
+}
+
+/// JSON of the backups in `status`.
+#[derive(Debug, Serialize)]
+pub(super) struct BackupObject<'a> {
+    target: &'a str,
+    uploading: bool,
+    rev: Option<u64>,
+    age_ms: u64,
+    error: Option<&'a str>,
+}
+
+impl<'a> BackupObject<'a> {
+    pub(super) fn new(status: &'a BackupStatus) -> Self {
+        Self {
+            target: &status.target,
+            uploading: status.is_uploading,
+            rev: status.revision,
+            age_ms: status.age_ms,
+            error: status.error.as_deref(),
+        }
+    }
+}

@@ -1,0 +1,233 @@
+//! The commands `import`, `export` and `revert`, over real UDP on loopback.
+
+use std::collections::BTreeMap;
+use std::fs;
+use std::os::unix::fs::PermissionsExt as _;
+use std::sync::{Arc, Mutex};
+
+use bytes::Bytes;
+use kv_client::api::{
+    BackupStatus, KvError, KvPast, PastKey, PastPage, PastReply, PastRequest, Point, VALUE_SIZE_MAX,
+    kv_past_services, kv_services, kv_store_services,
+};
+use rpc_core::rpc::Ctx;
+use rpc_core::security::Security;
+
+use crate::command::{Real, interrupted};
+use crate::played::Manner;
+
+/// Sets or removes a key in the table, and returns the revision of that.
+fn set(real: &Real, key: &str, value: Option<&[u8]>, lease: Option<u64>) -> String {
+    let mut state = real.table.lock();
+    state.revision += 1;
+    let revision = state.revision;
+    state.keyspace.set(revision, key.to_owned().into(), value.map(Bytes::copy_from_slice), lease);
+    revision.to_string()
+}
+
+fn values(real: &Real) -> BTreeMap<Bytes, Bytes> {
+    let state = real.table.lock();
+    state.keyspace.present.values().map(|item| (item.key.clone(), item.value.clone().unwrap())).collect()
+}
+
+fn lease_of(real: &Real, key: &str) -> Option<u64> {
+    real.table.lock().keyspace.present[key.as_bytes()].lease
+}
+
+fn env_file(count: usize) -> String {
+    (0..count).map(|index| format!("K{index:04}={index}\n")).collect()
+}
+
+#[tokio::test]
+async fn import_writes_only_what_differs() {
+    let real = Real::start_with_history();
+    for key in ["app/a", "app/b", "app/bb", "app/bc", "app/bd"] {
+        set(&real, key, Some(b"1"), None);
+    }
+    let file = "a: 1\nb: 2\nc: {d: 3}\n";
+    let dry = real.run_with(&["import", "--prefix", "app/", "--dry-run"], file).await;
+    dry.says(0, "3 keys (yaml): 1 to create, 1 to change, 1 unchanged");
+    assert_eq!(dry.text(), "change\tapp/b\t2\ncreate\tapp/c/d\t3\n");
+    real.run_with(&["import"], "a=1\nb\n").await.says(2, "nothing was written: stdin: line 2");
+    real.run_with(&["import"], format!("a=1\n{}=2", "k".repeat(5_000))).await.says(8, "line 2");
+    assert_eq!(real.table.calls(1, "commit"), 0);
+
+    let kept = real.run_with(&["import", "--prefix", "app/", "--keep-existing"], file).await;
+    assert!(kept.text().contains("1 created, 1 unchanged, 1 kept"), "{kept:?}");
+    let done = real.run_with(&["import", "--prefix", "app/", "--output", "json"], file).await.json();
+    assert!(done["outcome"] == "committed" && done["committed"] == 1 && done["unchanged"] == 2, "{done}");
+    assert_eq!(real.run(&["get", "app/b"]).await.text(), "2\n");
+}
+
+#[tokio::test]
+async fn export_then_import_gives_the_same_bytes() {
+    let source = Real::start_with_history();
+    set(&source, "app/a/b", Some(b"\xff\0"), None);
+    set(&source, "app/a/c", Some(b"=1+1\r\n"), None);
+    set(&source, "app/d", Some(b""), None);
+    let folder = tempfile::tempdir().unwrap();
+    let path = |name: &str| format!("{}/{name}", folder.path().display());
+    for name in ["keys", "keys.yaml", "keys.csv", "files/"] {
+        source.run(&["export", "app/", "--strip-prefix", "--file", &path(name)]).await.says(0, "");
+        assert_eq!(fs::metadata(path(name)).unwrap().permissions().mode() & 0o077, 0);
+        let copy = Real::start_with_history();
+        copy.run(&["import", &path(name), "--prefix", "app/"]).await.says(0, "");
+        assert_eq!(values(&copy), values(&source), "{name}");
+    }
+    source.run(&["export", "--file", &path("keys.json")]).await.says(2, "the value of `app/a/b` is not text");
+    source.run(&["export", "--format", "env"]).await.says(2, "not the name of a variable");
+    source.run(&["export", "--file", &path("keys")]).await.says(1, "--force replaces it");
+    source.run(&["export", "--file", &path("files")]).await.says(1, "exists already");
+    assert_eq!(fs::read_dir(folder.path()).unwrap().count(), 4);
+}
+
+#[tokio::test]
+async fn the_largest_value_is_imported_and_reverted() {
+    let real = Real::start_with_history();
+    let folder = tempfile::tempdir().unwrap();
+    fs::write(folder.path().join("large"), vec![7; VALUE_SIZE_MAX]).unwrap();
+    real.run(&["import", folder.path().to_str().unwrap()]).await.says(0, "");
+    let revision = real.table.lock().revision.to_string();
+    set(&real, "large", Some(b"x"), None);
+    real.run(&["revert", "", "--to", &revision, "--yes", "-q"]).await.says(0, "");
+    assert_eq!(values(&real)[&b"large"[..]].len(), VALUE_SIZE_MAX);
+}
+
+#[tokio::test]
+async fn no_lease_is_lost_silently() {
+    let source = Real::start_with_history();
+    set(&source, "lock", Some(b"x"), Some(0x1f));
+    set(&source, "plain", Some(b"y"), None);
+    source.run(&["export", "--format", "csv"]).await.says(2, "a lease would be lost (1 key, first `lock`)");
+    let skipped = source.run(&["export", "--format", "csv", "--leased", "skip"]).await;
+    assert_eq!(skipped.text(), "key,value\nplain,y\n");
+    for arguments in [&["export"][..], &["export", "--format", "etcd"], &["list", "--output", "json"]] {
+        let file = source.run(arguments).await.stdout;
+        let copy = Real::start_with_history();
+        copy.run_with(&["import"], &file).await.says(2, "a lease would be lost");
+        copy.run_with(&["import", "--leased", "skip"], &file).await.says(0, "");
+        assert_eq!(copy.table.keys(), ["plain"]);
+        copy.run_with(&["import", "--leased", "permanent"], &file).await.says(0, "");
+        assert_eq!(lease_of(&copy, "lock"), None);
+    }
+    source.run_with(&["import"], "lock=z").await.says(0, "keep it, and end with it");
+    assert_eq!(lease_of(&source, "lock"), Some(0x1f));
+}
+
+#[tokio::test]
+async fn an_import_that_ends_early_tells_each_outcome_and_can_be_repeated() {
+    let folder = tempfile::tempdir().unwrap();
+    let path = folder.path().join(".env");
+    fs::write(&path, env_file(1_200)).unwrap();
+    let path = path.to_str().unwrap();
+    let numbers = "of 1,200 keys, 128 committed, 48 not committed, 1,024 unknown";
+
+    let real = Real::start_with_history();
+    real.table.set(1, Manner::SwallowSecond("commit"));
+    let child = real.begin(&["import", path]);
+    real.until(|table| table.calls(1, "commit") >= 9).await;
+    let ended = interrupted(child, "-INT").await;
+    ended.says(130, numbers);
+    assert_eq!(ended.stderr.matches(" resolve kv1-").count(), 8, "{ended:?}");
+    real.table.heal();
+    assert!(real.run(&["import", path]).await.text().contains("1,072 created, 128 unchanged"));
+
+    let real = Real::start_with_history();
+    real.table.set(1, Manner::SwallowSecond("commit"));
+    real.run(&["import", path, "--timeout", "2s"]).await.says(6, numbers);
+}
+
+#[tokio::test]
+async fn an_interrupted_export_leaves_the_old_file() {
+    let real = Real::start_with_history();
+    real.run_with(&["import"], env_file(5)).await.says(0, "");
+    let folder = tempfile::tempdir().unwrap();
+    let path = folder.path().join("keys");
+    fs::write(&path, "old").unwrap();
+    real.table.lock().calls.clear();
+    real.table.set(1, Manner::SwallowSecond("read"));
+    let child = real.begin(&["export", "--force", "--file", path.to_str().unwrap()]);
+    real.until(|table| table.calls(1, "read") >= 2).await;
+    interrupted(child, "-TERM").await.says(143, "no file was written");
+    assert_eq!(fs::read_to_string(&path).unwrap(), "old");
+    assert_eq!(fs::read_dir(folder.path()).unwrap().count(), 1);
+}
+
+#[tokio::test]
+async fn revert_leaves_leases_and_later_changes_alone() {
+    let real = Real::start_with_history();
+    for key in ["a/changed", "a/deleted", "a/raced", "a/same", "b"] {
+        set(&real, key, Some(b"old"), None);
+    }
+    let good = set(&real, "a/released", Some(b""), Some(1));
+    for key in ["a/changed", "a/created", "a/raced", "b"] {
+        set(&real, key, Some(b"new"), None);
+    }
+    set(&real, "a/deleted", None, None);
+    set(&real, "a/released", None, None);
+    let seen = set(&real, "a/held", Some(b""), Some(2));
+
+    let dry = real.run(&["revert", "a/", "--to", &good, "--dry-run"]).await;
+    dry.says(0, &format!("revert a/ --to {good} --previewed {seen} --yes"));
+    let lines = "change\ta/changed\told\ndelete\ta/created\ncreate\ta/deleted\told\nchange\ta/raced\told\n\
+                 leased\ta/held\nleased\ta/released\n";
+    assert_eq!(dry.text(), lines);
+    let unasked = real.run(&["revert", "a/", "--to", &good]).await;
+    assert_eq!((unasked.code, unasked.text()), (Some(2), lines));
+    real.run(&["revert", "a/", "--to", "1s ago", "--yes"]).await.says(7, "pass a revision");
+    assert_eq!(real.table.calls(1, "commit"), 0);
+
+    set(&real, "a/raced", Some(b"newest"), None);
+    let done = real.run(&["revert", "a/", "--to", &good, "--previewed", &seen, "--yes", "-q"]).await;
+    done.says(4, "3 keys reverted");
+    assert_eq!(done.text(), "conflict\ta/raced\n");
+    assert_eq!(
+        real.run(&["list", "--values"]).await.text(),
+        "a/changed\told\na/deleted\told\na/held\t\na/raced\tnewest\na/same\told\nb\tnew\n"
+    );
+}
+
+/// Node whose backup has the keys `a` and `c` at revision 50.
+struct Backup {
+    is_read: Mutex<bool>,
+}
+
+impl KvPast for Backup {
+    async fn backup_status(&self, _: Ctx) -> Result<Option<BackupStatus>, KvError> {
+        Ok(None)
+    }
+
+    async fn past_keys(&self, _: Ctx, request: PastRequest) -> Result<PastReply, KvError> {
+        if !std::mem::replace(&mut *self.is_read.lock().unwrap(), true) {
+            return Ok(PastReply::Reading);
+        }
+        let (key, next) = match (request.point, &request.from[..]) {
+            (Point::TimeMs(_), b"") => (Some("a"), Some("b")),
+            (Point::Revision(50), b"b") => (None, Some("c")),
+            (Point::Revision(50), b"c") => (Some("c"), None),
+            _ => return Ok(PastReply::Unreachable("the backups begin at revision 50".to_owned())),
+        };
+        let keys = key.map(|key| PastKey { key: key.into(), value: "old".into(), lease: 0 });
+        let keys = keys.into_iter().collect();
+        Ok(PastReply::Page(PastPage {
+            revision: 50,
+            is_from_backup: true,
+            keys,
+            next: next.map(Bytes::from),
+        }))
+    }
+}
+
+#[tokio::test]
+async fn revert_reads_a_backup_at_a_time() {
+    let real = Real::start_serving(Security::insecure(), |table| {
+        let backup = kv_past_services(Arc::new(Backup { is_read: Mutex::new(false) }));
+        kv_services(table.node(1)).merge(kv_store_services(table.node(1))).merge(backup)
+    });
+    set(&real, "b", Some(b"new"), None);
+    set(&real, "c", Some(b"new"), None);
+    let done = real.run(&["revert", "", "--to", "1h ago", "--yes"]).await;
+    done.says(0, "back to revision 50 (from the backup): 1 to create, 1 to change, 1 to delete");
+    assert_eq!(real.run(&["list", "--values"]).await.text(), "a\told\nc\told\n");
+    real.run(&["revert", "", "--to", "7", "--yes"]).await.says(5, "the backups begin at revision 50");
+}

@@ -1,0 +1,113 @@
+//! Backups that make themselves: while a node leads, it uploads the changes every few seconds, and a full snapshot
+//! now and then.
+//!
+//! Nothing here is on the way of a write. The uploader is a reader like a watch: it takes the changes of keys from the
+//! history, and those of leases and users from the node's notes. Both are bounded. If it falls behind them, there is a
+//! *gap*, and it begins again with a full snapshot.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use kv_backup::{Archive, Keep};
+use kv_client::api::BackupStatus;
+use raft_node::Node;
+use raft_node::status::Role;
+use rpc_core::runtime::Runtime;
+
+use self::lookup::Lookups;
+pub(crate) use self::lookup::Question;
+use self::progress::Progress;
+use self::uploader::Uploader;
+use crate::machine::KvMachine;
+
+pub(crate) mod changes;
+mod lookup;
+mod progress;
+mod schedule;
+mod uploader;
+
+pub use self::schedule::Schedule;
+
+/// Backups of one node.
+pub struct Backups {
+    runtime: Runtime,
+    node: Node<KvMachine>,
+    archive: Archive,
+    schedule: Schedule,
+    keep: Keep,
+    progress: Progress,
+    pub(crate) lookups: Lookups,
+}
+
+impl Backups {
+    pub(crate) fn new(
+        runtime: Runtime,
+        node: Node<KvMachine>,
+        archive: Archive,
+        schedule: Schedule,
+        keep: Keep,
+    ) -> Self {
+        // Followers too, so that the next leader continues without a gap.
+        node.keep_notes(NOTES_SIZE_MAX);
+        let progress = Progress::new(runtime.clone());
+        let lookups = Lookups::new(runtime.clone(), archive.clone());
+        Self { runtime, node, archive, schedule, keep, progress, lookups }
+    }
+
+    /// Uploads while the node leads, and reads backups for clients, until the node stops. This compresses, encrypts and
+    /// reads the disk, so a real node gives it a thread of its own.
+    pub fn run(self: Arc<Self>) -> rpc_core::runtime::BoxFuture<()> {
+        Box::pin(async move {
+            tokio::select! {
+                biased;
+                _ = self.node.stopped() => {}
+                () = self.upload_while_leading() => {}
+                () = self.lookups.run() => {}
+            }
+        })
+    }
+
+    /// Returns the state of the backups.
+    pub fn status(&self) -> BackupStatus {
+        let mut status = self.progress.status();
+        status.target = self.archive.to_string();
+        status
+    }
+
+    /// Returns the number of attempts that have failed.
+    pub fn failure_count(&self) -> u64 {
+        self.progress.failure_count()
+    }
+
+    /// Returns the number of bytes that were uploaded.
+    pub fn uploaded_size(&self) -> u64 {
+        self.archive.uploaded_size()
+    }
+
+    async fn upload_while_leading(&self) {
+        let Self { runtime, node, archive, schedule, keep, progress, .. } = self;
+        let uploader = Uploader { runtime, node, archive, schedule: *schedule, keep: *keep, progress };
+        loop {
+            self.wait_until_leading(true).await;
+            progress.set_uploading(true);
+            tokio::select! {
+                biased;
+                () = self.wait_until_leading(false) => {}
+                () = uploader.run() => {}
+            }
+            progress.set_uploading(false);
+        }
+    }
+
+    async fn wait_until_leading(&self, wanted: bool) {
+        // A leader that is cut off keeps its role, but does not know what the others commit.
+        while (self.node.status().role == Role::Leader && self.node.hears_leader()) != wanted {
+            self.runtime.sleep(ROLE_CHECK).await;
+        }
+    }
+}
+
+/// Memory in bytes for the changes of leases and users that are not uploaded yet: those of about 100,000 leases.
+const NOTES_SIZE_MAX: usize = 16 << 20;
+/// Time between two looks at the node's role.
+const ROLE_CHECK: Duration = Duration::from_millis(250);

@@ -1,0 +1,214 @@
+//! Keys of a prefix as a backup has them, for `revert`.
+//!
+//! The node reads the chain and keeps a *window* of the keys in memory, from which it serves pages. It holds one window
+//! at a time, of a bounded size. Keys beyond it need another pass over the chain.
+
+use std::collections::BTreeMap;
+use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use bytes::Bytes;
+use kv_backup::{Archive, Catalogue, Error, Reader, Record, Until, prove};
+use kv_client::api::{PAGE_KEYS_MAX, PAGE_SIZE_FULL, PastKey, PastPage, PastReply, PastRequest, Point};
+use rpc_core::runtime::{Instant, Runtime};
+use tokio::sync::Notify;
+
+/// Request for a page, with what the node knows about it.
+#[derive(Clone, Debug)]
+pub(crate) struct Question {
+    pub(crate) request: PastRequest,
+    pub(crate) cluster: u128,
+    /// Oldest revision in the history.
+    pub(crate) oldest: u64,
+}
+
+pub(crate) struct Lookups {
+    runtime: Runtime,
+    archive: Archive,
+    state: Mutex<State>,
+    changed: Notify,
+}
+
+enum State {
+    Idle,
+    Reading(Question),
+    Read { asked: PastRequest, window: Result<Window, String>, used: Instant },
+}
+
+/// All keys with the prefix from the first one that was asked for, and before `end`.
+#[derive(Default)]
+struct Window {
+    revision: u64,
+    keys: BTreeMap<Bytes, (Bytes, u64)>,
+    size: usize,
+    end: Option<Bytes>,
+}
+
+impl Lookups {
+    pub(super) fn new(runtime: Runtime, archive: Archive) -> Self {
+        Self { runtime, archive, state: Mutex::new(State::Idle), changed: Notify::new() }
+    }
+
+    /// Returns the page if it is ready by `deadline`.
+    pub(crate) async fn page(&self, question: &Question, deadline: Instant) -> PastReply {
+        loop {
+            // Created before the look, so that no later change is missed.
+            let changed = self.changed.notified();
+            if let Some(reply) = self.answer_or_ask(question) {
+                return reply;
+            }
+            if self.runtime.timeout_at(deadline, changed).await.is_err() {
+                return PastReply::Reading;
+            }
+        }
+    }
+
+    fn answer_or_ask(&self, question: &Question) -> Option<PastReply> {
+        let request = &question.request;
+        let mut state = self.lock();
+        match &mut *state {
+            State::Reading(_) => return None,
+            State::Read { asked, window: Err(reason), .. } if asked == request => {
+                let reply = PastReply::Unreachable(reason.clone());
+                *state = State::Idle;
+                return Some(reply);
+            }
+            State::Read { asked, window: Ok(window), used } if window.has(asked, request) => {
+                *used = self.runtime.now();
+                let page = window.page(&request.from);
+                if page.next == window.end {
+                    *state = State::Idle;
+                }
+                return Some(PastReply::Page(page));
+            }
+            // Another client is still reading its pages.
+            State::Read { used, .. } if self.runtime.now() - *used < UNUSED_TIME_MAX => return None,
+            State::Read { .. } | State::Idle => {}
+        }
+        *state = State::Reading(question.clone());
+        self.changed.notify_waiters();
+        None
+    }
+
+    /// Reads the windows that clients ask for, and frees those that they have left.
+    pub(super) async fn run(&self) {
+        loop {
+            let changed = self.changed.notified();
+            let Some(question) = self.question() else {
+                // Either ends the pause.
+                let _ = self.runtime.timeout(UNUSED_TIME_MAX, changed).await;
+                continue;
+            };
+            let window = self.read(&question).await.map_err(|error| error.to_string());
+            *self.lock() = State::Read { asked: question.request, window, used: self.runtime.now() };
+            self.changed.notify_waiters();
+        }
+    }
+
+    fn question(&self) -> Option<Question> {
+        let mut state = self.lock();
+        match &*state {
+            State::Reading(question) => return Some(question.clone()),
+            State::Read { used, .. } if self.runtime.now() - *used >= UNUSED_TIME_MAX => *state = State::Idle,
+            State::Read { .. } | State::Idle => {}
+        }
+        None
+    }
+
+    async fn read(&self, Question { request, cluster, oldest }: &Question) -> Result<Window, Error> {
+        let until = match request.point {
+            Point::Revision(revision) => Until::Revision(revision),
+            Point::TimeMs(time_ms) => Until::TimeMs(time_ms),
+        };
+        let catalogue = Catalogue::load(&self.archive, self.archive.series_of(*cluster).await?).await?;
+        let proof = prove(&self.archive, catalogue, until).await?;
+        let revision = proof.reached.revision;
+        if let Until::TimeMs(time_ms) = until
+            && proof.chain.last().time_ms <= time_ms
+            && revision < *oldest
+        {
+            // The cluster was not quiet after the last upload, so that state may be older than the requested one.
+            return Err(Error::Unreachable(format!(
+                "the backups end at revision {revision}, before that time"
+            )));
+        }
+        let mut window = Window { revision, ..Window::default() };
+        let mut reader = Reader::new(&self.archive, &proof.chain, until)?;
+        let is_wanted = |key: &Bytes| key.starts_with(&request.prefix) && *key >= request.from;
+        while let Some(batch) = reader.next().await? {
+            for record in batch.records {
+                match record {
+                    Record::Key(key) if is_wanted(&key.key) => window.set(&key.key, &key.value, key.lease),
+                    Record::Deleted(key) => window.remove(&key),
+                    _ => {}
+                }
+            }
+        }
+        Ok(window)
+    }
+
+    fn lock(&self) -> MutexGuard<'_, State> {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl Window {
+    /// Returns whether the window, which was read for `asked`, has the page of `request`.
+    fn has(&self, asked: &PastRequest, request: &PastRequest) -> bool {
+        asked.prefix == request.prefix
+            && [asked.point, Point::Revision(self.revision)].contains(&request.point)
+            && asked.from <= request.from
+            && self.end.as_ref().is_none_or(|end| request.from < *end)
+    }
+
+    fn set(&mut self, key: &Bytes, value: &Bytes, lease: u64) {
+        if self.end.as_ref().is_some_and(|end| key >= end) {
+            return;
+        }
+        self.remove(key);
+        self.size += size_of_key(key, value);
+        // The record shares the memory of its whole part.
+        self.keys.insert(Bytes::copy_from_slice(key), (Bytes::copy_from_slice(value), lease));
+        while self.size > WINDOW_SIZE_MAX
+            && let Some((last, (value, _))) = self.keys.pop_last()
+        {
+            self.size -= size_of_key(&last, &value);
+            self.end = Some(last);
+        }
+    }
+
+    fn remove(&mut self, key: &Bytes) {
+        if let Some((value, _)) = self.keys.remove(key) {
+            self.size -= size_of_key(key, &value);
+        }
+    }
+
+    fn page(&self, from: &Bytes) -> PastPage {
+        let mut page = PastPage {
+            revision: self.revision,
+            is_from_backup: true,
+            keys: Vec::new(),
+            next: self.end.clone(),
+        };
+        let mut size = 0;
+        for (key, (value, lease)) in self.keys.range(from.clone()..) {
+            if size >= PAGE_SIZE_FULL || page.keys.len() == PAGE_KEYS_MAX as usize {
+                page.next = Some(key.clone());
+                break;
+            }
+            size += key.len() + value.len();
+            page.keys.push(PastKey { key: key.clone(), value: value.clone(), lease: *lease });
+        }
+        page
+    }
+}
+
+/// Returns the approximate memory in bytes that a key takes in a window.
+fn size_of_key(key: &[u8], value: &[u8]) -> usize {
+    key.len() + value.len() + 128
+}
+
+/// Maximum memory of a window in bytes. It is far above the largest key, so each window makes progress.
+const WINDOW_SIZE_MAX: usize = 32 << 20;
+/// Time after which a window that nobody reads is freed.
+const UNUSED_TIME_MAX: Duration = Duration::from_secs(5);

@@ -1,0 +1,193 @@
+//! Settings of the backups.
+
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::Duration;
+
+use anyhow::{anyhow, bail};
+use kv_backup::{Folder, Keep, Keys, Target};
+use kv_client::period;
+use kv_server::backup::Schedule;
+use rpc_core::driver::key_file;
+use rpc_core::runtime::Runtime;
+use rpc_core::security::{KeySet, SharedKey};
+
+use super::settings::{ConfigError, Settings};
+
+/// Flags that say where the backups are.
+#[derive(Clone, Debug, Default, clap::Args)]
+pub(crate) struct BackupArgs {
+    /// Place of the backups: a folder, or s3://BUCKET/PREFIX (docs/BACKUPS.md)
+    #[arg(long, value_name = "PLACE")]
+    backup_to: Option<String>,
+    /// File with the key that encrypts the backups (see keygen); not the cluster's key
+    #[arg(long, value_name = "FILE")]
+    backup_key_file: Option<String>,
+    /// File with the credentials for S3 [default: the variables AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY]
+    #[arg(long, value_name = "FILE")]
+    backup_credentials_file: Option<String>,
+}
+
+/// Names of the settings in [`BackupArgs`].
+pub(super) const SETTINGS: [&str; 3] = ["backup_to", "backup_key_file", "backup_credentials_file"];
+
+impl BackupArgs {
+    pub(super) fn into_flags(self) -> impl Iterator<Item = (&'static str, Option<String>)> {
+        SETTINGS.into_iter().zip([self.backup_to, self.backup_key_file, self.backup_credentials_file])
+    }
+}
+
+/// Settings of a node that makes backups.
+#[derive(Clone, Debug)]
+pub(crate) struct BackupConfig {
+    pub(crate) place: BackupPlace,
+    pub(crate) schedule: Schedule,
+    pub(crate) keep: Keep,
+}
+
+impl BackupConfig {
+    /// Returns `None` without `backup_to`.
+    pub(super) fn load(
+        settings: &mut Settings,
+        path: impl Fn(&str) -> anyhow::Result<PathBuf>,
+    ) -> Result<Option<Self>, ConfigError> {
+        let default = Schedule::default();
+        let schedule = Schedule {
+            changes: settings.optional("backup_every", interval)?.unwrap_or(default.changes),
+            full: settings.optional("backup_full_every", interval)?.unwrap_or(default.full),
+        };
+        if schedule.changes > CHANGES_INTERVAL_MAX {
+            let problem = "must be 5m at most, because the changes are read from the history";
+            return Err(settings.contradiction("backup_every", problem));
+        }
+        let keep = settings.optional("backup_keep", keep)?.unwrap_or_default();
+        if settings.optional("backup_to", |_| Ok(()))?.is_none() {
+            return Ok(None);
+        }
+        let place = BackupPlace::load(settings, &path)?;
+        let cluster_keys = settings.optional("key_file", |text| read_keys(text, &path))?;
+        if cluster_keys.is_some_and(|keys| keys.iter().any(|key| place.keys.has(&key.id().to_string()))) {
+            let problem =
+                "has the cluster's key, which every client knows: make another one with kv-server keygen";
+            return Err(settings.contradiction("backup_key_file", problem));
+        }
+        Ok(Some(Self { place, schedule, keep }))
+    }
+}
+
+/// Place of the backups, and their keys.
+#[derive(Clone, Debug)]
+pub(crate) struct BackupPlace {
+    address: Address,
+    pub(crate) keys: Keys,
+}
+
+#[derive(Clone)]
+enum Address {
+    Folder(PathBuf),
+    Bucket(Arc<dyn Target>),
+}
+
+impl std::fmt::Debug for Address {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        match self {
+            Self::Folder(folder) => write!(f, "{}", folder.display()),
+            Self::Bucket(bucket) => write!(f, "{bucket}"),
+        }
+    }
+}
+
+impl BackupPlace {
+    pub(super) fn load(
+        settings: &mut Settings,
+        path: impl Fn(&str) -> anyhow::Result<PathBuf>,
+    ) -> Result<Self, ConfigError> {
+        let credentials = settings.optional("backup_credentials_file", &path)?;
+        let text = settings.required("backup_to", |text| Ok(text.trim().to_owned()))?;
+        // These errors do not repeat the address, because a wrong one may contain credentials.
+        let refused = |problem: &str| ConfigError::new("backup_to", problem);
+        let address = match text.split_once("://") {
+            None => Address::Folder(settings.required("backup_to", &path)?),
+            Some(("s3", _)) => {
+                Address::Bucket(bucket(&text, credentials).map_err(|error| refused(&error.to_string()))?)
+            }
+            Some(_) => {
+                return Err(refused("must be the path of a folder, or s3://BUCKET/PREFIX?endpoint=URL"));
+            }
+        };
+        let Some(keys) = settings.optional("backup_key_file", |text| read_keys(text, &path))? else {
+            let problem =
+                "is not set, and backups are always encrypted: name the file of their key (kv-server keygen)";
+            return Err(ConfigError::new("backup_key_file", problem));
+        };
+        Ok(Self { address, keys: Keys::new(&keys) })
+    }
+
+    /// Returns whether the place is a folder that does not exist. A node creates it with its first backup.
+    pub(super) fn is_missing_folder(&self) -> bool {
+        matches!(&self.address, Address::Folder(folder) if !folder.is_dir())
+    }
+
+    /// Returns the target. It is not contacted yet.
+    pub(crate) fn target(&self, runtime: &Runtime) -> Arc<dyn Target> {
+        match &self.address {
+            Address::Folder(folder) => Arc::new(Folder::new(runtime.clone(), folder.clone())),
+            Address::Bucket(bucket) => Arc::clone(bucket),
+        }
+    }
+}
+
+#[cfg(feature = "s3")]
+fn bucket(url: &str, credentials: Option<PathBuf>) -> anyhow::Result<Arc<dyn Target>> {
+    kv_s3::open(url, credentials.as_deref()).map_err(|error| anyhow!("cannot be used: {error}"))
+}
+
+#[cfg(not(feature = "s3"))]
+fn bucket(_: &str, _: Option<PathBuf>) -> anyhow::Result<Arc<dyn Target>> {
+    bail!("needs a program that was built with the feature `s3`")
+}
+
+fn read_keys(
+    text: &str,
+    path: impl Fn(&str) -> anyhow::Result<PathBuf>,
+) -> anyhow::Result<KeySet<SharedKey>> {
+    // The text of this error includes its cause already.
+    key_file::read_as(&path(text)?).map_err(|error| anyhow!("cannot be used: {error}"))
+}
+
+fn interval(text: &str) -> anyhow::Result<Duration> {
+    let seconds = period::parse(text.trim()).filter(|seconds| (1..=INTERVAL_MAX_S).contains(seconds));
+    seconds.map(Duration::from_secs).ok_or_else(|| anyhow!("must be 1s to 30d, as in 10s or 6h"))
+}
+
+/// Parses a list such as `24h,7d,4w`. A kind that is left out is not kept, but the last hour always is.
+fn keep(text: &str) -> anyhow::Result<Keep> {
+    let mut keep = Keep { hours: 1, days: 0, weeks: 0 };
+    for item in text.split(',').map(str::trim) {
+        let count = |unit: char| item.strip_suffix(unit)?.parse::<usize>().ok();
+        match (count('h'), count('d'), count('w')) {
+            (Some(hours @ 1..), ..) => keep.hours = hours,
+            (_, Some(days), _) => keep.days = days,
+            (.., Some(weeks)) => keep.weeks = weeks,
+            _ => bail!("must count hourly (at least 1), daily and weekly backups, as in 24h,7d,4w"),
+        }
+    }
+    Ok(keep)
+}
+
+const CHANGES_INTERVAL_MAX: Duration = Duration::from_secs(300);
+const INTERVAL_MAX_S: u64 = 30 * 24 * 3_600;
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_retention_counts_hours_days_and_weeks() {
+        assert_eq!(keep("24h, 7d,4w").unwrap(), Keep::default());
+        assert_eq!(keep("30d").unwrap(), Keep { hours: 1, days: 30, weeks: 0 });
+        for text in ["", "24", "0h", "1m", "24h;7d", "-1d"] {
+            assert!(keep(text).is_err(), "{text}");
+        }
+    }
+}

@@ -1,0 +1,238 @@
+//! `kv-server restore --until` and `kv-server backup verify`.
+//!
+//! The operator types the same `restore` on each machine. The member with the lowest id gets the data, and knows the
+//! addresses of the others. These only check the backup and their folders: they get the data from that member when they
+//! start, so all members have the same state even if their commands have chosen different moments.
+
+use std::path::Path;
+
+use kv_backup::{Archive, Catalogue, Proof, Reader, Series, Until, choose, prove};
+use kv_client::api::Point;
+use kv_client::calendar::rfc3339;
+use kv_client::point;
+use kv_server::offline;
+use raft_node::disk::real::{NewFolder, OpenError};
+use raft_node::offline::Founded;
+use rpc_core::runtime::Runtime;
+use serde::Serialize;
+
+use super::backup_list::catalogues;
+use super::report::{Format, count, print_json};
+use crate::config::backup::{BackupArgs, BackupPlace};
+use crate::config::settings::ConfigError;
+use crate::config::{FounderArgs, FounderConfig, backup_place};
+use crate::exit::Exit;
+use crate::output::print;
+use crate::runtime::run;
+
+/// Flags that select a state in the backups.
+#[derive(Clone, Debug, clap::Args)]
+pub(crate) struct ChainArgs {
+    /// State in the backups: `latest`, a revision, or a time such as 14:02, 2026-03-01T13:02:00Z or '10m ago'
+    #[arg(long, value_name = "POINT")]
+    until: Option<String>,
+    /// Id of the cluster whose backups are meant, or its beginning, as `backup list` shows it
+    #[arg(long, value_name = "ID")]
+    cluster: Option<String>,
+    #[command(flatten)]
+    place: BackupArgs,
+}
+
+/// Chain that was read without an error.
+struct Verified {
+    archive: Archive,
+    series: Series,
+    until: Until,
+    proof: Proof,
+    warnings: Vec<String>,
+}
+
+#[derive(Serialize)]
+struct VerifiedObject<'a> {
+    cluster: String,
+    rev: u64,
+    time: String,
+    snapshot_rev: u64,
+    snapshot_keys: u64,
+    segments: usize,
+    warnings: &'a [String],
+}
+
+#[derive(Serialize)]
+struct RestoredObject<'a> {
+    data: String,
+    backup: VerifiedObject<'a>,
+    /// These two are `None` for a member that gets its data from the first one.
+    cluster: Option<String>,
+    rev: Option<u64>,
+}
+
+/// Reads all that a restore needs.
+pub(super) fn verify(args: ChainArgs, config: Option<String>, format: Format) -> Result<(), Exit> {
+    let place = backup_place(args.place.clone(), config)?;
+    let verified = run(async |runtime| Verified::find(&runtime, place, &args).await)?;
+    match format {
+        Format::Json => print_json(&verified.object()),
+        Format::Simple => print(&verified.text("can be restored")),
+    }
+}
+
+/// Prepares the data folder of one member of a new cluster.
+pub(super) fn restore(args: ChainArgs, new: FounderArgs, format: Format) -> Result<(), Exit> {
+    let place = backup_place(args.place.clone(), new.config())?;
+    let FounderConfig { founder, others, first_id, data, .. } = FounderConfig::load(new)?;
+    let is_first = founder.id == first_id;
+    NewFolder::check(&data).map_err(Exit::Disk)?;
+    let (verified, founded) = run(async |runtime| {
+        // Verify first: a damaged backup must not leave a new folder behind.
+        let verified = Verified::find(&runtime, place, &args).await?;
+        if !is_first {
+            let unusable = |error| Exit::Disk(OpenError::Unusable { folder: data.clone(), error });
+            std::fs::create_dir_all(&data).map_err(unusable)?;
+            return Ok((verified, None));
+        }
+        let reader =
+            Reader::new(&verified.archive, &verified.proof.chain, verified.until).map_err(unreadable)?;
+        let made = NewFolder::make(&data).map_err(Exit::Disk)?;
+        let restored = offline::restore_backup(&runtime, reader, made.disk(), &founder, &others).await;
+        let founded = restored.map_err(|error| Exit::Start { folder: data.clone(), error })?;
+        made.finish().map_err(Exit::Disk)?;
+        Ok((verified, Some(founded)))
+    })?;
+    match format {
+        Format::Json => print_json(&RestoredObject {
+            data: data.display().to_string(),
+            backup: verified.object(),
+            cluster: founded.map(|founded| format!("{:032x}", founded.cluster)),
+            rev: founded.map(|founded| founded.revision),
+        }),
+        Format::Simple => print(&restored_text(&verified, &data, founded, first_id)),
+    }
+}
+
+fn restored_text(verified: &Verified, data: &Path, founded: Option<Founded>, first_id: u64) -> String {
+    let data = data.display();
+    match founded {
+        Some(Founded { cluster, revision, .. }) => format!(
+            "{}{data}: first member of the new cluster {cluster:032x}; revisions continue above {revision}\n\
+             Start all nodes as usual. The others join by themselves, with empty folders\n",
+            verified.text("is restored"),
+        ),
+        None => format!(
+            "{}{data} stays empty: this node gets the data from node {first_id}\n\
+             Run this command on node {first_id} before that one starts, then start all nodes as usual\n",
+            verified.text("can be restored"),
+        ),
+    }
+}
+
+impl Verified {
+    async fn find(runtime: &Runtime, place: BackupPlace, args: &ChainArgs) -> Result<Self, Exit> {
+        let until = parse_until(args.until.as_deref(), runtime.wall_ms())?;
+        let archive = Archive::new(runtime.clone(), place.target(runtime), place.keys);
+        let all = catalogues(&archive).await?;
+        let has_several = all.len() > 1;
+        let catalogue = select(&archive, all, args.cluster.as_deref(), until)?;
+        let series = catalogue.series;
+        let end_ms = catalogue.pieces().map(|piece| piece.time_ms).max().unwrap_or_default();
+        let proof = prove(&archive, catalogue, until).await.map_err(unreadable)?;
+        let mut warnings: Vec<String> =
+            proof.avoided.iter().map(|problem| format!("{problem}; other pieces take its place")).collect();
+        warnings.extend(doubt_about_time(until, &proof, end_ms));
+        // A revision belongs to one cluster, but a time does not.
+        if has_several && args.cluster.is_none() && !matches!(until, Until::Revision(_)) {
+            warnings.push(format!(
+                "{archive} has backups of several clusters, and this one began last before that moment. If it was \
+                 only a trial, see `kv-server backup list`, and name another with --cluster"
+            ));
+        }
+        Ok(Self { archive, series, until, proof, warnings })
+    }
+
+    fn object(&self) -> VerifiedObject<'_> {
+        let Proof { chain, reached, key_count, .. } = &self.proof;
+        VerifiedObject {
+            cluster: self.series.to_string(),
+            rev: reached.revision,
+            time: rfc3339(reached.time_ms),
+            snapshot_rev: chain.full.end.revision,
+            snapshot_keys: *key_count,
+            segments: chain.segments.len(),
+            warnings: &self.warnings,
+        }
+    }
+
+    fn text(&self, outcome: &str) -> String {
+        let VerifiedObject { cluster, rev, time, snapshot_rev, snapshot_keys, segments, warnings } =
+            self.object();
+        let mut text = format!(
+            "revision {rev} of cluster {cluster}, of {time}, {outcome}: a full snapshot with {} at revision \
+             {snapshot_rev}, and {} of changes\n",
+            count(snapshot_keys, "key"),
+            count(segments as u64, "segment"),
+        );
+        for warning in warnings {
+            text.push_str(&format!("warning: {warning}\n"));
+        }
+        text
+    }
+}
+
+/// Returns a sentence if a state may be older than the requested time. The last piece was uploaded at `end_ms`.
+fn doubt_about_time(until: Until, proof: &Proof, end_ms: u64) -> Option<String> {
+    let Until::TimeMs(time_ms) = until else { return None };
+    if time_ms > end_ms {
+        return Some(format!(
+            "the backups end at {}, before the requested time. Unless the cluster was quiet since, its later \
+             writes are missing",
+            rfc3339(end_ms)
+        ));
+    }
+    // The next snapshot has the same revision, and no segment says what has changed before it.
+    let full_ms = proof.chain.full.time_ms;
+    (proof.chain.segments.is_empty() && full_ms < time_ms).then(|| {
+        format!(
+            "the keys are those of the requested time, but users and leases are those of {}",
+            rfc3339(full_ms)
+        )
+    })
+}
+
+fn parse_until(text: Option<&str>, now_ms: u64) -> Result<Until, ConfigError> {
+    let Some(text) = text.filter(|text| *text != "latest") else { return Ok(Until::Latest) };
+    match point::parse(text, now_ms) {
+        Ok(Point::Revision(revision)) => Ok(Until::Revision(revision)),
+        Ok(Point::TimeMs(time_ms)) => Ok(Until::TimeMs(time_ms)),
+        Err(problem) => Err(ConfigError::new("until", &format!("= `{text}` cannot be used: {problem}"))),
+    }
+}
+
+/// Returns the catalogue of the cluster that is meant.
+fn select(
+    archive: &Archive,
+    mut all: Vec<Catalogue>,
+    id: Option<&str>,
+    until: Until,
+) -> Result<Catalogue, Exit> {
+    if all.is_empty() {
+        return Err(Exit::Backups(format!("{archive} has no backups")));
+    }
+    let names: Vec<String> = all.iter().map(|catalogue| catalogue.series.to_string()).collect();
+    if let Some(id) = id {
+        let is_whole = names.iter().any(|name| name == id);
+        all.retain(|it| {
+            if is_whole { it.series.to_string() == id } else { it.series.to_string().starts_with(id) }
+        });
+    }
+    choose(&all, until).cloned().ok_or_else(|| {
+        Exit::Backups(format!(
+            "it is not clear which cluster is meant: {archive} has backups of {}. See `kv-server backup list`, and \
+             name one with --cluster",
+            names.join(", ")
+        ))
+    })
+}
+
+fn unreadable(error: kv_backup::Error) -> Exit {
+    Exit::Backups(format!("cannot be restored: {error}"))
+}

@@ -1,0 +1,30 @@
+//! Following a source, which is etcd or another cluster of this store, and being one.
+//!
+//! The state is replicated (`machine::follow`), so any leader continues where the last one has stopped. The
+//! parts, each of which uses only earlier ones:
+//! - the source: `cluster` is the client for a cluster of this store and its other end, and `link` chooses a client
+//! - what this node knows of the source (`gauge`), and the `Follow` of a node with its reads (`standby`)
+//! - comparison of keys (`difference`), and an operator's checks (`inspect`)
+//! - the leader's `work`: a `copy`, the `stream` of revisions, `upkeep` of leases and users, and the `switch`
+//! - the task that runs it (`runner`), and an operator's `orders`
+
+pub(crate) mod cluster;
+mod copy;
+mod difference;
+mod gauge;
+mod inspect;
+mod link;
+mod orders;
+mod room;
+mod runner;
+mod standby;
+mod stream;
+mod switch;
+mod upkeep;
+mod work;
+
+pub(crate) use self::inspect::inspect;
+pub use self::link::Outside;
+pub(crate) use self::orders::order;
+pub(crate) use self::runner::start_if_following;
+pub(crate) use self::standby::{Follow, fenced, refusal};

@@ -1,0 +1,68 @@
+//! Comparison of a page of the source's keys with this cluster's.
+
+use std::io;
+
+use bytes::Bytes;
+use kv_port::source::{KeyPage, KeyVersion, PAGE_KEYS_MAX};
+use raft_node::machine::VersionsRead;
+
+use crate::machine::follow::KeyTotals;
+use crate::machine::keys::{self, PLAIN_SIZE_FULL};
+use crate::machine::replay::version_of;
+use crate::machine::{KEY_SIZE_MAX, VALUE_SIZE_MAX};
+
+/// Key that differs.
+pub(super) enum Difference {
+    /// Only the source has it.
+    Missing(KeyVersion),
+    /// The source has this version, and this cluster has another one.
+    Changed(KeyVersion),
+    /// Only this cluster has it.
+    Extra(Bytes),
+}
+
+/// Result for the keys before `next`.
+pub(super) struct Compared {
+    pub(super) differences: Vec<Difference>,
+    /// Keys of the source among them.
+    pub(super) passed: KeyTotals,
+    /// `None` after the last key.
+    pub(super) next: Option<Bytes>,
+}
+
+/// Compares the page that begins at `from` with the keys at `revision`. It ends early if this cluster has many more.
+pub(super) fn compare(
+    rows: &dyn VersionsRead,
+    revision: u64,
+    from: &[u8],
+    page: KeyPage,
+) -> io::Result<Compared> {
+    let (own, own_next) =
+        keys::range(rows, from, page.next.as_deref(), revision, 2 * PAGE_KEYS_MAX, PLAIN_SIZE_FULL)?;
+    let next = own_next.or(page.next);
+    let mut own = own.into_iter().peekable();
+    let mut differences = Vec::new();
+    let mut passed = KeyTotals::default();
+    for theirs in page.keys.into_iter().take_while(|it| next.as_ref().is_none_or(|next| it.key < *next)) {
+        passed.add(&theirs.key);
+        while let Some(extra) = own.next_if(|own| own.key < theirs.key) {
+            differences.push(Difference::Extra(extra.key));
+        }
+        match own.next_if(|own| own.key == theirs.key) {
+            None => differences.push(Difference::Missing(theirs)),
+            Some(own) if own.version == version_of(&theirs) && own.value(rows)? == theirs.value => {}
+            Some(_) => differences.push(Difference::Changed(theirs)),
+        }
+    }
+    differences.extend(own.map(|extra| Difference::Extra(extra.key)));
+    Ok(Compared { differences, passed, next })
+}
+
+/// Returns why this store cannot hold a key, if it cannot.
+pub(super) fn misfit(key: &KeyVersion) -> Option<String> {
+    if !(1..=KEY_SIZE_MAX).contains(&key.key.len()) {
+        return Some(format!("a key has {} bytes, and the limit is {KEY_SIZE_MAX}", key.key.len()));
+    }
+    let size = key.value.len();
+    (size > VALUE_SIZE_MAX).then(|| format!("a value has {size} bytes, and the limit is {VALUE_SIZE_MAX}"))
+}

@@ -1,0 +1,187 @@
+//! An operator's orders: what a node asks the source before it proposes one, and the sentences of refusals.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::future::join_all;
+use kv_client::api::{FollowOrder, FollowPhase, FollowStatus, KvError, SourceConfig, SourceKind};
+use raft_node::offline::revisions_to_skip;
+use raft_node::outcome::Consistency;
+use rpc_core::runtime::Instant;
+
+use super::inspect::{denied, require_other};
+use super::runner::start_if_following;
+use super::standby::Follow;
+use crate::machine::follow::{Command, Objection, Order, Outcome};
+use crate::proposal;
+
+/// Commits an order, and returns the state after it.
+///
+/// # Errors
+/// [`KvError::Denied`] with a sentence if it is refused, and [`KvError::Unknown`] if it may take effect.
+pub(crate) async fn order(
+    follow: &Arc<Follow>,
+    order: FollowOrder,
+    deadline: Instant,
+) -> Result<FollowStatus, KvError> {
+    let replaces = matches!(order, FollowOrder::Start { replace: true, .. });
+    loop {
+        let status = present_status(follow, deadline).await?;
+        let command =
+            Command::Order { seen: status.order_count, order: prepare(follow, &status, &order).await? };
+        match proposal::follow(&follow.node, &command, deadline).await? {
+            Outcome::Done => break,
+            Outcome::Refused(Objection::IsBusy) if follow.runtime.now() + BUSY_TIME_LEFT < deadline => {
+                follow.runtime.sleep(BUSY_PAUSE).await;
+            }
+            Outcome::Refused(objection) => return Err(refused(sentence(objection))),
+            // Another order came first, so this one is checked again.
+            Outcome::Outdated | Outcome::Diverged(_) => {}
+        }
+    }
+    if replaces {
+        // Otherwise a token would still resolve as committed, although its write is given up.
+        follow.node.end_unused_sessions(Duration::ZERO, deadline).await.map_err(|_| KvError::Unknown)?;
+    }
+    let status = present_status(follow, deadline).await.map_err(|_| KvError::Unknown);
+    start_if_following(follow);
+    status
+}
+
+async fn present_status(follow: &Follow, deadline: Instant) -> Result<FollowStatus, KvError> {
+    follow.read_node(Consistency::Linearizable, deadline, |_| Ok(())).await?;
+    follow.status().map_err(|error| KvError::Disk { reason: error.to_string() })
+}
+
+/// Checks what the state machine cannot see.
+async fn prepare(follow: &Follow, status: &FollowStatus, order: &FollowOrder) -> Result<Order, KvError> {
+    let following = status.following.as_ref();
+    Ok(match order {
+        FollowOrder::Start { source, replace } => prepare_start(follow, source, *replace).await?,
+        FollowOrder::Switch => {
+            if following.is_some_and(|it| it.phase == FollowPhase::Following) {
+                let silent =
+                    |error| refused(format!("a switch needs the source, unless it is forced: {error}"));
+                let head = follow.source_head().await.map_err(silent)?;
+                require_small_lag(follow, head.revision).await?;
+            }
+            Order::Switch
+        }
+        FollowOrder::Abort if status.switched.is_some() => {
+            return Err(refused("the switch is finished, and cannot be undone".to_owned()));
+        }
+        FollowOrder::Abort => Order::Abort,
+        FollowOrder::Finish => {
+            match following.filter(|it| it.phase == FollowPhase::Ready) {
+                Some(ready) if ready.kind == SourceKind::Etcd => {
+                    require_stopped(follow, &ready.endpoints).await?
+                }
+                Some(_) => require_fence(follow).await?,
+                None => {}
+            }
+            Order::Finish
+        }
+        FollowOrder::Force => {
+            let mut known = status.revision;
+            if let Some(following) = following {
+                require_stopped(follow, &following.endpoints).await?;
+                known = known.max(following.source_revision);
+            }
+            Order::Force(known - status.revision + revisions_to_skip(known, follow.runtime.wall_ms()))
+        }
+        FollowOrder::Unfence => Order::Unfence,
+    })
+}
+
+async fn prepare_start(follow: &Follow, config: &SourceConfig, replace: bool) -> Result<Order, KvError> {
+    let own_revision = follow.revision();
+    let source = follow.link(config, None).map_err(denied)?;
+    let head = source.head().await.map_err(denied)?;
+    require_other(follow, &head)?;
+    if own_revision > head.revision
+        && follow.relations().switched.is_some_and(|it| it.cluster == head.cluster)
+    {
+        let reason = "this cluster has taken over from that one. To make that one the standby, exchange their addresses";
+        return Err(refused(reason.to_owned()));
+    }
+    let members = source.members().await.map_err(denied)?;
+    let config = Box::new(config.clone());
+    Ok(Order::Start { config, source: head.cluster, revision: head.revision, own_revision, members, replace })
+}
+
+/// Fails if this cluster is far behind. The source's writers would have to wait until it has caught up.
+async fn require_small_lag(follow: &Follow, source_revision: u64) -> Result<(), KvError> {
+    let is_small = || {
+        let following = follow.status().ok().and_then(|status| status.following);
+        following.and_then(|following| following.lag_ms).is_some_and(|lag_ms| lag_ms <= SWITCH_LAG_MS_MAX)
+    };
+    if !is_small() {
+        // A node that has just started knows no lag yet.
+        let _ = follow.runtime.timeout(CATCH_UP_TIME, follow.wait_for_revision(source_revision)).await;
+    }
+    if is_small() {
+        Ok(())
+    } else {
+        Err(refused("this cluster has not caught up with the source".to_owned()))
+    }
+}
+
+/// Fails while a member of the source answers, at one of `endpoints` or at an address that the source has named.
+async fn require_stopped(follow: &Follow, endpoints: &[String]) -> Result<(), KvError> {
+    let (follower, source) = follow.source().map_err(denied)?;
+    let mut addresses = [endpoints, &follower.members].concat();
+    addresses.sort();
+    addresses.dedup();
+    let answers = join_all(addresses.iter().map(|address| source.answers(address))).await;
+    let running: Vec<&str> = addresses
+        .iter()
+        .zip(answers)
+        .filter(|(_, answers)| *answers)
+        .map(|(address, _)| address.as_str())
+        .collect();
+    if running.is_empty() {
+        return Ok(());
+    }
+    Err(refused(format!(
+        "the source still answers at {}. Stop all its members for good first, or a lock could have two holders",
+        running.join(", ")
+    )))
+}
+
+/// Fails if a cluster of this store says that its fence is gone. One that is silent keeps it.
+async fn require_fence(follow: &Follow) -> Result<(), KvError> {
+    let (_, source) = follow.source().map_err(denied)?;
+    if source.is_fenced().await == Ok(false) {
+        return Err(refused(sentence(Objection::NotReady)));
+    }
+    Ok(())
+}
+
+fn sentence(objection: Objection) -> String {
+    match objection {
+        Objection::HasData => "this cluster has keys, leases or users that the source may not have; --replace gives them up",
+        Objection::IsAhead => {
+            "this cluster's revision is above the source's, and revisions never go back. Unless the two are exchanged by mistake, follow with a new, empty cluster"
+        }
+        Objection::IsBusy => "this cluster is installing a copy, or converting its keys: try again in a moment",
+        Objection::IsSwitching => "a switch has begun: finish it, or end it with `follow switch --abort`",
+        Objection::NotFollowing => "this cluster has no source: `follow start` gives it one",
+        Objection::NoCopy => "this cluster is still copying the source",
+        Objection::IsHalted => "following has halted: `follow status` says why",
+        Objection::NotReady => "the source is not fenced and verified: type `follow switch` while it runs",
+        Objection::IsStandby => "this cluster is a standby",
+    }
+    .to_owned()
+}
+
+fn refused(reason: String) -> KvError {
+    KvError::Denied { reason }
+}
+
+/// Time between two attempts while the cluster is busy, and the time that must be left for another one.
+const BUSY_PAUSE: Duration = Duration::from_millis(500);
+const BUSY_TIME_LEFT: Duration = Duration::from_secs(3);
+/// Lag above which a switch does not begin.
+const SWITCH_LAG_MS_MAX: u64 = 10_000;
+/// Time for which the order of a switch waits for the source's revision.
+const CATCH_UP_TIME: Duration = Duration::from_secs(2);

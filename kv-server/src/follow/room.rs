@@ -1,0 +1,23 @@
+//! Estimate of the memory that a copy of the source needs.
+
+use super::standby::Follow;
+use crate::machine::follow::KeyTotals;
+
+/// Returns about the size in bytes of the index of these keys.
+pub(super) fn index_size(keys: KeyTotals) -> u64 {
+    keys.size + keys.count * INDEX_SIZE_PER_KEY
+}
+
+/// Returns a sentence if this node has too little memory for these keys.
+pub(super) fn lack_of_memory(follow: &Follow, keys: KeyTotals) -> Option<String> {
+    let needed = index_size(keys);
+    let max = follow.index_limit.size_max().filter(|max| needed > *max as u64)?;
+    Some(format!(
+        "the keys need about {} MiB of memory, and this node has {} MiB for them: start the nodes with more --memory",
+        needed.div_ceil(1 << 20),
+        max >> 20
+    ))
+}
+
+/// Approximate memory in bytes that the index needs for a key besides its name.
+const INDEX_SIZE_PER_KEY: u64 = 110;

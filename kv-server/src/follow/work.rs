@@ -1,0 +1,158 @@
+//! One attempt of a leader to carry out the orders. It ends with its first failure, and the next one claims a new epoch.
+
+use std::io;
+use std::sync::Arc;
+use std::time::Duration;
+
+use kv_client::api::KvError;
+use kv_port::source::{Head, KeyVersion, Record, Source, SourceError};
+
+use super::difference::misfit;
+use super::standby::Follow;
+use crate::machine::follow::{Command, Follower, Outcome, Step};
+use crate::proposal;
+
+/// Node, source and epoch of an attempt.
+pub(super) struct Work<'a> {
+    pub(super) follow: &'a Follow,
+    pub(super) source: Arc<dyn Source>,
+    pub(super) epoch: u64,
+}
+
+/// Reason why an attempt ends.
+#[derive(Debug)]
+pub(super) enum Stop {
+    /// An order or another leader has begun a later epoch, or the work must begin again for another reason.
+    Superseded,
+    /// This cluster has not committed a step, or its disk failed.
+    Own(KvError),
+    /// With [`SourceError::Compacted`], only a new copy helps.
+    Source(SourceError),
+    /// The source has a key that this store cannot hold.
+    Misfit(String),
+    /// The source has more keys than fit into this node's memory.
+    NoMemory(String),
+    /// The source has another history than the one that was copied.
+    Diverged(String),
+}
+
+impl From<SourceError> for Stop {
+    fn from(error: SourceError) -> Self {
+        Self::Source(error)
+    }
+}
+
+impl From<io::Error> for Stop {
+    fn from(error: io::Error) -> Self {
+        Self::Own(KvError::Disk { reason: error.to_string() })
+    }
+}
+
+impl Work<'_> {
+    /// Commits a step.
+    pub(super) async fn step(&self, step: Step) -> Result<(), Stop> {
+        let deadline = self.follow.runtime.now() + STEP_TIMEOUT;
+        let command = Command::Step { epoch: self.epoch, step };
+        match proposal::follow(&self.follow.node, &command, deadline).await.map_err(Stop::Own)? {
+            Outcome::Done => Ok(()),
+            Outcome::Diverged(revision) => {
+                Err(Stop::Diverged(format!("the source's revision {revision} does not follow from the copy")))
+            }
+            Outcome::Outdated | Outcome::Refused(_) => Err(Stop::Superseded),
+        }
+    }
+
+    /// Notes that the last attempt's failure is over.
+    pub(super) fn note_progress(&self) {
+        self.follow.set_work_error(None);
+    }
+
+    /// Returns the state of the follower.
+    pub(super) fn follower(&self) -> Result<Follower, Stop> {
+        self.follow.follower().ok_or(Stop::Superseded)
+    }
+
+    /// Returns the present state of the source, which must have all that this node has.
+    pub(super) async fn head(&self) -> Result<Head, Stop> {
+        let own = self.follow.revision();
+        let head = self.follow.source_head().await?;
+        if head.revision < own {
+            return Err(Stop::Diverged(format!(
+                "the source's revision has fallen from {own} to {}",
+                head.revision
+            )));
+        }
+        Ok(head)
+    }
+
+    /// Waits while this node has no memory for more keys. The source has its own limit, which may be higher.
+    pub(super) async fn wait_for_memory(&self) {
+        let Follow { runtime, node, index_limit, .. } = self.follow;
+        while let Some(max) = index_limit.exceeded(node) {
+            self.follow.set_work_error(Some(format!(
+                "the keys take more than the {} MiB of memory that this node has for them: restart the nodes with more \
+                 --memory",
+                max >> 20
+            )));
+            runtime.sleep(MEMORY_CHECK_INTERVAL).await;
+        }
+    }
+
+    /// Checks that this store can hold a key. If it cannot, but the source has a smaller one by now or none, a copy of
+    /// the source's present state gets past it.
+    pub(super) async fn check_fit(&self, key: &KeyVersion) -> Result<(), Stop> {
+        if misfit(key).is_none() {
+            return Ok(());
+        }
+        let present = self.source.keys(self.head().await?.revision, key.key.clone()).await?;
+        Err(present.keys.iter().find_map(misfit).map_or(Stop::Source(SourceError::Compacted), Stop::Misfit))
+    }
+}
+
+/// Encoded records for one step.
+#[derive(Default)]
+pub(super) struct Chunk {
+    bytes: Vec<u8>,
+    count: usize,
+}
+
+impl Chunk {
+    /// Returns whether records with this count and size belong into the next step. An empty one takes any record.
+    pub(super) fn is_too_full_for(&self, count: usize, size: usize) -> bool {
+        self.count > 0 && (self.count + count > CHUNK_COUNT_MAX || self.bytes.len() + size > CHUNK_SIZE_MAX)
+    }
+
+    pub(super) fn add(&mut self, record: &Record) {
+        record.encode(&mut self.bytes);
+        self.count += 1;
+    }
+
+    pub(super) fn is_empty(&self) -> bool {
+        self.count == 0
+    }
+
+    /// Returns the records, and leaves it empty.
+    pub(super) fn take(&mut self) -> bytes::Bytes {
+        std::mem::take(self).bytes.into()
+    }
+}
+
+/// Returns about the size in bytes of an encoded record.
+pub(super) fn size_of(record: &Record) -> usize {
+    RECORD_OVERHEAD
+        + match record {
+            Record::Key(key) => key.key.len() + key.value.len(),
+            Record::Deleted(key) => key.len(),
+            _ => 0,
+        }
+}
+
+/// Maximum number of records in a step. Applying them takes some milliseconds.
+pub(super) const CHUNK_COUNT_MAX: usize = 2_048;
+/// Maximum size in bytes of the records in a step, unless it has only one.
+pub(super) const CHUNK_SIZE_MAX: usize = 512 * 1024;
+/// Upper bound of the size in bytes of a record besides its key and value.
+const RECORD_OVERHEAD: usize = 48;
+const STEP_TIMEOUT: Duration = Duration::from_secs(10);
+/// Time between two looks at an index that is full. It shrinks when the history does.
+const MEMORY_CHECK_INTERVAL: Duration = Duration::from_secs(1);

@@ -1,0 +1,238 @@
+//! A cluster that follows a source, or is fenced for its follower. Since format level 7.
+//!
+//! ```text
+//! 0x0e | 0                 | 1 | relations (CBOR) |
+//! 0x0e | 1                 | 1 | source, with its secrets (CBOR) |
+//! 0x0e | 2 | number u64    | 1 | part of the pile (CBOR) |
+//! ```
+//! An operator gives *orders* (`orders`), and the leader carries them out in *steps* (`steps`). What is too large for
+//! one entry, but must appear at once, is first written to the `pile`: a large revision, or a new copy.
+//!
+//! Bits of the machine's mark repeat what requests must know, so that they need no row.
+
+mod command;
+mod orders;
+mod pile;
+mod revisions;
+mod steps;
+
+use std::io;
+
+use bytes::Bytes;
+use kv_client::api::{FollowPhase, SourceConfig, Standby, Switched};
+use raft_node::machine::{CopiedRows, Moment, VersionedRows, VersionsRead};
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
+
+pub(crate) use self::command::{Command, KeyTotals, Objection, Order, Outcome, Part, Step};
+pub(crate) use self::pile::{NewCopy, Pile};
+use super::{CLASS_FOLLOW, FORMAT, decode, encode_as};
+
+/// Row with the relations of a cluster to other clusters.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Relations {
+    #[serde(rename = "o")]
+    pub(crate) order_count: u64,
+    /// Number that each order and each [`Step::Claim`] raises. Steps of an earlier epoch have no effect, so the work of
+    /// two leaders never mixes.
+    #[serde(rename = "e")]
+    pub(crate) epoch: u64,
+    #[serde(rename = "f")]
+    pub(crate) follower: Option<Follower>,
+    #[serde(rename = "s")]
+    pub(crate) switched: Option<Switched>,
+    /// Id of the follower for which this cluster is fenced.
+    #[serde(rename = "z")]
+    pub(crate) fenced_for: Option<u128>,
+    /// Ids of the last followers that have raised or lifted a fence, each with the epoch of its last attempt.
+    #[serde(rename = "a")]
+    fence_epochs: Vec<(u128, u64)>,
+    #[serde(rename = "p")]
+    pub(crate) pile: Pile,
+    /// Number of copies that have replaced the keys.
+    #[serde(rename = "c")]
+    copy_count: u64,
+    /// Users were copied that may have changed behind the fence of etcd. Only another source ends this.
+    #[serde(rename = "u")]
+    pub(crate) has_unchecked_access: bool,
+}
+
+/// State of a cluster that follows.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Follower {
+    /// Id of the source's cluster.
+    #[serde(rename = "s")]
+    pub(crate) source: u128,
+    #[serde(rename = "p")]
+    pub(crate) phase: FollowPhase,
+    /// The keys are those of the source at one revision, which is at least `least_revision`.
+    #[serde(rename = "c")]
+    pub(crate) has_copy: bool,
+    /// Revision of the source when following began. A first copy is older, and must not be taken for the source's state.
+    #[serde(rename = "l")]
+    least_revision: u64,
+    /// The source's changes cannot be applied to the keys.
+    #[serde(rename = "n")]
+    pub(crate) needs_copy: bool,
+    /// It has halted, because the source has another history.
+    #[serde(rename = "d")]
+    is_diverged: bool,
+    #[serde(rename = "f")]
+    pub(crate) fence: Fence,
+    /// Addresses of the source's members.
+    #[serde(rename = "m")]
+    pub(crate) members: Vec<String>,
+    /// Version of the source's users and roles that the rows have; `None` if it is not known.
+    #[serde(rename = "a")]
+    pub(crate) access_version: Option<u64>,
+    /// Highest number of a log entry that the source is known to have.
+    #[serde(rename = "e")]
+    source_entry: u64,
+}
+
+/// Fence at the source, as far as its follower knows.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) enum Fence {
+    Never,
+    MaybeRaised,
+    Lifted,
+}
+
+impl Relations {
+    /// Returns the row.
+    ///
+    /// # Errors
+    /// Fails if the disk fails or the row is damaged.
+    pub(crate) fn read(rows: &dyn VersionsRead) -> io::Result<Self> {
+        Ok(read(rows, RELATIONS_KEY)?.unwrap_or_default())
+    }
+
+    /// Returns the id of the cluster whose revisions and leases this one continues.
+    pub(crate) fn predecessor(&self) -> Option<u128> {
+        let source = self.follower.as_ref().map(|follower| follower.source);
+        source.or_else(|| self.switched.as_ref().map(|switched| switched.cluster))
+    }
+
+    /// Notes whether the keys have become a copy that may be served.
+    fn note_revision(&mut self, newest: u64) {
+        if let Some(follower) = &mut self.follower {
+            follower.has_copy |= !follower.needs_copy && newest >= follower.least_revision;
+        }
+    }
+
+    fn write(&self, rows: &mut dyn VersionedRows) -> io::Result<()> {
+        let bits = [
+            (FOLLOWS, self.follower.is_some()),
+            (FENCED, self.fenced_for.is_some()),
+            (NO_COPY, self.follower.as_ref().is_some_and(|follower| !follower.has_copy)),
+            (HAS_WORK, self.pile.has_work()),
+        ];
+        let set = |mark, (bit, is_set): (u8, bool)| if is_set { mark | bit } else { mark & !bit };
+        rows.set_mark(bits.into_iter().fold(rows.mark(), set));
+        write(rows, RELATIONS_KEY, self)
+    }
+}
+
+/// Returns the reason why the cluster takes no writes of clients and ends no leases, if there is one.
+pub(crate) fn standby(rows: &dyn VersionsRead) -> Option<Standby> {
+    if rows.mark() & FOLLOWS != 0 {
+        Some(Standby::Follows)
+    } else {
+        (rows.mark() & FENCED != 0).then_some(Standby::Fenced)
+    }
+}
+
+/// Returns whether the keys may be read. They may not before a follower's first copy, and while it installs one.
+pub(crate) fn is_whole(rows: &dyn VersionsRead) -> bool {
+    rows.mark() & NO_COPY == 0
+}
+
+/// Returns `None` unless the keys are [whole](is_whole), and else a number that changes when a copy replaces them.
+///
+/// # Errors
+/// As [`Relations::read`].
+pub(crate) fn whole_copy(rows: &dyn VersionsRead) -> io::Result<Option<u64>> {
+    Ok(Some(Relations::read(rows)?.copy_count).filter(|_| is_whole(rows)))
+}
+
+/// Returns the source that the cluster follows.
+///
+/// # Errors
+/// As [`Relations::read`].
+pub(crate) fn source(rows: &dyn VersionsRead) -> io::Result<Option<SourceConfig>> {
+    read(rows, SOURCE_KEY)
+}
+
+/// Performs a command.
+pub(super) fn perform(
+    rows: &mut dyn VersionedRows,
+    moment: &Moment,
+    command: Command,
+) -> io::Result<Outcome> {
+    let before = Relations::read(rows)?;
+    let mut relations = before.clone();
+    let outcome = match command {
+        Command::Order { seen, order } if seen == relations.order_count => {
+            orders::perform(rows, moment, &mut relations, order)?
+        }
+        Command::Step { epoch, step } if epoch == relations.epoch => {
+            steps::perform(rows, moment, &mut relations, step)?
+        }
+        Command::Order { .. } | Command::Step { .. } => Outcome::Outdated,
+        Command::Fence { follower, epoch, is_raised } => {
+            orders::set_fence(rows, &mut relations, follower, epoch, is_raised)?
+        }
+    };
+    relations.note_revision(rows.span().newest);
+    if relations != before {
+        relations.write(rows)?;
+    }
+    Ok(outcome)
+}
+
+/// Returns whether [`tick`] has work.
+pub(super) fn has_work(rows: &dyn VersionsRead) -> bool {
+    rows.mark() & HAS_WORK != 0
+}
+
+/// Installs a part of a new copy, or removes parts that are no longer needed. Returns the amount of work.
+pub(super) fn tick(rows: &mut dyn VersionedRows, moment: &Moment) -> io::Result<u64> {
+    if !has_work(rows) {
+        return Ok(0);
+    }
+    let mut relations = Relations::read(rows)?;
+    pile::tick(rows, moment, &mut relations)?;
+    relations.note_revision(rows.span().newest);
+    relations.write(rows)?;
+    Ok(1)
+}
+
+fn copied(rows: &mut dyn VersionedRows) -> io::Result<&mut dyn CopiedRows> {
+    rows.copied().ok_or_else(|| io::Error::other("these rows cannot be a copy"))
+}
+
+fn read<T: DeserializeOwned>(rows: &dyn VersionsRead, key: &[u8]) -> io::Result<Option<T>> {
+    rows.get(key)?.map(|row| decode(&row).ok_or_else(damaged)).transpose()
+}
+
+fn write(rows: &mut dyn VersionedRows, key: &[u8], value: &impl Serialize) -> io::Result<()> {
+    let row: Bytes = encode_as(FORMAT, value, 0).map_err(io::Error::other)?;
+    rows.put(key, row)
+}
+
+fn damaged() -> io::Error {
+    io::Error::new(io::ErrorKind::InvalidData, "a row about following is damaged")
+}
+
+const RELATIONS_KEY: &[u8] = &[CLASS_FOLLOW, 0];
+const SOURCE_KEY: &[u8] = &[CLASS_FOLLOW, 1];
+/// Bit of the mark of a cluster that follows.
+const FOLLOWS: u8 = 4;
+/// Bit of the mark of a cluster that is fenced.
+const FENCED: u8 = 8;
+/// Bit of the mark of a follower without a whole copy.
+const NO_COPY: u8 = 16;
+/// Bit of the mark while the pile needs ticks.
+const HAS_WORK: u8 = 32;
+/// Time to live of a lease that a key has named, until the source has told the real one. A lease of etcd has whole seconds.
+pub(crate) const UNKNOWN_TTL_MS: u64 = 60_001;

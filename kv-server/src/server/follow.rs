@@ -1,0 +1,22 @@
+//! A node's means to follow a source.
+
+use std::sync::Arc;
+
+use kv_client::api::FollowStatus;
+
+use super::Server;
+use crate::follow::Outside;
+
+impl Server {
+    /// Lets the node follow etcd, and clusters with another key. Call this before anything is awaited after the start.
+    #[doc(hidden)]
+    pub fn reach_sources(&self, outside: Arc<dyn Outside>) {
+        self.follow.reach(outside);
+    }
+
+    /// Returns the cluster's relations to other clusters, as this node knows them; `None` if the disk fails.
+    #[doc(hidden)]
+    pub fn follow_status(&self) -> Option<FollowStatus> {
+        self.follow.status().ok()
+    }
+}
