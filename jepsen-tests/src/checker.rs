@@ -5,11 +5,13 @@
 //! [`witness`] takes the order from the revisions, which is fast, and detects wrong revisions.
 //! The checkers depend on [`History`] only, not on its source.
 
+pub mod copies;
 pub mod effects;
 pub mod etcd;
 pub mod fencing;
 pub mod leasing;
 pub mod linearizability;
+pub mod loss;
 pub mod model;
 #[cfg(test)]
 mod notation;

@@ -15,4 +15,5 @@ pub mod power;
 pub mod report;
 pub mod runner;
 pub mod simulation;
+pub mod switch;
 pub mod workload;

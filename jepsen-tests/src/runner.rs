@@ -319,7 +319,7 @@ async fn violations<C: Cluster>(cluster: &C, recorder: &Recorder, plan: &Plan) -
         drift_percent: plan.drift_percent(),
     });
     let forgets = plan.kinds().contains(&FaultKind::DiskFull) || cluster.has_small_history();
-    let circumstances = Circumstances { delays, forgets };
+    let circumstances = Circumstances { delays, forgets, copies: None };
     [recorder.contradictions(&circumstances), cluster.violations().await].concat()
 }
 
@@ -456,7 +456,7 @@ fn last_said(node: u64, said: &Result<Status, String>) -> String {
 
 impl Recorder {
     /// Returns the keys written in the history so far, ascending.
-    fn keys(&self) -> Vec<String> {
+    pub(crate) fn keys(&self) -> Vec<String> {
         let mut keys = self.with_history(|history| {
             let written =
                 history.operations.iter().filter(|operation| !matches!(operation.action, Action::Get { .. }));

@@ -15,6 +15,7 @@ use crate::cluster::sim::{self, Format, NodeOptions, SimCluster};
 use crate::history::History;
 use crate::plan::{FaultKind, Plan};
 use crate::runner::{self, Conclusion, Coverage, Run, RunOptions};
+use crate::switch;
 use crate::workload::{Recorder, Workload};
 
 /// Duration of the faults of one seed, in virtual time.
@@ -65,6 +66,11 @@ impl Simulation {
         Self { seed, nodes, kinds, workload, lease_reads: false, plan, entropy }
     }
 
+    /// Returns whether one cluster takes over from another one. Such a simulation has its own nodes and faults.
+    pub fn has_two_clusters(&self) -> bool {
+        self.workload == Some(Workload::Switch)
+    }
+
     /// Returns the number of nodes, and the plan.
     pub fn draw(&self) -> (u64, Plan) {
         let mut random = sim::world(self.seed).1;
@@ -72,6 +78,10 @@ impl Simulation {
     }
 
     fn draw_from(&self, random: &mut SeededRandom) -> (u64, Plan) {
+        if self.has_two_clusters() {
+            // The faults depend on the operator's progress, so they have no plan.
+            return (2 * switch::SITE_NODES, Plan { steps: Vec::new(), duration: Duration::ZERO });
+        }
         let drawn = match random.below(20) {
             0..14 => 3,
             14..19 => 5,
@@ -126,6 +136,9 @@ impl Simulation {
         let recorder = Recorder::new(world.observer(), "");
         let (planned, recording) = (plan.clone(), recorder.clone());
         let played = panic::catch_unwind(AssertUnwindSafe(|| {
+            if self.has_two_clusters() {
+                return switch::run(&world, self.seed, self.lease_reads, random, recording);
+            }
             let new_disk = if has_journal(self.seed) { SimDisk::with_journal } else { SimDisk::new };
             let cluster = SimCluster::start_on(&world, nodes, self.node_options(), new_disk);
             let run = runner::run(cluster.clone(), planned, options, random, recording, |_| {});

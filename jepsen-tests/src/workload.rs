@@ -14,6 +14,7 @@ mod recorder;
 mod register;
 mod resolve;
 mod stale;
+pub(crate) mod switch;
 mod transfer;
 mod users;
 mod watch;
@@ -69,11 +70,13 @@ pub enum Workload {
     Users,
     /// Uses etcd's API at the gRPC ports: transactions, leases and watches. Every answer must be that of a model of etcd.
     Grpc,
+    /// Works on two clusters while one follows the other and takes over. Only a simulation has them ([`crate::switch`]).
+    Switch,
 }
 
 impl Workload {
     /// All workloads, with their names.
-    pub const ALL: [(Self, &'static str); 16] = [
+    pub const ALL: [(Self, &'static str); 17] = [
         (Self::Register, "register"),
         (Self::Large, "large"),
         (Self::Recreate, "recreate"),
@@ -90,6 +93,7 @@ impl Workload {
         (Self::Transfer, "transfer"),
         (Self::Users, "users"),
         (Self::Grpc, "grpc"),
+        (Self::Switch, "switch"),
     ];
 
     /// Returns whether the workload has checkers of its own, so that most of its operations are not in the
@@ -103,10 +107,15 @@ impl Workload {
         self == Self::Grpc
     }
 
+    /// Returns whether a seed may choose the workload.
+    fn is_drawn(self) -> bool {
+        !self.needs_ports() && self != Self::Switch
+    }
+
     /// Draws the workloads of `clients` clients. Of six, three are `Register`, and one has checkers of its
     /// own.
     pub fn draw(clients: u64, random: &mut SeededRandom) -> Vec<Self> {
-        let others = Self::ALL.iter().skip(1).map(|(workload, _)| *workload).filter(|it| !it.needs_ports());
+        let others = Self::ALL.iter().skip(1).map(|(workload, _)| *workload).filter(|it| it.is_drawn());
         let (mut apart, mut others): (Vec<Self>, Vec<Self>) =
             others.partition(|workload| workload.is_apart());
         random.shuffle(&mut others);
@@ -210,6 +219,7 @@ impl Worker {
             Workload::Transfer => transfer::run(self).await,
             Workload::Users => users::run(self).await,
             Workload::Grpc => grpc::run(self).await,
+            Workload::Switch => switch::run(self).await,
         }
     }
 
@@ -270,7 +280,7 @@ mod tests {
             assert_eq!(drawn.iter().filter(|workload| **workload == Workload::Register).count(), 3);
             seen.extend(drawn);
         }
-        assert_eq!(seen.len(), Workload::ALL.iter().filter(|(workload, _)| !workload.needs_ports()).count());
+        assert_eq!(seen.len(), Workload::ALL.iter().filter(|(workload, _)| workload.is_drawn()).count());
     }
 
     #[test]

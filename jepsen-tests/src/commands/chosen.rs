@@ -38,6 +38,13 @@ impl Chosen {
         }
     }
 
+    /// Returns the reason why these options cannot be combined, if there is one.
+    pub(crate) fn conflict(&self) -> Option<&'static str> {
+        let is_fixed = self.nodes.is_some() || !self.faults.is_empty();
+        (self.workload == Some(Workload::Switch) && is_fixed)
+            .then_some("the workload `switch` cannot be combined with --nodes or --faults")
+    }
+
     /// Returns the same options as arguments of a command.
     pub(crate) fn words(&self) -> Vec<String> {
         let mut words = Vec::new();

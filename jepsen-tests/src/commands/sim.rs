@@ -10,6 +10,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::mpsc;
 use std::time::{Duration, Instant};
 
+use jepsen_tests::history::History;
 use jepsen_tests::plan::FaultKind;
 use jepsen_tests::simulation::{self, Regression, Simulated, Simulation, Sink};
 
@@ -83,6 +84,9 @@ impl Args {
 }
 
 pub(crate) fn run(args: &Args) -> Exit {
+    if let Some(why) = args.chosen.conflict() {
+        return Exit::Usage.because(why);
+    }
     if args.compare {
         return compare(args);
     }
@@ -188,7 +192,11 @@ fn one(simulation: &Simulation, args: &Args, replay: &str) -> Exit {
     if args.trace {
         eprintln!("{summary}");
     } else {
-        println!("{}", simulated.plan);
+        if simulation.has_two_clusters() {
+            print_events(simulated.history());
+        } else {
+            println!("{}", simulated.plan);
+        }
         println!("{summary}");
         if let Ok(run) = &simulated.run {
             let recovery = match run.recovery {
@@ -212,6 +220,17 @@ fn one(simulation: &Simulation, args: &Args, replay: &str) -> Exit {
         exit = exit.max(keep(out, simulation, &simulated, replay));
     }
     exit
+}
+
+/// Prints the faults and the operator's steps of a simulation without a plan.
+fn print_events(history: &History) {
+    let seconds = |ns: u64| Duration::from_nanos(ns).as_secs_f64();
+    for event in &history.nemeses {
+        let end =
+            event.ret.filter(|ret| *ret > event.call).map(|ret| format!(" until {:.3} s", seconds(ret)));
+        let details = event.value.as_deref().unwrap_or_default();
+        println!("{:>8.3} s  {}: {details}{}", seconds(event.call), event.f, end.unwrap_or_default());
+    }
 }
 
 /// Writes the files of a seed into a folder, as `run` does.

@@ -10,9 +10,12 @@ use kv_client::api::{Consistency, Expect, KeyRange, RangeRequest, Resolved, Txn}
 use kv_client::{Client, Outcome, Reason, Token};
 use rpc_core::runtime::{Instant, Runtime};
 
+use super::switch::UserChange;
+use crate::checker::copies::{self, Expectations};
 use crate::checker::etcd::{self, Observations};
 use crate::checker::fencing::{self, Guarded, Hold};
 use crate::checker::leasing::{self, Delays, Leased};
+use crate::checker::loss::Loss;
 use crate::checker::past::{self, Past};
 use crate::checker::rights::{self, Denied};
 use crate::checker::staleness::StaleRead;
@@ -61,6 +64,10 @@ pub(super) struct Observed {
     pub user_writes: Vec<u64>,
     /// Requests and watches at the gRPC ports.
     pub etcd: Observations,
+    /// States and changes of two clusters.
+    pub copies: copies::Observations,
+    /// Changes of users during a switch.
+    pub user_changes: Vec<UserChange>,
 }
 
 /// Circumstances of a run that the checkers take into account.
@@ -70,6 +77,8 @@ pub struct Circumstances {
     pub delays: Option<Delays>,
     /// True if disks were full or the history small, so that nodes removed earlier revisions.
     pub forgets: bool,
+    /// Circumstances of a run with two clusters; `None` if it has one.
+    pub copies: Option<Expectations>,
 }
 
 impl Recorder {
@@ -97,6 +106,13 @@ impl Recorder {
     /// Returns the number of answered operations.
     pub fn acknowledged(&self) -> u64 {
         self.shared.acknowledged.load(Ordering::Relaxed)
+    }
+
+    /// Returns the number of answered operations that have changed a key.
+    pub(crate) fn acknowledged_writes(&self) -> u64 {
+        self.with_history(|history| {
+            history.operations.iter().filter(|it| it.is_ok() && it.action.writes()).count() as u64
+        })
     }
 
     /// Returns the number of operations.
@@ -129,6 +145,34 @@ impl Recorder {
         };
         for nemesis in lock(&self.shared.history).nemeses.iter_mut().filter(is_ended) {
             nemesis.ret = Some(now);
+        }
+    }
+
+    /// Records the start of a fault or step that is not part of a plan. Returns its number.
+    pub(crate) fn begin_event(&self, kind: String, details: String) -> usize {
+        self.clock.trace(|| format!("{kind} begins: {details}"));
+        let mut history = lock(&self.shared.history);
+        history.nemeses.push(Nemesis { f: kind, value: Some(details), call: self.now(), ret: None });
+        history.nemeses.len() - 1
+    }
+
+    /// Records the end of what [`Recorder::begin_event`] has begun.
+    pub(crate) fn end_event(&self, number: usize) {
+        if let Some(event) = lock(&self.shared.history).nemeses.get_mut(number) {
+            event.ret = Some(self.now());
+        }
+    }
+
+    /// Removes what a forced switch has lost. Unknown outcomes cannot be resolved afterwards.
+    pub(crate) fn forget(&self, loss: &Loss) {
+        lock(&self.shared.unknown).clear();
+        lock(&self.shared.history).operations.retain(|operation| !loss.has_operation(operation));
+        lock(&self.shared.stale).retain(|read| !loss.has(read.rev));
+        for watched in lock(&self.shared.watched).iter_mut() {
+            loss.trim_watch(watched);
+        }
+        for leased in &mut lock(&self.shared.observed).leased {
+            loss.trim_lease(leased);
         }
     }
 
@@ -191,14 +235,20 @@ impl Recorder {
         found.extend(
             lock(&self.shared.watched).iter().filter_map(|watched| watching::check(&history, watched).err()),
         );
-        let Circumstances { delays, forgets } = circumstances;
-        let Observed { leased, holds, guarded, past, denied, user_writes, etcd } =
+        let Circumstances { delays, forgets, copies: expectations } = circumstances;
+        let Observed { leased, holds, guarded, past, denied, user_writes, etcd, copies, user_changes: _ } =
             &*lock(&self.shared.observed);
         found.extend(leased.iter().filter_map(|leased| leasing::check(leased, delays.as_ref()).err()));
-        found.extend(fencing::check(holds, guarded).err());
+        found.extend(match expectations.and_then(|expectations| expectations.loss) {
+            Some(loss) => loss.check_lock(holds, guarded).err(),
+            None => fencing::check(holds, guarded).err(),
+        });
         found.extend(past::check(&history, past, *forgets).err());
         found.extend(rights::check(denied, user_writes).err());
         found.extend(etcd::check(etcd, *forgets));
+        if let Some(expectations) = expectations {
+            found.extend(copies::check(&history, copies, expectations));
+        }
         found
     }
 
@@ -323,10 +373,21 @@ impl Recorder {
     /// Resolves all unknown outcomes and updates the history: the outcome was decided between the call and
     /// now. Returns the number of unknown outcomes, and of those that are still unknown at the `deadline`.
     pub async fn resolve(&self, client: &Client, deadline: Instant) -> (usize, usize) {
+        self.resolve_with(|_| Some(client), deadline).await
+    }
+
+    /// As [`Recorder::resolve`], with a client for each token. An outcome without one stays unknown, and is not counted.
+    pub(crate) async fn resolve_with<'a>(
+        &self,
+        client_for: impl Fn(&Token) -> Option<&'a Client>,
+        deadline: Instant,
+    ) -> (usize, usize) {
         let waiting = std::mem::take(&mut *lock(&self.shared.unknown));
-        let count = waiting.len();
+        let mut count = 0;
         let mut open = 0;
         for (index, token) in waiting {
+            let Some(client) = client_for(&token) else { continue };
+            count += 1;
             if self.clock.now() >= deadline {
                 open += 1;
                 continue;

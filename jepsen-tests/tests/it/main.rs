@@ -12,3 +12,4 @@ mod regressions;
 mod run;
 mod simulated_register;
 mod source;
+mod switch;

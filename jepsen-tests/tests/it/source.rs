@@ -158,6 +158,7 @@ fn every_bug_that_can_be_planted_is_listed_and_has_its_line() {
         raft_node::plant::BUGS.len(),
         kv_client::plant::BUGS.len(),
         kv_server::plant::BUGS.len(),
+        kv_server::plant::SWITCH_BUGS.len(),
     ];
     assert_eq!(count, lists.iter().sum::<usize>(), "bugs, and those that are listed");
 }
