@@ -1,10 +1,13 @@
 """Client of the replicated key-value store: every write is committed, not committed, or unknown, and says which."""
 
 from .asynchronous import AsyncClient
+from .candidates import Holder, NotAcquired
 from .client import Client
 from .contract import Change, Entry, Found
+from .history import Version
 from .items import AsyncItems, Items
 from .lease import AsyncLease, Lease
+from .lock import AsyncLead, AsyncLock, Lead, Lock
 from .outcome import (
     Committed,
     Compacted,
@@ -19,7 +22,9 @@ from .outcome import (
 __all__ = [
     "AsyncClient",
     "AsyncItems",
+    "AsyncLead",
     "AsyncLease",
+    "AsyncLock",
     "Change",
     "Client",
     "Committed",
@@ -27,11 +32,16 @@ __all__ = [
     "ConditionFailed",
     "Entry",
     "Found",
+    "Holder",
     "Items",
+    "Lead",
     "Lease",
+    "Lock",
+    "NotAcquired",
     "NotCommitted",
     "OutcomeLost",
     "OutcomeUnknown",
     "Revision",
     "Unavailable",
+    "Version",
 ]

@@ -7,22 +7,32 @@ import logging
 import os
 from typing import Any, Callable, Iterable, Mapping, Optional, Tuple, TypeVar, Union
 
-from . import contract
+from . import contract, settings
+from .candidates import Holder, Leaders, Queue
 from .contract import Bytes, Change, Condition, Conditions, Entry, Found, Values
-from .environment import read_variable
-from .items import AsyncItems, Changes, Pages
-from .key_file import KeyFile
+from .history import PastPages, Version, Versions
+from .items import AsyncItems, Changes, Pages, Source
 from .lease import AsyncLease, lease_id
-from .nodes import ENDPOINTS, Nodes, to_endpoints
-from .outcome import Committed, Compacted, NotCommitted, OutcomeLost, OutcomeUnknown, Unavailable
+from .lock import TTL, AsyncLead, AsyncLock, acquire, this_process
+from .nodes import Nodes
+from .outcome import (
+    Committed,
+    Compacted,
+    CreateRevision,
+    NoSuchMethod,
+    NotCommitted,
+    OutcomeLost,
+    OutcomeUnknown,
+    Unavailable,
+)
 from .pausing import never_paused
 from .pursuit import Pursuit, Tally, Unanswered
+from .rpc.errors import Code
 from .session import Session, boot_ms
+from .timeouts import to_timeout
 from .token import Token
-from .transaction import Performed, Transaction, performed, revoke, to_transaction, to_ttl_ms
+from .transaction import Performed, Transaction, of_key, performed, revoke, to_transaction, to_ttl_ms
 
-TIMEOUT = 5.0
-TIMEOUT_MAX = 86_400
 ROOM_PAUSE = 0.005  # seconds between looks at whether the session has room: only with 960 writes in flight
 BACKGROUND_MAX = 64  # requests of flows at the same time: with thousands, none would be answered in its time
 GOODBYE = 0.1  # seconds that it may take to close the session: what the nodes do not hear, they let expire
@@ -35,11 +45,15 @@ log = logging.getLogger("kv_client")
 class AsyncClient:
     """A client of one cluster, for asyncio. Many tasks of one event loop may share it.
 
-    `endpoints`: nodes as `host:port`, asked in this order; one that can be reached suffices. The default is the
-    environment variable `KV_ENDPOINTS`, or else the nodes of `kv-server dev`.
+    `endpoints`: nodes as `host:port`, asked in this order; one that can be reached suffices. The default is the nodes
+    of `kv-server dev`.
     `key_file`: the key of a user or of the cluster; everything is encrypted then. Needs the package `cryptography`.
-    The default is the environment variable `KV_KEY_FILE`. The client follows changes of the file.
-    `timeout`: seconds that a request may take, with all retries, unless it names its own.
+    The client follows changes of the file.
+    `timeout`: seconds that a request may take, with all retries, unless it names its own. The default is 5.
+    `config`: the settings file. The default is `KV_CLIENT_CONFIG`, `~/.config/kv/client.toml` or
+    `/etc/kv/client.toml`; `/dev/null` means none.
+
+    A missing argument is taken from `KV_ENDPOINTS`, `KV_KEY_FILE` or `KV_TIMEOUT`, or else from the settings file.
     """
 
     def __init__(
@@ -47,14 +61,14 @@ class AsyncClient:
         endpoints: Union[str, Iterable[str], None] = None,
         *,
         key_file: Union[str, os.PathLike[str], None] = None,
-        timeout: float = TIMEOUT,
+        timeout: Optional[float] = None,
+        config: Union[str, os.PathLike[str], None] = None,
     ) -> None:
-        self._timeout = _seconds(timeout)
-        if endpoints is None:
-            self._endpoints = read_variable("KV_ENDPOINTS", to_endpoints) or to_endpoints(ENDPOINTS)
-        else:
-            self._endpoints = to_endpoints(endpoints)
-        self._key = read_variable("KV_KEY_FILE", KeyFile) if key_file is None else KeyFile(key_file)
+        chosen = settings.choose(endpoints, key_file, timeout, config)
+        self._endpoints = chosen.endpoints
+        self._key = chosen.key
+        self._timeout = chosen.timeout
+        self._settings_hint = chosen.hint
         if self._key:
             try:
                 from .rpc import security  # noqa: F401
@@ -92,7 +106,7 @@ class AsyncClient:
         finally:
             self._nodes.close()
 
-    # --- writes ------------------------------------------------------------------------------------------------------
+    # --- writes -------------------------------------------------------------------------------------------------------
 
     async def put(
         self,
@@ -105,7 +119,7 @@ class AsyncClient:
     ) -> Committed:
         """Sets a key, whatever it holds. With a `lease`, the key is removed when that ends."""
         if lease is not None:
-            return await self._write_leased(to_transaction({}, {key: value}, (), lease_id(lease)), token, timeout)
+            return await self._write_transaction(to_transaction({}, {key: value}, (), lease_id(lease)), token, timeout)
         return await self._write(contract.put(key, value), token, timeout)
 
     async def delete(self, key: Bytes, *, token: Optional[str] = None, timeout: Optional[float] = None) -> Committed:
@@ -125,6 +139,8 @@ class AsyncClient:
 
         `condition`: the value that the key holds, the `mod_revision` that a read found, or `None`: it is not there.
         """
+        if isinstance(condition, CreateRevision):
+            raise TypeError("the guard of a lock is a condition for `txn`, not for `cas`")
         return await self._write(contract.cas(key, condition, value), token, timeout)
 
     async def txn(
@@ -139,8 +155,9 @@ class AsyncClient:
     ) -> Committed:
         """Changes several keys at one revision if all conditions hold, else raises ConditionFailed. With a `lease`, the
         keys that were put are removed when that ends."""
-        if lease is not None:
-            return await self._write_leased(to_transaction(when, put, delete, lease_id(lease)), token, timeout)
+        if lease is not None or contract.has_guard(when):
+            attach = None if lease is None else lease_id(lease)
+            return await self._write_transaction(to_transaction(when, put, delete, attach), token, timeout)
         return await self._write(contract.txn(when, put, delete), token, timeout)
 
     async def new_token(self, *, timeout: Optional[float] = None) -> str:
@@ -168,7 +185,7 @@ class AsyncClient:
     async def _write(self, operation: Any, token: Optional[str], timeout: Optional[float]) -> Committed:
         return await self._settle("write", {"o": operation}, contract.settled, token, timeout)
 
-    async def _write_leased(
+    async def _write_transaction(
         self, transaction: Transaction, token: Optional[str], timeout: Optional[float]
     ) -> Committed:
         done = await self._commit(transaction, token, timeout)
@@ -298,13 +315,19 @@ class AsyncClient:
             self._nonce = None
         return session
 
-    # --- reads -------------------------------------------------------------------------------------------------------
+    # --- reads --------------------------------------------------------------------------------------------------------
 
-    async def get(self, key: Bytes, *, stale: bool = False, timeout: Optional[float] = None) -> Found:
+    async def get(
+        self, key: Bytes, *, stale: bool = False, revision: Optional[int] = None, timeout: Optional[float] = None
+    ) -> Found:
         """Reads a key: the answer holds every write that was answered before.
 
         `stale`: what one node has applied; the answer says how old that may be.
+        `revision`: the key as it was then. Raises Compacted if that is no longer kept.
         """
+        if revision is not None:
+            past = PastPages(self._asker("read", timeout), of_key(contract.to_key(key)), True, stale, revision)
+            return await past.found()
         argument = {"k": contract.to_key(key), "c": "s" if stale else "l"}
         return contract.found(await self._ask("get", argument, self._deadline(timeout)))
 
@@ -316,16 +339,30 @@ class AsyncClient:
         end: Optional[Bytes] = None,
         values: bool = True,
         stale: bool = False,
+        revision: Optional[int] = None,
         timeout: Optional[float] = None,
     ) -> AsyncItems[Entry]:
         """The keys that begin with `prefix`, or those from `start` up to but without `end`, in their order.
 
         They are read in pages: each is true as of one revision, and writes may fall between two. `timeout` is that of
-        a page.
+        a page. With `revision`, all are as they were then; raises Compacted if that is no longer kept.
         """
-        pages = Pages(self._asker("range", timeout), contract.key_range(prefix, start, end), values, stale)
+        keys = contract.key_range(prefix, start, end)
+        if revision is None:
+            pages: Source[Entry] = Pages(self._asker("range", timeout), keys, values, stale)
+        else:
+            pages = PastPages(self._asker("read", timeout), keys, values, stale, revision)
         await pages.fetch()
         return AsyncItems(pages)
+
+    async def history(
+        self, key: Bytes, *, limit: Optional[int] = None, timeout: Optional[float] = None
+    ) -> AsyncItems[Version]:
+        """The versions of a key that are still kept, newest first, and at most `limit`. They are read in pages."""
+        with_writers, without = self._asker("history", timeout), self._asker("versions", timeout)
+        versions = Versions(with_writers, without, contract.to_key(key), limit)
+        await versions.fetch()
+        return AsyncItems(versions)
 
     async def watch(
         self,
@@ -347,7 +384,7 @@ class AsyncClient:
         ask = self._asker("watch", None, contract.WATCH_WAIT_MS / 1000)
         return AsyncItems(Changes(ask, keys, contract.to_revision("after", after)))
 
-    # --- leases ------------------------------------------------------------------------------------------------------
+    # --- leases -------------------------------------------------------------------------------------------------------
 
     async def grant(self, ttl: float, *, timeout: Optional[float] = None) -> AsyncLease:
         """Grants a lease that lives for `ttl` seconds, and renews it in the background. Keys that are put with it are
@@ -379,7 +416,41 @@ class AsyncClient:
     async def _revoke(self, lease: int) -> None:
         await self._commit(Transaction(then=[revoke(lease)]))
 
-    # --- requests ----------------------------------------------------------------------------------------------------
+    # --- locks and elections ------------------------------------------------------------------------------------------
+
+    async def lock(
+        self, name: Bytes, *, wait: Optional[float] = None, ttl: float = TTL, value: Optional[Bytes] = None
+    ) -> AsyncLock:
+        """Waits until this client holds a lock. Clients get it in the order in which they asked.
+
+        `wait`: seconds after which it raises NotAcquired; with 0, it only takes a lock that is free.
+        `ttl`: seconds after which the lock passes on if this process dies.
+        `value`: tells others about the holder. The default names this process and its machine.
+        Raises Unavailable if a request is refused, or if no node answers for two thirds of `ttl`.
+        """
+        return await acquire(AsyncLock, self, self._queue(name), this_process() if value is None else value, ttl, wait)
+
+    async def holder(self, name: Bytes, *, timeout: Optional[float] = None) -> Optional[Holder]:
+        """The present holder of a lock; `None` if it is free."""
+        return await self._queue(name, timeout).first()
+
+    async def campaign(self, name: Bytes, value: Bytes, *, wait: Optional[float] = None, ttl: float = TTL) -> AsyncLead:
+        """Waits until this client leads an election, with a `value` that all can read. The rest is as in `lock`."""
+        return await acquire(AsyncLead, self, self._queue(name), value, ttl, wait)
+
+    async def leader(self, name: Bytes, *, timeout: Optional[float] = None) -> Optional[Holder]:
+        """The present leader of an election; `None` if there is none."""
+        return await self.holder(name, timeout=timeout)
+
+    async def observe(self, name: Bytes) -> AsyncItems[Holder]:
+        """The present leader of an election, and then each new leader or value. Changes in quick succession may be
+        skipped, but never the last one. After Unavailable ask the same object for more."""
+        return AsyncItems(Leaders(self._queue(name)))
+
+    def _queue(self, name: Bytes, timeout: Optional[float] = None) -> Queue:
+        return Queue(name, self._asker("read", timeout), self._asker("changes", None, contract.WATCH_WAIT_MS / 1000))
+
+    # --- requests -----------------------------------------------------------------------------------------------------
 
     def _asker(self, method: str, timeout: Optional[float], wait: float = 0) -> Callable[[Any], Any]:
         return lambda argument: self._ask(method, argument, self._deadline(timeout) + wait)
@@ -396,7 +467,9 @@ class AsyncClient:
             raise RuntimeError("the client was closed")
         if refused and refused.reason == "compacted":
             raise Compacted(refused.message, refused.fields["r"])
-        raise Unavailable(refused.reason if refused else "unreachable", self._why(tally))
+        is_missing = tally.failure is not None and tally.failure.code == Code.METHOD_NOT_FOUND
+        kind = NoSuchMethod if is_missing else Unavailable
+        raise kind(refused.reason if refused else "unreachable", self._why(tally))
 
     def _why(self, tally: Tally) -> str:
         """What a node said tells more than that another one said nothing."""
@@ -410,7 +483,7 @@ class AsyncClient:
         if self._nodes.was_reached():
             return f"no node answered in time (tried {tried})"
         key = "with the same key" if self._key else "without a key file"
-        return f"no node answered (tried {tried}): are the nodes running, {key}?"
+        return f"no node answered (tried {tried}): are the nodes running, {key}?{self._settings_hint}"
 
     def _background_turn(self) -> asyncio.Semaphore:
         """Limits the requests of flows, so that others, such as renewals of leases, are answered soon."""
@@ -435,7 +508,7 @@ class AsyncClient:
         if self._is_closed:
             raise RuntimeError("the client is closed")
         self._settle_down()
-        return _now() + (self._timeout if timeout is None else _seconds(timeout))
+        return _now() + (self._timeout if timeout is None else to_timeout(timeout))
 
 
 AnyClient = TypeVar("AnyClient", bound=AsyncClient)
@@ -459,14 +532,6 @@ def _raised(outcome: Union[T, NotCommitted, OutcomeLost]) -> T:
 
 def _unknown(write: Token) -> OutcomeUnknown:
     return OutcomeUnknown(str(write), f"it is unknown whether the write takes effect; its token is {write}")
-
-
-def _seconds(timeout: float) -> float:
-    if isinstance(timeout, bool) or not isinstance(timeout, (int, float)):
-        raise TypeError(f"timeout must be a number of seconds, not {type(timeout).__name__}")
-    if not 0 < timeout <= TIMEOUT_MAX:
-        raise ValueError(f"timeout must be more than 0 and at most {TIMEOUT_MAX} seconds, not {timeout}")
-    return timeout
 
 
 def _now() -> float:

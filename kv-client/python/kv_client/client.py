@@ -8,10 +8,13 @@ import os
 import threading
 from typing import Any, Coroutine, Iterable, Optional, TypeVar, Union
 
-from .asynchronous import TIMEOUT, AsyncClient
+from .asynchronous import AsyncClient
+from .candidates import Holder
 from .contract import Bytes, Change, Condition, Conditions, Entry, Found, Values
+from .history import Version
 from .items import Items
 from .lease import Lease
+from .lock import TTL, Lead, Lock
 from .outcome import Committed
 
 T = TypeVar("T")
@@ -20,11 +23,15 @@ T = TypeVar("T")
 class Client:
     """A client of one cluster. Many threads may share it; each process needs its own.
 
-    `endpoints`: nodes as `host:port`, asked in this order; one that can be reached suffices. The default is the
-    environment variable `KV_ENDPOINTS`, or else the nodes of `kv-server dev`.
+    `endpoints`: nodes as `host:port`, asked in this order; one that can be reached suffices. The default is the nodes
+    of `kv-server dev`.
     `key_file`: the key of a user or of the cluster; everything is encrypted then. Needs the package `cryptography`.
-    The default is the environment variable `KV_KEY_FILE`. The client follows changes of the file.
-    `timeout`: seconds that a request may take, with all retries, unless it names its own.
+    The client follows changes of the file.
+    `timeout`: seconds that a request may take, with all retries, unless it names its own. The default is 5.
+    `config`: the settings file. The default is `KV_CLIENT_CONFIG`, `~/.config/kv/client.toml` or
+    `/etc/kv/client.toml`; `/dev/null` means none.
+
+    A missing argument is taken from `KV_ENDPOINTS`, `KV_KEY_FILE` or `KV_TIMEOUT`, or else from the settings file.
     """
 
     def __init__(
@@ -32,9 +39,10 @@ class Client:
         endpoints: Union[str, Iterable[str], None] = None,
         *,
         key_file: Union[str, os.PathLike[str], None] = None,
-        timeout: float = TIMEOUT,
+        timeout: Optional[float] = None,
+        config: Union[str, os.PathLike[str], None] = None,
     ) -> None:
-        self._client = AsyncClient(endpoints, key_file=key_file, timeout=timeout)
+        self._client = AsyncClient(endpoints, key_file=key_file, timeout=timeout, config=config)
         self._process = os.getpid()
         # What is sent to the loop is sent before it ends. A signal handler may close the client while the lock is held.
         self._lock, self._is_open = threading.RLock(), True
@@ -63,7 +71,7 @@ class Client:
                 self._loop.call_soon_threadsafe(self._loop.stop)
         self._thread.join()
 
-    # --- writes ------------------------------------------------------------------------------------------------------
+    # --- writes -------------------------------------------------------------------------------------------------------
 
     def put(
         self,
@@ -122,14 +130,17 @@ class Client:
         back for ever."""
         return self._run(self._client.resolve(token, timeout=timeout))
 
-    # --- reads -------------------------------------------------------------------------------------------------------
+    # --- reads --------------------------------------------------------------------------------------------------------
 
-    def get(self, key: Bytes, *, stale: bool = False, timeout: Optional[float] = None) -> Found:
+    def get(
+        self, key: Bytes, *, stale: bool = False, revision: Optional[int] = None, timeout: Optional[float] = None
+    ) -> Found:
         """Reads a key: the answer holds every write that was answered before.
 
         `stale`: what one node has applied; the answer says how old that may be.
+        `revision`: the key as it was then. Raises Compacted if that is no longer kept.
         """
-        return self._run(self._client.get(key, stale=stale, timeout=timeout))
+        return self._run(self._client.get(key, stale=stale, revision=revision, timeout=timeout))
 
     def list(
         self,
@@ -139,15 +150,22 @@ class Client:
         end: Optional[Bytes] = None,
         values: bool = True,
         stale: bool = False,
+        revision: Optional[int] = None,
         timeout: Optional[float] = None,
     ) -> Items[Entry]:
         """The keys that begin with `prefix`, or those from `start` up to but without `end`, in their order.
 
         They are read in pages: each is true as of one revision, and writes may fall between two. `timeout` is that of
-        a page.
+        a page. With `revision`, all are as they were then; raises Compacted if that is no longer kept.
         """
-        items = self._run(self._client.list(prefix, start=start, end=end, values=values, stale=stale, timeout=timeout))
-        return Items(items.source, self._run)
+        listing = self._client.list(
+            prefix, start=start, end=end, values=values, stale=stale, revision=revision, timeout=timeout
+        )
+        return Items(self._run(listing).source, self._run)
+
+    def history(self, key: Bytes, *, limit: Optional[int] = None, timeout: Optional[float] = None) -> Items[Version]:
+        """The versions of a key that are still kept, newest first, and at most `limit`. They are read in pages."""
+        return Items(self._run(self._client.history(key, limit=limit, timeout=timeout)).source, self._run)
 
     def watch(
         self,
@@ -164,7 +182,7 @@ class Client:
         items = self._run(self._client.watch(prefix, start=start, end=end, after=after))
         return Items(items.source, self._run)
 
-    # --- leases ------------------------------------------------------------------------------------------------------
+    # --- leases -------------------------------------------------------------------------------------------------------
 
     def grant(self, ttl: float, *, timeout: Optional[float] = None) -> Lease:
         """Grants a lease that lives for `ttl` seconds, and renews it in the background. Keys that are put with it are
@@ -175,6 +193,39 @@ class Client:
         """Renews the lease with this id now, and then in the background; `None` if it has ended."""
         kept = self._run(self._client.keep(lease, timeout=timeout))
         return Lease(kept, self._run) if kept else None
+
+    # --- locks and elections ------------------------------------------------------------------------------------------
+
+    def lock(
+        self, name: Bytes, *, wait: Optional[float] = None, ttl: float = TTL, value: Optional[Bytes] = None
+    ) -> Lock:
+        """Waits until this client holds a lock. Clients get it in the order in which they asked.
+
+        `wait`: seconds after which it raises NotAcquired; with 0, it only takes a lock that is free.
+        `ttl`: seconds after which the lock passes on if this process dies.
+        `value`: tells others about the holder. The default names this process and its machine.
+        Raises Unavailable if a request is refused, or if no node answers for two thirds of `ttl`.
+        """
+        return Lock(self._run(self._client.lock(name, wait=wait, ttl=ttl, value=value)), self._run)
+
+    def holder(self, name: Bytes, *, timeout: Optional[float] = None) -> Optional[Holder]:
+        """The present holder of a lock; `None` if it is free."""
+        return self._run(self._client.holder(name, timeout=timeout))
+
+    def campaign(self, name: Bytes, value: Bytes, *, wait: Optional[float] = None, ttl: float = TTL) -> Lead:
+        """Waits until this client leads an election, with a `value` that all can read. The rest is as in `lock`."""
+        return Lead(self._run(self._client.campaign(name, value, wait=wait, ttl=ttl)), self._run)
+
+    def leader(self, name: Bytes, *, timeout: Optional[float] = None) -> Optional[Holder]:
+        """The present leader of an election; `None` if there is none."""
+        return self._run(self._client.leader(name, timeout=timeout))
+
+    def observe(self, name: Bytes) -> Items[Holder]:
+        """The present leader of an election, and then each new leader or value. Changes in quick succession may be
+        skipped, but never the last one. After Unavailable ask the same object for more."""
+        return Items(self._run(self._client.observe(name)).source, self._run)
+
+    # --- the thread ---------------------------------------------------------------------------------------------------
 
     def _run(self, work: Coroutine[Any, Any, T]) -> T:
         if os.getpid() != self._process:

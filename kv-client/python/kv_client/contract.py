@@ -5,7 +5,7 @@ from __future__ import annotations
 from enum import Enum
 from typing import Any, Iterable, Mapping, NamedTuple, Optional, Tuple, Union
 
-from .outcome import Committed, ConditionFailed, NotCommitted, OutcomeLost, Revision
+from .outcome import Committed, ConditionFailed, CreateRevision, NotCommitted, OutcomeLost, Revision
 
 KEY_SIZE_MAX = 4 << 10
 VALUE_SIZE_MAX = 2 << 20
@@ -18,7 +18,7 @@ Bytes = Union[str, bytes]
 """A text is sent as UTF-8."""
 
 
-Condition = Union[Bytes, Revision, None]
+Condition = Union[Bytes, Revision, CreateRevision, None]
 """What must be true of a key: its value, its `Revision`, or with `None` that it is not there."""
 
 # To a type checker the keys of a mapping are of one type.
@@ -54,6 +54,8 @@ def to_condition(condition: Condition) -> Any:
         return "a"
     if isinstance(condition, Revision):
         return {"r": to_revision("condition", condition)}
+    if isinstance(condition, CreateRevision):  # Only `kv.commit` has it.
+        return {"c": to_revision("condition", condition.revision)}
     if isinstance(condition, int):
         raise TypeError("condition must be str, bytes, Revision or None, not int: Revision(7) is a revision")
     return {"v": to_bytes("condition", condition, VALUE_SIZE_MAX)}
@@ -106,6 +108,11 @@ def txn(when: Conditions, puts: Values, deletes: Iterable[Bytes]) -> Any:
     if size > TXN_SIZE_MAX:
         raise ValueError(f"the transaction has {size} bytes of keys and values, more than the limit of {TXN_SIZE_MAX}")
     return {"t": {"i": conditions, "c": changes}}
+
+
+def has_guard(when: Conditions) -> bool:
+    """Returns whether a condition is one that `kv.write` does not have."""
+    return isinstance(when, Mapping) and any(isinstance(condition, CreateRevision) for condition in when.values())
 
 
 def settled(reply: Mapping[str, Any]) -> Union[Committed, NotCommitted]:
@@ -226,6 +233,9 @@ class Refusal(NamedTuple):
     message: str
     fields: Mapping[str, Any] = {}
 
+    def is_from_follower(self) -> bool:
+        return self.reason == "denied" and str(self.fields.get("w")).startswith(FOLLOWS)
+
 
 REFUSALS: Mapping[str, Tuple[str, Next, str]] = {
     "l": ("not_leader", Next.ELSEWHERE, "the asked node is not the leader and could not reach it"),
@@ -248,6 +258,10 @@ REFUSALS: Mapping[str, Tuple[str, Next, str]] = {
     "cp": ("compacted", Next.STOP, "changes are forgotten: only those after revision {r} are known"),
 }
 
+# Beginnings of the denials of a cluster that leaves requests to another one, to which other endpoints may belong.
+FOLLOWS = "this cluster follows"
+STANDBY = (FOLLOWS, "this cluster is fenced")
+
 UNKNOWN_KEY = Refusal("denied", Next.STOP, "denied: permission denied: the key belongs to no user")
 
 
@@ -258,6 +272,8 @@ def refusal(error: Any) -> Optional[Refusal]:
         if isinstance(error, dict):
             ((error, fields),) = error.items()
         reason, then, message = REFUSALS[error]
+        if reason == "denied" and str(fields["w"]).startswith(STANDBY):
+            then = Next.ELSEWHERE
         return Refusal(reason, then, message.format(**fields), fields)
     except (KeyError, TypeError, ValueError):  # "u", and errors of a newer version
         return None

@@ -2,8 +2,10 @@
 
 from __future__ import annotations
 
+import contextlib
 import os
 import string
+from collections.abc import Iterator
 from typing import Callable, TypeVar
 
 T = TypeVar("T")
@@ -16,10 +18,16 @@ def read_variable(name: str, parse: Callable[[str], T]) -> T | None:
         return None
     if text[0] in "\"'":
         raise ValueError(f"the value of {name} begins with a quote; write it without quotes")
-    source = f"(from the environment variable {name})"
-    try:
+    with naming(f"the environment variable {name}"):
         return parse(text)
+
+
+@contextlib.contextmanager
+def naming(source: str) -> Iterator[None]:
+    """Adds the source of a setting to the message of a ValueError or an OSError."""
+    try:
+        yield
     except ValueError as error:
-        raise ValueError(f"{error} {source}") from None
+        raise ValueError(f"{error} (from {source})") from None
     except OSError as error:
-        raise OSError(error.errno, f"{error.strerror} {source}", error.filename) from None
+        raise OSError(error.errno, f"{error.strerror} (from {source})", error.filename) from None

@@ -11,6 +11,13 @@ class Revision(int):
 
 
 @dataclass(frozen=True)
+class CreateRevision:
+    """The condition that a key was created at this revision, and not removed since. The guard of a lock has one."""
+
+    revision: int
+
+
+@dataclass(frozen=True)
 class Committed:
     """A write took effect, durably on a majority of the members."""
 
@@ -85,8 +92,13 @@ class Unavailable(Failure):
         """One word for programs, as in the table of docs/JSON.md."""
 
 
+class NoSuchMethod(Unavailable):
+    """The node runs an older version, which does not have the request."""
+
+
 class Compacted(Failure):
-    """The nodes have forgotten changes that a watch asked for. Read the keys again, and watch from there."""
+    """The nodes no longer keep the revision that a watch or a read asked for. Read the keys again, and watch from
+    there."""
 
     def __init__(self, message: str, after: int) -> None:
         super().__init__(message)

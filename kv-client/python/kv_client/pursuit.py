@@ -25,6 +25,7 @@ PAUSE_MIN, PAUSE_MAX = 0.01, 0.16  # seconds between refused attempts; an electi
 LATE = 0.02  # seconds by which a look may be late and still say something about the node
 NAMES_PAUSE = 0.02  # seconds between looks at whether a name has an address by now
 NEW_KEY_TIME = 1.0  # seconds in which a node may not know the new key of a user yet
+FOLLOWERS_ASKED_MAX = 7  # attempts in a row that a standby may refuse: more than it has nodes
 NEVER = float("inf")
 
 ENTERS_LOG = {"open_session", "write", "commit", "resolve"}  # no other node can do more for them than one that reaches a quorum
@@ -85,6 +86,7 @@ class Pursuit:
         self.time_min, self.patience_first = ATTEMPT_TIME_MIN, PATIENCE_FIRST
         self.is_first, self.is_stopped = True, False
         self.key_known_by = NEVER  # set by the first node that does not know the key
+        self.follower_count = 0  # refusals by a standby since any other failure
 
     async def run(self, read: Callable[[Any], T]) -> T:
         """What `read` makes of the answer. Raises Unanswered; `tally` has all that was heard then."""
@@ -170,15 +172,19 @@ class Pursuit:
         address, now, wanted = attempt.address, self.loop.time(), None
         pause = self.pause * random.uniform(0.5, 1)
         self.pause = min(PAUSE_MAX, 2 * self.pause)
+        refused = refusal(error.value) if isinstance(error, MethodError) else None
+        self.follower_count = self.follower_count + 1 if refused and refused.is_from_follower() else 0
         if isinstance(error, MethodError):
             self.nodes.heard(address)
-            refused = refusal(error.value)
             if refused:
                 then, self.tally.refusal = refused.next, refused
                 if refused.reason == "busy":
                     wanted = refused.fields["w"] / 1000
                 elif refused.reason == "not_leader":
                     self.nodes.follow(refused.fields.get("l"))
+                elif self.follower_count > FOLLOWERS_ASKED_MAX:
+                    # The client knows only the standby. One that also knows a fenced source waits for the switch.
+                    then = Next.STOP
             else:
                 then, self.tally.maybe_executed = Next.AGAIN, True
         elif (error.code, error.outcome) == (Code.UNAUTHORIZED, Outcome.NOT_EXECUTED):

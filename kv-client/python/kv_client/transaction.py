@@ -72,6 +72,10 @@ def revoke(lease: int) -> Operation:
     return {"r": {"l": lease}}
 
 
+def nested(transaction: Transaction) -> Operation:
+    return {"t": transaction.to_body()}
+
+
 def of_key(key: bytes) -> Any:
     """The range with this key only."""
     return {"f": key, "t": key + b"\0"}
@@ -81,7 +85,7 @@ def of_key(key: bytes) -> Any:
 
 
 def to_transaction(when: Conditions, puts: Values, deletes: Iterable[Bytes], attach: Attach) -> Transaction:
-    """The transaction of `txn`, whose puts belong to a lease."""
+    """The transaction of `txn` for `kv.commit`. Its puts get the lease `attach`."""
     body = contract.txn(when, puts, deletes)["t"]
     conditions = [to_condition(key, expected) for key, expected in body["i"]]
     changes = [delete(key) if value is None else put(key, value, attach) for key, value in body["c"]]
@@ -92,7 +96,7 @@ def to_condition(key: bytes, expected: Any) -> Any:
     """A condition of `kv.write` as one of `kv.commit`."""
     if expected == "a":
         return absent(key)
-    if "v" in expected:
+    if "r" not in expected:
         return {"k": key, "r": "=", "t": expected}
     # No key was written at revision 0, which here would mean that the key is not there.
     return {"k": key, "r": "=" if expected["r"] else "<", "t": {"m": expected["r"]}}

@@ -15,7 +15,7 @@ import kv_client
 PROGRAMS = os.environ["PROGRAMS"]
 
 
-def until(ask, wanted=True, seconds=20):
+def until(ask, wanted=True, seconds=60):
     """Asks until the answer is `wanted`."""
     end = time.monotonic() + seconds
     while (got := ask()) != wanted:

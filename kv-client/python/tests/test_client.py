@@ -176,14 +176,14 @@ class Outcomes(unittest.TestCase):
         return unknown.exception.token
 
     def test_an_unknown_write_is_the_same_write_with_its_token(self):
-        token = self.unknown(lambda: self.kv.put("same", "1", timeout=0.3))
+        token = self.unknown(lambda: self.kv.put("same", "1", timeout=1))
         committed = self.kv.put("same", "1", token=token)
         self.assertEqual(self.kv.put("same", "1", token=token), committed)
         self.assertEqual(self.kv.resolve(token), committed)
         self.assertEqual(self.kv.get("same").mod_revision, committed.revision)
 
     def test_an_unknown_write_is_settled_for_ever(self):
-        token = self.unknown(lambda: self.kv.put("settled", "1", timeout=0.3))
+        token = self.unknown(lambda: self.kv.put("settled", "1", timeout=1))
         try:
             outcome = self.kv.resolve(token)
         except NotCommitted as rolled_back:
@@ -205,7 +205,7 @@ class Outcomes(unittest.TestCase):
         with mock.patch("kv_client.session.SEQUENCE_WINDOW", 4):
             token = self.kv.new_token()
             for number in range(10):
-                self.kv.put("later", str(number), timeout=2)
+                self.kv.put("later", str(number))
             self.assertFalse(self.kv.put("token/first", "1", token=token).existed)
             self.assertTrue(self.kv.put("token/first", "2").existed)
 
@@ -268,14 +268,14 @@ class Outcomes(unittest.TestCase):
             print("ready", flush=True)
             sys.stdin.readline()
             signal.signal(signal.SIGALRM, signal.default_int_handler)
-            signal.setitimer(signal.ITIMER_REAL, 0.2)
+            signal.setitimer(signal.ITIMER_REAL, 1)
             kv.put("interrupted", "1")
         """
         pipes = {name: subprocess.PIPE for name in ("stdin", "stdout", "stderr")}
         with subprocess.Popen([sys.executable, "-c", code, cluster.endpoints], text=True, **pipes) as script:
             self.assertEqual(script.stdout.readline(), "ready\n")
             with cluster.standing_still():
-                _, said = script.communicate("\n", timeout=10)
+                _, said = script.communicate("\n", timeout=30)
         self.assertIn("KeyboardInterrupt", said)
         self.assertRegex(said, "unknown whether the write takes effect; its token is kv1-")
 

@@ -265,7 +265,7 @@ class Worker(unittest.TestCase):
             worker = worker_module.Worker(store, {"trip/1": nothing}, 30, 30)
             worker._lease = 1
             for _ in range(2):
-                worker._take_or_call("order", mock.MagicMock(value=b"trip/1"), at_once=True)
+                worker._take_or_call("order", "trip/1", at_once=True)
             while worker._running:
                 await asyncio.sleep(0)
             store.claim.assert_awaited_once_with("order", 1)

@@ -51,7 +51,7 @@ class Leases(unittest.TestCase):
 
     def test_a_lease_without_a_holder_ends_by_time(self):
         with cluster.client() as other:
-            other.put("left", "1", lease=other.grant(1))
+            other.put("left", "1", lease=other.grant(3))
         until(lambda: self.kv.get("left").value, None)
 
     def test_the_conditions_are_those_of_other_transactions(self):

@@ -64,7 +64,8 @@ class Page(unittest.TestCase):
         node = rules(cddl)
         takes = {name: node[f"{name}.request"] for name in re.findall(r"^\| `(kv\.\w+)`", PAGE, re.M)}
         gives = {name: node[f"{name}.result"] for name in takes}
-        table = re.findall(r"^\| `(kv\.\w+)` \| \w+ \| `?([\w-]+)`? \| `?([\w-]+)`? \|", PAGE, re.M)
+        table = re.findall(r"^\| `(kv\.\w+)` \| \w+ \| `?([\w-]+)`? \| `?([\w-]+)`?( or null)? \|", PAGE, re.M)
+        table = [(name, taken, given + ("/null" if or_null else "")) for name, taken, given, or_null in table]
         self.assertEqual(
             {name: (taken, given) for name, taken, given in table}, {n: (takes[n], gives[n]) for n in takes}
         )

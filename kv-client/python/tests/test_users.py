@@ -9,7 +9,7 @@ import unittest
 from unittest import mock
 
 from kv_client import AsyncClient, AsyncLease, Client, NotCommitted, Unavailable
-from kv_client.flows import Done, FlowError, Flows
+from kv_client.flows import Done, FlowError, Flows, cover, waits
 from kv_client.rpc.peer import Peer
 from kv_client.rpc.wire import SETUP_SIZE
 from kv_client.session import boot_ms
@@ -99,6 +99,29 @@ class Keys(unittest.TestCase):
         flows = Flows(kv, prefix="app/flows")
         async with flows.serve({"trip/1": trip}):
             self.assertEqual(await flows.run("trip/1", "near", "sea"), Done("sea"))
+
+    def test_a_user_holds_locks_and_is_named_in_the_history(self) -> None:
+        with cluster.client(key_file=key("alice")) as kv:
+            with kv.lock("app/lock") as lock:
+                kv.txn(when=lock.guard, put={"app/signed": "1"})
+            self.assertEqual([version.user for version in kv.history("app/signed")], ["alice"])
+            for request in (kv.lock, kv.history, lambda name: next(kv.observe(name))):
+                self.assertRaisesRegex(Unavailable, "permission denied", request, "other")
+
+    @as_alice
+    async def test_flows_wait_for_keys_whose_common_prefix_is_denied(self, kv: AsyncClient) -> None:
+        as_root("role", "grant-permission", "app", "readwrite", "apt")
+        flows = Flows(kv, prefix="app/waits")
+        with mock.patch.object(cover, "SPANS_MAX", 1), mock.patch.object(waits, "POLL_PAUSE_MIN", 0.05):
+            async with flows.serve({"wait/1": lambda flow, name: flow.wait_for("key", name)}):
+                for id, name in ("one", "app/awaited"), ("two", "apt"):
+                    await flows.start("wait/1", id, name)
+                    while not (await flows.status(id)).sleeps_in:
+                        await asyncio.sleep(0.02)
+                with self.assertLogs("kv_client"):
+                    self.assertIn("permission denied", (await flows.run("wait/1", "three", "other")).reason)
+                await kv.txn(put={"app/awaited": "1", "apt": "2"})
+                self.assertEqual([await flows.outcome(id) for id in ("one", "two")], [Done(b"1"), Done(b"2")])
 
     def test_the_key_of_a_deleted_user_is_denied(self):
         add_user("bob", "app")

@@ -1,9 +1,11 @@
 """A program with types: it is checked, not run."""
 
 import time
+from dataclasses import dataclass
+from decimal import Decimal
 from typing import Dict, List, Optional
 
-from kv_client import AsyncClient, Change, Client, Committed, Entry, Lease, Revision, flows
+from kv_client import AsyncClient, Change, Client, Committed, Entry, Holder, Lease, Revision, Version, flows
 
 
 def use(kv: Client) -> Optional[bytes]:
@@ -20,6 +22,37 @@ def use(kv: Client) -> Optional[bytes]:
     entries: List[Entry] = list(kv.list("a"))
     change: Change = next(kv.watch("a", after=done.revision))
     return entries[0].value or change.value
+
+
+def use_locks(kv: Client) -> Optional[Holder]:
+    with kv.lock("jobs", wait=0) as lock:
+        kv.txn(when={**lock.guard, "a": None}, put={"a": "1"}, lease=lock.lease)
+    with kv.campaign("boss", "me") as lead:
+        lead.proclaim("still me")
+    oldest: Version = list(kv.history("a"))[-1]
+    kv.get("a", revision=oldest.revision)
+    return kv.leader("boss") or next(kv.observe("boss"))
+
+
+async def lead_with_asyncio(kv: AsyncClient) -> None:
+    async with await kv.campaign("boss", "me") as lead:
+        await lead.proclaim("still me")
+
+
+@dataclass
+class Invoice:
+    total: Decimal
+
+
+async def bill(flow: flows.Flow, invoice: Invoice) -> Optional[bytes]:
+    taxed: Invoice = await flow.value("tax", lambda: Invoice(invoice.total * 2), returns=Invoice)
+    paid: bytes = await flow.wait_for("paid", f"paid/{taxed.total}")
+    return await flow.wait_for("shipped", paid, timeout=60)
+
+
+async def cancel_all(client: flows.Flows) -> None:
+    async for status in await client.list(state="stuck"):
+        await client.cancel(status.id, status.reason or "")
 
 
 async def use_asyncio(kv: AsyncClient) -> List[bytes]:

@@ -9,6 +9,7 @@ from .client import Flows
 from .flow import Flow
 from .outcome import Done, Failed, FlowError, NeedsOperator, Once, Outcome, Stuck, Undone
 from .receipts import Effect, Receipts
+from .status import Status, StepStatus
 
 __all__ = [
     "Done",
@@ -21,6 +22,8 @@ __all__ = [
     "Once",
     "Outcome",
     "Receipts",
+    "Status",
+    "StepStatus",
     "Stuck",
     "Undone",
 ]

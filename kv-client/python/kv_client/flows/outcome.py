@@ -48,7 +48,7 @@ class NeedsOperator(Failure):
 
 
 class FlowError(Failure):
-    """A flow was not started, or its outcome cannot be read. A flow that exists continues."""
+    """A flow was not started or cancelled, or cannot be read. A flow that exists continues."""
 
 
 class Once(NamedTuple):

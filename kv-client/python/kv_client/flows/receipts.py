@@ -14,6 +14,7 @@ from ..transaction import Transaction, absent, to_transaction
 from . import data
 from .outcome import Failed, NeedsOperator, Once
 from .records import RESULT_SIZE_MAX, Result, pack
+from .shapes import Shape
 from .store import TOO_LARGE, Store
 
 CONFLICT_PAUSE_MAX = 0.02  # seconds before an effect is tried again whose condition did not hold
@@ -41,22 +42,22 @@ class Receipts:
     def __init__(self, client: AsyncClient, name: str, *, keep: float = 30 * 86_400.0) -> None:
         self._store, self._name = Store(client, name, keep), name
 
-    async def attempt(self, once: Once, effect: Callable[[], Awaitable[Effect[T]]]) -> T:
+    async def attempt(self, once: Once, effect: Callable[[], Awaitable[Effect[T]]], *, returns: Any = None) -> T:
         """The saved answer for this token, or that of the effect, which takes place now.
 
         `effect` reads the present state. It is called again if that has changed meanwhile. If it raises `Failed`, that
-        is the answer.
+        is the answer. `returns`: the type of the answer; without it, a dataclass comes back as a dict.
         """
         key = f"{self._name}/{once}".encode()
         while True:
             saved = await self._store.item(key)
             if saved:
-                return cast(T, _answer(data.decode(saved.value)))
+                return cast(T, _answer(data.decode(saved.value), returns))
             transaction, answer = await _planned(effect)
             transaction.when.append(absent(key))
             try:
                 await self._store.commit_kept(transaction, key, pack(answer))
-                return cast(T, _answer(answer))
+                return cast(T, _answer(answer, returns))
             except ConditionFailed:
                 await asyncio.sleep(random.uniform(0, CONFLICT_PAUSE_MAX))
             except NotCommitted as error:
@@ -76,8 +77,11 @@ async def _planned(effect: Callable[[], Awaitable[Effect[Any]]]) -> tuple[Transa
     return transaction, {"Ok": data.encode(planned.answer, RESULT_SIZE_MAX)}
 
 
-def _answer(answer: Result) -> Any:
+def _answer(answer: Result, shape: Shape) -> Any:
     ((how, encoded),) = answer.items()
     if how == "Err":
         raise Failed(data.decode(encoded))
-    return data.decode(encoded)
+    try:
+        return data.decode(encoded, shape)
+    except ValueError as error:
+        raise NeedsOperator(f"the saved answer cannot be read: {error}") from None

@@ -9,6 +9,7 @@ from typing import Any, Dict, List, Mapping, Optional, Type, TypedDict, TypeVar,
 
 from ..contract import key_range
 from ..rpc import cbor
+from ..rpc.crc import crc32c
 
 STEPS_MAX = 1_000
 DATA_SIZE_MAX = 256 << 10  # of an input
@@ -84,6 +85,20 @@ class StepRecord(_StepRecord, total=False):
 
     is_independent: bool
     is_settled: bool
+
+
+class WaitStepRecord(StepRecord, total=False):
+    """A step that waits for a key."""
+
+    has_timer: bool
+    """It began with a timeout, which is over if its timer is gone."""
+
+
+class Wait(TypedDict):
+    """A flow without a worker that waits until a key exists."""
+
+    kind: str
+    key: bytes
 
 
 class Losses(TypedDict):
@@ -198,6 +213,13 @@ class Keys:
 
     def losses(self, id: str) -> bytes:
         return self.timer(id, "/")
+
+    def wait(self, key: bytes, id: str, step: str) -> bytes:
+        return self._key("waits", f"{crc32c(key):08x}/{id}/{step}")
+
+    def waiting_flow(self, wait: bytes) -> str:
+        """The id of the flow in the key of a wait."""
+        return self.split(wait)[1].partition("/")[2].partition("/")[0]
 
     def worker(self, lease: int) -> bytes:
         return self._key("workers", f"{lease:x}")

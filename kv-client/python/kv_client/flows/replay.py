@@ -8,11 +8,13 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import dataclasses
 import logging
-from typing import Any, Awaitable, Callable, Iterator, NamedTuple, Optional, Set, Union
+from typing import Any, Awaitable, Callable, Iterator, NamedTuple, Optional, Set, Union, cast
 
+from ..contract import Bytes, to_key
 from ..nodes import shared
-from ..outcome import NotCommitted, is_denial
+from ..outcome import NotCommitted, Unavailable, is_denial
 from ..transaction import TTL_MS_MAX
 from . import data
 from .journal import Journal
@@ -23,12 +25,14 @@ from .records import (
     Result,
     StepRecord,
     StuckRecord,
+    WaitStepRecord,
     check_name,
     shortened,
     stuck,
 )
 from .report import Report
-from .store import FAILURES, TOO_LARGE, wall_ms
+from .shapes import Shape
+from .store import FAILURES, TOO_LARGE, Item, wall_ms
 from .suspects import Suspects
 
 STILL_MAX = 5.0  # seconds after which a function that does not reach a saved step never will
@@ -36,6 +40,7 @@ SLEEP_SHORT = 3.0  # seconds of a sleep for which the worker keeps the flow: ano
 PAUSE_MIN, PAUSE_MAX = 0.1, 10.0  # seconds between attempts
 FAILURES_QUIET = 4  # attempts after which operators see them
 ATTEMPTS_MIN = 600.0  # seconds for the attempts of each worker, unless the patience is shorter
+OLD_WORKER_PAUSE = 1.0  # seconds between two looks at the key of a flow that must keep its worker
 FAREWELL_MAX = 5.0  # seconds that a function may take to end after it was cancelled
 
 log = logging.getLogger("kv_client")
@@ -47,6 +52,15 @@ class Goal(NamedTuple):
     step: str
     undo: bool
     """False if only its outcome is determined."""
+
+
+class Limits(NamedTuple):
+    """Seconds for the attempts of a step."""
+
+    patience: float
+    """For all of them."""
+    timeout: Optional[float] = None
+    """For one."""
 
 
 # --- reasons to end a run before its function returns ----------------------------------------------------------------
@@ -61,6 +75,15 @@ class Asleep(NamedTuple):
 
     step: str
     lease: int
+
+
+class Waits(NamedTuple):
+    """The function waits in this step until a key exists."""
+
+    step: str
+    key: bytes
+    timer: Optional[int]
+    """The lease that ends at its timeout."""
 
 
 class Interrupted(NamedTuple):
@@ -82,7 +105,7 @@ class Unknown(NamedTuple):
     reason: StuckRecord
 
 
-Halt = Union[Met, Asleep, Interrupted, IsStuck, Unknown]
+Halt = Union[Met, Asleep, Waits, Interrupted, IsStuck, Unknown]
 
 
 class Halted(Exception):
@@ -100,6 +123,7 @@ class Replay:
         self.journal, self.report, self.suspects, self.patience, self.goal = journal, report, suspects, patience, goal
         self._missing = journal.in_order()  # saved steps that this run has not reached
         self._reached: Set[str] = set()
+        self._finished: Set[str] = set()  # steps whose outcome this run has saved
         self._step: Optional[str] = None  # for which the function waits
         self._waits = 0  # times that it began to wait for a step, or ended it
         self._halt: asyncio.Future[Halt] = asyncio.get_running_loop().create_future()
@@ -142,33 +166,33 @@ class Replay:
         name: str,
         call: Callable[[Once], Awaitable[Any]],
         undo: Optional[Callable[[Once, Any], Awaitable[Any]]],
-        patience: Optional[float],
+        limits: Limits,
+        shape: Shape,
     ) -> Any:
         """Performs a step, or returns its saved result. Raises Failed if it has failed."""
         with self._waiting(name):
-            patience = self.patience if patience is None else patience
             saved = await self._reach(name)
             if self.goal and self.goal.step == name and saved:
                 if saved["end"] is None:
-                    saved = await self._settle(name, saved, patience, call)
+                    saved = await self._settle(name, saved, limits, call, shape)
                 if self.goal.undo and undo:
-                    await self._undo(name, saved, patience, undo)
+                    await self._undo(name, saved, limits, undo, shape)
                 await self._stop(Met())
             if not (saved and saved["end"]):
                 step = saved or await self._begin(name, has_effect=True)
                 if not saved:
                     await self._save(name, step)
-                saved = await self._settle(name, step, patience, call)
-            return await self._result(name, saved)
+                saved = await self._settle(name, step, limits, call, shape)
+            return await self._result(name, saved, shape)
 
-    async def value(self, name: str, compute: Callable[[], Awaitable[Any]]) -> Any:
+    async def value(self, name: str, compute: Callable[[], Awaitable[Any]], shape: Shape) -> Any:
         """Computes a value once, and returns the saved one."""
         with self._waiting(name):
             saved = await self._reach(name)
             if not (saved and saved["end"]):
                 step = saved or await self._begin(name, has_effect=False)
-                saved = await self._settle(name, step, self.patience, lambda _: compute())
-            return await self._result(name, saved)
+                saved = await self._settle(name, step, Limits(self.patience), lambda _: compute(), shape)
+            return await self._result(name, saved, shape)
 
     async def sleep(self, name: str, seconds: float) -> None:
         """Waits for a timer in the store. A flow that sleeps for long leaves its worker."""
@@ -189,6 +213,44 @@ class Replay:
                 await self._try(store.until(timer, lambda item: item is None or None))
                 saved = await self._finish(name, saved, "Ok", None)
             await self._result(name, saved)
+
+    async def wait_for(self, name: str, key: Bytes, seconds: Optional[float]) -> Optional[bytes]:
+        """Returns the value of a key as soon as it exists, or `None` after `seconds`. The flow leaves its worker."""
+        with self._waiting(name):
+            try:
+                awaited = to_key(key)
+            except (TypeError, ValueError) as error:
+                await self._stop(IsStuck(stuck(str(name), str(error))))
+            if seconds is not None and not seconds * 1000 <= TTL_MS_MAX:
+                await self._stop(IsStuck(stuck(str(name), "a timeout lasts at most 400 days")))
+            saved = await self._reach(name)
+            if not (saved and saved["end"]):
+                step = cast(WaitStepRecord, saved or await self._begin(name, has_effect=False))
+                if not saved:
+                    step["has_timer"] = seconds is not None
+                    await self._save(name, step, None if seconds is None else int(seconds * 1000))
+                saved = await self._finish(name, step, "Ok", await self._until_exists(name, step, awaited))
+            return cast(Optional[bytes], await self._result(name, saved))
+
+    async def _until_exists(self, name: str, step: WaitStepRecord, key: bytes) -> Optional[bytes]:
+        store, has_timer = self.journal.store, step.get("has_timer", False)
+        while True:
+            # The timer first: a key that was written before the timeout counts.
+            timer = await self._try(store.item(store.keys.timer(self.journal.id, name))) if has_timer else None
+            found = await self._try(self._read_awaited(name, key))
+            if found or (has_timer and not timer):
+                return found.value if found else None
+            if not await self._try(store.has_old_worker(self.journal.flow["kind"])):
+                await self._stop(Waits(name, key, timer.lease if timer else None))
+            await asyncio.sleep(OLD_WORKER_PAUSE)
+
+    async def _read_awaited(self, name: str, key: bytes) -> Optional[Item]:
+        try:
+            return await self.journal.store.item(key)
+        except Unavailable as error:
+            if is_denial(error):  # It concerns this flow, and must not stop the others of the worker.
+                await self._stop(IsStuck(stuck(name, f"its key cannot be read: {error}")))
+            raise
 
     # --- the order of steps ------------------------------------------------------------------------------------------
 
@@ -241,17 +303,21 @@ class Replay:
             await self._stop(IsStuck(stuck(name, f"the flow has {STEPS_MAX} steps, which is the limit")))
         return step
 
-    async def _result(self, name: str, step: StepRecord) -> Any:
+    async def _result(self, name: str, step: StepRecord, shape: Shape = Any) -> Any:
         self.journal.note_seen(step)
         assert step["end"]
         ((how, encoded),) = step["end"]["result"].items()
-        try:
-            result = data.decode(encoded)
-        except ValueError as error:
-            await self._stop(Unknown(stuck(name, f"its saved result cannot be read: {error}")))
         if how == "Err":
-            raise Failed(result)
-        return result
+            raise Failed(await self._decoded(name, encoded, Any))
+        return await self._decoded(name, encoded, shape)
+
+    async def _decoded(self, name: str, encoded: bytes, shape: Shape) -> Any:
+        try:
+            return data.decode(encoded, shape)
+        except ValueError as error:
+            reason = stuck(name, f"its saved result cannot be read: {error}")
+            # If this code has made the result, no other worker understands it better.
+            return await self._stop(IsStuck(reason) if name in self._finished else Unknown(reason))
 
     async def _stop(self, halt: Halt) -> Any:
         """Ends this run. The function is cancelled, so this never returns."""
@@ -262,14 +328,17 @@ class Replay:
     # --- attempts ----------------------------------------------------------------------------------------------------
 
     async def _settle(
-        self, name: str, step: StepRecord, patience: float, call: Callable[[Once], Awaitable[Any]]
+        self, name: str, step: StepRecord, limits: Limits, call: Callable[[Once], Awaitable[Any]], shape: Shape
     ) -> StepRecord:
         """Calls a step until its outcome is definite, and saves it."""
         once = Once(self.journal.flow["once"], step["began"] * 2)
         try:
-            how, result = "Ok", await self._attempt(name, step, patience, lambda: call(once))
+            how, result = "Ok", await self._attempt(name, step, limits, lambda: call(once))
         except Failed as failed:
             how, result = "Err", failed.error
+        if how == "Ok" and shape is Any and dataclasses.is_dataclass(result):
+            advice = "flow %s, step %s: the function gets its result as a dict; pass returns=%s"
+            log.warning(advice, self.journal.id, name, type(result).__name__)
         return await self._finish(name, step, how, result)
 
     async def _finish(self, name: str, step: StepRecord, how: str, result: Any) -> StepRecord:
@@ -280,10 +349,11 @@ class Replay:
             await self._stop(IsStuck(stuck(name, f"its result cannot be saved: {error}")))
         ended: StepRecord = {**step, "end": {"ended_ms": wall_ms(), "result": {how: encoded}}}
         await self._save(name, ended)
+        self._finished.add(name)
         return ended
 
     async def _undo(
-        self, name: str, step: StepRecord, patience: float, undo: Callable[[Once, Any], Awaitable[Any]]
+        self, name: str, step: StepRecord, limits: Limits, undo: Callable[[Once, Any], Awaitable[Any]], shape: Shape
     ) -> None:
         """Undoes a step if it took effect. It does so once, with a token of its own."""
         assert step["end"]
@@ -291,17 +361,18 @@ class Replay:
         if "Ok" not in result:
             return
         once = Once(self.journal.flow["once"], step["began"] * 2 + 1 + (step["undo_failures"] << 32))
+        await self._decoded(name, result["Ok"], shape)  # Each attempt gets a copy, which it may change.
         try:
-            await self._attempt(name, step, patience, lambda: undo(once, data.decode(result["Ok"])))
+            await self._attempt(name, step, limits, lambda: undo(once, data.decode(result["Ok"], shape)))
         except Failed as failed:
             # The service repeats its answer to this token. An operator who retries needs another one.
             await self._save(name, {**step, "undo_failures": step["undo_failures"] + 1})
             await self._stop(IsStuck(stuck(name, f"it cannot be undone: {failed.error}")))
         await self._save(name, {**step, "undone_ms": wall_ms()})
 
-    async def _attempt(self, name: str, step: StepRecord, patience: float, call: Callable[[], Awaitable[Any]]) -> Any:
+    async def _attempt(self, name: str, step: StepRecord, limits: Limits, call: Callable[[], Awaitable[Any]]) -> Any:
         """Repeats a call until its outcome is definite. After the time `patience`, the flow is stuck. Raises Failed."""
-        loop, id = asyncio.get_running_loop(), self.journal.id
+        loop, id, patience = asyncio.get_running_loop(), self.journal.id, limits.patience
         # The time also counts while the flow has another worker or none, but each has a part of it for itself.
         passed = (wall_ms() - self.journal.attempted_since(step)) / 1000
         deadline = loop.time() + max(patience - max(passed, 0), min(patience, ATTEMPTS_MIN))
@@ -309,7 +380,7 @@ class Replay:
         with self.report.place() as place:
             while True:
                 try:
-                    return await _within(deadline - loop.time(), self.suspects.guard(id, call))
+                    return await _within(deadline - loop.time(), limits.timeout, self.suspects.guard(id, call))
                 except Failed:
                     raise
                 except NeedsOperator as error:
@@ -380,13 +451,16 @@ class _Unended(Exception):
     """An attempt was cancelled."""
 
 
-async def _within(seconds: float, call: Awaitable[Any]) -> Any:
-    """The result of a call, which is cancelled when the time is over."""
+async def _within(left: float, timeout: Optional[float], call: Awaitable[Any]) -> Any:
+    """The result of a call, which is cancelled after its timeout, or when no time is left for the step."""
+    seconds, reason = left, "the last attempt did not end"
+    if timeout is not None and timeout < left:
+        seconds, reason = timeout, f"the attempt did not end within its timeout of {timeout:g} s"
     calling = shared(call)
     try:
         await asyncio.wait([calling], timeout=seconds)
         if not calling.done():
-            raise _Unended("the last attempt did not end")
+            raise _Unended(reason)
         if calling.cancelled():
             raise _Unended("the attempt was cancelled")
         return calling.result()

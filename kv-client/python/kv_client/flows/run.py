@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import logging
-from typing import Any, Awaitable, Callable, Optional
+from typing import Any, Awaitable, Callable, NamedTuple, Optional
 
 from ..outcome import is_denial
 from ..transaction import KEPT, Transaction, delete, put
@@ -12,10 +12,12 @@ from . import data
 from .flow import Flow
 from .journal import Journal
 from .records import Active, End, Result, StepRecord, StuckRecord, is_in_doubt, is_in_effect, pack, stuck
-from .replay import Asleep, Goal, Halted, Interrupted, IsStuck, Met, Replay, Unknown
+from .replay import Asleep, Goal, Halted, Interrupted, IsStuck, Met, Replay, Unknown, Waits
 from .report import Report
+from .shapes import Shape
 from .store import FAILURES, RETRY_PAUSE, Store, wall_ms
 from .suspects import Suspects
+from .waits import WaitLeases
 
 Function = Callable[[Flow, Any], Awaitable[Any]]
 """The function of a flow, which gets its input."""
@@ -26,14 +28,29 @@ LOOKS_MAX = 20  # after which no worker knows the steps of the flow; a rolling u
 log = logging.getLogger("kv_client")
 
 
-class Run:
-    """A flow that this worker has claimed with its lease."""
+class Served(NamedTuple):
+    """The code of a kind."""
 
-    def __init__(
-        self, store: Store, id: str, lease: int, function: Function, report: Report, suspects: Suspects, patience: float
-    ) -> None:
-        self.store, self.id, self.lease, self.function = store, id, lease, function
-        self.report, self.suspects, self.patience = report, suspects, patience
+    function: Function
+    input: Shape
+
+
+class Shared(NamedTuple):
+    """Parts of a worker that all its runs use."""
+
+    store: Store
+    report: Report
+    suspects: Suspects
+    wait_leases: WaitLeases
+    patience: float
+
+
+class Run:
+    """A flow that this worker has claimed with its lease. `on_left` is called when it is left to other code."""
+
+    def __init__(self, shared: Shared, id: str, lease: int, served: Served, on_left: Callable[[], None]) -> None:
+        self.store, self.report, self.suspects, self.wait_leases, self.patience = shared
+        self.id, self.lease, self.served, self.on_left = id, lease, served, on_left
         self.has_left = False
         """It waits for a worker with other code, and no change of its keys comes from an operator."""
 
@@ -68,6 +85,8 @@ class Run:
             halt = halted.halt
             if isinstance(halt, Asleep):
                 return await self.journal.leave_to_timer(halt.step, halt.lease)
+            if isinstance(halt, Waits):
+                return await self.wait_leases.leave(self.journal, halt.step, halt.key, halt.timer)
             if isinstance(halt, Unknown):
                 return await self._leave(halt.reason)
             if isinstance(halt, Interrupted) and halt.cause:
@@ -120,11 +139,11 @@ class Run:
 
     async def _replay(self, goal: Optional[Goal]) -> Result:
         try:
-            given = data.decode(self.input)
+            given = data.decode(self.input, self.served.input)
         except ValueError as error:
             raise Halted(IsStuck(stuck(None, f"the input cannot be read: {error}"))) from None
         replay = Replay(self.journal, self.report, self.suspects, self.patience, goal)
-        return await replay.run(lambda: self.function(Flow(replay), given))
+        return await replay.run(lambda: self.served.function(Flow(replay), given))
 
     async def _leave(self, reason: StuckRecord) -> None:
         """Leaves the flow to a worker whose function knows its steps. If none takes it in time, it is stuck."""
@@ -140,6 +159,7 @@ class Run:
             except FAILURES:
                 self.has_left = False
                 raise
+            self.on_left()
             revision, looks = int(left.revision), 0
             while looks < LOOKS_MAX:
                 await asyncio.sleep(LOOK_PAUSE)

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import logging
 import time
 from typing import Any, AsyncIterator, Callable, Dict, List, Mapping, NamedTuple, Optional, Tuple, TypeVar
@@ -12,6 +13,7 @@ from ..contract import WATCH_WAIT_MS
 from ..nodes import shared
 from ..outcome import Compacted, NotCommitted, OutcomeLost, OutcomeUnknown, Unavailable, is_denial
 from ..pausing import never_paused
+from ..rpc import cbor
 from ..transaction import (
     Operation,
     Performed,
@@ -25,7 +27,7 @@ from ..transaction import (
     put,
     unchanged,
 )
-from .records import Active, End, EndedFlow, Keys, StepRecord, pack, unpack
+from .records import CANCELS, Active, End, EndedFlow, Keys, StepRecord, pack, unpack
 from .retention import Retention
 
 RETRY_PAUSE = 0.2  # seconds after a request that failed: the client has already looked for a leader for its whole time
@@ -87,15 +89,24 @@ class Store:
         rest = None if page.get("x") is None else {"f": page["x"], "t": keys["t"]}
         return [_item(item) for item in page["k"]], {"c": page["c"], "r": page["r"]}, rest
 
-    async def items(self, keys: Any) -> List[Item]:
-        return [item async for page, _ in self.pages(keys) for item in page]
+    async def items(self, keys: Any, at: At = None) -> List[Item]:
+        return [item async for page, _ in self.pages(keys, at) for item in page]
+
+    async def has_keys(self, keys: Any) -> bool:
+        items, _, _ = await self._page(keys, values=False)
+        return bool(items)
+
+    async def item_at(self, key: bytes, at: At = None) -> Tuple[Optional[Item], At]:
+        """A key at a revision, or else now, with the revision that was read."""
+        items, at, _ = await self._page(of_key(key), at)
+        return next(iter(items), None), at
 
     async def item(self, key: bytes) -> Optional[Item]:
         return next(iter(await self.items(of_key(key))), None)
 
-    async def changes(self, keys: Any, after: At) -> Tuple[List[ItemChange], At]:
-        """The next changes with the states before, or none after a moment."""
-        request = {"k": keys, "r": after, "w": WATCH_WAIT_MS, "p": True}
+    async def changes(self, keys: Any, after: At, before: bool = True) -> Tuple[List[ItemChange], At]:
+        """The next changes, or none after a moment. `before`: with the states before them."""
+        request = {"k": keys, "r": after, "w": WATCH_WAIT_MS, "p": before}
         deadline = self.client._deadline(None) + WATCH_WAIT_MS / 1000
         reply = await self.client._ask("changes", request, deadline)
         changes = [ItemChange(it["k"], _found(it.get("i")), _found(it.get("p"))) for it in reply["c"]]
@@ -143,6 +154,28 @@ class Store:
 
     async def needs_worker(self, id: str) -> bool:
         return not await self.has_ended(id) and await self.item(self.keys.claim(id)) is None
+
+    async def workers_of(self, kind: str) -> List[List[str]]:
+        """For each worker that serves a kind, all that it has registered."""
+        workers = []
+        for worker in await self.items(self.keys.group("workers")):
+            with contextlib.suppress(TypeError, ValueError):
+                served = cbor.read(worker.value)
+                if kind in served:
+                    workers.append(served)
+        return workers
+
+    async def has_old_worker(self, kind: str) -> bool:
+        """Whether a worker serves this kind that neither obeys a cancellation nor wakes flows that wait for keys."""
+        return any(CANCELS not in served for served in await self.workers_of(kind))
+
+    @never_paused
+    async def left_ms(self, lease: int) -> int:
+        """The time until a lease ends; 0 if it has ended."""
+        request = {"f": lease, "n": 1, "k": False, "c": "l"}
+        async with self.client._background_turn():
+            reply = await self.client._ask("leases", request, self.client._deadline(None))
+        return next((found["x"] for found in reply["l"] if found["i"] == lease), 0)
 
     # --- writes ------------------------------------------------------------------------------------------------------
 

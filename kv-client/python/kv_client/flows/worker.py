@@ -10,22 +10,25 @@ determines who tries first, and the others wait a moment longer each.
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import logging
 from enum import Enum
-from typing import Any, Dict, List, Mapping, Optional
+from typing import Any, Dict, List, Mapping, NamedTuple, Optional, Set
 
 from ..lease import AsyncLease
 from ..outcome import is_denial
 from ..rpc import cbor
 from ..transaction import Transaction, put, revoke
+from . import shapes, waits
 from .losses import take_over
-from .records import CANCELS, Active, pack, unpack
+from .records import CANCELS, Active, Wait, pack, unpack
 from .report import Report
-from .run import Function, Run
+from .run import Function, Run, Served, Shared
 from .store import FAILURES, RETRY_PAUSE, At, Item, ItemChange, Store
 from .suspects import Suspects
 
 FLOWS_MAX = 4_094  # at a time: with the keys of the worker, they fill its lease
+BACKLOG_MAX = 10_000  # flows that a full worker remembers; it finds further ones in a search
 CLAIMS_MAX = (
     64  # flows that are claimed at the same time: with thousands, the renewals of the lease would come too late
 )
@@ -47,6 +50,13 @@ class Take(Enum):
     CALLED = "it was changed while this worker ran it"
 
 
+class Queued(NamedTuple):
+    """A flow that needs a worker while this one is full."""
+
+    kind: str
+    take: Take
+
+
 class Running:
     """A flow that this worker runs, or is about to claim."""
 
@@ -57,14 +67,20 @@ class Running:
 
 
 class Worker:
-    """`ttl`: seconds after which others take over its flows if it dies."""
+    """`ttl`: seconds after which others take over its flows if it dies. `limit`: flows that it runs at a time."""
 
-    def __init__(self, store: Store, functions: Mapping[str, Function], ttl: float, patience: float) -> None:
-        self._store, self._functions, self._ttl, self._patience = store, functions, ttl, patience
+    def __init__(
+        self, store: Store, functions: Mapping[str, Function], ttl: float, patience: float, limit: int = FLOWS_MAX
+    ) -> None:
+        self._store, self._ttl, self._limit = store, ttl, limit
+        self._kinds = {kind: Served(function, shapes.of_input(function)) for kind, function in functions.items()}
         self._report, self._suspects = Report(), Suspects()
+        self._shared = Shared(store, self._report, self._suspects, waits.WaitLeases(), patience)
         self._claims = asyncio.Semaphore(CLAIMS_MAX)
         self._running: Dict[str, Running] = {}
-        self._is_full = False  # It has left a flow to others, because it had too many.
+        self._counted: Set[str] = set()  # those that count for the limit: all but the ones left to other code
+        self._backlog: Dict[str, Queued] = {}  # in the order in which this worker has heard of them
+        self._has_dropped = False  # The backlog had no room for a flow.
         self._search = asyncio.Event()  # set if a flow may have no worker
         self._denial: asyncio.Future[Exception]  # the first one with the present lease
         self._lease: Optional[int] = None
@@ -106,10 +122,10 @@ class Worker:
         tasks: List[asyncio.Future[Any]] = []
         self._lost, self._denial = lease.id, asyncio.get_running_loop().create_future()
         try:
-            kinds = pack([*self._functions, CANCELS])
+            kinds = pack([*self._kinds, CANCELS])
             await self._store.commit(Transaction(then=[put(self._store.keys.worker(lease.id), kinds, lease.id)]))
             self._lease = lease.id
-            work = lease.lost(), self._find_flows(lease.id), self._end_abandoned()
+            work = lease.lost(), self._find_flows(lease.id), self._end_abandoned(), waits.wake(self._store, self._kinds)
             tasks += map(asyncio.ensure_future, (*work, self._report.publish(self._store, lease.id)))
             done, _ = await asyncio.wait([self._denial, *tasks], return_when=asyncio.FIRST_COMPLETED)
             if self._denial.done():
@@ -123,6 +139,7 @@ class Worker:
             done.pop().result()
         finally:
             self._lease = None
+            self._backlog.clear()
             lease.forget()
             tasks += [running.task for running in self._running.values()]
             for task in tasks:
@@ -197,19 +214,25 @@ class Worker:
                 self._note_other(change.item, lease)
             return change.item is None
         if group == "waiting" and change.item:
-            self._take_or_call(rest, change.item, at_once=True)
+            self._take_or_call(rest, change.item.value.decode(errors="replace"), at_once=True)
+        if group == "waiting" and not change.item:
+            self._backlog.pop(rest, None)  # Another worker has claimed it, or it has ended.
+        if group == "waits" and not change.item and change.before:
+            with contextlib.suppress(ValueError):
+                kind = unpack(Wait, change.before.value)["kind"]
+                self._take_or_call(self._store.keys.waiting_flow(change.key), kind, at_once=False)
         # Only a timer of a flow without a worker has the kind of the flow.
         if group == "timers" and not change.item and change.before and change.before.value:
             if not rest.endswith("//"):
-                self._take_or_call(rest.split("/")[0], change.before, at_once=False)
+                self._take_or_call(rest.split("/")[0], change.before.value.decode(errors="replace"), at_once=False)
         return False
 
-    def _take_or_call(self, id: str, kind: Item, at_once: bool) -> None:
+    def _take_or_call(self, id: str, kind: str, at_once: bool) -> None:
         """Takes a flow, or takes it again after its present run. That ends `at_once` if an operator has changed the
         flow. At the end of a sleep, it is about to end by itself."""
         running = self._running.get(id)
         if not running:
-            self._take(id, kind.value.decode(errors="replace"), Take.NEW)
+            self._take(id, kind, Take.NEW)
         else:
             running.is_called = True
             if at_once and not (running.run and running.run.has_left):
@@ -226,11 +249,16 @@ class Worker:
 
     def _take(self, id: str, kind: str, take: Take) -> None:
         """Runs a flow in the background, if this worker serves its kind and can claim it when its turn comes."""
-        if kind not in self._functions or id in self._running or self._lease is None:
+        if kind not in self._kinds or id in self._running or self._lease is None:
             return
-        if len(self._running) >= FLOWS_MAX:
-            self._is_full = True
+        if len(self._counted) >= self._limit:
+            if id in self._backlog or len(self._backlog) < BACKLOG_MAX:
+                self._backlog[id] = Queued(kind, take)
+            else:
+                self._has_dropped = True
             return
+        self._backlog.pop(id, None)
+        self._counted.add(id)
         running = self._running[id] = Running()
         running.task = asyncio.ensure_future(self._run(id, kind, take, running, self._lease))
         # A task that is cancelled before it begins runs no code of its own.
@@ -239,20 +267,30 @@ class Worker:
     def _note_end(self, id: str, kind: str, running: Running) -> None:
         self._suspects.release(id)
         del self._running[id]
-        if self._is_full and len(self._running) <= FLOWS_MAX // 2:
-            self._is_full = False
-            self._search.set()
+        self._counted.discard(id)
         if running.is_called:
             self._take(id, kind, Take.CALLED)
+        self._take_backlog()
+
+    def _note_left(self, id: str) -> None:
+        """Frees the place of a flow that waits for a worker with other code, which may take minutes."""
+        self._counted.discard(id)
+        self._take_backlog()
+
+    def _take_backlog(self) -> None:
+        while self._backlog and len(self._counted) < self._limit:
+            id = next(iter(self._backlog))
+            self._take(id, *self._backlog.pop(id))
+        if self._has_dropped and len(self._backlog) <= BACKLOG_MAX // 2:
+            self._has_dropped = False
+            self._search.set()
 
     async def _run(self, id: str, kind: str, take: Take, running: Running, lease: int) -> None:
         try:
             token = await self._claim(id, kind, take, lease)
             if token is not None:
-                function = self._functions[kind]
-                run = Run(self._store, id, lease, function, self._report, self._suspects, self._patience)
-                running.run = run
-                await run.until_over(token)
+                running.run = Run(self._shared, id, lease, self._kinds[kind], lambda: self._note_left(id))
+                await running.run.until_over(token)
         except FAILURES as error:
             if is_denial(error) and not self._denial.done():
                 self._denial.set_result(error)

@@ -1,18 +1,30 @@
 """CBOR as bodies use it (RFC 8949; section 9.2 of the protocol).
 
 Written: integers of any size, floats, byte strings, texts, truth, null, lists and maps, each in its shortest form.
-Read: every well-formed item; tags other than those of big integers are skipped.
+Read: every well-formed item; tags other than those of big integers are skipped, unless the caller takes them.
 """
 
 from __future__ import annotations
 
 import struct
+from dataclasses import dataclass
 from typing import Any, Callable, Optional
 
 DEPTH_MAX = 64
 FLOATS = {25: (">e", 2), 26: (">f", 4), 27: (">d", 8)}
 SIMPLE = {20: False, 21: True, 22: None, 23: None}
 BREAK = object()
+
+Untag = Optional[Callable[[int, Any], Any]]
+"""Gives the value for a tag and its item."""
+
+
+@dataclass(frozen=True)
+class Tagged:
+    """An item to write with a tag."""
+
+    tag: int
+    item: Any
 
 
 def write(value: Any, other: Optional[Callable[[Any], Any]] = None) -> bytes:
@@ -22,21 +34,21 @@ def write(value: Any, other: Optional[Callable[[Any], Any]] = None) -> bytes:
     return b"".join(out)
 
 
-def read(data: bytes) -> Any:
+def read(data: bytes, untag: Untag = None) -> Any:
     """One item and nothing after it.
 
     Raises ValueError for anything else.
     """
-    value, end = read_at(data, 0)
+    value, end = read_at(data, 0, untag)
     if end != len(data):
         raise ValueError("bytes after the item")
     return value
 
 
-def read_at(data: bytes, at: int) -> tuple[Any, int]:
+def read_at(data: bytes, at: int, untag: Untag = None) -> tuple[Any, int]:
     """The item that begins at `at`, and where it ends."""
     try:
-        value, end = _read(data, at, 0)
+        value, end = _read(data, at, 0, untag)
     except (IndexError, TypeError, struct.error) as error:  # TypeError: a key of a map that is a list or a map
         raise ValueError("not one item of CBOR") from error
     if value is BREAK or end > len(data):
@@ -81,8 +93,11 @@ def _write(value: Any, other: Optional[Callable[[Any], Any]], out: list[bytes]) 
         for key, item in value.items():
             _write(key, other, out)
             _write(item, other, out)
+    elif isinstance(value, Tagged):
+        out.append(_head(6, value.tag))
+        _write(value.item, other, out)
     elif other:
-        _write(other(value), None, out)
+        _write(other(value), other, out)
     else:
         raise TypeError(f"{value!r} does not travel")
 
@@ -98,7 +113,7 @@ def _float(value: float) -> bytes:
     return bytes((0xE0 | code,)) + written
 
 
-def _read(data: bytes, at: int, depth: int) -> tuple[Any, int]:
+def _read(data: bytes, at: int, depth: int, untag: Untag) -> tuple[Any, int]:
     if depth > DEPTH_MAX:
         raise ValueError(f"an item nested deeper than {DEPTH_MAX}")
     major, info = data[at] >> 5, data[at] & 31
@@ -121,17 +136,17 @@ def _read(data: bytes, at: int, depth: int) -> tuple[Any, int]:
     if major == 1:
         return -1 - (number or 0), at
     if major == 6:
-        value, at = _read(data, at, depth + 1)
+        value, at = _read(data, at, depth + 1, untag)
         if number in (2, 3) and isinstance(value, bytes):
             value = int.from_bytes(value, "big")
             return (value if number == 2 else -1 - value), at
-        return value, at
+        return (untag(number or 0, value) if untag else value), at
     if major in (2, 3) and number is not None:
         end = at + number
         if end > len(data):
             _bad()
         return (data[at:end] if major == 2 else data[at:end].decode()), end
-    items, at = _read_items(data, at, depth + 1, number if major != 5 or number is None else 2 * number)
+    items, at = _read_items(data, at, depth + 1, number if major != 5 or number is None else 2 * number, untag)
     if major == 4:
         return items, at
     if major == 5:
@@ -139,11 +154,11 @@ def _read(data: bytes, at: int, depth: int) -> tuple[Any, int]:
     return (b"" if major == 2 else "").join(items), at
 
 
-def _read_items(data: bytes, at: int, depth: int, count: Optional[int]) -> tuple[list[Any], int]:
+def _read_items(data: bytes, at: int, depth: int, count: Optional[int], untag: Untag) -> tuple[list[Any], int]:
     """So many items, or all up to a break."""
     items: list[Any] = []
     while count is None or len(items) < count:
-        value, at = _read(data, at, depth)
+        value, at = _read(data, at, depth, untag)
         if value is BREAK:
             if count is None:
                 break

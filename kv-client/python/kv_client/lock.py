@@ -1,0 +1,226 @@
+"""Locks and elections. Both have the same keys, which are those of `kv-client`, the Rust library and etcd's clients."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import os
+import socket
+from collections.abc import Coroutine, Mapping
+from typing import TYPE_CHECKING, Any, Callable, Protocol, TypeVar
+
+from .candidates import NotAcquired, Queue, lease_lost
+from .contract import VALUE_SIZE_MAX, Bytes, Condition, to_bytes
+from .lease import AsyncLease, Lease
+from .nodes import shared
+from .outcome import Committed, CreateRevision, NotCommitted, OutcomeLost, OutcomeUnknown, Unavailable
+from .transaction import KEPT, Performed, Transaction, absent, put, to_transaction, to_ttl_ms
+
+if TYPE_CHECKING:
+    from typing_extensions import Self
+
+TTL = 30.0  # seconds
+LEAVE_PATIENCE = 0.5  # seconds for which a candidate that gives up waits until its key is removed
+
+T = TypeVar("T")
+Held = TypeVar("Held", bound="AsyncLock")
+
+
+class LockClient(Protocol):
+    """The requests that a lock needs from its client."""
+
+    async def grant(self, ttl: float) -> AsyncLease: ...
+
+    async def _commit(self, transaction: Transaction) -> Performed: ...
+
+
+class AsyncLock:
+    """A lock that this client holds. In `async with`, it is released at the end.
+
+    A holder that was paused learns only afterwards that it has lost the lock, and one whose key was deleted does not
+    learn it at all. So writes that the lock protects need its `guard`.
+    """
+
+    def __init__(self, client: LockClient, lease: AsyncLease, key: bytes, fencing_token: int) -> None:
+        self._client = client
+        self.lease = lease
+        """The lock is lost with it. Keys that are put with it are removed when the lock ends."""
+        self.key = key
+        self.fencing_token = fencing_token
+        """Greater than that of every earlier holder, so that another system can refuse those."""
+
+    async def __aenter__(self) -> Self:
+        return self
+
+    async def __aexit__(self, *_: object) -> None:
+        await self.release()
+
+    @property
+    def guard(self) -> Mapping[Bytes, Condition]:
+        """The condition that this client still holds the lock: `txn(when=lock.guard, ..)`."""
+        return {self.key: CreateRevision(self.fencing_token)}
+
+    @property
+    def is_lost(self) -> bool:
+        """Whether the holder must stop the work that the lock protects. This never changes back."""
+        return self.lease.is_lost
+
+    async def lost(self) -> None:
+        """Waits until the holder must stop the work that the lock protects."""
+        await self.lease.lost()
+
+    async def release(self) -> None:
+        """Passes the lock on. It is no error if it has ended before. If this fails, it ends with its lease."""
+        await asyncio.shield(_leave(self.lease))
+
+
+class AsyncLead(AsyncLock):
+    """The lead of this client in an election. In `async with`, it resigns at the end."""
+
+    async def proclaim(self, value: Bytes) -> Committed:
+        """Replaces the value of the leader. Raises ConditionFailed if this client no longer leads."""
+        done = await self._client._commit(to_transaction(self.guard, {self.key: value}, (), KEPT))
+        return Committed(done.revision, existed=True)
+
+    async def resign(self) -> None:
+        """Ends the lead, as `release` does. The next candidate then leads."""
+        await self.release()
+
+
+def this_process() -> str:
+    """Returns the default value of a lock, which tells other clients where its holder runs."""
+    return f"process {os.getpid()} on {socket.gethostname()}"
+
+
+async def acquire(
+    kind: type[Held], client: LockClient, queue: Queue, value: Bytes, ttl: float, wait: float | None
+) -> Held:
+    """Enters a queue, and waits until this client is first. After every exception, it has left the queue again."""
+    written = to_bytes("value", value, VALUE_SIZE_MAX)
+    to_ttl_ms(ttl)  # raises what is wrong with it
+    _check_wait(wait)
+    loop = asyncio.get_running_loop()
+    begun = loop.time()
+    if wait == 0:
+        holder = await queue.first()
+        if holder:
+            raise NotAcquired(queue.name, holder)
+    lease = await _written(client.grant(ttl))
+    try:
+        key = queue.key(lease.id)
+        entered = await _written(client._commit(Transaction([absent(key)], [put(key, written, lease.id)])))
+        left = None if wait is None else max(0.0, begun + wait - loop.time())
+        if await _becomes_first(queue, lease, key, entered.revision, left):
+            return kind(client, lease, key, int(entered.revision))
+    except (Exception, asyncio.CancelledError):
+        await asyncio.wait([_leave(lease)], timeout=LEAVE_PATIENCE)
+        raise
+    await asyncio.wait([_leave(lease)], timeout=LEAVE_PATIENCE)
+    holder = None
+    with contextlib.suppress(Unavailable, asyncio.TimeoutError):
+        holder = await asyncio.wait_for(queue.first(), LEAVE_PATIENCE)
+    raise NotAcquired(queue.name, holder)
+
+
+def _check_wait(wait: float | None) -> None:
+    if wait is None:
+        return
+    if isinstance(wait, bool) or not isinstance(wait, (int, float)):
+        raise TypeError(f"wait must be a number of seconds or None, not {type(wait).__name__}")
+    if not wait >= 0:
+        raise ValueError(f"wait must be 0 seconds or more, not {wait}")
+
+
+async def _written(write: Coroutine[Any, Any, T]) -> T:
+    """Raises Unavailable if a write fails. Its outcome does not matter, because all that it wrote ends with a lease."""
+    try:
+        return await write
+    except NotCommitted as error:
+        raise Unavailable(error.reason, f"not acquired: {error}") from None
+    except (OutcomeUnknown, OutcomeLost):
+        raise Unavailable("unreachable", "not acquired: no node answered in time") from None
+
+
+async def _becomes_first(queue: Queue, lease: AsyncLease, key: bytes, created: int, seconds: float | None) -> bool:
+    """Returns whether the candidate is first within this time. Raises Unavailable if it has lost its lease."""
+    # However short the time is, a lock that is free is acquired.
+    before, _ = await queue.predecessor(key, created)
+    is_first = before is None
+    if not is_first and seconds != 0:
+        first = shared(queue.until_first(key, created))
+        lost = shared(lease.lost())
+        try:
+            await asyncio.wait([first, lost], timeout=seconds, return_when=asyncio.FIRST_COMPLETED)
+            if first.done():
+                first.result()
+                is_first = True
+        finally:
+            first.cancel()
+            lost.cancel()
+    if lease.is_lost:
+        raise lease_lost()
+    return is_first
+
+
+def _leave(lease: AsyncLease) -> asyncio.Task[None]:
+    """Ends a lease in a task of its own, which continues if the caller is cancelled."""
+    lease.forget()
+    return shared(lease.revoke())
+
+
+class Lock:
+    """A lock that the synchronous client holds. In `with`, it is released at the end.
+
+    A holder that was paused learns only afterwards that it has lost the lock, and one whose key was deleted does not
+    learn it at all. So writes that the lock protects need its `guard`.
+    """
+
+    def __init__(self, lock: AsyncLock, run: Callable[[Coroutine[Any, Any, Any]], Any]) -> None:
+        self._lock = lock
+        self._run = run
+        self.lease = Lease(lock.lease, run)
+        """The lock is lost with it. Keys that are put with it are removed when the lock ends."""
+        self.key = lock.key
+        self.fencing_token = lock.fencing_token
+        """Greater than that of every earlier holder, so that another system can refuse those."""
+
+    def __enter__(self) -> Self:
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        self.release()
+
+    @property
+    def guard(self) -> Mapping[Bytes, Condition]:
+        """The condition that this client still holds the lock: `txn(when=lock.guard, ..)`."""
+        return self._lock.guard
+
+    @property
+    def is_lost(self) -> bool:
+        """Whether the holder must stop the work that the lock protects. This never changes back."""
+        return self._lock.is_lost
+
+    def lost(self) -> None:
+        """Waits until the holder must stop the work that the lock protects."""
+        self._run(self._lock.lost())
+
+    def release(self) -> None:
+        """Passes the lock on. It is no error if it has ended before. If this fails, it ends with its lease."""
+        self._run(self._lock.release())
+
+
+class Lead(Lock):
+    """The lead of the synchronous client in an election. In `with`, it resigns at the end."""
+
+    def __init__(self, lead: AsyncLead, run: Callable[[Coroutine[Any, Any, Any]], Any]) -> None:
+        super().__init__(lead, run)
+        self._lead = lead
+
+    def proclaim(self, value: Bytes) -> Committed:
+        """Replaces the value of the leader. Raises ConditionFailed if this client no longer leads."""
+        done: Committed = self._run(self._lead.proclaim(value))
+        return done
+
+    def resign(self) -> None:
+        """Ends the lead, as `release` does. The next candidate then leads."""
+        self.release()
