@@ -23,6 +23,7 @@ CHART = str(Path(__file__).resolve().parent.parent / "chart")
 STATEFUL_SET = f"/apis/apps/v1/namespaces/{NAMESPACE}/statefulsets/kv"
 # The hosts file has no cache that an update would have to wait for.
 VALUES = f"--set=image.repository={IMAGE},minReadySeconds=0"
+BACKUPS = "--set=backup.claim=backups,backup.keySecret=backups"
 
 
 class Life:
@@ -72,6 +73,28 @@ class Life:
         acknowledged = list(self.writer.acknowledged)
         wait_for("a read of all keys", lambda: self.writer.check(acknowledged))
         assert not self.kubelet.crashes, self.kubelet.crashes
+
+    def lose_all_volumes(self, saved: list[str]) -> None:
+        """Removes the release with its data. Only the writes in `saved` are expected from then on."""
+        self.uninstall()
+        self.api.run("kubectl", "delete", "pvc", "--selector=app.kubernetes.io/instance=kv")
+        self.writer.acknowledged = saved
+
+    def create_restore_pod(self, *values: str) -> None:
+        only = ["--set=restore.enabled=true", "--show-only=templates/restore.yaml"]
+        manifests = self.api.run("helm", "template", "kv", CHART, VALUES, *only, *values)
+        self.api.run("kubectl", "create", "-f-", stdin=manifests)
+
+    def wait_for_restore_pod(self) -> None:
+        self.api.run("kubectl", "wait", "pod/kv-restore", "--for=jsonpath={.status.phase}=Succeeded", "--timeout=60s")
+        self.api.run("kubectl", "delete", "pod/kv-restore")
+
+    def prepare_backups(self) -> None:
+        """Makes the secret and the claim that BACKUPS names. All pods run on one machine, and can share any volume."""
+        key = subprocess.check_output([self.kubelet.programs / "kv-server", "keygen", "--out", "-"], text=True)
+        self.api.call("POST", f"{CORE}/secrets", {"metadata": {"name": "backups"}, "stringData": {"key": key}})
+        spec = {"accessModes": ["ReadWriteOnce"], "resources": {"requests": {"storage": "1Gi"}}}
+        self.api.call("POST", f"{CORE}/persistentvolumeclaims", {"metadata": {"name": "backups"}, "spec": spec})
 
     def install_with_a_wrong_image_and_repair_it(self) -> None:
         self.api.run("helm", "install", "kv", CHART, VALUES, "--set=image.repository=missing")
@@ -212,19 +235,29 @@ class Life:
     def restore_a_backup_with_own_secrets(self) -> None:
         saved = list(self.writer.acknowledged)
         backup = self.pods["kv-0"].execute("/kv-client", "snapshot", "save", "-")
-        self.uninstall()
-        self.api.run("kubectl", "delete", "pvc", "--selector=app.kubernetes.io/instance=kv")
-        self.writer.acknowledged = saved
-
-        only = ["--set=restore.enabled=true", "--show-only=templates/restore.yaml"]
-        self.api.run("kubectl", "create", "-f-", stdin=self.api.run("helm", "template", "kv", CHART, VALUES, *only))
+        self.lose_all_volumes(saved)
+        self.create_restore_pod()
         wait_for("the pod that restores", lambda: "kv-restore" in self.pods and self.pods["kv-restore"].process)
         self.pods["kv-restore"].attach(backup)
-        self.api.run("kubectl", "wait", "pod/kv-restore", "--for=jsonpath={.status.phase}=Succeeded", "--timeout=60s")
-        self.api.run("kubectl", "delete", "pod/kv-restore")
+        self.wait_for_restore_pod()
         own = "--set=key.existingSecret=kv-key,tls.mode=existing,tls.existingSecret=kv-tls"
-        self.api.run("helm", "install", "kv", CHART, VALUES, own)
+        self.prepare_backups()
+        self.api.run("helm", "install", "kv", CHART, VALUES, own, BACKUPS)
         self.settle(3)
+
+    def restore_from_the_continuous_backups(self) -> None:
+        def status() -> Object:
+            found: Object = json.loads(self.pods["kv-0"].execute("/kv-client", "status", "--output=json"))
+            return found
+
+        saved = list(self.writer.acknowledged)
+        revision = int(self.client.etcd("kv/range", {"key": "AA=="})["header"]["revision"])
+        wait_for("a backup of the writes", lambda: (status().get("backup", {}).get("rev") or 0) >= revision)
+        self.lose_all_volumes(saved)
+        self.create_restore_pod(BACKUPS, "--set=restore.until=latest")
+        self.wait_for_restore_pod()
+        self.api.run("helm", "install", "kv", CHART, VALUES, BACKUPS, "--set=replicas=2")
+        self.settle(2)
 
 
 STEPS = [
@@ -243,6 +276,7 @@ STEPS = [
     Life.shrink_to_one,
     Life.reinstall_with_three_over_the_kept_volumes,
     Life.restore_a_backup_with_own_secrets,
+    Life.restore_from_the_continuous_backups,
 ]
 
 

@@ -27,6 +27,12 @@ accepts monitoring.serviceMonitor=true,monitoring.rules=true 'up{job="kv-etcd/de
 accepts spread.nodes=required,spread.zones=required DoNotSchedule
 accepts restore.enabled=true,restore.fromClaim=data-old-1 '[recover, /survivor,'
 accepts ipv6=true,settings.max_request_bytes=2000000 '"2000000"'
+bucket=backup.to=s3://bucket/kv,backup.keySecret=backups
+accepts $bucket,backup.credentialsSecret=s3,settings.backup_every=5s 'value: "/backup-credentials/credentials"'
+accepts $bucket,serviceAccountName=role,backup.caSecret=ca,restore.enabled=true,restore.until=6221841362700 --until=6221841362700
+accepts backup.claim=shared,backup.keySecret=backups 'claimName: "shared"'
+# As after `helm upgrade --reuse-values` of a release that is older than these values.
+accepts backup=null,serviceAccountName=null,restore.until=null 'kind: StatefulSet'
 
 refuses image.repository= 'image.repository is required'
 refuses image.repository=host:5000/kv:1 'must not have a tag'
@@ -39,6 +45,12 @@ refuses tls.mode=existing 'needs tls.existingSecret'
 refuses tls.existingSecret=mine 'needs tls.mode=existing'
 refuses tls.mode=none 'set tls.clientAuth=false'
 refuses monitoring.rules=true 'needs monitoring.serviceMonitor'
+refuses backup.to=/backups 'for a folder, set backup.claim'
+refuses backup.to=s3://bucket 'need backup.keySecret'
+refuses backup.claim=shared,backup.keySecret=kv-key "the cluster's key"
+refuses $bucket 'needs backup.credentialsSecret'
+refuses restore.until=latest 'restore.until needs backup.to'
+refuses settings.backup_keep=7d 'settings.backup_keep needs backup.to'
 refuses settings.members=x 'settings.members cannot be set'
 refuses settings.histroy_size=1GiB 'settings.histroy_size is not a setting'
 for setting in $(sed -n 's/^| `\([a-z0-9_]*\)` |.*/\1/p' "$chart/../CONFIG.md"); do

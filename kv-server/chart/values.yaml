@@ -62,6 +62,19 @@ service:
   type: ClusterIP
   annotations: {}
 
+# Continuous backups. Set `to` or `claim`, and `keySecret`. Their schedule and retention are `settings`.
+backup:
+  # Bucket, as in s3://BUCKET/PREFIX?region=eu-west-1 or s3://BUCKET/PREFIX?endpoint=https://HOST:PORT.
+  to: ""
+  # Instead of a bucket: your claim of a volume that all members can write to (ReadWriteMany).
+  claim: ""
+  # Secret with the backups' own key in the entry `key`. Keep a copy of it outside of Kubernetes.
+  keySecret: ""
+  # Secret with an AWS credentials file in the entry `credentials`.
+  credentialsSecret: ""
+  # Secret with the authority of the store's certificate in the entry `ca.crt`, if that is not a public one.
+  caSecret: ""
+
 # These need the Prometheus operator.
 monitoring:
   serviceMonitor: false
@@ -78,7 +91,10 @@ resize:
 # Only for `helm template --show-only templates/restore.yaml`.
 restore:
   enabled: false
-  # Claim with the data of a surviving member. Without it, a backup is read from standard input.
+  # Without one of the next two values, a snapshot is read from standard input.
+  # Point of the continuous backups: a time, a revision, or `latest`.
+  until: ""
+  # Claim with the data of a surviving member.
   fromClaim: ""
 
 # Prefix of all names. By default, the name of the release.
@@ -93,6 +109,8 @@ nodeSelector: {}
 nodeAffinity: {}
 tolerations: []
 priorityClassName: ""
+# Your service account, such as one with a cloud role that may use the bucket.
+serviceAccountName: ""
 
 # OpenShift assigns the three ids itself: set them to null there.
 podSecurityContext:

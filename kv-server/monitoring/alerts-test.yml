@@ -252,6 +252,65 @@ tests:
           - { labels: '{alertname="KvDiskFull", job="kv-etcd", instance="a"}', value: 1 }
           - { labels: '{alertname="KvHistoryCutShort", job="kv-etcd"}', value: 1 }
 
+  - name: the target of the backups fails once, and from minute 60 for good
+    interval: 1m
+    input_series:
+      - { series: 'up{job="kv-etcd", instance="a"}', values: '1x120' }
+      - { series: 'up{job="kv-etcd", instance="b"}', values: '1x120' }
+      - { series: 'kv_ready{job="kv-etcd", instance="a"}', values: '1x120' }
+      - { series: 'kv_ready{job="kv-etcd", instance="b"}', values: '1x120' }
+      - { series: 'kv_backup_age_seconds{job="kv-etcd", instance="a"}', values: '1x60 60+60x60' }
+      - { series: 'kv_backup_failures_total{job="kv-etcd", instance="a"}', values: '0x9 1x50 10+10x60' }
+      - { series: 'kv_backup_failures_total{job="kv-etcd", instance="b"}', values: '0x120' }
+    promql_expr_test:
+      - expr: *firing
+        eval_time: 45m
+        exp_samples: []
+      - expr: *firing
+        eval_time: 70m
+        exp_samples:
+          - { labels: '{alertname="KvBackupStale", job="kv-etcd"}', value: 1 }
+      - expr: *firing
+        eval_time: 100m
+        exp_samples:
+          - { labels: '{alertname="KvBackupStale", job="kv-etcd"}', value: 1 }
+          - { labels: '{alertname="KvBackupFailing", job="kv-etcd"}', value: 1 }
+
+  - name: a node without backup_to becomes the leader
+    interval: 1m
+    input_series:
+      - { series: 'up{job="kv-etcd", instance="a"}', values: '1x120' }
+      - { series: 'up{job="kv-etcd", instance="b"}', values: '1x120' }
+      - { series: 'kv_ready{job="kv-etcd", instance="a"}', values: '1x120' }
+      - { series: 'kv_ready{job="kv-etcd", instance="b"}', values: '1x120' }
+      - { series: 'kv_backup_age_seconds{job="kv-etcd", instance="a"}', values: '1x10 stale' }
+      - { series: 'kv_backup_failures_total{job="kv-etcd", instance="a"}', values: '0x120' }
+    promql_expr_test:
+      - expr: *firing
+        eval_time: 13m
+        exp_samples: []
+      - expr: *firing
+        eval_time: 20m
+        exp_samples:
+          - { labels: '{alertname="KvBackupNotRunning", job="kv-etcd"}', value: 1 }
+
+  - name: a standby loses its source after ten minutes, and halts after twenty
+    interval: 1m
+    input_series:
+      - { series: 'up{job="kv-etcd", instance="a"}', values: '1x30' }
+      - { series: 'kv_ready{job="kv-etcd", instance="a"}', values: '1x30' }
+      - { series: 'kv_follow_lag_seconds{job="kv-etcd", instance="a"}', values: '0x9 1+60x20' }
+      - { series: 'kv_follow_halted{job="kv-etcd", instance="a"}', values: '0x19 1x10' }
+    promql_expr_test:
+      - expr: *firing
+        eval_time: 14m
+        exp_samples: []
+      - expr: *firing
+        eval_time: 23m
+        exp_samples:
+          - { labels: '{alertname="KvStandbyBehind", job="kv-etcd"}', value: 1 }
+          - { labels: '{alertname="KvStandbyHalted", job="kv-etcd"}', value: 1 }
+
   - name: a certificate expires in 25 hours
     interval: 1m
     input_series:

@@ -97,17 +97,19 @@ def make_certificates() -> None:
 
 
 class Cluster:
-    """Three nodes with a key, TLS, client certificates and users."""
+    """Three nodes with a key, TLS, client certificates, users and backups."""
 
     def __init__(self, stack: ExitStack, programs: Path) -> None:
         make_certificates()
         run(programs / "kv-server", "keygen", "--out", "cluster.key")
+        run(programs / "kv-server", "keygen", "--out", "backup.key")
         members = ",".join(f"{node}={self.address(node)}" for node in NODES)
         self.nodes = {}
         for node in NODES:
             flags = f"""--id {node} --members {members} --data data{node} --key-file cluster.key
                 --http {self.address(node)} --http-metrics {self.metrics_address(node)}
-                --http-tls-cert server.crt --http-tls-key server.key --http-client-ca ca.crt"""
+                --http-tls-cert server.crt --http-tls-key server.key --http-client-ca ca.crt
+                --backup-to backups --backup-key-file backup.key"""
             self.nodes[node] = start(stack, f"node{node}", programs / "kv-server", "run", *flags.split())
         wait_for("the cluster", lambda: all(self.put(node, "root") for node in NODES))
         client = [str(programs / "kv-client"), "--endpoints", self.address(1), "--key-file", "cluster.key"]
@@ -169,6 +171,7 @@ class Prometheus:
             active = {rule["name"] for rule in rules if rule["alerts"]}
             # These depend on the machine and on how long the test has run.
             active -= {"KvSlowDisk", "KvDiskLow", "KvManyElections", "KvUnknownOutcomes", "KvMemberUnreachable"}
+            active.discard("KvBackupFailing")
             return all(rule["health"] == "ok" for rule in rules) and active == set(names)
 
         wait_for(f"the alerts {names}", are_active)
@@ -199,6 +202,7 @@ def check_queries(cluster: Cluster, prometheus: Prometheus) -> None:
         for selector in selectors(query):
             prometheus.expect(selector)
     prometheus.expect("count(kv_keys == 1) == 3")
+    prometheus.expect("count(kv_backup_revision > 0) == 1")
     prometheus.expect("count(kv_certificate_expiry_timestamp_seconds - time() > 29 * 86400 < 30 * 86400) == 6")
     prometheus.expect_alerts()
 

@@ -132,6 +132,50 @@ groups:
           summary: "The history of {{ $labels.job }} is shorter than 10 minutes."
           description: Watches that fall behind fail as compacted. Give the nodes more memory or disk space.
 
+      - alert: KvBackupStale
+        expr: min by (job, namespace) (kv_backup_age_seconds{job=~".*kv-etcd.*"}) > 300
+        for: 1m
+        labels: { severity: critical }
+        annotations:
+          summary: "The backups of {{ $labels.job }} lack more than the last 5 minutes."
+          description: Run `kv-client status` for the reason. Check the target, its credentials and its free space.
+
+      # Only nodes with `backup_to` count failures, and only the one that uploads reports an age.
+      - alert: KvBackupNotRunning
+        expr: >
+          count by (job, namespace) (kv_backup_failures_total{job=~".*kv-etcd.*"})
+          and max by (job, namespace) (kv_ready{job=~".*kv-etcd.*"}) == 1
+          unless count by (job, namespace) (kv_backup_age_seconds{job=~".*kv-etcd.*"})
+        for: 5m
+        labels: { severity: critical }
+        annotations:
+          summary: "No node of {{ $labels.job }} uploads backups."
+          description: Only the leader uploads. Set `backup_to` on every node.
+
+      - alert: KvBackupFailing
+        expr: sum by (job, namespace) (rate(kv_backup_failures_total{job=~".*kv-etcd.*"}[10m])) > 0
+        for: 30m
+        labels: { severity: warning }
+        annotations:
+          summary: "Backups of {{ $labels.job }} keep failing."
+          description: The leader's log has the reason.
+
+      - alert: KvStandbyBehind
+        expr: min by (job, namespace) (kv_follow_lag_seconds{job=~".*kv-etcd.*"}) > 60
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: "The standby {{ $labels.job }} is more than a minute behind its source."
+          description: "`kv-client follow status` has the reason."
+
+      - alert: KvStandbyHalted
+        expr: max by (job, namespace) (kv_follow_halted{job=~".*kv-etcd.*"}) == 1
+        for: 1m
+        labels: { severity: critical }
+        annotations:
+          summary: "The standby {{ $labels.job }} has stopped following its source."
+          description: "`kv-client follow status` says why, and what to do."
+
       - alert: KvCertificateExpiring
         expr: kv_certificate_expiry_timestamp_seconds{job=~".*kv-etcd.*"} - time() < 14 * 86400
         for: 10m

@@ -28,17 +28,51 @@
   {{- fail "tls.mode=none lets every pod read and write all keys: set tls.clientAuth=false as well if you want that" -}}
 {{- end -}}
 
+{{- $backup := .Values.backup | default dict -}}
+{{- $hasBackups := or $backup.to $backup.claim -}}
+{{- if and $backup.to $backup.claim -}}
+  {{- fail "backup.to cannot be combined with backup.claim" -}}
+{{- end -}}
+{{- if and $backup.to (not (regexMatch "^s3://[A-Za-z0-9][-A-Za-z0-9._]*([/?]|$)" $backup.to)) -}}
+  {{- fail "backup.to must have the form s3://BUCKET/PREFIX; for a folder, set backup.claim" -}}
+{{- end -}}
+{{/* A generated key would exist only in Kubernetes, and be lost together with the cluster. */}}
+{{- if and $hasBackups (not $backup.keySecret) -}}
+  {{- fail "backups need backup.keySecret: make a key with `kv-server keygen`, and keep a copy outside of Kubernetes" -}}
+{{- end -}}
+{{- if eq ($backup.keySecret | default "") (include "kv.keySecret" .) -}}
+  {{- fail "backup.keySecret must not be the secret with the cluster's key" -}}
+{{- end -}}
+{{- if and $backup.keySecret (not $hasBackups) -}}
+  {{- fail "backup.keySecret needs backup.to or backup.claim" -}}
+{{- end -}}
+{{- if and (or $backup.credentialsSecret $backup.caSecret) (not $backup.to) -}}
+  {{- fail "backup.credentialsSecret and backup.caSecret need backup.to" -}}
+{{- end -}}
+{{- if and $backup.to (not (or $backup.credentialsSecret .Values.serviceAccountName (contains "credentials=instance" $backup.to))) -}}
+  {{- fail "backup.to needs backup.credentialsSecret, or a serviceAccountName with a cloud role" -}}
+{{- end -}}
+{{- if and .Values.restore.until (not $hasBackups) -}}
+  {{- fail "restore.until needs backup.to or backup.claim" -}}
+{{- end -}}
+{{- if and .Values.restore.until .Values.restore.fromClaim -}}
+  {{- fail "restore.until cannot be combined with restore.fromClaim" -}}
+{{- end -}}
+
 {{- $own := list "id" "name" "members" "size" "join" "listen" "data" "key_file" "replace_lost" "config" "endpoints"
-  "http" "http_advertise" "http_metrics" "http_tls_cert" "http_tls_key" "http_client_ca" "http_insecure" -}}
+  "http" "http_advertise" "http_metrics" "http_tls_cert" "http_tls_key" "http_client_ca" "http_insecure"
+  "backup_to" "backup_key_file" "backup_credentials_file" -}}
 {{/* The server ignores a variable that it does not know, so a misspelt setting would have no effect. */}}
 {{- $others := list "peer_advertise" "lease_reads" "round_trip" "enable_faults" "insecure" "members_only" "memory"
   "history_size" "history_age" "format_level_max" "http_token_file" "http_progress_interval" "max_txn_ops"
-  "max_request_bytes" "audit_file" "log" -}}
+  "max_request_bytes" "audit_file" "log" "backup_every" "backup_full_every" "backup_keep" -}}
 {{- range $setting, $_ := .Values.settings -}}
   {{- if has $setting $own -}}
     {{- fail (printf "settings.%s cannot be set, because the chart manages it" $setting) -}}
   {{- else if not (has $setting $others) -}}
     {{- fail (printf "settings.%s is not a setting of kv-server: see docs/CONFIG.md" $setting) -}}
+  {{- else if and (hasPrefix "backup_" $setting) (not $hasBackups) -}}
+    {{- fail (printf "settings.%s needs backup.to or backup.claim" $setting) -}}
   {{- end -}}
 {{- end -}}
 {{- range $label, $_ := .Values.podLabels -}}

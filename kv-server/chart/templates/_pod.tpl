@@ -16,6 +16,9 @@ nodeSelector: {{- toYaml . | nindent 2 }}
 {{- with .Values.tolerations }}
 tolerations: {{- toYaml . | nindent 2 }}
 {{- end }}
+{{- with .Values.serviceAccountName }}
+serviceAccountName: {{ quote . }}
+{{- end }}
 {{- with .Values.priorityClassName }}
 priorityClassName: {{ quote . }}
 {{- end }}

@@ -2,6 +2,7 @@
 {{- if .Values.restore.enabled }}
 {{- $name := include "kv.name" . }}
 {{- $survivor := .Values.restore.fromClaim }}
+{{- $until := .Values.restore.until }}
 {{- if eq $survivor (printf "data-%s-0" $name) }}
   {{- fail "restore.fromClaim is the claim that the new cluster needs: give the new release another name" }}
 {{- end }}
@@ -36,6 +37,21 @@ spec:
       {{- include "kv.container" . | nindent 6 }}
       {{- if $survivor }}
       args: [recover, /survivor, --id, "0", --members, "0={{ include "kv.members" . | replace "{}" "0" }}", --data, /data]
+      {{- else if $until }}
+      args:
+        - restore
+        {{- /* Helm reads numbers as floats, and would print a large one with an exponent. */}}
+        - {{ printf "--until=%v" (kindIs "float64" $until | ternary (int64 $until) $until) | quote }}
+        {{- range $setting, $value := include "kv.backupSettings" . | fromJson }}
+        - {{ printf "--%s=%s" (replace "_" "-" $setting) $value | quote }}
+        {{- end }}
+        - --id=0
+        - --members=0={{ include "kv.members" . | replace "{}" "0" }}
+        - --data=/data
+      {{- if .Values.backup.caSecret }}
+      env:
+        - {name: SSL_CERT_FILE, value: /backup-ca/ca.crt}
+      {{- end }}
       {{- else }}
       args: [restore, "-", --id, "0", --members, "0={{ include "kv.members" . | replace "{}" "0" }}", --data, /data]
       stdin: true
@@ -46,6 +62,8 @@ spec:
         - {name: data, mountPath: /data}
         {{- if $survivor }}
         - {name: survivor, mountPath: /survivor}
+        {{- else if $until }}
+        {{- with include "kv.backupMounts" . }}{{ trim . | nindent 8 }}{{ end }}
         {{- end }}
   volumes:
     - name: data
@@ -53,5 +71,8 @@ spec:
     {{- with $survivor }}
     - name: survivor
       persistentVolumeClaim: {claimName: {{ quote . }}}
+    {{- end }}
+    {{- if $until }}
+    {{- with include "kv.backupVolumes" . }}{{ trim . | nindent 4 }}{{ end }}
     {{- end }}
 {{- end }}

@@ -97,6 +97,12 @@ spec:
             {{- end }}
             # For `kubectl exec POD -- /kv-client`.
             - {name: KV_ENDPOINTS, value: "127.0.0.1:7301"}
+            {{- range $setting, $value := include "kv.backupSettings" . | fromJson }}
+            - {name: KV_{{ upper $setting }}, value: {{ quote $value }}}
+            {{- end }}
+            {{- if (.Values.backup).caSecret }}
+            - {name: SSL_CERT_FILE, value: /backup-ca/ca.crt}
+            {{- end }}
             {{- range $setting, $value := .Values.settings }}
             {{- /* Helm reads numbers as floats, and would print a large one with an exponent. */}}
             - name: KV_{{ upper $setting }}
@@ -122,6 +128,7 @@ spec:
             {{- if $hasTls }}
             - {name: tls, mountPath: /tls, readOnly: true}
             {{- end }}
+            {{- with include "kv.backupMounts" . }}{{ trim . | nindent 12 }}{{ end }}
       volumes:
         {{- include "kv.keyVolume" . | nindent 8 }}
         {{- if $hasTls }}
@@ -130,6 +137,7 @@ spec:
             secretName: {{ include "kv.tlsSecret" . | quote }}
             defaultMode: 288
         {{- end }}
+        {{- with include "kv.backupVolumes" . }}{{ trim . | nindent 8 }}{{ end }}
   volumeClaimTemplates:
     - apiVersion: v1
       kind: PersistentVolumeClaim
