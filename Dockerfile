@@ -14,6 +14,8 @@ FROM rust:1.95-bookworm AS build
 LABEL stage=kv-build
 WORKDIR /src
 COPY . .
+# The Cargo profile. `quick` builds sooner, and makes a slower program.
+ARG KV_BUILD_PROFILE=lto
 RUN .ci/static
 
 FROM scratch AS runtime

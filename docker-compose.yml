@@ -39,6 +39,8 @@ services:
     build:
       context: .
       target: "${KV_BUILD_TARGET:-runtime}"
+      args:
+        KV_BUILD_PROFILE: "${KV_BUILD_PROFILE:-lto}"
     environment:
       <<: *settings
       KV_ID: 1
