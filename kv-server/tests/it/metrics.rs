@@ -75,9 +75,39 @@ async fn keys_and_stuck_flows_are_counted() {
 
     client.stop("TERM", &mut node).await;
     node = start();
+    client.get(port, "a").await;
     assert_eq!(request(&client, port, "GET", "/kv/a", "").await.0, 200);
     assert_eq!(counts().await, [2.0, 0.0]);
     client.stop("TERM", &mut node).await;
+}
+
+#[tokio::test]
+async fn the_successor_of_a_dead_leader_reports_its_silence() {
+    let client = Client::start();
+    let (first, folder) = (free_ports(3), tempfile::tempdir().unwrap());
+    let start = |id| {
+        let http = address(first + id - 1).to_string();
+        member(first, id, folder.path()).args(["--http", &http]).spawn().unwrap()
+    };
+    let mut nodes = [1, 2, 3].map(start);
+    for port in first..first + 3 {
+        client.put(port, "k", "v").await;
+    }
+    let dead = client.leader(first).await as u16;
+    nodes[usize::from(dead) - 1].kill().await.unwrap();
+
+    let series = format!("kv_raft_member_contact_seconds{{member=\"{dead}\"}}");
+    let is_reported = async || {
+        for id in (1..=3).filter(|id| *id != dead) {
+            let (_, answer) = request(&client, first + id - 1, "GET", "/metrics", "").await;
+            if samples(answer.split_once("\r\n\r\n").unwrap().1).get(&*series).is_some_and(|age| *age > 10.0)
+            {
+                return Some(());
+            }
+        }
+        None
+    };
+    client.eventually("the silence that the alert waits for", is_reported).await;
 }
 
 #[tokio::test]

@@ -169,7 +169,10 @@ impl Sheet {
         let others = || status.members.iter().filter(|member| member.id != status.id);
         let lags = others().filter_map(|member| Some((member.id, last.saturating_sub(member.matched?))));
         writer.gauges("kv_raft_member_lag_entries", "Entries that a member lacks, on the leader", lags)?;
-        let ages = others().filter_map(|member| Some((member.id, member.ack_age?.as_secs_f64())));
+        // A new leader has never heard from a member that was down before, and an alert must see that one too.
+        let ages = others()
+            .filter(|_| status.role == Role::Leader)
+            .map(|member| (member.id, member.ack_age.map_or(f64::INFINITY, |age| age.as_secs_f64())));
         writer.gauges("kv_raft_member_contact_seconds", "Time since a member answered, on the leader", ages)
     }
 
