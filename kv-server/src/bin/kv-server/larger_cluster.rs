@@ -47,5 +47,5 @@ pub(crate) async fn join_if_found(
     Ok(())
 }
 
-/// Time for the name and the answer of a node. Names that do not exist take none of it.
-const PATIENCE: Duration = Duration::from_secs(1);
+/// Time for the name and the answer of a node, which may be busy. Names that do not exist take none of it.
+const PATIENCE: Duration = Duration::from_secs(3);
