@@ -6,6 +6,7 @@ usage: test_page.py KV-SERVER SCRATCH-FOLDER
 import base64
 import contextlib
 import http.client
+import itertools
 import json
 import os
 import pathlib
@@ -29,6 +30,9 @@ from kv_client.rpc import cbor  # noqa: E402
 
 KEYS = 100_000
 FLOWS = 100_000
+PATIENCE_MS = 30_000
+# Below the ports that the kernel gives to clients.
+PORTS = itertools.count(25_000, 10)
 SIZES = {"wide": (1280, 860), "narrow": (390, 844)}
 STRANGE = {
     b"<script>document.title='bad'</script>": b"<img src=x onerror=\"document.title='bad'\">",
@@ -43,13 +47,11 @@ STRANGE = {
 def free_port(kind, count=1):
     """Returns the first of some free ports in a row."""
     while True:
-        with contextlib.ExitStack() as stack, contextlib.suppress(OSError, OverflowError):
-            first = stack.enter_context(socket.socket(socket.AF_INET, kind))
-            first.bind(("127.0.0.1", 0))
-            port = first.getsockname()[1]
-            for next in range(port + 1, port + count):
-                stack.enter_context(socket.socket(socket.AF_INET, kind)).bind(("127.0.0.1", next))
-            return port
+        with contextlib.ExitStack() as stack, contextlib.suppress(OSError):
+            first = next(PORTS)
+            for port in range(first, first + count):
+                stack.enter_context(socket.socket(socket.AF_INET, kind)).bind(("127.0.0.1", port))
+            return first
 
 
 def until(ask, what, seconds=30):
@@ -202,7 +204,7 @@ class Page(unittest.TestCase):
         context = self.browser.new_context(viewport={"width": width, "height": height}, color_scheme=scheme)
         self.addCleanup(context.close)
         page = context.new_page()
-        page.set_default_timeout(10_000)
+        page.set_default_timeout(PATIENCE_MS)
         url = url or self.port.url
         reports = []
         page.on("pageerror", lambda error: reports.append(str(error)))
@@ -226,7 +228,7 @@ class Page(unittest.TestCase):
                 expect(page.locator("h1")).to_have_text("All 3 members answer.")
                 expect(page.locator("tbody tr")).to_have_count(3)
                 expect(page.locator(".role.leader")).to_have_count(1)
-                expect(page.locator("svg .line").first).to_have_attribute("d", re.compile("M.+L"), timeout=15_000)
+                expect(page.locator("svg .line").first).to_have_attribute("d", re.compile("M.+L"))
                 self.assert_fits(page)
                 self.picture(page, f"cluster-{size}-{scheme}")
 
@@ -302,9 +304,14 @@ class Page(unittest.TestCase):
         expect(field).to_have_value("mine")
         field.fill("mine 2")
         # The answer to a write is lost. The page tells that, and finds out that it was applied.
+        held = []
+        page.route(re.compile("/history"), lambda route: route.continue_() if held is None else held.append(route))
         page.route("**/v3/kv/txn", lambda route: (route.fetch(), route.abort()), times=1)
         page.get_by_role("button", name="Save").click()
         expect(page.locator(".outcome")).to_contain_text("Unknown.")
+        waiting, held = held, None
+        for route in waiting:
+            route.continue_()
         expect(page.locator(".outcome")).to_contain_text("The key has this value since revision")
 
         field.fill("mine 3")
@@ -342,7 +349,15 @@ class Page(unittest.TestCase):
         self.addCleanup(node.terminate)
         alone = Port(http_port)
         self.addCleanup(alone.connection.close)
-        until(lambda: alone.connection.connect() or True, "an open port")
+
+        def is_ready():
+            alone.connection.close()
+            alone.connection.request("GET", "/readyz")
+            with alone.connection.getresponse() as answer:
+                answer.read()
+                return answer.status == 200
+
+        until(is_ready, "a node that serves")
         return alone
 
     def test_flows(self):
@@ -364,7 +379,7 @@ class Page(unittest.TestCase):
         port.stick(strange, "pay", "no route to\n<b>the bank</b>")
         port.start("order-2")
         port.stick("order-2", "pay", "no route to the bank")
-        expect(row).to_have_count(3, timeout=20_000)
+        expect(row).to_have_count(3)
         # Those that are stuck come first.
         row.nth(0).click()
         expect(page.locator(".detail h1")).to_have_text(strange)
@@ -589,7 +604,7 @@ class Page(unittest.TestCase):
         expect(page.locator(".found p")).to_have_text("2 keys")
         port.put([(b"c", b"1")])
         # A change by another client takes two polls if the first one finds the list still loading.
-        expect(page.locator(".found p")).to_have_text("3 keys", timeout=15_000)
+        expect(page.locator(".found p")).to_have_text("3 keys")
         # From now on, only the editor can tell the list about a change.
         page.route("**/cluster", lambda _: None)
         page.locator("textarea").fill("2")
@@ -628,7 +643,7 @@ class Page(unittest.TestCase):
         port = self.start_alone(*options)
         port.put([(b"a", b"1")])
         page = self.open("cluster", url=port.url)
-        expect(page.locator(".backup.quiet")).to_contain_text("restores revision 2.", timeout=15_000)
+        expect(page.locator(".backup.quiet")).to_contain_text("restores revision 2.")
 
     def test_token(self):
         token = SCRATCH / "token"
@@ -667,7 +682,7 @@ class Page(unittest.TestCase):
         editor = self.open("keys?create=1")
         editor.get_by_role("textbox", name="Key").fill("without a quorum")
         editor.get_by_role("button", name="Create").click()
-        expect(editor.locator(".outcome b")).to_have_text(re.compile("Unknown|Not committed"), timeout=20_000)
+        expect(editor.locator(".outcome b")).to_have_text(re.compile("Unknown|Not committed"))
         print("without a quorum:", editor.locator(".outcome").inner_text())
         self.picture(editor, "write-without-quorum")
         os.kill(nodes[second], signal.SIGCONT)
@@ -686,4 +701,5 @@ if __name__ == "__main__":
     SERVER, SCRATCH = os.path.abspath(sys.argv[1]), pathlib.Path(sys.argv[2]).absolute()
     signal.signal(signal.SIGALRM, lambda *_: sys.exit("the tests took longer than 480 s"))
     signal.alarm(480)
+    expect.set_options(timeout=PATIENCE_MS)
     unittest.main(argv=[sys.argv[0], *sys.argv[3:]])

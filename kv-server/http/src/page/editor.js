@@ -152,6 +152,7 @@ function keyPane(name, query, changed) {
     }
     buttons();
     tellOutcome(outcome, result, () => change(value), settled => finish(settled, value));
+    if (result.outcome === 'unknown') await refresh();
   };
   const ask = () => {
     outcome.className = 'outcome';
@@ -188,7 +189,8 @@ function keyPane(name, query, changed) {
       else conflict(false);
     }
     if (told !== null && told !== newest) changed();
-    told = newest;
+    // What happens during a write is told after it.
+    if (!is_busy) told = newest;
     const reuse = old => {
       field.set(old);
       keep();

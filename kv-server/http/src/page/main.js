@@ -7,7 +7,7 @@ const place = { view: document.getElementById('view'), link: document.getElement
 const known = { cluster: null, ready: 'ok', lost_at: null, is_changed: false };
 const keys_link = document.querySelector('nav a[href="#/keys"]');
 const flows_link = document.querySelector('nav a[href="#/flows"]');
-let view = null, view_name = null, may_have_flows = true;
+let view = null, view_name = null, may_have_flows = true, are_flows_stale = false;
 
 /** Returns the address of a view. The parameters are parts of an address already. */
 function address(name, parameters = {}) {
@@ -45,6 +45,8 @@ function show() {
   place.alarm.hidden = alarm === '';
   place.alarm.className = lost_at ? 'bad' : level;
   if (cluster && !lost_at) view.refresh?.(known);
+  // A view that is opened later loads after this change.
+  known.is_changed = false;
 }
 
 /** Shows the link to the flows if there are any. A user who may not read them does not see it. */
@@ -62,7 +64,11 @@ async function poll() {
     known.is_changed = cluster.rev !== known.cluster?.rev || known.lost_at !== null || known.ready !== 'ok';
     Object.assign(known, { cluster, lost_at: null });
     // Without a quorum, the answer takes long, and the state of the cluster does not wait for it.
-    if (known.is_changed && known.ready === 'ok' && flows_link.hidden && may_have_flows) findFlows.run();
+    are_flows_stale ||= known.is_changed;
+    if (are_flows_stale && known.ready === 'ok' && flows_link.hidden && may_have_flows) {
+      are_flows_stale = false;
+      findFlows.run();
+    }
   } catch (error) {
     if (error instanceof Silence) known.lost_at ??= Date.now();
   }
