@@ -14,6 +14,7 @@ from kv_client.flows import worker as worker_module
 from kv_client.flows import Done, Failed, Flows, Stuck, Undone, losses, suspects
 from kv_client.flows.records import Losses, unpack
 from kv_client.flows.store import Store
+from kv_client.transaction import Transaction, put
 
 from .cluster import Cluster
 
@@ -41,6 +42,22 @@ def in_store(test):
 
 
 class Functions(unittest.TestCase):
+    def test_a_commit_that_outlives_the_program_ends_quietly(self):
+        reports = []
+
+        async def run():
+            asyncio.get_running_loop().set_exception_handler(lambda _, report: reports.append(report))
+            kv = AsyncClient(cluster.endpoints, timeout=20)
+            await kv.put("outlived", "1")
+            with cluster.standing_still():
+                commit = Store(kv, "flows/", 60).commit(Transaction(then=[put(b"outlived", b"2")]))
+                with self.assertRaises(asyncio.TimeoutError):
+                    await asyncio.wait_for(commit, 0.5)
+                await kv.close()
+
+        asyncio.run(run())
+        self.assertEqual(reports, [])
+
     @in_store
     async def test_steps_are_undone_in_reverse_order(self, kv):
         said = []
@@ -153,7 +170,7 @@ class Functions(unittest.TestCase):
 
         async def nap(flow, _):
             await flow.step("before", call)
-            await flow.sleep("nap", 3)
+            await flow.sleep("nap", 6)
             await flow.step("after", call)
 
         async with Flows(kv).serve({"nap/1": nap}):

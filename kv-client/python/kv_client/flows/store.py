@@ -6,7 +6,7 @@ import asyncio
 import contextlib
 import logging
 import time
-from typing import Any, AsyncIterator, Callable, Dict, List, Mapping, NamedTuple, Optional, Tuple, TypeVar
+from typing import Any, AsyncIterator, Callable, Dict, List, Mapping, NamedTuple, Optional, Tuple, TypeVar, Union
 
 from ..asynchronous import AsyncClient
 from ..contract import WATCH_WAIT_MS
@@ -182,8 +182,18 @@ class Store:
     @never_paused
     async def commit(self, transaction: Transaction, meta: Optional[Mapping[int, Any]] = None) -> Performed:
         """Commits a transaction, also if the caller is cancelled. Its conditions protect it."""
+
+        # The task may outlive its caller and the client, and `asyncio.run` logs an exception that it ends with.
+        async def settle() -> Union[Performed, Exception]:
+            try:
+                return await self.client._commit(transaction, meta=meta)
+            except Exception as error:
+                return error
+
         async with self.client._background_turn():
-            done: Performed = await asyncio.shield(shared(self.client._commit(transaction, meta=meta)))
+            done: Union[Performed, Exception] = await asyncio.shield(shared(settle()))
+        if isinstance(done, Exception):
+            raise done
         return done
 
     async def commit_kept(self, transaction: Transaction, key: bytes, value: bytes) -> Performed:
