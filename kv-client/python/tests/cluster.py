@@ -3,6 +3,7 @@
 import contextlib
 import json
 import os
+import random
 import shutil
 import signal
 import socket
@@ -13,6 +14,7 @@ import time
 import kv_client
 
 PROGRAMS = os.environ["PROGRAMS"]
+UNUSED_PORTS = random.sample(range(20_000, 32_768), 1_000)
 
 
 def until(ask, wanted=True, seconds=60):
@@ -24,11 +26,13 @@ def until(ask, wanted=True, seconds=60):
 
 
 def free_ports(count):
-    with contextlib.ExitStack() as stack:
-        sockets = [stack.enter_context(socket.socket(socket.AF_INET, socket.SOCK_DGRAM)) for _ in range(count)]
-        for it in sockets:
-            it.bind(("127.0.0.1", 0))
-        return [it.getsockname()[1] for it in sockets]
+    """They lie below the ports that the kernel gives to clients, and none is handed out twice."""
+    ports = []
+    while len(ports) < count:
+        with socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as it, contextlib.suppress(OSError):
+            it.bind(("127.0.0.1", UNUSED_PORTS.pop()))
+            ports.append(it.getsockname()[1])
+    return ports
 
 
 class Cluster:
@@ -61,8 +65,19 @@ class Cluster:
 
     def leader(self):
         """Waits until there is one."""
-        until(lambda: self.command("status")["leader"] is not None)
-        return self.command("status")["leader"]
+        answers = []
+
+        def is_led():
+            answers.append(self.command("status").get("leader"))
+            return answers[-1] is not None
+
+        until(is_led)
+        return answers[-1]
+
+    def counters(self, name):
+        """The value of a counter on each node; 0 for a node that does not answer."""
+        nodes = self.command("status", "--timeout", "20s")["nodes"]
+        return [node.get("counters", {}).get(name, 0) for node in nodes]
 
     @contextlib.contextmanager
     def standing_still(self):

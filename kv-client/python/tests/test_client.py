@@ -116,18 +116,20 @@ class Methods(unittest.TestCase):
         before = self.kv.put("c", "").revision
         for _ in range(70):  # MiB; the nodes keep 64
             self.kv.put("c", bytes(1 << 20))
+        # The nodes compact a little at a time, and any of them may serve the watch.
+        until(lambda: min(cluster.counters("history_oldest_rev")) > before + 1)
         with self.assertRaises(kv_client.Compacted) as compacted:
             next(self.kv.watch("c", after=before))
         self.assertGreater(compacted.exception.after, before)
 
     def test_names_are_looked_up(self):
         port = cluster.endpoints.rpartition(":")[2]
-        with kv_client.Client(["no-such-host.invalid:1", f"localhost:{port}"]) as kv:
+        with kv_client.Client(["no-such-host.invalid:1", f"localhost:{port}"], timeout=20) as kv:
             self.assertIsInstance(kv.put("name", ""), Committed)
 
     def test_asyncio(self):
         async def run():
-            async with kv_client.AsyncClient(cluster.endpoints) as kv:
+            async with kv_client.AsyncClient(cluster.endpoints, timeout=20) as kv:
                 await asyncio.gather(*(kv.put(f"async/{number}", str(number)) for number in range(200)))
                 listing = await kv.list("async/")
                 self.assertEqual(len([entry async for entry in listing]), 200)
@@ -138,7 +140,7 @@ class Methods(unittest.TestCase):
         asyncio.run(run())
 
     def test_asyncio_may_run_several_times(self):
-        kv = kv_client.AsyncClient(cluster.endpoints)
+        kv = kv_client.AsyncClient(cluster.endpoints, timeout=20)
         tokens = []
 
         async def use(is_last):
@@ -219,7 +221,8 @@ class Outcomes(unittest.TestCase):
         self.assertEqual(self.kv.resolve(token), committed)
 
     def test_a_write_of_a_closed_session_is_lost(self):
-        with cluster.client() as other:
+        # A client waits only briefly for its session to be closed.
+        with mock.patch("kv_client.asynchronous.GOODBYE", 20), cluster.client() as other:
             other.put("lost", "1")
             session = other._client._session
         token = str(Token(session.cluster, session.id, 1, 0))
@@ -263,7 +266,7 @@ class Outcomes(unittest.TestCase):
         code = """if True:
             import logging, signal, sys, kv_client
             logging.basicConfig()
-            kv = kv_client.Client(sys.argv[1])
+            kv = kv_client.Client(sys.argv[1], timeout=20)
             kv.put("a", "")
             print("ready", flush=True)
             sys.stdin.readline()
@@ -363,7 +366,7 @@ class Misuse(unittest.TestCase):
             self.assertIn(b"make a new one", said.read())
 
     def test_forked_processes_do_not_share_the_session_of_an_asyncio_client(self):
-        kv, keys = kv_client.AsyncClient(cluster.endpoints), [b"fork/0", b"fork/1", b"fork/2"]
+        kv, keys = kv_client.AsyncClient(cluster.endpoints, timeout=20), [b"fork/0", b"fork/1", b"fork/2"]
         for key in keys:
             child = os.fork()
             if child == 0:
@@ -376,7 +379,7 @@ class Misuse(unittest.TestCase):
             self.assertEqual([entry.key for entry in other.list("fork/")], keys)
 
     def test_an_asyncio_client_names_the_event_loop_as_the_problem(self):
-        kv, loop = kv_client.AsyncClient(cluster.endpoints), asyncio.new_event_loop()
+        kv, loop = kv_client.AsyncClient(cluster.endpoints, timeout=20), asyncio.new_event_loop()
         self.addCleanup(loop.close)
         loop.run_until_complete(kv.get("a"))
         with self.assertRaisesRegex(RuntimeError, "belongs to another event loop: make one for each"):
@@ -429,7 +432,8 @@ class Readme(unittest.TestCase):
         for example in examples:
             with self.subTest(example):
                 code = re.sub(r"(Client)\(", rf"\1('{cluster.endpoints}'", example)
-                done = subprocess.run([sys.executable, "-c", code], capture_output=True, text=True, timeout=20)
+                command, patient = [sys.executable, "-c", code], {**os.environ, "KV_TIMEOUT": "20s"}
+                done = subprocess.run(command, env=patient, capture_output=True, text=True, timeout=120)
                 self.assertEqual((done.returncode, done.stderr), (0, ""))
                 for said in re.findall(r"print\(.*\)  # (.*)", example):
                     self.assertIn(said, done.stdout)

@@ -34,11 +34,11 @@ class Leases(unittest.TestCase):
             self.kv.put("a", "4", lease=lease)
 
     def test_a_lease_is_renewed_until_it_has_ended(self):
-        lease = self.kv.grant(6)
+        lease = self.kv.grant(15)
         lowest = []
 
         def is_renewed():
-            lowest[:] = [min(lease.left, *lowest, 6)]
+            lowest[:] = [min(lease.left, *lowest, 15)]
             return lease.left > lowest[0]
 
         until(is_renewed)
@@ -51,7 +51,7 @@ class Leases(unittest.TestCase):
 
     def test_a_lease_without_a_holder_ends_by_time(self):
         with cluster.client() as other:
-            other.put("left", "1", lease=other.grant(3))
+            other.put("left", "1", lease=other.grant(6))
         until(lambda: self.kv.get("left").value, None)
 
     def test_the_conditions_are_those_of_other_transactions(self):

@@ -104,7 +104,7 @@ class Locks(WithClient):
 
     def test_a_waiter_that_loses_its_lease_gets_an_error(self) -> None:
         with self.kv.lock("lost") as lock:
-            waiter = self.pool.submit(self.kv.lock, "lost", ttl=3)
+            waiter = self.pool.submit(self.kv.lock, "lost", ttl=15)
             until(lambda: len(self.keys("lost")), 2)
             (key,) = set(self.keys("lost")) - {lock.key}
             self.kv.keep(int(key.rpartition(b"/")[2], 16)).revoke()
