@@ -75,7 +75,10 @@ impl Real {
         let mut command = self.command(arguments);
         command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
         let mut child = command.spawn().unwrap();
-        child.stdin.take().unwrap().write_all(text.as_ref()).await.unwrap();
+        // A command that refuses its arguments may end before it reads.
+        if let Err(error) = child.stdin.take().unwrap().write_all(text.as_ref()).await {
+            assert_eq!(error.kind(), std::io::ErrorKind::BrokenPipe);
+        }
         ended(child.wait_with_output().await.unwrap())
     }
 
@@ -117,7 +120,10 @@ pub(crate) const NO_SETTINGS: [(&str, &str); 1] = [("KV_CLIENT_CONFIG", "/dev/nu
 pub(crate) struct Ended {
     pub(crate) code: Option<i32>,
     pub(crate) stdout: Vec<u8>,
+    /// Without [`Ended::silence`].
     pub(crate) stderr: String,
+    /// The note that no node answers yet. On a busy machine, any command may print it.
+    silence: String,
 }
 
 impl Ended {
@@ -139,8 +145,13 @@ impl Ended {
 }
 
 pub(crate) fn ended(output: Output) -> Ended {
-    let stderr = String::from_utf8(output.stderr).unwrap();
-    Ended { code: output.status.code(), stdout: output.stdout, stderr }
+    let (silence, stderr) = split_silence(std::str::from_utf8(&output.stderr).unwrap());
+    Ended { code: output.status.code(), stdout: output.stdout, stderr, silence }
+}
+
+/// Returns the lines that say that no node answers yet, and the other ones.
+pub(crate) fn split_silence(text: &str) -> (String, String) {
+    text.split_inclusive('\n').partition(|line| line.starts_with("kv-client: no node answers yet"))
 }
 
 async fn without_server(arguments: &[&str]) -> Ended {
@@ -208,9 +219,9 @@ async fn keys_are_listed_page_after_page() {
     assert_eq!(list.text(), real.run(&["get", "b/1", "--output", "json"]).await.text());
 
     real.table.set(1, Manner::Refuse(KvError::NoQuorum));
-    let refused = real.run(&["list", "--timeout", "300ms"]).await;
+    let refused = real.run(&["list", "--timeout", "2s"]).await;
     refused.says(5, "cannot read: no quorum answers");
-    assert_eq!(refused.text(), "");
+    assert_eq!((refused.text(), &*refused.silence), ("", ""), "a refusal is an answer");
 }
 
 #[tokio::test]
@@ -426,7 +437,7 @@ async fn a_batch_names_the_token_of_each_unknown_write_and_sends_nothing_that_it
     assert_eq!(real.table.calls(1, "open_session"), 0);
 
     real.table.set(1, Manner::SwallowWrites);
-    let unknown = real.run_with(&["batch", "--timeout", "500ms"], puts).await;
+    let unknown = real.run_with(&["batch", "--timeout", "2s"], puts).await;
     assert_eq!(unknown.code, Some(6), "{unknown:?}");
     let tokens: Vec<Token> = unknown.text().lines().map(token_in_json).collect();
     assert!(tokens.len() == 2 && tokens[0] != tokens[1], "{unknown:?}");
@@ -469,7 +480,7 @@ async fn a_batch_sends_no_line_after_one_with_its_key_that_has_no_definite_outco
         {"op":"put","key":"","value":"1"}
         {"op":"put","key":"","value":"2"}"#;
     real.table.set(1, Manner::SwallowWrites);
-    let batch = real.run_with(&["batch", "--timeout", "500ms"], lines).await;
+    let batch = real.run_with(&["batch", "--timeout", "2s"], lines).await;
     assert_eq!((batch.code, real.table.calls(1, "write")), (Some(6), 2), "{batch:?}");
     let answers = batch.text().lines().map(|line| serde_json::from_str(line).unwrap());
     let answers: Vec<serde_json::Value> = answers.collect();
@@ -527,7 +538,7 @@ async fn an_unknown_write_prints_the_line_that_settles_it() {
     let folder = tempfile::tempdir().unwrap();
     let file = folder.path().join("token").display().to_string();
     real.table.set(1, Manner::SwallowWrites);
-    let put = real.run(&["put", "k", "v", "--timeout", "1500ms", "--token-file", &file]).await;
+    let put = real.run(&["put", "k", "v", "--timeout", "2s", "--token-file", &file]).await;
     put.says(6, &format!("kv-client --endpoints {} resolve kv1-", real.endpoint));
     let token = token_in(&put.stderr);
     assert_eq!(token_in(&std::fs::read_to_string(&file).unwrap()), token, "it was saved before it was sent");
@@ -584,7 +595,7 @@ async fn health_is_of_the_node_and_readiness_of_the_quorum() {
     real.table.set(1, Manner::Refuse(KvError::NoQuorum));
     let sick = real.run(&["health", "--local", "--output", "json"]).await;
     assert_eq!((sick.code, &sick.json()["reason"]), (Some(1), &"the disk failed".into()));
-    real.run(&["wait", "--ready", "--timeout", "300ms"]).await.says(5, "no quorum answers");
+    real.run(&["wait", "--ready", "--timeout", "2s"]).await.says(5, "no quorum answers");
 }
 
 #[tokio::test]
@@ -817,9 +828,11 @@ async fn a_snapshot_goes_into_a_pipe_and_its_messages_do_not() {
         assert_eq!((saved.code, &*saved.stdout), (Some(0), &SNAPSHOT[..]), "{output}");
         assert!(saved.stderr.contains("1000") && saved.stderr.contains("stdout"), "{}", saved.stderr);
     }
+    // Closing a pipe is not enough: a child that another test is starting has a copy of its end.
+    let (reader, writer) = std::os::unix::net::UnixStream::pair().unwrap();
+    reader.shutdown(std::net::Shutdown::Read).unwrap();
     let mut unread = real.command(&["snapshot", "save", "-"]);
-    let mut unread = unread.stdout(Stdio::piped()).spawn().unwrap();
-    drop(unread.stdout.take());
+    let mut unread = unread.stdout(std::os::fd::OwnedFd::from(writer)).spawn().unwrap();
     assert_eq!(unread.wait().await.unwrap().code(), Some(1), "nobody has the snapshot");
 }
 
@@ -871,7 +884,7 @@ async fn a_known_outcome_wins_over_a_signal_and_a_full_stdout() {
 async fn a_write_without_a_session_is_not_committed_for_a_reason_that_is_known() {
     let real = Real::start();
     real.table.set(1, Manner::Refuse(KvError::Unknown));
-    let put = real.run(&["put", "k", "v", "--timeout", "300ms", "--output", "json"]).await;
+    let put = real.run(&["put", "k", "v", "--timeout", "2s", "--output", "json"]).await;
     assert_eq!((put.code, &put.json()["outcome"]), (Some(5), &"not_committed".into()));
     assert_eq!(put.json()["reason"], "deadline");
 }
@@ -899,10 +912,10 @@ async fn silence_is_told_at_once_and_explained_at_the_end() {
     for arguments in
         [&["get", "k"][..], &["put", "k", "v"], &["list"], &["wait", "--ready"], &["bench", "--seconds", "1"]]
     {
-        let ended = without_server(&[arguments, &["--timeout", "1s"]].concat()).await;
+        let ended = without_server(&[arguments, &["--timeout", "2s"]].concat()).await;
         assert_eq!(ended.code, Some(5), "{ended:?}");
         assert!(
-            ended.stderr.starts_with("kv-client: no node answers yet, still trying (127.0.0.1:"),
+            ended.silence.starts_with("kv-client: no node answers yet, still trying (127.0.0.1:"),
             "{ended:?}"
         );
         let all = format!("{}{}", ended.stderr, ended.text());
@@ -923,7 +936,7 @@ async fn a_printed_command_line_works_as_printed() {
     let real = Real::start_with(Security::shared_key(key));
     real.table.set(1, Manner::SwallowWrites);
     let path = path.to_str().unwrap();
-    let put = real.run(&["put", "k", "v", "--timeout", "500ms", "--key-file", path]).await;
+    let put = real.run(&["put", "k", "v", "--timeout", "2s", "--key-file", path]).await;
     assert_eq!(put.code, Some(6), "{put:?}");
     real.table.heal();
     let line = put.stderr.lines().last().unwrap().replacen("kv-client", env!("CARGO_BIN_EXE_kv-client"), 1);

@@ -178,6 +178,8 @@ async fn a_function_that_blocks_its_thread_and_another_input_are_named_in_the_lo
     let log = Log::default();
     let writer = log.clone();
     let subscriber = tracing_subscriber::fmt().with_ansi(false).with_writer(move || writer.clone()).finish();
+    // With only one dispatcher, tracing caches the interest of the thread that first reaches an event: another test's.
+    let _second = tracing::Dispatch::new(tracing::subscriber::NoSubscriber::default());
     let _logged = tracing::subscriber::set_default(subscriber);
     let real = Real::start_with_history();
     let client = Client::connect([&real.endpoint]).await.unwrap();

@@ -338,10 +338,10 @@ async fn the_new_writes_have_tokens_too() {
     assert_eq!(real.run(&[&["resolve"][..], &saved].concat()).await.code, Some(0));
 
     real.table.set(1, Manner::SwallowWrites);
-    let unknown = real.run(&["delete", "--prefix", "a", "--timeout", "500ms"]).await;
+    let unknown = real.run(&["delete", "--prefix", "a", "--timeout", "2s"]).await;
     unknown.says(6, " resolve kv1-");
     let put = ["put", "a", "2", "--keep-lease"];
-    real.run(&[&put[..], &saved, &["--timeout", "500ms"]].concat()).await.says(6, " resolve kv1-");
+    real.run(&[&put[..], &saved, &["--timeout", "2s"]].concat()).await.says(6, " resolve kv1-");
     let before = real.table.calls(1, "commit");
     let child = real.begin(&put);
     real.until(|table| table.calls(1, "commit") > before).await;

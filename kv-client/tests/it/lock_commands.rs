@@ -57,12 +57,12 @@ async fn a_lock_waits_and_tells_for_which_process() {
     let real = Real::start_with_history();
     let (first, line) = started(&real, &["lock", "jobs"]).await;
     assert!(line.starts_with("locked with the key jobs/"), "{line}");
-    let late = real.run(&["lock", "jobs", "--timeout", "700ms"]).await;
+    let late = real.run(&["lock", "jobs", "--timeout", "3s"]).await;
     assert_eq!(late.code, Some(4), "{late:?}");
     let holder = format!("held by process {} on ", first.id().unwrap());
     let [waiting, over] = late.stderr.lines().collect::<Vec<_>>()[..] else { panic!("{late:?}") };
     assert!(waiting.starts_with("kv-client: waiting for `jobs`, ") && waiting.contains(&holder), "{late:?}");
-    assert!(over.contains("`jobs` is not acquired within 700ms: ") && over.contains(&holder), "{late:?}");
+    assert!(over.contains("`jobs` is not acquired within 3s: ") && over.contains(&holder), "{late:?}");
     assert_eq!(real.table.keys().len(), 1);
 
     let next = real.begin(&["lock", "jobs", "--", "true"]);

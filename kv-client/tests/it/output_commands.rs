@@ -7,7 +7,7 @@ use std::time::Duration;
 use kv_client::api::KvError;
 use tokio::process::{Child, Command};
 
-use crate::command::{NO_SETTINGS, Real, ended};
+use crate::command::{NO_SETTINGS, Real, ended, split_silence};
 use crate::played::Manner;
 
 /// Runs a command on a terminal of its own, and returns what the terminal receives.
@@ -18,7 +18,8 @@ async fn on_terminal(real: &Real, arguments: &str) -> String {
     script.env("SHELL", "/bin/sh").env("KV_ENDPOINTS", &real.endpoint).envs(NO_SETTINGS);
     script.args(["-qec", &command, "/dev/null"]);
     let shown = ended(script.stdin(std::process::Stdio::null()).output().await.unwrap());
-    shown.text().replace("\r\n", "\n")
+    let (_, text) = split_silence(&shown.text().replace("\r\n", "\n"));
+    text
 }
 
 #[tokio::test]

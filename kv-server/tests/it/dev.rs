@@ -101,7 +101,7 @@ async fn a_killed_dev_leaves_no_node_and_no_temporary_data_behind() {
     let client = Client::start();
     let mut dev = Dev::start(&client, None).await;
     // A node that is dead when `dev` dies cannot clean up.
-    signal("KILL", dev.nodes[2].0);
+    dev.kill(&client, 3).await;
     dev.child.kill().await.unwrap();
     client
         .eventually("all nodes end", async || dev.nodes.iter().all(|(pid, _)| !is_alive(*pid)).then_some(()))

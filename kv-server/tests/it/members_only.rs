@@ -39,8 +39,9 @@ async fn clients_are_refused_and_the_nodes_still_serve_each_other() {
     // For these requests, the node is a client itself.
     let (status, answer) = request(&client, port, "PUT", "/flows/o1?kind=order/1", "4").await;
     assert_eq!(status, 200, "{answer}");
-    let (_, members) = request(&client, port, "POST", "/v3/cluster/member/list", "{}").await;
-    assert!(members.contains(&format!("http://{}", address(port + 2))), "{members}");
+    let url = format!("http://{}", address(port + 2));
+    let members = async || request(&client, port, "POST", "/v3/cluster/member/list", "{}").await.1;
+    client.eventually("the URL of node 3", async || members().await.contains(&url).then_some(())).await;
     nodes[2].kill().await.unwrap();
     fs::remove_dir_all(folder.path().join("node3")).unwrap();
     nodes[2] = start(3);

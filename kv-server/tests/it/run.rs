@@ -142,7 +142,7 @@ async fn nodes_may_be_numbered_from_0_as_pods_are() {
     client.put(port, "k", "v").await;
     for pod in 0..3 {
         // Restart each node in turn, so that node 0 also votes, follows and leads after a restart.
-        signal("KILL", nodes[usize::from(pod)].id().unwrap());
+        nodes[usize::from(pod)].kill().await.unwrap();
         client.put(port + (pod + 1) % 3, "k", &format!("without {pod}")).await;
         nodes[usize::from(pod)] = start(pod);
         client.eventually("it is back", async || client.status(port + pod).await?.ready.then_some(())).await;
@@ -324,14 +324,12 @@ async fn an_empty_node_that_waits_tells_for_what() {
     client.line_with(&mut lines(added.stderr.take()), "this node is empty and waits to be added").await;
     // Node 2 lists two members, and node 1 does not run.
     let mut log = lines(alone.stderr.take());
-    let told = [
-        client.line_with(&mut log, "no cluster yet").await,
-        client.line_with(&mut log, "no cluster yet").await,
-    ];
-    for expected in [
+    let mut untold = vec![
         format!("node 1 at {} does not answer", address(port)),
         format!("node 2 at {} has another list of members: [1, 2]", address(port + 1)),
-    ] {
-        assert!(told.iter().any(|line| line.contains(&expected)), "{told:?} lacks {expected:?}");
+    ];
+    while !untold.is_empty() {
+        let line = client.line_with(&mut log, "no cluster yet").await;
+        untold.retain(|expected| !line.contains(expected));
     }
 }

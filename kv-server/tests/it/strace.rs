@@ -3,7 +3,6 @@
 use std::fs;
 use std::path::Path;
 use std::process::{Child, Command, Stdio};
-use std::time::Duration;
 
 use crate::process::{Client, free_ports, single, wrapped};
 
@@ -40,9 +39,10 @@ async fn traced_puts(folder: &Path) -> String {
     strace.args(["-f", "-s", "4096", "-e", calls, "-o"]).arg(&file).stderr(Stdio::null());
     let node = wrapped(strace, &single(port, &folder.join("data"))).into_std().spawn().unwrap();
     let node = Traced(node);
-    let client = Client::start().library(&[port]).with_timeout(Duration::from_secs(60));
+    // Not the library: during a slow sync it probes the node, and the answer would pass for that of the put.
+    let client = Client::start();
     for number in 0..PUTS {
-        client.put("key", marker(number)).await.committed().unwrap();
+        client.put(port, "key", &marker(number)).await;
     }
     drop(node);
     fs::read_to_string(file).unwrap()

@@ -791,6 +791,8 @@ fn each_call_is_an_event_on_both_sides() {
     let events = Events::default();
     let seen = Arc::clone(&events.0);
     let (world, _server, client) = world_of(44, calc(&Arc::default()));
+    // With only one dispatcher, tracing caches the interest of the thread that first reaches an event: another test's.
+    let _second = tracing::Dispatch::new(tracing::subscriber::NoSubscriber::default());
     tracing::subscriber::with_default(events, || {
         world.run(async move {
             let divide = client.remote(address(1)).call::<_, i64, DivideByZero>("divide", &(8i64, 2i64));
