@@ -33,11 +33,11 @@ pub(crate) fn explain_removal(
             let is_alone = status.phase == Phase::Running && status.leader.is_none();
             if is_alone && !is_logged && is_removed(&clock, &security, &status).await {
                 if let Some(command) = &command {
-                output::tell(&format!(
-                    "this node was removed from the cluster, and serves nothing. Stop it, or take it back:\n  \
-                     {command}"
-                ));
-}
+                    output::tell(&format!(
+                        "this node was removed from the cluster, and serves nothing. \
+                         Stop it, or take it back:\n  {command}"
+                    ));
+                }
                 is_logged = true;
             }
             is_logged &= is_alone;
