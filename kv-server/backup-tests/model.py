@@ -154,7 +154,7 @@ class Load:
 
     def let_a_lease_expire(self) -> None:
         """Runs before `start`, so that the revision of the expiry is known."""
-        lease = int(self.cluster.etcd(1, "lease/grant", {"TTL": 3})["ID"])
+        lease = int(self.cluster.etcd(1, "lease/grant", {"TTL": 6})["ID"])
         answer = self.cluster.etcd(1, "kv/put", {"key": encode(EXPIRING), "lease": lease})
         self.model.record(int(answer["header"]["revision"]), {EXPIRING: b""}, [], lease)
         wait_for("the end of a lease", lambda: "kvs" not in self.cluster.etcd(1, "kv/range", {"key": encode(EXPIRING)}))
