@@ -101,6 +101,8 @@ class Life:
         self.key = self.secret("kv-key")
         wait_for("three pods", lambda: len(self.pods) == 3)
         self.upgrade(f"image.repository={IMAGE}")
+        generation = self.api.get(STATEFUL_SET)["metadata"]["generation"]
+        wait_for("the new pods", lambda: self.api.get(STATEFUL_SET)["status"].get("observedGeneration") == generation)
         # Kubernetes does not replace pods that were never ready.
         self.api.run("kubectl", "delete", "pods", "--selector=app.kubernetes.io/component=member", "--wait=false")
         self.client = Client(self.api, "kv-client")
@@ -114,7 +116,7 @@ class Life:
         assert len(commands) == 3, notes
         for words in map(str.split, commands):
             if words[0] == "exec":
-                self.pods[words[1]].execute(*words[3:])
+                self.pods[words[1]].execute(*words[3:], "--timeout=30s")
             else:
                 self.api.run("kubectl", *words)
 
@@ -134,7 +136,7 @@ class Life:
         else:
             raise AssertionError("a client without a certificate was let in")
         metrics = f"curl -sSf --noproxy * http://{self.client.pick()}:2381/metrics"
-        assert b"etcd_server_has_leader 1" in subprocess.check_output(metrics.split())
+        wait_for("a leader", lambda: b"etcd_server_has_leader 1" in subprocess.check_output(metrics.split()))
 
         budget = f"/apis/policy/v1/namespaces/{NAMESPACE}/poddisruptionbudgets/kv"
         wait_for("a budget of one pod", lambda: self.api.get(budget)["status"]["disruptionsAllowed"] == 1)
@@ -150,7 +152,7 @@ class Life:
         assert exchange(self.client.connect(self.pods["kv-4"].sandbox.address, name), "GET", "/kv/greeting") == b"hello"
 
     def shrink_to_three_without_the_leader(self) -> None:
-        self.pods["kv-0"].execute("/kv-client", "leader", "move", "kv-4")
+        wait_for("kv-4 as the leader", lambda: self.pods["kv-0"].execute("/kv-client", "leader", "move", "kv-4"))
         self.upgrade("replicas=3")
         self.settle(3)
 

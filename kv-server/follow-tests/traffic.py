@@ -41,7 +41,8 @@ class Traffic:
         self._contenders = [Contender(Session(known), lease, self.guarded) for lease in self._leases[:2]]
         self._writers: list[Worker] = [*self._registers, Batcher(Session(known)), self._abandoner]
         self._keeper = Keeper(Session(known), self._leases)
-        self._workers = [*self._writers, *self._contenders, self._keeper, self.registrar, *self.watchers]
+        # The keeper is checked first: after its failure the leases end, and the lock rightly passes on.
+        self._workers = [self._keeper, *self._writers, *self._contenders, self.registrar, *self.watchers]
         for worker in self._workers:
             worker.start()
 

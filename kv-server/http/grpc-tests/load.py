@@ -55,6 +55,9 @@ class Worker(ABC):
                     self.step()
         except Failure as failure:
             self.failure = failure
+        except Exception as error:
+            self.failure = Failure(f"a worker has crashed: {error!r}")
+            raise
 
 
 class Writer(Worker):

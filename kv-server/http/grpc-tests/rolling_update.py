@@ -97,7 +97,7 @@ class Update:
         """Compares the state hashes at once. The nodes do so too, but only every ten seconds."""
 
         def hashes_at_one_entry() -> set[str]:
-            nodes = self._status()["nodes"]
+            nodes = self._status().get("nodes", [])
             is_one_entry = len({node.get("applied") for node in nodes}) == 1
             return {node["state_hash"] for node in nodes} if is_one_entry else set()
 

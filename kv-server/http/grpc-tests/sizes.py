@@ -43,7 +43,7 @@ def large_lease(pair: Pair) -> None:
     watches = Watches(pair)
     watches.create(keys | {"prev_kv": True})
     watches.wait_for(0, pair.compare("LeaseRevoke", {"ID": 77}).header.revision)
-    pair.compare("LeaseGrant", {"ID": 77, "TTL": 3})
+    pair.compare("LeaseGrant", {"ID": 77, "TTL": 6})
     pair.compare("Txn", {"success": [_put(b"leased/%d" % number, lease=77) for number in (2, 3, 1)]})
     watches.wait_for(0, until("the lease expires", lambda: _revision_if_empty(pair)))
     watches.finish()

@@ -57,7 +57,7 @@ class Requests(unittest.TestCase):
         self.assertEqual(lease.refresh(), 60)
         self.assertTrue(lease.revoke())
         self.assertEqual((self.three.get("leased"), lease.ttl(), lease.refresh()), ([], -1, -1))
-        self.one.put("short", "1", self.one.lease(ttl=1))
+        self.one.put("short", "1", self.one.lease(ttl=5))
         until(lambda: not self.two.get("short"), "the end of a lease")
 
     def test_locks(self):

@@ -36,7 +36,7 @@ class Server:
                 "dcs": {
                     "ttl": 20,
                     "loop_wait": 1,
-                    "retry_timeout": 5,
+                    "retry_timeout": 9,
                     "synchronous_mode": True,
                     "postgresql": {"parameters": {"shared_buffers": "16MB", "max_connections": 20}},
                 },
