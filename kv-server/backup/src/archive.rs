@@ -87,7 +87,10 @@ impl Archive {
         match self.attempt(time_limit(size), || self.target.get(name, 0..size)).await {
             Ok(object) => self.keys.open(name, key_id, &object),
             Err(error) if error.kind() == io::ErrorKind::NotFound => Err(Error::damaged(name, "is missing")),
-            Err(error) => Err(Error::Target(error)),
+            Err(error) if matches!(error.kind(), io::ErrorKind::TimedOut | io::ErrorKind::NotConnected) => {
+                Err(Error::Target(error))
+            }
+            Err(error) => Err(Error::Unreadable { object: name.to_owned(), error }),
         }
     }
 

@@ -41,32 +41,42 @@ impl Piece {
         }
     }
 
+    /// Returns whether it is a segment with changes of keys, and not only of leases and users.
+    pub fn has_revisions(&self) -> bool {
+        self.begin().revision < self.end.revision
+    }
+
     /// Reads the last part, and returns whether it is intact. The others were verified before the piece became
     /// visible, but its uploader may have died before it could verify this one.
     ///
     /// # Errors
-    /// Fails if the target does.
-    pub async fn has_sound_end(&self, archive: &Archive) -> io::Result<bool> {
-        Ok(self.read_end(archive).await?.is_some())
+    /// Fails if the target does, or does not hand out that part.
+    pub async fn has_sound_end(&self, archive: &Archive) -> Result<bool, Error> {
+        let Some((name, size)) = self.parts().unwrap_or_default().pop() else { return Ok(false) };
+        Ok(self.read_if_intact(archive, &name, size).await?.is_some())
     }
 
-    /// Returns the last [`Record::Revision`] in the last part, if that is intact and has one.
+    /// Returns its last [`Record::Revision`], unless a part from there on is damaged.
     ///
     /// # Errors
-    /// Fails if the target does.
-    pub async fn last_revision(&self, archive: &Archive) -> io::Result<Option<Record>> {
-        let mut content = self.read_end(archive).await?.unwrap_or_default();
-        let records = std::iter::from_fn(|| Record::decode(&mut content));
-        Ok(records.filter(|record| matches!(record, Record::Revision { .. })).last())
+    /// Fails if the target does, or does not hand out a part.
+    pub async fn last_revision(&self, archive: &Archive) -> Result<Option<Record>, Error> {
+        // A large revision fills several parts.
+        for (name, size) in self.parts().unwrap_or_default().into_iter().rev() {
+            let Some(mut content) = self.read_if_intact(archive, &name, size).await? else { break };
+            let records = std::iter::from_fn(|| Record::decode(&mut content));
+            if let Some(last) = records.filter(|record| matches!(record, Record::Revision { .. })).last() {
+                return Ok(Some(last));
+            }
+        }
+        Ok(None)
     }
 
-    /// Returns the content of the last part, if that is intact.
-    async fn read_end(&self, archive: &Archive) -> io::Result<Option<Bytes>> {
-        let Some((name, size)) = self.parts().unwrap_or_default().pop() else { return Ok(None) };
-        match archive.get(&name, size, &self.key_id).await {
+    async fn read_if_intact(&self, archive: &Archive, name: &str, size: u64) -> Result<Option<Bytes>, Error> {
+        match archive.get(name, size, &self.key_id).await {
             Ok(content) => Ok(Some(content)),
-            Err(Error::Target(error)) => Err(error),
-            Err(_) => Ok(None),
+            Err(error @ (Error::Target(_) | Error::Unreadable { .. })) => Err(error),
+            Err(Error::Damaged { .. } | Error::Unreachable(_)) => Ok(None),
         }
     }
 
@@ -174,7 +184,7 @@ impl Catalogue {
         Self::load_hours(archive, series, usize::MAX).await
     }
 
-    /// Lists the full snapshots, but only the newest segments.
+    /// Lists the full snapshots, but only the newest segments, back to the last change of a key.
     ///
     /// # Errors
     /// Fails if the target does.
@@ -182,7 +192,7 @@ impl Catalogue {
         Self::load_hours(archive, series, 1).await
     }
 
-    /// Lists the full snapshots, and the segments of the last `hours_max` hours that have any.
+    /// Lists the full snapshots, and the segments of the last `hours_max` hours in which keys have changed.
     async fn load_hours(archive: &Archive, series: Series, hours_max: usize) -> io::Result<Self> {
         let mut catalogue = Self {
             series,
@@ -202,7 +212,7 @@ impl Catalogue {
         {
             let before = catalogue.segments.len();
             catalogue.add_folder(archive, &format!("{}/{hour}", series.changes_folder())).await?;
-            hour_count += usize::from(catalogue.segments.len() > before);
+            hour_count += usize::from(catalogue.segments[before..].iter().any(Piece::has_revisions));
         }
         catalogue.fulls.sort_by_key(|piece| (piece.end, piece.time_ms));
         catalogue.segments.sort_by_key(|piece| (piece.begin(), piece.end));

@@ -8,6 +8,13 @@ use std::io;
 pub enum Error {
     /// The target failed. Another attempt may succeed.
     Target(io::Error),
+    /// The target answers, but not with this object. That may pass, or be a bad sector or an archived object.
+    Unreadable {
+        /// Name of the object.
+        object: String,
+        /// Answer of the target.
+        error: io::Error,
+    },
     /// An object is missing, or does not hold what was uploaded.
     Damaged {
         /// Name of the object.
@@ -29,6 +36,7 @@ impl fmt::Display for Error {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Target(error) => error.fmt(f),
+            Self::Unreadable { object, error } => write!(f, "{object} cannot be read: {error}"),
             Self::Damaged { object, reason } => write!(f, "{object} {reason}"),
             Self::Unreachable(reason) => f.write_str(reason),
         }

@@ -76,19 +76,45 @@ async fn search(
                 avoided.extend(skipped);
                 return Ok(Ok(Proof { chain, reached, key_count, avoided }));
             }
-            Err(Error::Damaged { object, reason }) => {
-                let problem = format!("{object} {reason}");
-                let path = object.rsplit_once('/').and_then(|(folder, name)| {
-                    name.split_once('.').map(|(piece, _)| format!("{folder}/{piece}"))
-                });
-                let broken_count = catalogue.broken.len();
-                catalogue.exclude(|piece| (Some(&piece.path) == path.as_ref()).then(|| problem.clone()));
-                assert!(catalogue.broken.len() > broken_count, "{object} belongs to a piece of the chain");
+            Err(error) => {
+                let path = match &error {
+                    Error::Damaged { object, .. } => piece_of(object),
+                    Error::Unreadable { object, .. } if fails_alone(archive, catalogue, object).await => {
+                        piece_of(object)
+                    }
+                    _ => return Err(error),
+                };
+                let (problem, broken_count) = (error.to_string(), catalogue.broken.len());
+                catalogue.exclude(|piece| (piece.path == path).then(|| problem.clone()));
+                assert!(catalogue.broken.len() > broken_count, "{path} is a piece of the chain");
                 avoided.push(problem);
             }
-            Err(error) => return Err(error),
         }
     }
+}
+
+/// Returns the path of the piece to which an object belongs.
+fn piece_of(object: &str) -> &str {
+    let name_begin = object.rfind('/').map_or(0, |slash| slash + 1);
+    object[name_begin..].find('.').map_or(object, |dot| &object[..name_begin + dot])
+}
+
+/// Returns whether an object still cannot be read after another piece could. If not, the target was at fault, and an older
+/// chain would be the wrong advice.
+async fn fails_alone(archive: &Archive, catalogue: &Catalogue, object: &str) -> bool {
+    let path = piece_of(object);
+    let Some(failed) = catalogue.pieces().find(|piece| piece.path == path) else { return false };
+    let Some((_, size)) = failed.parts().unwrap_or_default().into_iter().find(|(name, _)| name == object)
+    else {
+        return false;
+    };
+    let newest = catalogue.fulls.iter().rev().take(2).chain(catalogue.segments.last());
+    for other in newest.filter(|piece| piece.path != path) {
+        if other.is_present(archive).await {
+            return matches!(archive.get(object, size, &failed.key_id).await, Err(Error::Unreadable { .. }));
+        }
+    }
+    false
 }
 
 /// Reads a chain. Returns the state that it leads to, and the number of keys in its snapshot.

@@ -31,11 +31,49 @@ impl Default for Keep {
 /// # Errors
 /// Fails if the target does.
 pub async fn prune(archive: &Archive, series: Series, keep: Keep) -> io::Result<()> {
-    let catalogue = Catalogue::load(archive, series).await?;
-    for piece in outdated(&catalogue, keep) {
+    let mut catalogue = Catalogue::load(archive, series).await?;
+    let spared = check_keepers(archive, &mut catalogue, keep).await;
+    for piece in outdated(&catalogue, keep).into_iter().filter(|piece| !spared.contains(piece)) {
         piece.remove(archive).await?;
     }
     Ok(())
+}
+
+/// Reads the end of each snapshot that is kept in the place of the next one, and excludes those that are damaged. Returns
+/// the snapshots that must stay too, because the one in their place cannot be read.
+async fn check_keepers(archive: &Archive, catalogue: &mut Catalogue, keep: Keep) -> Vec<Piece> {
+    let (mut checked, mut spared) = (Vec::new(), Vec::new());
+    while let Some((keeper, next)) =
+        keepers(catalogue, keep).into_iter().find(|(it, _)| !checked.contains(it))
+    {
+        // One whose key was dropped is kept for whoever still has that key.
+        if archive.keys().has(&keeper.key_id) {
+            match keeper.has_sound_end(archive).await {
+                Ok(true) => {}
+                Ok(false) if is_still_damaged(archive, &keeper).await => {
+                    catalogue.exclude(|piece| (*piece == keeper).then(|| "damaged".to_owned()));
+                }
+                Ok(false) | Err(_) => spared.push(next),
+            }
+        }
+        checked.push(keeper);
+    }
+    spared
+}
+
+/// Looks at a piece a second time. It also seems to be damaged while its folder has lost its mount.
+async fn is_still_damaged(archive: &Archive, piece: &Piece) -> bool {
+    piece.is_present(archive).await && matches!(piece.has_sound_end(archive).await, Ok(false))
+}
+
+/// Returns each snapshot that stays while the next one goes, with that one.
+fn keepers(catalogue: &Catalogue, keep: Keep) -> Vec<(Piece, Piece)> {
+    let outdated = outdated(catalogue, keep);
+    let pairs = catalogue.fulls.iter().zip(catalogue.fulls.iter().skip(1));
+    pairs
+        .filter(|(full, next)| !outdated.contains(full) && outdated.contains(next))
+        .map(|(full, next)| (full.clone(), next.clone()))
+        .collect()
 }
 
 /// Returns the pieces to remove.

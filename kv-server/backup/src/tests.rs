@@ -242,6 +242,74 @@ fn an_older_snapshot_takes_the_place_of_a_damaged_one() {
 }
 
 #[test]
+fn an_object_that_cannot_be_read_is_avoided_unless_all_fail() {
+    on_site(async |site| {
+        site.full(1).await;
+        site.segment(1, 2).await;
+        site.segment(2, 3).await;
+        site.full(3).await;
+        let newest = site.catalogue().await.fulls[1].path.clone() + ".0.end";
+        site.memory.unreadable().insert(newest.clone());
+        let problem = format!("{newest} cannot be read: bad sector");
+        assert_eq!(site.prove(Until::Latest).await.unwrap().avoided, std::slice::from_ref(&problem));
+
+        site.memory.unreadable().insert(site.name_with("-2-20-3-30-"));
+        let refusal = site.prove(Until::Latest).await.unwrap_err();
+        assert!(refusal.contains("cannot be read") && refusal.contains("reached is 2,"), "{refusal}");
+
+        let all: Vec<String> = site.memory.objects().keys().cloned().collect();
+        site.memory.unreadable().extend(all);
+        assert_eq!(site.prove(Until::Latest).await.unwrap_err(), problem);
+    });
+}
+
+#[test]
+fn the_last_revision_is_found_behind_an_hour_of_leases_and_in_an_earlier_part() {
+    on_site(async |site| {
+        let revision = Record::Revision { revision: 2, time_ms: 5 };
+        let mut large = PieceWriter::new(&site.archive, SERIES, Kind::Changes(at(1)), at(2));
+        large.add(&revision).await.unwrap();
+        for _ in 0..3 {
+            large.add(&version(2, vec![0; PART_SIZE_FULL].into())).await.unwrap();
+        }
+        large.finish().await.unwrap();
+        site.archive.runtime.sleep(HOUR).await;
+        let end = Position { index: 21, revision: 2 };
+        let mut leases = PieceWriter::new(&site.archive, SERIES, Kind::Changes(at(2)), end);
+        for record in [Record::Step { index: 21, time_ms: 6, is_late: true }, Record::LeaseEnded(1)] {
+            leases.add(&record).await.unwrap();
+        }
+        leases.finish().await.unwrap();
+
+        let catalogue = Catalogue::load_newest(&site.archive, SERIES).await.unwrap();
+        let newest = catalogue.segments.iter().rfind(|segment| segment.has_revisions()).unwrap();
+        assert_eq!(newest.last_revision(&site.archive).await.unwrap(), Some(revision));
+    });
+}
+
+#[test]
+fn retention_does_not_keep_a_bad_snapshot_in_the_place_of_a_sound_one() {
+    for is_damaged in [true, false] {
+        on_site(async move |site| {
+            site.full(1).await;
+            let first = site.name_with("/full/");
+            if is_damaged {
+                site.flip_a_bit(&first, 50);
+            } else {
+                site.memory.unreadable().insert(first);
+            }
+            for revision in 2..=4 {
+                site.segment(revision - 1, revision).await;
+                site.full(revision).await;
+            }
+            prune(&site.archive, SERIES, Keep::default()).await.unwrap();
+            let kept: Vec<u64> = site.catalogue().await.fulls.iter().map(|full| full.end.revision).collect();
+            assert_eq!(kept, if is_damaged { vec![2, 4] } else { vec![1, 2, 4] });
+        });
+    }
+}
+
+#[test]
 fn another_key_is_named() {
     on_site(async |site| {
         site.full(1).await;

@@ -8,7 +8,7 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use futures_util::future::join;
-use kv_backup::{Archive, Catalogue, Keep, Kind, Piece, PieceWriter, Position, Series, prune};
+use kv_backup::{Archive, Catalogue, Error, Keep, Kind, Piece, PieceWriter, Position, Series, prune};
 use raft_node::Node;
 use raft_node::host::Export;
 use raft_node::outcome::Consistency;
@@ -68,10 +68,14 @@ impl Shared {
 impl Uploader<'_> {
     /// Uploads for ever.
     pub(super) async fn run(&self) {
+        let mut refusal_count = 0;
         let (series, cursor) = loop {
-            match self.resume().await {
+            match self.resume(refusal_count >= REFUSALS_MAX).await {
                 Ok(found) => break found,
-                Err(error) => self.progress.failed(Work::Changes, &error),
+                Err(error) => {
+                    refusal_count += u32::from(matches!(error, Error::Unreadable { .. }));
+                    self.progress.failed(Work::Changes, &error);
+                }
             }
             self.runtime.sleep(RETRY_PAUSE_MIN).await;
         };
@@ -80,13 +84,12 @@ impl Uploader<'_> {
         join(self.upload_segments(&shared, cursor), self.upload_snapshots(&shared)).await;
     }
 
-    /// Finds the place at which the last uploader has stopped.
-    async fn resume(&self) -> io::Result<(Series, Cursor)> {
+    /// Finds the place at which the last uploader has stopped. With `accepts_gap`, it begins at the present.
+    async fn resume(&self, accepts_gap: bool) -> Result<(Series, Cursor), Error> {
         self.catch_up().await?;
         if self.node.level() < LEVEL_BULK {
-            return Err(io::Error::other(format!(
-                "backups need format level {LEVEL_BULK}: update all members"
-            )));
+            let reason = format!("backups need format level {LEVEL_BULK}: update all members");
+            return Err(io::Error::other(reason).into());
         }
         let cluster = self.node.cluster().ok_or_else(|| io::Error::other("the node has no cluster yet"))?;
         let mut series = self.archive.series_of(cluster).await?;
@@ -98,9 +101,14 @@ impl Uploader<'_> {
             end.index > present.position().index || end.revision > present.position().revision
         };
         self.exclude_other_keys(&mut catalogue);
-        if catalogue.pieces().any(|piece| is_ahead(piece.end)) || self.has_other_history(&catalogue).await? {
+        let is_behind = catalogue.pieces().any(|piece| is_ahead(piece.end));
+        if is_behind || self.has_other_history(&catalogue, accepts_gap).await? {
             series.rollbacks += 1;
             tracing::warn!(%series, "the cluster lacks changes that its backups have, so its new ones get another folder");
+            return Ok((series, present));
+        }
+        if accepts_gap {
+            tracing::warn!("the last backups cannot be read, so the new ones begin with a full snapshot");
             return Ok((series, present));
         }
         let segments_end = match catalogue.segments.iter().max_by_key(|segment| segment.end) {
@@ -114,16 +122,19 @@ impl Uploader<'_> {
     }
 
     /// Returns whether the newest uploaded revision is not the cluster's. Its disks were rolled back then, and it has
-    /// given the number to another write since.
-    async fn has_other_history(&self, catalogue: &Catalogue) -> io::Result<bool> {
-        let has_revisions = |segment: &&Piece| segment.begin().revision < segment.end.revision;
-        let Some(newest) = catalogue.segments.iter().filter(has_revisions).max_by_key(|it| it.end) else {
-            return Ok(false);
-        };
-        match newest.last_revision(self.archive).await? {
-            Some(uploaded) => contradicts(self.node, &uploaded),
-            None => Ok(false),
+    /// given the number to another write since. With `skips_unreadable`, an earlier segment may have to tell.
+    async fn has_other_history(&self, catalogue: &Catalogue, skips_unreadable: bool) -> Result<bool, Error> {
+        let mut segments: Vec<&Piece> = catalogue.segments.iter().filter(|it| it.has_revisions()).collect();
+        segments.sort_by_key(|segment| segment.end);
+        for segment in segments.into_iter().rev().take(REFUSALS_MAX as usize) {
+            match segment.last_revision(self.archive).await {
+                Ok(Some(uploaded)) => return Ok(contradicts(self.node, &uploaded)?),
+                Ok(None) => break,
+                Err(Error::Unreadable { .. }) if skips_unreadable => {}
+                Err(error) => return Err(error),
+            }
         }
+        Ok(false)
     }
 
     async fn upload_segments(&self, shared: &Shared, mut cursor: Cursor) {
@@ -174,8 +185,17 @@ impl Uploader<'_> {
 
     async fn upload_snapshots(&self, shared: &Shared) {
         let mut retries = Backoff::new(RETRY_PAUSE_MIN, RETRY_PAUSE_MAX);
+        let mut refusal_count = 0;
         loop {
-            match self.upload_snapshot_if_due(shared).await {
+            let result = if refusal_count < REFUSALS_MAX {
+                self.upload_snapshot_if_due(shared).await
+            } else {
+                tracing::warn!("the last full snapshot cannot be read, so another one is uploaded");
+                self.upload_snapshot(shared.series).await.map(|_| None).map_err(Error::Target)
+            };
+            refusal_count =
+                if matches!(result, Err(Error::Unreadable { .. })) { refusal_count + 1 } else { 0 };
+            match result {
                 Ok(None) => {}
                 Ok(Some(Rest { full, pause })) => {
                     self.progress.succeeded(Work::Snapshots);
@@ -197,7 +217,7 @@ impl Uploader<'_> {
 
     /// Uploads a full snapshot if no chain leads to the last segment, or if the newest one is too old. Returns `None` if it
     /// has uploaded one.
-    async fn upload_snapshot_if_due(&self, shared: &Shared) -> io::Result<Option<Rest>> {
+    async fn upload_snapshot_if_due(&self, shared: &Shared) -> Result<Option<Rest>, Error> {
         let before = *shared.stream();
         let mut catalogue = Catalogue::load(self.archive, shared.series).await?;
         self.exclude_other_keys(&mut catalogue);
@@ -324,6 +344,8 @@ async fn add_rows(writer: &mut PieceWriter<'_>, mut rows: Export) -> io::Result<
 /// Pause after a failure: the first one, and the longest one.
 const RETRY_PAUSE_MIN: Duration = Duration::from_secs(1);
 const RETRY_PAUSE_MAX: Duration = Duration::from_secs(5);
+/// Number of times that a leader asks for a piece that the target lists but does not hand out. Then it goes on without it.
+const REFUSALS_MAX: u32 = 10;
 /// Longest time between two listings of the target. They show whether someone has removed pieces.
 const CHECK_INTERVAL: Duration = Duration::from_secs(600);
 /// Time between two checks whether the newest full snapshot is still there.

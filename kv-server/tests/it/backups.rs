@@ -334,6 +334,30 @@ fn the_next_leader_does_not_build_on_an_upload_that_was_never_verified() {
 }
 
 #[test]
+fn objects_that_cannot_be_read_stop_no_backups_and_are_not_removed() {
+    on_cluster(18, 3, async |cluster: Cluster| {
+        let site = Site::new(cluster.clone(), Schedule::default()).await;
+        let client = site.client();
+        set(&client, "a", "v").await;
+        site.backed_up().await;
+        let leader = cluster.leader(&ALL).await;
+        cluster.crash(leader);
+        let old: Vec<String> = site.target.memory.objects().keys().cloned().collect();
+        site.target.memory.unreadable().extend(old);
+        cluster.leader(&others(leader)).await;
+        cluster.start(leader).await;
+        site.back_up(leader);
+        set(&client, "b", "v").await;
+        cluster.clock.sleep(Duration::from_secs(120)).await;
+        site.backed_up().await;
+        assert_eq!(site.catalogue().await.1.fulls.len(), 2);
+        let (revision, keys) = state(&client).await;
+        assert_eq!(site.restore(Until::Latest).await, revision);
+        assert_eq!(state(&site.client()).await.1, keys);
+    });
+}
+
+#[test]
 fn disks_that_were_rolled_back_do_not_continue_the_chain_even_if_they_have_passed_its_end() {
     on_cluster(16, 3, async |cluster: Cluster| {
         let site = Site::new(cluster.clone(), Schedule::default()).await;

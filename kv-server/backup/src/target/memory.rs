@@ -11,14 +11,22 @@ use bytes::Bytes;
 
 use super::{Listing, Object, Reply, Target};
 
-/// Target that answers at once, and never fails.
+/// Target that answers at once.
 #[derive(Debug, Default)]
-pub struct Memory(Mutex<BTreeMap<String, Bytes>>);
+pub struct Memory {
+    objects: Mutex<BTreeMap<String, Bytes>>,
+    unreadable: Mutex<BTreeSet<String>>,
+}
 
 impl Memory {
     /// Returns the objects by their names.
     pub fn objects(&self) -> MutexGuard<'_, BTreeMap<String, Bytes>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.objects.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Returns the names of the objects whose download fails, as on a bad sector.
+    pub fn unreadable(&self) -> MutexGuard<'_, BTreeSet<String>> {
+        self.unreadable.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -29,6 +37,9 @@ impl Target for Memory {
     }
 
     fn get<'a>(&'a self, name: &'a str, range: Range<u64>) -> Reply<'a, Bytes> {
+        if self.unreadable().contains(name) {
+            return Box::pin(ready(Err(io::Error::other("bad sector"))));
+        }
         let part = |object: &Bytes| object.slice(range.start as usize..object.len().min(range.end as usize));
         Box::pin(ready(self.objects().get(name).map(part).ok_or_else(|| io::ErrorKind::NotFound.into())))
     }
