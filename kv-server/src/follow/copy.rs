@@ -95,8 +95,7 @@ impl Copying<'_> {
             // An installation cannot be stopped: a node that runs out of memory in it repeats it at every start.
             if lack_of_memory(follow, passed).is_some() {
                 require_present_fit(self.work).await?;
-                // This begins a copy of the present state.
-                return Err(SourceError::Compacted.into());
+                return Err(Stop::CopyAgain("the keys of an earlier revision need too much memory"));
             }
             let mut chunk = Chunk::default();
             for difference in compared.differences {
@@ -132,7 +131,7 @@ impl Copying<'_> {
         }
         let revision = self.work.source.first_kept(own + 1).await?;
         self.work.step(Step::BeginCopy { revision }).await?;
-        Err(Stop::Superseded)
+        Err(Stop::Replanned)
     }
 
     /// Adds all differences before the key `next` to the pile.

@@ -65,7 +65,8 @@ async fn lead(follow: &Follow) -> Infallible {
     loop {
         until(follow, || leads(follow)).await;
         let error = match attempt(follow).await {
-            Stop::Superseded => None,
+            Stop::Superseded | Stop::Replanned => None,
+            Stop::CopyAgain(reason) => Some(reason.to_owned()),
             Stop::Own(error) => Some(format!("this cluster cannot commit: {error}")),
             Stop::Source(error) => Some(error.to_string()),
             Stop::Misfit(reason) | Stop::NoMemory(reason) | Stop::Diverged(reason) => Some(reason),
@@ -153,17 +154,14 @@ async fn run(work: &mut Work<'_>) -> Result<Infallible, Stop> {
 async fn react(work: &Work<'_>, stop: Stop) -> Stop {
     let phase = work.follow.follower().map(|follower| follower.phase);
     let stop = match stop {
-        Stop::Diverged(_) if is_compacted_at_next(work).await => Stop::Source(SourceError::Compacted),
+        Stop::Diverged(_) if is_compacted_at_next(work).await => Stop::COMPACTED,
         stop => stop,
     };
     let step = match stop {
         _ if matches!(phase, Some(FollowPhase::Halted(_))) => return stop,
-        Stop::Source(SourceError::Compacted) => match work.head().await {
+        Stop::CopyAgain(reason) => match work.head().await {
             Ok(head) => {
-                tracing::warn!(
-                    revision = head.revision,
-                    "the source's changes cannot be followed, so it is copied again"
-                );
+                tracing::warn!(revision = head.revision, reason, "the source is copied again");
                 Step::BeginCopy { revision: head.revision }
             }
             Err(stop) => return stop,
@@ -178,12 +176,12 @@ async fn react(work: &Work<'_>, stop: Stop) -> Stop {
         },
         Stop::NoMemory(reason) => Step::Halt { reason, is_diverged: false },
         Stop::Diverged(reason) => Step::Halt { reason, is_diverged: true },
-        Stop::Superseded | Stop::Own(_) | Stop::Source(_) => return stop,
+        Stop::Superseded | Stop::Replanned | Stop::Own(_) | Stop::Source(_) => return stop,
     };
     if let Step::Halt { reason, .. } = &step {
         tracing::error!(%reason, "following has halted; `kv-client follow status` says what to do");
     }
-    work.step(step).await.err().unwrap_or(Stop::Superseded)
+    work.step(step).await.err().unwrap_or(Stop::Replanned)
 }
 
 /// Returns whether the source has compacted exactly at the next revision. Older versions of etcd then leave the deletes of

@@ -22,11 +22,15 @@ pub(super) struct Work<'a> {
 /// Reason why an attempt ends.
 #[derive(Debug)]
 pub(super) enum Stop {
-    /// An order or another leader has begun a later epoch, or the work must begin again for another reason.
+    /// An order or another leader has begun a later epoch.
     Superseded,
+    /// A step has changed what there is to do, and the next attempt does that.
+    Replanned,
+    /// Only a copy of the source's present state helps, for this reason.
+    CopyAgain(&'static str),
     /// This cluster has not committed a step, or its disk failed.
     Own(KvError),
-    /// With [`SourceError::Compacted`], only a new copy helps.
+    /// The source has failed, or refused a request.
     Source(SourceError),
     /// The source has a key that this store cannot hold.
     Misfit(String),
@@ -36,9 +40,16 @@ pub(super) enum Stop {
     Diverged(String),
 }
 
+impl Stop {
+    pub(super) const COMPACTED: Self = Self::CopyAgain("the source no longer has the next revision");
+}
+
 impl From<SourceError> for Stop {
     fn from(error: SourceError) -> Self {
-        Self::Source(error)
+        match error {
+            SourceError::Compacted => Self::COMPACTED,
+            error => Self::Source(error),
+        }
     }
 }
 
@@ -105,7 +116,8 @@ impl Work<'_> {
             return Ok(());
         }
         let present = self.source.keys(self.head().await?.revision, key.key.clone()).await?;
-        Err(present.keys.iter().find_map(misfit).map_or(Stop::Source(SourceError::Compacted), Stop::Misfit))
+        let passed = Stop::CopyAgain("an earlier version of a key does not fit");
+        Err(present.keys.iter().find_map(misfit).map_or(passed, Stop::Misfit))
     }
 }
 
