@@ -44,6 +44,8 @@ pub(crate) struct Account {
     /// Number of changes that may have been applied, or may still be.
     unknown: usize,
     tokens: Vec<Token>,
+    /// Lowest revision of a committed change.
+    pub(crate) first_revision: Option<u64>,
     /// Highest revision of a committed change.
     pub(crate) revision: Option<u64>,
     /// Reason of the first transaction that was not committed.
@@ -198,6 +200,7 @@ impl Account {
             None => {}
             Some(Outcome::Committed { revision, .. }) => {
                 self.committed += sent.count;
+                self.first_revision = Some(self.first_revision.map_or(revision, |first| first.min(revision)));
                 self.revision = self.revision.max(Some(revision));
             }
             Some(Outcome::NotCommitted(reason)) => {

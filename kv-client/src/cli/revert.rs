@@ -8,7 +8,7 @@ use std::ffi::OsString;
 use bytes::Bytes;
 use clap::Args;
 use indicatif::HumanCount;
-use kv_client::api::KvError;
+use kv_client::api::{KvError, Point};
 use kv_client::{Refusal, point, shell};
 use serde::Serialize;
 
@@ -74,14 +74,17 @@ impl Revert {
         bulk::refuse_token_file(context)?;
         let point = point::parse(&self.to, context.runtime.wall_ms());
         let point = point.map_err(|why| Exit::Usage.because(format_args!("--to: {why}")))?;
+        if self.previewed.is_some() && matches!(point, Point::TimeMs(_)) {
+            return Err(Exit::Usage
+                .because("with --previewed, --to must be the revision that the dry run has printed"));
+        }
         context.set_unfinished(NOTHING.to_owned());
         let plan = Plan::make(self.prefix(), point, self.previewed, context).await;
         let plan = plan.map_err(|error| unread(error, context))?;
 
         self.preview(&plan, context)?;
         // The revision stays the same, while `10m ago` moves on.
-        let again = self.line(plan.to, context);
-        let as_previewed = format!("{again} --previewed {} --yes", plan.seen);
+        let as_previewed = format!("{} --previewed {} --yes", self.line(plan.to, context), plan.seen);
         if self.dry_run {
             let mut message = format!("dry run, {NOTHING}");
             if !plan.changes.is_empty() {
@@ -97,7 +100,7 @@ impl Revert {
         if !self.yes && !plan.changes.is_empty() {
             confirm(&plan, &as_previewed, context).await?;
         }
-        let advice = format!("It is safe to continue with `{again}`");
+        let advice = format!("It is safe to continue with `{as_previewed}`");
         let account = bulk::apply(&plan.changes, &advice, context).await;
         Ok(self.report(&plan, &account, &advice, context))
     }
@@ -154,9 +157,11 @@ impl Revert {
                 let keys = counted(account.conflicts.len(), "key");
                 message.push_str(&format!("; not overwritten: {keys} that changed after the preview"));
             }
-            // With `--previewed`, going back to that revision would also undo what others wrote since.
-            if account.committed > 0 && exit == Exit::Done && self.previewed.is_none() {
-                message.push_str(&format!(". To undo it:\n  {}", self.line(plan.seen, context)));
+            // The revision of the preview would also undo what others have written since.
+            if let Some(first) = account.first_revision.filter(|_| exit == Exit::Done) {
+                // With `--previewed`, an earlier run may have made some of the changes.
+                let what = if self.previewed.is_some() { "this run" } else { "it" };
+                message.push_str(&format!(". To undo {what}:\n  {}", self.line(first - 1, context)));
             }
         }
         let _ = match context.format {

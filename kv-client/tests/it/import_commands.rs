@@ -175,6 +175,8 @@ async fn revert_leaves_leases_and_later_changes_alone() {
     let unasked = real.run(&["revert", "a/", "--to", &good]).await;
     assert_eq!((unasked.code, unasked.text()), (Some(2), lines));
     real.run(&["revert", "a/", "--to", "1s ago", "--yes"]).await.says(7, "pass a revision");
+    let moving = real.run(&["revert", "a/", "--to", "1s ago", "--previewed", &seen, "--yes"]).await;
+    moving.says(2, "--to must be the revision");
     assert_eq!(real.table.calls(1, "commit"), 0);
 
     set(&real, "a/raced", Some(b"newest"), None);
@@ -185,6 +187,28 @@ async fn revert_leaves_leases_and_later_changes_alone() {
         real.run(&["list", "--values"]).await.text(),
         "a/changed\told\na/deleted\told\na/held\t\na/raced\tnewest\na/same\told\nb\tnew\n"
     );
+}
+
+#[tokio::test]
+async fn the_lines_that_continue_and_undo_a_revert_spare_later_writes() {
+    let real = Real::start_with_history();
+    let good = set(&real, "other", Some(b""), None);
+    set(&real, "a/done", Some(b"bad"), None);
+    // The node counts this commit, and swallows the next one.
+    real.run_with(&["import"], env_file(1)).await.says(0, "");
+    let seen = set(&real, "a/pending", Some(b"bad"), None);
+    real.table.set(1, Manner::SwallowSecond("commit"));
+    let stopped = real.run(&["revert", "a/", "--to", &good, "--yes", "--timeout", "2s"]).await;
+    stopped.says(6, &format!("revert a/ --to {good} --previewed {seen} --yes`"));
+
+    real.table.heal();
+    set(&real, "a/done", None, None);
+    let before = set(&real, "a/later", Some(b"v"), None);
+    let done = real.run(&["revert", "a/", "--to", &good, "--previewed", &seen, "--yes"]).await;
+    done.says(0, "1 to delete, 1 unchanged");
+    let undone_to: u64 = done.text().rsplit(' ').next().unwrap().trim().parse().unwrap();
+    assert!(undone_to >= before.parse().unwrap(), "{done:?}");
+    assert_eq!(real.run(&["list", "a/"]).await.text(), "a/later\n");
 }
 
 /// Node whose backup has the keys `a` and `c` at revision 50.

@@ -30,7 +30,12 @@ impl KvPast for Service {
         let keys = KeyRange::of_prefix(request.prefix.clone());
         // As a request for changes, it may wait for long, and so takes no turn.
         let admitted = self.admit(&ctx, Operation::Changes(&keys)).await?;
-        let read = self.read_past(admitted.running, request, &keys, admitted.deadline);
+        let (running, deadline) = (admitted.running, admitted.deadline);
+        let read = async {
+            let is_time = matches!(request.point, Point::TimeMs(_));
+            let reply = self.read_past(running, request, &keys, deadline).await?;
+            Ok::<_, KvError>(if is_time { unless_copied(running, reply) } else { reply })
+        };
         admitted.serve(read).await
     }
 }
@@ -73,6 +78,21 @@ impl Service {
             PastReply::Unreachable(reason) => PastReply::Unreachable(format!("{history}, and {reason}")),
             reply => reply,
         })
+    }
+}
+
+/// Refuses the page for a time that lies among the revisions of a former source. They have the time of their arrival, which
+/// can be hours after that of their write.
+fn unless_copied(running: &Running, reply: PastReply) -> PastReply {
+    match (reply, running.follow.relations().switched) {
+        (PastReply::Page(page), Some(switched)) if page.revision < switched.revision => {
+            PastReply::Unreachable(format!(
+                "the revisions up to {} were copied from another cluster without their times, so pass a revision; {} \
+             had arrived at that time",
+                switched.revision, page.revision
+            ))
+        }
+        (reply, _) => reply,
     }
 }
 

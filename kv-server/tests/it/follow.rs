@@ -7,8 +7,9 @@ use bytes::Bytes;
 use kv_backup::{Archive, Catalogue, Keep, Keys, Memory, Series, Until, prove};
 use kv_client::api::{
     Age, At, Attach, AuthChange, AuthQuestion, Consistency, FollowOrder, FollowPhase, FollowStatus,
-    Following, InspectRequest, Item, KeyRange, KvError, KvFollowClient, LeasesRequest, Operation,
-    ReadRequest, RenewRequest, SourceConfig, SourceKind, Standby, Transaction, VALUE_SIZE_MAX, Wanted,
+    Following, InspectRequest, Item, KeyRange, KvError, KvFollowClient, KvPastClient, LeasesRequest,
+    Operation, PastReply, PastRequest, Point, ReadRequest, RenewRequest, SourceConfig, SourceKind, Standby,
+    Transaction, VALUE_SIZE_MAX, Wanted,
 };
 use kv_client::{Client, Outcome, Reason, Refusal};
 use kv_port::txn::{Delete, Op, Put, Txn};
@@ -666,5 +667,38 @@ fn the_backups_of_a_follower_get_past_a_new_copy_and_a_forced_switch() {
         source.crash();
         standby.order(FollowOrder::Force).await.unwrap();
         backed_up(standby.put("d", "").await).await;
+    });
+}
+
+#[test]
+fn a_time_is_not_looked_up_among_revisions_that_arrived_late() {
+    on_two_sites(async |source, standby| {
+        let clock = &source.cluster.clock;
+        source.put("a", "1").await;
+        standby.follow(&source).await;
+        standby.set_cut(&source, true);
+        source.put("b", "1").await;
+        clock.sleep(Duration::from_secs(5)).await;
+        let during_cut = clock.wall_ms();
+        clock.sleep(Duration::from_secs(5)).await;
+        standby.set_cut(&source, false);
+        let copied = standby.switch().await.switched.unwrap().revision;
+        clock.sleep(Duration::from_secs(5)).await;
+        let after_switch = clock.wall_ms();
+        clock.sleep(Duration::from_secs(5)).await;
+        standby.put("c", "1").await;
+
+        let node: KvPastClient = standby.client.service(address(standby.cluster.leader(&STANDBY).await));
+        let ask = async |time_ms| {
+            let request =
+                PastRequest { prefix: Bytes::new(), point: Point::TimeMs(time_ms), from: Bytes::new() };
+            node.past_keys(request).timeout(DEADLINE).await.unwrap()
+        };
+        let refused = ask(during_cut).await;
+        assert!(
+            matches!(&refused, PastReply::Unreachable(why) if why.contains("pass a revision")),
+            "{refused:?}"
+        );
+        assert!(matches!(ask(after_switch).await, PastReply::Page(page) if page.revision == copied));
     });
 }

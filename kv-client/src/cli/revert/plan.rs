@@ -1,6 +1,6 @@
 //! Differences between the keys of the past and of the present. Only they are kept in memory.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeSet, VecDeque};
 
 use bytes::Bytes;
 use kv_client::api::{At, Consistency, Item, KeyRange, PAGE_KEYS_MAX, PastKey, Point, ReadRequest, Wanted};
@@ -24,8 +24,28 @@ pub(super) struct Plan {
 }
 
 impl Plan {
-    /// Compares the keys at `point` with those at the revision `seen`, or else with the present ones.
+    /// Returns the changes that lead back to `point` from the revision `previewed`, or else from the present.
     pub(super) async fn make(
+        prefix: Bytes,
+        point: Point,
+        previewed: Option<u64>,
+        context: &Context,
+    ) -> Result<Self, PastError> {
+        let mut plan = Self::compare(prefix.clone(), point, previewed, context).await?;
+        if previewed.is_some() {
+            // Keys that an interrupted run has put back are no conflicts.
+            let present = Self::compare(prefix, point, None, context).await?;
+            let differing: BTreeSet<&Bytes> =
+                present.changes.iter().map(|it| &it.key).chain(&present.leased).collect();
+            let count = plan.changes.len();
+            plan.changes.retain(|change| differing.contains(&change.key));
+            plan.unchanged += count - plan.changes.len();
+        }
+        Ok(plan)
+    }
+
+    /// Compares the keys at `point` with those at the revision `seen`, or else with the present ones.
+    async fn compare(
         prefix: Bytes,
         point: Point,
         seen: Option<u64>,
