@@ -166,6 +166,7 @@ async fn secrets_are_private_and_no_run_loses_a_file() {
         ("init x y z", 1, "it has a cluster already"),
         ("init x --dir .", 1, "it is not empty"),
         ("init --client alice", 1, "it exists already"),
+        ("init --add b.example --tls-name balancer", 2, "pass it to `init --renew`"),
         ("init --add b.example A.example:7302", 2, "a.example would be in the cluster twice"),
         ("init --renew --dir other", 1, "it has no cluster"),
         ("init 10.0.0.1 fd00::1 --dir other", 2, "use either IPv4 or IPv6"),
@@ -193,6 +194,10 @@ async fn a_new_machine_joins_with_the_settings_of_the_others_and_an_unused_id() 
     let desk = Desk::new();
     done(desk.server("init a b c --http-port 8443")).await;
     desk.append("kv-cluster/b/kv-server.toml", "history_age = \"7d\"\nname = \"b\"");
+    let file = desk.path("kv-cluster/b/kv-server.toml");
+    let behind_balancer =
+        fs::read_to_string(&file).unwrap().replace("https://b:8443", "https://balancer:443");
+    fs::write(file, behind_balancer).unwrap();
     fs::remove_dir_all(desk.path("kv-cluster/c")).unwrap();
     done(desk.server("init --add d")).await;
     let text = fs::read_to_string(desk.path("kv-cluster/d/kv-server.toml")).unwrap();

@@ -46,7 +46,7 @@ pub(crate) struct InitArgs {
     /// Issue new certificates for all machines and clients in --dir. The keys stay, and the old certificates are kept
     #[arg(long)]
     renew: bool,
-    /// Another name or IP address for the certificates of all machines, such as that of a load balancer
+    /// Another name or IP address for the certificates of all machines, such as that of a load balancer. Later, with --renew
     #[arg(long, value_name = "HOST", value_delimiter = ',', conflicts_with = "client")]
     tls_name: Vec<Host>,
     /// TCP port for HTTPS and etcd clients [default: 2379; with --add, the last machine's port]
@@ -104,6 +104,9 @@ fn create(runtime: &Runtime, args: &InitArgs, validity: Validity) -> Result<Stri
 }
 
 fn add_machines(runtime: &Runtime, args: &InitArgs, validity: Validity) -> Result<String, Exit> {
+    if !args.tls_name.is_empty() {
+        return Err(Exit::Arguments("--tls-name is for all machines: pass it to `init --renew`".to_owned()));
+    }
     let folder = Folder::open(&args.dir)?;
     let mut members = Members::read(&folder)?;
     let http_port = args.http_port.unwrap_or_else(|| members.last_http_port());
@@ -111,7 +114,7 @@ fn add_machines(runtime: &Runtime, args: &InitArgs, validity: Validity) -> Resul
     let shared = Shared {
         cluster_key: folder.read_key(&Path::new(ADMIN).join(CLUSTER_KEY))?,
         backup_key: folder.read_key(&Path::new(ADMIN).join(BACKUP_KEY))?,
-        tls_names: [folder.tls_names()?, args.tls_name.clone()].concat(),
+        tls_names: folder.tls_names()?,
         authority: read_authority(runtime, &folder)?,
     };
     let mut drafts = Vec::new();
@@ -119,7 +122,6 @@ fn add_machines(runtime: &Runtime, args: &InitArgs, validity: Validity) -> Resul
         drafts.push(shared.machine_folder(machine, &members, validity)?);
     }
     folder.add(&drafts)?;
-    folder.add_tls_names(&args.tls_name)?;
     Ok(next_steps::added(&folder, &machines, validity))
 }
 

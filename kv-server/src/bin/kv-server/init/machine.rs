@@ -55,6 +55,8 @@ pub(super) struct Members {
     id_max: u64,
     /// Set if the cluster exists, so that new machines join it: the settings that they take from the last machine.
     inherited: Option<Table>,
+    /// Port on which the last machine listens for HTTP.
+    last_http_port: Option<u16>,
 }
 
 impl Members {
@@ -76,7 +78,10 @@ impl Members {
         };
         let mut inherited = last.other.clone();
         inherited.retain(|name, _| !OWN_SETTINGS.contains(&name));
+        // Not the port of `http_advertise`, which may be that of a load balancer.
+        let http = last.other.get("http").and_then(|address| address.as_str()?.rsplit_once(':'));
         Ok(Self {
+            last_http_port: http.and_then(|(_, port)| port.parse().ok()),
             id_max: found.iter().map(|found| found.id_max).max().unwrap_or_default(),
             machines: found.into_iter().map(|found| found.machine).collect(),
             inherited: Some(inherited),
@@ -88,8 +93,7 @@ impl Members {
     }
 
     pub(super) fn last_http_port(&self) -> u16 {
-        let last = self.machines.last().and_then(|machine| machine.https.first());
-        last.map_or(HTTP_PORT_DEFAULT, |address| address.port)
+        self.last_http_port.unwrap_or(HTTP_PORT_DEFAULT)
     }
 
     /// Adds machines at these addresses, and returns them.
