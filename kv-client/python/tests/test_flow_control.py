@@ -13,7 +13,7 @@ from typing import Any, Callable
 from unittest import mock
 
 from kv_client import AsyncClient, flows
-from kv_client.flows import Done, Failed, Flow, FlowError, Flows, Once, Status, Stuck, cover, store, worker
+from kv_client.flows import Done, Failed, Flow, FlowError, Flows, Once, Status, Stuck, cover, run, store, worker
 from kv_client.flows.records import Keys, pack
 
 from .cluster import Cluster
@@ -295,6 +295,25 @@ class Operations(unittest.TestCase):
         self.assertEqual((shown["state"], shown["reason"]), ("abandoned", "wrong kind"))
         left = [entry.key async for entry in await kv.list("flows/") if b"typo" in entry.key]
         self.assertEqual(left, [b"flows/ended/typo"])
+
+    @in_store
+    async def test_a_flow_that_waits_for_other_code_stays_cancelled(self, kv: AsyncClient) -> None:
+        client, claim = Flows(kv, prefix="gone"), store.Store.claim
+        async with serve(client, {"code/1": permit}):
+            await client.start("code/1", "a", "no permit")
+            await asleep(client, "a")
+        await kv.delete("gone/claims/a")
+
+        async def cancel_and_claim(records: store.Store, *arguments: Any) -> Any:
+            if logs.output:
+                await client.cancel("a", "no car")
+            return await claim(records, *arguments)
+
+        at_once = mock.patch.object(run, "LOOKS_MAX", 0)
+        with at_once, mock.patch.object(store.Store, "claim", cancel_and_claim), self.assertLogs("kv_client") as logs:
+            async with serve(client, {"code/1": nothing}):
+                self.assertIsInstance(await client.outcome("a"), Stuck)
+        self.assertIn(b"no car", (await kv.get("gone/stuck/a")).value)
 
     @in_store
     async def test_a_worker_of_an_earlier_version_prevents_a_cancellation(self, kv: AsyncClient) -> None:

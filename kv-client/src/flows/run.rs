@@ -139,6 +139,10 @@ impl Run {
         let Some(token) = self.store.claim(&self.id, self.lease, None).await.map_err(|_| Interrupted)? else {
             return Ok(None);
         };
+        // It may have been cancelled meanwhile.
+        let Some(Saved { flow, .. }) = self.store.load(&self.id).await.map_err(|_| Interrupted)? else {
+            return Ok(None);
+        };
         let fence = self.store.fence(&self.id, token);
         let ended = self.store.end([fence], &self.id, flow, FlowEnd::Stuck(stuck)).await;
         ended.map(Some).map_err(|_| Interrupted)

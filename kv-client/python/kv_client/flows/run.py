@@ -172,5 +172,6 @@ class Run:
                 # At another revision, another worker has left it as well.
                 revision, looks = item.modified, looks + 1 if item.modified == revision else 0
             token = await self.store.claim(self.id, self.lease)
-            if token is not None:
-                await self.store.end(self.store.fence(self.id, token), self.id, flow, {"Stuck": reason})
+            # It may have been cancelled meanwhile.
+            if token is not None and (saved := await self.store.load(self.id)):
+                await self.store.end(self.store.fence(self.id, token), self.id, saved.flow, {"Stuck": reason})

@@ -117,6 +117,34 @@ fn old_code_leaves_a_flow_to_a_worker_that_knows_its_steps() {
     });
 }
 
+#[test]
+fn a_flow_that_is_cancelled_while_it_waits_for_other_code_stays_cancelled() {
+    simulate(405, async |sim, [new, old, newer]| {
+        let serve = |client: &Client, is_new: bool| {
+            sim.serve(Flows::new(client), move |sim, flow, count| async move {
+                let paid = flow.step("pay", |once| sim.call("pay", once, Ok(count))).await?;
+                if is_new { flow.step("thank", |_| async { sim.answer(paid + 1) }).await } else { Ok(paid) }
+            })
+        };
+        let first = serve(&new, true);
+        sim.clock.sleep(SECOND).await;
+        let flows = serve(&old, false);
+        first.start(TRIP, "t1", 5).await.unwrap();
+        sim.until(|| sim.has("steps/t1/thank")).await;
+        sim.world.crash(CLIENT);
+        sim.clock.sleep(120 * SECOND).await;
+        flows.cancel("t1", "no money").await.unwrap();
+        sim.clock.sleep(900 * SECOND).await;
+        assert!(matches!(sim.state(&flows, "t1").await.state, FlowState::Stuck(_)));
+
+        sim.is_up.store(true, Relaxed);
+        let _newer = serve(&newer, true);
+        flows.retry("t1").await.unwrap();
+        let cancelled = Stuck { step: None, reason: "no money".to_owned() };
+        assert_eq!(flows.run(TRIP, "t1", 5).await, Ok(FlowOutcome::Stuck(cancelled)));
+    });
+}
+
 /// Each worker runs on a machine of its own, and one flow crashes it. The flows beside it wait for a service.
 #[test]
 fn only_the_flow_that_ends_its_workers_is_stuck() {
