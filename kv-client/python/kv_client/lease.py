@@ -7,10 +7,11 @@ after two thirds of it. The last third is for the end of its work, and for clock
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import logging
-from typing import Any, Callable, Coroutine, Optional, Protocol, TypeVar
+from typing import Any, Callable, Coroutine, Iterator, Optional, Protocol, TypeVar
 
-from .outcome import Unavailable, is_denial
+from .outcome import Failure, Unavailable, is_denial
 from .session import boot_ms
 
 PAUSE_MIN, PAUSE_MAX = 0.01, 1.0  # seconds between looks at the clock: a timer may stop while the machine is suspended
@@ -25,6 +26,16 @@ class LeaseClient(Protocol):
     async def _renew(self, cluster: int, lease: int, timeout: Optional[float]) -> Optional[int]: ...
 
     async def _revoke(self, lease: int) -> None: ...
+
+
+@contextlib.contextmanager
+def leaving(lease: int) -> Iterator[None]:
+    """Logs a failure to revoke a lease at the end of a block. If raised, it would pass for the outcome of a write in
+    the block."""
+    try:
+        yield
+    except Failure as error:
+        log.warning("lease %x could not be revoked, and ends by time: %s", lease, error)
 
 
 class AsyncLease:
@@ -44,7 +55,8 @@ class AsyncLease:
         return self
 
     async def __aexit__(self, *_: object) -> None:
-        await self.revoke()
+        with leaving(self.id):
+            await self.revoke()
 
     @property
     def left(self) -> float:
@@ -129,7 +141,8 @@ class Lease:
         return self
 
     def __exit__(self, *_: object) -> None:
-        self.revoke()
+        with leaving(self.id):
+            self.revoke()
 
     @property
     def id(self) -> int:

@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING, Any, Callable, Protocol, TypeVar
 
 from .candidates import NotAcquired, Queue, lease_lost
 from .contract import VALUE_SIZE_MAX, Bytes, Condition, to_bytes
-from .lease import AsyncLease, Lease
+from .lease import AsyncLease, Lease, leaving
 from .nodes import shared
 from .outcome import Committed, CreateRevision, NotCommitted, OutcomeLost, OutcomeUnknown, Unavailable
 from .transaction import KEPT, Performed, Transaction, absent, put, to_transaction, to_ttl_ms
@@ -53,7 +53,8 @@ class AsyncLock:
         return self
 
     async def __aexit__(self, *_: object) -> None:
-        await self.release()
+        with leaving(self.lease.id):
+            await self.release()
 
     @property
     def guard(self) -> Mapping[Bytes, Condition]:
@@ -188,7 +189,8 @@ class Lock:
         return self
 
     def __exit__(self, *_: object) -> None:
-        self.release()
+        with leaving(self.lease.id):
+            self.release()
 
     @property
     def guard(self) -> Mapping[Bytes, Condition]:

@@ -12,7 +12,7 @@ from datetime import datetime, timezone
 from typing import Any
 from unittest import mock
 
-from kv_client import AsyncClient, ConditionFailed, NotAcquired, Unavailable, candidates, history
+from kv_client import AsyncClient, ConditionFailed, NotAcquired, NotCommitted, Unavailable, candidates, history
 from kv_client.outcome import NoSuchMethod
 
 from .cluster import PROGRAMS, Cluster, until
@@ -109,6 +109,15 @@ class Locks(WithClient):
             (key,) = set(self.keys("lost")) - {lock.key}
             self.kv.keep(int(key.rpartition(b"/")[2], 16)).revoke()
             self.assertEqual(waiter.exception(20).reason, "lease_lost")
+
+    def test_a_release_that_fails_does_not_pass_for_the_outcome_of_the_block(self) -> None:
+        refused = mock.AsyncMock(side_effect=NotCommitted("no_quorum", "not committed"))
+        with mock.patch.object(AsyncClient, "_revoke", refused), self.assertLogs("kv_client") as logs:
+            with self.kv.lock("unreleased"), self.kv.grant(30):
+                pass
+            with self.assertRaises(ConditionFailed), self.kv.lock("unreleased too"):
+                self.kv.txn(when={"missing": "1"}, put={"missing": "2"})
+        self.assertEqual(len(logs.output), 3)
 
     def test_the_command_takes_turns_with_this_client(self) -> None:
         with self.kv.lock("shared") as lock:
