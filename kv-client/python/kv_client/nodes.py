@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import socket
-from typing import Any, Iterable, Optional, Tuple, TypeVar, Union
+from typing import Any, Awaitable, Callable, Iterable, Optional, Tuple, TypeVar, Union
 
 from .key_file import READ_INTERVAL, KeyFile, Keys, UserKey
 from .rpc.connection import Address, Connection
@@ -248,6 +248,22 @@ def shared(work: Any) -> asyncio.Task[Any]:
     task: asyncio.Task[Any] = asyncio.ensure_future(work)
     task.add_done_callback(result_of)
     return task
+
+
+async def as_value(work: Callable[[], Awaitable[T]]) -> Union[T, Exception]:
+    """Returns the exception of some work instead of raising it. A task that outlives its client may fail while
+    `asyncio.run` ends, which would log that."""
+    try:
+        return await work()
+    except Exception as error:
+        return error
+
+
+def unwrap(value: Union[T, Exception]) -> T:
+    """Raises what `as_value` has caught."""
+    if isinstance(value, Exception):
+        raise value
+    return value
 
 
 def is_over(task: Optional[asyncio.Task[Any]]) -> bool:

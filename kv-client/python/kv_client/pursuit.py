@@ -12,7 +12,7 @@ import random
 from typing import Any, Callable, Mapping, Optional, TypeVar, Union
 
 from .contract import UNKNOWN_KEY, Next, Refusal, refusal
-from .nodes import DETOUR, Nodes, result_of, shared
+from .nodes import DETOUR, Nodes, as_value, result_of, shared, unwrap
 from .rpc.connection import Address
 from .rpc.errors import Code, MethodError, Outcome, RpcError
 
@@ -101,7 +101,7 @@ class Pursuit:
                 ended = await self._next_answer(self._wake_at() if self._may_begin(now) else NEVER)
                 if ended:
                     try:
-                        answer = ended.answer.result()
+                        answer = unwrap(ended.answer.result())
                         self.nodes.heard(ended.address)
                         self.nodes.follow(answer.get("l") if isinstance(answer, dict) else None)
                         return read(answer)
@@ -127,7 +127,8 @@ class Pursuit:
             patience = PATIENCE
             if not self.nodes.connection(address):
                 patience, self.patience_first = self.patience_first, 2 * self.patience_first
-            self.attempts.append(Attempt(address, shared(self._ask(address)), now, patience))
+            answer = shared(as_value(lambda: self._ask(address)))
+            self.attempts.append(Attempt(address, answer, now, patience))
             self.next_at, self.is_first = NEVER, False
         else:
             self.next_at = NEVER if self.attempts else min(self.deadline, now + NAMES_PAUSE)

@@ -6,11 +6,11 @@ import asyncio
 import contextlib
 import logging
 import time
-from typing import Any, AsyncIterator, Callable, Dict, List, Mapping, NamedTuple, Optional, Tuple, TypeVar, Union
+from typing import Any, AsyncIterator, Callable, Dict, List, Mapping, NamedTuple, Optional, Tuple, TypeVar
 
 from ..asynchronous import AsyncClient
 from ..contract import WATCH_WAIT_MS
-from ..nodes import shared
+from ..nodes import as_value, shared, unwrap
 from ..outcome import Compacted, NotCommitted, OutcomeLost, OutcomeUnknown, Unavailable, is_denial
 from ..pausing import never_paused
 from ..rpc import cbor
@@ -182,18 +182,9 @@ class Store:
     @never_paused
     async def commit(self, transaction: Transaction, meta: Optional[Mapping[int, Any]] = None) -> Performed:
         """Commits a transaction, also if the caller is cancelled. Its conditions protect it."""
-
-        # The task may outlive its caller and the client, and `asyncio.run` logs an exception that it ends with.
-        async def settle() -> Union[Performed, Exception]:
-            try:
-                return await self.client._commit(transaction, meta=meta)
-            except Exception as error:
-                return error
-
         async with self.client._background_turn():
-            done: Union[Performed, Exception] = await asyncio.shield(shared(settle()))
-        if isinstance(done, Exception):
-            raise done
+            committing = shared(as_value(lambda: self.client._commit(transaction, meta=meta)))
+            done: Performed = unwrap(await asyncio.shield(committing))
         return done
 
     async def commit_kept(self, transaction: Transaction, key: bytes, value: bytes) -> Performed:
