@@ -51,6 +51,16 @@ class Fee:
     kind: Literal["fee"]
 
 
+@dataclass
+class Declined:
+    reason: str = ""
+
+
+@dataclass
+class Stamped:
+    at: datetime = field(default_factory=datetime.now)
+
+
 NOON = datetime(2027, 1, 2, 12, 0, 0, 250_000, timezone.utc)
 
 
@@ -94,6 +104,27 @@ class Values(unittest.TestCase):
         self.assertEqual(again(Payment(1), Union[Fee, Payment]), Payment(1))
         self.assertEqual(again("1", Union[Decimal, str]), "1")
         self.assertRaisesRegex(ValueError, "fits Payment and Refund", again, Refund(1), Union[Payment, Refund])
+        self.assertRaisesRegex(ValueError, "cents must be int", again, {"cents": "1"}, Union[Payment, Declined])
+        self.assertEqual(again({"reason": "no", "old": 1}, Union[Payment, Declined]), Declined("no"))
+        lists = Union[list[Payment], list[Refund]]
+        self.assertRaisesRegex(ValueError, "fits several types", again, [Refund(1)], lists)
+        self.assertEqual(again([], lists), [])
+        self.assertEqual(again([Payment(1)], Union[list[Payment], tuple[Payment, ...]]), [Payment(1)])
+        outcomes = Union[list[Payment], list[Declined]]
+        self.assertRaisesRegex(ValueError, "cents must be int", again, [{"cents": "1"}], outcomes)
+        mixed = {"cents": "1", "reason": ""}
+        self.assertRaisesRegex(ValueError, "cents must be int", again, mixed, Union[Payment, Declined])
+
+    def test_no_default_differs_between_two_runs(self) -> None:
+        self.assertRaisesRegex(ValueError, "`at` of Stamped, whose default may vary", again, {}, Stamped)
+        self.assertEqual(again(Stamped(NOON), Stamped), Stamped(NOON))
+
+    def test_a_decorator_that_names_the_input_gets_plain_data(self) -> None:
+        async def typed(flow: Any, order: Order) -> None: ...
+
+        converting = functools.wraps(typed)(lambda flow, raw: typed(flow, Order(**raw)))
+        passing = functools.wraps(typed)(lambda *arguments: typed(*arguments))
+        self.assertEqual((shapes.of_input(converting), shapes.of_input(passing)), (Any, Order))
 
     def test_a_mistake_names_its_place(self) -> None:
         table: list[tuple[Any, str]] = [

@@ -336,9 +336,10 @@ class Replay:
             how, result = "Ok", await self._attempt(name, step, limits, lambda: call(once))
         except Failed as failed:
             how, result = "Err", failed.error
-        if how == "Ok" and shape is Any and dataclasses.is_dataclass(result):
-            advice = "flow %s, step %s: the function gets its result as a dict; pass returns=%s"
-            log.warning(advice, self.journal.id, name, type(result).__name__)
+        is_subclass = dataclasses.is_dataclass(shape) and shape in type(result).__mro__[1:]
+        if how == "Ok" and (shape is Any or is_subclass) and dataclasses.is_dataclass(result):
+            advice = "flow %s, step %s: the function gets its result as a %s; pass returns=%s"
+            log.warning(advice, self.journal.id, name, "base class" if is_subclass else "dict", type(result).__name__)
         return await self._finish(name, step, how, result)
 
     async def _finish(self, name: str, step: StepRecord, how: str, result: Any) -> StepRecord:

@@ -24,6 +24,8 @@ Shape = Any
 UNIONS = (Union, getattr(types, "UnionType", Union))  # `A | B` since Python 3.10
 FROM_TEXT: dict[Shape, Callable[[str], Any]] = {Decimal: to_decimal, datetime: to_datetime, date: date.fromisoformat}
 PLAIN = (type(None), bool, int, float, str, bytes, *FROM_TEXT)
+EMPTY_FACTORIES = (list, dict, set, frozenset, tuple)
+TELL_APART = "tell them apart by a field of the type Literal"
 
 
 # --- annotations -----------------------------------------------------------------------------------------------------
@@ -42,10 +44,14 @@ def of_input(function: Callable[..., Any]) -> Shape:
     """Returns the shape that the function of a flow declares for its second parameter."""
     try:
         name = list(inspect.signature(function).parameters)[1]
+        outermost = inspect.signature(function, follow_wrapped=False).parameters.values()
     except (IndexError, TypeError, ValueError):
         return Any
     while isinstance(function, functools.partial):
         function = function.func
+    # A decorator that names the input may convert it itself, and `wraps` has replaced its annotations.
+    if hasattr(function, "__wrapped__") and all(it.kind is not it.VAR_POSITIONAL for it in outermost):
+        return Any
     return _declared(function, name)
 
 
@@ -139,6 +145,11 @@ def _instance(kind: type, data: Any, place: str) -> Any:
             (arguments if field.init else attributes)[field.name] = built
         elif field.init and field.default is field.default_factory is dataclasses.MISSING:
             raise ValueError(f"{place} lacks the field `{field.name}` of {kind.__name__}")
+        elif field.default_factory not in (dataclasses.MISSING, *EMPTY_FACTORIES):
+            # Each run of a flow decodes its data again, and must get the same.
+            raise ValueError(f"{place} lacks the field `{field.name}` of {kind.__name__}, whose default may vary")
+    if data and _field_names(kind) and not arguments and not attributes:
+        raise ValueError(f"{place} has none of the fields of {kind.__name__}")
     try:
         instance = kind(**arguments)
     except Exception as error:  # of the program's `__post_init__`
@@ -161,15 +172,35 @@ def _one_of(shapes: tuple[Shape, ...], data: Any, place: str) -> Any:
                 mistakes.append(str(error))
     if not fitting:
         raise ValueError("; or ".join(mistakes))
-    instances = [it for it in fitting if dataclasses.is_dataclass(it)]
-    if len(instances) < 2:
-        return fitting[0]
     # The data does not name its class, and a guess could turn a refund into a payment.
-    exact = [it for it in instances if {field.name for field in dataclasses.fields(it)} == data.keys()]
-    if len(exact) != 1:
-        names = " and ".join(type(it).__name__ for it in instances)
-        raise ValueError(f"{place} fits {names}: tell them apart by a field of the type Literal")
-    return exact[0]
+    instances = [it for it in fitting if dataclasses.is_dataclass(it)]
+    if not instances:
+        contents = [list(it) if isinstance(it, tuple) else it for it in fitting]
+        if isinstance(data, (list, dict)) and any(other != contents[0] for other in contents[1:]):
+            raise ValueError(f"{place} fits several types of its union: {TELL_APART}")
+        return fitting[0]
+    if len(instances) > 1:
+        exact = [it for it in instances if _field_names(type(it)) == data.keys()]
+        if len(exact) != 1:
+            raise ValueError(f"{place} fits {' and '.join(type(it).__name__ for it in instances)}: {TELL_APART}")
+        return exact[0]
+    if mistakes and _may_be_another(type(instances[0]), shapes, data):
+        raise ValueError("; or ".join(mistakes))
+    return fitting[0]
+
+
+def _may_be_another(kind: type, shapes: tuple[Shape, ...], data: dict[str, Any]) -> bool:
+    """Returns whether the data has fields that only other classes of a union know, and no Literal that names `kind`."""
+    origins: list[Shape] = [get_origin(shape) for name, shape in _field_shapes(kind).items() if name in data]
+    if Literal in origins:
+        return False
+    dropped = data.keys() - _field_names(kind)
+    others = [get_origin(shape) or shape for shape in shapes]
+    return any(dropped & _field_names(other) for other in others if dataclasses.is_dataclass(other))
+
+
+def _field_names(kind: Shape) -> set[str]:
+    return {field.name for field in dataclasses.fields(kind)}
 
 
 def _expect(holds: bool, place: str, expected: str, data: Any) -> None:
