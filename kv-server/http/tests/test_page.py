@@ -64,6 +64,11 @@ def until(ask, what, seconds=30):
         time.sleep(0.02)
 
 
+def see_at_once(place: Locator, text: str) -> None:
+    """Waits for a text where the time is measured. `expect` looks ever more rarely, up to once a second."""
+    until(lambda: place.all_inner_texts() == [text], text)
+
+
 def encode(data):
     return base64.b64encode(data).decode()
 
@@ -270,7 +275,7 @@ class Page(unittest.TestCase):
         begun = time.monotonic()
         page.keyboard.press("/")
         page.keyboard.type("user/0999")
-        expect(page.locator(".found p")).to_have_text("100 keys")
+        see_at_once(page.locator(".found p"), "100 keys")
         typed = time.monotonic() - begun
         page.get_by_role("searchbox").fill("99999")
         page.get_by_role("link", name="Search anywhere").click()
@@ -437,7 +442,7 @@ class Page(unittest.TestCase):
         page.on("request", lambda request: asked.append(request.url))
         begun = time.monotonic()
         page.get_by_role("link", name="Flows").click()
-        expect(page.locator(".found p")).to_have_text("101 flows on this page")
+        see_at_once(page.locator(".found p"), "101 flows on this page")
         opened = time.monotonic() - begun
         expect(page.locator(".list a").nth(0)).to_contain_text("stuck")
         expect(page.locator(".list a").nth(1)).to_contain_text("sleeping until")
