@@ -140,8 +140,8 @@ fn cause(catalogue: &Catalogue, shortfall: &Shortfall, until: Until) -> String {
                 Until::Revision(revision) => piece.end.revision <= revision,
                 Until::TimeMs(time_ms) => piece.time_ms <= time_ms,
             };
-            let full = broken.rfind(|(piece, _)| piece.begin() == piece.end && could_serve(piece));
-            match (full, catalogue.fulls.first()) {
+            let fulls = broken.filter(|(piece, _)| piece.begin() == piece.end && could_serve(piece));
+            match (fulls.max_by_key(|(piece, _)| piece.end), catalogue.fulls.first()) {
                 (Some((_, problem)), _) => problem.clone(),
                 (None, Some(first)) => {
                     format!(
@@ -155,7 +155,11 @@ fn cause(catalogue: &Catalogue, shortfall: &Shortfall, until: Until) -> String {
         }
         Shortfall::Ends { last, next } => {
             let continues = |piece: &Piece| piece.begin() <= last.end && last.end < piece.end;
-            match (broken.find(|(piece, _)| continues(piece)), next) {
+            // The latest state does not need the changes in a gap, but the snapshot after it.
+            let bridges =
+                |piece: &Piece| until == Until::Latest && piece.begin() == piece.end && last.end < piece.end;
+            let continuing = broken.clone().find(|(piece, _)| continues(piece));
+            match (continuing.or_else(|| broken.find(|(piece, _)| bridges(piece))), next) {
                 (Some((_, problem)), _) => problem.clone(),
                 (None, Some(next)) => format!(
                     "the changes between revisions {} and {} are missing, after the piece {}",

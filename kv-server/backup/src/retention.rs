@@ -98,7 +98,11 @@ fn outdated(catalogue: &Catalogue, keep: Keep) -> Vec<&Piece> {
         }
     }
     let broken = catalogue.broken.iter().map(|(piece, _)| piece);
-    outdated.extend(catalogue.segments.iter().chain(broken).filter(|piece| piece.end <= window));
+    outdated.extend(broken.filter(|piece| piece.end <= window));
+    // With fewer hours, earlier changes belong to a snapshot that is missing, and that may be put back.
+    if hourly.len() >= keep.hours {
+        outdated.extend(catalogue.segments.iter().filter(|piece| piece.end <= window));
+    }
     // Another node may still be uploading the recent ones.
     let is_abandoned =
         |piece: &&Piece| piece.end < newest.end && piece.time_ms.saturating_add(DAY_MS) < newest.time_ms;

@@ -310,6 +310,36 @@ fn retention_does_not_keep_a_bad_snapshot_in_the_place_of_a_sound_one() {
 }
 
 #[test]
+fn changes_outlast_the_absence_of_their_snapshot() {
+    on_site(async |site| {
+        site.full(1).await;
+        site.segment(1, 3).await;
+        let (name, content) = site.memory.objects().pop_last().unwrap();
+        assert!(name.contains("/full/"));
+        site.full(3).await;
+        prune(&site.archive, SERIES, Keep::default()).await.unwrap();
+        site.memory.objects().insert(name, content);
+        assert_eq!(site.read(Until::Revision(2)).await.0, [1, 2]);
+    });
+}
+
+#[test]
+fn the_newest_of_several_damaged_snapshots_is_named() {
+    on_site(async |site| {
+        for revision in [1, 2] {
+            site.full(revision).await;
+        }
+        let names = [site.name_with("-1-10-"), site.name_with("-2-20-")];
+        names.iter().for_each(|name| site.flip_a_bit(name, 50));
+        let problem = format!("{} is damaged", names[1]);
+        let across_gap = site.prove(Until::Latest).await.unwrap_err();
+        assert!(across_gap.starts_with(&problem), "{across_gap}");
+        site.segment(1, 2).await;
+        assert_eq!(site.prove(Until::Latest).await.unwrap_err(), problem);
+    });
+}
+
+#[test]
 fn another_key_is_named() {
     on_site(async |site| {
         site.full(1).await;

@@ -226,6 +226,7 @@ impl Uploader<'_> {
         while let Some(full) = catalogue.fulls.last()
             && !full.has_sound_end(self.archive).await?
         {
+            tracing::warn!(snapshot = full.path, "a full snapshot is damaged, so another one is uploaded");
             damaged.extend(catalogue.fulls.pop());
         }
         let chain = catalogue.fulls.last().map(|full| catalogue.chain_from(full));
@@ -261,6 +262,10 @@ impl Uploader<'_> {
         loop {
             self.runtime.sleep(PROBE_INTERVAL).await;
             if !piece.is_present(self.archive).await {
+                tracing::warn!(
+                    snapshot = piece.path,
+                    "the newest full snapshot is missing, or cannot be read"
+                );
                 return;
             }
         }
