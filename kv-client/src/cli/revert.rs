@@ -157,11 +157,13 @@ impl Revert {
                 let keys = counted(account.conflicts.len(), "key");
                 message.push_str(&format!("; not overwritten: {keys} that changed after the preview"));
             }
-            // The revision of the preview would also undo what others have written since.
-            if let Some(first) = account.first_revision.filter(|_| exit == Exit::Done) {
-                // With `--previewed`, an earlier run may have made some of the changes.
-                let what = if self.previewed.is_some() { "this run" } else { "it" };
-                message.push_str(&format!(". To undo {what}:\n  {}", self.line(first - 1, context)));
+            if let Some(first) = account.first_revision {
+                // The revision of the preview would also undo what others wrote while the question was open.
+                let before = if plan.is_resumed { plan.seen } else { first - 1 };
+                let line = self.line(before, context);
+                message.push_str(&format!(
+                    ". To put all keys with this prefix back as they were before:\n  {line}"
+                ));
             }
         }
         let _ = match context.format {

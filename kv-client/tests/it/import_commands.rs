@@ -179,9 +179,11 @@ async fn revert_leaves_leases_and_later_changes_alone() {
     moving.says(2, "--to must be the revision");
     assert_eq!(real.table.calls(1, "commit"), 0);
 
-    set(&real, "a/raced", Some(b"newest"), None);
+    let before = set(&real, "a/raced", Some(b"newest"), None);
     let done = real.run(&["revert", "a/", "--to", &good, "--previewed", &seen, "--yes", "-q"]).await;
     done.says(4, "3 keys reverted");
+    let undone_to: u64 = done.stderr.rsplit(' ').next().unwrap().trim().parse().unwrap();
+    assert!(undone_to >= before.parse().unwrap(), "{done:?}");
     assert_eq!(done.text(), "conflict\ta/raced\n");
     assert_eq!(
         real.run(&["list", "--values"]).await.text(),
@@ -190,7 +192,7 @@ async fn revert_leaves_leases_and_later_changes_alone() {
 }
 
 #[tokio::test]
-async fn the_lines_that_continue_and_undo_a_revert_spare_later_writes() {
+async fn a_continued_revert_spares_later_writes_and_is_undone_whole() {
     let real = Real::start_with_history();
     let good = set(&real, "other", Some(b""), None);
     set(&real, "a/done", Some(b"bad"), None);
@@ -203,11 +205,10 @@ async fn the_lines_that_continue_and_undo_a_revert_spare_later_writes() {
 
     real.table.heal();
     set(&real, "a/done", None, None);
-    let before = set(&real, "a/later", Some(b"v"), None);
+    set(&real, "a/later", Some(b"v"), None);
     let done = real.run(&["revert", "a/", "--to", &good, "--previewed", &seen, "--yes"]).await;
     done.says(0, "1 to delete, 1 unchanged");
-    let undone_to: u64 = done.text().rsplit(' ').next().unwrap().trim().parse().unwrap();
-    assert!(undone_to >= before.parse().unwrap(), "{done:?}");
+    assert!(done.text().ends_with(&format!("revert a/ --to {seen}\n")), "{done:?}");
     assert_eq!(real.run(&["list", "a/"]).await.text(), "a/later\n");
 }
 

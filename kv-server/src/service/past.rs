@@ -84,16 +84,21 @@ impl Service {
 /// Refuses the page for a time that lies among the revisions of a former source. They have the time of their arrival, which
 /// can be hours after that of their write.
 fn unless_copied(running: &Running, reply: PastReply) -> PastReply {
-    match (reply, running.follow.relations().switched) {
-        (PastReply::Page(page), Some(switched)) if page.revision < switched.revision => {
-            PastReply::Unreachable(format!(
-                "the revisions up to {} were copied from another cluster without their times, so pass a revision; {} \
-             had arrived at that time",
-                switched.revision, page.revision
-            ))
-        }
-        (reply, _) => reply,
+    let (PastReply::Page(page), Some(switched)) = (&reply, running.follow.relations().switched) else {
+        return reply;
+    };
+    if page.revision >= switched.revision {
+        return reply;
     }
+    let mut reason = format!(
+        "the revisions up to {} were copied from another cluster without their times, so pass a revision",
+        switched.revision
+    );
+    // Before its first copy, this cluster was empty, which says nothing about the source.
+    if page.revision > 1 {
+        reason.push_str(&format!("; the last one that had arrived at that time is {}", page.revision));
+    }
+    PastReply::Unreachable(reason)
 }
 
 /// Returns a page of the keys at a revision, or `None` if it is not in the history.

@@ -21,6 +21,8 @@ pub(super) struct Plan {
     /// Keys that differ, and are left alone because of a lease.
     pub(super) leased: Vec<Bytes>,
     pub(super) unchanged: usize,
+    /// Some changes of the preview are made already.
+    pub(super) is_resumed: bool,
 }
 
 impl Plan {
@@ -40,6 +42,7 @@ impl Plan {
             let count = plan.changes.len();
             plan.changes.retain(|change| differing.contains(&change.key));
             plan.unchanged += count - plan.changes.len();
+            plan.is_resumed = plan.changes.len() < count;
         }
         Ok(plan)
     }
