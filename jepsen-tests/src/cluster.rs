@@ -7,6 +7,7 @@
 pub mod compose;
 pub mod leadership;
 mod operator;
+pub(crate) mod ports;
 pub mod processes;
 mod program;
 pub mod sim;

@@ -12,7 +12,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ffi::OsString;
 use std::fs::File;
 use std::io::{self, BufRead, BufReader};
-use std::net::{Ipv4Addr, SocketAddr, TcpListener};
+use std::net::{Ipv4Addr, SocketAddr};
 use std::path::{Path, PathBuf};
 use std::process::{ExitStatus, Stdio};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
@@ -34,6 +34,7 @@ use tokio::process::{Child, Command};
 
 use self::disk::Disk;
 use super::operator::Away;
+use super::ports::free_addresses;
 use super::{Cluster, ClusterError, Connection, Hits, LinkState};
 use crate::plan::{Fault, FaultKind};
 
@@ -52,11 +53,6 @@ const SUPERVISION_PAUSE: Duration = Duration::from_millis(100);
 const NO_SPACE: &str = "No space left on device";
 /// Pause between two attempts.
 const PAUSE: Duration = Duration::from_millis(20);
-/// Ports of the nodes. They are below the range from which Linux assigns client ports, so no client can take
-/// the port of a node while it is down.
-const PORTS: std::ops::Range<u64> = 12_000..32_000;
-/// Maximum number of ports tried per node.
-const PORT_ATTEMPTS: u32 = 100;
 
 /// Cluster of processes. Clones are handles to the same cluster; dropping the last one ends the processes.
 #[derive(Clone)]
@@ -674,28 +670,6 @@ pub(super) fn peer(runtime: &Runtime, security: Security) -> Result<Peer, Cluste
         .security(security)
         .start(socket)
         .map_err(|error| ClusterError(error.to_string()))
-}
-
-/// Returns addresses on loopback that are free now, for UDP and TCP.
-fn free_addresses(runtime: &Runtime, count: u64) -> Result<BTreeMap<u64, SocketAddr>, ClusterError> {
-    let mut random = SeededRandom::new(runtime.random_u64());
-    let mut found = Vec::new();
-    let mut attempts = PORT_ATTEMPTS * u32::try_from(count).unwrap_or(u32::MAX);
-    while (found.len() as u64) < count {
-        if attempts == 0 {
-            return Err(ClusterError(format!("no {count} free ports from {} to {}", PORTS.start, PORTS.end)));
-        }
-        attempts -= 1;
-        let port = random.between(PORTS.start, PORTS.end - 1) as u16;
-        // Keep all sockets open until enough are found, so that no port is found twice.
-        if TcpListener::bind((Ipv4Addr::LOCALHOST, port)).is_ok() {
-            found.extend(std::net::UdpSocket::bind((Ipv4Addr::LOCALHOST, port)).ok());
-        }
-    }
-    let addresses = found.iter().map(std::net::UdpSocket::local_addr).collect::<io::Result<Vec<_>>>();
-    let addresses =
-        addresses.map_err(|error| ClusterError(format!("a socket without an address: {error}")))?;
-    Ok((1..).zip(addresses).collect())
 }
 
 fn is_setting(name: &OsString) -> bool {
