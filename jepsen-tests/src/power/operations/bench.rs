@@ -9,7 +9,6 @@ use std::process::{Output, Stdio};
 use std::time::Duration;
 
 use kv_client::{Client, Endpoint};
-use rpc_core::driver::DatagramSocket;
 use rpc_core::driver::udp::UdpSocket;
 use rpc_core::peer::Peer;
 use rpc_core::random::SeededRandom;
@@ -22,6 +21,7 @@ use super::super::disk::{Image, Survival, VolatileDisk};
 use super::super::fuse::{SharedDisk, lock};
 use super::super::rig::{Mounted, Rig, RigError, broken};
 use super::Options;
+use crate::cluster::ports::free_addresses;
 
 /// Time limit for operations without a cut. They normally take much less.
 pub(super) const PATIENCE: Duration = Duration::from_secs(60);
@@ -65,12 +65,11 @@ pub(super) struct Cut {
 
 impl Bench {
     pub(super) fn new(runtime: Runtime, options: &Options) -> Result<Self, RigError> {
-        let any = || UdpSocket::bind((Ipv4Addr::LOCALHOST, 0).into()).map_err(broken("no socket"));
-        let peer = Peer::builder(runtime.clone()).start_insecure(any()?);
+        let socket = UdpSocket::bind((Ipv4Addr::LOCALHOST, 0).into()).map_err(broken("no socket"))?;
+        let peer = Peer::builder(runtime.clone()).start_insecure(socket);
         let peer = peer.map_err(|error| RigError(format!("no client: {error}")))?;
-        // Keep all sockets open until all addresses are known, so that they differ.
-        let sockets = [any()?, any()?, any()?];
-        let addresses = sockets.iter().map(DatagramSocket::local_addr).collect();
+        let addresses = free_addresses(&runtime, 3).map_err(|error| RigError(error.to_string()))?;
+        let addresses = addresses.into_values().collect();
         let (rig, random) = (Rig::new()?, SeededRandom::new(options.seed));
         let log = NamedTempFile::new().map_err(broken("no file for the log"))?;
         Ok(Self {
