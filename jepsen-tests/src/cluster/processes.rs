@@ -418,7 +418,8 @@ impl ProcessCluster {
                 let words = obituary(id, status, &self.log(id));
                 let mut state = self.state();
                 // A stop writes to the disk, and reports it if that has no space.
-                if !state.nodes.get(&id).is_some_and(|node| node.has_starved(&words)) {
+                let has_starved = state.nodes.get(&id).is_some_and(|node| node.has_starved(&words));
+                if !has_starved && !state.is_refusal(id, status, &words) {
                     state.failures.push(words);
                 }
             }
