@@ -50,7 +50,9 @@ class ControlPlane:
         self._add_machines()
         common = f"--kubeconfig={self.kubeconfig} --leader-elect=false --secure-port=0"
         self._start("kube-controller-manager", f"{common} --controllers={CONTROLLERS}")
-        self._start("kube-scheduler", common)
+        # The scheduler of 1.34 can miss that a claim is bound (kubernetes/kubernetes#93552). It looks at such pods again
+        # every 30 s, but by default only after they have waited for five minutes.
+        self._start("kube-scheduler", f"{common} --pod-max-in-unschedulable-pods-duration=1s")
         labels = {f"pod-security.kubernetes.io/{mode}": "restricted" for mode in ["enforce", "warn"]}
         self.call("POST", "/api/v1/namespaces", {"metadata": {"name": NAMESPACE, "labels": labels}})
         wait_for("the controllers", lambda: self.get(f"{CORE}/serviceaccounts/default"))
