@@ -13,7 +13,7 @@ from http.client import HTTPConnection
 from pathlib import Path
 
 from control_plane import CORE, NAMESPACE, ControlPlane, Object
-from sandbox import Network, Sandbox, run, write_atomically
+from sandbox import Network, Sandbox, share_with_group, write_atomically
 
 # The only image that can be pulled, and its entry point in the Dockerfile.
 IMAGE = "kv"
@@ -197,8 +197,7 @@ class Pod:
                 volume = self.api.get(f"{CORE}/persistentvolumeclaims/{claim['claimName']}")["spec"]["volumeName"]
                 source = Path(self.api.get(f"/api/v1/persistentvolumes/{volume}")["spec"]["hostPath"]["path"])
                 # Some storage drivers apply fsGroup at every start, whatever fsGroupChangePolicy says.
-                run("chgrp", "-R", self.security["fsGroup"], source)
-                run("chmod", "-R", "g+rwX", source)
+                share_with_group(source, self.security["fsGroup"])
             else:
                 source = self.folder / mount["name"]
                 source.mkdir()

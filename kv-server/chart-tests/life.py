@@ -32,6 +32,8 @@ class Life:
         self.api = ControlPlane(programs, folder)
         self.kubelet = Kubelet(self.api, network, programs)
         self.pods = self.kubelet.pods
+        # The members as of the last `settle`. A single request may fail, or reach a pod that lags.
+        self.members: dict[str, Object] = {}
 
     def upgrade(self, *values: str, succeeds: bool = True) -> str:
         settings = [f"--set={value}" for value in values]
@@ -58,9 +60,9 @@ class Life:
             return status.get("observedGeneration") == manifest["metadata"]["generation"] and counts == [size] * 3
 
         def all_vote() -> bool:
-            members = self.client.members()
-            is_learning = any(member.get("isLearner") for member in members.values())
-            return set(members) == {f"kv-{number}" for number in range(size)} and not is_learning
+            self.members = self.client.members()
+            is_learning = any(member.get("isLearner") for member in self.members.values())
+            return set(self.members) == {f"kv-{number}" for number in range(size)} and not is_learning
 
         wait_for(f"{size} ready pods", is_rolled_out)
         wait_for(f"{size} endpoints", lambda: len(self.api.endpoints("kv")) == size)
@@ -147,7 +149,7 @@ class Life:
         self.settle(5)
         assert self.uids(3) == before, "scaling restarted a pod"
         # The certificate is older than this pod, and covers the name that it advertises.
-        (url,) = self.client.members()["kv-4"]["clientURLs"]
+        (url,) = self.members["kv-4"]["clientURLs"]
         name = url.removeprefix("https://").removesuffix(":2379")
         assert exchange(self.client.connect(self.pods["kv-4"].sandbox.address, name), "GET", "/kv/greeting") == b"hello"
 
@@ -166,25 +168,25 @@ class Life:
 
     def update_pod_by_pod(self) -> None:
         before = self.uids(3)
-        members = self.client.members()
+        members = self.members
         self.upgrade("settings.history_size=128MiB")
         self.settle(3)
         assert not set(before) & set(self.uids(3))
-        assert self.client.members() == members
+        assert self.members == members
         assert self.secret("kv-key") == self.key
 
     def lose_a_volume(self) -> None:
-        members = self.client.members()
+        members = self.members
         claim = f"{CORE}/persistentvolumeclaims/data-kv-0"
         before = self.api.get(claim)["spec"]["volumeName"]
         self.api.run("kubectl", "delete", "pvc/data-kv-0", "pod/kv-0", "--wait=false")
         wait_for("a new volume", lambda: self.api.get(claim).get("spec", {}).get("volumeName", before) != before)
         self.settle(3)
-        assert self.client.members() == members
+        assert self.members == members
         assert self.pods["kv-0"].execute("/kv-client", "get", "greeting", "--consistency", "stale") == b"hello\n"
 
     def keep_a_silent_pod(self) -> None:
-        members = self.client.members()
+        members = self.members
         self.pods["kv-2"].sandbox.connect(False)
         wait_for("a service without the silent pod", lambda: len(self.api.endpoints("kv")) == 2)
         # An upgrade must work meanwhile. This one issues a certificate, which the pods take without a restart.
@@ -193,7 +195,7 @@ class Life:
         wait_for("the same members", lambda: self.client.members() == members)
         self.pods["kv-2"].sandbox.connect(True)
         self.settle(3)
-        assert self.client.members() == members
+        assert self.members == members
         wait_for("the new certificate", lambda: self.client.connect(self.client.pick(), "kv.example"))
 
     def refuse_what_kubernetes_would_refuse_too_late(self) -> None:
@@ -282,6 +284,20 @@ STEPS = [
 ]
 
 
+def print_unready_pods(folder: Path) -> None:
+    """Tells whether a pod waits for Kubernetes or for its program. This comes last, where a cut log still has it."""
+    command = ["kubectl", f"--kubeconfig={folder}/kubeconfig", "--request-timeout=10s", "get", f"--raw={CORE}/pods"]
+    answer = subprocess.run(command, stdout=subprocess.PIPE, check=False)
+    for pod in json.loads(answer.stdout)["items"] if answer.returncode == 0 else []:
+        conditions = pod["status"].get("conditions", [])
+        if any(condition["type"] == "Ready" and condition["status"] == "True" for condition in conditions):
+            continue
+        name = pod["metadata"]["name"]
+        log = folder / "logs" / f"{name}.log"
+        lines = log.read_text(errors="replace").splitlines() if log.exists() else []
+        print(f"\n--- {name} is not ready: {pod['status']['phase']}, {conditions}", *lines[-6:], sep="\n", flush=True)
+
+
 def main(programs: Path, folder: Path) -> None:
     assert os.getpid() == 1, "run this with .ci/chart"
 
@@ -289,6 +305,7 @@ def main(programs: Path, folder: Path) -> None:
         for log in sorted((folder / "logs").iterdir()):
             print(f"\n--- {log.name}", *log.read_text(errors="replace").splitlines()[-20:], sep="\n", flush=True)
         traceback.print_exception(kind, error, trace)
+        print_unready_pods(folder)
         os._exit(1)
 
     sys.excepthook = fail

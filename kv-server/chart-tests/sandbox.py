@@ -2,7 +2,10 @@
 
 from __future__ import annotations
 
+import contextlib
+import os
 import shutil
+import stat
 import subprocess
 import threading
 from pathlib import Path
@@ -18,6 +21,16 @@ def write_atomically(file: Path, content: bytes, mode: int = 0o644, group: int =
     draft.chmod(mode)
     run("chgrp", group, draft)
     draft.rename(file)
+
+
+def share_with_group(volume: Path, group: int) -> None:
+    """Gives a group access to all files of a volume. Another pod may rename or delete some of them meanwhile."""
+    for folder, _, files in os.walk(volume):
+        for path in [Path(folder), *(Path(folder, file) for file in files)]:
+            with contextlib.suppress(FileNotFoundError):
+                os.chown(path, -1, group)
+                access = stat.S_IRWXG if path.is_dir() else stat.S_IRGRP | stat.S_IWGRP
+                path.chmod(path.stat().st_mode | access)
 
 
 class Network:
