@@ -22,7 +22,7 @@ use crate::deadline::{self, Deadline};
 use crate::gateway::Gateway;
 use crate::grpc_counts::Counted;
 use crate::guard::Denial;
-use crate::limits::{HEADER_COST, LONG_REQUEST_COST, OPEN_BODY_SIZE_MAX, REQUEST_COST};
+use crate::limits::{DISCARD_TIME_MAX, HEADER_COST, LONG_REQUEST_COST, OPEN_BODY_SIZE_MAX, REQUEST_COST};
 use crate::link::Link;
 use crate::reply::{self, Body, HttpReply, Type};
 use crate::{etcd, health, page, plain};
@@ -367,11 +367,16 @@ impl Router {
         let is_guest = upload.share() == Share::Guests;
         let is_long = form.is_long(path);
         if let Some(whole) = form.whole_body(&parts.method, path, gateway.site.request_size_max) {
+            // Begun only if the body has to be awaited. A certificate may name someone who never was a user. The pause
+            // lets such a client get the node's own refusal, whether or not its body comes with the head.
+            let unwanted = async {
+                gateway.user_removed().await;
+                gateway.runtime.sleep(DISCARD_TIME_MAX).await;
+            };
             tokio::select! {
                 biased;
                 () = upload.receive(whole) => {}
-                // Begun only if the body has to be awaited.
-                _ = async { gateway.user_removed().await } => return form.denied(&Denial::Token),
+                () = unwanted => return form.denied(&Denial::Token),
             }
             if is_long && upload.charge_to(Share::Connections).is_err() {
                 return form.busy(NO_MEMORY);

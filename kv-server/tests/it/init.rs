@@ -128,6 +128,16 @@ async fn the_printed_commands_lead_to_a_secure_cluster_that_grows_and_renews() {
     }
     assert!(curl("clients/alice", true).await.contains("`alice` may not read"));
 
+    // Bob does not become a user. With `Expect`, his body comes only when the node waits for it.
+    done(desk.server("init --client bob")).await;
+    let line = format!(
+        "cd kv-cluster/clients/bob && curl -s --http1.1 --cacert ca.crt --cert client.crt --key client.key \
+         -H 'Expect: 100-continue' -X PUT -d hi -w ' %{{http_code}}' https://{first}/kv/greeting"
+    );
+    let served = async || Some(done(desk.shell(&line)).await).filter(|answer| !answer.ends_with(" 503"));
+    let refusal = client.eventually("an answer to a late body", served).await;
+    assert!(refusal.contains("`bob` is not a user") && refusal.ends_with(" 403"), "{refusal}");
+
     let added = done(desk.server(&format!("init --add {fourth}"))).await;
     let _fourth = start(&added);
     let adding = printed(&added, "kv-client")[0];
