@@ -6,9 +6,10 @@ import itertools
 import reprlib
 from collections.abc import Iterator
 
-from client import Refusal
 from google.protobuf import unknown_fields
-from messages import Fields, Message
+
+from .client import Refusal
+from .messages import Fields, Message
 
 # Seconds by which the remaining times of a lease may differ, since the stores are asked one after the other.
 TTL_TOLERANCE = 5

@@ -5,25 +5,17 @@ from __future__ import annotations
 import os
 import queue
 import threading
-import time
-from collections.abc import Callable
 from dataclasses import dataclass
-from typing import TypeVar
 
 import grpc
-from messages import CLASSES, METHODS, Fields, Message
+from rig import PATIENCE, Failure, Rig
+from rig.nodes import Nodes
 
-T = TypeVar("T")
-
-# Time limit in seconds for anything that must happen. Only a failing test waits that long.
-PATIENCE = 60.0
+from .messages import CLASSES, METHODS, Fields, Message
 
 # gRPC reads an idle connection only every 5 s by default, and a node that stops waits for that.
 os.environ["GRPC_CLIENT_CHANNEL_BACKUP_POLL_INTERVAL_MS"] = "50"
-
-
-class Failure(Exception):
-    """Reason why a test cannot go on."""
+os.environ.setdefault("GRPC_VERBOSITY", "NONE")
 
 
 @dataclass(frozen=True)
@@ -41,7 +33,7 @@ class Refusal:
 class Client:
     """Connection to one server. A `token` is that of a user; the empty one is not sent."""
 
-    def __init__(self, address: str) -> None:
+    def __init__(self, rig: Rig, address: str, credentials: grpc.ChannelCredentials | None = None) -> None:
         self.address = address
         options = {
             "grpc.enable_http_proxy": 0,
@@ -50,7 +42,11 @@ class Client:
             "grpc.initial_reconnect_backoff_ms": 100,
             "grpc.max_reconnect_backoff_ms": 100,
         }
-        self.channel = grpc.insecure_channel(address, options=list(options.items()))
+        if credentials is None:
+            self.channel = grpc.insecure_channel(address, list(options.items()))
+        else:
+            self.channel = grpc.secure_channel(address, credentials, list(options.items()))
+        rig.cleanup.callback(self.channel.close)
 
     def ask(self, name: str, fields: Fields, token: str = "", *, gzip: bool = False) -> Message | Refusal:
         """Sends one request, and returns its answer."""
@@ -120,14 +116,8 @@ class WatchStream:
             self._answers.put(Refusal.of(error))
 
 
-def until(what: str, ask: Callable[[], T]) -> T:
-    """Asks until the answer is true, and returns it."""
-    deadline = time.monotonic() + PATIENCE
-    while not (answer := ask()):
-        if time.monotonic() > deadline:
-            raise Failure(f"not within {PATIENCE:.0f} s: {what}")
-        time.sleep(0.05)
-    return answer
+def connect(nodes: Nodes) -> list[Client]:
+    return [Client(nodes.rig, address) for address in nodes.http.values()]
 
 
 def _metadata(token: str) -> tuple[tuple[str, str], ...]:

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from random import Random
 
-from messages import ALL_KEYS, Fields, Message, prefix
+from .messages import ALL_KEYS, Fields, Message, prefix
 
 KEYS = [b"\0", b"a", b"a\0", b"a/", b"a/1", b"a/2", b"a/2/x", b"a0", b"b", b"b/1", b"b/2", b"c", b"c\xff", b"\xff\xff"]
 LEASES = [1001, 1002, 1003, 2**62 + 1]

@@ -4,12 +4,13 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 from enum import Enum
-from pathlib import Path
 
-from client import Refusal
-from messages import Fields, Message, covers
+from rig import TOP
 
-MANUAL = Path(__file__).resolve().parents[3] / "docs" / "HTTP.md"
+from .client import Refusal
+from .messages import Fields, Message, covers
+
+MANUAL = TOP / "docs" / "HTTP.md"
 
 
 class Known(Enum):

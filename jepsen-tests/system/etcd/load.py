@@ -9,8 +9,10 @@ import time
 from abc import ABC, abstractmethod
 from collections.abc import Iterator
 
-from client import Client, Failure, Refusal, WatchStream
-from messages import Fields, Message, prefix
+from rig import Failure, Rig
+
+from .client import Client, Refusal, WatchStream
+from .messages import Fields, Message, prefix
 
 # Keys of all clients.
 KEYS = prefix(b"load/")
@@ -32,8 +34,9 @@ class Worker(ABC):
         self._stepping = threading.Lock()
         self._thread = threading.Thread(target=self._run, daemon=True)
 
-    def start(self) -> None:
+    def start(self, rig: Rig) -> None:
         self._thread.start()
+        rig.cleanup.callback(self.stop)
 
     def stop(self) -> None:
         self._stopped.set()

@@ -9,6 +9,7 @@ from typing import Any, NamedTuple
 
 from google.protobuf import descriptor_pb2, message_factory
 from grpc_tools import protoc  # type: ignore[import-untyped]
+from rig import TOP
 
 # The type checker cannot know classes that exist only at run time.
 Message = Any
@@ -79,7 +80,7 @@ def nested(operation: Fields, levels: int) -> Fields:
 
 
 def _generate() -> dict[str, Any]:
-    folder = Path(__file__).resolve().parent.parent / "proto"
+    folder = TOP / "kv-server/http/proto"
     with tempfile.TemporaryDirectory() as scratch:
         output = Path(scratch, "descriptors")
         if protoc.main(["protoc", f"-I{folder}", f"--descriptor_set_out={output}", "etcd.proto"]) != 0:

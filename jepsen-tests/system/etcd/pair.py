@@ -5,10 +5,12 @@ from __future__ import annotations
 import random
 from dataclasses import dataclass
 
-from canonical import brief, canonicalize, differences
-from client import Client, Failure, Refusal
-from known import is_order_of_checks, puts_and_deletes_a_key
-from messages import ALL_KEYS, Fields, Message
+from rig import Failure
+
+from .canonical import brief, canonicalize, differences
+from .client import Client, Refusal
+from .known import is_order_of_checks, puts_and_deletes_a_key
+from .messages import ALL_KEYS, Fields, Message
 
 # Number of differences after which a part of the test gives up.
 DIFFERENCES_MAX = 20

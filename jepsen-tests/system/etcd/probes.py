@@ -2,11 +2,11 @@
 
 from __future__ import annotations
 
-import users
-from client import Refusal, WatchStream
-from known import MANUAL, Known, undocumented
-from messages import Fields, nested, prefix
-from pair import ANONYMOUS, Login, Pair
+from . import users
+from .client import Refusal, WatchStream
+from .known import MANUAL, Known, undocumented
+from .messages import Fields, nested, prefix
+from .pair import ANONYMOUS, Login, Pair
 
 DENIED = "PERMISSION_DENIED"
 INVALID = "INVALID_ARGUMENT"

@@ -2,11 +2,11 @@
 
 from __future__ import annotations
 
-from client import Refusal
-from generator import KEYS, Call, Generator
-from messages import ALL_KEYS, covers
-from pair import Login, Pair
-from watches import DELETE, PUT, Watches
+from .client import Refusal
+from .generator import KEYS, Call, Generator
+from .messages import ALL_KEYS, covers
+from .pair import Login, Pair
+from .watches import DELETE, PUT, Watches
 
 # Number of requests in each half of a round.
 STEPS = 100

@@ -2,10 +2,11 @@
 
 from __future__ import annotations
 
-from client import until
-from messages import ALL_KEYS, Fields, nested, prefix
-from pair import Pair
-from watches import Watches
+from rig import eventually
+
+from .messages import ALL_KEYS, Fields, nested, prefix
+from .pair import Pair
+from .watches import Watches
 
 # etcd's default for `--max-txn-ops`.
 OPERATIONS_MAX = 128
@@ -45,7 +46,7 @@ def large_lease(pair: Pair) -> None:
     watches.wait_for(0, pair.compare("LeaseRevoke", {"ID": 77}).header.revision)
     pair.compare("LeaseGrant", {"ID": 77, "TTL": 6})
     pair.compare("Txn", {"success": [_put(b"leased/%d" % number, lease=77) for number in (2, 3, 1)]})
-    watches.wait_for(0, until("the lease expires", lambda: _revision_if_empty(pair)))
+    watches.wait_for(0, eventually("the lease expires", lambda: _revision_if_empty(pair)))
     watches.finish()
     pair.compare("LeaseTimeToLive", {"ID": 77})
     pair.compare("LeaseGrant", {"ID": 78, "TTL": 9_000_000_000})

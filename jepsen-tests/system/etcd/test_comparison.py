@@ -2,87 +2,63 @@
 
 from __future__ import annotations
 
-import argparse
-import contextlib
-import sys
-import tempfile
-import time
 from collections.abc import Callable
-from pathlib import Path
+from functools import partial
 
-import probes
-import random_requests
-import servers
-import sizes
-import users
-from client import Client, Failure
-from pair import Pair
+import pytest
+from rig import Cluster, Etcd, Failure
+
+from . import probes, random_requests, sizes, users
+from .client import connect
+from .pair import Pair
 
 Part = Callable[[Pair], None]
+SIZES = [
+    sizes.large_transactions,
+    sizes.large_requests,
+    sizes.large_answers,
+    sizes.large_lease,
+    sizes.many_watches,
+    sizes.many_keys,
+]
 
 
-def parts(rounds: int) -> dict[str, Part]:
-    return {
-        "random": lambda pair: random_requests.run(pair, rounds),
-        "users": lambda pair: users.run(pair, rounds),
-        "known": probes.run,
-        "large-transactions": sizes.large_transactions,
-        "large-requests": sizes.large_requests,
-        "large-answers": sizes.large_answers,
-        "large-lease": sizes.large_lease,
-        "many-watches": sizes.many_watches,
-        "many-keys": sizes.many_keys,
-    }
+def compare(cluster: Cluster, *parts: Part) -> None:
+    """Runs the parts in turn. After each, the stores must still serve, and are emptied and compacted."""
+    rig = cluster.rig
+    (etcd,) = connect(Etcd(rig, options={"unsafe-no-fsync": "true"}).up())
+    nodes = connect(cluster)
+    for part in parts:
+        pair = Pair(nodes, etcd, rig.seed)
+        try:
+            part(pair)
+        except Failure as failure:
+            pair.found.append(f"stopped after request {pair.compared}: {failure}")
+        rig.say(f"{pair.compared} comparisons")
+        if pair.found:
+            raise Failure("\n".join([f"{len(pair.found)} differences with --seed {rig.seed}:", *pair.found]))
+
+        cluster.check()
+        pair.reset()
 
 
-def main() -> int:
-    parser = argparse.ArgumentParser(description=__doc__)
-    parser.add_argument("programs", type=Path, help="folder of kv-server")
-    parser.add_argument("etcd", type=Path, help="the program etcd 3.5.1")
-    parser.add_argument("--seed", type=int, default=int(time.time()), help="default: the time")
-    parser.add_argument("--rounds", type=int, default=10, help="length of the random parts (default: 10)")
-    parser.add_argument("--parts", nargs="+", choices=list(parts(0)), default=list(parts(0)), help="default: all")
-    options = parser.parse_args()
-
-    with contextlib.ExitStack() as stack:
-        folder = Path(stack.enter_context(tempfile.TemporaryDirectory(prefix="kv-differential-")))
-        cluster = stack.enter_context(contextlib.closing(servers.Cluster(folder)))
-        for node in servers.NODES:
-            cluster.start(node, options.programs)
-        etcd = stack.enter_context(servers.etcd(options.etcd, folder))
-        cluster.wait_until_ready()
-        failed = []
-        for name in options.parts:
-            try:
-                if not _passes(name, parts(options.rounds)[name], cluster, etcd, options.seed):
-                    failed.append(name)
-            except Failure as failure:
-                print(f"the stores do not serve after {name}: {failure}")
-                print("\n".join(cluster.log_tail(node) for node in servers.NODES))
-                failed.append(name)
-                break
-    if failed:
-        print(f"FAILED: {', '.join(failed)}. To repeat it, add --seed {options.seed} --rounds {options.rounds}")
-    return 1 if failed else 0
+@pytest.mark.gate
+def test_one_round(cluster: Cluster) -> None:
+    compare(cluster, partial(random_requests.run, rounds=1), partial(users.run, rounds=1))
 
 
-def _passes(name: str, part: Part, cluster: servers.Cluster, etcd: Client, seed: int) -> bool:
-    """Runs a part, prints its differences, and leaves the stores ready for the next one."""
-    begun = time.monotonic()
-    pair = Pair(list(cluster.clients.values()), etcd, seed)
-    try:
-        part(pair)
-    except Failure as failure:
-        pair.found.append(f"stopped after request {pair.compared}: {failure}")
-    seconds = time.monotonic() - begun
-    print(f"{name}: {pair.compared} comparisons in {seconds:.1f} s, {len(pair.found)} differences (seed {seed})")
-    for difference in pair.found:
-        print(f"  {difference}")
-    sys.stdout.flush()
-    cluster.check()
-    pair.reset()
-    return not pair.found
+def test_random_requests(cluster: Cluster, pytestconfig: pytest.Config) -> None:
+    compare(cluster, partial(random_requests.run, rounds=pytestconfig.option.rounds))
 
 
-if __name__ == "__main__":
-    sys.exit(main())
+def test_random_users(cluster: Cluster, pytestconfig: pytest.Config) -> None:
+    compare(cluster, Pair.reset, partial(users.run, rounds=pytestconfig.option.rounds))
+
+
+def test_known_differences(cluster: Cluster) -> None:
+    compare(cluster, Pair.reset, probes.run)
+
+
+@pytest.mark.parametrize("part", SIZES)
+def test_sizes(cluster: Cluster, part: Part) -> None:
+    compare(cluster, Pair.reset, part)

@@ -3,38 +3,43 @@
 import json
 import threading
 import time
-import unittest
 
+import etcd3gw
+import pytest
 import requests
 from etcd3gw.exceptions import ConnectionFailedError, ConnectionTimeoutError
+from rig import PATIENCE, eventually
 
-from cluster import Cluster, main, until
+NO_NODE = (ConnectionFailedError,)
 
 
-class Requests(unittest.TestCase):
-    @classmethod
-    def setUpClass(cls):
-        cls.cluster = Cluster()
-        cls.addClassCleanup(cls.cluster.close)
-        cls.one, cls.two, cls.three = (cls.cluster.client(id) for id in (1, 2, 3))
+def client(cluster, id, timeout=PATIENCE):
+    return etcd3gw.client(host="127.0.0.1", port=cluster.http_port(id), timeout=timeout)
 
+
+class TestRequests:
+    @pytest.fixture(autouse=True)
+    def connect(self, cluster):
+        self.one, self.two, self.three = (client(cluster, id) for id in cluster.ids)
+
+    @pytest.mark.gate
     def test_keys(self):
-        self.assertTrue(self.one.put("keys/a", "1"))
-        self.assertEqual(self.two.get("keys/a"), [b"1"])
-        self.assertTrue(self.three.replace("keys/a", "1", "2"))
-        self.assertFalse(self.one.replace("keys/a", "1", "3"))
-        self.assertFalse(self.two.create("keys/a", "3"))
-        self.assertTrue(self.two.create("keys/b", b"\x00\xff"))
+        assert self.one.put("keys/a", "1")
+        assert self.two.get("keys/a") == [b"1"]
+        assert self.three.replace("keys/a", "1", "2")
+        assert not self.one.replace("keys/a", "1", "3")
+        assert not self.two.create("keys/a", "3")
+        assert self.two.create("keys/b", b"\x00\xff")
         found = [(value, item["key"]) for value, item in self.three.get_prefix("keys/")]
-        self.assertEqual(found, [(b"2", b"keys/a"), (b"\x00\xff", b"keys/b")])
+        assert found == [(b"2", b"keys/a"), (b"\x00\xff", b"keys/b")]
         (_, item), = self.one.get("keys/a", metadata=True)
-        self.assertEqual(item["version"], "2")
+        assert item["version"] == "2"
         earlier = self.two.get("keys/a", revision=int(item["create_revision"]))
-        self.assertEqual(earlier, [b"1"])
-        self.assertTrue(self.one.delete("keys/a"))
-        self.assertFalse(self.one.delete("keys/a"))
-        self.assertTrue(self.one.delete_prefix("keys/"))
-        self.assertEqual(self.two.get_prefix("keys/"), [])
+        assert earlier == [b"1"]
+        assert self.one.delete("keys/a")
+        assert not self.one.delete("keys/a")
+        assert self.one.delete_prefix("keys/")
+        assert self.two.get_prefix("keys/") == []
 
     def test_transactions(self):
         key = "dHhu"  # `txn`
@@ -43,31 +48,31 @@ class Requests(unittest.TestCase):
         read = {"request_range": {"key": key}}
         transaction = {"compare": [absent], "success": [put], "failure": [read]}
         first = self.one.transaction(transaction)
-        self.assertTrue(first["succeeded"])
+        assert first["succeeded"]
         second = self.two.transaction(transaction)
-        self.assertNotIn("succeeded", second)
+        assert "succeeded" not in second
         (item,) = second["responses"][0]["response_range"]["kvs"]
-        self.assertEqual((item["value"], item["mod_revision"]), ("MQ==", first["header"]["revision"]))
+        assert (item["value"], item["mod_revision"]) == ("MQ==", first["header"]["revision"])
 
     def test_leases(self):
         lease = self.one.lease(ttl=60)
-        self.assertTrue(self.two.put("leased", "1", lease))
-        self.assertEqual(lease.keys(), [b"leased"])
-        self.assertLessEqual(lease.ttl(), 60)
-        self.assertEqual(lease.refresh(), 60)
-        self.assertTrue(lease.revoke())
-        self.assertEqual((self.three.get("leased"), lease.ttl(), lease.refresh()), ([], -1, -1))
+        assert self.two.put("leased", "1", lease)
+        assert lease.keys() == [b"leased"]
+        assert lease.ttl() <= 60
+        assert lease.refresh() == 60
+        assert lease.revoke()
+        assert (self.three.get("leased"), lease.ttl(), lease.refresh()) == ([], -1, -1)
         self.one.put("short", "1", self.one.lease(ttl=5))
-        until(lambda: not self.two.get("short"), "the end of a lease")
+        eventually("the end of a lease", lambda: not self.two.get("short"), ignore=NO_NODE)
 
     def test_locks(self):
         mine, other = self.one.lock("door", ttl=60), self.two.lock("door", ttl=60)
-        self.assertTrue(mine.acquire())
-        self.assertFalse(other.acquire())
-        self.assertTrue(mine.is_acquired())
-        self.assertFalse(other.release())
-        self.assertTrue(mine.release())
-        self.assertTrue(other.acquire())
+        assert mine.acquire()
+        assert not other.acquire()
+        assert mine.is_acquired()
+        assert not other.release()
+        assert mine.release()
+        assert other.acquire()
 
     def test_watches(self):
         self.one.put("watched/old", "0")
@@ -80,12 +85,12 @@ class Requests(unittest.TestCase):
         cancel()
         found = [(event.get("type", "PUT"), event["kv"]["key"], event["kv"].get("value")) for event in seen]
         changes = [("PUT", b"watched/a", b"1"), ("DELETE", b"watched/a", None)]
-        self.assertEqual(found, [("PUT", b"watched/old", b"0"), *changes])
+        assert found == [("PUT", b"watched/old", b"0"), *changes]
 
     def test_a_large_event_is_one_chunk(self):
         events, cancel = self.two.watch("large")
         self.one.put("large", "x" * 500_000)
-        self.assertEqual(len(next(events)["kv"]["value"]), 500_000)
+        assert len(next(events)["kv"]["value"]) == 500_000
         cancel()
 
 
@@ -94,7 +99,7 @@ class Writer(threading.Thread):
 
     def __init__(self, cluster, id):
         super().__init__(daemon=True)
-        self.key, self.client = f"count/{id}", cluster.client(id)
+        self.key, self.client = f"count/{id}", client(cluster, id)
         self.committed, self.unknown, self.stop = 0, 0, False
         self.problem = None
 
@@ -105,6 +110,10 @@ class Writer(threading.Thread):
         except Exception as problem:
             self.problem = problem
 
+    def finish(self):
+        self.stop = True
+        self.join()
+
     def write(self):
         try:
             self.client.put(self.key, str(self.committed + 1))
@@ -114,7 +123,7 @@ class Writer(threading.Thread):
             self.unknown += 1
             (detail,) = json.loads(error.detail_text)["details"]
             resolve = f"{self.client.base_url}/resolve/{detail['metadata']['token']}"
-            answer = until(lambda: settled(resolve), "a settled write")
+            answer = eventually("a settled write", lambda: settled(resolve), ignore=())
             self.committed += answer["outcome"] == "committed"
         else:
             self.committed += 1
@@ -126,41 +135,37 @@ def settled(resolve):
     return answer.status_code != 504 and answer.json()
 
 
-class Failover(unittest.TestCase):
-    def setUp(self):
-        self.cluster = Cluster()
-        self.addCleanup(self.cluster.close)
-
-    def test_no_write_is_lost_or_doubled_when_leaders_die(self):
-        first = self.cluster.leader()
+class TestFailover:
+    def test_no_write_is_lost_or_doubled_when_leaders_die(self, cluster):
+        first = cluster.leader()
         others = [id for id in (1, 2, 3) if id != first]
-        events, cancel = self.cluster.client(others[0], timeout=None).watch_prefix("count/")
-        writers = [Writer(self.cluster, id) for id in others]
+        events, cancel = client(cluster, others[0], timeout=None).watch_prefix("count/")
+        writers = [Writer(cluster, id) for id in others]
         for writer in writers:
             writer.start()
+            cluster.rig.cleanup.callback(writer.finish)
         self.progress(writers)
         began = time.monotonic()
-        self.cluster.kill(first)
+        cluster.kill(first)
         self.progress(writers)
         print(f"  20 writes of each client {time.monotonic() - began:.2f} s after the end of the leader")
-        self.cluster.start(first)
-        until(lambda: self.cluster.client(first).get(writers[0].key), "the node is back")
+        cluster.start(first)
+        eventually("the node is back", lambda: client(cluster, first).get(writers[0].key), ignore=NO_NODE)
         self.progress(writers)
         for writer in writers:
-            writer.stop = True
-            writer.join()
-            self.assertIsNone(writer.problem)
+            writer.finish()
+            assert writer.problem is None
         for id in (1, 2, 3):
             for writer in writers:
-                (value, item), = self.cluster.client(id).get(writer.key, metadata=True)
+                (value, item), = client(cluster, id).get(writer.key, metadata=True)
                 # Each write has made one version.
-                self.assertEqual(int(item["version"]), writer.committed, f"{writer.unknown} were unknown")
+                assert int(item["version"]) == writer.committed, f"{writer.unknown} were unknown"
         versions = {writer.key: 0 for writer in writers}
         for _ in range(sum(writer.committed for writer in writers)):
             item = next(events)["kv"]
             key = item["key"].decode()
             versions[key] += 1
-            self.assertEqual(int(item["version"]), versions[key], "each change once, in order")
+            assert int(item["version"]) == versions[key], "each change once, in order"
         cancel()
 
     def progress(self, writers):
@@ -169,19 +174,19 @@ class Failover(unittest.TestCase):
 
         def reached():
             for writer in writers:
-                self.assertIsNone(writer.problem)
+                assert writer.problem is None
             return all(writer.committed >= goal for writer, goal in zip(writers, goals))
 
-        until(reached, "writes")
+        eventually("writes", reached)
 
-    def test_a_client_whose_node_dies_continues_at_another_one(self):
-        first = self.cluster.leader()
-        clients = [self.cluster.client(id) for id in (first, *({1, 2, 3} - {first}))]
+    def test_a_client_whose_node_dies_continues_at_another_one(self, cluster):
+        first = cluster.leader()
+        clients = [client(cluster, id) for id in (first, *({1, 2, 3} - {first}))]
         clients[0].put("count", "0")
         lost = 0
         for number in range(60):
             if number == 30:
-                self.cluster.nodes[first].kill()
+                cluster.kill(first)
             while True:
                 try:
                     # The condition protects from a second effect: a lost answer may have been `true`.
@@ -190,11 +195,7 @@ class Failover(unittest.TestCase):
                 except (ConnectionFailedError, ConnectionTimeoutError):
                     lost += 1
                     clients.append(clients.pop(0))
-            self.assertTrue(is_counted or clients[0].get("count") == [str(number + 1).encode()])
+            assert is_counted or clients[0].get("count") == [str(number + 1).encode()]
         (value, item), = clients[0].get("count", metadata=True)
-        self.assertEqual((value, item["version"]), (b"60", "61"))
-        self.assertGreaterEqual(lost, 1, "the node died in time")
-
-
-if __name__ == "__main__":
-    main()
+        assert (value, item["version"]) == (b"60", "61")
+        assert lost >= 1, "the node died in time"

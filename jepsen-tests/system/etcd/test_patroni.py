@@ -4,34 +4,32 @@ import contextlib
 import json
 import os
 import signal
-import socket
-import subprocess
-import sys
 import time
-import unittest
 import urllib.request
 
 import psycopg2
+import pytest
+from rig import eventually, tools
 
-from cluster import Cluster, free_ports, main, until
+from .postgres import python_as_postgres
 
-POSTGRESQL = os.environ["POSTGRESQL"]
 HOSTS = ["local all all", "host all all 127.0.0.1/32", "host replication all 127.0.0.1/32"]
 
 
 class Server:
-    """Patroni with its PostgreSQL server. Both end with this process, which kills their process group."""
+    """Patroni with its PostgreSQL server. Both end with the namespaces of the scenario."""
 
     def __init__(self, cluster, name):
-        self.name, self.folder = name, f"{cluster.folder}/{name}"
-        self.port, self.api = free_ports(socket.SOCK_STREAM, 2)
+        rig = cluster.rig
+        self.name, self.folder = name, f"{rig.folder}/{name}"
+        self.port, self.api = rig.port(), rig.port()
         os.mkdir(self.folder)
         user = {"username": "tester", "password": "secret"}
         settings = {
             "scope": "test",
             "name": name,
             "restapi": {"listen": f"127.0.0.1:{self.api}", "connect_address": f"127.0.0.1:{self.api}"},
-            "etcd3": {"hosts": [f"127.0.0.1:{port}" for port in cluster.http.values()]},
+            "etcd3": {"hosts": list(cluster.http.values())},
             "bootstrap": {
                 "dcs": {
                     "ttl": 20,
@@ -45,7 +43,7 @@ class Server:
             "postgresql": {
                 "listen": f"127.0.0.1:{self.port}",
                 "connect_address": f"127.0.0.1:{self.port}",
-                "bin_dir": POSTGRESQL,
+                "bin_dir": str(tools.postgres().parent),
                 "data_dir": f"{self.folder}/data",
                 "pgpass": f"{self.folder}/pgpass",
                 "basebackup": [{"checkpoint": "fast"}],
@@ -56,9 +54,9 @@ class Server:
         }
         with open(f"{self.folder}/patroni.yml", "w") as file:
             json.dump(settings, file)  # JSON is YAML.
-        with open(f"{self.folder}/log", "w") as log:
-            command = [sys.executable, "-m", "patroni", f"{self.folder}/patroni.yml"]
-            self.process = subprocess.Popen(command, stdout=log, stderr=log, start_new_session=True)
+        python = python_as_postgres(rig, rig.folder / name)
+        self.process = rig.start(name, *python, "-m", "patroni", "patroni.yml", cwd=rig.folder / name)
+        rig.cleanup.callback(self.kill)
 
     def is_primary(self):
         with contextlib.suppress(OSError):
@@ -83,40 +81,31 @@ class Server:
             with open(f"{self.folder}/data/postmaster.pid") as file:
                 os.kill(int(file.readline()), signal.SIGKILL)
         self.process.kill()
-        self.process.wait()
 
 
-class Patroni(unittest.TestCase):
-    def test_no_row_is_lost_when_the_primary_and_then_the_leader_of_the_store_die(self):
-        cluster = Cluster()
-        self.addCleanup(cluster.close)
-        one = Server(cluster, "one")
-        self.addCleanup(one.kill)
-        until(one.is_primary, "a primary", 60)
-        one.run("CREATE TABLE rows (number int PRIMARY KEY)")
-        two = Server(cluster, "two")
-        self.addCleanup(two.kill)
-        until(two.is_synchronous, "a synchronous replica", 60)
-        for number in range(50):
-            one.run("INSERT INTO rows VALUES (%s)", number)
+@pytest.mark.namespaces(tools=[tools.postgres])
+def test_no_row_is_lost_when_the_primary_and_then_the_leader_of_the_store_die(cluster):
+    one = Server(cluster, "one")
+    eventually("a primary", one.is_primary)
+    one.run("CREATE TABLE rows (number int PRIMARY KEY)")
+    two = Server(cluster, "two")
+    eventually("a synchronous replica", two.is_synchronous)
+    for number in range(50):
+        one.run("INSERT INTO rows VALUES (%s)", number)
 
-        began = time.monotonic()
-        one.kill()
-        until(lambda: two.run("SELECT pg_is_in_recovery()") == [(False,)], "the replica is promoted", 60)
-        print(f"  promoted {time.monotonic() - began:.1f} s after the end of the primary")
-        self.assertEqual(two.run("SELECT count(*) FROM rows"), [(50,)])
+    began = time.monotonic()
+    one.kill()
+    eventually("the replica is promoted", lambda: two.run("SELECT pg_is_in_recovery()") == [(False,)])
+    print(f"  promoted {time.monotonic() - began:.1f} s after the end of the primary")
+    assert two.run("SELECT count(*) FROM rows") == [(50,)]
 
-        cluster.kill(cluster.leader())
-        cluster.leader()
-        end = time.monotonic() + 22
-        number = 50
-        while time.monotonic() < end:  # The lock lives for 20 s without its renewal.
-            two.run("INSERT INTO rows VALUES (%s)", number)
-            number += 1
-            self.assertTrue(two.is_primary())
-            time.sleep(0.1)
-        self.assertEqual(two.run("SELECT count(*) FROM rows"), [(number,)])
-
-
-if __name__ == "__main__":
-    main()
+    cluster.kill(cluster.leader())
+    cluster.leader()
+    end = time.monotonic() + 22
+    number = 50
+    while time.monotonic() < end:  # The lock lives for 20 s without its renewal.
+        two.run("INSERT INTO rows VALUES (%s)", number)
+        number += 1
+        assert two.is_primary()
+        time.sleep(0.1)
+    assert two.run("SELECT count(*) FROM rows") == [(number,)]

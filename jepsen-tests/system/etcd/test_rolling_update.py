@@ -2,24 +2,19 @@
 
 from __future__ import annotations
 
-import argparse
 import contextlib
-import json
-import subprocess
-import sys
-import tempfile
-import time
 from pathlib import Path
-from typing import Any
 
-from client import Failure, Refusal, until
-from load import KEYS, Renewer, Watcher, Worker, Writer
-from messages import Message
-from servers import NODES, Cluster
+from rig import Cluster, Failure, Rig, eventually
 
+from .client import connect
+from .load import KEYS, Renewer, Watcher, Worker, Writer
+from .messages import Message
+
+# The commit that the update starts from, and its last format level.
+RELEASED = "6982806"
 RELEASED_LEVEL = 6
 NEW_LEVEL = 7
-HOLD = ("--format-level-max", str(RELEASED_LEVEL))
 # Number of steps that each client must make after each restart.
 PROGRESS = 10
 
@@ -27,56 +22,60 @@ PROGRESS = 10
 class Update:
     """Cluster of released nodes, with the clients that load it."""
 
-    def __init__(self, cluster: Cluster, programs: Path) -> None:
+    def __init__(self, cluster: Cluster) -> None:
         self._cluster = cluster
-        self._programs = programs
-        self._nodes = list(cluster.clients.values())
+        self._nodes = connect(cluster)
         # Each client begins at another node.
-        orders = {b"%d" % first: self._nodes[first:] + self._nodes[:first] for first in range(len(NODES))}
+        orders = {b"%d" % first: self._nodes[first:] + self._nodes[:first] for first in range(len(cluster.ids))}
         self._watchers = [Watcher(nodes, nodes[0].revision()) for nodes in orders.values()]
         self._renewers = [Renewer(nodes, name) for name, nodes in orders.items()]
         self._writers = [Writer(nodes, name) for name, nodes in orders.items()]
         self._workers: list[Worker] = [*self._writers, *self._renewers, *self._watchers]
         for worker in self._workers:
-            worker.start()
+            worker.start(cluster.rig)
 
-    def roll(self, title: str, programs: Path, options: tuple[str, ...] = ()) -> None:
+    def roll(self, title: str, programs: Path, is_held: bool = False) -> None:
         """Restarts one node after the other with these programs."""
-        begun = time.monotonic()
-        for node in NODES:
+        self._cluster.programs = programs
+        self._cluster.options = {"format-level-max": RELEASED_LEVEL} if is_held else {}
+        for node in self._cluster.ids:
             self._cluster.stop(node)
             self._wait_for_progress()
-            self._cluster.start(node, programs, options)
-            self._cluster.wait_until_ready()
+            self._cluster.start(node)
+            eventually("all nodes answer reads", self._all_serve)
             self._wait_for_progress()
             self._compare_states()
-        print(f"{title}: {time.monotonic() - begun:.1f} s", flush=True)
+        self._cluster.rig.say(title)
 
     def expect_format(self, level: int, holds: list[str]) -> None:
         """Waits until `kv-client status` shows a level, and these reasons of the members that hold it."""
 
         def is_shown() -> bool:
-            shown = self._status().get("format") or {}
+            shown = self._cluster.status().get("format") or {}
             reasons = [member["reason"] for member in shown.get("held_by", [])]
             return shown.get("level") == level and reasons == holds
 
-        until(f"the status shows level {level}, held by {holds}", is_shown)
+        eventually(f"the status shows level {level}, held by {holds}", is_shown)
 
     def finish(self) -> None:
         """Stops the load, and checks what the clients have seen."""
-        until("the leases depend on their renewals", lambda: all(it.has_outlived_its_grant() for it in self._renewers))
+        eventually("the leases depend on their renewals", lambda: all(it.has_outlived_its_grant() for it in self._renewers))
         self._wait_for_progress()
         for worker in [*self._writers, *self._renewers]:
             worker.stop()
         self._compare_states()
         revision = self._nodes[0].revision()
-        until("the watches have all events", lambda: all(it.revision >= revision for it in self._watchers))
+        eventually("the watches have all events", lambda: all(it.revision >= revision for it in self._watchers))
         self._check_workers()
         for watcher in self._watchers:
             self._check_events(watcher.events)
         for node in self._nodes:
             self._check_keys(node.must("Range", KEYS))
         print(f"{sum(writer.progress for writer in self._writers)} transactions, none lost, each reported once")
+
+    def _all_serve(self) -> bool:
+        self._cluster.check()
+        return all(node.serves() for node in self._nodes)
 
     def _wait_for_progress(self) -> None:
         goals = [worker.progress + PROGRESS for worker in self._workers]
@@ -85,7 +84,7 @@ class Update:
             self._check_workers()
             return all(worker.progress >= goal for worker, goal in zip(self._workers, goals))
 
-        until("all clients are served", has_progressed)
+        eventually("all clients are served", has_progressed)
 
     def _check_workers(self) -> None:
         self._cluster.check()
@@ -97,14 +96,14 @@ class Update:
         """Compares the state hashes at once. The nodes do so too, but only every ten seconds."""
 
         def hashes_at_one_entry() -> set[str]:
-            nodes = self._status().get("nodes", [])
+            nodes = self._cluster.status().get("nodes", [])
             is_one_entry = len({node.get("applied") for node in nodes}) == 1
             return {node["state_hash"] for node in nodes} if is_one_entry else set()
 
         with contextlib.ExitStack() as pauses:
             for worker in [*self._writers, *self._renewers]:
                 pauses.enter_context(worker.paused())
-            hashes = until("all nodes have applied the same entries", hashes_at_one_entry)
+            hashes = eventually("all nodes have applied the same entries", hashes_at_one_entry)
         if len(hashes) != 1:
             raise Failure(f"the nodes have different state hashes: {hashes}")
 
@@ -134,47 +133,20 @@ class Update:
         if found != expected:
             raise Failure(f"the keys are {found} instead of {expected}")
 
-    def _status(self) -> Any:
-        endpoints = ",".join(self._cluster.udp.values())
-        command = [str(self._programs / "kv-client"), "--endpoints", endpoints, "--output", "json", "status"]
-        # The exit code says whether all nodes are well, which the callers wait for.
-        return json.loads(subprocess.run(command, capture_output=True, check=False).stdout)
 
+def test_rolling_update(rig: Rig) -> None:
+    programs = rig.programs
+    released = rig.released(RELEASED)
+    cluster = Cluster(rig, programs=released).up()
+    # The released nodes do not report the format level that leases need.
+    eventually("a lease is granted", lambda: cluster.kv("lease", "grant", "5s"))
 
-def run(cluster: Cluster, programs: Path, released: Path) -> None:
-    for node in NODES:
-        cluster.start(node, released)
-    cluster.wait_until_ready()
-    # A new cluster switches its formats on a moment after it serves. Leases need them.
-    until("a lease is granted", lambda: not isinstance(cluster.clients[1].ask("LeaseGrant", {"TTL": 1}), Refusal))
-    update = Update(cluster, programs)
-    update.roll("update with the level held", programs, HOLD)
-    update.expect_format(RELEASED_LEVEL, ["setting"] * len(NODES))
+    update = Update(cluster)
+    update.roll("update with the level held", programs, is_held=True)
+    update.expect_format(RELEASED_LEVEL, ["setting"] * len(cluster.ids))
     update.roll("back to the released version", released)
-    update.roll("update again", programs, HOLD)
-    update.expect_format(RELEASED_LEVEL, ["setting"] * len(NODES))
+    update.roll("update again", programs, is_held=True)
+    update.expect_format(RELEASED_LEVEL, ["setting"] * len(cluster.ids))
     update.roll("release of the hold", programs)
     update.expect_format(NEW_LEVEL, [])
     update.finish()
-
-
-def main() -> int:
-    parser = argparse.ArgumentParser(description=__doc__)
-    parser.add_argument("programs", type=Path, help="folder of kv-server and kv-client")
-    parser.add_argument("released", type=Path, help=f"folder of a kv-server whose last level is {RELEASED_LEVEL}")
-    options = parser.parse_args()
-    with contextlib.ExitStack() as stack:
-        folder = Path(stack.enter_context(tempfile.TemporaryDirectory(prefix="kv-update-")))
-        cluster = stack.enter_context(contextlib.closing(Cluster(folder)))
-        try:
-            run(cluster, options.programs, options.released)
-        except Failure as failure:
-            print(f"FAILED: {failure}")
-            for node in NODES:
-                print(cluster.log_tail(node))
-            return 1
-    return 0
-
-
-if __name__ == "__main__":
-    sys.exit(main())

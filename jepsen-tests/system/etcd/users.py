@@ -4,13 +4,13 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from canonical import outcome
-from client import Refusal
-from generator import Call, Generator
-from messages import Fields, prefix
-from pair import ANONYMOUS, Login, Pair
-from random_requests import flush, new_generator, step
-from watches import Watches
+from .canonical import outcome
+from .client import Refusal
+from .generator import Call, Generator
+from .messages import Fields, prefix
+from .pair import ANONYMOUS, Login, Pair
+from .random_requests import flush, new_generator, step
+from .watches import Watches
 
 READ = 0
 WRITE = 1

@@ -5,10 +5,12 @@ from __future__ import annotations
 from collections import defaultdict, deque
 from collections.abc import Callable
 
-from canonical import differences, hide_ids
-from client import PATIENCE, Client, Failure, Refusal, WatchStream
-from messages import CLASSES, Fields, Message
-from pair import Login, Pair
+from rig import PATIENCE, Failure
+
+from .canonical import differences, hide_ids
+from .client import Client, Refusal, WatchStream
+from .messages import CLASSES, Fields, Message
+from .pair import Login, Pair
 
 PUT = 0
 DELETE = 1

@@ -46,6 +46,9 @@ class Nodes(ABC):
     @abstractmethod
     def wait_until_ready(self) -> None: ...
 
+    def http_port(self, node: int) -> int:
+        return int(self.http[node].rpartition(":")[2])
+
     def url(self, node: int) -> str:
         return f"{'https' if self.certificates else 'http'}://{self.http[node]}"
 

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import random
 import re
 import shutil
 import signal
@@ -27,6 +28,7 @@ FOLDERS = {
     "programs": "folder of kv-server and kv-client (default: target/debug)",
     "released": "folder with one folder of programs for each released commit",
     "judges": "folder of the judges of the gRPC API",
+    "patroni": "checkout of Patroni, for etcd/patroni_features.py",
     "logs": "folder that gets the whole logs and the pictures of each scenario",
 }
 
@@ -45,6 +47,7 @@ def pytest_addoption(parser: pytest.Parser) -> None:
         group.addoption(f"--{name}", type=path, metavar="DIR", help=text)
     group.addoption("--jepsen-tests", type=path, metavar="PROGRAM", help="default: the one in --programs")
     group.addoption("--seed", type=int, default=1, metavar="N", help="seed of all random choices (default: 1)")
+    group.addoption("--rounds", type=int, default=6, metavar="N", help="length of comparisons with etcd (default: 6)")
 
 
 def pytest_configure() -> None:
@@ -61,6 +64,7 @@ def rig(request: pytest.FixtureRequest) -> Iterator[Rig]:
     """The folder, ports and processes of this scenario."""
     with Rig(_settings(request.config), environment.memory_folder()) as made:
         request.node.stash[_RIG] = made
+        random.seed(made.seed)
         yield made
 
         if logs := request.config.option.logs:

@@ -9,7 +9,7 @@ from pathlib import Path
 from .errors import Failure
 
 # The tests in Rust and those of the Python client take ports from 10,000 to 32,767.
-CANDIDATES = [*range(61_000, 65_536), *range(8_000, 10_000)]
+CANDIDATES: list[int] = [*range(61_000, 65_536), *range(8_000, 10_000)]
 
 
 def reserve(stack: ExitStack) -> int:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import sys
 import tempfile
 import time
 from collections.abc import Iterator
@@ -54,7 +55,7 @@ class Rig:
             # Only scripts get here with an error. pytest attaches the logs to its report.
             if isinstance(error, Exception):
                 for title, text in self.log_tails():
-                    print(f"--- {title}\n{text}")
+                    print(f"--- {title}\n{text}", file=sys.stderr)
 
     def jepsen_tests(self) -> Path:
         program = self.settings.jepsen_tests or self.programs / "jepsen-tests"
