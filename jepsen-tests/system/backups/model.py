@@ -10,8 +10,10 @@ from concurrent.futures import Future, ThreadPoolExecutor
 from dataclasses import dataclass
 from typing import NamedTuple
 
-from cluster import Cluster, encode, wait_for
 from kv_client import Client, Lease
+from rig import PATIENCE, eventually
+
+from .configured import ConfiguredCluster, encode
 
 # Part of all keys, values and names of users. It must not appear in the bucket.
 MARK = "plaintext-marker"
@@ -76,11 +78,11 @@ def apply(rows: dict[str, Row], revision: int, change: Change) -> None:
 class Load:
     """The only writer. Its session settles each write across elections, so no outcome stays unknown."""
 
-    def __init__(self, cluster: Cluster, seed: int) -> None:
+    def __init__(self, cluster: ConfiguredCluster, seed: int) -> None:
         self.cluster = cluster
         self.model = Model()
         self.random = random.Random(seed)
-        self.client = Client(cluster.endpoints, timeout=60)
+        self.client = Client(cluster.endpoints, timeout=PATIENCE)
         self.leases: list[Lease] = []
         self.stopping = threading.Event()
         self.running: Future[None] | None = None
@@ -157,5 +159,5 @@ class Load:
         lease = int(self.cluster.etcd(1, "lease/grant", {"TTL": 6})["ID"])
         answer = self.cluster.etcd(1, "kv/put", {"key": encode(EXPIRING), "lease": lease})
         self.model.record(int(answer["header"]["revision"]), {EXPIRING: b""}, [], lease)
-        wait_for("the end of a lease", lambda: "kvs" not in self.cluster.etcd(1, "kv/range", {"key": encode(EXPIRING)}))
+        eventually("the end of a lease", lambda: "kvs" not in self.cluster.etcd(1, "kv/range", {"key": encode(EXPIRING)}))
         self.model.end_lease(lease)

@@ -1,23 +1,21 @@
-"""Backs up three nodes to an S3 server under faults, and compares restores with a model. Run it with .ci/backups."""
+"""Backs up three nodes under load, and compares restores with a model."""
 
 from __future__ import annotations
 
 import base64
-import json
-import os
 import random
 import re
-import signal
-import sys
 import time
 from collections.abc import Callable
-from contextlib import ExitStack
 from datetime import datetime, timezone
 from pathlib import Path
 from typing import Any, NamedTuple
 
-from cluster import SECRET_KEY, Cluster, Store, run, wait_for
-from model import EXPIRING, MARK, Load, Row
+import pytest
+from rig import S3, Rig, eventually
+
+from .configured import ConfiguredCluster
+from .model import EXPIRING, MARK, Load, Row
 
 # The promise for a loss of all machines, with the default `backup_every`.
 LOSS_SECONDS_MAX = 10
@@ -42,25 +40,18 @@ class Segment(NamedTuple):
 
 
 class Story:
-    def __init__(self, stack: ExitStack, programs: Path, folder: Path, seed: int) -> None:
-        self.stack = stack
-        self.programs = programs
-        self.folder = folder
-        self.random = random.Random(seed)
-        self.store = Store(stack, folder)
-        run(programs / "kv-server", "keygen", "--out", folder / "backup.key")
-        self.settings = {
-            "backup_to": self.store.url,
-            "backup_key_file": str(folder / "backup.key"),
-            "backup_credentials_file": str(self.store.credentials),
-            "backup_full_every": "15s",
-        }
-        self.cluster = Cluster(stack, programs, folder / "original", 3, self.settings)
-        self.cluster.start(1, 2, 3)
+    """Three nodes with a load. `place` has the settings that say where their backups go."""
+
+    def __init__(self, rig: Rig, place: dict[str, object]) -> None:
+        self.rig = rig
+        self.random = random.Random(rig.seed)
+        self.settings = place | {"backup-key-file": rig.keygen("backup.key")}
+        self.cluster = ConfiguredCluster(rig, options=self.settings).up()
         self.cluster.wait_until_healthy()
-        self.load = Load(self.cluster, seed)
-        stack.callback(self.load.client.close)
-        stack.callback(self.load.stopping.set)
+
+        self.load = Load(self.cluster, rig.seed)
+        rig.cleanup.callback(self.load.client.close)
+        rig.cleanup.callback(self.load.stopping.set)
         self.model = self.load.model
         self.restores = 0
 
@@ -69,7 +60,7 @@ class Story:
             self.load.check()
             return holds()
 
-        wait_for(what, check)
+        eventually(what, check)
 
     def backup_status(self) -> Any:
         return self.cluster.status().get("backup", {})
@@ -84,28 +75,31 @@ class Story:
 
     def restorable(self) -> list[int]:
         """Returns the revisions that `backup list` offers. The history bridges each fault, so they have no gap."""
-        (backups,) = json.loads(self.cluster.server("backup", "list", "--output", "json"))["clusters"]
+        (backups,) = self.cluster.server("backup", "list", "--output", "json").json()["clusters"]
         chain, *later = backups["chains"]
         # The last snapshot may have overtaken the last segment.
         assert [it["last_rev"] - it["first_rev"] for it in later] in ([], [0]) and not backups["problems"], backups
         return [revision for revision in self.model.changes if chain["first_rev"] <= revision <= chain["last_rev"]]
 
-    def cluster_without_data(self, size: int = 1) -> Cluster:
+    def cluster_without_data(self, size: int = 1) -> ConfiguredCluster:
         self.restores += 1
-        return Cluster(self.stack, self.programs, self.folder / f"restored{self.restores}", size, self.settings)
+        cluster = ConfiguredCluster(self.rig, size, name=f"restored{self.restores}-", options=self.settings)
+        # The new machines take the addresses of the lost ones.
+        cluster.addresses = {node: self.cluster.addresses[node] for node in cluster.ids}
+        return cluster
 
-    def restore(self, until: str, size: int = 1) -> Cluster:
+    def restore(self, until: str, size: int = 1) -> ConfiguredCluster:
         """Restores and starts a cluster. One of a single node makes no backups."""
         cluster = self.cluster_without_data(size)
         for node in cluster.ids:
             cluster.server("restore", "--until", until, node=node)
         if size == 1:
-            cluster.config(1).write_text(re.sub(r"(?m)^backup_.*\n", "", cluster.config(1).read_text()))
+            cluster.options.clear()
         cluster.start(*cluster.ids)
         cluster.wait_until_healthy()
         return cluster
 
-    def compare(self, cluster: Cluster, revision: int, node: int = 1) -> None:
+    def compare(self, cluster: ConfiguredCluster, revision: int, node: int = 1) -> None:
         answer = cluster.etcd(node, "kv/range", {"key": "AA==", "range_end": "AA=="})
         assert int(answer["header"]["revision"]) > self.model.revision, "the new cluster repeats revisions"
         found = {}
@@ -139,15 +133,25 @@ class Story:
 
     def expect_failure(self, named: str, *command: str) -> int:
         """Runs a command that must fail with `named` in its message. Returns the revision that it offers instead."""
-        try:
-            self.cluster_without_data().server(*command)
-        except OSError as failure:
-            message = str(failure).partition(" ended with ")[2]
-        else:
-            raise AssertionError(f"{command} succeeded instead of naming {named}")
+        ended = self.cluster_without_data().server(*command, code=None)
+        assert ended.code != 0, f"{command} succeeded instead of naming {named}"
+        message = ended.output
         offer = re.search(r"the last revision that can be reached is (\d+)", message)
         assert named in message and offer, message
         return int(offer[1])
+
+
+class Faults(Story):
+    """Steps with backups to S3. Each builds on the ones before it."""
+
+    def __init__(self, rig: Rig) -> None:
+        self.store = S3(rig)
+        place = {"backup-to": self.store.url, "backup-credentials-file": self.store.credentials}
+        super().__init__(rig, place | {"backup-full-every": "15s"})
+
+    def files(self, folder: str = "*") -> list[Path]:
+        """Returns the objects below a folder of the backups, oldest first."""
+        return sorted(path for path in self.store.prefix.glob(f"*/{folder}/**/*") if path.is_file())
 
     def the_first_backup_and_a_lease_that_expires(self) -> None:
         self.wait_for_backup()
@@ -170,21 +174,21 @@ class Story:
         """A paused leader wakes up with changes that its successor has already uploaded."""
         self.wait_for_writes(50)
         paused = self.cluster.processes[self.cluster.leader()]
-        paused.send_signal(signal.SIGSTOP)
+        paused.pause()
         self.wait_for_writes(50)
         self.wait_for_backup()
-        paused.send_signal(signal.SIGCONT)
+        paused.resume()
         self.cluster.wait_until_healthy()
 
     def write_while_the_store_hangs_and_the_leader_moves(self) -> None:
-        self.store.process.send_signal(signal.SIGSTOP)
+        self.store.process.pause()
         self.wait("backups that fall behind", lambda: self.backup_status().get("age_ms", 0) > 3_000)
         self.wait_for_writes(50)
         successor = str(self.cluster.leader() % 3 + 1)
         # Another node takes the lead if this one is slow.
         self.wait("the move of the leader", lambda: self.cluster.client("leader", "move", successor))
         self.wait_for_writes(50)
-        self.store.process.send_signal(signal.SIGCONT)
+        self.store.process.resume()
         self.wait_for_backup()
 
     def write_while_the_store_is_down(self) -> None:
@@ -212,11 +216,11 @@ class Story:
         self.cluster.server("backup", "verify")
 
     def find_no_plaintext(self) -> None:
-        assert self.store.files()
-        for file in self.store.files():
+        assert self.files()
+        for file in self.files():
             assert MARK.encode() not in file.read_bytes(), f"{file} is not encrypted"
-        for log in self.cluster.folder.glob("*.log"):
-            assert SECRET_KEY not in log.read_text(), f"{log} has the secret key"
+        for log in [self.rig.folder / f"node{node}.log" for node in self.cluster.ids]:
+            assert S3.SECRET_KEY not in log.read_text(), f"{log} has the secret key"
 
     def restore_at_random_revisions(self) -> None:
         for revision in self.random.sample(self.revisions, RANDOM_RESTORES):
@@ -227,16 +231,16 @@ class Story:
         revision = self.random.choice(self.revisions[10:-1])
         moment = datetime.fromtimestamp(self.model.changes[revision].acknowledged_at, timezone.utc)
         until = moment.isoformat(timespec="milliseconds")
-        reached = json.loads(self.cluster.server("backup", "verify", "--until", until, "--output", "json"))["rev"]
+        reached = self.cluster.server("backup", "verify", "--until", until, "--output", "json").json()["rev"]
         # The next write may have begun in the same millisecond.
         assert reached in (revision, revision + 1), f"{until} is revision {revision}, not {reached}"
         self.check_restore(until, reached)
 
     def name_a_damaged_and_a_missing_piece(self) -> None:
         # A later snapshot or an overlapping segment would take the place of the piece.
-        for file in self.store.files("full")[1:]:
+        for file in self.files("full")[1:]:
             self.store.replace(file, None)
-        segments = [Segment.of(file) for file in self.store.files("changes")]
+        segments = [Segment.of(file) for file in self.files("changes")]
         needed = [it for it in segments if sum(it.end in other.revisions for other in segments) == 1]
         piece = self.random.choice([it for it in needed[1:-1] if it.revisions])
         content = piece.file.read_bytes()
@@ -257,39 +261,42 @@ class Story:
             self.compare(cluster, self.revisions[-1], node)
         cluster.kill(cluster.leader())
         revision = cluster.client("put", "after", "the restore")["rev"]
-        wait_for("a backup of the new cluster", lambda: cluster.backed_up_revision() >= revision)
+        eventually("a backup of the new cluster", lambda: cluster.backed_up_revision() >= revision)
 
 
 STEPS = [
-    Story.the_first_backup_and_a_lease_that_expires,
-    Story.kill_the_uploader_twice,
-    Story.let_two_uploaders_overlap,
-    Story.write_while_the_store_hangs_and_the_leader_moves,
-    Story.write_while_the_store_is_down,
-    Story.lose_all_machines,
-    Story.find_no_plaintext,
-    Story.restore_at_random_revisions,
-    Story.restore_at_a_time,
-    Story.name_a_damaged_and_a_missing_piece,
-    Story.restore_three_nodes_with_one_command_each,
+    Faults.the_first_backup_and_a_lease_that_expires,
+    Faults.kill_the_uploader_twice,
+    Faults.let_two_uploaders_overlap,
+    Faults.write_while_the_store_hangs_and_the_leader_moves,
+    Faults.write_while_the_store_is_down,
+    Faults.lose_all_machines,
+    Faults.find_no_plaintext,
+    Faults.restore_at_random_revisions,
+    Faults.restore_at_a_time,
+    Faults.name_a_damaged_and_a_missing_piece,
+    Faults.restore_three_nodes_with_one_command_each,
 ]
 
 
-def main(programs: Path, folder: Path) -> None:
-    seed = int(os.environ.get("SEED", time.time()))
-    print(f"SEED={seed}", flush=True)
-    start = time.monotonic()
-    with ExitStack() as stack:
-        try:
-            story = Story(stack, programs, folder, seed)
-            for step in STEPS:
-                step(story)
-                print(f"{time.monotonic() - start:4.0f} s  {step.__name__.replace('_', ' ')}", flush=True)
-        except BaseException:
-            for log in [*folder.glob("*.log"), *sorted(folder.glob("*/node*.log"))]:
-                print(f"--- {log}", *log.read_text(errors="replace").splitlines()[-15:], sep="\n", flush=True)
-            raise
+def test_backups_to_s3_under_faults(rig: Rig) -> None:
+    story = Faults(rig)
+    for step in STEPS:
+        step(story)
+        rig.say(step.__name__.replace("_", " "))
 
 
-if __name__ == "__main__":
-    main(Path(sys.argv[1]).resolve(), Path(sys.argv[2]).resolve())
+@pytest.mark.gate
+def test_backup_to_a_folder_and_restore(rig: Rig) -> None:
+    story = Story(rig, {"backup-to": rig.folder / "backups"})
+    story.wait_for_backup()
+    story.load.start()
+    story.wait_for_writes(150)
+    story.load.stop()
+    story.wait_for_backup()
+    story.cluster.kill()
+    story.load.client.close()
+
+    story.cluster.server("backup", "verify")
+    story.check_restore("latest", story.model.revision)
+    story.check_restore("100", 100)
