@@ -1,29 +1,20 @@
-"""Runs a real Prometheus with each scrape configuration of this folder against three nodes with TLS.
-
-Usage: check.py FOLDER-OF-PROGRAMS. Needs prometheus, openssl and curl. PORTS is the first of 20 ports on loopback.
-"""
+"""Tests the alert rules, and runs a real Prometheus with each scrape configuration against three nodes with TLS."""
 
 from __future__ import annotations
 
 import json
-import os
 import re
 import shutil
-import subprocess
-import sys
-import tempfile
-import time
 import urllib.parse
 import urllib.request
-from collections.abc import Callable, Iterator
-from contextlib import ExitStack
+from collections.abc import Iterator
 from functools import partial
-from pathlib import Path
 from typing import Any
 
-HERE = Path(__file__).resolve().parent
-PORTS = int(os.environ.get("PORTS", "25400"))
-NODES = (1, 2, 3)
+import pytest
+from rig import PATIENCE, TOP, Certificates, Cluster, Rig, eventually, tools
+
+FILES = TOP / "kv-server/monitoring"
 FAILURES = "Unknown|FailedPrecondition|ResourceExhausted|Internal|Unavailable|DataLoss|DeadlineExceeded"
 
 # The series that the alerts and dashboards of etcd's mixin read, with the labels that they rely on.
@@ -58,98 +49,48 @@ MIXIN = [
 PUT = b"\x00\x00\x00\x00\x06\x0a\x01a\x12\x011"
 
 
-def run(*command: str | Path, data: bytes = b"") -> str:
-    done = subprocess.run(command, input=data, capture_output=True, check=False, timeout=60)
-    if done.returncode != 0:
-        raise OSError(f"{command[0]} ended with {done.returncode}: {done.stderr.decode()}")
-    return done.stdout.decode()
+@pytest.fixture
+def cluster(rig: Rig) -> Cluster:
+    """Three nodes with a key, TLS, client certificates, users, backups, and one key."""
+    options = {"backup-to": "backups", "backup-key-file": rig.keygen("backup.key")}
+    certificates = Certificates(rig, "root", "prometheus")
+    cluster = Cluster(rig, options=options, certificates=certificates, key_file=rig.keygen())
+    for node in cluster.ids:
+        cluster.node_options[node]["http-metrics"] = rig.address()
+    cluster.up()
+
+    eventually("a write at each node", lambda: all(put(cluster, node, "root") for node in cluster.ids))
+    for command in ("user add root --no-password", "user grant-role root root", "auth enable"):
+        cluster.kv(*command.split())
+    return cluster
 
 
-def start(stack: ExitStack, name: str, *command: str | Path) -> subprocess.Popen[bytes]:
-    """Starts a process that ends with `stack`."""
-    with Path(f"{name}.log").open("wb") as log:
-        process = stack.enter_context(subprocess.Popen(command, stdout=log, stderr=log))
-    stack.callback(process.kill)
-    return process
-
-
-def wait_for(what: str, holds: Callable[[], object]) -> None:
-    deadline = time.monotonic() + 90
-    error = None
-    while time.monotonic() < deadline:
-        try:
-            if holds():
-                return
-        except OSError as failure:
-            error = failure
-        time.sleep(0.2)
-    sys.exit(f"FAILED: waited in vain for {what} (last error: {error})")
-
-
-def make_certificates() -> None:
-    """Makes an authority, and certificates for the nodes, the user root and Prometheus. They last for 30 days."""
-    new = ["openssl", "req", "-x509", "-days", "30", "-nodes", "-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:P-256"]
-    run(*new, "-subj", "/CN=ca", "-keyout", "ca.key", "-out", "ca.crt")
-    signed = [*new, "-CA", "ca.crt", "-CAkey", "ca.key", "-addext", "basicConstraints=CA:FALSE"]
-    signed += ["-addext", "subjectAltName=IP:127.0.0.1"]
-    for name in ("server", "root", "prometheus"):
-        run(*signed, "-subj", f"/CN={name}", "-keyout", f"{name}.key", "-out", f"{name}.crt")
-
-
-class Cluster:
-    """Three nodes with a key, TLS, client certificates, users and backups."""
-
-    def __init__(self, stack: ExitStack, programs: Path) -> None:
-        make_certificates()
-        run(programs / "kv-server", "keygen", "--out", "cluster.key")
-        run(programs / "kv-server", "keygen", "--out", "backup.key")
-        members = ",".join(f"{node}={self.address(node)}" for node in NODES)
-        self.nodes = {}
-        for node in NODES:
-            flags = f"""--id {node} --members {members} --data data{node} --key-file cluster.key
-                --http {self.address(node)} --http-metrics {self.metrics_address(node)}
-                --http-tls-cert server.crt --http-tls-key server.key --http-client-ca ca.crt
-                --backup-to backups --backup-key-file backup.key"""
-            self.nodes[node] = start(stack, f"node{node}", programs / "kv-server", "run", *flags.split())
-        wait_for("the cluster", lambda: all(self.put(node, "root") for node in NODES))
-        client = [str(programs / "kv-client"), "--endpoints", self.address(1), "--key-file", "cluster.key"]
-        for command in ("user add root --no-password", "user grant-role root root", "auth enable"):
-            run(*client, "--timeout", "30s", *command.split())
-
-    @staticmethod
-    def address(node: int) -> str:
-        """Returns the address for members (UDP) and for clients (TCP)."""
-        return f"127.0.0.1:{PORTS + node}"
-
-    @staticmethod
-    def metrics_address(node: int) -> str:
-        return f"127.0.0.1:{PORTS + 10 + node}"
-
-    def put(self, node: int, user: str) -> bool:
-        """Writes a key over gRPC with the certificate of `user`. Returns whether that succeeded."""
-        flags = f"""--silent --show-error --noproxy * --http2 --cacert ca.crt --cert {user}.crt --key {user}.key
-            --header content-type:application/grpc --header grpc-timeout:2S --data-binary @-
-            --dump-header - --output /dev/null https://{self.address(node)}/etcdserverpb.KV/Put"""
-        return "grpc-status: 0" in run("curl", *flags.split(), data=PUT)
+def put(cluster: Cluster, node: int, user: str) -> bool:
+    """Writes a key over gRPC with the certificate of `user`. Returns whether that succeeded."""
+    flags = f"""--silent --show-error --http2 --cacert ca.crt --cert {user}.crt --key {user}.key
+        --header content-type:application/grpc --header grpc-timeout:2S --data-binary @-
+        --dump-header - --output /dev/null {cluster.url(node)}/etcdserverpb.KV/Put"""
+    return cluster.rig.run(tools.system("curl"), *flags.split(), stdin=PUT).says("grpc-status: 0")
 
 
 class Prometheus:
-    """Prometheus with a configuration of this folder. Only the hosts and the intervals are replaced."""
+    """Prometheus with a configuration from FILES. Only the hosts and the intervals are replaced."""
 
-    def __init__(self, stack: ExitStack, file: str, port: int) -> None:
-        text = (HERE / file).read_text().replace("_interval: 15s", "_interval: 2s")
-        for node in NODES:
-            text = text.replace(f"node{node}:2379", Cluster.address(node))
-            text = text.replace(f"node{node}:2381", Cluster.metrics_address(node))
-        Path(file).write_text(text)
-        shutil.copy(HERE / "alerts.yml", ".")
-        self.address = f"127.0.0.1:{port}"
+    def __init__(self, cluster: Cluster, file: str) -> None:
+        rig = cluster.rig
+        text = (FILES / file).read_text().replace("_interval: 15s", "_interval: 2s")
+        for node in cluster.ids:
+            text = text.replace(f"node{node}:2379", cluster.http[node])
+            text = text.replace(f"node{node}:2381", str(cluster.node_options[node]["http-metrics"]))
+        (rig.folder / file).write_text(text)
+        shutil.copy(FILES / "alerts.yml", rig.folder)
+        self.address = rig.address()
         flags = f"--config.file {file} --storage.tsdb.path {file}.data --web.listen-address {self.address}"
-        start(stack, file, "prometheus", *flags.split())
+        rig.start("prometheus", tools.prometheus(), *flags.split())
 
     def get(self, path: str, **parameters: str) -> Any:
         url = f"http://{self.address}/api/v1/{path}?{urllib.parse.urlencode(parameters)}"
-        with urllib.request.build_opener(urllib.request.ProxyHandler({})).open(url, timeout=30) as answer:
+        with urllib.request.urlopen(url, timeout=PATIENCE) as answer:
             return json.load(answer)["data"]
 
     def expect(self, query: str) -> None:
@@ -158,7 +99,7 @@ class Prometheus:
         def has_number() -> bool:
             return any(series["value"][1] != "NaN" for series in self.get("query", query=query)["result"])
 
-        wait_for(query, has_number)
+        eventually(query, has_number)
 
     def rules(self) -> list[dict[str, Any]]:
         return [rule for group in self.get("rules")["groups"] for rule in group["rules"]]
@@ -174,11 +115,11 @@ class Prometheus:
             active.discard("KvBackupFailing")
             return all(rule["health"] == "ok" for rule in rules) and active == set(names)
 
-        wait_for(f"the alerts {names}", are_active)
+        eventually(f"the alerts {names}", are_active)
 
 
 def dashboard_queries() -> Iterator[str]:
-    for panel in json.loads((HERE / "dashboard.json").read_text())["panels"]:
+    for panel in json.loads((FILES / "dashboard.json").read_text())["panels"]:
         for target in panel.get("targets", []):
             yield target["expr"].replace("$cluster", "kv-etcd").replace("$__rate_interval", "5m")
 
@@ -189,11 +130,19 @@ def selectors(query: str) -> list[str]:
     return found
 
 
-def check_queries(cluster: Cluster, prometheus: Prometheus) -> None:
+def test_alert_rules(rig: Rig) -> None:
+    promtool = tools.prometheus().with_name("promtool")
+    rig.run(promtool, "check", "rules", FILES / "alerts.yml")
+    rig.run(promtool, "test", "rules", FILES / "alerts-test.yml")
+
+
+@pytest.mark.parametrize("file", ["prometheus.yml", "prometheus-tls.yml"])
+def test_all_queries_find_their_series(cluster: Cluster, file: str) -> None:
+    prometheus = Prometheus(cluster, file)
     prometheus.expect("sum(up) == 3")
     # Rates need requests between two scrapes.
-    for node in NODES:
-        wait_for("a write", partial(cluster.put, node, "root"))
+    for node in cluster.ids:
+        eventually("a write", partial(put, cluster, node, "root"))
     for series in MIXIN:
         prometheus.expect(f"count(count by (instance) ({series})) == 3")
     for query in dashboard_queries():
@@ -205,46 +154,26 @@ def check_queries(cluster: Cluster, prometheus: Prometheus) -> None:
     prometheus.expect("count(kv_backup_revision > 0) == 1")
     prometheus.expect("count(kv_certificate_expiry_timestamp_seconds - time() > 29 * 86400 < 30 * 86400) == 6")
     prometheus.expect_alerts()
+    assert not put(cluster, 1, "prometheus"), "the certificate of Prometheus can write keys"
 
 
-def check_failures(cluster: Cluster, prometheus: Prometheus) -> None:
-    cluster.nodes[3].kill()
+def test_alerts_tell_one_two_and_three_dead_nodes_apart(cluster: Cluster) -> None:
+    prometheus = Prometheus(cluster, "prometheus.yml")
+    prometheus.expect("sum(up) == 3")
+    prometheus.expect("count(kv_backup_revision > 0) == 1")
+    prometheus.expect_alerts()
+
+    cluster.kill(3)
     prometheus.expect_alerts("KvNodeDown")
     prometheus.expect('ALERTS{alertname="KvMemberUnreachable", member="3"}')
     # The condition of the mixin's alert for members that are down.
     prometheus.expect("count(sum by (To) (rate(etcd_network_peer_sent_failures_total[10s])) > 0.01) == 1")
 
-    cluster.nodes[2].kill()
+    cluster.kill(2)
     prometheus.expect_alerts("KvNodeDown", "KvNoLeader", "KvNoQuorum")
     prometheus.expect("etcd_server_has_leader == 0")
-    assert not cluster.put(1, "root"), "a write without a quorum succeeded"
+    assert not put(cluster, 1, "root"), "a write without a quorum succeeded"
     prometheus.expect(f'increase(grpc_server_handled_total{{grpc_method="Put", grpc_code=~"{FAILURES}"}}[30s]) > 0')
 
-    cluster.nodes[1].kill()
+    cluster.kill(1)
     prometheus.expect_alerts("KvNodeDown", "KvClusterDown")
-
-
-def main() -> None:
-    if len(sys.argv) != 2:
-        sys.exit(__doc__)
-    programs = Path(sys.argv[1]).resolve()
-    with tempfile.TemporaryDirectory() as folder, ExitStack() as stack:
-        os.chdir(folder)
-        try:
-            cluster = Cluster(stack, programs)
-            plain = Prometheus(stack, "prometheus.yml", PORTS + 18)
-            with_tls = Prometheus(stack, "prometheus-tls.yml", PORTS + 19)
-            for prometheus in (plain, with_tls):
-                check_queries(cluster, prometheus)
-            assert not cluster.put(1, "prometheus"), "the certificate of Prometheus can write keys"
-            print("the queries of the dashboard, the rules and etcd's mixin find their series")
-            check_failures(cluster, plain)
-            print("the alerts tell one, two and three dead nodes apart")
-        except BaseException:
-            for log in sorted(Path().glob("*.log")):
-                print(f"--- {log}", *log.read_text().splitlines()[-15:], sep="\n")
-            raise
-
-
-if __name__ == "__main__":
-    main()
