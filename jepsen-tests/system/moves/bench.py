@@ -17,11 +17,12 @@ import time
 from collections.abc import Iterator
 from pathlib import Path
 
-from client import Refusal, until
-from connection import fill
-from load import Worker
-from servers import _start as start_process
-from sides import CONDITION_FAILED, Etcd, Ours, scratch_folder
+from etcd.client import Refusal
+from etcd.load import Worker
+from rig import Rig, Settings, eventually, tools
+
+from .connection import fill
+from .sides import CONDITION_FAILED, Etcd, Ours
 
 MIB = 1 << 20
 # Time in seconds between two samples.
@@ -30,10 +31,8 @@ INTERVAL = 0.05
 
 @contextlib.contextmanager
 def both_sides(options: argparse.Namespace) -> Iterator[tuple[Etcd, Ours]]:
-    with scratch_folder() as folder, Etcd(options.etcd, folder) as etcd, Ours(options.programs, folder) as ours:
-        etcd.leader()
-        ours.leader()
-        yield etcd, ours
+    with Rig(Settings(options.programs.resolve())) as rig:
+        yield Etcd(rig, 3).up(), Ours(rig, key_file=rig.keygen()).up()
 
 
 def applied(ours: Ours) -> int:
@@ -45,7 +44,7 @@ def applied(ours: Ours) -> int:
 def catch_up(etcd: Etcd, ours: Ours) -> None:
     revision = etcd.revision()
     while (reached := applied(ours)) < revision:
-        until("the follower makes progress", lambda: applied(ours) > reached)
+        eventually("the follower makes progress", lambda: applied(ours) > reached, pause_max=INTERVAL)
 
 
 def measure_lag(options: argparse.Namespace) -> None:
@@ -53,13 +52,12 @@ def measure_lag(options: argparse.Namespace) -> None:
         ours.must("start", etcd.urls())
         leader = etcd.roots[etcd.leader() - 1]
         # etcd's own heaviest load: 1,000 clients put new keys of 256 bytes with values of 1 KiB, up to 15,000 a second.
-        etcdctl = [str(options.etcd.with_name("etcdctl")), f"--endpoints={etcd.urls()}"]
-        load = start_process([*etcdctl, "check", "perf", "--load=xl"], etcd.folder / "load.log")
+        load = etcd.rig.start("load", tools.etcdctl(), f"--endpoints={etcd.urls()}", "check", "perf", "--load=xl")
         times: list[float] = []
         revisions: list[int] = []
         lags: list[float] = []
         try:
-            until("the load begins", lambda: etcd.revision() > 100)
+            eventually("the load begins", lambda: etcd.revision() > 100)
             while not times or times[-1] - times[0] < options.seconds:
                 times.append(time.monotonic())
                 revisions.append(leader.must("Range", {"key": b"\0", "serializable": True}).header.revision)
@@ -69,7 +67,6 @@ def measure_lag(options: argparse.Namespace) -> None:
                 time.sleep(INTERVAL)
         finally:
             load.kill()
-            load.wait()
         stopped = time.monotonic()
         catch_up(etcd, ours)
         rate = (revisions[-1] - revisions[0]) / (times[-1] - times[0])
@@ -150,15 +147,15 @@ def measure_switch(options: argparse.Namespace) -> None:
         print(f"switch with {options.keys} keys of {options.value_size} bytes:")
         print(f"  check and first copy {time.monotonic() - begun:.2f} s")
         writer = Writer(etcd, ours)
-        writer.start()
-        until("etcd takes writes", lambda: len(writer.times) > 10)
+        writer.start(ours.rig)
+        eventually("etcd takes writes", lambda: len(writer.times) > 10)
 
         ours.must("switch", code=CONDITION_FAILED)
         ready = time.monotonic()
         etcd.kill()
         stopping = time.monotonic() - ready
         ours.must("switch", "--source-stopped")
-        until("our side takes writes", lambda: writer.times[-1] > ready)
+        eventually("our side takes writes", lambda: writer.times[-1] > ready)
         writer.stop()
         pause = max(later - earlier for earlier, later in itertools.pairwise(writer.times))
         print(f"  writers pause for {pause - stopping:.2f} s, and {stopping:.2f} s more while etcd is killed")
@@ -169,7 +166,6 @@ PARTS = {"lag": measure_lag, "memory": measure_memory, "switch": measure_switch}
 if __name__ == "__main__":
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("programs", type=Path)
-    parser.add_argument("etcd", type=Path)
     parser.add_argument("--only", choices=PARTS)
     parser.add_argument("--seconds", type=int, default=15, choices=range(1, 56), metavar="1..55", help="time of load")
     parser.add_argument("--backlog", type=int, default=256, help="MiB by which the follower is behind")

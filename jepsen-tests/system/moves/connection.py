@@ -2,13 +2,12 @@
 
 from __future__ import annotations
 
-import subprocess
 from collections.abc import Sequence
-from pathlib import Path
 
 import grpc
-from client import Client, Refusal, until
-from messages import ALL_KEYS, CLASSES, METHODS, Fields, Message, Method
+from etcd.client import Client, Refusal
+from etcd.messages import ALL_KEYS, CLASSES, METHODS, Fields, Message, Method
+from rig import Certificates, eventually
 
 METHODS["Status"] = Method("Maintenance", "Empty", "StatusResponse")
 METHODS["Alarm"] = Method("Maintenance", "AlarmRequest", "AlarmResponse")
@@ -19,51 +18,13 @@ TIMEOUT = 5.0
 LOGIN_ERRORS = ("invalid auth token", "revision of auth store is old")
 
 
-class Certificates:
-    """An authority, and its certificates for servers (`server`), the user `root`, and no user (`guest`)."""
-
-    def __init__(self, folder: Path) -> None:
-        self._folder = folder / "certificates"
-        self._folder.mkdir()
-        self.authority = self.certificate("authority")
-        self._create("authority", [])
-        signed = ["-CA", str(self.authority), "-CAkey", str(self.key("authority"))]
-        signed += ["-addext", "basicConstraints=critical,CA:FALSE", "-addext", "subjectAltName=IP:127.0.0.1"]
-        for name in ("server", "root", "guest"):
-            self._create(name, signed)
-
-    def certificate(self, name: str) -> Path:
-        return self._folder / f"{name}.crt"
-
-    def key(self, name: str) -> Path:
-        return self._folder / f"{name}.key"
-
-    def credentials(self, name: str) -> grpc.ChannelCredentials:
-        files = (self.authority, self.key(name), self.certificate(name))
-        return grpc.ssl_channel_credentials(*(file.read_bytes() for file in files))
-
-    def _create(self, name: str, options: list[str]) -> None:
-        command = f"openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -subj /CN={name}".split()
-        command += ["-keyout", str(self.key(name)), "-out", str(self.certificate(name))]
-        subprocess.run([*command, *options], check=True, capture_output=True)
+def credentials(certificates: Certificates, user: str) -> grpc.ChannelCredentials:
+    files = (certificates.authority, certificates.key(user), certificates.certificate(user))
+    return grpc.ssl_channel_credentials(*(file.read_bytes() for file in files))
 
 
 class Connection(Client):
     """Connection to one member. Without a token, the user is the name in the certificate."""
-
-    def __init__(self, address: str, credentials: grpc.ChannelCredentials | None) -> None:
-        self.address = address
-        options = [
-            ("grpc.enable_http_proxy", 0),
-            ("grpc.enable_retries", 0),
-            ("grpc.max_receive_message_length", -1),
-            ("grpc.initial_reconnect_backoff_ms", 200),
-            ("grpc.max_reconnect_backoff_ms", 200),
-        ]
-        if credentials is None:
-            self.channel = grpc.insecure_channel(address, options)
-        else:
-            self.channel = grpc.secure_channel(address, credentials, options)
 
     def ask(self, name: str, fields: Fields, token: str = "", *, gzip: bool = False) -> Message | Refusal:
         method = METHODS[name]
@@ -101,7 +62,7 @@ def settled(members: Sequence[Client], name: str, fields: Fields, token: str = "
                 return [answer]
         return []
 
-    return until(f"an answer to {name} at {[member.address for member in members]}", attempt)[0]
+    return eventually(f"an answer to {name} at {[member.address for member in members]}", attempt)[0]
 
 
 def insist(members: Sequence[Client], name: str, fields: Fields) -> Message:

@@ -5,15 +5,15 @@ from __future__ import annotations
 import itertools
 import json
 import random
-import subprocess
 import time
 from collections.abc import Iterable
-from pathlib import Path
 
-from client import Refusal
-from connection import needs_login
-from messages import Fields, Message
-from workers import APP, NOT_SENT, Caller, Session
+from etcd.client import Refusal
+from etcd.messages import Fields, Message
+from rig import Rig
+
+from .connection import needs_login
+from .workers import APP, NOT_SENT, Caller, Session
 
 REGISTERS = [f"{APP}register/{number}" for number in range(4)]
 
@@ -82,16 +82,15 @@ def _has_no_effect(refusal: Refusal) -> bool:
     return refusal == NOT_SENT or needs_login(refusal) or any(text in refusal.text for text in texts)
 
 
-def judge(checker: Path, clients: Iterable[RegisterClient], events: Iterable[Message], file: Path) -> Fields:
+def judge(rig: Rig, clients: Iterable[RegisterClient], events: Iterable[Message]) -> Fields:
     """Fails unless the history is linearizable. `events` tell the revisions of writes whose answers were lost."""
     revisions = {event.kv.value: event.kv.mod_revision for event in events}
+    file = rig.folder / "history.jsonl"
     with file.open("w") as output:
         for line in sorted((line for client in clients for line in client.lines), key=lambda line: line["call"]):
             if line["result"] == "info" and "value" in line and line["value"].encode() in revisions:
                 line["rev"] = revisions[line["value"].encode()]
             print(json.dumps(line), file=output)
-    done = subprocess.run([checker, "verdict", "--output", "json", file], capture_output=True, text=True, check=False)
-    assert done.returncode == 0, done
-    verdict: Fields = json.loads(done.stdout)
+    verdict: Fields = rig.run(rig.jepsen_tests(), "verdict", "--output", "json", file).json()
     assert verdict["verdict"] == "linearizable", verdict
     return verdict

@@ -2,11 +2,12 @@
 
 from __future__ import annotations
 
-from client import Refusal
-from connection import settled
-from messages import Fields, Message, prefix
-from sides import Side
-from workers import APP, password
+from etcd.client import Refusal
+from etcd.messages import Fields, Message, prefix
+
+from .connection import settled
+from .sides import Side
+from .workers import APP, password
 
 NEW_PASSWORD = "changed behind the fence"
 READ: Fields = {"key": b"app/rights"}

@@ -1,17 +1,13 @@
-"""An etcd that is no longer the one that was copied halts its follower. A forced switch then skips revisions.
-
-Usage: divergence.py FOLDER-OF-PROGRAMS ETCD
-"""
+"""An etcd that is no longer the one that was copied halts its follower. A forced switch then skips revisions."""
 
 from __future__ import annotations
 
-import sys
-from pathlib import Path
+from etcd.client import Refusal
+from etcd.messages import Message
+from rig import Rig, eventually
 
-from client import Refusal, until
-from connection import all_keys
-from messages import Message
-from sides import CONDITION_FAILED, DENIED, Etcd, Ours, say, scratch_folder
+from .connection import all_keys
+from .sides import CONDITION_FAILED, DENIED, Etcd, Ours
 
 
 def write(etcd: Etcd, name: bytes, count: int) -> None:
@@ -37,21 +33,24 @@ def follow(etcd: Etcd, ours: Ours, *flags: str) -> list[Message]:
 def check_halted(ours: Ours, reason: str, copy: list[Message]) -> None:
     def halt() -> str:
         # A node that replays its log shows earlier states.
-        halted = (ours.status()["source"] or {}).get("halted") or ""
+        halted = (ours.follow_status()["source"] or {}).get("halted") or ""
         return halted if reason in halted else ""
 
-    halted = until(f"the follower halts with `{reason}`", halt)
+    halted = eventually(f"the follower halts with `{reason}`", halt)
     ours.must("status", code=CONDITION_FAILED)
     assert copy_of(ours) == copy, "the follower serves a mixture"
     assert isinstance(ours.roots[0].ask("Range", {"key": b"a"}), Refusal), "a linearizable read is answered"
     ours.must("switch", code=DENIED)
-    say(f"halted: {halted}")
+    ours.rig.say(f"halted: {halted}")
 
 
-def run(etcd: Etcd, ours: Ours) -> None:
-    snapshot = etcd.folder / "snapshot"
+def test_a_replaced_etcd_halts_its_follower(rig: Rig) -> None:
+    etcd = Etcd(rig).up()
+    ours = Ours(rig, 1, key_file=rig.keygen()).up()
+
+    snapshot = rig.folder / "snapshot"
     write(etcd, b"saved", 5)
-    etcd.save(snapshot)
+    etcd.ctl("snapshot", "save", snapshot)
     write(etcd, b"lost", 5)
     copy = follow(etcd, ours)
 
@@ -93,13 +92,4 @@ def run(etcd: Etcd, ours: Ours) -> None:
     revision = ours.insist("Put", {"key": b"after"}).header.revision
     assert revision > given_out + 10**9, revision
     assert not etcd.alarms(), "the other cluster was fenced"
-    say(f"forced after revision 21: the next write has revision {revision}")
-
-
-def main(programs: Path, etcd_program: Path) -> None:
-    with scratch_folder() as folder, Etcd(etcd_program, folder, 1) as etcd, Ours(programs, folder, 1) as ours:
-        run(etcd, ours)
-
-
-if __name__ == "__main__":
-    main(*map(Path, sys.argv[1:]))
+    rig.say(f"forced after revision 21: the next write has revision {revision}")

@@ -1,18 +1,15 @@
-"""Confirms what a switch relies on: etcd's alarm CORRUPT is a fence on all three members, and can be lifted.
-
-Usage: fence.py ETCD
-"""
+"""Confirms what a switch relies on: etcd's alarm CORRUPT is a fence on all three members, and can be lifted."""
 
 from __future__ import annotations
 
-import sys
 from functools import partial
-from pathlib import Path
 
-from client import Refusal, until
-from connection import Connection, all_keys, insist
-from messages import Fields
-from sides import Etcd, say, scratch_folder
+from etcd.client import Refusal
+from etcd.messages import Fields
+from rig import Rig, eventually
+
+from .connection import Connection, all_keys, insist
+from .sides import Etcd
 
 # A follower raises it under its own id, which is no member's.
 ALARM: Fields = {"memberID": 0x1234, "alarm": "CORRUPT"}
@@ -28,16 +25,15 @@ WRITES: dict[str, Fields] = {
 }
 
 
-def raise_fence(etcd: Etcd) -> None:
-    """Raises the fence while a key has a lease that is about to expire."""
-    while True:
-        etcd.insist("LeaseGrant", {"ID": SHORT_LEASE, "TTL": 3})
-        etcd.roots[0].ask("Put", {"key": b"short", "lease": SHORT_LEASE})
-        etcd.insist("Alarm", ALARM | {"action": "ACTIVATE"})
-        if etcd.insist("Range", {"key": b"short"}).kvs:
-            return
-        # The machine was too slow for the lease.
-        etcd.insist("Alarm", ALARM | {"action": "DEACTIVATE"})
+def raise_fence(etcd: Etcd) -> bool:
+    """Raises the fence while a key has a lease that is about to expire. Returns false if it has expired before."""
+    etcd.insist("LeaseGrant", {"ID": SHORT_LEASE, "TTL": 3})
+    etcd.roots[0].ask("Put", {"key": b"short", "lease": SHORT_LEASE})
+    etcd.insist("Alarm", ALARM | {"action": "ACTIVATE"})
+    if etcd.insist("Range", {"key": b"short"}).kvs:
+        return True
+    etcd.insist("Alarm", ALARM | {"action": "DEACTIVATE"})
+    return False
 
 
 def is_refused(connection: Connection, name: str, fields: Fields) -> bool:
@@ -52,7 +48,7 @@ def check_fenced(etcd: Etcd, revision: int) -> None:
     for member in etcd.processes:
         connection = etcd.roots[member - 1]
         for name, fields in WRITES.items():
-            until(f"member {member} refuses {name}", partial(is_refused, connection, name, fields))
+            eventually(f"member {member} refuses {name}", partial(is_refused, connection, name, fields))
         found = all_keys([connection])
         assert found.header.revision == revision, found
         assert [key.key for key in found.kvs] == [b"long", b"plain", b"short"], found
@@ -61,18 +57,22 @@ def check_fenced(etcd: Etcd, revision: int) -> None:
 
 
 def wait_until_overdue(etcd: Etcd) -> None:
-    until("the short lease is overdue", lambda: etcd.insist("LeaseTimeToLive", {"ID": SHORT_LEASE}).TTL < 0)
+    eventually("the short lease is overdue", lambda: etcd.insist("LeaseTimeToLive", {"ID": SHORT_LEASE}).TTL < 0)
 
 
-def run(etcd: Etcd) -> None:
+def test_fence(rig: Rig) -> None:
+    etcd = Etcd(rig, 3)
+    etcd.prepare_for_kills()
+    etcd.up()
+
     etcd.insist("Put", {"key": b"plain"})
     etcd.insist("LeaseGrant", {"ID": LONG_LEASE, "TTL": 600})
     etcd.insist("Put", {"key": b"long", "lease": LONG_LEASE})
-    raise_fence(etcd)
+    eventually("a fence before the short lease ends", lambda: raise_fence(etcd))
     revision = etcd.revision()
     wait_until_overdue(etcd)
     check_fenced(etcd, revision)
-    say(f"etcd {etcd.insist('Status', {}).version}: all members refuse writes, and a lease that is overdue stays")
+    rig.say(f"etcd {etcd.insist('Status', {}).version}: all members refuse writes, and a lease that is overdue stays")
 
     etcd.kill(etcd.leader())
     check_fenced(etcd, revision)
@@ -80,21 +80,13 @@ def run(etcd: Etcd) -> None:
     etcd.start()
     wait_until_overdue(etcd)
     check_fenced(etcd, revision)
-    say("the fence survives a new leader, and kill -9 of all members")
+    rig.say("the fence survives a new leader, and kill -9 of all members")
 
     etcd.insist("Alarm", ALARM | {"action": "DEACTIVATE"})
-    until("the short lease ends", lambda: not etcd.insist("Range", {"key": b"short"}).kvs)
+    eventually("the short lease ends", lambda: not etcd.insist("Range", {"key": b"short"}).kvs)
     etcd.kill()
     etcd.start()
     for connection in etcd.roots:
         insist([connection], "Put", {"key": b"new"})
     assert not etcd.alarms()
-    say("without the alarm, the lease ends and all members take writes, also after a restart")
-
-
-if __name__ == "__main__":
-    with scratch_folder() as folder:
-        cluster = Etcd(Path(sys.argv[1]), folder)
-        cluster.prepare_for_kills()
-        with cluster:
-            run(cluster)
+    rig.say("without the alarm, the lease ends and all members take writes, also after a restart")

@@ -1,30 +1,24 @@
-"""A real kube-apiserver keeps running through a move, while objects are written and watched, and lists nothing again.
-
-The default is the recommended recipe. The options try others, and may fail.
-"""
+"""A real kube-apiserver keeps running through a move, under writes and a watch, and lists nothing again."""
 
 from __future__ import annotations
 
-import argparse
 import http.client
 import itertools
 import json
 import re
 import secrets
+import signal
 import ssl
-import subprocess
 import threading
 import time
 from collections import Counter
-from pathlib import Path
+from dataclasses import dataclass
 from typing import Any
 
-from client import PATIENCE, until
-from connection import Certificates
-from load import Worker
-from servers import _free_address as free_address
-from servers import _start as start_process
-from sides import CONDITION_FAILED, Etcd, Ours, Side, flags, say, scratch_folder
+from etcd.load import Worker
+from rig import PATIENCE, Certificates, Rig, eventually, flags, tools
+
+from .sides import CONDITION_FAILED, Etcd, Ours, Side
 
 OBJECTS = "/api/v1/namespaces/default/configmaps"
 # A watch cache is initialized by listing its resource.
@@ -33,14 +27,25 @@ LISTINGS = "apiserver_watch_cache_initializations_total"
 NO_ANSWER = 0
 
 
+@dataclass(frozen=True)
+class Recipe:
+    """Deviations from the recommended way to move."""
+
+    # --etcd-servers has both sides from the start. Otherwise the nodes restart at the addresses of etcd.
+    lists_both: bool = False
+    # The last member of etcd runs alone for 10 s.
+    stops_slowly: bool = False
+
+
 class ApiServer:
     """kube-apiserver with its watch caches. It compacts every 10 s instead of every 5 minutes."""
 
-    def __init__(self, folder: Path, certificates: Certificates, servers: str) -> None:
-        self._address = free_address()
+    def __init__(self, rig: Rig, certificates: Certificates, servers: str) -> None:
+        self.rig = rig
+        self._address = rig.address()
         self._token = secrets.token_hex(16)
         self._trust = ssl.create_default_context(cafile=certificates.authority)
-        (folder / "tokens").write_text(f"{self._token},admin,admin,system:masters\n")
+        (rig.folder / "tokens").write_text(f"{self._token},admin,admin,system:masters\n")
         options = {
             "etcd-servers": servers,
             "etcd-cafile": certificates.authority,
@@ -53,14 +58,13 @@ class ApiServer:
             "secure-port": self._address.split(":")[1],
             "tls-cert-file": certificates.certificate("server"),
             "tls-private-key-file": certificates.key("server"),
-            "token-auth-file": folder / "tokens",
+            "token-auth-file": rig.folder / "tokens",
             "service-cluster-ip-range": "198.19.0.0/24",
             "service-account-issuer": "https://localhost",
             "service-account-key-file": certificates.certificate("guest"),
             "service-account-signing-key-file": certificates.key("guest"),
         }
-        self.log = folder / "apiserver.log"
-        self.process = start_process(["kube-apiserver", *flags(options)], self.log)
+        self.process = rig.start("apiserver", tools.kube_apiserver(), *flags(options))
 
     def open(self, method: str, path: str, body: object = None, timeout: float = PATIENCE) -> http.client.HTTPResponse:
         connection = http.client.HTTPSConnection(self._address, timeout=timeout, context=self._trust)
@@ -104,9 +108,9 @@ class Creator(Worker):
     def report(self, step: str, count: int = 50) -> None:
         """Waits for further objects, and tells the answers since the last report."""
         goal = len(self.created) + count
-        until(f"objects are created {step}", lambda: len(self.created) >= goal)
+        eventually(f"objects are created {step}", lambda: len(self.created) >= goal)
         with self.paused():
-            say(f"{step}: HTTP statuses of the writes: {dict(self.statuses)}")
+            self._api.rig.say(f"{step}: HTTP statuses of the writes: {dict(self.statuses)}")
             self.statuses.clear()
 
 
@@ -126,44 +130,45 @@ def terminate(side: Side, *members: int) -> None:
     """Stops members at the same time, as systemd does."""
     processes = [side.processes.pop(member) for member in members]
     for process in processes:
-        process.terminate()
+        process.signal(signal.SIGTERM)
     for process in processes:
-        process.wait(PATIENCE)
+        process.wait(code=None)
 
 
-def run(etcd: Etcd, ours: Ours, api: ApiServer, options: argparse.Namespace) -> None:
+def run(etcd: Etcd, ours: Ours, api: ApiServer, recipe: Recipe) -> None:
+    rig = ours.rig
     creator = Creator(api)
     events: list[Any] = []
     watcher = watch(api, events)
-    creator.start()
+    creator.start(rig)
     # The follower then lacks the beginning of the history, as with a real cluster.
-    until("etcd is compacted", lambda: is_compacted(etcd, 2))
+    eventually("etcd is compacted", lambda: is_compacted(etcd, 2))
     listings = api.listings()
     assert listings > 0, f"there is no metric {LISTINGS}"
     creator.report("at etcd alone")
-    if options.recipe == "take-over":
+    if not recipe.lists_both:
         follow(etcd, ours)
     creator.report("while it is followed")
 
     ours.must("switch", code=CONDITION_FAILED)
     fenced = time.monotonic()
-    if options.stop_slowly:
+    if recipe.stops_slowly:
         terminate(etcd, 1, 2)
         time.sleep(10)
     terminate(etcd, *etcd.processes)
-    say(f"etcd has stopped after {time.monotonic() - fenced:.1f} s")
+    rig.say(f"etcd has stopped after {time.monotonic() - fenced:.1f} s")
     ours.must("switch", "--source-stopped")
-    if options.recipe == "take-over":
-        ours.addresses = etcd.addresses
+    if not recipe.lists_both:
+        ours.http = etcd.http
         ours.roots = etcd.roots
-        for member in ours.members:
+        for member in ours.ids:
             terminate(ours, member)
             ours.start()
-            until("all nodes serve", lambda: sum(node["ready"] for node in ours.nodes()) == len(ours.members))
+            eventually("all nodes serve", lambda: sum(node["ready"] for node in ours.nodes()) == len(ours.ids))
     creator.report("in the switch", 1)
     switched = ours.revision()
     creator.report("afterwards")
-    until("the API server compacts", lambda: is_compacted(ours, switched))
+    eventually("the API server compacts", lambda: is_compacted(ours, switched))
     creator.stop()
 
     # A consistent list of a quiet resource needs its watch to have resumed.
@@ -171,10 +176,10 @@ def run(etcd: Etcd, ours: Ours, api: ApiServer, options: argparse.Namespace) -> 
         assert api.open("GET", f"/api/v1/{resource}").status == 200, resource
     stored = [item["metadata"]["name"] for item in json.load(api.open("GET", OBJECTS))["items"]]
     assert set(creator.created) <= set(stored), "an object is lost"
-    until("the watch has all objects", lambda: len(events) >= len(stored) or not watcher.is_alive())
+    eventually("the watch has all objects", lambda: len(events) >= len(stored) or not watcher.is_alive())
     again = api.listings() - listings
-    say(f"{listings} watch caches had listed before the move, and {again} have listed again")
-    say(f"the client's watch {'is still open' if watcher.is_alive() else 'has ended'}, with {len(events)} events")
+    rig.say(f"{listings} watch caches had listed before the move, and {again} have listed again")
+    rig.say(f"the client's watch {'is still open' if watcher.is_alive() else 'has ended'}, with {len(events)} events")
     assert again == 0 and watcher.is_alive()
     assert sorted(event["object"]["metadata"]["name"] for event in events) == sorted(stored)
     assert api.is_ready()
@@ -185,36 +190,20 @@ def follow(etcd: Etcd, ours: Ours) -> None:
     ours.must("start", *etcd.as_source("root"))
 
 
-def main(options: argparse.Namespace) -> None:
-    with scratch_folder() as folder:
-        certificates = Certificates(folder)
-        etcd = Etcd(options.etcd, folder, 3, certificates)
-        # As with kubeadm, quiet watches hear of the revision more often than it is compacted.
-        etcd.options["experimental-watch-progress-notify-interval"] = "2s"
-        with etcd, Ours(options.programs, folder, 3, certificates) as ours:
-            servers = etcd.urls()
-            if options.recipe == "both-listed":
-                follow(etcd, ours)
-                servers += f",{ours.urls()}"
-            api = ApiServer(folder, certificates, servers)
-            try:
-                until("the API server is ready", api.is_ready)
-                say(subprocess.check_output(["kube-apiserver", "--version"], text=True).strip() + " is ready")
-                run(etcd, ours, api, options)
-            finally:
-                api.process.kill()
-                api.process.wait()
+def move(rig: Rig, recipe: Recipe) -> None:
+    certificates = Certificates(rig, "root", "guest")
+    # As with kubeadm, quiet watches hear of the revision more often than it is compacted.
+    etcd = Etcd(rig, 3, options={"experimental-watch-progress-notify-interval": "2s"}, certificates=certificates).up()
+    ours = Ours(rig, certificates=certificates, key_file=rig.keygen()).up()
+    servers = etcd.urls()
+    if recipe.lists_both:
+        follow(etcd, ours)
+        servers += f",{ours.urls()}"
+
+    api = ApiServer(rig, certificates, servers)
+    eventually("the API server is ready", api.is_ready)
+    run(etcd, ours, api, recipe)
 
 
-if __name__ == "__main__":
-    parser = argparse.ArgumentParser(description=__doc__)
-    parser.add_argument("programs", type=Path)
-    parser.add_argument("etcd", type=Path)
-    parser.add_argument(
-        "--recipe",
-        choices=["take-over", "both-listed"],
-        default="take-over",
-        help="the nodes restart at the addresses of etcd, or --etcd-servers has both sides from the start",
-    )
-    parser.add_argument("--stop-slowly", action="store_true", help="the last member of etcd runs alone for 10 s")
-    main(parser.parse_args())
+def test_the_api_server_lists_nothing_again(rig: Rig) -> None:
+    move(rig, Recipe())

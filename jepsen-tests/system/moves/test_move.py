@@ -1,25 +1,24 @@
-"""A move from three members of etcd with TLS and users, under load. Each step loses its command and both leaders.
-
-Usage: move.py FOLDER-OF-PROGRAMS ETCD JEPSEN-TESTS
-"""
+"""A move from three members of etcd with TLS and users, under load. Each step loses its command and both leaders."""
 
 from __future__ import annotations
 
 import random
-import subprocess
-import sys
 import time
+import warnings
 from collections.abc import Callable
-from pathlib import Path
+from functools import partial
 from typing import Any
 
-import rights
-from client import Failure, Refusal, WatchStream
-from connection import Certificates, fill, settled
-from messages import ALL_KEYS, Fields, prefix
-from sides import CONDITION_FAILED, DENIED, Ended, Etcd, Ours, say, scratch_folder
-from traffic import Traffic
-from workers import password
+import pytest
+from etcd.client import Refusal, WatchStream
+from etcd.messages import ALL_KEYS, Fields, prefix
+from rig import Certificates, Ended, Failure, Process, Rig, eventually
+
+from . import rights
+from .connection import fill, settled
+from .sides import CONDITION_FAILED, DENIED, Etcd, Ours
+from .traffic import Traffic
+from .workers import password
 
 # Number of keys in each of the ranges that one revision deletes. This store changes at most 4,096 by itself.
 BULK_COUNT = 5_500
@@ -27,12 +26,22 @@ BULK_COUNT = 5_500
 ATTEMPTS = 8
 # Parts of the refusals that pass by themselves: a member of etcd has failed a request, or the node that was asked lags.
 PASSING = ("127.0.0.1:", "has not caught up", "has no whole copy")
+# Number of moves that are begun, if etcd's members diverge in each.
+MOVES_MAX = 3
+
+
+class EtcdDiverged(Exception):
+    """The members of etcd differ from each other, so the move says nothing about this store.
+
+    etcd 3.5.1 can get there by itself after `kill -9`, and then gives one lock to two holders.
+    """
 
 
 class Move:
     """Steps of the move, in their order."""
 
     def __init__(self, etcd: Etcd, ours: Ours) -> None:
+        self.rig = ours.rig
         self.etcd = etcd
         self.ours = ours
         self.source = [*etcd.as_source("guest"), *etcd.login("root", password("root"))]
@@ -44,6 +53,27 @@ class Move:
         rights.set_up(etcd)
         ours.leader()
         self.traffic = Traffic(etcd, ours)
+
+    def run(self) -> None:
+        for step in (self.copy, self.following, self.compaction, self.switch, self.abort, self.ready):
+            try:
+                step()
+            except AssertionError:
+                self.compare_members_of_etcd()
+                raise
+            # This cannot wait for a failure: a compaction removes the evidence, and etcd is gone in the end.
+            self.compare_members_of_etcd()
+
+        # The keys of etcd are fenced, so its members still agree.
+        self.stop_etcd()
+        self.finish()
+        self.traffic.finish()
+
+    def compare_members_of_etcd(self) -> None:
+        self.etcd.check()
+        self.etcd.start()
+        if difference := self.etcd.disagreement():
+            raise EtcdDiverged(difference)
 
     def copy(self) -> None:
         self.traffic.wait_for_handovers()
@@ -74,7 +104,7 @@ class Move:
         self.etcd.start()
         self.traffic.wait_for_writes()
         self.verify()
-        say("following: a large delete, both leaders killed, all of etcd killed")
+        self.rig.say("following: a large delete, both leaders killed, all of etcd killed")
 
     def compaction(self) -> None:
         self.ours.kill()
@@ -92,7 +122,7 @@ class Move:
         self.ours.leader()
         self.traffic.wait("a watch of the gap is canceled", lambda: self.is_compacted(stopped_at + 1))
         self.traffic.wait_for_handovers()
-        say("compaction: the follower has copied again")
+        self.rig.say("compaction: the follower has copied again")
 
     def switch(self) -> None:
         def abort() -> None:
@@ -107,18 +137,18 @@ class Move:
     def abort(self) -> None:
         leaders = self.leaders()
         revision = self.etcd.revision()
-        assert self.ours.status()["rev"] == revision
+        assert self.ours.follow_status()["rev"] == revision
         with self.etcd.paused():
             command = self.ours.begin("switch", "--abort")
-            self.traffic.wait("the abort is committed", lambda: self.ours.status()["state"] == "following")
-            assert self.ours.status()["source"]["fenced"]
+            self.traffic.wait("the abort is committed", lambda: self.ours.follow_status()["state"] == "following")
+            assert self.ours.follow_status()["source"]["fenced"]
             self.kill_leaders(command, leaders)
         assert not self.retype("switch", "--abort").json()["source"]["fenced"]
         self.traffic.wait_for_writes()
         self.traffic.wait_for_handovers()
         assert not self.etcd.alarms()
         self.verify()
-        say("abort: interrupted and typed again; etcd takes writes, and is followed")
+        self.rig.say("abort: interrupted and typed again; etcd takes writes, and is followed")
 
     def ready(self) -> None:
         self.traffic.wait("a contender keeps the lock", self.traffic.guarded.keep)
@@ -126,9 +156,9 @@ class Move:
         revision = self.etcd.revision()
         self.kill_leaders(self.ours.begin("switch"), self.leaders())
         self.get_ready()
-        assert self.etcd.revision() == self.ours.status()["rev"] == revision
+        assert self.etcd.revision() == self.ours.follow_status()["rev"] == revision
         self.check_refused_writes()
-        say("ready: both leaders killed; the revision stands still")
+        self.rig.say("ready: both leaders killed; the revision stands still")
 
     def stop_etcd(self) -> None:
         # Users are the one thing that a fenced etcd still changes. The follower needs a moment for them.
@@ -140,13 +170,13 @@ class Move:
         self.traffic.wait("the last user arrives", lambda: "last" in self.ours.insist("UserList", {}).users)
         self.last_revision = self.etcd.revision()
 
-        *stopped, last = random.sample(self.etcd.members, len(self.etcd.members))
+        *stopped, last = random.sample(self.etcd.ids, len(self.etcd.ids))
         self.etcd.kill(*stopped)
         self.check_unfinished(last)
         with self.etcd.paused():
             self.check_unfinished(last)
         self.etcd.kill()
-        say("--source-stopped is refused while one member runs without a quorum, and while it is paused")
+        self.rig.say("--source-stopped is refused while one member runs without a quorum, and while it is paused")
 
     def finish(self) -> None:
         leader = self.ours.leader()
@@ -154,7 +184,6 @@ class Move:
         # This only varies the moment: before, during or after the commit.
         time.sleep(random.uniform(0, 0.05))
         command.kill()
-        command.communicate()
         self.ours.kill(leader)
         self.ours.start()
         ended = self.ours.must("switch", "--source-stopped")
@@ -169,7 +198,7 @@ class Move:
         self.ours.kill(self.ours.leader())
         self.ours.start()
         rights.check(self.ours, self.traffic.registrar.users, self.token_of_etcd)
-        say(f"finish: independent after revision {self.last_revision}; users have their passwords and rights")
+        self.rig.say(f"finish: independent after revision {self.last_revision}; users have their passwords and rights")
 
     def interrupt(
         self,
@@ -182,32 +211,33 @@ class Move:
         """Types a command, and kills it and both leaders in the midst of a step. etcd is paused to hold the step."""
 
         def state() -> Any:
-            status = self.ours.status()
+            status = self.ours.follow_status()
             return status["source"] and status["source"] | {"state": status["state"]}
+
+        def has_begun(command: Process) -> bool:
+            return not command.is_running() or bool((seen := state()) and (is_within(seen) or is_past(seen)))
 
         for _ in range(ATTEMPTS):
             leaders = self.leaders()
             command = self.ours.begin(*arguments)
-            while command.poll() is None and not ((seen := state()) and (is_within(seen) or is_past(seen))):
-                pass
+            eventually(f"the step {step} begins", partial(has_begun, command), pause_max=0)
             with self.etcd.paused():
                 seen = state()
                 if seen and is_within(seen):
                     self.kill_leaders(command, leaders)
-                    say(f"{step}: the command and both leaders are killed")
+                    self.rig.say(f"{step}: the command and both leaders are killed")
                     return
             command.kill()
-            say(f"{step}: too late to interrupt it: {command.communicate()}")
+            self.rig.say(f"{step}: too late to interrupt it: {command.output()}")
             go_back()
         raise Failure(f"the step {step} was never seen")
 
     def leaders(self) -> tuple[int, int]:
         return self.etcd.leader(), self.ours.leader()
 
-    def kill_leaders(self, command: subprocess.Popen[str], leaders: tuple[int, int]) -> None:
+    def kill_leaders(self, command: Process, leaders: tuple[int, int]) -> None:
         """Kills a command and the two leaders with -9, and starts the leaders again."""
         command.kill()
-        command.communicate()
         for side, leader in zip((self.etcd, self.ours), leaders):
             side.kill(leader)
             side.start()
@@ -220,7 +250,7 @@ class Move:
             if ended.code == code:
                 return ended
             assert ended.code == DENIED and any(map(ended.says, PASSING)), f"follow {arguments[0]}: {ended}"
-            say(f"follow {arguments[0]} is typed again: {ended.stdout.strip()}")
+            self.rig.say(f"follow {arguments[0]} is typed again: {ended.stdout.strip()}")
         raise Failure(f"follow {arguments[0]} fails again and again")
 
     def verify(self) -> None:
@@ -275,36 +305,29 @@ class Move:
             assert ended.says(f"still answers at {self.etcd.url(running)}."), ended
 
 
-def run(move: Move, checker: Path) -> None:
-    move.copy()
-    move.following()
-    move.compaction()
-    move.switch()
-    move.abort()
-    move.ready()
-    move.stop_etcd()
-    move.finish()
-    move.traffic.finish(checker, move.ours.folder)
+@pytest.mark.timeout(1200)
+def test_move_under_load_and_faults(rig: Rig) -> None:
+    # Without the checker, the scenario should end now and not after the move.
+    rig.jepsen_tests()
+    certificates = Certificates(rig, "root", "guest")
+    key_file = rig.keygen()
 
-
-def main(programs: Path, etcd_program: Path, checker: Path) -> None:
-    with scratch_folder() as folder:
-        certificates = Certificates(folder)
-        etcd = Etcd(etcd_program, folder, 3, certificates)
+    for number in range(1, MOVES_MAX + 1):
         # A killed process needs no sync.
-        etcd.options["unsafe-no-fsync"] = "true"
+        etcd = Etcd(rig, 3, name=f"move{number}-etcd", options={"unsafe-no-fsync": "true"}, certificates=certificates)
         etcd.prepare_for_kills()
-        ours = Ours(programs, folder, 3, certificates)
+        ours = Ours(rig, name=f"move{number}-node", certificates=certificates, key_file=key_file)
         # On a loaded machine, a page of keys can take longer than the default allows, and an election repeats the work.
-        ours.options = {"round-trip": "400ms"}
-        with etcd, ours:
-            try:
-                run(Move(etcd, ours), checker)
-            except (AssertionError, Failure):
-                if len(etcd.processes) > 1 and len(etcd.hashes()) > 1:
-                    say("the members of etcd disagree with each other, which may be the reason for this failure")
-                raise
+        ours.options["round-trip"] = "400ms"
 
-
-if __name__ == "__main__":
-    main(*map(Path, sys.argv[1:]))
+        move = Move(etcd.up(), ours.up())
+        try:
+            move.run()
+            return
+        except EtcdDiverged as difference:
+            warnings.warn(f"move {number} is void, because the members of etcd differ: {difference}", stacklevel=1)
+        finally:
+            move.traffic.stop()
+        etcd.wipe()
+        ours.wipe()
+    raise EtcdDiverged(f"the members of etcd differed in all {MOVES_MAX} moves; choose a later version with ETCD")

@@ -3,15 +3,16 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
-from pathlib import Path
 
-from client import Client, until
-from connection import all_keys
-from history import RegisterClient, judge
-from load import Worker
-from sides import Side, say
-from watchers import Watcher, check_events
-from workers import BRIEF_KEYS, TTL, Abandoner, Batcher, Contender, Guarded, Keeper, Registrar, Session
+from etcd.client import Client
+from etcd.load import Worker
+from rig import eventually
+
+from .connection import all_keys
+from .history import RegisterClient, judge
+from .sides import Side
+from .watchers import Watcher, check_events
+from .workers import BRIEF_KEYS, TTL, Abandoner, Batcher, Contender, Guarded, Keeper, Registrar, Session
 
 LEASED = b"app/leased"
 
@@ -20,6 +21,7 @@ class Traffic:
     """Clients that run from before the copy until after the switch."""
 
     def __init__(self, etcd: Side, ours: Side) -> None:
+        self.rig = ours.rig
         self._sides = [etcd, ours]
         # One for each contender, one with a key, and one without.
         self._leases = [etcd.insist("LeaseGrant", {"TTL": TTL}).ID for _ in range(4)]
@@ -44,7 +46,11 @@ class Traffic:
         # The keeper is checked first: after its failure the leases end, and the lock rightly passes on.
         self._workers = [self._keeper, *self._writers, *self._contenders, self.registrar, *self.watchers]
         for worker in self._workers:
-            worker.start()
+            worker.start(self.rig)
+
+    def stop(self) -> None:
+        for worker in self._workers:
+            worker.stop()
 
     def add_our_addresses(self) -> None:
         """Lets the writers use our side too. Before it follows, it would take their writes as its own."""
@@ -61,7 +67,7 @@ class Traffic:
                     raise worker.failure
             return holds()
 
-        until(what, checked)
+        eventually(what, checked)
 
     def wait_for_writes(self) -> None:
         self._wait_for_progress("each writer is served", self._writers, 2)
@@ -72,7 +78,7 @@ class Traffic:
     def wait_for_watchers(self, revision: int) -> None:
         self.wait(f"all watchers reach {revision}", lambda: all(it.revision >= revision for it in self.watchers))
 
-    def finish(self, checker: Path, folder: Path) -> None:
+    def finish(self) -> None:
         """Stops the clients, after all of them have worked with our side alone, and checks what they have seen."""
         ours = self._sides[1]
         self._wait_for_progress("each lease is renewed", [self._keeper], 20)
@@ -90,16 +96,15 @@ class Traffic:
         after = all_keys(ours.roots)
         assert [key for key in after.kvs if key.key == LEASED] == [key for key in self._before.kvs if key.key == LEASED]
         self.wait_for_watchers(after.header.revision)
-        for worker in self._workers:
-            worker.stop()
+        self.stop()
 
         check_events(self._before.kvs, self.watchers, after)
         assert all(len(watcher.clusters) == 2 for watcher in self.watchers[::2]), "a watcher has seen only one side"
         events = self.watchers[0].events
-        say(f"{len(self.watchers)} watchers have the same {len(events)} events, which lead to the present keys")
-        verdict = judge(checker, self._registers, events, folder / "history.jsonl")
-        say(f"linearizable: {verdict['operations']} operations, {verdict['unknown']} of them with unknown outcomes")
-        say(f"the lock has changed hands {sum(it.progress for it in self._contenders)} times, with rising tokens")
+        self.rig.say(f"{len(self.watchers)} watchers have the same {len(events)} events, which lead to the present keys")
+        verdict = judge(self.rig, self._registers, events)
+        self.rig.say(f"linearizable: {verdict['operations']} operations, {verdict['unknown']} of them with unknown outcomes")
+        self.rig.say(f"the lock has changed hands {sum(it.progress for it in self._contenders)} times, with rising tokens")
 
     def _wait_for_progress(self, what: str, workers: Sequence[Worker], steps: int) -> None:
         goals = [worker.progress + steps for worker in workers]

@@ -6,9 +6,10 @@ import math
 import time
 from collections.abc import Iterable, Sequence
 
-from client import Client, Failure, Refusal, WatchStream
-from load import Worker
-from messages import ALL_KEYS, Message
+from etcd.client import Client, Refusal, WatchStream
+from etcd.load import Worker
+from etcd.messages import ALL_KEYS, Message
+from rig import Failure
 
 
 class Watcher(Worker):

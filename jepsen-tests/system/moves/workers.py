@@ -8,11 +8,13 @@ import threading
 import time
 from collections.abc import Sequence
 
-from client import Failure, Refusal
-from connection import Connection, is_passing, needs_login
-from load import Worker
-from messages import Fields, Message, prefix
-from sides import Side
+from etcd.client import Refusal
+from etcd.load import Worker
+from etcd.messages import Fields, Message, prefix
+from rig import Failure
+
+from .connection import Connection, is_passing, needs_login
+from .sides import Side
 
 # Beginning of the keys that the user `app` may read and write.
 APP = "app/"

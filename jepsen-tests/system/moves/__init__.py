@@ -1,0 +1,1 @@
+"""Moves from etcd (docs/FROM-ETCD.md)."""
