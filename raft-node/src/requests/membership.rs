@@ -43,7 +43,10 @@ pub(crate) async fn change(
     let before = address_before(life, &change);
     let mut attempts = Attempts::new(deadline, ROUTE_BACKOFF);
     let (mut unfinished, mut is_repeated) = (None, false);
+    // Leader that has asked a successor to take over, without a result so far.
+    let mut transferring = None;
     loop {
+        let asked = life.running().and_then(|running| running.roles.borrow_watched().current_leader);
         let answer = match proposals.route().map_err(ChangeError::Refused)? {
             Route::Here => change_here(life, change.clone(), deadline).await,
             Route::There(running, leader) => {
@@ -55,8 +58,13 @@ pub(crate) async fn change(
         let error = match answer {
             Err(error @ ChangeError::Unfinished { .. }) => {
                 unfinished = Some(error.clone());
+                if matches!(change, MemberChange::Lead { .. }) {
+                    transferring = asked;
+                }
                 error
             }
+            // The successor is silent while it syncs its vote. It may still take over, unless another node has.
+            Err(error @ ChangeError::Unreachable { .. }) if asked.is_some() && asked == transferring => error,
             Err(
                 error @ ChangeError::Refused(
                     NodeRefusal::NotLeader { .. } | NodeRefusal::LeaseExpired | NodeRefusal::NotMember,
