@@ -1,6 +1,7 @@
 //! Requests of operators.
 
-use kv_client::api::{MemberChange, Role};
+use kv_client::api::{ChangeError, MemberChange, Role};
+use kv_port::MemberError;
 
 use super::call::{recent, short_id};
 use super::cluster::ETCD_VERSION;
@@ -79,6 +80,10 @@ pub(crate) async fn move_leader(gateway: &Gateway, request: MoveLeaderRequest) -
     let change = MemberChange::Lead { id: target.node };
     match gateway.change_members(change).await {
         Ok(_) => done(gateway).await,
+        // The usual advice to start the node with `--join` is wrong for a member.
+        Err(MemberError::Change(error @ ChangeError::Unreachable { .. })) => {
+            Err(Fault::new(Code::FailedPrecondition, format!("etcdserver: {error}")))
+        }
         Err(error) => Err(member::of_change(error)),
     }
 }
