@@ -169,6 +169,14 @@ impl Cluster {
         self.disks[&node].fail_syncs(1);
     }
 
+    /// Sets the duration of the syncs that begin from now on, on all disks.
+    #[cfg(feature = "http")]
+    pub(crate) fn set_sync_times(&self, options: SimDiskOptions) {
+        for disk in self.disks.values() {
+            disk.set_options(options);
+        }
+    }
+
     /// Sets the free space on a node's disk.
     pub(crate) fn set_free(&self, node: u64, bytes: u64) {
         self.disks[&node].set_free(bytes);

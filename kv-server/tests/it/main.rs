@@ -48,3 +48,5 @@ mod txn;
 mod user_keys;
 mod users;
 mod watches;
+#[cfg(feature = "http")]
+mod wire;

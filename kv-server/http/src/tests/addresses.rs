@@ -7,7 +7,8 @@ use tokio::net::TcpStream;
 
 use super::clients::{AUTHORITY, KEY, SIGNED, UNKNOWN, connector};
 use super::grpc_client::GrpcClient;
-use super::{Client, Port};
+use super::http_client::Client;
+use super::{Port, runtime};
 use crate::clients::ClientAuthorities;
 use crate::config::{Access, Address};
 use crate::limits::Limits;
@@ -27,13 +28,13 @@ fn open(limits: Limits, token: Option<&str>) -> (Port, [SocketAddr; 3]) {
 }
 
 async fn plain(address: SocketAddr) -> Client {
-    Client::over(TcpStream::connect(address).await.unwrap(), address).await
+    Client::over(&runtime(), TcpStream::connect(address).await.unwrap(), address).await
 }
 
 async fn with_tls(address: SocketAddr, certificate: Option<&str>) -> Client {
     let stream = TcpStream::connect(address).await.unwrap();
     let stream = connector(certificate).connect("localhost".try_into().unwrap(), stream).await.unwrap();
-    Client::over(stream, address).await
+    Client::over(&runtime(), stream, address).await
 }
 
 #[tokio::test]
@@ -65,7 +66,7 @@ async fn the_address_for_monitoring_needs_no_credentials_and_has_no_keys() {
         assert_eq!(answer.status, 404, "{method} {path}");
         assert!(answer.text().starts_with("this port serves only"), "{method} {path}");
     }
-    let grpc = GrpcClient::over(TcpStream::connect(monitoring).await.unwrap(), monitoring).await;
+    let grpc = GrpcClient::over(&runtime(), TcpStream::connect(monitoring).await.unwrap(), monitoring).await;
     let answer = grpc.with("token", "secret").send("etcdserverpb.KV/Range", bytes::Bytes::new().into()).await;
     assert_eq!(answer.status(), 404);
 }

@@ -8,13 +8,13 @@ use futures_util::{StreamExt, stream};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 
+use super::Port;
 use super::grpc_client::{GrpcClient, Received, frame};
-use super::{Port, body_of};
+use super::http_client::{Body, body_of};
 use crate::etcd::message::{
     AuthenticateRequest, PutRequest, PutResponse, WatchCreateRequest, WatchRequest, WatchResponse,
 };
 use crate::limits::{Limits, OPEN_BODY_SIZE_MAX};
-use crate::reply::Body;
 
 /// Budget of which one client gets 2,496 KiB for large bodies, 1,248 for requests, 832 for the backlog, and
 /// 416 as a guest.
@@ -162,7 +162,8 @@ async fn unfinished_messages_give_way_and_silent_streams_stay() {
 #[tokio::test]
 async fn messages_that_back_up_are_charged() {
     let port = small_port();
-    let client = GrpcClient::with_window(&port, 1_000).await;
+    let client =
+        GrpcClient::with_window(&port.runtime, port.connect().await, port.address(), Some(1_000)).await;
     // Each of these requests is refused with a longer answer.
     let create_request = Some(WatchCreateRequest { start_revision: -1, ..WatchCreateRequest::default() });
     let refused =

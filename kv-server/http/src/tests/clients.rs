@@ -15,8 +15,9 @@ use tokio_rustls::rustls::pki_types::PrivateKeyDer;
 use tokio_rustls::rustls::pki_types::pem::PemObject;
 use tokio_rustls::rustls::{ClientConfig, HandshakeKind, RootCertStore};
 
+use super::Port;
 use super::grpc_client::GrpcClient;
-use super::{Client, Port};
+use super::http_client::Client;
 use crate::Users;
 use crate::certificates::{certificates, provider};
 use crate::clients::{ClientAuthorities, ClientCertificate};
@@ -85,10 +86,10 @@ async fn a_certificate_or_the_token_lets_clients_in() {
     ] {
         let (connector, address) = (connector(certificate), port.serving.address());
         let headers: Vec<_> = token.map(|token| ("authorization", token)).into_iter().collect();
-        let mut client = Client::over(connect(port, &connector).await, address).await;
+        let mut client = Client::over(&port.runtime, connect(port, &connector).await, address).await;
         let plain = client.send("GET", "/kv/k", &headers, "").await;
         let json = client.send("POST", "/v3/kv/range", &headers, r#"{"key":"aw=="}"#).await;
-        let mut grpc = GrpcClient::over(connect(port, &connector).await, address).await;
+        let mut grpc = GrpcClient::over(&port.runtime, connect(port, &connector).await, address).await;
         if let Some(token) = token {
             grpc = grpc.with("token", token);
         }
@@ -113,11 +114,11 @@ async fn health_needs_no_certificate() {
     for token in [None, Some("secret")] {
         let port = open(token).0;
         let (connector, address) = (connector(None), port.serving.address());
-        let mut client = Client::over(connect(&port, &connector).await, address).await;
+        let mut client = Client::over(&port.runtime, connect(&port, &connector).await, address).await;
         for path in ["/livez", "/readyz", "/health", "/version"] {
             assert_eq!(client.send("GET", path, &[], "").await.status, 200, "{path}");
         }
-        let grpc = GrpcClient::over(connect(&port, &connector).await, address).await;
+        let grpc = GrpcClient::over(&port.runtime, connect(&port, &connector).await, address).await;
         let request = HealthCheckRequest::default();
         grpc.call::<HealthCheckResponse>("grpc.health.v1.Health/Check", &request).await.unwrap();
         // These come before a token, and nothing comes before a certificate.
@@ -184,7 +185,7 @@ async fn the_common_name_of_a_certificate_is_the_user() {
         (None, None, 403),
     ] {
         let stream = connect(&port, &connector(certificate)).await;
-        let mut client = Client::over(stream, port.serving.address()).await;
+        let mut client = Client::over(&port.runtime, stream, port.serving.address()).await;
         let headers: Vec<_> = token.map(|token| ("authorization", token)).into_iter().collect();
         assert_eq!(client.send("GET", "/kv/k", &headers, "").await.status, status);
     }
@@ -202,7 +203,7 @@ async fn a_certificate_can_let_a_client_in_without_naming_its_user() {
     });
     for (certificate, status) in [(Some(SIGNED), 401), (None, 403)] {
         let stream = connect(&port, &connector(certificate)).await;
-        let mut client = Client::over(stream, port.serving.address()).await;
+        let mut client = Client::over(&port.runtime, stream, port.serving.address()).await;
         assert_eq!(client.send("GET", "/kv/k", &[], "").await.status, status);
     }
     assert_eq!(*readers.0.lock().unwrap(), []);
@@ -228,7 +229,7 @@ async fn replaced_authorities_count_for_resumed_sessions() {
     for (kind, status) in [(HandshakeKind::Full, 404), (HandshakeKind::Resumed, 403)] {
         let stream = connect(&port, &connector).await;
         assert_eq!(stream.get_ref().1.handshake_kind(), Some(kind));
-        let mut client = Client::over(stream, address).await;
+        let mut client = Client::over(&port.runtime, stream, address).await;
         assert_eq!(client.send("GET", "/kv/k", &[], "").await.status, status);
         authorities.replace(UNKNOWN.as_bytes()).unwrap();
     }

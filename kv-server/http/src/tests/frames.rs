@@ -1,10 +1,13 @@
-//! Frames of HTTP/2 in an order that no client library can be told to produce.
+//! Frames of HTTP/2 in an order that no client library can be told to produce, and compressed frames of gRPC.
 
-use bytes::{BufMut, BytesMut};
+use bytes::{BufMut, Bytes, BytesMut};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 
 use super::Port;
+use super::grpc_client::{GrpcClient, Received};
+use crate::etcd::message::{LeaseRequest, LeaseResponse, PutRequest, PutResponse};
+use crate::gzip::tests::pack;
 use crate::http2::{DATA, END_HEADERS, HEADERS, PREFACE};
 use crate::limits::{BODY_SIZE_MAX, Limits};
 
@@ -134,4 +137,37 @@ async fn a_body_that_is_too_large_is_refused_although_it_never_arrives() {
     let early = frames_until_version(&mut connection, 3).await;
     assert!(!early.contains(&(HEADERS, 1)), "the answer has not waited for the body");
     while next_frame(&mut connection).await != (HEADERS, 1) {}
+}
+
+#[tokio::test]
+async fn messages_may_be_compressed_with_gzip() {
+    let port = Port::open();
+    let client = GrpcClient::new(&port).await;
+    let send = async |method: &str, body: Vec<u8>| {
+        Received::new(client.send(&format!("etcdserverpb.{method}"), Bytes::from(body).into()).await)
+    };
+    let packed_put = |size: usize| {
+        let request = PutRequest { key: "a".into(), value: vec![b'.'; size].into(), ..PutRequest::default() };
+        pack(&prost::Message::encode_to_vec(&request))
+    };
+    for size in [1, 100_000] {
+        assert!(send("KV/Put", packed_put(size)).await.next::<PutResponse>().await.is_some());
+        assert_eq!(port.store.value("a").unwrap().len(), size);
+    }
+    let too_large = Err((3, "etcdserver: request is too large".to_owned()));
+    let mut frame = packed_put(1);
+    *frame.last_mut().unwrap() = 0x7f;
+    assert_eq!(send("KV/Put", frame.clone()).await.end().await, too_large);
+    assert_eq!(send("Lease/LeaseKeepAlive", frame).await.end().await, too_large);
+    let mut frame = packed_put(1);
+    let checksum = frame.len() - 8;
+    frame[checksum] ^= 1;
+    let damaged = Err((3, "the compressed message is not valid gzip".to_owned()));
+    assert_eq!(send("KV/Put", frame).await.end().await, damaged);
+
+    let renewals = [7, 8].map(|id| pack(&prost::Message::encode_to_vec(&LeaseRequest { id, keys: false })));
+    let mut answers = send("Lease/LeaseKeepAlive", renewals.concat()).await;
+    for id in [7, 8] {
+        assert_eq!(answers.next::<LeaseResponse>().await.unwrap().id, id);
+    }
 }

@@ -1,27 +1,28 @@
-//! A small client of gRPC.
+//! A small client of gRPC. The wire tests of `kv-server` include this file too, with their own `Port`.
 
 use std::io;
 use std::net::SocketAddr;
+use std::time::Duration;
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use futures_util::stream;
 use hyper::body::Incoming;
 use hyper::client::conn::http2::{Builder, SendRequest};
 use hyper::{HeaderMap, Request, Response};
-use hyper_util::rt::{TokioExecutor, TokioIo};
+use hyper_util::rt::TokioIo;
 use percent_encoding::percent_decode_str;
-use rpc_core::driver::system;
+use rpc_core::runtime::Runtime;
 use tokio::io::{AsyncRead, AsyncWrite};
-use tokio::net::TcpStream;
 use tokio::sync::mpsc;
 
-use super::{Port, body_of, next_frame};
-use crate::reply::Body;
+use super::http_client::{Body, body_of, next_frame};
+use super::{Port, Tasks};
 
 /// Connection of a client.
 #[derive(Clone)]
 pub(super) struct GrpcClient {
-    authority: String,
+    /// Name by which the client calls the port.
+    pub(super) authority: String,
     requests: SendRequest<Body>,
     metadata: Vec<(&'static str, &'static str)>,
 }
@@ -31,35 +32,29 @@ pub(super) type Failure = (u32, String);
 
 impl GrpcClient {
     pub(super) async fn new(port: &Port) -> Self {
-        let address = port.serving.address();
-        let stream = TcpStream::connect(address).await.unwrap();
-        // Otherwise, the first message of each stream waits 40 ms behind its headers.
-        stream.set_nodelay(true).unwrap();
-        Self::over(stream, address).await
+        Self::over(&port.runtime, port.connect().await, port.address()).await
     }
 
     pub(super) async fn over(
+        runtime: &Runtime,
         stream: impl AsyncRead + AsyncWrite + Unpin + Send + 'static,
         address: SocketAddr,
     ) -> Self {
-        Self::built(&Builder::new(TokioExecutor::new()), stream, address).await
+        Self::with_window(runtime, stream, address, None).await
     }
 
-    /// Connects a client that has room for `window` bytes of each answer until it reads them.
-    pub(super) async fn with_window(port: &Port, window: u32) -> Self {
-        let address = port.serving.address();
-        let mut builder = Builder::new(TokioExecutor::new());
+    /// Connects a client that has room for `window` bytes of each answer until it reads them. `None` is hyper's default.
+    pub(super) async fn with_window(
+        runtime: &Runtime,
+        stream: impl AsyncRead + AsyncWrite + Unpin + Send + 'static,
+        address: SocketAddr,
+        window: Option<u32>,
+    ) -> Self {
+        let mut builder = Builder::new(Tasks::new(runtime.clone()));
         builder.initial_stream_window_size(window);
-        Self::built(&builder, TcpStream::connect(address).await.unwrap(), address).await
-    }
-
-    async fn built(
-        builder: &Builder<TokioExecutor>,
-        stream: impl AsyncRead + AsyncWrite + Unpin + Send + 'static,
-        address: SocketAddr,
-    ) -> Self {
+        // h2 measures this time by the clock of the machine, which must not affect a simulation.
+        builder.reset_stream_duration(Duration::MAX);
         let (requests, connection) = builder.handshake(TokioIo::new(stream)).await.unwrap();
-        let runtime = system::runtime(tokio::runtime::Handle::current());
         runtime.spawn("client", async move { drop(connection.await) });
         Self { authority: address.to_string(), requests, metadata: Vec::new() }
     }
@@ -69,11 +64,6 @@ impl GrpcClient {
         let mut client = self.clone();
         client.metadata.push((name, value));
         client
-    }
-
-    /// Calls the port by another name.
-    pub(super) fn at(&self, authority: &str) -> Self {
-        Self { authority: authority.to_owned(), ..self.clone() }
     }
 
     /// Sends a body, and returns once the headers of the answer have arrived.

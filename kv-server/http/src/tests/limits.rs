@@ -5,8 +5,8 @@ use std::net::Ipv4Addr;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use hyper::Request;
 use hyper::client::conn::http2;
-use hyper::{Request, StatusCode};
 use hyper_util::rt::{TokioExecutor, TokioIo};
 use rpc_core::driver::system;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -16,34 +16,14 @@ use tokio_rustls::rustls::pki_types::CertificateDer;
 use tokio_rustls::rustls::pki_types::pem::PemObject;
 use tokio_rustls::rustls::{ClientConfig, RootCertStore};
 
-use super::{Lines, Port};
+use super::Port;
+use super::http_client::{Body, Lines};
 use crate::certificates::provider;
 use crate::clients::ClientAuthorities;
 use crate::config::Config;
-use crate::limits::{BODY_SIZE_MAX, HEAD_SIZE_MAX, Limits};
-use crate::reply::Body;
+use crate::limits::{HEAD_SIZE_MAX, Limits};
 use crate::server::open;
 use crate::tls::Tls;
-
-#[tokio::test]
-async fn bodies_that_are_too_large_are_refused() {
-    let port = Port::open();
-    let large = "x".repeat(BODY_SIZE_MAX + 1);
-    let answer = port.plain("PUT", "/kv/a", &large).await;
-    assert_eq!(
-        (answer.status, answer.json()["message"].as_str()),
-        (StatusCode::PAYLOAD_TOO_LARGE, Some("the body is larger than 4194304 bytes"),)
-    );
-    for (path, size, status) in [
-        ("/kv/a", 2 * 1024 * 1024, 200),
-        ("/kv/a", 2 * 1024 * 1024 + 1, 413),
-        // In a transaction, the key counts as well.
-        ("/kv/a?ttl=1h", 2 * 1024 * 1024 - 1, 200),
-        ("/kv/a?ttl=1h", 2 * 1024 * 1024, 413),
-    ] {
-        assert_eq!(port.plain("PUT", path, &"x".repeat(size)).await.status, status, "{path}: {size} bytes");
-    }
-}
 
 #[tokio::test]
 async fn headers_that_are_too_large_or_too_many_are_refused() {

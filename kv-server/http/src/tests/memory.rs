@@ -23,7 +23,7 @@ use crate::config::Config;
 use crate::deprecated::adapter::Adapter;
 use crate::deprecated::store::Store;
 
-pub(super) const CLUSTER: u128 = 0x77 << 64 | 0x0c;
+const CLUSTER: u128 = 0x77 << 64 | 0x0c;
 /// Token of the writes whose timeout is shorter than [`State::stall`].
 pub(super) const STALLED: Token = Token { cluster: CLUSTER, session: 2, sequence: 3, expires_ms: 4 };
 
@@ -42,8 +42,6 @@ struct Shared {
 pub(super) struct State {
     pub(super) keyspace: Keyspace,
     revision: u64,
-    /// Outcome of the next transaction, which then has no effect.
-    pub(super) outcome: Option<CommitOutcome>,
     /// Timeout that a write needs to get its outcome. No time passes.
     pub(super) stall: Duration,
     /// Maximum number of keys in a page.
@@ -52,12 +50,6 @@ pub(super) struct State {
     pub(super) phase: &'static str,
     /// URLs of the HTTP ports of other nodes by their addresses. A node that is missing does not answer.
     pub(super) urls: BTreeMap<String, Option<String>>,
-    /// Number of requests for changes.
-    pub(super) asked: usize,
-    /// Number of leases that belong to their key.
-    pub(super) bound: usize,
-    /// User who made all changes, if there are users.
-    pub(super) writer: Option<String>,
     /// The node does not answer questions about its health.
     pub(super) silent: bool,
     /// The node does not answer questions about its status yet.
@@ -72,15 +64,11 @@ impl Memory {
         let state = State {
             keyspace: Keyspace::default(),
             revision: 0,
-            outcome: None,
             stall: Duration::ZERO,
             page: 1_000,
             ready: true,
             phase: "a phase",
             urls: BTreeMap::new(),
-            asked: 0,
-            bound: 0,
-            writer: None,
             silent: false,
             busy: false,
             leader: 1,
@@ -115,7 +103,7 @@ impl Memory {
     }
 
     /// Waits until the state is as expected.
-    pub(super) async fn until(&self, is_expected: impl Fn(&State) -> bool) {
+    async fn until(&self, is_expected: impl Fn(&State) -> bool) {
         loop {
             let changed = self.shared.changed.notified();
             if is_expected(&self.state()) {
@@ -141,9 +129,6 @@ impl State {
     }
 
     fn commit(&mut self, transaction: &Transaction, terms: &Terms) -> CommitOutcome {
-        if let Some(outcome) = self.outcome.take() {
-            return outcome;
-        }
         let reply = self.keyspace.commit(Instant::default(), self.revision, self.page, transaction, terms);
         if let CommitReply::Committed(performed) = &reply {
             self.revision = performed.revision;
@@ -173,7 +158,6 @@ impl Store for Memory {
     }
 
     async fn commit_bound(&self, transaction: Transaction) -> CommitOutcome {
-        self.state().bound += 1;
         self.commit(transaction).await
     }
 
@@ -206,7 +190,6 @@ impl Store for Memory {
     }
 
     async fn changes(&self, request: ChangesRequest) -> Result<ChangesReply, Refusal> {
-        self.state().asked += 1;
         loop {
             let changed = self.shared.changed.notified();
             {
@@ -223,7 +206,7 @@ impl Store for Memory {
     async fn history(&self, request: VersionsRequest) -> Result<HistoryReply, Refusal> {
         let state = self.state();
         let versions = state.keyspace.versions(state.at(), state.page, &request);
-        let writers = vec![state.writer.clone(); versions.versions.len()];
+        let writers = vec![None; versions.versions.len()];
         Ok(HistoryReply { versions, writers })
     }
 

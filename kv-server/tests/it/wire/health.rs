@@ -1,0 +1,64 @@
+//! Probes of health.
+
+use super::{Port, on_leader_of_three, on_port};
+
+/// Returns the status and the body of a probe.
+async fn probe(port: &Port, path: &str) -> (u16, String) {
+    let answer = port.plain("GET", path, "").await;
+    (answer.status.as_u16(), answer.text().to_owned())
+}
+
+#[test]
+fn checks_have_the_names_and_parameters_of_etcd() {
+    on_port(async |port: Port| {
+        let all = "[+]data_corruption ok\n[+]serializable_read ok\n\
+            [+]linearizable_read ok\n[+]non_learner ok\nok\n";
+        for (path, body) in [
+            ("/readyz?verbose", all),
+            ("/readyz?exclude=unknown&exclude=", "ok\n"),
+            ("/readyz/non_learner", "ok\n"),
+            ("/livez?verbose=false", "[+]serializable_read ok\nok\n"),
+            ("/livez?verbose&exclude=serializable%5Fread", "ok\n"),
+            ("/livez/serializable_read?verbose&exclude=serializable_read", "[+]serializable_read ok\nok\n"),
+        ] {
+            assert_eq!(probe(&port, path).await, (200, body.to_owned()), "{path}");
+        }
+        for path in ["/livez/", "/livez/linearizable_read", "/readyz/unknown", "/readyzz", "/health/x"] {
+            assert_eq!(probe(&port, path).await.0, 404, "{path}");
+        }
+    });
+}
+
+#[test]
+fn a_node_without_a_leader_passes_the_checks_of_itself() {
+    on_leader_of_three(async |port: Port| {
+        port.lose_leader().await;
+        for (path, status) in [
+            ("/health?exclude=NOSPACE&serializable=true", 200),
+            ("/health?serializable=false", 503),
+            ("/readyz?exclude=data_corruption&exclude=linearizable_read", 200),
+            ("/readyz/serializable_read", 200),
+            ("/readyz/linearizable_read", 503),
+        ] {
+            assert_eq!(probe(&port, path).await.0, status, "{path}");
+        }
+        assert_eq!(probe(&port, "/health").await.1, r#"{"health":"false","reason":"RAFT NO LEADER"}"#);
+        let (_, report) = probe(&port, "/readyz").await;
+        assert!(report.contains("[+]serializable_read ok\n[-]linearizable_read failed: "), "{report}");
+    });
+}
+
+#[test]
+fn health_is_told_to_load_balancers() {
+    on_leader_of_three(async |port: Port| {
+        for (path, expected) in
+            [("/livez", "ok\n"), ("/readyz", "ok\n"), ("/health", r#"{"health":"true","reason":""}"#)]
+        {
+            assert_eq!(port.plain("GET", path, "").await.text(), expected);
+        }
+        port.lose_leader().await;
+        for (path, status) in [("/livez", 200), ("/readyz", 503), ("/health", 503)] {
+            assert_eq!(port.plain("GET", path, "").await.status, status, "{path}");
+        }
+    });
+}

@@ -1,0 +1,248 @@
+//! Plain requests.
+
+use serde_json::json;
+
+use super::http_client::Lines;
+use super::{Port, half_page, on_leader_of_three, on_port};
+use crate::cluster::ALL;
+
+#[test]
+fn values_are_raw_bytes_with_a_revision() {
+    on_port(async |port: Port| {
+        let written = port.plain("PUT", "/kv/a%2Fb/c", "<b>1</b>").await;
+        assert_eq!((written.status.as_u16(), written.header("kv-outcome")), (200, "committed"));
+        assert_eq!(
+            written.json(),
+            json!({"outcome": "committed", "rev": 11, "reason": null, "token": null, "existed": false})
+        );
+        let read = port.plain("GET", "/kv/a/b/c", "").await;
+        assert_eq!(
+            (read.text(), read.header("etag"), read.header("kv-version")),
+            ("<b>1</b>", "\"11\"", "1")
+        );
+        assert_eq!(read.header("content-type"), "application/octet-stream");
+        assert_eq!(read.header("x-content-type-options"), "nosniff");
+        assert!(httpdate::parse_http_date(read.header("date")).is_ok(), "{}", read.header("date"));
+        let known = port.client().await.send("GET", "/kv/a/b/c", &[("if-none-match", "\"11\"")], "").await;
+        assert_eq!((known.status.as_u16(), known.text()), (304, ""));
+        for (headers, status) in [
+            ([("if-none-match", "\"7\", W/\"11\"")], 304),
+            ([("if-none-match", "*")], 304),
+            ([("if-none-match", "\"other\", \"2\"")], 200),
+            ([("if-match", "\"2\", \"11\"")], 200),
+            ([("if-match", "*")], 200),
+            ([("if-match", "W/\"11\"")], 412),
+            ([("if-match", "\"2\"")], 412),
+        ] {
+            let answer = port.client().await.send("GET", "/kv/a/b/c", &headers, "").await;
+            assert_eq!((answer.status.as_u16(), answer.header("etag")), (status, "\"11\""), "{headers:?}");
+        }
+        let removed = port.plain("DELETE", "/kv/a/b/c", "").await;
+        assert_eq!((removed.status.as_u16(), &removed.json()["existed"]), (200, &json!(true)));
+        assert_eq!(port.plain("GET", "/kv/a/b/c", "").await.status, 404);
+        assert_eq!(port.plain("GET", "/kv/a/b/c?rev=11", "").await.text(), "<b>1</b>");
+    });
+}
+
+#[test]
+fn conditions_protect_from_lost_updates() {
+    on_port(async |port: Port| {
+        let mut client = port.client().await;
+        for (headers, status) in [
+            ([("if-match", "*")], 412),
+            ([("if-none-match", "*")], 200),
+            ([("if-none-match", "*")], 412),
+            ([("if-match", "\"11\"")], 200),
+            ([("if-match", "\"11\"")], 412),
+        ] {
+            let answer = client.send("PUT", "/kv/a", &headers, "x").await;
+            assert_eq!(answer.status.as_u16(), status, "{headers:?}: {}", answer.text());
+            let outcome = if status == 200 { "committed" } else { "not_committed" };
+            assert_eq!(answer.header("kv-outcome"), outcome);
+        }
+    });
+}
+
+#[test]
+fn a_key_with_a_time_to_live_has_a_lease() {
+    on_port(async |port: Port| {
+        let written = port.plain("PUT", "/kv/a?ttl=30s", "x").await;
+        let lease = format!("{:x}", port.items("a").await[0].lease.unwrap());
+        assert_eq!(written.json()["lease"], lease, "as kv-client prints it");
+        assert_eq!(port.plain("GET", "/leases", "").await.json()["leases"][0]["ttl_ms"], 30_000);
+        assert_eq!(port.plain("GET", "/kv/a", "").await.header("kv-lease"), lease);
+        assert_eq!(port.plain("GET", "/kv/", "").await.json()["lease"], lease);
+
+        port.plain("DELETE", "/kv/a", "").await;
+        let left = port.plain("GET", "/leases", "").await.json();
+        assert_eq!(left["leases"], json!([]), "the lease goes with the key");
+    });
+}
+
+#[test]
+fn keys_are_listed_line_by_line() {
+    on_port(async |port: Port| {
+        for key in ["a/1", "a/2", "a/3", "b"] {
+            port.put(key, &half_page("v")).await;
+        }
+        let list = port.plain("GET", "/kv/?prefix=a/", "").await;
+        let keys: Vec<_> =
+            list.text().lines().map(|line| line.split('"').nth(3).unwrap().to_owned()).collect();
+        assert_eq!(keys, ["a/1", "a/2", "a/3"]);
+        assert_eq!(
+            (list.header("kv-revision"), port.plain("GET", "/kv/", "").await.text().lines().count()),
+            ("14", 4)
+        );
+    });
+}
+
+#[test]
+fn changes_are_server_sent_events() {
+    on_port(async |port: Port| {
+        port.put("a", "11").await;
+        // The history of a held cluster begins with its switch from level 0.
+        let start = if port.level >= 7 { "0" } else { "10" };
+        let response = port
+            .client()
+            .await
+            .begin("GET", "/watch/a", &[("last-event-id", start)], bytes::Bytes::new().into())
+            .await;
+        let headers = response.headers();
+        assert_eq!(headers["content-type"], "text/event-stream");
+        assert_eq!(headers["x-accel-buffering"], "no");
+        assert_eq!(headers["cache-control"], "no-store, no-transform");
+        let mut events = Lines::new(response.into_body());
+        let cluster = port.cluster.status(1).await.unwrap().cluster.unwrap();
+        let id = |rev: u64, cluster: u128| format!("{rev}-{cluster:032x}");
+        let event = |rev: u64| {
+            let id = id(rev, cluster);
+            format!(
+                "id: {id}\ndata: {{\"event\":\"put\",\"key\":\"a\",\"value\":\"{rev}\",\"rev\":{rev}}}\n\n"
+            )
+        };
+        assert_eq!(events.part().await.unwrap(), event(11));
+        port.put("b", "1").await;
+        port.put("a", "13").await;
+        assert_eq!(events.part().await.unwrap(), event(13));
+
+        // A client continues after the last event, which an earlier version called by its revision alone.
+        for last in [id(11, cluster), "11".to_owned()] {
+            let headers = [("last-event-id", last.as_str())];
+            let response =
+                port.client().await.begin("GET", "/watch/a", &headers, bytes::Bytes::new().into()).await;
+            assert_eq!(Lines::new(response.into_body()).part().await.unwrap(), event(13), "{last}");
+        }
+        port.forget(11, 0).await;
+        for (after, status, reason) in [
+            ("11".to_owned(), 410, "compacted"),
+            ("14".to_owned(), 410, "foreign_cluster"),
+            (id(13, cluster + 1), 410, "foreign_cluster"),
+            ("13-".to_owned(), 400, "bad_request"),
+        ] {
+            let answer = port.plain("GET", &format!("/watch/a?after={after}"), "").await;
+            assert_eq!(
+                (answer.status.as_u16(), &answer.json()["error"]),
+                (status, &json!(reason)),
+                "{after}"
+            );
+        }
+    });
+}
+
+#[test]
+fn an_unknown_write_is_settled_by_its_token() {
+    on_leader_of_three(async |port: Port| {
+        port.cluster.isolate(1);
+        let unknown = port.plain("PUT", "/kv/a", "x").await;
+        assert_eq!((unknown.status.as_u16(), unknown.header("kv-outcome")), (504, "unknown"));
+        let token = unknown.header("kv-token");
+
+        port.cluster.world.heal_links();
+        port.cluster.leader(&ALL).await;
+        let settled = port.plain("POST", &format!("/resolve/{token}"), "").await;
+        assert_eq!((settled.status.as_u16(), &settled.json()["reason"]), (409, &json!("rolled_back")));
+        assert_eq!(port.value("a").await, None);
+        assert_eq!(port.plain("POST", "/resolve/kv1-x", "").await.status, 400);
+    });
+}
+
+#[test]
+fn bad_requests_get_one_sentence_and_have_no_effect() {
+    on_port(async |port: Port| {
+        let long = format!("/kv/{}", "a".repeat(5_000));
+        for (method, path, status, part) in [
+            ("PUT", "/kv/", 400, "the key is empty"),
+            ("PUT", "/kv/a?tll=5s", 400, "`tll` is not a parameter"),
+            ("PUT", "/kv/a?ttl=5x", 400, "`ttl=5x`"),
+            ("PUT", "/kv/a?ttl=1ms", 403, "a lease lives for"),
+            ("PUT", &long, 413, "the key of 5000 bytes"),
+            ("GET", "/kv/a?rev=x", 400, "`rev=x`"),
+            ("GET", "/kv/a?rev=99", 400, "revision 99 does not exist yet"),
+            ("GET", "/kv", 404, "does not serve /kv"),
+            ("GET", "/watch/a?rev=1", 400, "`rev` is not a parameter"),
+        ] {
+            let answer = port.plain(method, path, "x").await;
+            let status_found = answer.status.as_u16();
+            assert!(
+                status_found == status && answer.text().contains(part),
+                "{path}: {status_found} {}",
+                answer.text()
+            );
+        }
+        assert!(port.items("").await.is_empty());
+    });
+}
+
+#[test]
+fn a_method_that_a_path_does_not_have_is_refused_with_those_that_it_has() {
+    on_leader_of_three(async |port: Port| {
+        for (method, path, allowed) in [
+            ("POST", "/kv/a", "GET, HEAD, PUT, DELETE"),
+            ("PUT", "/watch/a", "GET, HEAD"),
+            ("GET", "/resolve/x", "POST"),
+            ("DELETE", "/keys", "GET, HEAD"),
+            ("PUT", "/", "GET, HEAD"),
+            ("POST", "/version", "GET, HEAD"),
+            ("GET", "/v3/kv/range", "POST"),
+            ("PUT", "/v3beta/watch", "POST"),
+        ] {
+            let answer = port.plain(method, path, "").await;
+            assert_eq!((answer.status.as_u16(), answer.header("allow")), (405, allowed), "{method} {path}");
+            let asked = port.plain("OPTIONS", path, "").await;
+            assert_eq!((asked.status.as_u16(), asked.header("allow")), (200, allowed), "{path}");
+        }
+        assert_eq!(port.plain("POST", "/livez", "").await.status, 405);
+        port.lose_leader().await;
+        assert_eq!(port.plain("OPTIONS", "/readyz", "").await.status, 503, "the default method of HAProxy");
+        for (method, path) in
+            [("GET", "/v3/kv/rang"), ("POST", "/v3/auth/user/x"), ("POST", "/kv"), ("PUT", "/x")]
+        {
+            assert_eq!(port.plain(method, path, "{}").await.status, 404, "{method} {path}");
+        }
+    });
+}
+
+#[test]
+fn bodies_that_are_too_large_are_refused() {
+    on_port(async |port: Port| {
+        let large = "x".repeat(4 * 1024 * 1024 + 1);
+        let answer = port.plain("PUT", "/kv/a", &large).await;
+        assert_eq!(
+            (answer.status.as_u16(), answer.json()["message"].as_str()),
+            (413, Some("the body is larger than 4194304 bytes"))
+        );
+        for (path, size, status) in [
+            ("/kv/a", 2 * 1024 * 1024, 200),
+            ("/kv/a", 2 * 1024 * 1024 + 1, 413),
+            // In a transaction, the key counts as well.
+            ("/kv/a?ttl=1h", 2 * 1024 * 1024 - 1, 200),
+            ("/kv/a?ttl=1h", 2 * 1024 * 1024, 413),
+        ] {
+            assert_eq!(
+                port.plain("PUT", path, &"x".repeat(size)).await.status,
+                status,
+                "{path}: {size} bytes"
+            );
+        }
+    });
+}
