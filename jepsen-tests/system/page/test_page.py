@@ -1,38 +1,23 @@
-"""The page at `/`, in a browser, against a cluster of `kv-server dev`.
-
-usage: test_page.py KV-SERVER SCRATCH-FOLDER
-"""
+"""The page at `/`, in Chromium. `--logs DIR` keeps pictures of it."""
 
 import base64
-import contextlib
+import functools
 import http.client
-import itertools
 import json
-import os
-import pathlib
 import random
 import re
-import shutil
-import signal
-import socket
-import subprocess
-import sys
-import tempfile
 import time
-import unittest
 import urllib.parse
 
+import pytest
+from kv_client.rpc import cbor
 from playwright.sync_api import Locator, Route, expect, sync_playwright
 from playwright.sync_api import Page as Tab
-
-sys.path.append(str(pathlib.Path(__file__).parents[3] / "kv-client/python"))
-from kv_client.rpc import cbor  # noqa: E402
+from rig import PATIENCE, Cluster, eventually, scaled, tools
 
 KEYS = 100_000
 FLOWS = 100_000
-PATIENCE_MS = 30_000
-# Below the ports that the kernel gives to clients.
-PORTS = itertools.count(25_000, 10)
+PATIENCE_MS = scaled(30) * 1000
 SIZES = {"wide": (1280, 860), "narrow": (390, 844)}
 STRANGE = {
     b"<script>document.title='bad'</script>": b"<img src=x onerror=\"document.title='bad'\">",
@@ -44,29 +29,9 @@ STRANGE = {
 }
 
 
-def free_port(kind, count=1):
-    """Returns the first of some free ports in a row."""
-    while True:
-        with contextlib.ExitStack() as stack, contextlib.suppress(OSError):
-            first = next(PORTS)
-            for port in range(first, first + count):
-                stack.enter_context(socket.socket(socket.AF_INET, kind)).bind(("127.0.0.1", port))
-            return first
-
-
-def until(ask, what, seconds=30):
-    end = time.monotonic() + seconds
-    while True:
-        with contextlib.suppress(OSError, http.client.HTTPException):
-            if answer := ask():
-                return answer
-        assert time.monotonic() < end, f"not within {seconds} s: {what}"
-        time.sleep(0.02)
-
-
 def see_at_once(place: Locator, text: str) -> None:
     """Waits for a text where the time is measured. `expect` looks ever more rarely, up to once a second."""
-    until(lambda: place.all_inner_texts() == [text], text)
+    eventually(text, lambda: place.all_inner_texts() == [text], pause_max=0.02)
 
 
 def encode(data):
@@ -100,7 +65,7 @@ class Port:
     """HTTP port of a node, without a browser."""
 
     def __init__(self, port):
-        self.connection = http.client.HTTPConnection("127.0.0.1", port, timeout=20)
+        self.connection = http.client.HTTPConnection("127.0.0.1", port, timeout=PATIENCE)
         self.url = f"http://127.0.0.1:{port}/"
         self.headers = {}
 
@@ -168,63 +133,62 @@ class Port:
         return base64.b64decode(kvs[0].get("value", "")) if kvs else None
 
 
-class Page(unittest.TestCase):
-    @classmethod
-    def setUpClass(cls):
-        cls.folder = tempfile.mkdtemp(prefix="data-", dir=SCRATCH)
-        cls.addClassCleanup(shutil.rmtree, cls.folder)
-        http_port = free_port(socket.SOCK_STREAM, 3)
-        command = [SERVER, "dev", "--port", str(free_port(socket.SOCK_DGRAM, 3)), "--http-port", str(http_port)]
-        with open(SCRATCH / "dev.log", "w") as log:
-            cls.dev = subprocess.Popen([*command, "--data", cls.folder], stdout=log, stderr=log)
-        cls.addClassCleanup(cls.end)
-        cls.port = Port(http_port)
-        cls.addClassCleanup(cls.port.connection.close)
+@pytest.fixture(scope="module")
+def playwright():
+    expect.set_options(timeout=PATIENCE_MS)
+    with sync_playwright() as started:
+        yield started
 
-        def works():
-            cls.port.connection.close()
-            cls.port.connection.request("GET", "/readyz")
-            answer = cls.port.connection.getresponse()
-            answer.read()
-            return answer.status == 200
 
-        until(works, "a leader")
+class TestPage:
+    @pytest.fixture(autouse=True)
+    def set_up(self, rig, playwright):
+        self.rig = rig
+        self.reports = []
+        self.browser = playwright.chromium.launch(executable_path=tools.chromium(), args=["--no-sandbox"])
+        yield
+        self.browser.close()
+        # What a browser says by itself about an answer with an error is no fault of the page.
+        assert [it for it in self.reports if "Failed to load resource" not in it] == []
+
+    @functools.cached_property
+    def cluster(self):
+        return Cluster(self.rig).up()
+
+    @functools.cached_property
+    def port(self):
+        """Port of the first of three nodes, which have many keys and the strange ones."""
+        port = self.connect(self.cluster)
         names = [b"user/%06d" % number for number in range(KEYS)]
         for first in range(0, KEYS, 128):
-            cls.port.put((name, b'{"plan": "free"}') for name in names[first : first + 128])
-        cls.port.put(STRANGE.items())
-        cls.playwright = sync_playwright().start()
-        cls.addClassCleanup(cls.playwright.stop)
-        cls.browser = cls.playwright.chromium.launch(executable_path=shutil.which("chromium"), args=["--no-sandbox"])
-        cls.addClassCleanup(cls.browser.close)
+            port.put((name, b'{"plan": "free"}') for name in names[first : first + 128])
+        port.put(STRANGE.items())
+        return port
 
-    @classmethod
-    def end(cls):
-        cls.dev.send_signal(signal.SIGINT)
-        cls.dev.wait(20)
+    def connect(self, cluster):
+        port = Port(cluster.http_port(1))
+        self.rig.cleanup.callback(port.connection.close)
+        return port
 
     def open(self, view="", size="wide", scheme="light", url=None):
         """Opens a view in a new tab, which must not report anything, and must not ask any other host."""
         width, height = SIZES[size]
         context = self.browser.new_context(viewport={"width": width, "height": height}, color_scheme=scheme)
-        self.addCleanup(context.close)
         page = context.new_page()
         page.set_default_timeout(PATIENCE_MS)
         url = url or self.port.url
-        reports = []
+        reports = self.reports
         page.on("pageerror", lambda error: reports.append(str(error)))
         page.on("console", lambda message: reports.append(message.text))
         page.on("request", lambda request: request.url.startswith((url, "data:", f"blob:{url}")) or reports.append(request.url))
-        # What a browser says by itself about an answer with an error is no fault of the page.
-        self.addCleanup(lambda: self.assertEqual([it for it in reports if "Failed to load resource" not in it], []))
         page.goto(f"{url}#/{view}")
         return page
 
     def picture(self, page, name):
-        page.screenshot(path=SCRATCH / f"{name}.png")
+        page.screenshot(path=self.rig.folder / f"{name}.png")
 
     def assert_fits(self, page):
-        self.assertLessEqual(page.evaluate("document.documentElement.scrollWidth - innerWidth"), 0)
+        assert page.evaluate("document.documentElement.scrollWidth - innerWidth") <= 0
 
     def test_members_and_load(self):
         for size in SIZES:
@@ -244,8 +208,8 @@ class Page(unittest.TestCase):
         expect(page.locator(".list a")).to_have_count(len(STRANGE) + 1)
         for text in ["<script>document.title='bad'</", "new\\nline", "\\x00\\xff\\xfe\\x41", "a 'quoted' \"key\""]:
             expect(page.locator(".list").get_by_text(text, exact=True).first).to_be_visible()
-        self.assertEqual(page.locator(".list img, .list script").count(), 0)
-        self.assertNotEqual(page.title(), "bad")
+        assert page.locator(".list img, .list script").count() == 0
+        assert page.title() != "bad"
         for size in SIZES:
             for scheme in "light", "dark":
                 page = self.open("keys?key=a%20%27quoted%27%20%22key%22", size, scheme)
@@ -262,12 +226,12 @@ class Page(unittest.TestCase):
             field.press("!")
             field.press("Control+Enter")
             expect(page.locator(".outcome")).to_contain_text("Committed at revision")
-            self.assertEqual(self.port.get(key), value + b"!")
+            assert self.port.get(key) == value + b"!"
             page.locator(".version summary").nth(1).click()
             page.get_by_role("button", name="Edit this version").click()
             page.get_by_role("button", name="Save").click()
             expect(page.locator(".version")).to_have_count(3)
-            self.assertEqual(self.port.get(key), value)
+            assert self.port.get(key) == value
 
     def test_many_keys(self):
         page = self.open("keys")
@@ -281,7 +245,7 @@ class Page(unittest.TestCase):
         page.get_by_role("link", name="Search anywhere").click()
         expect(page.locator(".found p")).to_have_text("1 key")
         print(f"found by their beginning in {typed:.2f} s, anywhere in {time.monotonic() - begun - typed:.2f} s")
-        self.assertLess(typed, 2)
+        assert typed < scaled(2)
         page.get_by_role("searchbox").fill("")
         page.get_by_role("link", name="user/", exact=True).click()
         expect(page.locator(".found p")).to_have_text(f"{KEYS:,} keys")
@@ -323,14 +287,14 @@ class Page(unittest.TestCase):
         self.port.put([(b"shared", b"theirs")])
         expect(page.locator(".outcome")).to_contain_text("Another client has written")
         expect(page.get_by_role("button", name="Save", exact=True)).to_be_disabled()
-        self.assertEqual(self.port.get(b"shared"), b"theirs")
+        assert self.port.get(b"shared") == b"theirs"
         page.get_by_role("button", name="Save mine instead").click()
         expect(page.locator(".outcome")).to_contain_text("Committed at revision")
-        self.assertEqual(self.port.get(b"shared"), b"mine 3")
+        assert self.port.get(b"shared") == b"mine 3"
         page.get_by_role("button", name="Delete").click()
         page.get_by_role("button", name="Delete it").click()
         expect(page.locator(".detail article > p")).to_have_text("This key does not exist.")
-        self.assertIsNone(self.port.get(b"shared"))
+        assert self.port.get(b"shared") is None
 
     def test_locks(self):
         lease = self.port.post("/v3/lease/grant", {"TTL": 60})["ID"]
@@ -344,26 +308,9 @@ class Page(unittest.TestCase):
         self.port.post("/v3/lease/revoke", {"ID": lease})
         expect(page.locator(".hint").first).to_contain_text("No lock is held.")
 
-    def start_alone(self, *options):
+    def start_alone(self, options=None):
         """Starts a cluster of one node for this test. Returns its port."""
-        port, http_port, name = free_port(socket.SOCK_DGRAM), free_port(socket.SOCK_STREAM), self._testMethodName
-        command = [SERVER, "run", "--id", "1", "--members", f"1=127.0.0.1:{port}", "--data", f"{self.folder}/{name}"]
-        with open(SCRATCH / f"{name}.log", "w") as log:
-            node = subprocess.Popen([*command, "--http", f"127.0.0.1:{http_port}", *options], stderr=log)
-        self.addCleanup(node.wait)
-        self.addCleanup(node.terminate)
-        alone = Port(http_port)
-        self.addCleanup(alone.connection.close)
-
-        def is_ready():
-            alone.connection.close()
-            alone.connection.request("GET", "/readyz")
-            with alone.connection.getresponse() as answer:
-                answer.read()
-                return answer.status == 200
-
-        until(is_ready, "a node that serves")
-        return alone
+        return self.connect(Cluster(self.rig, 1, options=options).up())
 
     def test_flows(self):
         port = self.start_alone()
@@ -393,7 +340,7 @@ class Page(unittest.TestCase):
         expect(steps.nth(0)).to_have_text(re.compile("reserve.*done.*1.2 s"))
         expect(steps.nth(1)).to_have_text(re.compile("pay.*in doubt.*17"))
         expect(page.locator(".steps code")).to_have_text("kv-client flow settle 'it'\\''s <img src=x>' pay")
-        self.assertEqual(page.locator("main img").count(), 0)
+        assert page.locator("main img").count() == 0
         for size in SIZES:
             for scheme in "light", "dark":
                 for view in "flows", "flows?flow=order-2":
@@ -454,12 +401,12 @@ class Page(unittest.TestCase):
         page.get_by_role("searchbox").fill(f"nap-{FLOWS - 1:06}")
         expect(page.locator(".found p")).to_have_text("1 flow")
         print(f"a page of {FLOWS:,} flows in {opened:.2f} s, a search of all in {time.monotonic() - begun:.2f} s")
-        self.assertLess(opened, 2)
+        assert opened < scaled(2)
         # A view that nothing changes asks for nothing.
         page.wait_for_timeout(2500)
         asked.clear()
         page.wait_for_timeout(4500)
-        self.assertEqual([url for url in asked if "/flows" in url], [])
+        assert [url for url in asked if "/flows" in url] == []
 
     def test_a_user_starts_at_their_prefix_and_logs_out(self) -> None:
         port = self.start_alone()
@@ -490,7 +437,7 @@ class Page(unittest.TestCase):
         page.once("dialog", lambda question: question.accept())
         button(page, "Log out").click()
         expect(page.get_by_role("heading", name="Log in")).to_be_visible()
-        self.assertEqual((page.url, page.evaluate("sessionStorage.length")), (port.url, 0))
+        assert (page.url, page.evaluate("sessionStorage.length")) == (port.url, 0)
         log_in(page, "<b>nobody</b>", "<b>nobody</b>")
         expect(page.locator("#account .user")).to_have_text("Logged in as <b>nobody</b>")
         expect(page.locator(".found p")).to_contain_text("You may not read any key.")
@@ -530,7 +477,7 @@ class Page(unittest.TestCase):
         self.picture(page, "user-leases-narrow")
 
         port.act_as("bob")
-        self.assertNotIn("secret", json.dumps(port.ask("GET", "/leases?readable", None)))
+        assert "secret" not in json.dumps(port.ask("GET", "/leases?readable", None))
         # Pages of any size have each key once, with its own value.
         expected = [b"config/a", b"config/m", b"motd"]
         for limit in 1, 2, 3:
@@ -539,7 +486,7 @@ class Page(unittest.TestCase):
                 answer = port.ask("GET", f"/keys?readable&limit={limit}&from={start['key']}", None)
                 found += [(item["key"].encode(), json.loads(item["value"])["of"].encode()) for item in answer["keys"]]
                 start = answer["next"]
-            self.assertEqual(found, [(name, name) for name in expected])
+            assert found == [(name, name) for name in expected]
 
     def test_files(self) -> None:
         port = self.start_alone()
@@ -550,7 +497,7 @@ class Page(unittest.TestCase):
         expect(page.get_by_role("textbox", name="Key")).to_have_value("img/logo.png")
         button(page, "Create").click()
         expect(page.locator(".detail article > p")).to_contain_text("1.9 MB")
-        self.assertEqual(download(page), ("logo.png", large))
+        assert download(page) == ("logo.png", large)
         self.picture(page, "binary-wide")
         upload(page, "huge.bin", bytes(3_000_000))
         expect(page.locator(".detail .bad")).to_have_text("huge.bin has 3 MB, but a value can have at most 2 MiB.")
@@ -559,10 +506,10 @@ class Page(unittest.TestCase):
             upload(page, "next", content)
             button(page, "Save").click()
             expect(page.locator(".version")).to_have_count(count)
-            self.assertEqual(port.get(b"img/logo.png"), content)
-            self.assertEqual(download(page)[1], content)
+            assert port.get(b"img/logo.png") == content
+            assert download(page)[1] == content
         page.locator(".version summary").last.click()
-        self.assertEqual(download(page, "Download this version")[1], large)
+        assert download(page, "Download this version")[1] == large
 
         # A large upload does not replace a version that the page has not seen.
         def write_first(route: Route) -> None:
@@ -573,7 +520,7 @@ class Page(unittest.TestCase):
         upload(page, "again.png", large)
         button(page, "Save").click()
         expect(page.locator(".outcome")).to_contain_text("Not committed. Another client has written")
-        self.assertEqual(port.get(b"img/logo.png"), b"theirs")
+        assert port.get(b"img/logo.png") == b"theirs"
         page.set_viewport_size({"width": 390, "height": 844})
         self.assert_fits(page)
         self.picture(page, "binary-narrow")
@@ -596,7 +543,7 @@ class Page(unittest.TestCase):
         button(page, "Format JSON").click()
         button(page, "Save").click()
         expect(page.locator(".outcome")).to_contain_text("Committed")
-        self.assertEqual(port.get(b"config"), formatted.encode())
+        assert port.get(b"config") == formatted.encode()
         field.fill('{"a": 1,}')
         button(page, "Format JSON").click()
         expect(page.locator(".detail .bad")).to_contain_text("This is not valid JSON.")
@@ -622,8 +569,8 @@ class Page(unittest.TestCase):
 
     def test_a_cluster_that_has_run_for_long(self) -> None:
         port = self.start_alone()
-        cluster = until(lambda: (it := port.ask("GET", "/cluster", None))["leader"] and it, "a leader")
-        self.assertIsNone(cluster["backup"])
+        cluster = eventually("a leader", lambda: (it := port.ask("GET", "/cluster", None))["leader"] and it)
+        assert cluster["backup"] is None
         # A node takes a sample a little less often than every five seconds, and keeps 60.
         ages = range(318_000, 0, -5_300)
         cluster["load"] = [{"age_ms": age, "reads": age % 700, "writes": 9, "p50_us": 900, "p99_us": age} for age in ages]
@@ -633,7 +580,7 @@ class Page(unittest.TestCase):
         page.get_by_role("link", name="Cluster").click()
         expect(page.locator(".backup.quiet")).to_have_text("The newest backup is 4 s old, and restores revision 1,234.")
         boxes = page.locator("svg .line").evaluate_all("lines => lines.map(it => [it.getBBox().x, it.getBBox().width])")
-        self.assertEqual([0 <= left and 90 < left + width <= 100 for left, width in boxes], [True] * 4)
+        assert [0 <= left and 90 < left + width <= 100 for left, width in boxes] == [True] * 4
         cluster["backup"] = {"rev": 1234, "age_ms": 7_200_000, "error": "<b>no such bucket</b>"}
         expect(page.locator(".backup.warn")).to_have_text(re.compile("2 h old.*failed: <b>no such bucket</b>"))
         self.picture(page, "backup-wide")
@@ -642,45 +589,36 @@ class Page(unittest.TestCase):
         self.picture(page, "backup-narrow")
 
     def test_backups(self) -> None:
-        key = f"{self.folder}/backup.key"
-        subprocess.run([SERVER, "keygen", "--out", key], check=True, capture_output=True)
-        options = ["--backup-to", f"{self.folder}/backups", "--backup-key-file", key, "--backup-every", "1s"]
-        port = self.start_alone(*options)
+        key = self.rig.keygen("backup.key")
+        port = self.start_alone({"backup-to": self.rig.folder / "backups", "backup-key-file": key, "backup-every": "1s"})
         port.put([(b"a", b"1")])
         page = self.open("cluster", url=port.url)
         expect(page.locator(".backup.quiet")).to_contain_text("restores revision 2.")
 
     def test_token(self):
-        token = SCRATCH / "token"
+        token = self.rig.folder / "token"
         token.write_text("secret\n")
         token.chmod(0o600)
-        alone = self.start_alone("--http-token-file", str(token))
+        alone = self.start_alone({"http-token-file": token})
         page = self.open("cluster", url=alone.url)
         log_in(page, "", "wrong")
         expect(page.locator("dialog .bad")).to_contain_text("The token is wrong")
         log_in(page, "", "secret")
         expect(page.get_by_role("heading", name="The node answers.")).to_be_visible()
         expect(page.locator("#account")).to_have_text("Logged in as rootLog out")
-        self.assertEqual(page.evaluate("Object.keys(localStorage).length + document.cookie.length"), 0)
+        assert page.evaluate("Object.keys(localStorage).length + document.cookie.length") == 0
 
-    def test_z_failures(self):
-        """Ends the nodes one after the other, and is therefore the last test."""
+    def test_failures(self):
+        """Ends the nodes one after the other."""
         page = self.open("cluster")
         expect(page.locator("h1")).to_have_text("All 3 members answer.")
-        dev = self.dev.pid
-        nodes = {}
-        for pid in pathlib.Path(f"/proc/{dev}/task/{dev}/children").read_text().split():
-            arguments = pathlib.Path(f"/proc/{pid}/cmdline").read_text().split("\0")
-            if "--id" in arguments:
-                nodes[int(arguments[arguments.index("--id") + 1])] = int(pid)
-        first, second, third = sorted(nodes)
-        # A node that was told to stop is not started again.
-        os.kill(nodes[third], signal.SIGTERM)
+        first, second, third = self.cluster.ids
+        self.cluster.stop(third)
         expect(page.locator("h1")).to_have_text(f"Node {third} does not answer.")
         expect(page.locator("tr.silent")).to_have_count(1)
         expect(page.locator(".headline code")).to_have_text(f"kv-client member remove {third}")
         self.picture(page, "one-node-lost")
-        os.kill(nodes[second], signal.SIGSTOP)
+        self.cluster.processes[second].pause()
         expect(page.locator("h1")).to_have_text("The quorum is lost.")
         expect(page.locator("#link")).to_have_class("bad")
         self.picture(page, "quorum-lost")
@@ -690,21 +628,13 @@ class Page(unittest.TestCase):
         expect(editor.locator(".outcome b")).to_have_text(re.compile("Unknown|Not committed"))
         print("without a quorum:", editor.locator(".outcome").inner_text())
         self.picture(editor, "write-without-quorum")
-        os.kill(nodes[second], signal.SIGCONT)
+        self.cluster.processes[second].resume()
         expect(page.locator("h1")).to_have_text(f"Node {third} does not answer.")
         # A write that is settled as not committed can be tried again.
         offered = editor.get_by_role("button", name=re.compile("Settle it|Try again"))
         heading = editor.locator(".detail h1")
-        until(lambda: heading.inner_text() == "without a quorum" or offered.count() and offered.click(), "a committed write")
-        os.kill(nodes[first], signal.SIGTERM)
+        eventually("a committed write", lambda: heading.inner_text() == "without a quorum" or offered.count() and offered.click())
+        self.cluster.stop(first)
         expect(page.locator("#alarm")).to_contain_text("This node has not answered since")
         expect(page.locator("#link")).to_have_text("No connection")
         self.picture(page, "connection-lost")
-
-
-if __name__ == "__main__":
-    SERVER, SCRATCH = os.path.abspath(sys.argv[1]), pathlib.Path(sys.argv[2]).absolute()
-    signal.signal(signal.SIGALRM, lambda *_: sys.exit("the tests took longer than 480 s"))
-    signal.alarm(480)
-    expect.set_options(timeout=PATIENCE_MS)
-    unittest.main(argv=[sys.argv[0], *sys.argv[3:]])
