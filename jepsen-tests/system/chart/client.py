@@ -12,7 +12,7 @@ import threading
 import time
 from http.client import HTTPException, HTTPSConnection
 
-from control_plane import CORE, NAMESPACE, ControlPlane, Object
+from .control_plane import CORE, NAMESPACE, ControlPlane, Object
 
 SERVICE = f"kv.{NAMESPACE}.svc"
 

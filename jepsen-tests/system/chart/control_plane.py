@@ -3,14 +3,13 @@
 from __future__ import annotations
 
 import json
-import os
 import secrets
 import ssl
-import subprocess
-import time
 from http.client import HTTPSConnection
 from pathlib import Path
-from typing import Any, Callable
+from typing import Any
+
+from rig import Cluster, Rig, eventually, tools
 
 Object = dict[str, Any]
 
@@ -22,30 +21,16 @@ CONTROLLERS = (
 )
 
 
-def wait_for(what: str, condition: Callable[[], object], seconds: float = 90) -> None:
-    """Waits until the condition holds. An OSError counts as a condition that does not hold yet."""
-    deadline = time.monotonic() + seconds
-    while True:
-        try:
-            last = condition()
-            if last:
-                return
-        except OSError as error:
-            last = error
-        assert time.monotonic() < deadline, f"waited {seconds} s for {what}: {last}"
-        time.sleep(0.2)
-
-
 class ControlPlane:
-    """The processes end with the PID namespace in which the tests run."""
+    """API server, controllers and scheduler, with their files in `folder`. Their fixed ports need namespaces."""
 
-    def __init__(self, programs: Path, folder: Path) -> None:
+    def __init__(self, rig: Rig, folder: Path) -> None:
+        self.rig = rig
         self.folder = folder
         self.token = secrets.token_hex(16)
         self.kubeconfig = folder / "kubeconfig"
         self.certificate = folder / "certificates/apiserver.crt"
-        (folder / "logs").mkdir()
-        self._start_api_server(programs)
+        self._start_api_server()
         self._write_kubeconfig()
         self._add_machines()
         common = f"--kubeconfig={self.kubeconfig} --leader-elect=false --secure-port=0"
@@ -55,7 +40,7 @@ class ControlPlane:
         self._start("kube-scheduler", f"{common} --pod-max-in-unschedulable-pods-duration=1s")
         labels = {f"pod-security.kubernetes.io/{mode}": "restricted" for mode in ["enforce", "warn"]}
         self.call("POST", "/api/v1/namespaces", {"metadata": {"name": NAMESPACE, "labels": labels}})
-        wait_for("the controllers", lambda: self.get(f"{CORE}/serviceaccounts/default"))
+        eventually("the controllers", lambda: self.get(f"{CORE}/serviceaccounts/default"))
 
     def call(self, method: str, path: str, body: Object | None = None) -> Object:
         """Sends a request to the API server. Returns an empty object if the one at `path` is gone or replaced."""
@@ -89,27 +74,24 @@ class ControlPlane:
 
     def run(self, tool: str, *arguments: str, stdin: str = "", succeeds: bool = True) -> str:
         """Runs helm or kubectl. Returns its output, or its complaint if it must fail."""
-        command = [tool, f"--kubeconfig={self.kubeconfig}", f"--namespace={NAMESPACE}", *arguments]
-        environment = {"PATH": os.environ["PATH"], "HOME": str(self.folder)}
-        done = subprocess.run(
-            command, input=stdin, capture_output=True, text=True, env=environment, timeout=180, check=False
-        )
-        assert (done.returncode == 0) == succeeds, f"{command} ended with {done.returncode}: {done.stderr}"
+        program = tools.helm() if tool == "helm" else tools.kubectl()
+        command = [program, f"--kubeconfig={self.kubeconfig}", f"--namespace={NAMESPACE}", *arguments]
+        done = self.rig.run(*command, stdin=stdin, env={"HOME": self.folder}, code=None)
+        assert (done.code == 0) == succeeds, done
         assert "PodSecurity" not in done.stderr, done.stderr
         return done.stdout if succeeds else done.stderr
 
     def _start(self, program: str, arguments: str) -> None:
-        with (self.folder / "logs" / f"control-{Path(program).name}.log").open("w") as log:
-            subprocess.Popen([program, *arguments.split()], cwd=self.folder, stdout=log, stderr=log)
+        self.rig.start(program, tools.kube_apiserver().with_name(program), *arguments.split(), cwd=self.folder)
 
-    def _start_api_server(self, programs: Path) -> None:
-        self._start(f"{programs}/kv-server", "run --id 1 --members 1=127.0.0.1:7301 --data store --http 127.0.0.1:2379")
+    def _start_api_server(self) -> None:
+        store = Cluster(self.rig, 1, name="store").up()
         (self.folder / "tokens").write_text(f"{self.token},admin,admin,system:masters\n")
         generate = "openssl ecparam -name prime256v1 -genkey -noout -out accounts.key"
-        subprocess.run(generate.split(), cwd=self.folder, check=True)
+        self.rig.run(*generate.split(), cwd=self.folder)
         self._start(
             "kube-apiserver",
-            "--etcd-servers=http://127.0.0.1:2379 --bind-address=127.0.0.1 --advertise-address=198.18.0.1 "
+            f"--etcd-servers={store.url(1)} --bind-address=127.0.0.1 --advertise-address=198.18.0.1 "
             "--cert-dir=certificates --token-auth-file=tokens --service-cluster-ip-range=198.19.0.0/24 "
             "--service-account-issuer=https://localhost --service-account-key-file=accounts.key "
             "--service-account-signing-key-file=accounts.key "
@@ -121,7 +103,7 @@ class ControlPlane:
             self.trust = ssl.create_default_context(cafile=self.certificate)
             return bool(self.get("/readyz"))
 
-        wait_for("the API server", is_ready)
+        eventually("the API server", is_ready)
 
     def _write_kubeconfig(self) -> None:
         cluster = {"server": "https://127.0.0.1:6443", "certificate-authority": str(self.certificate)}

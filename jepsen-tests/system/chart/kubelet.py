@@ -12,8 +12,8 @@ from datetime import datetime, timezone
 from http.client import HTTPConnection
 from pathlib import Path
 
-from control_plane import CORE, NAMESPACE, ControlPlane, Object
-from sandbox import Network, Sandbox, share_with_group, write_atomically
+from .control_plane import CORE, NAMESPACE, ControlPlane, Object
+from .sandbox import Network, Sandbox, share_with_group, write_atomically
 
 # The only image that can be pulled, and its entry point in the Dockerfile.
 IMAGE = "kv"
@@ -63,7 +63,7 @@ class Pod:
         (self.container,) = self.spec["containers"]
         self.security: Object = self.spec["securityContext"]
         self.folder = self.api.folder / "pods" / self.uid
-        self.log = self.api.folder / "logs" / f"{self.name}.log"
+        self.log = self.api.rig.folder / f"{self.name}.log"
         self.deleted = threading.Event()
         self.process: subprocess.Popen[bytes] | None = None
 

@@ -43,7 +43,6 @@ class Network:
         self.lock = threading.Lock()
         self.taken: set[int] = set()
         self.previous: dict[str, int] = {}
-        run("ip", "link", "set", "lo", "up")
         # Without an address of its own, a bridge takes that of a port, and changes it when the port goes.
         run("ip", "link", "add", "name", "pods", "address", "02:00:00:00:00:01", "up", "type", "bridge")
         run("ip", "address", "add", "198.18.0.1/24", "dev", "pods")

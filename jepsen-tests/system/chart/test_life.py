@@ -1,36 +1,44 @@
-"""The life of a release under a steady writer. Run it with .ci/chart, which makes the namespaces that it needs."""
+"""The life of a release under a steady writer."""
 
 from __future__ import annotations
 
 import base64
+import contextlib
 import json
 import os
 import re
-import subprocess
-import sys
+import signal
 import threading
-import time
-import traceback
+from collections.abc import Iterator
+from functools import partial
 from pathlib import Path
-from types import TracebackType
 
-from client import SERVICE, Client, Writer, exchange
-from control_plane import CORE, NAMESPACE, ZONES, ControlPlane, Object, wait_for
-from kubelet import IMAGE, Kubelet
-from sandbox import Network
+import pytest
+from rig import TOP, Failure, Rig, eventually, tools
 
-CHART = str(Path(__file__).resolve().parent.parent / "chart")
+from .client import SERVICE, Client, Writer, exchange
+from .control_plane import CORE, NAMESPACE, ZONES, ControlPlane, Object
+from .kubelet import IMAGE, Kubelet
+from .sandbox import Network
+
+CHART = str(TOP / "kv-server/chart")
 STATEFUL_SET = f"/apis/apps/v1/namespaces/{NAMESPACE}/statefulsets/kv"
 # The hosts file has no cache that an update would have to wait for.
 VALUES = f"--set=image.repository={IMAGE},minReadySeconds=0"
 BACKUPS = "--set=backup.claim=backups,backup.keySecret=backups"
+TOOLS = [tools.helm, tools.kubectl, tools.kube_apiserver, *(partial(tools.system, it) for it in ("curl", "openssl"))]
 
 
 class Life:
-    def __init__(self, programs: Path, folder: Path) -> None:
+    def __init__(self, rig: Rig) -> None:
+        self.rig = rig
+        # The pods mount folders of this machine, which the rig must not try to remove. /run ends with the namespaces.
+        folder = Path("/run/chart")
+        folder.mkdir()
+
         network = Network(folder)
-        self.api = ControlPlane(programs, folder)
-        self.kubelet = Kubelet(self.api, network, programs)
+        self.api = ControlPlane(rig, folder)
+        self.kubelet = Kubelet(self.api, network, rig.programs)
         self.pods = self.kubelet.pods
         # The members as of the last `settle`. A single request may fail, or reach a pod that lags.
         self.members: dict[str, Object] = {}
@@ -41,7 +49,7 @@ class Life:
 
     def uninstall(self) -> None:
         self.api.run("helm", "uninstall", "kv")
-        wait_for("the end of the pods", lambda: not self.api.get(f"{CORE}/pods")["items"])
+        eventually("the end of the pods", lambda: not self.api.get(f"{CORE}/pods")["items"])
 
     def secret(self, name: str) -> Object:
         entries: Object = self.api.get(f"{CORE}/secrets/{name}")["data"]
@@ -64,16 +72,16 @@ class Life:
             is_learning = any(member.get("isLearner") for member in self.members.values())
             return set(self.members) == {f"kv-{number}" for number in range(size)} and not is_learning
 
-        wait_for(f"{size} ready pods", is_rolled_out)
-        wait_for(f"{size} endpoints", lambda: len(self.api.endpoints("kv")) == size)
-        wait_for(f"{size} voters", all_vote)
+        eventually(f"{size} ready pods", is_rolled_out)
+        eventually(f"{size} endpoints", lambda: len(self.api.endpoints("kv")) == size)
+        eventually(f"{size} voters", all_vote)
         self.check_writes()
 
     def check_writes(self) -> None:
         before = len(self.writer.acknowledged)
-        wait_for("further writes", lambda: len(self.writer.acknowledged) > before + 5)
+        eventually("further writes", lambda: len(self.writer.acknowledged) > before + 5)
         acknowledged = list(self.writer.acknowledged)
-        wait_for("a read of all keys", lambda: self.writer.check(acknowledged))
+        eventually("a read of all keys", lambda: self.writer.check(acknowledged))
         assert not self.kubelet.crashes, self.kubelet.crashes
 
     def lose_all_volumes(self, saved: list[str]) -> None:
@@ -93,7 +101,7 @@ class Life:
 
     def prepare_backups(self) -> None:
         """Makes the secret and the claim that BACKUPS names. All pods run on one machine, and can share any volume."""
-        key = subprocess.check_output([self.kubelet.programs / "kv-server", "keygen", "--out", "-"], text=True)
+        key = self.rig.run(self.rig.kv_server, "keygen", "--out", "-").stdout
         self.api.call("POST", f"{CORE}/secrets", {"metadata": {"name": "backups"}, "stringData": {"key": key}})
         spec = {"accessModes": ["ReadWriteOnce"], "resources": {"requests": {"storage": "1Gi"}}}
         self.api.call("POST", f"{CORE}/persistentvolumeclaims", {"metadata": {"name": "backups"}, "spec": spec})
@@ -101,10 +109,10 @@ class Life:
     def install_with_a_wrong_image_and_repair_it(self) -> None:
         self.api.run("helm", "install", "kv", CHART, VALUES, "--set=image.repository=missing")
         self.key = self.secret("kv-key")
-        wait_for("three pods", lambda: len(self.pods) == 3)
+        eventually("three pods", lambda: len(self.pods) == 3)
         self.upgrade(f"image.repository={IMAGE}")
         generation = self.api.get(STATEFUL_SET)["metadata"]["generation"]
-        wait_for("the new pods", lambda: self.api.get(STATEFUL_SET)["status"].get("observedGeneration") == generation)
+        eventually("the new pods", lambda: self.api.get(STATEFUL_SET)["status"].get("observedGeneration") == generation)
         # Kubernetes does not replace pods that were never ready.
         self.api.run("kubectl", "delete", "pods", "--selector=app.kubernetes.io/component=member", "--wait=false")
         self.client = Client(self.api, "kv-client")
@@ -129,7 +137,7 @@ class Life:
             "--cert tls.crt --key tls.key -H content-type:application/grpc --data-binary @- "
             f"https://{SERVICE}:2379/etcdserverpb.KV/Range"
         )
-        assert b"hello" in subprocess.check_output(curl.split(), input=request, cwd=self.client.files)
+        self.rig.run(*curl.split(), stdin=request, cwd=self.client.files, says="hello")
 
         try:
             Client(self.api, "kv-client", shows_certificate=False).request("GET", "/kv/greeting")
@@ -138,10 +146,10 @@ class Life:
         else:
             raise AssertionError("a client without a certificate was let in")
         metrics = f"curl -sSf --noproxy * http://{self.client.pick()}:2381/metrics"
-        wait_for("a leader", lambda: b"etcd_server_has_leader 1" in subprocess.check_output(metrics.split()))
+        eventually("a leader", lambda: self.rig.run(*metrics.split(), says="etcd_server_has_leader 1"))
 
         budget = f"/apis/policy/v1/namespaces/{NAMESPACE}/poddisruptionbudgets/kv"
-        wait_for("a budget of one pod", lambda: self.api.get(budget)["status"]["disruptionsAllowed"] == 1)
+        eventually("a budget of one pod", lambda: self.api.get(budget)["status"]["disruptionsAllowed"] == 1)
 
     def grow_to_five(self) -> None:
         before = self.uids(3)
@@ -154,7 +162,7 @@ class Life:
         assert exchange(self.client.connect(self.pods["kv-4"].sandbox.address, name), "GET", "/kv/greeting") == b"hello"
 
     def shrink_to_three_without_the_leader(self) -> None:
-        wait_for("kv-4 as the leader", lambda: self.pods["kv-0"].execute("/kv-client", "leader", "move", "kv-4"))
+        eventually("kv-4 as the leader", lambda: self.pods["kv-0"].execute("/kv-client", "leader", "move", "kv-4"))
         self.upgrade("replicas=3")
         self.settle(3)
 
@@ -180,7 +188,7 @@ class Life:
         claim = f"{CORE}/persistentvolumeclaims/data-kv-0"
         before = self.api.get(claim)["spec"]["volumeName"]
         self.api.run("kubectl", "delete", "pvc/data-kv-0", "pod/kv-0", "--wait=false")
-        wait_for("a new volume", lambda: self.api.get(claim).get("spec", {}).get("volumeName", before) != before)
+        eventually("a new volume", lambda: self.api.get(claim).get("spec", {}).get("volumeName", before) != before)
         self.settle(3)
         assert self.members == members
         assert self.pods["kv-0"].execute("/kv-client", "get", "greeting", "--consistency", "stale") == b"hello\n"
@@ -188,15 +196,15 @@ class Life:
     def keep_a_silent_pod(self) -> None:
         members = self.members
         self.pods["kv-2"].sandbox.connect(False)
-        wait_for("a service without the silent pod", lambda: len(self.api.endpoints("kv")) == 2)
+        eventually("a service without the silent pod", lambda: len(self.api.endpoints("kv")) == 2)
         # An upgrade must work meanwhile. This one issues a certificate, which the pods take without a restart.
         self.upgrade("tls.extraNames={kv.example}")
         self.check_writes()
-        wait_for("the same members", lambda: self.client.members() == members)
+        eventually("the same members", lambda: self.client.members() == members)
         self.pods["kv-2"].sandbox.connect(True)
         self.settle(3)
         assert self.members == members
-        wait_for("the new certificate", lambda: self.client.connect(self.client.pick(), "kv.example"))
+        eventually("the new certificate", lambda: self.client.connect(self.client.pick(), "kv.example"))
 
     def refuse_what_kubernetes_would_refuse_too_late(self) -> None:
         assert "storage.size must stay" in self.upgrade("replicas=1", "storage.size=20Gi", succeeds=False)
@@ -212,7 +220,7 @@ class Life:
             )
             self.key = self.secret("kv-key")
             files = [self.pods[f"kv-{number}"].folder / "key/key" for number in range(3)]
-            wait_for("the new file in all pods", lambda: all(file.read_bytes() == keys for file in files))
+            eventually("the new file in all pods", lambda: all(file.read_bytes() == keys for file in files))
 
         rewrite("--add")
         pod.execute("/kv-client", "key", "wait")
@@ -241,7 +249,7 @@ class Life:
         backup = self.pods["kv-0"].execute("/kv-client", "snapshot", "save", "-")
         self.lose_all_volumes(saved)
         self.create_restore_pod()
-        wait_for("the pod that restores", lambda: "kv-restore" in self.pods and self.pods["kv-restore"].process)
+        eventually("the pod that restores", lambda: "kv-restore" in self.pods and self.pods["kv-restore"].process)
         self.pods["kv-restore"].attach(backup)
         self.wait_for_restore_pod()
         own = "--set=key.existingSecret=kv-key,tls.mode=existing,tls.existingSecret=kv-tls"
@@ -256,7 +264,7 @@ class Life:
 
         saved = list(self.writer.acknowledged)
         revision = int(self.client.etcd("kv/range", {"key": "AA=="})["header"]["revision"])
-        wait_for("a backup of the writes", lambda: (status().get("backup", {}).get("rev") or 0) >= revision)
+        eventually("a backup of the writes", lambda: (status().get("backup", {}).get("rev") or 0) >= revision)
         self.lose_all_volumes(saved)
         self.create_restore_pod(BACKUPS, "--set=restore.until=latest")
         self.wait_for_restore_pod()
@@ -284,42 +292,49 @@ STEPS = [
 ]
 
 
-def print_unready_pods(folder: Path) -> None:
-    """Tells whether a pod waits for Kubernetes or for its program. This comes last, where a cut log still has it."""
-    command = ["kubectl", f"--kubeconfig={folder}/kubeconfig", "--request-timeout=10s", "get", f"--raw={CORE}/pods"]
-    answer = subprocess.run(command, stdout=subprocess.PIPE, check=False)
-    for pod in json.loads(answer.stdout)["items"] if answer.returncode == 0 else []:
-        conditions = pod["status"].get("conditions", [])
-        if any(condition["type"] == "Ready" and condition["status"] == "True" for condition in conditions):
-            continue
-        name = pod["metadata"]["name"]
-        log = folder / "logs" / f"{name}.log"
-        lines = log.read_text(errors="replace").splitlines() if log.exists() else []
-        print(f"\n--- {name} is not ready: {pod['status']['phase']}, {conditions}", *lines[-6:], sep="\n", flush=True)
+def print_unready_pods(api: ControlPlane) -> None:
+    """Shows whether a pod waits for Kubernetes or for its program."""
+    with contextlib.suppress(OSError):
+        for pod in api.get(f"{CORE}/pods")["items"]:
+            conditions = pod["status"].get("conditions", [])
+            if not any(condition["type"] == "Ready" and condition["status"] == "True" for condition in conditions):
+                print(f"{pod['metadata']['name']} is not ready: {pod['status']['phase']}, {conditions}")
 
 
-def main(programs: Path, folder: Path) -> None:
-    assert os.getpid() == 1, "run this with .ci/chart"
+@contextlib.contextmanager
+def failing_with_any_thread() -> Iterator[None]:
+    """Interrupts the block as soon as a thread of the kubelet or of the writer fails."""
+    errors: list[BaseException | None] = []
 
-    def fail(kind: type[BaseException], error: BaseException | None, trace: TracebackType | None) -> None:
-        for log in sorted((folder / "logs").iterdir()):
-            print(f"\n--- {log.name}", *log.read_text(errors="replace").splitlines()[-20:], sep="\n", flush=True)
-        traceback.print_exception(kind, error, trace)
-        print_unready_pods(folder)
-        os._exit(1)
+    def report(failure: threading.ExceptHookArgs) -> None:
+        errors.append(failure.exc_value)
+        os.kill(os.getpid(), signal.SIGUSR1)
 
-    sys.excepthook = fail
-    threading.excepthook = lambda failure: fail(failure.exc_type, failure.exc_value, failure.exc_traceback)
-    start = time.monotonic()
-    life = Life(programs, folder)
-    print(f"{time.monotonic() - start:4.0f} s  the API server runs on kv-server", flush=True)
-    for step in STEPS:
-        step(life)
-        pause, life.writer.longest_pause = life.writer.longest_pause, 0
-        title = step.__name__.replace("_", " ")
-        print(f"{time.monotonic() - start:4.0f} s  {title}; longest pause of writes: {pause:.1f} s", flush=True)
-    print(f"none of {len(life.writer.acknowledged)} acknowledged writes was lost")
+    def fail(*_: object) -> None:
+        raise Failure("a thread has failed") from errors[0]
+
+    signal.signal(signal.SIGUSR1, fail)
+    threading.excepthook = report
+    try:
+        yield
+    finally:
+        # The threads lose their API server when the scenario ends.
+        signal.signal(signal.SIGUSR1, signal.SIG_IGN)
 
 
-if __name__ == "__main__":
-    main(Path(sys.argv[1]), Path(sys.argv[2]))
+@pytest.mark.timeout(1200)
+@pytest.mark.namespaces(tools=TOOLS)
+def test_life_of_a_release(rig: Rig) -> None:
+    with failing_with_any_thread():
+        life = Life(rig)
+        rig.say("the API server runs on kv-server")
+
+        for step in STEPS:
+            try:
+                step(life)
+            except Exception:
+                print_unready_pods(life.api)
+                raise
+            rig.say(f"{step.__name__.replace('_', ' ')}; longest pause of writes: {life.writer.longest_pause:.1f} s")
+            life.writer.longest_pause = 0
+        rig.say(f"none of {len(life.writer.acknowledged)} acknowledged writes was lost")
