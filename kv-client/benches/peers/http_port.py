@@ -19,10 +19,11 @@ import selectors
 import shutil
 import socket
 import statistics
-import subprocess
 import sys
-import tempfile
 import time
+
+sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[3] / "jepsen-tests/system"))
+import rig
 
 CONNECTIONS = 64
 KEYS = 1_000
@@ -34,61 +35,41 @@ CHANGES = 40
 BACKGROUND_PER_SECOND = 100
 IDLE_SECONDS = 10
 
-ports = itertools.count(21_000)
-
-
-def free_ports(kind, count):
-    found = []
-    while len(found) < count:
-        port = next(ports)
-        with contextlib.suppress(OSError), socket.socket(socket.AF_INET, kind) as it:
-            it.bind(("127.0.0.1", port))
-            found.append(port)
-    return found
-
 
 class Cluster:
     """Three nodes, which end with the `with` block."""
 
     def __init__(self, program, is_etcd=False, has_http=True):
-        self.folder = pathlib.Path(tempfile.mkdtemp(prefix="kv-http-"))
-        peers = free_ports(socket.SOCK_STREAM if is_etcd else socket.SOCK_DGRAM, 3)
-        self.http = free_ports(socket.SOCK_STREAM, 3)
-        self.nodes = []
-        for id, (peer, http) in enumerate(zip(peers, self.http), 1):
-            if is_etcd:
-                own, client = f"http://127.0.0.1:{peer}", f"http://127.0.0.1:{http}"
-                members = ",".join(f"{id}=http://127.0.0.1:{port}" for id, port in enumerate(peers, 1))
-                command = [program, "--name", str(id), "--data-dir", f"{self.folder}/{id}", "--log-level", "error"]
-                command += ["--listen-peer-urls", own, "--initial-advertise-peer-urls", own, "--initial-cluster", members]
-                command += ["--listen-client-urls", client, "--advertise-client-urls", client]
-            else:
-                members = ",".join(f"{id}=127.0.0.1:{port}" for id, port in enumerate(peers, 1))
-                command = [program, "run", "--id", str(id), "--members", members, "--data", f"{self.folder}/{id}"]
-                command += ["--http", f"127.0.0.1:{http}"] if has_http else []
-            with open(self.folder / f"{id}.log", "w") as log:
-                self.nodes.append(subprocess.Popen(command, stdout=log, stderr=log))
+        program = pathlib.Path(shutil.which(program) or program).absolute()
+        self.rig = rig.Rig(rig.Settings(program.parent))
+        if is_etcd:
+            nodes = rig.Etcd(self.rig, 3)
+            nodes.program = program
+        else:
+            # The program may have any name.
+            (self.rig.folder / "kv-server").symlink_to(program)
+            nodes = rig.Cluster(self.rig, programs=self.rig.folder, options={} if has_http else {"http": None})
+        nodes.start()
+        self.http = [nodes.http_port(node) for node in nodes.ids]
+        self.nodes = list(nodes.processes.values())
 
     def __enter__(self):
         return self
 
-    def __exit__(self, *_):
-        for node in self.nodes:
-            node.kill()
-            node.wait()
-        shutil.rmtree(self.folder)
+    def __exit__(self, *failure):
+        self.rig.__exit__(*failure)
 
     def leader(self):
         """Returns the port of the leader, as soon as there is one."""
-        end = time.monotonic() + 30
-        while time.monotonic() < end:
+
+        def find():
             for port in self.http:
                 with contextlib.suppress(OSError, ValueError):
                     status = ask(port, "/v3/maintenance/status", {})
                     if status.get("leader", "0") == status.get("header", {}).get("member_id"):
                         return port
-            time.sleep(0.1)
-        sys.exit("no leader within 30 s")
+
+        return rig.eventually("a leader", find)
 
     def usage(self):
         """Returns the memory in MB and the processor time in seconds of each node."""
