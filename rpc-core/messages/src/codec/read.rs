@@ -1,4 +1,7 @@
 //! CBOR decoder for slices. A claimed length is checked against the remaining input before it is used.
+//!
+//! A generic function here is compiled again for each of several hundred types, so it leaves all that it can to
+//! functions that are not generic.
 
 use std::borrow::Cow;
 
@@ -200,28 +203,72 @@ impl<'de> Reader<'de> {
         }
     }
 
-    /// Calls `read` one level deeper.
-    fn nested<T>(&mut self, read: impl FnOnce(&mut Self) -> Result<T, CodecError>) -> Result<T, CodecError> {
-        self.depth = self.depth.checked_sub(1).ok_or_else(|| CodecError::new("nested too deeply"))?;
-        let result = read(self);
-        self.depth += 1;
-        result
+    /// Reads the name of a field or a variant. If it comes in pieces, `joined` holds it.
+    fn name<'a>(&mut self, joined: &'a mut Vec<u8>) -> Result<Name<'a, 'de>, CodecError> {
+        match self.untagged()? {
+            Head::Text(Some(length)) => Ok(Name::Text(utf8(self.take(length)?)?)),
+            Head::Text(None) => {
+                *joined = self.pieces(true)?;
+                Ok(Name::Joined(utf8(joined)?))
+            }
+            Head::Bytes(Some(length)) => Ok(Name::Bytes(self.take(length)?)),
+            head => head.unexpected("a name"),
+        }
     }
 
-    /// Calls `read` with the elements of an array or a map. It must read all of them.
-    fn elements<T>(
+    /// Goes one level deeper, into an array or a map whose head was read.
+    #[inline]
+    fn enter(&mut self, count: Option<u64>) -> Result<Elements<'_, 'de>, CodecError> {
+        self.depth = self.depth.checked_sub(1).ok_or_else(|| CodecError::new("nested too deeply"))?;
+        Ok(Elements { reader: self, left: count, ended: false })
+    }
+
+    fn enter_map(&mut self) -> Result<Elements<'_, 'de>, CodecError> {
+        match self.untagged()? {
+            Head::Map(count) => self.enter(count),
+            head => head.unexpected("a map"),
+        }
+    }
+
+    fn visit_array<V: Visitor<'de>>(
         &mut self,
         count: Option<u64>,
-        read: impl FnOnce(&mut Elements<'_, 'de>) -> Result<T, CodecError>,
-    ) -> Result<T, CodecError> {
-        self.nested(|reader| {
-            let mut elements = Elements { reader, left: count, ended: false };
-            let result = read(&mut elements)?;
-            if elements.more()? {
-                return Err(CodecError::new("more elements than expected"));
+        visitor: V,
+    ) -> Result<V::Value, CodecError> {
+        let mut elements = self.enter(count)?;
+        let value = visitor.visit_seq(&mut elements);
+        elements.leave(value.is_ok())?;
+        value
+    }
+
+    /// Reads the head of a sequence, which is an array or a byte string.
+    fn sequence(&mut self) -> Result<Sequence<'de>, CodecError> {
+        match self.untagged()? {
+            Head::Array(count) => Ok(Sequence::Array(count)),
+            Head::Bytes(Some(length)) => Ok(Sequence::Bytes(Cow::Borrowed(self.take(length)?))),
+            Head::Bytes(None) => Ok(Sequence::Bytes(Cow::Owned(self.pieces(false)?))),
+            head => head.unexpected("an array"),
+        }
+    }
+
+    /// Reads up to the name of a variant. Returns the map around it, or `None` if it has no content.
+    fn enter_variant(&mut self) -> Result<Option<Elements<'_, 'de>>, CodecError> {
+        let (head, start) = self.tagged()?;
+        match head {
+            Head::Map(count @ (Some(1) | None)) => {
+                let mut entry = self.enter(count)?;
+                if !entry.more()? {
+                    entry.leave(false)?;
+                    return Err(CodecError::new("empty map in place of a variant"));
+                }
+                Ok(Some(entry))
             }
-            Ok(result)
-        })
+            Head::Text(_) => {
+                self.remaining = start;
+                Ok(None)
+            }
+            head => head.unexpected("a variant"),
+        }
     }
 
     /// Skips one item.
@@ -230,23 +277,33 @@ impl<'de> Reader<'de> {
             Head::Bytes(Some(length)) | Head::Text(Some(length)) => self.take(length).map(drop),
             Head::Bytes(None) => self.pieces(false).map(drop),
             Head::Text(None) => self.pieces(true).map(drop),
-            Head::Array(count) => self.elements(count, |elements| {
-                while elements.more()? {
-                    elements.reader.skip()?;
-                }
-                Ok(())
-            }),
-            Head::Map(count) => self.elements(count, |elements| {
-                while elements.more()? {
-                    elements.reader.skip()?;
-                    elements.reader.skip()?;
-                }
-                Ok(())
-            }),
+            Head::Array(count) => self.skip_elements(count, 1),
+            Head::Map(count) => self.skip_elements(count, 2),
             head @ Head::Break => head.unexpected("an item"),
             _ => Ok(()),
         }
     }
+
+    fn skip_elements(&mut self, count: Option<u64>, items_each: usize) -> Result<(), CodecError> {
+        let mut elements = self.enter(count)?;
+        let skipped = elements.skip(items_each);
+        elements.leave(skipped.is_ok())?;
+        skipped
+    }
+}
+
+/// Name of a field or a variant.
+enum Name<'a, 'de> {
+    Text(&'de str),
+    Joined(&'a str),
+    Bytes(&'de [u8]),
+}
+
+/// Encoding of a sequence.
+enum Sequence<'de> {
+    /// An array with this number of elements, which follow.
+    Array(Option<u64>),
+    Bytes(Cow<'de, [u8]>),
 }
 
 macro_rules! integers {
@@ -274,8 +331,11 @@ impl<'de> de::Deserializer<'de> for &mut Reader<'de> {
             }
             Head::Bytes(length) => self.visit_bytes(length, visitor),
             Head::Text(length) => self.visit_text(length, visitor),
-            Head::Array(count) => self.elements(count, |elements| visitor.visit_seq(elements)),
-            Head::Map(count) => self.elements(count, |elements| visitor.visit_map(elements)),
+            Head::Array(count) => self.visit_array(count, visitor),
+            Head::Map(_) => {
+                self.remaining = start;
+                self.deserialize_map(visitor)
+            }
             Head::Float(value) => visitor.visit_f64(value),
             Head::Simple(FALSE) => visitor.visit_bool(false),
             Head::Simple(TRUE) => visitor.visit_bool(true),
@@ -330,7 +390,7 @@ impl<'de> de::Deserializer<'de> for &mut Reader<'de> {
         match self.untagged()? {
             Head::Bytes(Some(length)) => visitor.visit_borrowed_bytes(self.take(length)?),
             Head::Bytes(None) => self.visit_bytes(None, visitor),
-            Head::Array(count) => self.elements(count, |elements| visitor.visit_seq(elements)),
+            Head::Array(count) => self.visit_array(count, visitor),
             head => head.unexpected("a byte string"),
         }
     }
@@ -338,7 +398,7 @@ impl<'de> de::Deserializer<'de> for &mut Reader<'de> {
     fn deserialize_byte_buf<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, CodecError> {
         match self.untagged()? {
             Head::Bytes(length) => self.visit_bytes(length, visitor),
-            Head::Array(count) => self.elements(count, |elements| visitor.visit_seq(elements)),
+            Head::Array(count) => self.visit_array(count, visitor),
             head => head.unexpected("a byte string"),
         }
     }
@@ -363,14 +423,9 @@ impl<'de> de::Deserializer<'de> for &mut Reader<'de> {
     structs_without_names!();
 
     fn deserialize_seq<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, CodecError> {
-        match self.untagged()? {
-            Head::Array(count) => self.elements(count, |elements| visitor.visit_seq(elements)),
-            Head::Bytes(Some(length)) => {
-                let bytes = self.take(length)?.iter().copied();
-                visitor.visit_seq(SeqDeserializer::new(bytes))
-            }
-            Head::Bytes(None) => visitor.visit_seq(SeqDeserializer::new(self.pieces(false)?.into_iter())),
-            head => head.unexpected("an array"),
+        match self.sequence()? {
+            Sequence::Array(count) => self.visit_array(count, visitor),
+            Sequence::Bytes(bytes) => visitor.visit_seq(SeqDeserializer::new(bytes.iter().copied())),
         }
     }
 
@@ -379,10 +434,10 @@ impl<'de> de::Deserializer<'de> for &mut Reader<'de> {
     }
 
     fn deserialize_map<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, CodecError> {
-        match self.untagged()? {
-            Head::Map(count) => self.elements(count, |elements| visitor.visit_map(elements)),
-            head => head.unexpected("a map"),
-        }
+        let mut entries = self.enter_map()?;
+        let value = visitor.visit_map(&mut entries);
+        entries.leave(value.is_ok())?;
+        value
     }
 
     fn deserialize_struct<V: Visitor<'de>>(
@@ -402,27 +457,19 @@ impl<'de> de::Deserializer<'de> for &mut Reader<'de> {
         _: &'static [&'static str],
         visitor: V,
     ) -> Result<V::Value, CodecError> {
-        let (head, start) = self.tagged()?;
-        match head {
-            Head::Map(count @ (Some(1) | None)) => self.elements(count, |elements| {
-                if !elements.more()? {
-                    return Err(CodecError::new("empty map in place of a variant"));
-                }
-                visitor.visit_enum(Variant { reader: elements.reader, content: true })
-            }),
-            Head::Text(_) => {
-                self.remaining = start;
-                visitor.visit_enum(Variant { reader: self, content: false })
-            }
-            head => head.unexpected("a variant"),
-        }
+        let Some(entry) = self.enter_variant()? else {
+            return visitor.visit_enum(Variant { reader: self, content: false });
+        };
+        let value = visitor.visit_enum(Variant { reader: entry.reader, content: true });
+        entry.leave(value.is_ok())?;
+        value
     }
 
     fn deserialize_identifier<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, CodecError> {
-        match self.untagged()? {
-            Head::Text(length) => self.visit_text(length, visitor),
-            Head::Bytes(Some(length)) => visitor.visit_borrowed_bytes(self.take(length)?),
-            head => head.unexpected("a name"),
+        match self.name(&mut Vec::new())? {
+            Name::Text(name) => visitor.visit_borrowed_str(name),
+            Name::Joined(name) => visitor.visit_str(name),
+            Name::Bytes(name) => visitor.visit_borrowed_bytes(name),
         }
     }
 
@@ -456,6 +503,25 @@ impl Elements<'_, '_> {
             None => {}
         }
         Ok(true)
+    }
+
+    /// Goes one level up again. If the reading has succeeded, it must have taken all elements.
+    fn leave(mut self, has_succeeded: bool) -> Result<(), CodecError> {
+        self.reader.depth += 1;
+        if has_succeeded && self.more()? {
+            return Err(CodecError::new("more elements than expected"));
+        }
+        Ok(())
+    }
+
+    /// Skips the remaining elements. Those of a map have two items.
+    fn skip(&mut self, items_each: usize) -> Result<(), CodecError> {
+        while self.more()? {
+            for _ in 0..items_each {
+                self.reader.skip()?;
+            }
+        }
+        Ok(())
     }
 
     /// Returns the number of elements, limited by the remaining input: each element takes at least one byte,
