@@ -59,6 +59,16 @@ pub(crate) fn simulate<F>(
 ) where
     F: Future<Output = ()> + Send + 'static,
 {
+    simulate_boxed(seed, count, configure, Box::new(|cluster| Box::pin(test(cluster))));
+}
+
+/// Not generic, so that it is not compiled again for each test.
+fn simulate_boxed(
+    seed: u64,
+    count: u64,
+    configure: fn(&mut ServerConfig),
+    test: Box<dyn FnOnce(Cluster) -> rpc_core::runtime::BoxFuture<()> + '_>,
+) {
     let world = World::new(seed);
     let clock = world.observer();
     let socket = world.bind(OBSERVER, SocketAddr::from((Ipv4Addr::LOCALHOST, 9_000)));

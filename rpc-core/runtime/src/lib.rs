@@ -24,7 +24,7 @@ use std::time::Duration;
 use futures_util::FutureExt;
 use tokio::sync::oneshot;
 
-use self::timeout::Timeout;
+use self::timeout::{Limit, Timeout};
 
 pub use boot_time::BootTime;
 #[expect(deprecated, reason = "the type is kept for programs that use it")]
@@ -187,7 +187,7 @@ impl Runtime {
         duration: Duration,
         future: F,
     ) -> impl Future<Output = Result<F::Output, Elapsed>> {
-        Timeout { future: Some(future), timer: async move { self.sleep(duration).await } }
+        Timeout { future: Some(future), timer: self.timer(Limit::After(duration)) }
     }
 
     /// Runs `future` until `deadline`. After that it is dropped, and [`Elapsed`] is returned.
@@ -196,7 +196,16 @@ impl Runtime {
         deadline: Instant,
         future: F,
     ) -> impl Future<Output = Result<F::Output, Elapsed>> {
-        Timeout { future: Some(future), timer: async move { self.sleep_until(deadline).await } }
+        Timeout { future: Some(future), timer: self.timer(Limit::At(deadline)) }
+    }
+
+    /// Sleeps from the first poll on, so that a future that is ready at once costs no timer.
+    async fn timer(&self, limit: Limit) {
+        let sleep = match limit {
+            Limit::After(duration) => self.sleep(duration),
+            Limit::At(deadline) => self.sleep_until(deadline),
+        };
+        sleep.await;
     }
 
     /// Starts a task in which [`Runtime::current`] returns this runtime. It continues if the returned
@@ -206,8 +215,12 @@ impl Runtime {
         F: Future + Send + 'static,
         F::Output: Send + 'static,
     {
+        self.spawn_boxed(name, Box::pin(future))
+    }
+
+    /// Compiled once for each type of output, instead of once for each task.
+    fn spawn_boxed<T: Send + 'static>(&self, name: &'static str, future: BoxFuture<T>) -> Task<T> {
         let (sender, result) = oneshot::channel();
-        // An async block would hold the future twice, before and while it waits for it.
         let task = self.enter(future.map(move |output| drop(sender.send(output))));
         Task { result, abort: self.backend.spawn(name, Box::pin(task)) }
     }
@@ -324,8 +337,7 @@ impl<F: Future> Future for Entered<F> {
     type Output = F::Output;
 
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<F::Output> {
-        let previous = CURRENT.with(|current| current.borrow_mut().replace(self.runtime.clone()));
-        let _restore = Restore(previous);
+        let _restore = Restore::after_entering(&self.runtime);
         let Some(future) = self.future.as_mut() else { return Poll::Pending };
         future.as_mut().poll(cx)
     }
@@ -334,14 +346,20 @@ impl<F: Future> Future for Entered<F> {
 impl<F> Drop for Entered<F> {
     fn drop(&mut self) {
         // A dropped future runs destructors, which may ask for the runtime too (openraft's do).
-        let previous = CURRENT.try_with(|current| current.borrow_mut().replace(self.runtime.clone()));
-        let _restore = previous.ok().map(Restore);
+        let _restore = Restore::after_entering(&self.runtime);
         self.future = None;
     }
 }
 
 /// Restores the previous runtime, even if a poll panics.
 struct Restore(Option<Runtime>);
+
+impl Restore {
+    /// Makes `runtime` the current one, unless the thread is ending and has lost its local variables.
+    fn after_entering(runtime: &Runtime) -> Self {
+        Self(CURRENT.try_with(|current| current.replace(Some(runtime.clone()))).ok().flatten())
+    }
+}
 
 impl Drop for Restore {
     fn drop(&mut self) {

@@ -2,10 +2,17 @@
 
 use std::pin::Pin;
 use std::task::{Context, Poll};
+use std::time::Duration;
 
 use pin_project_lite::pin_project;
 
-use crate::Elapsed;
+use crate::{Elapsed, Instant};
+
+/// End of a [`Timeout`].
+pub(crate) enum Limit {
+    After(Duration),
+    At(Instant),
+}
 
 pin_project! {
     /// Future that ends with a timer, which is first polled when the future has to wait. An async function would hold
@@ -37,7 +44,6 @@ impl<F: Future, T: Future<Output = ()>> Future for Timeout<F, T> {
 #[cfg(test)]
 mod tests {
     use std::pin::pin;
-    use std::time::Duration;
 
     use tokio::sync::oneshot;
 

@@ -3,6 +3,7 @@
 
 use std::io;
 
+use futures_util::future::LocalBoxFuture;
 use rpc_core::driver::system;
 use rpc_core::runtime::Runtime;
 use tokio::runtime::{self, Builder};
@@ -30,5 +31,7 @@ pub(crate) fn single_thread() -> io::Result<runtime::Runtime> {
 pub(crate) fn run<T>(work: impl AsyncFnOnce(Runtime) -> Result<T, Exit>) -> Result<T, Exit> {
     let tokio = single_thread().map_err(|error| Exit::Fatal(format!("no tokio runtime: {error}")))?;
     let runtime = system::runtime(tokio.handle().clone());
-    tokio.block_on(runtime.clone().enter(work(runtime)))
+    // Boxed, so that tokio's scheduler is not compiled again for each command.
+    let work: LocalBoxFuture<'_, _> = Box::pin(work(runtime.clone()));
+    tokio.block_on(runtime.enter(work))
 }
