@@ -14,7 +14,7 @@ use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use futures_util::future::join;
+use futures_util::future::{BoxFuture, join};
 use kv_client::api::{
     Caller, ChangeError, Changed, CloseRequest, Connections, ConnectionsRequest, FaultsReply, FaultsRequest,
     GetReply, GetRequest, Health, Hint, Kv, KvError, KvQuorum, Login, MemberChange, OpenRequest, Opened,
@@ -23,7 +23,7 @@ use kv_client::api::{
 };
 use kv_port::Error;
 use raft_node::Node;
-use raft_node::spans::TraceStep;
+use raft_node::spans::{OpenSpan, TraceStep};
 use rpc_core::driver::fault::LinkFaults;
 use rpc_core::driver::usage::Usage;
 use rpc_core::peer::Peer;
@@ -444,7 +444,14 @@ struct Admitted<'a> {
     audited: Option<Box<Audited>>,
 }
 
-impl Admitted<'_> {
+/// Measurements of a request that is being performed.
+struct Serving<'a> {
+    span: tracing::Span,
+    started: Instant,
+    step: OpenSpan<'a>,
+}
+
+impl<'a> Admitted<'a> {
     /// Performs the request in its own span, and counts its outcome.
     fn serve<T, E: From<Error>>(
         self,
@@ -463,26 +470,48 @@ impl Admitted<'_> {
         self.perform(Box::pin(work), summarize)
     }
 
+    /// Compiled for each method, so it leaves all that does not depend on `T` to other functions.
     async fn perform<T, E: From<Error>>(
         mut self,
         work: Pin<Box<impl Future<Output = Result<T, impl Into<Error>>>>>,
         summarize: for<'t> fn(&'t T) -> Answer<'t>,
     ) -> Result<T, E> {
-        let Service { config, runtime, counts, requests, .. } = self.service;
-        let span = tracing::debug_span!("request", node_id = config.node_id, method = self.method);
-        let started = runtime.now();
-        let step = self
-            .running
-            .node
-            .spans()
-            .begin(|| TraceStep::Served { method: format!("kv.{}", self.method), caller: self.address });
+        let serving = self.begin();
         let work = self.access.guard(&self.running.node, &self.service.auth_changed, work);
-        let result = work.instrument(span.clone()).await;
+        let result = work.instrument(serving.span.clone()).await;
+        if let Some(audit) = self.end(serving, result.as_ref().map(summarize)) {
+            audit.await;
+        }
+        result.map_err(E::from)
+    }
+
+    fn begin(&self) -> Serving<'a> {
+        let step = || TraceStep::Served { method: format!("kv.{}", self.method), caller: self.address };
+        Serving {
+            span: tracing::debug_span!(
+                "request",
+                node_id = self.service.config.node_id,
+                method = self.method
+            ),
+            started: self.service.runtime.now(),
+            step: self.running.node.spans().begin(step),
+        }
+    }
+
+    /// Counts and logs the outcome. Returns the write to the audit log, if there is one.
+    fn end<'r>(
+        &mut self,
+        serving: Serving<'_>,
+        result: Result<Answer<'r>, &'r Error>,
+    ) -> Option<BoxFuture<'r, ()>> {
+        let Service { runtime, counts, requests, .. } = self.service;
+        let Serving { span, started, step } = serving;
+
         // The audit log may take long, and is not what the turn is for.
         if let Some(mut turn) = self.permit.as_mut().and_then(|permit| permit.turn.take())
             && let Ok(answer) = &result
         {
-            turn.weigh(summarize(answer).size);
+            turn.weigh(answer.size);
         }
         let outcome = match &result {
             Ok(_) => {
@@ -495,7 +524,7 @@ impl Admitted<'_> {
         let latency = runtime.now() - started;
         let latency_us = latency.as_micros();
         let code = match &result {
-            Ok(answer) => summarize(answer).code,
+            Ok(answer) => answer.code,
             Err(error) => error.code(),
         };
         requests.served(self.method, code, latency);
@@ -506,10 +535,9 @@ impl Admitted<'_> {
             Ok(_) => tracing::debug!(parent: &span, outcome, latency_us),
             Err(error) => tracing::debug!(parent: &span, outcome, latency_us, %error),
         }
-        if let Some(audited) = self.audited {
-            Box::pin(audited.end(runtime.wall_ms(), result.as_ref().map(summarize))).await;
-        }
-        result.map_err(E::from)
+
+        let audited = self.audited.take()?;
+        Some(Box::pin(audited.end(runtime.wall_ms(), result)))
     }
 }
 

@@ -7,8 +7,11 @@
 //! A node may not have applied the latest change of rights. So it catches up before it denies a request, and before it
 //! serves one that nothing else would check again.
 
+use std::future::poll_fn;
 use std::io;
+use std::pin::Pin;
 use std::sync::Arc;
+use std::task::Poll;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -129,32 +132,37 @@ impl Access {
     }
 
     /// Performs a request, and ends it if the rights that it must keep are taken away.
-    pub(super) async fn guard<T>(
+    pub(super) fn guard<T>(
         &self,
         node: &Node<KvMachine>,
         changed: &Notify,
-        work: impl Future<Output = Result<T, impl Into<Error>>>,
-    ) -> Result<T, Error> {
-        if !self.is_kept {
-            return work.await.map_err(Into::into);
-        }
-        let lost = async {
-            loop {
-                // Created before the check, so that no later change is missed.
-                let changed = changed.notified();
-                if let Err(error) = self.check(node) {
-                    return error;
+        mut work: impl Future<Output = Result<T, impl Into<Error>>> + Unpin,
+    ) -> impl Future<Output = Result<T, Error>> {
+        // This is compiled for each method, and `select!` makes several times as much code.
+        let mut lost = self.is_kept.then(|| Box::pin(self.lost(node, changed)));
+        poll_fn(move |cx| match (Pin::new(&mut work).poll(cx), &mut lost) {
+            (Poll::Ready(Err(error)), _) => Poll::Ready(Err(error.into())),
+            (Poll::Ready(Ok(answer)), _) => {
+                if self.is_kept {
+                    self.check(node)?;
                 }
-                changed.await;
+                Poll::Ready(Ok(answer))
             }
-        };
-        let answer = tokio::select! {
-            biased;
-            answer = work => answer.map_err(Into::into)?,
-            error = lost => return Err(error),
-        };
-        self.check(node)?;
-        Ok(answer)
+            (Poll::Pending, Some(lost)) => lost.as_mut().poll(cx).map(Err),
+            (Poll::Pending, None) => Poll::Pending,
+        })
+    }
+
+    /// Waits until the rights are taken away.
+    async fn lost(&self, node: &Node<KvMachine>, changed: &Notify) -> Error {
+        loop {
+            // Created before the check, so that no later change is missed.
+            let changed = changed.notified();
+            if let Err(error) = self.check(node) {
+                return error;
+            }
+            changed.await;
+        }
     }
 }
 

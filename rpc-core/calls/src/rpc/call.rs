@@ -225,78 +225,102 @@ impl<R: DeserializeOwned + Send + 'static, E: DeserializeOwned + Send + 'static>
             }
             Err(error) => Stage::Refused(Some(not_encoded(&name, &error))),
         };
-        Calling { stage, method, name, schema, answer: PhantomData }
+        Calling { call: OpenCall { stage, method, name, schema }, answer: PhantomData }
     }
 }
 
 /// Call being awaited. It is sent at the first poll.
 pub struct Calling<R, E> {
-    stage: Stage<R, E>,
-    method: MethodId,
-    name: Arc<str>,
-    schema: Option<&'static MethodSchema>,
+    call: OpenCall,
     answer: PhantomData<fn() -> (R, E)>,
 }
 
-enum Stage<R, E> {
+/// The part of a [`Calling`] that is the same for all methods, and is compiled once.
+struct OpenCall {
+    stage: Stage,
+    method: MethodId,
+    name: Arc<str>,
+    schema: Option<&'static MethodSchema>,
+}
+
+/// Encoded answer of a method.
+enum Answer<'a> {
+    Result(&'a Arc<dyn Channel>, &'a Reply),
+    Error(&'a Bytes),
+}
+
+enum Stage {
     /// The request could not be encoded.
     Refused(Option<RpcError>),
     /// The call is in flight.
     Asking(Exchange),
     /// The answer could not be read, and the peer is asked for its schema. This is rare and large, so it is
     /// boxed instead of being allocated with each call.
-    Explaining(BoxFuture<Result<R, CallError<E>>>),
+    Explaining(BoxFuture<RpcError>),
 }
 
 impl<R: DeserializeOwned + Send + 'static, E: DeserializeOwned + Send + 'static> Future for Calling<R, E> {
     type Output = Result<R, CallError<E>>;
 
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
-        let this = &mut *self;
-        let (channel, answer) = match &mut this.stage {
+        let mut decoded = Poll::Pending;
+        ready!(self.call.poll(cx, &mut |answer| {
+            decoded = Poll::Ready(match answer {
+                Answer::Result(channel, reply) => Ok(read(channel, reply)?),
+                Answer::Error(body) => Err(CallError::Method(codec::decode(body)?)),
+            });
+            Ok(())
+        }))?;
+        decoded
+    }
+}
+
+impl OpenCall {
+    /// Waits for the answer. Returns `Ok` if `decode` has accepted it.
+    fn poll(
+        &mut self,
+        cx: &mut Context<'_>,
+        decode: &mut dyn FnMut(Answer<'_>) -> Result<(), codec::CodecError>,
+    ) -> Poll<Result<(), RpcError>> {
+        let (channel, answer) = match &mut self.stage {
             Stage::Refused(error) => {
-                return error.take().map_or(Poll::Pending, |error| Poll::Ready(Err(error.into())));
+                return error.take().map_or(Poll::Pending, |error| Poll::Ready(Err(error)));
             }
             Stage::Asking(exchange) => {
                 let answer = ready!(Pin::new(&mut *exchange).poll(cx));
                 (exchange.channel(), answer)
             }
-            Stage::Explaining(explained) => return explained.as_mut().poll(cx),
+            Stage::Explaining(explained) => return explained.as_mut().poll(cx).map(Err),
         };
-        let (what, error) = match answer {
-            Ok(reply) => match read(channel, &reply) {
-                Ok(result) => return Poll::Ready(Ok(result)),
-                Err(error) => ("result", error),
-            },
-            Err(Failure::Method(body)) => match codec::decode(&body) {
-                Ok(error) => return Poll::Ready(Err(CallError::Method(error))),
-                Err(error) => ("error", error),
-            },
+
+        let (what, decoded) = match answer {
+            Ok(reply) => ("result", decode(Answer::Result(channel, &reply))),
+            Err(Failure::Method(body)) => ("error", decode(Answer::Error(&body))),
             Err(Failure::Rpc(error)) => {
                 let theirs = error.schema.clone();
-                return Poll::Ready(Err(match this.schema {
-                    Some(ours) => error.explained(&this.name, ours, theirs.as_deref()).into(),
-                    None => error.into(),
+                return Poll::Ready(Err(match self.schema {
+                    Some(ours) => error.explained(&self.name, ours, theirs.as_deref()),
+                    None => error,
                 }));
             }
         };
-        let message = format!("cannot read the {what} of {}: {error}", this.name);
+        let Err(error) = decoded else { return Poll::Ready(Ok(())) };
+
+        let message = format!("cannot read the {what} of {}: {error}", self.name);
         let error = RpcError::new(Code::Codec, CallOutcome::Executed, message);
-        let Some(ours) = this.schema else { return Poll::Ready(Err(error.into())) };
-        let (channel, method, name) = (Arc::clone(channel), this.method, Arc::clone(&this.name));
-        let mut explained: BoxFuture<_> = Box::pin(async move {
+        let Some(ours) = self.schema else { return Poll::Ready(Err(error)) };
+        let (channel, method, name) = (Arc::clone(channel), self.method, Arc::clone(&self.name));
+        self.stage = Stage::Explaining(Box::pin(async move {
             let theirs = explain::schema_at(&channel, method).await;
-            Err(error.explained(&name, ours, theirs.as_ref()).into())
-        });
-        let polled = explained.as_mut().poll(cx);
-        this.stage = Stage::Explaining(explained);
-        polled
+            error.explained(&name, ours, theirs.as_ref())
+        }));
+        self.poll(cx, decode)
     }
 }
 
 impl<R, E> fmt::Debug for Calling<R, E> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "Calling({})", self.name)
+        write!(f, "Calling({})", self.call.name)
     }
 }
 

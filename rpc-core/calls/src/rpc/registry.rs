@@ -91,10 +91,7 @@ impl Services {
                 // `map` avoids an async block, which would store the handler's future twice.
                 Box::pin(handler(ctx, request).map(move |answer| encode_answer(answer, &from, call)))
             }
-            Err(error) => {
-                let refusal = refusal.of(&error);
-                Box::pin(async move { Err(refusal) })
-            }
+            Err(error) => Box::pin(std::future::ready(Err(refusal.of(&error)))),
         });
         self.with_method(name, Method { schema, handler, policy: MethodPolicy::default() })
     }
@@ -357,27 +354,31 @@ fn encode_answer<R: Serialize, E: HandlerError>(
     from: &Caller,
     call: CallId,
 ) -> Result<Bytes, Failure> {
-    let failed = |error: codec::CodecError| {
-        Failure::Rpc(RpcError::new(
-            Code::Internal,
-            CallOutcome::Unknown,
-            format!("cannot encode the answer: {error}"),
-        ))
-    };
     match answer {
-        Ok(result) => {
-            let (body, cargo) = handle::collect(|| codec::encode(&result));
-            let body = body.map_err(failed)?;
-            if !cargo.is_empty()
-                && let Some(carrier) = from.caller.carrier()
-            {
-                carrier
-                    .0
-                    .attach(call, true, &cargo)
-                    .map_err(|error| RpcError { outcome: CallOutcome::Unknown, ..error })?;
-            }
-            Ok(body)
-        }
-        Err(error) => Err(error.into_failure().map_err(failed)?),
+        Ok(result) => encode_result(&|| codec::encode(&result), from, call),
+        Err(error) => Err(error.into_failure().unwrap_or_else(not_encoded)),
     }
+}
+
+/// Encodes a result, and attaches its handles to the call. Not generic, so that it is compiled once.
+fn encode_result(
+    encode: &dyn Fn() -> Result<Bytes, codec::CodecError>,
+    from: &Caller,
+    call: CallId,
+) -> Result<Bytes, Failure> {
+    let (body, cargo) = handle::collect(encode);
+    let body = body.map_err(not_encoded)?;
+    if !cargo.is_empty()
+        && let Some(carrier) = from.caller.carrier()
+    {
+        carrier
+            .0
+            .attach(call, true, &cargo)
+            .map_err(|error| RpcError { outcome: CallOutcome::Unknown, ..error })?;
+    }
+    Ok(body)
+}
+
+fn not_encoded(error: codec::CodecError) -> Failure {
+    RpcError::new(Code::Internal, CallOutcome::Unknown, format!("cannot encode the answer: {error}")).into()
 }
