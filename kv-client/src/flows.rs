@@ -47,6 +47,7 @@ mod cancel;
 mod commit_error;
 mod cover;
 mod denials;
+mod erased;
 mod find;
 mod fingerprint;
 mod flow;

@@ -11,6 +11,7 @@ use rpc_core::runtime::BoxFuture;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
+use super::erased::{AnyCall, UndoOf};
 use super::kind::Kind;
 use super::once::Once;
 use super::outcome::{AttemptError, FlowError, FlowOutcome, StepError};
@@ -84,7 +85,7 @@ impl Flow {
                 }
             }
         };
-        let Ok(value) = self.pass.step(&name.into(), Sort::Value, compute, Keep).await;
+        let Ok(value) = self.pass.step(&name.into(), Sort::Value, compute, None).await;
         value
     }
 
@@ -112,7 +113,7 @@ impl Flow {
             store.until(&timer, |item| item.is_none().then_some(())).await?;
             Ok::<(), StepError<Never>>(())
         };
-        let Ok(()) = self.pass.step(&name, Sort::Timer(time), is_over, Keep).await;
+        let Ok(()) = self.pass.step(&name, Sort::Timer(time), is_over, None).await;
     }
 
     /// Waits until a key exists in the store, and returns its value. A key that is removed again may be missed.
@@ -128,7 +129,7 @@ impl Flow {
                 self.pass.until_exists(&name, &key).await?.value.unwrap_or_default(),
             )
         };
-        let Ok(value) = self.pass.step(&name, Sort::Wait, found, Keep).await;
+        let Ok(value) = self.pass.step(&name, Sort::Wait, found, None).await;
         value
     }
 
@@ -264,8 +265,10 @@ where
     type IntoFuture = Pin<Box<dyn Future<Output = Result<T, E>> + Send + 'a>>;
 
     fn into_future(self) -> Self::IntoFuture {
-        let Self { flow, name, call, undo, patience, is_independent } = self;
+        let Self { flow, name, mut call, undo, patience, is_independent } = self;
         let sort = Sort::Call { patience, is_independent };
-        Box::pin(async move { flow.pass.step(&name, sort, call, undo).await })
+        let call = AnyCall::<'a, T, X>(Box::new(move |once| Box::pin(call(once).into_future())));
+        let undo = UndoOf::<T, U>::new(undo);
+        Box::pin(async move { flow.pass.step(&name, sort, call.into_fn(), undo.if_needed()).await })
     }
 }

@@ -19,6 +19,7 @@ use serde::de::DeserializeOwned;
 use tokio::select;
 use tokio::sync::Notify;
 
+use super::erased::AnyUndo;
 use super::journal::Journal;
 use super::once::Once;
 use super::outcome::{AttemptError, StepError};
@@ -27,7 +28,6 @@ use super::report::{Report, Unsettled};
 use super::sleep::Alarms;
 use super::start::is_beyond_limits;
 use super::store::DENIED_PAUSE;
-use super::undo::Compensation;
 use super::wait_leases::PARKED_MAX;
 use crate::api::Item;
 use crate::outcome::{Reason, Refusal, WriteError};
@@ -143,12 +143,12 @@ impl Pass {
     }
 
     /// Performs a step, or returns its saved result.
-    pub(super) async fn step<T, E, X, F, C, U>(
+    pub(super) async fn step<T, E, X, F, C>(
         &self,
         name: &str,
         sort: Sort,
         mut call: F,
-        undo: U,
+        undo: Option<&dyn AnyUndo>,
     ) -> Result<T, E>
     where
         T: Serialize + DeserializeOwned,
@@ -156,7 +156,6 @@ impl Pass {
         X: AttemptError<Failed = E>,
         F: FnMut(Once) -> C,
         C: IntoFuture<Output = Result<T, X>>,
-        U: Compensation<T>,
     {
         self.state().awaited += 1;
         let _awaited = Awaited(self);
@@ -385,15 +384,16 @@ impl Pass {
     }
 
     /// Undoes a step if it took effect and has a compensation. It does so once, with a token of its own.
-    async fn undo<T>(&self, name: &str, patience: Duration, undo: impl Compensation<T>) {
+    async fn undo(&self, name: &str, patience: Duration, undo: Option<&dyn AnyUndo>) {
+        let Some(undo) = undo else { return };
         let is_wanted = self.goal.as_ref().is_some_and(|goal| goal.undo);
-        let Some(mut step) = self.journal.step(name).filter(|_| is_wanted && undo.is_needed()) else {
+        let Some(mut step) = self.journal.step(name).filter(|_| is_wanted) else {
             return;
         };
         let Some(StepEnd { result: Ok(value), .. }) = step.end.clone() else { return };
         let token = step.began * 2 + 1 + (u64::from(step.undo_failures) << 32);
         let once = Once { flow: self.journal.once, step: token };
-        let undone = self.attempt(name, &mut step, patience, || undo.call(once, value.clone())).await;
+        let undone = self.attempt(name, &mut step, patience, || undo.attempt(once, value.clone())).await;
         if let Err(reason) = undone {
             // The service repeats its answer to this token. An operator who retries needs another one.
             step.undo_failures += 1;
