@@ -10,7 +10,7 @@ use crate::source::collect;
 type Module = Vec<String>;
 
 /// Folders with the source of one program or library each.
-const CRATES: [&str; 16] = [
+const CRATES: [&str; 18] = [
     "rpc-core/runtime/src",
     "rpc-core/transport/src",
     "rpc-core/messages/src",
@@ -23,9 +23,11 @@ const CRATES: [&str; 16] = [
     "kv-client/benches/peers/src",
     "kv-server/src",
     "kv-server/src/bin/kv-server",
+    "kv-server/backup/src",
     "kv-server/etcd-file/src",
     "kv-server/http/src",
     "kv-server/port/src",
+    "kv-server/s3/src",
     "jepsen-tests/src",
 ];
 

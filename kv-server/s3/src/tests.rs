@@ -1,4 +1,4 @@
-//! Tests against a scripted server on loopback. `.ci/backups` uses a real one.
+//! Tests against a scripted server on loopback. `jepsen-tests/system/backups` uses a real one.
 
 use std::convert::Infallible;
 use std::io::ErrorKind;

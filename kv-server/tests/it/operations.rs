@@ -255,7 +255,7 @@ async fn a_snapshot_comes_from_a_pipe_and_a_damaged_one_leaves_nothing_behind() 
 }
 
 /// The port writes the file, and `restore` reads it, so both must have the format of etcd's own programs, which
-/// `.ci/grpc` checks.
+/// `jepsen-tests/system/etcd/test_etcdctl.py` checks.
 #[tokio::test]
 async fn keys_move_out_and_in_as_a_snapshot_of_etcd() {
     let client = Client::start();
