@@ -10,13 +10,28 @@ COPY --chown=65532:65532 LICENSE-MIT target/docker/volume[s] /
 USER 65532:65532
 ENTRYPOINT ["/kv-server"]
 
+FROM rust:1.95-bookworm AS sources
+LABEL stage=kv-build
+WORKDIR /src
+COPY Cargo.toml Cargo.lock LICENSE-MIT ./
+COPY .ci .ci
+COPY rpc-core rpc-core
+COPY raft-node raft-node
+COPY kv-client kv-client
+COPY kv-server kv-server
+COPY jepsen-tests jepsen-tests
+RUN .ci/skeleton /skeleton
+
 FROM rust:1.95-bookworm AS build
 LABEL stage=kv-build
 WORKDIR /src
-COPY . .
-# The Cargo profile. `quick` builds sooner, and makes a slower program.
+# The Cargo profile: `lto` for production. docker-compose.yml chooses `quick`, which builds sooner and runs slower.
 ARG KV_BUILD_PROFILE=lto
+# The skeleton changes only with the manifests, so this layer keeps the dependencies.
+COPY --from=sources /skeleton .
 RUN .ci/static
+COPY --from=sources /src .
+RUN .ci/skeleton --replaced && .ci/static
 
 FROM scratch AS runtime
 COPY --from=build /src/LICENSE-MIT /src/target/docker/bin /

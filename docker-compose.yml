@@ -40,7 +40,8 @@ services:
       context: .
       target: "${KV_BUILD_TARGET:-runtime}"
       args:
-        KV_BUILD_PROFILE: "${KV_BUILD_PROFILE:-lto}"
+        # Lightly optimized, to start soon. For production, set KV_BUILD_PROFILE=lto.
+        KV_BUILD_PROFILE: "${KV_BUILD_PROFILE:-quick}"
     environment:
       <<: *settings
       KV_ID: 1
