@@ -1,0 +1,1 @@
+"""The commands of the README, typed in this checkout."""
