@@ -4,7 +4,6 @@ from concurrent.futures import ThreadPoolExecutor
 from typing import Any
 
 import pytest
-
 from readme.commands import BUILD_SECONDS, commands
 from rig import TOP, Rig, eventually
 

@@ -1,7 +1,6 @@
 """The sections "Start" and "Test it". deploy/test_compose.py types "Three containers"."""
 
 import pytest
-
 from rig import TOP, Rig
 
 from .commands import BUILD_SECONDS, Command, commands
