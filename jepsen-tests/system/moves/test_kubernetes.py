@@ -116,7 +116,8 @@ class Creator(Worker):
 
 def watch(api: ApiServer, events: list[Any]) -> threading.Thread:
     """Collects the events of one watch, which is never opened again."""
-    response = api.open("GET", f"{OBJECTS}?watch=true", timeout=10 * PATIENCE)
+    # Without a version, the watch fails unless the API server's cache catches up with etcd within 3 s.
+    response = api.open("GET", f"{OBJECTS}?watch=true&resourceVersion=0", timeout=10 * PATIENCE)
     thread = threading.Thread(target=lambda: events.extend(map(json.loads, response)), daemon=True)
     thread.start()
     return thread
@@ -146,6 +147,7 @@ def run(etcd: Etcd, ours: Ours, api: ApiServer, recipe: Recipe) -> None:
     listings = api.listings()
     assert listings > 0, f"there is no metric {LISTINGS}"
     creator.report("at etcd alone")
+    assert watcher.is_alive(), f"the watch has ended before our nodes were involved: {events[-1:]}"
     if not recipe.lists_both:
         follow(etcd, ours)
     creator.report("while it is followed")
@@ -180,7 +182,7 @@ def run(etcd: Etcd, ours: Ours, api: ApiServer, recipe: Recipe) -> None:
     again = api.listings() - listings
     rig.say(f"{listings} watch caches had listed before the move, and {again} have listed again")
     rig.say(f"the client's watch {'is still open' if watcher.is_alive() else 'has ended'}, with {len(events)} events")
-    assert again == 0 and watcher.is_alive()
+    assert again == 0 and watcher.is_alive(), events[-1:]
     assert sorted(event["object"]["metadata"]["name"] for event in events) == sorted(stored)
     assert api.is_ready()
 
