@@ -2,6 +2,7 @@ name: nightly
 on:
   schedule:
     - cron: "17 2 * * *"
+  workflow_call:
   workflow_dispatch:
 permissions:
   contents: read

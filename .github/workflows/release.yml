@@ -10,8 +10,10 @@ permissions:
 jobs:
   gate:
     uses: ./.github/workflows/gate.yml
+  nightly:
+    uses: ./.github/workflows/nightly.yml
   release:
-    needs: gate
+    needs: [gate, nightly]
     runs-on: ubuntu-24.04
     timeout-minutes: 120
     permissions:
