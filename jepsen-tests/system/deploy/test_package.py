@@ -2,6 +2,7 @@
 
 from pathlib import Path
 
+import pytest
 from rig import TOP, Rig
 
 from .debian import Debian
@@ -19,6 +20,7 @@ def next_version(rig: Rig, package: Path) -> Path:
     return rig.folder / "next.deb"
 
 
+@pytest.mark.gate
 def test_the_package_is_installed_reloaded_updated_and_purged(rig: Rig) -> None:
     debian = Debian(rig)
     rig.run(TOP / ".ci/package", rig.programs)

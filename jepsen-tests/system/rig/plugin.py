@@ -50,7 +50,11 @@ def pytest_addoption(parser: pytest.Parser) -> None:
     group.addoption("--rounds", type=int, default=6, metavar="N", help="length of comparisons with etcd (default: 6)")
 
 
-def pytest_configure() -> None:
+def pytest_configure(config: pytest.Config) -> None:
+    server = _settings(config).programs / "kv-server"
+    if not (server.exists() or config.option.collectonly or config.option.help):
+        raise pytest.UsageError(f"{server} is missing: run `cargo build`, or pass --programs")
+
     # SIGTERM cleans up as Ctrl-C does.
     signal.signal(signal.SIGTERM, signal.default_int_handler)
 
