@@ -44,6 +44,7 @@ def run(pair: Pair, rounds: int) -> None:
             pair.compare(*_change_of_rights(generator))
         _round(pair, generator, logins)
     _logins(pair, logins[0])
+    _empty_names(pair)
 
 
 def enable(pair: Pair) -> None:
@@ -142,6 +143,17 @@ def _logins(pair: Pair, login: Login) -> None:
     pair.compare("Range", read, login)
     pair.compare("UserDelete", {"name": login.name})
     pair.compare("Range", read, login)
+
+
+def _empty_names(pair: Pair) -> None:
+    pair.compare("UserDelete", {"name": ""})
+    pair.compare("UserChangePassword", {"name": "", "password": PASSWORD})
+    for user, role in (("", "root"), ("root", "")):
+        pair.compare("UserGrantRole", {"user": user, "role": role})
+        pair.compare("UserRevokeRole", {"name": user, "role": role})
+    pair.compare("RoleDelete", {"role": ""})
+    pair.compare("RoleGrantPermission", {"name": "", "perm": {"key": b"a"}})
+    pair.compare("RoleRevokePermission", {"role": "", "key": b"a"})
 
 
 def _administration(generator: Generator) -> Call:

@@ -165,9 +165,37 @@ pub(crate) async fn revoke_permission(
 
 async fn change(gateway: &Gateway, change: AuthChange) -> Result<Done, Fault> {
     let identity = identity(gateway).await?;
+    if let Some(error) = lookup_of_empty_name(&change) {
+        return Err(error.into());
+    }
     match gateway.change_auth(change).await? {
         AuthChanged::Done { revision } => Ok(Done { header: identity.header(revision) }),
         AuthChanged::Refused(error) => Err(error.into()),
+    }
+}
+
+/// Returns etcd's error if a change refers to a user or role without a name. etcd calls a name empty only when it is
+/// added. Otherwise it looks the name up, and finds nothing.
+fn lookup_of_empty_name(change: &AuthChange) -> Option<AuthError> {
+    match change {
+        AuthChange::DeleteUser(user)
+        | AuthChange::ChangePassword { name: user, .. }
+        | AuthChange::GrantRole { user, .. }
+        | AuthChange::RevokeRole { user, .. }
+            if user.is_empty() =>
+        {
+            Some(AuthError::UserNotFound)
+        }
+        AuthChange::DeleteRole(role)
+        | AuthChange::GrantRole { role, .. }
+        | AuthChange::GrantPermission { role, .. }
+        | AuthChange::RevokePermission { role, .. }
+            if role.is_empty() =>
+        {
+            Some(AuthError::RoleNotFound)
+        }
+        AuthChange::RevokeRole { role, .. } if role.is_empty() => Some(AuthError::RoleNotGranted),
+        _ => None,
     }
 }
 
