@@ -1,6 +1,6 @@
-//! Background tasks of a running node: they send heartbeats, start elections, establish the cluster in the
-//! log, expire sessions, purge the log, complete changes of an earlier leader, compare the state with that of
-//! the other members, log events, and detect the end of the node.
+//! Background tasks of a running node: they start elections, establish the cluster in the log, expire
+//! sessions, purge the log, complete changes of an earlier leader, compare the state with that of the other
+//! members, log events, and detect the end of the node.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -41,7 +41,6 @@ pub(crate) fn start(life: &Arc<Lifecycle>, proposals: &Arc<Proposals>) {
         if life.guard.has_voted() {
             runtime.spawn("stand for election", stand(Arc::clone(&life), running.clone()));
         }
-        runtime.spawn("timer", switch_timer(Arc::clone(&life), running.clone()));
         runtime.spawn("replace a silent leader", replace_silent_leader(Arc::clone(&life), running.clone()));
         runtime.spawn("report", report(Arc::clone(&life), running.clone()));
         runtime.spawn("report silence", report_silence(Arc::clone(&life), running.clone()));
@@ -189,35 +188,6 @@ async fn report_silence(life: Arc<Lifecycle>, running: Running) {
             is_logged = false;
         }
         was_led = is_led;
-    }
-}
-
-/// Switches openraft's timer off while it is not needed: openraft checks a hundred times per second whether a
-/// heartbeat or an election is due. For a leader, this task sends the heartbeats instead. For a follower, the
-/// timer is off while it has heard from a leader within the minimum election timeout.
-async fn switch_timer(life: Arc<Lifecycle>, running: Running) {
-    let mut roles = running.roles.clone();
-    let timers = &life.config.timers;
-    let patience = timers.election_min.saturating_sub(timers.heartbeat / 2);
-    loop {
-        let state = roles.borrow_and_update().state;
-        let now = life.runtime.now();
-        let due = match state {
-            ServerState::Leader => Some(now + timers.heartbeat),
-            ServerState::Follower | ServerState::Learner => {
-                life.freshness.led_at().map(|at| at + patience).filter(|due| now < *due)
-            }
-            _ => None,
-        };
-        running.raft.runtime_config().tick(due.is_none());
-        if state == ServerState::Leader && running.raft.trigger().heartbeat().await.is_err() {
-            return;
-        }
-        // A candidate needs the timer immediately.
-        let changed = life.runtime.timeout_at(due.unwrap_or(now + patience), roles.changed()).await;
-        if changed.is_ok_and(|changed| changed.is_err()) {
-            return;
-        }
     }
 }
 

@@ -13,7 +13,7 @@ use futures_util::FutureExt;
 use openraft::Snapshot;
 use openraft::async_runtime::watch::WatchReceiver;
 use openraft::errors::{Fatal, RaftError};
-use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse, TransferLeaderRequest};
+use openraft::raft::{AppendEntriesRequest, AppendError, TransferLeaderRequest};
 use openraft::type_config::alias::VoteOf;
 use raft_types::{MemberChange, RosterChange};
 use rpc_core::rpc::{Ctx, Services};
@@ -159,14 +159,11 @@ impl Called {
 
     /// Passes an append to openraft, and returns its answer.
     async fn append(&self, request: AppendEntriesRequest<TypeConfig>) -> Result<Appended, Denied> {
-        let previous = request.prev_log_id;
-        let last = request.entries.last().map(|entry| entry.log_id).or(previous);
         let answer = self.running.call(self.running.raft.append_entries(request)).await.map_err(stopped)?;
         Ok(match answer {
-            AppendEntriesResponse::Success => Appended::Matching(last.map(Into::into)),
-            AppendEntriesResponse::PartialSuccess(last) => Appended::Matching(last.map(Into::into)),
-            AppendEntriesResponse::Conflict => Appended::Conflict(previous.into()),
-            AppendEntriesResponse::HigherVote(vote) => Appended::HigherVote(vote.into()),
+            Ok(last) => Appended::Matching(last.map(Into::into)),
+            Err(AppendError::Conflict { log_id, .. }) => Appended::Conflict(log_id.into()),
+            Err(AppendError::HigherVote(vote)) => Appended::HigherVote(vote.into()),
         })
     }
 
@@ -353,8 +350,9 @@ fn vote_request(request: VoteRequest, own: &VoteOf<TypeConfig>) -> openraft::raf
     if plant::VOTE_FOR_SHORTER_LOG.is_planted() {
         last = Some(LogId { leader_id: vote.leader_id, index: u64::MAX });
     }
-    let transfer = request.transfer && is_successor(&vote, own);
-    openraft::raft::VoteRequest { vote, last_log_id: last, leadership_transfer: transfer }
+    // The message does not name the leader that asked for the transfer, so the terms decide.
+    let leadership_transfer_from = (request.transfer && is_successor(&vote, own)).then_some(*own);
+    openraft::raft::VoteRequest { vote, last_log_id: last, leadership_transfer_from }
 }
 
 fn voted(response: openraft::raft::VoteResponse<TypeConfig>) -> Voted {

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use openraft::alias::LogIdOf;
-use openraft::async_runtime::watch::WatchSender;
+use openraft::async_runtime::watch::{WatchReceiver, WatchSender};
 use openraft::vote::RaftLeaderId;
 
 use super::contacts::OLD_COPY;
@@ -85,8 +85,9 @@ impl Lifecycle {
             let last = LogIdOf::<TypeConfig>::new(RaftLeaderId::new(u64::MAX, 0), u64::MAX);
             // Sent as the vote for a chosen successor, which ignores the promise to a leader: that leader may
             // be an older one.
+            let leadership_transfer_from = Some(running.metrics.borrow_watched().vote);
             let request =
-                openraft::raft::VoteRequest { vote, last_log_id: Some(last), leadership_transfer: true };
+                openraft::raft::VoteRequest { vote, last_log_id: Some(last), leadership_transfer_from };
             if running.call(running.raft.vote(request)).await.is_err() {
                 return false;
             }

@@ -109,7 +109,7 @@ pub(crate) fn raft_config(config: &NodeConfig) -> Result<Config, openraft::Confi
         // A member with an older copy of its data receives the missing log entries again. `old_copy`
         // restricts its vote in the meantime.
         allow_log_reversion: Some(true),
-        backoff: "20ms 40ms 80ms ..500ms".to_owned(),
+        backoff: Some("20ms 40ms 80ms ..500ms".to_owned()),
         ..Config::default()
     }
     .validate()

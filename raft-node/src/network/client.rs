@@ -20,8 +20,8 @@ use openraft::base::{BoxFuture, BoxStream};
 use openraft::errors::{NetworkError, RPCError, ReplicationClosed, StreamingError, Unreachable};
 use openraft::network::RPCOption;
 use openraft::raft::{
-    AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, StreamAppendError, StreamAppendResult,
-    TransferLeaderRequest, TransferLeaderResponse, VoteRequest, VoteResponse,
+    AppendEntriesRequest, AppendError, AppendResult, SnapshotResponse, TransferLeaderRequest,
+    TransferLeaderResponse, VoteRequest, VoteResponse,
 };
 use openraft::type_config::alias::SnapshotOf;
 use openraft::{OptionalSend, RaftNetworkFactory, RaftNetworkV2};
@@ -201,7 +201,7 @@ impl Client {
     async fn heartbeat(
         &self,
         request: AppendEntriesRequest<TypeConfig>,
-    ) -> Result<StreamAppendResult<TypeConfig>, Failed> {
+    ) -> Result<AppendResult<TypeConfig>, Failed> {
         let Line { network, target, .. } = &*self.line;
         // Slightly less than openraft waits.
         let deadline = network.runtime.now() + network.timers.heartbeat * 9 / 10;
@@ -264,7 +264,7 @@ impl Client {
         let request = messages::VoteRequest {
             vote: request.vote.into(),
             last: request.last_log_id.map(Into::into),
-            transfer: request.leadership_transfer,
+            transfer: request.leadership_transfer_from.is_some(),
         };
         let voted: Result<Voted, _> = self.line.call(method, Lane::Control, timeout, request).await;
         let Voted { vote, granted, last } = voted.map_err(|error| self.line.unreachable(&error))?;
@@ -332,15 +332,15 @@ impl RaftNetworkV2<TypeConfig> for Client {
         &mut self,
         request: AppendEntriesRequest<TypeConfig>,
         _option: RPCOption,
-    ) -> Result<AppendEntriesResponse<TypeConfig>, Failed> {
-        Ok(self.heartbeat(request).await?.into())
+    ) -> Result<AppendResult<TypeConfig>, Failed> {
+        self.heartbeat(request).await
     }
 
     fn stream_append<'s, S>(
         &'s mut self,
         input: S,
         _option: RPCOption,
-    ) -> BoxFuture<'s, Result<BoxStream<'s, Result<StreamAppendResult<TypeConfig>, Failed>>, Failed>>
+    ) -> BoxFuture<'s, Result<BoxStream<'s, Result<AppendResult<TypeConfig>, Failed>>, Failed>>
     where
         S: Stream<Item = AppendEntriesRequest<TypeConfig>> + OptionalSend + Unpin + 'static,
     {
@@ -453,11 +453,12 @@ impl RaftNetworkV2<TypeConfig> for Client {
     }
 }
 
-/// Converts the answer to an append into openraft's type.
-fn append_result(appended: Appended) -> StreamAppendResult<TypeConfig> {
+/// Converts the answer to an append into openraft's type. A conflict carries no hint on the wire, so the leader
+/// finds the last common entry by binary search.
+fn append_result(appended: Appended) -> AppendResult<TypeConfig> {
     match appended {
         Appended::Matching(place) => Ok(place.map(LogId::from)),
-        Appended::Conflict(place) => Err(StreamAppendError::Conflict(place.into())),
-        Appended::HigherVote(vote) => Err(StreamAppendError::HigherVote(vote.into())),
+        Appended::Conflict(place) => Err(AppendError::Conflict { log_id: place.into(), hint: None }),
+        Appended::HigherVote(vote) => Err(AppendError::HigherVote(vote.into())),
     }
 }

@@ -99,7 +99,7 @@ impl Incoming {
         let leader_commit = snapshot.meta.last_log_id;
         let barrier = AppendEntriesRequest { vote, prev_log_id: None, entries: Vec::new(), leader_commit };
         // If the leader is outdated, the installation is refused, too.
-        raft.append_entries(barrier).await?;
+        let _ = raft.append_entries(barrier).await?;
         Ok(raft.install_full_snapshot(vote, snapshot).await?.vote)
     }
 }

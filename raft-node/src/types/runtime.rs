@@ -114,6 +114,16 @@ impl rt::Instant for Instant {
     fn now() -> Self {
         Self(current().now())
     }
+
+    fn checked_add(&self, duration: Duration) -> Option<Self> {
+        let room = Duration::from_nanos(u64::MAX - self.0.as_nanos());
+        (duration <= room).then(|| *self + duration)
+    }
+
+    fn checked_sub(&self, duration: Duration) -> Option<Self> {
+        let room = Duration::from_nanos(self.0.as_nanos());
+        (duration <= room).then(|| *self - duration)
+    }
 }
 
 impl Add<Duration> for Instant {

@@ -79,7 +79,7 @@ impl Follower {
             entries: (0..=last).map(blank).collect(),
             leader_commit: commit.map(log_id),
         };
-        assert!(self.raft.append_entries(request).await.unwrap().is_success());
+        assert!(self.raft.append_entries(request).await.unwrap().is_ok());
     }
 
     /// Returns whether openraft has accepted the snapshot that ends at `last`.
