@@ -5,6 +5,9 @@
 //! `enable_faults` in the TOML file. All three provide text for the same parser, so a mistake causes the same
 //! error message everywhere. Other `KV_*` variables are ignored: some belong to the client, and container
 //! systems add their own.
+//!
+//! `settings` collects the texts, and `typed` parses each of them once into [`NodeSettings`]. etcd's flags supply
+//! typed values to the same struct. [`RunConfig::new`] validates it, whatever its sources were.
 
 use std::net::SocketAddr;
 use std::path::PathBuf;
@@ -20,19 +23,21 @@ use self::backup::{BackupArgs, BackupConfig, BackupPlace};
 use self::history::HistoryConfig;
 use self::members::Members;
 use self::settings::{ConfigError, Settings, variable_name};
-use self::values::{boolean, own_id, path_of, round_trip, socket_address};
+use self::typed::NodeSettings;
+use self::values::{own_id, path_of};
 use crate::cluster_keys::ClusterKeys;
 use crate::http::{self, HttpConfig};
-use crate::text_file::Content;
 
 pub(crate) mod backup;
 mod file;
 mod history;
-mod log;
-mod members;
+pub(crate) mod log;
+pub(crate) mod members;
 pub(crate) mod memory;
-pub(crate) mod profile;
+mod profile;
 pub(crate) mod settings;
+pub(crate) mod typed;
+pub(crate) mod urls;
 pub(crate) mod values;
 
 /// End of the output of `kv-server run --help`.
@@ -54,6 +59,9 @@ pub(crate) struct RunArgs {
     /// `kv-client member resize` changes the size
     #[arg(long, value_name = "N", allow_negative_numbers = true)]
     pub(crate) size: Option<String>,
+    /// Text on which the founders of a new cluster must agree; a new token makes a new cluster
+    #[arg(long, value_name = "TEXT")]
+    pub(crate) cluster_token: Option<String>,
     /// Name of this member, which it keeps when it is replaced [default: its id in --members]
     #[arg(long, value_name = "NAME")]
     pub(crate) name: Option<String>,
@@ -167,9 +175,6 @@ pub(crate) struct RunArgs {
     /// The temporary folder of the cluster, which its last node removes
     #[arg(long, hide = true, value_name = "DIR")]
     pub(crate) temporary: Option<PathBuf>,
-    /// Other users may be able to read the key of the TLS certificate, as etcd allows it
-    #[arg(skip)]
-    pub(crate) is_tls_key_shared: bool,
 }
 
 /// Configuration of `kv-server run`.
@@ -177,6 +182,11 @@ pub(crate) struct RunArgs {
 pub(crate) struct RunConfig {
     pub(crate) server: ServerConfig,
     pub(crate) profile: Profile,
+    /// The node has data, and no setting names its address. Its entry in the members is then only a default, which
+    /// must not replace the stored address, and `profile` has no peer URLs.
+    pub(crate) is_address_guessed: bool,
+    /// Text on which the founders of a cluster must agree, if one is given.
+    pub(crate) cluster_token: Option<String>,
     /// Memory in bytes that the node may use, if it is known.
     pub(crate) memory: Option<u64>,
     pub(crate) history: HistoryConfig,
@@ -210,90 +220,32 @@ pub(crate) struct LogFilter {
     pub(crate) problem: Option<ConfigError>,
 }
 
-/// Settings by their names. Each one is also a flag and an environment variable.
-macro_rules! settings {
-    ($($name:ident),* $(,)?) => {
-        const SETTINGS: &[&str] = &[$(stringify!($name)),*];
-
-        impl RunArgs {
-            /// Returns the settings that are given as flags.
-            fn into_flags(self) -> Vec<(&'static str, Option<String>)> {
-                [$((stringify!($name), self.$name)),*].into_iter().chain(self.backup.into_flags()).collect()
-            }
-        }
-    };
-}
-
-settings! {
-    id,
-    members,
-    size,
-    name,
-    peer_advertise,
-    listen,
-    data,
-    join,
-    lease_reads,
-    round_trip,
-    enable_faults,
-    key_file,
-    insecure,
-    members_only,
-    log,
-    replace_lost,
-    memory,
-    history_size,
-    history_age,
-    format_level_max,
-    http,
-    http_advertise,
-    http_metrics,
-    http_token_file,
-    http_tls_cert,
-    http_tls_key,
-    http_client_ca,
-    http_insecure,
-    http_progress_interval,
-    max_txn_ops,
-    max_request_bytes,
-    audit_file,
-    backup_every,
-    backup_full_every,
-    backup_keep,
-}
-
 impl RunConfig {
     /// Returns the environment variables of a node, except for that of the log filter.
     pub(crate) fn environment() -> impl Iterator<Item = String> {
-        SETTINGS
-            .iter()
-            .copied()
-            .chain(backup::SETTINGS)
-            .filter(|name| *name != "log")
-            .chain(["config"])
-            .map(variable_name)
+        typed::NAMES.iter().copied().filter(|name| *name != "log").chain(["config"]).map(variable_name)
     }
 
-    /// Combines the settings from all sources. `environment` returns the value of a variable, with
-    /// [`char::REPLACEMENT_CHARACTER`] in the place of what is not UTF-8.
+    /// Combines the settings from all sources, as [`NodeSettings::fill`] does, and validates them.
     pub(crate) fn load(
-        mut args: RunArgs,
+        args: RunArgs,
         environment: impl Fn(&str) -> Option<String>,
     ) -> Result<Self, ConfigError> {
-        let (supervised, rebuild) = (args.supervised, args.rebuild);
-        let tls_key = if args.is_tls_key_shared { Content::Public } else { Content::Secret };
-        let home = environment("HOME");
-        let path = |text: &str| path_of(text, home.as_deref());
-        let mut settings = Settings::collect(args.config.take(), args.into_flags(), environment)?;
-        let id = settings.required("id", own_id)?;
-        let Members { listed: members, size } = Members::load(&mut settings, id)?;
+        Self::new(&NodeSettings::default().fill(args, &environment)?)
+    }
+
+    /// Validates the settings, applies the defaults, and reads the files of keys and certificates.
+    pub(crate) fn new(settings: &NodeSettings) -> Result<Self, ConfigError> {
+        let id = settings.id.required()?;
+        let Members { listed: members, size } = Members::new(settings, id)?;
         let is_beyond_size = size.as_ref().is_some_and(|it| id >= it.size);
-        let joining = settings.optional("join", boolean)?.unwrap_or(false) || is_beyond_size;
+        let joining = settings.join.is_on()? || is_beyond_size;
         let own = members.iter().find(|(member, _)| *member == id).map(|(_, address)| address.clone());
         if own.is_none() {
-            return Err(settings.contradiction("members", &format!("must hold this node's own id {id}")));
+            return Err(settings.members.error(&format!("must hold this node's own id {id}")));
         }
-        let listen = match settings.optional("listen", |text| socket_address(text, "0.0.0.0:7301"))? {
+
+        let listen = match settings.listen.get()? {
             Some(listen) => listen,
             None => own.and_then(|own| own.parse().ok()).ok_or_else(|| {
                 let problem = "is not set, and this node's address in the members is a name: \
@@ -301,52 +253,57 @@ impl RunConfig {
                 ConfigError::new("listen", problem)
             })?,
         };
-        let insecure = settings.optional("insecure", boolean)?.unwrap_or(false);
-        let key_file = settings.optional("key_file", path)?;
-        let keys = settings.optional("key_file", |text| ClusterKeys::read(&path(text)?))?;
-        let members_only = settings.optional("members_only", boolean)?.unwrap_or(false);
+        let insecure = settings.insecure.is_on()?;
+        let key_file = settings.key_file.get()?;
+        let keys = settings.key_file.checked(|file| ClusterKeys::read(&file))?;
+        let members_only = settings.members_only.is_on()?;
         let security = match &keys {
             Some(keys) => keys.security(),
             None if !listen.ip().is_loopback() && !insecure => {
                 let problem = "is not loopback, and packets are not encrypted: name a --key-file \
                                (kv-server keygen), or add --insecure if the network is trusted";
-                return Err(settings.contradiction("listen", problem));
+                return Err(settings.listen.error(problem));
             }
             None => Security::insecure(),
         };
-        let http = http::load(&mut settings, path, tls_key)?;
+
+        let http = http::validate(settings)?;
         let client_urls = http.as_ref().map(HttpConfig::advertised).unwrap_or_default();
-        let profile = profile::load(&mut settings, client_urls)?;
-        let audit_file = settings.optional("audit_file", path)?;
-        let replace_lost = settings.optional("replace_lost", boolean)?.unwrap_or(false);
-        let data = settings.required("data", path)?;
-        let log = match settings.optional("log", log::parse) {
+        let profile = profile::validate(settings, client_urls)?;
+        let audit_file = settings.audit_file.get()?;
+        let replace_lost = settings.replace_lost.is_on()?;
+        let data = settings.data.required()?;
+        let log = match settings.log.get() {
             Ok(text) => LogFilter { text: text.unwrap_or_else(|| log::DEFAULT.to_owned()), problem: None },
             Err(problem) => LogFilter { text: log::DEFAULT.to_owned(), problem: Some(problem) },
         };
+
         let mut node = NodeConfig::new(id, members);
         node.joining = joining;
-        node.lease_reads = settings.optional("lease_reads", boolean)?.unwrap_or(false);
-        if let Some(time) = settings.optional("round_trip", round_trip)? {
+        node.lease_reads = settings.lease_reads.is_on()?;
+        if let Some(time) = settings.round_trip.get()? {
             if node.lease_reads && time > ROUND_TRIP_DEFAULT {
                 let problem =
                     "does not go together with lease_reads, which needs the same timers on all members";
-                return Err(settings.contradiction("round_trip", problem));
+                return Err(settings.round_trip.error(problem));
             }
             node.timers = Timers::for_round_trip(time);
         }
         let mut server = ServerConfig::new(node, security);
-        server.enable_faults = settings.optional("enable_faults", boolean)?.unwrap_or(false);
-        let memory = settings.optional("memory", memory::parse)?.or_else(memory::available);
+        server.enable_faults = settings.enable_faults.is_on()?;
+        let memory = settings.memory.get()?.or_else(memory::available);
         if let Some(memory) = memory {
             server.set_memory(memory);
         }
-        let history = HistoryConfig::load(&mut settings)?;
-        let backup = BackupConfig::load(&mut settings, path)?;
-        let format_level_max = settings.optional("format_level_max", values::format_level)?;
+
+        let history = HistoryConfig::new(settings)?;
+        let backup = BackupConfig::new(settings)?;
+        let format_level_max = settings.format_level_max.get()?;
         Ok(Self {
             server,
             profile,
+            is_address_guessed: settings.is_address_guessed,
+            cluster_token: settings.cluster_token.get()?,
             memory,
             history,
             backup,
@@ -360,8 +317,8 @@ impl RunConfig {
             keys,
             members_only,
             log,
-            supervised,
-            rebuild,
+            supervised: settings.supervised,
+            rebuild: settings.rebuild,
             replace_lost,
         })
     }
@@ -397,12 +354,11 @@ impl FounderArgs {
 /// Loads the place of the backups for a command other than `run`, from the same sources.
 pub(crate) fn backup_place(backup: BackupArgs, config: Option<String>) -> Result<BackupPlace, ConfigError> {
     let environment = |name: &str| Some(std::env::var_os(name)?.to_string_lossy().into_owned());
-    let home = environment("HOME");
-    let flags = RunArgs { backup, ..RunArgs::default() }.into_flags();
-    let mut settings = Settings::collect(config, flags, environment)?;
-    let place = BackupPlace::load(&mut settings, |text| path_of(text, home.as_deref()))?;
+    let settings =
+        NodeSettings::default().fill(RunArgs { backup, config, ..RunArgs::default() }, &environment)?;
+    let place = BackupPlace::new(&settings)?;
     if place.is_missing_folder() {
-        return Err(settings.contradiction("backup_to", "is no folder on this machine"));
+        return Err(settings.backup_to.error("is no folder on this machine"));
     }
     Ok(place)
 }
@@ -693,7 +649,7 @@ mod tests {
     #[test]
     fn the_manual_has_every_setting() {
         let manual = include_str!("../../../CONFIG.md");
-        for name in SETTINGS {
+        for name in typed::NAMES {
             assert!(manual.contains(&format!("\n| `{name}` | ")), "{name}");
         }
     }

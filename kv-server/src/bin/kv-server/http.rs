@@ -15,7 +15,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context as _, anyhow, bail};
-use kv_client::{Client, SystemNames, period};
+use kv_client::{Client, SystemNames};
 use kv_http::{Access, Address, TlsError};
 use kv_server::port::{PortNode, Process};
 use kv_server::server::Server;
@@ -30,9 +30,10 @@ use tokio::sync::oneshot;
 
 use self::certificate::Files;
 use self::client_ca::ClientCa;
-use crate::config::profile;
-use crate::config::settings::{ConfigError, Settings};
-use crate::config::values::{boolean, member_address};
+use crate::config::settings::{ConfigError, Label};
+use crate::config::typed::NodeSettings;
+use crate::config::urls::{self, ClientUrl};
+use crate::config::values::member_address;
 use crate::exit::Exit;
 use crate::runtime;
 use crate::text_file::{self, Content};
@@ -65,40 +66,24 @@ impl HttpConfig {
 /// The program has an HTTP port.
 pub(crate) const IS_BUILT: bool = true;
 
-/// Settings that have no effect without `http`.
-const DETAILS: [&str; 9] = [
-    "http_advertise",
-    "http_token_file",
-    "http_tls_cert",
-    "http_tls_key",
-    "http_client_ca",
-    "http_progress_interval",
-    "http_insecure",
-    "max_txn_ops",
-    "max_request_bytes",
-];
 /// Time limit for closing the port. Open requests have 2 s to end.
 const CLOSE_TIME_MAX: Duration = Duration::from_secs(3);
 /// Time limit for closing the sessions of the port.
 const SESSIONS_TIME_MAX: Duration = Duration::from_millis(500);
 
-/// Returns the configuration of the port, or `None` if there is none. `path` parses a path, and `key_content` says
-/// who may be able to read the key of the certificate.
-pub(crate) fn load(
-    settings: &mut Settings,
-    path: impl Fn(&str) -> anyhow::Result<PathBuf>,
-    key_content: Content,
-) -> Result<Option<HttpConfig>, ConfigError> {
-    let has_certificate = settings.optional("http_tls_cert", |_| Ok(()))?.is_some();
-    let clients = settings.optional("http", |text| addresses::for_clients(text, has_certificate))?;
+/// Returns the configuration of the port, or `None` if there is none.
+pub(crate) fn validate(settings: &NodeSettings) -> Result<Option<HttpConfig>, ConfigError> {
+    let has_certificate = settings.http_tls_cert.is_set();
+    let clients = settings.http.checked(|urls| addresses::for_clients(&urls, has_certificate))?;
     let clients = clients.unwrap_or_default();
-    let monitoring = settings.optional("http_metrics", |text| addresses::for_monitoring(text, &clients))?;
+    let monitoring = settings.http_metrics.checked(|urls| addresses::for_monitoring(&urls, &clients))?;
     // Variables and files may serve several nodes. An option that has no effect is a mistake.
     if clients.is_empty()
-        && let Some(name) = DETAILS.into_iter().find(|name| settings.is_typed(name))
+        && let Some(flag) = flag_for_clients(settings)
     {
-        return Err(settings.contradiction(name, "has no effect without --http IP:PORT"));
+        return Err(flag.error("has no effect without --http IP:PORT"));
     }
+
     let addresses = [clients.clone(), monitoring.unwrap_or_default()].concat();
     let Some(first) = addresses.first() else { return Ok(None) };
     let mut config = kv_http::Config::new(first.socket);
@@ -106,43 +91,60 @@ pub(crate) fn load(
     if clients.is_empty() {
         return Ok(Some(HttpConfig { port: config, tls: None, client_ca: None, advertised: Vec::new() }));
     }
-    let advertised =
-        settings.optional("http_advertise", |text| profile::urls(text, url))?.unwrap_or_default();
+
+    let advertised = settings.http_advertise.checked(|urls| client_urls(&urls))?.unwrap_or_default();
     if advertised.is_empty() && clients.iter().any(|address| address.socket.ip().is_unspecified()) {
         let problem = "is not an address that clients can use: \
                        add one with --http-advertise, as in http://node1:2379";
-        return Err(settings.contradiction("http", problem));
+        return Err(settings.http.error(problem));
     }
-    let (advertised, hosts): (Vec<String>, Vec<String>) = advertised.into_iter().unzip();
     config.url = advertised.first().cloned();
-    config.hosts.extend(hosts);
-    config.max_txn_ops = settings.optional("max_txn_ops", txn_ops)?.unwrap_or(config.max_txn_ops);
+    config.hosts.extend(settings.http_advertise.get()?.iter().flatten().map(|url| url.host().to_owned()));
+    config.max_txn_ops = settings.max_txn_ops.checked(txn_ops)?.unwrap_or(config.max_txn_ops);
     config.max_request_bytes =
-        settings.optional("max_request_bytes", request_size)?.unwrap_or(config.max_request_bytes);
-    config.token = settings.optional("http_token_file", |text| token(&path(text)?))?;
-    let certificate = settings.optional("http_tls_cert", &path)?;
-    let tls = match (certificate, settings.optional("http_tls_key", &path)?) {
+        settings.max_request_bytes.checked(request_size)?.unwrap_or(config.max_request_bytes);
+    config.token = settings.http_token_file.checked(|file| token(&file))?;
+
+    let key_content = if settings.is_tls_key_shared { Content::Public } else { Content::Secret };
+    let certificate = settings.http_tls_cert.get()?;
+    let tls = match (certificate, settings.http_tls_key.get()?) {
         (Some(certificate), Some(key)) => Some(Files { certificate, key, key_content }),
         (None, None) => None,
-        (Some(_), None) => return Err(settings.contradiction("http_tls_cert", "needs --http-tls-key")),
-        (None, Some(_)) => return Err(settings.contradiction("http_tls_key", "needs --http-tls-cert")),
+        (Some(_), None) => return Err(settings.http_tls_cert.error("needs --http-tls-key")),
+        (None, Some(_)) => return Err(settings.http_tls_key.error("needs --http-tls-cert")),
     };
     config.tls = tls.as_ref().map(Files::read).transpose().map_err(|problem| match problem {
-        TlsError::Certificate(problem) => settings.contradiction("http_tls_cert", &problem),
-        TlsError::Key(problem) => settings.contradiction("http_tls_key", &problem),
+        TlsError::Certificate(problem) => settings.http_tls_cert.error(&problem),
+        TlsError::Key(problem) => settings.http_tls_key.error(&problem),
     })?;
-    let client_ca = settings.optional("http_client_ca", |text| ClientCa::read(path(text)?))?;
+    let client_ca = settings.http_client_ca.checked(ClientCa::read)?;
     if client_ca.is_some() && tls.is_none() {
-        return Err(settings.contradiction("http_client_ca", "needs --http-tls-cert and --http-tls-key"));
+        return Err(settings.http_client_ca.error("needs --http-tls-cert and --http-tls-key"));
     }
     config.client_authorities = client_ca.as_ref().map(|file| Arc::clone(&file.authorities));
-    if !settings.optional("http_insecure", boolean)?.unwrap_or(false) {
-        check_protection(&config, &clients).map_err(|problem| settings.contradiction("http", &problem))?;
+    if !settings.http_insecure.is_on()? {
+        check_protection(&config, &clients).map_err(|problem| settings.http.error(&problem))?;
     }
-    if let Some(interval) = settings.optional("http_progress_interval", progress_interval)? {
+    if let Some(interval) = settings.http_progress_interval.checked(progress_interval)? {
         config.progress_interval = interval;
     }
     Ok(Some(HttpConfig { port: config, tls, client_ca, advertised }))
+}
+
+/// Returns an option on the command line that has no effect without `http`, if there is one.
+fn flag_for_clients(settings: &NodeSettings) -> Option<&Label> {
+    let flags = [
+        settings.http_advertise.as_flag(),
+        settings.http_token_file.as_flag(),
+        settings.http_tls_cert.as_flag(),
+        settings.http_tls_key.as_flag(),
+        settings.http_client_ca.as_flag(),
+        settings.http_progress_interval.as_flag(),
+        settings.http_insecure.as_flag(),
+        settings.max_txn_ops.as_flag(),
+        settings.max_request_bytes.as_flag(),
+    ];
+    flags.into_iter().flatten().next()
 }
 
 /// Checks that clients on other machines need TLS, and a token or a certificate.
@@ -163,32 +165,30 @@ fn check_protection(config: &kv_http::Config, clients: &[Address]) -> Result<(),
     Ok(())
 }
 
-/// Parses the URL of a port. Returns it without a slash at its end, and its host.
-fn url(text: &str) -> anyhow::Result<(String, String)> {
-    let url = text.trim().trim_end_matches('/');
-    let address = url.strip_prefix("http://").or_else(|| url.strip_prefix("https://"));
-    let address = address.context("must be a URL with a port, as in http://node1:2379")?;
-    let address = member_address(address).map_err(|problem| anyhow!("has an address that {problem}"))?;
-    let host = address.rsplit_once(':').map_or("", |(host, _)| host);
-    Ok((url.to_owned(), host.to_owned()))
+/// Checks the URLs for clients, and returns them as the member publishes them.
+fn client_urls(urls: &[ClientUrl]) -> anyhow::Result<Vec<String>> {
+    let texts: Vec<String> = urls.iter().map(ClientUrl::to_string).collect();
+    urls::check_size(&texts)?;
+    for url in urls {
+        member_address(&url.address).map_err(|problem| anyhow!("has an address that {problem}"))?;
+    }
+    Ok(texts)
 }
 
-fn progress_interval(text: &str) -> anyhow::Result<Duration> {
-    let interval = period::duration(text).with_context(|| format!("must be {}", period::FORM))?;
+fn progress_interval(interval: Duration) -> anyhow::Result<Duration> {
     if !(Duration::from_millis(100)..=Duration::from_secs(24 * 3_600)).contains(&interval) {
         bail!("must be 100ms to 24h");
     }
     Ok(interval)
 }
 
-fn txn_ops(text: &str) -> anyhow::Result<usize> {
+fn txn_ops(count: u64) -> anyhow::Result<usize> {
     let count_max = kv_http::Config::MAX_TXN_OPS_MAX;
-    let count = text.trim().parse().ok().filter(|count| (1..=count_max).contains(count));
+    let count = usize::try_from(count).ok().filter(|count| (1..=count_max).contains(count));
     count.with_context(|| format!("must be a number from 1 to {count_max}"))
 }
 
-fn request_size(text: &str) -> anyhow::Result<usize> {
-    let size = kv_client::size::parse(text).context("must be a size, as in 1572864 or 2MiB")?;
+fn request_size(size: u64) -> anyhow::Result<usize> {
     let size_max = kv_http::Config::MAX_REQUEST_BYTES_MAX;
     let size = usize::try_from(size).ok().filter(|size| (1 << 10..=size_max).contains(size));
     size.with_context(|| format!("must be 1KiB to {}MiB, because a request is one log entry", size_max >> 20))

@@ -1,6 +1,6 @@
 //! Settings of the backups.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -12,28 +12,36 @@ use rpc_core::driver::key_file;
 use rpc_core::runtime::Runtime;
 use rpc_core::security::{KeySet, SharedKey};
 
-use super::settings::{ConfigError, Settings};
+use super::settings::ConfigError;
+use super::typed::NodeSettings;
 
 /// Flags that say where the backups are.
 #[derive(Clone, Debug, Default, clap::Args)]
 pub(crate) struct BackupArgs {
     /// Place of the backups: a folder, or s3://BUCKET/PREFIX (docs/BACKUPS.md)
     #[arg(long, value_name = "PLACE")]
-    backup_to: Option<String>,
+    pub(super) backup_to: Option<String>,
     /// File with the key that encrypts the backups (see keygen); not the cluster's key
     #[arg(long, value_name = "FILE")]
-    backup_key_file: Option<String>,
+    pub(super) backup_key_file: Option<String>,
     /// File with the credentials for S3 [default: the variables AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY]
     #[arg(long, value_name = "FILE")]
-    backup_credentials_file: Option<String>,
+    pub(super) backup_credentials_file: Option<String>,
 }
 
-/// Names of the settings in [`BackupArgs`].
-pub(super) const SETTINGS: [&str; 3] = ["backup_to", "backup_key_file", "backup_credentials_file"];
+/// Value of the setting `backup_to`.
+#[derive(Clone)]
+pub(crate) enum Location {
+    Folder(PathBuf),
+    Url(String),
+}
 
-impl BackupArgs {
-    pub(super) fn into_flags(self) -> impl Iterator<Item = (&'static str, Option<String>)> {
-        SETTINGS.into_iter().zip([self.backup_to, self.backup_key_file, self.backup_credentials_file])
+impl Location {
+    pub(super) fn parse(text: &str, path: impl Fn(&str) -> anyhow::Result<PathBuf>) -> anyhow::Result<Self> {
+        if text.contains("://") {
+            return Ok(Self::Url(text.trim().to_owned()));
+        }
+        path(text).map(Self::Folder)
     }
 }
 
@@ -47,29 +55,26 @@ pub(crate) struct BackupConfig {
 
 impl BackupConfig {
     /// Returns `None` without `backup_to`.
-    pub(super) fn load(
-        settings: &mut Settings,
-        path: impl Fn(&str) -> anyhow::Result<PathBuf>,
-    ) -> Result<Option<Self>, ConfigError> {
+    pub(super) fn new(settings: &NodeSettings) -> Result<Option<Self>, ConfigError> {
         let default = Schedule::default();
         let schedule = Schedule {
-            changes: settings.optional("backup_every", interval)?.unwrap_or(default.changes),
-            full: settings.optional("backup_full_every", interval)?.unwrap_or(default.full),
+            changes: settings.backup_every.get()?.unwrap_or(default.changes),
+            full: settings.backup_full_every.get()?.unwrap_or(default.full),
         };
         if schedule.changes > CHANGES_INTERVAL_MAX {
             let problem = "must be 5m at most, because the changes are read from the history";
-            return Err(settings.contradiction("backup_every", problem));
+            return Err(settings.backup_every.error(problem));
         }
-        let keep = settings.optional("backup_keep", keep)?.unwrap_or_default();
-        if settings.optional("backup_to", |_| Ok(()))?.is_none() {
+        let keep = settings.backup_keep.get()?.unwrap_or_default();
+        if !settings.backup_to.is_set() {
             return Ok(None);
         }
-        let place = BackupPlace::load(settings, &path)?;
-        let cluster_keys = settings.optional("key_file", |text| read_keys(text, &path))?;
+        let place = BackupPlace::new(settings)?;
+        let cluster_keys = settings.key_file.checked(|file| read_keys(&file))?;
         if cluster_keys.is_some_and(|keys| keys.iter().any(|key| place.keys.has(&key.id().to_string()))) {
             let problem =
                 "has the cluster's key, which every client knows: make another one with kv-server keygen";
-            return Err(settings.contradiction("backup_key_file", problem));
+            return Err(settings.backup_key_file.error(problem));
         }
         Ok(Some(Self { place, schedule, keep }))
     }
@@ -98,24 +103,20 @@ impl std::fmt::Debug for Address {
 }
 
 impl BackupPlace {
-    pub(super) fn load(
-        settings: &mut Settings,
-        path: impl Fn(&str) -> anyhow::Result<PathBuf>,
-    ) -> Result<Self, ConfigError> {
-        let credentials = settings.optional("backup_credentials_file", &path)?;
-        let text = settings.required("backup_to", |text| Ok(text.trim().to_owned()))?;
+    pub(super) fn new(settings: &NodeSettings) -> Result<Self, ConfigError> {
+        let credentials = settings.backup_credentials_file.get()?;
         // These errors do not repeat the address, because a wrong one may contain credentials.
         let refused = |problem: &str| ConfigError::new("backup_to", problem);
-        let address = match text.split_once("://") {
-            None => Address::Folder(settings.required("backup_to", &path)?),
-            Some(("s3", _)) => {
-                Address::Bucket(bucket(&text, credentials).map_err(|error| refused(&error.to_string()))?)
+        let address = match settings.backup_to.required()? {
+            Location::Folder(folder) => Address::Folder(folder),
+            Location::Url(url) if url.starts_with("s3://") => {
+                Address::Bucket(bucket(&url, credentials).map_err(|error| refused(&error.to_string()))?)
             }
-            Some(_) => {
+            Location::Url(_) => {
                 return Err(refused("must be the path of a folder, or s3://BUCKET/PREFIX?endpoint=URL"));
             }
         };
-        let Some(keys) = settings.optional("backup_key_file", |text| read_keys(text, &path))? else {
+        let Some(keys) = settings.backup_key_file.checked(|file| read_keys(&file))? else {
             let problem =
                 "is not set, and backups are always encrypted: name the file of their key (kv-server keygen)";
             return Err(ConfigError::new("backup_key_file", problem));
@@ -147,21 +148,18 @@ fn bucket(_: &str, _: Option<PathBuf>) -> anyhow::Result<Arc<dyn Target>> {
     bail!("needs a program that was built with the feature `s3`")
 }
 
-fn read_keys(
-    text: &str,
-    path: impl Fn(&str) -> anyhow::Result<PathBuf>,
-) -> anyhow::Result<KeySet<SharedKey>> {
+fn read_keys(file: &Path) -> anyhow::Result<KeySet<SharedKey>> {
     // The text of this error includes its cause already.
-    key_file::read_as(&path(text)?).map_err(|error| anyhow!("cannot be used: {error}"))
+    key_file::read_as(file).map_err(|error| anyhow!("cannot be used: {error}"))
 }
 
-fn interval(text: &str) -> anyhow::Result<Duration> {
+pub(super) fn interval(text: &str) -> anyhow::Result<Duration> {
     let seconds = period::parse(text.trim()).filter(|seconds| (1..=INTERVAL_MAX_S).contains(seconds));
     seconds.map(Duration::from_secs).ok_or_else(|| anyhow!("must be 1s to 30d, as in 10s or 6h"))
 }
 
 /// Parses a list such as `24h,7d,4w`. A kind that is left out is not kept, but the last hour always is.
-fn keep(text: &str) -> anyhow::Result<Keep> {
+pub(super) fn keep(text: &str) -> anyhow::Result<Keep> {
     let mut keep = Keep { hours: 1, days: 0, weeks: 0 };
     for item in text.split(',').map(str::trim) {
         let count = |unit: char| item.strip_suffix(unit)?.parse::<usize>().ok();

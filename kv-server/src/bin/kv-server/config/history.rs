@@ -1,11 +1,14 @@
 //! Limits of the cluster's history.
 
-use anyhow::anyhow;
-use kv_client::{period, size};
+use std::time::Duration;
+
+use anyhow::{Context as _, ensure};
+use kv_client::period;
 use kv_server::server::Server;
 use raft_node::machine::HistoryLimits;
 
-use super::settings::{ConfigError, Settings};
+use super::settings::ConfigError;
+use super::typed::NodeSettings;
 
 /// Limits of the history that a node sets as the leader.
 #[derive(Clone, Copy, Debug)]
@@ -15,9 +18,9 @@ pub(crate) struct HistoryConfig {
 }
 
 impl HistoryConfig {
-    pub(super) fn load(settings: &mut Settings) -> Result<Self, ConfigError> {
-        let size_max = settings.optional("history_size", size_max)?;
-        let age_ms_max = settings.optional("history_age", age_max)?;
+    pub(super) fn new(settings: &NodeSettings) -> Result<Self, ConfigError> {
+        let size_max = settings.history_size.checked(size_max)?;
+        let age_ms_max = settings.history_age.checked(age_max)?;
         Ok(Self { size_max, age_ms_max })
     }
 
@@ -32,21 +35,20 @@ impl HistoryConfig {
     }
 }
 
-fn size_max(text: &str) -> anyhow::Result<u64> {
-    match size::parse(text) {
-        None => Err(anyhow!("must be a size, as in 500MB or 2GiB")),
-        Some(size) if !(SIZE_MIN..=SIZE_MAX).contains(&size) => Err(anyhow!("must be 1MiB to 64GiB")),
-        Some(size) => Ok(size),
-    }
+/// Parses an age in whole seconds.
+pub(super) fn age(text: &str) -> anyhow::Result<Duration> {
+    period::parse(text).map(Duration::from_secs).with_context(|| format!("must be {}", period::FORM))
 }
 
-/// Parses the maximum age. Returns it in milliseconds.
-fn age_max(text: &str) -> anyhow::Result<u64> {
-    match period::parse(text) {
-        None => Err(anyhow!("must be {}", period::FORM)),
-        Some(seconds) if !(AGE_MIN_S..=AGE_MAX_S).contains(&seconds) => Err(anyhow!("must be 1m to 400d")),
-        Some(seconds) => Ok(seconds * 1_000),
-    }
+fn size_max(size: u64) -> anyhow::Result<u64> {
+    ensure!((SIZE_MIN..=SIZE_MAX).contains(&size), "must be 1MiB to 64GiB");
+    Ok(size)
+}
+
+/// Checks the maximum age. Returns it in milliseconds.
+fn age_max(age: Duration) -> anyhow::Result<u64> {
+    ensure!((AGE_MIN_S..=AGE_MAX_S).contains(&age.as_secs()), "must be 1m to 400d");
+    Ok(age.as_secs() * 1_000)
 }
 
 const SIZE_MIN: u64 = 1 << 20;
@@ -61,6 +63,8 @@ mod tests {
 
     #[test]
     fn limits_have_units_and_bounds() {
+        let size_max = |text| size_max(crate::config::values::size(text)?);
+        let age_max = |text| age_max(age(text)?);
         assert_eq!((size_max("2GiB").unwrap(), age_max("7d").unwrap()), (2 << 30, 604_800_000));
         for text in ["", "much", "1", "99999999999999999999GB"] {
             assert!(size_max(text).is_err() && age_max(text).is_err(), "{text}");

@@ -12,6 +12,13 @@ const TARGETS: [&str; 6] = ["kv_client", "kv_server", "openraft", "raft_node", "
 /// Maximum levels of libraries that the filter does not name. At `info`, openraft logs every heartbeat.
 const LIBRARIES: [(&str, LevelFilter); 2] = [("openraft", LevelFilter::ERROR), ("sled", LevelFilter::WARN)];
 
+/// Returns the filter with one level for all crates of this program.
+#[cfg(feature = "http")]
+pub(crate) fn of_level(level: LevelFilter) -> String {
+    let libraries = LIBRARIES.map(|(library, most)| format!("{library}={}", level.min(most)));
+    format!("{level},{}", libraries.join(","))
+}
+
 /// Parses a filter. The error continues a sentence that begins with the setting.
 pub(super) fn parse(text: &str) -> anyhow::Result<String> {
     let directives = text.split(',').map(str::trim).filter(|directive| !directive.is_empty());

@@ -5,7 +5,25 @@ use kv_client::api::CLUSTER_SIZE_MAX;
 use kv_server::size::{Pattern, SizeConfig};
 
 use super::settings::{ConfigError, Settings};
+use super::typed::NodeSettings;
 use super::values;
+
+/// Value of the setting `members`.
+#[derive(Clone)]
+pub(crate) enum MemberList {
+    /// Ids with their addresses.
+    Listed(Vec<(u64, String)>),
+    Pattern(Pattern),
+}
+
+impl MemberList {
+    pub(super) fn parse(text: &str) -> anyhow::Result<Self> {
+        match pattern(text)? {
+            Some(pattern) => Ok(Self::Pattern(pattern)),
+            None => values::member_list(text).map(Self::Listed),
+        }
+    }
+}
 
 /// Members as the settings of one node name them.
 pub(super) struct Members {
@@ -16,25 +34,28 @@ pub(super) struct Members {
 }
 
 impl Members {
-    /// Loads the members of the node `id`.
-    pub(super) fn load(settings: &mut Settings, id: u64) -> Result<Self, ConfigError> {
-        let size = settings.optional("size", size)?;
-        let Some(pattern) = settings.required("members", pattern)? else {
-            if size.is_some() {
-                return Err(
-                    settings.contradiction("size", "needs a pattern in --members, as in kv-{}.kv:7301")
-                );
+    /// Validates the members of the node `id`.
+    pub(super) fn new(settings: &NodeSettings, id: u64) -> Result<Self, ConfigError> {
+        let (size, pattern) = match (settings.size.get()?, settings.members.required()?) {
+            (Some(size), MemberList::Pattern(pattern)) => (size, pattern),
+            (None, MemberList::Listed(listed)) => {
+                let listed = values::check_members(listed)
+                    .map_err(|problem| settings.members.error(&problem.to_string()))?;
+                return Ok(Self { listed, size: None });
             }
-            return Ok(Self { listed: settings.required("members", values::members)?, size: None });
-        };
-        let Some(size) = size else {
-            return Err(settings.contradiction("members", "is a pattern, which needs --size"));
+            (Some(_), MemberList::Listed(_)) => {
+                return Err(settings.size.error("needs a pattern in --members, as in kv-{}.kv:7301"));
+            }
+            (None, MemberList::Pattern(_)) => {
+                return Err(settings.members.error("is a pattern, which needs --size"));
+            }
         };
         if id >= CLUSTER_SIZE_MAX {
             let problem = format!("must be below {CLUSTER_SIZE_MAX} with a pattern in --members");
-            return Err(settings.contradiction("id", &problem));
+            return Err(settings.id.error(&problem));
         }
-        let replaces_lost = settings.optional("replace_lost", values::boolean)?.unwrap_or(true);
+
+        let replaces_lost = settings.replace_lost.get()?.unwrap_or(true);
         let size = SizeConfig { pattern, number: id, size, replaces_lost };
         Ok(Self { listed: size.members(), size: Some(size) })
     }
@@ -61,7 +82,7 @@ fn pattern(text: &str) -> anyhow::Result<Option<Pattern>> {
     Ok(Some(pattern))
 }
 
-fn size(text: &str) -> anyhow::Result<u64> {
+pub(super) fn size(text: &str) -> anyhow::Result<u64> {
     let size = text.trim().parse().ok().filter(|size| (1..=CLUSTER_SIZE_MAX).contains(size));
     size.ok_or_else(|| anyhow!("must be a whole number from 1 to {CLUSTER_SIZE_MAX}"))
 }

@@ -3,17 +3,14 @@
 use std::fs;
 use std::path::Path;
 
-use anyhow::anyhow;
-use kv_client::size;
+use anyhow::ensure;
 use kv_server::memory::{MEMORY_FULL, MEMORY_MIN};
 
 /// Parses the memory of a node. The error continues a sentence that begins with the setting.
 pub(super) fn parse(text: &str) -> anyhow::Result<u64> {
-    match size::parse(text) {
-        None => Err(anyhow!("must be a size, as in 500MB or 2GiB")),
-        Some(size) if size < MEMORY_MIN => Err(anyhow!("must be at least {}MiB", MEMORY_MIN >> 20)),
-        Some(size) => Ok(size),
-    }
+    let size = super::values::size(text)?;
+    ensure!(size >= MEMORY_MIN, "must be at least {}MiB", MEMORY_MIN >> 20);
+    Ok(size)
 }
 
 /// Returns the memory that the process may use, if the system reports it.

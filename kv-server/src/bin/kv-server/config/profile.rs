@@ -4,23 +4,23 @@ use anyhow::{anyhow, ensure};
 use kv_client::api::peer_address;
 use raft_node::Profile;
 
-use super::settings::{ConfigError, Settings};
+use super::settings::ConfigError;
+use super::typed::NodeSettings;
+use super::urls;
 
 /// Returns the profile of a node whose HTTP port has `client_urls`.
-pub(super) fn load(settings: &mut Settings, client_urls: Vec<String>) -> Result<Profile, ConfigError> {
-    let name = settings.optional("name", name)?.unwrap_or_default();
-    let peer_url =
-        |url: &str| peer_address(url).map(|_| url.to_owned()).map_err(|why| anyhow!("is wrong: {why}"));
-    let peer_urls = settings.optional("peer_advertise", |text| urls(text, peer_url))?.unwrap_or_default();
+pub(super) fn validate(settings: &NodeSettings, client_urls: Vec<String>) -> Result<Profile, ConfigError> {
+    let name = settings.name.checked(|text| name(&text))?.unwrap_or_default();
+    let peer_urls = settings.peer_advertise.checked(peer_urls)?.unwrap_or_default();
     Ok(Profile::new(name, peer_urls, client_urls))
 }
 
-/// Parses each URL of a list with commas.
-pub(crate) fn urls<T>(text: &str, parse: impl Fn(&str) -> anyhow::Result<T>) -> anyhow::Result<Vec<T>> {
-    ensure!(text.len() <= Profile::URLS_SIZE_MAX, "must have at most {} bytes", Profile::URLS_SIZE_MAX);
-    let urls: Vec<&str> = text.split(',').map(str::trim).filter(|url| !url.is_empty()).collect();
-    ensure!(!urls.is_empty(), "must have at least one URL");
-    urls.into_iter().map(parse).collect()
+fn peer_urls(urls: Vec<String>) -> anyhow::Result<Vec<String>> {
+    urls::check_size(&urls)?;
+    for url in &urls {
+        peer_address(url).map_err(|why| anyhow!("is wrong: {why}"))?;
+    }
+    Ok(urls)
 }
 
 fn name(text: &str) -> anyhow::Result<String> {

@@ -1,4 +1,4 @@
-//! Text and source of the settings, and the errors that name them.
+//! Text, value and source of the settings, and the errors that name them.
 
 use std::collections::BTreeMap;
 use std::error::Error;
@@ -65,12 +65,8 @@ impl Settings {
         known: &[&'static str],
         home: Option<&str>,
     ) -> Result<(), ConfigError> {
-        let of_file = |problem: anyhow::Error| ConfigError {
-            setting: "config".to_owned(),
-            value: Some(path.to_owned()),
-            origin: None,
-            problem: format!("{problem:#}"),
-        };
+        let label = Label::new("config").with_text(path, None);
+        let of_file = |problem: anyhow::Error| label.error(&format!("{problem:#}"));
         let file = path_of(path, home).map_err(of_file)?;
         for file::Setting { key, text, place } in file::read(&file).map_err(of_file)? {
             let Some(name) = known.iter().find(|name| **name == key) else {
@@ -82,45 +78,109 @@ impl Settings {
         Ok(())
     }
 
-    /// Returns whether the setting is an option on the command line.
-    #[cfg_attr(not(feature = "http"), expect(dead_code, reason = "only the HTTP port needs it"))]
-    pub(crate) fn is_typed(&self, name: &str) -> bool {
-        matches!(self.0.get(name), Some((_, Origin::Flag)))
+    /// Parses the text of a setting, if it has one.
+    pub(super) fn parse<T>(&self, name: &str, parse: impl FnOnce(&str) -> anyhow::Result<T>) -> Setting<T> {
+        let given = self.0.get(name);
+        Setting {
+            value: given.map(|(text, _)| parse(text).map_err(|problem| format!("{problem:#}"))),
+            label: self.label(name),
+            is_flag: matches!(given, Some((_, Origin::Flag))),
+        }
     }
 
     /// Returns the parsed setting, or `None` if it is not set.
-    pub(crate) fn optional<T>(
+    pub(super) fn optional<T: Clone>(
         &mut self,
         name: &'static str,
         parse: impl FnOnce(&str) -> anyhow::Result<T>,
     ) -> Result<Option<T>, ConfigError> {
-        let Some((text, _)) = self.0.get(name) else { return Ok(None) };
-        parse(text).map(Some).map_err(|problem| self.contradiction(name, &format!("{problem:#}")))
+        self.parse(name, parse).get()
     }
 
-    pub(super) fn required<T>(
+    pub(super) fn required<T: Clone>(
         &mut self,
         name: &'static str,
         parse: impl FnOnce(&str) -> anyhow::Result<T>,
     ) -> Result<T, ConfigError> {
-        self.optional(name, parse)?.ok_or_else(|| {
-            let (flag, variable) = (flag_name(name), variable_name(name));
-            ConfigError::new(name, &format!("is not set: use {flag}, {variable} or the file of --config"))
-        })
+        self.parse(name, parse).required()
     }
 
     /// Returns the error that the text of a setting has this problem.
-    pub(crate) fn contradiction(&self, name: &str, problem: &str) -> ConfigError {
-        let mut error = ConfigError::new(name, problem);
-        if let Some((text, origin)) = self.0.get(name) {
-            error.value = Some(text.clone());
-            error.origin = Some(match origin {
-                Origin::Flag => flag_name(name),
-                Origin::Environment => variable_name(name),
-                Origin::File(path, place) => format!("{}, {place}", path.display()),
-            });
-        }
-        error
+    pub(super) fn contradiction(&self, name: &str, problem: &str) -> ConfigError {
+        self.label(name).error(problem)
+    }
+
+    fn label(&self, name: &str) -> Label {
+        let Some((text, origin)) = self.0.get(name) else { return Label::new(name) };
+        let origin = match origin {
+            Origin::Flag => flag_name(name),
+            Origin::Environment => variable_name(name),
+            Origin::File(path, place) => format!("{}, {place}", path.display()),
+        };
+        Label::new(name).with_text(text, Some(&origin))
+    }
+}
+
+/// Typed value of a setting, with the user's words for error messages.
+pub(crate) struct Setting<T> {
+    /// `None` if it is not set. A text that could not be parsed fails only when the value is needed, because
+    /// variables and files may serve several nodes and commands.
+    value: Option<Result<T, String>>,
+    label: Label,
+    /// The setting is an option of `kv-server run`.
+    is_flag: bool,
+}
+
+impl<T> Default for Setting<T> {
+    fn default() -> Self {
+        Self::new(None, Label::default())
+    }
+}
+
+impl<T> Setting<T> {
+    pub(crate) fn new(value: Option<T>, label: Label) -> Self {
+        Self { value: value.map(Ok), label, is_flag: false }
+    }
+
+    pub(crate) fn is_set(&self) -> bool {
+        self.value.is_some()
+    }
+
+    /// Returns the label if the setting is an option on the command line.
+    #[cfg_attr(not(feature = "http"), expect(dead_code, reason = "only the HTTP port needs it"))]
+    pub(crate) fn as_flag(&self) -> Option<&Label> {
+        self.is_flag.then_some(&self.label)
+    }
+
+    /// Returns the error that the setting has this problem.
+    pub(crate) fn error(&self, problem: &str) -> ConfigError {
+        self.label.error(problem)
+    }
+}
+
+impl<T: Clone> Setting<T> {
+    /// Returns the value, or `None` if it is not set.
+    pub(crate) fn get(&self) -> Result<Option<T>, ConfigError> {
+        self.value.clone().transpose().map_err(|problem| self.error(&problem))
+    }
+
+    pub(super) fn required(&self) -> Result<T, ConfigError> {
+        self.get()?.ok_or_else(|| self.label.missing())
+    }
+
+    /// Passes the value through `check`, whose error continues a sentence that begins with the setting.
+    pub(crate) fn checked<U>(
+        &self,
+        check: impl FnOnce(T) -> anyhow::Result<U>,
+    ) -> Result<Option<U>, ConfigError> {
+        self.get()?.map(check).transpose().map_err(|problem| self.error(&format!("{problem:#}")))
+    }
+}
+
+impl Setting<bool> {
+    /// Returns whether the setting is set and true.
+    pub(crate) fn is_on(&self) -> Result<bool, ConfigError> {
+        Ok(self.get()?.unwrap_or(false))
     }
 }
 
@@ -141,44 +201,56 @@ fn problem_of_variable(text: &str) -> Option<&'static str> {
     text.contains(char::REPLACEMENT_CHARACTER).then_some("is not UTF-8 text")
 }
 
-/// Error for a setting that cannot be used: its name, its text, its source, and the reason.
+/// Name, text and source of a setting, as the user wrote them.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Label {
+    name: String,
+    text: Option<String>,
+    origin: Option<String>,
+}
+
+impl Label {
+    pub(crate) fn new(name: &str) -> Self {
+        Self { name: name.to_owned(), text: None, origin: None }
+    }
+
+    /// Adds the text of the setting, and its source.
+    pub(crate) fn with_text(self, text: &str, origin: Option<&str>) -> Self {
+        Self { text: Some(text.to_owned()), origin: origin.map(str::to_owned), ..self }
+    }
+
+    /// Returns the error that the setting has this problem.
+    pub(crate) fn error(&self, problem: &str) -> ConfigError {
+        ConfigError { label: self.clone(), problem: problem.to_owned() }
+    }
+
+    fn missing(&self) -> ConfigError {
+        let flag = flag_name(&self.name);
+        let variable = variable_name(&self.name);
+        self.error(&format!("is not set: use {flag}, {variable} or the file of --config"))
+    }
+}
+
+/// Error for a setting that cannot be used.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct ConfigError {
-    setting: String,
-    value: Option<String>,
-    origin: Option<String>,
+    label: Label,
     problem: String,
 }
 
 impl ConfigError {
     pub(crate) fn new(setting: &str, problem: &str) -> Self {
-        Self { setting: setting.to_owned(), value: None, origin: None, problem: problem.to_owned() }
-    }
-}
-
-#[cfg(feature = "http")]
-impl ConfigError {
-    /// Adds the text of the setting, and its source.
-    pub(crate) fn with_value(self, value: &str, origin: Option<&str>) -> Self {
-        Self { value: Some(value.to_owned()), origin: origin.map(str::to_owned), ..self }
-    }
-
-    pub(crate) fn setting(&self) -> &str {
-        &self.setting
-    }
-
-    pub(crate) fn problem(&self) -> &str {
-        &self.problem
+        Label::new(setting).error(problem)
     }
 }
 
 impl fmt::Display for ConfigError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "setting `{}`", self.setting)?;
-        if let Some(value) = &self.value {
-            write!(f, " = `{value}`")?;
+        write!(f, "setting `{}`", self.label.name)?;
+        if let Some(text) = &self.label.text {
+            write!(f, " = `{text}`")?;
         }
-        if let Some(origin) = &self.origin {
+        if let Some(origin) = &self.label.origin {
             write!(f, " (from {origin})")?;
         }
         write!(f, " {}", self.problem)

@@ -35,8 +35,14 @@ fn node_id(text: &str) -> anyhow::Result<u64> {
     }
 }
 
+/// Parses and checks a list of members.
 pub(super) fn members(text: &str) -> anyhow::Result<Vec<(u64, String)>> {
-    let mut members = BTreeMap::new();
+    check_members(member_list(text)?)
+}
+
+/// Splits a list of members into ids and addresses.
+pub(super) fn member_list(text: &str) -> anyhow::Result<Vec<(u64, String)>> {
+    let mut members = Vec::new();
     for member in text.split(',').map(str::trim).filter(|member| !member.is_empty()) {
         let (id, address) =
             member.split_once('=').with_context(|| format!("has `{member}`, which must be ID=HOST:PORT"))?;
@@ -44,7 +50,16 @@ pub(super) fn members(text: &str) -> anyhow::Result<Vec<(u64, String)>> {
         if address.trim().contains(|it: char| it == ';' || it.is_whitespace()) {
             bail!("must have commas between the members");
         }
-        let address = member_address(address)
+        members.push((id, address.to_owned()));
+    }
+    Ok(members)
+}
+
+/// Checks the number of members, their ids and their addresses. Returns them sorted by id.
+pub(super) fn check_members(listed: Vec<(u64, String)>) -> anyhow::Result<Vec<(u64, String)>> {
+    let mut members = BTreeMap::new();
+    for (id, address) in listed {
+        let address = member_address(&address)
             .map_err(|problem| anyhow!("has the address `{address}` for node {id}, which {problem}"))?;
         if members.values().any(|other| *other == address) {
             bail!("has the address `{address}` twice");
@@ -111,7 +126,28 @@ pub(super) fn format_level(text: &str) -> anyhow::Result<u8> {
     level.ok_or_else(|| anyhow!("must be a format level from 0 to {highest}, as `kv-client status` shows it"))
 }
 
-pub(crate) fn boolean(text: &str) -> anyhow::Result<bool> {
+/// Returns a text without surrounding spaces.
+pub(super) fn text(text: &str) -> anyhow::Result<String> {
+    match text.trim() {
+        "" => Err(anyhow!("must not be empty")),
+        text => Ok(text.to_owned()),
+    }
+}
+
+pub(crate) fn number(text: &str) -> anyhow::Result<u64> {
+    text.trim().parse().ok().context("must be a whole number")
+}
+
+/// Parses a size. Returns it in bytes.
+pub(super) fn size(text: &str) -> anyhow::Result<u64> {
+    kv_client::size::parse(text).context("must be a size, as in 500MB or 2GiB")
+}
+
+pub(super) fn duration(text: &str) -> anyhow::Result<Duration> {
+    period::duration(text).with_context(|| format!("must be {}", period::FORM))
+}
+
+pub(super) fn boolean(text: &str) -> anyhow::Result<bool> {
     match text.trim() {
         "true" | "1" => Ok(true),
         "false" | "0" => Ok(false),
@@ -120,7 +156,7 @@ pub(crate) fn boolean(text: &str) -> anyhow::Result<bool> {
 }
 
 /// Parses a path. Expands `~/` to the home folder, because there may be no shell that does so.
-pub(super) fn path_of(text: &str, home: Option<&str>) -> anyhow::Result<PathBuf> {
+pub(crate) fn path_of(text: &str, home: Option<&str>) -> anyhow::Result<PathBuf> {
     match text.strip_prefix('~') {
         // A folder that was created with this name continues to be used.
         _ if text.starts_with(['~', '$']) && Path::new(text).exists() => Ok(PathBuf::from(text)),

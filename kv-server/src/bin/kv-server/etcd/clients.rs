@@ -6,9 +6,10 @@ use anyhow::bail;
 use kv_http::TlsRules;
 
 use super::given::Given;
-use super::url::{Listener, Url, joined};
-use crate::config::RunArgs;
+use super::url::{Listener, Url};
 use crate::config::settings::ConfigError;
+use crate::config::typed::NodeSettings;
+use crate::config::values::path_of;
 
 const PORT_DEFAULT: u16 = 2379;
 /// Flags that have no effect without an `https://` address.
@@ -35,10 +36,11 @@ impl PortRules {
     }
 }
 
-/// Sets the settings of the HTTP port in `args`, and adds the flags that have no effect to `idle`.
+/// Sets the settings of the HTTP port, and adds the flags that have no effect to `idle`. `home` replaces `~`.
 pub(super) fn translate(
     given: &Given,
-    args: &mut RunArgs,
+    home: Option<&str>,
+    settings: &mut NodeSettings,
     idle: &mut Vec<&'static str>,
 ) -> Result<PortRules, ConfigError> {
     let mut listeners = Vec::new();
@@ -50,10 +52,12 @@ pub(super) fn translate(
     let advertised = advertised.filter(|urls| urls.iter().all(|url| url.port != 0));
     let advertised = advertised.unwrap_or_else(|| listeners.iter().map(|it| it.url.clone()).collect());
     add_listeners(given, "listen-client-http-urls", &mut listeners)?;
-    args.http = Some(joined(&listeners));
-    args.http_advertise = Some(joined(advertised.iter().map(Url::reachable)));
+    let flag = given.either("listen-client-urls", "listen-client-http-urls");
+    settings.http = given.setting(flag, Some(listeners.iter().map(Into::into).collect()));
+    settings.http_advertise =
+        given.setting("advertise-client-urls", Some(advertised.iter().map(Into::into).collect()));
     // etcd serves on any address without TLS or credentials.
-    args.http_insecure = Some(true.to_string());
+    settings.http_insecure = given.setting(flag, Some(true));
 
     let mut metrics = Vec::new();
     add_listeners(given, "listen-metrics-urls", &mut metrics)?;
@@ -61,10 +65,13 @@ pub(super) fn translate(
         let problem = "must have only http:// URLs: the https:// addresses for clients serve /metrics too";
         return Err(given.error("listen-metrics-urls", problem));
     }
-    args.http_metrics = Some(joined(&metrics)).filter(|urls| !urls.is_empty());
+    if !metrics.is_empty() {
+        settings.http_metrics =
+            given.setting("listen-metrics-urls", Some(metrics.iter().map(Into::into).collect()));
+    }
 
     let tls = if listeners.iter().any(|listener| listener.url.is_tls) {
-        translate_tls(given, args)?
+        translate_tls(given, home, settings)?
     } else {
         idle.extend(TLS_FLAGS);
         TlsRules::default()
@@ -97,23 +104,28 @@ fn add_listeners(given: &Given, flag: &str, listeners: &mut Vec<Listener>) -> Re
     Ok(())
 }
 
-fn translate_tls(given: &Given, args: &mut RunArgs) -> Result<TlsRules, ConfigError> {
+fn translate_tls(
+    given: &Given,
+    home: Option<&str>,
+    settings: &mut NodeSettings,
+) -> Result<TlsRules, ConfigError> {
     if given.text("cert-file").is_none() && given.is_on("auto-tls")? {
         return Err(given
             .error("auto-tls", "is not supported: make a certificate, and set --cert-file and --key-file"));
     }
-    let required = |flag| {
-        let file = given.text(flag).map(str::to_owned);
-        file.ok_or_else(|| given.error(flag, "is not set, but an https:// address for clients needs it"))
-    };
-    args.http_tls_cert = Some(required("cert-file")?);
-    args.http_tls_key = Some(required("key-file")?);
-    args.is_tls_key_shared = true;
-    args.http_client_ca = given.text("trusted-ca-file").map(str::to_owned);
+    if let Some(flag) = ["cert-file", "key-file"].into_iter().find(|flag| given.text(flag).is_none()) {
+        return Err(given.error(flag, "is not set, but an https:// address for clients needs it"));
+    }
+
+    let file = |flag| given.parsed(flag, |text| path_of(text, home)).map(|path| given.setting(flag, path));
+    settings.http_tls_cert = file("cert-file")?;
+    settings.http_tls_key = file("key-file")?;
+    settings.is_tls_key_shared = true;
+    settings.http_client_ca = file("trusted-ca-file")?;
 
     let mut rules = TlsRules::default();
     rules.has_certificate_users = given.is_on("client-cert-auth")?;
-    if rules.has_certificate_users && args.http_client_ca.is_none() {
+    if rules.has_certificate_users && !settings.http_client_ca.is_set() {
         return Err(given.error("client-cert-auth", "needs --trusted-ca-file"));
     }
     rules.has_tls_1_2 = !given.parsed("tls-min-version", is_tls_1_3)?.unwrap_or(false);

@@ -7,7 +7,7 @@ use anyhow::bail;
 
 use super::table::{self, Flag, Treatment};
 use super::yaml;
-use crate::config::settings::ConfigError;
+use crate::config::settings::{ConfigError, Label, Setting};
 
 /// Environment of the process.
 pub(super) type Variables = BTreeMap<String, String>;
@@ -113,7 +113,7 @@ impl Given {
 
     fn replace_by_file(&mut self, file: &str, variables: &Variables) -> Result<(), ConfigError> {
         let entries = yaml::read(Path::new(file)).map_err(|problem| {
-            ConfigError::new("config-file", &format!("{problem:#}")).with_value(file, None)
+            Label::new("config-file").with_text(file, None).error(&format!("{problem:#}"))
         })?;
         self.values.remove("config-file");
         self.skipped.extend(std::mem::take(&mut self.values).into_values().map(|value| value.spelling));
@@ -194,13 +194,22 @@ impl Given {
 
     /// Returns the error that a flag has this problem.
     pub(super) fn error(&self, name: &str, problem: &str) -> ConfigError {
-        let error = ConfigError::new(name, problem);
-        match self.values.get(name) {
-            Some(value) => {
-                error.with_value(&value.text, Some(value.place.as_deref().unwrap_or(&value.spelling)))
-            }
-            None => error,
-        }
+        self.label(name).error(problem)
+    }
+
+    /// Returns a setting of the node whose errors name this flag.
+    pub(super) fn setting<T>(&self, name: &str, value: Option<T>) -> Setting<T> {
+        Setting::new(value, self.label(name))
+    }
+
+    /// Returns the flag `name` if it was given, or else `other`.
+    pub(super) fn either<'a>(&self, name: &'a str, other: &'a str) -> &'a str {
+        if self.text(name).is_some() { name } else { other }
+    }
+
+    fn label(&self, name: &str) -> Label {
+        let Some(value) = self.values.get(name) else { return Label::new(name) };
+        Label::new(name).with_text(&value.text, Some(value.place.as_deref().unwrap_or(&value.spelling)))
     }
 
     /// Returns everything that was given and has no effect, as the user wrote it. `idle` are flags that have none

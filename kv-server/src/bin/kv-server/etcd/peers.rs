@@ -13,8 +13,10 @@ use anyhow::{Context as _, bail};
 use ring::digest::{SHA256, digest};
 
 use super::given::Given;
-use super::url::{Listener, Url, joined};
+use super::url::{Listener, Url};
+use crate::config::members::MemberList;
 use crate::config::settings::ConfigError;
+use crate::config::typed::NodeSettings;
 
 const PORT_DEFAULT: u16 = 2380;
 /// Default of `--initial-cluster`. As in etcd, it stands for this member alone, whatever its name is.
@@ -26,8 +28,8 @@ const LATER_NUMBERS: Range<u64> = 100..1_000;
 pub(super) struct Peers {
     pub(super) id: u64,
     /// `HOST:PORT` of each member by its number, including this one.
-    members: BTreeMap<u64, String>,
-    /// Peer URLs of this node.
+    pub(super) members: BTreeMap<u64, String>,
+    /// Peer URLs of this node. Empty if it has data and no flag names them: the stored ones then stay.
     pub(super) advertised: Vec<Url>,
     pub(super) listen: SocketAddr,
     /// Socket that holds the port, if the system has chosen it.
@@ -62,6 +64,7 @@ impl Peers {
             return Err(given.error("initial-advertise-peer-urls", &problem));
         }
         let is_advertised = advertised.is_some();
+        let is_guessed = stored.is_some() && !is_advertised && own_entry.is_none();
         let advertised = advertised.or_else(|| own_entry.clone()).filter(|urls| urls[0].port != 0);
 
         let listeners = given.parsed("listen-peer-urls", Url::parse_listeners)?.unwrap_or_default();
@@ -99,6 +102,8 @@ impl Peers {
         let others = others.filter(|address| stored.is_none() || *address != own_address);
         let mut members: BTreeMap<_, _> = (1..).filter(|number| *number != id).zip(others).collect();
         members.insert(id, own_address);
+
+        let advertised = if is_guessed { Vec::new() } else { advertised };
         Ok(Self { id, members, advertised, listen: listener.address(), reserved, is_joining })
     }
 
@@ -107,9 +112,20 @@ impl Peers {
         self.members.len() == 1 && !self.is_joining
     }
 
-    /// Returns the text of the setting `members`.
-    pub(super) fn members(&self) -> String {
-        joined(self.members.iter().map(|(id, address)| format!("{id}={address}")))
+    /// Sets the settings that describe the members and this node's place among them.
+    pub(super) fn translate(&self, given: &Given, settings: &mut NodeSettings) {
+        const CLUSTER: &str = "initial-cluster";
+        const ADVERTISE: &str = "initial-advertise-peer-urls";
+
+        let members = MemberList::Listed(self.members.clone().into_iter().collect());
+        settings.id = given.setting("name", Some(self.id));
+        settings.members = given.setting(given.either(CLUSTER, ADVERTISE), Some(members));
+        settings.join = given.setting("initial-cluster-state", Some(self.is_joining));
+
+        let urls = self.advertised.iter().map(Url::to_string).collect();
+        settings.peer_advertise = given.setting(given.either(ADVERTISE, CLUSTER), Some(urls));
+        settings.is_address_guessed = self.advertised.is_empty();
+        settings.listen = given.setting("listen-peer-urls", Some(self.listen));
     }
 }
 

@@ -9,14 +9,14 @@ use std::time::Duration;
 use anyhow::{Context as _, bail};
 use kv_client::shell;
 use raft_node::{disk, offline};
+use tracing_subscriber::filter::LevelFilter;
 
 use super::given::{Given, Variables};
 use super::peers::Peers;
-use super::table::{self, Treatment};
-use super::url::{Url, joined};
 use super::{clients, key};
-use crate::config::settings::ConfigError;
-use crate::config::{RunArgs, RunConfig};
+use crate::config::settings::{ConfigError, Label, Setting};
+use crate::config::typed::NodeSettings;
+use crate::config::{RunArgs, RunConfig, log, values};
 use crate::etcd_folder;
 use crate::etcd_member::EtcdMember;
 use crate::exit::Exit;
@@ -41,52 +41,52 @@ impl Plan {
     pub(super) fn new(given: &Given, variables: &Variables) -> Result<Self, Exit> {
         let name = given.text("name").unwrap_or("default");
         let data = given.text("data-dir").map_or_else(|| format!("{name}.etcd"), str::to_owned);
-        // `run` would take `~` for the home folder, and etcd does not.
-        let data = if data.starts_with(['~', '$']) { format!("./{data}") } else { data };
         let folder = Path::new(&data);
         etcd_folder::refuse_with(folder, IMPORT)?;
         let stored = stored_id(folder);
         let peers = Peers::new(given, name, stored)?;
 
         let mut idle = Vec::new();
-        let mut args = RunArgs {
-            id: Some(peers.id.to_string()),
-            name: Some(name.to_owned()),
-            members: Some(peers.members()),
-            peer_advertise: Some(joined(&peers.advertised)),
-            listen: Some(peers.listen.to_string()),
-            join: Some(peers.is_joining.to_string()),
-            data: Some(data.clone()),
+        let token = given.text("initial-cluster-token").map(str::to_owned);
+        let mut settings = NodeSettings {
+            name: given.setting("name", Some(name.to_owned())),
+            data: given.setting("data-dir", Some(folder.to_owned())),
+            cluster_token: given.setting("initial-cluster-token", token),
             max_txn_ops: limit(given, "max-txn-ops")?,
             max_request_bytes: limit(given, "max-request-bytes")?,
             history_age: history_age(given, &mut idle)?,
             http_progress_interval: progress_interval(given)?,
-            log: log_level(given)?,
-            ..RunArgs::default()
+            log: given.setting("log-level", log_level(given)?.map(log::of_level)),
+            ..NodeSettings::default()
         };
-        let rules = clients::translate(given, &mut args, &mut idle)?;
+        peers.translate(given, &mut settings);
+        let home = variables.get("HOME").map(String::as_str);
+        let rules = clients::translate(given, home, &mut settings, &mut idle)?;
 
         // A TOML file would be a fourth source of settings.
         let variable = |name: &str| variables.get(name).filter(|_| name != "KV_CONFIG").cloned();
         if variable("KV_KEY_FILE").is_none_or(|file| file.trim().is_empty()) {
             match key::find(given, &peers, folder, stored.is_none())? {
-                Some(file) => args.key_file = Some(file.display().to_string()),
+                Some(file) => {
+                    let label = Label::new("key_file").with_text(&file.display().to_string(), None);
+                    settings.key_file = Setting::new(Some(file), label);
+                }
                 None => {
-                    args.insecure = Some(true.to_string());
+                    settings.insecure = given.setting("listen-peer-urls", Some(true));
                     // Calls of clients on the peer port would bypass users and client certificates.
-                    args.members_only = Some(true.to_string());
+                    settings.members_only = given.setting("listen-peer-urls", Some(true));
                 }
             }
         }
-        let mut config = RunConfig::load(args, variable).map_err(|error| in_terms_of_etcd(error, given))?;
+
+        let mut config = RunConfig::new(&settings.fill(RunArgs::default(), &variable)?)?;
         if let Some(http) = &mut config.http {
             rules.apply(http.port_mut());
         }
-        let adding = format!(
-            "etcdctl member add {} --peer-urls {}",
-            shell::quote(name),
-            shell::quote(&joined(peers.advertised.iter().map(Url::reachable)))
-        );
+
+        let urls: Vec<String> = peers.advertised.iter().map(|url| url.reachable().to_string()).collect();
+        let urls = if config.is_address_guessed { "PEER_URL".to_owned() } else { urls.join(",") };
+        let adding = format!("etcdctl member add {} --peer-urls {}", shell::quote(name), shell::quote(&urls));
         let launch = Launch { etcd: Some(EtcdMember { adding }), reserved: peers.reserved };
         Ok(Self { config, launch, unused: given.unused(&idle) })
     }
@@ -103,25 +103,13 @@ const IMPORT: &str = "it has the data of etcd, which must be imported: run etcd,
                       stop etcd, move its folder away, and type `kv-server restore FILE --id 1 --members \
                       1=PEER_HOST:PEER_PORT --data FOLDER` (see FROM-ETCD.md)";
 
-/// Returns the error about a setting as one about the flag that it came from.
-fn in_terms_of_etcd(error: ConfigError, given: &Given) -> ConfigError {
-    let is_source = |flag: &table::Flag| {
-        matches!(flag.row.treatment, Treatment::Setting(setting) if setting == error.setting())
-            && given.text(flag.name).is_some()
-    };
-    match table::flags().find(is_source) {
-        Some(flag) => given.error(flag.name, error.problem()),
-        None => error,
-    }
+/// Returns a limit of requests, which is not set if it is 0.
+fn limit(given: &Given, flag: &str) -> Result<Setting<u64>, ConfigError> {
+    let limit = given.parsed(flag, values::number)?;
+    Ok(given.setting(flag, limit.filter(|limit| *limit > 0)))
 }
 
-/// Returns a limit of requests, unless it is 0.
-fn limit(given: &Given, flag: &str) -> Result<Option<String>, ConfigError> {
-    let limit = given.parsed(flag, |text| text.parse::<u64>().ok().context("must be a whole number"))?;
-    Ok(limit.filter(|limit| *limit > 0).map(|limit| limit.to_string()))
-}
-
-fn history_age(given: &Given, idle: &mut Vec<&'static str>) -> Result<Option<String>, ConfigError> {
+fn history_age(given: &Given, idle: &mut Vec<&'static str>) -> Result<Setting<Duration>, ConfigError> {
     const MODE: &str = "auto-compaction-mode";
     const RETENTION: &str = "auto-compaction-retention";
     match given.text(MODE) {
@@ -129,19 +117,20 @@ fn history_age(given: &Given, idle: &mut Vec<&'static str>) -> Result<Option<Str
         // The history is limited by its size and age, and not by a number of revisions.
         Some("revision") => {
             idle.extend([MODE, RETENTION]);
-            return Ok(None);
+            return Ok(Setting::default());
         }
         Some(_) => return Err(given.error(MODE, "must be periodic or revision")),
     }
     let age = given.parsed(RETENTION, |text| {
         text.parse::<u32>().map(|hours| HOUR * hours).or_else(|_| duration(text))
     })?;
-    Ok(age.filter(|age| !age.is_zero()).map(|age| format!("{}s", age.clamp(MINUTE, DAY * 400).as_secs())))
+    Ok(given.setting(RETENTION, age.filter(|age| !age.is_zero()).map(|age| age.clamp(MINUTE, DAY * 400))))
 }
 
-fn progress_interval(given: &Given) -> Result<Option<String>, ConfigError> {
-    let interval = given.parsed("watch-progress-notify-interval", duration)?.filter(|time| !time.is_zero());
-    Ok(interval.map(|time| format!("{}ms", time.clamp(Duration::from_millis(100), DAY).as_millis())))
+fn progress_interval(given: &Given) -> Result<Setting<Duration>, ConfigError> {
+    const FLAG: &str = "watch-progress-notify-interval";
+    let interval = given.parsed(FLAG, duration)?.filter(|time| !time.is_zero());
+    Ok(given.setting(FLAG, interval.map(|time| time.clamp(Duration::from_millis(100), DAY))))
 }
 
 /// Parses a duration of Go, such as `1h30m` or `0.5s`. A YAML file has a number of nanoseconds instead.
@@ -171,20 +160,22 @@ fn duration(text: &str) -> anyhow::Result<Duration> {
     Duration::try_from_secs_f64(seconds).ok().context(PROBLEM)
 }
 
-fn log_level(given: &Given) -> Result<Option<String>, ConfigError> {
+fn log_level(given: &Given) -> Result<Option<LevelFilter>, ConfigError> {
     if given.is_on("debug")? {
-        return Ok(Some("debug".to_owned()));
+        return Ok(Some(LevelFilter::DEBUG));
     }
     given.parsed("log-level", |text| match text.to_ascii_lowercase().as_str() {
-        level @ ("debug" | "info" | "warn" | "error") => Ok(level.to_owned()),
-        "dpanic" | "panic" | "fatal" => Ok("error".to_owned()),
+        "debug" => Ok(LevelFilter::DEBUG),
+        "info" => Ok(LevelFilter::INFO),
+        "warn" => Ok(LevelFilter::WARN),
+        "error" | "dpanic" | "panic" | "fatal" => Ok(LevelFilter::ERROR),
         _ => bail!("must be debug, info, warn, error, panic or fatal"),
     })
 }
 
 /// Opens the destinations of the log. Returns none if there is only standard error.
 pub(super) fn log_outputs(given: &Given) -> Result<Vec<Stream>, ConfigError> {
-    let flag = if given.text("log-outputs").is_some() { "log-outputs" } else { "log-output" };
+    let flag = given.either("log-outputs", "log-output");
     let mut names = given.list(flag);
     for name in &mut names {
         // Under systemd, standard error goes to the journal.

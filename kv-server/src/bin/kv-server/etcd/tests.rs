@@ -11,6 +11,8 @@ use super::given::{self, Given, Request, Variables};
 use super::peers::Peers;
 use super::plan::Plan;
 use super::table;
+use crate::config::typed::NodeSettings;
+use crate::config::{RunArgs, RunConfig};
 
 const TLS: &str = "--listen-client-urls https://127.0.0.1:2379 --cert-file DIR/crt --key-file DIR/key";
 const THREE: &str = "--initial-cluster c=http://c:2380,a=http://a:2380,b=http://b:2380";
@@ -67,6 +69,10 @@ fn read(line: &str) -> Result<(Given, Variables), String> {
 
 fn addresses(port: &kv_http::Config) -> Vec<String> {
     port.addresses.iter().map(|address| format!("{:?} {}", address.access, address.socket)).collect()
+}
+
+fn members(peers: &Peers) -> String {
+    peers.members.iter().map(|(id, address)| format!("{id}={address}")).collect::<Vec<_>>().join(",")
 }
 
 #[test]
@@ -211,6 +217,10 @@ fn every_mistake_is_one_sentence_that_names_the_flag() {
             "(from --initial-cluster) has the address `a:2380` twice",
         ),
         ("--name a --initial-cluster a=http://a:1,b=http://b:1", "set --listen-peer-urls to that port"),
+        (
+            "--initial-advertise-peer-urls http://a*b:2380",
+            "(from --initial-advertise-peer-urls) has the address",
+        ),
         ("--initial-cluster-state old", "must be new or existing"),
         ("--config-file DIR/none", "`config-file` = `"),
     ] {
@@ -228,16 +238,49 @@ fn founders_agree_on_their_numbers_and_the_folder_keeps_them() {
     let reordered = "--initial-cluster b=http://b:2380,b=http://b2:2380,c=http://c:2380,a=http://a:2380";
     for (line, name, id) in [(THREE, "a", 1), (reordered, "b", 2), (THREE, "c", 3)] {
         let peers = peers(line, name, None);
-        assert_eq!((peers.id, peers.members().as_str()), (id, "1=a:2380,2=b:2380,3=c:2380"));
+        assert_eq!((peers.id, members(&peers).as_str()), (id, "1=a:2380,2=b:2380,3=c:2380"));
     }
-    assert_eq!(peers(THREE, "c", Some(1)).members(), "1=c:2380,2=a:2380,3=b:2380");
+    assert_eq!(members(&peers(THREE, "c", Some(1))), "1=c:2380,2=a:2380,3=b:2380");
     let renamed = peers(&format!("{THREE} --initial-advertise-peer-urls http://b:2380"), "new", Some(2));
-    assert_eq!(renamed.members(), "1=a:2380,2=b:2380,3=c:2380");
+    assert_eq!(members(&renamed), "1=a:2380,2=b:2380,3=c:2380");
 
     let two_sockets = "--listen-peer-urls http://127.0.0.1:2380,http://0.0.0.0:7001,http://198.18.0.1:2380";
     assert_eq!(peers(&format!("{THREE} {two_sockets}"), "a", None).listen.to_string(), "198.18.0.1:2380");
     let any_port = peers("--listen-peer-urls http://localhost:0", "a", None);
     assert_eq!(any_port.listen, any_port.reserved.unwrap().local_addr().unwrap());
+}
+
+#[test]
+fn a_member_with_data_publishes_no_default_as_its_peer_url() {
+    for (flags, stored, expected) in [
+        ("", Some(1), None),
+        ("--initial-cluster default=http://localhost:2380", Some(1), None),
+        ("--initial-cluster b=http://b:2380", Some(1), None),
+        ("--initial-advertise-peer-urls http://new:2380", Some(1), Some("http://new:2380")),
+        (THREE, Some(1), Some("http://a:2380")),
+        ("", None, Some("http://localhost:2380")),
+    ] {
+        let given = read(flags).unwrap().0;
+        let mut settings = NodeSettings::default();
+        Peers::new(&given, "a", stored).unwrap().translate(&given, &mut settings);
+        let args = RunArgs { data: Some("data".to_owned()), ..RunArgs::default() };
+        let config = RunConfig::new(&settings.fill(args, &|_| None).unwrap()).unwrap();
+
+        assert_eq!(config.profile.peer_urls, expected.as_slice(), "{flags}");
+        assert_eq!(config.is_address_guessed, expected.is_none(), "{flags}");
+    }
+}
+
+#[test]
+fn our_variables_set_only_what_the_flags_leave_open() {
+    let config = |line| Folder::new().plan(line).unwrap().config;
+    assert_eq!(config("").cluster_token, None);
+    assert_eq!(config("KV_CLUSTER_TOKEN=a").cluster_token.as_deref(), Some("a"));
+    assert_eq!(config("KV_CLUSTER_TOKEN=a --initial-cluster-token b").cluster_token.as_deref(), Some("b"));
+    assert_eq!(
+        config("KV_ID='none' KV_LOG=off --log-level fatal").log.text,
+        "error,openraft=error,sled=error"
+    );
 }
 
 #[test]

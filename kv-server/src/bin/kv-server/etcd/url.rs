@@ -5,6 +5,8 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 
 use anyhow::{Context as _, bail};
 
+use crate::config::urls::{ClientUrl, ListenUrl};
+
 /// `http://HOST:PORT` or `https://HOST:PORT`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Url {
@@ -104,14 +106,14 @@ impl Listener {
     }
 }
 
-/// Shows the URL with its IP address.
-impl fmt::Display for Listener {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}://{}", self.url.scheme(), self.address())
+impl From<&Listener> for ListenUrl {
+    fn from(listener: &Listener) -> Self {
+        Self { socket: listener.address(), is_tls: Some(listener.url.is_tls) }
     }
 }
 
-/// Returns the items with commas between them.
-pub(super) fn joined(items: impl IntoIterator<Item = impl ToString>) -> String {
-    items.into_iter().map(|item| item.to_string()).collect::<Vec<_>>().join(",")
+impl From<&Url> for ClientUrl {
+    fn from(url: &Url) -> Self {
+        Self { is_tls: url.is_tls, address: url.reachable().address() }
+    }
 }

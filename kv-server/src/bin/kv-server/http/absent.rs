@@ -3,14 +3,13 @@
 use std::net::SocketAddr;
 use std::path::PathBuf;
 
-use anyhow::anyhow;
 use kv_server::server::Server;
 use rpc_core::runtime::Runtime;
 use rpc_core::security::Security;
 
-use crate::config::settings::{ConfigError, Settings};
+use crate::config::settings::ConfigError;
+use crate::config::typed::NodeSettings;
 use crate::exit::Exit;
-use crate::text_file::Content;
 
 /// The program has no HTTP port.
 pub(crate) const IS_BUILT: bool = false;
@@ -29,13 +28,11 @@ impl HttpConfig {
 pub(crate) enum HttpPort {}
 
 /// Refuses the settings `http` and `http_metrics`.
-pub(crate) fn load(
-    settings: &mut Settings,
-    _: impl Fn(&str) -> anyhow::Result<PathBuf>,
-    _: Content,
-) -> Result<Option<HttpConfig>, ConfigError> {
-    let refuse = |_: &str| Err(anyhow!("needs a program that was built with the feature `http`"));
-    Ok(settings.optional("http", refuse)?.or(settings.optional("http_metrics", refuse)?))
+pub(crate) fn validate(settings: &NodeSettings) -> Result<Option<HttpConfig>, ConfigError> {
+    match [&settings.http, &settings.http_metrics].into_iter().find(|setting| setting.is_set()) {
+        Some(setting) => Err(setting.error("needs a program that was built with the feature `http`")),
+        None => Ok(None),
+    }
 }
 
 impl HttpPort {

@@ -2,57 +2,42 @@
 
 use std::net::SocketAddr;
 
-use anyhow::{anyhow, bail};
+use anyhow::bail;
 use kv_http::{Access, Address};
 
-use crate::config::values::socket_address;
+use crate::config::urls::ListenUrl;
 
-/// Parses the addresses for clients. One without a scheme has TLS if the port `has_certificate`.
-pub(super) fn for_clients(text: &str, has_certificate: bool) -> anyhow::Result<Vec<Address>> {
-    list(text, "127.0.0.1:2379", &[], |scheme| match scheme {
-        None | Some("https") if has_certificate => Ok(Access::Tls),
-        None | Some("http") => Ok(Access::Plain),
-        Some("https") => {
-            bail!("has an address with https://, which needs --http-tls-cert and --http-tls-key")
-        }
-        Some(other) => bail!("has the scheme `{other}`, which must be http or https"),
+/// Checks the addresses for clients. One without a scheme has TLS if the port `has_certificate`.
+pub(super) fn for_clients(urls: &[ListenUrl], has_certificate: bool) -> anyhow::Result<Vec<Address>> {
+    list(urls, &[], |is_tls| match is_tls {
+        None | Some(true) if has_certificate => Ok(Access::Tls),
+        None | Some(false) => Ok(Access::Plain),
+        Some(true) => bail!("has an address with https://, which needs --http-tls-cert and --http-tls-key"),
     })
 }
 
-/// Parses the addresses for metrics and probes. They must differ from those for `clients`.
-pub(super) fn for_monitoring(text: &str, clients: &[Address]) -> anyhow::Result<Vec<Address>> {
-    list(text, "0.0.0.0:2381", clients, |scheme| match scheme {
-        None | Some("http") => Ok(Access::Monitoring),
-        Some(other) => bail!("has the scheme `{other}`, but the metrics port serves only plain HTTP"),
+/// Checks the addresses for metrics and probes. They must differ from those for `clients`.
+pub(super) fn for_monitoring(urls: &[ListenUrl], clients: &[Address]) -> anyhow::Result<Vec<Address>> {
+    list(urls, clients, |is_tls| match is_tls {
+        None | Some(false) => Ok(Access::Monitoring),
+        Some(true) => bail!("has the scheme `https`, but the metrics port serves only plain HTTP"),
     })
 }
 
-/// Parses a list of at least one address. `access` interprets the scheme, if there is one.
+/// Checks that the addresses can be opened together. `access` interprets [`ListenUrl::is_tls`].
 fn list(
-    text: &str,
-    example: &str,
+    urls: &[ListenUrl],
     taken: &[Address],
-    access: impl Fn(Option<&str>) -> anyhow::Result<Access>,
+    access: impl Fn(Option<bool>) -> anyhow::Result<Access>,
 ) -> anyhow::Result<Vec<Address>> {
     let mut addresses: Vec<Address> = Vec::new();
-    for item in text.split(',').map(str::trim).filter(|item| !item.is_empty()) {
-        let (scheme, socket) = match item.split_once("://") {
-            Some((scheme, socket)) => (Some(scheme), socket.trim_end_matches('/')),
-            None => (None, item),
-        };
-        let access = access(scheme)?;
-        let socket = socket_address(socket, example).map_err(|problem| match text.contains(',') {
-            true => anyhow!("has `{item}`, which {problem}"),
-            false => problem,
-        })?;
+    for &ListenUrl { socket, is_tls } in urls {
+        let access = access(is_tls)?;
         // Otherwise, the system would refuse the second one as if another program used it.
         if let Some(other) = taken.iter().chain(&addresses).find(|other| overlap(other.socket, socket)) {
             bail!("has {socket}, which overlaps with this node's address {}", other.socket);
         }
         addresses.push(Address { socket, access });
-    }
-    if addresses.is_empty() {
-        bail!("must have at least one IP:PORT, as in {example}");
     }
     Ok(addresses)
 }
@@ -68,6 +53,14 @@ fn overlap(first: SocketAddr, second: SocketAddr) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    fn for_clients(text: &str, has_certificate: bool) -> anyhow::Result<Vec<Address>> {
+        super::for_clients(&ListenUrl::parse_list(text, "")?, has_certificate)
+    }
+
+    fn for_monitoring(text: &str, clients: &[Address]) -> anyhow::Result<Vec<Address>> {
+        super::for_monitoring(&ListenUrl::parse_list(text, "")?, clients)
+    }
 
     #[test]
     fn an_address_has_tls_by_its_scheme_or_by_the_certificate() {

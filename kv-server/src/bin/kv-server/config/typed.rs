@@ -1,0 +1,113 @@
+//! Typed settings of a node, whatever their source. [`super::RunConfig::new`] validates them.
+
+use std::net::SocketAddr;
+use std::path::PathBuf;
+use std::time::Duration;
+
+use kv_backup::Keep;
+
+use super::backup::{self, Location};
+use super::members::{self, MemberList};
+use super::settings::{ConfigError, Setting, Settings};
+use super::urls::{self, ClientUrl, ListenUrl};
+use super::values::{self, boolean};
+use super::{RunArgs, history, log, memory};
+
+/// Declares each setting with its type and the parser of its text. `in` names the group of [`RunArgs`] that has its
+/// flag, and parsers know the parser of paths as `$path`.
+macro_rules! settings {
+    (|$path:ident| $($name:ident $(in $group:ident)?: $type:ty = $parse:expr,)*) => {
+        /// Names of the settings. Each one is also a flag and an environment variable.
+        pub(super) const NAMES: &[&str] = &[$(stringify!($name)),*];
+
+        /// Settings of a node before their validation. [`RunArgs`] describes them.
+        #[derive(Default)]
+        pub(crate) struct NodeSettings {
+            $(pub(crate) $name: Setting<$type>,)*
+            pub(crate) rebuild: bool,
+            pub(crate) supervised: bool,
+            /// Other users may be able to read the key of the TLS certificate, as etcd allows it.
+            #[cfg(feature = "http")]
+            pub(crate) is_tls_key_shared: bool,
+            /// This node's address in `members` is only a default.
+            pub(crate) is_address_guessed: bool,
+        }
+
+        impl NodeSettings {
+            /// Parses the settings that are not set yet from flags, variables and the file. `environment` returns
+            /// the value of a variable, with [`char::REPLACEMENT_CHARACTER`] in the place of what is not UTF-8.
+            pub(crate) fn fill(
+                mut self,
+                mut args: RunArgs,
+                environment: &dyn Fn(&str) -> Option<String>,
+            ) -> Result<Self, ConfigError> {
+                self.rebuild |= args.rebuild;
+                self.supervised |= args.supervised;
+
+                let file = args.config.take();
+                let mut flags = args.into_flags();
+                $(if self.$name.is_set() {
+                    flags.retain(|(name, _)| *name != stringify!($name));
+                })*
+                let texts = Settings::collect(file, flags, environment)?;
+
+                let home = environment("HOME");
+                let $path = |text: &str| values::path_of(text, home.as_deref());
+                $(if !self.$name.is_set() {
+                    self.$name = texts.parse(stringify!($name), $parse);
+                })*
+                Ok(self)
+            }
+        }
+
+        impl RunArgs {
+            /// Returns all settings by their names, with the text of those that are given as flags.
+            pub(super) fn into_flags(self) -> Vec<(&'static str, Option<String>)> {
+                vec![$((stringify!($name), self$(.$group)?.$name)),*]
+            }
+        }
+    };
+}
+
+settings! {
+    |path|
+    id: u64 = values::own_id,
+    members: MemberList = MemberList::parse,
+    size: u64 = members::size,
+    cluster_token: String = values::text,
+    name: String = values::text,
+    peer_advertise: Vec<String> = |text| urls::list(text, values::text),
+    listen: SocketAddr = |text| values::socket_address(text, "0.0.0.0:7301"),
+    data: PathBuf = path,
+    join: bool = boolean,
+    lease_reads: bool = boolean,
+    round_trip: Duration = values::round_trip,
+    enable_faults: bool = boolean,
+    key_file: PathBuf = path,
+    insecure: bool = boolean,
+    members_only: bool = boolean,
+    log: String = log::parse,
+    replace_lost: bool = boolean,
+    memory: u64 = memory::parse,
+    history_size: u64 = values::size,
+    history_age: Duration = history::age,
+    format_level_max: u8 = values::format_level,
+    http: Vec<ListenUrl> = |text| ListenUrl::parse_list(text, "127.0.0.1:2379"),
+    http_advertise: Vec<ClientUrl> = |text| urls::list(text, ClientUrl::parse),
+    http_metrics: Vec<ListenUrl> = |text| ListenUrl::parse_list(text, "0.0.0.0:2381"),
+    http_token_file: PathBuf = path,
+    http_tls_cert: PathBuf = path,
+    http_tls_key: PathBuf = path,
+    http_client_ca: PathBuf = path,
+    http_insecure: bool = boolean,
+    http_progress_interval: Duration = values::duration,
+    max_txn_ops: u64 = values::number,
+    max_request_bytes: u64 = values::size,
+    audit_file: PathBuf = path,
+    backup_every: Duration = backup::interval,
+    backup_full_every: Duration = backup::interval,
+    backup_keep: Keep = backup::keep,
+    backup_to in backup: Location = |text| Location::parse(text, path),
+    backup_key_file in backup: PathBuf = path,
+    backup_credentials_file in backup: PathBuf = path,
+}
