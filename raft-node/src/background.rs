@@ -143,7 +143,7 @@ async fn report(life: Arc<Lifecycle>, running: Running) {
     let mut logged = None;
     loop {
         let now = {
-            let roles = roles.borrow_and_update();
+            let roles = roles.borrow_watched();
             (roles.state, roles.vote, roles.current_leader)
         };
         if logged != Some(now) {

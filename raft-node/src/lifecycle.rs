@@ -146,7 +146,7 @@ impl Running {
     /// Returns the leader that this node knows, with its current address.
     pub(crate) fn leader(&self) -> Option<Target> {
         let metrics = self.metrics.borrow_watched();
-        let id = metrics.current_leader?;
+        let id = metrics.current_leader.or_else(|| self.network.leader_before_start(&metrics))?;
         let mut leader = Target::of(id, metrics.membership_config.get_node(&id)?);
         leader.address = self.network.addresses.of(leader.name.incarnation, &leader.address);
         Some(leader)

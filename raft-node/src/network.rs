@@ -8,7 +8,6 @@ use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 use std::time::Duration;
 
 use openraft::async_runtime::watch::WatchReceiver;
-use openraft::metrics::RaftServerMetrics;
 use openraft::type_config::alias::WatchReceiverOf;
 use openraft::{RaftMetrics, ServerState};
 use rpc_core::endpoint::Lane;
@@ -25,6 +24,7 @@ use self::distance::Distance;
 use self::messages::{Denied, Envelope, Header, KnownCommit, ReadIndex, Supported, VERSION};
 use self::pace::Pace;
 use self::resolver::KnownAddresses;
+pub(crate) use self::roles::Roles;
 use self::rounds::Rounds;
 use self::traffic::Traffic;
 use self::transfers::Transfers;
@@ -44,6 +44,7 @@ mod distance;
 pub(crate) mod messages;
 mod pace;
 pub mod resolver;
+mod roles;
 mod rounds;
 mod traffic;
 pub(crate) mod transfers;
@@ -116,9 +117,6 @@ pub(crate) mod method {
 
 /// openraft's metrics.
 pub(crate) type Metrics = WatchReceiverOf<TypeConfig, RaftMetrics<TypeConfig>>;
-/// Leader, members and role of this node. Notifies only when one of them changes, while [`Metrics`] changes
-/// with every message.
-pub(crate) type Roles = WatchReceiverOf<TypeConfig, RaftServerMetrics<TypeConfig>>;
 
 /// Sender of this node's calls to other members.
 pub(crate) struct Network {
@@ -343,6 +341,16 @@ impl Network {
     /// Returns the time within which every working member answers a message, even if one packet is lost.
     pub(crate) fn answer_timeout(&self) -> Duration {
         self.timers.election_max + self.round_trips(2)
+    }
+
+    /// Returns the leader that this node followed before its start, until its vote changes. openraft does not
+    /// know that leader, because the log reports the vote as uncommitted.
+    pub(crate) fn leader_before_start(&self, metrics: &RaftMetrics<TypeConfig>) -> Option<u64> {
+        let saved = self.log.bounds().vote?;
+        let is_hidden =
+            saved.committed && !metrics.vote.committed && saved.leader_id == metrics.vote.leader_id;
+        let leader = saved.leader_id.node_id;
+        (is_hidden && leader != metrics.id).then_some(leader)
     }
 
     /// Records that the leader has asked a successor to take over.

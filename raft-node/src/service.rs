@@ -169,20 +169,26 @@ impl Called {
 
     /// Passes a heartbeat to openraft, and answers as soon as openraft has accepted it.
     ///
-    /// openraft answers once it has synced all entries that it has received before. On a slow disk, that
-    /// takes longer than the lease of the leader.
+    /// openraft answers a new leader only once it has synced the entries of the previous one. On a slow disk,
+    /// that takes longer than the lease of the leader.
     async fn heartbeat(&self, request: AppendEntriesRequest<TypeConfig>) -> Result<Appended, Denied> {
+        let leader = request.vote;
         let mut answer = pin!(self.append(request));
-        // openraft processes its requests in order, and refuses an append immediately.
+        // openraft processes its requests in order, so this one sees the vote after the heartbeat.
         let (sender, processed) = oneshot::channel();
         let next_request = self.running.call(async {
-            self.running.raft.external_request(move |_| _ = sender.send(())).await?;
+            self.running.raft.external_request(move |state| _ = sender.send(*state.vote_ref())).await?;
             processed.await.map_err(|_| Fatal::Stopped)
         });
-        tokio::select! {
+        let own = tokio::select! {
             biased;
             answer = &mut answer => return answer,
             processed = next_request => processed.map_err(|_: Fatal<TypeConfig>| Denied::NotRunning)?,
+        };
+
+        // A refusal can wait in openraft's queue too, for example behind a purge of the log.
+        if own != leader {
+            return answer.await;
         }
         // It confirms that this node follows the leader, and no entries.
         answer.now_or_never().unwrap_or(Ok(Appended::Matching(None)))
@@ -303,8 +309,8 @@ impl Served {
                 called.life.runtime.trace(|| format!("install snapshot {}", finish.name));
                 let snapshot = Snapshot { meta, snapshot: snapshot.into() };
                 let running = &called.running;
-                let own =
-                    running.call(incoming.install(&running.raft, vote, snapshot)).await.map_err(stopped)?;
+                let installed = running.call(running.raft.install_full_snapshot(vote, snapshot)).await;
+                let own = installed.map_err(|_| Denied::NotRunning)?.vote;
                 if own <= vote {
                     // openraft answers immediately if it knows that the entries of the snapshot are committed,
                     // even before they are applied.

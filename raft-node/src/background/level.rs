@@ -11,7 +11,6 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use openraft::ServerState;
-use openraft::async_runtime::watch::WatchReceiver as _;
 use openraft::metrics::RaftServerMetrics;
 use rpc_core::rpc::retry::Backoff;
 use rpc_core::runtime::Instant;

@@ -1,10 +1,10 @@
 //! Acknowledgements: the newest message that each member has answered while this node was the leader. The
 //! member followed this node at least until that message was sent.
 //!
-//! openraft has a similar clock. But it treats the answer to one append as an answer to every later append
-//! that ends at the same entry: a delayed answer can then seem to confirm a time after the member elected
-//! another leader. Here an answer counts only for its own message, and the order is determined by numbers
-//! instead of a clock.
+//! openraft has a similar clock. But it has only one heartbeat in flight, so `network::client` reports a late
+//! answer as the answer to the current one. That can seem to confirm a time after the member elected another
+//! leader. Here an answer counts only for its own message, and the order is determined by numbers instead of
+//! a clock.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -81,6 +81,9 @@ impl Acks {
 
     /// Returns whether an answer of `member` to this message proves what its log contains. An answer to a
     /// message before the member was found to lack an entry may come from before it lost that entry.
+    ///
+    /// openraft ignores such answers too, but only after a conflict that it has seen. It does not see a late
+    /// conflict of a heartbeat once it expects another entry.
     pub(crate) fn proves_log(&self, member: u64, sent: Sent) -> bool {
         self.lock().lacking.get(&member).is_none_or(|last| sent.number > *last)
     }

@@ -5,9 +5,9 @@
 //! be the leader. Until then, reads need no further round ([`Network::has_lease`]). The leader relies on only
 //! three fifths of that time, because the clocks of two members may run at different speeds.
 //!
-//! openraft keeps the promise, but only in memory, and it breaks the promise for a successor that the leader
-//! has chosen. This module covers both cases. It does so on every member, whatever its own configuration,
-//! because any other member may rely on its lease.
+//! openraft keeps the promise while it runs. This module covers a restart, after which the promise can often
+//! end early, and the exception for a successor that the leader has chosen. It does so on every member,
+//! whatever its own configuration, because any other member may rely on its lease.
 //!
 //! [`Network::has_lease`]: crate::network::Network::has_lease
 

@@ -10,6 +10,7 @@ use rpc_core::runtime::Task;
 
 use super::{Lifecycle, RaftHandle, Running};
 use crate::config::NodeConfig;
+use crate::network::Roles;
 use crate::network::client::{APPEND_COUNT_MAX, Clients};
 use crate::status::Phase;
 use crate::storage::identity::Identity;
@@ -64,7 +65,7 @@ impl Lifecycle {
         let running = Running {
             raft: raft.clone(),
             metrics,
-            roles: raft.server_metrics(),
+            roles: Roles::watch(&self.runtime, raft.server_metrics()),
             cluster,
             name: identity.name(),
             network: Arc::clone(network),

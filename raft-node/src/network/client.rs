@@ -36,7 +36,6 @@ use crate::consensus::freshness::Stamp;
 use crate::consensus::old_copy::MemberRecords;
 use crate::host::SnapshotSource;
 use crate::snapshot::SnapshotFile;
-use crate::types::runtime::postpone_timeout;
 use crate::types::{LogId, Member, TypeConfig, command_size};
 
 /// Maximum number of appends in flight in one stream.
@@ -190,10 +189,9 @@ impl Client {
 
     /// Sends a heartbeat, and waits for an answer to this or an earlier one until the next heartbeat is due.
     ///
-    /// openraft allows each heartbeat no more time than that. If only answers within that time counted, a
-    /// leader whose followers take longer, because they are distant or busy, would lose its lease as soon as
-    /// it has nothing to append. It would then refuse proposals that it could append. openraft treats a late
-    /// answer as an answer to the last heartbeat, and therefore overestimates its lease. For this reason,
+    /// openraft sends no heartbeat while it waits for an answer. If this call waited for its own, the
+    /// heartbeats to a distant or busy follower could be further apart than the lease. openraft takes a late
+    /// answer for an answer to the last heartbeat, and therefore overestimates its lease. For this reason,
     /// this crate never relies on openraft's lease without [`crate::consensus::acks`].
     ///
     /// A leader that receives nothing sends no heartbeats, because they would only prevent its followers from
@@ -203,7 +201,7 @@ impl Client {
         request: AppendEntriesRequest<TypeConfig>,
     ) -> Result<AppendResult<TypeConfig>, Failed> {
         let Line { network, target, .. } = &*self.line;
-        // Slightly less than openraft waits.
+        // Ends slightly before the next heartbeat is due.
         let deadline = network.runtime.now() + network.timers.heartbeat * 9 / 10;
         network.pause(&network.heartbeats, target.name.id, Duration::ZERO).await;
         let mut on_the_way = self.heartbeats.lock().await;
@@ -242,17 +240,12 @@ impl Client {
         answer.map(append_result).map_err(|error| self.line.unreachable(&error).into())
     }
 
-    /// Returns the timeout of a request in an election, and makes openraft wait that long.
+    /// Returns the timeout of a request in an election. openraft also accepts an answer after its own timeout.
     ///
     /// With distant members, openraft starts further pre-votes in the meantime. They do no harm: an answer to
     /// any of them counts, and an election is over before the pre-vote for the next one.
-    fn begin_election_request(&self, option: &RPCOption) -> Duration {
-        let network = &self.line.network;
-        let timeout = option.hard_ttl() + network.round_trips(ELECTION_ROUND_TRIPS);
-        if timeout > option.hard_ttl() {
-            postpone_timeout(network.runtime.now() + timeout);
-        }
-        timeout
+    fn election_timeout(&self, option: &RPCOption) -> Duration {
+        option.hard_ttl() + self.line.network.round_trips(ELECTION_ROUND_TRIPS)
     }
 
     async fn ask_vote(
@@ -389,7 +382,7 @@ impl RaftNetworkV2<TypeConfig> for Client {
         request: VoteRequest<TypeConfig>,
         option: RPCOption,
     ) -> Result<VoteResponse<TypeConfig>, Failed> {
-        self.ask_vote(method::VOTE, request, self.begin_election_request(&option)).await
+        self.ask_vote(method::VOTE, request, self.election_timeout(&option)).await
     }
 
     async fn pre_vote(
@@ -401,7 +394,7 @@ impl RaftNetworkV2<TypeConfig> for Client {
             return Err(Unreachable::from_string("the chosen successor may still take over").into());
         }
         let vote = request.vote;
-        let response = self.ask_vote(method::PRE_VOTE, request, self.begin_election_request(&option)).await?;
+        let response = self.ask_vote(method::PRE_VOTE, request, self.election_timeout(&option)).await?;
         if response.vote_granted {
             // The other member was able to vote at once, and so is this node now. Without any answer, it
             // prepares nothing: a node that was cut off must not return with a higher vote.
@@ -444,7 +437,7 @@ impl RaftNetworkV2<TypeConfig> for Client {
             last: request.last_log_id().copied().map(Into::into),
         };
         self.line.network.expect_successor();
-        let timeout = self.begin_election_request(&option);
+        let timeout = self.election_timeout(&option);
         let answer = self.line.call(method::TRANSFER, Lane::Control, timeout, transfer).await;
         match answer.map_err(|error| self.line.unreachable(&error))? {
             Transferred::Accepted => Ok(Ok(())),

@@ -70,7 +70,7 @@ impl<S: StateMachine> StorageProbe<S> {
         let Storage { identity, log, host } = &mut self.storage;
         let look = async {
             let state = log.get_log_state().await?;
-            let vote = log.read_vote().await?.map(Vote::of);
+            let vote = log.bounds().vote.map(Vote::of);
             let snapshot = host.snapshots.find(None).await?.and_then(|(head, _)| head.last_applied);
             Ok(StorageSight {
                 incarnation: identity.incarnation,

@@ -306,6 +306,15 @@ impl Work {
         &self,
         entry: impl Future<Output = Result<ClientWriteResponse<TypeConfig>, WriteError>>,
     ) -> Result<ClientWriteResponse<TypeConfig>, ChangeError> {
+        // openraft refuses to change the members until this leader has committed an entry.
+        let has_committed = {
+            let metrics = self.running.metrics.borrow_watched();
+            metrics.last_applied.is_some_and(|id| id.leader_id == metrics.vote.leader_id)
+        };
+        if !has_committed {
+            self.running.call(self.running.raft.write_blank()).await.map_err(refused)?;
+        }
+
         self.running.call(entry).await.map_err(refused)
     }
 
@@ -633,7 +642,7 @@ pub(crate) fn transfer_deadline(running: &Running) -> Instant {
 /// Transfers leadership to `to`, or to the responding voter with the longest log among those whose disks have
 /// space. Returns the new leader.
 ///
-/// From the first attempt until another node is the leader, openraft refuses reads and writes, even if the
+/// From the first attempt until the next election is won, openraft refuses reads and writes, even if the
 /// successor has failed. Therefore the next responding voter is asked if the current one has not taken over
 /// within two heartbeats, plus the time that messages to distant members take.
 pub(crate) async fn transfer_leadership(

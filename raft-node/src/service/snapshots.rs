@@ -3,25 +3,18 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use openraft::errors::RaftError;
-use openraft::raft::AppendEntriesRequest;
-use openraft::type_config::alias::{SnapshotOf, VoteOf};
 use tokio::sync::Mutex;
 
-use crate::host::SnapshotSource;
-use crate::lifecycle::RaftHandle;
 use crate::network::client::SNAPSHOT_WINDOW;
 use crate::network::messages::{Denied, SnapshotPart};
 use crate::snapshot::{SnapshotFile, SnapshotOffer, SnapshotReceiver};
 use crate::state::any_machine::AnyHost;
-use crate::types::{SnapshotMeta, TypeConfig};
+use crate::types::SnapshotMeta;
 
 /// Snapshot that is being received.
 #[derive(Default)]
 pub(super) struct Incoming {
     current: Mutex<Option<Current>>,
-    /// Locked while a snapshot is passed to openraft.
-    installing: Mutex<()>,
 }
 
 struct Current {
@@ -79,28 +72,6 @@ impl Incoming {
             return Err(Denied::StreamOver);
         };
         complete.receiver.finish().await.map_err(|error| Denied::Disk(error.to_string()))
-    }
-
-    /// Has openraft install a snapshot from the leader with `vote`. Returns this node's vote.
-    ///
-    /// openraft forgets the log up to a snapshot when it accepts one, but the installation may wait in its
-    /// queue, behind an earlier one. Entries that it applies meanwhile overtake that queue, and it panics
-    /// because it no longer finds them.
-    pub(super) async fn install(
-        &self,
-        raft: &RaftHandle,
-        vote: VoteOf<TypeConfig>,
-        snapshot: SnapshotOf<TypeConfig, SnapshotSource>,
-    ) -> Result<VoteOf<TypeConfig>, RaftError<TypeConfig>> {
-        let _turn = self.installing.lock().await;
-        // The answer to this append comes through the same queue, so it also waits for an installation whose
-        // caller has given up. Its commit index makes openraft apply the entries that it has from this leader
-        // first, and skip the snapshot if they cover it.
-        let leader_commit = snapshot.meta.last_log_id;
-        let barrier = AppendEntriesRequest { vote, prev_log_id: None, entries: Vec::new(), leader_commit };
-        // If the leader is outdated, the installation is refused, too.
-        let _ = raft.append_entries(barrier).await?;
-        Ok(raft.install_full_snapshot(vote, snapshot).await?.vote)
     }
 }
 

@@ -76,6 +76,8 @@ struct Shared {
 struct Log {
     /// Vote that openraft has saved.
     vote: Option<VoteOf<TypeConfig>>,
+    /// Unset while `vote` is the one that was loaded from the disk.
+    has_voted_since_start: bool,
     /// Vote that was acknowledged to openraft as durable.
     vote_saved: Option<VoteOf<TypeConfig>>,
     /// Vote on the disk. It may be ahead of the others ([`LogStore::prepare_vote`]).
@@ -461,8 +463,19 @@ impl RaftLogReader<TypeConfig> for LogStore {
         self.entries(&range, usize::MAX)
     }
 
+    /// Returns the vote. A vote from before the start is reported as uncommitted.
+    ///
+    /// openraft would otherwise refuse all candidates for a whole lease from its own start, even if the leader
+    /// is known to be gone. [`RestartGuard`](crate::consensus::lease::RestartGuard) keeps that promise instead.
     async fn read_vote(&mut self) -> io::Result<Option<VoteOf<TypeConfig>>> {
-        Ok(self.log().vote)
+        let log = self.log();
+        let mut vote = log.vote;
+        if let Some(vote) = &mut vote
+            && !log.has_voted_since_start
+        {
+            vote.committed = false;
+        }
+        Ok(vote)
     }
 
     async fn limited_get_log_entries(
@@ -524,6 +537,7 @@ impl RaftLogStorage<TypeConfig> for LogStore {
                 assert!(log.vote <= Some(*vote), "a vote never goes back");
                 log.write_vote(&*self.shared.disk.store, vote)?;
                 log.vote = Some(*vote);
+                log.has_voted_since_start = true;
             }
             self.prepare_vote(vote).await?;
         }

@@ -9,11 +9,10 @@
 //! The channels are those of tokio. They need no tokio runtime and wake tasks in order of arrival, except for
 //! its `watch`, which wakes them in random order. [`watch`] replaces it. This module knows nothing of Raft.
 
-use std::cell::Cell;
 use std::convert::Infallible;
 use std::fmt;
 use std::future::{Future, ready};
-use std::ops::{Add, AddAssign, Sub, SubAssign};
+use std::ops::{Add, AddAssign, RangeInclusive, Sub, SubAssign};
 use std::pin::Pin;
 use std::task::{Context, Poll};
 use std::time::Duration;
@@ -24,7 +23,7 @@ use openraft::rt::{AsyncRuntime, OptionalSend};
 use rpc_core::driver::system;
 use rpc_core::runtime::{Aborted, BoxFuture, Elapsed, Runtime, Task};
 use tokio::sync::mpsc::error::TrySendError;
-use tokio::sync::{Mutex, MutexGuard, mpsc, oneshot};
+use tokio::sync::{Mutex, MutexGuard, Semaphore, mpsc, oneshot};
 
 pub(crate) mod watch;
 
@@ -162,21 +161,7 @@ impl Sub for Instant {
     }
 }
 
-thread_local! {
-    /// Deadline that the future inside a [`Timeout`] has asked for. It is read before the poll of that timeout
-    /// returns, so it never reaches another task.
-    static POSTPONED: Cell<Option<Instant>> = const { Cell::new(None) };
-}
-
-/// Moves the deadline of the innermost timeout in which openraft polls the caller.
-///
-/// openraft limits each vote request to the minimum election timeout, which is fixed at its start and must be
-/// shorter than the lease. It has no other way to wait longer for a distant member.
-pub(crate) fn postpone_timeout(deadline: rpc_core::runtime::Instant) {
-    POSTPONED.set(Some(Instant(deadline)));
-}
-
-/// Future with a deadline, which the future may move with [`postpone_timeout`].
+/// Future with a deadline.
 pub(crate) struct Timeout<F> {
     future: Pin<Box<F>>,
     sleep: BoxFuture<()>,
@@ -186,14 +171,8 @@ impl<F: Future> Future for Timeout<F> {
     type Output = Result<F::Output, Elapsed>;
 
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
-        let outer = POSTPONED.take();
-        let polled = self.future.as_mut().poll(cx);
-        let postponed = POSTPONED.replace(outer);
-        if let Poll::Ready(output) = polled {
+        if let Poll::Ready(output) = self.future.as_mut().poll(cx) {
             return Poll::Ready(Ok(output));
-        }
-        if let Some(deadline) = postponed {
-            self.sleep = NodeRuntime::sleep_until(deadline);
         }
         self.sleep.as_mut().poll(cx).map(|()| Err(Elapsed))
     }
@@ -226,6 +205,10 @@ impl rt::Mpsc for Channel {
     type Sender<T: OptionalSend> = Sender<T>;
     type Receiver<T: OptionalSend> = Receiver<T>;
     type WeakSender<T: OptionalSend> = WeakSender<T>;
+
+    fn buffer_size_range() -> RangeInclusive<usize> {
+        1..=Semaphore::MAX_PERMITS
+    }
 
     fn channel<T: OptionalSend>(capacity: usize) -> (Sender<T>, Receiver<T>) {
         let (sender, receiver) = mpsc::channel(capacity);

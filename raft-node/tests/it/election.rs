@@ -164,7 +164,7 @@ fn a_follower_that_hears_its_leader_hardly_wakes() {
     });
     cluster.pass(Duration::from_secs(10));
     let fired = fired.load(Ordering::Relaxed);
-    // Heartbeats need no timers; the check of the leader needs one per 175 ms.
+    // Heartbeats need no timers; each check of the leader needs about one per lease.
     assert!(fired < 350, "{fired} timers in 10 s");
 }
 
@@ -237,6 +237,22 @@ fn start_together(cluster: &mut Cluster) -> Duration {
 fn a_cluster_serves_soon_after_a_power_cut_of_all_nodes() {
     let times = times_after_power_cut(|cluster, _| (start_together(cluster), 1));
     assert!(times[times.len() / 2] < Duration::from_millis(600), "{times:?}");
+}
+
+#[test]
+fn restarted_voters_do_not_wait_for_the_lease_of_a_leader_that_has_restarted_too() {
+    let times = sorted_times(|seed| {
+        let (mut cluster, leader) = Cluster::three(seed);
+        // Every member must have joined, because the voters wait until they have heard all others.
+        cluster.agree();
+        let mut session = cluster.open(leader, 7);
+        cluster.agree();
+        cluster.crash_all();
+        let began = start_together(&mut cluster);
+        cluster.add(1, &mut session, 1);
+        cluster.world.now() - began
+    });
+    assert!(times[times.len() / 2] < Timers::default().election_max, "{times:?}");
 }
 
 /// The first connections of each node begin before the others can answer.

@@ -66,8 +66,12 @@ fn a_folder_belongs_to_the_node_it_was_made_with() {
 
 /// Returns two clusters with the same addresses, in separate worlds.
 fn two_clusters() -> (Cluster, Cluster) {
-    let (mut other, _) = Cluster::three(3);
+    let (mut other, leader) = Cluster::three(3);
     let (cluster, _) = Cluster::three(4);
+    other.agree();
+    // The commit index reaches the disk with the next entry. Without it, node 3 would restart with no members
+    // in its state.
+    other.open(leader, 7);
     other.agree();
     other.crash(3);
     (cluster, other)

@@ -3,10 +3,11 @@
 
 use std::time::Duration;
 
+use raft_node::MemberChange;
 use raft_node::config::SYNC_TIME_MAX;
 use raft_node::status::Role;
 
-use crate::cluster::{Cluster, Session};
+use crate::cluster::{Cluster, PATIENCE, Session};
 use crate::seeds;
 
 /// Sync times of a disk that is busy, of one that is about to fail, and the longest supported one.
@@ -77,6 +78,18 @@ fn a_leader_is_elected_although_every_vote_takes_long_to_sync() {
         assert!(took < SYNC_TIME_MAX * 4, "seed {seed}: no leader for {took:?}");
         assert_eq!(cluster.add(next, &mut session, 1), 2);
     }
+}
+
+#[test]
+fn a_new_leader_removes_a_member_while_its_first_entry_is_still_being_synced() {
+    let (mut cluster, leader) = Cluster::three(4);
+    cluster.open(leader, 7);
+    for number in cluster.numbers() {
+        cluster.slow_disk(number, SYNC_TIMES[1]);
+    }
+    cluster.crash(leader);
+    let next = cluster.leader();
+    assert_eq!(cluster.change(next, MemberChange::Remove { id: leader }, PATIENCE), Ok(leader));
 }
 
 /// Writes through the leader, once per second for this time. Each write may wait for one sync that began

@@ -6,7 +6,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use openraft::entry::RaftEntry;
-use openraft::type_config::alias::EntryOf;
+use openraft::raft::AppendEntriesRequest;
+use openraft::type_config::alias::{EntryOf, SnapshotOf, VoteOf};
 use openraft::{EntryPayload, Raft, Snapshot};
 use rpc_core::peer::Peer;
 use rpc_core::sim::World;
@@ -14,14 +15,15 @@ use rpc_core::sim::World;
 use super::*;
 use crate::config::NodeConfig;
 use crate::disk::sim::{SimDisk, SimDiskOptions};
-use crate::lifecycle::raft_config;
+use crate::host::SnapshotSource;
+use crate::lifecycle::{RaftHandle, raft_config};
 use crate::machine::{ApplyContext, Rows, StateMachine};
 use crate::network::Network;
 use crate::network::client::Clients;
 use crate::resolver::Literal;
 use crate::snapshot::meta_of;
 use crate::storage::Storage;
-use crate::types::LogId;
+use crate::types::{LogId, TypeConfig};
 
 /// State machine without rows.
 struct Nothing;
@@ -109,9 +111,8 @@ fn no_entry_overtakes_a_snapshot_that_arrives_while_an_earlier_one_is_installed(
         follower.append(10, None).await;
 
         // The next leader gives up each call before it is answered.
-        let incoming = Incoming::default();
         let patience = Duration::from_millis(1);
-        let mut installed = Box::pin(incoming.install(&follower.raft, leader(2), first));
+        let mut installed = Box::pin(follower.raft.install_full_snapshot(leader(2), first));
         while !follower.has_accepted(3).await {
             assert!(runtime.timeout(patience, &mut installed).await.is_err());
         }
@@ -128,21 +129,31 @@ fn no_entry_overtakes_a_snapshot_that_arrives_while_an_earlier_one_is_installed(
             assert!(answer.is_err(), "the first installation is still running");
         }
 
-        incoming.install(&follower.raft, leader(2), second).await.expect("openraft goes on");
+        follower.raft.install_full_snapshot(leader(2), second).await.expect("openraft goes on");
         assert_eq!(follower.host.applied().index(), Some(20));
     }));
 }
 
 #[test]
-fn a_snapshot_of_entries_that_the_same_leader_has_sent_only_commits_them() {
+fn a_snapshot_of_entries_that_the_same_leader_has_sent_keeps_the_later_ones() {
     let world = World::new(1);
     let source = Follower::start(&world, 2);
     let follower = Follower::start(&world, 3);
     world.run(world.observer().enter(async move {
         let snapshot = source.snapshot(3).await;
         follower.append(10, None).await;
-        Incoming::default().install(&follower.raft, leader(1), snapshot).await.expect("openraft goes on");
+        follower.raft.install_full_snapshot(leader(1), snapshot).await.expect("openraft goes on");
         follower.host.wait_applied(3).await.unwrap();
-        assert!(!follower.has_accepted(3).await);
+        assert_eq!(follower.host.applied().index(), Some(3));
+
+        let last = Some(log_id(10));
+        let commit = AppendEntriesRequest {
+            vote: leader(1),
+            prev_log_id: last,
+            entries: Vec::new(),
+            leader_commit: last,
+        };
+        assert_eq!(follower.raft.append_entries(commit).await.unwrap(), Ok(last));
+        follower.host.wait_applied(10).await.unwrap();
     }));
 }
