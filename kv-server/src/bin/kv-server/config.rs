@@ -32,7 +32,7 @@ pub(crate) mod backup;
 mod file;
 mod history;
 pub(crate) mod log;
-pub(crate) mod members;
+mod members;
 pub(crate) mod memory;
 mod profile;
 pub(crate) mod settings;

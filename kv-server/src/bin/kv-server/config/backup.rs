@@ -4,9 +4,8 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-use anyhow::{anyhow, bail};
+use anyhow::anyhow;
 use kv_backup::{Folder, Keep, Keys, Target};
-use kv_client::period;
 use kv_server::backup::Schedule;
 use rpc_core::driver::key_file;
 use rpc_core::runtime::Runtime;
@@ -14,6 +13,7 @@ use rpc_core::security::{KeySet, SharedKey};
 
 use super::settings::ConfigError;
 use super::typed::NodeSettings;
+use super::values::Location;
 
 /// Flags that say where the backups are.
 #[derive(Clone, Debug, Default, clap::Args)]
@@ -27,22 +27,6 @@ pub(crate) struct BackupArgs {
     /// File with the credentials for S3 [default: the variables AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY]
     #[arg(long, value_name = "FILE")]
     pub(super) backup_credentials_file: Option<String>,
-}
-
-/// Value of the setting `backup_to`.
-#[derive(Clone)]
-pub(crate) enum Location {
-    Folder(PathBuf),
-    Url(String),
-}
-
-impl Location {
-    pub(super) fn parse(text: &str, path: impl Fn(&str) -> anyhow::Result<PathBuf>) -> anyhow::Result<Self> {
-        if text.contains("://") {
-            return Ok(Self::Url(text.trim().to_owned()));
-        }
-        path(text).map(Self::Folder)
-    }
 }
 
 /// Settings of a node that makes backups.
@@ -145,7 +129,7 @@ fn bucket(url: &str, credentials: Option<PathBuf>) -> anyhow::Result<Arc<dyn Tar
 
 #[cfg(not(feature = "s3"))]
 fn bucket(_: &str, _: Option<PathBuf>) -> anyhow::Result<Arc<dyn Target>> {
-    bail!("needs a program that was built with the feature `s3`")
+    anyhow::bail!("needs a program that was built with the feature `s3`")
 }
 
 fn read_keys(file: &Path) -> anyhow::Result<KeySet<SharedKey>> {
@@ -153,39 +137,4 @@ fn read_keys(file: &Path) -> anyhow::Result<KeySet<SharedKey>> {
     key_file::read_as(file).map_err(|error| anyhow!("cannot be used: {error}"))
 }
 
-pub(super) fn interval(text: &str) -> anyhow::Result<Duration> {
-    let seconds = period::parse(text.trim()).filter(|seconds| (1..=INTERVAL_MAX_S).contains(seconds));
-    seconds.map(Duration::from_secs).ok_or_else(|| anyhow!("must be 1s to 30d, as in 10s or 6h"))
-}
-
-/// Parses a list such as `24h,7d,4w`. A kind that is left out is not kept, but the last hour always is.
-pub(super) fn keep(text: &str) -> anyhow::Result<Keep> {
-    let mut keep = Keep { hours: 1, days: 0, weeks: 0 };
-    for item in text.split(',').map(str::trim) {
-        let count = |unit: char| item.strip_suffix(unit)?.parse::<usize>().ok();
-        match (count('h'), count('d'), count('w')) {
-            (Some(hours @ 1..), ..) => keep.hours = hours,
-            (_, Some(days), _) => keep.days = days,
-            (.., Some(weeks)) => keep.weeks = weeks,
-            _ => bail!("must count hourly (at least 1), daily and weekly backups, as in 24h,7d,4w"),
-        }
-    }
-    Ok(keep)
-}
-
 const CHANGES_INTERVAL_MAX: Duration = Duration::from_secs(300);
-const INTERVAL_MAX_S: u64 = 30 * 24 * 3_600;
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn the_retention_counts_hours_days_and_weeks() {
-        assert_eq!(keep("24h, 7d,4w").unwrap(), Keep::default());
-        assert_eq!(keep("30d").unwrap(), Keep { hours: 1, days: 30, weeks: 0 });
-        for text in ["", "24", "0h", "1m", "24h;7d", "-1d"] {
-            assert!(keep(text).is_err(), "{text}");
-        }
-    }
-}

@@ -2,8 +2,7 @@
 
 use std::time::Duration;
 
-use anyhow::{Context as _, ensure};
-use kv_client::period;
+use anyhow::ensure;
 use kv_server::server::Server;
 use raft_node::machine::HistoryLimits;
 
@@ -35,11 +34,6 @@ impl HistoryConfig {
     }
 }
 
-/// Parses an age in whole seconds.
-pub(super) fn age(text: &str) -> anyhow::Result<Duration> {
-    period::parse(text).map(Duration::from_secs).with_context(|| format!("must be {}", period::FORM))
-}
-
 fn size_max(size: u64) -> anyhow::Result<u64> {
     ensure!((SIZE_MIN..=SIZE_MAX).contains(&size), "must be 1MiB to 64GiB");
     Ok(size)
@@ -60,11 +54,12 @@ const AGE_MAX_S: u64 = 400 * 24 * 3_600;
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::config::values;
 
     #[test]
     fn limits_have_units_and_bounds() {
-        let size_max = |text| size_max(crate::config::values::size(text)?);
-        let age_max = |text| age_max(age(text)?);
+        let size_max = |text| size_max(values::size(text)?);
+        let age_max = |text| age_max(values::age(text)?);
         assert_eq!((size_max("2GiB").unwrap(), age_max("7d").unwrap()), (2 << 30, 604_800_000));
         for text in ["", "much", "1", "99999999999999999999GB"] {
             assert!(size_max(text).is_err() && age_max(text).is_err(), "{text}");

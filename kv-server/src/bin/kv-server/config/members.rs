@@ -1,29 +1,11 @@
 //! The settings `members` and `size`: a list of members, or a pattern for their addresses and their number.
 
-use anyhow::{anyhow, bail};
 use kv_client::api::CLUSTER_SIZE_MAX;
-use kv_server::size::{Pattern, SizeConfig};
+use kv_server::size::SizeConfig;
 
 use super::settings::{ConfigError, Settings};
 use super::typed::NodeSettings;
-use super::values;
-
-/// Value of the setting `members`.
-#[derive(Clone)]
-pub(crate) enum MemberList {
-    /// Ids with their addresses.
-    Listed(Vec<(u64, String)>),
-    Pattern(Pattern),
-}
-
-impl MemberList {
-    pub(super) fn parse(text: &str) -> anyhow::Result<Self> {
-        match pattern(text)? {
-            Some(pattern) => Ok(Self::Pattern(pattern)),
-            None => values::member_list(text).map(Self::Listed),
-        }
-    }
-}
+use super::values::{self, MemberList, pattern};
 
 /// Members as the settings of one node name them.
 pub(super) struct Members {
@@ -68,23 +50,6 @@ impl Members {
             None => settings.required("members", values::members),
         }
     }
-}
-
-/// Parses a pattern. Returns `None` for a text without `{}`.
-fn pattern(text: &str) -> anyhow::Result<Option<Pattern>> {
-    let Some(pattern) = Pattern::of(text) else { return Ok(None) };
-    if text.matches("{}").count() > 1 || text.contains(['=', ',']) {
-        bail!("must be a list without {{}}, or one HOST:PORT with one {{}}, as in kv-{{}}.kv:7301");
-    }
-    let first = pattern.address(0);
-    values::member_address(&first)
-        .map_err(|problem| anyhow!("gives the address `{first}`, which {problem}"))?;
-    Ok(Some(pattern))
-}
-
-pub(super) fn size(text: &str) -> anyhow::Result<u64> {
-    let size = text.trim().parse().ok().filter(|size| (1..=CLUSTER_SIZE_MAX).contains(size));
-    size.ok_or_else(|| anyhow!("must be a whole number from 1 to {CLUSTER_SIZE_MAX}"))
 }
 
 #[cfg(test)]

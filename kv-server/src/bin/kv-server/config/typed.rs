@@ -6,12 +6,10 @@ use std::time::Duration;
 
 use kv_backup::Keep;
 
-use super::backup::{self, Location};
-use super::members::{self, MemberList};
 use super::settings::{ConfigError, Setting, Settings};
 use super::urls::{self, ClientUrl, ListenUrl};
-use super::values::{self, boolean};
-use super::{RunArgs, history, log, memory};
+use super::values::{self, Location, MemberList, boolean};
+use super::{RunArgs, log, memory};
 
 /// Declares each setting with its type and the parser of its text. `in` names the group of [`RunArgs`] that has its
 /// flag, and parsers know the parser of paths as `$path`.
@@ -73,7 +71,7 @@ settings! {
     |path|
     id: u64 = values::own_id,
     members: MemberList = MemberList::parse,
-    size: u64 = members::size,
+    size: u64 = values::cluster_size,
     cluster_token: String = values::text,
     name: String = values::text,
     peer_advertise: Vec<String> = |text| urls::list(text, values::text),
@@ -90,7 +88,7 @@ settings! {
     replace_lost: bool = boolean,
     memory: u64 = memory::parse,
     history_size: u64 = values::size,
-    history_age: Duration = history::age,
+    history_age: Duration = values::age,
     format_level_max: u8 = values::format_level,
     http: Vec<ListenUrl> = |text| ListenUrl::parse_list(text, "127.0.0.1:2379"),
     http_advertise: Vec<ClientUrl> = |text| urls::list(text, ClientUrl::parse),
@@ -104,9 +102,9 @@ settings! {
     max_txn_ops: u64 = values::number,
     max_request_bytes: u64 = values::size,
     audit_file: PathBuf = path,
-    backup_every: Duration = backup::interval,
-    backup_full_every: Duration = backup::interval,
-    backup_keep: Keep = backup::keep,
+    backup_every: Duration = values::interval,
+    backup_full_every: Duration = values::interval,
+    backup_keep: Keep = values::keep,
     backup_to in backup: Location = |text| Location::parse(text, path),
     backup_key_file in backup: PathBuf = path,
     backup_credentials_file in backup: PathBuf = path,

@@ -6,8 +6,11 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use anyhow::{Context as _, anyhow, bail};
+use kv_backup::Keep;
+use kv_client::api::CLUSTER_SIZE_MAX;
 use kv_client::period;
 use kv_server::machine::KvMachine;
+use kv_server::size::Pattern;
 use raft_node::config::CONFIGURED_ID_MAX;
 use raft_node::machine::StateMachine;
 use rpc_core::driver::key_file;
@@ -19,6 +22,8 @@ pub(crate) const MEMBERS_MAX: usize = 15;
 const ROUND_TRIP_MS_MAX: u64 = 400;
 /// Maximum length of `host:port` in bytes: a DNS name and a port.
 const ADDRESS_SIZE_MAX: usize = 260;
+/// Longest time between two backups.
+const INTERVAL_MAX_S: u64 = 30 * 24 * 3_600;
 
 /// Parses this node's id: a number, or a host name that ends with `-` and one, like those of the pods in a
 /// StatefulSet.
@@ -41,7 +46,7 @@ pub(super) fn members(text: &str) -> anyhow::Result<Vec<(u64, String)>> {
 }
 
 /// Splits a list of members into ids and addresses.
-pub(super) fn member_list(text: &str) -> anyhow::Result<Vec<(u64, String)>> {
+fn member_list(text: &str) -> anyhow::Result<Vec<(u64, String)>> {
     let mut members = Vec::new();
     for member in text.split(',').map(str::trim).filter(|member| !member.is_empty()) {
         let (id, address) =
@@ -178,4 +183,93 @@ pub(crate) fn path_of(text: &str, home: Option<&str>) -> anyhow::Result<PathBuf>
 pub(crate) fn key(file: &Path) -> anyhow::Result<SharedKey> {
     // The text of this error includes its cause already.
     key_file::read(file).map_err(|error| anyhow!("cannot be used: {error}"))
+}
+
+/// Value of the setting `members`.
+#[derive(Clone)]
+pub(crate) enum MemberList {
+    /// Ids with their addresses.
+    Listed(Vec<(u64, String)>),
+    Pattern(Pattern),
+}
+
+impl MemberList {
+    pub(super) fn parse(text: &str) -> anyhow::Result<Self> {
+        match pattern(text)? {
+            Some(pattern) => Ok(Self::Pattern(pattern)),
+            None => member_list(text).map(Self::Listed),
+        }
+    }
+}
+
+/// Parses a pattern. Returns `None` for a text without `{}`.
+pub(super) fn pattern(text: &str) -> anyhow::Result<Option<Pattern>> {
+    let Some(pattern) = Pattern::of(text) else { return Ok(None) };
+    if text.matches("{}").count() > 1 || text.contains(['=', ',']) {
+        bail!("must be a list without {{}}, or one HOST:PORT with one {{}}, as in kv-{{}}.kv:7301");
+    }
+    let first = pattern.address(0);
+    member_address(&first).map_err(|problem| anyhow!("gives the address `{first}`, which {problem}"))?;
+    Ok(Some(pattern))
+}
+
+pub(super) fn cluster_size(text: &str) -> anyhow::Result<u64> {
+    let size = text.trim().parse().ok().filter(|size| (1..=CLUSTER_SIZE_MAX).contains(size));
+    size.ok_or_else(|| anyhow!("must be a whole number from 1 to {CLUSTER_SIZE_MAX}"))
+}
+
+/// Parses an age in whole seconds.
+pub(super) fn age(text: &str) -> anyhow::Result<Duration> {
+    period::parse(text).map(Duration::from_secs).with_context(|| format!("must be {}", period::FORM))
+}
+
+/// Value of the setting `backup_to`.
+#[derive(Clone)]
+pub(crate) enum Location {
+    Folder(PathBuf),
+    Url(String),
+}
+
+impl Location {
+    pub(super) fn parse(text: &str, path: impl Fn(&str) -> anyhow::Result<PathBuf>) -> anyhow::Result<Self> {
+        if text.contains("://") {
+            return Ok(Self::Url(text.trim().to_owned()));
+        }
+        path(text).map(Self::Folder)
+    }
+}
+
+/// Parses the time between two backups.
+pub(super) fn interval(text: &str) -> anyhow::Result<Duration> {
+    let seconds = period::parse(text.trim()).filter(|seconds| (1..=INTERVAL_MAX_S).contains(seconds));
+    seconds.map(Duration::from_secs).ok_or_else(|| anyhow!("must be 1s to 30d, as in 10s or 6h"))
+}
+
+/// Parses a list such as `24h,7d,4w`. A kind that is left out is not kept, but the last hour always is.
+pub(super) fn keep(text: &str) -> anyhow::Result<Keep> {
+    let mut keep = Keep { hours: 1, days: 0, weeks: 0 };
+    for item in text.split(',').map(str::trim) {
+        let count = |unit: char| item.strip_suffix(unit)?.parse::<usize>().ok();
+        match (count('h'), count('d'), count('w')) {
+            (Some(hours @ 1..), ..) => keep.hours = hours,
+            (_, Some(days), _) => keep.days = days,
+            (.., Some(weeks)) => keep.weeks = weeks,
+            _ => bail!("must count hourly (at least 1), daily and weekly backups, as in 24h,7d,4w"),
+        }
+    }
+    Ok(keep)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_retention_counts_hours_days_and_weeks() {
+        assert_eq!(keep("24h, 7d,4w").unwrap(), Keep::default());
+        assert_eq!(keep("30d").unwrap(), Keep { hours: 1, days: 30, weeks: 0 });
+        for text in ["", "24", "0h", "1m", "24h;7d", "-1d"] {
+            assert!(keep(text).is_err(), "{text}");
+        }
+    }
 }

@@ -14,9 +14,9 @@ use ring::digest::{SHA256, digest};
 
 use super::given::Given;
 use super::url::{Listener, Url};
-use crate::config::members::MemberList;
 use crate::config::settings::ConfigError;
 use crate::config::typed::NodeSettings;
+use crate::config::values::MemberList;
 
 const PORT_DEFAULT: u16 = 2380;
 /// Default of `--initial-cluster`. As in etcd, it stands for this member alone, whatever its name is.
