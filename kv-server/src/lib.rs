@@ -34,6 +34,7 @@ pub mod plant;
 #[doc(hidden)]
 pub mod port;
 mod proposal;
+mod readiness;
 mod refusal;
 pub mod server;
 mod service;

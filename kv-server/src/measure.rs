@@ -11,6 +11,7 @@ use rpc_core::endpoint::Counters;
 use rpc_core::peer::Peer;
 
 use crate::machine::{KvMachine, keys, lease};
+use crate::readiness;
 
 /// State and work of a node at one moment.
 #[derive(Clone, Debug)]
@@ -87,7 +88,7 @@ impl Measures {
         let methods = peer.method_metrics();
         let open = |name: &str| methods.get(name).map_or(0, |(method, _)| method.in_flight);
         let (span, applied) = node.look(|rows, applied| (rows.span(), *applied));
-        let status = node.status();
+        let status = readiness::reported_status(node);
         let mut members = node.member_traffic();
         // A new member has its series before the first sample.
         for member in status.members.iter().filter(|member| member.id != status.id) {

@@ -33,8 +33,9 @@ use kv_port::{
 };
 use rpc_core::runtime::BoxFuture;
 
-use self::handle::Started;
 pub use self::handle::{PortNode, Process};
+use self::handle::{Started, starting};
+use crate::readiness;
 use crate::service::{Service, admin};
 
 impl Node for PortNode {
@@ -80,6 +81,10 @@ impl Node for PortNode {
                 Error::Unreachable(format!("the node did not answer within {STATUS_TIME_MAX:?}"))
             })?
         })
+    }
+
+    fn check_data(&self) -> Result<(), Error> {
+        Ok(readiness::check_data(&self.started().ok_or_else(starting)?.running.node)?)
     }
 
     fn alarms(&self) -> Answer<Vec<u64>> {
@@ -130,7 +135,7 @@ impl Node for PortNode {
     }
 
     fn roster(&self) -> Answer<Roster> {
-        self.ask(Asker::port(), |call| async move { Ok(call.service().recent_roster(call.deadline).await) })
+        self.ask(Asker::port(), |call| async move { Ok(call.service().recent_roster(call.deadline).await?) })
     }
 
     fn member_id(&self, node: u64) -> u64 {
@@ -270,7 +275,8 @@ impl Node for PortNode {
     }
 
     fn requires_users(&self) -> bool {
-        self.service().is_some_and(Service::requires_users)
+        // A node without data cannot tell, and must not say that a client needs no login.
+        self.check_data().is_err() || self.service().is_some_and(Service::requires_users)
     }
 
     fn identify(&self, credential: Credential<'_>) -> Soon<Login> {

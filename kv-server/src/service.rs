@@ -38,7 +38,7 @@ use crate::follow::Follow;
 use crate::index_limit::IndexLimit;
 use crate::machine::KvMachine;
 use crate::measure::{FAILURES, Method, WRITES};
-use crate::refusal;
+use crate::{readiness, refusal};
 use access::Access;
 use admission::{Admission, Applicant, Client, Load, Turn};
 use audit::Audited;
@@ -368,6 +368,18 @@ impl Service {
         self.admission.enter(applicant).await.map(Some)
     }
 
+    /// Waits a moment until the node has the cluster's data.
+    ///
+    /// # Errors
+    /// As [`readiness::check_data`].
+    pub(crate) async fn require_data(&self, running: &Running, deadline: Instant) -> Result<(), KvError> {
+        if readiness::has_data(&running.node) {
+            return Ok(());
+        }
+        // Boxed because it is large, and few requests need it.
+        Box::pin(readiness::wait_for_data(&running.node, deadline.min(self.runtime.now() + DATA_TIME))).await
+    }
+
     /// Waits a moment until the cluster supports history, transactions and leases.
     ///
     /// # Errors
@@ -415,6 +427,11 @@ impl Service {
             ));
         }
         let running = self.running.wait().await;
+        // The rights of any other client are a part of the data.
+        if login.caller != Caller::Root || operation.shows_data() {
+            self.require_data(running, deadline).await?;
+        }
+
         let access = Access::new(login, is_direct, operation, &running.node);
         let checked = access.check(&running.node);
         if access.is_final(&checked, operation) {
@@ -589,6 +606,8 @@ impl Drop for Permit<'_> {
 const LEVEL_VERSIONS: u8 = 1;
 /// Time that a cluster of which all members answer needs at most to support a new format.
 const RAISE_TIME: Duration = Duration::from_secs(1);
+/// Time for which a request waits at a member without data. That is enough for the first election of a cluster.
+const DATA_TIME: Duration = Duration::from_millis(500);
 /// Maximum time reserved for sending the answer.
 const WAY_BACK_MAX: Duration = Duration::from_millis(25);
 

@@ -44,6 +44,15 @@ pub trait Node: Send + Sync {
     /// would make the start longer.
     fn health(&self) -> Answer<Health>;
 
+    /// Checks that the node has had the cluster's data, and has not failed since. Reads check this themselves.
+    ///
+    /// # Errors
+    /// Fails with a refusal that clients repeat.
+    #[doc(hidden)]
+    fn check_data(&self) -> Result<(), Error> {
+        Ok(())
+    }
+
     /// Returns the ids of the members for whose lack of space this node's writes are refused.
     fn alarms(&self) -> Answer<Vec<u64>>;
 

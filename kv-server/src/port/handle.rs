@@ -134,7 +134,7 @@ impl PortNode {
         // Boxed because it is large, and few requests need it.
         let started = Box::pin(runtime.timeout_at(deadline, self.0.started.wait())).await;
         *timeout = deadline - runtime.now();
-        started.map_err(|_| KvError::NotMember { phase: "it is starting".to_owned() }.into())
+        started.map_err(|_| starting())
     }
 
     /// Performs a request on the thread of the node. It ends if its answer is dropped.
@@ -183,6 +183,11 @@ impl PortNode {
         let node = self.clone();
         Box::pin(async move { node.perform(asker, write).await?.unwrap_or(Err(WriteError::Interrupted)) })
     }
+}
+
+/// Returns the refusal of a node that has not started yet.
+pub(super) fn starting() -> Error {
+    KvError::NotMember { phase: "it is starting".to_owned() }.into()
 }
 
 impl Started {

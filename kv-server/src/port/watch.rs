@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::task::{Context, Poll};
 
 use futures_util::future::BoxFuture;
-use kv_client::api::Change;
+use kv_client::api::{Change, KvError};
 use kv_port::watch::{Page, Subscription, Update, Watch};
 use kv_port::{Asker, Error, Node};
 
@@ -18,6 +18,15 @@ pub(super) async fn subscribe(
     token: Option<Arc<str>>,
 ) -> Result<Box<dyn Subscription>, Error> {
     let hub = Arc::clone(&node.wait_for_start(&mut asker.timeout).await?.hub);
+    // Even a stream without watches reports a revision.
+    if node.check_data().is_err() {
+        node.ask(asker.clone(), |call| async move {
+            let running = call.service().running().ok_or(KvError::Draining)?;
+            call.repeat(|| async { Ok(call.service().require_data(running, call.deadline).await?) }).await
+        })
+        .await?;
+    }
+
     let subscriber = Subscriber::new(hub, asker.login.clone());
     Ok(Box::new(PortSubscription { node, asker, token, subscriber }))
 }

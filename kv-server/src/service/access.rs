@@ -35,7 +35,7 @@ use super::{Running, Service};
 use crate::follow::start_if_following;
 use crate::machine::rights::{self, Needs};
 use crate::machine::{KvMachine, auth, follow};
-use crate::refusal;
+use crate::{readiness, refusal};
 
 /// Client of a request, and the rights that the request needs.
 pub(super) struct Access {
@@ -43,6 +43,8 @@ pub(super) struct Access {
     needs: Needs,
     /// The rights are needed until the request is answered.
     is_kept: bool,
+    /// The answer shows the state at the time of the answer.
+    is_read: bool,
     /// The client is a user who is connected with its own key.
     is_direct: bool,
 }
@@ -60,7 +62,7 @@ impl Access {
         // when they are applied.
         let is_checked = is_kept || !is_root && node.look(|rows, _| auth::is_on(rows));
         let needs = if is_checked { operation.needs(is_direct, node.level()) } else { Needs::Nothing };
-        Self { needs, login, is_kept, is_direct }
+        Self { needs, login, is_kept, is_read: operation.is_read(), is_direct }
     }
 
     /// Returns the user who is connected with its own key, if the client is one.
@@ -143,6 +145,10 @@ impl Access {
         poll_fn(move |cx| match (Pin::new(&mut work).poll(cx), &mut lost) {
             (Poll::Ready(Err(error)), _) => Poll::Ready(Err(error.into())),
             (Poll::Ready(Ok(answer)), _) => {
+                // The node may have failed while the request waited.
+                if self.is_read {
+                    readiness::check_data(node)?;
+                }
                 if self.is_kept {
                     self.check(node)?;
                 }
@@ -192,18 +198,19 @@ impl Service {
         }
         let Identity::Node(key) = ctx.identity else { return Ok(login_of(ctx)) };
         let running = self.running.wait().await;
+        readiness::check_data(&running.node)?;
         let found = running.node.look(|rows, _| login_with_key(rows, &key));
         let login = found.map_err(Error::disk)?;
         login.ok_or_else(|| Error::denied("the key belongs to no user"))
     }
 
-    /// Returns whether a user has this public key. A node that does not run yet asks later.
+    /// Returns whether a user has this public key. A node without the cluster's data asks later.
     pub(crate) fn knows_key(&self, key: &PublicKey) -> bool {
         let is_known = |running: &Running| {
             // Damage of the row stops the node when it is read for a request.
             running.node.look(|rows, _| matches!(auth::user_with_key(rows, &key.0), Ok(Some(_))))
         };
-        self.running.get().is_none_or(is_known)
+        self.running.get().filter(|running| readiness::has_data(&running.node)).is_none_or(is_known)
     }
 }
 
@@ -294,7 +301,7 @@ pub(crate) async fn tell_changes(service: Arc<Service>, node: Node<KvMachine>, p
         }
         was_on = is_on;
         let present = Some((is_on, revision, runtime.wall_ms() / REMINDER_MS));
-        if present != told {
+        if present != told && readiness::has_data(&node) {
             told = present;
             changed.notify_waiters();
             for PeerInfo { address, identity, .. } in peer.peers() {

@@ -26,7 +26,7 @@ use super::operation::Operation;
 use super::origin::Origin;
 use super::{Running, Service, requests, version};
 use crate::machine::KvMachine;
-use crate::{refusal, whole};
+use crate::{readiness, refusal, whole};
 
 impl Service {
     /// Changes the membership or the leader, in one attempt. The inner error is the leader's reason against the change.
@@ -64,7 +64,7 @@ pub(crate) fn status(service: &Service, running: &Running) -> Status {
 
 /// Returns the status without its counters, which read the disk.
 pub(crate) fn brief_status(service: &Service, running: &Running) -> Status {
-    let node = running.node.status();
+    let node = readiness::reported_status(&running.node);
     let index = |position: Option<LogPosition>| position.map(|position| position.index);
     Status {
         id: node.id,

@@ -18,7 +18,8 @@ use crate::machine::{self, LEVEL_FOLLOW};
 
 impl KvFollow for Service {
     // As the status of the node, it needs neither a right nor a quorum.
-    async fn follow_status(&self, _ctx: Ctx, asks_leader: bool) -> Result<FollowStatus, KvError> {
+    async fn follow_status(&self, ctx: Ctx, asks_leader: bool) -> Result<FollowStatus, KvError> {
+        self.require_data(self.running.wait().await, answer_by(self.runtime.now(), ctx.deadline)).await?;
         self.relations(asks_leader).await
     }
 
@@ -49,6 +50,11 @@ impl Followed for Service {
         self.check_sender(&ctx).map_err(|error| SourceError::Refused(error.to_string()))?;
         let running = self.running.wait().await;
         let deadline = answer_by(self.runtime.now(), ctx.deadline);
+        if !matches!(question, Question::Alive) {
+            self.require_data(running, deadline)
+                .await
+                .map_err(|error| SourceError::Unavailable(error.to_string()))?;
+        }
         cluster::serve(&self.runtime, &running.node, pair, question, deadline).await
     }
 }

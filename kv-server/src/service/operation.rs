@@ -179,6 +179,14 @@ impl Operation<'_> {
         )
     }
 
+    /// Returns whether the answer may come from the state of the asked node. The leader decides the other operations,
+    /// or they concern only the node's socket.
+    pub(super) fn shows_data(&self) -> bool {
+        let is_for_leader = self.is_write()
+            || matches!(self, Self::CloseSession | Self::Resolve | Self::EndSessions | Self::MemberChange);
+        !is_for_leader && !matches!(self, Self::Connections | Self::Faults)
+    }
+
     /// Returns whether the answer shows the state at the time of the answer.
     pub(super) fn is_read(&self) -> bool {
         match self {

@@ -17,7 +17,7 @@ use crate::refusal;
 
 impl KvRoster for Service {
     async fn roster(&self, ctx: Ctx) -> Result<Roster, KvError> {
-        Ok(self.recent_roster(answer_by(self.runtime.now(), ctx.deadline)).await)
+        self.recent_roster(answer_by(self.runtime.now(), ctx.deadline)).await
     }
 
     async fn roster_change(&self, ctx: Ctx, change: RosterChange) -> Result<Changed, RosterError> {
@@ -29,13 +29,16 @@ impl KvRoster for Service {
 impl Service {
     /// Returns the members after catching up with the leader, if that is possible soon. Operators need the list most
     /// when there is no quorum.
-    pub(crate) async fn recent_roster(&self, deadline: Instant) -> Roster {
-        let node = &self.running.wait().await.node;
+    pub(crate) async fn recent_roster(&self, deadline: Instant) -> Result<Roster, KvError> {
+        let running = self.running.wait().await;
+        self.require_data(running, deadline).await?;
+
+        let node = &running.node;
         if node.status().is_ready() {
             let deadline = deadline.min(self.runtime.now() + CATCH_UP_TIME_MAX);
             let _ = node.read(Consistency::Linearizable, deadline, |_| Ok(())).await;
         }
-        node.roster()
+        Ok(node.roster())
     }
 
     /// Changes the roster, in one attempt. The inner error is the leader's reason against the change.

@@ -29,7 +29,7 @@ use self::registry::{NewWatch, Next, Turn, WatchId};
 use crate::follow::fenced;
 use crate::machine::rights::{self, Needs};
 use crate::machine::{auth, compaction, follow};
-use crate::plant;
+use crate::{plant, readiness};
 
 /// Watches of one stream.
 pub(crate) struct Subscriber {
@@ -58,6 +58,7 @@ impl Subscriber {
     /// Adds a watch in the state that the node has applied, and returns the revision of that state.
     pub(crate) fn add(&mut self, id: i64, watch: &Watch) -> Result<u64, Error> {
         let node = &self.hub.node;
+        readiness::check_data(node)?;
         if node.level() == 0 {
             // There is no history yet, as in the first moments of a cluster.
             return Err(KvError::NotLeader { leader: None }.into());
@@ -150,6 +151,7 @@ impl Subscriber {
 
     /// Looks for the next changes of a watch, with one read of the history at most.
     fn take_turn(&mut self, mut turn: Turn, mut planner: Planner) -> Result<Option<Update>, Error> {
+        readiness::check_data(&self.hub.node)?;
         self.check_fence()?;
         let needs_rights = self.check_rights(&turn.feed.keys)?;
         if needs_rights && !self.hub.node.hears_leader() {

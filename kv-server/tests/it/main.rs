@@ -37,6 +37,7 @@ mod metrics;
 mod operations;
 mod port;
 mod process;
+mod readiness;
 mod reads;
 mod run;
 mod simulation;

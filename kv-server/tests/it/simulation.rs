@@ -550,6 +550,7 @@ fn a_traced_write_is_remembered_at_each_step_of_its_way() {
 #[test]
 fn a_node_remembers_the_latest_steps_only() {
     on_cluster(30, 1, async |cluster: Cluster| {
+        cluster.leader(&[1]).await;
         for trace in [8, 9] {
             for _ in 0..SPANS_MAX / 2 + 1 {
                 let request = get("k", Consistency::Stale);

@@ -94,6 +94,9 @@ fn a_leader_sets_the_limits_of_the_history_for_all_nodes() {
         let are_set =
             async || ALL.iter().all(|it| cluster.server(*it).node().history_limits() == limits).then_some(());
         cluster.eventually("the limits are set", are_set).await;
+        // Before it had the limits, the leader may have logged a budget that keeps the last minutes.
+        let has_no_budget = async || cluster.server(1).node().history_use().budget.is_none().then_some(());
+        cluster.eventually("the budget is withdrawn", has_no_budget).await;
         let revisions =
             [put(&client, "k", &"1".repeat(3_000)).await, put(&client, "k", &"2".repeat(3_000)).await];
         put(&client, "k", "3").await;
@@ -372,7 +375,7 @@ fn a_node_without_the_state_names_no_members_that_would_be_too_old() {
         let node = KvStoreClient::new(cluster.client.remote(address(3)));
         let request = VersionsRequest { key: key("k"), before: None, limit: 1 };
         let refused = node.versions(request).timeout(CALL).once().await;
-        let is_elsewhere = matches!(refused, Err(CallError::Method(KvError::NotLeader { leader: None })));
+        let is_elsewhere = matches!(refused, Err(CallError::Method(KvError::NotMember { .. })));
         assert!(is_elsewhere, "{refused:?}");
     });
 }

@@ -18,9 +18,12 @@ use crate::gateway::Gateway;
 /// Returns the status of the node.
 pub(crate) async fn status(gateway: &Gateway, _: Empty) -> Result<StatusResponse, Fault> {
     let header = recent(gateway).await?;
+    // Before the status is read, so that an answer without this error has a revision of the cluster.
+    let no_data = gateway.node.check_data().err().map(|error| format!("etcdserver: {error}"));
     let status = gateway.status().await?;
     let leader =
         status.leader.as_ref().map_or(0, |leader| short_id(gateway.node.member_id(leader.id).into()));
+    let no_leader = (leader == 0).then(|| "etcdserver: no leader".to_owned());
     let size = int(gateway.node.data_size().unwrap_or_default());
     Ok(StatusResponse {
         header: Some(ResponseHeader { revision: int(status.revision), ..header }),
@@ -32,7 +35,7 @@ pub(crate) async fn status(gateway: &Gateway, _: Empty) -> Result<StatusResponse
         raft_applied_index: status.applied.unwrap_or_default(),
         // The store reuses its space by itself.
         db_size_in_use: size,
-        errors: if leader == 0 { vec!["etcdserver: no leader".to_owned()] } else { Vec::new() },
+        errors: no_leader.into_iter().chain(no_data).collect(),
         is_learner: status.role == Role::Learner,
     })
 }
@@ -45,7 +48,7 @@ pub(crate) async fn alarm(gateway: &Gateway, request: AlarmRequest) -> Result<Al
         AlarmAction::Activate => return Err(Fault::invalid("etcdserver: alarms cannot be activated")),
         AlarmAction::Deactivate => gateway.check_operator().await?,
         // etcdctl reads them to tell whether a node is healthy.
-        AlarmAction::Get => {}
+        AlarmAction::Get => gateway.node.check_data()?,
     }
     let no_space = |node: u64| AlarmMember {
         member_id: short_id(gateway.node.member_id(node).into()),

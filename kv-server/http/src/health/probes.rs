@@ -93,7 +93,8 @@ async fn unhealthy(gateway: &Gateway, query: Query<'_>) -> Option<String> {
         }
     }
     if query.values("serializable").next().is_some_and(|value| value == "true") {
-        return dead(gateway).await.map(|problem| format!("RANGE ERROR:{problem}"));
+        let problem = dead(gateway).await.or_else(|| Some(gateway.node.check_data().err()?.to_string()));
+        return problem.map(|problem| format!("RANGE ERROR:{problem}"));
     }
     let problem = unready(gateway).await?;
     if gateway.has_leader().await {

@@ -79,6 +79,8 @@ const LEASE_KEYS_MAX: usize = 20;
 /// Returns the members and the load.
 async fn cluster(gateway: &Gateway, parameters: Parameters) -> Result<HttpReply, Problem> {
     parameters.finish()?;
+    // A node without data does not know whether the client needs a login.
+    gateway.node.check_data()?;
     Ok(reply::json(StatusCode::OK, &gateway.members.overview().await))
 }
 
@@ -102,6 +104,7 @@ struct Range<'a> {
 /// Returns the user of the request and its rights.
 async fn whoami(gateway: &Gateway, parameters: Parameters) -> Result<HttpReply, Problem> {
     parameters.finish()?;
+    gateway.node.check_data()?;
     let Rights { read, write } = Rights::of_client(gateway).await?;
     let identity = Identity {
         user: gateway.login.caller.name(),

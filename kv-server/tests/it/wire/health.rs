@@ -1,6 +1,7 @@
 //! Probes of health.
 
 use super::{Port, on_leader_of_three, on_port};
+use crate::cluster::{Cluster, on_cluster};
 
 /// Returns the status and the body of a probe.
 async fn probe(port: &Port, path: &str) -> (u16, String) {
@@ -59,6 +60,24 @@ fn health_is_told_to_load_balancers() {
         port.lose_leader().await;
         for (path, status) in [("/livez", 200), ("/readyz", 503), ("/health", 503)] {
             assert_eq!(port.plain("GET", path, "").await.status, status, "{path}");
+        }
+    });
+}
+
+#[test]
+fn a_node_without_the_data_is_alive_and_answers_no_read() {
+    on_cluster(1, 3, async |cluster: Cluster| {
+        cluster.session_of_leader().await;
+        cluster.crash(1);
+        cluster.wipe(1);
+        cluster.start(1).await;
+        let port = Port::open(cluster, 0, |_| {});
+
+        assert_eq!(probe(&port, "/livez").await.0, 200);
+        for path in
+            ["/health?serializable=true", "/readyz/serializable_read", "/kv/k?stale", "/cluster", "/whoami"]
+        {
+            assert_eq!(probe(&port, path).await.0, 503, "{path}");
         }
     });
 }
