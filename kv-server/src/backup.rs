@@ -21,6 +21,7 @@ use self::uploader::Uploader;
 use crate::machine::KvMachine;
 
 pub(crate) mod changes;
+mod earlier;
 mod lookup;
 mod progress;
 mod schedule;
@@ -94,6 +95,7 @@ impl Backups {
                 biased;
                 () = self.wait_until_leading(false) => {}
                 () = uploader.run() => {}
+                () = self.report_earlier_clusters() => {}
             }
             progress.set_uploading(false);
         }

@@ -25,6 +25,10 @@ ACCEPTED = [
         f"{BUCKET},serviceAccountName=role,backup.caSecret=ca,restore.enabled=true,restore.until=6221841362700",
         "--until=6221841362700",
     ),
+    (
+        f"{BUCKET},serviceAccountName=role,restore.enabled=true,restore.until=latest,restore.cluster=e967",
+        "--cluster=e967",
+    ),
     ("backup.claim=shared,backup.keySecret=backups", 'claimName: "shared"'),
     # As after `helm upgrade --reuse-values` of a release that is older than these values.
     ("backup=null,serviceAccountName=null,restore.until=null", "kind: StatefulSet"),
@@ -46,6 +50,7 @@ REFUSED = [
     ("backup.to=s3://bucket", "need backup.keySecret"),
     ("backup.claim=shared,backup.keySecret=kv-key", "the cluster's key"),
     (BUCKET, "needs backup.credentialsSecret"),
+    ("restore.cluster=e967", "restore.cluster needs restore.until"),
     ("restore.until=latest", "restore.until needs backup.to"),
     ("settings.backup_keep=7d", "settings.backup_keep needs backup.to"),
     ("settings.members=x", "settings.members cannot be set"),

@@ -91,4 +91,9 @@ pub struct BackupStatus {
     pub age_ms: u64,
     /// Reason why the last attempt failed, until one succeeds.
     pub error: Option<String>,
+    /// If the cluster began empty: the earlier ones that have backups at the target, as `restore --cluster` takes them.
+    /// The one with the highest revision comes first.
+    #[doc(hidden)]
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub earlier_clusters: Vec<String>,
 }

@@ -55,6 +55,9 @@
 {{- if and .Values.restore.until (not $hasBackups) -}}
   {{- fail "restore.until needs backup.to or backup.claim" -}}
 {{- end -}}
+{{- if and .Values.restore.cluster (not .Values.restore.until) -}}
+  {{- fail "restore.cluster needs restore.until" -}}
+{{- end -}}
 {{- if and .Values.restore.until .Values.restore.fromClaim -}}
   {{- fail "restore.until cannot be combined with restore.fromClaim" -}}
 {{- end -}}

@@ -42,6 +42,9 @@ spec:
         - restore
         {{- /* Helm reads numbers as floats, and would print a large one with an exponent. */}}
         - {{ printf "--until=%v" (kindIs "float64" $until | ternary (int64 $until) $until) | quote }}
+        {{- with .Values.restore.cluster }}
+        - {{ printf "--cluster=%s" . | quote }}
+        {{- end }}
         {{- range $setting, $value := include "kv.backupSettings" . | fromJson }}
         - {{ printf "--%s=%s" (replace "_" "-" $setting) $value | quote }}
         {{- end }}

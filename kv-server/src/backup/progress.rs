@@ -34,6 +34,7 @@ struct State {
     /// Last error of each kind of [`Work`], until it succeeds.
     errors: [Option<String>; 2],
     failure_count: u64,
+    earlier_clusters: Vec<String>,
 }
 
 impl Progress {
@@ -50,6 +51,11 @@ impl Progress {
     /// Sets the newest state that can be restored.
     pub(super) fn set_restorable(&self, covered: Option<Covered>) {
         self.lock().restorable = covered;
+    }
+
+    /// Sets [`BackupStatus::earlier_clusters`]. Returns whether they have changed.
+    pub(super) fn set_earlier_clusters(&self, series: &[String]) -> bool {
+        std::mem::replace(&mut self.lock().earlier_clusters, series.to_vec()) != series
     }
 
     pub(super) fn succeeded(&self, work: Work) {
@@ -79,6 +85,7 @@ impl Progress {
         status.revision = state.restorable.map(|covered| covered.revision);
         status.age_ms = covered_ms.map_or(0, |covered_ms| self.runtime.wall_ms().saturating_sub(covered_ms));
         status.error = state.errors.iter().flatten().next().cloned();
+        status.earlier_clusters.clone_from(&state.earlier_clusters);
         status
     }
 

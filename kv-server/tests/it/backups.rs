@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use kv_backup::{
-    Archive, Catalogue, Keep, Keys, Listing, Memory, Reader, Reply, Series, Target, Until, prove,
+    Archive, Catalogue, Keep, Keys, Listing, Memory, Reader, Reply, Series, Target, Until, choose, prove,
 };
 use kv_client::api::{
     Attach, AuthChange, AuthQuestion, BackupStatus, Consistency, Credentials, Item, KeyRange, KvPastClient,
@@ -529,5 +529,65 @@ fn earlier_keys_come_from_the_history_and_then_from_the_backups() {
             clock.sleep(Duration::from_secs(6)).await;
         }
         assert!(ask(Point::TimeMs(1)).await.unwrap_err().contains("the backups begin at revision"));
+    });
+}
+
+/// Returns a site whose nodes have all lost their data after a write, once its empty cluster warns about that.
+async fn after_loss_of_all_volumes(cluster: Cluster) -> Site {
+    let site = Site::new(cluster, Schedule::default()).await;
+    set(&site.client(), "k", "v").await;
+    site.backed_up().await;
+    assert!(site.status().await.earlier_clusters.is_empty());
+
+    for node in ALL {
+        site.cluster.crash(node);
+        site.cluster.wipe(node);
+    }
+    for node in ALL {
+        site.cluster.start(node).await;
+        site.back_up(node);
+    }
+    site.backed_up().await;
+    let warns = async || (site.status().await.earlier_clusters == [site.series.to_string()]).then_some(());
+    site.cluster.eventually("the warning", warns).await;
+    site
+}
+
+#[test]
+fn an_empty_cluster_reports_and_keeps_earlier_backups_and_a_restored_one_is_quiet() {
+    on_cluster(1, 3, async |cluster: Cluster| {
+        let site = after_loss_of_all_volumes(cluster).await;
+        // Not even a higher revision makes the new cluster pass for the latest.
+        for value in ["1", "2", "3"] {
+            set(&site.client(), "k", value).await;
+        }
+        site.backed_up().await;
+        let (archive, earlier) = site.catalogue().await;
+        let new = archive.series().await.unwrap().into_iter().find(|series| *series != site.series).unwrap();
+        assert!(choose(&[earlier, Catalogue::load(&archive, new).await.unwrap()], Until::Latest).is_none());
+        kv_backup::prune(&archive, new, Keep { hours: 1, days: 0, weeks: 0 }).await.unwrap();
+
+        site.restore(Until::Latest).await;
+        assert_eq!(site.cluster.get(1, "k").await, Some(key("v")));
+        for node in ALL {
+            site.back_up(node);
+        }
+        for _ in 0..3 {
+            site.backed_up().await;
+            assert!(site.status().await.earlier_clusters.is_empty());
+        }
+    });
+}
+
+#[test]
+fn the_warning_ends_when_the_earlier_backups_are_moved_away() {
+    on_cluster(2, 3, async |cluster: Cluster| {
+        let site = after_loss_of_all_volumes(cluster).await;
+        let (archive, earlier) = site.catalogue().await;
+        for piece in earlier.pieces().collect::<Vec<_>>() {
+            piece.remove(&archive).await.unwrap();
+        }
+        let is_quiet = async || site.status().await.earlier_clusters.is_empty().then_some(());
+        site.cluster.eventually("the end of the warning", is_quiet).await;
     });
 }

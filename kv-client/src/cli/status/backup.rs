@@ -35,6 +35,17 @@ pub(super) fn lines(status: &BackupStatus) -> Vec<String> {
     if let Some(error) = &status.error {
         lines.push(format!("  the last attempt failed: {}", terminal::field(error.as_bytes())));
     }
+
+    let earlier: Vec<_> = status.earlier_clusters.iter().map(|id| terminal::field(id.as_bytes())).collect();
+    if let Some(first) = earlier.first() {
+        lines.push("WARNING: this cluster began empty, but there are backups of an earlier one:".to_owned());
+        lines.extend(earlier.iter().map(|id| format!("  {id}")));
+        lines.extend([
+            "If its data was lost, stop all nodes, move their data away, and type on each:".to_owned(),
+            format!("  kv-server restore --config FILE --until latest --cluster {first}"),
+            "Otherwise move those backups away, or set another backup_to".to_owned(),
+        ]);
+    }
     lines
 }
 
@@ -55,6 +66,8 @@ pub(super) struct BackupObject<'a> {
     rev: Option<u64>,
     age_ms: u64,
     error: Option<&'a str>,
+    #[serde(skip_serializing_if = "<[_]>::is_empty")]
+    earlier_clusters: &'a [String],
 }
 
 impl<'a> BackupObject<'a> {
@@ -65,6 +78,23 @@ impl<'a> BackupObject<'a> {
             rev: status.revision,
             age_ms: status.age_ms,
             error: status.error.as_deref(),
+            earlier_clusters: &status.earlier_clusters,
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_earlier_cluster_is_shown_with_the_command_that_restores_it() {
+        let mut status = BackupStatus::default();
+        assert!(!lines(&status).concat().contains("WARNING"));
+
+        status.earlier_clusters = vec!["ab".to_owned(), "cd".to_owned()];
+        assert!(lines(&status).iter().any(|line| line.ends_with("--until latest --cluster ab")));
+        let json = serde_json::to_value(BackupObject::new(&status)).unwrap();
+        assert_eq!(json["earlier_clusters"], serde_json::json!(["ab", "cd"]));
     }
 }

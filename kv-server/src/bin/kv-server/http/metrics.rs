@@ -209,6 +209,11 @@ impl Sheet {
             "Newest revision that can be restored, on the leader",
             revision,
         )?;
+        writer.gauge_if(
+            "kv_backup_earlier_clusters",
+            "Earlier clusters with backups at the target of one that began empty, on the leader",
+            uploading.map(|status| status.earlier_clusters.len() as u64),
+        )?;
         let failures = backups.map(|backups| backups.failure_count);
         writer.counter_if("kv_backup_failures", "Attempts to upload that failed", failures)?;
         let uploaded = backups.map(|backups| backups.uploaded_size);
