@@ -119,6 +119,8 @@ pub(crate) struct Service {
     draining: SetOnce<()>,
     /// Set if the UDP port takes no requests of clients.
     members_only: OnceLock<()>,
+    /// Set if the HTTP port demands a certificate or a token.
+    guarded_port: OnceLock<()>,
     in_flight: AtomicUsize,
     admission: Admission,
     pub(crate) removal: removal::Removal,
@@ -183,6 +185,7 @@ impl Service {
             running: SetOnce::new(),
             draining: SetOnce::new(),
             members_only: OnceLock::new(),
+            guarded_port: OnceLock::new(),
             in_flight: AtomicUsize::new(0),
             opens: Semaphore::new(write::OPENS_MAX),
             closing: Arc::default(),

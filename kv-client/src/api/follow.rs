@@ -4,10 +4,10 @@
 use std::fmt;
 
 use bytes::Bytes;
-use rpc_core::rpc::Ctx;
+use rpc_core::rpc::{Call, Ctx};
 use serde::{Deserialize, Serialize};
 
-use super::KvError;
+use super::{Credentials, KvError};
 
 /// Service of a cluster that follows a source, below `kv`. Nodes of earlier versions do not have it. Any node serves
 /// it. A request that cannot succeed as it is fails with [`KvError::Denied`] and a sentence.
@@ -52,7 +52,7 @@ pub struct SourceConfig {
     pub certificate: Option<Bytes>,
     /// Private key of that certificate, in PEM.
     pub private_key: Option<Bytes>,
-    /// User of etcd with the role `root`.
+    /// User of the source with the role `root`.
     pub user: Option<String>,
     /// Password of that user.
     pub password: Option<String>,
@@ -91,6 +91,28 @@ impl SourceKind {
 impl fmt::Debug for SourceConfig {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(&self.kind.at(&self.endpoints))
+    }
+}
+
+/// Login for the calls of `follow` at a UDP port that is for members only and has no key. Each call carries it,
+/// because following can turn authentication on or replace the users between two calls.
+#[doc(hidden)]
+impl Credentials {
+    /// Maximum size in bytes of name and password together. The metadata of a call has 1 KiB.
+    pub const IN_CALL_SIZE_MAX: usize = 900;
+    const NAME_ENTRY: u64 = 68;
+    const PASSWORD_ENTRY: u64 = 69;
+
+    /// Adds the credentials to the metadata of a call.
+    pub fn add_to<T, E>(&self, call: Call<T, E>) -> Call<T, E> {
+        call.extra(Self::NAME_ENTRY, self.name.clone().into())
+            .extra(Self::PASSWORD_ENTRY, self.password.clone().into())
+    }
+
+    /// Returns the credentials in the metadata of a call, if it has any.
+    pub fn of_call(ctx: &Ctx) -> Option<Self> {
+        let text = |entry| String::from_utf8(ctx.extra(entry)?.to_vec()).ok();
+        Some(Self { name: text(Self::NAME_ENTRY)?, password: text(Self::PASSWORD_ENTRY)? })
     }
 }
 

@@ -34,11 +34,15 @@ impl PasswordFile {
 
     /// As [`PasswordFile::read`], for a password that exists already. The terminal asks for it once.
     pub(crate) fn read_once(&self) -> Result<String, Exit> {
-        if self.password_file.is_none() && io::stdin().is_terminal() {
-            hidden("Password: ")
-        } else {
-            self.read()
-        }
+        existing(self.password_file.as_deref(), "Password: ")
+    }
+}
+
+/// Returns a password that exists already: from `file`, or else from stdin. A terminal shows `question`.
+pub(crate) fn existing(file: Option<&Path>, question: &str) -> Result<String, Exit> {
+    match file {
+        None if io::stdin().is_terminal() => hidden(question),
+        file => first_line(file.unwrap_or(Path::new("-"))),
     }
 }
 

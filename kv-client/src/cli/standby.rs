@@ -1,6 +1,7 @@
 //! `follow`
 
 mod inspect;
+mod login;
 mod report;
 mod source;
 mod switch;
@@ -9,10 +10,11 @@ use std::time::Duration;
 
 use clap::{Args, Subcommand};
 use kv_client::Refusal;
-use kv_client::api::{FollowOrder, FollowPhase, FollowStatus, KvError, KvFollowClient};
+use kv_client::api::{Credentials, FollowOrder, FollowPhase, FollowStatus, KvError, KvFollowClient};
 use rpc_core::rpc::{Call, CallError, CallOutcome, Code};
 use serde::de::DeserializeOwned;
 
+use self::login::LoginArgs;
 pub(super) use self::report::{StandbyObject, lines};
 use self::source::SourceArgs;
 use self::switch::Switch;
@@ -28,6 +30,8 @@ use super::{Exit, nodes, question};
 pub(crate) struct Follow {
     #[command(subcommand)]
     command: Command,
+    #[command(flatten)]
+    login: LoginArgs,
 }
 
 #[derive(Debug, Subcommand)]
@@ -67,7 +71,12 @@ struct Start {
 
 impl Follow {
     pub(crate) async fn run(self, context: &Context) -> Exit {
-        let mut nodes = Nodes { context, preferred: 0, order_count: 0 };
+        let login = match self.login.read() {
+            Ok(login) => login,
+            Err(exit) => return exit,
+        };
+
+        let mut nodes = Nodes { context, login, preferred: 0, order_count: 0 };
         let done = match self.command {
             Command::Check(source) => inspect::check(&mut nodes, source).await,
             Command::Start(start) => start.run(&mut nodes).await,
@@ -131,6 +140,7 @@ async fn unfence(nodes: &mut Nodes<'_>, yes: bool) -> Result<(), Exit> {
 /// Requests to the nodes of this cluster. They stay with one while it answers.
 struct Nodes<'a> {
     context: &'a Context,
+    login: Option<Credentials>,
     /// Index of the endpoint that is asked first.
     preferred: usize,
     /// Highest number of orders that a node has reported.
@@ -197,9 +207,11 @@ impl Nodes<'_> {
         loop {
             for _ in client.endpoints() {
                 let name = client.endpoints()[self.preferred].as_str();
-                let silence =
-                    match nodes::address(client, runtime, name, runtime.now() + STATUS_TIMEOUT).await {
-                        Ok(address) => match call(&client.service(address)).timeout(timeout).once().await {
+                let silence = match nodes::address(client, runtime, name, runtime.now() + STATUS_TIMEOUT)
+                    .await
+                {
+                    Ok(address) => {
+                        match self.with_login(call(&client.service(address))).timeout(timeout).once().await {
                             Ok(answer) => return Ok(answer),
                             Err(error) => {
                                 is_doubtful |= match &error {
@@ -208,9 +220,10 @@ impl Nodes<'_> {
                                 };
                                 refusal_of(name, error)
                             }
-                        },
-                        Err(why) => Refusal::Unreachable { detail: format!("{name}: {why:#}") },
-                    };
+                        }
+                    }
+                    Err(why) => Refusal::Unreachable { detail: format!("{name}: {why:#}") },
+                };
                 if silence.is_final() {
                     return Err(Failed { refusal: silence, is_doubtful });
                 }
@@ -224,6 +237,13 @@ impl Nodes<'_> {
                 return Err(Failed { refusal, is_doubtful });
             }
             runtime.sleep(POLL_INTERVAL).await;
+        }
+    }
+
+    fn with_login<T>(&self, call: Call<T, KvError>) -> Call<T, KvError> {
+        match &self.login {
+            Some(login) => login.add_to(call),
+            None => call,
         }
     }
 

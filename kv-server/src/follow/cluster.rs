@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
+use kv_client::api::{Credentials, SourceConfig};
 use kv_port::source::{
     Access, Changes, Endpoints, Feed, Head, KeyPage, Pair, Record, Reply, Source, SourceError, SourceLease,
 };
@@ -33,6 +34,8 @@ pub(super) struct ClusterSource {
     owns_peer: bool,
     addresses: Arc<dyn KnownAddresses>,
     endpoints: Endpoints,
+    /// Needed by a source that has users but no key.
+    login: Option<Credentials>,
     pair: Pair,
 }
 
@@ -43,7 +46,7 @@ impl ClusterSource {
         node_peer: &Peer,
         own_peer: Option<Peer>,
         addresses: Arc<dyn KnownAddresses>,
-        endpoints: Vec<String>,
+        config: &SourceConfig,
         pair: Pair,
     ) -> Self {
         Self {
@@ -51,7 +54,12 @@ impl ClusterSource {
             owns_peer: own_peer.is_some(),
             peer: own_peer.unwrap_or_else(|| node_peer.clone()),
             addresses,
-            endpoints: Endpoints::new(endpoints),
+            endpoints: Endpoints::new(config.endpoints.clone()),
+            login: config
+                .user
+                .clone()
+                .zip(config.password.clone())
+                .map(|(name, password)| Credentials { name, password }),
             pair,
         }
     }
@@ -81,7 +89,12 @@ impl ClusterSource {
         let address = self.address_of(endpoint).await?;
         let timeout = if question.has_large_answer() { LARGE_TIMEOUT } else { TIMEOUT };
         let node = FollowedClient::new(self.peer.remote(address));
-        match node.ask(self.pair, question).timeout(timeout).once().await {
+        let mut call = node.ask(self.pair, question);
+        if let Some(login) = &self.login {
+            call = login.add_to(call);
+        }
+
+        match call.timeout(timeout).once().await {
             Ok(answer) => Ok(answer),
             Err(CallError::Method(error)) => Err(error),
             Err(CallError::Rpc(error)) if error.code == Code::MethodNotFound => {

@@ -80,8 +80,7 @@ impl Links {
             (SourceKind::Cluster, Some(text)) => Some(self.peer_with_key(text, outside()?.as_ref())?),
         };
         let addresses = Arc::clone(&self.addresses);
-        let endpoints = config.endpoints.clone();
-        Ok(Arc::new(ClusterSource::new(&self.runtime, &self.peer, own_peer, addresses, endpoints, pair)))
+        Ok(Arc::new(ClusterSource::new(&self.runtime, &self.peer, own_peer, addresses, config, pair)))
     }
 
     fn peer_with_key(&self, key_file: &str, outside: &dyn Outside) -> Result<Peer, String> {

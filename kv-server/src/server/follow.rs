@@ -14,6 +14,13 @@ impl Server {
         self.follow.reach(outside);
     }
 
+    /// Tells the node that its HTTP port demands a certificate or a token, so that a UDP port for members only does not
+    /// open `follow` to everyone. Call this before anything is awaited after the start.
+    #[doc(hidden)]
+    pub fn tell_port_guarded(&self) {
+        self.service.tell_port_guarded();
+    }
+
     /// Returns the cluster's relations to other clusters, as this node knows them; `None` if the disk fails.
     #[doc(hidden)]
     pub fn follow_status(&self) -> Option<FollowStatus> {

@@ -195,6 +195,9 @@ impl Service {
         // etcd's API has no such request, so a cluster that runs as etcd takes it here.
         if !matches!(operation, Operation::Follow { .. }) {
             self.check_sender(ctx)?;
+        } else if self.is_unproven(ctx) {
+            // Boxed because it is large, and few requests need it.
+            return Box::pin(self.login_for_follow(ctx)).await;
         }
         let Identity::Node(key) = ctx.identity else { return Ok(login_of(ctx)) };
         let running = self.running.wait().await;

@@ -132,7 +132,7 @@ impl Service {
     }
 
     /// Returns a token for a user whose password is right.
-    async fn log_in(
+    pub(super) async fn log_in(
         &self,
         running: &Running,
         credentials: Credentials,

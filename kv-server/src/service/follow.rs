@@ -51,15 +51,36 @@ impl Followed for Service {
         let running = self.running.wait().await;
         let deadline = answer_by(self.runtime.now(), ctx.deadline);
         if !matches!(question, Question::Alive) {
-            self.require_data(running, deadline)
-                .await
-                .map_err(|error| SourceError::Unavailable(error.to_string()))?;
+            self.admit_follower(&ctx, running).await.map_err(source_error)?;
         }
-        cluster::serve(&self.runtime, &running.node, pair, question, deadline).await
+
+        let is_open_poll = matches!(question, Question::Changes(_)) && !self.requires_users();
+        let answer = cluster::serve(&self.runtime, &running.node, pair, question, deadline).await?;
+        // Authentication may have been turned on during the wait, before these changes were made.
+        if is_open_poll && self.requires_users() {
+            self.admit_follower(&ctx, running).await.map_err(source_error)?;
+        }
+        Ok(answer)
+    }
+}
+
+/// Converts a refusal for a follower.
+fn source_error(error: Error) -> SourceError {
+    match error.auth() {
+        Some(_) => SourceError::Refused(error.to_string()),
+        None => SourceError::Unavailable(error.to_string()),
     }
 }
 
 impl Service {
+    /// Checks that this node may show its data to a follower, and obey its fence.
+    async fn admit_follower(&self, ctx: &Ctx, running: &Running) -> Result<(), Error> {
+        if self.is_unproven(ctx) {
+            return self.admit(ctx, Operation::Follow { replaces: false }).await.map(drop);
+        }
+        Ok(self.require_data(running, answer_by(self.runtime.now(), ctx.deadline)).await?)
+    }
+
     /// Returns the relations to other clusters: as the leader knows them if `asks_leader` and it answers.
     pub(crate) async fn relations(&self, asks_leader: bool) -> Result<FollowStatus, KvError> {
         let Running { node, peer, follow } = self.running.wait().await;

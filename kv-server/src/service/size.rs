@@ -39,6 +39,7 @@ impl KvSize for Service {
     }
 
     async fn take_place(&self, ctx: Ctx, request: PlaceRequest) -> Result<Place, ChangeError> {
+        self.check_sender(&ctx)?;
         let running = self.running.wait().await;
         let leader = Leader::of(self, running, answer_by(self.runtime.now(), ctx.deadline))?;
         // A node beyond the size asks every second. That is no change, for the audit log or the metrics.

@@ -35,6 +35,7 @@ mod members_only;
 #[cfg(feature = "http")]
 mod metrics;
 mod operations;
+mod peer_port;
 mod port;
 mod process;
 mod readiness;

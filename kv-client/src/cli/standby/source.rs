@@ -27,7 +27,7 @@ pub(super) struct SourceArgs {
     /// Private key of that certificate
     #[arg(long, value_name = "FILE", requires = "cert")]
     key: Option<PathBuf>,
-    /// User of etcd with the role root
+    /// User of the source with the role root
     #[arg(long, value_name = "NAME")]
     user: Option<String>,
     #[command(flatten)]
@@ -48,6 +48,9 @@ impl SourceArgs {
         let password = self.user.as_ref().map(|_| self.password.read_once()).transpose()?;
         if password.as_ref().is_some_and(String::is_empty) {
             return Err(Exit::Usage.because("--user needs a password, from --password-file or the terminal"));
+        }
+        if let (SourceKind::Cluster, Some(user), Some(password)) = (kind, &self.user, &password) {
+            super::login::check_size(user, password)?;
         }
         Ok(SourceConfig {
             authorities: read(&self.cacert)?,
@@ -87,7 +90,7 @@ impl SourceArgs {
                 .parse::<Endpoint>()
                 .map_err(|error| format!("the source {endpoint} is not valid: {error}"))?;
         }
-        let is_for_etcd = self.cacert.is_some() || self.cert.is_some() || self.user.is_some();
+        let is_for_etcd = self.cacert.is_some() || self.cert.is_some();
         if is_for_etcd || endpoints.iter().any(|endpoint| endpoint.ends_with(":2379")) {
             return Err(format!(
                 "the addresses of etcd are URLs, as in http://{0} or https://{0}",

@@ -147,12 +147,16 @@ fn flag_for_clients(settings: &NodeSettings) -> Option<&Label> {
     flags.into_iter().flatten().next()
 }
 
+/// Returns whether the port demands a token or a certificate.
+fn has_credentials(config: &kv_http::Config) -> bool {
+    config.token.is_some() || config.client_authorities.is_some()
+}
+
 /// Checks that clients on other machines need TLS, and a token or a certificate.
 fn check_protection(config: &kv_http::Config, clients: &[Address]) -> Result<(), String> {
-    let has_credentials = config.token.is_some() || config.client_authorities.is_some();
     for Address { socket, access } in clients.iter().filter(|address| !address.socket.ip().is_loopback()) {
         let problem = match access {
-            Access::Tls if has_credentials => continue,
+            Access::Tls if has_credentials(config) => continue,
             Access::Plain if config.tls.is_some() => {
                 format!("has http://{socket}, which is not loopback: use https://")
             }
@@ -209,6 +213,8 @@ pub(crate) struct HttpPort {
     closed: oneshot::Receiver<()>,
     /// URL at which clients reach the port; `None` if it is only for monitoring.
     url: Option<String>,
+    /// Clients need a certificate or a token.
+    is_guarded: bool,
     node: PortNode,
     /// Runtime of the port's thread.
     runtime: Runtime,
@@ -239,6 +245,7 @@ impl HttpPort {
         let node =
             PortNode::new(runtime.clone(), Some(Box::new(ThisProcess { data, client: client.clone() })));
         let tls = config.tls.clone();
+        let is_guarded = has_credentials(&config);
         let serving =
             kv_http::serve_node(config, Arc::new(node.clone()), Box::pin(async { drop(closing.await) }));
         let serving = serving.map_err(Exit::Http)?;
@@ -269,7 +276,7 @@ impl HttpPort {
             tokio.shutdown_background();
             drop(end);
         });
-        Ok(Self { close, closed, url, node, runtime })
+        Ok(Self { close, closed, url, is_guarded, node, runtime })
     }
 
     /// Returns the first URL for clients, if the port serves any.
@@ -281,6 +288,9 @@ impl HttpPort {
     pub(crate) fn started(&self, server: &Server) {
         if let Some(url) = &self.url {
             server.tell_http_url(url.clone());
+        }
+        if self.is_guarded {
+            server.tell_port_guarded();
         }
         self.node.start(server);
         metrics::sample(&self.runtime, server.clone());

@@ -1,4 +1,4 @@
-//! Requests of a follower to a cluster of this store. They need the cluster's key.
+//! Requests of a follower to a cluster of this store. They need the cluster's key, or the rights of root.
 
 use bytes::Bytes;
 use kv_port::source::{Head, Pair, SourceError, SourceLease};
