@@ -94,6 +94,6 @@ pub struct BackupStatus {
     /// If the cluster began empty: the earlier ones that have backups at the target, as `restore --cluster` takes them.
     /// The one with the highest revision comes first.
     #[doc(hidden)]
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    #[serde(default)]
     pub earlier_clusters: Vec<String>,
 }
