@@ -12,6 +12,7 @@
 //! - requests of clients: `service`
 //! - division of a node's memory: [`memory`]
 //! - node on a given runtime, disk and socket: [`server`]
+//! - its way into a cluster and out of it, with advice for the operator: `life`
 //! - that node for its HTTP port: `port`, whose requests come over a `crossing` between two threads
 //! - data of a stopped node: [`offline`]
 //!
@@ -25,6 +26,8 @@ mod etcd_snapshot;
 #[doc(hidden)]
 pub mod follow;
 mod index_limit;
+#[doc(hidden)]
+pub mod life;
 pub mod machine;
 pub mod measure;
 pub mod memory;

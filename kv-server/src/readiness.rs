@@ -2,41 +2,30 @@
 
 use kv_client::api::KvError;
 use raft_node::Node;
-use raft_node::config::CONFIGURED_ID_MAX;
+use raft_node::life::{Decision, Wait};
 use raft_node::status::{Phase, Role, Status};
 use rpc_core::runtime::Instant;
 
 use crate::machine::KvMachine;
 
-/// Returns whether the node has applied the entry that made it a member, and has not stopped with a failure. Any other
-/// state says nothing about the cluster's keys, or about its users: an empty one has authentication off.
-pub(crate) fn has_data(node: &Node<KvMachine>) -> bool {
-    let status = node.status();
-    // Before the first entry is applied, the roster shows the membership in the log.
-    if status.applied.is_none() || has_failed(&status) {
-        return false;
-    }
-    // A founder is a member from the first entry on.
-    status.id <= CONFIGURED_ID_MAX || node.roster().of_node(status.id).is_some()
-}
-
-/// Checks [`has_data`]. Clients repeat a request with one of these errors, at another node if they know one.
+/// Checks [`Node::has_data`]. Any other state says nothing about the cluster's keys, or about its users: an empty one has
+/// authentication off. Clients repeat a request with one of these errors, at another node if they know one.
 pub(crate) fn check_data(node: &Node<KvMachine>) -> Result<(), KvError> {
-    if has_data(node) {
+    if node.has_data() {
         return Ok(());
     }
     Err(match node.status().phase {
         Phase::Draining | Phase::Stopped(_) => KvError::Draining,
-        Phase::Running => {
+        Phase::Running if !matches!(node.decision(), Decision::Wait(_)) => {
             KvError::NotMember { phase: "it has not received the cluster's data yet".to_owned() }
         }
-        phase => KvError::NotMember { phase: phase.to_string() },
+        phase => KvError::NotMember { phase: phase_text(node, &phase) },
     })
 }
 
 /// As [`check_data`], but waits until `deadline` while the data may be on its way.
 pub(crate) async fn wait_for_data(node: &Node<KvMachine>, deadline: Instant) -> Result<(), KvError> {
-    let is_decided = |status: &Status| status.cluster.is_none() || has_failed(status) || has_data(node);
+    let is_decided = |status: &Status| status.cluster.is_none() || has_failed(status) || node.has_data();
     // After a timeout, the check names the reason.
     let _ = node.wait_for(is_decided, deadline).await;
     check_data(node)
@@ -51,6 +40,15 @@ pub(crate) fn reported_status(node: &Node<KvMachine>) -> Status {
         status.leader = None;
     }
     status
+}
+
+/// Returns the phase for people, or the cause of a wait that no phase names.
+pub(crate) fn phase_text(node: &Node<KvMachine>, phase: &Phase) -> String {
+    match node.decision() {
+        Decision::Wait(Wait::Cluster | Wait::Founder | Wait::Founders(_)) => phase.to_string(),
+        Decision::Wait(wait) if !matches!(phase, Phase::Draining | Phase::Stopped(_)) => wait.to_string(),
+        _ => phase.to_string(),
+    }
 }
 
 fn has_failed(status: &Status) -> bool {

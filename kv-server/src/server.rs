@@ -8,6 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use raft_node::disk::Disk;
+use raft_node::life::LifeSettings;
 use raft_node::machine::HistoryLimits;
 use raft_node::resolver::KnownAddresses;
 use raft_node::status::{Phase, StopReason};
@@ -127,18 +128,20 @@ impl Server {
         resolver: Arc<dyn KnownAddresses>,
         level_max: Option<u8>,
     ) -> Result<Self, StartError> {
-        Self::start_on(runtime, disk, Box::new(socket), config, resolver, level_max).await
+        Self::start_on(runtime, disk, Box::new(socket), config, resolver, level_max, LifeSettings::default())
+            .await
     }
 
     /// As [`Server::start`]. The longer futures of this type are trait objects, so that they are compiled
     /// with this crate and not again with each program.
-    fn start_on(
+    pub(crate) fn start_on(
         runtime: Runtime,
         disk: Disk,
         socket: Box<dyn DatagramSocket>,
         config: ServerConfig,
         resolver: Arc<dyn KnownAddresses>,
         level_max: Option<u8>,
+        settings: LifeSettings,
     ) -> BoxFuture<Result<Self, StartError>> {
         Box::pin(async move {
             let ServerConfig { node, enable_faults, requests_max, security, transport } = config;
@@ -148,7 +151,7 @@ impl Server {
             let service = ServiceConfig { node_id: node.id, requests_max, answers_size_max, writes_size_max };
             let faults = enable_faults.then(|| LinkFaults::new(runtime.random_u64()));
             let service = Arc::new(Service::new(service, runtime.clone(), faults.clone()));
-            let boot = Boot::open(runtime.clone(), disk, Arc::new(KvMachine), node).await?;
+            let boot = Boot::open_with(runtime.clone(), disk, Arc::new(KvMachine), node, settings).await?;
             if let Some(level) = level_max {
                 boot.hold_level(level);
             }

@@ -376,7 +376,7 @@ impl Service {
     /// # Errors
     /// As [`readiness::check_data`].
     pub(crate) async fn require_data(&self, running: &Running, deadline: Instant) -> Result<(), KvError> {
-        if readiness::has_data(&running.node) {
+        if running.node.has_data() {
             return Ok(());
         }
         // Boxed because it is large, and few requests need it.

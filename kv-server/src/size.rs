@@ -15,6 +15,7 @@ pub(crate) mod applicant;
 mod pattern;
 pub(crate) mod plan;
 
+use kv_client::api::CLUSTER_SIZE_MAX;
 pub use pattern::Pattern;
 
 /// Settings of a node in a cluster with a size.
@@ -34,5 +35,12 @@ impl SizeConfig {
     /// Returns the members for this node's configuration: all numbers below the size, and those up to its own.
     pub fn members(&self) -> Vec<(u64, String)> {
         self.pattern.members(self.size.max(self.number + 1))
+    }
+
+    /// Returns the addresses of all higher numbers. The cluster may have outgrown this node's setting.
+    pub(crate) fn further(&self) -> Vec<String> {
+        (self.size.max(self.number + 1)..CLUSTER_SIZE_MAX)
+            .map(|number| self.pattern.address(number))
+            .collect()
     }
 }

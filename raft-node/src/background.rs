@@ -156,7 +156,7 @@ async fn report(life: Arc<Lifecycle>, running: Running) {
             break;
         }
     }
-    if matches!(&*life.phase().borrow_watched(), Phase::Draining) {
+    if matches!(&*life.phase().borrow_watched(), Phase::Draining | Phase::Stopped(_)) {
         return;
     }
     // If the disk has failed, the store reports the cause more clearly than openraft.

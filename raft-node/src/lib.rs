@@ -19,6 +19,8 @@ pub mod command;
 pub mod config;
 mod consensus;
 pub mod disk;
+#[doc(hidden)]
+pub mod life;
 mod lifecycle;
 pub mod measure;
 mod network;

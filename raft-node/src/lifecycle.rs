@@ -1,21 +1,26 @@
 //! Lifecycle of a node: from an empty folder, through contact with other nodes, to a member with a running
 //! Raft, and to its end.
 //!
-//! Each change of the node's identity happens once, in a separate task, and is durable before it is visible.
+//! `survey` asks the other nodes, and `course` acts on the [decision](crate::consensus::decision).
+//!
+//! Each change of the node's identity happens in a separate task, and is durable before it is visible.
 //! Only one change is made at a time. Raft does not exist before the node knows its cluster, so a node that
 //! must not vote cannot vote.
 
 mod admission;
 mod catch_up;
 mod contacts;
+mod course;
 mod history;
 mod introduction;
 mod launch;
 mod recognition;
 pub(crate) mod supervisor;
+mod survey;
 
-use std::collections::BTreeMap;
+use std::collections::BTreeSet;
 use std::fmt;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::Duration;
 
@@ -28,17 +33,19 @@ use tokio::sync::SetOnce;
 
 use self::contacts::Contacts;
 use self::history::HistorySettings;
-use self::introduction::phase_of;
 pub(crate) use self::launch::raft_config;
 use crate::config::NodeConfig;
 use crate::consensus::clock::ClusterClock;
-use crate::consensus::formation::Formation;
+use crate::consensus::decision::facts::LifeSettings;
+use crate::consensus::decision::report::Reports;
+use crate::consensus::decision::verdict::{Decision, Wait};
 use crate::consensus::freshness::Freshness;
 use crate::consensus::lease::RestartGuard;
 use crate::disk::Disk;
 use crate::machine::StateMachine;
 use crate::network::{Metrics, Network, Roles, Target};
 use crate::outcome::{Age, Hint};
+use crate::plant;
 use crate::spans::Spans;
 use crate::state::any_machine::AnyHost;
 use crate::status::{Phase, StopReason};
@@ -47,7 +54,7 @@ use crate::storage::identity::{Identity, NodeName};
 use crate::storage::log::LogStore;
 use crate::storage::space::DiskSpace;
 use crate::types::runtime::watch;
-use crate::types::{Member, TypeConfig};
+use crate::types::{LogId, Member, TypeConfig};
 
 /// Handle of openraft.
 pub(crate) type RaftHandle = Raft<TypeConfig, AnyHost>;
@@ -58,6 +65,7 @@ pub(crate) struct Lifecycle {
     pub(crate) runtime: Runtime,
     pub(crate) started: Instant,
     pub(crate) config: NodeConfig,
+    pub(crate) settings: LifeSettings,
     pub(crate) disk: Disk,
     pub(crate) space: DiskSpace,
     pub(crate) log: LogStore,
@@ -73,6 +81,14 @@ pub(crate) struct Lifecycle {
     pub(crate) level_hold: OnceLock<u8>,
     /// Name and URLs that this node publishes.
     pub(crate) profile: OnceLock<Profile>,
+    /// Random number of this start.
+    process: u64,
+    began_empty: bool,
+    log_end_at_start: Option<LogId>,
+    /// The applied state has been that of the cluster at some time since the start.
+    has_had_data: AtomicBool,
+    /// The decision forbids answers to clients. It is kept here too, because every request checks it.
+    is_withheld: AtomicBool,
     clock: ClusterClock,
     state: Mutex<State>,
     network: OnceLock<Arc<Network>>,
@@ -85,11 +101,14 @@ pub(crate) struct Lifecycle {
 /// Identity of the node, and its way into a cluster.
 struct State {
     identity: Identity,
-    formation: Formation,
-    /// The node has a cluster, but has not met another member since its start.
-    is_stranger: bool,
-    /// Cluster that last answered at the address of each listed member, while this node is empty.
-    clusters_met: BTreeMap<u64, u128>,
+    decision: Decision,
+    reports: Reports,
+    /// Addresses that are being asked, or were asked a moment ago.
+    asking: BTreeSet<String>,
+    /// The first search at the further addresses has not ended.
+    is_searching: bool,
+    /// The node has decided to start Raft, which may not run yet.
+    is_launching: bool,
 }
 
 /// Node that is a member with a running Raft.
@@ -164,12 +183,21 @@ impl Running {
 }
 
 impl Lifecycle {
-    pub(crate) fn new(runtime: Runtime, config: NodeConfig, disk: Disk, storage: Storage) -> Self {
+    pub(crate) fn new(
+        runtime: Runtime,
+        config: NodeConfig,
+        settings: LifeSettings,
+        disk: Disk,
+        storage: Storage,
+    ) -> Self {
         let Storage { identity, log, host } = storage;
-        let members: BTreeMap<u64, String> = config.members.iter().cloned().collect();
-        let formation = Formation::new(identity.name(), members, config.joining);
-        let (phase, _) = watch::Channel::channel(phase_of(&formation.step()));
+        let (phase, _) = watch::Channel::channel(Phase::Forming { missing: Vec::new() });
         Self {
+            process: runtime.random_u64(),
+            began_empty: host.cluster().is_none(),
+            log_end_at_start: log.bounds().last,
+            has_had_data: AtomicBool::new(false),
+            is_withheld: AtomicBool::new(false),
             spans: Spans::new(runtime.clone()),
             freshness: Arc::new(Freshness::new(runtime.random_u64())),
             guard: RestartGuard::new(&runtime, log.vote_saved(), &config.timers),
@@ -187,11 +215,14 @@ impl Lifecycle {
             disk,
             log,
             state: Mutex::new(State {
-                is_stranger: identity.cluster.is_some(),
                 identity,
-                formation,
-                clusters_met: BTreeMap::new(),
+                decision: Decision::Wait(Wait::Listening),
+                reports: Reports::default(),
+                asking: BTreeSet::new(),
+                is_searching: !settings.further.is_empty(),
+                is_launching: false,
             }),
+            settings,
             network: OnceLock::new(),
             running: OnceLock::new(),
             phase,
@@ -199,28 +230,43 @@ impl Lifecycle {
         }
     }
 
-    /// Starts communication: a member resumes its role, and an empty node contacts the other nodes.
+    /// Starts communication: the node asks the others, and decides what to do.
     pub(crate) fn begin(self: &Arc<Self>, network: Arc<Network>) {
         // Only the first call has an effect. There is only one, because `Boot::start` consumes the boot.
         let _ = self.network.set(network);
-        let cluster = self.identity().cluster;
-        if let Some(cluster) = cluster {
-            if !self.contacts.is_whole() {
-                self.runtime.spawn("catch up", Arc::clone(self).catch_up());
-            }
-            self.runtime.spawn("recognize", Arc::clone(self).recognize(cluster));
-            return;
-        }
-        let own = self.config.id;
-        for (id, address) in self.config.members.iter().filter(|(id, _)| *id != own) {
-            self.runtime.spawn("meet", Arc::clone(self).meet(*id, address.clone()));
+        if self.identity().cluster.is_some() && !self.contacts.is_whole() {
+            self.runtime.spawn("catch up", Arc::clone(self).catch_up());
         }
         self.consider();
+        self.runtime.spawn("survey", Arc::clone(self).survey());
     }
 
-    /// Accepts introductions of nodes that the configuration does not list from now on.
-    pub(crate) fn hear_unlisted(&self) {
-        self.lock().formation.hears_unlisted = true;
+    /// Returns the last decision.
+    pub(crate) fn decision(&self) -> Decision {
+        self.lock().decision.clone()
+    }
+
+    /// Returns the address that an operator has given this node.
+    pub(crate) fn given_address(&self) -> Option<&str> {
+        Some(self.config.address()).filter(|address| !address.is_empty() && !self.settings.is_address_guessed)
+    }
+
+    /// Returns whether the applied state is one of this node's cluster, and may be read.
+    pub(crate) fn has_data(&self) -> bool {
+        if self.has_left() {
+            return false;
+        }
+        if self.has_had_data.load(Ordering::Relaxed) || plant::READ_BEFORE_DATA.is_planted() {
+            return true;
+        }
+        let Some(running) = self.running() else { return false };
+        let is_member =
+            self.host.cluster().is_some() && self.host.membership().get_node(&running.name.id).is_some();
+        // A founder is a member from the first entry on, however much the others have written without it.
+        let has_caught_up =
+            !self.began_empty || matches!(self.age(self.host.applied().index()), Age::AtMost(_));
+        self.has_had_data.fetch_or(is_member && has_caught_up, Ordering::Relaxed);
+        is_member && has_caught_up
     }
 
     /// Returns the identity of this node.
@@ -238,9 +284,10 @@ impl Lifecycle {
         self.phase.subscribe()
     }
 
-    /// Returns whether the node has stopped, or another one has replaced it.
+    /// Returns whether the node has stopped, or gives way to another node or cluster.
     pub(crate) fn has_left(&self) -> bool {
-        matches!(&*self.phase.borrow_watched(), Phase::Replaced { .. } | Phase::Stopped(_))
+        self.is_withheld.load(Ordering::Relaxed)
+            || matches!(&*self.phase.borrow_watched(), Phase::Replaced { .. } | Phase::Stopped(_))
     }
 
     fn has_stopped(&self) -> bool {
@@ -255,10 +302,14 @@ impl Lifecycle {
         self.runtime.timeout(time, stopped).await.is_err()
     }
 
-    /// Changes the phase. A stopped node stays stopped.
+    /// Changes the phase. A node that has begun to stop does not return.
     pub(crate) fn set_phase(&self, next: Phase) {
         let changed = self.phase.send_if_modified(|phase| {
-            let changes = *phase != next && !matches!(phase, Phase::Stopped(_));
+            let changes = match phase {
+                Phase::Stopped(_) => false,
+                Phase::Draining => matches!(next, Phase::Stopped(_)),
+                _ => *phase != next,
+            };
             if changes {
                 phase.clone_from(&next);
             }
@@ -278,6 +329,14 @@ impl Lifecycle {
             }
             _ => tracing::info!(phase = %next, "phase"),
         }
+    }
+
+    /// Begins to stop. Returns Raft if it runs; it cannot start afterwards.
+    pub(crate) async fn drain(&self) -> Option<&Running> {
+        self.set_phase(Phase::Draining);
+        // The start of Raft holds this lock until it is complete.
+        drop(self.identity_lock.lock().await);
+        self.running()
     }
 
     /// Stops the node because its disk or its state failed.

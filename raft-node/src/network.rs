@@ -30,8 +30,8 @@ use self::traffic::Traffic;
 use self::transfers::Transfers;
 use crate::config::Timers;
 use crate::consensus::acks::{Acks, Quorum};
-use crate::consensus::formation::Introduction;
 use crate::consensus::freshness::Freshness;
+use crate::consensus::introduction::Introduction;
 use crate::consensus::old_copy::{LogPlace, MemberRecords};
 use crate::storage::identity::NodeName;
 use crate::storage::log::LogStore;
@@ -58,6 +58,10 @@ const PAUSES_PER_HEARTBEAT: u32 = 5;
 /// Number of round trips that a request in an election may take. Followers rarely call each other, so it may
 /// need one each for the handshake, the introduction and the call itself, and one more for a lost packet.
 const ELECTION_ROUND_TRIPS: u32 = 4;
+
+/// Time limits of [`Network::probe`], for the name and for the answer.
+const PROBE_LOOKUP_TIMEOUT: Duration = Duration::from_secs(3);
+const PROBE_TIMEOUT: Duration = Duration::from_millis(900);
 
 /// Names of the methods below [`SERVICE`].
 pub(crate) mod method {
@@ -313,18 +317,29 @@ impl Network {
         }
     }
 
-    /// Returns whether the member of `incarnation` answers at `address`, or `None` if nobody does until
-    /// `deadline`. A name is looked up again for this.
-    pub(crate) async fn is_at(
+    /// As [`Network::hello`], but looks a name up again first.
+    pub(crate) async fn hello_anew(
         &self,
         address: &str,
-        incarnation: u128,
         introduction: &Introduction,
         deadline: Instant,
-    ) -> Option<bool> {
+    ) -> Option<Introduction> {
         self.runtime.timeout_at(deadline, self.resolver.renew(address)).await.ok()?;
-        let answer = self.hello(address, introduction, deadline).await.ok()?;
-        Some(answer.name.incarnation == incarnation)
+        self.hello(address, introduction, deadline).await.ok()
+    }
+
+    /// As [`Network::hello`], for an address that probably does not exist.
+    pub(crate) async fn probe(&self, address: &str, introduction: &Introduction) -> Option<Introduction> {
+        let socket =
+            self.runtime.timeout(PROBE_LOOKUP_TIMEOUT, self.resolver.look_up_once(address)).await.ok()??;
+        self.hello_back(&self.peer.remote(socket), introduction, self.runtime.now() + PROBE_TIMEOUT)
+            .await
+            .ok()
+    }
+
+    /// Returns whether `address` is that of this node's socket.
+    pub(crate) fn is_own(&self, address: &str) -> bool {
+        self.address_of(address) == Some(self.peer.local_addr())
     }
 
     /// Returns the socket address of a member's `address`, if it is known.

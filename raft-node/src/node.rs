@@ -7,6 +7,7 @@
 //! Only these two types name the state machine's type. Everything below them holds an `AnyMachine`, so
 //! Raft is compiled once, in this crate, and not again for each machine.
 
+mod life;
 mod notes;
 mod size;
 
@@ -37,6 +38,7 @@ use crate::disk::{Disk, Space};
 use crate::host::{
     Applied, Compacted, Export, HistoryUse, Pin, PinError, RowChange, RowRange, WaitError, Watch,
 };
+use crate::life::LifeSettings;
 use crate::lifecycle::supervisor::Supervisor;
 use crate::lifecycle::{Lifecycle, Running};
 use crate::machine::{HistoryLimits, RowsRead, StateMachine, VersionsRead};
@@ -86,10 +88,27 @@ impl<S: StateMachine> Boot<S> {
         machine: Arc<S>,
         config: NodeConfig,
     ) -> Result<Self, StartError> {
+        Self::open_with(runtime, disk, machine, config, LifeSettings::default()).await
+    }
+
+    /// As [`Boot::open`], with further settings.
+    ///
+    /// # Errors
+    /// As [`Boot::open`].
+    #[doc(hidden)]
+    pub async fn open_with(
+        runtime: Runtime,
+        disk: Disk,
+        machine: Arc<S>,
+        config: NodeConfig,
+        settings: LifeSettings,
+    ) -> Result<Self, StartError> {
         check(&config)?;
         let (runtime, panics) = Supervisor::over(runtime);
-        let storage = Storage::open(&runtime, &disk, machine, config.id, config.host.clone()).await?;
-        let life = Arc::new(Lifecycle::new(runtime, config, disk, storage));
+        let storage =
+            Storage::open(&runtime, &disk, machine, config.id, config.host.clone(), settings.home.clone())
+                .await?;
+        let life = Arc::new(Lifecycle::new(runtime, config, settings, disk, storage));
         let watched = Arc::downgrade(&life);
         panics.report_to(move |what| {
             if let Some(life) = watched.upgrade() {
@@ -778,8 +797,7 @@ impl<S: StateMachine> Node<S> {
         let life = &self.life;
         let deadline = life.runtime.now() + grace;
         self.proposals.close();
-        life.set_phase(Phase::Draining);
-        if let Some(running) = life.running() {
+        if let Some(running) = life.drain().await {
             let settled = self.proposals.settled();
             // The outcome of late proposals is unknown. Their callers have been told so, or will be.
             let _ = life.runtime.timeout(grace / 2, settled).await;

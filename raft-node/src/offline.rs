@@ -1,7 +1,8 @@
 //! Operations on the disk of a stopped node: inspection, and the creation of a new cluster from a snapshot or
 //! from the disk of a member of a lost cluster.
 //!
-//! A new cluster has one member, its founder. The others join it with empty disks. It has a new id, so nodes
+//! A new cluster has one member, its founder. The others join it, with empty disks or after a restore of the
+//! same state. It has a new id, so nodes
 //! and tokens of the old cluster are refused, and it has none of the old sessions. Its revisions start at
 //! least [`REVISION_STEP`] above the last one known to the founder, because the old cluster may have assigned
 //! higher ones. Those in between cannot be read, and no changes after them are told.
@@ -27,7 +28,8 @@ use crate::state::any_machine::{AnyHost, AnyMachine};
 use crate::state::entry::{EntryContent, Order};
 pub use crate::state::head::REVISION_STEP;
 use crate::status::{LogPosition, Vote};
-use crate::storage::identity::Identity;
+use crate::storage::ancestry::{Ancestry, Source};
+use crate::storage::identity::{Departure, Identity, Restore, Transit};
 use crate::storage::log::{self, LogStore};
 use crate::storage::{StartError, Storage};
 use crate::types::{LogId, Member, Proposal, TypeConfig};
@@ -154,6 +156,47 @@ pub async fn inspect<S: StateMachine>(
 #[doc(hidden)]
 pub fn configured_id(files: &dyn Files) -> Result<Option<u64>, StartError> {
     Ok(Identity::read(files).map_err(crate::storage::damaged)?.map(|identity| identity.configured))
+}
+
+/// Returns how the cluster of a disk began, without opening it; `None` if that is not known.
+#[doc(hidden)]
+pub fn ancestry(files: &dyn Files) -> Option<Ancestry> {
+    Identity::read(files).ok()??.ancestry
+}
+
+/// Returns why a disk never serves again, without opening it. A start reports an identity that cannot be read.
+#[doc(hidden)]
+pub fn departure(files: &dyn Files) -> Option<Departure> {
+    match Identity::read(files).ok()??.transit? {
+        Transit::Departed(departure) => Some(departure),
+        _ => None,
+    }
+}
+
+/// Completes a restore with what only its caller knows: the `members` on which the same state may be restored, and,
+/// through `correct`, the source of an import.
+///
+/// # Errors
+/// Fails if the disk fails, or was not just restored.
+#[doc(hidden)]
+pub async fn describe_restore(
+    disk: &Disk,
+    members: Vec<(u64, String)>,
+    correct: impl FnOnce(&mut Source),
+) -> Result<(), StartError> {
+    let not_restored = || StartError::Config("the folder was not just restored".to_owned());
+    let mut identity = Identity::load(disk).map_err(crate::storage::damaged)?.ok_or_else(not_restored)?;
+    let Identity {
+        transit: Some(Transit::Restored(restore)),
+        ancestry: Some(Ancestry { source: Some(source), .. }),
+        ..
+    } = &mut identity
+    else {
+        return Err(not_restored());
+    };
+    restore.members = members;
+    correct(source);
+    identity.store(disk).await.map_err(StartError::Disk)
 }
 
 /// Reads and verifies a whole snapshot file.
@@ -360,11 +403,23 @@ async fn establish(
     let mut identity = Identity::draw(runtime, founder.id);
     identity.cluster = Some(cluster);
     let member = Member { incarnation: identity.incarnation, address: founder.address.clone() };
-    let step = revisions_to_skip(host.applied().revision, runtime.wall_ms());
+    let before = host.head();
+    let step = revisions_to_skip(before.revision(), runtime.wall_ms());
     let last = host.establish_anew(cluster, step, (founder.id, member), awaited)?;
     if !keeps_history {
         host.forget_history()?;
     }
+    // The sessions are gone by now, so the hash covers only what the new cluster has.
+    let after = host.head();
+    let source = Source { cluster: before.cluster, revision: before.revision(), digest: after.rows_hash };
+    identity.ancestry = Some(Ancestry {
+        source: Some(source),
+        token: None,
+        revision: after.revision(),
+        rows_hash: after.rows_hash,
+    });
+    identity.transit = Some(Transit::Restored(Restore::default()));
+
     log::begin_behind(&*disk.store, last, founder.id)?;
     disk.store.sync().await?;
     identity.store(disk).await?;

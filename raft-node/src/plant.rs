@@ -35,6 +35,26 @@ pub const BUGS: [Bug; 24] = [
 #[doc(hidden)]
 pub const JOURNAL_BUGS: &[Bug] = crate::disk::plant::SIMULATED;
 
+/// Bugs in the life of a node, which only an operator's acts reveal.
+#[doc(hidden)]
+pub const LIFE_BUGS: &[Bug] =
+    &[CALLERS_IGNORED, RESTORE_UNASKED, FORK_IGNORED, ADDRESS_BY_GUESS, DEFAULT_PUBLISHED, READ_BEFORE_DATA];
+
+pub(crate) const CALLERS_IGNORED: Bug = Bug::new(
+    "callers-ignored",
+    "a node founds and keeps a cluster although another one calls it as a member",
+);
+pub(crate) const RESTORE_UNASKED: Bug =
+    Bug::new("restore-unasked", "each restored member serves without asking the others");
+pub(crate) const FORK_IGNORED: Bug =
+    Bug::new("fork-ignored", "a copy from before the cluster grew goes on as its only voter");
+pub(crate) const ADDRESS_BY_GUESS: Bug =
+    Bug::new("address-by-guess", "the leader stores any name under which a member answers");
+pub(crate) const DEFAULT_PUBLISHED: Bug =
+    Bug::new("default-published", "a start without peer URLs replaces the stored ones");
+pub(crate) const READ_BEFORE_DATA: Bug =
+    Bug::new("read-before-data", "a joining member answers stale reads from its empty state");
+
 pub(crate) const ACK_BEFORE_SYNC: Bug =
     Bug::new("ack-before-fsync", "entries are acknowledged before they are durable");
 pub(crate) const VOTE_NOT_SAVED: Bug =

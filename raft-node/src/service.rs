@@ -24,7 +24,8 @@ use tokio::sync::oneshot;
 
 use self::snapshots::Incoming;
 use self::streams::{StreamName, Streams};
-use crate::consensus::formation::Introduction;
+use crate::consensus::decision::report::Via;
+use crate::consensus::introduction::Introduction;
 use crate::consensus::lease::is_successor;
 use crate::lifecycle::{Lifecycle, Running};
 use crate::machine::StateMachine;
@@ -60,7 +61,7 @@ pub(crate) fn services(life: &Arc<Lifecycle>, proposals: &Arc<Proposals>) -> Ser
                 async move {
                     let life = life.ok_or(Denied::NotRunning)?;
                     let own = life.introduction(Some(&other));
-                    life.hear(other);
+                    life.hear(other, Via::Greeting);
                     Ok::<_, Denied>(own)
                 }
             }
@@ -217,7 +218,7 @@ impl Served {
                 let life = life.ok_or(Denied::NotRunning)?;
                 let runtime = life.runtime.clone();
                 let handled = async {
-                    let running = life.enter(header).await?;
+                    let running = life.enter(header).await.inspect_err(|_| life.ask_caller(header, &ctx))?;
                     life.acquaint(&running, &header, &ctx).await?;
                     handler(ctx, Called { life, running, header }, body).await
                 };

@@ -9,7 +9,7 @@ use std::sync::Arc;
 
 use rpc_core::runtime::Runtime;
 
-use self::identity::{Identity, IdentityError};
+use self::identity::{Home, Identity, IdentityError, Transit};
 use self::log::LogStore;
 use self::log::record::{decode_meta, encode_meta};
 use crate::disk::Disk;
@@ -17,6 +17,7 @@ use crate::host::{Host, HostConfig};
 use crate::machine::StateMachine;
 use crate::state::any_machine::{AnyHost, AnyMachine};
 
+pub(crate) mod ancestry;
 mod delete_pace;
 pub(crate) mod identity;
 pub(crate) mod log;
@@ -33,7 +34,7 @@ pub(crate) struct Storage {
 
 impl Storage {
     /// Opens the data on `disk`. An empty disk gets a new identity for node `configured`, which is durable
-    /// when this returns.
+    /// when this returns. It names `home` as the cluster to return to.
     ///
     /// # Errors
     /// Fails if the disk fails, contains damaged data, or belongs to another node.
@@ -43,11 +44,13 @@ impl Storage {
         machine: Arc<dyn StateMachine>,
         configured: u64,
         host: HostConfig,
+        home: Option<Home>,
     ) -> Result<Self, StartError> {
         let identity = match Self::identity(disk)? {
             Some(identity) => identity,
             None => {
-                let identity = Identity::draw(runtime, configured);
+                let identity =
+                    Identity { transit: home.map(Transit::Rejoining), ..Identity::draw(runtime, configured) };
                 identity.store(disk).await.map_err(StartError::Disk)?;
                 identity
             }

@@ -112,6 +112,15 @@ impl EtcdUsers {
         self.commands
     }
 
+    /// Returns bytes that are equal for equal users and roles.
+    ///
+    /// # Errors
+    /// Fails if they cannot be encoded.
+    #[doc(hidden)]
+    pub fn fingerprint(&self) -> io::Result<Bytes> {
+        rpc_core::rpc::codec::encode(&(self.is_on, &self.commands)).map_err(io::Error::other)
+    }
+
     fn add_role(&mut self, role: Role, left_out: &mut LeftOut<'_>) {
         let Some(name) = name_of(&role.name) else {
             return left_out(

@@ -15,8 +15,6 @@ impl Server {
     pub fn keep_size(&self, config: SizeConfig, others: Vec<String>, resolver: Arc<dyn KnownAddresses>) {
         // Only the first call has an effect.
         let _ = self.service.sizing.pattern.set(config.pattern.clone());
-        // The cluster may have grown beyond this node's setting.
-        self.node.hear_unlisted();
         let applicant = Applicant {
             runtime: self.runtime.clone(),
             node: self.node.clone(),

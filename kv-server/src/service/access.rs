@@ -213,7 +213,7 @@ impl Service {
             // Damage of the row stops the node when it is read for a request.
             running.node.look(|rows, _| matches!(auth::user_with_key(rows, &key.0), Ok(Some(_))))
         };
-        self.running.get().filter(|running| readiness::has_data(&running.node)).is_none_or(is_known)
+        self.running.get().filter(|running| running.node.has_data()).is_none_or(is_known)
     }
 }
 
@@ -304,7 +304,7 @@ pub(crate) async fn tell_changes(service: Arc<Service>, node: Node<KvMachine>, p
         }
         was_on = is_on;
         let present = Some((is_on, revision, runtime.wall_ms() / REMINDER_MS));
-        if present != told && readiness::has_data(&node) {
+        if present != told && node.has_data() {
             told = present;
             changed.notify_waiters();
             for PeerInfo { address, identity, .. } in peer.peers() {

@@ -70,7 +70,7 @@ pub(crate) fn brief_status(service: &Service, running: &Running) -> Status {
         id: node.id,
         incarnation: node.incarnation,
         cluster: node.cluster,
-        phase: node.phase.to_string(),
+        phase: readiness::phase_text(&running.node, &node.phase),
         ready: node.is_ready(),
         role: node.role,
         leader: node.leader.map(refusal::hint),

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use kv_client::api::{ChangeError, KvClient, KvError, KvSizeClient, Place, PlaceRequest};
 use raft_node::Node;
+use raft_node::life::Decision;
 use raft_node::resolver::KnownAddresses;
 use raft_node::status::{Phase, Role, Status};
 use rpc_core::peer::Peer;
@@ -69,7 +70,7 @@ impl Applicant {
             incarnation: status.incarnation,
             applied: status.applied.map(|applied| applied.index),
         };
-        match self.leader().await?.take_place(request).timeout(PLACE_TIMEOUT).once().await {
+        match self.leader(status).await?.take_place(request).timeout(PLACE_TIMEOUT).once().await {
             Ok(place) => Some(Ok(place)),
             Err(CallError::Method(error)) => Some(Err(error)),
             Err(CallError::Rpc(_)) => None,
@@ -77,8 +78,18 @@ impl Applicant {
     }
 
     /// Looks for a leader that a quorum follows. Its number may be beyond this node's setting.
-    async fn leader(&self) -> Option<KvSizeClient> {
+    async fn leader(&self, own: &Status) -> Option<KvSizeClient> {
         let mut unasked = VecDeque::from(self.others.clone());
+        unasked.extend(own.members.iter().filter(|it| it.id != own.id).map(|it| it.address.clone()));
+        unasked.extend(self.node.rejoining().into_iter().flat_map(|home| home.addresses));
+        let cluster = match self.node.decision() {
+            Decision::Join(join) => {
+                unasked.extend(join.home.addresses);
+                join.home.cluster
+            }
+            _ => own.cluster?,
+        };
+
         let mut asked = BTreeSet::new();
         while let Some(address) = unasked.pop_front() {
             if !asked.insert(address.clone()) {
@@ -87,6 +98,7 @@ impl Applicant {
             let Some(socket) = self.resolver.resolve(&address) else { continue };
             let remote = self.peer.remote(socket);
             match KvClient::new(remote.clone()).status().timeout(STATUS_TIMEOUT).once().await {
+                Ok(status) if status.cluster != Some(cluster) => {}
                 Ok(status) if status.role == Role::Leader && status.ready => {
                     return Some(KvSizeClient::new(remote));
                 }

@@ -103,13 +103,6 @@ async fn the_library_comes_without_the_crates_of_the_command() {
     assert_eq!(crates.iter().find(of_command), None);
 }
 
-#[tokio::test]
-async fn a_node_in_another_workspace_gets_the_small_histograms() {
-    let crates = crates_of("raft-node").await;
-    let histogram = crates.iter().find(|line| line.starts_with("base2histogram ")).unwrap();
-    assert!(histogram.contains("raft-node/base2histogram"), "{histogram}");
-}
-
 #[test]
 fn each_package_has_its_licences_and_what_its_readme_links_to() {
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).parent().unwrap();

@@ -22,8 +22,7 @@ async fn sigterm_stops_a_node_and_its_restart_keeps_the_data() {
     }
 }
 
-/// Two dependencies can each fill over 20 MB with tables that are never used. Cargo.toml prevents that with a
-/// feature of sled and a patch of base2histogram.
+/// sled and openraft can each fill over 20 MB with tables that are never used, depending on their features.
 #[tokio::test]
 async fn an_idle_node_needs_little_memory() {
     let client = Client::start();

@@ -12,9 +12,12 @@ use futures_util::future::{join, join_all};
 use openraft::async_runtime::watch::WatchReceiver;
 use openraft::{ChangeMembers, ServerState};
 
+use crate::consensus::introduction::Introduction;
 use crate::consensus::old_copy::MemberRecords;
 use crate::lifecycle::{Lifecycle, Running};
+use crate::plant;
 use crate::requests::membership::is_half_changed;
+use crate::state::registry::address_in;
 use crate::types::Member;
 
 /// Keeps the records up to date until the node stops.
@@ -34,8 +37,10 @@ pub(crate) async fn keep(life: Arc<Lifecycle>, running: Running) {
         if leads {
             let memory = life.memory();
             // The other members detect whether this node is still at its address in the membership.
-            let has_moved =
-                members.get(&running.name.id).is_some_and(|own| own.address != life.config.address());
+            let has_moved = members
+                .get(&running.name.id)
+                .zip(life.given_address())
+                .is_some_and(|(own, given)| own.address != given);
             if memory != sent || has_moved {
                 tell(&life, &running, &members).await;
                 sent = memory;
@@ -75,24 +80,47 @@ async fn moved(
             addresses.confirm(incarnation);
             continue;
         }
-        if !found.is_only {
-            let deadline = life.runtime.now() + ANSWER_TIMEOUT;
-            // Outdated names would exchange members that still have theirs.
-            let own = life.introduction(None);
-            let is_at = |address| running.network.is_at(address, incarnation, &own, deadline);
-            let (is_there, is_here) = join(is_at(&written.address), is_at(&found.address)).await;
-            if is_there == Some(true) || is_here == Some(false) {
-                addresses.forget(incarnation);
-                continue;
-            }
-            if is_here.is_none() {
-                continue;
-            }
-            addresses.seen_only_at(incarnation, found.address.clone());
+        let deadline = life.runtime.now() + ANSWER_TIMEOUT;
+        let own = life.introduction(None);
+        let ask = |address| running.network.hello_anew(address, &own, deadline);
+        let (there, here) = join(ask(&written.address), ask(&found.address)).await;
+        let is_member = |other: &Introduction| other.name.incarnation == incarnation;
+        // An operator may name a new address while the old one still works.
+        let is_ordered = is_ordered(life, *id, &found.address);
+        if there.as_ref().is_some_and(is_member) && !is_ordered
+            || here.as_ref().is_some_and(|it| !is_member(it))
+        {
+            addresses.forget(incarnation);
+            continue;
         }
+        let is_named = match here {
+            Some(other) => is_ordered || is_address_of(life, &other, &found.address),
+            // Behind NAT, a node may not reach itself. Another member has reached it.
+            None => *id == running.name.id && found.is_only,
+        };
+        if !is_named {
+            continue;
+        }
+        addresses.seen_only_at(incarnation, found.address.clone());
         moved.insert(*id, Member { incarnation, address: found.address });
     }
     moved
+}
+
+/// Returns whether an operator has set `address` as a peer URL of the member to which a node belongs.
+fn is_ordered(life: &Lifecycle, node: u64, address: &str) -> bool {
+    let (_, _, registry) = life.host.members();
+    registry.of_node(node).is_some_and(|member| member.peer_urls.iter().any(|url| address_in(url) == address))
+}
+
+/// Returns whether the node that has answered at `address` has it in its settings. While host names are outdated, it
+/// may also answer under the name of another member.
+fn is_address_of(life: &Lifecycle, other: &Introduction, address: &str) -> bool {
+    match &other.address {
+        Some(own) => own == address || plant::ADDRESS_BY_GUESS.is_planted(),
+        // The first version gives no address, so this node's list speaks for it.
+        None => other.card.is_none() && life.config.members.contains(&(other.configured, address.to_owned())),
+    }
 }
 
 async fn write_addresses(life: &Lifecycle, running: &Running, moved: BTreeMap<u64, Member>) {

@@ -15,7 +15,7 @@ use crate::network::messages::Publish;
 use crate::network::method;
 use crate::outcome::{ChangeError, RosterError};
 use crate::requests::membership::{Work, acknowledging};
-use crate::requests::roster::{is_published, publish_here};
+use crate::requests::roster::{is_published, own_profile, publish_here};
 use crate::state::head::REGISTRY_LEVEL;
 use crate::state::registry::{Registration, address_in};
 use crate::types::StoredMembership;
@@ -26,21 +26,22 @@ pub(super) async fn publish(life: Arc<Lifecycle>, running: Running) {
     let mut pause = pauses.exact();
     while life.pause(pause).await {
         pause = pauses.exact();
-        let Some(profile) = life.profile.get() else {
+        let Some(profile) = own_profile(&life, &running) else {
             // A program sets the profile right after the start, or never.
             if pause >= INTERVAL {
                 pause = IDLE_PAUSE;
             }
             continue;
         };
-        if life.host.level() < REGISTRY_LEVEL {
+        // An outdated state may have other URLs than the ones to keep.
+        if life.host.level() < REGISTRY_LEVEL || life.settings.is_address_guessed && !life.hears_leader() {
             continue;
         }
-        if is_published(&life, &running, profile) {
+        if is_published(&life, &running, &profile) {
             pause = IDLE_PAUSE;
             continue;
         }
-        let (number, profile) = (life.config.id, profile.clone());
+        let number = life.config.id;
         let deadline = life.runtime.now() + STEP_TIMEOUT;
         let published: Result<(), RosterError> = if running.leads() {
             publish_here(&life, running.name.id, number, profile, deadline).await
@@ -110,7 +111,8 @@ async fn step(work: &Work, member: &Registration, membership: &StoredMembership)
     let introduction = life.introduction(None);
     for address in member.peer_urls.iter().map(|url| address_in(url)) {
         let deadline = life.runtime.now() + running.network.answer_timeout();
-        if running.network.is_at(address, listed.incarnation, &introduction, deadline).await == Some(true) {
+        let there = running.network.hello_anew(address, &introduction, deadline).await;
+        if there.is_some_and(|other| other.name.incarnation == listed.incarnation) {
             running.network.addresses.seen_only_at(listed.incarnation, address.to_owned());
             break;
         }

@@ -17,6 +17,8 @@
     reason = "this is the driver of the disk: it has threads, and knows the time"
 )]
 
+#[doc(hidden)]
+pub mod aside;
 mod ballast;
 mod cleaning;
 mod database;
@@ -85,6 +87,7 @@ fn open_folder(folder: &Path, journal_size: Option<u64>) -> Result<Disk, OpenErr
     let made = missing_folders(folder);
     fs::create_dir_all(folder).map_err(unusable)?;
     let lock = Lock::take(folder)?;
+    aside::finish(folder).map_err(unusable)?;
     if new_folder::is_unfinished(folder) {
         return Err(OpenError::Unfinished { folder: folder.to_owned() });
     }

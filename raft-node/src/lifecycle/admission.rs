@@ -25,52 +25,53 @@ impl Lifecycle {
     async fn enter_as(
         self: &Arc<Self>,
         header: Header,
-        is_meant: impl Fn(&Identity, NodeName) -> bool + Send + Sync + 'static,
+        is_meant: impl Fn(&Identity, NodeName) -> bool,
     ) -> Result<Running, Denied> {
         if header.version != VERSION {
             return Err(Denied::Version(VERSION));
         }
         if self.running().is_none() {
-            if let Some(own) = self.identity().cluster.filter(|own| *own != header.cluster) {
-                return Err(Denied::Cluster(Some(own)));
+            let identity = self.identity();
+            match identity.cluster {
+                Some(own) if own != header.cluster => return Err(Denied::Cluster(Some(own))),
+                Some(_) if !self.lock().is_launching => return Err(Denied::NotRunning),
+                None if !is_meant(&identity, header.to) => return Err(Denied::NotMe(identity.name())),
+                None if !self.trusts(&header) => return Err(Denied::Cluster(None)),
+                _ => {}
             }
-            let (identity, believed) = {
-                let state = self.lock();
-                if state.is_stranger {
-                    return Err(Denied::NotRunning);
-                }
-                let listed = self.config.members.iter().any(|(id, _)| *id == header.from.id);
-                // The leader may have joined later than the listed members, or list them under other numbers.
-                let is_met = state.clusters_met.values().any(|cluster| *cluster == header.cluster);
-                (
-                    state.identity.clone(),
-                    listed || is_met || state.formation.vouches(header.from, header.cluster),
-                )
-            };
-            if identity.cluster.is_none() && !(is_meant(&identity, header.to) && believed) {
-                return Err(if is_meant(&identity, header.to) {
-                    Denied::Cluster(None)
-                } else {
-                    Denied::NotMe(identity.name())
-                });
-            }
-            let changing = self.change_identity(move |identity| {
-                if identity.cluster.is_none() && is_meant(identity, header.to) {
+            let ancestry = self.with_facts(|facts| {
+                let mut members = facts.reports.iter().filter(|peer| peer.cluster == Some(header.cluster));
+                members.find_map(|peer| peer.card.ancestry.clone().filter(|_| !peer.card.is_restoring))
+            });
+            let launched = self.launch_as(move |identity| {
+                if identity.cluster.is_none() {
                     identity.cluster = Some(header.cluster);
                     identity.id = header.to.id;
+                    identity.ancestry = ancestry;
                 }
-                identity.cluster.is_some()
             });
-            changing.await.map_err(|_| Denied::NotRunning)?;
+            launched.await.map_err(|_| Denied::NotRunning)?;
         }
         let running = self.running().ok_or(Denied::NotRunning)?;
         self.check(running, &header)?;
         Ok(running.clone())
     }
 
+    /// Returns whether this empty node may join the cluster of a message that names it.
+    fn trusts(&self, header: &Header) -> bool {
+        // The leader may have joined later than the listed members, or list them under other numbers.
+        self.config.members.iter().any(|(id, _)| *id == header.from.id)
+            || self.with_facts(|facts| {
+                facts.reports.iter().any(|peer| peer.cluster == Some(header.cluster) && facts.concerns(peer))
+            })
+    }
+
     /// Checks the header of a message to a running member.
     pub(super) fn check(&self, running: &Running, header: &Header) -> Result<(), Denied> {
-        if self.has_stopped() || matches!(self.contacts.lock().standing, Standing::Asking(_)) {
+        if self.has_stopped()
+            || self.is_leaving()
+            || matches!(self.contacts.lock().standing, Standing::Asking(_))
+        {
             return Err(Denied::NotRunning);
         }
         if header.cluster != running.cluster {

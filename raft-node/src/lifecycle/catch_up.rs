@@ -50,14 +50,14 @@ impl Lifecycle {
                     Standing::Asking(answers) => answers.missing(own, &known),
                     Standing::Whole | Standing::Behind(_) => Vec::new(),
                 };
-                self.show_phase(Phase::OldCopy { missing });
+                self.set_phase(Phase::OldCopy { missing });
             }
             if !self.pause(MEET_PAUSE).await {
                 return;
             }
         };
         self.contacts.lock().standing = Standing::Behind(goal.last);
-        self.show_phase(Phase::OldCopy { missing: Vec::new() });
+        self.set_phase(Phase::OldCopy { missing: Vec::new() });
         while self.progress().last < goal.last {
             if !self.pause(CATCH_UP_PAUSE).await {
                 return;
@@ -72,7 +72,7 @@ impl Lifecycle {
                 log_end = self.progress().last.index(),
                 "this node holds all that it acknowledged"
             );
-            self.show_phase(Phase::Running);
+            self.set_phase(Phase::Running);
         }
     }
 
@@ -106,13 +106,6 @@ impl Lifecycle {
             tracing::warn!(%error, "the state of an older copy was not written");
         }
         saved.is_ok()
-    }
-
-    /// Sets the phase, unless the node is about to stop.
-    fn show_phase(&self, phase: Phase) {
-        if !matches!(&*self.phase.borrow_watched(), Phase::Draining | Phase::Stopped(_)) {
-            self.set_phase(phase);
-        }
     }
 
     /// Waits until every other voter has reported, since the start, what it knows of this node. Returns false

@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
-use crate::consensus::formation::Introduction;
+use crate::consensus::introduction::Introduction;
 use crate::consensus::old_copy::{Answers, LogPlace, MemberRecords, Standing};
 use crate::disk::Store;
 use crate::storage::log::record::{decode_meta, encode_meta};

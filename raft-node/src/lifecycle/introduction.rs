@@ -1,17 +1,17 @@
-//! Introductions: what this node tells about itself, and what an empty node does with the answers.
+//! Introductions: what this node tells about itself, and where the words of others go.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use openraft::async_runtime::watch::{WatchReceiver, WatchSender};
+use openraft::async_runtime::watch::WatchReceiver;
 
 use super::{Lifecycle, Running};
-use crate::consensus::formation::{Introduction, NextStep};
+use crate::consensus::decision::report::{Report, Via};
+use crate::consensus::introduction::{Card, Introduction, Seat};
 use crate::consensus::old_copy::{LogPlace, MemberRecords, Voter, Voters};
 use crate::state::registry::Registration;
-use crate::status::Phase;
-use crate::storage::identity::{Identity, NodeName};
+use crate::storage::identity::{Identity, NodeName, Transit};
 use crate::types::Member;
 
 impl Lifecycle {
@@ -29,13 +29,66 @@ impl Lifecycle {
             cluster: identity.cluster,
             knows_you: other.and_then(|other| self.known_as(&identity, other)),
             listed,
-            address: Some(self.config.address().to_owned()).filter(|address| !address.is_empty()),
+            address: self.given_address().map(str::to_owned),
             progress: identity.cluster.map(|_| self.progress()),
             voters: other.and_then(|_| self.running()).map(voters),
             memory: self.memory(),
             seen_at,
             installed: self.host.snapshots.installed(),
+            card: Some(Box::new(self.card(&identity))),
         }
+    }
+
+    fn card(&self, identity: &Identity) -> Card {
+        let mut members = self.config.members.clone();
+        let mut listed = self.settings.further.clone();
+        let mut is_restoring = self.settings.awaits_restore && identity.cluster.is_none();
+        match &identity.transit {
+            Some(Transit::Restored(restore)) => {
+                members.extend_from_slice(&restore.members);
+                is_restoring = true;
+            }
+            Some(Transit::Rejoining(home)) => listed.extend_from_slice(&home.addresses),
+            Some(Transit::Departed(_)) | None => {}
+        }
+        listed
+            .extend(members.into_iter().filter(|(id, _)| *id != self.config.id).map(|(_, address)| address));
+        listed.sort_unstable();
+        listed.dedup();
+
+        // The membership and the applied entry must be those of one moment, or they would look like a fork.
+        let head = self.host.head();
+        let seat = |(id, member): (&u64, &Member)| Seat {
+            name: NodeName { id: *id, incarnation: member.incarnation },
+            address: member.address.clone(),
+            votes: head.membership.voter_ids().any(|voter| voter == *id),
+            member: head.registry.of_node(*id).map_or(*id, |it| it.id),
+            label: head.registry.of_node(*id).and_then(|it| Some(it.published.as_ref()?.name.clone())),
+        };
+        // A folder that has given way must not make another one do the same.
+        let has_departed = self.is_leaving();
+        Card {
+            process: self.process,
+            token: self.settings.token.clone(),
+            listed,
+            is_restoring,
+            ancestry: identity.ancestry.clone(),
+            seats: head.membership.nodes().filter(|_| !has_departed).map(seat).collect(),
+            seats_since: LogPlace::from(*head.membership.log_id()),
+            applied: LogPlace::from(head.last_applied),
+            revision: head.revision(),
+            has_writes: self.has_writes(identity),
+            serves: !has_departed && self.hears_leader(),
+        }
+    }
+
+    /// Returns whether clients may have changed the state since the cluster began.
+    pub(super) fn has_writes(&self, identity: &Identity) -> bool {
+        let Some(began) = &identity.ancestry else { return true };
+        let head = self.host.head();
+        // After a crash, acknowledged writes may be only in the log.
+        let is_replaying = head.last_applied < self.log_end_at_start;
+        is_replaying || head.revision() > began.revision || head.rows_hash != began.rows_hash
     }
 
     /// Returns the log positions that the members have acknowledged, as far as this node knows. The leader
@@ -67,8 +120,9 @@ impl Lifecycle {
         }
         let listed = self.config.members.iter().find(|(id, _)| *id == other.configured);
         let by_address = || {
-            // A member that was added later is not in this node's configuration.
-            let address = listed.map(|(_, address)| address).or(other.address.as_ref())?;
+            // This node's list may have other numbers than the sender's. The first version gives no address.
+            let listed = listed.filter(|_| other.card.is_none()).map(|(_, address)| address);
+            let address = other.address.as_ref().or(listed)?;
             members.iter().find(|(_, member)| member.address == *address)
         };
         let (id, member) = members.get_key_value(&other.name.id).or_else(by_address)?;
@@ -76,72 +130,19 @@ impl Lifecycle {
     }
 
     /// Processes the introduction of another node.
-    pub(crate) fn hear(self: &Arc<Self>, other: Introduction) {
-        match self.identity().cluster {
+    pub(crate) fn hear(self: &Arc<Self>, other: Introduction, via: Via) {
+        let identity = self.identity();
+        match identity.cluster {
+            // This node has reached itself, or a clone.
+            _ if other.name.incarnation == identity.incarnation => {}
             Some(own) if other.cluster == Some(own) => self.hear_member(&other),
             // A founding member that the leader has not reached yet may have moved, too.
             Some(_) if other.cluster.is_none() => self.find_member(&other),
             _ => {}
         }
-        self.lock().formation.hear(other);
+        let report = Report::new(other, self.runtime.now());
+        self.lock().reports.add(report, via);
         self.consider();
-    }
-
-    /// Takes the next step of an empty node.
-    pub(super) fn consider(self: &Arc<Self>) {
-        let step = {
-            let state = self.lock();
-            if state.identity.cluster.is_some() {
-                return;
-            }
-            state.formation.step()
-        };
-        self.set_phase(phase_of(&step));
-        if let NextStep::Establish(members) = step {
-            let cluster = self.runtime.random_u128();
-            self.change_identity(move |identity| {
-                if identity.cluster.is_none() {
-                    identity.cluster = Some(cluster);
-                    identity.founding = members;
-                }
-                true
-            });
-        }
-    }
-
-    /// Introduces this node repeatedly to member `id` at `address`, until this node belongs to a cluster. If
-    /// that member keeps the cluster from forming, logs the reason once.
-    pub(super) async fn meet(self: Arc<Self>, id: u64, address: String) {
-        let patience = self.runtime.now() + MEET_PATIENCE;
-        let mut logged = None;
-        while let Some(network) = self.network.get() {
-            if self.lock().identity.cluster.is_some() {
-                return;
-            }
-            let introduction = self.introduction(None);
-            let deadline = self.runtime.now() + MEET_TIMEOUT;
-            let problem = match network.hello(&address, &introduction, deadline).await {
-                Ok(other) => {
-                    let mismatch = self.lock().formation.mismatch(id, &other);
-                    self.lock().clusters_met.extend(other.cluster.map(|cluster| (id, cluster)));
-                    self.hear(other);
-                    mismatch
-                }
-                Err(error) => {
-                    tracing::debug!(address, %error, "not met yet");
-                    Some("does not answer. Is it running, with the same key?".to_owned())
-                }
-            };
-            let forming = matches!(*self.phase.borrow_watched(), Phase::Forming { .. });
-            let is_late = forming && self.runtime.now() >= patience;
-            if let Some(problem) = problem.filter(|problem| is_late && logged.as_ref() != Some(problem)) {
-                tracing::warn!("no cluster yet: node {id} at {address} {problem}");
-                logged = Some(problem);
-            }
-            if !self.pause(if forming { MEET_PAUSE } else { MEET_PAUSE_WAITING }).await {
-                return;
-            }
-        }
     }
 }
 
@@ -156,21 +157,7 @@ pub(super) fn voters(running: &Running) -> Voters {
     Voters { since: LogPlace::from(*membership.log_id()), members: voters.collect() }
 }
 
-/// Returns the phase of an empty node before `step`.
-pub(super) fn phase_of(step: &NextStep) -> Phase {
-    match step {
-        NextStep::Ask(missing) => Phase::Forming { missing: missing.clone() },
-        NextStep::Establish(_) => Phase::Forming { missing: Vec::new() },
-        NextStep::Wait => Phase::Joining,
-        NextStep::Replaced(id) => Phase::Replaced { id: *id },
-    }
-}
-
 /// Timeout of one introduction.
 pub(super) const MEET_TIMEOUT: Duration = Duration::from_millis(500);
-/// Time after which the log names the members that keep a cluster from forming.
-const MEET_PATIENCE: Duration = Duration::from_secs(5);
 /// Time between two introductions to a member, while a new cluster is forming.
 pub(super) const MEET_PAUSE: Duration = Duration::from_millis(100);
-/// Time between two introductions while the node waits to be called.
-const MEET_PAUSE_WAITING: Duration = Duration::from_secs(1);

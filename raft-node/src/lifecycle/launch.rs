@@ -5,6 +5,7 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
+use openraft::async_runtime::watch::WatchSender;
 use openraft::{Config, Raft, SnapshotPolicy};
 use rpc_core::runtime::Task;
 
@@ -17,40 +18,66 @@ use crate::storage::identity::Identity;
 use crate::types::Member;
 
 impl Lifecycle {
-    /// Changes the identity of this node with `change`, makes it durable, and starts Raft if `change` returns
-    /// true. This happens in a separate task, which continues if the caller is dropped. Does nothing once
-    /// Raft is running.
-    pub(super) fn change_identity(
+    /// Gives the identity its cluster with `change`, makes it durable, and starts Raft. This happens in a separate task,
+    /// which continues if the caller is dropped. Does nothing once Raft is running.
+    pub(super) fn launch_as(
         self: &Arc<Self>,
-        change: impl FnOnce(&mut Identity) -> bool + Send + 'static,
+        change: impl FnOnce(&mut Identity) + Send + 'static,
+    ) -> Task<()> {
+        self.lock().is_launching = true;
+        let life = Arc::clone(self);
+        self.runtime.spawn("launch", async move {
+            let _guard = life.identity_lock.lock().await;
+            let is_stopping = matches!(*life.phase.borrow_watched(), Phase::Draining | Phase::Stopped(_));
+            if life.running().is_some() || is_stopping {
+                return;
+            }
+            let mut identity = life.identity();
+            change(&mut identity);
+            let launched = async {
+                life.store_identity(&identity).await?;
+                life.launch(&identity).await
+            };
+            match launched.await {
+                Ok(()) => life.consider(),
+                Err(error) => life.fail(error),
+            }
+        })
+    }
+
+    /// Changes the identity durably, apart from its name and its cluster. This happens in a separate task.
+    pub(super) fn amend_identity(
+        self: &Arc<Self>,
+        change: impl FnOnce(&mut Identity) + Send + 'static,
     ) -> Task<()> {
         let life = Arc::clone(self);
         self.runtime.spawn("identity", async move {
             let _guard = life.identity_lock.lock().await;
-            if life.running().is_some() || life.has_stopped() {
-                return;
-            }
-            let before = life.identity();
-            let mut identity = before.clone();
-            if !change(&mut identity) {
-                return;
-            }
-            let turned = async {
-                if identity != before {
-                    identity.store(&life.disk).await?;
-                    life.lock().identity = identity.clone();
-                }
-                life.launch(&identity).await
-            };
-            if let Err(error) = turned.await {
+            let mut identity = life.identity();
+            change(&mut identity);
+            if let Err(error) = life.store_identity(&identity).await {
                 life.fail(error);
             }
         })
     }
 
+    async fn store_identity(&self, identity: &Identity) -> io::Result<()> {
+        let before = self.identity();
+        let is_same_member = (before.cluster, before.name()) == (identity.cluster, identity.name());
+        assert!(before.cluster.is_none() || is_same_member, "a folder belongs to one member of one cluster");
+        if *identity != before {
+            identity.store(&self.disk).await?;
+            self.lock().identity = identity.clone();
+        }
+        Ok(())
+    }
+
     /// Starts Raft.
     async fn launch(&self, identity: &Identity) -> io::Result<()> {
         let (Some(network), Some(cluster)) = (self.network.get(), identity.cluster) else { return Ok(()) };
+        if let Some(ancestry) = &identity.ancestry {
+            tracing::info!("cluster {cluster:032x} was {ancestry}");
+        }
         network.speak_as(cluster, identity.name());
         let mut config = raft_config(&self.config).map_err(io::Error::other)?;
         // A background task enables elections when the guard ends.

@@ -1,71 +1,19 @@
-//! Contact with the other members after a start. It shows whether this node's data belongs to their cluster,
-//! whether the data is the newest, and at which addresses the members answer.
+//! Contact with the other members of this node's cluster. It shows whether this node's data is the newest, and at which
+//! addresses the members answer.
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use rpc_core::rpc::Ctx;
 use rpc_core::runtime::Instant;
-use tokio::sync::mpsc;
 
 use super::introduction::MEET_TIMEOUT;
 use super::{Lifecycle, Running};
-use crate::consensus::formation::Introduction;
+use crate::consensus::decision::report::{Report, Via};
+use crate::consensus::introduction::Introduction;
 use crate::consensus::old_copy::Standing;
 use crate::network::messages::{Denied, Header};
-use crate::status::{Phase, StopReason};
 
 impl Lifecycle {
-    /// Starts Raft once another member of the same cluster has answered or introduced itself, or after
-    /// [`RECOGNITION`] without either. In the second case, there is no quorum that could be kept waiting. If
-    /// a majority of the listed members belongs to another cluster, this data is in the wrong place and must
-    /// not be served there.
-    pub(super) async fn recognize(self: Arc<Self>, own: u128) {
-        let others = self.config.members.iter().filter(|(id, _)| *id != self.config.id);
-        let (sender, mut answers) = mpsc::channel(self.config.members.len().max(1));
-        let deadline = self.runtime.now() + RECOGNITION;
-        for (id, address) in others.cloned() {
-            let (life, sender) = (Arc::clone(&self), sender.clone());
-            self.runtime.spawn("ask for the cluster", async move {
-                let answer = life.meet_at(&address, deadline).await;
-                // The receiver is dropped once a member of the same cluster has answered.
-                let _ = sender.send((id, answer.and_then(|other| other.cluster))).await;
-            });
-        }
-        drop(sender);
-        let mut foreign = Vec::new();
-        while let Some((id, cluster)) = answers.recv().await {
-            match cluster {
-                Some(cluster) if cluster == own => {
-                    foreign.clear();
-                    break;
-                }
-                Some(cluster) => foreign.push((id, cluster)),
-                None => {}
-            }
-        }
-        if let Some((_, cluster)) = foreign.first()
-            && foreign.len() > self.config.members.len() / 2
-            && foreign.iter().all(|(_, other)| other == cluster)
-            && self.running().is_none()
-        {
-            let mut members: Vec<u64> = foreign.iter().map(|(id, _)| *id).collect();
-            members.sort_unstable();
-            self.set_phase(Phase::Stopped(StopReason::Foreign(format!(
-                "this data belongs to cluster {own:032x}, but the listed members {members:?} to cluster \
-                 {cluster:032x}: start with the data that belongs here, or with an empty folder"
-            ))));
-            return;
-        }
-        self.resume();
-    }
-
-    /// Starts Raft on a node that already has a cluster.
-    fn resume(self: &Arc<Self>) {
-        self.lock().is_stranger = false;
-        self.change_identity(|_| true);
-    }
-
     /// Introduces this node to the node at `address`, and processes the answer.
     pub(crate) async fn meet_at(self: &Arc<Self>, address: &str, deadline: Instant) -> Option<Introduction> {
         let network = self.network.get()?;
@@ -80,7 +28,7 @@ impl Lifecycle {
                 network.addresses.seen_at(other.name.incarnation, address.to_owned());
             }
         }
-        self.hear_answer(other.clone());
+        self.hear_answer(other.clone(), Via::Answer(address.to_owned()));
         Some(other)
     }
 
@@ -103,8 +51,17 @@ impl Lifecycle {
         if other.name.incarnation != from || other.cluster != Some(running.cluster) {
             return Err(Denied::NotRunning);
         }
+        if self.is_clone(running, &other, ctx).await {
+            return Err(Denied::NotRunning);
+        }
         let is_older = other.progress.is_some_and(|progress| progress.last < own.memory.of(from));
-        self.hear_answer(other);
+        let now = self.runtime.now();
+        let is_fork = Report::new(other.clone(), now).has_forked_from(&Report::new(own, now));
+        self.hear_answer(other, Via::Call(header.to));
+        if is_fork {
+            // The sender has just learned this, and stops. Its entries would overwrite committed ones.
+            return Err(Denied::NotRunning);
+        }
         self.contacts.meet(from, process);
         if is_older {
             // The sender has just learned this, and contacts the other members before it sends more.
@@ -113,11 +70,26 @@ impl Lifecycle {
         self.check(running, header)
     }
 
+    /// Returns whether another process with the folder of `caller` answers at that member's address.
+    async fn is_clone(&self, running: &Running, caller: &Introduction, ctx: &Ctx) -> bool {
+        let network = &running.network;
+        let is_elsewhere = |written: &String| network.address_of(written) != Some(ctx.address);
+        let Some(written) = self.written_address(caller.name.incarnation).filter(is_elsewhere) else {
+            return false;
+        };
+        // Nothing answers there if the member has moved, and its call must still succeed.
+        let now = self.runtime.now();
+        let patience = (network.timers.heartbeat + network.round_trips(1)).min((ctx.deadline - now) / 2);
+        let there = network.hello(&written, &self.introduction(None), now + patience).await;
+        let process = |node: &Introduction| node.card.as_ref().map(|card| card.process);
+        there.is_ok_and(|there| there.name == caller.name && process(&there) != process(caller))
+    }
+
     /// Processes the answer of a node to which this one introduced itself.
-    fn hear_answer(self: &Arc<Self>, other: Introduction) {
+    fn hear_answer(self: &Arc<Self>, other: Introduction, via: Via) {
         let (cluster, incarnation) = (other.cluster, other.name.incarnation);
         let standing = other.progress.zip(other.voters.clone());
-        self.hear(other);
+        self.hear(other, via);
         if cluster.is_some()
             && cluster == self.identity().cluster
             // A member of an earlier version does not send these fields, so this node continues to ask.
@@ -132,23 +104,13 @@ impl Lifecycle {
     pub(super) fn hear_member(self: &Arc<Self>, other: &Introduction) {
         let own = self.identity().incarnation;
         self.find_member(other);
-        let name = self.identity().name();
-        if let Some(successor) =
-            other.knows_you.filter(|known| known.id > name.id && known.incarnation != own)
+        if self.identity().ancestry.is_none()
+            && let Some(ancestry) = other.card.as_ref().and_then(|card| card.ancestry.clone())
         {
-            self.set_phase(Phase::Stopped(StopReason::Foreign(format!(
-                "this data is that of node {}, which was replaced by node {}: start with the data of that node, or with an \
-                 empty folder",
-                name.id, successor.id
-            ))));
-            return;
+            self.amend_identity(|identity| identity.ancestry = Some(ancestry));
         }
         let progress = self.progress();
         let is_older_copy = self.contacts.hear(other, progress.last);
-        if self.running().is_none() {
-            // After a power failure of all nodes, the others may vote once this one answers as a member.
-            self.resume();
-        }
         if !is_older_copy {
             return;
         }
@@ -167,18 +129,32 @@ impl Lifecycle {
     pub(super) fn find_member(self: &Arc<Self>, other: &Introduction) {
         let (own, incarnation) = (self.identity().incarnation, other.name.incarnation);
         let Some(network) = self.network.get().filter(|_| incarnation != own) else { return };
-        if let Some(address) = &other.seen_at {
+        if let Some(address) =
+            other.seen_at.as_ref().filter(|seen| Some(seen.as_str()) == self.given_address())
+        {
             network.addresses.seen_only_at(own, address.clone());
         }
         let Some(written) = self.written_address(incarnation) else { return };
         let known = network.addresses.moved(incarnation);
         let named = other.address.as_ref().filter(|named| *named != known.as_ref().unwrap_or(&written));
-        let listed = self.config.members.iter().find(|(id, _)| *id == other.configured);
+        // The first version gives no address.
+        let listed =
+            self.config.members.iter().find(|(id, _)| *id == other.configured && other.card.is_none());
         let listed =
             listed.map(|(_, address)| address).filter(|listed| known.is_none() && **listed != written);
         let Some(address) = named.or(listed).cloned() else { return };
-        let (life, deadline) = (Arc::clone(self), self.runtime.now() + MEET_TIMEOUT);
-        self.runtime.spawn("find a member", async move { life.meet_at(&address, deadline).await });
+        let life = Arc::clone(self);
+        let network = Arc::clone(network);
+        self.runtime.spawn("find a member", async move {
+            // A member that still answers at its address has not moved: the other one may be a clone's.
+            let there =
+                network.hello(&written, &life.introduction(None), life.runtime.now() + MEET_TIMEOUT).await;
+            if there.is_ok_and(|there| there.name.incarnation == incarnation) {
+                network.addresses.forget_unless_only(incarnation);
+            } else if address != written {
+                life.meet_at(&address, life.runtime.now() + MEET_TIMEOUT).await;
+            }
+        });
     }
 
     /// Returns the address of a member in the replicated membership.
@@ -189,6 +165,3 @@ impl Lifecycle {
         member.map(|(_, member)| member.address.clone())
     }
 }
-
-/// Time that a member waits at its start for another member of its cluster.
-const RECOGNITION: Duration = Duration::from_millis(500);

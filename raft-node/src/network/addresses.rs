@@ -15,7 +15,8 @@ pub(crate) struct Addresses(Mutex<BTreeMap<u128, Moved>>);
 pub(crate) struct Moved {
     /// Address at which the member answered.
     pub(crate) address: String,
-    /// The member does not answer at its address in the membership.
+    /// The member or an operator has named this address in the place of the one in the membership. Only such an
+    /// address is stored: any other may be the outdated name of another member.
     pub(crate) is_only: bool,
 }
 
@@ -62,6 +63,11 @@ impl Addresses {
     /// Removes the record of a member that answers at its address in the membership again, or was removed.
     pub(crate) fn forget(&self, incarnation: u128) {
         self.lock().remove(&incarnation);
+    }
+
+    /// As [`Addresses::forget`], but keeps an address that is about to be stored.
+    pub(crate) fn forget_unless_only(&self, incarnation: u128) {
+        self.lock().retain(|known, moved| *known != incarnation || moved.is_only);
     }
 
     /// Returns all records.

@@ -27,6 +27,12 @@ pub trait KnownAddresses: Send + Sync + 'static {
     fn renew(&self, _address: &str) -> BoxFuture<()> {
         Box::pin(ready(()))
     }
+
+    /// Looks `address` up without keeping it up to date, and without logging a failure.
+    #[doc(hidden)]
+    fn look_up_once(&self, address: &str) -> BoxFuture<Option<SocketAddr>> {
+        Box::pin(ready(self.resolve(address)))
+    }
 }
 
 /// Name of [`KnownAddresses`] in version 0.1.0.
@@ -155,6 +161,12 @@ impl KnownAddresses for NameCache {
             known.addresses.rotate_left(1);
             known.doubted.notify_one();
         }
+    }
+
+    fn look_up_once(&self, address: &str) -> BoxFuture<Option<SocketAddr>> {
+        let table = Arc::clone(&self.table);
+        let name = address.to_owned();
+        Box::pin(async move { table.look_up(&name).await.ok()?.first().copied() })
     }
 
     fn renew(&self, address: &str) -> BoxFuture<()> {

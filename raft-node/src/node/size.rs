@@ -31,10 +31,4 @@ impl<S: StateMachine> Node<S> {
     pub async fn change_here(&self, change: MemberChange, deadline: Instant) -> Result<u64, ChangeError> {
         self.enter(membership::change_here(&self.life, change, deadline)).await
     }
-
-    /// Lets an empty node be added by a leader that its configuration does not list.
-    #[doc(hidden)]
-    pub fn hear_unlisted(&self) {
-        self.life.hear_unlisted();
-    }
 }

@@ -57,7 +57,7 @@ impl<S: StateMachine> StorageProbe<S> {
     /// # Errors
     /// As [`crate::Boot::open`].
     pub async fn open(runtime: Runtime, disk: Disk, machine: Arc<S>) -> Result<Self, StartError> {
-        let storage = Storage::open(&runtime, &disk, machine, 1, HostConfig::default()).await?;
+        let storage = Storage::open(&runtime, &disk, machine, 1, HostConfig::default(), None).await?;
         Ok(Self { storage, runtime, machine: PhantomData })
     }
 

@@ -398,6 +398,15 @@ impl Work {
                 ChangeError::Unreachable { address: address.to_owned() }
             });
         };
+        // An outdated name may lead to the node of another member, which would then be stored under it.
+        if let Some(own) = other.address.as_deref().filter(|own| *own != address) {
+            let is_listed =
+                other.card.as_ref().is_some_and(|card| card.listed.iter().any(|it| it == address));
+            let is_seated = self.members_at(own).iter().any(|id| Some(*id) != old.map(|(id, _)| id));
+            if is_listed || is_seated && other.cluster.is_none() {
+                return Err(ChangeError::Unreachable { address: address.to_owned() });
+            }
+        }
         if let Some((id, old)) = old {
             let acknowledging = acknowledging(&self.running, self.life.config.timers.election_max);
             let moved = address != old.address;

@@ -12,6 +12,7 @@ use crate::config::CONFIGURED_ID_MAX;
 use crate::lifecycle::{Lifecycle, Running};
 use crate::network::method;
 use crate::outcome::{ChangeError, NodeRefusal, RosterError};
+use crate::plant;
 use crate::requests::membership::{self, Work, unless_deposed};
 use crate::requests::proposals::{Proposals, ROUTE_BACKOFF, Route, answer_by};
 use crate::requests::registration::{Draft, edit};
@@ -29,8 +30,8 @@ pub(crate) fn roster(life: &Lifecycle) -> Roster {
         }
         // The node knows its own profile before the log has it, and at any format level.
         let mut draft = Draft { members, membership };
-        if let Some((profile, own)) = life.profile.get().zip(draft.of_node(running.name.id)) {
-            own.publish(life.config.id, profile.clone().into());
+        if let Some((profile, own)) = own_profile(life, running).zip(draft.of_node(running.name.id)) {
+            own.publish(life.config.id, profile.into());
         }
         Draft { members, membership } = draft;
     }
@@ -202,6 +203,18 @@ async fn remove(work: &Work, id: u64, deadline: Instant) -> Result<u64, RosterEr
 
 fn member(life: &Lifecycle, id: u64) -> Result<RosterMember, ChangeError> {
     roster(life).get(id).cloned().ok_or(ChangeError::UnknownMember { id })
+}
+
+/// Returns the profile that this node publishes. A node that was not given its address keeps its stored peer URLs.
+pub(crate) fn own_profile(life: &Lifecycle, running: &Running) -> Option<Profile> {
+    let mut profile = life.profile.get()?.clone();
+    if life.settings.is_address_guessed && !plant::DEFAULT_PUBLISHED.is_planted() {
+        let (_, _, registry) = life.host.members();
+        if let Some(stored) = registry.of_node(running.name.id).and_then(|own| own.published.as_ref()) {
+            profile.peer_urls.clone_from(&stored.peer_urls);
+        }
+    }
+    Some(profile)
 }
 
 /// Returns whether the applied state has this node's profile.

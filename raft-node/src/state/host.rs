@@ -62,6 +62,7 @@ use crate::machine::{HistoryLimits, RowsRead, StateMachine, VersionsRead};
 use crate::measure::Histogram;
 use crate::snapshot::{SnapshotOffer, SnapshotReceiver, on_thread};
 use crate::state::cluster_size::ClusterSize;
+use crate::state::head::StateHead;
 use crate::state::registry::Registry;
 use crate::state::retention::Retention;
 pub use crate::state::retention::{HistoryBudget, HistoryUse};
@@ -425,6 +426,11 @@ impl<S: StateMachine> Host<S> {
     pub(crate) fn members(&self) -> (u64, StoredMembership, Registry) {
         let head = &self.core.replica().head;
         (head.last_applied.map_or(0, |id| id.index), head.membership.clone(), head.registry.clone())
+    }
+
+    /// Returns the applied state apart from its rows.
+    pub(crate) fn head(&self) -> StateHead {
+        self.core.replica().head.clone()
     }
 
     /// Returns the id of the member to which a node belongs.

@@ -51,9 +51,9 @@ pub(crate) struct Registration {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Published {
     #[serde(rename = "n")]
-    name: String,
+    pub(crate) name: String,
     #[serde(rename = "p")]
-    peer_urls: Vec<String>,
+    pub(crate) peer_urls: Vec<String>,
     #[serde(rename = "c")]
     client_urls: Vec<String>,
 }

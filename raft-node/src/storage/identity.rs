@@ -19,6 +19,7 @@ use rpc_core::rpc::codec;
 use rpc_core::runtime::Runtime;
 use serde::{Deserialize, Serialize};
 
+use super::ancestry::Ancestry;
 use crate::disk::{Disk, Files};
 use crate::types::Member;
 
@@ -35,6 +36,53 @@ pub(crate) struct Identity {
     pub(crate) cluster: Option<u128>,
     /// Members with which the cluster was founded; only on the node that founded it.
     pub(crate) founding: BTreeMap<u64, Member>,
+    /// Not known in clusters that earlier versions began. These versions ignore this field and the next one.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) ancestry: Option<Ancestry>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) transit: Option<Transit>,
+}
+
+/// Unfinished step in the life of a folder, which a restart must not forget.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) enum Transit {
+    /// The folder was restored, and has not served yet.
+    Restored(Restore),
+    /// The folder began empty, and its node is on its way back into a cluster.
+    Rejoining(Home),
+    /// The folder has given way to another history, and never serves again.
+    Departed(Departure),
+}
+
+/// Circumstances of a restore.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Restore {
+    /// Numbers and addresses of the members on which the operator may have restored the same state.
+    pub(crate) members: Vec<(u64, String)>,
+    /// Another cluster was found serving among the members, so their silence no longer means that it is gone.
+    pub(crate) is_contested: bool,
+}
+
+/// Cluster to which a node belongs, whatever its settings list.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Home {
+    /// Id of the cluster.
+    pub cluster: u128,
+    /// Addresses of its other members.
+    pub addresses: Vec<String>,
+    /// The cluster had no member at this node's address, so the node adds itself instead of replacing one.
+    pub is_newcomer: bool,
+}
+
+/// End of a folder's service.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Departure {
+    /// Cluster that goes on.
+    pub home: Home,
+    /// Cause, as a sentence.
+    pub cause: String,
+    /// The folder may have writes that `home` lacks, so only an operator may set it aside.
+    pub has_writes: bool,
 }
 
 impl Identity {
@@ -65,6 +113,8 @@ impl Identity {
             incarnation: runtime.random_u128(),
             cluster: None,
             founding: BTreeMap::new(),
+            ancestry: None,
+            transit: None,
         }
     }
 
@@ -183,6 +233,8 @@ mod tests {
             incarnation: 1 << 100,
             cluster: Some(7),
             founding: BTreeMap::from([(1, member.clone()), (2, member)]),
+            ancestry: Some(Ancestry::founded(Some("blue".to_owned()))),
+            transit: Some(Transit::Restored(Restore::default())),
         }
     }
 }

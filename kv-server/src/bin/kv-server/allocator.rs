@@ -2,7 +2,8 @@
 
 use std::env;
 use std::os::unix::process::CommandExt;
-use std::process::Command;
+
+use crate::runtime::this_command;
 
 /// sled allocates and frees a tree node with every insert. With this allocator, a put takes about an eighth
 /// less processor time than with that of glibc.
@@ -19,12 +20,10 @@ const DELAY: &str = "10";
 /// Without it, a node that receives large values needs over half as much memory again, and the system ends it
 /// if it has little. The process starts again for this, with the same id.
 pub(crate) fn return_memory_soon() {
-    let (Ok(program), None) = (env::current_exe(), env::var_os(VARIABLE)) else { return };
-    let mut words = env::args_os();
-    let mut command = Command::new(program);
-    if let Some(name) = words.next() {
-        command.arg0(name);
+    if env::var_os(VARIABLE).is_none()
+        && let Ok(mut command) = this_command()
+    {
+        // This only returns if it fails, and then the node runs as it is.
+        let _ = command.env(VARIABLE, DELAY).exec();
     }
-    // This only returns if it fails, and then the node runs as it is.
-    let _ = command.args(words).env(VARIABLE, DELAY).exec();
 }

@@ -5,9 +5,9 @@ use std::io;
 use std::path::{self, Path};
 
 use crate::config::{RunArgs, RunConfig};
-use crate::etcd_folder;
 use crate::exit::Exit;
 use crate::output::print;
+use crate::{data_folder, etcd_folder};
 
 /// Checks the configuration that `kv-server run` would have with these flags, and prints a summary.
 pub(crate) fn check(args: RunArgs) -> Result<(), Exit> {
@@ -42,7 +42,12 @@ fn check_data(data: &Path) -> Result<(), Exit> {
     if existing.is_some_and(|path| !path.is_dir()) {
         return Err(Exit::Folder { folder: data.to_owned(), error: io::ErrorKind::NotADirectory.into() });
     }
-    etcd_folder::refuse(data)
+    etcd_folder::refuse(data)?;
+    // The node's user may be the only one that can look inside.
+    if data.read_dir().is_ok() {
+        data_folder::check(data, false)?;
+    }
+    Ok(())
 }
 
 fn check_audit_file(file: &Path) -> Result<(), Exit> {

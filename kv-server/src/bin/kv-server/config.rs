@@ -367,7 +367,9 @@ pub(crate) fn backup_place(backup: BackupArgs, config: Option<String>) -> Result
 #[derive(Clone, Debug)]
 pub(crate) struct FounderConfig {
     pub(crate) founder: Founder,
-    /// Addresses of the other members.
+    /// Members on which the same state may be restored. With a pattern, those up to the founder.
+    pub(crate) members: Vec<(u64, String)>,
+    /// Addresses of the other members, unless they add themselves.
     pub(crate) others: Vec<String>,
     /// Lowest id of all members.
     pub(crate) first_id: u64,
@@ -387,15 +389,16 @@ impl FounderConfig {
         let flags = RunArgs { id, members, ..RunArgs::default() }.into_flags();
         let mut settings = Settings::collect(config, flags, environment)?;
         let id = settings.required("id", own_id)?;
-        let members = Members::of_founder(&mut settings, id)?;
-        let (own, others): (Vec<_>, Vec<_>) = members.into_iter().partition(|(member, _)| *member == id);
+        let (members, has_pattern) = Members::of_founder(&mut settings, id)?;
+        let (own, others): (Vec<_>, Vec<_>) = members.iter().cloned().partition(|(member, _)| *member == id);
         let Some((id, address)) = own.into_iter().next() else {
             return Err(settings.contradiction("members", &format!("must hold the founder's id {id}")));
         };
         Ok(Self {
             founder: Founder { id, address },
             first_id: others.iter().map(|(other, _)| *other).fold(id, u64::min),
-            others: others.into_iter().map(|(_, address)| address).collect(),
+            members,
+            others: others.into_iter().filter(|_| !has_pattern).map(|(_, address)| address).collect(),
             data: match data {
                 Some(data) => data,
                 None => settings.required("data", path)?,

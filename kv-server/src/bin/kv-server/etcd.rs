@@ -20,7 +20,6 @@ use kv_http::ETCD_VERSION;
 
 use self::given::{Request, Variables};
 use self::plan::Plan;
-use crate::etcd_member::EtcdMember;
 use crate::exit::Exit;
 use crate::{output, run};
 
@@ -51,7 +50,7 @@ pub(crate) fn etcd(args: EtcdArgs) -> Result<(), Exit> {
     if let Some(file) = &config.key_file {
         tracing::info!(file = %file.display(), "peer traffic is encrypted with this key, which all members need");
     }
-    let advice = launch.etcd.as_ref().map(EtcdMember::replacement).unwrap_or_default();
+    let advice = launch.etcd.as_ref().map(|member| member.replacement(None)).unwrap_or_default();
     run::serve(config, launch).map_err(|exit| {
         // The advice of `run` names a flag that etcd does not have.
         let damage = if let Exit::Damaged(reason) = &exit { Some(reason.clone()) } else { exit.damage() };

@@ -6,6 +6,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 use crate::exit::Exit;
+use crate::member_mark;
 
 /// Refuses a folder that has the data of etcd, and none of a node.
 pub(crate) fn refuse(folder: &Path) -> Result<(), Exit> {
@@ -19,8 +20,10 @@ pub(crate) fn refuse(folder: &Path) -> Result<(), Exit> {
 pub(crate) fn refuse_with(folder: &Path, advice: &str) -> Result<(), Exit> {
     let Some(database) = database_in(folder) else { return Ok(()) };
     if folder.join("sled").is_dir() {
-        // An earlier version has started here, and clients may have written since.
-        tracing::warn!(database = %database.display(), "the data folder also has data of etcd, which is not served");
+        // An earlier version may have started here, and clients may have written since.
+        if !has_arrived(folder) {
+            tracing::warn!(database = %database.display(), "the data folder also has data of etcd, which is not served");
+        }
         return Ok(());
     }
     Err(Exit::Folder { folder: folder.to_owned(), error: io::Error::other(advice) })
@@ -29,12 +32,26 @@ pub(crate) fn refuse_with(folder: &Path, advice: &str) -> Result<(), Exit> {
 /// Returns the path of etcd's database if `folder` is a data folder of etcd, the folder `member` in one, or the
 /// folder around one, as `/var/lib/etcd` is around `default`.
 fn database_in(folder: &Path) -> Option<PathBuf> {
-    let inside = fs::read_dir(folder).ok()?.flatten().map(|entry| entry.path().join("member"));
+    let is_in_use = |entry: &fs::DirEntry| !entry.file_name().to_string_lossy().starts_with("set-aside");
+    let inside =
+        fs::read_dir(folder).ok()?.flatten().filter(is_in_use).map(|entry| entry.path().join("member"));
     let mut members = [folder.join("member"), folder.to_owned()].into_iter().chain(inside);
+    Some(members.find(|member| has_data(member))?.join("snap/db"))
+}
+
+/// Returns whether a folder `member` has data of etcd.
+pub(crate) fn has_data(member: &Path) -> bool {
     // The write-ahead log may be elsewhere, and is all that is left if the database was removed.
-    let member =
-        members.find(|member| member.join("snap/db").is_file() || has_log(member) || is_closed(member))?;
-    Some(member.join("snap/db"))
+    member.join("snap/db").is_file() || has_log(member) || is_closed(member)
+}
+
+/// Returns whether data of etcd was put into a node's folder after the node had begun there.
+pub(crate) fn has_arrived(folder: &Path) -> bool {
+    let member = folder.join("member");
+    // Without a record of `member/`, only the times of the files tell.
+    let modified = |path: &Path| path.metadata().and_then(|file| file.modified()).ok();
+    let is_newer = || modified(&member) > modified(&folder.join("files/identity"));
+    has_data(&member) && (member_mark::is_recorded(folder) || is_newer())
 }
 
 fn has_log(member: &Path) -> bool {

@@ -7,18 +7,12 @@ use raft_node::outcome::Consistency;
 use raft_node::status::{Phase, Status};
 use rpc_core::runtime::Runtime;
 
-use crate::exit::Exit;
-use crate::{notify, output};
+use crate::notify;
 
 /// Time limit of one attempt to find the node ready.
 const ATTEMPT_TIME_MAX: Duration = Duration::from_secs(2);
 /// Pause after an attempt that has failed.
 const PAUSE: Duration = Duration::from_millis(20);
-/// Time for which the cluster must refuse an empty node before it gives up. A member that has not yet heard of a
-/// removal refuses it for a moment.
-const REFUSAL_TIME: Duration = Duration::from_secs(3);
-/// Time after which a node that waits to be added says what may be wrong.
-const JOINING_TIME: Duration = Duration::from_secs(10);
 
 /// Node that runs as `etcd`.
 #[derive(Clone)]
@@ -28,7 +22,7 @@ pub(crate) struct EtcdMember {
 }
 
 impl EtcdMember {
-    /// Reports to the log and to systemd when the node serves, and to standard error if nobody takes it in.
+    /// Reports to the log and to systemd when the node serves.
     pub(crate) fn report(&self, runtime: &Runtime, server: &Server) {
         let (clock, node) = (runtime.clone(), server.clone());
         runtime.spawn("ready", async move {
@@ -38,40 +32,15 @@ impl EtcdMember {
             tracing::info!("ready to serve client requests");
             notify::ready();
         });
-        let clock = runtime.clone();
-        let node = server.clone();
-        let adding = self.adding.clone();
-        runtime.spawn("joining", async move {
-            clock.sleep(JOINING_TIME).await;
-            if node.node().status().phase == Phase::Joining {
-                output::tell(&format!(
-                    "no member has taken this node in yet. Check that its peer port is open for UDP, that it has \
-                     the cluster's key, and that it was added with: {adding}"
-                ));
-            }
-        });
     }
 
-    /// Completes if the folder is empty and the cluster knows this member. The process then ends as etcd does, so
-    /// that its supervisor shows a failure.
-    pub(crate) async fn lost(&self, runtime: &Runtime, server: &Server) -> Exit {
-        loop {
-            server.refused().await;
-            runtime.sleep(REFUSAL_TIME).await;
-            if matches!(server.node().status().phase, Phase::Replaced { .. }) {
-                return Exit::Fatal(format!(
-                    "this node's data is lost: its folder is empty, and the cluster knows it. {}",
-                    self.replacement()
-                ));
-            }
-        }
-    }
-
-    /// Returns how to replace this member.
-    pub(crate) fn replacement(&self) -> String {
+    /// Returns how to replace this member, whose id may be known.
+    pub(crate) fn replacement(&self, id: Option<u64>) -> String {
+        // etcd's API has no id 0, and shows another one for that member.
+        let id = id.filter(|id| *id > 0).map_or_else(|| "ID".to_owned(), |id| format!("{id:x}"));
         format!(
-            "To replace it, type these commands, and start it with an empty folder and \
-             --initial-cluster-state existing:\n  etcdctl member remove ID\n  {}",
+            "To replace it, type these commands at another member, and start it with an empty folder and \
+             --initial-cluster-state existing:\n  etcdctl member remove {id}\n  {}",
             self.adding
         )
     }

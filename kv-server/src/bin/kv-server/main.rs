@@ -7,6 +7,7 @@
 
 #![deny(clippy::print_stderr, clippy::print_stdout)] // They panic if the stream is closed; use `output`.
 
+mod advice;
 mod allocator;
 mod aside;
 mod audit_file;
@@ -14,6 +15,7 @@ mod backups;
 mod check;
 mod cluster_keys;
 mod config;
+mod data_folder;
 mod dev;
 #[cfg(feature = "http")]
 mod etcd;
@@ -24,13 +26,11 @@ mod exit;
 mod http;
 mod init;
 mod keygen;
-mod larger_cluster;
 mod manual;
+mod member_mark;
 mod notify;
 mod offline;
 mod output;
-mod rebuild;
-mod removal;
 mod run;
 mod runtime;
 mod signals;
@@ -81,6 +81,8 @@ enum Verb {
     Restore(offline::RestoreArgs),
     /// Create a data folder from the data of one member, after the loss of a quorum
     Recover(offline::RecoverArgs),
+    /// Move the data of a stopped node into a subfolder, so that the node starts empty
+    SetAside(data_folder::SetAsideArgs),
     /// Create or change the key that a cluster and its clients share
     Keygen(keygen::KeygenArgs),
     /// Print completions for a shell
@@ -124,6 +126,7 @@ fn main() -> ExitCode {
         Verb::Verify(args) => offline::verify(args),
         Verb::Restore(args) => offline::restore(args),
         Verb::Recover(args) => offline::recover(args),
+        Verb::SetAside(args) => data_folder::set_aside(&args),
         Verb::Keygen(args) => keygen::keygen(args),
         Verb::Completions(args) => manual::completions(&args, Cli::command()),
         Verb::Man(args) => manual::man(&args, Cli::command()),

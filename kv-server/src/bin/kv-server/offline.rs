@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use clap::Args;
 use kv_server::offline;
 use raft_node::disk::real::{self, NewFolder};
-use raft_node::offline::{Inspection, SnapshotStream, SnapshotSummary, verify_stream};
+use raft_node::offline::{Inspection, SnapshotStream, SnapshotSummary, describe_restore, verify_stream};
 use rpc_core::runtime::Runtime;
 
 use self::from_backups::ChainArgs;
@@ -16,9 +16,9 @@ use self::report::{Format, NewCluster};
 use self::source::{Source, failed};
 use crate::config::backup::BackupArgs;
 use crate::config::{FounderArgs, FounderConfig};
-use crate::etcd_folder;
 use crate::exit::Exit;
 use crate::runtime::run;
+use crate::{data_folder, etcd_folder};
 
 mod backup_list;
 mod findings;
@@ -167,7 +167,7 @@ pub(crate) fn restore(args: RestoreArgs) -> Result<(), Exit> {
             "there is no file `latest`; for the newest backup, use --until latest".to_owned(),
         ));
     }
-    let FounderConfig { founder, others, data, key_file, .. } = FounderConfig::load(new)?;
+    let FounderConfig { founder, members, others, data, key_file, .. } = FounderConfig::load(new)?;
     let source = Source::open(&file, &data)?;
     let name = source.name.clone();
     let is_etcd = source.is_etcd;
@@ -186,11 +186,18 @@ pub(crate) fn restore(args: RestoreArgs) -> Result<(), Exit> {
             None
         };
         let made = NewFolder::make(&data).map_err(Exit::Disk)?;
+        let imported = from_etcd.as_ref().map(Snapshot::source);
         let restored = match from_etcd {
             Some(snapshot) => snapshot.import(&runtime, made.disk(), &founder).await,
             None => offline::restore_stream(&runtime, stream(&name, file), made.disk(), &founder).await,
         };
-        let founded = restored.map_err(|error| Exit::Start { folder: data.clone(), error })?;
+        let failed = |error| Exit::Start { folder: data.clone(), error };
+        let founded = restored.map_err(failed)?;
+        describe_restore(made.disk(), members, |source| *source = imported.unwrap_or(*source))
+            .await
+            .map_err(failed)?;
+        // A script that moves only `member/` into place must cause a refusal, and not an empty node.
+        data_folder::mark(&runtime, &data);
         made.finish().map_err(Exit::Disk)?;
         Ok(founded)
     })?;

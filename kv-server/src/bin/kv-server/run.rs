@@ -1,40 +1,35 @@
 //! `kv-server run`: one node on a real machine, from its configuration to its exit code.
 
 use std::io::Read;
+use std::net::SocketAddr;
+use std::os::unix::process::CommandExt;
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-use kv_client::shell;
+use kv_server::life::{End, Life};
 use kv_server::memory::MEMORY_FULL;
-use kv_server::server::{Refused, Server};
+use kv_server::server::Server;
 use raft_node::disk::real::OpenError;
 use raft_node::disk::{self, Disk};
-use raft_node::resolver::NameCache;
-use raft_node::status::Phase;
+use raft_node::life::LifeSettings;
 use rpc_core::driver::system;
 use rpc_core::driver::udp::UdpSocket;
 use rpc_core::driver::usage::Usage;
 use rpc_core::runtime::Runtime;
 use tokio::sync::oneshot;
 
+use crate::advice::Console;
 use crate::allocator::return_memory_soon;
 use crate::audit_file::AuditFile;
-use crate::backups;
 use crate::config::{RunArgs, RunConfig};
-use crate::etcd_folder;
 use crate::etcd_member::EtcdMember;
 use crate::exit::Exit;
 use crate::http::HttpPort;
-use crate::larger_cluster;
-use crate::notify;
-use crate::output;
-use crate::rebuild::Rebuilder;
-use crate::removal::explain_removal;
-use crate::runtime;
 use crate::signals::Signals;
 use crate::sources::Machine;
 use crate::temporary::Temporary;
+use crate::{aside, backups, data_folder, notify, output, runtime};
 
 /// Time limit of a graceful stop, in which the node transfers leadership and answers open requests. Container
 /// systems allow ten seconds.
@@ -71,7 +66,7 @@ pub(crate) fn prepare(config: &RunConfig) {
 
 /// Runs a node, after [`prepare`], until a signal stops it.
 pub(crate) fn serve(mut config: RunConfig, launch: Launch) -> Result<(), Exit> {
-    etcd_folder::refuse(&config.data)?;
+    data_folder::prepare(&config.data, config.rebuild)?;
     let open = |http| {
         HttpPort::open(
             http,
@@ -99,78 +94,24 @@ async fn run_node(
 ) -> Result<(), Exit> {
     let mut signals = Signals::new().map_err(|error| Exit::Fatal(format!("no signal handlers: {error}")))?;
     let orphaned = orphaned(&runtime, config.supervised);
+    let console = Arc::new(Console {
+        address: config.server.node.address().to_owned(),
+        data: config.data.clone(),
+        key_file: config.key_file.clone(),
+        etcd: launch.etcd.clone(),
+    });
+    let life = life_of(&runtime, &config, &console);
+    let id = config.server.node.id;
     let RunConfig {
-        server: mut config,
-        mut profile,
-        memory,
-        history,
-        backup,
-        size,
-        format_level_max,
-        listen,
-        data,
-        key_file,
-        keys,
-        members_only,
-        rebuild,
-        replace_lost,
-        audit_file,
-        ..
+        mut profile, memory, history, backup, listen, data, keys, members_only, audit_file, ..
     } = config;
     if let Some(keys) = keys {
         keys.follow(&runtime).map_err(|error| Exit::Fatal(format!("no signal handlers: {error}")))?;
     }
     let audit_file = audit_file.map(AuditFile::open).transpose()?;
-    // Read every row: the damage may be in one that a start does not need.
-    config.node.host.verify = rebuild;
-    if let Some(size) = &size {
-        larger_cluster::join_if_found(&runtime, size, &mut config).await?;
-    }
-    let id = config.node.id;
-    let (own, others): (Vec<_>, Vec<_>) =
-        config.node.members.iter().cloned().partition(|(member, _)| *member == id);
-    let others: Vec<String> = others.into_iter().map(|(_, address)| address).collect();
-    let own = own.into_iter().next().map_or_else(|| listen.to_string(), |(_, address)| address);
-    let client = shell::command_line("kv-client", &others.join(","), key_file.as_deref());
-    let adding = match &launch.etcd {
-        Some(member) => member.adding.clone(),
-        None => format!("{client} member add {}", shell::quote(&own)),
-    };
-    let rebuilder = if rebuild || replace_lost && !others.is_empty() {
-        let security = config.security.clone();
-        Some(Rebuilder::new(&runtime, security, (id, own), &others, client.clone(), rebuild)?)
-    } else {
-        None
-    };
     drop(launch.reserved);
-    let names = Arc::new(NameCache::new(runtime.clone(), listen));
-    let server = loop {
-        // Bind the socket first: if the port is in use, no folder must be left behind. Nothing is sent before
-        // the identity is durable.
-        let socket = UdpSocket::bind(listen).map_err(|error| Exit::Listen { address: listen, error })?;
-        let disk = tokio::select! {
-            biased;
-            disk = open_disk(&runtime, &data) => disk,
-            signal = signals.next() => {
-                tracing::info!(%signal, "stopped while waiting for space");
-                return Ok(());
-            }
-        };
-        let names = Arc::clone(&names);
-        let started = match disk {
-            Ok(disk) => {
-                Server::start_holding(runtime.clone(), disk, socket, config.clone(), names, format_level_max)
-                    .await
-                    .map_err(|error| Exit::Start { folder: data.clone(), error })
-            }
-            Err(exit) => Err(exit),
-        };
-        let damage = started.as_ref().err().and_then(Exit::damage);
-        match (damage, rebuilder.as_ref().filter(|_| rebuild)) {
-            (Some(damage), Some(rebuilder)) => rebuilder.set_aside(&data, &damage).await?,
-            _ => break started?,
-        }
-    };
+    let Some(server) = start(&life, listen, &data, &mut signals).await? else { return Ok(()) };
+
     if members_only {
         server.serve_members_only();
     }
@@ -197,46 +138,16 @@ async fn run_node(
     server.node().publish(profile);
     tracing::info!(node_id = id, %listen, data = %data.display(), "listening");
     if let Some(member) = &launch.etcd {
+        data_folder::mark(&runtime, &data);
         member.report(&runtime, &server);
     } else {
         // The node does not wait for a quorum, so that members can be started one after the other.
         notify::ready();
     }
-    explain_removal(
-        &runtime,
-        server.clone(),
-        config.security.clone(),
-        size.is_none().then(|| adding.clone()),
-    );
-    let must_be_replaced_by_hand = size.is_none() && rebuilder.is_none();
-    let lost = async {
-        match launch.etcd.as_ref().filter(|_| must_be_replaced_by_hand) {
-            Some(member) => member.lost(&runtime, &server).await,
-            None => std::future::pending().await,
-        }
-    };
-    if let Some(size) = size {
-        server.keep_size(size, others, names);
-    } else {
-        if launch.etcd.is_none() || rebuilder.is_some() {
-            explain_refusal(&runtime, server.clone(), client, rebuilder);
-        }
-        explain_joining(&runtime, server.clone(), adding);
-    }
 
     tokio::select! {
         biased;
-        reason = server.fatal() => {
-            let exit = if server.is_foreign() {
-                Exit::Foreign
-            } else if server.is_damaged() {
-                Exit::Damaged
-            } else {
-                Exit::Fatal
-            };
-            return Err(exit(reason));
-        }
-        exit = lost => return Err(exit),
+        end = life.attend(&server) => return Err(exit_of(end, &console)),
         signal = signals.next() => tracing::info!(node_id = id, %signal, "stopping"),
         () = orphaned => tracing::info!(node_id = id, "stopping: the process that started this node has ended"),
     }
@@ -257,8 +168,103 @@ async fn run_node(
     if let Some(file) = audit_file {
         file.flush(&runtime).await;
     }
+    if launch.etcd.is_some() {
+        data_folder::mark(&runtime, &data);
+    }
     tracing::info!(node_id = id, "stopped");
     Ok(())
+}
+
+fn life_of(runtime: &Runtime, config: &RunConfig, console: &Arc<Console>) -> Life {
+    Life {
+        runtime: runtime.clone(),
+        surroundings: console.clone(),
+        server: config.server.clone(),
+        settings: LifeSettings {
+            // etcd's default means the same as no token.
+            token: config.cluster_token.clone().filter(|token| token != "etcd-cluster"),
+            is_address_guessed: config.is_address_guessed,
+            name: config.profile.name.clone(),
+            awaits_restore: data_folder::awaits_restore(&config.data),
+            home: data_folder::home(&config.data),
+            ..LifeSettings::default()
+        },
+        size: config.size.clone(),
+        level_max: config.format_level_max,
+        replace_lost: config.replace_lost,
+        rebuild: config.rebuild,
+        ends_if_lost: console.etcd.is_some() && config.size.is_none(),
+    }
+}
+
+/// Opens the socket and the folder, and starts the node. Returns `None` if a signal comes first.
+async fn start(
+    life: &Life,
+    listen: SocketAddr,
+    data: &Path,
+    signals: &mut Signals,
+) -> Result<Option<Server>, Exit> {
+    loop {
+        // Bind the socket first: if the port is in use, no folder must be left behind. Nothing is sent before
+        // the identity is durable.
+        let socket = UdpSocket::bind(listen).map_err(|error| Exit::Listen { address: listen, error })?;
+        let disk = tokio::select! {
+            biased;
+            disk = open_disk(&life.runtime, data) => disk,
+            signal = signals.next() => {
+                tracing::info!(%signal, "stopped while waiting for space");
+                return Ok(None);
+            }
+        };
+        let failed = |error| Exit::Start { folder: data.to_owned(), error };
+        let started = match disk {
+            Ok(disk) => life.start(disk, Box::new(socket)).await.map_err(failed),
+            Err(exit) => Err(exit),
+        };
+        match started.as_ref().err().and_then(Exit::damage) {
+            Some(damage) if life.rebuild => set_damaged_aside(life, data, &damage).await?,
+            _ => return started.map(Some),
+        }
+    }
+}
+
+/// Moves damaged data aside if the other members are a quorum without this node; fails otherwise.
+async fn set_damaged_aside(life: &Life, folder: &Path, damage: &str) -> Result<(), Exit> {
+    output::tell(damage);
+    if let Err(refusal) = life.check_quorum_of_others().await {
+        return Err(Exit::Fatal(format!(
+            "not rebuilt: the other members do not serve without this node ({refusal}). Its data may be needed, and is \
+             left as it is in {} (see kv-server recover)",
+            folder.display()
+        )));
+    }
+    let aside =
+        aside::set_aside(folder).map_err(|error| Exit::Folder { folder: folder.to_owned(), error })?;
+    output::tell(&format!(
+        "the damaged data is now in {}; delete it when you do not need it",
+        aside.display()
+    ));
+    Ok(())
+}
+
+fn exit_of(end: End, console: &Console) -> Exit {
+    match end {
+        End::Restart => restart(),
+        End::Refused(notice) => Exit::Foreign(console.text(&notice)),
+        End::Lost(notice) => Exit::Fatal(console.text(&notice)),
+        End::Damaged(reason) => Exit::Damaged(reason),
+        End::Failed(reason) => Exit::Fatal(reason),
+    }
+}
+
+/// Starts this process again, with the same id. That ends every connection and every thread that has seen the old data.
+/// Returns only if it fails.
+fn restart() -> Exit {
+    drop(output::Finish);
+    let error = runtime::this_command().map_or_else(|error| error, |mut command| command.exec());
+    Exit::Fatal(format!(
+        "start this node again, so that it rejoins its cluster; it cannot do so itself: {error}"
+    ))
 }
 
 /// Opens the data folder. Waits while there is too little space to open it safely.
@@ -293,40 +299,3 @@ async fn orphaned(runtime: &Runtime, supervised: bool) {
     });
     let _ = closed.await;
 }
-
-/// Prints to standard error, regardless of the log filter, that the cluster refuses this node, and the
-/// command that replaces the old member. With a `rebuilder`, replaces the old member instead.
-fn explain_refusal(runtime: &Runtime, server: Server, client: String, rebuilder: Option<Rebuilder>) {
-    runtime.spawn("refusal", async move {
-        if let Some(rebuilder) = rebuilder {
-            return rebuilder.rebuild(&server).await;
-        }
-        let Refused { id } = server.refused().await;
-        output::tell(&format!(
-            "this node's data is lost: its folder is empty, and the cluster knows node {id}. It takes no part \
-             until it is replaced. Leave it running and type this, or start it with --replace-lost:\n  \
-             {client} member replace {id}"
-        ));
-    });
-}
-
-/// Prints `command`, which adds this node to its cluster, if the node is empty and waits for that.
-fn explain_joining(runtime: &Runtime, server: Server, command: String) {
-    let clock = runtime.clone();
-    runtime.spawn("joining", async move {
-        let mut before = None;
-        loop {
-            clock.sleep(JOINING_CHECK).await;
-            match server.node().status().phase {
-                // The members of a new cluster are in this phase, too, but only for a moment.
-                Phase::Joining if before == Some(Phase::Joining) => break,
-                phase @ (Phase::Forming { .. } | Phase::Joining) => before = Some(phase),
-                _ => return,
-            }
-        }
-        output::tell(&format!("this node is empty and waits to be added. Type this:\n  {command}"));
-    });
-}
-
-/// Time between two checks whether an empty node waits to be added.
-const JOINING_CHECK: Duration = Duration::from_secs(1);

@@ -2,6 +2,8 @@
 //! for another command.
 
 use std::io;
+use std::os::unix::process::CommandExt;
+use std::process::Command;
 
 use futures_util::future::LocalBoxFuture;
 use rpc_core::driver::system;
@@ -34,4 +36,15 @@ pub(crate) fn run<T>(work: impl AsyncFnOnce(Runtime) -> Result<T, Exit>) -> Resu
     // Boxed, so that tokio's scheduler is not compiled again for each command.
     let work: LocalBoxFuture<'_, _> = Box::pin(work(runtime.clone()));
     tokio.block_on(runtime.enter(work))
+}
+
+/// Returns the command that has started this process.
+pub(crate) fn this_command() -> io::Result<Command> {
+    let mut words = std::env::args_os();
+    let mut command = Command::new(std::env::current_exe()?);
+    if let Some(name) = words.next() {
+        command.arg0(name);
+    }
+    command.args(words);
+    Ok(command)
 }

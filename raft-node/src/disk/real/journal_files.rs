@@ -31,7 +31,7 @@ const WINDOW_SIZE: u64 = 256 * 1024;
 const GAP_SIZE_MAX: u64 = 32 * 1024;
 /// Maximum size in bytes at which a file is full. Positions have 32 bits.
 const FILE_SIZE_MAX: u64 = 1 << 30;
-const PREFIX: &str = "JOURNAL.";
+pub(super) const PREFIX: &str = "JOURNAL.";
 
 /// Position in the journal.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

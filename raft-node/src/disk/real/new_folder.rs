@@ -4,11 +4,13 @@
 //! After a crash, the folder is therefore empty, complete, or marked as unfinished. An unfinished folder is
 //! never used as a node's data, and the next attempt starts again in it.
 
+use std::ffi::OsStr;
 use std::fs::{self, File};
 use std::io;
 use std::path::{Path, PathBuf};
 
 use super::super::Disk;
+use super::aside::{self, AWAITS_RESTORE};
 use super::error::OpenError;
 use super::folder::{missing_folders, parent, sync_new};
 use super::lock::{self, Lock};
@@ -84,9 +86,14 @@ pub(super) fn is_unfinished(folder: &Path) -> bool {
     folder.join(FILE).exists()
 }
 
+/// Returns whether a name in a folder is no part of a node's data, and is left as it is.
+fn is_bystander(name: &OsStr) -> bool {
+    name == LOST_AND_FOUND || name == lock::FILE || name == AWAITS_RESTORE || aside::number_of(name).is_some()
+}
+
 fn is_empty(folder: &Path) -> io::Result<bool> {
     for entry in fs::read_dir(folder)? {
-        if entry?.file_name() != LOST_AND_FOUND {
+        if !is_bystander(&entry?.file_name()) {
             return Ok(false);
         }
     }
@@ -99,7 +106,7 @@ fn clear(folder: &Path) -> io::Result<()> {
     for entry in fs::read_dir(folder)? {
         let entry = entry?;
         let name = entry.file_name();
-        if name == FILE || name == lock::FILE || name == LOST_AND_FOUND {
+        if name == FILE || is_bystander(&name) {
             continue;
         }
         if entry.file_type()?.is_dir() {

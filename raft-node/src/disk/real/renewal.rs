@@ -18,7 +18,7 @@ use super::folder::{space, sync_new};
 use super::lock::Lock;
 
 /// Folder of the new database until it replaces the old one, and of the old one afterwards.
-const FOLDER: &str = "sled.renewed";
+pub(super) const FOLDER: &str = "sled.renewed";
 /// Number of bytes copied between two syncs of the new database.
 const COPIED_SIZE: usize = 16 * 1024 * 1024;
 

@@ -42,12 +42,14 @@ impl Members {
         Ok(Self { listed: size.members(), size: Some(size) })
     }
 
-    /// Loads the members of a cluster that the node `id` founds alone. With a pattern, that needs no size.
-    pub(super) fn of_founder(settings: &mut Settings, id: u64) -> Result<Vec<(u64, String)>, ConfigError> {
+    /// Loads the members for a restore on the node `id`, and whether they come from a pattern. That needs no size.
+    pub(super) fn of_founder(
+        settings: &mut Settings,
+        id: u64,
+    ) -> Result<(Vec<(u64, String)>, bool), ConfigError> {
         match settings.required("members", pattern)? {
-            // The other nodes add themselves.
-            Some(pattern) => Ok(vec![(id, pattern.address(id))]),
-            None => settings.required("members", values::members),
+            Some(pattern) => Ok((pattern.members(id + 1), true)),
+            None => Ok((settings.required("members", values::members)?, false)),
         }
     }
 }

@@ -29,7 +29,7 @@ pub(super) struct Peers {
     pub(super) id: u64,
     /// `HOST:PORT` of each member by its number, including this one.
     pub(super) members: BTreeMap<u64, String>,
-    /// Peer URLs of this node. Empty if it has data and no flag names them: the stored ones then stay.
+    /// Peer URLs of this node. Empty if no flag names them and they would be a guess: the stored ones then stay.
     pub(super) advertised: Vec<Url>,
     pub(super) listen: SocketAddr,
     /// Socket that holds the port, if the system has chosen it.
@@ -64,7 +64,7 @@ impl Peers {
             return Err(given.error("initial-advertise-peer-urls", &problem));
         }
         let is_advertised = advertised.is_some();
-        let is_guessed = stored.is_some() && !is_advertised && own_entry.is_none();
+        let is_unnamed = !is_advertised && own_entry.is_none();
         let advertised = advertised.or_else(|| own_entry.clone()).filter(|urls| urls[0].port != 0);
 
         let listeners = given.parsed("listen-peer-urls", Url::parse_listeners)?.unwrap_or_default();
@@ -103,6 +103,8 @@ impl Peers {
         let mut members: BTreeMap<_, _> = (1..).filter(|number| *number != id).zip(others).collect();
         members.insert(id, own_address);
 
+        // A new node that listens on one address has no other one.
+        let is_guessed = is_unnamed && (stored.is_some() || listener.ip.is_unspecified());
         let advertised = if is_guessed { Vec::new() } else { advertised };
         Ok(Self { id, members, advertised, listen: listener.address(), reserved, is_joining })
     }

@@ -17,11 +17,11 @@ use super::{clients, key};
 use crate::config::settings::{ConfigError, Label, Setting};
 use crate::config::typed::NodeSettings;
 use crate::config::{RunArgs, RunConfig, log, values};
-use crate::etcd_folder;
 use crate::etcd_member::EtcdMember;
 use crate::exit::Exit;
 use crate::output::{self, Stream};
 use crate::run::Launch;
+use crate::{data_folder, etcd_folder};
 
 const MINUTE: Duration = Duration::from_secs(60);
 const HOUR: Duration = Duration::from_secs(3_600);
@@ -43,7 +43,8 @@ impl Plan {
         let data = given.text("data-dir").map_or_else(|| format!("{name}.etcd"), str::to_owned);
         let folder = Path::new(&data);
         etcd_folder::refuse_with(folder, IMPORT)?;
-        let stored = stored_id(folder);
+        let starts_empty = data_folder::check(folder, false)?.is_some();
+        let stored = stored_id(folder).filter(|_| !starts_empty);
         let peers = Peers::new(given, name, stored)?;
 
         let mut idle = Vec::new();

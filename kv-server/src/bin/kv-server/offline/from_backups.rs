@@ -4,6 +4,8 @@
 //! addresses of the others. These only check the backup and their folders: they get the data from that member when they
 //! start, so all members have the same state even if their commands have chosen different moments.
 
+use std::fs::{self, File};
+use std::io;
 use std::path::Path;
 
 use kv_backup::{Archive, Catalogue, Proof, Reader, Series, Until, choose, prove};
@@ -11,8 +13,9 @@ use kv_client::api::Point;
 use kv_client::calendar::rfc3339;
 use kv_client::point;
 use kv_server::offline;
+use raft_node::disk::real::aside::AWAITS_RESTORE;
 use raft_node::disk::real::{NewFolder, OpenError};
-use raft_node::offline::Founded;
+use raft_node::offline::{Founded, describe_restore};
 use rpc_core::runtime::Runtime;
 use serde::Serialize;
 
@@ -80,7 +83,7 @@ pub(super) fn verify(args: ChainArgs, config: Option<String>, format: Format) ->
 /// Prepares the data folder of one member of a new cluster.
 pub(super) fn restore(args: ChainArgs, new: FounderArgs, format: Format) -> Result<(), Exit> {
     let place = backup_place(args.place.clone(), new.config())?;
-    let FounderConfig { founder, others, first_id, data, .. } = FounderConfig::load(new)?;
+    let FounderConfig { founder, members, others, first_id, data, .. } = FounderConfig::load(new)?;
     let is_first = founder.id == first_id;
     NewFolder::check(&data).map_err(Exit::Disk)?;
     let (verified, founded) = run(async |runtime| {
@@ -88,14 +91,20 @@ pub(super) fn restore(args: ChainArgs, new: FounderArgs, format: Format) -> Resu
         let verified = Verified::find(&runtime, place, &args).await?;
         if !is_first {
             let unusable = |error| Exit::Disk(OpenError::Unusable { folder: data.clone(), error });
-            std::fs::create_dir_all(&data).map_err(unusable)?;
+            await_restore(&data).map_err(unusable)?;
             return Ok((verified, None));
         }
         let reader =
             Reader::new(&verified.archive, &verified.proof.chain, verified.until).map_err(unreadable)?;
         let made = NewFolder::make(&data).map_err(Exit::Disk)?;
         let restored = offline::restore_backup(&runtime, reader, made.disk(), &founder, &others).await;
-        let founded = restored.map_err(|error| Exit::Start { folder: data.clone(), error })?;
+        let failed = |error| Exit::Start { folder: data.clone(), error };
+        let founded = restored.map_err(failed)?;
+        let described = describe_restore(made.disk(), members, |source| {
+            source.cluster = Some(verified.series.cluster);
+            source.revision = verified.proof.reached.revision;
+        });
+        described.await.map_err(failed)?;
         made.finish().map_err(Exit::Disk)?;
         Ok((verified, Some(founded)))
     })?;
@@ -108,6 +117,13 @@ pub(super) fn restore(args: ChainArgs, new: FounderArgs, format: Format) -> Resu
         }),
         Format::Simple => print(&restored_text(&verified, &data, founded, first_id)),
     }
+}
+
+/// Marks an empty folder, so that its node founds no empty cluster if the first member starts without its restore.
+fn await_restore(data: &Path) -> io::Result<()> {
+    fs::create_dir_all(data)?;
+    File::create(data.join(AWAITS_RESTORE))?.sync_all()?;
+    File::open(data)?.sync_all()
 }
 
 fn restored_text(verified: &Verified, data: &Path, founded: Option<Founded>, first_id: u64) -> String {

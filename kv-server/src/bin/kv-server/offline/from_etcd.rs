@@ -10,7 +10,9 @@ use kv_etcd_file::{KeyValue, Lease, Reader};
 use kv_server::offline::{self, EtcdUsers, Imported, revision_for_lease};
 use kv_server::server::StartError;
 use raft_node::disk::Disk;
+use raft_node::life::Source;
 use raft_node::offline::{Founded, Founder};
+use ring::digest::{Context, SHA256};
 use rpc_core::runtime::Runtime;
 use tokio::sync::oneshot;
 
@@ -25,6 +27,8 @@ pub(super) struct Snapshot {
     /// Revision of the state in the file.
     pub(super) revision: u64,
     pub(super) key_count: u64,
+    /// Hash of the keys, leases, users and roles. Files from different members differ in their other bytes.
+    digest: u128,
     /// Number of keys of each lease, by its id.
     pub(super) leases: BTreeSet<i64>,
     pub(super) users: EtcdUsers,
@@ -44,12 +48,15 @@ impl Snapshot {
         let mut losses = Findings::default();
         let users = EtcdUsers::read(&mut reader, &mut |what, name| losses.add(what, name))?;
 
+        let mut digest = Context::new(&SHA256);
+        digest.update(&users.fingerprint()?);
         let mut leases = BTreeSet::new();
         reader.leases(&mut |Lease { id, ttl }| {
             if ttl <= 0 || id == 0 {
                 let what = "a lease has an id or a time to live that this store cannot keep";
                 obstacles.add(what, format!("{id:x}").as_bytes());
             }
+            digest.update(&id.to_be_bytes());
             leases.insert(id);
             Ok(())
         })?;
@@ -57,6 +64,11 @@ impl Snapshot {
         let mut key_count = 0;
         let last_change = reader.keys(&mut |key| {
             key_count += 1;
+            for number in [key.key.len() as i64, key.value.len() as i64, key.mod_revision, key.lease] {
+                digest.update(&number.to_be_bytes());
+            }
+            digest.update(&key.key);
+            digest.update(&key.value);
             if key.key.is_empty() {
                 return Err(io::Error::new(io::ErrorKind::InvalidData, "a key is damaged: it has no name"));
             }
@@ -88,7 +100,14 @@ impl Snapshot {
         if !reader.has_auth_setting()? {
             notes.push(NO_AUTH_SETTING.to_owned());
         }
-        Ok(Self { reader, size, revision, key_count, leases, users, notes })
+        let digest =
+            digest.finish().as_ref().iter().take(16).fold(0, |sum, byte| sum << 8 | u128::from(*byte));
+        Ok(Self { reader, size, revision, key_count, digest, leases, users, notes })
+    }
+
+    /// Returns the name of this state. The imported rows cannot give it, because each import draws a secret for tokens.
+    pub(super) fn source(&self) -> Source {
+        Source { cluster: None, revision: self.revision, digest: self.digest }
     }
 
     /// Initializes `disk` for the first member of a new cluster with these keys, leases, users and roles.

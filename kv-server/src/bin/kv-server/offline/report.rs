@@ -3,7 +3,9 @@
 use std::path::{Path, PathBuf};
 
 use kv_client::shell;
-use raft_node::offline::{Founded, Founder, Inspection, SnapshotSummary};
+use raft_node::disk::real;
+use raft_node::life::Ancestry;
+use raft_node::offline::{self, Founded, Founder, Inspection, SnapshotSummary};
 use raft_node::status::LogPosition;
 use serde::Serialize;
 
@@ -255,7 +257,8 @@ pub(super) fn founded(data: &Path, new: &NewCluster, format: Format) -> Result<(
                 let key =
                     if key_file.is_none() { " (with --key-file if the cluster uses a key)" } else { "" };
                 text.push_str(&format!(
-                    "Start this node as usual, and the others with empty folders. Then add them{key}:\n"
+                    "Start all members as usual. Those that were restored from the same state become one cluster, with the \
+                     id of one of them.\nAdd those with empty folders{key}:\n"
                 ));
             }
             let client = shell::command_line("kv-client", &founder.address, key_file.as_deref());
@@ -265,6 +268,10 @@ pub(super) fn founded(data: &Path, new: &NewCluster, format: Format) -> Result<(
             print(&text)
         }
     }
+}
+
+fn ancestry(data: &Path) -> Option<Ancestry> {
+    offline::ancestry(&*real::files(&data.join("files")))
 }
 
 fn described(data: &Path, inspection: &Inspection) -> String {
@@ -297,6 +304,7 @@ fn described(data: &Path, inspection: &Inspection) -> String {
         })
         .collect();
     let or_none = |list: Vec<String>| if list.is_empty() { "none".to_owned() } else { list.join(", ") };
+    let origin = ancestry(data).map_or_else(|| "not known".to_owned(), |ancestry| ancestry.to_string());
     let made_as = if id == configured { String::new() } else { format!(", --id {configured}") };
     let vote = match (vote.term, vote.committed) {
         (0, _) => "none".to_owned(),
@@ -307,6 +315,7 @@ fn described(data: &Path, inspection: &Inspection) -> String {
         "{}: verified\n\
          node         {id}{made_as}, incarnation {}\n\
          cluster      {}\n\
+         origin       {origin}\n\
          vote         {vote}\n\
          log          last entry: {}; committed: {}; removed up to: {}\n\
          state        {}, revision {}, {}, {}\n\

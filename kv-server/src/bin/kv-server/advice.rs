@@ -1,0 +1,143 @@
+//! The surroundings of a node on a real machine. Its advice becomes commands that can be typed as they are printed.
+
+use std::io;
+use std::path::PathBuf;
+use std::sync::Arc;
+
+use kv_client::SystemNames;
+use kv_client::shell::{command_line, quote};
+use kv_server::life::{Advice, Notice, Surroundings};
+use raft_node::life::{Absent, Obstacle};
+use rpc_core::driver::DatagramSocket;
+use rpc_core::driver::names::Resolver;
+use rpc_core::driver::udp::UdpSocket;
+
+use crate::etcd_member::EtcdMember;
+use crate::output;
+
+/// Settings of a node that its commands contain.
+pub(crate) struct Console {
+    pub(crate) address: String,
+    pub(crate) data: PathBuf,
+    pub(crate) key_file: Option<PathBuf>,
+    /// Set if the operator has `etcdctl`.
+    pub(crate) etcd: Option<EtcdMember>,
+}
+
+impl Surroundings for Console {
+    fn socket(&self) -> io::Result<Box<dyn DatagramSocket>> {
+        Ok(Box::new(UdpSocket::any()?))
+    }
+
+    fn names(&self) -> Arc<dyn Resolver> {
+        Arc::new(SystemNames)
+    }
+
+    fn tell(&self, sentence: &str) {
+        output::tell(sentence);
+    }
+
+    fn advise(&self, notice: Option<&Notice>) {
+        if let Some(notice) = notice {
+            output::tell(&self.text(notice));
+        }
+    }
+}
+
+impl Console {
+    /// Returns the cause and the next command.
+    pub(crate) fn text(&self, Notice { cause, advice }: &Notice) -> String {
+        let next = match (advice, &self.etcd) {
+            (Advice::Add(_), Some(etcd)) => format!(
+                "Check that its peer port is open for UDP, that it has the cluster's key, and that it was added \
+                 with:\n  {}",
+                etcd.adding
+            ),
+            (Advice::TakeBack(_), Some(etcd)) => format!(
+                "Stop it. To take it back, type this, and start it with --initial-cluster-state existing:\n  {}\n  {}",
+                self.set_aside(),
+                etcd.adding
+            ),
+            (Advice::Replace { member, .. }, Some(etcd)) => etcd.replacement(*member),
+            _ => self.next_step(advice),
+        };
+        format!("{cause}. {next}")
+    }
+
+    fn next_step(&self, advice: &Advice) -> String {
+        let client =
+            |members: &[String]| command_line("kv-client", &members.join(","), self.key_file.as_deref());
+        let add = |members| format!("{} member add {}", client(members), quote(&self.address));
+        let set_aside = self.set_aside();
+        match advice {
+            Advice::StartFounders(absent) => format!(
+                "A new cluster waits for all its founders, because a missing one may have the data of an earlier \
+                 cluster. {}",
+                remedies(absent)
+            ),
+            Advice::StartRestorers(absent) => format!(
+                "Another member could be serving. {}. If one is gone for good, stop this node, type this, and restore \
+                 again without that member in --members:\n  {set_aside}",
+                remedies(absent)
+            ),
+            Advice::RegainQuorum(members) => format!(
+                "Start the other members ({}), with the same key and their UDP ports open. If most are lost for good, \
+                 make a new cluster from a surviving folder: see `kv-server recover DIR --dry-run`. If a new cluster \
+                 has taken over already, stop this node, type `{set_aside}`, and start it again",
+                members.join(", ")
+            ),
+            Advice::Add(members) => format!("Type this:\n  {}", add(members)),
+            Advice::TakeBack(members) => format!("Stop it, or take it back:\n  {}", add(members)),
+            Advice::Resize(members) => {
+                format!(
+                    "If it should be a member, order a size N above its number:\n  {} member resize N",
+                    client(members)
+                )
+            }
+            Advice::Replace { id, members, .. } => format!(
+                "It takes no part until it is replaced. Leave it running and type this, or start it with \
+                 --replace-lost:\n  {} member replace {id}",
+                client(members)
+            ),
+            Advice::SetAside => format!(
+                "To keep this data, stop the other members, and set theirs aside. To take theirs, type this while this \
+                 node is stopped, and start it again:\n  {set_aside}"
+            ),
+            Advice::Salvage => format!(
+                "It has stopped, and keeps the writes that only it has (OPERATIONS.md, \"Two histories\", shows how to \
+                 read them). To rejoin, type this, and start it again:\n  {set_aside}"
+            ),
+            Advice::Discard => format!(
+                "Two copies must not vote. To make this node another member, type this, give it a name or id of its \
+                 own, and add it:\n  {set_aside}"
+            ),
+        }
+    }
+
+    fn set_aside(&self) -> String {
+        // The command may be typed in another folder.
+        let data = std::path::absolute(&self.data).unwrap_or_else(|_| self.data.clone());
+        format!("kv-server set-aside {}", quote(&data.display().to_string()))
+    }
+}
+
+/// Returns a sentence for each kind of obstacle.
+fn remedies(absent: &[Absent]) -> String {
+    let remedy = |member: &Absent| match member.obstacle {
+        Obstacle::Silent => "Start every member, with the same key and its UDP port open",
+        Obstacle::Number(_) | Obstacle::List(_) => {
+            "Give all members the same list, and each its own id or name"
+        }
+        Obstacle::Token => "Give all members the same token, and empty folders (`kv-server set-aside DIR`)",
+        Obstacle::Data(_) => {
+            "Stop the members that have other data, type `kv-server set-aside DIR` there, and start them"
+        }
+        Obstacle::AwaitsRestore => {
+            "Stop the member with the lowest id, type `kv-server set-aside DIR` and the same `restore` there, and start it"
+        }
+    };
+    let mut remedies: Vec<&str> = absent.iter().map(remedy).collect();
+    remedies.sort_unstable();
+    remedies.dedup();
+    remedies.join(". ")
+}

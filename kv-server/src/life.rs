@@ -1,0 +1,145 @@
+//! One process of a node, from its folder to its end. The program and the simulation both run this.
+//!
+//! The decisions are made without I/O: [`folder::decide`] before the folder is opened, and that of [`raft_node::life`]
+//! from then on. This module supplies their settings, gets the node its place in the cluster (`rejoin`), and says what
+//! an operator has to do (`notice`).
+
+mod advice;
+pub mod folder;
+mod notice;
+mod rejoin;
+mod removal;
+mod setup;
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::future::join;
+use raft_node::disk::Disk;
+use raft_node::life::{Decision, LifeSettings};
+use raft_node::resolver::NameCache;
+use rpc_core::driver::DatagramSocket;
+use rpc_core::runtime::BoxFuture;
+
+pub use self::advice::{Advice, Notice};
+pub use self::setup::{Life, Surroundings};
+use crate::server::{Server, StartError};
+
+/// End of a process that no signal has asked for.
+#[derive(Clone, Debug)]
+pub enum End {
+    /// The node must start again, which sets its folder aside.
+    Restart,
+    /// The folder must not be served here.
+    Refused(Notice),
+    /// The node's data is lost, and [`Life::ends_if_lost`] is set.
+    Lost(Notice),
+    /// The data is damaged.
+    Damaged(String),
+    /// The disk or the socket has failed.
+    Failed(String),
+}
+
+impl Life {
+    /// Starts the node.
+    ///
+    /// # Errors
+    /// As [`Server::start`].
+    pub async fn start(&self, disk: Disk, socket: Box<dyn DatagramSocket>) -> Result<Server, StartError> {
+        let listen = socket.local_addr();
+        let settings = LifeSettings {
+            listen_time: if listen.ip().is_loopback() { Duration::ZERO } else { LISTEN_TIME },
+            further: self.size.iter().flat_map(|size| size.further()).collect(),
+            ..self.settings.clone()
+        };
+        let mut config = self.server.clone();
+        // Read every row: the damage may be in one that a start does not need.
+        config.node.host.verify |= self.rebuild;
+
+        let runtime = self.runtime.clone();
+        let names = Arc::new(NameCache::with_resolver(runtime.clone(), listen, self.surroundings.names()));
+        let server =
+            Server::start_on(runtime, disk, socket, config, names.clone(), self.level_max, settings).await?;
+        if let Some(size) = &self.size {
+            server.keep_size(size.clone(), self.others(), names);
+        }
+        Ok(server)
+    }
+
+    /// Checks that the other members are a quorum without this node, so that its damaged data is not needed.
+    ///
+    /// # Errors
+    /// Returns the reason why a linearizable read has failed.
+    pub async fn check_quorum_of_others(&self) -> Result<(), String> {
+        let contact = self.contact(&self.others())?;
+        contact.client.get("rebuild").await.map(drop).map_err(|refusal| refusal.to_string())
+    }
+
+    /// Accompanies the started node until its process must end. Never completes after a shutdown.
+    pub fn attend(&self, server: &Server) -> BoxFuture<End> {
+        let life = self.clone();
+        let server = server.clone();
+        Box::pin(async move {
+            tokio::select! {
+                biased;
+                reason = server.fatal() => life.end_of(&server, reason),
+                notice = life.keep_advising(&server) => End::Lost(notice),
+                ((), end) = join(rejoin::take_place(&life, &server), std::future::pending()) => end,
+            }
+        })
+    }
+
+    fn end_of(&self, server: &Server, reason: String) -> End {
+        let decision = server.node().decision();
+        if server.is_damaged() {
+            return End::Damaged(reason);
+        }
+        if !server.is_foreign() {
+            return End::Failed(reason);
+        }
+        notice::of(self, server, &decision).map_or(End::Restart, End::Refused)
+    }
+
+    /// Reports each cause that keeps the node from serving, once it has lasted. Returns one that ends the process.
+    async fn keep_advising(&self, server: &Server) -> Notice {
+        let mut current = None;
+        let mut since = self.runtime.now();
+        let mut is_told = false;
+        loop {
+            let decision = server.node().decision();
+            let notice = match decision {
+                Decision::Resume => removal::notice(self, server, current.as_ref()).await,
+                _ => notice::of(self, server, &decision),
+            };
+            if notice != current {
+                self.surroundings.advise(None);
+                current = notice;
+                since = self.runtime.now();
+                is_told = false;
+            }
+
+            if let Some(notice) = &current {
+                let lasted = self.runtime.now() - since;
+                if self.ends_if_lost && matches!(notice.advice, Advice::Replace { .. }) {
+                    if lasted >= LOST_TIME {
+                        return notice.clone();
+                    }
+                } else if !is_told && lasted >= notice.advice.patience() {
+                    self.surroundings.advise(Some(notice));
+                    is_told = true;
+                }
+            }
+            self.runtime.sleep(if server.node().has_data() { IDLE_INTERVAL } else { INTERVAL }).await;
+        }
+    }
+}
+
+/// Time for which a node that other machines can reach listens before it begins a cluster. A leader calls a silent
+/// member several times in it.
+const LISTEN_TIME: Duration = Duration::from_millis(800);
+/// Time for which the cluster must refuse an empty node before it gives up. A member that has not yet heard of a
+/// removal refuses it for a moment.
+const LOST_TIME: Duration = Duration::from_secs(3);
+/// Times between two looks at a node without data, and at one with data.
+const INTERVAL: Duration = Duration::from_millis(250);
+const IDLE_INTERVAL: Duration = Duration::from_secs(1);

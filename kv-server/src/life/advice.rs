@@ -1,0 +1,60 @@
+//! What a node asks of its operator. The program prints it as commands, and the simulation carries it out.
+
+use std::time::Duration;
+
+use raft_node::life::Absent;
+
+/// Reason why a node does not serve, and the way out.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Notice {
+    /// Cause, as a sentence.
+    pub cause: String,
+    /// Next step of the operator.
+    pub advice: Advice,
+}
+
+/// Next step of an operator.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Advice {
+    /// Start these founders, empty and with the same settings.
+    StartFounders(Vec<Absent>),
+    /// Start these members, empty or restored from the same state.
+    StartRestorers(Vec<Absent>),
+    /// Start the members at these addresses, or recover the cluster from one of their folders.
+    RegainQuorum(Vec<String>),
+    /// Add this node through the members at these addresses.
+    Add(Vec<String>),
+    /// Stop this removed node, or add it again through these members.
+    TakeBack(Vec<String>),
+    /// Stop this node, or order a size that includes it through these members.
+    Resize(Vec<String>),
+    /// Let this node replace a member.
+    Replace {
+        /// Id of the lost node.
+        id: u64,
+        /// Id of its member, if it is known.
+        member: Option<u64>,
+        /// Addresses of the other members.
+        members: Vec<String>,
+    },
+    /// Set the folder aside and start again, unless its data is the one to keep.
+    SetAside,
+    /// Save the writes that only this folder has, set it aside, and start again.
+    Salvage,
+    /// Leave this clone stopped, or make it a member of its own.
+    Discard,
+}
+
+impl Advice {
+    /// Returns how long the cause must last before it is reported. Shorter ones are a part of every start.
+    pub(super) fn patience(&self) -> Duration {
+        match self {
+            Self::StartFounders(_) | Self::Resize(_) => Duration::from_secs(5),
+            Self::StartRestorers(_) | Self::RegainQuorum(_) => Duration::from_secs(3),
+            Self::Add(_) => Duration::from_secs(2),
+            Self::TakeBack(_) | Self::Replace { .. } | Self::SetAside | Self::Salvage | Self::Discard => {
+                Duration::ZERO
+            }
+        }
+    }
+}

@@ -1,0 +1,44 @@
+//! The part of the decision that comes before a folder is opened. It has no I/O.
+//!
+//! etcd keeps all its data in `member/`, so scripts delete or replace that folder. A node keeps only a mark there, which
+//! shows what a script has done.
+
+use raft_node::life::Departure;
+
+/// State of `member/` in a data folder.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum MemberFolder {
+    /// It is as the node has left it, which may be absent.
+    Unchanged,
+    /// The node's mark is gone.
+    Deleted,
+    /// It has the mark of another data folder, or of an earlier time.
+    OtherMark,
+    /// It has data of etcd.
+    Etcd,
+}
+
+/// Step before a folder is opened.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Step {
+    /// Open it as it is.
+    Open,
+    /// Set its data aside for this cause, and start empty.
+    SetAside(String),
+    /// Refuse it: the operator expects data that the node does not have.
+    Refuse,
+}
+
+/// Decides what happens to a folder. With `rebuild`, the operator has given up its data.
+pub fn decide(member: MemberFolder, departure: Option<Departure>, rebuild: bool) -> Step {
+    match (member, departure) {
+        (MemberFolder::OtherMark | MemberFolder::Etcd, _) => Step::Refuse,
+        (MemberFolder::Deleted, _) => {
+            Step::SetAside("member/ was deleted, so this node starts empty".to_owned())
+        }
+        (MemberFolder::Unchanged, Some(departure)) if rebuild || !departure.has_writes => {
+            Step::SetAside(departure.cause)
+        }
+        (MemberFolder::Unchanged, _) => Step::Open,
+    }
+}

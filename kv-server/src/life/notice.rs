@@ -1,0 +1,60 @@
+//! The advice for each decision that an operator has to act on.
+
+use raft_node::life::{Decision, Join, Refusal, Wait};
+
+use super::advice::{Advice, Notice};
+use super::setup::Life;
+use crate::server::Server;
+
+/// Returns the notice for a decision; `None` if the node goes on by itself.
+pub(super) fn of(life: &Life, server: &Server, decision: &Decision) -> Option<Notice> {
+    let (cause, advice) = match decision {
+        Decision::Found(_) | Decision::Resume => return None,
+        Decision::Join(join) => return of_join(life, join),
+        Decision::Wait(wait) => (wait.to_string(), for_wait(life, server, wait)?),
+        Decision::Refuse(refusal @ Refusal::Clone(_)) => (refusal.to_string(), Advice::Discard),
+        Decision::Refuse(refusal) => (refusal.to_string(), Advice::SetAside),
+        Decision::Leave(departure) if departure.has_writes => (departure.cause.clone(), Advice::Salvage),
+        Decision::Leave(_) => return None,
+    };
+    Some(Notice { cause, advice })
+}
+
+fn for_wait(life: &Life, server: &Server, wait: &Wait) -> Option<Advice> {
+    Some(match wait {
+        Wait::Listening | Wait::Founder => return None,
+        Wait::Cluster if life.size.is_some() => Advice::RegainQuorum(life.others()),
+        Wait::Cluster => Advice::Add(life.others()),
+        Wait::Founders(absent) => Advice::StartFounders(absent.clone()),
+        Wait::Restorers(absent) => Advice::StartRestorers(absent.clone()),
+        Wait::OtherState(_) => Advice::SetAside,
+        Wait::Home(home) => Advice::RegainQuorum(home.addresses.clone()),
+        Wait::Disputed { address, .. } => {
+            let status = server.node().status();
+            let others = status.members.iter().filter(|it| it.id != status.id && it.address != *address);
+            Advice::RegainQuorum(others.map(|member| member.address.clone()).collect())
+        }
+    })
+}
+
+fn of_join(life: &Life, join: &Join) -> Option<Notice> {
+    let members = join.home.addresses.clone();
+    let cause = join.lost.map_or_else(|| Wait::Cluster.to_string(), lost);
+    if !join.serves {
+        let cause = format!("{cause}. Cluster {:032x} has no quorum", join.home.cluster);
+        return Some(Notice { cause, advice: Advice::RegainQuorum(members) });
+    }
+    let advice = match join.lost {
+        Some(_) if life.replaces_lost() || join.is_rejoin && life.size.is_none() => return None,
+        Some(id) => Advice::Replace { id, member: join.lost_member, members },
+        None if life.size.is_some() => Advice::Resize(members),
+        None if join.home.is_newcomer => return None,
+        None => Advice::Add(members),
+    };
+    Some(Notice { cause, advice })
+}
+
+/// Returns the sentence that an empty node has lost the data of the node `id`.
+pub(super) fn lost(id: u64) -> String {
+    format!("this node's data is lost: its folder is empty, and the cluster knows node {id}")
+}

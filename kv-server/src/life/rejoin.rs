@@ -1,0 +1,156 @@
+//! Gets an empty node its place without an operator: with `replace_lost` or `--rebuild`, and after a folder has given
+//! way to another history. A node with a size asks the leader instead (`size::applicant`).
+//!
+//! A vote or an acknowledged entry may be lost with the data, so the node never returns under its old id.
+
+use std::time::Duration;
+
+use kv_client::api::{MemberChange, RosterMember};
+use raft_node::life::Decision;
+use raft_node::status::Phase;
+use rpc_core::rpc::CallError;
+
+use super::notice;
+use super::setup::Life;
+use crate::server::Server;
+
+/// Asks the cluster for this node's place until it has one.
+pub(super) async fn take_place(life: &Life, server: &Server) {
+    if life.size.is_some() {
+        return;
+    }
+    let mut rejoiner = Rejoiner { life, server, members: life.others(), has_moved: false, told: Vec::new() };
+    let mut failures = 0;
+    loop {
+        match rejoiner.step().await {
+            Ok(Progress::Done) => return,
+            Ok(Progress::Pending) => life.runtime.sleep(LOOK_INTERVAL).await,
+            Err(reason) => {
+                failures += 1;
+                // The leader may consider the old member alive for a moment.
+                if failures > 1 {
+                    rejoiner.tell_once(format!("not rebuilt yet: {reason}"));
+                }
+                life.runtime.sleep(RETRY_PAUSE).await;
+            }
+        }
+    }
+}
+
+enum Progress {
+    Done,
+    /// There is nothing to ask for at the moment.
+    Pending,
+}
+
+struct Rejoiner<'a> {
+    life: &'a Life,
+    server: &'a Server,
+    /// Addresses at which the search for the leader begins.
+    members: Vec<String>,
+    /// The next replacement names this node's address, because the cluster did not reach it at the old one.
+    has_moved: bool,
+    told: Vec<String>,
+}
+
+impl Rejoiner<'_> {
+    async fn step(&mut self) -> Result<Progress, String> {
+        let join = match self.server.node().decision() {
+            Decision::Join(join) => join,
+            Decision::Resume => return self.complete().await,
+            _ => return Ok(Progress::Pending),
+        };
+        match join.lost {
+            Some(old) if join.is_rejoin || self.life.replaces_lost() => self.tell_once(format!(
+                "{}. It takes its old place under a new id once the other members are a quorum",
+                notice::lost(old)
+            )),
+            None if join.home.is_newcomer => {}
+            _ => return Ok(Progress::Pending),
+        }
+        self.members = join.home.addresses;
+        self.ask(join.home.cluster, join.lost).await
+    }
+
+    /// Completes an attempt that ended after the cluster had given this node its id, but before it gave it a vote.
+    async fn complete(&mut self) -> Result<Progress, String> {
+        let Self { life, server, .. } = *self;
+        let own = server.node().status();
+        let (Phase::Running, Some(cluster)) = (&own.phase, own.cluster) else { return Ok(Progress::Pending) };
+        let config = &life.server.node;
+        let home = server.node().rejoining();
+        // A node with its first id has never begun to replace a member: it was added or removed on purpose.
+        let may_have_begun = life.rebuild || home.is_some() || life.replace_lost && own.id != config.id;
+        if !may_have_begun || own.members.iter().any(|member| member.voter && member.id == own.id) {
+            return Ok(Progress::Done);
+        }
+
+        let may_add = life.rebuild || home.as_ref().is_some_and(|home| home.is_newcomer);
+        if let Some(home) = home {
+            self.members = home.addresses;
+        }
+        let contact = life.contact(&self.members)?;
+        let (socket, leader) = contact.leader(cluster, &self.members).await.ok_or(NO_LEADER)?;
+        let roster =
+            life.contact(&[socket.to_string()])?.client.roster().await.map_err(|error| error.to_string())?;
+        // The leader gives the node of a registered member its vote, if it is to have one.
+        let is_own =
+            |member: &RosterMember| member.node.map_or(member.address == config.address(), |it| it == own.id);
+        let mut voters = leader.members.iter().filter(|member| member.voter);
+        if roster.is_replicated && roster.members.iter().any(is_own)
+            || voters.clone().any(|it| it.id == own.id)
+        {
+            return Ok(Progress::Done);
+        }
+
+        let registered = roster.members.iter().find(|member| member.successor == Some(own.id));
+        let old =
+            voters.find(|it| it.address == config.address() || !roster.is_replicated && it.id == config.id);
+        match registered.and_then(|member| member.node).or_else(|| old.map(|member| member.id)) {
+            None if !may_add => Ok(Progress::Done),
+            old => self.ask(cluster, old).await,
+        }
+    }
+
+    /// Asks the leader to replace the node `old` with this one, or else to add this one.
+    async fn ask(&mut self, cluster: u128, old: Option<u64>) -> Result<Progress, String> {
+        let address = self.life.server.node.address().to_owned();
+        let change = match old {
+            Some(old) => MemberChange::Replace { old, address: self.has_moved.then_some(address) },
+            None => MemberChange::Add { address },
+        };
+        let contact = self.life.contact(&self.members)?;
+        let (leader, _) = contact.leader(cluster, &self.members).await.ok_or(NO_LEADER)?;
+        let client = self.life.contact(&[leader.to_string()])?;
+        let changed = client.client.with_timeout(CHANGE_TIMEOUT).member_change(change).await;
+        if matches!(changed, Err(CallError::Method(_))) && !self.life.settings.is_address_guessed {
+            self.has_moved = !self.has_moved;
+        }
+
+        let id = changed.map_err(|error| error.to_string())?.id;
+        let is_learner = self.server.node().roster().of_node(id).is_some_and(|member| member.learner);
+        let role = if is_learner { "is a learner" } else { "votes" };
+        self.tell_once(match old {
+            Some(old) => format!("node {old} is rebuilt: it {role} as node {id}"),
+            None => format!("this node has joined cluster {cluster:032x}: it {role} as node {id}"),
+        });
+        Ok(Progress::Done)
+    }
+
+    fn tell_once(&mut self, sentence: String) {
+        if self.told.contains(&sentence) {
+            return;
+        }
+        self.life.surroundings.tell(&sentence);
+        self.told.insert(0, sentence);
+        self.told.truncate(TOLD_MAX);
+    }
+}
+
+const NO_LEADER: &str = "the other members have no leader";
+/// Time limit of one request. A longer transfer of the state continues with the next.
+const CHANGE_TIMEOUT: Duration = Duration::from_secs(20);
+const LOOK_INTERVAL: Duration = Duration::from_millis(100);
+const RETRY_PAUSE: Duration = Duration::from_secs(1);
+/// Number of recent sentences that are not repeated.
+const TOLD_MAX: usize = 8;

@@ -1,0 +1,132 @@
+//! Inputs of a node's life, whichever command line they come from.
+
+use std::io;
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::time::Duration;
+
+use kv_client::api::{Role, Status};
+use kv_client::{Client, Endpoint};
+use raft_node::life::LifeSettings;
+use rpc_core::driver::DatagramSocket;
+use rpc_core::driver::names::Resolver;
+use rpc_core::peer::Peer;
+use rpc_core::runtime::Runtime;
+
+use super::advice::Notice;
+use crate::server::ServerConfig;
+use crate::size::SizeConfig;
+
+/// Network and operator of a node, real or simulated.
+pub trait Surroundings: Send + Sync {
+    /// Opens a socket on a free port.
+    ///
+    /// # Errors
+    /// Fails if the system has none.
+    fn socket(&self) -> io::Result<Box<dyn DatagramSocket>>;
+
+    /// Returns the resolver of host names.
+    fn names(&self) -> Arc<dyn Resolver>;
+
+    /// Reports a step that the node has taken by itself.
+    fn tell(&self, sentence: &str);
+
+    /// Reports that the node needs an operator, or with `None`, that the last notice no longer holds.
+    fn advise(&self, notice: Option<&Notice>);
+}
+
+/// Settings of one process of a node.
+#[derive(Clone)]
+pub struct Life {
+    /// Time and tasks.
+    pub runtime: Runtime,
+    /// Network and operator.
+    pub surroundings: Arc<dyn Surroundings>,
+    /// The node and its listed members.
+    pub server: ServerConfig,
+    /// Further inputs of the decision. Those that follow from the socket and the size are filled in at the start.
+    pub settings: LifeSettings,
+    /// Set if the members come from a pattern.
+    pub size: Option<SizeConfig>,
+    /// Format level above which this node does not let the cluster go.
+    pub level_max: Option<u8>,
+    /// An empty node replaces the member whose data it has lost.
+    pub replace_lost: bool,
+    /// An operator has asked for that now, and for the check of all data.
+    pub rebuild: bool,
+    /// A node that only an operator can replace ends, as etcd does, so that its supervisor shows a failure.
+    pub ends_if_lost: bool,
+}
+
+impl Life {
+    /// Returns the addresses of the other listed members.
+    pub(super) fn others(&self) -> Vec<String> {
+        let node = &self.server.node;
+        node.members.iter().filter(|(id, _)| *id != node.id).map(|(_, address)| address.clone()).collect()
+    }
+
+    /// Returns whether the settings let an empty node replace its lost self.
+    pub(super) fn replaces_lost(&self) -> bool {
+        self.size.as_ref().map_or(self.replace_lost || self.rebuild, |size| size.replaces_lost)
+    }
+
+    /// Opens a client for the nodes at these addresses.
+    pub(super) fn contact(&self, addresses: &[String]) -> Result<Contact, String> {
+        let endpoints: Vec<Endpoint> = addresses.iter().filter_map(|address| address.parse().ok()).collect();
+        let socket = self.surroundings.socket().map_err(|error| error.to_string())?;
+        let peer = Peer::builder(self.runtime.clone()).security(self.server.security.clone()).start(socket);
+        let peer = peer.map_err(|error| error.to_string())?;
+        let client = Client::builder(self.runtime.clone(), peer.clone())
+            .endpoints(endpoints)
+            .resolver(self.surroundings.names())
+            .timeout(CALL_TIMEOUT)
+            .build();
+        Ok(Contact { client, peer, runtime: self.runtime.clone() })
+    }
+}
+
+/// Client with which a node asks other members. Its socket closes when it is dropped.
+pub(super) struct Contact {
+    pub(super) client: Client,
+    peer: Peer,
+    runtime: Runtime,
+}
+
+impl Contact {
+    /// Returns the socket address and the status of the leader of `cluster`, if a quorum follows one. Nodes of other
+    /// clusters may answer at some of the `addresses`.
+    pub(super) async fn leader(&self, cluster: u128, addresses: &[String]) -> Option<(SocketAddr, Status)> {
+        for address in addresses {
+            let Some((socket, status)) = self.ready_member(cluster, address).await else { continue };
+            let leader = match status.leader.as_ref().filter(|_| status.role != Role::Leader) {
+                Some(leader) => self.ready_member(cluster, &leader.address).await,
+                None => Some((socket, status)),
+            };
+            if leader.as_ref().is_some_and(|(_, status)| status.role == Role::Leader) {
+                return leader;
+            }
+        }
+        None
+    }
+
+    async fn ready_member(&self, cluster: u128, address: &str) -> Option<(SocketAddr, Status)> {
+        for socket in self.client.addresses(address).await.ok()? {
+            if let Ok(status) = self.client.node(socket).status().timeout(STATUS_TIMEOUT).once().await {
+                return (status.ready && status.cluster == Some(cluster)).then_some((socket, status));
+            }
+        }
+        None
+    }
+}
+
+impl Drop for Contact {
+    fn drop(&mut self) {
+        let peer = self.peer.clone();
+        self.runtime.spawn("close", async move { peer.close().await });
+    }
+}
+
+/// Time limit of a request that needs a quorum.
+const CALL_TIMEOUT: Duration = Duration::from_secs(10);
+/// Time limit for the status of one node, including the handshake.
+const STATUS_TIMEOUT: Duration = Duration::from_secs(1);

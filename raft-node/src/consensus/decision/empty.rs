@@ -1,0 +1,115 @@
+//! Decision of a node with an empty folder.
+//!
+//! Such a node may have forgotten votes and data. So a cluster is founded only when *every* listed member has reported
+//! that it is empty too, and no cluster has a member at this node's address. The member with the lowest id founds it,
+//! with exactly the reported incarnations.
+
+use super::facts::Facts;
+use super::report::Report;
+use super::verdict::{Absent, Decision, Join, Obstacle, Wait};
+use crate::storage::identity::{Home, Transit};
+
+pub(super) fn decide(facts: &Facts<'_>) -> Decision {
+    let home = match facts.transit {
+        Some(Transit::Rejoining(home)) => Some(home),
+        _ => None,
+    };
+    if let Some(peer) = member_to_join(facts) {
+        if peer.card.is_restoring {
+            return Decision::Wait(Wait::Founder);
+        }
+        return Decision::Join(join(facts, peer, home));
+    }
+    if let Some(home) = home.filter(|home| home.addresses.iter().any(|it| facts.peer_at(it).is_none())) {
+        return Decision::Wait(Wait::Home(home.clone()));
+    }
+    if facts.is_joining {
+        return Decision::Wait(Wait::Cluster);
+    }
+    found(facts)
+}
+
+/// Returns the best informed member of a cluster that exists. A member that has fallen silent still has its data.
+fn member_to_join<'f>(facts: &'f Facts<'_>) -> Option<&'f Report> {
+    // As in etcd, the token means nothing to a node that is told to join.
+    let token = facts.settings.token.as_ref().filter(|_| !facts.is_joining && facts.transit.is_none());
+    let members = facts.heard().filter(|peer| peer.cluster.is_some() && facts.concerns(peer));
+    members.filter(|peer| !peer.lacks_token(token)).max_by_key(|peer| {
+        let has_answered = !peer.answered_at.is_empty();
+        (
+            facts.is_fresh(peer),
+            facts.serves(peer),
+            peer.card.is_restoring,
+            has_answered,
+            peer.card.seats_since,
+        )
+    })
+}
+
+fn join(facts: &Facts<'_>, peer: &Report, before: Option<&Home>) -> Join {
+    let mut home = facts.home_with(peer);
+    let claimed = facts.claim_of(peer).map(|seat| seat.name);
+    let before = before.filter(|before| before.cluster == home.cluster);
+    // A member that an operator removes in the meantime must not add itself.
+    home.is_newcomer = before.is_some_and(|before| before.is_newcomer);
+
+    // Such a node would found a cluster at any start at which it is not called in time.
+    let lists_only_itself = !facts.is_joining && facts.others().next().is_none();
+    let is_rejoin = before.is_some() || lists_only_itself && claimed.is_some();
+    // An id in the settings identifies a member that has lost its data and moved, but it may be another member's too.
+    let by_id = peer.knows_you.filter(|known| !is_rejoin && !facts.peers().any(|it| it.name == *known));
+    let known = claimed.or(by_id);
+    let lost = known.filter(|known| known.incarnation != facts.own.name.incarnation);
+    let seat = peer.card.seats.iter().find(|seat| Some(seat.name) == lost && !peer.is_terse);
+    Join {
+        home,
+        lost_member: seat.map(|seat| seat.member),
+        lost: lost.map(|known| known.id),
+        serves: facts.serves(peer),
+        is_rejoin,
+    }
+}
+
+fn found(facts: &Facts<'_>) -> Decision {
+    let mut incarnations = Vec::new();
+    let mut absent = Vec::new();
+    for (number, address) in facts.members {
+        let founder = if *number == facts.own.number { Some(&facts.own) } else { facts.peer_at(address) };
+        match founder.ok_or(Obstacle::Silent).and_then(|it| check_founder(&facts.own, *number, it)) {
+            Ok(incarnation) => incarnations.push(incarnation),
+            Err(obstacle) => absent.push(Absent { number: *number, address: address.clone(), obstacle }),
+        }
+    }
+
+    if !absent.is_empty() {
+        return Decision::Wait(Wait::Founders(absent));
+    }
+    if facts.others().any(|(number, _)| *number < facts.own.number) {
+        return Decision::Wait(Wait::Founder);
+    }
+    if facts.is_listening() {
+        return Decision::Wait(Wait::Listening);
+    }
+    Decision::Found(incarnations)
+}
+
+/// Returns the incarnation of `other`, if it can be the founder with this number.
+fn check_founder(own: &Report, number: u64, other: &Report) -> Result<u128, Obstacle> {
+    if other.lacks_token(own.card.token.as_ref()) || !other.is_terse && other.card.token != own.card.token {
+        return Err(Obstacle::Token);
+    }
+    if let Some(cluster) = other.cluster {
+        return Err(Obstacle::Data(cluster));
+    }
+    if other.card.is_restoring {
+        return Err(Obstacle::AwaitsRestore);
+    }
+    if other.number != number {
+        return Err(Obstacle::Number(other.number));
+    }
+    // With another list, it could found a second cluster.
+    if other.numbers != own.numbers {
+        return Err(Obstacle::List(other.numbers.clone()));
+    }
+    Ok(other.name.incarnation)
+}

@@ -1,0 +1,184 @@
+//! Inputs of the decision.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use super::report::Report;
+use crate::consensus::introduction::Seat;
+use crate::plant;
+use crate::storage::identity::{Home, Transit};
+
+/// Settings for a node's life, in addition to its [`NodeConfig`](crate::NodeConfig).
+#[derive(Clone, Debug, Default)]
+pub struct LifeSettings {
+    /// Name for one attempt to found a cluster. An empty node that has one ignores clusters that began without it.
+    pub token: Option<String>,
+    /// Time for which a cluster that the settings do not list can call this node before it begins another one.
+    pub listen_time: Duration,
+    /// Addresses that further members have if the cluster has outgrown the settings.
+    pub further: Vec<String>,
+    /// The node's address in the list is a default, so it is never given to other members.
+    pub is_address_guessed: bool,
+    /// Name of the member. It identifies a node whose address is guessed.
+    pub name: String,
+    /// An empty node expects the data of a restored member, and founds no cluster.
+    pub awaits_restore: bool,
+    /// Cluster to which an empty node returns, after its folder was set aside.
+    pub home: Option<Home>,
+}
+
+/// All that a node knows at one moment.
+pub(crate) struct Facts<'a> {
+    /// This node, as it describes itself now.
+    pub(crate) own: Report,
+    pub(crate) transit: Option<&'a Transit>,
+    /// Members in the settings, including this node.
+    pub(crate) members: &'a [(u64, String)],
+    pub(crate) is_joining: bool,
+    pub(crate) settings: &'a LifeSettings,
+    pub(crate) reports: &'a [Report],
+    /// Time since the node has begun to ask.
+    pub(crate) waited: Duration,
+    /// The first search at the further addresses has not ended.
+    pub(crate) is_searching: bool,
+    /// `None` until Raft runs.
+    pub(crate) raft: Option<RaftFacts>,
+}
+
+/// State of a running Raft.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct RaftFacts {
+    /// The node has had a leader so recently that an election may explain why it has none now.
+    pub(crate) was_led: bool,
+    /// Index of the newest membership in the log, if the node leads as its only voter.
+    pub(crate) leads_alone_since: Option<u64>,
+}
+
+impl Facts<'_> {
+    /// Returns the last reports of other nodes, however old they are.
+    pub(super) fn heard(&self) -> impl Iterator<Item = &Report> {
+        self.reports.iter().rev().filter(|report| report.card.process != self.own.card.process)
+    }
+
+    /// Returns the reports of the other nodes that still answer.
+    pub(super) fn peers(&self) -> impl Iterator<Item = &Report> {
+        self.heard().filter(|report| self.is_fresh(report))
+    }
+
+    pub(super) fn is_fresh(&self, report: &Report) -> bool {
+        self.own.heard - report.heard <= REPORT_AGE_MAX
+    }
+
+    pub(super) fn peers_of(&self, cluster: Option<u128>) -> impl Iterator<Item = &Report> {
+        self.peers().filter(move |peer| peer.cluster == cluster)
+    }
+
+    /// Returns the node that has `address`, or else one that has answered there.
+    pub(super) fn peer_at(&self, address: &str) -> Option<&Report> {
+        self.peers().filter(|peer| peer.is_at(address)).min_by_key(|peer| peer.place() != address)
+    }
+
+    /// Returns the other members in the settings.
+    pub(super) fn others(&self) -> impl Iterator<Item = &(u64, String)> {
+        self.members.iter().filter(|(number, _)| *number != self.own.number)
+    }
+
+    /// Returns the member that the cluster of `peer` has at this node's address.
+    pub(super) fn claim_of<'r>(&self, peer: &'r Report) -> Option<&'r Seat> {
+        if plant::CALLERS_IGNORED.is_planted() {
+            return None;
+        }
+        // A call alone proves little, because the caller may have an outdated IP address for its member.
+        let called = peer.calls_you.filter(|_| self.settings.is_address_guessed);
+        let is_own =
+            |seat: &&Seat| Some(seat.name) == called && seat.label.as_ref() == Some(&self.settings.name);
+        peer.seat_at(self.own.place()).or_else(|| peer.card.seats.iter().find(is_own))
+    }
+
+    /// Returns whether `peer` has to do with this node, and is not a stranger that has only reached its port.
+    pub(crate) fn concerns(&self, peer: &Report) -> bool {
+        self.own.card.listed.iter().any(|address| peer.is_at(address))
+            || self.claim_of(peer).is_some()
+            || peer.source().is_some() && peer.expects(self.own.place())
+    }
+
+    /// Returns whether the cluster of `peer` has a leader that a quorum follows.
+    pub(super) fn serves(&self, peer: &Report) -> bool {
+        self.peers_of(peer.cluster).any(|peer| peer.card.serves) || peer.is_terse && self.has_quorum(peer)
+    }
+
+    /// Returns whether a majority of the voters of `peer` runs.
+    pub(super) fn has_quorum(&self, peer: &Report) -> bool {
+        let runs = |seat: &&Seat| self.peers_of(peer.cluster).any(|it| it.name == seat.name);
+        peer.voters().filter(runs).count() > peer.voters().count() / 2
+    }
+
+    /// Returns the ids in the settings of the nodes of a cluster, in ascending order.
+    pub(super) fn numbers_of(&self, cluster: Option<u128>) -> Vec<u64> {
+        let mut numbers: Vec<u64> = self.peers_of(cluster).map(|peer| peer.number).collect();
+        numbers.sort_unstable();
+        numbers
+    }
+
+    /// Returns the cluster of `peer` as one to join.
+    pub(super) fn home_with(&self, peer: &Report) -> Home {
+        let own = self.claim_of(peer);
+        let seats = peer.card.seats.iter().map(|seat| seat.address.as_str());
+        let mut addresses: BTreeSet<&str> = seats.chain([peer.place()]).collect();
+        addresses.remove(own.map_or_else(|| self.own.place(), |seat| &seat.address));
+        Home {
+            cluster: peer.cluster.unwrap_or_default(),
+            addresses: addresses.into_iter().map(str::to_owned).collect(),
+            is_newcomer: own.is_none(),
+        }
+    }
+
+    /// Returns whether the node must still give an unlisted cluster time to show up.
+    pub(super) fn is_listening(&self) -> bool {
+        self.is_searching || self.waited < self.settings.listen_time
+    }
+
+    /// Returns the addresses whose answers may change the decision, apart from the further ones.
+    pub(crate) fn addresses_to_ask(&self) -> BTreeSet<String> {
+        let own = &self.own;
+        let mut addresses: BTreeSet<&str> = own.card.listed.iter().map(String::as_str).collect();
+        for further in &self.settings.further {
+            addresses.remove(further.as_str());
+        }
+        let seats = own.card.seats.iter().map(|seat| seat.address.as_str());
+        if own.card.serves {
+            // The leader calls the members, and a node of another cluster answers such a call with a question.
+            let is_mate = |peer: &Report| own.card.seats.iter().any(|seat| seat.name == peer.name);
+            addresses.retain(|address| !seats.clone().any(|seat| seat == *address));
+            addresses.retain(|address| !self.heard().any(|peer| is_mate(peer) && peer.is_at(address)));
+        } else {
+            addresses.extend(seats);
+        }
+
+        let is_foreign = |peer: &&Report| peer.cluster.is_some() && peer.cluster != own.cluster;
+        for peer in self.heard().filter(is_foreign).filter(|peer| self.concerns(peer)) {
+            if own.cluster.is_none() || self.is_fresh(peer) {
+                addresses
+                    .extend(peer.card.seats.iter().map(|seat| seat.address.as_str()).chain([peer.place()]));
+            }
+        }
+        addresses.remove("");
+        addresses.remove(own.place());
+
+        // Until a member has reached itself at its address, it may be the clone of one that starts later.
+        if let Some(seat) = own.seat() {
+            let is_itself = |report: &&Report| report.card.process == own.card.process;
+            let is_seated =
+                self.reports.iter().filter(is_itself).any(|it| it.answered_at.contains(&seat.address));
+            if own.card.seats.len() > 1 && !is_seated {
+                addresses.insert(&seat.address);
+            } else if !own.card.listed.contains(&seat.address) {
+                addresses.remove(seat.address.as_str());
+            }
+        }
+        addresses.into_iter().map(str::to_owned).collect()
+    }
+}
+
+/// Age from which a node counts as silent. It is asked at least once more in this time.
+const REPORT_AGE_MAX: Duration = Duration::from_secs(3);

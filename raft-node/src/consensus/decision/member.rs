@@ -1,0 +1,201 @@
+//! Decision of a node that has a cluster: at its start, and whenever it hears of another history.
+
+use std::time::Duration;
+
+use super::facts::Facts;
+use super::report::Report;
+use super::verdict::{Decision, Refusal, Wait};
+use crate::plant;
+use crate::storage::identity::Departure;
+
+pub(super) fn decide(facts: &Facts<'_>, cluster: u128) -> Decision {
+    let own = &facts.own;
+    if let Some(decision) = facts.peers_of(own.cluster).find_map(|mate| beside_mate(facts, mate)) {
+        return decision;
+    }
+
+    // A restored node that has not served is no cluster yet: it is the one to give way.
+    let is_foreign = |peer: &&Report| peer.cluster.is_some_and(|it| it != cluster) && !peer.card.is_restoring;
+    let foreign = || facts.peers().filter(is_foreign);
+    if let Some(decision) = foreign().find_map(|peer| beside_foreigner(facts, cluster, peer)) {
+        return decision;
+    }
+    if facts.raft.is_none() {
+        return if has_asked_enough(facts) { Decision::Resume } else { Decision::Wait(Wait::Listening) };
+    }
+
+    let rival = foreign().find(|peer| peer.card.serves && own.expects(peer.place()));
+    match rival {
+        Some(peer @ Report { cluster: Some(cluster), .. }) if !is_in_service(facts) => {
+            Decision::Wait(Wait::Disputed { address: peer.place().to_owned(), cluster: *cluster })
+        }
+        _ => Decision::Resume,
+    }
+}
+
+/// Returns whether the node may start Raft. While no other member answers, there is no quorum to keep waiting.
+fn has_asked_enough(facts: &Facts<'_>) -> bool {
+    let own = &facts.own;
+    if facts.waited >= PATIENCE {
+        return true;
+    }
+    let has_answered = |address: &String| facts.reports.iter().any(|it| it.answered_at.contains(address));
+    if own.has_moved()
+        && own.card.seats.len() > 1
+        && !own.seat().is_some_and(|seat| has_answered(&seat.address))
+    {
+        // This may be a clone, which must not vote beside its original.
+        return false;
+    }
+    facts.peers_of(own.cluster).next().is_some() || facts.others().all(|(_, address)| has_answered(address))
+}
+
+/// Returns whether this node's cluster serves, or is only between two leaders.
+fn is_in_service(facts: &Facts<'_>) -> bool {
+    facts.own.is_sole_voter() || facts.raft.is_some_and(|raft| raft.was_led) || facts.serves(&facts.own)
+}
+
+/// Returns the decision that a node of the same cluster forces, if any.
+fn beside_mate(facts: &Facts<'_>, mate: &Report) -> Option<Decision> {
+    let own = &facts.own;
+    if mate.name.incarnation == own.name.incarnation {
+        return is_clone_of(own, mate).then(|| Decision::Refuse(Refusal::Clone(mate.place().to_owned())));
+    }
+
+    // No membership can be committed without the only voter, so that node cannot have missed one.
+    let alone_since = facts.raft.and_then(|raft| raft.leads_alone_since);
+    let has_missed_growth = alone_since.is_some_and(|since| since < mate.card.seats_since.index());
+    if (has_missed_growth || own.has_forked_from(mate)) && !plant::FORK_IGNORED.is_planted() {
+        let cause = format!(
+            "this data is an older copy that has served apart from its cluster: {} knows a change of the members that \
+             it lacks",
+            mate.place()
+        );
+        return Some(Decision::Leave(Departure { home: facts.home_with(mate), cause, has_writes: true }));
+    }
+
+    let successor =
+        mate.knows_you.filter(|known| known.id > own.name.id && known.incarnation != own.name.incarnation)?;
+    Some(Decision::Refuse(Refusal::Replaced { id: own.name.id, successor: successor.id }))
+}
+
+/// Returns whether this node must give way to `twin`, which runs on a copy of the same folder.
+fn is_clone_of(own: &Report, twin: &Report) -> bool {
+    // Only an answer proves that both run at once.
+    let is_in_its_seat = own.seat().is_some_and(|seat| twin.answered_at.contains(&seat.address));
+    // Copies of a single member may all have new addresses.
+    let is_listed = own.is_sole_voter() && twin.answered_at.iter().any(|address| own.expects(address));
+    let goes_first = is_listed && own.has_moved() && twin.place() < own.place();
+    (is_in_its_seat || goes_first) && !twin.card.is_restoring
+}
+
+/// Returns the decision that a node of another cluster forces, if any.
+fn beside_foreigner(facts: &Facts<'_>, cluster: u128, peer: &Report) -> Option<Decision> {
+    let own = &facts.own;
+    let other = peer.cluster?;
+    let refusal = || Refusal::Foreign { own: cluster, other, members: facts.numbers_of(peer.cluster) };
+
+    if loses_to(facts, peer) {
+        // A restored state is worth keeping, unless the other cluster began with it too.
+        let has_writes = own.card.has_writes || own.source().is_some() && own.source() != peer.source();
+        if has_writes && facts.raft.is_none() {
+            return Some(Decision::Refuse(refusal()));
+        }
+        let cause = format!(
+            "this node has served a second cluster, {cluster:032x}, beside cluster {other:032x}, which runs at {}",
+            peer.place()
+        );
+        return Some(Decision::Leave(Departure { home: facts.home_with(peer), cause, has_writes }));
+    }
+    if is_in_service(facts) && facts.raft.is_some() || succeeds(own, peer) {
+        return None;
+    }
+
+    let is_taken = |address: &str| facts.peers_of(peer.cluster).any(|it| it.place() == address);
+    let has_most_seats =
+        own.voters().filter(|seat| is_taken(&seat.address)).count() > own.voters().count() / 2;
+    let has_most_listed =
+        facts.others().filter(|(_, address)| is_taken(address)).count() > facts.members.len() / 2;
+    // The list may be outdated, so it counts only for a folder that is not at its own address.
+    let is_misplaced = own.has_moved() && facts.peers_of(own.cluster).next().is_none();
+    if has_most_seats && !is_in_service(facts) || has_most_listed && is_misplaced {
+        return Some(Decision::Refuse(refusal()));
+    }
+
+    let is_superseded = succeeds(peer, own) && peer.card.serves && own.seat_at(peer.place()).is_some();
+    // Other members may be about to report that the cluster still serves.
+    let has_heard_all =
+        facts.waited >= PATIENCE || facts.peers_of(own.cluster).count() + 2 >= own.card.seats.len();
+    (is_superseded && has_heard_all && !is_in_service(facts))
+        .then(|| Decision::Refuse(Refusal::Superseded { cluster: other, address: peer.place().to_owned() }))
+}
+
+/// Returns whether this node's cluster and that of `peer` cannot both go on, and this is the one that ends.
+fn loses_to(facts: &Facts<'_>, peer: &Report) -> bool {
+    let own = &facts.own;
+    let is_claimed = facts.claim_of(peer).is_some();
+    let is_inside = is_claimed && lies_within(own, peer);
+    let is_around = own.seat_at(peer.place()).is_some() && lies_within(peer, own);
+    let expect_each_other = own.expects(peer.place()) && peer.expects(own.place());
+    if !(is_inside || is_around || expect_each_other) {
+        return false;
+    }
+
+    // The node would not have founded this cluster if it had heard the other one in time.
+    let is_blank = own.is_sole_voter() && own.source().is_none() && !own.card.has_writes;
+    if is_inside && is_blank {
+        return true;
+    }
+    // Without a quorum, the other nodes may be the leftovers of a cluster that was given up.
+    if !facts.serves(peer) || !(is_in_service(facts) || is_inside && !is_around) {
+        return false;
+    }
+    strength(own, peer, own.seat_at(peer.place()).is_some()) < strength(peer, own, is_claimed)
+}
+
+/// Returns whether the other voters of `inner` all have addresses of members of `outer`, and no new token says that
+/// this is on purpose.
+fn lies_within(inner: &Report, outer: &Report) -> bool {
+    let token = inner.card.ancestry.as_ref().and_then(|ancestry| ancestry.token.as_ref());
+    let mut others = inner.voters().filter(|seat| seat.name != inner.name);
+    let is_seat = |address: &String| outer.card.seats.iter().any(|seat| seat.address == *address);
+    inner.seat().is_some() && !outer.lacks_token(token) && others.all(|seat| is_seat(&seat.address))
+}
+
+/// Returns whether the cluster of `new` was restored from that of `old`.
+fn succeeds(new: &Report, old: &Report) -> bool {
+    let (Some(ancestry), Some(source)) = (&new.card.ancestry, new.source()) else { return false };
+    match source.cluster {
+        Some(_) => source.cluster == old.cluster,
+        // A snapshot of etcd names no cluster, but a restore begins above all revisions of the one that it replaces.
+        None => old.source() != Some(source) && ancestry.revision > old.card.revision,
+    }
+}
+
+/// Reasons for a cluster to outlast a rival, the strongest first. Both sides compute the same order.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+struct Strength {
+    /// It was restored from the rival, and other members have joined it since. A single node may be a mistake.
+    is_grown_successor: bool,
+    /// The rival's node has the address of one of its members, so that node came later.
+    has_claim: bool,
+    has_writes: bool,
+    is_restored: bool,
+    voter_count: usize,
+    cluster: Option<u128>,
+}
+
+fn strength(node: &Report, rival: &Report, has_claim: bool) -> Strength {
+    let voter_count = node.voters().count();
+    Strength {
+        is_grown_successor: succeeds(node, rival) && voter_count > 1,
+        has_claim,
+        has_writes: node.card.has_writes,
+        is_restored: node.source().is_some(),
+        voter_count,
+        cluster: node.cluster,
+    }
+}
+
+/// Time that a member waits at its start for another member of its cluster.
+const PATIENCE: Duration = Duration::from_millis(500);

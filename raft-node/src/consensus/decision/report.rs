@@ -1,0 +1,183 @@
+//! The last word of each node, in one form for all versions.
+
+use rpc_core::runtime::Instant;
+
+use crate::consensus::introduction::{Card, Introduction, Seat};
+use crate::consensus::old_copy::Voter;
+use crate::storage::ancestry::Source;
+use crate::storage::identity::NodeName;
+
+/// Way in which an introduction has arrived.
+#[derive(Clone, Debug)]
+pub(crate) enum Via {
+    /// The node has introduced itself unasked.
+    Greeting,
+    /// The node has answered at this address.
+    Answer(String),
+    /// The node has answered after it had called this one as that member.
+    Call(NodeName),
+}
+
+/// What one node has said about itself.
+#[derive(Clone, Debug)]
+pub(crate) struct Report {
+    /// Id in its settings.
+    pub(crate) number: u64,
+    pub(crate) name: NodeName,
+    pub(crate) cluster: Option<u128>,
+    /// Address that the node gives as its own. Unlike `answered_at`, an outdated host name cannot falsify it.
+    pub(crate) address: Option<String>,
+    /// Ids in its settings.
+    pub(crate) numbers: Vec<u64>,
+    pub(crate) card: Card,
+    /// The node runs an earlier version, so `card` has its voters at most.
+    pub(crate) is_terse: bool,
+    /// Member that the node takes the receiver for, by its id or its address.
+    pub(crate) knows_you: Option<NodeName>,
+    /// Member as which the node has called the receiver.
+    pub(crate) calls_you: Option<NodeName>,
+    pub(crate) answered_at: Vec<String>,
+    pub(crate) heard: Instant,
+}
+
+impl Report {
+    pub(crate) fn new(introduction: Introduction, heard: Instant) -> Self {
+        let Introduction { configured, name, cluster, knows_you, listed, address, voters, card, .. } =
+            introduction;
+        let seat = |Voter(id, incarnation, address)| Seat {
+            name: NodeName { id, incarnation },
+            address,
+            member: id,
+            votes: true,
+            label: None,
+        };
+        let terse = || Card {
+            seats: voters.unwrap_or_default().members.into_iter().map(seat).collect(),
+            has_writes: true,
+            ..Card::default()
+        };
+        Self {
+            number: configured,
+            name,
+            cluster,
+            address,
+            numbers: listed,
+            is_terse: card.is_none(),
+            card: card.map_or_else(terse, |card| *card),
+            knows_you,
+            calls_you: None,
+            answered_at: Vec::new(),
+            heard,
+        }
+    }
+
+    /// Returns the address of the node: the one that it gives, or else the one in its membership.
+    pub(crate) fn place(&self) -> &str {
+        let seated = self.seat().map(|seat| &seat.address);
+        self.address.as_ref().or(seated).or_else(|| self.answered_at.first()).map_or("", String::as_str)
+    }
+
+    /// Returns whether the node has this address, or has answered there.
+    pub(crate) fn is_at(&self, address: &str) -> bool {
+        self.place() == address || self.answered_at.iter().any(|it| it == address)
+    }
+
+    /// Returns the node's own entry in its membership.
+    pub(crate) fn seat(&self) -> Option<&Seat> {
+        self.card.seats.iter().find(|seat| seat.name == self.name)
+    }
+
+    /// Returns the other member that the node's cluster has at `address`. During a replacement, that is the voter.
+    pub(super) fn seat_at(&self, address: &str) -> Option<&Seat> {
+        let others = self.card.seats.iter().filter(|seat| seat.name != self.name);
+        others.filter(|seat| seat.address == address).max_by_key(|seat| seat.votes)
+    }
+
+    /// Returns whether the node runs at another address than its membership has for it.
+    pub(crate) fn has_moved(&self) -> bool {
+        self.seat().is_some_and(|seat| seat.address != self.place())
+    }
+
+    /// Returns whether the node's settings or its membership expect a member at `address`.
+    pub(super) fn expects(&self, address: &str) -> bool {
+        self.seat_at(address).is_some() || self.card.listed.iter().any(|listed| listed == address)
+    }
+
+    pub(super) fn voters(&self) -> impl Iterator<Item = &Seat> {
+        self.card.seats.iter().filter(|seat| seat.votes)
+    }
+
+    /// Returns whether the node is a quorum by itself.
+    pub(super) fn is_sole_voter(&self) -> bool {
+        self.voters().map(|seat| seat.name).eq([self.name])
+    }
+
+    /// Returns the state from which the node's cluster was restored.
+    pub(super) fn source(&self) -> Option<Source> {
+        self.card.ancestry.as_ref()?.source
+    }
+
+    /// Returns whether the node's cluster is known to have begun without this token.
+    pub(super) fn lacks_token(&self, token: Option<&String>) -> bool {
+        let began = self.card.ancestry.as_ref().filter(|_| !self.card.is_restoring);
+        token.is_some() && began.is_some_and(|ancestry| ancestry.token.as_ref() != token)
+    }
+
+    /// Returns whether this node has applied entries that cannot precede the membership of `other`, a node of the same
+    /// cluster. Old copies do that if they are a quorum of an earlier membership.
+    pub(crate) fn has_forked_from(&self, other: &Self) -> bool {
+        let change = other.card.seats_since;
+        let applied = self.card.applied;
+        // Along one log, indexes and leaders only grow.
+        let is_past_it = applied.index() >= change.index() || applied > change;
+        self.card.seats_since.index() < change.index() && is_past_it
+    }
+}
+
+/// Reports of the nodes that this one has heard since its start, the newest last.
+#[derive(Debug, Default)]
+pub(crate) struct Reports(Vec<Report>);
+
+impl Reports {
+    /// Adds a report. It replaces earlier ones of the same process, and of nodes that had its address before.
+    pub(crate) fn add(&mut self, mut report: Report, via: Via) {
+        let is_same = |known: &Report| {
+            known.name.incarnation == report.name.incarnation && known.card.process == report.card.process
+        };
+        if let Some(known) = self.0.iter().position(is_same).map(|index| self.0.remove(index)) {
+            report.answered_at = known.answered_at;
+            report.calls_you = known.calls_you;
+            // Only answers have these parts.
+            if matches!(via, Via::Greeting) {
+                report.knows_you = known.knows_you;
+                if report.is_terse {
+                    report.card.seats = known.card.seats;
+                }
+            }
+        }
+
+        match via {
+            Via::Greeting => {}
+            Via::Call(name) => report.calls_you = Some(name),
+            Via::Answer(address) => {
+                for known in self.0.iter_mut().chain([&mut report]) {
+                    known.answered_at.retain(|it| *it != address);
+                }
+                report.answered_at.push(address);
+            }
+        }
+
+        self.0.retain(|known| known.place() != report.place());
+        if self.0.len() == REPORTS_MAX {
+            self.0.remove(0);
+        }
+        self.0.push(report);
+    }
+
+    pub(crate) fn all(&self) -> &[Report] {
+        &self.0
+    }
+}
+
+/// Maximum number of reports. Beyond it, the oldest one is dropped.
+const REPORTS_MAX: usize = 64;

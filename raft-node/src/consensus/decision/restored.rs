@@ -1,0 +1,110 @@
+//! Decision of a node whose folder was restored, and has not served yet.
+//!
+//! Each such folder is a cluster of one member. Of those with the same state, one serves, and the others set their
+//! copies aside and join it. A member waits for all that have lower ids, so only the first one can serve unheard.
+
+use std::time::Duration;
+
+use super::facts::Facts;
+use super::report::Report;
+use super::verdict::{Absent, Decision, Obstacle, OtherState, Refusal, Wait};
+use crate::plant;
+use crate::storage::identity::{Departure, Restore};
+
+pub(super) fn decide(facts: &Facts<'_>, restore: &Restore) -> Decision {
+    if plant::RESTORE_UNASKED.is_planted() {
+        return Decision::Resume;
+    }
+    let own = &facts.own;
+    let with_data = facts.peers().filter(|peer| peer.cluster.is_some() && facts.concerns(peer));
+    let (restored, members): (Vec<&Report>, Vec<&Report>) =
+        with_data.partition(|peer| peer.card.is_restoring);
+
+    if let Some(peer) = members.iter().find(|peer| facts.serves(peer) || facts.has_quorum(peer)) {
+        return give_way(facts, peer);
+    }
+    // A refusal would end the process, and the other member would then take the silence for consent.
+    if let Some(states) = restored.iter().find_map(|peer| other_state(own, peer)) {
+        return Decision::Wait(Wait::OtherState(states));
+    }
+    if restored.iter().any(|peer| rank(peer) < rank(own)) {
+        return Decision::Wait(Wait::Founder);
+    }
+
+    let absent = absent(facts, restore);
+    if !absent.is_empty() {
+        return Decision::Wait(Wait::Restorers(absent));
+    }
+    let mut listed = facts.members.iter().chain(&restore.members).filter(|(number, _)| *number != own.number);
+    let have_all_answered = listed.all(|(_, address)| facts.peer_at(address).is_some());
+    if facts.is_listening() || !have_all_answered && facts.waited < PATIENCE {
+        return Decision::Wait(Wait::Listening);
+    }
+    Decision::Resume
+}
+
+/// Decides beside `peer`, whose cluster has a quorum.
+fn give_way(facts: &Facts<'_>, peer: &Report) -> Decision {
+    let own = &facts.own;
+    let home = facts.home_with(peer);
+    if let Some(states) = other_state(own, peer) {
+        return Decision::Refuse(Refusal::OtherState(states));
+    }
+    // If this node was a member and that cluster has moved on, the operator wants the earlier state back.
+    let is_restored_again = !home.is_newcomer && peer.card.has_writes;
+    if peer.source().is_none() || is_restored_again {
+        let members = facts.numbers_of(peer.cluster);
+        return Decision::Refuse(Refusal::Foreign {
+            own: own.cluster.unwrap_or_default(),
+            other: home.cluster,
+            members,
+        });
+    }
+    let cause = format!(
+        "{} was restored from the same state, and serves it as cluster {:032x}",
+        peer.place(),
+        home.cluster
+    );
+    Decision::Leave(Departure { home, cause, has_writes: false })
+}
+
+fn other_state(own: &Report, peer: &Report) -> Option<OtherState> {
+    let states = OtherState { own: own.source()?, other: peer.source()?, address: peer.place().to_owned() };
+    (states.own != states.other).then_some(states)
+}
+
+/// Returns the order in which restored members may serve. Ids are equal if each was restored as a cluster of its own, or
+/// if one folder was copied.
+fn rank(report: &Report) -> (u64, bool, &str) {
+    (report.number, report.has_moved(), report.place())
+}
+
+/// Returns the members that may be serving this state, or another one, without this node hearing of it.
+fn absent(facts: &Facts<'_>, restore: &Restore) -> Vec<Absent> {
+    let own = &facts.own;
+    let mut absent: Vec<Absent> = Vec::new();
+    for (number, address) in facts.members.iter().chain(&restore.members) {
+        if *number == own.number || absent.iter().any(|known| known.number == *number) {
+            continue;
+        }
+        let goes_first = *number < own.number && restore.members.iter().any(|(listed, _)| listed == number);
+        // The member may have another address now than at the restore.
+        let peer = facts
+            .peers()
+            .find(|peer| peer.place() == address || peer.number == *number && facts.concerns(peer));
+        let obstacle = match peer {
+            None if goes_first || restore.is_contested => Obstacle::Silent,
+            Some(peer @ Report { cluster: Some(cluster), .. })
+                if !peer.card.is_restoring && (restore.is_contested || peer.source() == own.source()) =>
+            {
+                Obstacle::Data(*cluster)
+            }
+            _ => continue,
+        };
+        absent.push(Absent { number: *number, address: address.clone(), obstacle });
+    }
+    absent
+}
+
+/// Time for the answers of members that need not be waited for.
+const PATIENCE: Duration = Duration::from_secs(2);

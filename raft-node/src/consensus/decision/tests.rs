@@ -1,0 +1,276 @@
+//! The decision, case by case. Node N has the address `nN`.
+
+use std::time::Duration;
+
+use rpc_core::runtime::Instant;
+
+use super::facts::{LifeSettings, RaftFacts};
+use super::report::{Report, Reports, Via};
+use super::verdict::{Obstacle, Refusal, Wait};
+use super::*;
+use crate::consensus::introduction::{Card, Seat};
+use crate::consensus::old_copy::LogPlace;
+use crate::storage::ancestry::{Ancestry, Source};
+use crate::storage::identity::{NodeName, Restore};
+
+const ALL: &[u64] = &[1, 2, 3];
+const OLD: u128 = 7;
+const NEW: u128 = 8;
+
+fn address(number: u64) -> String {
+    format!("n{number}")
+}
+
+fn empty(number: u64, list: &[u64]) -> Report {
+    let listed = list.iter().filter(|other| **other != number).map(|other| address(*other)).collect();
+    Report {
+        number,
+        name: NodeName { id: number, incarnation: number.into() },
+        cluster: None,
+        address: Some(address(number)),
+        numbers: list.to_vec(),
+        card: Card { process: number, listed, ..Card::default() },
+        is_terse: false,
+        knows_you: None,
+        calls_you: None,
+        answered_at: vec![address(number)],
+        heard: Instant::default(),
+    }
+}
+
+impl Report {
+    /// Makes this a member of a cluster that serves and has writes.
+    fn of(mut self, cluster: u128, voters: &[u64]) -> Self {
+        let name = |id: u64| NodeName { id, incarnation: cluster * 100 + u128::from(id) };
+        let seat =
+            |id: &u64| Seat { name: name(*id), member: *id, address: address(*id), votes: true, label: None };
+        self.name = name(self.number);
+        self.cluster = Some(cluster);
+        self.card.seats = voters.iter().map(seat).collect();
+        self.card.ancestry = Some(Ancestry::founded(self.card.token.clone()));
+        self.with(|card| (card.serves, card.has_writes) = (true, true))
+    }
+
+    fn restored_at(self, revision: u64) -> Self {
+        let source = Some(Source { cluster: Some(OLD), revision, digest: 0 });
+        self.with(|card| card.ancestry = Some(Ancestry { source, ..Ancestry::founded(None) }))
+    }
+
+    fn with(mut self, change: impl FnOnce(&mut Card)) -> Self {
+        change(&mut self.card);
+        self
+    }
+}
+
+fn old(number: u64) -> Report {
+    empty(number, ALL).of(OLD, ALL)
+}
+
+fn leftover(number: u64) -> Report {
+    old(number).with(|card| card.serves = false)
+}
+
+fn just_restored(number: u64, revision: u64) -> Report {
+    let restored = empty(number, ALL).of(20 + u128::from(number), &[number]).restored_at(revision);
+    restored.with(|card| (card.is_restoring, card.serves, card.has_writes) = (true, false, false))
+}
+
+fn decision(own: &Report, reports: &[Report]) -> Decision {
+    decision_with(own, reports, |_| ())
+}
+
+fn decision_with(own: &Report, reports: &[Report], change: impl FnOnce(&mut Facts<'_>)) -> Decision {
+    let members: Vec<_> = own.numbers.iter().map(|number| (*number, address(*number))).collect();
+    let restored = Transit::Restored(Restore { members: members.clone(), is_contested: false });
+    let listen_time = Duration::from_secs(1);
+    let mut facts = Facts {
+        own: own.clone(),
+        transit: Some(&restored).filter(|_| own.card.is_restoring),
+        members: &members,
+        is_joining: false,
+        settings: &LifeSettings { token: own.card.token.clone(), listen_time, ..LifeSettings::default() },
+        reports,
+        waited: Duration::from_secs(10),
+        is_searching: false,
+        raft: own.cluster.map(|_| RaftFacts { was_led: own.card.serves, leads_alone_since: None }),
+    };
+    change(&mut facts);
+    decide(&facts)
+}
+
+fn obstacles(decision: Decision) -> Vec<(u64, Obstacle)> {
+    let Decision::Wait(Wait::Founders(absent) | Wait::Restorers(absent)) = decision else {
+        panic!("{decision:?}")
+    };
+    absent.into_iter().map(|member| (member.number, member.obstacle)).collect()
+}
+
+fn leaves_with_writes(decision: Decision) -> bool {
+    let Decision::Leave(departure) = decision else { panic!("{decision:?}") };
+    departure.has_writes
+}
+
+#[test]
+fn only_the_lowest_founds_and_only_with_all() {
+    let [one, two, three] = [1, 2, 3].map(|number| empty(number, ALL));
+    assert_eq!(decision(&one, &[two.clone(), three.clone()]), Decision::Found(vec![1, 2, 3]));
+    assert_eq!(decision(&two, &[one.clone(), three]), Decision::Wait(Wait::Founder));
+    assert_eq!(obstacles(decision(&one, &[two])), [(3, Obstacle::Silent)]);
+}
+
+#[test]
+fn a_founder_that_does_not_fit_is_named() {
+    for (other, obstacle) in [
+        (Report { number: 1, ..empty(2, &[1, 2]) }, Obstacle::Number(1)),
+        (empty(2, ALL), Obstacle::List(ALL.to_vec())),
+        (empty(2, &[1, 2]).with(|card| card.token = Some("blue".to_owned())), Obstacle::Token),
+        (empty(2, &[1, 2]).with(|card| card.is_restoring = true), Obstacle::AwaitsRestore),
+    ] {
+        assert_eq!(obstacles(decision(&empty(1, &[1, 2]), &[other])), [(2, obstacle)]);
+    }
+}
+
+#[test]
+fn a_single_node_listens_first_and_a_joining_one_never_founds() {
+    let own = empty(1, &[1]);
+    assert_eq!(decision(&own, &[]), Decision::Found(vec![1]));
+    assert_eq!(
+        decision_with(&own, &[], |facts| facts.waited = Duration::ZERO),
+        Decision::Wait(Wait::Listening)
+    );
+    assert_eq!(decision_with(&own, &[], |facts| facts.is_searching = true), Decision::Wait(Wait::Listening));
+    assert_eq!(decision_with(&own, &[], |facts| facts.is_joining = true), Decision::Wait(Wait::Cluster));
+}
+
+#[test]
+fn a_wiped_member_joins_even_a_cluster_that_it_does_not_list_or_that_has_fallen_silent() {
+    for (list, is_rejoin) in [(ALL, false), (&[1], true)] {
+        let later = Instant::default() + Duration::from_secs(60);
+        let decided = decision(&Report { heard: later, ..empty(1, list) }, &[old(2)]);
+        assert!(
+            matches!(decided, Decision::Join(join) if join.lost == Some(1) && join.is_rejoin == is_rejoin)
+        );
+    }
+}
+
+#[test]
+fn a_new_token_means_a_new_cluster() {
+    let own = empty(1, &[1]).with(|card| card.token = Some("second".to_owned()));
+    assert_eq!(decision(&own, &[old(2)]), Decision::Found(vec![1]));
+    assert_eq!(decision(&own.clone().of(NEW, &[1]), &[old(2), old(3)]), Decision::Resume);
+    assert!(matches!(decision_with(&own, &[old(2)], |facts| facts.is_joining = true), Decision::Join(_)));
+}
+
+#[test]
+fn a_mistaken_founder_leaves_and_the_cluster_goes_on() {
+    let founder = empty(1, &[1]).of(NEW, &[1]);
+    assert!(leaves_with_writes(decision(&founder, &[old(2)])));
+    assert!(!leaves_with_writes(decision(
+        &founder.clone().with(|card| card.has_writes = false),
+        &[leftover(2)]
+    )));
+    assert_eq!(decision(&old(2), &[founder]), Decision::Resume);
+}
+
+#[test]
+fn strangers_and_leftovers_stop_no_healthy_cluster() {
+    let alone = empty(1, &[1]).of(NEW, &[1]);
+    let stranger = empty(5, &[4, 5, 6]).of(OLD, &[4, 5, 6]);
+    let misdirected = Report { calls_you: Some(stranger.card.seats[0].name), ..stranger };
+    assert_eq!(decision(&empty(1, &[1]), std::slice::from_ref(&misdirected)), Decision::Found(vec![1]));
+    assert_eq!(decision(&alone, &[misdirected]), Decision::Resume);
+    assert_eq!(decision(&alone, &[leftover(2)]), Decision::Resume);
+    assert!(matches!(decision(&leftover(2), &[alone]), Decision::Wait(Wait::Disputed { .. })));
+
+    let on_a_reused_machine = empty(1, &[1, 4, 5]).of(NEW, &[1, 4, 5]);
+    assert_eq!(decision(&on_a_reused_machine, &[old(2), old(3)]), Decision::Resume);
+    assert_eq!(decision(&old(2), &[on_a_reused_machine]), Decision::Resume);
+}
+
+#[test]
+fn a_restored_cluster_outlasts_its_source_unless_it_is_one_node_beside_a_quorum() {
+    let alone = empty(1, ALL).of(NEW, &[1]).restored_at(5);
+    assert!(leaves_with_writes(decision(&alone, &[old(2)])));
+    assert!(matches!(decision(&leftover(2), &[alone]), Decision::Refuse(Refusal::Superseded { .. })));
+
+    let grown = empty(1, ALL).of(NEW, &[1, 4, 5]).restored_at(5);
+    assert_eq!(decision(&grown, &[old(2), old(3)]), Decision::Resume);
+    assert!(leaves_with_writes(decision(&old(2), &[grown])));
+}
+
+#[test]
+fn of_two_serving_clusters_that_list_each_other_exactly_one_ends() {
+    let variants = |number: u64, cluster: u128| {
+        let memberships = [vec![number], vec![number, number + 5], vec![1, 2, number + 5]];
+        let founded = memberships.map(|voters| empty(number, ALL).of(cluster, &voters));
+        let restored = founded.clone().map(|node| node.restored_at(5));
+        let written = [founded, restored].concat();
+        let unwritten =
+            written.iter().map(|node| node.clone().with(|card| card.has_writes = false)).collect();
+        [unwritten, written].concat()
+    };
+    for one in variants(1, NEW) {
+        for two in variants(2, NEW + 1) {
+            let ends = |own, other: &Report| decision(own, std::slice::from_ref(other)) != Decision::Resume;
+            assert_ne!(ends(&one, &two), ends(&two, &one), "{one:?} {two:?}");
+        }
+    }
+}
+
+#[test]
+fn at_most_one_restored_member_serves_whoever_hears_whom() {
+    // One bit for each member that is restored and not empty, and one for each direction between two members.
+    for (restored, links) in (1..8).flat_map(|restored| (0..512).map(move |links| (restored, links))) {
+        let node =
+            |it: u64| if restored >> (it - 1) & 1 == 1 { just_restored(it, 5) } else { empty(it, ALL) };
+        let serves = |own: &u64| {
+            let heard = (1..=3).filter(|other| other != own && links >> (own * 3 + other - 4) & 1 == 1);
+            matches!(
+                decision(&node(*own), &heard.map(node).collect::<Vec<_>>()),
+                Decision::Resume | Decision::Found(_)
+            )
+        };
+        let count = (1..=3).filter(serves).count();
+        assert!(count == 1 || count == 0 && links != 511, "{restored:b} {links:b}: {count}");
+    }
+}
+
+#[test]
+fn a_restored_member_joins_the_same_state_and_refuses_any_other() {
+    let own = just_restored(1, 5);
+    let serving = |revision| [empty(2, ALL).of(NEW, &[2]).restored_at(revision)];
+    assert!(!leaves_with_writes(decision(&own, &serving(5))));
+    assert!(matches!(decision(&own, &serving(6)), Decision::Refuse(Refusal::OtherState(_))));
+    assert!(matches!(decision(&own, &[just_restored(2, 6)]), Decision::Wait(Wait::OtherState(_))));
+    assert!(matches!(decision(&own, &[leftover(2), leftover(3)]), Decision::Refuse(Refusal::Foreign { .. })));
+    assert_eq!(decision(&own, &[leftover(2)]), Decision::Resume);
+}
+
+#[test]
+fn a_refused_restore_does_not_take_over_in_an_outage() {
+    static CONTESTED: Transit = Transit::Restored(Restore { members: Vec::new(), is_contested: true });
+    let beside =
+        |reports: &[Report]| decision_with(&just_restored(1, 5), reports, |it| it.transit = Some(&CONTESTED));
+    assert_eq!(obstacles(beside(&[leftover(2)])), [(2, Obstacle::Data(OLD)), (3, Obstacle::Silent)]);
+    assert_eq!(beside(&[just_restored(2, 5), empty(3, ALL)]), Decision::Resume);
+}
+
+#[test]
+fn a_node_that_lags_is_no_fork() {
+    let mate = old(2).with(|card| card.seats_since = LogPlace(3, 2, 50));
+    for (applied, is_fork) in
+        [(LogPlace(3, 2, 49), false), (LogPlace(4, 1, 20), true), (LogPlace(2, 1, 50), true)]
+    {
+        assert_eq!(old(1).with(|card| card.applied = applied).has_forked_from(&mate), is_fork, "{applied:?}");
+    }
+}
+
+#[test]
+fn an_address_belongs_to_the_node_that_has_answered_there_last() {
+    let mut reports = Reports::default();
+    reports.add(empty(2, ALL), Via::Answer(address(3)));
+    reports.add(old(3), Via::Answer(address(3)));
+    reports.add(empty(3, ALL), Via::Greeting);
+    let there: Vec<_> = reports.all().iter().filter(|it| it.is_at(&address(3))).collect();
+    assert!(matches!(there[..], [Report { number: 3, cluster: None, .. }]));
+}

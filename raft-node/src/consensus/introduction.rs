@@ -1,0 +1,101 @@
+//! What nodes tell each other about themselves. This is a format of the wire.
+
+use serde::{Deserialize, Serialize};
+
+use crate::consensus::old_copy::{LogPlace, MemberRecords, Progress, Voters};
+use crate::storage::ancestry::Ancestry;
+use crate::storage::identity::NodeName;
+
+/// Information that a node sends about itself when it contacts another one.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Introduction {
+    /// Id of the node in its configuration, under which the others list its address.
+    #[serde(rename = "o")]
+    pub(crate) configured: u64,
+    /// Id and incarnation of the node.
+    #[serde(rename = "n")]
+    pub(crate) name: NodeName,
+    /// Cluster of the node; `None` if it is empty.
+    #[serde(rename = "c")]
+    pub(crate) cluster: Option<u128>,
+    /// Id and incarnation by which the sender's cluster knows the receiver, found by its id or address.
+    #[serde(rename = "k")]
+    pub(crate) knows_you: Option<NodeName>,
+    /// Ids in the node's configuration, in ascending order.
+    #[serde(rename = "l")]
+    pub(crate) listed: Vec<u64>,
+    /// Address of the node, if an operator has set it. Members of earlier versions do not send this field and the
+    /// following ones.
+    #[serde(rename = "a", default, skip_serializing_if = "Option::is_none")]
+    pub(crate) address: Option<String>,
+    /// Vote of the node and the end of its log, once it has a cluster.
+    #[serde(rename = "p", default, skip_serializing_if = "Option::is_none")]
+    pub(crate) progress: Option<Progress>,
+    /// Voters known to the node; only in the answers of a member.
+    #[serde(rename = "w", default, skip_serializing_if = "Option::is_none")]
+    pub(crate) voters: Option<Voters>,
+    /// Log positions that the members have acknowledged, as far as the node knows.
+    #[serde(rename = "m", default, skip_serializing_if = "MemberRecords::is_empty")]
+    pub(crate) memory: MemberRecords,
+    /// Address of the receiver, if it no longer answers at its address in the membership.
+    #[serde(rename = "y", default, skip_serializing_if = "Option::is_none")]
+    pub(crate) seen_at: Option<String>,
+    /// Number of installed bytes of a snapshot, while the node installs one.
+    #[serde(rename = "i", default, skip_serializing_if = "Option::is_none")]
+    pub(crate) installed: Option<u64>,
+    /// Not sent by version 0.1.1 and earlier ones.
+    #[serde(rename = "x", default, skip_serializing_if = "Option::is_none")]
+    pub(crate) card: Option<Box<Card>>,
+}
+
+/// State of a node and of its cluster, from which other nodes decide what to do.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Card {
+    /// Random number of this start. It tells two copies of one folder apart.
+    #[serde(rename = "p")]
+    pub(crate) process: u64,
+    /// Cluster token in the settings.
+    #[serde(rename = "t")]
+    pub(crate) token: Option<String>,
+    /// Addresses at which the settings expect other members.
+    #[serde(rename = "l")]
+    pub(crate) listed: Vec<String>,
+    /// The node takes part in a restore whose cluster has not begun to serve.
+    #[serde(rename = "r")]
+    pub(crate) is_restoring: bool,
+    #[serde(rename = "y")]
+    pub(crate) ancestry: Option<Ancestry>,
+    /// Applied membership.
+    #[serde(rename = "m")]
+    pub(crate) seats: Vec<Seat>,
+    /// Entry that set this membership.
+    #[serde(rename = "s")]
+    pub(crate) seats_since: LogPlace,
+    #[serde(rename = "a")]
+    pub(crate) applied: LogPlace,
+    #[serde(rename = "v")]
+    pub(crate) revision: u64,
+    /// The state may differ from the one with which the cluster began.
+    #[serde(rename = "w")]
+    pub(crate) has_writes: bool,
+    /// A quorum has confirmed the node's leader within the last second.
+    #[serde(rename = "q")]
+    pub(crate) serves: bool,
+}
+
+/// Node in a membership.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Seat {
+    #[serde(rename = "n")]
+    pub(crate) name: NodeName,
+    /// Id of the member, which outlasts its nodes.
+    #[serde(rename = "m")]
+    pub(crate) member: u64,
+    #[serde(rename = "a")]
+    pub(crate) address: String,
+    #[serde(rename = "v")]
+    pub(crate) votes: bool,
+    /// Name that the member has published.
+    #[serde(rename = "l")]
+    pub(crate) label: Option<String>,
+}

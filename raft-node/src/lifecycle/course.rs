@@ -1,0 +1,176 @@
+//! Acts on the [decision](crate::consensus::decision): gathers its facts, and carries it out.
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use openraft::ServerState;
+use openraft::async_runtime::watch::WatchReceiver;
+
+use super::{Lifecycle, Running};
+use crate::consensus::decision::decide;
+use crate::consensus::decision::facts::{Facts, RaftFacts};
+use crate::consensus::decision::report::Report;
+use crate::consensus::decision::verdict::{Decision, Join, Refusal, Wait};
+use crate::outcome::Age;
+use crate::status::{Phase, StopReason};
+use crate::storage::ancestry::Ancestry;
+use crate::storage::identity::{Departure, Transit};
+use crate::types::Member;
+
+impl Lifecycle {
+    /// Calls `look` with all that this node knows now.
+    pub(super) fn with_facts<T>(&self, look: impl FnOnce(&Facts<'_>) -> T) -> T {
+        let now = self.runtime.now();
+        let own = Report::new(self.introduction(None), now);
+        let raft = self.running().map(|running| self.raft_facts(running));
+        let state = self.lock();
+        look(&Facts {
+            own,
+            transit: state.identity.transit.as_ref(),
+            members: &self.config.members,
+            is_joining: self.config.joining,
+            settings: &self.settings,
+            reports: state.reports.all(),
+            waited: now - self.started,
+            is_searching: state.is_searching,
+            raft,
+        })
+    }
+
+    fn raft_facts(&self, running: &Running) -> RaftFacts {
+        let was_led =
+            matches!(self.age(self.host.applied().index()), Age::AtMost(age) if age <= ELECTION_TIME_MAX);
+        let metrics = running.metrics.borrow_watched();
+        let membership = &metrics.membership_config;
+        let leads_alone =
+            metrics.state == ServerState::Leader && membership.voter_ids().eq([running.name.id]);
+        RaftFacts {
+            was_led,
+            leads_alone_since: membership.log_id().filter(|_| leads_alone).map(|id| id.index),
+        }
+    }
+
+    /// Decides again, and acts if the decision has changed.
+    pub(super) fn consider(self: &Arc<Self>) {
+        if self.network.get().is_none() || self.has_stopped() {
+            return;
+        }
+        let decision = self.with_facts(decide);
+        let is_running = self.running().is_some();
+        {
+            let mut state = self.lock();
+            // The start of Raft cannot be called off. The node decides again right after it.
+            let is_busy = state.is_launching && !is_running;
+            if is_busy || state.decision == decision || is_final(&state.decision) {
+                return;
+            }
+            state.is_launching |= matches!(decision, Decision::Found(_) | Decision::Resume);
+            state.decision = decision.clone();
+        }
+        self.runtime.trace(|| format!("decision: {decision:?}"));
+        let is_disputed = matches!(decision, Decision::Wait(Wait::Disputed { .. }));
+        self.is_withheld.store(is_disputed || is_final(&decision), Ordering::Relaxed);
+
+        match decision {
+            Decision::Resume | Decision::Wait(_) if is_running => {}
+            Decision::Found(incarnations) => self.found(incarnations),
+            Decision::Join(join) => self.join(join),
+            Decision::Resume => self.resume(),
+            Decision::Wait(wait) => self.set_phase(phase_of(&wait)),
+            Decision::Refuse(refusal) => drop(self.runtime.spawn("refuse", Arc::clone(self).refuse(refusal))),
+            Decision::Leave(departure) => {
+                drop(self.runtime.spawn("leave", Arc::clone(self).leave(departure)))
+            }
+        }
+    }
+
+    /// Returns whether the node has decided to stop.
+    pub(super) fn is_leaving(&self) -> bool {
+        self.is_withheld.load(Ordering::Relaxed) && is_final(&self.lock().decision)
+    }
+
+    fn found(self: &Arc<Self>, incarnations: Vec<u128>) {
+        assert_eq!(incarnations.len(), self.config.members.len(), "every listed member is a founder");
+        let listed = self.config.members.iter().cloned().zip(incarnations);
+        let founding =
+            listed.map(|((id, address), incarnation)| (id, Member { incarnation, address })).collect();
+        let cluster = self.runtime.random_u128();
+        let ancestry = Ancestry::founded(self.settings.token.clone());
+        self.launch_as(move |identity| {
+            identity.cluster = Some(cluster);
+            identity.founding = founding;
+            identity.ancestry = Some(ancestry);
+            identity.transit = None;
+        });
+    }
+
+    fn join(self: &Arc<Self>, join: Join) {
+        self.set_phase(join.lost.map_or(Phase::Joining, |id| Phase::Replaced { id }));
+        if join.is_rejoin {
+            self.amend_identity(|identity| identity.transit = Some(Transit::Rejoining(join.home)));
+        }
+    }
+
+    fn resume(self: &Arc<Self>) {
+        let token = self.settings.token.clone();
+        self.launch_as(|identity| {
+            let begins =
+                identity.transit.take_if(|transit| matches!(transit, Transit::Restored(_))).is_some();
+            if let Some(ancestry) = identity.ancestry.as_mut().filter(|_| begins) {
+                ancestry.token = token;
+            }
+        });
+    }
+
+    async fn refuse(self: Arc<Self>, refusal: Refusal) {
+        self.end_raft().await;
+        // A supervisor starts the node again and again, and some start would fall into an outage of the other cluster.
+        let contested = self.amend_identity(|identity| {
+            if let Some(Transit::Restored(restore)) = &mut identity.transit {
+                restore.is_contested = true;
+            }
+        });
+        // If the task fails, it stops the node with its own reason.
+        let _ = contested.await;
+        self.set_phase(Phase::Stopped(StopReason::Foreign(refusal.to_string())));
+    }
+
+    async fn leave(self: Arc<Self>, mut departure: Departure) {
+        self.end_raft().await;
+        // A write may have been under way when the node decided.
+        departure.has_writes |= self.running().is_some() && self.has_writes(&self.identity());
+        self.lock().decision = Decision::Leave(departure.clone());
+
+        let cause = departure.cause.clone();
+        // If the task fails, it stops the node with its own reason.
+        let _ = self.amend_identity(|identity| identity.transit = Some(Transit::Departed(departure))).await;
+        self.set_phase(Phase::Stopped(StopReason::Foreign(cause)));
+    }
+
+    async fn end_raft(&self) {
+        let Some(running) = self.drain().await else { return };
+        // An error means that it has ended already.
+        let _ = running.end().await;
+    }
+}
+
+fn is_final(decision: &Decision) -> bool {
+    matches!(decision, Decision::Refuse(_) | Decision::Leave(_))
+}
+
+/// Returns the phase of a node that waits without a running Raft.
+fn phase_of(wait: &Wait) -> Phase {
+    match wait {
+        Wait::Founders(absent) | Wait::Restorers(absent) => {
+            Phase::Forming { missing: absent.iter().map(|member| member.number).collect() }
+        }
+        Wait::Listening | Wait::OtherState(_) | Wait::Disputed { .. } => {
+            Phase::Forming { missing: Vec::new() }
+        }
+        Wait::Founder | Wait::Cluster | Wait::Home(_) => Phase::Joining,
+    }
+}
+
+/// Time without a leader that an election explains, even between regions.
+const ELECTION_TIME_MAX: Duration = Duration::from_secs(5);

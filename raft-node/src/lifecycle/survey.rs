@@ -1,0 +1,114 @@
+//! Asks other nodes about themselves, from the start of a node to its end.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::future::join_all;
+use rpc_core::rpc::Ctx;
+
+use super::Lifecycle;
+use super::introduction::{MEET_PAUSE, MEET_TIMEOUT};
+use crate::consensus::decision::report::Via;
+use crate::consensus::decision::verdict::{Decision, Wait};
+use crate::network::messages::Header;
+use crate::storage::identity::Transit;
+
+impl Lifecycle {
+    /// Keeps the facts of the decision up to date until the node stops. A member of a healthy cluster asks nobody.
+    pub(super) async fn survey(self: Arc<Self>) {
+        let identity = self.identity();
+        let may_begin = identity.cluster.is_none() || matches!(identity.transit, Some(Transit::Restored(_)));
+        if may_begin && !self.settings.further.is_empty() {
+            self.runtime.spawn("search", Arc::clone(&self).search());
+        }
+        loop {
+            for address in self.with_facts(|facts| facts.addresses_to_ask()) {
+                if self.lock().asking.insert(address.clone()) {
+                    self.runtime.spawn("ask", Arc::clone(&self).ask(address));
+                }
+            }
+            let is_hurried = matches!(
+                self.lock().decision,
+                Decision::Wait(Wait::Listening | Wait::Founder | Wait::Founders(_) | Wait::Restorers(_))
+            );
+            if !self.pause(if is_hurried { MEET_PAUSE } else { INTERVAL }).await {
+                return;
+            }
+            self.end_rejoining();
+            self.consider();
+        }
+    }
+
+    async fn ask(self: Arc<Self>, address: String) {
+        if self.network.get().is_some_and(|network| network.is_own(&address)) {
+            self.hear(self.introduction(None), Via::Answer(address.clone()));
+        } else {
+            self.meet_at(&address, self.runtime.now() + MEET_TIMEOUT).await;
+        }
+        self.lock().asking.remove(&address);
+    }
+
+    /// Asks at the further addresses until Raft runs. Most of them do not exist.
+    async fn search(self: Arc<Self>) {
+        let Some(network) = self.network.get() else { return };
+        while self.running().is_none() {
+            let introduction = self.introduction(None);
+            let asked = self.settings.further.iter().map(|address| async {
+                if let Some(other) = network.probe(address, &introduction).await {
+                    self.hear(other, Via::Answer(address.clone()));
+                }
+            });
+            join_all(asked).await;
+            self.lock().is_searching = false;
+            self.consider();
+            if !self.pause(INTERVAL).await {
+                return;
+            }
+        }
+    }
+
+    /// Asks the sender of a message that was meant for another node or cluster about itself.
+    pub(crate) fn ask_caller(self: &Arc<Self>, header: Header, ctx: &Ctx) {
+        let address = ctx.address.to_string();
+        {
+            let mut state = self.lock();
+            let is_mate = state.identity.cluster == Some(header.cluster) && state.is_launching;
+            if is_mate || state.asking.len() >= ASKING_MAX || !state.asking.insert(address.clone()) {
+                return;
+            }
+        }
+        let life = Arc::clone(self);
+        let caller = ctx.caller.clone();
+        self.runtime.spawn("ask a caller", async move {
+            let deadline = life.runtime.now() + INTERVAL;
+            if let Some(network) = life.network.get()
+                && let Ok(other) = network.hello_back(&caller, &life.introduction(None), deadline).await
+            {
+                life.hear(other, Via::Call(header.to));
+                // A leader calls with every heartbeat.
+                life.pause(MEET_TIMEOUT).await;
+            }
+            life.lock().asking.remove(&address);
+        });
+    }
+
+    /// Forgets the way back once this node has its place, so that it stays out if it is removed later.
+    fn end_rejoining(self: &Arc<Self>) {
+        let is_rejoining = |transit: &Transit| matches!(transit, Transit::Rejoining(_));
+        let Some(running) = self.running() else { return };
+        if !self.lock().identity.transit.as_ref().is_some_and(is_rejoining) {
+            return;
+        }
+        let id = running.name.id;
+        let (_, membership, registry) = self.host.members();
+        let is_registered = registry.of_node(id).is_some_and(|member| member.node == Some(id));
+        if is_registered || membership.voter_ids().any(|voter| voter == id) {
+            self.amend_identity(move |identity| drop(identity.transit.take_if(|it| is_rejoining(it))));
+        }
+    }
+}
+
+/// Time between two rounds of questions, unless a cluster is about to begin.
+const INTERVAL: Duration = Duration::from_secs(1);
+/// Number of open questions from which callers are not asked.
+const ASKING_MAX: usize = 64;

@@ -1,0 +1,35 @@
+//! Methods for programs that act on the decision about a node's life.
+
+use super::Node;
+use crate::life::{Ancestry, Decision, Home};
+use crate::machine::StateMachine;
+use crate::storage::identity::Transit;
+
+impl<S: StateMachine> Node<S> {
+    /// Returns what the node has last decided to do.
+    #[doc(hidden)]
+    pub fn decision(&self) -> Decision {
+        self.life.decision()
+    }
+
+    /// Returns whether the node has had the data of its cluster, and may answer reads from it. Cheap.
+    #[doc(hidden)]
+    pub fn has_data(&self) -> bool {
+        self.life.has_data()
+    }
+
+    /// Returns how the cluster began; `None` if the node has none, or an earlier version began it.
+    #[doc(hidden)]
+    pub fn ancestry(&self) -> Option<Ancestry> {
+        self.life.identity().ancestry
+    }
+
+    /// Returns the cluster to which the node returns without an operator, until it has its place there.
+    #[doc(hidden)]
+    pub fn rejoining(&self) -> Option<Home> {
+        match self.life.identity().transit {
+            Some(Transit::Rejoining(home)) => Some(home),
+            _ => None,
+        }
+    }
+}
