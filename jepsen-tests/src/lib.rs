@@ -9,6 +9,7 @@ pub mod cluster;
 pub mod history;
 pub mod invariants;
 pub mod mounts;
+mod operator;
 pub mod plan;
 #[cfg(feature = "power")]
 pub mod power;

@@ -15,8 +15,8 @@ use crate::cluster::sim::{self, Format, NodeOptions, SimCluster};
 use crate::history::History;
 use crate::plan::{FaultKind, Plan};
 use crate::runner::{self, Conclusion, Coverage, Run, RunOptions};
-use crate::switch;
 use crate::workload::{Recorder, Workload};
+use crate::{operator, switch};
 
 /// Duration of the faults of one seed, in virtual time.
 pub const FAULTS_TIME: Duration = Duration::from_secs(21);
@@ -78,9 +78,10 @@ impl Simulation {
     }
 
     fn draw_from(&self, random: &mut SeededRandom) -> (u64, Plan) {
-        if self.has_two_clusters() {
+        if self.workload.is_some_and(Workload::has_own_machines) {
+            let nodes = if self.has_two_clusters() { 2 * switch::SITE_NODES } else { operator::MACHINES };
             // The faults depend on the operator's progress, so they have no plan.
-            return (2 * switch::SITE_NODES, Plan { steps: Vec::new(), duration: Duration::ZERO });
+            return (nodes, Plan { steps: Vec::new(), duration: Duration::ZERO });
         }
         let drawn = match random.below(20) {
             0..14 => 3,
@@ -138,6 +139,9 @@ impl Simulation {
         let played = panic::catch_unwind(AssertUnwindSafe(|| {
             if self.has_two_clusters() {
                 return switch::run(&world, self.seed, self.lease_reads, random, recording);
+            }
+            if self.workload == Some(Workload::Operator) {
+                return operator::run(&world, self.seed, self.lease_reads, random, recording);
             }
             let new_disk = if has_journal(self.seed) { SimDisk::with_journal } else { SimDisk::new };
             let cluster = SimCluster::start_on(&world, nodes, self.node_options(), new_disk);

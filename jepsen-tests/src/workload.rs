@@ -72,11 +72,13 @@ pub enum Workload {
     Grpc,
     /// Works on two clusters while one follows the other and takes over. Only a simulation has them ([`crate::switch`]).
     Switch,
+    /// Writes through every node while an operator wipes, copies, restores and moves them. Only a simulation does that.
+    Operator,
 }
 
 impl Workload {
     /// All workloads, with their names.
-    pub const ALL: [(Self, &'static str); 17] = [
+    pub const ALL: [(Self, &'static str); 18] = [
         (Self::Register, "register"),
         (Self::Large, "large"),
         (Self::Recreate, "recreate"),
@@ -94,6 +96,7 @@ impl Workload {
         (Self::Users, "users"),
         (Self::Grpc, "grpc"),
         (Self::Switch, "switch"),
+        (Self::Operator, "operator"),
     ];
 
     /// Returns whether the workload has checkers of its own, so that most of its operations are not in the
@@ -107,9 +110,15 @@ impl Workload {
         self == Self::Grpc
     }
 
+    /// Returns whether the workload brings its own simulated machines and faults, instead of following a plan.
+    #[doc(hidden)]
+    pub fn has_own_machines(self) -> bool {
+        matches!(self, Self::Switch | Self::Operator)
+    }
+
     /// Returns whether a seed may choose the workload.
     fn is_drawn(self) -> bool {
-        !self.needs_ports() && self != Self::Switch
+        !self.needs_ports() && !self.has_own_machines()
     }
 
     /// Draws the workloads of `clients` clients. Of six, three are `Register`, and one has checkers of its
@@ -220,6 +229,7 @@ impl Worker {
             Workload::Users => users::run(self).await,
             Workload::Grpc => grpc::run(self).await,
             Workload::Switch => switch::run(self).await,
+            Workload::Operator => self.recorder.contradiction("only a simulation has an operator".to_owned()),
         }
     }
 

@@ -39,10 +39,10 @@ impl Chosen {
     }
 
     /// Returns the reason why these options cannot be combined, if there is one.
-    pub(crate) fn conflict(&self) -> Option<&'static str> {
+    pub(crate) fn conflict(&self) -> Option<String> {
         let is_fixed = self.nodes.is_some() || !self.faults.is_empty();
-        (self.workload == Some(Workload::Switch) && is_fixed)
-            .then_some("the workload `switch` cannot be combined with --nodes or --faults")
+        let workload = self.workload.filter(|workload| workload.has_own_machines() && is_fixed)?;
+        Some(format!("the workload `{workload}` cannot be combined with --nodes or --faults"))
     }
 
     /// Returns the same options as arguments of a command.

@@ -32,7 +32,8 @@ pub(crate) struct Args {
 
 /// Returns the known bugs of all crates.
 fn bugs() -> Vec<Bug> {
-    let of_node = [&raft_node::plant::BUGS[..], raft_node::plant::JOURNAL_BUGS].concat();
+    let of_node =
+        [&raft_node::plant::BUGS[..], raft_node::plant::JOURNAL_BUGS, raft_node::plant::LIFE_BUGS].concat();
     let of_server = [&kv_server::plant::BUGS[..], &kv_server::plant::SWITCH_BUGS].concat();
     [&plant::BUGS[..], &of_node, &kv_client::plant::BUGS, &of_server].concat()
 }
@@ -117,6 +118,7 @@ fn workload_for(bug: &Bug) -> Option<&'static str> {
         }
         _ if kv_server::plant::BUGS.contains(bug) => Some("grpc"),
         _ if kv_server::plant::SWITCH_BUGS.contains(bug) => Some("switch"),
+        _ if raft_node::plant::LIFE_BUGS.contains(bug) => Some("operator"),
         _ => None,
     }
 }

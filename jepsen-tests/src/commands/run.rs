@@ -163,8 +163,10 @@ pub(crate) fn run(args: &Args) -> Exit {
 /// Starts a runtime for the run. An error is the exit status of a request that was not carried out.
 fn start(args: &Args) -> Result<Exit, Exit> {
     let kinds = kinds(args)?;
-    if args.workload == Some(Workload::Switch) {
-        return Err(Exit::Usage.because("the workload `switch` needs two clusters, which only `sim` has"));
+    if let Some(workload) = args.workload.filter(|workload| workload.has_own_machines()) {
+        return Err(
+            Exit::Usage.because(format_args!("the workload `{workload}` needs machines that only `sim` has"))
+        );
     }
     if let Some(workload) =
         args.workload.filter(|it| it.needs_ports() && args.cluster == ClusterKind::Compose)

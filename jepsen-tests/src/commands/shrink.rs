@@ -23,8 +23,9 @@ pub(crate) struct Args {
 
 pub(crate) fn run(args: &Args) -> Exit {
     let simulation = args.chosen.simulation(args.seed);
-    if simulation.has_two_clusters() {
-        return Exit::Usage.because("the workload `switch` has no plan of faults that could be shrunk");
+    if let Some(workload) = simulation.workload.filter(|workload| workload.has_own_machines()) {
+        return Exit::Usage
+            .because(format_args!("the workload `{workload}` has no plan of faults that could be shrunk"));
     }
     let (nodes, whole) = simulation.draw();
     let Some((plan, why)) = shrink(&simulation, |text| eprintln!("{text}")) else {

@@ -192,7 +192,7 @@ fn one(simulation: &Simulation, args: &Args, replay: &str) -> Exit {
     if args.trace {
         eprintln!("{summary}");
     } else {
-        if simulation.has_two_clusters() {
+        if simulation.workload.is_some_and(|workload| workload.has_own_machines()) {
             print_events(simulated.history());
         } else {
             println!("{}", simulated.plan);

@@ -7,6 +7,7 @@ mod command;
 mod grpc;
 mod known_verdicts;
 mod nemeses;
+mod operator;
 mod oracle;
 mod regressions;
 mod run;

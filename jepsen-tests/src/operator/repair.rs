@@ -1,0 +1,179 @@
+//! The way back to a healthy cluster. The operator knows which history they want, and does only what the nodes advise.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use kv_client::api::MemberChange;
+use kv_server::life::Advice;
+use raft_node::life::Obstacle;
+use raft_node::status::Role;
+
+use super::layout::{self, MACHINES, SPARE};
+use super::machines::{Lineage, Machines, Settings};
+use super::staff::Operator;
+
+/// Heals the network, and follows advice until the members are one healthy cluster with the wanted history.
+pub(super) async fn until_healthy(operator: &mut Operator) -> Result<(), String> {
+    let machines = operator.machines.clone();
+    let clock = machines.clock();
+    if machines.network.is_disturbed() {
+        machines.note("operator", "the network is repaired".to_owned());
+        machines.network.heal();
+    }
+    let begun = clock.now();
+    let mut undivided_at = begun;
+    let mut unhealthy_at = begun;
+    loop {
+        clock.sleep(LOOK_INTERVAL).await;
+        check_addresses(&machines)?;
+        if let Some(broken) = machines.failures().into_iter().chain(operator.ledger.violations()).next() {
+            return Err(broken);
+        }
+
+        // The nodes must end a split without help.
+        if is_split(&machines) {
+            if clock.now() - undivided_at > SPLIT_TIME_MAX {
+                return Err(format!(
+                    "nodes that reach each other keep serving two histories: {}",
+                    describe(&machines)
+                ));
+            }
+            continue;
+        }
+
+        match healthy_cluster(operator) {
+            Some(cluster) if clock.now() - unhealthy_at >= STEADY_TIME => {
+                operator.ledger.settle(cluster);
+                operator.rolled_back = None;
+                return Ok(());
+            }
+            Some(_) => {}
+            None if clock.now() - begun > REPAIR_TIME_MAX => {
+                return Err(format!(
+                    "the advice does not lead to a healthy cluster: {}",
+                    describe(&machines)
+                ));
+            }
+            None => {
+                let number = operator.random.below(MACHINES);
+                if let Some(notice) = machines.get(number).notice {
+                    follow(operator, number, notice.advice).await?;
+                }
+                unhealthy_at = clock.now();
+            }
+        }
+        undivided_at = clock.now();
+    }
+}
+
+async fn follow(operator: &mut Operator, number: u64, advice: Advice) -> Result<(), String> {
+    let machines = operator.machines.clone();
+    let wanted = operator.ledger.wanted();
+    let is_unwanted = |number: &u64| machines.get(*number).lineage().is_some_and(|it| !wanted.has(it));
+    let restart_empty = |number: u64| {
+        machines.note("operator", format!("sets the folder of {number} aside"));
+        machines.set_aside(number);
+        machines.start(number, Settings::Usual);
+    };
+    let has_wanted_leader = operator.leader().is_some_and(|(leader, _)| !is_unwanted(&leader));
+    match advice {
+        Advice::Discard if number == SPARE => machines.wipe(number),
+        Advice::Discard => return Err(format!("node {number} takes itself for a clone")),
+        _ if number == SPARE => {}
+        Advice::Add(members) | Advice::TakeBack(members) => {
+            operator.change(&members, MemberChange::Add { address: layout::name(number) }).await;
+        }
+        Advice::Replace { id, members, .. } => {
+            operator.change(&members, MemberChange::Replace { old: id, address: None }).await;
+        }
+        Advice::Resize(_) => _ = operator.resize().await,
+        Advice::SetAside | Advice::Salvage if is_unwanted(&number) => restart_empty(number),
+        Advice::SetAside | Advice::Salvage if operator.rolled_back == Some(number) => {
+            let folder = machines.get(number).folder;
+            operator.ledger.give_up(|write| write.machine == number && write.folder == folder);
+            restart_empty(number);
+        }
+        Advice::Salvage => return Err(format!("node {number} has given up the wanted history")),
+        Advice::SetAside => {
+            for other in (0..operator.count).filter(is_unwanted) {
+                restart_empty(other);
+            }
+        }
+        Advice::StartFounders(absent) | Advice::StartRestorers(absent) => {
+            for member in absent.iter().filter(|it| matches!(it.obstacle, Obstacle::Data(_))) {
+                restart_empty(if is_unwanted(&number) { number } else { member.number });
+            }
+        }
+        Advice::RegainQuorum(_) if is_unwanted(&number) && has_wanted_leader => restart_empty(number),
+        Advice::RegainQuorum(_) => {
+            if let Some(survivor) = operator.survivor.take() {
+                machines.note("operator", format!("recovers the folder of {survivor}"));
+                operator.ledger.restore(operator.recover(survivor).await?);
+                machines.start(survivor, Settings::Usual);
+            }
+        }
+    }
+    Ok(())
+}
+
+/// Returns whether nodes answer reads from two clusters, or one cluster has two leaders that each have a quorum.
+fn is_split(machines: &Machines) -> bool {
+    let serving = machines.servers().into_iter().filter(|(_, server)| server.node().has_data());
+    let statuses: Vec<_> = serving.map(|(_, server)| server.node().status()).collect();
+    let clusters: BTreeSet<_> = statuses.iter().map(|status| status.cluster).collect();
+    clusters.len() > 1 || statuses.iter().filter(|it| it.role == Role::Leader && it.is_ready()).count() > 1
+}
+
+/// Checks that each member is stored with the name and the URL of its own machine.
+pub(super) fn check_addresses(machines: &Machines) -> Result<(), String> {
+    for (number, server) in machines.servers().into_iter().filter(|(number, _)| *number != SPARE) {
+        let roster = server.node().roster();
+        let id = server.node().status().id;
+        let Some(own) = roster.of_node(id).filter(|own| own.node == Some(id) && server.node().has_data())
+        else {
+            continue;
+        };
+        if own.address != layout::name(number) || own.peer_urls != [layout::peer_url(number)] {
+            return Err(format!(
+                "node {number} is stored as {} with the URLs {:?}",
+                own.address, own.peer_urls
+            ));
+        }
+    }
+    Ok(())
+}
+
+/// Returns the id of the wanted cluster, if exactly the members run, and all are ready and vote in it.
+fn healthy_cluster(operator: &Operator) -> Option<u128> {
+    let (_, leader) = operator.leader()?;
+    let lineage = Lineage::of(&leader).filter(|lineage| operator.ledger.wanted().has(*lineage))?;
+    let members = leader.node().status().members;
+    let is_well = |number: u64| {
+        let Some(server) = operator.machines.get(number).server else { return false };
+        let own = server.node().status();
+        let votes = members.iter().any(|it| it.incarnation == own.incarnation && it.voter);
+        votes && own.is_ready() && server.node().has_data() && Lineage::of(&server) == Some(lineage)
+    };
+    let is_complete = members.len() as u64 == operator.count && (0..operator.count).all(is_well);
+    (is_complete && operator.machines.get(SPARE).settings.is_none()).then_some(lineage.cluster)
+}
+
+fn describe(machines: &Machines) -> String {
+    let lines = machines.servers().into_iter().map(|(number, server)| {
+        let status = server.node().status();
+        let members: Vec<u64> = status.members.iter().map(|member| member.id).collect();
+        let cluster = status.cluster.unwrap_or_default() >> 112;
+        format!(
+            "{number} is {:?} {} of {members:?} in {cluster:04x}, {}",
+            status.role, status.id, status.phase
+        )
+    });
+    lines.collect::<Vec<_>>().join("; ")
+}
+
+const LOOK_INTERVAL: Duration = Duration::from_millis(100);
+/// Time for which a cluster must be healthy. A leader notices a lost quorum only after a second.
+const STEADY_TIME: Duration = Duration::from_millis(1_200);
+/// Time in which nodes find each other once the network works.
+const SPLIT_TIME_MAX: Duration = Duration::from_secs(10);
+const REPAIR_TIME_MAX: Duration = Duration::from_secs(90);
