@@ -8,3 +8,4 @@ pub(crate) mod freshness;
 pub(crate) mod introduction;
 pub(crate) mod lease;
 pub(crate) mod old_copy;
+pub(crate) mod witness;

@@ -11,6 +11,7 @@ mod admission;
 mod catch_up;
 mod contacts;
 mod course;
+mod fork;
 mod history;
 mod introduction;
 mod launch;
@@ -324,6 +325,9 @@ impl Lifecycle {
                 node_id = id,
                 "the cluster knows this node with other data: it neither votes nor appends until it is replaced"
             ),
+            Phase::Stopped(reason) if matches!(self.decision(), Decision::Leave(it) if !it.has_writes) => {
+                tracing::info!(%reason, "node gives way, and has no writes of its own");
+            }
             Phase::Stopped(reason) if reason.failure().is_some() => {
                 tracing::error!(%reason, "node stopped");
             }

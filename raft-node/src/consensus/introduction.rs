@@ -3,6 +3,7 @@
 use serde::{Deserialize, Serialize};
 
 use crate::consensus::old_copy::{LogPlace, MemberRecords, Progress, Voters};
+use crate::consensus::witness::Witness;
 use crate::storage::ancestry::Ancestry;
 use crate::storage::identity::NodeName;
 
@@ -73,6 +74,12 @@ pub(crate) struct Card {
     pub(crate) seats_since: LogPlace,
     #[serde(rename = "a")]
     pub(crate) applied: LogPlace,
+    /// Newest entry that the node knows to be committed.
+    #[serde(rename = "c")]
+    pub(crate) witness: Witness,
+    /// Sender and receiver have committed different logs.
+    #[serde(rename = "f")]
+    pub(crate) is_apart: bool,
     #[serde(rename = "v")]
     pub(crate) revision: u64,
     /// The state may differ from the one with which the cluster began.

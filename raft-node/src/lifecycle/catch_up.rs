@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use openraft::alias::LogIdOf;
-use openraft::async_runtime::watch::{WatchReceiver, WatchSender};
+use openraft::async_runtime::watch::WatchReceiver;
 use openraft::vote::RaftLeaderId;
 
 use super::contacts::OLD_COPY;

@@ -77,6 +77,11 @@ impl Contacts {
         met.insert(incarnation, process);
     }
 
+    /// Makes the next message of a member wait for a new introduction.
+    pub(super) fn forget(&self, incarnation: u128) {
+        self.lock().met.remove(&incarnation);
+    }
+
     /// Records what another member knows. Returns true if that reveals that this node's data, whose log ends
     /// at `last`, is an older copy.
     pub(super) fn hear(&self, other: &Introduction, last: LogPlace) -> bool {

@@ -24,6 +24,7 @@ impl Lifecycle {
         let now = self.runtime.now();
         let own = Report::new(self.introduction(None), now);
         let raft = self.running().map(|running| self.raft_facts(running));
+        let is_old_copy = !self.contacts.is_whole();
         let state = self.lock();
         look(&Facts {
             own,
@@ -34,6 +35,7 @@ impl Lifecycle {
             reports: state.reports.all(),
             waited: now - self.started,
             is_searching: state.is_searching,
+            is_old_copy,
             raft,
         })
     }
@@ -80,7 +82,7 @@ impl Lifecycle {
             Decision::Wait(wait) => self.set_phase(phase_of(&wait)),
             Decision::Refuse(refusal) => drop(self.runtime.spawn("refuse", Arc::clone(self).refuse(refusal))),
             Decision::Leave(departure) => {
-                drop(self.runtime.spawn("leave", Arc::clone(self).leave(departure)))
+                self.runtime.spawn("leave", Arc::clone(self).leave(departure));
             }
         }
     }
@@ -115,9 +117,11 @@ impl Lifecycle {
     fn resume(self: &Arc<Self>) {
         let token = self.settings.token.clone();
         self.launch_as(|identity| {
-            let begins =
-                identity.transit.take_if(|transit| matches!(transit, Transit::Restored(_))).is_some();
-            if let Some(ancestry) = identity.ancestry.as_mut().filter(|_| begins) {
+            if !matches!(identity.transit, Some(Transit::Restored(_))) {
+                return;
+            }
+            identity.transit = Some(Transit::Growing);
+            if let Some(ancestry) = &mut identity.ancestry {
                 ancestry.token = token;
             }
         });

@@ -35,11 +35,11 @@ impl Lifecycle {
             memory: self.memory(),
             seen_at,
             installed: self.host.snapshots.installed(),
-            card: Some(Box::new(self.card(&identity))),
+            card: Some(Box::new(self.card(&identity, other))),
         }
     }
 
-    fn card(&self, identity: &Identity) -> Card {
+    fn card(&self, identity: &Identity, other: Option<&Introduction>) -> Card {
         let mut members = self.config.members.clone();
         let mut listed = self.settings.further.clone();
         let mut is_restoring = self.settings.awaits_restore && identity.cluster.is_none();
@@ -49,7 +49,7 @@ impl Lifecycle {
                 is_restoring = true;
             }
             Some(Transit::Rejoining(home)) => listed.extend_from_slice(&home.addresses),
-            Some(Transit::Departed(_)) | None => {}
+            Some(Transit::Growing | Transit::Departed(_)) | None => {}
         }
         listed
             .extend(members.into_iter().filter(|(id, _)| *id != self.config.id).map(|(_, address)| address));
@@ -76,6 +76,8 @@ impl Lifecycle {
             seats: head.membership.nodes().filter(|_| !has_departed).map(seat).collect(),
             seats_since: LogPlace::from(*head.membership.log_id()),
             applied: LogPlace::from(head.last_applied),
+            witness: self.witness(),
+            is_apart: other.is_some_and(|other| self.is_apart_from(other)),
             revision: head.revision(),
             has_writes: self.has_writes(identity),
             serves: !has_departed && self.hears_leader(),
@@ -132,7 +134,10 @@ impl Lifecycle {
     /// Processes the introduction of another node.
     pub(crate) fn hear(self: &Arc<Self>, other: Introduction, via: Via) {
         let identity = self.identity();
+        let is_apart = self.is_apart_from(&other);
         match identity.cluster {
+            // What it remembers belongs to another log, and its next message must be refused.
+            _ if is_apart => self.contacts.forget(other.name.incarnation),
             // This node has reached itself, or a clone.
             _ if other.name.incarnation == identity.incarnation => {}
             Some(own) if other.cluster == Some(own) => self.hear_member(&other),
@@ -140,7 +145,8 @@ impl Lifecycle {
             Some(_) if other.cluster.is_none() => self.find_member(&other),
             _ => {}
         }
-        let report = Report::new(other, self.runtime.now());
+        let mut report = Report::new(other, self.runtime.now());
+        report.card.is_apart = is_apart;
         self.lock().reports.add(report, via);
         self.consider();
     }

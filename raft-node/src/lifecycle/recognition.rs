@@ -56,10 +56,11 @@ impl Lifecycle {
         }
         let is_older = other.progress.is_some_and(|progress| progress.last < own.memory.of(from));
         let now = self.runtime.now();
-        let is_fork = Report::new(other.clone(), now).has_forked_from(&Report::new(own, now));
+        let is_fork = self.is_apart_from(&other)
+            || Report::new(other.clone(), now).has_forked_from(&Report::new(own, now));
         self.hear_answer(other, Via::Call(header.to));
         if is_fork {
-            // The sender has just learned this, and stops. Its entries would overwrite committed ones.
+            // Its entries would overwrite committed ones. The decision ends one of the two sides.
             return Err(Denied::NotRunning);
         }
         self.contacts.meet(from, process);

@@ -35,6 +35,7 @@ impl Lifecycle {
                 return;
             }
             self.end_rejoining();
+            self.end_growing();
             self.consider();
         }
     }
@@ -72,8 +73,13 @@ impl Lifecycle {
         let address = ctx.address.to_string();
         {
             let mut state = self.lock();
-            let is_mate = state.identity.cluster == Some(header.cluster) && state.is_launching;
-            if is_mate || state.asking.len() >= ASKING_MAX || !state.asking.insert(address.clone()) {
+            // A call for another node of this cluster may be meant for the one that has replaced this folder.
+            let is_meant =
+                state.identity.cluster == Some(header.cluster) && state.identity.name() == header.to;
+            if is_meant && state.is_launching
+                || state.asking.len() >= ASKING_MAX
+                || !state.asking.insert(address.clone())
+            {
                 return;
             }
         }
@@ -90,6 +96,17 @@ impl Lifecycle {
             }
             life.lock().asking.remove(&address);
         });
+    }
+
+    /// Returns the number of listed members, until a cluster that this node has restored has had as many voters.
+    pub(crate) fn awaited_voters(&self) -> Option<usize> {
+        (self.lock().identity.transit == Some(Transit::Growing)).then_some(self.config.members.len())
+    }
+
+    fn end_growing(self: &Arc<Self>) {
+        if self.awaited_voters().is_some_and(|count| self.host.membership().voter_ids().count() >= count) {
+            self.amend_identity(|identity| drop(identity.transit.take_if(|it| *it == Transit::Growing)));
+        }
     }
 
     /// Forgets the way back once this node has its place, so that it stays out if it is removed later.

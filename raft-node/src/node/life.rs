@@ -24,6 +24,12 @@ impl<S: StateMachine> Node<S> {
         self.life.identity().ancestry
     }
 
+    /// Returns the number of listed members, until a cluster that this node has restored has had as many voters.
+    #[doc(hidden)]
+    pub fn awaited_voters(&self) -> Option<usize> {
+        self.life.awaited_voters()
+    }
+
     /// Returns the cluster to which the node returns without an operator, until it has its place there.
     #[doc(hidden)]
     pub fn rejoining(&self) -> Option<Home> {

@@ -347,6 +347,10 @@ impl fmt::Debug for Proposals {
 }
 
 /// Destination of a command.
+#[expect(
+    clippy::large_enum_variant,
+    reason = "never stored, and a box would cost each request an allocation"
+)]
 pub(crate) enum Route {
     /// This node, which is the leader.
     Here,

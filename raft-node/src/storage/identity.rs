@@ -48,6 +48,8 @@ pub(crate) struct Identity {
 pub(crate) enum Transit {
     /// The folder was restored, and has not served yet.
     Restored(Restore),
+    /// The restored folder serves, but not all listed members have joined it yet.
+    Growing,
     /// The folder began empty, and its node is on its way back into a cluster.
     Rejoining(Home),
     /// The folder has given way to another history, and never serves again.

@@ -196,3 +196,42 @@ fn data_from_before_a_replacement_is_refused() {
         matches!(&cluster.status(lost).phase, Phase::Stopped(StopReason::Foreign(why)) if why.contains(&named))
     });
 }
+
+#[test]
+fn a_member_keeps_the_writes_that_a_majority_of_older_copies_lacks() {
+    // The copies write less, as much or more, under the same leader and term or under others.
+    for seed in 170..179 {
+        let (mut cluster, ..) = three(seed);
+        let copies = [1, 2].map(|number| (number, cluster.copy_disk(number)));
+        cluster.crash(3);
+        let write = |cluster: &Cluster, amount, count| {
+            let leader = cluster.leader();
+            let mut session = cluster.open(leader, 8);
+            for _ in 0..count {
+                cluster.add(leader, &mut session, amount);
+            }
+            cluster.pass(Duration::from_secs(2));
+        };
+        cluster.start_all();
+        write(&cluster, 100, 4);
+
+        for number in 1..=3 {
+            cluster.crash(number);
+        }
+        for (number, copy) in copies {
+            cluster.give_disk(number, copy);
+            cluster.start(number);
+        }
+        let count = 1 + seed % 3 * 3;
+        write(&cluster, 1, count);
+        cluster.start(3);
+        cluster.until("it stops", |cluster| {
+            matches!(&cluster.status(3).phase, Phase::Stopped(StopReason::Foreign(why)) if why.contains("put back"))
+        });
+
+        cluster.crash(3);
+        let leader = cluster.leader();
+        let mut session = cluster.open(leader, 9);
+        assert_eq!(cluster.add(leader, &mut session, 0), 5 + count, "seed {seed}");
+    }
+}

@@ -4,10 +4,12 @@
 //! that it is empty too, and no cluster has a member at this node's address. The member with the lowest id founds it,
 //! with exactly the reported incarnations.
 
+use std::time::Duration;
+
 use super::facts::Facts;
 use super::report::Report;
 use super::verdict::{Absent, Decision, Join, Obstacle, Wait};
-use crate::storage::identity::{Home, Transit};
+use crate::storage::identity::{Home, NodeName, Transit};
 
 pub(super) fn decide(facts: &Facts<'_>) -> Decision {
     let home = match facts.transit {
@@ -57,7 +59,9 @@ fn join(facts: &Facts<'_>, peer: &Report, before: Option<&Home>) -> Join {
     let lists_only_itself = !facts.is_joining && facts.others().next().is_none();
     let is_rejoin = before.is_some() || lists_only_itself && claimed.is_some();
     // An id in the settings identifies a member that has lost its data and moved, but it may be another member's too.
-    let by_id = peer.knows_you.filter(|known| !is_rejoin && !facts.peers().any(|it| it.name == *known));
+    let may_answer_yet = facts.is_joining && facts.waited < PATIENCE;
+    let is_silent = |known: &NodeName| !may_answer_yet && facts.peers().all(|it| it.name != *known);
+    let by_id = peer.knows_you.filter(|known| !is_rejoin && is_silent(known));
     let known = claimed.or(by_id);
     let lost = known.filter(|known| known.incarnation != facts.own.name.incarnation);
     let seat = peer.card.seats.iter().find(|seat| Some(seat.name) == lost && !peer.is_terse);
@@ -113,3 +117,6 @@ fn check_founder(own: &Report, number: u64, other: &Report) -> Result<u128, Obst
     }
     Ok(other.name.incarnation)
 }
+
+/// Time for the answer of a member whose id a joining node has in its settings.
+const PATIENCE: Duration = Duration::from_secs(2);

@@ -41,6 +41,8 @@ pub(crate) struct Facts<'a> {
     pub(crate) waited: Duration,
     /// The first search at the further addresses has not ended.
     pub(crate) is_searching: bool,
+    /// Another member remembers entries that this node has acknowledged, and lacks.
+    pub(crate) is_old_copy: bool,
     /// `None` until Raft runs.
     pub(crate) raft: Option<RaftFacts>,
 }

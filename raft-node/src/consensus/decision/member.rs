@@ -62,21 +62,40 @@ fn beside_mate(facts: &Facts<'_>, mate: &Report) -> Option<Decision> {
         return is_clone_of(own, mate).then(|| Decision::Refuse(Refusal::Clone(mate.place().to_owned())));
     }
 
-    // No membership can be committed without the only voter, so that node cannot have missed one.
-    let alone_since = facts.raft.and_then(|raft| raft.leads_alone_since);
-    let has_missed_growth = alone_since.is_some_and(|since| since < mate.card.seats_since.index());
-    if (has_missed_growth || own.has_forked_from(mate)) && !plant::FORK_IGNORED.is_planted() {
-        let cause = format!(
-            "this data is an older copy that has served apart from its cluster: {} knows a change of the members that \
-             it lacks",
-            mate.place()
-        );
+    if let Some(cause) = lost_fork(facts, mate).filter(|_| !plant::FORK_IGNORED.is_planted()) {
         return Some(Decision::Leave(Departure { home: facts.home_with(mate), cause, has_writes: true }));
     }
 
     let successor =
         mate.knows_you.filter(|known| known.id > own.name.id && known.incarnation != own.name.incarnation)?;
     Some(Decision::Refuse(Refusal::Replaced { id: own.name.id, successor: successor.id }))
+}
+
+/// Returns the cause, if this node and `mate` have committed different logs, and this one's ends.
+fn lost_fork(facts: &Facts<'_>, mate: &Report) -> Option<String> {
+    let own = &facts.own;
+    let place = mate.place();
+    let own_since = own.card.seats_since.index();
+    let mate_since = mate.card.seats_since.index();
+
+    if mate.card.is_apart
+        && mate.card.serves
+        && !own.is_sole_voter()
+        && !own.card.serves
+        && own_since <= mate_since
+    {
+        return Some(format!(
+            "this data has committed writes that the cluster at {place} lacks, because older copies of folders were \
+             put back"
+        ));
+    }
+    // No membership can be committed without the only voter, so that node cannot have missed one.
+    let alone_since = facts.raft.and_then(|raft| raft.leads_alone_since);
+    let has_missed_growth = alone_since.is_some_and(|since| since < mate_since);
+    let is_older = mate.card.is_apart && (facts.is_old_copy || own_since < mate_since);
+    (has_missed_growth || is_older || own.has_forked_from(mate)).then(|| {
+        format!("this data is an older copy that has served apart from its cluster: {place} has changes that it lacks")
+    })
 }
 
 /// Returns whether this node must give way to `twin`, which runs on a copy of the same folder.

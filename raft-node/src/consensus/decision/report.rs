@@ -147,6 +147,7 @@ impl Reports {
         if let Some(known) = self.0.iter().position(is_same).map(|index| self.0.remove(index)) {
             report.answered_at = known.answered_at;
             report.calls_you = known.calls_you;
+            report.card.is_apart |= known.card.is_apart;
             // Only answers have these parts.
             if matches!(via, Via::Greeting) {
                 report.knows_you = known.knows_you;

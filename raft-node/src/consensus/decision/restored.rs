@@ -20,8 +20,19 @@ pub(super) fn decide(facts: &Facts<'_>, restore: &Restore) -> Decision {
     let (restored, members): (Vec<&Report>, Vec<&Report>) =
         with_data.partition(|peer| peer.card.is_restoring);
 
-    if let Some(peer) = members.iter().find(|peer| facts.serves(peer) || facts.has_quorum(peer)) {
-        return give_way(facts, peer);
+    let mut listed = facts.members.iter().chain(&restore.members).filter(|(number, _)| *number != own.number);
+    let expects_answers =
+        facts.waited < PATIENCE && listed.any(|(_, address)| facts.peer_at(address).is_none());
+
+    let with_quorum = members.iter().filter(|peer| facts.serves(peer) || facts.has_quorum(peer));
+    if let Some(peer) = with_quorum.max_by_key(|peer| peer.card.serves) {
+        return match give_way(facts, peer) {
+            // The refusal names the members of that cluster.
+            Decision::Refuse(_) if expects_answers => Decision::Wait(Wait::Listening),
+            // Until it has replayed its log, the peer may not know that this node was a member.
+            Decision::Leave(_) if !peer.card.serves => Decision::Wait(Wait::Founder),
+            decision => decision,
+        };
     }
     // A refusal would end the process, and the other member would then take the silence for consent.
     if let Some(states) = restored.iter().find_map(|peer| other_state(own, peer)) {
@@ -35,9 +46,7 @@ pub(super) fn decide(facts: &Facts<'_>, restore: &Restore) -> Decision {
     if !absent.is_empty() {
         return Decision::Wait(Wait::Restorers(absent));
     }
-    let mut listed = facts.members.iter().chain(&restore.members).filter(|(number, _)| *number != own.number);
-    let have_all_answered = listed.all(|(_, address)| facts.peer_at(address).is_some());
-    if facts.is_listening() || !have_all_answered && facts.waited < PATIENCE {
+    if facts.is_listening() || expects_answers {
         return Decision::Wait(Wait::Listening);
     }
     Decision::Resume

@@ -92,6 +92,7 @@ fn decision_with(own: &Report, reports: &[Report], change: impl FnOnce(&mut Fact
         reports,
         waited: Duration::from_secs(10),
         is_searching: false,
+        is_old_copy: false,
         raft: own.cluster.map(|_| RaftFacts { was_led: own.card.serves, leads_alone_since: None }),
     };
     change(&mut facts);

@@ -59,7 +59,11 @@ impl NewFolder {
     pub fn check(folder: &Path) -> Result<(), OpenError> {
         let unusable = |error| OpenError::Unusable { folder: folder.to_owned(), error };
         if folder.exists() && !is_unfinished(folder) && !is_empty(folder).map_err(unusable)? {
-            let reason = "it is not empty, and nothing is overwritten";
+            let reason = if aside::has_data(folder) {
+                "it is not empty, and nothing is overwritten: stop its node, and type `kv-server set-aside DIR` first"
+            } else {
+                "it is not empty, and nothing is overwritten"
+            };
             return Err(unusable(io::Error::new(io::ErrorKind::AlreadyExists, reason)));
         }
         Ok(())

@@ -1,0 +1,49 @@
+//! Compares this node's committed log with that of another member, by [`Witness`].
+
+use super::Lifecycle;
+use crate::consensus::introduction::Introduction;
+use crate::consensus::old_copy::LogPlace;
+use crate::consensus::witness::Witness;
+use crate::plant;
+
+impl Lifecycle {
+    /// Returns the newest entry that this node knows to be committed.
+    pub(super) fn witness(&self) -> Witness {
+        let applied = self.host.applied().log_id;
+        // After a crash, the state lacks entries that the log knows to be committed.
+        let committed = LogPlace::from(self.log.bounds().committed.max(applied));
+        let logged = self.logged(committed.index()).filter(|entry| entry.place == committed);
+        logged.unwrap_or_else(|| Witness::at(applied))
+    }
+
+    /// Returns whether `other` is a member of this cluster that is proven to have committed another log. Often only
+    /// one of the two has the proof, so answers carry the result.
+    pub(super) fn is_apart_from(&self, other: &Introduction) -> bool {
+        let own = self.identity();
+        let is_mate = own.cluster.is_some()
+            && other.cluster == own.cluster
+            && other.name.incarnation != own.incarnation;
+        let Some(card) = other.card.as_ref().filter(|_| is_mate && !plant::FORK_IGNORED.is_planted()) else {
+            return false;
+        };
+        // A node that is up to date with its leader has all that was committed before its start.
+        let has_leader_forgotten =
+            self.hears_leader() && other.memory.of(own.incarnation) > self.progress().last;
+        card.is_apart || has_leader_forgotten || self.contradicts(card.witness)
+    }
+
+    fn contradicts(&self, theirs: Witness) -> bool {
+        let newest = self.witness();
+        if newest.contradicts(theirs) || Witness::at(self.log.bounds().purged).contradicts(theirs) {
+            return true;
+        }
+        // While a snapshot replaces the log, that log may still have entries that were never committed.
+        let is_committed = newest.digest.is_some() && theirs.place.index() < newest.place.index();
+        is_committed && self.logged(theirs.place.index()).is_some_and(|own| own.contradicts(theirs))
+    }
+
+    fn logged(&self, index: u64) -> Option<Witness> {
+        // An entry that cannot be read proves nothing. Raft reports it if it needs that entry.
+        self.log.entries(&(index..=index), 0).ok()?.first().map(Witness::of)
+    }
+}
