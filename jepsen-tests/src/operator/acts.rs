@@ -32,7 +32,7 @@ pub(super) async fn install(operator: &mut Operator) -> Result<(), String> {
 pub(super) async fn any(operator: &mut Operator) -> Result<(), String> {
     // The first member has the most outdated settings.
     let number = if operator.random.below(2) == 0 { 0 } else { operator.random.below(operator.count) };
-    match operator.random.below(13) {
+    match operator.random.below(14) {
         0 | 1 => wipe(operator, number),
         2 | 3 => roll_back(operator),
         4 => clone(operator, number),
@@ -41,6 +41,7 @@ pub(super) async fn any(operator: &mut Operator) -> Result<(), String> {
         9 => lose_majority(operator).await,
         10 => resize_to(operator, if operator.count == 3 { 5 } else { 3 }).await?,
         11 => pass_address(operator).await?,
+        12 => roll_back_majority(operator).await?,
         _ => restart_all(operator, number).await,
     }
     if operator.machines.network.is_disturbed() {
@@ -66,11 +67,41 @@ fn roll_back(operator: &mut Operator) {
     let (number, image) = operator.images[index].clone();
     operator.does(FaultKind::Members, format!("puts image {index} back on {number}"));
     operator.machines.put_folder(number, image.copy());
-    operator.rolled_back = Some(number);
+    operator.forked = vec![number];
     // The only voter of an earlier time has no reason to ask anybody.
     operator.ledger.excuse_others();
     perhaps_isolate(operator, number);
     operator.machines.start(number, Settings::Usual);
+}
+
+/// Puts copies back on a majority, which serves before the other members start with all that was written since.
+async fn roll_back_majority(operator: &mut Operator) -> Result<(), String> {
+    let machines = operator.machines.clone();
+    let members = operator.shuffled();
+    let (majority, rest) = members.split_at(members.len() / 2 + 1);
+    let stop_all = || members.iter().for_each(|number| machines.stop(*number));
+    stop_all();
+    let kept = operator.ledger.writes();
+    let images: Vec<_> = majority.iter().map(|number| machines.get(*number).disk.copy()).collect();
+    start_each(operator, &members, 20).await;
+    repair::until_healthy(operator).await?;
+    operator.dawdle(3_000).await;
+
+    operator.does(FaultKind::Members, format!("puts images back on {majority:?}"));
+    stop_all();
+    operator.ledger.give_up(|write| kept.iter().all(|it| it.key != write.key));
+    operator.forked = rest.to_vec();
+    for (number, image) in majority.iter().zip(images) {
+        machines.put_folder(*number, image);
+    }
+    start_each(operator, majority, 500).await;
+    let client = machines.client(majority[0]).with_timeout(Duration::from_secs(10));
+    if !matches!(client.put("fork", "").await, Outcome::Committed { .. }) {
+        return Err("a majority of images takes no write".to_owned());
+    }
+    machines.clock().sleep(Duration::from_millis(500 + operator.random.below(5_000))).await;
+    start_each(operator, rest, 1_000).await;
+    Ok(())
 }
 
 fn clone(operator: &mut Operator, of: u64) {

@@ -44,7 +44,7 @@ pub(super) async fn until_healthy(operator: &mut Operator) -> Result<(), String>
         match healthy_cluster(operator) {
             Some(cluster) if clock.now() - unhealthy_at >= STEADY_TIME => {
                 operator.ledger.settle(cluster);
-                operator.rolled_back = None;
+                operator.forked.clear();
                 return Ok(());
             }
             Some(_) => {}
@@ -88,7 +88,7 @@ async fn follow(operator: &mut Operator, number: u64, advice: Advice) -> Result<
         }
         Advice::Resize(_) => _ = operator.resize().await,
         Advice::SetAside | Advice::Salvage if is_unwanted(&number) => restart_empty(number),
-        Advice::SetAside | Advice::Salvage if operator.rolled_back == Some(number) => {
+        Advice::SetAside | Advice::Salvage if operator.forked.contains(&number) => {
             let folder = machines.get(number).folder;
             operator.ledger.give_up(|write| write.machine == number && write.folder == folder);
             restart_empty(number);
@@ -104,8 +104,8 @@ async fn follow(operator: &mut Operator, number: u64, advice: Advice) -> Result<
                 restart_empty(if is_unwanted(&number) { number } else { member.number });
             }
         }
-        Advice::RegainQuorum(_) if is_unwanted(&number) && has_wanted_leader => restart_empty(number),
-        Advice::RegainQuorum(_) => {
+        Advice::Choose(_) if is_unwanted(&number) && has_wanted_leader => restart_empty(number),
+        Advice::RegainQuorum(_) | Advice::Choose(_) => {
             if let Some(survivor) = operator.survivor.take() {
                 machines.note("operator", format!("recovers the folder of {survivor}"));
                 operator.ledger.restore(operator.recover(survivor).await?);

@@ -34,8 +34,8 @@ pub(super) struct Operator {
     pub(super) count: u64,
     /// Earlier copies of folders, with their machines.
     pub(super) images: Vec<(u64, SimDisk)>,
-    /// Machine that has got such a copy in the present act.
-    pub(super) rolled_back: Option<u64>,
+    /// Machines whose own writes the operator gives up, because such copies were put back in the present act.
+    pub(super) forked: Vec<u64>,
     /// Member whose folder is to be recovered once a node advises that, because a majority is lost.
     pub(super) survivor: Option<u64>,
     pub(super) effects: Effects,
@@ -50,7 +50,7 @@ impl Operator {
             recorder,
             random,
             images: Vec::new(),
-            rolled_back: None,
+            forked: Vec::new(),
             survivor: None,
             effects: Effects::default(),
         }

@@ -13,7 +13,7 @@ def restore(cluster: Cluster, node: int, file: str) -> None:
 
 
 def type_advice(rig: Rig, process: Process, words: str) -> None:
-    program, *arguments = shlex.split(process.wait_for_output(rf"\n  (kv-[^\n]*{words}[^\n]*)\n").group(1))
+    program, *arguments = shlex.split(process.wait_for_output(rf":\s+(kv-[^\n]*{words}[^\n]*)\n").group(1))
     eventually("the printed command works", lambda: rig.run(rig.programs / program, *arguments))
 
 
@@ -62,6 +62,7 @@ def test_members_restored_from_one_snapshot_become_one_cluster(rig: Rig, cluster
 
     cluster.start(3)
     cluster.processes[3].wait_for_output("not served yet: node 1 at .* does not answer")
+    cluster.kv("status", "--check", code=5, says="not served yet")
     cluster.start(2, 1)
     is_one_cluster(cluster, "saved")
 
@@ -78,6 +79,7 @@ def test_another_state_is_refused_by_name(rig: Rig, cluster: Cluster) -> None:
         restore(cluster, node, file)
     cluster.start(1, 2)
     cluster.kv("get", "key", says="first")
+    eventually("it misses node 3", lambda: cluster.kv("status", "--check", code=4, says="2 of its 3 listed members"))
 
     cluster.start(3)
     type_advice(rig, refusal(cluster, 3, "this node from revision 3 of cluster"), "set-aside")
@@ -114,8 +116,13 @@ def test_a_mistaken_founder_rejoins_by_itself_unless_it_has_writes(rig: Rig) -> 
     salvage.up().kv("get", "key", says="mistake")
 
 
-def test_a_copy_from_before_the_cluster_grew_stops(rig: Rig) -> None:
+@pytest.mark.parametrize("was_replaced", [False, True])
+def test_a_copy_from_before_the_cluster_grew_stops(rig: Rig, was_replaced: bool) -> None:
     cluster = grown(rig)
+    if was_replaced:
+        cluster.wipe(1)
+        cluster.start(1)
+        is_one_cluster(cluster, "precious")
     cluster.wipe(1)
     shutil.copytree(rig.folder / "alone", cluster.data(1))
     with cluster.paused(2, 3):

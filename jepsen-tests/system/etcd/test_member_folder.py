@@ -45,7 +45,7 @@ def test_a_restored_member_folder_is_refused_until_it_is_imported(rig: Rig, node
     (rig.folder / "restored/member").rename(node.data(1) / "member")
 
     importing, _ = printed_commands(node, "member/ has the data of etcd")
-    type_in_shell(rig, importing.replace("--id N", "--id 1").replace("HOST:PORT,..", node.addresses[1]))
+    type_in_shell(rig, importing)
     node.up().ctl("get", "key").expect(says="saved")
 
 

@@ -74,7 +74,7 @@ fn what_makes_no_sense_is_a_usage_error_that_says_what_does() {
         (&["--nodes", "1", "--faults", "kill,loss"], "`loss` needs 2 nodes"),
         (&["--cluster", "compose", "--faults", "corrupt"], "no fault `corrupt`"),
         (&["--cluster", "compose", "--workload", "grpc"], "`grpc` needs --cluster processes"),
-        (&["--workload", "switch"], "`switch` needs two clusters"),
+        (&["--workload", "switch"], "`switch` needs machines that only `sim` has"),
         (&["--faults", "disconnect"], "no fault `disconnect`"),
         (&["--out", file], "cannot write into the folder"),
     ] {

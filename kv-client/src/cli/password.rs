@@ -42,7 +42,7 @@ impl PasswordFile {
 pub(crate) fn existing(file: Option<&Path>, question: &str) -> Result<String, Exit> {
     match file {
         None if io::stdin().is_terminal() => hidden(question),
-        file => first_line(file.unwrap_or(Path::new("-"))),
+        file => first_line(file.unwrap_or_else(|| Path::new("-"))),
     }
 }
 

@@ -22,6 +22,8 @@ pub enum Advice {
     StartRestorers(Vec<Absent>),
     /// Start the members at these addresses, or recover the cluster from one of their folders.
     RegainQuorum(Vec<String>),
+    /// Start the members at these addresses, or set the folder aside if another cluster has taken over.
+    Choose(Vec<String>),
     /// Add this node through the members at these addresses.
     Add(Vec<String>),
     /// Stop this removed node, or add it again through these members.
@@ -50,7 +52,7 @@ impl Advice {
     pub(super) fn patience(&self) -> Duration {
         match self {
             Self::StartFounders(_) | Self::Resize(_) => Duration::from_secs(5),
-            Self::StartRestorers(_) | Self::RegainQuorum(_) => Duration::from_secs(3),
+            Self::StartRestorers(_) | Self::RegainQuorum(_) | Self::Choose(_) => Duration::from_secs(3),
             Self::Add(_) => Duration::from_secs(2),
             Self::TakeBack(_) | Self::Replace { .. } | Self::SetAside | Self::Salvage | Self::Discard => {
                 Duration::ZERO

@@ -32,7 +32,7 @@ fn for_wait(life: &Life, server: &Server, wait: &Wait) -> Option<Advice> {
         Wait::Disputed { address, .. } => {
             let status = server.node().status();
             let others = status.members.iter().filter(|it| it.id != status.id && it.address != *address);
-            Advice::RegainQuorum(others.map(|member| member.address.clone()).collect())
+            Advice::Choose(others.map(|member| member.address.clone()).collect())
         }
     })
 }
@@ -40,12 +40,21 @@ fn for_wait(life: &Life, server: &Server, wait: &Wait) -> Option<Advice> {
 fn of_join(life: &Life, join: &Join) -> Option<Notice> {
     let members = join.home.addresses.clone();
     let cause = join.lost.map_or_else(|| Wait::Cluster.to_string(), lost);
+    let replaces_itself = life.replaces_lost() || join.is_rejoin && life.size.is_none();
     if !join.serves {
         let cause = format!("{cause}. Cluster {:032x} has no quorum", join.home.cluster);
-        return Some(Notice { cause, advice: Advice::RegainQuorum(members) });
+        return Some(match join.lost {
+            Some(id) if life.ends_if_lost && !replaces_itself => Notice {
+                cause: format!(
+                    "{cause}: first start the other members, or see `kv-server recover DIR --dry-run`"
+                ),
+                advice: Advice::Replace { id, member: join.lost_member, members },
+            },
+            _ => Notice { cause, advice: Advice::RegainQuorum(members) },
+        });
     }
     let advice = match join.lost {
-        Some(_) if life.replaces_lost() || join.is_rejoin && life.size.is_none() => return None,
+        Some(_) if replaces_itself => return None,
         Some(id) => Advice::Replace { id, member: join.lost_member, members },
         None if life.size.is_some() => Advice::Resize(members),
         None if join.home.is_newcomer => return None,

@@ -94,8 +94,9 @@ impl Rejoiner<'_> {
         let roster =
             life.contact(&[socket.to_string()])?.client.roster().await.map_err(|error| error.to_string())?;
         // The leader gives the node of a registered member its vote, if it is to have one.
-        let is_own =
-            |member: &RosterMember| member.node.map_or(member.address == config.address(), |it| it == own.id);
+        let is_own = |member: &RosterMember| {
+            member.node.map_or_else(|| member.address == config.address(), |it| it == own.id)
+        };
         let mut voters = leader.members.iter().filter(|member| member.voter);
         if roster.is_replicated && roster.members.iter().any(is_own)
             || voters.clone().any(|it| it.id == own.id)

@@ -94,8 +94,12 @@ fn with_leader(leader: &Status, asked: &[NodeAnswer<Status>], learners: &[Learne
             problems.push(format!("{node} is not ready: {}", status.phase));
         }
     }
+    let awaited = answered(asked).filter_map(|status| counter(status, "awaited_voters")).max();
     if let Some(size) = counter(leader, "cluster_size").filter(|size| (voters.len() as u64) < *size) {
         problems.push(format!("the size is {size}, but the number of voters is {}", voters.len()));
+    } else if let Some(listed) = awaited.filter(|listed| (voters.len() as u64) < *listed) {
+        problems
+            .push(format!("the restored cluster has only {} of its {listed} listed members", voters.len()));
     }
     if clusters(asked).len() > 1 {
         problems.push("nodes of different clusters answered".to_owned());
@@ -110,6 +114,10 @@ fn with_leader(leader: &Status, asked: &[NodeAnswer<Status>], learners: &[Learne
 
 /// Returns the reason why there is no quorum.
 fn without_leader(asked: &[NodeAnswer<Status>]) -> String {
+    let waits = |status: &&Status| status.cluster.is_some() && status.members.is_empty();
+    if let Some(status) = answered(asked).find(waits) {
+        return format!("node {} is not ready: {}", status.id, status.phase);
+    }
     match quorum::shortage(asked) {
         Some(shortage) => format!("{}; start {}", shortage.count, shortage.missing),
         None if clusters(asked).is_empty() => "the nodes have not formed a cluster yet".to_owned(),

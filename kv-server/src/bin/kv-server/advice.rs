@@ -82,8 +82,12 @@ impl Console {
             ),
             Advice::RegainQuorum(members) => format!(
                 "Start the other members ({}), with the same key and their UDP ports open. If most are lost for good, \
-                 make a new cluster from a surviving folder: see `kv-server recover DIR --dry-run`. If a new cluster \
-                 has taken over already, stop this node, type `{set_aside}`, and start it again",
+                 make a new cluster from a surviving folder: see `kv-server recover DIR --dry-run`",
+                members.join(", ")
+            ),
+            Advice::Choose(members) => format!(
+                "To keep this data, start the other members ({}). If that cluster has taken over on purpose, stop this \
+                 node, type this, and start it again:\n  {set_aside}",
                 members.join(", ")
             ),
             Advice::Add(members) => format!("Type this:\n  {}", add(members)),
@@ -99,17 +103,18 @@ impl Console {
                  --replace-lost:\n  {} member replace {id}",
                 client(members)
             ),
+            // These end the process, and an error is one line.
             Advice::SetAside => format!(
                 "To keep this data, stop the other members, and set theirs aside. To take theirs, type this while this \
-                 node is stopped, and start it again:\n  {set_aside}"
+                 node is stopped, and start it again: {set_aside}"
             ),
             Advice::Salvage => format!(
                 "It has stopped, and keeps the writes that only it has (OPERATIONS.md, \"Two histories\", shows how to \
-                 read them). To rejoin, type this, and start it again:\n  {set_aside}"
+                 read them). To rejoin, type this, and start it again: {set_aside}"
             ),
             Advice::Discard => format!(
                 "Two copies must not vote. To make this node another member, type this, give it a name or id of its \
-                 own, and add it:\n  {set_aside}"
+                 own, and add it: {set_aside}"
             ),
         }
     }

@@ -17,7 +17,7 @@ pub(crate) fn check(args: RunArgs) -> Result<(), Exit> {
     if let Some(problem) = config.log.problem {
         return Err(problem.into());
     }
-    check_data(&config.data)?;
+    check_data(&config)?;
     if let Some(file) = &config.audit_file {
         check_audit_file(file)?;
     }
@@ -36,8 +36,9 @@ pub(crate) fn check(args: RunArgs) -> Result<(), Exit> {
     ))
 }
 
-/// Checks that `data` is a folder or can become one. Permissions are left out: the node may run as another user.
-fn check_data(data: &Path) -> Result<(), Exit> {
+/// Checks that the data folder is a folder or can become one. Permissions are left out: the node may run as another user.
+fn check_data(config: &RunConfig) -> Result<(), Exit> {
+    let data = &config.data;
     let existing = data.ancestors().find(|path| path.symlink_metadata().is_ok());
     if existing.is_some_and(|path| !path.is_dir()) {
         return Err(Exit::Folder { folder: data.to_owned(), error: io::ErrorKind::NotADirectory.into() });
@@ -45,7 +46,7 @@ fn check_data(data: &Path) -> Result<(), Exit> {
     etcd_folder::refuse(data)?;
     // The node's user may be the only one that can look inside.
     if data.read_dir().is_ok() {
-        data_folder::check(data, false)?;
+        data_folder::check(data, Some(config))?;
     }
     Ok(())
 }

@@ -11,6 +11,7 @@ use raft_node::life::{Departure, Home};
 use raft_node::offline;
 use rpc_core::runtime::Runtime;
 
+use crate::config::RunConfig;
 use crate::exit::Exit;
 use crate::{etcd_folder, member_mark, output};
 
@@ -34,11 +35,12 @@ pub(crate) fn set_aside(SetAsideArgs { data }: &SetAsideArgs) -> Result<(), Exit
     output::print(&format!("the data is now in {}; the node starts empty\n", aside.display()))
 }
 
-/// Returns why the next start sets the data aside, if it does. Changes nothing.
+/// Returns why the next start sets the data aside, if it does. Changes nothing. `config` is `None` while the settings
+/// are being read.
 ///
 /// # Errors
 /// Fails if no node may start with this folder.
-pub(crate) fn check(data: &Path, rebuild: bool) -> Result<Option<String>, Exit> {
+pub(crate) fn check(data: &Path, config: Option<&RunConfig>) -> Result<Option<String>, Exit> {
     let refused = |error| Exit::Folder { folder: data.to_owned(), error };
     if aside::is_unfinished(data) {
         return Ok(Some("an earlier start has begun to set the data aside".to_owned()));
@@ -48,20 +50,29 @@ pub(crate) fn check(data: &Path, rebuild: bool) -> Result<Option<String>, Exit> 
     } else {
         member_mark::look(data).map_err(refused)?
     };
-    match folder::decide(member, departure(data), rebuild) {
+    match folder::decide(member, departure(data), config.is_some_and(|config| config.rebuild)) {
         Step::Open => Ok(None),
         Step::SetAside(cause) => Ok(Some(cause)),
-        Step::Refuse => Err(refused(io::Error::other(refusal(data, member)))),
+        // The command for the import needs the settings, so this refusal comes with the next check.
+        Step::Refuse if member == MemberFolder::Etcd => {
+            config.map_or(Ok(None), |config| Err(refused(io::Error::other(import_advice(config)))))
+        }
+        Step::Refuse => Err(refused(io::Error::other(format!(
+            "member/ comes from another data folder or an earlier time, but a node's data is beside member/, not in \
+             it. Put the whole data folder here. {}",
+            keep_advice(data)
+        )))),
     }
 }
 
 /// Makes a folder ready for a start.
-pub(crate) fn prepare(data: &Path, rebuild: bool) -> Result<(), Exit> {
+pub(crate) fn prepare(config: &RunConfig) -> Result<(), Exit> {
+    let data = &config.data;
     etcd_folder::refuse(data)?;
-    if let Some(cause) = check(data, rebuild)? {
+    if let Some(cause) = check(data, Some(config))? {
         let aside = aside::set_aside(data).map_err(Exit::Disk)?;
         output::tell(&format!(
-            "{cause}. Its data is now in {}; delete it when you do not need it",
+            "{cause}. This node's former data is now in {}; delete it when you do not need it",
             aside.display()
         ));
     }
@@ -92,27 +103,51 @@ fn departure(data: &Path) -> Option<Departure> {
     offline::departure(&*files(&data.join("files")))
 }
 
-fn refusal(data: &Path, member: MemberFolder) -> String {
-    let quoted = |path: &Path| shell::quote(&path.display().to_string()).to_string();
-    let inner = quoted(&data.join(MEMBER));
-    let unused = data.with_extension(MEMBER);
-    let move_out = format!("mv {inner} {}", quoted(&unused));
-    let keep = format!(
-        "To go on with the node's own data instead:\n  {move_out} && rm -f {}",
-        quoted(&data.join(MEMBER_RECORD))
-    );
-    if member == MemberFolder::Etcd {
-        return format!(
-            "member/ has the data of etcd, which is newer than the node's own, and must be imported. Type this on each \
-             member, with its number and the peer addresses of all:\n  \
-             {move_out} && kv-server set-aside {0} && kv-server restore {1} --data {0} --id N --members 1=HOST:PORT,..\n\
-             {keep}",
-            quoted(data),
-            quoted(&unused.join("snap/db")),
-        );
-    }
+fn import_advice(config: &RunConfig) -> String {
+    let data = &config.data;
+    let node = &config.server.node;
+    let members: Vec<String> = node.members.iter().map(|(id, address)| format!("{id}={address}")).collect();
+    let import = if config.is_address_guessed {
+        "Start the node with its --initial-* flags to see the command.".to_owned()
+    } else {
+        // A database that cannot be imported must fail before anything has moved.
+        format!(
+            "Type this, and on each other member the line that it prints:\n  kv-server verify {} && {} && \
+             kv-server set-aside {folder} && kv-server restore {} --data {folder} --id {} --members {}",
+            quoted(&data.join(MEMBER).join("snap/db")),
+            move_out(data),
+            quoted(&outside(data).join("snap/db")),
+            node.id,
+            shell::quote(&members.join(",")),
+            folder = quoted(data),
+        )
+    };
     format!(
-        "member/ comes from another data folder or an earlier time, but a node's data is beside member/, not in it. \
-         Put the whole data folder here. {keep}"
+        "member/ has the data of etcd, which is newer than the node's own, and must be imported. {import}\n{}",
+        keep_advice(data)
     )
+}
+
+fn keep_advice(data: &Path) -> String {
+    let record = quoted(&data.join(MEMBER_RECORD));
+    format!("To go on with the node's own data instead:\n  {} && rm -f {record}", move_out(data))
+}
+
+fn move_out(data: &Path) -> String {
+    format!("mv {} {}", quoted(&data.join(MEMBER)), quoted(&outside(data)))
+}
+
+/// Returns a free path for `member/` beside the data folder. At that of an earlier import, `restore` would read old data.
+fn outside(data: &Path) -> PathBuf {
+    let mut path = data.with_extension(MEMBER);
+    while path.exists() {
+        path.as_mut_os_string().push(".new");
+    }
+    path
+}
+
+/// Returns a path for a command, which may be typed in another folder.
+fn quoted(path: &Path) -> String {
+    let path = std::path::absolute(path).unwrap_or_else(|_| path.to_owned());
+    shell::quote(&path.display().to_string()).to_string()
 }

@@ -66,7 +66,7 @@ pub(crate) fn prepare(config: &RunConfig) {
 
 /// Runs a node, after [`prepare`], until a signal stops it.
 pub(crate) fn serve(mut config: RunConfig, launch: Launch) -> Result<(), Exit> {
-    data_folder::prepare(&config.data, config.rebuild)?;
+    data_folder::prepare(&config)?;
     let open = |http| {
         HttpPort::open(
             http,

@@ -43,7 +43,7 @@ impl Plan {
         let data = given.text("data-dir").map_or_else(|| format!("{name}.etcd"), str::to_owned);
         let folder = Path::new(&data);
         etcd_folder::refuse_with(folder, IMPORT)?;
-        let starts_empty = data_folder::check(folder, false)?.is_some();
+        let starts_empty = data_folder::check(folder, None)?.is_some();
         let stored = stored_id(folder).filter(|_| !starts_empty);
         let peers = Peers::new(given, name, stored)?;
 
