@@ -108,7 +108,7 @@ fn parse_endpoint(text: &str) -> io::Result<String> {
     Ok(text.trim_end_matches('/').into())
 }
 
-fn has_valid_host_and_port(uri: &Uri) -> bool {
+pub(crate) fn has_valid_host_and_port(uri: &Uri) -> bool {
     let Some(authority) = uri.authority() else { return false };
     // `Uri` takes a port that is no number for a missing one, and the request would go to port 80.
     !authority.host().is_empty() && (authority.as_str() == authority.host() || authority.port().is_some())

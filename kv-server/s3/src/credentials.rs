@@ -4,10 +4,10 @@ use std::collections::BTreeMap;
 use std::fs::File;
 use std::io::{self, Read};
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
+use std::sync::{Arc, Mutex, PoisonError};
 
 use futures_util::future::BoxFuture;
-use object_store::aws::{AmazonS3Builder, AmazonS3ConfigKey, AwsCredential};
+use object_store::aws::{AmazonS3Builder, AmazonS3ConfigKey, AwsCredential, AwsCredentialProvider};
 use object_store::{CredentialProvider, StaticCredentialProvider};
 
 use crate::address::Address;
@@ -93,6 +93,49 @@ fn credential(variables: &Environment) -> Result<AwsCredential, String> {
         secret_key: required(SECRET_KEY)?,
         token: variables.get(SESSION_TOKEN).map(String::from),
     })
+}
+
+/// Provider that remembers the keys it hands out, so that they can be removed from the store's messages.
+#[derive(Debug)]
+pub(crate) struct RecordingProvider {
+    source: AwsCredentialProvider,
+    /// The current keys, then the previous ones, which a request in flight may still use.
+    recent: Mutex<Vec<Arc<AwsCredential>>>,
+}
+
+impl RecordingProvider {
+    pub(crate) fn new(source: AwsCredentialProvider) -> Self {
+        Self { source, recent: Mutex::default() }
+    }
+
+    pub(crate) fn secrets(&self) -> Vec<String> {
+        let mut secrets = Vec::new();
+        for credential in self.recent.lock().unwrap_or_else(PoisonError::into_inner).iter() {
+            secrets.push(credential.key_id.clone());
+            secrets.push(credential.secret_key.clone());
+            secrets.extend(credential.token.clone());
+        }
+        secrets
+    }
+}
+
+impl CredentialProvider for RecordingProvider {
+    type Credential = AwsCredential;
+
+    fn get_credential<'a: 'b, 'b>(&'a self) -> BoxFuture<'b, object_store::Result<Arc<AwsCredential>>>
+    where
+        Self: 'b,
+    {
+        Box::pin(async move {
+            let credential = self.source.get_credential().await?;
+            let mut recent = self.recent.lock().unwrap_or_else(PoisonError::into_inner);
+            if recent.first() != Some(&credential) {
+                recent.insert(0, Arc::clone(&credential));
+                recent.truncate(2);
+            }
+            Ok(credential)
+        })
+    }
 }
 
 /// File in the format of `~/.aws/credentials`, or with the environment variables as `NAME=VALUE` lines.

@@ -1,4 +1,4 @@
-//! The `AWS_*` environment variables.
+//! The environment variables for credentials, proxies and certificates.
 
 use std::collections::BTreeMap;
 
@@ -10,11 +10,8 @@ impl Environment {
     pub(crate) fn of_process() -> Self {
         let mut variables = BTreeMap::new();
         for (name, value) in std::env::vars_os() {
-            if let (Ok(name), Ok(value)) = (name.into_string(), value.into_string())
-                && name.starts_with("AWS_")
-            {
-                variables.insert(name, value);
-            }
+            // A value that is not UTF-8 must fail where it is used, instead of counting as not set.
+            variables.insert(name.to_string_lossy().into_owned(), value.to_string_lossy().into_owned());
         }
         Self(variables)
     }

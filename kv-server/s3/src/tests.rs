@@ -1,5 +1,7 @@
 //! Tests against a scripted server on loopback. `jepsen-tests/system/backups` uses a real one.
 
+mod network;
+
 use std::convert::Infallible;
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
@@ -14,7 +16,9 @@ use hyper::service::service_fn;
 use hyper::{Request, Response};
 use hyper_util::rt::TokioIo;
 use kv_backup::{Listing, OBJECT_SIZE_MAX, Object, Target};
+use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpListener;
+use tokio_rustls::TlsAcceptor;
 
 use crate::address::Address;
 use crate::bucket::Bucket;
@@ -41,40 +45,40 @@ fn refusal(status: u16, code: &str) -> Answer {
     answer(
         status,
         &[],
-        format!("<Error><Code>{code}</Code><Message>hunter2</Message><Region>eu-1</Region></Error>"),
+        format!(
+            "<Error><Code>{code}</Code><StringToSign>hunter2</StringToSign><Region>eu-1</Region></Error>"
+        ),
     )
 }
 
 /// Server that gives its answers in order, and records the requests.
 struct Server {
     url: String,
+    endpoint: String,
     requests: Arc<Mutex<Vec<Request<Bytes>>>>,
 }
 
 impl Server {
-    #[expect(clippy::disallowed_methods, reason = "a real socket")]
     async fn start(answers: Vec<Answer>) -> Self {
+        Self::start_with(answers, None, None).await
+    }
+
+    /// Starts a server with optional TLS. With `tunnel`, it plays a proxy and the https store behind it.
+    #[expect(clippy::disallowed_methods, reason = "a real socket")]
+    async fn start_with(answers: Vec<Answer>, tls: Option<TlsAcceptor>, tunnel: Option<TlsAcceptor>) -> Self {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-        let url = format!("s3://bucket/a/b/?endpoint=http://{}", listener.local_addr().unwrap());
+        let scheme = if tls.is_some() { "https" } else { "http" };
+        let endpoint = format!("{scheme}://{}", listener.local_addr().unwrap());
+        let url = format!("s3://bucket/a/b/?endpoint={endpoint}");
         let requests = Arc::new(Mutex::new(Vec::new()));
-        let recorded = requests.clone();
-        let answers = Arc::new(Mutex::new(answers.into_iter()));
-        let service = service_fn(move |request: Request<Incoming>| {
-            let recorded = recorded.clone();
-            let answer = answers.lock().unwrap().next().unwrap();
-            async move {
-                let (head, body) = request.into_parts();
-                let body = body.collect().await.unwrap().to_bytes();
-                recorded.lock().unwrap().push(Request::from_parts(head, body));
-                Ok::<_, Infallible>(answer)
-            }
-        });
+        let script =
+            Script { answers: Arc::new(Mutex::new(answers.into_iter())), requests: requests.clone(), tunnel };
         tokio::spawn(async move {
             while let Ok((stream, _)) = listener.accept().await {
-                tokio::spawn(http1::Builder::new().serve_connection(TokioIo::new(stream), service.clone()));
+                script.clone().serve(stream, tls.clone());
             }
         });
-        Self { url, requests }
+        Self { url, endpoint, requests }
     }
 
     fn bucket(&self) -> Bucket {
@@ -83,6 +87,45 @@ impl Server {
 
     fn last_header(&self, name: &str) -> String {
         self.requests.lock().unwrap().last().unwrap().headers()[name].to_str().unwrap().into()
+    }
+}
+
+/// State that the connections of a `Server` share.
+#[derive(Clone)]
+struct Script {
+    answers: Arc<Mutex<std::vec::IntoIter<Answer>>>,
+    requests: Arc<Mutex<Vec<Request<Bytes>>>>,
+    tunnel: Option<TlsAcceptor>,
+}
+
+#[expect(clippy::disallowed_methods, reason = "a real socket")]
+impl Script {
+    fn serve(self, stream: impl AsyncRead + AsyncWrite + Unpin + Send + 'static, tls: Option<TlsAcceptor>) {
+        tokio::spawn(async move {
+            let service = service_fn(move |request| self.clone().respond(request));
+            let http = http1::Builder::new();
+            match tls {
+                None => http.serve_connection(TokioIo::new(stream), service).with_upgrades().await.ok(),
+                Some(tls) => {
+                    let stream = tls.accept(stream).await.ok()?;
+                    http.serve_connection(TokioIo::new(stream), service).with_upgrades().await.ok()
+                }
+            }
+        });
+    }
+
+    async fn respond(self, mut request: Request<Incoming>) -> Result<Answer, Infallible> {
+        let upgrade = hyper::upgrade::on(&mut request);
+        let (head, body) = request.into_parts();
+        let body = body.collect().await.unwrap().to_bytes();
+        self.requests.lock().unwrap().push(Request::from_parts(head, body));
+        let answer = self.answers.lock().unwrap().next().unwrap();
+        tokio::spawn(async move {
+            if let Ok(stream) = upgrade.await {
+                self.clone().serve(TokioIo::new(stream), self.tunnel);
+            }
+        });
+        Ok(answer)
     }
 }
 
@@ -258,4 +301,62 @@ async fn a_silent_store_times_out() {
     let url = format!("s3://bucket?endpoint=http://{host}");
     let bucket = Bucket::open(&url, None, &environment(KEYS), Duration::from_millis(20)).unwrap();
     assert_eq!(bucket.list("").await.unwrap_err().to_string(), format!("{host} did not answer within 20ms"));
+}
+
+fn refusal_with(status: u16, code: &str, message: &str) -> Answer {
+    answer(status, &[], format!("<Error><Code>{code}</Code><Message>{message}</Message></Error>"))
+}
+
+#[tokio::test]
+async fn an_upload_has_the_signed_checksum_that_object_lock_requires() {
+    let server = Server::start(vec![answer(200, &[], "")]).await;
+    server.bucket().put("x", "abc".into()).await.unwrap();
+    assert_eq!(server.last_header("x-amz-checksum-sha256"), "ungWv48Bz+pBQUDeXa4iI7ADYaOWF3qctBD/YfIAFa0=");
+    assert!(server.last_header("authorization").contains("x-amz-checksum-sha256"));
+}
+
+#[tokio::test]
+async fn checksums_are_omitted_only_while_the_store_rejects_them() {
+    for unsupported in [
+        refusal(501, "NotImplemented"),
+        refusal_with(400, "InvalidArgument", "Unsupported header 'x-amz-checksum-sha256'"),
+    ] {
+        let server = Server::start(vec![
+            refusal_with(400, "BadDigest", "The checksum does not match"),
+            unsupported,
+            answer(200, &[], ""),
+            refusal_with(400, "InvalidRequest", "Object Lock needs a checksum"),
+            answer(200, &[], ""),
+        ])
+        .await;
+        let bucket = server.bucket();
+        for succeeds in [false, true, false, true] {
+            assert_eq!(bucket.put("x", "abc".into()).await.is_ok(), succeeds);
+        }
+
+        let requests = server.requests.lock().unwrap();
+        let checksums: Vec<_> =
+            requests.iter().map(|request| request.headers().contains_key("x-amz-checksum-sha256")).collect();
+        assert_eq!(checksums, [true, true, false, false, true]);
+    }
+}
+
+#[tokio::test]
+async fn the_message_of_the_store_is_quoted_as_one_bounded_line_without_secrets() {
+    let variables = [("AWS_SESSION_TOKEN", "the-id&more"), ("HTTP_PROXY", "http://me:p%40ss@127.0.0.1:1")];
+    let variables = environment(&[KEYS, &variables].concat());
+    for (message, expected) in [
+        ("Quota of &quot;a&#34; &gt; 1", "Quota of 'a' > 1"),
+        ("<![CDATA[a < b]]>", "a < b"),
+        ("a & b", "a & b"),
+        (" a\r\n b&#10;c\u{1b}d\u{202e}e\u{2028}f", "a b c d e f"),
+        ("the-id hunter2 the-id&amp;more p@ss bWU6cEBzcw==", "*** *** *** *** ***"),
+        (&format!("bad Signature={}", "0f".repeat(32)), "bad ***"),
+        (&format!("{} hunter2 more", "é".repeat(396)), &format!("{} ***...", "é".repeat(396))),
+    ] {
+        let server = Server::start(vec![refusal_with(403, "AccessDenied", message)]).await;
+        let bucket = Bucket::open(&server.url, None, &variables, PATIENT).unwrap();
+        let text = bucket.put("x", Bytes::new()).await.unwrap_err().to_string();
+        assert!(text.ends_with(&format!("these credentials; the store says \"{expected}\"")), "{text}");
+    }
 }

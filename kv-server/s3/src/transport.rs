@@ -5,7 +5,7 @@
 )]
 
 use std::error::Error;
-use std::io::{self, ErrorKind};
+use std::io::ErrorKind;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -13,7 +13,7 @@ use futures_util::future::BoxFuture;
 use http_body_util::BodyExt;
 use hyper::body::{Body, Incoming};
 use hyper::{Response, StatusCode, header};
-use hyper_rustls::{HttpsConnector, HttpsConnectorBuilder};
+use hyper_rustls::HttpsConnector;
 use hyper_util::client::legacy::{Client, connect};
 use hyper_util::rt::{TokioExecutor, TokioTimer};
 use kv_backup::OBJECT_SIZE_MAX;
@@ -23,9 +23,10 @@ use object_store::client::{
 };
 use object_store::{ClientConfigKey, ClientOptions};
 use tokio::time::{sleep, timeout};
-use tokio_rustls::rustls::{self, ClientConfig, RootCertStore};
+use tokio_rustls::rustls::ClientConfig;
 
-use crate::failure::{Sentence, invalid, is_word, wrong_region};
+use crate::failure::{Sentence, is_word, wrong_region};
+use crate::proxy::{Dialer, Proxies};
 
 /// Time that the store may take to begin its answer, or to continue it.
 pub(crate) const SILENCE_MAX: Duration = Duration::from_secs(10);
@@ -44,39 +45,9 @@ const RETRY_PAUSES: [Duration; 2] = [Duration::from_millis(50), Duration::from_m
 /// Maker of the clients for the store and for the services that hand out credentials.
 #[derive(Debug)]
 pub(crate) struct Connector {
-    tls: ClientConfig,
-    silence_max: Duration,
-}
-
-impl Connector {
-    #[expect(deprecated, reason = "the provider with post-quantum algorithms needs more than a C compiler")]
-    pub(crate) fn new(silence_max: Duration) -> io::Result<Self> {
-        let tls = ClientConfig::builder_with_provider(Arc::new(rustls::crypto::ring::default_provider()))
-            .with_safe_default_protocol_versions()
-            .map_err(io::Error::other)?
-            .with_root_certificates(roots()?)
-            .with_no_client_auth();
-        Ok(Self { tls, silence_max })
-    }
-}
-
-/// Returns the certificate authorities of the system, or the public ones if it has none, as in our image.
-fn roots() -> io::Result<RootCertStore> {
-    let mut roots = RootCertStore::empty();
-    roots.add_parsable_certificates(rustls_native_certs::load_native_certs().certs);
-    if roots.is_empty() {
-        // An operator who names the authorities does not want to trust others.
-        for name in ["SSL_CERT_FILE", "SSL_CERT_DIR"] {
-            if let Some(path) = std::env::var_os(name).filter(|path| !path.is_empty()) {
-                return Err(invalid(format!(
-                    "{name} names {}, which has no readable certificate",
-                    path.display()
-                )));
-            }
-        }
-        roots.extend(webpki_roots::TLS_SERVER_ROOTS.iter().cloned());
-    }
-    Ok(roots)
+    pub(crate) tls: Arc<ClientConfig>,
+    pub(crate) proxies: Arc<Proxies>,
+    pub(crate) silence_max: Duration,
 }
 
 impl HttpConnector for Connector {
@@ -85,22 +56,31 @@ impl HttpConnector for Connector {
         tcp.enforce_http(false);
         tcp.set_nodelay(true);
         tcp.set_connect_timeout(Some(CONNECT_TIMEOUT));
-        let schemes = HttpsConnectorBuilder::new().with_tls_config(self.tls.clone());
-        let schemes = match options.get_config_value(&ClientConfigKey::AllowHttp).as_deref() {
-            Some("true") => schemes.https_or_http(),
-            _ => schemes.https_only(),
-        };
+
+        // The inner TLS layer is for a proxy with an https address, the outer one for the store.
+        let to_proxy = HttpsConnector::from((tcp.clone(), Arc::clone(&self.tls)));
+        let dialer = Dialer { direct: tcp, to_proxy, proxies: Arc::clone(&self.proxies) };
+        let mut connector = HttpsConnector::from((dialer, Arc::clone(&self.tls)));
+        if options.get_config_value(&ClientConfigKey::AllowHttp).as_deref() != Some("true") {
+            connector.enforce_https();
+        }
+
         let client = Client::builder(TokioExecutor::new())
             .pool_timer(TokioTimer::new())
             .pool_idle_timeout(IDLE_TIMEOUT)
-            .build(schemes.enable_http1().wrap_connector(tcp));
-        Ok(HttpClient::new(Transport { client, silence_max: self.silence_max }))
+            .build(connector);
+        Ok(HttpClient::new(Transport {
+            client,
+            proxies: Arc::clone(&self.proxies),
+            silence_max: self.silence_max,
+        }))
     }
 }
 
 #[derive(Debug)]
 struct Transport {
-    client: Client<HttpsConnector<connect::HttpConnector>, HttpRequestBody>,
+    client: Client<HttpsConnector<Dialer>, HttpRequestBody>,
+    proxies: Arc<Proxies>,
     silence_max: Duration,
 }
 
@@ -130,9 +110,18 @@ impl Transport {
 
     async fn attempt(&self, request: &HttpRequest) -> Result<HttpResponse, Sentence> {
         // The rest of the URL can hold a token.
-        let host = request.uri().authority().map_or("the store", |authority| authority.as_str());
+        let mut host =
+            request.uri().authority().map_or("the store", |authority| authority.as_str()).to_owned();
+        let mut request = request.clone();
+        let proxy = self.proxies.select(request.uri())?;
+        if let Some(proxy) = proxy {
+            host += &format!(" (through the proxy in {})", proxy.variable);
+            proxy.authorize(&mut request);
+        }
+        let host = host.as_str();
+
         let time_max = self.time_for(request.body().content_length());
-        let response = match timeout(time_max, self.client.request(request.clone())).await {
+        let response = match timeout(time_max, self.client.request(request)).await {
             Ok(Ok(response)) => response,
             Ok(Err(error)) => return Err(disconnected(host, &error)),
             Err(_) => return Err(timed_out(host, time_max)),
@@ -140,6 +129,11 @@ impl Transport {
         if response.status().is_redirection() {
             return Err(redirected(host, &response));
         }
+        if proxy.is_some() && response.status() == StatusCode::PROXY_AUTHENTICATION_REQUIRED {
+            let text = format!("cannot reach {host}: proxy authorization required");
+            return Err(Sentence { kind: ErrorKind::PermissionDenied, text });
+        }
+
         let (mut head, body) = response.into_parts();
         // `rclone serve s3` answers a request for a range with the right bytes and the wrong status.
         if head.status == StatusCode::OK && head.headers.contains_key(header::CONTENT_RANGE) {
@@ -194,6 +188,10 @@ fn disconnected(host: &str, error: &(dyn Error + 'static)) -> Sentence {
     let mut text = format!("cannot reach {host}: {cause}");
     if text.contains("UnknownIssuer") {
         text += "; set SSL_CERT_FILE to the certificate of its authority";
+    } else if text.contains("CaUsedAsEndEntity") {
+        text += "; set SSL_CERT_FILE to the server's own certificate";
+    } else if text.contains("UnsupportedCertVersion") {
+        text += "; issue the certificate again with a subjectAltName";
     } else if text.contains("InvalidContentType") {
         text = format!("{host} does not speak TLS; check whether the endpoint should begin with http://");
     }
