@@ -29,7 +29,7 @@ use crate::state::entry::{EntryContent, Order};
 pub use crate::state::head::REVISION_STEP;
 use crate::status::{LogPosition, Vote};
 use crate::storage::ancestry::{Ancestry, Source};
-use crate::storage::identity::{Departure, Identity, Restore, Transit};
+use crate::storage::identity::{Departure, Home, Identity, Restore, Transit};
 use crate::storage::log::{self, LogStore};
 use crate::storage::{StartError, Storage};
 use crate::types::{LogId, Member, Proposal, TypeConfig};
@@ -170,6 +170,16 @@ pub fn departure(files: &dyn Files) -> Option<Departure> {
     match Identity::read(files).ok()??.transit? {
         Transit::Departed(departure) => Some(departure),
         _ => None,
+    }
+}
+
+/// Returns the cluster to which a disk has given way, or because of which it was refused, without opening it.
+#[doc(hidden)]
+pub fn home(files: &dyn Files) -> Option<Home> {
+    let identity = Identity::read(files).ok()??;
+    match identity.transit {
+        Some(Transit::Departed(departure)) => Some(departure.home),
+        _ => identity.rival,
     }
 }
 

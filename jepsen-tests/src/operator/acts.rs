@@ -96,8 +96,13 @@ async fn roll_back_majority(operator: &mut Operator) -> Result<(), String> {
     }
     start_each(operator, majority, 500).await;
     let client = machines.client(majority[0]).with_timeout(Duration::from_secs(10));
-    if !matches!(client.put("fork", "").await, Outcome::Committed { .. }) {
-        return Err("a majority of images takes no write".to_owned());
+    // The first write may fall into the election.
+    for is_last in [false, true] {
+        match client.put("fork", "").await {
+            Outcome::Committed { .. } => break,
+            outcome if is_last => return Err(format!("a majority of images takes no write: {outcome:?}")),
+            outcome => machines.note("operator", format!("the write is {outcome:?}")),
+        }
     }
     machines.clock().sleep(Duration::from_millis(500 + operator.random.below(5_000))).await;
     start_each(operator, rest, 1_000).await;

@@ -172,9 +172,9 @@ impl Machines {
     /// Does what `kv-server set-aside` does.
     pub(super) fn set_aside(&self, number: u64) {
         self.stop(number);
-        let departure = offline::departure(&*self.get(number).disk.open(&self.clock()).files);
+        let home = offline::home(&*self.get(number).disk.open(&self.clock()).files);
         self.wipe(number);
-        self.change(number, |machine| machine.home = departure.map(|it| it.home));
+        self.change(number, |machine| machine.home = home);
     }
 
     /// Starts a machine, after a power cut if it runs.

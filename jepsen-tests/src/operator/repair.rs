@@ -83,7 +83,7 @@ async fn follow(operator: &mut Operator, number: u64, advice: Advice) -> Result<
         Advice::Add(members) | Advice::TakeBack(members) => {
             operator.change(&members, MemberChange::Add { address: layout::name(number) }).await;
         }
-        Advice::Replace { id, members, .. } => {
+        Advice::Replace { id, members, .. } | Advice::FinishReplacing { id, members } => {
             operator.change(&members, MemberChange::Replace { old: id, address: None }).await;
         }
         Advice::Resize(_) => _ = operator.resize().await,

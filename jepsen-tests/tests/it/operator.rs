@@ -18,3 +18,18 @@ fn passes_with(seed: u64, events: &[&str]) {
 fn a_clone_that_starts_together_with_its_original_does_not_stay() {
     passes_with(44, &["is a copy of the folder"]);
 }
+
+#[test]
+fn images_that_repeat_a_term_are_noticed_by_an_entry_that_was_not_known_to_be_committed() {
+    passes_with(183, &["older copies of folders were put back"]);
+}
+
+#[test]
+fn an_interrupted_replacement_asks_to_be_finished() {
+    passes_with(264, &["has not yet replaced node"]);
+}
+
+#[test]
+fn a_superseded_member_that_lists_only_itself_founds_nothing_once_it_is_set_aside() {
+    passes_with(449, &["style: Grown", "a restore has replaced", "sets the folder of 0 aside"]);
+}

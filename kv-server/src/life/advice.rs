@@ -39,6 +39,13 @@ pub enum Advice {
         /// Addresses of the other members.
         members: Vec<String>,
     },
+    /// Repeat a replacement that ended before this node had its vote.
+    FinishReplacing {
+        /// Id of the lost node.
+        id: u64,
+        /// Addresses of the other members.
+        members: Vec<String>,
+    },
     /// Set the folder aside and start again, unless its data is the one to keep.
     SetAside,
     /// Save the writes that only this folder has, set it aside, and start again.
@@ -51,7 +58,7 @@ impl Advice {
     /// Returns how long the cause must last before it is reported. Shorter ones are a part of every start.
     pub(super) fn patience(&self) -> Duration {
         match self {
-            Self::StartFounders(_) | Self::Resize(_) => Duration::from_secs(5),
+            Self::StartFounders(_) | Self::Resize(_) | Self::FinishReplacing { .. } => Duration::from_secs(5),
             Self::StartRestorers(_) | Self::RegainQuorum(_) | Self::Choose(_) => Duration::from_secs(3),
             Self::Add(_) => Duration::from_secs(2),
             Self::TakeBack(_) | Self::Replace { .. } | Self::SetAside | Self::Salvage | Self::Discard => {

@@ -1,19 +1,19 @@
 //! Notices of a node that has data but no place. The cluster does not tell a node that it was removed: the node only
 //! hears no leader any more, so it asks the other members.
 
-use raft_node::status::Phase;
+use raft_node::status::{Phase, Status};
 
 use super::advice::{Advice, Notice};
 use super::setup::Life;
 use crate::server::Server;
 
-/// Returns the notice of a node without a leader, and tells the HTTP port whether it was removed. `before` is the last
+/// Returns the notice of a node without a leader or a vote, and tells the HTTP port whether it was removed. `before` is the last
 /// notice.
 pub(super) async fn notice(life: &Life, server: &Server, before: Option<&Notice>) -> Option<Notice> {
     let own = server.node().status();
     if own.is_ready() || !matches!(own.phase, Phase::Running | Phase::OldCopy { .. }) {
         server.tell_removed(false);
-        return None;
+        return unfinished_replacement(server, &own);
     }
     let others = own.members.iter().filter(|member| member.id != own.id);
     let members: Vec<String> = others.map(|member| member.address.clone()).collect();
@@ -45,6 +45,20 @@ pub(super) async fn notice(life: &Life, server: &Server, before: Option<&Notice>
     let members = leader.members.into_iter().map(|member| member.address).collect();
     let advice = if life.size.is_some() { Advice::Resize(members) } else { Advice::TakeBack(members) };
     Some(Notice { cause: REMOVED.to_owned(), advice })
+}
+
+fn unfinished_replacement(server: &Server, own: &Status) -> Option<Notice> {
+    let seat = own.members.iter().find(|member| member.id == own.id && !member.voter && own.is_ready())?;
+    let voters = own.members.iter().filter(|member| member.voter);
+    let roster = server.node().roster();
+    let registered = roster.members.iter().find(|member| member.successor == Some(own.id));
+    let at_own_address =
+        || voters.clone().find(|member| member.address == seat.address).map(|member| member.id);
+    let id = registered.and_then(|member| member.node).or_else(at_own_address)?;
+
+    let members = voters.filter(|member| member.id != id).map(|member| member.address.clone()).collect();
+    let cause = format!("this node has the data, but has not yet replaced node {id}");
+    Some(Notice { cause, advice: Advice::FinishReplacing { id, members } })
 }
 
 const REMOVED: &str = "this node was removed from the cluster, and serves nothing";

@@ -77,6 +77,9 @@ pub(crate) struct Card {
     /// Newest entry that the node knows to be committed.
     #[serde(rename = "c")]
     pub(crate) witness: Witness,
+    /// Last entry of its log.
+    #[serde(rename = "e")]
+    pub(crate) last_entry: Option<Witness>,
     /// Sender and receiver have committed different logs.
     #[serde(rename = "f")]
     pub(crate) is_apart: bool,

@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 use crate::consensus::old_copy::LogPlace;
 use crate::types::{Proposal, TypeConfig};
 
-/// One committed entry.
+/// One entry of a log.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Witness {
     #[serde(rename = "p")]

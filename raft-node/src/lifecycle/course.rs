@@ -73,6 +73,12 @@ impl Lifecycle {
         self.runtime.trace(|| format!("decision: {decision:?}"));
         let is_disputed = matches!(decision, Decision::Wait(Wait::Disputed { .. }));
         self.is_withheld.store(is_disputed || is_final(&decision), Ordering::Relaxed);
+        if let Some(home) =
+            decision.rival().and_then(|cluster| self.with_facts(|facts| facts.home_in(cluster)))
+        {
+            // The advice is to set the folder aside. A node that lists only itself must not found a cluster then.
+            self.amend_identity(|identity| identity.rival = Some(home));
+        }
 
         match decision {
             Decision::Resume | Decision::Wait(_) if is_running => {}

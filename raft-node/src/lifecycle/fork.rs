@@ -16,6 +16,10 @@ impl Lifecycle {
         logged.unwrap_or_else(|| Witness::at(applied))
     }
 
+    pub(super) fn last_entry(&self) -> Option<Witness> {
+        self.logged(self.log.bounds().last?.index)
+    }
+
     /// Returns whether `other` is a member of this cluster that is proven to have committed another log. Often only
     /// one of the two has the proof, so answers carry the result.
     pub(super) fn is_apart_from(&self, other: &Introduction) -> bool {
@@ -29,7 +33,16 @@ impl Lifecycle {
         // A node that is up to date with its leader has all that was committed before its start.
         let has_leader_forgotten =
             self.hears_leader() && other.memory.of(own.incarnation) > self.progress().last;
-        card.is_apart || has_leader_forgotten || self.contradicts(card.witness)
+        card.is_apart
+            || has_leader_forgotten
+            || self.contradicts(card.witness)
+            || card.last_entry.is_some_and(|theirs| self.has_namesake(theirs))
+    }
+
+    /// Returns whether this log has another entry with the same id. Raft would take them for equal, committed or not.
+    fn has_namesake(&self, theirs: Witness) -> bool {
+        self.logged(theirs.place.index())
+            .is_some_and(|own| own.place == theirs.place && own.contradicts(theirs))
     }
 
     fn contradicts(&self, theirs: Witness) -> bool {

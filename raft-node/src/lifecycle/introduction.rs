@@ -77,6 +77,7 @@ impl Lifecycle {
             seats_since: LogPlace::from(*head.membership.log_id()),
             applied: LogPlace::from(head.last_applied),
             witness: self.witness(),
+            last_entry: self.last_entry(),
             is_apart: other.is_some_and(|other| self.is_apart_from(other)),
             revision: head.revision(),
             has_writes: self.has_writes(identity),

@@ -31,11 +31,14 @@ impl Lifecycle {
                 self.lock().decision,
                 Decision::Wait(Wait::Listening | Wait::Founder | Wait::Founders(_) | Wait::Restorers(_))
             );
-            if !self.pause(if is_hurried { MEET_PAUSE } else { INTERVAL }).await {
+            // A listed member that starts empty must hear of a restore before it founds a cluster.
+            let is_growing = self.awaited_voters().is_some();
+            if !self.pause(if is_hurried || is_growing { MEET_PAUSE } else { INTERVAL }).await {
                 return;
             }
             self.end_rejoining();
             self.end_growing();
+            self.forget_rival();
             self.consider();
         }
     }
@@ -101,6 +104,12 @@ impl Lifecycle {
     /// Returns the number of listed members, until a cluster that this node has restored has had as many voters.
     pub(crate) fn awaited_voters(&self) -> Option<usize> {
         (self.lock().identity.transit == Some(Transit::Growing)).then_some(self.config.members.len())
+    }
+
+    fn forget_rival(self: &Arc<Self>) {
+        if self.identity().rival.is_some() && !self.has_left() && self.hears_leader() {
+            self.amend_identity(|identity| identity.rival = None);
+        }
     }
 
     fn end_growing(self: &Arc<Self>) {

@@ -36,11 +36,14 @@ pub(crate) struct Identity {
     pub(crate) cluster: Option<u128>,
     /// Members with which the cluster was founded; only on the node that founded it.
     pub(crate) founding: BTreeMap<u64, Member>,
-    /// Not known in clusters that earlier versions began. These versions ignore this field and the next one.
+    /// Not known in clusters that earlier versions began. These versions ignore this field and the next ones.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) ancestry: Option<Ancestry>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) transit: Option<Transit>,
+    /// Cluster because of which the folder was refused, until it serves again. If it is set aside, the node goes there.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) rival: Option<Home>,
 }
 
 /// Unfinished step in the life of a folder, which a restart must not forget.
@@ -117,6 +120,7 @@ impl Identity {
             founding: BTreeMap::new(),
             ancestry: None,
             transit: None,
+            rival: None,
         }
     }
 
@@ -237,6 +241,7 @@ mod tests {
             founding: BTreeMap::from([(1, member.clone()), (2, member)]),
             ancestry: Some(Ancestry::founded(Some("blue".to_owned()))),
             transit: Some(Transit::Restored(Restore::default())),
+            rival: None,
         }
     }
 }

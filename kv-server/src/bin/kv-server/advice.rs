@@ -103,6 +103,9 @@ impl Console {
                  --replace-lost:\n  {} member replace {id}",
                 client(members)
             ),
+            Advice::FinishReplacing { id, members } => {
+                format!("If the command has ended, type it again:\n  {} member replace {id}", client(members))
+            }
             // These end the process, and an error is one line.
             Advice::SetAside => format!(
                 "To keep this data, stop the other members, and set theirs aside. To take theirs, type this while this \

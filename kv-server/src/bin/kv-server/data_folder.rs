@@ -81,7 +81,7 @@ pub(crate) fn prepare(config: &RunConfig) -> Result<(), Exit> {
 
 /// Returns the cluster to which the data that was set aside last has given way.
 pub(crate) fn home(data: &Path) -> Option<Home> {
-    Some(departure(&aside::newest(data)?)?.home)
+    offline::home(&*files(&aside::newest(data)?.join("files")))
 }
 
 /// Returns whether `restore` has left this folder empty, for the data of another member.

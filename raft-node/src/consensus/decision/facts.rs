@@ -135,6 +135,12 @@ impl Facts<'_> {
         }
     }
 
+    /// Returns another cluster as one to join. Only an operator makes this node a new member of it.
+    pub(crate) fn home_in(&self, cluster: u128) -> Option<Home> {
+        let peer = self.peers_of(Some(cluster)).next()?;
+        Some(Home { is_newcomer: false, ..self.home_with(peer) })
+    }
+
     /// Returns whether the node must still give an unlisted cluster time to show up.
     pub(super) fn is_listening(&self) -> bool {
         self.is_searching || self.waited < self.settings.listen_time

@@ -78,7 +78,12 @@ fn give_way(facts: &Facts<'_>, peer: &Report) -> Decision {
 }
 
 fn other_state(own: &Report, peer: &Report) -> Option<OtherState> {
-    let states = OtherState { own: own.source()?, other: peer.source()?, address: peer.place().to_owned() };
+    let states = OtherState {
+        own: own.source()?,
+        other: peer.source()?,
+        address: peer.place().to_owned(),
+        cluster: peer.cluster,
+    };
     (states.own != states.other).then_some(states)
 }
 

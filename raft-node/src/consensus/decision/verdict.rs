@@ -22,6 +22,22 @@ pub enum Decision {
     Leave(Departure),
 }
 
+impl Decision {
+    /// Returns the other cluster that keeps a folder from serving.
+    pub(crate) fn rival(&self) -> Option<u128> {
+        match self {
+            Self::Wait(Wait::Disputed { cluster, .. })
+            | Self::Refuse(Refusal::Superseded { cluster, .. } | Refusal::Foreign { other: cluster, .. }) => {
+                Some(*cluster)
+            }
+            Self::Wait(Wait::OtherState(states)) | Self::Refuse(Refusal::OtherState(states)) => {
+                states.cluster
+            }
+            _ => None,
+        }
+    }
+}
+
 /// Cluster that an empty node has found.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Join {
@@ -96,7 +112,9 @@ pub enum Obstacle {
 pub struct OtherState {
     pub(super) own: Source,
     pub(super) other: Source,
+    /// Address and cluster of the other member.
     pub(super) address: String,
+    pub(super) cluster: Option<u128>,
 }
 
 /// Cause of a refusal.
@@ -172,7 +190,7 @@ impl fmt::Display for Absent {
 
 impl fmt::Display for OtherState {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self { own, other, address } = self;
+        let Self { own, other, address, .. } = self;
         write!(
             f,
             "the members were restored from different states: this node from {own}, and {address} from {other}"
