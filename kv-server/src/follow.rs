@@ -3,18 +3,20 @@
 //! The state is replicated (`machine::follow`), so any leader continues where the last one has stopped. The
 //! parts, each of which uses only earlier ones:
 //! - the source: `cluster` is the client for a cluster of this store and its other end, and `link` chooses a client
-//! - what this node knows of the source (`gauge`), and the `Follow` of a node with its reads (`standby`)
+//! - what this node knows of the source (`gauge`), its `permit` to fence, and the `Follow` of a node with its reads (`standby`)
 //! - comparison of keys (`difference`), and an operator's checks (`inspect`)
-//! - the leader's `work`: a `copy`, the `stream` of revisions, `upkeep` of leases and users, and the `switch`
+//! - the leader's `work`: a `copy` and its `continuity`, the `stream` of revisions, `upkeep` of leases and users, and the `switch`
 //! - the task that runs it (`runner`), and an operator's `orders`
 
 pub(crate) mod cluster;
+mod continuity;
 mod copy;
 mod difference;
 mod gauge;
 mod inspect;
 mod link;
 mod orders;
+mod permit;
 mod room;
 mod runner;
 mod standby;

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import pytest
 from etcd.client import Refusal
 from etcd.messages import Message
 from rig import Rig, eventually
@@ -93,3 +94,22 @@ def test_a_replaced_etcd_halts_its_follower(rig: Rig) -> None:
     assert revision > given_out + 10**9, revision
     assert not etcd.alarms(), "the other cluster was fenced"
     rig.say(f"forced after revision 21: the next write has revision {revision}")
+
+
+@pytest.mark.parametrize(("count", "sign"), [(1, "has revision 3, but"), (2, "different hashes")])
+def test_members_that_disagree_are_named(rig: Rig, count: int, sign: str) -> None:
+    """Member 1 lacks a write, or has other keys under the same revisions."""
+    for name, writes in (("wrong", count), ("right", 2)):
+        single = Etcd(rig).up()
+        write(single, name.encode(), writes)
+        single.ctl("snapshot", "save", rig.folder / name)
+        single.wipe()
+    etcd = Etcd(rig, 3)
+    etcd.unpack(rig.folder / "wrong", 1)
+    etcd.unpack(rig.folder / "right", 2, 3)
+    etcd.start()
+    ours = Ours(rig, 1, key_file=rig.keygen()).up()
+    eventually("the check fails", lambda: sign in ours.must("check", etcd.url(1), code=CONDITION_FAILED).stdout)
+
+    etcd.kill(1)
+    eventually("the others pass", lambda: ours.must("check", etcd.url(2)))

@@ -71,10 +71,14 @@ class Etcd(Nodes):
     def restore(self, snapshot: Path) -> None:
         """Replaces the cluster by one with the same id and the content of a snapshot."""
         self.wipe()
-        tool = self.program.with_name("etcdctl" if self.version().startswith("3.4.") else "etcdutl")
-        for node in self.ids:
-            self.rig.run(tool, "snapshot", "restore", snapshot, *flags(self._identity(node)))
+        self.unpack(snapshot, *self.ids)
         self.start()
+
+    def unpack(self, snapshot: Path, *nodes: int) -> None:
+        """Makes the folders of some members from a snapshot."""
+        tool = self.program.with_name("etcdctl" if self.version().startswith("3.4.") else "etcdutl")
+        for node in nodes:
+            self.rig.run(tool, "snapshot", "restore", snapshot, *flags(self._identity(node)))
 
     def _identity(self, node: int) -> dict[str, object]:
         return {

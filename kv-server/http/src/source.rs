@@ -3,6 +3,7 @@
 //! The fence is etcd's alarm CORRUPT, under which all members refuse every change of keys and end no lease. It is raised
 //! in the name of the follower, so lifting it leaves a real alarm in place.
 
+mod agreement;
 mod channel;
 mod connection;
 mod feed;
@@ -17,8 +18,8 @@ use futures_util::future::BoxFuture;
 use futures_util::{StreamExt, TryStreamExt, stream};
 use kv_client::api::SourceConfig;
 use kv_port::source::{
-    Access, Endpoints, Feed, Head, KeyPage, KeyVersion, PAGE_KEYS_MAX, Pair, Reply, Source, SourceError,
-    SourceLease,
+    Access, Depth, Endpoints, Feed, Head, KeyPage, KeyVersion, PAGE_KEYS_MAX, Pair, Reply, Source,
+    SourceError, SourceLease,
 };
 use rpc_core::runtime::Runtime;
 
@@ -199,6 +200,10 @@ impl Source for Etcd {
 
     fn members(&self) -> Reply<'_, Vec<String>> {
         Box::pin(self.at_any(|channel| self.members_at(channel)))
+    }
+
+    fn disagreement(&self, depth: Depth) -> Reply<'_, Option<String>> {
+        Box::pin(agreement::disagreement(self, depth))
     }
 
     fn set_fence(&self, is_raised: bool, _epoch: u64) -> Reply<'_, ()> {

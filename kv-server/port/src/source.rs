@@ -44,6 +44,9 @@ pub trait Source: Send + Sync {
     /// Returns the addresses of all members, in the form of endpoints.
     fn members(&self) -> Reply<'_, Vec<String>>;
 
+    /// Returns a sentence if two of the members that answer have different states.
+    fn disagreement(&self, depth: Depth) -> Reply<'_, Option<String>>;
+
     /// Raises or lifts the fence of this follower. A fenced source refuses writes and keeps its leases. `epoch` grows
     /// with each attempt, so that the source can ignore a late one.
     fn set_fence(&self, is_raised: bool, epoch: u64) -> Reply<'_, ()>;
@@ -54,6 +57,15 @@ pub trait Source: Send + Sync {
     /// Returns whether a member of the source runs at an address, or may run. It needs no quorum. Another cluster at that
     /// address does not count.
     fn answers<'a>(&'a self, endpoint: &'a str) -> BoxFuture<'a, bool>;
+}
+
+/// Extent to which the members of a source are compared.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Depth {
+    /// Revisions of keys and of users.
+    Revisions,
+    /// Also hashes, for which each member reads all its keys.
+    Keys,
 }
 
 /// Changes of a source in their order. The source's history is the only queue: nothing is fetched far ahead.

@@ -11,7 +11,8 @@ use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use kv_client::api::{Credentials, SourceConfig};
 use kv_port::source::{
-    Access, Changes, Endpoints, Feed, Head, KeyPage, Pair, Record, Reply, Source, SourceError, SourceLease,
+    Access, Changes, Depth, Endpoints, Feed, Head, KeyPage, Pair, Record, Reply, Source, SourceError,
+    SourceLease,
 };
 use raft_node::resolver::KnownAddresses;
 use rpc_core::peer::Peer;
@@ -187,6 +188,11 @@ impl Source for ClusterSource {
             let Answer::Members(all) = self.ask(Question::Members).await? else { return Err(unexpected()) };
             Ok(all)
         })
+    }
+
+    fn disagreement(&self, _: Depth) -> Reply<'_, Option<String>> {
+        // The members compare their states by themselves, and one that differs stops.
+        Box::pin(async { Ok(None) })
     }
 
     fn set_fence(&self, is_raised: bool, epoch: u64) -> Reply<'_, ()> {

@@ -43,7 +43,7 @@ async fn first_revision(work: &Work<'_>) -> Result<u64, Stop> {
     Ok(work.source.first_kept(wanted).await?)
 }
 
-async fn read_page(work: &Work<'_>, revision: u64, from: &Bytes) -> Result<KeyPage, Stop> {
+pub(super) async fn read_page(work: &Work<'_>, revision: u64, from: &Bytes) -> Result<KeyPage, Stop> {
     let page = work.source.keys(revision, from.clone()).await?;
     if page.next.as_ref().is_some_and(|next| next <= from) {
         return Err(SourceError::Refused("the source's keys are not in order".to_owned()).into());

@@ -4,7 +4,7 @@ use std::io;
 
 use bytes::Bytes;
 use kv_client::api::{Finding, InspectRequest, Inspected, KvError, NextPage, SourceConfig};
-use kv_port::source::{Access, Head, KeyPage, Source, SourceError};
+use kv_port::source::{Access, Depth, Head, KeyPage, Source, SourceError};
 
 use super::difference::{Difference, compare, misfit};
 use super::room::{index_size, lack_of_memory};
@@ -66,7 +66,12 @@ async fn begin_check(source: &dyn Source, findings: &mut Vec<Finding>) -> Result
         EtcdUsers::of(is_on, roles, users, &mut left_out)
             .map_err(|error| SourceError::Refused(error.to_string()))?;
     }
+    findings.extend(disagreement(source).await?);
     Ok(NextPage { revision: source.head().await?.revision, ..NextPage::default() })
+}
+
+async fn disagreement(source: &dyn Source) -> Result<Option<Finding>, SourceError> {
+    Ok(source.disagreement(Depth::Keys).await?.map(|problem| finding(b"", problem, false)))
 }
 
 /// Estimates whether this node has the memory and the disk space for the keys.
@@ -94,7 +99,11 @@ async fn verify(follow: &Follow, next: Option<NextPage>) -> Result<Inspected, Kv
         // Another node has answered the first page.
         return Err(KvError::Deadline);
     }
-    verify_page(follow, source.as_ref(), next).await.map_err(denied)
+    let mut page = verify_page(follow, source.as_ref(), next).await.map_err(denied)?;
+    if page.is_last {
+        page.findings.extend(disagreement(source.as_ref()).await.map_err(denied)?);
+    }
+    Ok(page)
 }
 
 /// Compares the keys from `next` on with those of the source. This node must have reached their revision.

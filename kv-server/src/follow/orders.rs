@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use kv_client::api::{FollowOrder, FollowPhase, FollowStatus, KvError, SourceConfig, SourceKind};
+use kv_port::source::{Depth, SourceError};
 use raft_node::offline::revisions_to_skip;
 use raft_node::outcome::Consistency;
 use rpc_core::runtime::Instant;
@@ -50,6 +51,7 @@ pub(crate) async fn order(
 
 async fn present_status(follow: &Follow, deadline: Instant) -> Result<FollowStatus, KvError> {
     follow.read_node(Consistency::Linearizable, deadline, |_| Ok(())).await?;
+    follow.observe_phase();
     follow.status().map_err(|error| KvError::Disk { reason: error.to_string() })
 }
 
@@ -70,7 +72,12 @@ async fn prepare(follow: &Follow, status: &FollowStatus, order: &FollowOrder) ->
         FollowOrder::Abort if status.switched.is_some() => {
             return Err(refused("the switch is finished, and cannot be undone".to_owned()));
         }
-        FollowOrder::Abort => Order::Abort,
+        FollowOrder::Abort => {
+            if following.is_some_and(|it| matches!(it.phase, FollowPhase::Switching | FollowPhase::Ready)) {
+                require_agreement(follow).await?;
+            }
+            Order::Abort
+        }
         FollowOrder::Finish => {
             match following.filter(|it| it.phase == FollowPhase::Ready) {
                 Some(ready) if ready.kind == SourceKind::Etcd => {
@@ -148,13 +155,28 @@ async fn require_stopped(follow: &Follow, endpoints: &[String]) -> Result<(), Kv
     )))
 }
 
-/// Fails if a cluster of this store says that its fence is gone. One that is silent keeps it.
+/// Fails unless a cluster of this store confirms its fence, and has taken no write since it was verified.
 async fn require_fence(follow: &Follow) -> Result<(), KvError> {
     let (_, source) = follow.source().map_err(denied)?;
-    if source.is_fenced().await == Ok(false) {
-        return Err(refused(sentence(Objection::NotReady)));
+    let revision = follow.revision();
+    let has_held = async { Ok(source.is_fenced().await? && source.head().await?.revision == revision) };
+    let unconfirmed = |error: SourceError| {
+        refused(format!(
+            "the source does not confirm its fence ({error}). If that was lifted, it may have writes after revision \
+             {revision}. Start the source, or give those up with `follow switch --force`"
+        ))
+    };
+    if has_held.await.map_err(unconfirmed)? { Ok(()) } else { Err(refused(sentence(Objection::NotReady))) }
+}
+
+/// Fails if the members of a source have come to disagree behind the fence. Without it, they would lose writes.
+async fn require_agreement(follow: &Follow) -> Result<(), KvError> {
+    let (_, source) = follow.source().map_err(denied)?;
+    match follow.runtime.timeout(AGREEMENT_TIME_MAX, source.disagreement(Depth::Revisions)).await {
+        Ok(Ok(Some(reason))) => Err(refused(reason)),
+        // An abort must also work while the source is away.
+        _ => Ok(()),
     }
-    Ok(())
 }
 
 fn sentence(objection: Objection) -> String {
@@ -185,3 +207,5 @@ const BUSY_TIME_LEFT: Duration = Duration::from_secs(3);
 const SWITCH_LAG_MS_MAX: u64 = 10_000;
 /// Time for which the order of a switch waits for the source's revision.
 const CATCH_UP_TIME: Duration = Duration::from_secs(2);
+/// Time for which an abort waits for the members of the source.
+const AGREEMENT_TIME_MAX: Duration = Duration::from_secs(4);

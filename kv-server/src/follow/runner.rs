@@ -12,6 +12,7 @@ use kv_port::source::SourceError;
 use raft_node::outcome::Consistency;
 use raft_node::status::Role;
 
+use super::continuity::require_continuity;
 use super::copy::copy;
 use super::standby::Follow;
 use super::stream::stream;
@@ -54,6 +55,7 @@ async fn until(follow: &Follow, condition: impl Fn() -> bool) {
 /// Keeps the lag known.
 async fn measure(follow: &Follow) -> Infallible {
     loop {
+        follow.observe_phase();
         // The gauge has the answer.
         let _ = follow.source_head().await;
         follow.runtime.sleep(MEASURE_INTERVAL).await;
@@ -69,7 +71,10 @@ async fn lead(follow: &Follow) -> Infallible {
             Stop::CopyAgain(reason) => Some(reason.to_owned()),
             Stop::Own(error) => Some(format!("this cluster cannot commit: {error}")),
             Stop::Source(error) => Some(error.to_string()),
-            Stop::Misfit(reason) | Stop::NoMemory(reason) | Stop::Diverged(reason) => Some(reason),
+            Stop::Misfit(reason)
+            | Stop::NoMemory(reason)
+            | Stop::Inconsistent(reason)
+            | Stop::Diverged(reason) => Some(reason),
         };
         if let Some(error) = error.as_ref().filter(|_| error != logged) {
             tracing::warn!(%error, "following is interrupted, and is tried again");
@@ -116,6 +121,7 @@ async fn attempt(follow: &Follow) -> Stop {
 
 async fn begin(follow: &Follow) -> Result<Work<'_>, Stop> {
     catch_up(follow).await?;
+    follow.observe_phase();
     let (_, source) = follow.source()?;
     Ok(Work { follow, source, epoch: follow.relations().epoch })
 }
@@ -159,11 +165,12 @@ async fn react(work: &Work<'_>, stop: Stop) -> Stop {
     };
     let step = match stop {
         _ if matches!(phase, Some(FollowPhase::Halted(_))) => return stop,
-        Stop::CopyAgain(reason) => match work.head().await {
-            Ok(head) => {
-                tracing::warn!(revision = head.revision, reason, "the source is copied again");
-                Step::BeginCopy { revision: head.revision }
+        Stop::CopyAgain(reason) => match revision_to_copy(work).await {
+            Ok(revision) => {
+                tracing::warn!(revision, reason, "the source is copied again");
+                Step::BeginCopy { revision }
             }
+            Err(Stop::Diverged(reason)) => Step::Halt { reason, is_diverged: true },
             Err(stop) => return stop,
         },
         // When it is ready, this cluster may have taken over the addresses itself.
@@ -174,7 +181,7 @@ async fn react(work: &Work<'_>, stop: Stop) -> Stop {
             reason: format!("at the source, {reason}. `follow check` names it: delete it there"),
             is_diverged: false,
         },
-        Stop::NoMemory(reason) => Step::Halt { reason, is_diverged: false },
+        Stop::NoMemory(reason) | Stop::Inconsistent(reason) => Step::Halt { reason, is_diverged: false },
         Stop::Diverged(reason) => Step::Halt { reason, is_diverged: true },
         Stop::Superseded | Stop::Replanned | Stop::Own(_) | Stop::Source(_) => return stop,
     };
@@ -182,6 +189,16 @@ async fn react(work: &Work<'_>, stop: Stop) -> Stop {
         tracing::error!(%reason, "following has halted; `kv-client follow status` says what to do");
     }
     work.step(step).await.err().unwrap_or(Stop::Replanned)
+}
+
+/// Returns the revision of a new copy that nobody has ordered.
+async fn revision_to_copy(work: &Work<'_>) -> Result<u64, Stop> {
+    let revision = work.head().await?.revision;
+    let follower = work.follower()?;
+    if follower.has_copy && !follower.needs_copy {
+        require_continuity(work, revision).await?;
+    }
+    Ok(revision)
 }
 
 /// Returns whether the source has compacted exactly at the next revision. Older versions of etcd then leave the deletes of

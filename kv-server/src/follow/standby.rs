@@ -16,6 +16,7 @@ use rpc_core::runtime::{Instant, Runtime};
 
 use super::gauge::Gauge;
 use super::link::{Links, Outside};
+use super::permit::FencePermit;
 use crate::index_limit::IndexLimit;
 use crate::machine::follow::{self, Fence, Follower, Relations};
 use crate::machine::{KvMachine, rows_of};
@@ -27,6 +28,7 @@ pub(crate) struct Follow {
     pub(super) node: Node<KvMachine>,
     pub(super) links: Links,
     pub(super) index_limit: Arc<IndexLimit>,
+    pub(super) permit: FencePermit,
     /// Id of the source that it measures.
     gauge: Mutex<(u128, Gauge)>,
     /// Number of questions for the source's revision that have begun.
@@ -50,6 +52,7 @@ impl Follow {
             runtime,
             node,
             index_limit,
+            permit: FencePermit::default(),
             gauge: Mutex::default(),
             begun_rounds: AtomicU64::new(0),
             last_round: tokio::sync::Mutex::default(),
@@ -60,6 +63,15 @@ impl Follow {
     /// Lets the node reach etcd, and clusters with other keys. Only the first call has an effect.
     pub(crate) fn reach(&self, outside: Arc<dyn Outside>) {
         let _ = self.links.outside.set(outside);
+    }
+
+    /// Tells the permit the phase, unless this node may have an outdated one.
+    pub(super) fn observe_phase(&self) {
+        if self.node.hears_leader()
+            && let Some(follower) = self.follower()
+        {
+            self.permit.observe(&follower.phase, self.runtime.now());
+        }
     }
 
     /// Returns the state as this node has applied it.

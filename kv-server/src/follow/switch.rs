@@ -4,7 +4,7 @@ use std::convert::Infallible;
 use std::time::Duration;
 
 use kv_client::api::{FollowPhase, NextPage};
-use kv_port::source::SourceError;
+use kv_port::source::{Depth, SourceError};
 use rpc_core::runtime::Instant;
 
 use super::inspect::verify_page;
@@ -73,14 +73,33 @@ impl Upkeep<'_> {
     }
 }
 
-/// Fences the source, and takes over all that it has.
-async fn get_ready(work: &Work<'_>) -> Result<(), Stop> {
-    // All that can be done before the fence keeps the writers' pause short.
-    if work.source.access_version().await?.is_some() {
-        copy_access(work).await?;
+/// Fences the source, unless it is. A fence that somebody has lifted ends the switch.
+async fn raise_fence(work: &Work<'_>) -> Result<(), Stop> {
+    let follow = work.follow;
+    let order_count = follow.relations().order_count;
+    if !work.source.is_fenced().await? {
+        if !follow.permit.is_valid(follow.runtime.now()) {
+            tracing::warn!("the switch is aborted: its fence was lifted, or was not raised in time");
+            return Err(work.abort_switch(order_count).await);
+        }
+        // All that can be done before the fence keeps the writers' pause short.
+        if let Some(reason) = work.source.disagreement(Depth::Keys).await? {
+            return Err(Stop::Inconsistent(reason));
+        }
+        if work.source.access_version().await?.is_some() {
+            copy_access(work).await?;
+        }
     }
     copy_members(work).await?;
+    // For a fence that is up, this tells the source the epoch, so that it ignores a late request to lift it.
     work.source.set_fence(true, work.epoch).await?;
+    follow.permit.use_up();
+    Ok(())
+}
+
+/// Fences the source, and takes over all that it has.
+async fn get_ready(work: &Work<'_>) -> Result<(), Stop> {
+    raise_fence(work).await?;
 
     let head = work.head().await?;
     let revision = if plant::SWITCH_BEFORE_CAUGHT_UP.is_planted() {

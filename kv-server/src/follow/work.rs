@@ -9,7 +9,7 @@ use kv_port::source::{Head, KeyVersion, Record, Source, SourceError};
 
 use super::difference::misfit;
 use super::standby::Follow;
-use crate::machine::follow::{Command, Follower, Outcome, Step};
+use crate::machine::follow::{Command, Follower, Order, Outcome, Step};
 use crate::proposal;
 
 /// Node, source and epoch of an attempt.
@@ -36,6 +36,8 @@ pub(super) enum Stop {
     Misfit(String),
     /// The source has more keys than fit into this node's memory.
     NoMemory(String),
+    /// The members of the source disagree.
+    Inconsistent(String),
     /// The source has another history than the one that was copied.
     Diverged(String),
 }
@@ -71,6 +73,15 @@ impl Work<'_> {
             }
             Outcome::Outdated | Outcome::Refused(_) => Err(Stop::Superseded),
         }
+    }
+
+    /// Aborts the switch, unless an operator has given an order since the one numbered `seen`.
+    pub(super) async fn abort_switch(&self, seen: u64) -> Stop {
+        let deadline = self.follow.runtime.now() + STEP_TIMEOUT;
+        let command = Command::Order { seen, order: Order::Abort };
+        proposal::follow(&self.follow.node, &command, deadline)
+            .await
+            .map_or_else(Stop::Own, |_| Stop::Superseded)
     }
 
     /// Notes that the last attempt's failure is over.

@@ -21,7 +21,7 @@ use raft_node::offline::REVISION_STEP;
 use rpc_core::driver::fault::LinkPolicy;
 use rpc_core::rpc::CallError;
 use rpc_core::runtime::BoxFuture;
-use rpc_core::security::{KeySet, SharedKey};
+use rpc_core::security::{KeySet, Security, SharedKey};
 
 use crate::cluster::{ALL, Cluster, DEADLINE, address, key, on_cluster};
 
@@ -344,6 +344,7 @@ fn a_new_copy_removes_the_old_keys_before_it_adds_others() {
             }
         };
         fill("z").await;
+        source.put("kept", "").await;
         standby.follow(&source).await;
         let server = standby.cluster.server(STANDBY[0]);
         standby.set_cut(&source, true);
@@ -701,4 +702,69 @@ fn a_time_is_not_looked_up_among_revisions_that_arrived_late() {
         );
         assert!(matches!(ask(after_switch).await, PastReply::Page(page) if page.revision == copied));
     });
+}
+
+#[test]
+fn it_keeps_its_copy_if_the_source_has_lost_writes_and_compacted() {
+    // The source gives the lost revisions to a new key, to an old one, or to one that it deletes again.
+    for (has_old_key, deletes) in [(false, false), (true, false), (false, true)] {
+        on_two_sites(async move |source, standby| {
+            if has_old_key {
+                source.put("heartbeat", "").await;
+            }
+            source.crash();
+            let images = source.cluster.copy();
+            source.restart().await;
+            for name in ["order/1", "order/2"] {
+                source.put(name, "paid").await;
+            }
+            standby.follow(&source).await;
+            let (revision, copy) = standby.state().await;
+            standby.set_cut(&source, true);
+            source.crash();
+
+            let client = source.cluster.connect(9_100, Security::insecure()).0;
+            let source = Site { cluster: images, client, ..source };
+            source.restart().await;
+            for _ in 0..5 {
+                source.put("heartbeat", "").await;
+            }
+            if deletes {
+                source.commit([Operation::delete("heartbeat")]).await;
+            }
+            source.compact().await;
+            standby.set_cut(&source, false);
+            standby.until("a halt", |it| matches!(it.phase, FollowPhase::Halted(_))).await;
+            assert_eq!(standby.client.read(read_at(revision)).await.unwrap().items, copy);
+
+            standby.start(&source, true).await.unwrap();
+            assert_eq!(standby.state().await, source.state().await);
+        });
+    }
+}
+
+#[test]
+fn a_lifted_fence_stays_lifted_and_an_old_ready_finishes_no_switch() {
+    for restarts in [false, true] {
+        on_two_sites(async move |source, standby| {
+            standby.follow(&source).await;
+            standby.order(FollowOrder::Switch).await.unwrap();
+            standby.until("ready", |it| it.phase == FollowPhase::Ready).await;
+            standby.set_cut(&source, true);
+            source.order(FollowOrder::Unfence).await.unwrap();
+            source.put("after", "").await;
+            if restarts {
+                standby.crash();
+                standby.restart().await;
+            }
+            assert!(standby.order(FollowOrder::Finish).await.unwrap_err().contains("may have writes after"));
+
+            standby.set_cut(&source, false);
+            standby.until("an abort", |it| it.phase == FollowPhase::Following && !it.is_fencing).await;
+            source.put("later", "").await;
+            let state = source.state().await;
+            standby.switch().await;
+            assert_eq!(standby.state().await, state);
+        });
+    }
 }

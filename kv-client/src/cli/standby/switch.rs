@@ -107,7 +107,8 @@ async fn get_ready(nodes: &mut Nodes<'_>) -> Result<FollowStatus, Exit> {
                 return Err(context.fail(
                     Exit::NotApplied,
                     "denied",
-                    "somebody has aborted the switch".to_owned(),
+                    "somebody has aborted the switch, or its fence was lifted or not raised in time"
+                        .to_owned(),
                 ));
             }
             FollowPhase::Switching if context.runtime.now() >= deadline => {

@@ -135,7 +135,7 @@ impl Channel {
         self.within(TIMEOUT, handshake).await.is_ok()
     }
 
-    fn is_secure(&self) -> bool {
+    pub(super) fn is_secure(&self) -> bool {
         self.url.scheme_str() == Some("https")
     }
 
