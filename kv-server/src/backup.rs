@@ -13,7 +13,9 @@ use kv_client::api::BackupStatus;
 use raft_node::Node;
 use raft_node::status::Role;
 use rpc_core::runtime::Runtime;
+use tokio::sync::Notify;
 
+use self::inspector::Inspector;
 use self::lookup::Lookups;
 pub(crate) use self::lookup::Question;
 use self::progress::Progress;
@@ -22,6 +24,7 @@ use crate::machine::KvMachine;
 
 pub(crate) mod changes;
 mod earlier;
+mod inspector;
 mod lookup;
 mod progress;
 mod schedule;
@@ -37,6 +40,8 @@ pub struct Backups {
     schedule: Schedule,
     keep: Keep,
     progress: Progress,
+    inspector: Inspector,
+    hurry: Notify,
     pub(crate) lookups: Lookups,
 }
 
@@ -51,8 +56,9 @@ impl Backups {
         // Followers too, so that the next leader continues without a gap.
         node.keep_notes(NOTES_SIZE_MAX);
         let progress = Progress::new(runtime.clone());
-        let lookups = Lookups::new(runtime.clone(), archive.clone());
-        Self { runtime, node, archive, schedule, keep, progress, lookups }
+        let inspector = Inspector { runtime: runtime.clone(), node: node.clone(), archive: archive.clone() };
+        let lookups = Lookups::new(inspector.clone());
+        Self { runtime, node, archive, schedule, keep, progress, inspector, hurry: Notify::new(), lookups }
     }
 
     /// Uploads while the node leads, and reads backups for clients, until the node stops. This compresses, encrypts and
@@ -85,11 +91,30 @@ impl Backups {
         self.archive.uploaded_size()
     }
 
+    /// Uploads the changes in the node's log before it stops, for at most `time_max`. There may be no next leader.
+    pub(crate) async fn flush(&self, time_max: Duration) {
+        let index = self.node.status().last_log_index.unwrap_or_default();
+        let uploaded = async {
+            while self.progress.is_on_its_way(index) {
+                self.hurry.notify_one();
+                self.runtime.sleep(FLUSH_CHECK).await;
+            }
+        };
+        if self.runtime.timeout(time_max, uploaded).await.is_err() {
+            tracing::warn!("the node stops before the backups have its last changes");
+        }
+    }
+
     async fn upload_while_leading(&self) {
-        let Self { runtime, node, archive, schedule, keep, progress, .. } = self;
-        let uploader = Uploader { runtime, node, archive, schedule: *schedule, keep: *keep, progress };
+        let Self { runtime, node, archive, schedule, keep, progress, inspector, hurry, .. } = self;
+        let uploader =
+            Uploader { runtime, node, archive, schedule: *schedule, keep: *keep, progress, inspector, hurry };
         loop {
-            self.wait_until_leading(true).await;
+            tokio::select! {
+                biased;
+                () = self.wait_until_leading(true) => {}
+                () = inspector.look_for_uploads(schedule.changes, progress) => {}
+            }
             progress.set_uploading(true);
             tokio::select! {
                 biased;
@@ -113,3 +138,5 @@ impl Backups {
 const NOTES_SIZE_MAX: usize = 16 << 20;
 /// Time between two looks at the node's role.
 const ROLE_CHECK: Duration = Duration::from_millis(250);
+/// Time between two looks at the uploads of a node that stops.
+const FLUSH_CHECK: Duration = Duration::from_millis(10);

@@ -312,7 +312,10 @@ impl Server {
         Box::pin(async move {
             let deadline = runtime.now() + grace;
             service.drain();
-            node.shutdown(grace).await;
+            if let Some(backups) = service.backups.get() {
+                backups.flush(grace / 3).await;
+            }
+            node.shutdown(deadline - runtime.now()).await;
             let remaining = deadline - runtime.now();
             peer.drain(remaining.max(ANSWERS)).await;
             match node.status().phase {

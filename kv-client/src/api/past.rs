@@ -89,7 +89,7 @@ pub struct BackupStatus {
     /// Milliseconds since the backups last held every committed write. Without a backup, the time since this node
     /// began to upload.
     pub age_ms: u64,
-    /// Reason why the last attempt failed, until one succeeds.
+    /// Reason why the last attempt failed, until one succeeds. At a follower: why it does not see the newest backups.
     pub error: Option<String>,
     /// If the cluster began empty: the earlier ones that have backups at the target, as `restore --cluster` takes them.
     /// The one with the highest revision comes first.

@@ -68,6 +68,7 @@ impl Status {
                 let adding = |address: &str| context.line(&format!("member add {}", quote(address)));
                 let mut lines = vec![text(&asked, &learners, &roster, adding)];
                 lines.extend(backup.iter().flat_map(backup::lines));
+                lines.extend(backup::unseen(context, &asked, timeout).await);
                 lines.extend(standby.iter().flat_map(super::standby::lines));
                 print_line(&lines.join("\n "))
             }

@@ -61,11 +61,22 @@ impl Piece {
     /// # Errors
     /// Fails if the target does, or does not hand out a part.
     pub async fn last_revision(&self, archive: &Archive) -> Result<Option<Record>, Error> {
+        self.last_revision_until(archive, u64::MAX).await
+    }
+
+    /// As [`Piece::last_revision`], among the revisions up to `max`.
+    pub(crate) async fn last_revision_until(
+        &self,
+        archive: &Archive,
+        max: u64,
+    ) -> Result<Option<Record>, Error> {
+        let is_wanted =
+            |record: &Record| matches!(record, Record::Revision { revision, .. } if *revision <= max);
         // A large revision fills several parts.
         for (name, size) in self.parts().unwrap_or_default().into_iter().rev() {
             let Some(mut content) = self.read_if_intact(archive, &name, size).await? else { break };
             let records = std::iter::from_fn(|| Record::decode(&mut content));
-            if let Some(last) = records.filter(|record| matches!(record, Record::Revision { .. })).last() {
+            if let Some(last) = records.filter(is_wanted).last() {
                 return Ok(Some(last));
             }
         }

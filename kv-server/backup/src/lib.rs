@@ -5,13 +5,15 @@
 //! [`Target`] is the [`Catalogue`]. A *chain* is a full snapshot with the segments that continue it.
 //!
 //! Pieces hold only committed changes, under their places in the cluster's log. So any two uploaders of a cluster
-//! agree, and a reader skips what overlaps.
+//! agree, and a reader skips what overlaps. Those of a copied cluster do not, which [`find_fork`] shows.
 //!
 //! This crate knows neither nodes nor their storage. docs/BACKUPS.md describes the format for operators.
 
 mod archive;
 mod catalogue;
+mod clock;
 mod error;
+mod fork;
 mod name;
 mod proof;
 mod reader;
@@ -26,6 +28,7 @@ mod writer;
 pub use archive::Archive;
 pub use catalogue::{Catalogue, Chain, Piece, Until};
 pub use error::Error;
+pub use fork::find_fork;
 pub use name::{Kind, Position, Series};
 pub use proof::{Proof, choose, prove};
 pub use reader::{Batch, Reached, Reader};

@@ -4,7 +4,9 @@ use chrono::{DateTime, SecondsFormat};
 
 use crate::archive::Archive;
 use crate::catalogue::{Catalogue, Chain, Piece, Shortfall, Until};
+use crate::clock;
 use crate::error::Error;
+use crate::fork::find_fork;
 use crate::reader::{Reached, Reader};
 use crate::record::Record;
 
@@ -32,6 +34,9 @@ pub async fn prove(archive: &Archive, mut catalogue: Catalogue, until: Until) ->
         (!keys.has(key_id))
             .then(|| format!("{path} needs the backup key {key_id}, but the key file has {}", keys.id()))
     });
+    if let Until::TimeMs(time_ms) = until {
+        clock::require_order(&catalogue, time_ms)?;
+    }
     let mut shortfall = match search(archive, &mut catalogue, until).await? {
         Ok(proof) => return Ok(proof),
         Err(shortfall) => shortfall,
@@ -68,6 +73,13 @@ async fn search(
         };
         match read(archive, &chain, until).await {
             Ok((reached, key_count)) => {
+                if let Some(fork) =
+                    find_fork(archive, catalogue, chain.full.end.revision..=reached.revision).await?
+                {
+                    return Err(Error::Unreachable(format!(
+                        "{fork}. Name an earlier revision, or move the pieces of the copy away"
+                    )));
+                }
                 // A newer snapshot that the listing shows to be broken is worth a word, too.
                 let skipped = catalogue.broken.iter().filter(|(piece, problem)| {
                     piece.end > chain.full.end && piece.end <= chain.last().end && !avoided.contains(problem)

@@ -5,6 +5,7 @@ use futures_util::stream::{self, BoxStream, StreamExt};
 
 use crate::archive::Archive;
 use crate::catalogue::{Chain, Piece, Until};
+use crate::clock;
 use crate::error::Error;
 use crate::name::{Kind, Position};
 use crate::record::Record;
@@ -34,6 +35,8 @@ pub struct Reader {
     /// End of the last piece that was read whole. A segment may repeat changes up to it.
     known: Position,
     reached: Reached,
+    /// State after the change with the latest time so far.
+    latest: Reached,
     /// The present revision or step was read before.
     is_repeated: bool,
     is_done: bool,
@@ -45,6 +48,8 @@ struct Wanted {
     size: u64,
     key_id: String,
     is_full: bool,
+    /// Last revision of the piece, and the time of its upload.
+    uploaded: Reached,
     /// End of the piece, if this is its last part.
     end: Option<Position>,
 }
@@ -77,6 +82,7 @@ impl Reader {
             until,
             known: chain.full.end,
             reached: Reached { revision: chain.full.end.revision, time_ms: chain.full.time_ms },
+            latest: Reached::default(),
             is_repeated: false,
             is_done: false,
         })
@@ -92,16 +98,22 @@ impl Reader {
     /// # Errors
     /// Fails if the target does, or if a part is missing or damaged.
     pub async fn next(&mut self) -> Result<Option<Batch>, Error> {
-        if self.is_done {
+        let next = if self.is_done { None } else { self.parts.next().await };
+        let Some(downloaded) = next else {
+            // The last changes may then have been made after the requested time.
+            if matches!(self.until, Until::TimeMs(_))
+                && clock::has_fallen(self.latest.time_ms, self.reached.time_ms)
+            {
+                return Err(clock::ambiguity(self.latest.revision, self.reached.revision));
+            }
             return Ok(None);
-        }
-        let Some(downloaded) = self.parts.next().await else { return Ok(None) };
+        };
         let Downloaded { part, mut content } = downloaded?;
         let mut records = Vec::new();
         while !content.is_empty() && !self.is_done {
             let record = Record::decode(&mut content)
                 .ok_or_else(|| Error::damaged(&part.name, "has a record that needs a newer version"))?;
-            if part.is_full || self.accept(&record, &part.name)? {
+            if part.is_full || self.accept(&record, &part)? {
                 records.push(record);
             }
         }
@@ -115,7 +127,7 @@ impl Reader {
     }
 
     /// Follows a record of a segment. Returns whether it is passed on.
-    fn accept(&mut self, record: &Record, object: &str) -> Result<bool, Error> {
+    fn accept(&mut self, record: &Record, part: &Wanted) -> Result<bool, Error> {
         let (time_ms, is_after_revision) = match *record {
             Record::Revision { revision, time_ms } => {
                 self.is_repeated = revision <= self.known.revision;
@@ -136,14 +148,21 @@ impl Reader {
             Until::TimeMs(until_ms) => is_after_revision && time_ms > until_ms,
         };
         if self.is_done {
+            // A change cannot be later than its upload, so those after it may still be before the requested time.
+            if matches!(self.until, Until::TimeMs(_)) && clock::has_fallen(time_ms, part.uploaded.time_ms) {
+                return Err(clock::ambiguity(self.reached.revision, part.uploaded.revision));
+            }
             return Ok(false);
         }
         self.reached.time_ms = time_ms;
         let Record::Revision { revision, .. } = *record else { return Ok(false) };
         if revision != self.reached.revision + 1 {
-            return Err(self.lacks_revision(object));
+            return Err(self.lacks_revision(&part.name));
         }
         self.reached.revision = revision;
+        if time_ms >= self.latest.time_ms {
+            self.latest = self.reached;
+        }
         Ok(true)
     }
 
@@ -155,7 +174,9 @@ impl Reader {
 fn parts_of(piece: &Piece) -> Result<Vec<Wanted>, Error> {
     let parts = piece.parts().map_err(|name| Error::damaged(&name, "is missing"))?;
     let is_full = piece.kind == Kind::Full;
-    let wanted = |(name, size)| Wanted { name, size, key_id: piece.key_id.clone(), is_full, end: None };
+    let uploaded = Reached { revision: piece.end.revision, time_ms: piece.time_ms };
+    let wanted =
+        |(name, size)| Wanted { name, size, uploaded, key_id: piece.key_id.clone(), is_full, end: None };
     let mut parts: Vec<Wanted> = parts.into_iter().map(wanted).collect();
     parts.last_mut().expect("a piece has a last part").end = Some(piece.end);
     Ok(parts)

@@ -1,4 +1,5 @@
-use std::sync::Arc;
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -17,6 +18,8 @@ struct Site {
     memory: Arc<Memory>,
     archive: Archive,
     series: Series,
+    /// Time of each revision that was made.
+    times: Arc<Mutex<BTreeMap<u64, u64>>>,
 }
 
 fn keys(byte: u8) -> Keys {
@@ -27,7 +30,7 @@ fn on_site<F: Future<Output = ()> + Send + 'static>(test: impl FnOnce(Site) -> F
     let world = World::new(1);
     let memory = Arc::new(Memory::default());
     let archive = Archive::new(world.observer(), Arc::clone(&memory) as _, keys(1));
-    world.run(test(Site { memory, archive, series: SERIES }));
+    world.run(test(Site { memory, archive, series: SERIES, times: Arc::default() }));
 }
 
 fn at(revision: u64) -> Position {
@@ -55,9 +58,10 @@ impl Site {
     /// Uploads the revisions after `begin`, a second later. Each is followed by a lease with its number.
     async fn segment(&self, begin: u64, end: u64) {
         self.archive.runtime.sleep(Duration::from_secs(1)).await;
-        let time_ms = self.archive.runtime.wall_ms();
+        let now_ms = self.archive.runtime.wall_ms();
         let mut writer = PieceWriter::new(&self.archive, self.series, Kind::Changes(at(begin)), at(end));
         for revision in begin + 1..=end {
+            let time_ms = *self.times.lock().unwrap().entry(revision).or_insert(now_ms);
             for record in [
                 Record::Revision { revision, time_ms },
                 version(revision, "secret value".into()),
@@ -446,4 +450,53 @@ fn the_format_of_records_is_pinned() {
         assert_eq!(Record::decode(&mut pinned.slice(..pinned.len() - 1)), None);
         assert_eq!(Record::decode(&mut pinned.clone()), Some(record));
     }
+}
+
+#[test]
+fn segments_of_a_copied_cluster_are_never_joined() {
+    on_site(async |site| {
+        site.full(1).await;
+        site.segment(1, 2).await;
+        Site { times: Arc::default(), ..site.clone() }.segment(2, 6).await;
+        site.segment(2, 4).await;
+        site.segment(4, 9).await;
+        for until in [Until::Latest, Until::Revision(3)] {
+            assert!(site.prove(until).await.unwrap_err().contains("different changes after revision 2"));
+        }
+        assert_eq!(site.read(Until::Revision(2)).await.0, [1, 2]);
+        site.full(9).await;
+        assert_eq!(site.read(Until::Latest).await.0, [9]);
+    });
+}
+
+#[test]
+fn a_time_is_refused_beside_a_change_with_a_wrong_clock() {
+    for (error_ms, candidates) in [(60_000, "2 to 4"), (-60_000, "2 to 3")] {
+        on_site(async move |site| {
+            site.full(1).await;
+            site.segment(1, 2).await;
+            let now_ms = site.archive.runtime.wall_ms();
+            site.times.lock().unwrap().insert(3, now_ms.saturating_add_signed(error_ms));
+            site.segment(2, 4).await;
+            assert!(site.prove(Until::TimeMs(now_ms)).await.unwrap_err().ends_with(candidates));
+            assert_eq!(site.read(Until::Revision(3)).await.0, [1, 2, 3]);
+        });
+    }
+}
+
+#[test]
+fn a_snapshot_with_an_old_date_does_not_pass_for_an_early_one() {
+    on_site(async |site| {
+        site.full(1).await;
+        site.segment(1, 2).await;
+        let before_ms = site.archive.runtime.wall_ms();
+        site.segment(2, 3).await;
+        site.late_full(3, 1).await;
+        site.segment(3, 4).await;
+        let mut catalogue = site.catalogue().await;
+        catalogue.fulls[1].time_ms -= 86_400_000;
+        let at_time = |time_ms| prove(&site.archive, catalogue.clone(), Until::TimeMs(time_ms));
+        assert!(at_time(before_ms).await.unwrap_err().to_string().ends_with("2 to 3"));
+        assert_eq!(at_time(site.archive.runtime.wall_ms()).await.unwrap().reached.revision, 4);
+    });
 }

@@ -13,6 +13,8 @@ use kv_client::api::{PAGE_KEYS_MAX, PAGE_SIZE_FULL, PastKey, PastPage, PastReply
 use rpc_core::runtime::{Instant, Runtime};
 use tokio::sync::Notify;
 
+use super::inspector::Inspector;
+
 /// Request for a page, with what the node knows about it.
 #[derive(Clone, Debug)]
 pub(crate) struct Question {
@@ -25,6 +27,7 @@ pub(crate) struct Question {
 pub(crate) struct Lookups {
     runtime: Runtime,
     archive: Archive,
+    inspector: Inspector,
     state: Mutex<State>,
     changed: Notify,
 }
@@ -45,8 +48,9 @@ struct Window {
 }
 
 impl Lookups {
-    pub(super) fn new(runtime: Runtime, archive: Archive) -> Self {
-        Self { runtime, archive, state: Mutex::new(State::Idle), changed: Notify::new() }
+    pub(super) fn new(inspector: Inspector) -> Self {
+        let Inspector { runtime, archive, .. } = inspector.clone();
+        Self { runtime, archive, inspector, state: Mutex::new(State::Idle), changed: Notify::new() }
     }
 
     /// Returns the page if it is ready by `deadline`.
@@ -121,6 +125,11 @@ impl Lookups {
             Point::TimeMs(time_ms) => Until::TimeMs(time_ms),
         };
         let catalogue = Catalogue::load(&self.archive, self.archive.series_of(*cluster).await?).await?;
+        if self.inspector.is_foreign(&catalogue, true).await? {
+            let reason =
+                format!("the backups in {} have changes that this cluster has not made", catalogue.series);
+            return Err(Error::Unreachable(reason));
+        }
         let proof = prove(&self.archive, catalogue, until).await?;
         let revision = proof.reached.revision;
         if let Until::TimeMs(time_ms) = until

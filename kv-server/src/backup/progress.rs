@@ -31,6 +31,10 @@ struct State {
     /// Wall clock at which this node began to upload; `None` while it does not.
     since_ms: Option<u64>,
     restorable: Option<Covered>,
+    /// Index of the log up to which the segments have all changes.
+    uploaded_index: u64,
+    /// Reason why this follower does not see the newest backups.
+    unseen: Option<String>,
     /// Last error of each kind of [`Work`], until it succeeds.
     errors: [Option<String>; 2],
     failure_count: u64,
@@ -51,6 +55,29 @@ impl Progress {
     /// Sets the newest state that can be restored.
     pub(super) fn set_restorable(&self, covered: Option<Covered>) {
         self.lock().restorable = covered;
+    }
+
+    pub(super) fn set_uploaded(&self, index: u64) {
+        self.lock().uploaded_index = index;
+    }
+
+    /// Returns whether this node uploads to a target that works, and has not reached the entry at `index`.
+    pub(super) fn is_on_its_way(&self, index: u64) -> bool {
+        let state = self.lock();
+        state.since_ms.is_some()
+            && state.errors[Work::Changes as usize].is_none()
+            && state.uploaded_index < index
+    }
+
+    /// Records why this follower does not see the newest backups. Only the first reason in a row is logged.
+    pub(super) fn set_unseen(&self, reason: Option<String>) {
+        let mut state = self.lock();
+        match (&state.unseen, &reason) {
+            (None, Some(reason)) => tracing::warn!("this node does not see the newest backups: {reason}"),
+            (Some(_), None) => tracing::info!("this node sees the newest backups again"),
+            _ => {}
+        }
+        state.unseen = reason;
     }
 
     /// Sets [`BackupStatus::earlier_clusters`]. Returns whether they have changed.
@@ -84,7 +111,7 @@ impl Progress {
         status.is_uploading = state.since_ms.is_some();
         status.revision = state.restorable.map(|covered| covered.revision);
         status.age_ms = covered_ms.map_or(0, |covered_ms| self.runtime.wall_ms().saturating_sub(covered_ms));
-        status.error = state.errors.iter().flatten().next().cloned();
+        status.error = state.errors.iter().flatten().chain(&state.unseen).next().cloned();
         status.earlier_clusters.clone_from(&state.earlier_clusters);
         status
     }

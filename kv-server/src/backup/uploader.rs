@@ -11,12 +11,12 @@ use futures_util::future::join;
 use kv_backup::{Archive, Catalogue, Error, Keep, Kind, Piece, PieceWriter, Position, Series, prune};
 use raft_node::Node;
 use raft_node::host::Export;
-use raft_node::outcome::Consistency;
 use rpc_core::rpc::retry::Backoff;
 use rpc_core::runtime::Runtime;
 use tokio::sync::Notify;
 
-use super::changes::{Changes, Cursor, Halt, contradicts, position_of};
+use super::changes::{Changes, Cursor, Halt};
+use super::inspector::{Inspector, READ_TIMEOUT, SETTLE_PAUSE};
 use super::progress::{Covered, Progress, Work};
 use super::schedule::Schedule;
 use crate::machine::{KvMachine, LEVEL_BULK, export};
@@ -29,6 +29,9 @@ pub(super) struct Uploader<'a> {
     pub(super) schedule: Schedule,
     pub(super) keep: Keep,
     pub(super) progress: &'a Progress,
+    pub(super) inspector: &'a Inspector,
+    /// Notified when the next segment must not wait for its time.
+    pub(super) hurry: &'a Notify,
 }
 
 /// State that the two kinds of uploads share.
@@ -68,6 +71,14 @@ impl Shared {
 impl Uploader<'_> {
     /// Uploads for ever.
     pub(super) async fn run(&self) {
+        loop {
+            self.upload_to_one_series().await;
+            self.progress.set_restorable(None);
+        }
+    }
+
+    /// Uploads until the series turns out to have another history too.
+    async fn upload_to_one_series(&self) {
         let mut refusal_count = 0;
         let (series, cursor) = loop {
             match self.resume(refusal_count >= REFUSALS_MAX).await {
@@ -81,12 +92,16 @@ impl Uploader<'_> {
         };
         let stream = Stream { gap_count: 0, end: cursor.position(), time_ms: 0, is_restorable: false };
         let shared = Shared { series, stream: Mutex::new(stream), gap: Notify::new() };
-        join(self.upload_segments(&shared, cursor), self.upload_snapshots(&shared)).await;
+        tokio::select! {
+            biased;
+            _ = join(self.upload_segments(&shared, cursor), self.upload_snapshots(&shared)) => {}
+            () = self.inspector.wait_until_foreign(series) => {}
+        }
     }
 
     /// Finds the place at which the last uploader has stopped. With `accepts_gap`, it begins at the present.
     async fn resume(&self, accepts_gap: bool) -> Result<(Series, Cursor), Error> {
-        self.catch_up().await?;
+        self.inspector.catch_up().await?;
         if self.node.level() < LEVEL_BULK {
             let reason = format!("backups need format level {LEVEL_BULK}: update all members");
             return Err(io::Error::other(reason).into());
@@ -94,17 +109,16 @@ impl Uploader<'_> {
         let cluster = self.node.cluster().ok_or_else(|| io::Error::other("the node has no cluster yet"))?;
         let mut series = self.archive.series_of(cluster).await?;
         let mut catalogue = Catalogue::load_newest(self.archive, series).await?;
-        // After this, the node has applied all that another one may have uploaded before the listing.
-        self.catch_up().await?;
-        let present = self.cursor_at_present().await;
-        let is_ahead = |end: Position| {
-            end.index > present.position().index || end.revision > present.position().revision
-        };
         self.exclude_other_keys(&mut catalogue);
-        let is_behind = catalogue.pieces().any(|piece| is_ahead(piece.end));
-        if is_behind || self.has_other_history(&catalogue, accepts_gap).await? {
+        let is_foreign = self.inspector.is_foreign(&catalogue, accepts_gap).await?;
+        let present = self.cursor_at_present().await;
+        if is_foreign {
             series.rollbacks += 1;
-            tracing::warn!(%series, "the cluster lacks changes that its backups have, so its new ones get another folder");
+            tracing::warn!(
+                %series,
+                "the cluster lacks changes that its backups have, so its new ones get another folder. Its disks were \
+                 rolled back, or a copy of it uses the same backup_to"
+            );
             return Ok((series, present));
         }
         if accepts_gap {
@@ -119,22 +133,6 @@ impl Uploader<'_> {
         let ends = [segments_end, catalogue.fulls.last().map(|full| full.end)];
         let resumed = ends.into_iter().flatten().find_map(|end| Cursor::at(self.node, end));
         Ok((series, resumed.unwrap_or(present)))
-    }
-
-    /// Returns whether the newest uploaded revision is not the cluster's. Its disks were rolled back then, and it has
-    /// given the number to another write since. With `skips_unreadable`, an earlier segment may have to tell.
-    async fn has_other_history(&self, catalogue: &Catalogue, skips_unreadable: bool) -> Result<bool, Error> {
-        let mut segments: Vec<&Piece> = catalogue.segments.iter().filter(|it| it.has_revisions()).collect();
-        segments.sort_by_key(|segment| segment.end);
-        for segment in segments.into_iter().rev().take(REFUSALS_MAX as usize) {
-            match segment.last_revision(self.archive).await {
-                Ok(Some(uploaded)) => return Ok(contradicts(self.node, &uploaded)?),
-                Ok(None) => break,
-                Err(Error::Unreadable { .. }) if skips_unreadable => {}
-                Err(error) => return Err(error),
-            }
-        }
-        Ok(false)
     }
 
     async fn upload_segments(&self, shared: &Shared, mut cursor: Cursor) {
@@ -156,13 +154,14 @@ impl Uploader<'_> {
                     shared.gap.notify_one();
                 }
             }
-            self.runtime.sleep_until(begun + self.schedule.changes).await;
+            // Either ends the pause.
+            let _ = self.runtime.timeout_at(begun + self.schedule.changes, self.hurry.notified()).await;
         }
     }
 
     /// Uploads the changes after `cursor`, if there are any, and moves it behind them.
     async fn upload_segment(&self, shared: &Shared, cursor: &mut Cursor) -> Result<(), Halt> {
-        let end = self.position().await;
+        let end = self.inspector.position().await;
         let time_ms = self.runtime.wall_ms();
         if let Some(changes) = cursor.changes(self.node, end)? {
             let mut writer =
@@ -179,6 +178,7 @@ impl Uploader<'_> {
         stream.time_ms = time_ms;
         if stream.is_restorable {
             self.progress.set_restorable(Some(Covered { revision: end.revision, time_ms }));
+            self.progress.set_uploaded(end.index);
         }
         Ok(())
     }
@@ -301,24 +301,9 @@ impl Uploader<'_> {
             .exclude(|piece| (piece.key_id != self.archive.keys().id()).then(|| "another key".to_owned()));
     }
 
-    async fn catch_up(&self) -> io::Result<()> {
-        let deadline = self.runtime.now() + READ_TIMEOUT;
-        let read = self.node.read_versions(Consistency::Linearizable, deadline, |_| Ok(())).await;
-        read.map(drop).map_err(io::Error::other)
-    }
-
-    async fn position(&self) -> Position {
-        loop {
-            if let Some(position) = position_of(self.node) {
-                return position;
-            }
-            self.runtime.sleep(SETTLE_PAUSE).await;
-        }
-    }
-
     async fn cursor_at_present(&self) -> Cursor {
         loop {
-            if let Some(cursor) = Cursor::at(self.node, self.position().await) {
+            if let Some(cursor) = Cursor::at(self.node, self.inspector.position().await) {
                 return cursor;
             }
             self.runtime.sleep(SETTLE_PAUSE).await;
@@ -355,7 +340,3 @@ const REFUSALS_MAX: u32 = 10;
 const CHECK_INTERVAL: Duration = Duration::from_secs(600);
 /// Time between two checks whether the newest full snapshot is still there.
 const PROBE_INTERVAL: Duration = Duration::from_secs(4);
-/// Time limit for the confirmation that the node's state is current.
-const READ_TIMEOUT: Duration = Duration::from_secs(5);
-/// Pause while a large delete is being applied.
-const SETTLE_PAUSE: Duration = Duration::from_millis(20);

@@ -10,7 +10,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use kv_backup::{
-    Archive, Catalogue, Keep, Keys, Listing, Memory, Reader, Reply, Series, Target, Until, choose, prove,
+    Archive, Catalogue, Keep, Keys, Kind, Listing, Memory, PieceWriter, Position, Reader, Record, Reply,
+    Series, Target, Until, choose, prove,
 };
 use kv_client::api::{
     Attach, AuthChange, AuthQuestion, BackupStatus, Consistency, Credentials, Item, KeyRange, KvPastClient,
@@ -589,5 +590,68 @@ fn the_warning_ends_when_the_earlier_backups_are_moved_away() {
         }
         let is_quiet = async || site.status().await.earlier_clusters.is_empty().then_some(());
         site.cluster.eventually("the end of the warning", is_quiet).await;
+    });
+}
+
+#[test]
+fn a_clean_stop_uploads_the_last_write_and_does_not_wait_for_a_dead_target() {
+    for mood in [Mood::Slow, Mood::Dead] {
+        on_cluster(21, 3, async move |cluster: Cluster| {
+            let site = Site::new(cluster.clone(), Schedule::default()).await;
+            let client = site.client();
+            site.target.set(mood);
+            set(&client, "last", "v").await;
+            let (revision, _) = state(&client).await;
+            let begun = cluster.clock.now();
+            let grace = Duration::from_secs(5);
+            for stop in
+                ALL.map(|node| cluster.runtime(node).spawn("stop", cluster.server(node).shutdown(grace)))
+            {
+                stop.await.unwrap().unwrap();
+            }
+            assert!(cluster.clock.now() - begun < grace + Duration::from_secs(1));
+            assert_eq!(site.restore(Until::Latest).await == revision, mood == Mood::Slow);
+        });
+    }
+}
+
+#[test]
+fn a_follower_with_a_target_of_its_own_says_so() {
+    on_cluster(22, 3, async |cluster: Cluster| {
+        let site = Site::new(cluster.clone(), Schedule::default()).await;
+        let followers = others(cluster.leader(&ALL).await);
+        cluster.crash(followers[0]);
+        cluster.start(followers[0]).await;
+        let local = Arc::new(Memory::default());
+        let backups = cluster.server(followers[0]).back_up(local, keys(), site.schedule, Keep::default());
+        cluster.runtime(followers[0]).spawn("backups", backups.clone().run());
+        set(&site.client(), "k", "v").await;
+        assert!(
+            cluster.eventually("a warning", async || backups.status().error).await.contains("not shared")
+        );
+        assert_eq!(cluster.server(followers[1]).backups().unwrap().status().error, None);
+    });
+}
+
+#[test]
+fn a_leader_leaves_a_series_to_which_a_copy_has_uploaded() {
+    on_cluster(23, 3, async |cluster: Cluster| {
+        let site = Site::new(cluster.clone(), Schedule::default()).await;
+        let (archive, catalogue) = site.catalogue().await;
+        let begin = catalogue.fulls[0].end;
+        let end = Position { index: begin.index + 1, revision: begin.revision + 1 };
+        let mut copy = PieceWriter::new(&archive, site.series, Kind::Changes(begin), end);
+        copy.add(&Record::Revision { revision: end.revision, time_ms: 1 }).await.unwrap();
+        copy.finish().await.unwrap();
+
+        set(&site.client(), "real", "v").await;
+        let (_, keys) = state(&site.client()).await;
+        let moved =
+            async || archive.series_of(site.series.cluster).await.ok().filter(|it| *it != site.series);
+        let series = cluster.eventually("another series", moved).await;
+        let site = Site { series, ..site };
+        site.backed_up().await;
+        site.restore(Until::Latest).await;
+        assert_eq!(state(&site.client()).await.1, keys);
     });
 }

@@ -2,12 +2,13 @@
 
 use std::time::Duration;
 
-use kv_client::api::{BackupStatus, KvPastClient};
+use futures_util::future::join_all;
+use kv_client::api::{BackupStatus, KvPastClient, Role, Status};
 use kv_client::terminal;
 use serde::Serialize;
 
 use crate::cli::context::Context;
-use crate::cli::nodes;
+use crate::cli::nodes::{self, NodeAnswer};
 
 /// Age from which the backups count as behind. The alert `KvBackupStale` has the same limit.
 const AGE_MS_MAX: u64 = 5 * 60 * 1_000;
@@ -17,6 +18,23 @@ pub(super) async fn ask(context: &Context, leader: Option<&str>, timeout: Durati
     let deadline = context.runtime.now() + timeout;
     let address = nodes::address(&context.client, &context.runtime, leader?, deadline).await.ok()?;
     KvPastClient::new(context.remote(address)).backup_status().deadline(deadline).once().await.ok()?
+}
+
+/// Returns a warning for each follower that does not see the leader's backups.
+pub(super) async fn unseen(
+    context: &Context,
+    asked: &[NodeAnswer<Status>],
+    timeout: Duration,
+) -> Vec<String> {
+    let warnings = asked.iter().map(async |node| {
+        let id = node.answer.as_ref().ok().filter(|status| status.ready && status.role != Role::Leader)?.id;
+        let reason = ask(context, Some(&node.name), timeout).await?.error?;
+        Some([
+            format!("WARNING: node {id} does not see the newest backups"),
+            format!("  {}", terminal::field(reason.as_bytes())),
+        ])
+    });
+    join_all(warnings).await.into_iter().flatten().flatten().collect()
 }
 
 /// Returns the notes below the table of nodes.
