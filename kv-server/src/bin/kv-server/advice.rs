@@ -108,8 +108,8 @@ impl Console {
             }
             // These end the process, and an error is one line.
             Advice::SetAside => format!(
-                "To keep this data, stop the other members, and set theirs aside. To take theirs, type this while this \
-                 node is stopped, and start it again: {set_aside}"
+                "To keep this data, stop the other members, set theirs aside, and make a new cluster from it with \
+                 `kv-server recover`. To take theirs, type this while this node is stopped, and start it again: {set_aside}"
             ),
             Advice::Salvage => format!(
                 "It has stopped, and keeps the writes that only it has (OPERATIONS.md, \"Two histories\", shows how to \

@@ -157,7 +157,7 @@ fn loses_to(facts: &Facts<'_>, peer: &Report) -> bool {
     let is_around = own.seat_at(peer.place()).is_some() && lies_within(peer, own);
     let expect_each_other = own.expects(peer.place()) && peer.expects(own.place());
     if !(is_inside || is_around || expect_each_other) {
-        return false;
+        return is_stray_of(own, peer);
     }
 
     // The node would not have founded this cluster if it had heard the other one in time.
@@ -170,6 +170,13 @@ fn loses_to(facts: &Facts<'_>, peer: &Report) -> bool {
         return false;
     }
     strength(own, peer, own.seat_at(peer.place()).is_some()) < strength(peer, own, is_claimed)
+}
+
+/// Returns whether `own` was restored alone from the same state as the cluster of `peer`, which lists it.
+fn is_stray_of(own: &Report, peer: &Report) -> bool {
+    let is_sibling = own.source().is_some() && own.source() == peer.source() && lies_within(own, peer);
+    let is_weaker = own.is_sole_voter() && (!own.card.has_writes || !peer.is_sole_voter());
+    is_sibling && is_weaker && peer.card.serves && peer.expects(own.place())
 }
 
 /// Returns whether the other voters of `inner` all have addresses of members of `outer`, and no new token says that

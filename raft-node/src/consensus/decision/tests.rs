@@ -275,3 +275,17 @@ fn an_address_belongs_to_the_node_that_has_answered_there_last() {
     let there: Vec<_> = reports.all().iter().filter(|it| it.is_at(&address(3))).collect();
     assert!(matches!(there[..], [Report { number: 3, cluster: None, .. }]));
 }
+
+#[test]
+fn a_member_restored_alone_gives_way_to_the_same_state_if_that_lists_it() {
+    let stray = empty(3, &[3]).of(NEW + 1, &[3]).restored_at(5);
+    let cluster = |list, revision| [empty(1, list).of(NEW, &[1, 2]).restored_at(revision)];
+    assert!(leaves_with_writes(decision(&stray, &cluster(ALL, 5))));
+    assert!(!leaves_with_writes(decision(
+        &stray.clone().with(|card| card.has_writes = false),
+        &cluster(ALL, 5)
+    )));
+    assert_eq!(decision(&stray, &cluster(&[1, 2], 5)), Decision::Resume);
+    assert_eq!(decision(&stray, &cluster(ALL, 6)), Decision::Resume);
+    assert_eq!(decision(&cluster(ALL, 5)[0], &[stray]), Decision::Resume);
+}
