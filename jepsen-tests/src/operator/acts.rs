@@ -94,15 +94,13 @@ async fn roll_back_majority(operator: &mut Operator) -> Result<(), String> {
     for (number, image) in majority.iter().zip(images) {
         machines.put_folder(*number, image);
     }
+    // The manual demands that the clients end too, because the ids of their sessions are given out again.
+    machines.clock().sleep(CLIENT_END_TIME).await;
     start_each(operator, majority, 500).await;
     let client = machines.client(majority[0]).with_timeout(Duration::from_secs(10));
-    // The first write may fall into the election.
-    for is_last in [false, true] {
-        match client.put("fork", "").await {
-            Outcome::Committed { .. } => break,
-            outcome if is_last => return Err(format!("a majority of images takes no write: {outcome:?}")),
-            outcome => machines.note("operator", format!("the write is {outcome:?}")),
-        }
+    let outcome = client.put("fork", "").await;
+    if !matches!(outcome, Outcome::Committed { .. }) {
+        return Err(format!("a majority of images takes no write: {outcome:?}"));
     }
     machines.clock().sleep(Duration::from_millis(500 + operator.random.below(5_000))).await;
     start_each(operator, rest, 1_000).await;
@@ -323,3 +321,5 @@ fn strike_soon(operator: &mut Operator, number: u64) {
 /// Duration of a pause. It is long enough for an election.
 const PAUSE_TIME: Duration = Duration::from_millis(600);
 const RESIZE_ATTEMPTS_MAX: u32 = 20;
+/// Time in which the clients of a stopped machine give up.
+const CLIENT_END_TIME: Duration = Duration::from_secs(3);
