@@ -597,7 +597,9 @@ fn the_warning_ends_when_the_earlier_backups_are_moved_away() {
 fn a_clean_stop_uploads_the_last_write_and_does_not_wait_for_a_dead_target() {
     for mood in [Mood::Slow, Mood::Dead] {
         on_cluster(21, 3, async move |cluster: Cluster| {
-            let site = Site::new(cluster.clone(), Schedule::default()).await;
+            // No regular upload falls into the stop.
+            let schedule = Schedule { changes: Duration::from_secs(20), ..Schedule::default() };
+            let site = Site::new(cluster.clone(), schedule).await;
             let client = site.client();
             site.target.set(mood);
             set(&client, "last", "v").await;
