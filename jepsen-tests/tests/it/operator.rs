@@ -33,3 +33,8 @@ fn an_interrupted_replacement_asks_to_be_finished() {
 fn a_superseded_member_that_lists_only_itself_founds_nothing_once_it_is_set_aside() {
     passes_with(449, &["style: Grown", "a restore has replaced", "sets the folder of 0 aside"]);
 }
+
+#[test]
+fn a_restore_that_waits_for_a_choice_reaches_an_emptied_member_before_that_founds() {
+    passes_with(2893, &["style: Grown", "restored from different states", "sets the folder of 0 aside"]);
+}

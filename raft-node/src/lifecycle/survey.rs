@@ -29,7 +29,13 @@ impl Lifecycle {
             }
             let is_hurried = matches!(
                 self.lock().decision,
-                Decision::Wait(Wait::Listening | Wait::Founder | Wait::Founders(_) | Wait::Restorers(_))
+                Decision::Wait(
+                    Wait::Listening
+                        | Wait::Founder
+                        | Wait::Founders(_)
+                        | Wait::Restorers(_)
+                        | Wait::OtherState(_)
+                )
             );
             // A listed member that starts empty must hear of a restore before it founds a cluster.
             let is_growing = self.awaited_voters().is_some();

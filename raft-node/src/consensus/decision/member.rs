@@ -172,9 +172,11 @@ fn loses_to(facts: &Facts<'_>, peer: &Report) -> bool {
     strength(own, peer, own.seat_at(peer.place()).is_some()) < strength(peer, own, is_claimed)
 }
 
-/// Returns whether `own` was restored alone from the same state as the cluster of `peer`, which lists it.
+/// Returns whether `own` has begun alone beside a restored cluster that lists it: with the same state, or with none.
 fn is_stray_of(own: &Report, peer: &Report) -> bool {
-    let is_sibling = own.source().is_some() && own.source() == peer.source() && lies_within(own, peer);
+    let is_empty = own.source().is_none() && !own.card.has_writes;
+    let is_sibling =
+        peer.source().is_some() && (is_empty || own.source() == peer.source()) && lies_within(own, peer);
     let is_weaker = own.is_sole_voter() && (!own.card.has_writes || !peer.is_sole_voter());
     is_sibling && is_weaker && peer.card.serves && peer.expects(own.place())
 }

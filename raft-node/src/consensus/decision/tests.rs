@@ -288,4 +288,8 @@ fn a_member_restored_alone_gives_way_to_the_same_state_if_that_lists_it() {
     assert_eq!(decision(&stray, &cluster(&[1, 2], 5)), Decision::Resume);
     assert_eq!(decision(&stray, &cluster(ALL, 6)), Decision::Resume);
     assert_eq!(decision(&cluster(ALL, 5)[0], &[stray]), Decision::Resume);
+
+    let founder = empty(3, &[3]).of(NEW + 1, &[3]);
+    assert_eq!(decision(&founder, &cluster(ALL, 5)), Decision::Resume);
+    assert!(!leaves_with_writes(decision(&founder.with(|card| card.has_writes = false), &cluster(ALL, 5))));
 }
