@@ -37,9 +37,23 @@ pub const JOURNAL_BUGS: &[Bug] = crate::disk::plant::SIMULATED;
 
 /// Bugs in the life of a node, which only an operator's acts reveal.
 #[doc(hidden)]
-pub const LIFE_BUGS: &[Bug] =
-    &[CALLERS_IGNORED, RESTORE_UNASKED, FORK_IGNORED, ADDRESS_BY_GUESS, DEFAULT_PUBLISHED, READ_BEFORE_DATA];
+pub const LIFE_BUGS: &[Bug] = &[
+    CALLERS_IGNORED,
+    RESTORE_UNASKED,
+    FORK_IGNORED,
+    ADDRESS_BY_GUESS,
+    DEFAULT_PUBLISHED,
+    READ_BEFORE_DATA,
+    SESSION_ID_REPEATS,
+    NOTES_LOST_AT_RESTART,
+];
 
+pub(crate) const SESSION_ID_REPEATS: Bug =
+    Bug::new("session-id-repeats", "after images are put back, a new session gets the id of a lost one");
+pub(crate) const NOTES_LOST_AT_RESTART: Bug = Bug::new(
+    "notes-lost-at-restart",
+    "a restart forgets the changes of leases and users that the backups lack",
+);
 pub(crate) const CALLERS_IGNORED: Bug = Bug::new(
     "callers-ignored",
     "a node founds and keeps a cluster although another one calls it as a member",

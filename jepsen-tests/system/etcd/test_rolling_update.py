@@ -5,18 +5,16 @@ from __future__ import annotations
 import contextlib
 from pathlib import Path
 
+import pytest
 from rig import Cluster, Failure, Rig, eventually
 
 from .client import connect
 from .load import KEYS, Renewer, Watcher, Worker, Writer
 from .messages import Message
 
-# The commit that the update starts from, and its last format level.
-RELEASED = "6982806"
-RELEASED_LEVEL = 6
-NEW_LEVEL = 7
-# Number of steps that each client must make after each restart.
-PROGRESS = 10
+# The commits that an update starts from, each with its last format level.
+RELEASES = {"6982806": 6, "904a698": 7}
+NEW_LEVEL = 8
 
 
 class Update:
@@ -34,10 +32,10 @@ class Update:
         for worker in self._workers:
             worker.start(cluster.rig)
 
-    def roll(self, title: str, programs: Path, is_held: bool = False) -> None:
+    def roll(self, title: str, programs: Path, held_at: int | None = None) -> None:
         """Restarts one node after the other with these programs."""
         self._cluster.programs = programs
-        self._cluster.options = {"format-level-max": RELEASED_LEVEL} if is_held else {}
+        self._cluster.options = {"format-level-max": held_at} if held_at else {}
         for node in self._cluster.ids:
             self._cluster.stop(node)
             self._wait_for_progress()
@@ -134,19 +132,20 @@ class Update:
             raise Failure(f"the keys are {found} instead of {expected}")
 
 
-def test_rolling_update(rig: Rig) -> None:
+@pytest.mark.parametrize("commit", RELEASES)
+def test_rolling_update(rig: Rig, commit: str) -> None:
     programs = rig.programs
-    released = rig.released(RELEASED)
+    released = rig.released(commit)
     cluster = Cluster(rig, programs=released).up()
     # The released nodes do not report the format level that leases need.
     eventually("a lease is granted", lambda: cluster.kv("lease", "grant", "5s"))
 
     update = Update(cluster)
-    update.roll("update with the level held", programs, is_held=True)
-    update.expect_format(RELEASED_LEVEL, ["setting"] * len(cluster.ids))
+    update.roll("update with the level held", programs, held_at=RELEASES[commit])
+    update.expect_format(RELEASES[commit], ["setting"] * len(cluster.ids))
     update.roll("back to the released version", released)
-    update.roll("update again", programs, is_held=True)
-    update.expect_format(RELEASED_LEVEL, ["setting"] * len(cluster.ids))
+    update.roll("update again", programs, held_at=RELEASES[commit])
+    update.expect_format(RELEASES[commit], ["setting"] * len(cluster.ids))
     update.roll("release of the hold", programs)
     update.expect_format(NEW_LEVEL, [])
     update.finish()

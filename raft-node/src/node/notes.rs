@@ -1,5 +1,7 @@
 //! Methods for a reader that follows the whole state: pins give it the versioned changes, and notes the others.
 
+use raft_types::Lineage;
+
 use super::Node;
 use crate::host::{Applied, Note};
 use crate::machine::StateMachine;
@@ -21,6 +23,12 @@ impl<S: StateMachine> Node<S> {
     #[doc(hidden)]
     pub fn entry_number(&self) -> u64 {
         self.life.host.entry_number()
+    }
+
+    /// Returns the lineage of the applied entries. It is empty below format level 8.
+    #[doc(hidden)]
+    pub fn lineage(&self) -> Lineage {
+        self.life.host.lineage()
     }
 
     /// Returns a watermark whose revision is exactly that of its entry, or `None` while there is none.

@@ -51,7 +51,7 @@ pub(crate) async fn keep(life: Arc<Lifecycle>, running: Running, proposals: Arc<
             let since = minutes.and_then(|minutes| times.at(now - of_minutes(minutes)));
             since.is_some_and(|since_ms| session.last_use_ms < since_ms)
         };
-        let over = host.look_at_sessions(|table| ids(table.by_age().filter(is_over).take(ENDS_PER_LOOK)));
+        let over = host.look_at_sessions(|table| ids(table.by_id().filter(is_over).take(ENDS_PER_LOOK)));
         let ended = end(&life, &proposals, &over, now + LOOK_INTERVAL).await.ended;
         if ended > 0 {
             tracing::info!(ended, "ended sessions whose lifetime was over: the session table is filling up");

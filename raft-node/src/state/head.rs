@@ -3,11 +3,13 @@
 use std::io;
 
 use bytes::Bytes;
+use raft_types::Lineage;
 use rpc_core::rpc::codec;
 use serde::{Deserialize, Serialize};
 
 use crate::command::SESSION_LIFETIME_MS_DEFAULT;
 use crate::state::cluster_size::ClusterSize;
+use crate::state::hash::hash_all;
 use crate::state::history_limits::HistoryLimits;
 use crate::state::registry::{Registration, Registry};
 use crate::state::retention::Retention;
@@ -47,6 +49,9 @@ pub(crate) struct StateHead {
     /// Registrations of the members. Since format level 7.
     #[serde(rename = "g", default, skip_serializing_if = "Registry::is_unused")]
     pub(crate) registry: Registry,
+    /// Branches of the log that has led to this state. Since format level 8.
+    #[serde(rename = "n", default, skip_serializing_if = "Lineage::is_empty")]
+    pub(crate) lineage: Lineage,
 }
 
 /// Part of the state head since format level 1.
@@ -105,7 +110,12 @@ fn is_zero(number: &u64) -> bool {
 /// - Level 6: versions may have the name of their writer.
 /// - Level 7: one row removes any number of versioned rows, and a large revision leaves the history in steps. The
 ///   last minutes of the history are retained, and a new cluster begins at revision 1. Members have registrations.
-pub(crate) const LEVEL: u8 = 7;
+/// - Level 8: ids of sessions are drawn, the state head has the lineage of the log, and notes are saved.
+pub(crate) const LEVEL: u8 = 8;
+/// Format level from which on the id of a session is not the index of its entry.
+pub(crate) const DRAWN_IDS_LEVEL: u8 = 8;
+/// Format level from which on the state head has a lineage, and a node saves its notes.
+pub(crate) const LINEAGE_LEVEL: u8 = 8;
 /// Format level from which on the last minutes of the history are retained, and a large revision leaves it in steps.
 pub(crate) const RETENTION_LEVEL: u8 = 7;
 /// Format level from which on members have registrations.
@@ -133,6 +143,7 @@ impl Default for StateHead {
             rows_hash: 0,
             timeline: None,
             registry: Registry::default(),
+            lineage: Lineage::default(),
         }
     }
 }
@@ -172,6 +183,21 @@ impl StateHead {
         let first = Timeline { revision, first: revision, oldest: revision, ..Timeline::default() };
         let timeline = self.timeline.get_or_insert(first);
         timeline.level = timeline.level.max(level);
+    }
+
+    /// Adds an entry with a command to the lineage.
+    pub(crate) fn extend_lineage(&mut self, entry: LogId, content: &[u8]) {
+        if self.level() < LINEAGE_LEVEL {
+            return;
+        }
+        // Two copies of a cluster can elect the same node in the same term. Their first commands still differ, because
+        // each has the leader's wall clock.
+        self.lineage.extend(entry.index, |before| {
+            let [digest, index, term, leader] =
+                [before.digest, before.index, entry.leader_id.term, entry.leader_id.node_id]
+                    .map(u64::to_be_bytes);
+            hash_all([&digest, &index, &term, &leader, content]) as u64
+        });
     }
 
     /// Sets the membership. The registrations follow it.

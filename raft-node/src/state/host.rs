@@ -42,6 +42,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
+use raft_types::Lineage;
 use rpc_core::runtime::{Instant, Runtime};
 use tokio::sync::oneshot;
 
@@ -232,6 +233,11 @@ impl<S: StateMachine> Host<S> {
     /// Returns the notes of the entries after `index`, or `None` if some are not kept.
     pub(crate) fn notes_after(&self, index: u64) -> Option<Vec<Note>> {
         self.core.replica().notes.after(index)
+    }
+
+    /// Returns the lineage of the applied entries.
+    pub(crate) fn lineage(&self) -> Lineage {
+        self.core.replica().head.lineage.clone()
     }
 
     /// Returns the watermark, unless its revision is ahead of its entry: while a bulk removal is being settled, or

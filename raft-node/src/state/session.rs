@@ -23,6 +23,9 @@ use crate::state::hash::hash_all;
 
 pub(crate) mod lifetime;
 
+/// Lowest id that is drawn. It is above all log indexes, and twice as much is still exact in every JSON parser.
+const DRAWN_ID_MIN: u64 = 1 << 52;
+
 /// All open sessions.
 ///
 /// `by_nonce` and `by_use` have one entry for each session in `table`, and `record_count` is the number of
@@ -84,9 +87,22 @@ pub(crate) enum Admission {
 }
 
 impl Sessions {
-    /// Opens a session whose id is the index of this entry, or returns the one that `nonce` opened before.
+    /// Returns an unused id for the session that the entry at `index` opens.
+    ///
+    /// The index alone is not enough: after all disks were rolled back, it is given to another entry, and a client of
+    /// the lost session would get the outcomes of another client's writes.
+    pub(crate) fn draw_id(&self, index: u64, nonce: u128) -> u64 {
+        let drawn = hash_all([&index.to_be_bytes(), &nonce.to_be_bytes()]) as u64;
+        let mut id = DRAWN_ID_MIN + drawn % DRAWN_ID_MIN;
+        while self.table.contains_key(&id) {
+            id += 1;
+        }
+        id
+    }
+
+    /// Opens a session with this id, or returns the one that `nonce` opened before.
     /// Refuses if the table already has `sessions_max` sessions.
-    pub(crate) fn open(&mut self, index: u64, nonce: u128, time_ms: u64, sessions_max: usize) -> Reply {
+    pub(crate) fn open(&mut self, id: u64, nonce: u128, time_ms: u64, sessions_max: usize) -> Reply {
         if let Some(&session) = self.by_nonce.get(&nonce) {
             self.touch(session, 0, time_ms);
             return Reply::Opened { session };
@@ -94,9 +110,9 @@ impl Sessions {
         if self.table.len() >= sessions_max {
             return Reply::SessionsFull;
         }
-        self.insert(index, Session { nonce, floor: 0, last_use_ms: time_ms, records: BTreeMap::new() });
-        self.changed.push(RowName { session: index, sequence: None });
-        Reply::Opened { session: index }
+        self.insert(id, Session { nonce, floor: 0, last_use_ms: time_ms, records: BTreeMap::new() });
+        self.changed.push(RowName { session: id, sequence: None });
+        Reply::Opened { session: id }
     }
 
     /// Decides whether the state machine may apply a write.
@@ -201,8 +217,8 @@ impl Sessions {
         self.by_use.iter().filter_map(|(_, session)| self.find(*session))
     }
 
-    /// Returns all sessions in the order in which they were opened. Faster than [`Sessions::by_use`].
-    pub(crate) fn by_age(&self) -> impl Iterator<Item = SessionUse> {
+    /// Returns all sessions in the order of their ids. Faster than [`Sessions::by_use`].
+    pub(crate) fn by_id(&self) -> impl Iterator<Item = SessionUse> {
         self.table.iter().map(|(&id, session)| session.to_use(id))
     }
 

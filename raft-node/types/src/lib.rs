@@ -2,6 +2,7 @@
 //!
 //! Their serde form is part of the protocols between nodes and with clients, so it never changes.
 
+mod lineage;
 mod roster;
 
 use std::fmt;
@@ -9,6 +10,8 @@ use std::net::SocketAddr;
 
 use serde::{Deserialize, Serialize};
 
+#[doc(hidden)]
+pub use self::lineage::{Descent, Lineage, Tip};
 pub use self::roster::{FindError, Profile, Roster, RosterChange, RosterError, RosterMember};
 
 /// Role of a node in a term.

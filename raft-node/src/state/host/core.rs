@@ -28,6 +28,7 @@ use crate::machine::StateMachine;
 use crate::measure::Histogram;
 use crate::plant;
 use crate::snapshot;
+use crate::state::head::LINEAGE_LEVEL;
 use crate::state::session::Sessions;
 use crate::types::{LogId, TypeConfig};
 
@@ -172,6 +173,13 @@ impl Core {
         let keys = replica.tree.unsaved_keys().chain(items.iter().map(|(key, _)| &key[..]));
         cuts.save(keys, self.config.snapshot_undo_bytes_max)?;
         drop(cuts);
+        // An earlier program would go on without notes, and leave these rows with a hole.
+        let saves_notes = replica.notes.size_max > 0
+            && replica.head.level() >= LINEAGE_LEVEL
+            && !plant::NOTES_LOST_AT_RESTART.is_planted();
+        if saves_notes {
+            items.extend(replica.notes.unsaved_items());
+        }
         items.push((key_of(CLASS_HEAD, &[]), Some(encode_head(&replica.head)?)));
         replica.tree.write(&items, replica.head.level())?;
         sessions.set_saved(replica.head.revision());
@@ -179,6 +187,9 @@ impl Core {
         drop(replica);
         let mut replica = self.replica_mut();
         (replica.tree, replica.unsaved_count) = (replica.tree.saved(), 0);
+        if saves_notes {
+            replica.notes.set_saved();
+        }
         locked(&self.save_times).record(self.runtime.now() - begun);
         Ok(())
     }

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 
 use openraft::Membership;
+use raft_types::Lineage;
 
 use super::Host;
 use super::forget::FORGOTTEN_PER_TICK;
@@ -47,6 +48,7 @@ impl<S: StateMachine> Host<S> {
                 address: address.clone(),
                 ..Registration::default()
             };
+            head.lineage = Lineage::default();
             head.registry = Registry { index: 0, members: ids.zip(awaited).map(register).collect() };
             assert_eq!(head.registry.members.len(), awaited.len(), "the log has an entry for each id");
             (head.cluster, head.revision_base) =

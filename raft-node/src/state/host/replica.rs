@@ -80,7 +80,12 @@ impl Replica {
         }
         let Loading { sessions, versions } = loading;
         let pinned = Pinned::new(Arc::clone(&disk.files), config);
-        Ok((Self::new(tree, copy.unwrap_or_else(|| versions.finish()), pinned, head, &sessions)?, sessions))
+        let mut replica =
+            Self::new(tree, copy.unwrap_or_else(|| versions.finish()), pinned, head, &sessions)?;
+        if let Some(notes) = Notes::load(&replica.tree)? {
+            replica.notes = notes;
+        }
+        Ok((replica, sessions))
     }
 
     /// Loads a snapshot into an empty `tree`, and saves it. `progress` counts the bytes read.

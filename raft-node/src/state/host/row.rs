@@ -8,6 +8,7 @@
 //! 0x02                                       version u8 = 3 + format level | crc32c u32 of the rest | state head (CBOR)
 //! 0x04 | revision u64 | the machine's key    row (value: version_row.rs), since format level 1
 //! 0x05 | revision u64 | the machine's key    row: large value of such a version
+//! 0x06 | ...                                 row (notes.rs), since format level 8
 //!
 //! tree sm.<generation>.pieces
 //! 0x03 | log index u64 | n u32 | piece u32   crc32c u32 of key and bytes | piece of a large value
@@ -44,8 +45,10 @@ pub(super) const CLASS_PIECE: u8 = 0x03;
 pub(super) const CLASS_VERSION: u8 = 0x04;
 /// Large values of these versions.
 pub(super) const CLASS_VERSION_VALUE: u8 = 0x05;
-/// First byte after those of all classes.
+/// First byte after those of all classes of the replicated state.
 pub(super) const CLASSES_END: u8 = 0x06;
+/// Notes of this node. They are in no hash and no snapshot.
+pub(super) const CLASS_NOTE: u8 = CLASSES_END;
 /// Maximum size in bytes of a value in one item of the store, which also contains a header. Larger values are
 /// split into pieces of this size.
 pub(super) const VALUE_PIECE_SIZE: usize = PIECE_SIZE_MAX - HEADER_SIZE;

@@ -17,7 +17,7 @@ use crate::machine::{ApplyContext, HistoryLimits, Moment, StateMachine};
 use crate::plant;
 use crate::state::cluster_size::ClusterSize;
 use crate::state::entry::{Action, EntryContent, Order};
-use crate::state::head::{LARGE_LEVEL, StateHead};
+use crate::state::head::{DRAWN_IDS_LEVEL, LARGE_LEVEL, StateHead};
 use crate::state::session::{Admission, Sessions};
 use crate::types::{Proposal, StoredMembership, TypeConfig};
 
@@ -50,6 +50,9 @@ impl<S: StateMachine> Writer<'_, S> {
         if head.last_applied.is_some_and(|last| last.index >= log_id.index) {
             return Err(io::Error::other(format!("entry {} was applied before", log_id.index)));
         }
+        if head.last_applied.is_some_and(|last| last.leader_id != log_id.leader_id) {
+            head.lineage.end_branch();
+        }
         match entry.payload {
             EntryPayload::Blank if plant::LEASE_FROM_ELECTION.is_planted() => {
                 head.timeline.iter_mut().for_each(|it| it.restored_ms = head.time_ms);
@@ -63,6 +66,7 @@ impl<S: StateMachine> Writer<'_, S> {
                 let unreadable =
                     |error| damaged(format!("log entry {} cannot be applied: {error}", log_id.index));
                 reply = self.apply_action(log_id.index, EntryContent::decode(&bytes).map_err(unreadable)?)?;
+                self.replica.head.extend_lineage(log_id, &bytes);
             }
         }
         self.replica.head.last_applied = Some(log_id);
@@ -101,7 +105,11 @@ impl<S: StateMachine> Writer<'_, S> {
                 });
                 Reply::Founded { cluster }
             }
-            Command::Open { nonce, .. } => sessions.open(index, nonce, time_ms, self.machine.sessions_max()),
+            Command::Open { nonce, .. } => {
+                let is_drawn = head.level() >= DRAWN_IDS_LEVEL && !plant::SESSION_ID_REPEATS.is_planted();
+                let id = if is_drawn { sessions.draw_id(index, nonce) } else { index };
+                sessions.open(id, nonce, time_ms, self.machine.sessions_max())
+            }
             Command::Write { session, sequence, floor, body, time_ms: wall_ms } => {
                 match sessions.admit(session, sequence, floor, time_ms) {
                     Admission::Answer(reply) => reply,

@@ -179,7 +179,7 @@ fn sessions_are_listed_by_their_last_use() {
     let unused = SessionUse { session: 11, nonce: 78, last_use_ms: 1_001, records: 0 };
     let used = SessionUse { session: SESSION, nonce: 77, last_use_ms: 1_002, records: 1 };
     assert_eq!(listed, [unused, used]);
-    assert_eq!(sessions.by_age().collect::<Vec<_>>(), [used, unused]);
+    assert_eq!(sessions.by_id().collect::<Vec<_>>(), [used, unused]);
     assert_eq!(sessions.find_opener([5, 78, 77]), Some(78));
     assert_eq!(sessions.find_opener([5]), None);
 }
