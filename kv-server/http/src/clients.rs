@@ -5,13 +5,13 @@
 //! judged again.
 
 mod refusal_log;
-mod version_1;
 
 use std::io;
 use std::net::SocketAddr;
 use std::sync::{Arc, LazyLock, PoisonError, RwLock};
 use std::time::Duration;
 
+use kv_x509::as_version_3;
 use tokio_rustls::rustls::client::danger::HandshakeSignatureValid;
 use tokio_rustls::rustls::pki_types::{CertificateDer, UnixTime};
 use tokio_rustls::rustls::server::danger::{ClientCertVerified, ClientCertVerifier};
@@ -26,8 +26,7 @@ use x509_cert::ext::pkix::name::DirectoryString;
 use x509_cert::ext::pkix::{BasicConstraints, ExtendedKeyUsage};
 
 use self::refusal_log::RefusalLog;
-use self::version_1::as_version_3;
-use crate::certificates::{DAMAGED_CERTIFICATE, certificates, first_expiry, provider};
+use crate::certificates::{DAMAGED_CERTIFICATE, certificates, first_expiry};
 
 /// Authorities that sign the certificates of clients. New ones count for new connections.
 #[derive(Debug)]
@@ -125,8 +124,7 @@ impl Trusted {
         for certificate in &listed {
             roots.add(certificate.clone()).map_err(|_| DAMAGED_CERTIFICATE.to_owned())?;
         }
-        let mut provider = Arc::unwrap_or_clone(provider());
-        provider.signature_verification_algorithms.all = version_1::algorithms();
+        let provider = kv_x509::provider();
         let verifier = WebPkiClientVerifier::builder_with_provider(roots.into(), provider.into()).build();
         let verifier = verifier.map_err(|error| format!("has certificates that cannot be used: {error}"))?;
         Ok(Arc::new(Self { listed, verifier }))

@@ -4,9 +4,12 @@ use std::io;
 use std::path::Path;
 use std::sync::Arc;
 
+use kv_x509::as_version_3;
 use rustls_native_certs::{load_certs_from_paths, load_native_certs};
 use tokio_rustls::rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
-use tokio_rustls::rustls::client::{WebPkiServerVerifier, verify_server_name};
+use tokio_rustls::rustls::client::{
+    WebPkiServerVerifier, verify_server_cert_signed_by_trust_anchor, verify_server_name,
+};
 use tokio_rustls::rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use tokio_rustls::rustls::server::ParsedCertificate;
 use tokio_rustls::rustls::{
@@ -15,7 +18,7 @@ use tokio_rustls::rustls::{
 use x509_cert::der::Decode;
 use x509_cert::der::oid::db::{rfc4519, rfc5280};
 use x509_cert::ext::pkix::name::DirectoryString;
-use x509_cert::ext::pkix::{ExtendedKeyUsage, SubjectAltName};
+use x509_cert::ext::pkix::{ExtendedKeyUsage, NameConstraints, SubjectAltName};
 use x509_cert::{Certificate, TbsCertificate};
 
 use crate::environment::Environment;
@@ -38,6 +41,7 @@ pub(crate) fn config(environment: &Environment) -> io::Result<Arc<ClientConfig>>
         roots.extend(webpki_roots::TLS_SERVER_ROOTS.iter().cloned());
     }
 
+    let unconstrained = roots.roots.iter().filter(|root| root.name_constraints.is_none()).cloned().collect();
     let chains = WebPkiServerVerifier::builder_with_provider(roots.into(), provider())
         .build()
         .map_err(io::Error::other)?;
@@ -45,14 +49,13 @@ pub(crate) fn config(environment: &Environment) -> io::Result<Arc<ClientConfig>>
         .with_safe_default_protocol_versions()
         .map_err(io::Error::other)?
         .dangerous()
-        .with_custom_certificate_verifier(Arc::new(Verifier { chains, listed }))
+        .with_custom_certificate_verifier(Arc::new(Verifier { chains, unconstrained, listed }))
         .with_no_client_auth();
     Ok(Arc::new(config))
 }
 
-#[expect(deprecated, reason = "the provider with post-quantum algorithms needs more than a C compiler")]
 pub(crate) fn provider() -> Arc<crypto::CryptoProvider> {
-    Arc::new(crypto::ring::default_provider())
+    Arc::new(kv_x509::provider())
 }
 
 fn named_certificates(environment: &Environment) -> Vec<CertificateDer<'static>> {
@@ -70,12 +73,46 @@ fn named_certificates(environment: &Environment) -> Vec<CertificateDer<'static>>
     certificates
 }
 
-/// Verifier that also accepts a server whose own certificate is listed as trusted, as curl does. rustls refuses
-/// it if it has `CA:TRUE`, which is the default of `openssl req -x509`.
+/// Verifier that also accepts what curl does and rustls does not: a certificate of version 1, one that has the host only as
+/// its common name, and a server's own certificate if it is listed as trusted. rustls refuses the last if it has `CA:TRUE`,
+/// which is the default of `openssl req -x509`.
 #[derive(Debug)]
 struct Verifier {
     chains: Arc<WebPkiServerVerifier>,
+    /// Authorities that may sign any name.
+    unconstrained: RootCertStore,
     listed: Vec<CertificateDer<'static>>,
+}
+
+impl Verifier {
+    /// Returns whether a certificate has the host as its common name, and a valid chain without name constraints. rustls
+    /// would not apply those to a common name.
+    fn has_chain_for_common_name(
+        &self,
+        certificate: &CertificateDer<'_>,
+        issuers: &[CertificateDer<'_>],
+        host: &ServerName<'_>,
+        now: UnixTime,
+    ) -> bool {
+        let has_fields = |der: &CertificateDer<'_>, holds: &dyn Fn(&TbsCertificate) -> bool| {
+            Certificate::from_der(der).is_ok_and(|certificate| holds(certificate.tbs_certificate()))
+        };
+        let is_unconstrained =
+            |fields: &TbsCertificate| matches!(fields.get_extension::<NameConstraints>(), Ok(None));
+        let algorithms = provider().signature_verification_algorithms.all;
+        has_fields(certificate, &|fields| matches_common_name(fields, host))
+            && issuers.iter().all(|issuer| has_fields(issuer, &is_unconstrained))
+            && ParsedCertificate::try_from(certificate).is_ok_and(|parsed| {
+                verify_server_cert_signed_by_trust_anchor(
+                    &parsed,
+                    &self.unconstrained,
+                    issuers,
+                    now,
+                    algorithms,
+                )
+                .is_ok()
+            })
+    }
 }
 
 impl ServerCertVerifier for Verifier {
@@ -87,8 +124,12 @@ impl ServerCertVerifier for Verifier {
         ocsp_response: &[u8],
         now: UnixTime,
     ) -> Result<ServerCertVerified, Error> {
-        match self.chains.verify_server_cert(certificate, issuers, name, ocsp_response, now) {
-            Err(_) if self.listed.contains(certificate) => verify_listed(certificate, name, now),
+        let readable = as_version_3(certificate);
+        match self.chains.verify_server_cert(&readable, issuers, name, ocsp_response, now) {
+            Err(_) if self.listed.contains(certificate) => verify_listed(&readable, name, now),
+            Err(_) if self.has_chain_for_common_name(&readable, issuers, name, now) => {
+                Ok(ServerCertVerified::assertion())
+            }
             outcome => outcome,
         }
     }
@@ -99,7 +140,7 @@ impl ServerCertVerifier for Verifier {
         certificate: &CertificateDer<'_>,
         signature: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
-        self.chains.verify_tls12_signature(message, certificate, signature)
+        self.chains.verify_tls12_signature(message, &as_version_3(certificate), signature)
     }
 
     fn verify_tls13_signature(
@@ -108,7 +149,7 @@ impl ServerCertVerifier for Verifier {
         certificate: &CertificateDer<'_>,
         signature: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
-        self.chains.verify_tls13_signature(message, certificate, signature)
+        self.chains.verify_tls13_signature(message, &as_version_3(certificate), signature)
     }
 
     fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
@@ -147,8 +188,7 @@ fn verify_listed(
     Ok(ServerCertVerified::assertion())
 }
 
-/// Returns whether a certificate has no `subjectAltName`, and the host as its common name. This is only safe for
-/// listed certificates: rustls does not apply an issuer's name constraints to the common name.
+/// Returns whether a certificate has no `subjectAltName`, and the host as its common name.
 fn matches_common_name(fields: &TbsCertificate, host: &ServerName<'_>) -> bool {
     if !matches!(fields.get_extension::<SubjectAltName>(), Ok(None)) {
         return false;

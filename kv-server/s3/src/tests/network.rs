@@ -1,13 +1,17 @@
 //! Tests of proxies and certificates.
 
+use std::sync::Arc;
+
 use rcgen::{
-    BasicConstraints, CertificateParams, DnType, ExtendedKeyUsagePurpose, IsCa, Issuer, KeyPair,
-    date_time_ymd,
+    BasicConstraints, CertificateParams, DnType, ExtendedKeyUsagePurpose, GeneralSubtree, IsCa, Issuer,
+    KeyPair, NameConstraints, date_time_ymd,
 };
 use tempfile::TempDir;
 use tokio_rustls::TlsAcceptor;
 use tokio_rustls::rustls::ServerConfig;
-use tokio_rustls::rustls::pki_types::PrivateKeyDer;
+use tokio_rustls::rustls::pki_types::pem::PemObject;
+use tokio_rustls::rustls::pki_types::{CertificateDer, PrivateKeyDer};
+use tokio_rustls::rustls::sign::{CertifiedKey, SingleCertAndKey};
 
 use super::{Bucket, KEYS, PATIENT, Server, Target, answer, environment, refusal_to_open};
 use crate::proxy::Proxies;
@@ -23,19 +27,24 @@ struct Identity {
 
 impl Identity {
     fn new(certificate: &rcgen::Certificate, key: &KeyPair) -> Self {
+        Self::of_pem(&certificate.pem(), &key.serialize_pem())
+    }
+
+    fn of_pem(certificate: &str, key: &str) -> Self {
         let folder = TempDir::new().unwrap();
         let file = folder.path().join("ca.pem").display().to_string();
-        std::fs::write(&file, certificate.pem()).unwrap();
-        let config = ServerConfig::builder_with_provider(crate::tls::provider())
+        std::fs::write(&file, certificate).unwrap();
+        let provider = crate::tls::provider();
+        // This way, the server does not parse its own certificate.
+        let key =
+            provider.key_provider.load_private_key(PrivateKeyDer::from_pem_slice(key.as_bytes()).unwrap());
+        let chain = vec![CertificateDer::from_pem_slice(certificate.as_bytes()).unwrap()];
+        let config = ServerConfig::builder_with_provider(provider)
             .with_safe_default_protocol_versions()
             .unwrap()
             .with_no_client_auth()
-            .with_single_cert(
-                vec![certificate.der().clone()],
-                PrivateKeyDer::Pkcs8(key.serialize_der().into()),
-            )
-            .unwrap();
-        Self { tls: std::sync::Arc::new(config).into(), folder, file }
+            .with_cert_resolver(Arc::new(SingleCertAndKey::from(CertifiedKey::new(chain, key.unwrap()))));
+        Self { tls: Arc::new(config).into(), folder, file }
     }
 
     fn self_signed(parameters: &CertificateParams) -> Self {
@@ -121,6 +130,39 @@ async fn an_unlisted_certificate_needs_a_listed_issuer() {
     let leaf = CertificateParams::new(["127.0.0.1".into()]).unwrap();
     let leaf = leaf.signed_by(&key, &Issuer::new(parameters, root_key)).unwrap();
     Identity::new(&leaf, &key).upload(&variables).await.unwrap();
+}
+
+#[tokio::test]
+async fn a_common_name_counts_unless_the_issuer_has_name_constraints() {
+    let only_others = NameConstraints {
+        permitted_subtrees: vec![GeneralSubtree::DnsName("other.invalid".to_owned())],
+        excluded_subtrees: Vec::new(),
+    };
+    for (name, constraints, is_accepted) in
+        [("127.0.0.1", None, true), ("127.0.0.2", None, false), ("127.0.0.1", Some(only_others), false)]
+    {
+        let mut parameters = authority("authority", None);
+        parameters.name_constraints = constraints;
+        let root_key = KeyPair::generate().unwrap();
+        let root = Identity::new(&parameters.self_signed(&root_key).unwrap(), &root_key);
+        let mut leaf = authority(name, None);
+        leaf.is_ca = IsCa::NoCa;
+        let key = KeyPair::generate().unwrap();
+        let leaf = leaf.signed_by(&key, &Issuer::new(parameters, root_key)).unwrap();
+        let uploaded = Identity::new(&leaf, &key).upload(&[("SSL_CERT_FILE", &root.file)]).await;
+        assert_eq!(uploaded.is_ok(), is_accepted, "{name}: {uploaded:?}");
+    }
+}
+
+/// `store.v1.pem` has a certificate of `openssl x509 -req` for 127.0.0.1, and its key. `authority.pem` has signed it.
+#[tokio::test]
+async fn a_certificate_of_version_1_needs_its_issuer() {
+    const STORE: &str = include_str!("store.v1.pem");
+    let store = Identity::of_pem(STORE, STORE);
+    let issuer = Identity::of_pem(include_str!("authority.pem"), STORE);
+    store.upload(&[("SSL_CERT_FILE", &issuer.file)]).await.unwrap();
+    let other = Identity::self_signed(&authority("authority", None));
+    store.upload(&[("SSL_CERT_FILE", &other.file)]).await.unwrap_err();
 }
 
 #[tokio::test]

@@ -1,4 +1,4 @@
-//! Certificates of version 1, which `openssl x509 -req` makes without a file of extensions.
+//! Internal to kv-server: certificates of version 1, which `openssl x509 -req` makes without a file of extensions.
 //!
 //! The TLS library reads only version 3. A certificate of version 1 means the same as one of version 3 without
 //! extensions. So the library gets it in that form, and makes all its checks. Only the signature of the issuer
@@ -6,26 +6,32 @@
 
 use std::sync::LazyLock;
 
+use tokio_rustls::rustls::crypto::{CryptoProvider, ring};
 use tokio_rustls::rustls::pki_types::{
     AlgorithmIdentifier, CertificateDer, InvalidSignature, SignatureVerificationAlgorithm,
 };
 use x509_cert::der::{AnyRef, Decode, Encode, Tag, Tagged};
 
-use crate::certificates::provider;
-
 /// Returns a certificate of version 1 as one of version 3, and any other one as it is.
-pub(super) fn as_version_3<'a>(certificate: &CertificateDer<'a>) -> CertificateDer<'a> {
+pub fn as_version_3<'a>(certificate: &CertificateDer<'a>) -> CertificateDer<'a> {
     with_version(certificate).map_or_else(|| certificate.clone(), CertificateDer::from)
 }
 
-/// Returns the algorithms for signatures of certificates. They also verify the result of [`as_version_3`].
-pub(super) fn algorithms() -> &'static [&'static dyn SignatureVerificationAlgorithm] {
+/// Returns the algorithms of TLS. Those for signatures of certificates also verify the result of [`as_version_3`].
+pub fn provider() -> CryptoProvider {
     static WRAPPED: LazyLock<Vec<EitherVersion>> = LazyLock::new(|| {
-        provider().signature_verification_algorithms.all.iter().copied().map(EitherVersion).collect()
+        plain_provider().signature_verification_algorithms.all.iter().copied().map(EitherVersion).collect()
     });
     static ALL: LazyLock<Vec<&'static dyn SignatureVerificationAlgorithm>> =
         LazyLock::new(|| WRAPPED.iter().map(|algorithm| algorithm as _).collect());
-    &ALL
+    let mut provider = plain_provider();
+    provider.signature_verification_algorithms.all = &ALL;
+    provider
+}
+
+#[expect(deprecated, reason = "the provider with post-quantum algorithms needs more than a C compiler")]
+fn plain_provider() -> CryptoProvider {
+    ring::default_provider()
 }
 
 /// Accepts the signature of a certificate without extensions also if its issuer signed it as version 1.
