@@ -6,14 +6,14 @@ use std::io;
 use std::pin::Pin;
 use std::sync::Arc;
 
-use kv_backup::Reader;
+use kv_backup::{Batch, Reader, Record};
 use raft_node::disk::{Disk, Files};
 use raft_node::offline::{self, Founded, Founder, Importer, Inspection, SnapshotStream};
 use rpc_core::runtime::Runtime;
 
 pub use crate::etcd_snapshot::EtcdUsers;
 use crate::machine::KvMachine;
-use crate::machine::import::{Import, ImportCommand};
+use crate::machine::auth::AccessRows;
 pub use crate::machine::import::{Imported, can_keep_lease, revision_for_lease};
 use crate::machine::replay::{self, Replay};
 use crate::server::StartError;
@@ -67,9 +67,15 @@ pub fn import_with_users<'a>(
     disk: &'a Disk,
     founder: &'a Founder,
 ) -> Operation<'a, Founded> {
-    let users = users.into_commands(runtime).into_iter().map(|command| ImportCommand::Auth(command).encode());
-    let commands = users.chain(records.map(|record| ImportCommand::Record(record?).encode()));
-    Box::pin(offline::import(runtime, revision, commands, disk, Arc::new(Import), founder))
+    Box::pin(async move {
+        let access =
+            AccessRows::default().after_import(users.into_commands(runtime)).map_err(StartError::Disk)?;
+        let access =
+            access.into_list().into_iter().map(|(row, value)| Ok(Record::Access { row, value: Some(value) }));
+        let records = access.chain(records.map(|record| record.map(Imported::into_record)));
+        offline::import(runtime, revision, replay::commands(true, records), disk, Arc::new(Replay), founder)
+            .await
+    })
 }
 
 /// Initializes an empty disk with the state that a chain of backups leads to. The founder takes in the nodes at the
@@ -85,10 +91,10 @@ pub fn restore_backup<'a>(
     Box::pin(async move {
         let revision = backup.reached().revision;
         let mut importer = Importer::begin(runtime, disk, Arc::new(Replay), revision, founder).await?;
-        while let Some(batch) =
+        while let Some(Batch { is_full, records }) =
             backup.next().await.map_err(|error| StartError::Disk(io::Error::other(error)))?
         {
-            importer.apply(replay::commands(&batch).into_iter().map(Ok)).await?;
+            importer.apply(replay::commands(is_full, records.into_iter().map(Ok))).await?;
         }
         importer.finish(awaited).await
     })

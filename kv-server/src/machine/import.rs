@@ -1,17 +1,10 @@
-//! Import of the keys, leases, users and roles of another store into an empty state.
-//!
-//! [`Import`] is a state machine that makes the rows of [`KvMachine`](super::KvMachine). It runs only on the disk of
-//! a stopped node, so its commands are never in the log of a cluster.
-
-use std::io;
+//! Keys and leases of another store. They are loaded as the full snapshot of a backup is (`replay`).
 
 use bytes::Bytes;
-use raft_node::machine::{ApplyContext, Moment, Rows, StateMachine, Version, VersionedRows};
-use rpc_core::rpc::codec;
+use kv_backup::{KeyVersion, Record};
 use serde::{Deserialize, Serialize};
 
-use super::auth::{self, AuthCommand};
-use super::{keys, lease, row_key};
+use super::lease;
 
 /// Record of another store.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -40,16 +33,14 @@ pub enum Imported {
     },
 }
 
-/// Command of [`Import`].
-#[derive(Debug, Serialize, Deserialize)]
-pub(crate) enum ImportCommand {
-    Record(Imported),
-    Auth(AuthCommand),
-}
-
-impl ImportCommand {
-    pub(crate) fn encode(&self) -> io::Result<Bytes> {
-        codec::encode(self).map_err(io::Error::other)
+impl Imported {
+    pub(crate) fn into_record(self) -> Record {
+        match self {
+            Self::Lease { id, ttl_ms } => Record::Lease { id, ttl_ms, outlives_keys: false },
+            Self::Key { key, value, created, modified, version, lease } => {
+                Record::Key(KeyVersion { key, value, created, modified, version, lease })
+            }
+        }
     }
 }
 
@@ -67,37 +58,4 @@ pub fn can_keep_lease(id: u64) -> bool {
 pub fn revision_for_lease(id: u64) -> u64 {
     let lower_half = lease::GIVEN.start..lease::GIVEN.start.midpoint(lease::GIVEN.end);
     if lower_half.contains(&id) { id - lease::GIVEN.start } else { 0 }
-}
-
-/// State machine that adds records to the state.
-#[derive(Clone, Copy, Debug)]
-pub(crate) struct Import;
-
-impl StateMachine for Import {
-    fn apply(&self, _: &ApplyContext, _: &mut dyn Rows, _: &Bytes) -> io::Result<Bytes> {
-        Err(io::Error::other("an import begins at the highest format level"))
-    }
-
-    fn apply_versioned(
-        &self,
-        moment: &Moment,
-        rows: &mut dyn VersionedRows,
-        command: &Bytes,
-    ) -> io::Result<Bytes> {
-        rows.set_mark(rows.mark() | keys::ALL_ADOPTED);
-        match codec::decode(command).map_err(io::Error::other)? {
-            // An import that went on could leave the store more open than its source.
-            ImportCommand::Auth(command) => auth::change(rows, command)?.map_err(io::Error::other)?,
-            ImportCommand::Record(Imported::Lease { id, ttl_ms }) => {
-                lease::grant(rows, moment, id, ttl_ms)?;
-            }
-            ImportCommand::Record(Imported::Key { key, value, created, modified, version, lease }) => {
-                let size = value.len() as u32;
-                let version = Version { revision: modified, created, number: version, tag: lease, size };
-                rows.adopt(&row_key(&key), version, value)?;
-                lease::attach(rows, lease, &key)?;
-            }
-        }
-        Ok(Bytes::new())
-    }
 }

@@ -1,4 +1,4 @@
-//! Replay of a backup into an empty state.
+//! Replay of records into an empty state: those of a backup, or of an import from another store.
 //!
 //! [`Replay`] is a state machine that makes the rows of [`KvMachine`](super::KvMachine). It runs only on the disk of a
 //! stopped node. Each of its commands is one byte that says whether its records belong to the full snapshot, and then
@@ -7,7 +7,7 @@
 use std::io;
 
 use bytes::{Buf, Bytes};
-use kv_backup::{Batch, KeyVersion, Record};
+use kv_backup::{KeyVersion, Record};
 use raft_node::machine::{ApplyContext, Moment, Rows, StateMachine, Version, VersionedRows};
 
 use super::{auth, keys, lease, row_key};
@@ -16,19 +16,25 @@ use super::{auth, keys, lease, row_key};
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Replay;
 
-/// Returns at least one command, with all records of a batch.
-pub(crate) fn commands(batch: &Batch) -> Vec<Bytes> {
-    let head = u8::from(batch.is_full);
-    let mut commands = Vec::new();
-    let mut command = vec![head];
-    for record in &batch.records {
-        if command.len() >= COMMAND_SIZE_FULL {
-            commands.push(std::mem::replace(&mut command, vec![head]).into());
+/// Returns the commands with these records. `is_full` says that they belong to a full snapshot.
+pub(crate) fn commands(
+    is_full: bool,
+    records: impl Iterator<Item = io::Result<Record>>,
+) -> impl Iterator<Item = io::Result<Bytes>> {
+    let mut records = records.fuse();
+    // Even a snapshot without records needs a command, which marks the rows as those of the newest format.
+    let mut is_first = true;
+    std::iter::from_fn(move || {
+        let mut command = vec![u8::from(is_full)];
+        while command.len() < COMMAND_SIZE_FULL {
+            match records.next() {
+                Some(Ok(record)) => record.encode(&mut command),
+                Some(Err(error)) => return Some(Err(error)),
+                None => break,
+            }
         }
-        record.encode(&mut command);
-    }
-    commands.push(command.into());
-    commands
+        (std::mem::take(&mut is_first) || command.len() > 1).then(|| Ok(command.into()))
+    })
 }
 
 impl StateMachine for Replay {
