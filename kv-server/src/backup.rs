@@ -1,5 +1,5 @@
 //! Backups that make themselves: while a node leads, it uploads the changes every few seconds, and a full snapshot
-//! now and then.
+//! now and then. The other nodes verify what has arrived.
 //!
 //! Nothing here is on the way of a write. The uploader is a reader like a watch: it takes the changes of keys from the
 //! history, and those of leases and users from the node's notes. Both are bounded. If it falls behind them, there is a
@@ -20,6 +20,7 @@ use self::lookup::Lookups;
 pub(crate) use self::lookup::Question;
 use self::progress::Progress;
 use self::uploader::Uploader;
+use self::verifier::Verifier;
 use crate::machine::KvMachine;
 
 pub(crate) mod changes;
@@ -29,6 +30,7 @@ mod lookup;
 mod progress;
 mod schedule;
 mod uploader;
+mod verifier;
 
 pub use self::schedule::Schedule;
 
@@ -61,7 +63,7 @@ impl Backups {
         Self { runtime, node, archive, schedule, keep, progress, inspector, hurry: Notify::new(), lookups }
     }
 
-    /// Uploads while the node leads, and reads backups for clients, until the node stops. This compresses, encrypts and
+    /// Uploads while the node leads, verifies while it does not, and reads backups for clients, until the node stops. This compresses, encrypts and
     /// reads the disk, so a real node gives it a thread of its own.
     pub fn run(self: Arc<Self>) -> rpc_core::runtime::BoxFuture<()> {
         Box::pin(async move {
@@ -69,6 +71,7 @@ impl Backups {
                 biased;
                 _ = self.node.stopped() => {}
                 () = self.upload_while_leading() => {}
+                () = Verifier::run(&self.inspector, &self.progress, self.schedule.changes) => {}
                 () = self.lookups.run() => {}
             }
         })
@@ -106,15 +109,10 @@ impl Backups {
     }
 
     async fn upload_while_leading(&self) {
-        let Self { runtime, node, archive, schedule, keep, progress, inspector, hurry, .. } = self;
-        let uploader =
-            Uploader { runtime, node, archive, schedule: *schedule, keep: *keep, progress, inspector, hurry };
+        let Self { schedule, keep, progress, inspector, hurry, .. } = self;
+        let uploader = Uploader { inspector, schedule: *schedule, keep: *keep, progress, hurry };
         loop {
-            tokio::select! {
-                biased;
-                () = self.wait_until_leading(true) => {}
-                () = inspector.look_for_uploads(schedule.changes, progress) => {}
-            }
+            self.wait_until_leading(true).await;
             progress.set_uploading(true);
             tokio::select! {
                 biased;

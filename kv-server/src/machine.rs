@@ -192,6 +192,8 @@ pub(crate) const LEVEL_BULK: u8 = 7;
 pub(crate) const LEVEL_TXN: u8 = 7;
 /// Format level since which a cluster can follow another one, and be followed.
 pub(crate) const LEVEL_FOLLOW: u8 = 7;
+/// Format level since which the log has a lineage, which backups and followers compare.
+pub(crate) const LEVEL_LINEAGE: u8 = 8;
 /// Encoded answer to a put that created its key.
 const CREATED: &[u8] = b"\x01\xa1\x67Written\xa1\x67existed\xf4";
 /// Encoded answer to a put that replaced a value.

@@ -32,6 +32,18 @@ pub const SWITCH_BUGS: [Bug; 9] = [
     FORCE_SKIPS_NOTHING,
 ];
 
+/// Returns the bugs of backups and standbys that only an operator's accidents reveal.
+pub fn accident_bugs() -> Vec<Bug> {
+    [&kv_backup::plant::BUGS[..], &[SOURCE_TRUSTED, FENCE_RAISED_AGAIN, OLD_SITE_UNFENCED]].concat()
+}
+
+pub(crate) const SOURCE_TRUSTED: Bug =
+    Bug::new("source-trusted", "a standby replaces its copy with that of a source that has another history");
+pub(crate) const FENCE_RAISED_AGAIN: Bug =
+    Bug::new("fence-raised-again", "a standby that returns raises the fence that an operator has lifted");
+pub(crate) const OLD_SITE_UNFENCED: Bug =
+    Bug::new("old-site-unfenced", "after a forced switch, the old site takes writes when it returns");
+
 pub(crate) const FOLLOWER_READ_UNCONFIRMED: Bug =
     Bug::new("follower-read-unconfirmed", "a standby answers a linearizable read without asking its source");
 pub(crate) const FOLLOWER_SERVES_MIXTURE: Bug =

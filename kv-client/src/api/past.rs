@@ -11,7 +11,7 @@ use super::KvError;
 #[rpc_core::service(name = "kv")]
 pub trait KvPast {
     /// Returns the state of the backups as the asked node knows it; `None` if it has no `backup_to`. Only the leader
-    /// uploads, so only its answer is current.
+    /// uploads, so only its answer is current. The others verify.
     #[rpc(idempotent)]
     async fn backup_status(&self, ctx: Ctx) -> Result<Option<BackupStatus>, KvError>;
 
@@ -89,11 +89,20 @@ pub struct BackupStatus {
     /// Milliseconds since the backups last held every committed write. Without a backup, the time since this node
     /// began to upload.
     pub age_ms: u64,
-    /// Reason why the last attempt failed, until one succeeds. At a follower: why it does not see the newest backups.
+    /// Reason why the last attempt failed, until one succeeds. At a follower: why it cannot verify the backups.
     pub error: Option<String>,
     /// If the cluster began empty: the earlier ones that have backups at the target, as `restore --cluster` takes them.
     /// The one with the highest revision comes first.
     #[doc(hidden)]
     #[serde(default)]
     pub earlier_clusters: Vec<String>,
+    /// Newest revision for which this node has read all that a restore needs.
+    #[doc(hidden)]
+    #[serde(default)]
+    pub verified_revision: Option<u64>,
+    /// Milliseconds since it last found the backups sound and current, or since it began to look. `None` unless it
+    /// verifies them, which a leader does only if it is the only member.
+    #[doc(hidden)]
+    #[serde(default)]
+    pub verified_age_ms: Option<u64>,
 }

@@ -6,11 +6,11 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use bytes::Bytes;
 use rpc_core::runtime::Runtime;
 
 use crate::error::Error;
 use crate::name::Series;
+use crate::origin::Content;
 use crate::seal::{Keys, SALT_SIZE};
 use crate::target::{Listing, OBJECT_SIZE_MAX, Target};
 
@@ -50,13 +50,14 @@ impl Archive {
         Ok(series)
     }
 
-    /// Returns the series to which a cluster adds its backups.
+    /// Returns the series of a cluster, ascending.
     ///
     /// # Errors
     /// Fails if the target does.
-    pub async fn series_of(&self, cluster: u128) -> io::Result<Series> {
-        let newest = self.series().await?.into_iter().rfind(|series| series.cluster == cluster);
-        Ok(newest.unwrap_or(Series { cluster, rollbacks: 0 }))
+    pub async fn series_of(&self, cluster: u128) -> io::Result<Vec<Series>> {
+        let mut series = self.series().await?;
+        series.retain(|series| series.cluster == cluster);
+        Ok(series)
     }
 
     /// Encrypts and uploads an object, then reads it back and compares it.
@@ -80,12 +81,13 @@ impl Archive {
     }
 
     /// Downloads and decrypts an object of this size.
-    pub(crate) async fn get(&self, name: &str, size: u64, key_id: &str) -> Result<Bytes, Error> {
+    pub(crate) async fn get(&self, name: &str, size: u64, key_id: &str) -> Result<Content, Error> {
         if !(1..=OBJECT_SIZE_MAX as u64).contains(&size) {
             return Err(Error::damaged(name, "is damaged"));
         }
         match self.attempt(time_limit(size), || self.target.get(name, 0..size)).await {
-            Ok(object) => self.keys.open(name, key_id, &object),
+            Ok(object) => Content::decode(self.keys.open(name, key_id, &object)?)
+                .ok_or_else(|| Error::damaged(name, "needs a newer version")),
             Err(error) if error.kind() == io::ErrorKind::NotFound => Err(Error::damaged(name, "is missing")),
             Err(error) if matches!(error.kind(), io::ErrorKind::TimedOut | io::ErrorKind::NotConnected) => {
                 Err(Error::Target(error))

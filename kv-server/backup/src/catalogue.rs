@@ -3,137 +3,13 @@
 use std::collections::BTreeMap;
 use std::io;
 
-use bytes::Bytes;
-
 use crate::archive::Archive;
 use crate::error::Error;
-use crate::name::{Kind, Label, Part, Position, Series};
-use crate::record::Record;
-
-/// Full snapshot or segment of changes.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Piece {
-    /// Name with its folders. Each of its objects has this name, a dot and a suffix.
-    pub path: String,
-    /// Kind, and the beginning of a segment.
-    pub kind: Kind,
-    /// State to which it leads.
-    pub end: Position,
-    /// Uploader's wall clock when the cluster had reached `end`, in milliseconds since the Unix epoch.
-    pub time_ms: u64,
-    /// Public name of its key.
-    pub key_id: String,
-    /// Suffixes of its objects, with their sizes.
-    pub(crate) objects: Vec<(String, u64)>,
-}
-
-impl Piece {
-    /// Returns the size of its objects in bytes.
-    pub fn size(&self) -> u64 {
-        self.objects.iter().map(|(_, size)| size).sum()
-    }
-
-    /// Returns the state after which its changes begin. A full snapshot begins at its end.
-    pub fn begin(&self) -> Position {
-        match self.kind {
-            Kind::Full => self.end,
-            Kind::Changes(begin) => begin,
-        }
-    }
-
-    /// Returns whether it is a segment with changes of keys, and not only of leases and users.
-    pub fn has_revisions(&self) -> bool {
-        self.begin().revision < self.end.revision
-    }
-
-    /// Reads the last part, and returns whether it is intact. The others were verified before the piece became
-    /// visible, but its uploader may have died before it could verify this one.
-    ///
-    /// # Errors
-    /// Fails if the target does, or does not hand out that part.
-    pub async fn has_sound_end(&self, archive: &Archive) -> Result<bool, Error> {
-        let Some((name, size)) = self.parts().unwrap_or_default().pop() else { return Ok(false) };
-        Ok(self.read_if_intact(archive, &name, size).await?.is_some())
-    }
-
-    /// Returns its last [`Record::Revision`], unless a part from there on is damaged.
-    ///
-    /// # Errors
-    /// Fails if the target does, or does not hand out a part.
-    pub async fn last_revision(&self, archive: &Archive) -> Result<Option<Record>, Error> {
-        self.last_revision_until(archive, u64::MAX).await
-    }
-
-    /// As [`Piece::last_revision`], among the revisions up to `max`.
-    pub(crate) async fn last_revision_until(
-        &self,
-        archive: &Archive,
-        max: u64,
-    ) -> Result<Option<Record>, Error> {
-        let is_wanted =
-            |record: &Record| matches!(record, Record::Revision { revision, .. } if *revision <= max);
-        // A large revision fills several parts.
-        for (name, size) in self.parts().unwrap_or_default().into_iter().rev() {
-            let Some(mut content) = self.read_if_intact(archive, &name, size).await? else { break };
-            let records = std::iter::from_fn(|| Record::decode(&mut content));
-            if let Some(last) = records.filter(is_wanted).last() {
-                return Ok(Some(last));
-            }
-        }
-        Ok(None)
-    }
-
-    async fn read_if_intact(&self, archive: &Archive, name: &str, size: u64) -> Result<Option<Bytes>, Error> {
-        match archive.get(name, size, &self.key_id).await {
-            Ok(content) => Ok(Some(content)),
-            Err(error @ (Error::Target(_) | Error::Unreadable { .. })) => Err(error),
-            Err(Error::Damaged { .. } | Error::Unreachable(_)) => Ok(None),
-        }
-    }
-
-    /// Returns whether the target still has the last part. This transfers one byte.
-    pub async fn is_present(&self, archive: &Archive) -> bool {
-        match self.parts().unwrap_or_default().pop() {
-            Some((name, _)) => archive.probe(&name).await.is_ok(),
-            None => false,
-        }
-    }
-
-    /// Removes its objects.
-    ///
-    /// # Errors
-    /// Fails if the target does.
-    pub async fn remove(&self, archive: &Archive) -> io::Result<()> {
-        // Without its last part, the rest counts as unfinished and not as broken.
-        let (last, others): (Vec<_>, Vec<_>) =
-            self.objects.iter().partition(|(suffix, _)| suffix.ends_with(".end"));
-        for (suffix, _) in last.into_iter().chain(others) {
-            archive.delete(&format!("{}.{suffix}", self.path)).await?;
-        }
-        Ok(())
-    }
-
-    /// Returns the names and sizes of its parts in their order, or the name of the first one that is missing.
-    pub(crate) fn parts(&self) -> Result<Vec<(String, u64)>, String> {
-        let last = self.last_part().map_or(0, |part| part.number);
-        let sizes: BTreeMap<&str, u64> =
-            self.objects.iter().map(|(suffix, size)| (&suffix[..], *size)).collect();
-        let mut parts = Vec::new();
-        for number in 0..=last {
-            let suffix = Part { number, is_last: number == last }.to_string();
-            let name = format!("{}.{suffix}", self.path);
-            match sizes.get(&suffix[..]) {
-                Some(size) => parts.push((name, *size)),
-                None => return Err(name),
-            }
-        }
-        Ok(parts)
-    }
-
-    fn last_part(&self) -> Option<Part> {
-        self.objects.iter().filter_map(|(suffix, _)| Part::parse(suffix)).find(|part| part.is_last)
-    }
-}
+use crate::name::{Kind, Label, Position, Series};
+use crate::notice::Notice;
+use crate::origin::Beginning;
+use crate::piece::Piece;
+use crate::seal::Keys;
 
 /// State that is asked for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -184,50 +60,82 @@ pub struct Catalogue {
     pub broken: Vec<(Piece, String)>,
     /// Pieces whose upload is running or was interrupted.
     pub(crate) unfinished: Vec<Piece>,
+    /// Findings of the nodes that verify the series, ascending.
+    pub notices: Vec<Notice>,
+    /// Lowest hour in whose folder the next segment may be. The folders then have the order of the log, whatever the
+    /// clocks do.
+    pub hour_min: u64,
+    /// Digest that tells this history from the others in its series, if [`histories`](crate::histories) has found any.
+    pub fork: Option<u64>,
+    /// Way in which the cluster began, if [`histories`](crate::histories) has read it.
+    pub beginning: Option<Beginning>,
 }
 
 impl Catalogue {
-    /// Lists all pieces of a series.
-    ///
-    /// # Errors
-    /// Fails if the target does.
-    pub async fn load(archive: &Archive, series: Series) -> io::Result<Self> {
-        Self::load_hours(archive, series, usize::MAX).await
-    }
-
-    /// Lists the full snapshots, but only the newest segments, back to the last change of a key.
-    ///
-    /// # Errors
-    /// Fails if the target does.
-    pub async fn load_newest(archive: &Archive, series: Series) -> io::Result<Self> {
-        Self::load_hours(archive, series, 1).await
-    }
-
-    /// Lists the full snapshots, and the segments of the last `hours_max` hours in which keys have changed.
-    async fn load_hours(archive: &Archive, series: Series, hours_max: usize) -> io::Result<Self> {
-        let mut catalogue = Self {
+    /// Creates the catalogue of a series without pieces.
+    pub fn empty(series: Series) -> Self {
+        Self {
             series,
             fulls: Vec::new(),
             segments: Vec::new(),
             broken: Vec::new(),
             unfinished: Vec::new(),
-        };
+            notices: Vec::new(),
+            hour_min: 0,
+            fork: None,
+            beginning: None,
+        }
+    }
+
+    /// Lists all pieces of a series.
+    ///
+    /// # Errors
+    /// Fails if the target does.
+    pub async fn load(archive: &Archive, series: Series) -> io::Result<Self> {
+        Self::load_hours(archive, series, |_| false).await
+    }
+
+    /// Lists the full snapshots, but only the segments back to the newest one, and to the last change of a key.
+    ///
+    /// # Errors
+    /// Fails if the target does.
+    pub async fn load_newest(archive: &Archive, series: Series) -> io::Result<Self> {
+        Self::load_hours(archive, series, |catalogue| {
+            let newest_full = catalogue.fulls.iter().map(|full| full.end).max();
+            let reaches_back = |segment: &Piece| newest_full.is_none_or(|full| segment.begin() <= full);
+            catalogue.segments.iter().any(reaches_back) && catalogue.segments.iter().any(Piece::has_revisions)
+        })
+        .await
+    }
+
+    /// Lists the full snapshots, and one hour of segments after the other until that `is_enough`.
+    async fn load_hours(archive: &Archive, series: Series, is_enough: fn(&Self) -> bool) -> io::Result<Self> {
+        let mut catalogue = Self::empty(series);
+        // The notices come first, so that the pieces are not older than what is said about them.
+        catalogue.notices = Notice::list(archive, series).await?;
         catalogue.add_folder(archive, &series.fulls_folder()).await?;
         let mut hours = archive.list(&series.changes_folder()).await?.folders;
         hours.sort_unstable();
-        let mut hour_count = 0;
+
         // The newest hour comes first. Otherwise an upload could add to an hour that was listed and to one that was
         // not, and leave what looks like a hole.
-        while hour_count < hours_max
+        while !is_enough(&catalogue)
             && let Some(hour) = hours.pop()
         {
             let before = catalogue.segments.len();
             catalogue.add_folder(archive, &format!("{}/{hour}", series.changes_folder())).await?;
-            hour_count += usize::from(catalogue.segments[before..].iter().any(Piece::has_revisions));
+            // After a clock was far ahead, only this begins another folder.
+            let is_full = catalogue.segments.len() - before >= HOUR_SEGMENTS_FULL;
+            let next_hour = hour.parse().map_or(0, |hour: u64| hour.saturating_add(u64::from(is_full)));
+            catalogue.hour_min = catalogue.hour_min.max(next_hour);
         }
-        catalogue.fulls.sort_by_key(|piece| (piece.end, piece.time_ms));
-        catalogue.segments.sort_by_key(|piece| (piece.begin(), piece.end));
+        catalogue.sort();
         Ok(catalogue)
+    }
+
+    fn sort(&mut self) {
+        self.fulls.sort_by_key(|piece| (piece.end, piece.time_ms));
+        self.segments.sort_by_key(|piece| (piece.begin(), piece.end));
     }
 
     async fn add_folder(&mut self, archive: &Archive, folder: &str) -> io::Result<()> {
@@ -240,8 +148,8 @@ impl Catalogue {
         }
         for (name, objects) in pieces {
             // Other files are not ours, and are left alone.
-            let Some(Label { kind, end, time_ms, key_id }) = Label::parse(name) else { continue };
-            let piece = Piece { path: format!("{folder}/{name}"), kind, end, time_ms, key_id, objects };
+            let Some(Label { kind, end, time_ms, key_id, tip }) = Label::parse(name) else { continue };
+            let piece = Piece { path: format!("{folder}/{name}"), kind, end, time_ms, key_id, tip, objects };
             if piece.last_part().is_none() {
                 self.unfinished.push(piece);
             } else if let Err(missing) = piece.parts() {
@@ -260,6 +168,47 @@ impl Catalogue {
         self.fulls.iter().chain(&self.segments).chain(self.broken.iter().map(|(piece, _)| piece))
     }
 
+    /// Returns the name of its history, as `--cluster` takes it.
+    pub fn name(&self) -> String {
+        match self.fork {
+            Some(digest) => format!("{}-fork-{:08x}", self.series, digest >> 32),
+            None => self.series.to_string(),
+        }
+    }
+
+    /// Forgets the finished pieces that are not `is_kept`.
+    pub fn retain(&mut self, is_kept: impl Fn(&Piece) -> bool) {
+        self.fulls.retain(&is_kept);
+        self.segments.retain(&is_kept);
+        self.broken.retain(|(piece, _)| is_kept(piece));
+    }
+
+    /// Adds the finished pieces of another series of the same history.
+    pub fn merge(&mut self, other: Self) {
+        assert_eq!(self.series.cluster, other.series.cluster, "the pieces of two clusters are never joined");
+        self.fulls.extend(other.fulls);
+        self.segments.extend(other.segments);
+        self.broken.extend(other.broken);
+        self.sort();
+    }
+
+    /// Returns whether a node has reported a piece as damaged.
+    pub fn is_doubted(&self, piece: &Piece) -> bool {
+        self.notices.iter().any(|notice| matches!(notice, Notice::Damaged(name) if name == piece.name()))
+    }
+
+    /// Returns whether a piece is intact: its last part, or all of it if it is doubted.
+    ///
+    /// # Errors
+    /// Fails if the target does, or does not hand out a part.
+    pub async fn is_intact(&self, archive: &Archive, piece: &Piece) -> Result<bool, Error> {
+        if self.is_doubted(piece) {
+            piece.is_sound(archive).await
+        } else {
+            piece.has_sound_end(archive).await
+        }
+    }
+
     /// Counts the pieces as broken for which `problem` returns a sentence.
     pub fn exclude(&mut self, problem: impl Fn(&Piece) -> Option<String>) {
         for pieces in [&mut self.fulls, &mut self.segments] {
@@ -270,6 +219,14 @@ impl Catalogue {
                 }
             }
         }
+    }
+
+    /// Counts the pieces as broken that none of these keys opens.
+    pub(crate) fn exclude_unknown_keys(&mut self, keys: &Keys) {
+        self.exclude(|Piece { path, key_id, .. }| {
+            (!keys.has(key_id))
+                .then(|| format!("{path} needs the backup key {key_id}, but the key file has {}", keys.id()))
+        });
     }
 
     /// Returns the longest chain that begins with a full snapshot.
@@ -285,7 +242,10 @@ impl Catalogue {
                 }
             }
             match farthest {
-                Some(segment) => chain.segments.push(segment.clone()),
+                Some(segment) => {
+                    assert!(segment.begin() <= reached && reached < segment.end, "a chain has no hole");
+                    chain.segments.push(segment.clone());
+                }
                 None => return chain,
             }
         }
@@ -346,3 +306,6 @@ impl Catalogue {
         Err(Shortfall::Ends { next: later().map(Piece::begin).min(), last: Box::new(chain.last().clone()) })
     }
 }
+
+/// Number of segments at which the folder of an hour is full. An hour has at most 3,600 regular ones.
+const HOUR_SEGMENTS_FULL: usize = 4_000;

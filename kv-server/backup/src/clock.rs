@@ -1,24 +1,38 @@
 //! Times that a wrong clock has made ambiguous. The log gives the order of changes, so times must rise along it.
 
-use crate::catalogue::{Catalogue, Piece};
+use crate::catalogue::Catalogue;
 use crate::error::Error;
+use crate::piece::Piece;
+use crate::plant;
 
-/// Fails if the last piece up to `until_ms` follows one with a later time. One of their clocks was wrong.
+/// Fails if a piece next to `until_ms` contradicts the time of another one. One of their clocks was wrong.
 pub(crate) fn require_order(catalogue: &Catalogue, until_ms: u64) -> Result<(), Error> {
     let mut pieces: Vec<&Piece> = catalogue.fulls.iter().chain(&catalogue.segments).collect();
     pieces.sort_by_key(|piece| (piece.end, piece.time_ms));
-    let Some(last) = pieces.iter().rposition(|piece| piece.time_ms <= until_ms) else { return Ok(()) };
-    let before = &pieces[..last];
-    let Some(ahead) = before.iter().rfind(|piece| has_fallen(piece.time_ms, pieces[last].time_ms)) else {
-        return Ok(());
-    };
-    let first_later = before.iter().find(|piece| piece.time_ms > until_ms);
-    Err(ambiguity(first_later.map_or(ahead.end, |piece| piece.begin()).revision, pieces[last].end.revision))
+    let first_later = pieces.iter().position(|piece| piece.time_ms > until_ms);
+
+    // The last piece up to that time may have had a clock that was behind.
+    if let Some(last) = pieces.iter().rposition(|piece| piece.time_ms <= until_ms)
+        && let Some(ahead) =
+            pieces[..last].iter().rfind(|piece| has_fallen(piece.time_ms, pieces[last].time_ms))
+    {
+        let first =
+            first_later.filter(|first| *first < last).map_or(ahead.end, |first| pieces[first].begin());
+        return Err(ambiguity(first.revision, pieces[last].end.revision));
+    }
+    // The first piece after it may have had one that was ahead.
+    if let Some(first) = first_later
+        && let Some(behind) =
+            pieces[first..].iter().find(|piece| has_fallen(pieces[first].time_ms, piece.time_ms))
+    {
+        return Err(ambiguity(pieces[first].begin().revision, behind.end.revision));
+    }
+    Ok(())
 }
 
 /// Returns whether a time is too far below one that was taken before it.
 pub(crate) fn has_fallen(earlier_ms: u64, later_ms: u64) -> bool {
-    earlier_ms.saturating_sub(later_ms) > TOLERANCE_MS
+    earlier_ms.saturating_sub(later_ms) > TOLERANCE_MS && !plant::CLOCKS_TRUSTED.is_planted()
 }
 
 /// Returns the refusal of a time that may mean any revision from `first` to `last`.

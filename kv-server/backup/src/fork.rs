@@ -1,11 +1,12 @@
-//! Search for two histories in one series. A copy of a machine has the id and the settings of its original, so both
-//! upload their own changes under the same revisions.
+//! Search for two histories by the contents of segments. It finds the forks that tips cannot show: those below format
+//! level 8, and that of a leader which was copied together with its memory, and so needs no election.
 
 use std::ops::RangeInclusive;
 
 use crate::archive::Archive;
-use crate::catalogue::{Catalogue, Piece};
+use crate::catalogue::Catalogue;
 use crate::error::Error;
+use crate::piece::Piece;
 
 /// Returns a sentence if two segments that overlap within `revisions` have different changes. It downloads only segments
 /// that overlap, which otherwise happens only around an election.

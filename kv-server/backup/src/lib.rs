@@ -5,20 +5,29 @@
 //! [`Target`] is the [`Catalogue`]. A *chain* is a full snapshot with the segments that continue it.
 //!
 //! Pieces hold only committed changes, under their places in the cluster's log. So any two uploaders of a cluster
-//! agree, and a reader skips what overlaps. Those of a copied cluster do not, which [`find_fork`] shows.
+//! agree, and a reader skips what overlaps. Those of a copied cluster do not. Each piece therefore names its [`Origin`], by
+//! which [`histories`] keeps them apart.
 //!
 //! This crate knows neither nodes nor their storage. docs/BACKUPS.md describes the format for operators.
 
 mod archive;
 mod catalogue;
+mod choice;
 mod clock;
+mod descent;
 mod error;
 mod fork;
+mod hold;
 mod name;
+mod notice;
+mod origin;
+mod piece;
+pub mod plant;
 mod proof;
 mod reader;
 mod record;
 mod retention;
+mod scrub;
 mod seal;
 mod target;
 #[cfg(test)]
@@ -26,14 +35,21 @@ mod tests;
 mod writer;
 
 pub use archive::Archive;
-pub use catalogue::{Catalogue, Chain, Piece, Until};
+pub use catalogue::{Catalogue, Chain, Until};
+pub use choice::choose;
+pub use descent::{Ancestors, histories};
 pub use error::Error;
 pub use fork::find_fork;
-pub use name::{Kind, Position, Series};
-pub use proof::{Proof, choose, prove};
+pub use hold::{Holds, holding};
+pub use name::{Kind, Position, Series, hour_of};
+pub use notice::Notice;
+pub use origin::{Beginning, Origin};
+pub use piece::Piece;
+pub use proof::{Proof, prove};
 pub use reader::{Batch, Reached, Reader};
 pub use record::{KeyVersion, Record};
-pub use retention::{Keep, prune};
+pub use retention::{Keep, Pruned, prune};
+pub use scrub::{Scrubbed, Scrubber};
 pub use seal::Keys;
 pub use target::{Folder, Listing, Memory, OBJECT_SIZE_MAX, Object, Reply, Target};
-pub use writer::PieceWriter;
+pub use writer::{Heading, PieceWriter};

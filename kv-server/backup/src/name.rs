@@ -1,13 +1,17 @@
 //! Names of pieces and their objects. This is a durable format.
 //!
 //! ```text
-//! SERIES/full/TIME-REVISION-INDEX-KEY-NONCE.PART
-//! SERIES/changes/HOUR/TIME-REVISION-INDEX-REVISION-INDEX-KEY-NONCE.PART
+//! SERIES/full/TIME-REVISION-INDEX-KEY-NONCE[tINDEXtDIGEST].PART
+//! SERIES/changes/HOUR/TIME-REVISION-INDEX-REVISION-INDEX-KEY-NONCE[tINDEXtDIGEST].PART
 //! ```
 //! Parts count from 0, and the last one has `.end` after its number. A piece without it is unfinished. Segments have
-//! a folder for each hour, so that a new leader finds the last one without listing all.
+//! a folder for each hour, so that a new leader finds the last one without listing all. The hour never goes back.
+//!
+//! Since format level 8, a name ends with the [`Tip`] of the log. Earlier programs take that for a part of the nonce.
 
 use std::fmt;
+
+use raft_types::Tip;
 
 /// State of a cluster after an entry of its log. Positions are ordered as the log is.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
@@ -23,8 +27,8 @@ pub struct Position {
 pub struct Series {
     /// Id of the cluster.
     pub cluster: u128,
-    /// Number of times that the cluster was found behind its backups, because all of its disks were rolled back.
-    /// It then gives the same positions to other changes.
+    /// Number of times that the cluster has found another history in its backups: its disks were all rolled back, or
+    /// a copy of it has uploaded.
     pub rollbacks: u32,
 }
 
@@ -71,21 +75,20 @@ pub(crate) struct Label {
     pub(crate) end: Position,
     pub(crate) time_ms: u64,
     pub(crate) key_id: String,
+    pub(crate) tip: Option<Tip>,
 }
 
 impl Label {
     /// Returns the name of the piece with its folders. `nonce` keeps two uploaders from using the same name.
-    pub(crate) fn path(&self, series: Series, nonce: u32) -> String {
-        let Self { kind, end, time_ms, key_id } = self;
-        let tail = format!("{}-{}-{key_id}-{nonce:08x}", end.revision, end.index);
+    pub(crate) fn path(&self, series: Series, nonce: u32, hour_min: u64) -> String {
+        let Self { kind, end, time_ms, key_id, tip } = self;
+        let tip = tip.map(|tip| format!("t{}t{:016x}", tip.index, tip.digest)).unwrap_or_default();
+        let tail = format!("{}-{}-{key_id}-{nonce:08x}{tip}", end.revision, end.index);
         match kind {
             Kind::Full => format!("{}/{time_ms}-{tail}", series.fulls_folder()),
             Kind::Changes(Position { revision, index }) => {
-                format!(
-                    "{}/{:07}/{time_ms}-{revision}-{index}-{tail}",
-                    series.changes_folder(),
-                    time_ms / HOUR_MS
-                )
+                let hour = hour_min.max(hour_of(*time_ms));
+                format!("{}/{hour:07}/{time_ms}-{revision}-{index}-{tail}", series.changes_folder())
             }
         }
     }
@@ -96,13 +99,20 @@ impl Label {
             Some(Position { revision: revision.parse().ok()?, index: index.parse().ok()? })
         };
         let fields: Vec<&str> = name.split('-').collect();
-        let [time, ref begin @ .., revision, index, key_id, _nonce] = fields[..] else { return None };
+        let [time, ref begin @ .., revision, index, key_id, nonce] = fields[..] else { return None };
         let kind = match begin {
             [] => Kind::Full,
             [revision, index] => Kind::Changes(position(revision, index)?),
             _ => return None,
         };
+        let tip = match nonce.split('t').collect::<Vec<_>>()[..] {
+            [_, index, digest] => {
+                Some(Tip { index: index.parse().ok()?, digest: u64::from_str_radix(digest, 16).ok()? })
+            }
+            _ => None,
+        };
         Some(Self {
+            tip,
             kind,
             end: position(revision, index)?,
             time_ms: time.parse().ok()?,
@@ -129,6 +139,11 @@ impl fmt::Display for Part {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}{}", self.number, if self.is_last { ".end" } else { "" })
     }
+}
+
+/// Returns the number of the hour of a time in milliseconds since the Unix epoch.
+pub fn hour_of(time_ms: u64) -> u64 {
+    time_ms / HOUR_MS
 }
 
 pub(crate) const HOUR_MS: u64 = 3_600_000;

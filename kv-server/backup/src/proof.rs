@@ -3,10 +3,13 @@
 use chrono::{DateTime, SecondsFormat};
 
 use crate::archive::Archive;
-use crate::catalogue::{Catalogue, Chain, Piece, Shortfall, Until};
+use crate::catalogue::{Catalogue, Chain, Shortfall, Until};
 use crate::clock;
 use crate::error::Error;
 use crate::fork::find_fork;
+use crate::notice::Notice;
+use crate::piece::Piece;
+use crate::plant;
 use crate::reader::{Reached, Reader};
 use crate::record::Record;
 
@@ -23,22 +26,21 @@ pub struct Proof {
     pub avoided: Vec<String>,
 }
 
-/// Finds and reads a chain with the requested state.
+/// Finds and reads a chain with the requested state. The catalogue must have only one history.
 ///
 /// # Errors
 /// Fails if the target does. If there is no such chain, [`Error::Unreachable`] names what is damaged or missing, and
 /// the last revision before it that can be restored.
 pub async fn prove(archive: &Archive, mut catalogue: Catalogue, until: Until) -> Result<Proof, Error> {
-    let keys = archive.keys();
-    catalogue.exclude(|Piece { path, key_id, .. }| {
-        (!keys.has(key_id))
-            .then(|| format!("{path} needs the backup key {key_id}, but the key file has {}", keys.id()))
-    });
+    catalogue.exclude_unknown_keys(archive.keys());
     if let Until::TimeMs(time_ms) = until {
         clock::require_order(&catalogue, time_ms)?;
     }
     let mut shortfall = match search(archive, &mut catalogue, until).await? {
-        Ok(proof) => return Ok(proof),
+        Ok(proof) => {
+            require_no_lack(archive, &catalogue, &proof, until)?;
+            return Ok(proof);
+        }
         Err(shortfall) => shortfall,
     };
     let cause = cause(&catalogue, &shortfall, until);
@@ -57,6 +59,35 @@ pub async fn prove(archive: &Archive, mut catalogue: Catalogue, until: Until) ->
         }
     }
     Err(Error::Unreachable(format!("{cause}; no earlier revision can be reached")))
+}
+
+/// Fails if the chain was read to its end, and a node has known a later revision that never arrived here.
+fn require_no_lack(
+    archive: &Archive,
+    catalogue: &Catalogue,
+    proof: &Proof,
+    until: Until,
+) -> Result<(), Error> {
+    let is_at_end = match until {
+        Until::Latest => true,
+        Until::Revision(_) => false,
+        Until::TimeMs(time_ms) => catalogue.pieces().all(|piece| piece.time_ms <= time_ms),
+    };
+    let lacks = catalogue.notices.iter().filter_map(|notice| match notice {
+        Notice::Lacks { node, revision } => Some((*revision, *node)),
+        Notice::Damaged(_) => None,
+    });
+    let reached = proof.reached.revision;
+    match lacks.max() {
+        Some((revision, node)) if is_at_end && revision > reached && !plant::LACK_IGNORED.is_planted() => {
+            Err(Error::Unreachable(format!(
+                "node {node} has seen revision {revision}, but {archive} ends at revision {reached}: it is not shared, or \
+                 the last uploads have failed. Copy the backup folders of all machines into one, or give up the later \
+                 writes with --until {reached}"
+            )))
+        }
+        _ => Ok(()),
+    }
 }
 
 /// Reads chains until one is sound. Each damaged piece is excluded from `catalogue`.
@@ -79,6 +110,9 @@ async fn search(
                     return Err(Error::Unreachable(format!(
                         "{fork}. Name an earlier revision, or move the pieces of the copy away"
                     )));
+                }
+                if let Until::Revision(revision) = until {
+                    assert_eq!(reached.revision, revision, "a proof has the requested state");
                 }
                 // A newer snapshot that the listing shows to be broken is worth a word, too.
                 let skipped = catalogue.broken.iter().filter(|(piece, problem)| {
@@ -143,7 +177,7 @@ async fn read(archive: &Archive, chain: &Chain, until: Until) -> Result<(Reached
 }
 
 /// Returns a sentence that says why a state cannot be reached.
-fn cause(catalogue: &Catalogue, shortfall: &Shortfall, until: Until) -> String {
+pub(crate) fn cause(catalogue: &Catalogue, shortfall: &Shortfall, until: Until) -> String {
     let mut broken = catalogue.broken.iter();
     match shortfall {
         Shortfall::TooEarly => {
@@ -183,42 +217,7 @@ fn cause(catalogue: &Catalogue, shortfall: &Shortfall, until: Until) -> String {
     }
 }
 
-/// Returns the series in which to look for a state, or `None` if the operator must choose.
-///
-/// A target has several after a restore, since the new cluster has a new id, but also if a cluster lost all of its
-/// data and began anew. An empty store must not pass for the latest backup then.
-pub fn choose(catalogues: &[Catalogue], until: Until) -> Option<&Catalogue> {
-    let first = |catalogue: &Catalogue| catalogue.pieces().min_by_key(|piece| piece.end).cloned();
-    let last = |catalogue: &Catalogue| catalogue.pieces().max_by_key(|piece| piece.end).cloned();
-    let spans: Vec<(&Catalogue, Piece, Piece)> =
-        catalogues.iter().filter_map(|it| Some((it, first(it)?, last(it)?))).collect();
-    if let [(only, ..)] = spans[..] {
-        return Some(only);
-    }
-    let candidates: Vec<_> = spans
-        .iter()
-        .filter(|(_, first, last)| match until {
-            Until::Latest => true,
-            Until::Revision(revision) => (first.begin().revision..=last.end.revision).contains(&revision),
-            Until::TimeMs(time_ms) => first.time_ms <= time_ms,
-        })
-        .collect();
-    // A restored cluster begins after the end of its source, far above its revisions.
-    let is_superseded = |last: &Piece| {
-        candidates.iter().any(|(_, first, _)| {
-            first.time_ms > last.time_ms
-                && first.end.revision.saturating_sub(last.end.revision) >= RESTORE_STEP_MIN
-        })
-    };
-    let mut current = candidates.iter().filter(|(.., last)| !is_superseded(last));
-    let (chosen, ..) = current.next()?;
-    current.next().is_none().then_some(*chosen)
-}
-
 fn time(time_ms: u64) -> String {
     let time = i64::try_from(time_ms).ok().and_then(DateTime::from_timestamp_millis).unwrap_or_default();
     time.to_rfc3339_opts(SecondsFormat::Millis, true)
 }
-
-/// Half of the revisions that a restore skips. It may go back to an earlier moment, and skips from there.
-const RESTORE_STEP_MIN: u64 = 500_000_000_000;

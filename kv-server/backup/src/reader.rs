@@ -4,10 +4,11 @@ use bytes::Bytes;
 use futures_util::stream::{self, BoxStream, StreamExt};
 
 use crate::archive::Archive;
-use crate::catalogue::{Chain, Piece, Until};
+use crate::catalogue::{Chain, Until};
 use crate::clock;
 use crate::error::Error;
 use crate::name::{Kind, Position};
+use crate::piece::Piece;
 use crate::record::Record;
 
 /// Records of one part.
@@ -65,6 +66,7 @@ impl Reader {
     /// # Errors
     /// Fails if a part is not listed.
     pub fn new(archive: &Archive, chain: &Chain, until: Until) -> Result<Self, Error> {
+        assert_eq!(chain.full.kind, Kind::Full, "a chain begins with a full snapshot");
         let mut wanted = Vec::new();
         for piece in [&chain.full].into_iter().chain(&chain.segments) {
             wanted.extend(parts_of(piece)?);
@@ -73,7 +75,7 @@ impl Reader {
         let download = move |part: Wanted| {
             let archive = archive.clone();
             async move {
-                let content = archive.get(&part.name, part.size, &part.key_id).await?;
+                let content = archive.get(&part.name, part.size, &part.key_id).await?.records;
                 Ok(Downloaded { part, content })
             }
         };
@@ -121,6 +123,7 @@ impl Reader {
             if self.reached.revision != end.revision {
                 return Err(self.lacks_revision(&part.name));
             }
+            assert!(self.known <= end, "a chain goes back from {:?} to {end:?}", self.known);
             self.known = end;
         }
         Ok(Some(Batch { is_full: part.is_full, records }))

@@ -2,10 +2,14 @@
 
 use std::collections::BTreeMap;
 use std::io;
+use std::time::Duration;
 
 use crate::archive::Archive;
-use crate::catalogue::{Catalogue, Piece};
-use crate::name::{HOUR_MS, Series};
+use crate::catalogue::Catalogue;
+use crate::hold::Holds;
+use crate::name::{HOUR_MS, Kind, hour_of};
+use crate::notice::Notice;
+use crate::piece::Piece;
 
 /// Numbers of hours, days and weeks whose first full snapshot is kept. Only periods that have one count, so neither a
 /// pause of the backups nor a wrong clock makes old ones go.
@@ -25,18 +29,69 @@ impl Default for Keep {
     }
 }
 
-/// Removes the pieces that are not kept. Call this only after a full snapshot was uploaded and verified: the newest one
-/// always stays with its changes, so that there is a chain that can be restored.
+/// End of a run of the retention.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Pruned {
+    /// Nothing is left to remove.
+    Done,
+    /// A reader is at work, so the rest must wait.
+    Held,
+}
+
+/// Removes the pieces of a series that are not kept, and what failed uploads have left. The newest full snapshot always
+/// stays with its changes, so that there is a chain that can be restored.
+///
+/// The catalogue must be whole, and have only the caller's history. The caller must not be uploading a full snapshot.
 ///
 /// # Errors
 /// Fails if the target does.
-pub async fn prune(archive: &Archive, series: Series, keep: Keep) -> io::Result<()> {
-    let mut catalogue = Catalogue::load(archive, series).await?;
-    let spared = check_keepers(archive, &mut catalogue, keep).await;
-    for piece in outdated(&catalogue, keep).into_iter().filter(|piece| !spared.contains(piece)) {
+pub async fn prune(
+    archive: &Archive,
+    mut catalogue: Catalogue,
+    keep: Keep,
+    holds: &mut Holds,
+) -> io::Result<Pruned> {
+    // No reader needs these, and they may be what fills the target.
+    for piece in abandoned(&catalogue) {
         piece.remove(archive).await?;
     }
-    Ok(())
+    for notice in &catalogue.notices {
+        if matches!(notice, Notice::Damaged(name) if catalogue.pieces().all(|piece| piece.name() != name)) {
+            notice.withdraw(archive, catalogue.series).await?;
+        }
+    }
+
+    let Some(newest) = catalogue.fulls.last().cloned() else { return Ok(Pruned::Done) };
+    if outdated(&catalogue, keep).is_empty()
+        || !catalogue.is_intact(archive, &newest).await.map_err(io::Error::other)?
+    {
+        return Ok(Pruned::Done);
+    }
+    let spared = check_keepers(archive, &mut catalogue, keep).await;
+    let mut next_look = archive.runtime.now();
+    for piece in outdated(&catalogue, keep).into_iter().filter(|piece| !spared.contains(piece)) {
+        assert!(piece.end <= newest.end && *piece != newest, "{} is in the newest chain", piece.path);
+        // Each reader begins with a snapshot, and those go first.
+        if piece.kind == Kind::Full || archive.runtime.now() >= next_look {
+            if holds.is_held(archive).await? {
+                return Ok(Pruned::Held);
+            }
+            next_look = archive.runtime.now() + HOLD_CHECK_INTERVAL;
+        }
+        piece.remove(archive).await?;
+    }
+    Ok(Pruned::Done)
+}
+
+/// Returns the unfinished pieces that nobody will finish.
+fn abandoned(catalogue: &Catalogue) -> Vec<&Piece> {
+    let last_segment = catalogue.segments.iter().map(|segment| segment.end).max();
+    let is_abandoned = |piece: &&Piece| match piece.kind {
+        Kind::Full => true,
+        // A later one may be on its way.
+        Kind::Changes(_) => Some(piece.end) <= last_segment,
+    };
+    catalogue.unfinished.iter().filter(is_abandoned).collect()
 }
 
 /// Reads the end of each snapshot that is kept in the place of the next one, and excludes those that are damaged. Returns
@@ -48,9 +103,9 @@ async fn check_keepers(archive: &Archive, catalogue: &mut Catalogue, keep: Keep)
     {
         // One whose key was dropped is kept for whoever still has that key.
         if archive.keys().has(&keeper.key_id) {
-            match keeper.has_sound_end(archive).await {
+            match catalogue.is_intact(archive, &keeper).await {
                 Ok(true) => {}
-                Ok(false) if is_still_damaged(archive, &keeper).await => {
+                Ok(false) if is_still_damaged(archive, catalogue, &keeper).await => {
                     catalogue.exclude(|piece| (*piece == keeper).then(|| "damaged".to_owned()));
                 }
                 Ok(false) | Err(_) => spared.push(next),
@@ -62,8 +117,8 @@ async fn check_keepers(archive: &Archive, catalogue: &mut Catalogue, keep: Keep)
 }
 
 /// Looks at a piece a second time. It also seems to be damaged while its folder has lost its mount.
-async fn is_still_damaged(archive: &Archive, piece: &Piece) -> bool {
-    piece.is_present(archive).await && matches!(piece.has_sound_end(archive).await, Ok(false))
+async fn is_still_damaged(archive: &Archive, catalogue: &Catalogue, piece: &Piece) -> bool {
+    piece.is_present(archive).await && matches!(catalogue.is_intact(archive, piece).await, Ok(false))
 }
 
 /// Returns each snapshot that stays while the next one goes, with that one.
@@ -79,7 +134,7 @@ fn keepers(catalogue: &Catalogue, keep: Keep) -> Vec<(Piece, Piece)> {
 /// Returns the pieces to remove.
 fn outdated(catalogue: &Catalogue, keep: Keep) -> Vec<&Piece> {
     let Some(newest) = catalogue.fulls.last() else { return Vec::new() };
-    let hourly = first_of_periods(catalogue, keep.hours.max(1), |time_ms| time_ms / HOUR_MS);
+    let hourly = first_of_periods(catalogue, keep.hours.max(1), hour_of);
     let daily = first_of_periods(catalogue, keep.days, |time_ms| time_ms / DAY_MS);
     // The Unix epoch was a Thursday.
     let weekly = first_of_periods(catalogue, keep.weeks, |time_ms| (time_ms / DAY_MS + 3) / 7);
@@ -103,10 +158,6 @@ fn outdated(catalogue: &Catalogue, keep: Keep) -> Vec<&Piece> {
     if hourly.len() >= keep.hours {
         outdated.extend(catalogue.segments.iter().filter(|piece| piece.end <= window));
     }
-    // Another node may still be uploading the recent ones.
-    let is_abandoned =
-        |piece: &&Piece| piece.end < newest.end && piece.time_ms.saturating_add(DAY_MS) < newest.time_ms;
-    outdated.extend(catalogue.unfinished.iter().filter(is_abandoned));
     outdated
 }
 
@@ -124,3 +175,5 @@ fn first_of_periods(catalogue: &Catalogue, count: usize, period_of: impl Fn(u64)
 }
 
 const DAY_MS: u64 = 24 * HOUR_MS;
+/// Time between two looks for readers.
+const HOLD_CHECK_INTERVAL: Duration = Duration::from_millis(500);

@@ -6,6 +6,8 @@ use bytes::Bytes;
 use rpc_core::security::{KeySet, SharedKey};
 use rpc_core::sim::World;
 
+mod accidents;
+
 use super::*;
 use crate::writer::PART_SIZE_FULL;
 
@@ -20,6 +22,8 @@ struct Site {
     series: Series,
     /// Time of each revision that was made.
     times: Arc<Mutex<BTreeMap<u64, u64>>>,
+    /// `None` as below format level 8.
+    origin: Option<Origin>,
 }
 
 fn keys(byte: u8) -> Keys {
@@ -30,7 +34,7 @@ fn on_site<F: Future<Output = ()> + Send + 'static>(test: impl FnOnce(Site) -> F
     let world = World::new(1);
     let memory = Arc::new(Memory::default());
     let archive = Archive::new(world.observer(), Arc::clone(&memory) as _, keys(1));
-    world.run(test(Site { memory, archive, series: SERIES, times: Arc::default() }));
+    world.run(test(Site { memory, archive, series: SERIES, times: Arc::default(), origin: None }));
 }
 
 fn at(revision: u64) -> Position {
@@ -49,8 +53,17 @@ fn version(revision: u64, value: Bytes) -> Record {
 }
 
 impl Site {
+    fn heading(&self, kind: Kind, end: Position) -> Heading {
+        let until = |origin: Origin| Origin { lineage: origin.lineage.until(end.index), ..origin };
+        Heading { origin: self.origin.clone().map(until), ..Heading::new(self.series, kind, end) }
+    }
+
+    async fn prune(&self, keep: Keep) -> Pruned {
+        prune(&self.archive, self.catalogue().await, keep, &mut Holds::default()).await.unwrap()
+    }
+
     async fn full(&self, revision: u64) {
-        let mut writer = PieceWriter::new(&self.archive, self.series, Kind::Full, at(revision));
+        let mut writer = PieceWriter::new(&self.archive, self.heading(Kind::Full, at(revision)));
         writer.add(&version(revision, "secret value".into())).await.unwrap();
         writer.finish().await.unwrap();
     }
@@ -59,7 +72,7 @@ impl Site {
     async fn segment(&self, begin: u64, end: u64) {
         self.archive.runtime.sleep(Duration::from_secs(1)).await;
         let now_ms = self.archive.runtime.wall_ms();
-        let mut writer = PieceWriter::new(&self.archive, self.series, Kind::Changes(at(begin)), at(end));
+        let mut writer = PieceWriter::new(&self.archive, self.heading(Kind::Changes(at(begin)), at(end)));
         for revision in begin + 1..=end {
             let time_ms = *self.times.lock().unwrap().entry(revision).or_insert(now_ms);
             for record in [
@@ -78,7 +91,7 @@ impl Site {
     async fn late_full(&self, revision: u64, lease: u64) {
         self.archive.runtime.sleep(Duration::from_secs(1)).await;
         let end = Position { index: 10 * revision + 5, revision };
-        let mut writer = PieceWriter::new(&self.archive, self.series, Kind::Full, end);
+        let mut writer = PieceWriter::new(&self.archive, self.heading(Kind::Full, end));
         writer.add(&version(revision, "secret value".into())).await.unwrap();
         writer.add(&Record::Lease { id: lease, ttl_ms: 1, outlives_keys: false }).await.unwrap();
         writer.finish().await.unwrap();
@@ -180,7 +193,7 @@ fn a_time_is_refused_if_a_segment_without_keys_is_damaged() {
         let time_ms = site.archive.runtime.wall_ms();
         site.archive.runtime.sleep(HOUR).await;
         let end = Position { index: 11, revision: 1 };
-        let mut writer = PieceWriter::new(&site.archive, SERIES, Kind::Changes(at(1)), end);
+        let mut writer = PieceWriter::new(&site.archive, Heading::new(SERIES, Kind::Changes(at(1)), end));
         for record in [Record::Step { index: 11, time_ms, is_late: true }, Record::LeaseEnded(1)] {
             writer.add(&record).await.unwrap();
         }
@@ -229,7 +242,7 @@ fn an_older_snapshot_takes_the_place_of_a_damaged_one() {
     on_site(async |site| {
         site.full(1).await;
         site.segment(1, 3).await;
-        let mut large = PieceWriter::new(&site.archive, SERIES, Kind::Full, at(3));
+        let mut large = PieceWriter::new(&site.archive, Heading::new(SERIES, Kind::Full, at(3)));
         for _ in 0..3 {
             large.add(&version(3, vec![0; PART_SIZE_FULL].into())).await.unwrap();
         }
@@ -271,7 +284,7 @@ fn an_object_that_cannot_be_read_is_avoided_unless_all_fail() {
 fn the_last_revision_is_found_behind_an_hour_of_leases_and_in_an_earlier_part() {
     on_site(async |site| {
         let revision = Record::Revision { revision: 2, time_ms: 5 };
-        let mut large = PieceWriter::new(&site.archive, SERIES, Kind::Changes(at(1)), at(2));
+        let mut large = PieceWriter::new(&site.archive, Heading::new(SERIES, Kind::Changes(at(1)), at(2)));
         large.add(&revision).await.unwrap();
         for _ in 0..3 {
             large.add(&version(2, vec![0; PART_SIZE_FULL].into())).await.unwrap();
@@ -279,7 +292,7 @@ fn the_last_revision_is_found_behind_an_hour_of_leases_and_in_an_earlier_part() 
         large.finish().await.unwrap();
         site.archive.runtime.sleep(HOUR).await;
         let end = Position { index: 21, revision: 2 };
-        let mut leases = PieceWriter::new(&site.archive, SERIES, Kind::Changes(at(2)), end);
+        let mut leases = PieceWriter::new(&site.archive, Heading::new(SERIES, Kind::Changes(at(2)), end));
         for record in [Record::Step { index: 21, time_ms: 6, is_late: true }, Record::LeaseEnded(1)] {
             leases.add(&record).await.unwrap();
         }
@@ -306,7 +319,7 @@ fn retention_does_not_keep_a_bad_snapshot_in_the_place_of_a_sound_one() {
                 site.segment(revision - 1, revision).await;
                 site.full(revision).await;
             }
-            prune(&site.archive, SERIES, Keep::default()).await.unwrap();
+            site.prune(Keep::default()).await;
             let kept: Vec<u64> = site.catalogue().await.fulls.iter().map(|full| full.end.revision).collect();
             assert_eq!(kept, if is_damaged { vec![2, 4] } else { vec![1, 2, 4] });
         });
@@ -321,7 +334,7 @@ fn changes_outlast_the_absence_of_their_snapshot() {
         let (name, content) = site.memory.objects().pop_last().unwrap();
         assert!(name.contains("/full/"));
         site.full(3).await;
-        prune(&site.archive, SERIES, Keep::default()).await.unwrap();
+        site.prune(Keep::default()).await;
         site.memory.objects().insert(name, content);
         assert_eq!(site.read(Until::Revision(2)).await.0, [1, 2]);
     });
@@ -368,7 +381,7 @@ fn retention_keeps_hours_with_their_changes_and_days_and_weeks() {
             site.segment(revision - 1, revision).await;
             site.archive.runtime.sleep(HOUR - Duration::from_secs(1)).await;
             site.full(revision).await;
-            prune(&site.archive, SERIES, keep).await.unwrap();
+            site.prune(keep).await;
             assert_eq!(site.prove(Until::Latest).await.unwrap().reached.revision, revision);
         }
         let catalogue = site.catalogue().await;
@@ -384,7 +397,7 @@ fn retention_keeps_hours_with_their_changes_and_days_and_weeks() {
             site.full(revision).await;
             site.segment(revision, revision + 1).await;
         }
-        prune(&site.archive, SERIES, keep).await.unwrap();
+        site.prune(keep).await;
         for revision in [last, 1_001, 2_001, 3_001] {
             site.prove(Until::Revision(revision)).await.unwrap();
         }

@@ -4,24 +4,56 @@ use std::io;
 
 use crate::archive::Archive;
 use crate::name::{Kind, Label, Part, Position, Series};
+use crate::origin::Origin;
 use crate::record::Record;
 
 /// Piece that is being uploaded. It holds one part in memory. Readers ignore the piece until it is finished.
 pub struct PieceWriter<'a> {
     archive: &'a Archive,
     path: String,
-    /// Records of the next part.
+    /// Origin and records of the next part.
     content: Vec<u8>,
+    origin_size: usize,
     uploaded_count: u32,
 }
 
+/// Place of a new piece in the target and in its cluster's history.
+#[derive(Clone, Debug)]
+pub struct Heading {
+    /// Series.
+    pub series: Series,
+    /// Kind, and the beginning of a segment.
+    pub kind: Kind,
+    /// State to which it leads.
+    pub end: Position,
+    /// `None` below format level 8, so that earlier programs can read the piece.
+    pub origin: Option<Origin>,
+    /// Lowest hour in whose folder a segment may be, from [`Catalogue::hour_min`](crate::Catalogue::hour_min).
+    pub hour_min: u64,
+}
+
+impl Heading {
+    /// Creates the heading of a piece without an origin.
+    pub fn new(series: Series, kind: Kind, end: Position) -> Self {
+        Self { series, kind, end, origin: None, hour_min: 0 }
+    }
+}
+
 impl<'a> PieceWriter<'a> {
-    /// Begins a piece that leads to the state at `end`, which the cluster has reached before this call.
-    pub fn new(archive: &'a Archive, series: Series, kind: Kind, end: Position) -> Self {
-        let label =
-            Label { kind, end, time_ms: archive.runtime.wall_ms(), key_id: archive.keys().id().to_owned() };
-        let path = label.path(series, archive.runtime.random_u64() as u32);
-        Self { archive, path, content: Vec::new(), uploaded_count: 0 }
+    /// Begins a piece. The cluster has reached its end before this call.
+    pub fn new(archive: &'a Archive, heading: Heading) -> Self {
+        let Heading { series, kind, end, origin, hour_min } = heading;
+        let tip = origin.as_ref().and_then(|origin| origin.lineage.tip());
+        assert!(tip.is_none_or(|tip| tip.index <= end.index), "{tip:?} is after the end at {end:?}");
+        if let Kind::Changes(begin) = kind {
+            assert!(begin < end && begin.revision <= end.revision, "a segment from {begin:?} to {end:?}");
+        }
+
+        let key_id = archive.keys().id().to_owned();
+        let label = Label { kind, end, time_ms: archive.runtime.wall_ms(), key_id, tip };
+        let path = label.path(series, archive.runtime.random_u64() as u32, hour_min);
+        let content = origin.as_ref().map(Origin::encode).unwrap_or_default();
+        Self { archive, path, origin_size: content.len(), content, uploaded_count: 0 }
     }
 
     /// Adds a record. Uploads a part first if one is full.
@@ -39,9 +71,14 @@ impl<'a> PieceWriter<'a> {
     /// Uploads the last part, which makes the piece visible.
     ///
     /// # Errors
-    /// Fails if the target does.
-    pub async fn finish(&mut self) -> io::Result<()> {
-        self.upload(true).await
+    /// Fails if the target does. The piece is abandoned then.
+    pub async fn finish(mut self) -> io::Result<()> {
+        let uploaded = self.upload(true).await;
+        // Another attempt at a target that hangs would only delay the report.
+        if uploaded.as_ref().is_err_and(|error| error.kind() != io::ErrorKind::TimedOut) {
+            self.abandon().await;
+        }
+        uploaded
     }
 
     /// Removes the parts of a piece that could not be finished, so that they do not fill the target. If that fails
@@ -61,7 +98,7 @@ impl<'a> PieceWriter<'a> {
         let part = Part { number: self.uploaded_count, is_last };
         self.archive.put(&format!("{}.{part}", self.path), &self.content).await?;
         self.uploaded_count += 1;
-        self.content.clear();
+        self.content.truncate(self.origin_size);
         Ok(())
     }
 }

@@ -185,3 +185,5 @@ pub(crate) fn read_keys(
 const PAGE_COUNT_MAX: usize = 128;
 /// Size in bytes of the values at which a page ends.
 const PAGE_SIZE_FULL: usize = 256 * 1024;
+/// Revision of a cluster before its first write.
+pub(super) const EMPTY_REVISION: u64 = 1;

@@ -10,6 +10,7 @@ use raft_node::Node;
 use raft_node::offline::REVISION_STEP;
 
 use super::Backups;
+use super::changes::EMPTY_REVISION;
 use crate::machine::{KvMachine, follow};
 
 impl Backups {
@@ -73,7 +74,5 @@ async fn earlier_series(archive: &Archive, cluster: u128) -> io::Result<Vec<Stri
     Ok(others.iter().map(|(series, ..)| series.to_string()).collect())
 }
 
-/// Revision of a cluster before its first write.
-const EMPTY_REVISION: u64 = 1;
 /// Time between two listings of the target.
 const CHECK_INTERVAL: Duration = Duration::from_secs(20);

@@ -1,18 +1,20 @@
-//! Comparison of the target's listing with a node's own history: whether the backups are its cluster's, and whether
-//! they arrive there at all.
+//! Comparison of the target's listing with a node's own history: which of the backups are its ancestors.
 
 use std::io;
 use std::time::Duration;
 
-use kv_backup::{Archive, Catalogue, Error, Piece, Position, Series, find_fork};
+use kv_backup::{
+    Ancestors, Archive, Beginning, Catalogue, Error, Origin, Piece, Position, Series, find_fork,
+};
 use raft_node::Node;
 use raft_node::outcome::Consistency;
+use raft_types::Descent;
 use rpc_core::runtime::Runtime;
 
 use super::changes::{contradicts, position_of};
-use super::progress::Progress;
-use crate::machine::{KvMachine, LEVEL_BULK};
+use crate::machine::{KvMachine, LEVEL_LINEAGE};
 
+/// Node with its target. Cheap to clone.
 #[derive(Clone)]
 pub(super) struct Inspector {
     pub(super) runtime: Runtime,
@@ -20,88 +22,125 @@ pub(super) struct Inspector {
     pub(super) archive: Archive,
 }
 
+/// Effort with which a series is compared with the node.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Scrutiny {
+    /// The names of the pieces, which takes no download.
+    Names,
+    /// Also the last changes, for the forks that names cannot show.
+    Contents,
+    /// As `Contents`, but an earlier segment stands in for one that cannot be read.
+    ReadableContents,
+}
+
+/// Series to which a cluster adds its backups.
+pub(super) struct OwnSeries {
+    /// Its newest pieces.
+    pub(super) catalogue: Catalogue,
+    /// It does not exist yet, because all series of this cluster have another history.
+    pub(super) is_after_fork: bool,
+}
+
 impl Inspector {
-    /// Returns whether the listed pieces have changes that this cluster has not made. With `skips_unreadable`, an earlier
-    /// segment may have to tell.
-    pub(super) async fn is_foreign(
-        &self,
-        catalogue: &Catalogue,
-        skips_unreadable: bool,
-    ) -> Result<bool, Error> {
+    /// Finds the newest series that has only this cluster's history.
+    pub(super) async fn own_series(&self, scrutiny: Scrutiny) -> Result<OwnSeries, Error> {
+        let cluster = self.cluster()?;
+        let all = self.archive.series_of(cluster).await?;
+        for (age, series) in all.iter().rev().enumerate() {
+            let catalogue = Catalogue::load_newest(&self.archive, *series).await?;
+            // The cluster may have left an earlier series for a reason that it can no longer see.
+            if !self.is_foreign(&catalogue, scrutiny).await? && (age == 0 || self.has_ancestor(&catalogue)) {
+                return Ok(OwnSeries { catalogue, is_after_fork: false });
+            }
+        }
+        let rollbacks = all.last().map_or(0, |newest| newest.rollbacks.saturating_add(1));
+        Ok(OwnSeries {
+            catalogue: Catalogue::empty(Series { cluster, rollbacks }),
+            is_after_fork: !all.is_empty(),
+        })
+    }
+
+    /// Returns the pieces of all series that are known to be ancestors of the present state.
+    pub(super) async fn own_pieces(&self) -> Result<Catalogue, Error> {
+        let all = self.archive.series_of(self.cluster()?).await?;
+        let mut own: Option<Catalogue> = None;
+        for (age, series) in all.iter().rev().enumerate() {
+            let mut catalogue = Catalogue::load(&self.archive, *series).await?;
+            self.catch_up().await?;
+            let ancestors = Ancestors::trace(&self.archive, &catalogue, self.node.lineage()).await?;
+            catalogue
+                .retain(|piece| piece.tip.is_none_or(|tip| ancestors.descent_of(tip) == Descent::Ancestor));
+
+            // Pieces without a tip can only be judged together.
+            let is_related = age == 0 || catalogue.pieces().any(|piece| piece.tip.is_some());
+            if !is_related || self.is_foreign(&catalogue, Scrutiny::ReadableContents).await? {
+                continue;
+            }
+            match &mut own {
+                Some(own) => own.merge(catalogue),
+                None => own = Some(catalogue),
+            }
+        }
+        own.ok_or_else(|| {
+            let lack = if all.is_empty() {
+                "no backups of this cluster"
+            } else {
+                "changes that this cluster has not made"
+            };
+            Error::Unreachable(format!("{} has {lack}", self.archive))
+        })
+    }
+
+    /// Returns whether the listed pieces have changes that this cluster has not made.
+    pub(super) async fn is_foreign(&self, catalogue: &Catalogue, scrutiny: Scrutiny) -> Result<bool, Error> {
         // After this, the node has applied all that another one may have uploaded before the listing.
         self.catch_up().await?;
         let present = self.position().await;
-        if catalogue.pieces().any(|it| it.end.index > present.index || it.end.revision > present.revision) {
+        let lineage = self.node.lineage();
+        let is_foreign = |piece: &Piece| {
+            let is_ahead = piece.end.index > present.index || piece.end.revision > present.revision;
+            is_ahead || piece.tip.is_some_and(|tip| lineage.descent_of(tip) == Descent::Foreign)
+        };
+        if catalogue.pieces().any(is_foreign) {
             return Ok(true);
         }
+        if scrutiny == Scrutiny::Names {
+            return Ok(false);
+        }
+
         let newest_full = catalogue.fulls.last().map_or(0, |full| full.end.revision);
         if find_fork(&self.archive, catalogue, newest_full..=u64::MAX).await?.is_some() {
             return Ok(true);
         }
-
         let mut segments: Vec<&Piece> = catalogue.segments.iter().filter(|it| it.has_revisions()).collect();
         segments.sort_by_key(|segment| segment.end);
         for segment in segments.into_iter().rev().take(UNREADABLE_MAX) {
             match segment.last_revision(&self.archive).await {
                 Ok(Some(uploaded)) => return Ok(contradicts(&self.node, &uploaded)?),
                 Ok(None) => break,
-                Err(Error::Unreadable { .. }) if skips_unreadable => {}
+                Err(Error::Unreadable { .. }) if scrutiny == Scrutiny::ReadableContents => {}
                 Err(error) => return Err(error),
             }
         }
         Ok(false)
     }
 
-    /// Completes when a copy of this cluster has uploaded to `series`.
-    pub(super) async fn wait_until_foreign(&self, series: Series) {
-        let mut pause = PAUSE_MIN;
-        let mut revision = self.revision();
-        let mut listed_at = self.runtime.now();
-        loop {
-            self.runtime.sleep(pause).await;
-            if self.revision() == revision && self.runtime.now() - listed_at < QUIET_INTERVAL {
-                continue;
-            }
-            revision = self.revision();
-            listed_at = self.runtime.now();
-            // The uploads report a target that fails.
-            let Ok(catalogue) = Catalogue::load_newest(&self.archive, series).await else { continue };
-            if matches!(self.is_foreign(&catalogue, true).await, Ok(true)) {
-                return;
-            }
-            pause = pause_after(&catalogue);
-        }
+    fn has_ancestor(&self, catalogue: &Catalogue) -> bool {
+        let lineage = self.node.lineage();
+        catalogue
+            .pieces()
+            .filter_map(|piece| piece.tip)
+            .any(|tip| lineage.descent_of(tip) == Descent::Ancestor)
     }
 
-    /// Reports for ever whether this follower sees what the leader uploads every `interval`. The leader cannot tell a
-    /// shared folder from a local one.
-    pub(super) async fn look_for_uploads(&self, interval: Duration, progress: &Progress) {
-        let mut pause = PAUSE_MIN;
-        // Revision 1 has no write.
-        let mut seen = 1;
-        loop {
-            let expected = self.revision();
-            self.runtime.sleep(pause + interval).await;
-            let is_due = expected > seen && self.node.hears_leader() && self.node.level() >= LEVEL_BULK;
-            let Some(cluster) = self.node.cluster().filter(|_| is_due) else { continue };
-            let listed =
-                async { Catalogue::load_newest(&self.archive, self.archive.series_of(cluster).await?).await };
-            let catalogue = match listed.await {
-                Ok(catalogue) => catalogue,
-                Err(error) => {
-                    progress.set_unseen(Some(format!("{} cannot be listed: {error}", self.archive)));
-                    continue;
-                }
-            };
-            pause = pause_after(&catalogue);
-            seen = catalogue.pieces().map(|piece| piece.end.revision).max().unwrap_or(1);
-            progress.set_unseen((seen < expected).then(|| {
-                format!(
-                    "{} lacks revision {expected}: it is not shared, or the leader's uploads are late",
-                    self.archive
-                )
-            }));
-        }
+    /// Returns the origin of a piece that ends at a position which this node has applied.
+    pub(super) fn origin(&self, end: Position) -> Option<Origin> {
+        let beginning = self.node.ancestry().map(|ancestry| match ancestry.source {
+            Some(source) => Beginning::Restored { cluster: source.cluster, revision: source.revision },
+            None => Beginning::Founded,
+        });
+        (self.node.level() >= LEVEL_LINEAGE)
+            .then(|| Origin { lineage: self.node.lineage().until(end.index), beginning })
     }
 
     /// Waits until this node has applied all that is committed now.
@@ -120,20 +159,27 @@ impl Inspector {
         }
     }
 
-    fn revision(&self) -> u64 {
+    pub(super) fn revision(&self) -> u64 {
         self.node.look(|_, applied| applied.revision)
+    }
+
+    fn cluster(&self) -> io::Result<u128> {
+        self.node.cluster().ok_or_else(|| io::Error::other("the node has no cluster yet"))
     }
 }
 
 /// Returns the pause that bounds the traffic of listings, however many pieces an hour has.
-fn pause_after(catalogue: &Catalogue) -> Duration {
-    PAUSE_MIN + Duration::from_millis(PAUSE_MS_PER_PIECE * catalogue.pieces().count() as u64)
+pub(super) fn pause_after(catalogue: &Catalogue) -> Duration {
+    let pause =
+        LIST_PAUSE_MIN + Duration::from_millis(LIST_PAUSE_MS_PER_PIECE * catalogue.pieces().count() as u64);
+    pause.min(LIST_PAUSE_MAX)
 }
 
-const PAUSE_MIN: Duration = Duration::from_secs(4);
-const PAUSE_MS_PER_PIECE: u64 = 50;
-/// Time between two listings of a leader whose cluster takes no writes.
-const QUIET_INTERVAL: Duration = Duration::from_secs(60);
+pub(super) const LIST_PAUSE_MIN: Duration = Duration::from_secs(4);
+const LIST_PAUSE_MAX: Duration = Duration::from_secs(60);
+const LIST_PAUSE_MS_PER_PIECE: u64 = 50;
+/// Time between two listings of a node whose cluster takes no writes.
+pub(super) const QUIET_INTERVAL: Duration = Duration::from_secs(20);
 /// Number of unreadable segments after which the comparison gives up.
 const UNREADABLE_MAX: usize = 10;
 /// Time limit for the confirmation that the node's state is current.

@@ -8,7 +8,7 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use bytes::Bytes;
-use kv_backup::{Archive, Catalogue, Error, Reader, Record, Until, prove};
+use kv_backup::{Archive, Error, Reader, Record, Until, holding, prove};
 use kv_client::api::{PAGE_KEYS_MAX, PAGE_SIZE_FULL, PastKey, PastPage, PastReply, PastRequest, Point};
 use rpc_core::runtime::{Instant, Runtime};
 use tokio::sync::Notify;
@@ -19,7 +19,6 @@ use super::inspector::Inspector;
 #[derive(Clone, Debug)]
 pub(crate) struct Question {
     pub(crate) request: PastRequest,
-    pub(crate) cluster: u128,
     /// Oldest revision in the history.
     pub(crate) oldest: u64,
 }
@@ -103,7 +102,8 @@ impl Lookups {
                 let _ = self.runtime.timeout(UNUSED_TIME_MAX, changed).await;
                 continue;
             };
-            let window = self.read(&question).await.map_err(|error| error.to_string());
+            let window =
+                holding(&self.archive, self.read(&question)).await.map_err(|error| error.to_string());
             *self.lock() = State::Read { asked: question.request, window, used: self.runtime.now() };
             self.changed.notify_waiters();
         }
@@ -119,17 +119,12 @@ impl Lookups {
         None
     }
 
-    async fn read(&self, Question { request, cluster, oldest }: &Question) -> Result<Window, Error> {
+    async fn read(&self, Question { request, oldest }: &Question) -> Result<Window, Error> {
         let until = match request.point {
             Point::Revision(revision) => Until::Revision(revision),
             Point::TimeMs(time_ms) => Until::TimeMs(time_ms),
         };
-        let catalogue = Catalogue::load(&self.archive, self.archive.series_of(*cluster).await?).await?;
-        if self.inspector.is_foreign(&catalogue, true).await? {
-            let reason =
-                format!("the backups in {} have changes that this cluster has not made", catalogue.series);
-            return Err(Error::Unreachable(reason));
-        }
+        let catalogue = self.inspector.own_pieces().await?;
         let proof = prove(&self.archive, catalogue, until).await?;
         let revision = proof.reached.revision;
         if let Until::TimeMs(time_ms) = until

@@ -1,10 +1,10 @@
-//! Status of the uploader, for operators.
+//! Status of the uploader and the verifier, for operators.
 
 use std::fmt;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use kv_client::api::BackupStatus;
-use rpc_core::runtime::Runtime;
+use rpc_core::runtime::{Instant, Runtime};
 
 /// State that the backups have.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -19,6 +19,7 @@ pub(super) struct Covered {
 pub(super) enum Work {
     Changes,
     Snapshots,
+    Retention,
 }
 
 pub(super) struct Progress {
@@ -33,12 +34,21 @@ struct State {
     restorable: Option<Covered>,
     /// Index of the log up to which the segments have all changes.
     uploaded_index: u64,
-    /// Reason why this follower does not see the newest backups.
-    unseen: Option<String>,
     /// Last error of each kind of [`Work`], until it succeeds.
-    errors: [Option<String>; 2],
+    errors: [Option<String>; 3],
     failure_count: u64,
     earlier_clusters: Vec<String>,
+    /// `None` unless this node verifies.
+    verification: Option<Verification>,
+}
+
+struct Verification {
+    /// Newest revision that this node has read from the target, with all that it needs.
+    revision: Option<u64>,
+    /// End of the last round that has found nothing wrong, or the beginning of the first one.
+    since: Instant,
+    /// Finding of the last round.
+    problem: Option<String>,
 }
 
 impl Progress {
@@ -49,7 +59,8 @@ impl Progress {
     pub(super) fn set_uploading(&self, is_uploading: bool) {
         let mut state = self.lock();
         let since_ms = is_uploading.then(|| self.runtime.wall_ms());
-        *state = State { since_ms, failure_count: state.failure_count, ..State::default() };
+        let verification = state.verification.take();
+        *state = State { since_ms, failure_count: state.failure_count, verification, ..State::default() };
     }
 
     /// Sets the newest state that can be restored.
@@ -69,15 +80,26 @@ impl Progress {
             && state.uploaded_index < index
     }
 
-    /// Records why this follower does not see the newest backups. Only the first reason in a row is logged.
-    pub(super) fn set_unseen(&self, reason: Option<String>) {
-        let mut state = self.lock();
-        match (&state.unseen, &reason) {
-            (None, Some(reason)) => tracing::warn!("this node does not see the newest backups: {reason}"),
-            (Some(_), None) => tracing::info!("this node sees the newest backups again"),
-            _ => {}
+    pub(super) fn set_verifying(&self, is_verifying: bool) {
+        let begun = Verification { revision: None, since: self.runtime.now(), problem: None };
+        self.lock().verification = is_verifying.then_some(begun);
+    }
+
+    pub(super) fn set_verified(&self, revision: u64) {
+        let verified = Verification { revision: Some(revision), since: self.runtime.now(), problem: None };
+        if self.lock().verification.replace(verified).is_some_and(|before| before.problem.is_some()) {
+            tracing::info!("this node verifies the newest backups again");
         }
-        state.unseen = reason;
+    }
+
+    /// Records why the backups cannot be verified. Only the first reason in a row is logged.
+    pub(super) fn set_unverified(&self, reason: String) {
+        let mut state = self.lock();
+        let Some(verification) = &mut state.verification else { return };
+        if verification.problem.is_none() {
+            tracing::warn!("this node cannot verify the newest backups: {reason}");
+        }
+        verification.problem = Some(reason);
     }
 
     /// Sets [`BackupStatus::earlier_clusters`]. Returns whether they have changed.
@@ -110,8 +132,14 @@ impl Progress {
         let mut status = BackupStatus::default();
         status.is_uploading = state.since_ms.is_some();
         status.revision = state.restorable.map(|covered| covered.revision);
-        status.age_ms = covered_ms.map_or(0, |covered_ms| self.runtime.wall_ms().saturating_sub(covered_ms));
-        status.error = state.errors.iter().flatten().chain(&state.unseen).next().cloned();
+        // A clock that has gone back must not make old backups look current.
+        status.age_ms = covered_ms.map_or(0, |covered_ms| self.runtime.wall_ms().abs_diff(covered_ms));
+        status.error = state.errors.iter().flatten().next().cloned();
+        if let Some(verification) = &state.verification {
+            status.verified_revision = verification.revision;
+            status.verified_age_ms = Some((self.runtime.now() - verification.since).as_millis() as u64);
+            status.error = status.error.or_else(|| verification.problem.clone());
+        }
         status.earlier_clusters.clone_from(&state.earlier_clusters);
         status
     }

@@ -73,7 +73,7 @@ impl Service {
         let Some(backups) = self.backups.get() else {
             return Ok(PastReply::Unreachable(format!("{history}, and this node has no backup_to")));
         };
-        let question = Question { request, cluster: running.cluster()?, oldest: span.oldest };
+        let question = Question { request, oldest: span.oldest };
         Ok(match backups.lookups.page(&question, deadline.min(self.runtime.now() + WAIT_MAX)).await {
             PastReply::Unreachable(reason) => PastReply::Unreachable(format!("{history}, and {reason}")),
             reply => reply,

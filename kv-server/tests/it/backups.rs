@@ -10,8 +10,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use kv_backup::{
-    Archive, Catalogue, Keep, Keys, Kind, Listing, Memory, PieceWriter, Position, Reader, Record, Reply,
-    Series, Target, Until, choose, prove,
+    Archive, Catalogue, Heading, Holds, Keep, Keys, Kind, Listing, Memory, PieceWriter, Position, Reader,
+    Record, Reply, Series, Target, Until, choose, prove,
 };
 use kv_client::api::{
     Attach, AuthChange, AuthQuestion, BackupStatus, Consistency, Credentials, Item, KeyRange, KvPastClient,
@@ -35,6 +35,10 @@ enum Mood {
     /// All uploads are stored wrongly.
     Corrupting,
     Dead,
+    /// Uploads fail.
+    Full,
+    /// Deletes fail.
+    Unremovable,
 }
 
 struct Moody {
@@ -72,6 +76,9 @@ impl Moody {
 
 impl Target for Moody {
     fn put<'a>(&'a self, name: &'a str, content: Bytes) -> Reply<'a, ()> {
+        if *self.mood.lock().unwrap() == Mood::Full {
+            return Box::pin(async { Err(io::Error::other("no space")) });
+        }
         let is_wrong = self.is_unlucky() || *self.mood.lock().unwrap() == Mood::Corrupting;
         let content = if is_wrong { content.slice(1..) } else { content };
         self.perform(|| self.memory.put(name, content))
@@ -86,6 +93,9 @@ impl Target for Moody {
     }
 
     fn delete<'a>(&'a self, name: &'a str) -> Reply<'a, ()> {
+        if *self.mood.lock().unwrap() == Mood::Unremovable {
+            return Box::pin(async { Err(io::Error::other("access denied")) });
+        }
         self.perform(|| self.memory.delete(name))
     }
 }
@@ -390,7 +400,7 @@ fn disks_that_were_rolled_back_do_not_continue_the_chain_even_if_they_have_passe
         cluster.clock.sleep(Duration::from_secs(30)).await;
         site.backed_up().await;
         let (_, keys) = state(&client).await;
-        let series = site.catalogue().await.0.series_of(site.series.cluster).await.unwrap();
+        let series = site.catalogue().await.0.series_of(site.series.cluster).await.unwrap().pop().unwrap();
         let site = Site { series, ..site };
         site.restore(Until::Latest).await;
         assert_eq!(state(&site.client()).await.1, keys);
@@ -403,7 +413,8 @@ fn no_snapshot_stays_that_has_failed_its_verification() {
         let site = Site::new(cluster.clone(), Schedule::default()).await;
         site.target.set(Mood::Corrupting);
         site.target.memory.objects().clear();
-        let has_three = async || (site.target.memory.objects().len() >= 3).then_some(());
+        let backups = cluster.server(cluster.leader(&ALL).await);
+        let has_three = async || (backups.backups().unwrap().failure_count() >= 3).then_some(());
         cluster.eventually("three attempts", has_three).await;
         site.target.set(Mood::Slow);
         cluster.clock.sleep(Duration::from_secs(20)).await;
@@ -566,7 +577,10 @@ fn an_empty_cluster_reports_and_keeps_earlier_backups_and_a_restored_one_is_quie
         let (archive, earlier) = site.catalogue().await;
         let new = archive.series().await.unwrap().into_iter().find(|series| *series != site.series).unwrap();
         assert!(choose(&[earlier, Catalogue::load(&archive, new).await.unwrap()], Until::Latest).is_none());
-        kv_backup::prune(&archive, new, Keep { hours: 1, days: 0, weeks: 0 }).await.unwrap();
+        let catalogue = Catalogue::load(&archive, new).await.unwrap();
+        kv_backup::prune(&archive, catalogue, Keep { hours: 1, days: 0, weeks: 0 }, &mut Holds::default())
+            .await
+            .unwrap();
 
         site.restore(Until::Latest).await;
         assert_eq!(site.cluster.get(1, "k").await, Some(key("v")));
@@ -642,18 +656,109 @@ fn a_leader_leaves_a_series_to_which_a_copy_has_uploaded() {
         let (archive, catalogue) = site.catalogue().await;
         let begin = catalogue.fulls[0].end;
         let end = Position { index: begin.index + 1, revision: begin.revision + 1 };
-        let mut copy = PieceWriter::new(&archive, site.series, Kind::Changes(begin), end);
+        let mut copy = PieceWriter::new(&archive, Heading::new(site.series, Kind::Changes(begin), end));
         copy.add(&Record::Revision { revision: end.revision, time_ms: 1 }).await.unwrap();
         copy.finish().await.unwrap();
 
         set(&site.client(), "real", "v").await;
         let (_, keys) = state(&site.client()).await;
         let moved =
-            async || archive.series_of(site.series.cluster).await.ok().filter(|it| *it != site.series);
+            async || archive.series_of(site.series.cluster).await.ok()?.pop().filter(|it| *it != site.series);
         let series = cluster.eventually("another series", moved).await;
         let site = Site { series, ..site };
         site.backed_up().await;
         site.restore(Until::Latest).await;
         assert_eq!(state(&site.client()).await.1, keys);
+    });
+}
+
+#[test]
+fn a_restart_of_all_nodes_leaves_no_gap_although_leases_have_changed() {
+    on_cluster(24, 3, async |cluster: Cluster| {
+        let site = Site::new(cluster.clone(), Schedule::default()).await;
+        let mut granted = Vec::new();
+        for _ in 0..3 {
+            site.target.set(Mood::Dead);
+            let client = site.client();
+            for _ in 0..30 {
+                change(&client, &cluster.clock, &mut granted).await;
+            }
+            for node in ALL {
+                cluster.crash(node);
+            }
+            site.target.set(Mood::Slow);
+            for node in ALL {
+                cluster.start(node).await;
+                site.back_up(node);
+            }
+            site.backed_up().await;
+        }
+        assert_eq!(site.catalogue().await.1.fulls.len(), 1, "one chain has every revision");
+        let last_leases = leases(&site.client()).await;
+        site.restore(Until::Latest).await;
+        assert_eq!(leases(&site.client()).await, last_leases);
+    });
+}
+
+#[test]
+fn a_follower_finds_a_damaged_piece_and_the_leader_replaces_it() {
+    for folder in ["/full/", "/changes/"] {
+        on_cluster(25, 3, async move |cluster: Cluster| {
+            let site = Site::new(cluster.clone(), Schedule::default()).await;
+            let client = site.client();
+            for name in ["a", "b"] {
+                set(&client, name, "v").await;
+                site.backed_up().await;
+            }
+            let (revision, keys) = state(&client).await;
+            let follower = cluster.server(others(cluster.leader(&ALL).await)[0]);
+            let status = || follower.backups().unwrap().status();
+            let is_verified = || status().verified_revision == Some(revision) && status().error.is_none();
+            cluster.eventually("a verification", async || is_verified().then_some(())).await;
+            assert_eq!(site.status().await.verified_age_ms, None, "the uploader's word does not count");
+
+            {
+                let mut objects = site.target.memory.objects();
+                let (_, object) = objects.iter_mut().find(|(name, _)| name.contains(folder)).unwrap();
+                *object = object.iter().map(|byte| byte ^ 1).collect();
+            }
+            // The leader cannot replace it yet.
+            site.target.set(Mood::Full);
+            cluster.clock.sleep(Duration::from_secs(60)).await;
+            assert!(status().error.unwrap().contains("is damaged"));
+            site.target.set(Mood::Slow);
+            cluster.clock.sleep(Duration::from_secs(60)).await;
+            assert!(is_verified(), "{:?}", status());
+            site.restore(Until::Latest).await;
+            assert_eq!(state(&site.client()).await.1, keys);
+        });
+    }
+}
+
+#[test]
+fn a_failed_retention_stays_visible_and_runs_again_on_a_full_target() {
+    on_cluster(26, 3, async |cluster: Cluster| {
+        let schedule = Schedule { full: Duration::from_secs(5), ..Schedule::default() };
+        let site = Site::new(cluster.clone(), schedule).await;
+        let client = site.client();
+        let full_count =
+            || site.target.memory.objects().keys().filter(|name| name.contains("/full/")).count();
+        site.target.set(Mood::Unremovable);
+        while full_count() < 5 {
+            set(&client, "k", "v").await;
+            cluster.clock.sleep(Duration::from_secs(1)).await;
+        }
+        site.backed_up().await;
+        assert!(site.status().await.error.unwrap().contains("old backups cannot be removed"));
+
+        site.target.set(Mood::Full);
+        set(&client, "k", "v").await;
+        cluster.eventually("the retention", async || (full_count() <= 2).then_some(())).await;
+        let all_failures =
+            || ALL.map(|node| cluster.server(node).backups().unwrap().failure_count()).iter().sum::<u64>();
+        cluster.clock.sleep(Duration::from_secs(60)).await;
+        let before = all_failures();
+        cluster.clock.sleep(Duration::from_secs(60)).await;
+        assert!((1..=6).contains(&(all_failures() - before)), "the attempts back off");
     });
 }

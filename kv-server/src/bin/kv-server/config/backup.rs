@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::anyhow;
-use kv_backup::{Folder, Keep, Keys, Target};
+use kv_backup::{Archive, Folder, Keep, Keys, Target};
 use kv_server::backup::Schedule;
 use rpc_core::driver::key_file;
 use rpc_core::runtime::Runtime;
@@ -111,6 +111,11 @@ impl BackupPlace {
     /// Returns whether the place is a folder that does not exist. A node creates it with its first backup.
     pub(super) fn is_missing_folder(&self) -> bool {
         matches!(&self.address, Address::Folder(folder) if !folder.is_dir())
+    }
+
+    /// Returns the target with its keys. It is not contacted yet.
+    pub(crate) fn archive(&self, runtime: &Runtime) -> Archive {
+        Archive::new(runtime.clone(), self.target(runtime), self.keys.clone())
     }
 
     /// Returns the target. It is not contacted yet.

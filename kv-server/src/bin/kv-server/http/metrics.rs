@@ -214,6 +214,19 @@ impl Sheet {
             "Earlier clusters with backups at the target of one that began empty, on the leader",
             uploading.map(|status| status.earlier_clusters.len() as u64),
         )?;
+        let status = backups.map(|backups| &backups.status);
+        writer.gauge_if(
+            "kv_backup_verified_revision",
+            "Newest revision whose backup this node has read",
+            status.and_then(|status| status.verified_revision),
+        )?;
+        writer.gauge_if(
+            "kv_backup_verified_age_seconds",
+            "Time since this node found the backups sound and current",
+            status
+                .and_then(|status| status.verified_age_ms)
+                .map(|ms| Duration::from_millis(ms).as_secs_f64()),
+        )?;
         let failures = backups.map(|backups| backups.failure_count);
         writer.counter_if("kv_backup_failures", "Attempts to upload that failed", failures)?;
         let uploaded = backups.map(|backups| backups.uploaded_size);

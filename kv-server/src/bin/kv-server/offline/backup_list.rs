@@ -1,6 +1,6 @@
-//! `kv-server backup list`: what the names in the target say can be restored. Nothing is downloaded.
+//! `kv-server backup list`: what the names in the target say can be restored. Only the origins of a few pieces are read.
 
-use kv_backup::{Archive, Catalogue, Chain, Piece};
+use kv_backup::{Archive, Catalogue, Chain, Error, Notice, Piece, histories};
 use kv_client::calendar::rfc3339;
 use serde::Serialize;
 
@@ -20,6 +20,8 @@ struct ListObject {
 #[derive(Serialize)]
 struct ClusterObject {
     cluster: String,
+    /// Way in which the cluster began; null for one that an earlier version has begun.
+    origin: Option<String>,
     chains: Vec<ChainObject>,
     problems: Vec<String>,
 }
@@ -37,7 +39,7 @@ struct ChainObject {
 pub(super) fn list(place: BackupArgs, config: Option<String>, format: Format) -> Result<(), Exit> {
     let place = backup_place(place, config)?;
     let list = run(async |runtime| {
-        let archive = Archive::new(runtime.clone(), place.target(&runtime), place.keys);
+        let archive = place.archive(&runtime);
         let describe = |catalogue| describe(&archive, catalogue);
         Ok(ListObject {
             target: archive.to_string(),
@@ -50,13 +52,17 @@ pub(super) fn list(place: BackupArgs, config: Option<String>, format: Format) ->
     }
 }
 
-/// Returns the catalogues of all clusters that have backups, the one with the newest last.
+/// Returns the catalogues of all histories that have backups, the one with the newest last.
 pub(super) async fn catalogues(archive: &Archive) -> Result<Vec<Catalogue>, Exit> {
+    let listed = async {
+        let mut catalogues = Vec::new();
+        for series in archive.series().await? {
+            catalogues.extend(histories(archive, Catalogue::load(archive, series).await?).await?);
+        }
+        Ok::<_, Error>(catalogues)
+    };
     let failed = |error| Exit::Backups(format!("the backups cannot be listed: {error}"));
-    let mut catalogues = Vec::new();
-    for series in archive.series().await.map_err(failed)? {
-        catalogues.push(Catalogue::load(archive, series).await.map_err(failed)?);
-    }
+    let mut catalogues = listed.await.map_err(failed)?;
     catalogues.retain(|catalogue| catalogue.pieces().next().is_some());
     catalogues.sort_by_cached_key(|catalogue| catalogue.pieces().map(|piece| piece.time_ms).max());
     Ok(catalogues)
@@ -79,6 +85,25 @@ fn describe(archive: &Archive, mut catalogue: Catalogue) -> ClusterObject {
             last.path
         ));
     }
+    let listed = catalogue.pieces().map(|piece| piece.end.revision).max().unwrap_or_default();
+    for notice in &catalogue.notices {
+        match notice {
+            Notice::Lacks { node, revision } if *revision > listed => {
+                problems
+                    .push(format!("node {node} has seen revision {revision}, which has not arrived here"));
+            }
+            Notice::Damaged(name) if catalogue.pieces().any(|piece| piece.name() == name) => {
+                problems.push(format!("a node could not read the piece {name}"));
+            }
+            Notice::Lacks { .. } | Notice::Damaged(_) => {}
+        }
+    }
+    if catalogue.fork.is_some() {
+        problems.push(
+            "a copy of this cluster has used the same backup_to, and this is one of their histories"
+                .to_owned(),
+        );
+    }
     if chains.is_empty() {
         problems.push("nothing can be restored, because there is no full snapshot to begin with".to_owned());
     }
@@ -95,7 +120,8 @@ fn describe(archive: &Archive, mut catalogue: Catalogue) -> ClusterObject {
         }
     };
     ClusterObject {
-        cluster: catalogue.series.to_string(),
+        cluster: catalogue.name(),
+        origin: catalogue.beginning.map(|beginning| beginning.to_string()),
         chains: chains.iter().map(chain_object).collect(),
         problems,
     }
@@ -106,8 +132,11 @@ fn text(list: &ListObject) -> String {
         return format!("{} has no backups\n", list.target);
     }
     let mut text = String::new();
-    for ClusterObject { cluster, chains, problems } in &list.clusters {
+    for ClusterObject { cluster, origin, chains, problems } in &list.clusters {
         text.push_str(&format!("cluster {cluster}\n"));
+        if let Some(origin) = origin {
+            text.push_str(&format!("  {origin}\n"));
+        }
         for ChainObject { first_rev, first_time, last_rev, last_time, snapshots, size } in chains {
             let span = if first_time == last_time {
                 format!("{first_time}, revision {first_rev}")

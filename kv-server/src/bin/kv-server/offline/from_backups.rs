@@ -8,7 +8,7 @@ use std::fs::{self, File};
 use std::io;
 use std::path::Path;
 
-use kv_backup::{Archive, Catalogue, Proof, Reader, Series, Until, choose, prove};
+use kv_backup::{Archive, Catalogue, Proof, Reader, Series, Until, choose, holding, prove};
 use kv_client::api::Point;
 use kv_client::calendar::rfc3339;
 use kv_client::point;
@@ -21,7 +21,7 @@ use serde::Serialize;
 
 use super::backup_list::catalogues;
 use super::report::{Format, count, print_json};
-use crate::config::backup::{BackupArgs, BackupPlace};
+use crate::config::backup::BackupArgs;
 use crate::config::settings::ConfigError;
 use crate::config::{FounderArgs, FounderConfig, backup_place};
 use crate::exit::Exit;
@@ -45,6 +45,8 @@ pub(crate) struct ChainArgs {
 struct Verified {
     archive: Archive,
     series: Series,
+    /// Name of the history, as `--cluster` takes it.
+    name: String,
     until: Until,
     proof: Proof,
     warnings: Vec<String>,
@@ -73,7 +75,7 @@ struct RestoredObject<'a> {
 /// Reads all that a restore needs.
 pub(super) fn verify(args: ChainArgs, config: Option<String>, format: Format) -> Result<(), Exit> {
     let place = backup_place(args.place.clone(), config)?;
-    let verified = run(async |runtime| Verified::find(&runtime, place, &args).await)?;
+    let verified = run(async |runtime| Verified::find(&runtime, place.archive(&runtime), &args).await)?;
     match format {
         Format::Json => print_json(&verified.object()),
         Format::Simple => print(&verified.text("can be restored")),
@@ -86,9 +88,9 @@ pub(super) fn restore(args: ChainArgs, new: FounderArgs, format: Format) -> Resu
     let FounderConfig { founder, members, others, first_id, data, .. } = FounderConfig::load(new)?;
     let is_first = founder.id == first_id;
     NewFolder::check(&data).map_err(Exit::Disk)?;
-    let (verified, founded) = run(async |runtime| {
+    let load = async |runtime: &Runtime, archive: Archive| {
         // Verify first: a damaged backup must not leave a new folder behind.
-        let verified = Verified::find(&runtime, place, &args).await?;
+        let verified = Verified::find(runtime, archive, &args).await?;
         if !is_first {
             let unusable = |error| Exit::Disk(OpenError::Unusable { folder: data.clone(), error });
             await_restore(&data).map_err(unusable)?;
@@ -97,7 +99,7 @@ pub(super) fn restore(args: ChainArgs, new: FounderArgs, format: Format) -> Resu
         let reader =
             Reader::new(&verified.archive, &verified.proof.chain, verified.until).map_err(unreadable)?;
         let made = NewFolder::make(&data).map_err(Exit::Disk)?;
-        let restored = offline::restore_backup(&runtime, reader, made.disk(), &founder, &others).await;
+        let restored = offline::restore_backup(runtime, reader, made.disk(), &founder, &others).await;
         let failed = |error| Exit::Start { folder: data.clone(), error };
         let founded = restored.map_err(failed)?;
         let described = describe_restore(made.disk(), members, |source| {
@@ -107,6 +109,11 @@ pub(super) fn restore(args: ChainArgs, new: FounderArgs, format: Format) -> Resu
         described.await.map_err(failed)?;
         made.finish().map_err(Exit::Disk)?;
         Ok((verified, Some(founded)))
+    };
+    let (verified, founded) = run(async |runtime| {
+        let archive = place.archive(&runtime);
+        // The cluster may still run, as beside a trial restore.
+        holding(&archive, load(&runtime, archive.clone())).await
     })?;
     match format {
         Format::Json => print_json(&RestoredObject {
@@ -143,13 +150,13 @@ fn restored_text(verified: &Verified, data: &Path, founded: Option<Founded>, fir
 }
 
 impl Verified {
-    async fn find(runtime: &Runtime, place: BackupPlace, args: &ChainArgs) -> Result<Self, Exit> {
+    async fn find(runtime: &Runtime, archive: Archive, args: &ChainArgs) -> Result<Self, Exit> {
         let until = parse_until(args.until.as_deref(), runtime.wall_ms())?;
-        let archive = Archive::new(runtime.clone(), place.target(runtime), place.keys);
         let all = catalogues(&archive).await?;
         let has_several = all.len() > 1;
         let catalogue = select(&archive, all, args.cluster.as_deref(), until)?;
         let series = catalogue.series;
+        let name = catalogue.name();
         let end_ms = catalogue.pieces().map(|piece| piece.time_ms).max().unwrap_or_default();
         let proof = prove(&archive, catalogue, until).await.map_err(unreadable)?;
         let mut warnings: Vec<String> =
@@ -162,13 +169,13 @@ impl Verified {
                  only a trial, see `kv-server backup list`, and name another with --cluster"
             ));
         }
-        Ok(Self { archive, series, until, proof, warnings })
+        Ok(Self { archive, series, name, until, proof, warnings })
     }
 
     fn object(&self) -> VerifiedObject<'_> {
         let Proof { chain, reached, key_count, .. } = &self.proof;
         VerifiedObject {
-            cluster: self.series.to_string(),
+            cluster: self.name.clone(),
             rev: reached.revision,
             time: rfc3339(reached.time_ms),
             snapshot_rev: chain.full.end.revision,
@@ -233,12 +240,10 @@ fn select(
     if all.is_empty() {
         return Err(Exit::Backups(format!("{archive} has no backups")));
     }
-    let names: Vec<String> = all.iter().map(|catalogue| catalogue.series.to_string()).collect();
+    let names: Vec<String> = all.iter().map(Catalogue::name).collect();
     if let Some(id) = id {
         let is_whole = names.iter().any(|name| name == id);
-        all.retain(|it| {
-            if is_whole { it.series.to_string() == id } else { it.series.to_string().starts_with(id) }
-        });
+        all.retain(|it| if is_whole { it.name() == id } else { it.name().starts_with(id) });
     }
     choose(&all, until).cloned().ok_or_else(|| {
         Exit::Backups(format!(
