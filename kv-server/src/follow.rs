@@ -3,9 +3,12 @@
 //! The state is replicated (`machine::follow`), so any leader continues where the last one has stopped. The
 //! parts, each of which uses only earlier ones:
 //! - the source: `cluster` is the client for a cluster of this store and its other end, and `link` chooses a client
-//! - what this node knows of the source (`gauge`), its `permit` to fence, and the `Follow` of a node with its reads (`standby`)
+//! - the other `members` of this cluster, and the `vault` that shares the key of the source's secrets with them
+//! - what this node knows of the source (`gauge`, `vigil`), its `permit` to fence, and the `Follow` of a node with its reads
+//!   (`standby`)
 //! - comparison of keys (`difference`), and an operator's checks (`inspect`)
-//! - the leader's `work`: a `copy` and its `continuity`, the `stream` of revisions, `upkeep` of leases and users, and the `switch`
+//! - the leader's `work`: a `copy` and its `continuity`, the `stream` of revisions, `upkeep` of leases and users, the `switch`,
+//!   and the fence of an `old_site`
 //! - the task that runs it (`runner`), and an operator's `orders`
 
 pub(crate) mod cluster;
@@ -15,6 +18,8 @@ mod difference;
 mod gauge;
 mod inspect;
 mod link;
+pub(crate) mod members;
+mod old_site;
 mod orders;
 mod permit;
 mod room;
@@ -23,10 +28,12 @@ mod standby;
 mod stream;
 mod switch;
 mod upkeep;
+mod vault;
+mod vigil;
 mod work;
 
 pub(crate) use self::inspect::inspect;
 pub use self::link::Outside;
 pub(crate) use self::orders::order;
-pub(crate) use self::runner::start_if_following;
+pub(crate) use self::runner::start_if_due;
 pub(crate) use self::standby::{Follow, fenced, refusal};

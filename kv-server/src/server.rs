@@ -151,6 +151,7 @@ impl Server {
             let service = ServiceConfig { node_id: node.id, requests_max, answers_size_max, writes_size_max };
             let faults = enable_faults.then(|| LinkFaults::new(runtime.random_u64()));
             let service = Arc::new(Service::new(service, runtime.clone(), faults.clone()));
+            let files = Arc::clone(&disk.files);
             let boot = Boot::open_with(runtime.clone(), disk, Arc::new(KvMachine), node, settings).await?;
             if let Some(level) = level_max {
                 boot.hold_level(level);
@@ -169,8 +170,14 @@ impl Server {
             }?;
             let node = boot.start(peer.clone(), Arc::clone(&resolver));
             let index_limit = Arc::clone(&service.index_limit);
-            let follow =
-                Arc::new(Follow::new(runtime.clone(), node.clone(), peer.clone(), resolver, index_limit));
+            let follow = Arc::new(Follow::new(
+                runtime.clone(),
+                node.clone(),
+                peer.clone(),
+                resolver,
+                index_limit,
+                files,
+            ));
             service.start(Running { node: node.clone(), peer: peer.clone(), follow: Arc::clone(&follow) });
             runtime.spawn("changed users", tell_changes(Arc::clone(&service), node.clone(), peer.clone()));
             Ok(Self { runtime, node, peer, service, follow, crossing: None })

@@ -763,6 +763,7 @@ pub(crate) fn services(service: &Arc<Service>) -> rpc_core::rpc::Services {
         .merge(kv_client::api::kv_store_services(Arc::clone(service)))
         .merge(kv_client::api::kv_terms_services(Arc::clone(service)))
         .merge(crate::follow::cluster::followed_services(Arc::clone(service)))
+        .merge(crate::follow::members::standby_member_services(Arc::clone(service)))
 }
 
 impl fmt::Debug for Service {

@@ -2,19 +2,23 @@
 
 from __future__ import annotations
 
+import time
 from functools import partial
 
+import pytest
 from etcd.client import Refusal
 from etcd.messages import Fields
 from rig import Rig, eventually
 
 from .connection import Connection, all_keys, insist
-from .sides import Etcd
+from .sides import CONDITION_FAILED, DENIED, Etcd, Ours
 
 # A follower raises it under its own id, which is no member's.
 ALARM: Fields = {"memberID": 0x1234, "alarm": "CORRUPT"}
 LONG_LEASE = 1
 SHORT_LEASE = 2
+# Longer than the pause that a follower tolerates.
+PAUSE_SECONDS = 3
 WRITES: dict[str, Fields] = {
     "Put": {"key": b"new"},
     "DeleteRange": {"key": b"plain"},
@@ -90,3 +94,33 @@ def test_fence(rig: Rig) -> None:
         insist([connection], "Put", {"key": b"new"})
     assert not etcd.alarms()
     rig.say("without the alarm, the lease ends and all members take writes, also after a restart")
+
+
+@pytest.mark.parametrize("absence", ["restart", "pause"])
+def test_a_follower_that_was_away_does_not_trust_its_old_ready(rig: Rig, absence: str) -> None:
+    etcd = Etcd(rig, 1).up()
+    ours = Ours(rig, 1).up()
+    etcd.insist("Put", {"key": b"kept"})
+    ours.must("start", etcd.urls())
+    ours.must("switch", code=CONDITION_FAILED)
+    ready = etcd.revision()
+
+    away_since = time.monotonic()
+    if absence == "restart":
+        ours.kill()
+    else:
+        ours.processes[1].pause()
+    for alarm in etcd.alarms():
+        etcd.insist("Alarm", {"memberID": alarm.memberID, "alarm": "CORRUPT", "action": "DEACTIVATE"})
+    lost = etcd.insist("Put", {"key": b"lost"}).header.revision
+    etcd.kill()
+    if absence == "restart":
+        ours.up()
+    else:
+        eventually("a pause that counts", lambda: time.monotonic() > away_since + PAUSE_SECONDS)
+        ours.processes[1].resume()
+
+    refused = ours.must("switch", "--source-stopped", code=DENIED)
+    assert f"may have writes after revision {ready}" in refused.output
+    ours.must("switch", "--force", "--yes")
+    assert ours.insist("Put", {"key": b"new"}).header.revision > lost

@@ -18,7 +18,7 @@ use futures_util::future::BoxFuture;
 use futures_util::{StreamExt, TryStreamExt, stream};
 use kv_client::api::SourceConfig;
 use kv_port::source::{
-    Access, Depth, Endpoints, Feed, Head, KeyPage, KeyVersion, PAGE_KEYS_MAX, Pair, Reply, Source,
+    Access, Depth, Endpoints, Feed, Head, KeyPage, KeyVersion, PAGE_KEYS_MAX, Pair, Presence, Reply, Source,
     SourceError, SourceLease,
 };
 use rpc_core::runtime::Runtime;
@@ -85,7 +85,11 @@ impl Etcd {
     async fn head_at(&self, channel: &Channel) -> Result<Head, SourceError> {
         let answer: RangeResponse = channel.call(RANGE, &count_at(0)).await?;
         let header = check_header(self.pair, answer.header)?;
-        Ok(Head { cluster: header.cluster_id.into(), revision: header.revision.unsigned_abs(), entry: 0 })
+        Ok(Head {
+            cluster: header.cluster_id.into(),
+            revision: header.revision.unsigned_abs(),
+            ..Head::default()
+        })
     }
 
     async fn first_kept_at(&self, channel: &Channel, revision: u64) -> Result<u64, SourceError> {
@@ -215,20 +219,22 @@ impl Source for Etcd {
         Box::pin(self.at_any(|channel| self.alarm_at(channel, AlarmAction::Get)))
     }
 
-    fn answers<'a>(&'a self, endpoint: &'a str) -> BoxFuture<'a, bool> {
+    fn presence<'a>(&'a self, endpoint: &'a str) -> BoxFuture<'a, Presence> {
         Box::pin(async move {
             // A member can name an address that is no URL of TCP, such as a socket file.
-            let Ok(channel) = Channel::new(Arc::clone(&self.dialer), endpoint) else { return false };
-            match channel.cluster_id().await {
+            let Ok(channel) = Channel::new(Arc::clone(&self.dialer), endpoint) else {
+                return Presence::Absent;
+            };
+            let runs = match channel.cluster_id().await {
                 Ok(cluster) => self.pair.check(cluster.into()).is_ok(),
                 Err(Failure::Absent(_)) => false,
                 // A load balancer takes the connection and closes it, but so does a member that refuses our certificate.
                 Err(Failure::Closed(_)) => channel.has_tls_server().await,
-                // A process that is paused, or has no quorum, would confirm leases again.
-                Err(Failure::Silent | Failure::Tls(_) | Failure::Status { .. } | Failure::TooLarge(_)) => {
-                    true
-                }
-            }
+                Err(Failure::Silent) => return Presence::Silent,
+                // A process without a quorum would confirm leases again.
+                Err(Failure::Tls(_) | Failure::Status { .. } | Failure::TooLarge(_)) => true,
+            };
+            if runs { Presence::Running } else { Presence::Absent }
         })
     }
 }

@@ -8,6 +8,7 @@ use bytes::Bytes;
 use futures_util::future::BoxFuture;
 pub use kv_backup::{KeyVersion, Record};
 use kv_etcd_file::{Role, User};
+use raft_types::Lineage;
 use serde::{Deserialize, Serialize};
 
 /// Answer of a source. It comes within seconds, unless its method says otherwise.
@@ -54,9 +55,19 @@ pub trait Source: Send + Sync {
     /// Returns whether the source has the fence of this follower.
     fn is_fenced(&self) -> Reply<'_, bool>;
 
-    /// Returns whether a member of the source runs at an address, or may run. It needs no quorum. Another cluster at that
-    /// address does not count.
-    fn answers<'a>(&'a self, endpoint: &'a str) -> BoxFuture<'a, bool>;
+    /// Returns whether a member of the source runs at an address. It needs no quorum.
+    fn presence<'a>(&'a self, endpoint: &'a str) -> BoxFuture<'a, Presence>;
+}
+
+/// State of a member of a source, as seen from its follower.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Presence {
+    /// Nothing runs at its address, or another cluster does.
+    Absent,
+    /// It does not answer, and may be paused or cut off.
+    Silent,
+    /// It answers.
+    Running,
 }
 
 /// Extent to which the members of a source are compared.
@@ -76,7 +87,7 @@ pub trait Feed: Send {
 }
 
 /// Present state of a source.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Head {
     /// Id of its cluster.
     pub cluster: u128,
@@ -84,6 +95,9 @@ pub struct Head {
     pub revision: u64,
     /// Number of the last log entry of a cluster of this store, which makes its lease ids of them; 0 for etcd.
     pub entry: u64,
+    /// Branches of its log; empty for etcd, and below format level 8.
+    #[serde(default)]
+    pub lineage: Lineage,
 }
 
 /// Page of keys.

@@ -11,8 +11,8 @@ use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use kv_client::api::{Credentials, SourceConfig};
 use kv_port::source::{
-    Access, Changes, Depth, Endpoints, Feed, Head, KeyPage, Pair, Record, Reply, Source, SourceError,
-    SourceLease,
+    Access, Changes, Depth, Endpoints, Feed, Head, KeyPage, Pair, Presence, Record, Reply, Source,
+    SourceError, SourceLease,
 };
 use raft_node::resolver::KnownAddresses;
 use rpc_core::peer::Peer;
@@ -208,10 +208,13 @@ impl Source for ClusterSource {
         })
     }
 
-    fn answers<'a>(&'a self, endpoint: &'a str) -> BoxFuture<'a, bool> {
+    fn presence<'a>(&'a self, endpoint: &'a str) -> BoxFuture<'a, Presence> {
         Box::pin(async {
-            let answer = self.ask_at(endpoint, Question::Alive).await;
-            matches!(answer, Ok(_) | Err(SourceError::Refused(_)))
+            match self.ask_at(endpoint, Question::Alive).await {
+                Ok(_) | Err(SourceError::Refused(_)) => Presence::Running,
+                // Over UDP, a node that is stopped is silent too.
+                Err(_) => Presence::Absent,
+            }
         })
     }
 }

@@ -3,31 +3,51 @@
 //! A source that has lost its data, or was restored, may have its old id. The follower then has the only good copy.
 
 use bytes::Bytes;
+use kv_port::source::Record;
 use raft_node::machine::{Version, VersionsRead};
+use ring::digest::{SHA256, digest};
 
-use super::copy::read_page;
 use super::difference::{Compared, Difference, compare};
 use super::work::{Stop, Work};
 use crate::machine::replay::version_of;
 use crate::machine::row_key;
 
-/// Fails unless the source's keys at `revision` can have come from those of the copy, and one of them has.
-pub(super) async fn require_continuity(work: &Work<'_>, revision: u64) -> Result<(), Stop> {
+/// Digest of a set of records.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(super) struct RecordsDigest(u128);
+
+impl RecordsDigest {
+    pub(super) fn add(&mut self, record: &Record) {
+        let mut bytes = Vec::new();
+        record.encode(&mut bytes);
+        let hash = digest(&SHA256, &bytes).as_ref().first_chunk().copied().expect("SHA-256 has 32 bytes");
+        self.0 = self.0.wrapping_add(u128::from_be_bytes(hash));
+    }
+}
+
+/// Fails unless the source's keys at `revision` can have come from those of the copy, and one of them has. Returns the digest
+/// of the differences that it has judged.
+pub(super) async fn require_continuity(work: &Work<'_>, revision: u64) -> Result<RecordsDigest, Stop> {
     let mut evidence = Evidence::default();
+    let mut judged = RecordsDigest::default();
     let mut next = Some(Bytes::new());
     while let Some(from) = next {
-        let page = read_page(work, revision, &from).await?;
-        next = work.follow.node.look(|rows, _| {
+        let page = work.read_page(revision, &from).await?;
+        let compared = work.follow.node.look(|rows, _| {
             let compared = compare(rows, rows.span().newest, &from, page)?;
             evidence.add(rows, &compared)?;
-            Ok::<_, Stop>(compared.next)
+            Ok::<_, Stop>(compared)
         })?;
+        for difference in compared.differences {
+            judged.add(&difference.into_record().1);
+        }
+        next = compared.next;
     }
     if evidence.has_lost_key && !evidence.has_kept_key {
         let reason = "the source has compacted the next revision, and has none of the keys that were copied";
         return Err(Stop::Diverged(reason.to_owned()));
     }
-    Ok(())
+    Ok(judged)
 }
 
 /// Fate of the copy's keys at the source.

@@ -3,13 +3,15 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use kv_port::source::{KeyPage, Record, SourceError};
 
-use super::difference::{Difference, compare};
+use super::continuity::{RecordsDigest, require_continuity};
+use super::difference::compare;
 use super::room::lack_of_memory;
 use super::upkeep::copy_access;
 use super::work::{Chunk, Stop, Work, size_of};
-use crate::machine::follow::{KeyTotals, NewCopy, Step};
+use crate::machine::LEVEL_LINEAGE;
+use crate::machine::follow::{KeyTotals, NewCopy, Relations, Step};
+use crate::plant;
 
 /// Makes a copy, or resumes an interrupted one, and waits until it is installed.
 pub(super) async fn copy(work: &Work<'_>) -> Result<(), Stop> {
@@ -43,21 +45,13 @@ async fn first_revision(work: &Work<'_>) -> Result<u64, Stop> {
     Ok(work.source.first_kept(wanted).await?)
 }
 
-pub(super) async fn read_page(work: &Work<'_>, revision: u64, from: &Bytes) -> Result<KeyPage, Stop> {
-    let page = work.source.keys(revision, from.clone()).await?;
-    if page.next.as_ref().is_some_and(|next| next <= from) {
-        return Err(SourceError::Refused("the source's keys are not in order".to_owned()).into());
-    }
-    Ok(page)
-}
-
 /// Fails unless this node has the memory for the keys that the source has now.
 async fn require_present_fit(work: &Work<'_>) -> Result<(), Stop> {
     let revision = work.head().await?.revision;
     let mut keys = KeyTotals::default();
     let mut next = Some(Bytes::new());
     while let Some(from) = next {
-        let page = read_page(work, revision, &from).await?;
+        let page = work.read_page(revision, &from).await?;
         for key in &page.keys {
             keys.add(&key.key);
         }
@@ -82,7 +76,7 @@ impl Copying<'_> {
     async fn run(mut self, mut from: Bytes) -> Result<(), Stop> {
         let follow = self.work.follow;
         loop {
-            let page = read_page(self.work, self.revision, &from).await?;
+            let page = self.work.read_page(self.revision, &from).await?;
             for key in &page.keys {
                 self.work.check_fit(key).await?;
             }
@@ -99,12 +93,7 @@ impl Copying<'_> {
             }
             let mut chunk = Chunk::default();
             for difference in compared.differences {
-                let (key, record) = match difference {
-                    Difference::Missing(key) | Difference::Changed(key) => {
-                        (key.key.clone(), Record::Key(key))
-                    }
-                    Difference::Extra(key) => (key.clone(), Record::Deleted(key)),
-                };
+                let (key, record) = difference.into_record();
                 if chunk.is_too_full_for(1, size_of(&record)) {
                     self.add(&mut chunk, Some(key)).await?;
                 }
@@ -112,6 +101,7 @@ impl Copying<'_> {
             }
             self.passed = passed;
             let Some(next) = compared.next else {
+                self.confirm(&chunk).await?;
                 // The keys must not be served without the rights that protect them.
                 copy_access(self.work).await?;
                 return self.add(&mut chunk, None).await;
@@ -120,6 +110,38 @@ impl Copying<'_> {
             self.work.note_progress();
             from = next;
         }
+    }
+
+    /// Fails unless the pile and `rest` may replace the present keys. This is the last step, because the source may have been
+    /// replaced at any time before.
+    async fn confirm(&self, rest: &Chunk) -> Result<(), Stop> {
+        let Self { work, revision, .. } = *self;
+        work.head().await?;
+        let follower = work.follower()?;
+        let is_unordered =
+            follower.has_copy && !follower.is_given_up && work.follow.node.level() >= LEVEL_LINEAGE;
+        if !is_unordered || plant::SOURCE_TRUSTED.is_planted() {
+            return Ok(());
+        }
+
+        let judged = require_continuity(work, revision).await?;
+        let mut copied = RecordsDigest::default();
+        for record in rest.records() {
+            copied.add(&record);
+        }
+        for number in 0..self.count {
+            let records =
+                work.follow.node.look(|rows, _| Relations::read(rows)?.pile.records(rows, number))?;
+            for record in &records {
+                copied.add(record);
+            }
+            // The same thread answers heartbeats.
+            tokio::task::yield_now().await;
+        }
+        if copied != judged {
+            return Err(Stop::CopyAgain("the source has given two different answers for one revision"));
+        }
+        Ok(())
     }
 
     /// Begins another copy if this one has the cluster's own revision, and the source has a later one. Otherwise keys would

@@ -3,7 +3,7 @@
 use std::io;
 
 use bytes::Bytes;
-use kv_port::source::{KeyPage, KeyVersion, PAGE_KEYS_MAX};
+use kv_port::source::{KeyPage, KeyVersion, PAGE_KEYS_MAX, Record};
 use raft_node::machine::VersionsRead;
 
 use crate::machine::follow::KeyTotals;
@@ -19,6 +19,16 @@ pub(super) enum Difference {
     Changed(KeyVersion),
     /// Only this cluster has it.
     Extra(Bytes),
+}
+
+impl Difference {
+    /// Returns its key, and the record that makes this cluster equal to the source.
+    pub(super) fn into_record(self) -> (Bytes, Record) {
+        match self {
+            Self::Missing(key) | Self::Changed(key) => (key.key.clone(), Record::Key(key)),
+            Self::Extra(key) => (key.clone(), Record::Deleted(key)),
+        }
+    }
 }
 
 /// Result for the keys before `next`.

@@ -3,16 +3,17 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures_util::future::join_all;
 use kv_client::api::{FollowOrder, FollowPhase, FollowStatus, KvError, SourceConfig, SourceKind};
-use kv_port::source::{Depth, SourceError};
+use kv_port::source::{Depth, Presence, SourceError};
 use raft_node::offline::revisions_to_skip;
 use raft_node::outcome::Consistency;
 use rpc_core::runtime::Instant;
 
 use super::inspect::{denied, require_other};
-use super::runner::start_if_following;
+use super::members::MemberQuestion;
+use super::runner::start_if_due;
 use super::standby::Follow;
+use crate::machine::LEVEL_LINEAGE;
 use crate::machine::follow::{Command, Objection, Order, Outcome};
 use crate::proposal;
 
@@ -45,13 +46,15 @@ pub(crate) async fn order(
         follow.node.end_unused_sessions(Duration::ZERO, deadline).await.map_err(|_| KvError::Unknown)?;
     }
     let status = present_status(follow, deadline).await.map_err(|_| KvError::Unknown);
-    start_if_following(follow);
+    start_if_due(follow);
     status
 }
 
 async fn present_status(follow: &Follow, deadline: Instant) -> Result<FollowStatus, KvError> {
     follow.read_node(Consistency::Linearizable, deadline, |_| Ok(())).await?;
     follow.observe_phase();
+    // After an order with secrets, this stores their key before the answer. No other member may have it yet.
+    follow.obtain_key().await;
     follow.status().map_err(|error| KvError::Disk { reason: error.to_string() })
 }
 
@@ -81,7 +84,8 @@ async fn prepare(follow: &Follow, status: &FollowStatus, order: &FollowOrder) ->
         FollowOrder::Finish => {
             match following.filter(|it| it.phase == FollowPhase::Ready) {
                 Some(ready) if ready.kind == SourceKind::Etcd => {
-                    require_stopped(follow, &ready.endpoints).await?
+                    require_stopped(follow).await?;
+                    require_watched(follow, status.revision).await?;
                 }
                 Some(_) => require_fence(follow).await?,
                 None => {}
@@ -91,10 +95,16 @@ async fn prepare(follow: &Follow, status: &FollowStatus, order: &FollowOrder) ->
         FollowOrder::Force => {
             let mut known = status.revision;
             if let Some(following) = following {
-                require_stopped(follow, &following.endpoints).await?;
+                require_stopped(follow).await?;
                 known = known.max(following.source_revision);
             }
-            Order::Force(known - status.revision + revisions_to_skip(known, follow.runtime.wall_ms()))
+            let skipped = known - status.revision + revisions_to_skip(known, follow.runtime.wall_ms());
+            let can_fence = following.is_some_and(|it| it.kind == SourceKind::Cluster)
+                && follow.node.level() >= LEVEL_LINEAGE;
+            match follow.node.cluster().filter(|_| can_fence) {
+                Some(successor) => Order::ForceAndFence { skipped, successor },
+                None => Order::Force(skipped),
+            }
         }
         FollowOrder::Unfence => Order::Unfence,
     })
@@ -112,8 +122,18 @@ async fn prepare_start(follow: &Follow, config: &SourceConfig, replace: bool) ->
         return Err(refused(reason.to_owned()));
     }
     let members = source.members().await.map_err(denied)?;
-    let config = Box::new(config.clone());
-    Ok(Order::Start { config, source: head.cluster, revision: head.revision, own_revision, members, replace })
+    let mut config = Box::new(config.clone());
+    let can_seal = follow.node.level() >= LEVEL_LINEAGE;
+    let secrets = if can_seal { follow.vault.seal(&follow.runtime, &mut config) } else { None };
+    Ok(Order::Start {
+        config,
+        source: head.cluster,
+        revision: head.revision,
+        own_revision,
+        members,
+        replace,
+        secrets,
+    })
 }
 
 /// Fails if this cluster is far behind. The source's writers would have to wait until it has caught up.
@@ -133,18 +153,13 @@ async fn require_small_lag(follow: &Follow, source_revision: u64) -> Result<(), 
     }
 }
 
-/// Fails while a member of the source answers, at one of `endpoints` or at an address that the source has named.
-async fn require_stopped(follow: &Follow, endpoints: &[String]) -> Result<(), KvError> {
-    let (follower, source) = follow.source().map_err(denied)?;
-    let mut addresses = [endpoints, &follower.members].concat();
-    addresses.sort();
-    addresses.dedup();
-    let answers = join_all(addresses.iter().map(|address| source.answers(address))).await;
-    let running: Vec<&str> = addresses
-        .iter()
-        .zip(answers)
-        .filter(|(_, answers)| *answers)
-        .map(|(address, _)| address.as_str())
+/// Fails while a member of the source answers, or may run.
+async fn require_stopped(follow: &Follow) -> Result<(), KvError> {
+    let all = follow.presence().await.map_err(denied)?;
+    let running: Vec<String> = all
+        .into_iter()
+        .filter(|(_, presence)| *presence != Presence::Absent)
+        .map(|(address, _)| address)
         .collect();
     if running.is_empty() {
         return Ok(());
@@ -152,6 +167,18 @@ async fn require_stopped(follow: &Follow, endpoints: &[String]) -> Result<(), Kv
     Err(refused(format!(
         "the source still answers at {}. Stop all its members for good first, or a lock could have two holders",
         running.join(", ")
+    )))
+}
+
+/// Fails unless a member of this cluster has watched etcd stop behind its fence.
+async fn require_watched(follow: &Follow, revision: u64) -> Result<(), KvError> {
+    let question = MemberQuestion::HasWatched(revision);
+    if follow.answer(question).is_some() || follow.members.ask(question).await.is_some() {
+        return Ok(());
+    }
+    Err(refused(format!(
+        "this cluster was stopped or cut off since etcd last confirmed its fence. If that was lifted, etcd may have writes \
+         after revision {revision}. Start etcd and type `follow switch` again, or give those up with `follow switch --force`"
     )))
 }
 
@@ -191,6 +218,7 @@ fn sentence(objection: Objection) -> String {
         Objection::NoCopy => "this cluster is still copying the source",
         Objection::IsHalted => "following has halted: `follow status` says why",
         Objection::NotReady => "the source is not fenced and verified: type `follow switch` while it runs",
+        Objection::WasLifted => "an operator has lifted the fence",
         Objection::IsStandby => "this cluster is a standby",
     }
     .to_owned()

@@ -1,7 +1,8 @@
 //! The right to raise the fence. An order gives it once, and only for a short time.
 //!
 //! An operator lifts the fence when the follower is lost. If that one returns, its state still says that a switch is
-//! under way. So the right is not a part of that state: only a process that was there at the order has it.
+//! under way. So the right is not a part of that state: only a process that was there at the order has it. The
+//! state only records that it was used, so that the next leader does not use it again.
 
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;

@@ -6,36 +6,62 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use futures_util::future::{join, try_join};
-use kv_client::api::{FollowPhase, Standby};
-use kv_port::source::SourceError;
+use futures_util::future::{join, join4, try_join};
+use kv_client::api::{FollowPhase, SourceKind, Standby};
+use kv_port::source::{Presence, SourceError};
 use raft_node::outcome::Consistency;
 use raft_node::status::Role;
 
 use super::continuity::require_continuity;
 use super::copy::copy;
+use super::old_site;
 use super::standby::Follow;
 use super::stream::stream;
 use super::switch::beside_stream;
 use super::work::{Stop, Work};
+use crate::machine::LEVEL_LINEAGE;
 use crate::machine::follow::{self, Fence, Step};
 
-/// Starts the task if the cluster follows a source and there is none. It ends with the following.
-pub(crate) fn start_if_following(follow: &Arc<Follow>) {
-    if !follows(follow) || follow.is_running.swap(true, Ordering::Relaxed) {
+/// Starts the task if the cluster follows a source or has one to fence, and there is none. It ends with that duty.
+pub(crate) fn start_if_due(follow: &Arc<Follow>) {
+    follow.discard_key();
+    let is_following = follows(follow);
+    if !is_following && old_site::unfenced(follow).is_none()
+        || follow.is_running.swap(true, Ordering::Relaxed)
+    {
         return;
     }
     let follow = Arc::clone(follow);
     follow.runtime.clone().spawn("follower", async move {
+        let work =
+            async { if is_following { follow_source(&follow).await } else { fence_old_site(&follow).await } };
         tokio::select! {
             biased;
             _ = follow.node.stopped() => {}
-            () = until(&follow, || !follows(&follow)) => {}
-            _ = join(measure(&follow), lead(&follow)) => {}
+            () = work => {}
         }
         follow.forget_source();
         follow.is_running.store(false, Ordering::Relaxed);
     });
+}
+
+async fn follow_source(follow: &Follow) {
+    tokio::select! {
+        biased;
+        () = until(follow, || !follows(follow)) => {}
+        _ = join4(keep_key(follow), measure(follow), keep_vigil(follow), lead(follow)) => {}
+    }
+}
+
+async fn fence_old_site(follow: &Follow) {
+    while let Some(site) = old_site::unfenced(follow) {
+        follow.obtain_key().await;
+        if leads(follow) {
+            // It may be away for good.
+            let _ = old_site::fence(follow, site).await;
+        }
+        let _ = follow.runtime.timeout(RETRY_PAUSE, until(follow, || follows(follow))).await;
+    }
 }
 
 fn follows(follow: &Follow) -> bool {
@@ -49,6 +75,55 @@ fn leads(follow: &Follow) -> bool {
 async fn until(follow: &Follow, condition: impl Fn() -> bool) {
     while !condition() {
         follow.runtime.sleep(CHECK_INTERVAL).await;
+    }
+}
+
+async fn keep_key(follow: &Follow) -> Infallible {
+    loop {
+        follow.obtain_key().await;
+        follow.runtime.sleep(MEASURE_INTERVAL).await;
+    }
+}
+
+/// Watches etcd during a switch.
+async fn keep_vigil(follow: &Follow) -> (Infallible, Infallible) {
+    let tick = async {
+        loop {
+            follow.vigil.tick(follow.runtime.now());
+            follow.runtime.sleep(MEASURE_INTERVAL).await;
+        }
+    };
+    let look = async {
+        loop {
+            let phase = follow.follower().map(|follower| follower.phase);
+            if !matches!(phase, Some(FollowPhase::Switching | FollowPhase::Ready)) {
+                follow.vigil.end();
+            } else if follow.source_kind() == Some(SourceKind::Etcd) {
+                look_at_etcd(follow).await;
+            }
+            follow.runtime.sleep(MEASURE_INTERVAL).await;
+        }
+    };
+    join(tick, look).await
+}
+
+async fn look_at_etcd(follow: &Follow) {
+    let Follow { runtime, vigil, .. } = follow;
+    let fence = async {
+        let (_, source) = follow.source()?;
+        let is_fenced = source.is_fenced().await?;
+        let asked = runtime.now();
+        Ok::<_, SourceError>((is_fenced, source.head().await?.revision, asked))
+    };
+    match runtime.timeout(FENCE_TIMEOUT, fence).await {
+        Ok(Ok((true, revision, asked))) => vigil.confirm(revision, asked),
+        Ok(Ok((false, ..))) => vigil.end(),
+        // While its members stop one by one, etcd has no quorum.
+        Ok(Err(_)) | Err(_) => {
+            if follow.presence().await.is_ok_and(|all| all.iter().all(|(_, it)| *it != Presence::Silent)) {
+                vigil.see_all(runtime.now());
+            }
+        }
     }
 }
 
@@ -122,6 +197,7 @@ async fn attempt(follow: &Follow) -> Stop {
 async fn begin(follow: &Follow) -> Result<Work<'_>, Stop> {
     catch_up(follow).await?;
     follow.observe_phase();
+    follow.obtain_key().await;
     let (_, source) = follow.source()?;
     Ok(Work { follow, source, epoch: follow.relations().epoch })
 }
@@ -147,6 +223,7 @@ async fn run(work: &mut Work<'_>) -> Result<Infallible, Stop> {
     let head = work.head().await?;
     work.step(Step::Claim { source_entry: head.entry }).await?;
     work.epoch += 1;
+    work.note_tip(&head).await?;
     catch_up(work.follow).await?;
 
     if work.follower()?.needs_copy {
@@ -158,9 +235,11 @@ async fn run(work: &mut Work<'_>) -> Result<Infallible, Stop> {
 
 /// Begins a new copy or halts, if that is what a failure calls for. Returns what is left of the failure.
 async fn react(work: &Work<'_>, stop: Stop) -> Stop {
-    let phase = work.follow.follower().map(|follower| follower.phase);
+    let follower = work.follow.follower();
+    let is_streaming = follower.as_ref().is_some_and(|follower| !follower.needs_copy);
+    let phase = follower.map(|follower| follower.phase);
     let stop = match stop {
-        Stop::Diverged(_) if is_compacted_at_next(work).await => Stop::COMPACTED,
+        Stop::Diverged(_) if is_streaming && is_compacted_at_next(work).await => Stop::COMPACTED,
         stop => stop,
     };
     let step = match stop {
@@ -195,7 +274,8 @@ async fn react(work: &Work<'_>, stop: Stop) -> Stop {
 async fn revision_to_copy(work: &Work<'_>) -> Result<u64, Stop> {
     let revision = work.head().await?.revision;
     let follower = work.follower()?;
-    if follower.has_copy && !follower.needs_copy {
+    // Below this level, the state does not say later whether the copy was ordered. Since then, its last step checks.
+    if work.follow.node.level() < LEVEL_LINEAGE && follower.has_copy && !follower.needs_copy {
         require_continuity(work, revision).await?;
     }
     Ok(revision)
@@ -214,3 +294,5 @@ const CHECK_INTERVAL: Duration = Duration::from_millis(50);
 const MEASURE_INTERVAL: Duration = Duration::from_millis(250);
 const RETRY_PAUSE: Duration = Duration::from_millis(500);
 const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(5);
+/// Time for which a look at etcd waits for its fence.
+const FENCE_TIMEOUT: Duration = Duration::from_secs(1);

@@ -5,9 +5,12 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use kv_client::api::{FollowPhase, FollowStatus, Following, KvError, SourceConfig, Standby};
-use kv_port::source::{Head, Pair, Source, SourceError};
+use bytes::Bytes;
+use futures_util::future::join_all;
+use kv_client::api::{FollowPhase, FollowStatus, Following, KvError, SourceConfig, SourceKind, Standby};
+use kv_port::source::{Head, Pair, Presence, Source, SourceError};
 use raft_node::Node;
+use raft_node::disk::Files;
 use raft_node::machine::VersionsRead;
 use raft_node::outcome::{Age, Consistency, Read};
 use raft_node::resolver::KnownAddresses;
@@ -16,7 +19,10 @@ use rpc_core::runtime::{Instant, Runtime};
 
 use super::gauge::Gauge;
 use super::link::{Links, Outside};
+use super::members::{MemberQuestion, Members};
 use super::permit::FencePermit;
+use super::vault::Vault;
+use super::vigil::Vigil;
 use crate::index_limit::IndexLimit;
 use crate::machine::follow::{self, Fence, Follower, Relations};
 use crate::machine::{KvMachine, rows_of};
@@ -29,6 +35,9 @@ pub(crate) struct Follow {
     pub(super) links: Links,
     pub(super) index_limit: Arc<IndexLimit>,
     pub(super) permit: FencePermit,
+    pub(super) vigil: Vigil,
+    pub(super) vault: Vault,
+    pub(super) members: Members,
     /// Id of the source that it measures.
     gauge: Mutex<(u128, Gauge)>,
     /// Number of questions for the source's revision that have begun.
@@ -46,8 +55,12 @@ impl Follow {
         peer: Peer,
         addresses: Arc<dyn KnownAddresses>,
         index_limit: Arc<IndexLimit>,
+        files: Arc<dyn Files>,
     ) -> Self {
         Self {
+            members: Members { node: node.clone(), peer: peer.clone(), addresses: Arc::clone(&addresses) },
+            vault: Vault::open(files),
+            vigil: Vigil::default(),
             links: Links::new(runtime.clone(), peer, addresses),
             runtime,
             node,
@@ -63,6 +76,36 @@ impl Follow {
     /// Lets the node reach etcd, and clusters with other keys. Only the first call has an effect.
     pub(crate) fn reach(&self, outside: Arc<dyn Outside>) {
         let _ = self.links.outside.set(outside);
+    }
+
+    /// Answers another member.
+    pub(crate) fn answer(&self, question: MemberQuestion) -> Option<Bytes> {
+        match question {
+            MemberQuestion::Key(id) => self.vault.hand_out(id),
+            MemberQuestion::HasWatched(revision) => {
+                self.vigil.has_watched(revision, self.runtime.now()).then(Bytes::new)
+            }
+        }
+    }
+
+    /// Stores the key of the source's secrets, unless this node has it.
+    pub(super) async fn obtain_key(&self) {
+        let state =
+            self.node.look(|rows, _| io::Result::Ok((follow::secrets(rows)?, Relations::read(rows)?)));
+        if let Ok((Some(sealed), relations)) = state
+            && let Err(error) = self.vault.obtain(&sealed, relations.order_count, &self.members).await
+        {
+            tracing::debug!(%error, "the key of the source's secrets cannot be stored");
+        }
+    }
+
+    /// Removes the key of secrets that the state no longer has.
+    pub(super) fn discard_key(&self) {
+        let state =
+            self.node.look(|rows, _| io::Result::Ok((follow::secrets(rows)?, Relations::read(rows)?)));
+        if let Ok((None, relations)) = state {
+            self.vault.discard(relations.order_count);
+        }
     }
 
     /// Tells the permit the phase, unless this node may have an outdated one.
@@ -239,13 +282,36 @@ impl Follow {
 
     /// Returns the state of the follower, and the client for its source.
     pub(super) fn source(&self) -> Result<(Follower, Arc<dyn Source>), SourceError> {
-        let config = self.node.look(|rows, _| follow::source(rows)).ok().flatten();
-        let (follower, config) = self
-            .follower()
-            .zip(config)
-            .ok_or_else(|| SourceError::Refused("this cluster has no source".to_owned()))?;
+        let (follower, config) = self.follower().zip(self.config()?).ok_or_else(no_source)?;
         let source = self.link(&config, Some(follower.source))?;
         Ok((follower, source))
+    }
+
+    /// Returns the addresses and the secrets of the source, if there is one.
+    pub(super) fn config(&self) -> Result<Option<SourceConfig>, SourceError> {
+        let rows = self.node.look(|rows, _| io::Result::Ok((follow::source(rows)?, follow::secrets(rows)?)));
+        let Ok((Some(config), sealed)) = rows else { return Ok(None) };
+        let Some(sealed) = sealed else { return Ok(Some(config)) };
+        let lacking = "this node lacks the key to the source's credentials. If no other member has it, as after a restore, \
+                       type `follow start` again";
+        self.vault
+            .unseal(config, &sealed)
+            .map(Some)
+            .ok_or_else(|| SourceError::Unavailable(lacking.to_owned()))
+    }
+
+    /// Returns the state of the source at each of its endpoints, and at each address that it has named.
+    pub(super) async fn presence(&self) -> Result<Vec<(String, Presence)>, SourceError> {
+        // A forced switch must also work when the secrets are lost.
+        let config =
+            self.config().unwrap_or_else(|_| self.node.look(|rows, _| follow::source(rows)).ok().flatten());
+        let (follower, config) = self.follower().zip(config).ok_or_else(no_source)?;
+        let source = self.link(&config, Some(follower.source))?;
+        let mut addresses = [config.endpoints, follower.members].concat();
+        addresses.sort();
+        addresses.dedup();
+        let found = join_all(addresses.iter().map(|address| source.presence(address))).await;
+        Ok(addresses.into_iter().zip(found).collect())
     }
 
     /// Returns a client that takes answers only from the cluster `source`, if that is given.
@@ -262,6 +328,11 @@ impl Follow {
     /// Returns the relations that this node has applied. The node notices a failed disk by itself.
     pub(crate) fn relations(&self) -> Relations {
         self.node.look(|rows, _| Relations::read(rows)).unwrap_or_default()
+    }
+
+    /// Returns the kind of the source, if there is one.
+    pub(super) fn source_kind(&self) -> Option<SourceKind> {
+        self.node.look(|rows, _| follow::source(rows)).ok().flatten().map(|config| config.kind)
     }
 
     pub(super) fn follower(&self) -> Option<Follower> {
@@ -290,6 +361,7 @@ impl Follow {
     /// Forgets the source, because the cluster has ceased to follow it.
     pub(super) fn forget_source(&self) {
         *self.lock_gauge() = (0, Gauge::default());
+        self.vigil.end();
         self.links.close();
     }
 
@@ -307,6 +379,10 @@ impl Follow {
     fn lock_gauge(&self) -> MutexGuard<'_, (u128, Gauge)> {
         self.gauge.lock().unwrap_or_else(PoisonError::into_inner)
     }
+}
+
+fn no_source() -> SourceError {
+    SourceError::Refused("this cluster has no source".to_owned())
 }
 
 /// Returns the error for any read of these rows, if there is one.

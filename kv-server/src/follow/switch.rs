@@ -3,20 +3,21 @@
 use std::convert::Infallible;
 use std::time::Duration;
 
-use kv_client::api::{FollowPhase, NextPage};
+use kv_client::api::{FollowPhase, NextPage, SourceKind};
 use kv_port::source::{Depth, SourceError};
 use rpc_core::runtime::Instant;
 
 use super::inspect::verify_page;
 use super::upkeep::{Asked, copy_access, copy_leases, copy_members};
 use super::work::{Stop, Work};
+use crate::machine::LEVEL_LINEAGE;
 use crate::machine::follow::{Fence, Step};
 use crate::plant;
 
 /// Works according to the phase, until something fails.
 pub(super) async fn beside_stream(work: &Work<'_>) -> Result<Infallible, Stop> {
     let runtime = &work.follow.runtime;
-    let mut upkeep = Upkeep { work, asked: Asked::All, access_due: runtime.now() };
+    let mut upkeep = Upkeep { work, asked: Asked::All, noted_revision: 0, access_due: runtime.now() };
     loop {
         let follower = work.follower()?;
         if follower.phase == FollowPhase::Switching {
@@ -40,6 +41,8 @@ pub(super) async fn beside_stream(work: &Work<'_>) -> Result<Infallible, Stop> {
 struct Upkeep<'a> {
     work: &'a Work<'a>,
     asked: Asked,
+    /// Revision of the source when its tip was last noted.
+    noted_revision: u64,
     /// Time of the next look at users and members.
     access_due: Instant,
 }
@@ -53,6 +56,11 @@ impl Upkeep<'_> {
                 return work.step(Step::Unready).await;
             }
         } else {
+            let head = work.head().await?;
+            if head.revision != self.noted_revision {
+                work.note_tip(&head).await?;
+                self.noted_revision = head.revision;
+            }
             copy_leases(work, self.asked).await?;
             self.asked = Asked::New;
         }
@@ -77,8 +85,10 @@ impl Upkeep<'_> {
 async fn raise_fence(work: &Work<'_>) -> Result<(), Stop> {
     let follow = work.follow;
     let order_count = follow.relations().order_count;
-    if !work.source.is_fenced().await? {
-        if !follow.permit.is_valid(follow.runtime.now()) {
+    let is_fenced = work.source.is_fenced().await?;
+    if !is_fenced {
+        let may_raise = follow.permit.is_valid(follow.runtime.now()) && !work.follower()?.has_tried_fence;
+        if !may_raise && !plant::FENCE_RAISED_AGAIN.is_planted() {
             tracing::warn!("the switch is aborted: its fence was lifted, or was not raised in time");
             return Err(work.abort_switch(order_count).await);
         }
@@ -91,8 +101,16 @@ async fn raise_fence(work: &Work<'_>) -> Result<(), Stop> {
         }
     }
     copy_members(work).await?;
-    // For a fence that is up, this tells the source the epoch, so that it ignores a late request to lift it.
-    work.source.set_fence(true, work.epoch).await?;
+
+    // The log comes first. A later attempt that finds no fence cannot know whether this one has raised it.
+    if follow.node.level() >= LEVEL_LINEAGE && !work.follower()?.has_tried_fence {
+        work.step(Step::TryFence).await?;
+    }
+    // For a fence that is up, this tells a cluster of this store the epoch, so that it ignores a late request to lift it.
+    // etcd would only raise one again that was lifted just now.
+    if !is_fenced || follow.source_kind() == Some(SourceKind::Cluster) {
+        work.source.set_fence(true, work.epoch).await?;
+    }
     follow.permit.use_up();
     Ok(())
 }
@@ -121,6 +139,7 @@ async fn get_ready(work: &Work<'_>) -> Result<(), Stop> {
             SourceError::Refused("the source has taken writes in spite of the fence".to_owned()).into()
         );
     }
+    work.follow.vigil.confirm(head.revision, work.follow.runtime.now());
     work.step(Step::Ready { revision, source_entry: head.entry }).await
 }
 

@@ -4,13 +4,16 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
+use bytes::Bytes;
 use kv_client::api::KvError;
-use kv_port::source::{Head, KeyVersion, Record, Source, SourceError};
+use kv_port::source::{Head, KeyPage, KeyVersion, Record, Source, SourceError};
+use raft_types::Descent;
 
 use super::difference::misfit;
 use super::standby::Follow;
+use crate::machine::LEVEL_LINEAGE;
 use crate::machine::follow::{Command, Follower, Order, Outcome, Step};
-use crate::proposal;
+use crate::{plant, proposal};
 
 /// Node, source and epoch of an attempt.
 pub(super) struct Work<'a> {
@@ -97,6 +100,7 @@ impl Work<'_> {
     /// Returns the present state of the source, which must have all that this node has.
     pub(super) async fn head(&self) -> Result<Head, Stop> {
         let own = self.follow.revision();
+        let tip = self.follower()?.source_tip.filter(|_| !plant::SOURCE_TRUSTED.is_planted());
         let head = self.follow.source_head().await?;
         if head.revision < own {
             return Err(Stop::Diverged(format!(
@@ -104,7 +108,28 @@ impl Work<'_> {
                 head.revision
             )));
         }
+        if tip.is_some_and(|tip| head.lineage.descent_of(tip) == Descent::Foreign) {
+            let reason = "the source has another history: its disks were rolled back, or a copy of it has its addresses";
+            return Err(Stop::Diverged(reason.to_owned()));
+        }
         Ok(head)
+    }
+
+    /// Notes the last command of a source, so that another history under its id is noticed.
+    pub(super) async fn note_tip(&self, head: &Head) -> Result<(), Stop> {
+        match head.lineage.tip().filter(|_| self.follow.node.level() >= LEVEL_LINEAGE) {
+            Some(tip) => self.step(Step::SourceTip(tip)).await,
+            None => Ok(()),
+        }
+    }
+
+    /// Returns a page of the source's keys.
+    pub(super) async fn read_page(&self, revision: u64, from: &Bytes) -> Result<KeyPage, Stop> {
+        let page = self.source.keys(revision, from.clone()).await?;
+        if page.next.as_ref().is_some_and(|next| next <= from) {
+            return Err(SourceError::Refused("the source's keys are not in order".to_owned()).into());
+        }
+        Ok(page)
     }
 
     /// Waits while this node has no memory for more keys. The source has its own limit, which may be higher.
@@ -154,8 +179,13 @@ impl Chunk {
         self.count == 0
     }
 
+    pub(super) fn records(&self) -> impl Iterator<Item = Record> + use<> {
+        let mut bytes = Bytes::copy_from_slice(&self.bytes);
+        std::iter::from_fn(move || Record::decode(&mut bytes))
+    }
+
     /// Returns the records, and leaves it empty.
-    pub(super) fn take(&mut self) -> bytes::Bytes {
+    pub(super) fn take(&mut self) -> Bytes {
         std::mem::take(self).bytes.into()
     }
 }

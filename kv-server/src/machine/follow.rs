@@ -2,8 +2,9 @@
 //!
 //! ```text
 //! 0x0e | 0                 | 1 | relations (CBOR) |
-//! 0x0e | 1                 | 1 | source, with its secrets (CBOR) |
+//! 0x0e | 1                 | 1 | source (CBOR), below format level 8 with its secrets |
 //! 0x0e | 2 | number u64    | 1 | part of the pile (CBOR) |
+//! 0x0e | 3                 | 1 | encrypted secrets of the source (CBOR), since format level 8 |
 //! ```
 //! An operator gives *orders* (`orders`), and the leader carries them out in *steps* (`steps`). What is too large for
 //! one entry, but must appear at once, is first written to the `pile`: a large revision, or a new copy.
@@ -21,10 +22,11 @@ use std::io;
 use bytes::Bytes;
 use kv_client::api::{FollowPhase, SourceConfig, Standby, Switched};
 use raft_node::machine::{CopiedRows, Moment, VersionedRows, VersionsRead};
+use raft_types::Tip;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
-pub(crate) use self::command::{Command, KeyTotals, Objection, Order, Outcome, Part, Step};
+pub(crate) use self::command::{Command, KeyTotals, Objection, Order, Outcome, Part, Sealed, Step};
 pub(crate) use self::pile::{NewCopy, Pile};
 use super::{CLASS_FOLLOW, FORMAT, decode, encode_as};
 
@@ -55,6 +57,23 @@ pub(crate) struct Relations {
     /// Users were copied that may have changed behind the fence of etcd. Only another source ends this.
     #[serde(rename = "u")]
     pub(crate) has_unchecked_access: bool,
+    /// Id of the follower whose fence an operator has lifted. It raises none until it has given up that switch. Since format
+    /// level 8.
+    #[serde(rename = "l", default, skip_serializing_if = "Option::is_none")]
+    lifted_for: Option<u128>,
+    /// Source of a forced switch, until it is fenced. Since format level 8.
+    #[serde(rename = "x", default, skip_serializing_if = "Option::is_none")]
+    pub(crate) old_site: Option<OldSite>,
+}
+
+/// Cluster that may still take writes, although another one has taken over from it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct OldSite {
+    #[serde(rename = "c")]
+    pub(crate) cluster: u128,
+    /// Cluster that has taken over. One that is restored from its snapshot has another id, and fences nothing.
+    #[serde(rename = "s")]
+    pub(crate) successor: u128,
 }
 
 /// State of a cluster that follows.
@@ -88,6 +107,15 @@ pub(crate) struct Follower {
     /// Highest number of a log entry that the source is known to have.
     #[serde(rename = "e")]
     source_entry: u64,
+    /// Recent command of the source's log. Each later state of the source descends from it. Since format level 8.
+    #[serde(rename = "t", default, skip_serializing_if = "Option::is_none")]
+    pub(crate) source_tip: Option<Tip>,
+    /// An operator has given up the present copy. Since format level 8.
+    #[serde(rename = "r", default, skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) is_given_up: bool,
+    /// The present switch has had its one attempt to raise the fence. Since format level 8.
+    #[serde(rename = "o", default, skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) has_tried_fence: bool,
 }
 
 /// Fence at the source, as far as its follower knows.
@@ -120,7 +148,30 @@ impl Relations {
         }
     }
 
+    /// Checks the invariants.
+    fn check(&self) {
+        assert!(self.order_count <= self.epoch, "each order begins an epoch");
+        let Some(follower) = &self.follower else {
+            assert!(self.pile.copy.is_none(), "only a follower makes a copy");
+            assert!(self.old_site.is_none() || self.switched.as_ref().is_some_and(|it| it.was_forced));
+            return;
+        };
+        assert!(self.fenced_for.is_none() && self.switched.is_none() && self.old_site.is_none(), "{self:?}");
+        assert!(self.pile.copy.is_none() || follower.needs_copy, "no revision is applied during a copy");
+        assert!(!follower.is_given_up || follower.needs_copy, "a copy that is given up is replaced");
+        if follower.phase == FollowPhase::Ready {
+            assert!(
+                !follower.needs_copy && follower.fence == Fence::MaybeRaised,
+                "ready without a reason: {self:?}"
+            );
+        }
+    }
+
     fn write(&self, rows: &mut dyn VersionedRows) -> io::Result<()> {
+        if cfg!(debug_assertions) || rpc_core::plant::ENABLED {
+            // Not in production: a panic in `apply` would stop every member at each start.
+            self.check();
+        }
         let bits = [
             (FOLLOWS, self.follower.is_some()),
             (FENCED, self.fenced_for.is_some()),
@@ -161,6 +212,29 @@ pub(crate) fn whole_copy(rows: &dyn VersionsRead) -> io::Result<Option<u64>> {
 /// As [`Relations::read`].
 pub(crate) fn source(rows: &dyn VersionsRead) -> io::Result<Option<SourceConfig>> {
     read(rows, SOURCE_KEY)
+}
+
+/// Returns the encrypted secrets of that source, if it has any.
+///
+/// # Errors
+/// As [`Relations::read`].
+pub(crate) fn secrets(rows: &dyn VersionsRead) -> io::Result<Option<Sealed>> {
+    read(rows, SECRETS_KEY)
+}
+
+/// Removes the addresses and the secrets of the source.
+fn forget_source(rows: &mut dyn VersionedRows) -> io::Result<()> {
+    rows.delete(SOURCE_KEY)?;
+    set_secrets(rows, None)
+}
+
+fn set_secrets(rows: &mut dyn VersionedRows, sealed: Option<&Sealed>) -> io::Result<()> {
+    match sealed {
+        Some(sealed) => write(rows, SECRETS_KEY, sealed),
+        // Below format level 8, even a delete of nothing must not count as a change.
+        None if rows.get(SECRETS_KEY)?.is_some() => rows.delete(SECRETS_KEY),
+        None => Ok(()),
+    }
 }
 
 /// Performs a command.
@@ -226,6 +300,7 @@ fn damaged() -> io::Error {
 
 const RELATIONS_KEY: &[u8] = &[CLASS_FOLLOW, 0];
 const SOURCE_KEY: &[u8] = &[CLASS_FOLLOW, 1];
+const SECRETS_KEY: &[u8] = &[CLASS_FOLLOW, 3];
 /// Bit of the mark of a cluster that follows.
 const FOLLOWS: u8 = 4;
 /// Bit of the mark of a cluster that is fenced.

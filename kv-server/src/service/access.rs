@@ -32,7 +32,7 @@ use tokio::sync::Notify;
 use super::operation::{Confirmation, Operation};
 use super::origin::Origin;
 use super::{Running, Service};
-use crate::follow::start_if_following;
+use crate::follow::start_if_due;
 use crate::machine::rights::{self, Needs};
 use crate::machine::{KvMachine, auth, follow};
 use crate::{readiness, refusal};
@@ -291,10 +291,11 @@ pub(crate) async fn tell_changes(service: Arc<Service>, node: Node<KvMachine>, p
     let mut was_on = false;
     let mut told = None;
     while runtime.timeout(INTERVAL, node.stopped()).await.is_err() {
-        match (node.look(|rows, _| follow::standby(rows)), service.running()) {
-            (Some(Standby::Follows), Some(running)) => start_if_following(&running.follow),
-            (Some(Standby::Fenced), _) => service.fenced.notify_waiters(),
-            _ => {}
+        if let Some(running) = service.running() {
+            start_if_due(&running.follow);
+        }
+        if node.look(|rows, _| follow::standby(rows)) == Some(Standby::Fenced) {
+            service.fenced.notify_waiters();
         }
         let revision = |rows: &dyn VersionsRead| auth::settings(rows).map(|settings| settings.revision);
         // The node notices a failed disk by itself.

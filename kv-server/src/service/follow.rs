@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use bytes::Bytes;
 use kv_client::api::{
     Consistency, FollowOrder, FollowStatus, InspectRequest, Inspected, KvError, KvFollow, KvFollowClient,
     LeasesRequest, Standby,
@@ -14,6 +15,7 @@ use super::operation::Operation;
 use super::{Running, Service, answer_by, requests};
 use crate::follow;
 use crate::follow::cluster::{self, Answer, Followed, Question};
+use crate::follow::members::{MemberQuestion, StandbyMember};
 use crate::machine::{self, LEVEL_FOLLOW};
 
 impl KvFollow for Service {
@@ -61,6 +63,15 @@ impl Followed for Service {
             self.admit_follower(&ctx, running).await.map_err(source_error)?;
         }
         Ok(answer)
+    }
+}
+
+impl StandbyMember for Service {
+    async fn ask(&self, ctx: Ctx, cluster: u128, question: MemberQuestion) -> Result<Option<Bytes>, KvError> {
+        self.check_sender(&ctx)?;
+        let running = self.running.wait().await;
+        running.check_cluster(cluster)?;
+        Ok(running.follow.answer(question))
     }
 }
 

@@ -163,6 +163,11 @@ impl Cluster {
         self.servers.lock().unwrap().remove(&node);
     }
 
+    /// Returns a copy of a node's disk.
+    pub(crate) fn disk(&self, node: u64) -> Disk {
+        self.disks[&node].copy().open(&self.clock)
+    }
+
     /// Empties the disk of a crashed node.
     pub(crate) fn wipe(&self, node: u64) {
         self.disks[&node].wipe();

@@ -18,6 +18,7 @@ use kv_server::audit::{AuditLog, Effect, Event, KeyChange};
 use kv_server::backup::Schedule;
 use raft_node::machine::HistoryLimits;
 use raft_node::offline::REVISION_STEP;
+use raft_node::status::Role;
 use rpc_core::driver::fault::LinkPolicy;
 use rpc_core::rpc::CallError;
 use rpc_core::runtime::BoxFuture;
@@ -767,4 +768,99 @@ fn a_lifted_fence_stays_lifted_and_an_old_ready_finishes_no_switch() {
             assert_eq!(standby.state().await, state);
         });
     }
+}
+
+#[test]
+fn the_old_site_of_a_forced_switch_is_fenced_once_when_it_returns() {
+    on_two_sites(async |source, standby| {
+        standby.follow(&source).await;
+        standby.set_cut(&source, true);
+        standby.order(FollowOrder::Force).await.unwrap();
+        source.put("lost", "").await;
+        standby.crash();
+        standby.restart().await;
+
+        standby.set_cut(&source, false);
+        let fenced_for = async || source.service().await.follow_status(false).await.ok()?.fenced_for;
+        source.cluster.eventually("the fence", fenced_for).await;
+        assert_eq!(Standby::of(&source.refusal().await), Some(Standby::Fenced));
+        // The operator wants to export the lost writes.
+        source.order(FollowOrder::Unfence).await.unwrap();
+        source.cluster.clock.sleep(Duration::from_secs(10)).await;
+        assert_eq!(source.state().await.1.len(), 1);
+    });
+}
+
+#[test]
+fn a_source_that_was_rolled_back_is_noticed_although_its_keys_could_follow_from_the_copy() {
+    on_two_sites(async |source, standby| {
+        source.put("kept", "").await;
+        source.crash();
+        let images = source.cluster.copy();
+        source.restart().await;
+        source.put("order", "paid").await;
+        standby.follow(&source).await;
+        standby.set_cut(&source, true);
+        source.crash();
+
+        let client = source.cluster.connect(9_100, Security::insecure()).0;
+        let source = Site { cluster: images, client, ..source };
+        source.restart().await;
+        // With the same keys and revisions, the first history could have deleted `order`.
+        for _ in 0..3 {
+            source.put("kept", "").await;
+        }
+        source.compact().await;
+        standby.set_cut(&source, false);
+        let halted = standby.until("a halt", |it| matches!(it.phase, FollowPhase::Halted(_))).await;
+        assert!(format!("{:?}", halted.phase).contains("rolled back"), "{halted:?}");
+    });
+}
+
+#[test]
+fn no_disk_has_the_password_of_the_source_and_its_key_goes_with_the_switch() {
+    on_two_sites(async |source, standby| {
+        const PASSWORD: &str = "correct horse battery";
+        let mut config =
+            SourceConfig::new(SourceKind::Cluster, source.nodes.map(|it| address(it).to_string()).to_vec());
+        (config.user, config.password) = (Some("root".to_owned()), Some(PASSWORD.to_owned()));
+        let absent = *standby
+            .nodes
+            .iter()
+            .find(|it| standby.cluster.server(**it).node().status().role != Role::Leader)
+            .unwrap();
+        standby.cluster.crash(absent);
+        let running: Vec<u64> = standby.nodes.into_iter().filter(|node| *node != absent).collect();
+        let leader: KvFollowClient = standby.client.service(address(standby.cluster.leader(&running).await));
+        let start = FollowOrder::Start { source: Box::new(config), replace: false };
+        leader.follow_order(start).timeout(DEADLINE).await.unwrap();
+
+        // A member that has missed the order gets the key from the others.
+        standby.cluster.start(absent).await;
+        let disks = || standby.nodes.map(|node| standby.cluster.disk(node));
+        let key_count = || disks().iter().filter(|disk| disk.files.size("source-key").is_ok()).count();
+        standby.cluster.eventually("three keys", async || (key_count() == 3).then_some(())).await;
+        standby.crash();
+        standby.restart().await;
+        source.put("k", "v").await;
+        assert_eq!(standby.state().await, source.state().await);
+
+        let mut stored = Vec::new();
+        for disk in disks() {
+            for tree in disk.store.trees().unwrap() {
+                stored.extend(
+                    disk.store.range(&tree, &[], None, usize::MAX).unwrap().into_iter().map(|it| it.1),
+                );
+            }
+            stored.extend(
+                disk.files.list().unwrap().iter().map(|name| disk.files.read(name, 0, 1 << 20).unwrap()),
+            );
+        }
+        let has =
+            |text: &str| stored.iter().any(|bytes| bytes.windows(text.len()).any(|it| it == text.as_bytes()));
+        assert!(has(&address(1).to_string()) && !has(PASSWORD));
+
+        standby.switch().await;
+        standby.cluster.eventually("no key", async || (key_count() == 0).then_some(())).await;
+    });
 }

@@ -102,6 +102,9 @@ fn each_method_refuses_a_stranger_unless_it_is_listed_as_open() {
         );
         let asked = remote.call::<_, (), SourceError>("source.ask", &(sample::<Pair>(), "Head")).await;
         errors.insert("source.ask", format!("{asked:?}"));
+        let question = (1_u128, BTreeMap::from([("Key", 1_u128)]));
+        let asked = remote.call::<_, (), api::KvError>("standby.ask", &question).await;
+        errors.insert("standby.ask", format!("{asked:?}"));
 
         let registry = remote.call::<_, Description, Never>("rpc.describe", &()).await.unwrap();
         let mut names: Vec<&str> = registry.methods.iter().map(|method| method.name.as_str()).collect();

@@ -16,7 +16,7 @@ use super::wire::{Answer, Question};
 use crate::backup::changes::{Place, read_keys};
 use crate::machine::auth::{self, AccessRows};
 use crate::machine::export::key_record;
-use crate::machine::follow::{self, Command, Outcome, Relations};
+use crate::machine::follow::{self, Command, Objection, Outcome, Relations, Step};
 use crate::machine::{KvMachine, LEVEL_FOLLOW, keys, lease, rows_of};
 use crate::{proposal, refusal};
 
@@ -34,7 +34,7 @@ pub(crate) async fn serve(
     let serving = Serving { runtime, node, follower: pair.follower, deadline };
     match question {
         Question::Alive => Ok(Answer::Done),
-        Question::Head => serving.head(cluster).await,
+        Question::Head => serving.head(cluster, pair.source.is_some()).await,
         Question::FirstKept(revision) => {
             serving.read(|rows| Ok(Answer::Number(rows.next_kept(revision)))).await
         }
@@ -84,7 +84,8 @@ impl Serving<'_> {
         read.value.ok_or_else(|| SourceError::Refused("it follows another cluster itself".to_owned()))
     }
 
-    async fn head(&self, cluster: u128) -> Result<Answer, SourceError> {
+    /// Returns the present state. `follows` says that the caller is a follower already, and not only checks this cluster.
+    async fn head(&self, cluster: u128, follows: bool) -> Result<Answer, SourceError> {
         let (revision, relations) =
             self.read(|rows| Ok((rows.span().newest, Relations::read(rows)?))).await?;
         if self.node.level() < LEVEL_FOLLOW {
@@ -96,7 +97,17 @@ impl Serving<'_> {
         if relations.fenced_for.is_some_and(|other| other != self.follower) {
             return Err(SourceError::Refused("it is fenced for another follower".to_owned()));
         }
-        Ok(Answer::Head(Head { cluster, revision, entry: self.node.entry_number() }))
+        if follows && relations.old_site.is_some_and(|site| site.cluster == self.follower) {
+            let command = Command::Step { epoch: relations.epoch, step: Step::OldSiteSettled };
+            // The next question tries again.
+            let _ = proposal::follow(self.node, &command, self.deadline).await;
+        }
+        Ok(Answer::Head(Head {
+            cluster,
+            revision,
+            entry: self.node.entry_number(),
+            lineage: self.node.lineage(),
+        }))
     }
 
     async fn set_fence(&self, is_raised: bool, epoch: u64) -> Result<Answer, SourceError> {
@@ -106,6 +117,9 @@ impl Serving<'_> {
         let command = Command::Fence { follower: self.follower, epoch, is_raised };
         match proposal::follow(self.node, &command, self.deadline).await.map_err(unavailable)? {
             Outcome::Done => Ok(Answer::Done),
+            Outcome::Refused(Objection::WasLifted) => {
+                Err(SourceError::Refused("an operator has lifted the fence".to_owned()))
+            }
             Outcome::Refused(_) => {
                 Err(SourceError::Refused("it is a follower itself, or is fenced for another one".to_owned()))
             }

@@ -3,6 +3,7 @@
 use bytes::Bytes;
 use kv_client::api::SourceConfig;
 use kv_port::source::SourceLease;
+use raft_types::Tip;
 use rpc_core::rpc::codec::CodecError;
 use serde::{Deserialize, Serialize};
 
@@ -32,6 +33,9 @@ pub(crate) enum Order {
         own_revision: u64,
         members: Vec<String>,
         replace: bool,
+        /// Secrets that `config` lacks. Since format level 8.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        secrets: Option<Sealed>,
     },
     Switch,
     Abort,
@@ -39,6 +43,19 @@ pub(crate) enum Order {
     /// Skips this many revisions.
     Force(u64),
     Unfence,
+    /// As `Force`, and the cluster with the id `successor` then fences the source once it answers. Since format level 8.
+    ForceAndFence {
+        skipped: u64,
+        successor: u128,
+    },
+}
+
+/// Encrypted secrets of a source. Each member keeps their key outside the log and the state.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Sealed {
+    /// Random name of the key.
+    pub(crate) key_id: u128,
+    pub(crate) bytes: Bytes,
 }
 
 /// Part of the leader's work.
@@ -73,6 +90,12 @@ pub(crate) enum Step {
     Unfenced,
     /// Stops until an operator decides. With `is_diverged`, only a new copy helps.
     Halt { reason: String, is_diverged: bool },
+    /// Notes a command that the source has committed. Since format level 8, as are the next ones.
+    SourceTip(Tip),
+    /// Takes the one attempt of a switch to raise the fence, if it is left.
+    TryFence,
+    /// The source of a forced switch takes no more writes of its own.
+    OldSiteSettled,
 }
 
 /// Number and size of some of the source's keys.
@@ -132,6 +155,8 @@ pub(crate) enum Objection {
     NotReady,
     /// The cluster that should be fenced is a follower itself, or is fenced for another one.
     IsStandby,
+    /// An operator has lifted the fence of this switch.
+    WasLifted,
 }
 
 impl Command {

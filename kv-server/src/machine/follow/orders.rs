@@ -7,8 +7,8 @@ use raft_node::machine::{Moment, VersionedRows, VersionsRead};
 use raft_node::offline::REVISION_STEP;
 
 use super::command::{Objection, Order, Outcome};
-use super::{Fence, Follower, Relations, SOURCE_KEY, copied, write};
-use crate::machine::{auth, keys, lease};
+use super::{Fence, Follower, OldSite, Relations, SOURCE_KEY, copied, forget_source, set_secrets, write};
+use crate::machine::{LEVEL_LINEAGE, auth, keys, lease};
 use crate::plant;
 
 /// Performs an order. A refused one changes nothing.
@@ -24,45 +24,60 @@ pub(super) fn perform(
     relations.order_count += 1;
     relations.epoch += 1;
     match (order, &mut relations.follower) {
-        (Order::Start { config, source, revision, members, replace, .. }, _) => {
+        (Order::Start { config, source, revision, members, replace, secrets, .. }, _) => {
             write(rows, SOURCE_KEY, &config)?;
+            set_secrets(rows, secrets.as_ref())?;
             start(relations, source, revision, members, replace);
+            if let Some(follower) = &mut relations.follower {
+                follower.is_given_up |= replace && moment.level >= LEVEL_LINEAGE;
+            }
         }
         (Order::Switch, Some(follower)) if follower.phase == FollowPhase::Following => {
             follower.phase = FollowPhase::Switching;
             follower.fence = Fence::MaybeRaised;
+            follower.has_tried_fence = false;
         }
         (Order::Abort, Some(follower)) if is_switching(follower) => follower.phase = FollowPhase::Following,
         (Order::Finish, Some(_)) => become_independent(rows, moment, relations, None)?,
         (Order::Force(skipped), Some(_)) => become_independent(rows, moment, relations, Some(skipped))?,
-        (Order::Unfence, _) => lift_fence(rows, relations)?,
+        (Order::ForceAndFence { skipped, successor }, Some(follower)) => {
+            relations.old_site = Some(OldSite { cluster: follower.source, successor });
+            become_independent(rows, moment, relations, Some(skipped))?;
+        }
+        (Order::Unfence, _) => {
+            if moment.level >= LEVEL_LINEAGE && !plant::FENCE_RAISED_AGAIN.is_planted() {
+                relations.lifted_for = relations.fenced_for.or(relations.lifted_for);
+            }
+            lift_fence(rows, relations)?;
+            settle_old_site(rows, relations)?;
+        }
         // The order was given before.
-        (Order::Switch | Order::Abort | Order::Finish | Order::Force(_), _) => {}
+        (Order::Switch | Order::Abort | Order::Finish | Order::Force(_) | Order::ForceAndFence { .. }, _) => {
+        }
     }
     Ok(Outcome::Done)
 }
 
 fn objection(rows: &dyn VersionsRead, relations: &Relations, order: &Order) -> io::Result<Option<Objection>> {
-    let Some(follower) = &relations.follower else {
-        return match order {
-            Order::Start { .. } => objection_to_start(rows, relations, order),
-            Order::Unfence => Ok(None),
-            Order::Switch | Order::Finish | Order::Force(_) if relations.switched.is_some() => Ok(None),
-            Order::Switch | Order::Abort | Order::Finish | Order::Force(_) => {
-                Ok(Some(Objection::NotFollowing))
-            }
-        };
-    };
-    Ok(match order {
-        Order::Start { .. } => objection_to_start(rows, relations, order)?,
-        Order::Switch if matches!(follower.phase, FollowPhase::Halted(_)) => Some(Objection::IsHalted),
-        Order::Switch if (follower.needs_copy || !follower.has_copy) && !is_switching(follower) => {
+    let is_forced = matches!(order, Order::Force(_) | Order::ForceAndFence { .. });
+    Ok(match (order, &relations.follower) {
+        (Order::Start { .. }, _) => objection_to_start(rows, relations, order)?,
+        (Order::Unfence, _) => None,
+        // Any step of a switch may be repeated after its end.
+        (_, None) if relations.switched.is_some() && *order != Order::Abort => None,
+        (_, None) => Some(Objection::NotFollowing),
+        (Order::Switch, Some(follower)) if matches!(follower.phase, FollowPhase::Halted(_)) => {
+            Some(Objection::IsHalted)
+        }
+        (Order::Switch, Some(follower))
+            if (follower.needs_copy || !follower.has_copy) && !is_switching(follower) =>
+        {
             Some(Objection::NoCopy)
         }
-        Order::Finish if follower.phase != FollowPhase::Ready => Some(Objection::NotReady),
-        Order::Force(_) if relations.pile.is_installing() => Some(Objection::IsBusy),
-        Order::Force(_) if !follower.has_copy => Some(Objection::NoCopy),
-        Order::Switch | Order::Abort | Order::Finish | Order::Force(_) | Order::Unfence => None,
+        (Order::Finish, Some(follower)) if follower.phase != FollowPhase::Ready => Some(Objection::NotReady),
+        (_, Some(_)) if is_forced && relations.pile.is_installing() => Some(Objection::IsBusy),
+        (_, Some(follower)) if is_forced && !follower.has_copy => Some(Objection::NoCopy),
+        (_, Some(_)) => None,
     })
 }
 
@@ -114,6 +129,7 @@ fn start(relations: &mut Relations, source: u128, revision: u64, members: Vec<St
             follower.needs_copy = true;
             follower.is_diverged = false;
             follower.access_version = None;
+            follower.source_tip = None;
             relations.pile.give_up();
         }
         return;
@@ -129,11 +145,16 @@ fn start(relations: &mut Relations, source: u128, revision: u64, members: Vec<St
         members,
         access_version: None,
         source_entry: 0,
+        source_tip: None,
+        is_given_up: false,
+        has_tried_fence: false,
     });
     relations.pile.give_up();
     relations.switched = None;
     relations.has_unchecked_access = false;
     relations.fenced_for = None;
+    relations.lifted_for = None;
+    relations.old_site = None;
 }
 
 /// Ends the following. A forced switch skips revisions.
@@ -147,7 +168,9 @@ fn become_independent(
     let revision = rows.span().newest;
     relations.switched = Some(Switched { cluster: follower.source, revision, was_forced: skipped.is_some() });
     relations.pile.give_up();
-    rows.delete(SOURCE_KEY)?;
+    if relations.old_site.is_none() {
+        forget_source(rows)?;
+    }
     // A lease may have lost its last key in a delete that left the rest to the source's ticks.
     lease::note_emptied(rows)?;
 
@@ -180,6 +203,10 @@ pub(super) fn set_fence(
     if is_raised && !is_own && super::standby(rows).is_some() {
         return Ok(Outcome::Refused(Objection::IsStandby));
     }
+    let was_lifted = relations.lifted_for == Some(follower);
+    if is_raised && was_lifted {
+        return Ok(Outcome::Refused(Objection::WasLifted));
+    }
     if relations.fence_epochs.iter().any(|(known, last)| *known == follower && *last >= epoch) {
         return Ok(if is_own == is_raised { Outcome::Done } else { Outcome::Outdated });
     }
@@ -188,10 +215,23 @@ pub(super) fn set_fence(
     relations.fence_epochs.truncate(FENCE_EPOCHS_MAX);
     if is_raised {
         relations.fenced_for = Some(follower);
+        // This cluster is giving way itself.
+        settle_old_site(rows, relations)?;
     } else if is_own {
         lift_fence(rows, relations)?;
+    } else if was_lifted {
+        // The follower has given up that switch, and its earlier requests are outdated by this epoch.
+        relations.lifted_for = None;
     }
     Ok(Outcome::Done)
+}
+
+/// Ends the attempts to fence the source of a forced switch.
+pub(super) fn settle_old_site(rows: &mut dyn VersionedRows, relations: &mut Relations) -> io::Result<()> {
+    if relations.old_site.take().is_some() {
+        forget_source(rows)?;
+    }
+    Ok(())
 }
 
 fn lift_fence(rows: &mut dyn VersionedRows, relations: &mut Relations) -> io::Result<()> {

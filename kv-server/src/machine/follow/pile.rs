@@ -101,6 +101,14 @@ impl Pile {
         Ok(())
     }
 
+    /// Returns the records in a part of a copy. The parts count from 0.
+    ///
+    /// # Errors
+    /// Fails if the disk fails, or if there is no such part.
+    pub(crate) fn records(&self, rows: &dyn VersionsRead, number: u64) -> io::Result<Vec<Record>> {
+        records_of(part(rows, self.first + number)?)
+    }
+
     pub(super) fn parts(&self, rows: &dyn VersionsRead) -> io::Result<Vec<Part>> {
         (self.first..self.end).map(|number| part(rows, number)).collect()
     }
@@ -121,6 +129,7 @@ pub(super) fn tick(
         rows.delete(&key_of(number))?;
     }
     pile.removed = end;
+    assert!(pile.removed <= pile.first && pile.first <= pile.end, "{pile:?}");
     Ok(())
 }
 
@@ -160,6 +169,7 @@ fn install_some(rows: &mut dyn VersionedRows, moment: &Moment, relations: &mut R
     if pile.first == pile.end {
         pile.copy = None;
         follower.needs_copy = false;
+        follower.is_given_up = false;
     }
     Ok(())
 }

@@ -6,7 +6,7 @@ use kv_client::api::FollowPhase;
 use raft_node::machine::{Moment, VersionedRows};
 
 use super::command::{Outcome, Part, Step};
-use super::{Fence, Relations, revisions};
+use super::{Fence, Relations, orders, revisions};
 use crate::machine::{auth, lease};
 use crate::plant;
 
@@ -17,6 +17,10 @@ pub(super) fn perform(
     relations: &mut Relations,
     step: Step,
 ) -> io::Result<Outcome> {
+    if step == Step::OldSiteSettled {
+        orders::settle_old_site(rows, relations)?;
+        return Ok(Outcome::Done);
+    }
     let Relations { follower: Some(follower), pile, epoch, has_unchecked_access, .. } = relations else {
         return Ok(Outcome::Outdated);
     };
@@ -80,6 +84,8 @@ pub(super) fn perform(
             follower.phase = FollowPhase::Ready;
             follower.source_entry = follower.source_entry.max(source_entry);
         }
+        Step::SourceTip(tip) => follower.source_tip = follower.source_tip.max(Some(tip)),
+        Step::TryFence if !follower.has_tried_fence => follower.has_tried_fence = true,
         Step::Unready => unready(&mut follower.phase),
         Step::Unfenced => follower.fence = Fence::Lifted,
         Step::Halt { reason, is_diverged } if !pile.is_installing() => {
@@ -94,6 +100,8 @@ pub(super) fn perform(
         | Step::BeginCopy { .. }
         | Step::Copy { .. }
         | Step::Ready { .. }
+        | Step::TryFence
+        | Step::OldSiteSettled
         | Step::Halt { .. } => return Ok(Outcome::Outdated),
     }
     Ok(Outcome::Done)
