@@ -73,4 +73,7 @@ pub use tls_rules::TlsRules;
 pub mod testing {
     pub use crate::etcd::message;
     pub use crate::server::{Tasks, serve_streams};
+
+    /// Paths of all methods of etcd's API, without `/v3/`.
+    pub const ETCD_PATHS: &[&str] = crate::etcd::Method::JSON_PATHS;
 }

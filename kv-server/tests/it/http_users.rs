@@ -166,3 +166,31 @@ async fn users_have_their_rights_also_after_a_restart() {
     assert_eq!(basic("GET", "/kv/app/1", wrong, "").await.0, 200, "it may be the password of a proxy");
     client.stop("TERM", &mut node).await;
 }
+
+/// The counterpart for the UDP port is in `peer_port.rs`.
+#[tokio::test]
+async fn each_method_of_etcd_refuses_a_stranger_unless_it_is_listed_as_open() {
+    // They change nothing, and show no stored key, value or user.
+    const OPEN: [&str; 5] =
+        ["auth/authenticate", "cluster/member/list", "health/check", "health/watch", "maintenance/status"];
+    let client = Client::start();
+    let (port, folder) = (free_ports(1), tempfile::tempdir().unwrap());
+    let _node = single(port, folder.path()).args(["--http", &address(port).to_string()]).spawn().unwrap();
+    client.put(port, "k", "v").await;
+    for step in [
+        AuthChange::AddUser { name: ROOT.to_owned(), password: None },
+        AuthChange::GrantRole { user: ROOT.to_owned(), role: ROOT.to_owned() },
+        AuthChange::Enable,
+    ] {
+        change(&client, port, step).await;
+    }
+
+    let mut served = Vec::new();
+    for path in kv_http::testing::ETCD_PATHS.iter().filter(|path| !OPEN.contains(path)) {
+        let (status, answer) = request_with(&client, port, "POST", &format!("/v3/{path}"), "", "{}").await;
+        if !answer.contains("user name is empty") {
+            served.push(format!("{path}: {status} {answer}"));
+        }
+    }
+    assert!(served.is_empty(), "{served:#?}");
+}

@@ -13,6 +13,9 @@ macro_rules! methods {
             /// Paths of gRPC with their methods, in the order of the variants.
             pub(super) const ALL: &[(&str, Self)] = &[$(($grpc, Self::$name),)*];
 
+            /// Paths of JSON without `/v3/`, in the same order.
+            pub(crate) const JSON_PATHS: &[&str] = &[$($json,)*];
+
             /// Returns the method with this path of gRPC.
             pub(super) fn of_grpc(path: &str) -> Option<Self> {
                 match path {
