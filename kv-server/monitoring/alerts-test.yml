@@ -276,6 +276,24 @@ tests:
           - { labels: '{alertname="KvBackupStale", job="kv-etcd"}', value: 1 }
           - { labels: '{alertname="KvBackupFailing", job="kv-etcd"}', value: 1 }
 
+  - name: one follower does not see the backups
+    interval: 1m
+    input_series:
+      - { series: 'up{job="kv-etcd", instance="a"}', values: '1x60' }
+      - { series: 'up{job="kv-etcd", instance="b"}', values: '1x60' }
+      - { series: 'kv_ready{job="kv-etcd", instance="a"}', values: '1x60' }
+      - { series: 'kv_ready{job="kv-etcd", instance="b"}', values: '1x60' }
+      - { series: 'kv_backup_verified_age_seconds{job="kv-etcd", instance="a"}', values: '5x60' }
+      - { series: 'kv_backup_verified_age_seconds{job="kv-etcd", instance="b"}', values: '0+60x60' }
+    promql_expr_test:
+      - expr: *firing
+        eval_time: 25m
+        exp_samples: []
+      - expr: *firing
+        eval_time: 35m
+        exp_samples:
+          - { labels: '{alertname="KvBackupUnverified", job="kv-etcd"}', value: 1 }
+
   - name: an empty cluster finds earlier backups, until they are moved away
     interval: 1m
     input_series:

@@ -168,6 +168,17 @@ groups:
           summary: "Backups of {{ $labels.job }} keep failing."
           description: The leader's log has the reason.
 
+      - alert: KvBackupUnverified
+        expr: >
+          max by (job, namespace) (
+            kv_backup_verified_age_seconds{job=~".*kv-etcd.*"} and on (job, instance) kv_ready{job=~".*kv-etcd.*"} == 1
+          ) > 1800
+        for: 1m
+        labels: { severity: critical }
+        annotations:
+          summary: "A node of {{ $labels.job }} could not verify the backups for 30 minutes."
+          description: Run `kv-client status` for the reason. A piece may be damaged, or the target may not be shared.
+
       - alert: KvStandbyBehind
         expr: min by (job, namespace) (kv_follow_lag_seconds{job=~".*kv-etcd.*"}) > 60
         for: 5m

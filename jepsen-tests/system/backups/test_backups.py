@@ -167,8 +167,6 @@ class Faults(Story):
             self.wait_for_writes(50)
             self.cluster.start(leader)
             self.cluster.wait_until_healthy()
-            # A node can only continue backups that have reached the moment of its start.
-            self.wait_for_backup()
 
     def let_two_uploaders_overlap(self) -> None:
         """A paused leader wakes up with changes that its successor has already uploaded."""

@@ -67,6 +67,9 @@ def test_a_standby_shows_its_state(a: Cluster, b: Cluster) -> None:
     follow(a, b)
     b.kv("follow", "verify", "--output=json", says='"keys":1,"problems":0')
     b.kv("status", "--output=json", says='"follow":{"state":"following","rev":3,')
+    check = ("status", "--check", "--include=standby")
+    eventually("a healthy standby", lambda: b.kv(*check, says="the standby follows its source"))
+    a.kv(*check, code=4, says="follows no source")
     assert b"kv_following 1" in get(b, "/metrics")
     assert b'"standby":{"state":"following"' in get(b, "/cluster")
 
@@ -82,6 +85,19 @@ def test_the_sites_change_roles(a: Cluster, b: Cluster) -> None:
     a.kv("status", says="fenced at revision 3")
     follow_back(a, b)
     a.kv("get", "greeting", says="here")
+
+
+def test_no_file_of_a_standby_has_the_key_of_its_source(a: Cluster, b: Cluster) -> None:
+    follow(a, b)
+    b.kv("snapshot", "save", b.data(1) / "saved")
+    b.kill()
+    assert a.key_file
+    secret = a.key_file.read_bytes().split()[-1]
+    assert not [file for file in b.data(1).rglob("*") if file.is_file() and secret in file.read_bytes()]
+
+    b.up()
+    a.kv("put", "greeting", "still")
+    eventually("the standby goes on", lambda: b.kv("get", "greeting", says="still"))
 
 
 def test_a_switch_ends_watches_and_reads_at_the_old_site(a: Cluster, b: Cluster) -> None:
@@ -113,6 +129,7 @@ def test_a_forced_switch_loses_the_last_write(a: Cluster, b: Cluster) -> None:
     a.kv("follow", "switch", "--force", "--yes", says="by a forced switch after revision 4")
 
     b.up()
+    eventually("the old site is fenced", lambda: b.kv("follow", "status", says="fenced at revision 5"))
     b.kv("follow", "start", *source(a), code=7, says="--replace")
     b.kv("follow", "start", *source(a), "--replace", code=2, says="--yes is missing")
     b.kv("follow", "start", *source(a), "--replace", "--yes", says="follows")

@@ -576,13 +576,15 @@ class TestPage:
         cluster["load"] = [{"age_ms": age, "reads": age % 700, "writes": 9, "p50_us": 900, "p99_us": age} for age in ages]
         page = self.open("keys", url=port.url)
         page.route("**/cluster", lambda route: route.fulfill(json=cluster))
-        cluster["backup"] = {"rev": 1234, "age_ms": 4000, "error": None}
+        cluster["backup"] = {"rev": 1234, "age_ms": 4000, "error": None, "verified_rev": 1230, "verify_error": None}
         page.get_by_role("link", name="Cluster").click()
-        expect(page.locator(".backup.quiet")).to_have_text("The newest backup is 4 s old, and restores revision 1,234.")
+        expect(page.locator(".backup.quiet")).to_have_text(
+            "The newest backup is 4 s old, and restores revision 1,234. It is verified up to revision 1,230."
+        )
         boxes = page.locator("svg .line").evaluate_all("lines => lines.map(it => [it.getBBox().x, it.getBBox().width])")
         assert [0 <= left and 90 < left + width <= 100 for left, width in boxes] == [True] * 4
-        cluster["backup"] = {"rev": 1234, "age_ms": 7_200_000, "error": "<b>no such bucket</b>"}
-        expect(page.locator(".backup.warn")).to_have_text(re.compile("2 h old.*failed: <b>no such bucket</b>"))
+        cluster["backup"] |= {"age_ms": 7_200_000, "error": "<b>no such bucket</b>", "verify_error": "node 2: <i>x</i>"}
+        expect(page.locator(".backup.warn")).to_have_text(re.compile("2 h old.*failed: <b>no such bucket</b>.*node 2: <i>x</i>"))
         self.picture(page, "backup-wide")
         page.set_viewport_size({"width": 390, "height": 844})
         self.assert_fits(page)
@@ -593,7 +595,7 @@ class TestPage:
         port = self.start_alone({"backup-to": self.rig.folder / "backups", "backup-key-file": key, "backup-every": "1s"})
         port.put([(b"a", b"1")])
         page = self.open("cluster", url=port.url)
-        expect(page.locator(".backup.quiet")).to_contain_text("restores revision 2.")
+        expect(page.locator(".backup.quiet")).to_contain_text("restores revision 2. It is verified up to revision 2.")
 
     def test_token(self):
         token = self.rig.folder / "token"

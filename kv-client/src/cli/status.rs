@@ -18,7 +18,7 @@ use kv_client::calendar::rfc3339;
 use kv_client::shell::quote;
 use serde::Serialize;
 
-use self::backup::BackupObject;
+use self::backup::{BackupObject, Backups};
 use self::level::FormatLevel;
 pub(super) use self::level::counter;
 use super::context::Context;
@@ -36,13 +36,16 @@ pub(crate) struct Status {
     /// Print one line, and exit with 0 if the cluster is healthy, 4 if it is degraded, and 5 without a quorum
     #[arg(long)]
     check: bool,
+    /// With --check: also count as degraded unless these work, separated by commas
+    #[arg(long, value_name = "PARTS", value_delimiter = ',', requires = "check")]
+    include: Vec<check::Part>,
 }
 
 impl Status {
     pub(crate) async fn run(self, context: &Context) -> Exit {
         let timeout = context.client_with_default(TIMEOUT_DEFAULT).timeout();
         if self.check {
-            return check::run(context, timeout).await;
+            return check::run(context, &self.include, timeout).await;
         }
         let asked = nodes::find(context, timeout).await;
         if asked.iter().all(|node| node.answer.is_err()) {
@@ -52,23 +55,22 @@ impl Status {
         let learners = learners::learners(context, leader, timeout).await.unwrap_or_default();
         let answering =
             leader.or_else(|| asked.iter().find(|node| node.answer.is_ok()).map(|node| node.name.as_str()));
-        let (roster, backup, standby) = join3(
+        let (roster, backups, standby) = join3(
             roster::ask(context, &asked, timeout),
-            backup::ask(context, leader, timeout),
+            Backups::ask(context, &asked, timeout),
             standby::ask(context, answering, timeout),
         )
         .await;
         let printed = match context.format {
             Format::Json => {
-                let backup = backup.as_ref().map(BackupObject::new);
+                let backup = backups.object();
                 let follow = standby.as_ref().map(StandbyObject::new);
                 print_json(&StatusObject { backup, follow, ..StatusObject::new(&asked, &learners, &roster) })
             }
             Format::Simple => {
                 let adding = |address: &str| context.line(&format!("member add {}", quote(address)));
                 let mut lines = vec![text(&asked, &learners, &roster, adding)];
-                lines.extend(backup.iter().flat_map(backup::lines));
-                lines.extend(backup::unseen(context, &asked, timeout).await);
+                lines.extend(backups.lines());
                 lines.extend(standby.iter().flat_map(super::standby::lines));
                 print_line(&lines.join("\n "))
             }

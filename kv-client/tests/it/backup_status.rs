@@ -55,8 +55,11 @@ async fn status_shows_the_backups_and_warns_if_they_fail_or_are_old() {
         let ran = real.run(&["status"]).await;
         assert!(ran.text().contains(expected), "{ran:?}");
     }
+    let checked = real.run(&["status", "--check", "--include", "backups"]).await;
+    assert!(checked.code == Some(4) && checked.text().contains("node 1: no space"), "{checked:?}");
     assert_eq!(
         real.run(&["status", "--output", "json"]).await.json()["backup"],
-        json!({"target": "/backups", "uploading": true, "rev": 7, "age_ms": 4_000, "error": "no space"})
+        json!({"target": "/backups", "uploading": true, "rev": 7, "age_ms": 4_000, "error": "no space", "verified": null,
+            "problems": ["the backups fail at node 1: no space"]})
     );
 }

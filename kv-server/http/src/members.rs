@@ -41,6 +41,8 @@ struct Known {
     loads: VecDeque<(Instant, Load)>,
     /// Last state of the backups that a leader has reported, with the time of the question.
     backup: Option<(Instant, BackupStatus)>,
+    /// States of the backups at all members that have answered the last question.
+    verifications: Vec<(u64, BackupStatus)>,
     backup_asked: Option<Instant>,
 }
 
@@ -122,6 +124,10 @@ struct Backup {
     age_ms: u64,
     /// Reason why the last upload failed.
     error: Option<String>,
+    /// Newest revision that a node has verified; null if none has.
+    verified_rev: Option<u64>,
+    /// Reason why a node other than the leader cannot verify the backups.
+    verify_error: Option<String>,
 }
 
 /// Member of the cluster. Fields that only the member knows are null if it does not answer.
@@ -225,7 +231,7 @@ impl Members {
         known.asked = Some(now);
     }
 
-    /// Asks the leader for the state of the backups. Without an answer, the last one stays and grows older.
+    /// Asks the members for the state of the backups. Without an answer of the leader, its last one stays and grows older.
     async fn ask_for_backup(&self, known: &mut Known) {
         let now = self.runtime.now();
         if known.backup_asked.is_some_and(|asked| now - asked < ASKED_AGE_MAX) {
@@ -233,13 +239,24 @@ impl Members {
         }
         known.backup_asked = Some(now);
         let Some(leader) = known.leader() else { return };
-        let Some(member) = leader.members.iter().find(|member| member.id == leader.id) else { return };
-        // Behind NAT, a node may not reach its own address.
-        let address = (member.id != known.own).then(|| member.address.clone());
-        let answer = self.node.backup_status(address);
-        if let Ok(Ok(status)) = self.runtime.timeout(ANSWER_TIME_MAX, answer).await {
-            known.backup = status.map(|status| (now, status));
+        // The page must not wait for a silent member a second time.
+        let has_answered =
+            |id: u64| known.answers.get(&id).is_some_and(|answer| Some(answer.at) == known.asked);
+        let members =
+            leader.members.iter().filter(|member| member.id == leader.id || has_answered(member.id));
+        let answers = members.map(async |member| {
+            // Behind NAT, a node may not reach its own address.
+            let address = (member.id != known.own).then(|| member.address.clone());
+            let answer = self.runtime.timeout(ANSWER_TIME_MAX, self.node.backup_status(address)).await;
+            Some((member.id, answer.ok()?.ok()?))
+        });
+        let leader = leader.id;
+        let answers: Vec<_> = join_all(answers).await.into_iter().flatten().collect();
+
+        if let Some((_, status)) = answers.iter().find(|(id, _)| *id == leader) {
+            known.backup = status.clone().map(|status| (now, status));
         }
+        known.verifications = answers.into_iter().filter_map(|(id, status)| Some((id, status?))).collect();
     }
 }
 
@@ -324,6 +341,10 @@ impl Known {
                 rev: status.revision,
                 age_ms: status.age_ms.saturating_add(milliseconds(now - *at)),
                 error: status.error.clone(),
+                verified_rev: self.verifications.iter().filter_map(|(_, it)| it.verified_revision).max(),
+                verify_error: self.verifications.iter().find_map(|(id, it)| {
+                    Some(format!("node {id}: {}", it.error.as_ref().filter(|_| !it.is_uploading)?))
+                }),
             }),
             standby: None,
         }
@@ -350,7 +371,8 @@ mod tests {
         status.revision = Some(7);
         status.age_ms = 500;
         let known = Known { backup: Some((at(10), status)), ..Known::default() };
-        let expected = Backup { rev: Some(7), age_ms: 60_500, error: None };
+        let expected =
+            Backup { rev: Some(7), age_ms: 60_500, error: None, verified_rev: None, verify_error: None };
         assert_eq!(known.overview(at(70), None).backup, Some(expected));
     }
 }

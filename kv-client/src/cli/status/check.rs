@@ -2,20 +2,42 @@
 
 use std::time::Duration;
 
+use clap::ValueEnum;
 use kv_client::api::{KvQuorumClient, Learner, Member, Role, Status};
 use serde::Serialize;
 
-use super::{answered, clusters, counter, disagreement, leader, quorum};
+use super::backup::Backups;
+use super::{answered, clusters, counter, disagreement, leader, quorum, standby};
 use crate::cli::context::Context;
 use crate::cli::nodes::{self, NodeAnswer};
 use crate::cli::output::{print_json, print_line};
 use crate::cli::{Exit, Format, learners};
+
+/// Part of a cluster that is checked only on request, because the cluster serves without it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+pub(super) enum Part {
+    /// All nodes have backup_to, and the backups are current and verified
+    Backups,
+    /// This cluster follows its source, and is at most a minute behind
+    Standby,
+}
 
 /// Result of a check. It is also its JSON.
 #[derive(Debug, Serialize)]
 struct Verdict {
     health: Health,
     reason: String,
+}
+
+impl Verdict {
+    /// Adds the result for a part. The reason of a degraded cluster names only its problems.
+    fn add(&mut self, checked: Result<String, String>) {
+        match (self.health, checked) {
+            (Health::Healthy, Err(problem)) => *self = Self { health: Health::Degraded, reason: problem },
+            (Health::Healthy, Ok(text)) | (_, Err(text)) => self.reason = format!("{}; {text}", self.reason),
+            (_, Ok(_)) => {}
+        }
+    }
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
@@ -27,12 +49,12 @@ enum Health {
 }
 
 /// Checks the cluster, and prints one line.
-pub(super) async fn run(context: &Context, timeout: Duration) -> Exit {
-    let mut verdict = check(context, timeout).await;
+pub(super) async fn run(context: &Context, parts: &[Part], timeout: Duration) -> Exit {
+    let mut verdict = check(context, parts, timeout).await;
     if verdict.health == Health::NoQuorum && context.is_answered() {
         // An election is no reason for an alarm.
         context.runtime.sleep(ELECTION_TIME).await;
-        verdict = check(context, timeout).await;
+        verdict = check(context, parts, timeout).await;
     }
     let (word, exit) = match verdict.health {
         Health::Healthy => ("healthy", Exit::Done),
@@ -48,7 +70,7 @@ pub(super) async fn run(context: &Context, timeout: Duration) -> Exit {
     printed.err().filter(|_| exit == Exit::Done).unwrap_or(exit)
 }
 
-async fn check(context: &Context, timeout: Duration) -> Verdict {
+async fn check(context: &Context, parts: &[Part], timeout: Duration) -> Verdict {
     let asked = nodes::find(context, timeout).await;
     if answered(&asked).next().is_none() {
         return Verdict { health: Health::NoQuorum, reason: context.silence() };
@@ -56,7 +78,14 @@ async fn check(context: &Context, timeout: Duration) -> Verdict {
     if let Some(leader) = leader(&asked).filter(|leader| leader.ready) {
         let address = super::address_of(&asked, leader.id);
         let learners = learners::learners(context, address, timeout).await.unwrap_or_default();
-        return with_leader(leader, &asked, &learners);
+        let mut verdict = with_leader(leader, &asked, &learners);
+        if parts.contains(&Part::Backups) {
+            verdict.add(Backups::ask(context, &asked, timeout).await.check().map_err(|all| all.join("; ")));
+        }
+        if parts.contains(&Part::Standby) {
+            verdict.add(standby::check(standby::ask(context, address, timeout).await.as_ref()));
+        }
+        return verdict;
     }
     if is_led(context, &asked, timeout).await {
         let reason = "the cluster serves, but its leader does not answer this command".to_owned();

@@ -29,11 +29,13 @@ function state({ members, leader, standby }, ready) {
 }
 
 /** Returns how far the backups reach, and why they fail if they do. */
-function backupLine({ rev, age_ms, error }) {
-  const is_bad = error !== null || age_ms > BACKUP_AGE_LATE_MS;
+function backupLine({ rev, age_ms, error, verified_rev, verify_error }) {
+  const is_bad = error !== null || verify_error !== null || age_ms > BACKUP_AGE_LATE_MS;
   const reach = rev === null ? `No backup can be restored yet, after ${duration(age_ms)}.`
     : `The newest backup is ${age_ms < 1000 ? 'less than 1 s' : duration(age_ms)} old, and restores revision ${number(rev)}.`;
-  return h('p', { className: `backup ${is_bad ? 'warn' : 'quiet'}` }, reach, error !== null && ` The last attempt failed: ${error}`);
+  const verified = verified_rev === null ? ' No node has verified it yet.' : ` It is verified up to revision ${number(verified_rev)}.`;
+  return h('p', { className: `backup ${is_bad ? 'warn' : 'quiet'}` }, reach, rev !== null && verified,
+    error !== null && ` The last attempt failed: ${error}`, verify_error !== null && ` The verification fails at ${verify_error}`);
 }
 
 /** Returns what the cluster follows, and how far it is behind. */

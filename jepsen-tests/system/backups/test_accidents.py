@@ -1,0 +1,127 @@
+"""Accidents with backups, as the operator sees them at the command line."""
+
+from __future__ import annotations
+
+import re
+import shutil
+from pathlib import Path
+
+import pytest
+from rig import Cluster, Rig, eventually
+
+from .configured import ConfiguredCluster
+
+CHECK = ("status", "--check", "--include", "backups")
+DEGRADED = 4
+
+
+def place(rig: Rig) -> dict[str, object]:
+    return {"backup-to": rig.folder / "backups", "backup-key-file": rig.keygen("backup.key")}
+
+
+def save(cluster: ConfiguredCluster, key: str) -> int:
+    """Writes a key, and waits until the backups have it."""
+    revision = int(cluster.client("put", key, "v")["rev"])
+    eventually(f"a backup of revision {revision}", lambda: cluster.backed_up_revision() >= revision)
+    return revision
+
+
+def wait_for_check(cluster: Cluster, code: int, says: str) -> None:
+    eventually(f"a check that says `{says}`", lambda: cluster.kv(*CHECK, code=code, says=says))
+
+
+@pytest.mark.gate
+def test_the_check_needs_backups_on_every_node_and_a_verification(rig: Rig) -> None:
+    cluster = ConfiguredCluster(rig, options=place(rig)).up()
+    revision = save(cluster, "k")
+    wait_for_check(cluster, 0, f"verified up to revision {revision}")
+    assert cluster.status()["backup"]["verified"]["rev"] == revision
+
+    cluster.kill(3)
+    cluster.options = {}
+    cluster.start(3)
+    cluster.wait_until_healthy()
+    wait_for_check(cluster, DEGRADED, "has no backup_to")
+
+
+def test_a_damaged_piece_is_found_and_replaced(rig: Rig) -> None:
+    cluster = ConfiguredCluster(rig, options=place(rig)).up()
+    save(cluster, "first")
+    revision = save(cluster, "k")
+    wait_for_check(cluster, 0, f"verified up to revision {revision}")
+    segment = max((rig.folder / "backups").glob("*/changes/*/*"))
+    segment.write_bytes(bytes(byte ^ 1 for byte in segment.read_bytes()))
+    cluster.server("backup", "verify", code=1)
+
+    eventually("a chain without the piece", lambda: cluster.server("backup", "verify"))
+    wait_for_check(cluster, 0, f"verified up to revision {revision}")
+
+
+def test_a_folder_that_is_not_shared_fails_the_check_and_is_not_restored_as_the_latest(rig: Rig) -> None:
+    shared = place(rig)
+    cluster = ConfiguredCluster(rig, options=shared).up()
+    kept = save(cluster, "kept")
+    follower = cluster.leader() % 3 + 1
+    local = shared | {"backup-to": shutil.copytree(rig.folder / "backups", rig.folder / "local")}
+    cluster.kill(follower)
+    cluster.options = local
+    cluster.start(follower)
+    save(cluster, "later")
+    wait_for_check(cluster, DEGRADED, "not shared")
+    cluster.kill()
+
+    new = ConfiguredCluster(rig, 1, name="new", options=local)
+    assert f"--until {kept}" in new.server("restore", "--until", "latest", code=1).output
+    new.server("restore", "--until", str(kept))
+
+
+def test_both_sides_of_a_fork_are_restored_by_their_names(rig: Rig) -> None:
+    settings = place(rig)
+    original = ConfiguredCluster(rig, 1, options=settings).up()
+    save(original, "common")
+    original.kill()
+    image = shutil.copytree(original.data(1), rig.folder / "image")
+    elsewhere = shutil.copytree(rig.folder / "backups", rig.folder / "elsewhere")
+    save(original.up(), "original")
+    original.kill()
+
+    # The image runs while it sees none of the original's uploads, and the two folders are merged afterwards.
+    shutil.rmtree(original.data(1))
+    Path(image).rename(original.data(1))
+    original.options = settings | {"backup-to": elsewhere}
+    save(original.up(), "copy")
+    original.kill()
+    shutil.copytree(elsewhere, rig.folder / "backups", dirs_exist_ok=True)
+
+    asked = ConfiguredCluster(rig, 1, name="asked", options=settings).server("restore", "--until", "latest", code=1)
+    found = []
+    for number, name in enumerate(re.findall(r"\w+-fork-\w+", asked.output)):
+        new = ConfiguredCluster(rig, 1, name=f"new{number}-", options=settings)
+        new.server("restore", "--until", "latest", "--cluster", name)
+        new.options = {}
+        found.append(new.up().kv("list").output.split())
+    assert sorted(found) == [["common", "copy"], ["common", "original"]]
+
+
+def test_backups_of_the_last_release_are_continued(rig: Rig) -> None:
+    programs = rig.programs
+    settings = place(rig)
+    cluster = Cluster(rig, 1, programs=rig.released("904a698"), options=settings).up()
+
+    def save_there(key: str) -> None:
+        revision = cluster.kv("--output=json", "put", key, "v").json()["rev"]
+        eventually("a backup", lambda: (cluster.status().get("backup", {}).get("rev") or 0) >= revision)
+
+    save_there("old")
+    cluster.kill()
+    cluster.programs = programs
+    cluster.up()
+    eventually("format level 8", lambda: cluster.status()["format"]["level"] == 8)
+    save_there("new")
+    cluster.kill()
+
+    new = ConfiguredCluster(rig, 1, name="new", options=settings)
+    restored = new.server("restore", "--until", "latest", "--output=json").json()["backup"]
+    assert restored["snapshot_rev"] < restored["rev"], "the chain of the release goes on"
+    new.options = {}
+    assert new.up().kv("list").output.split() == ["new", "old"]
