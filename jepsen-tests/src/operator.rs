@@ -3,15 +3,27 @@
 //! A run has several episodes. In each, the operator does one of the `acts` under a fault, and then only what the nodes
 //! advise (`repair`), until the cluster is healthy. The `machines` run the code of the program, with the settings of a
 //! `layout`. The `clients` use every node all the time, and the `ledger` judges what they were told.
+//!
+//! In three of five seeds, the cluster backs up to a `target`, and the operator also has accidents with `backups` and with a
+//! `standby`. A `scribe` then adds users, leases and large transactions, `copies` of the cluster run in its place, and
+//! `restores` are compared with what the cluster really had.
 
 mod acts;
+mod backups;
 mod clients;
+mod copies;
 mod layout;
 mod ledger;
 mod machines;
 mod network;
+mod outpost;
 mod repair;
+mod restores;
+mod scribe;
 mod staff;
+mod standby;
+mod state;
+mod target;
 
 use rpc_core::random::SeededRandom;
 use rpc_core::sim::World;
@@ -52,11 +64,19 @@ async fn play(mut operator: Operator) -> Result<Run, String> {
         if episode >= EPISODES && is_covered {
             break;
         }
-        acts::any(&mut operator).await?;
+        let has_backups = operator.machines.layout.backups.is_some();
+        match if has_backups { operator.random.below(5) } else { 4 } {
+            0 | 1 => backups::accident(&mut operator).await?,
+            2 => standby::accident(&mut operator).await?,
+            _ => acts::any(&mut operator).await?,
+        }
         let healed = clock.now();
         repair::until_healthy(&mut operator).await?;
         recovery = recovery.max(Some(clock.now() - healed));
         clients::audit(&operator, episode).await?;
+        if has_backups {
+            restores::audit(&mut operator).await?;
+        }
     }
 
     Ok(Run {

@@ -34,7 +34,9 @@ pub(crate) struct Args {
 fn bugs() -> Vec<Bug> {
     let of_node =
         [&raft_node::plant::BUGS[..], raft_node::plant::JOURNAL_BUGS, raft_node::plant::LIFE_BUGS].concat();
-    let of_server = [&kv_server::plant::BUGS[..], &kv_server::plant::SWITCH_BUGS].concat();
+    let of_server =
+        [&kv_server::plant::BUGS[..], &kv_server::plant::SWITCH_BUGS, &kv_server::plant::accident_bugs()]
+            .concat();
     [&plant::BUGS[..], &of_node, &kv_client::plant::BUGS, &of_server].concat()
 }
 
@@ -118,6 +120,7 @@ fn workload_for(bug: &Bug) -> Option<&'static str> {
         }
         _ if kv_server::plant::BUGS.contains(bug) => Some("grpc"),
         _ if kv_server::plant::SWITCH_BUGS.contains(bug) => Some("switch"),
+        _ if kv_server::plant::accident_bugs().contains(bug) => Some("operator"),
         _ if raft_node::plant::LIFE_BUGS.contains(bug) => Some("operator"),
         _ => None,
     }

@@ -94,8 +94,6 @@ async fn roll_back_majority(operator: &mut Operator) -> Result<(), String> {
     for (number, image) in majority.iter().zip(images) {
         machines.put_folder(*number, image);
     }
-    // The manual demands that the clients end too, because the ids of their sessions are given out again.
-    machines.clock().sleep(CLIENT_END_TIME).await;
     start_each(operator, majority, 500).await;
     let client = machines.client(majority[0]).with_timeout(Duration::from_secs(10));
     let outcome = client.put("fork", "").await;
@@ -257,7 +255,7 @@ async fn restart_all(operator: &mut Operator, imaged: u64) {
     }
 }
 
-async fn start_each(operator: &mut Operator, numbers: &[u64], gap_ms_max: u64) {
+pub(super) async fn start_each(operator: &mut Operator, numbers: &[u64], gap_ms_max: u64) {
     for number in numbers {
         operator.machines.note("operator", format!("starts {number}"));
         operator.machines.start(*number, Settings::Usual);
@@ -321,5 +319,3 @@ fn strike_soon(operator: &mut Operator, number: u64) {
 /// Duration of a pause. It is long enough for an election.
 const PAUSE_TIME: Duration = Duration::from_millis(600);
 const RESIZE_ATTEMPTS_MAX: u32 = 20;
-/// Time in which the clients of a stopped machine give up.
-const CLIENT_END_TIME: Duration = Duration::from_secs(3);

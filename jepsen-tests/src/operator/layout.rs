@@ -1,5 +1,8 @@
 //! Settings of the machines. Nobody updates them, so they become outdated.
 
+use std::time::Duration;
+
+use kv_server::backup::Schedule;
 use kv_server::size::{Pattern, SizeConfig};
 use raft_node::NodeConfig;
 use rpc_core::random::SeededRandom;
@@ -26,13 +29,25 @@ pub(super) struct Layout {
     pub(super) replace_lost: bool,
     lease_reads: bool,
     /// Leaders keep so little log that new members need snapshots.
-    has_short_log: bool,
+    pub(super) has_short_log: bool,
+    pub(super) backups: Option<Schedule>,
 }
 
 impl Layout {
     pub(super) fn draw(seed: u64, lease_reads: bool, random: &mut SeededRandom) -> Self {
         let style = [Style::Listed, Style::Grown, Style::Sized(1), Style::Sized(3)][(seed % 4) as usize];
-        Self { style, replace_lost: random.below(2) == 0, lease_reads, has_short_log: random.below(2) == 0 }
+        let backups = match seed % 5 {
+            0 | 1 => Some(Schedule { full: Duration::from_secs(6), ..Schedule::default() }),
+            2 => Some(Schedule::default()),
+            _ => None,
+        };
+        Self {
+            style,
+            replace_lost: random.below(2) == 0,
+            lease_reads,
+            has_short_log: random.below(2) == 0,
+            backups,
+        }
     }
 
     pub(super) fn founder_count(self) -> u64 {
@@ -52,6 +67,10 @@ impl Layout {
         let mut config = NodeConfig::new(number, members(self.founder_count().max(number + 1)));
         config.joining = number >= self.founder_count();
         config.lease_reads = self.lease_reads;
+        if self.backups.is_some() {
+            // A restart then applies only a few of the changes again that the backups lack.
+            config.host.unsaved_size_max = 2_000;
+        }
         if self.has_short_log {
             config.log.entries = 12;
             config.log.entries_max = 75;

@@ -4,6 +4,7 @@ use std::io;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use kv_backup::Keep;
 use kv_client::Client;
 use kv_server::life::folder::{self, MemberFolder, Step};
 use kv_server::life::{End, Life, Notice, Surroundings};
@@ -20,6 +21,7 @@ use rpc_core::sim::{OBSERVER, World};
 
 use super::layout::{self, Layout, MACHINES};
 use super::network::{self, Network, world_node};
+use super::target::{self, Bucket};
 use crate::workload::Recorder;
 
 /// Settings with which a machine starts.
@@ -79,6 +81,7 @@ pub(super) struct Machines {
     pub(super) world: World,
     pub(super) layout: Layout,
     pub(super) network: Network,
+    pub(super) bucket: Bucket,
     /// Socket of the clients and the operator.
     pub(super) peer: Peer,
     recorder: Recorder,
@@ -104,6 +107,7 @@ impl Machines {
             world: world.clone(),
             layout,
             network: Network::new(world),
+            bucket: Bucket::default(),
             peer: Peer::builder(world.observer()).start_insecure(socket).expect("a client has no methods"),
             recorder,
             all: Arc::new(Mutex::new((0..MACHINES).map(machine).collect())),
@@ -132,6 +136,15 @@ impl Machines {
     pub(super) fn client(&self, number: u64) -> Client {
         let builder = Client::builder(self.clock(), self.peer.clone()).follow_leader(false);
         builder.endpoints([self.network.address(number).into()]).timeout(Duration::from_secs(1)).build()
+    }
+
+    /// Returns a client that uses the first `count` machines.
+    pub(super) fn cluster_client(&self, count: u64) -> Client {
+        let endpoints = (0..count).map(|number| self.network.address(number).into());
+        Client::builder(self.clock(), self.peer.clone())
+            .endpoints(endpoints)
+            .timeout(Duration::from_secs(10))
+            .build()
     }
 
     /// Adds a line to the story of the run.
@@ -204,6 +217,13 @@ impl Machines {
         let socket = self.world.bind(world_node(number), self.network.address(number));
         let end = match life.start(machine.disk.open(&runtime), Box::new(socket)).await {
             Ok(server) => {
+                if let Some(schedule) = self.layout.backups {
+                    let target = self.bucket.of_machine(runtime.clone(), number);
+                    runtime.spawn(
+                        "backups",
+                        server.back_up(target, target::keys(), schedule, Keep::default()).run(),
+                    );
+                }
                 let urls = Some(layout::peer_url(life.server.node.id)).filter(|_| settings != Settings::Bare);
                 server.node().publish(Profile::new(
                     life.settings.name.clone(),

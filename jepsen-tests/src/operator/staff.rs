@@ -83,6 +83,29 @@ impl Operator {
         })
     }
 
+    /// Returns the leader of the healthy cluster. It waits for an election that is under way.
+    pub(super) async fn await_leader(&self) -> Result<(u64, Server), String> {
+        self.eventually("a leader", Duration::from_secs(10), || async { self.leader() }).await
+    }
+
+    /// Waits until `find` has a result.
+    pub(super) async fn eventually<T, F: Future<Output = Option<T>>>(
+        &self,
+        what: &str,
+        time_max: Duration,
+        find: impl Fn() -> F,
+    ) -> Result<T, String> {
+        let clock = self.machines.clock();
+        let deadline = clock.now() + time_max;
+        while clock.now() < deadline {
+            if let Some(found) = find().await {
+                return Ok(found);
+            }
+            clock.sleep(time_max / 100).await;
+        }
+        Err(format!("the operator has waited {time_max:?} for {what}"))
+    }
+
     /// Sends a change to the members with these names. A node that still needs it says so again.
     pub(super) async fn change(&self, members: &[String], change: MemberChange) {
         let named = (0..MACHINES).filter(|number| members.contains(&layout::name(*number)));
@@ -136,18 +159,18 @@ impl Operator {
         source_of(&disk)
     }
 
-    fn new_folder(&self, number: u64) -> Disk {
+    pub(super) fn new_folder(&self, number: u64) -> Disk {
         let disk = empty_disk(&self.machines.world);
         self.machines.put_folder(number, disk.clone());
         disk.open(&self.machines.clock())
     }
 }
 
-fn founder(number: u64) -> Founder {
+pub(super) fn founder(number: u64) -> Founder {
     Founder { id: number, address: layout::name(number) }
 }
 
-fn source_of(disk: &Disk) -> Result<Source, String> {
+pub(super) fn source_of(disk: &Disk) -> Result<Source, String> {
     ancestry(&*disk.files)
         .and_then(|it| it.source)
         .ok_or_else(|| "a restored folder names no source".to_owned())

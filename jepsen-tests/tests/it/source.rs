@@ -15,6 +15,7 @@ fn sources() -> Vec<(PathBuf, String)> {
         "raft-node",
         "kv-client",
         "kv-server",
+        "kv-server/backup",
         "kv-server/http",
         "kv-server/port",
         "jepsen-tests",
@@ -116,6 +117,7 @@ fn no_manifest_plants_a_bug() {
         "raft-node",
         "kv-client",
         "kv-server",
+        "kv-server/backup",
         "kv-server/http",
         "kv-server/port",
         "jepsen-tests",
@@ -160,6 +162,7 @@ fn every_bug_that_can_be_planted_is_listed_and_has_its_line() {
         kv_client::plant::BUGS.len(),
         kv_server::plant::BUGS.len(),
         kv_server::plant::SWITCH_BUGS.len(),
+        kv_server::plant::accident_bugs().len(),
     ];
     assert_eq!(count, lists.iter().sum::<usize>(), "bugs, and those that are listed");
 }
