@@ -58,6 +58,9 @@ async fn fail_target(operator: &mut Operator) -> Result<(), String> {
     // A node that has installed a snapshot lacks the earlier changes, and a flaky target may have dropped an upload.
     let may_have_gap = machines.layout.has_short_log || condition == Condition::Flaky;
     let archive = shared(operator);
+    if !may_have_gap {
+        await_segments(operator, writes.last().map_or(0, |write| write.revision)).await?;
+    }
     for _ in 0..2 {
         let Some(write) = operator.random.pick(&writes).copied() else { break };
         let history = own_history(operator, &archive).await?;
@@ -70,6 +73,16 @@ async fn fail_target(operator: &mut Operator) -> Result<(), String> {
         }
     }
     Ok(())
+}
+
+/// Waits until a segment has a revision. A snapshot may have overtaken the segments, and made the backups current.
+async fn await_segments(operator: &Operator, revision: u64) -> Result<(), String> {
+    let archive = shared(operator);
+    let has_segment = || async {
+        let history = own_history(operator, &archive).await.ok()?;
+        history.segments.iter().any(|segment| segment.end.revision >= revision).then_some(())
+    };
+    operator.eventually("the segments", Duration::from_secs(40), has_segment).await
 }
 
 /// Damages or removes objects that were verified. The cluster must find that out, and make the newest state restorable again.
@@ -169,9 +182,10 @@ async fn share_with_copy(operator: &mut Operator) -> Result<(), String> {
     let _sessions = copies::write_in_new_sessions(operator).await;
     copies::require_unknown(operator, &lost).await?;
     let original = work_and_remember(operator).await?;
+    let archive = shared(operator);
+    let series = own_history(operator, &archive).await?.series;
     folder.objects().extend(of_copy);
 
-    let archive = shared(operator);
     let cluster = operator.await_leader().await?.1.node().cluster();
     let mut all = restores::list(&archive).await?;
     all.retain(|history| Some(history.series.cluster) == cluster && history.fork.is_some());
@@ -187,7 +201,6 @@ async fn share_with_copy(operator: &mut Operator) -> Result<(), String> {
         }
     }
 
-    let series = own_history(operator, &archive).await?.series;
     let has_left = || async { own_history(operator, &archive).await.ok().filter(|own| own.series != series) };
     operator.eventually("the move to another series", REPAIR_TIME_MAX, has_left).await.map(drop)
 }
@@ -234,6 +247,7 @@ async fn lose_all(operator: &mut Operator) -> Result<(), String> {
     let writes = scribe::work(operator, Duration::from_secs(2)).await;
     let newest = await_upload(operator).await?;
     let revision = operator.random.pick(&writes).map_or(newest, |write| write.revision);
+    await_segments(operator, revision).await?;
     let archive = shared(operator);
     let until = Until::Revision(revision);
     operator.does(FaultKind::Members, format!("loses all folders, and restores revision {revision}"));

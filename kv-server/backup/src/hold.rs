@@ -48,7 +48,7 @@ async fn release(archive: &Archive, name: &str) {
 
 /// Holds that a leader has seen, each with the first time.
 #[derive(Debug, Default)]
-pub struct Holds(BTreeMap<String, Instant>);
+pub(crate) struct Holds(BTreeMap<String, Instant>);
 
 impl Holds {
     /// Returns whether a reader is at work, and removes the holds of those that have gone.

@@ -1,13 +1,14 @@
 //! Removal of old backups.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::time::Duration;
 
 use crate::archive::Archive;
 use crate::catalogue::Catalogue;
+use crate::error::Error;
 use crate::hold::Holds;
-use crate::name::{HOUR_MS, Kind, hour_of};
+use crate::name::{HOUR_MS, Kind, Position, hour_of};
 use crate::notice::Notice;
 use crate::piece::Piece;
 
@@ -38,21 +39,94 @@ pub enum Pruned {
     Held,
 }
 
-/// Removes the pieces of a series that are not kept, and what failed uploads have left. The newest full snapshot always
-/// stays with its changes, so that there is a chain that can be restored.
-///
-/// The catalogue must be whole, and have only the caller's history. The caller must not be uploading a full snapshot.
-///
-/// # Errors
-/// Fails if the target does.
-pub async fn prune(
-    archive: &Archive,
-    mut catalogue: Catalogue,
+/// Retention of one series, as one leader runs it.
+#[derive(Debug)]
+pub struct Pruner {
     keep: Keep,
-    holds: &mut Holds,
-) -> io::Result<Pruned> {
-    // No reader needs these, and they may be what fills the target.
-    for piece in abandoned(&catalogue) {
+    holds: Holds,
+    /// Position up to which the segments that stand in for removed snapshots were read.
+    checked_until: Position,
+}
+
+impl Pruner {
+    /// Creates a retention that has seen nothing yet.
+    pub fn new(keep: Keep) -> Self {
+        Self { keep, holds: Holds::default(), checked_until: Position::default() }
+    }
+
+    /// Removes the pieces that are not kept, and what failed uploads have left. The newest full snapshot always stays with its
+    /// changes, so that there is a chain that can be restored.
+    ///
+    /// The catalogue must be whole, and have only the caller's history. The caller must not be uploading a full snapshot.
+    ///
+    /// # Errors
+    /// Fails if the target does.
+    pub async fn prune(&mut self, archive: &Archive, mut catalogue: Catalogue) -> Result<Pruned, Error> {
+        remove_leftovers(archive, &catalogue).await?;
+        let Some(newest) = catalogue.fulls.last().cloned() else { return Ok(Pruned::Done) };
+        if outdated(&catalogue, self.keep).is_empty() || !catalogue.is_intact(archive, &newest).await? {
+            return Ok(Pruned::Done);
+        }
+        let spared = check_keepers(archive, &mut catalogue, self.keep).await;
+        self.check_bridges(archive, &mut catalogue).await?;
+
+        let mut next_look = archive.runtime.now();
+        for piece in outdated(&catalogue, self.keep).into_iter().filter(|piece| !spared.contains(piece)) {
+            assert!(piece.end <= newest.end && *piece != newest, "{} is in the newest chain", piece.path);
+            // Each reader begins with a snapshot, and those go first.
+            if piece.kind == Kind::Full || archive.runtime.now() >= next_look {
+                if self.holds.is_held(archive).await? {
+                    return Ok(Pruned::Held);
+                }
+                next_look = archive.runtime.now() + HOLD_CHECK_INTERVAL;
+            }
+            piece.remove(archive).await?;
+        }
+        Ok(Pruned::Done)
+    }
+
+    /// Reads the segments that lead from a snapshot that stays to a later one that goes, and reports those that are damaged.
+    /// The later snapshot is then the only way to the changes after it, and stays too.
+    async fn check_bridges(&mut self, archive: &Archive, catalogue: &mut Catalogue) -> Result<(), Error> {
+        let outdated: BTreeSet<&str> = outdated(catalogue, self.keep).iter().map(|it| &it.path[..]).collect();
+        let stays = |piece: &Piece| !outdated.contains(&piece.path[..]);
+        let mut damaged = Vec::new();
+        let mut kept = None;
+        for full in &catalogue.fulls {
+            if stays(full) {
+                kept = Some(full.end);
+                continue;
+            }
+            let Some(after) = kept.map(|kept| self.checked_until.max(kept)) else { continue };
+            let is_bridge =
+                |segment: &&Piece| after < segment.end && segment.begin() < full.end && stays(segment);
+            for segment in catalogue.segments.iter().filter(is_bridge) {
+                if archive.keys().has(&segment.key_id) && !catalogue.is_doubted(segment) {
+                    match segment.is_sound(archive).await {
+                        Ok(true) => {}
+                        Ok(false) | Err(Error::Unreadable { .. }) => damaged.push(segment.name().to_owned()),
+                        Err(error) => return Err(error),
+                    }
+                }
+            }
+            // Until the notices are stored, a later run must find the damage again.
+            if damaged.is_empty() {
+                self.checked_until = self.checked_until.max(full.end);
+            }
+        }
+
+        for notice in damaged.into_iter().map(Notice::Damaged) {
+            // A full target takes none, and must be pruned all the same.
+            let _ = notice.post(archive, catalogue.series).await;
+            catalogue.notices.push(notice);
+        }
+        Ok(())
+    }
+}
+
+/// Removes what no reader needs. It may be what fills the target.
+async fn remove_leftovers(archive: &Archive, catalogue: &Catalogue) -> io::Result<()> {
+    for piece in abandoned(catalogue) {
         piece.remove(archive).await?;
     }
     for notice in &catalogue.notices {
@@ -60,27 +134,7 @@ pub async fn prune(
             notice.withdraw(archive, catalogue.series).await?;
         }
     }
-
-    let Some(newest) = catalogue.fulls.last().cloned() else { return Ok(Pruned::Done) };
-    if outdated(&catalogue, keep).is_empty()
-        || !catalogue.is_intact(archive, &newest).await.map_err(io::Error::other)?
-    {
-        return Ok(Pruned::Done);
-    }
-    let spared = check_keepers(archive, &mut catalogue, keep).await;
-    let mut next_look = archive.runtime.now();
-    for piece in outdated(&catalogue, keep).into_iter().filter(|piece| !spared.contains(piece)) {
-        assert!(piece.end <= newest.end && *piece != newest, "{} is in the newest chain", piece.path);
-        // Each reader begins with a snapshot, and those go first.
-        if piece.kind == Kind::Full || archive.runtime.now() >= next_look {
-            if holds.is_held(archive).await? {
-                return Ok(Pruned::Held);
-            }
-            next_look = archive.runtime.now() + HOLD_CHECK_INTERVAL;
-        }
-        piece.remove(archive).await?;
-    }
-    Ok(Pruned::Done)
+    Ok(())
 }
 
 /// Returns the unfinished pieces that nobody will finish.
@@ -149,7 +203,9 @@ fn outdated(catalogue: &Catalogue, keep: Keep) -> Vec<&Piece> {
         if !is_scheduled && !follows_gap && full != newest {
             outdated.push(full);
         } else if follows_gap {
-            reached = Some(catalogue.chain_from(full).last().end);
+            let chain = catalogue.chain_from(full);
+            let sound = chain.segments.iter().take_while(|segment| !catalogue.is_doubted(segment));
+            reached = Some(sound.last().map_or(full.end, |segment| segment.end));
         }
     }
     let broken = catalogue.broken.iter().map(|(piece, _)| piece);

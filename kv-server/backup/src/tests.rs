@@ -59,7 +59,7 @@ impl Site {
     }
 
     async fn prune(&self, keep: Keep) -> Pruned {
-        prune(&self.archive, self.catalogue().await, keep, &mut Holds::default()).await.unwrap()
+        Pruner::new(keep).prune(&self.archive, self.catalogue().await).await.unwrap()
     }
 
     async fn full(&self, revision: u64) {

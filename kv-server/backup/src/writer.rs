@@ -82,7 +82,7 @@ impl<'a> PieceWriter<'a> {
     }
 
     /// Removes the parts of a piece that could not be finished, so that they do not fill the target. If that fails
-    /// too, they stay until [`prune`](crate::prune) finds them.
+    /// too, they stay until the [`Pruner`](crate::Pruner) finds them.
     pub async fn abandon(self) {
         // The part that has failed may be there as well. Without its last part, the piece is not visible.
         let failed = [true, false].map(|is_last| Part { number: self.uploaded_count, is_last });

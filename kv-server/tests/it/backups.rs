@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use kv_backup::{
-    Archive, Catalogue, Heading, Holds, Keep, Keys, Kind, Listing, Memory, PieceWriter, Position, Reader,
+    Archive, Catalogue, Heading, Keep, Keys, Kind, Listing, Memory, PieceWriter, Position, Pruner, Reader,
     Record, Reply, Series, Target, Until, choose, prove,
 };
 use kv_client::api::{
@@ -578,9 +578,7 @@ fn an_empty_cluster_reports_and_keeps_earlier_backups_and_a_restored_one_is_quie
         let new = archive.series().await.unwrap().into_iter().find(|series| *series != site.series).unwrap();
         assert!(choose(&[earlier, Catalogue::load(&archive, new).await.unwrap()], Until::Latest).is_none());
         let catalogue = Catalogue::load(&archive, new).await.unwrap();
-        kv_backup::prune(&archive, catalogue, Keep { hours: 1, days: 0, weeks: 0 }, &mut Holds::default())
-            .await
-            .unwrap();
+        Pruner::new(Keep { hours: 1, days: 0, weeks: 0 }).prune(&archive, catalogue).await.unwrap();
 
         site.restore(Until::Latest).await;
         assert_eq!(site.cluster.get(1, "k").await, Some(key("v")));

@@ -136,9 +136,8 @@ fn retention_waits_for_a_reader_but_not_for_one_that_was_killed() {
             site.full(revision).await;
             site.segment(revision, revision + 1).await;
         }
-        let mut holds = Holds::default();
-        let mut prune =
-            async || prune(&site.archive, site.catalogue().await, Keep::default(), &mut holds).await.unwrap();
+        let mut pruner = Pruner::new(Keep::default());
+        let mut prune = async || pruner.prune(&site.archive, site.catalogue().await).await.unwrap();
         let reading = async {
             for _ in 0..3 {
                 assert_eq!(prune().await, Pruned::Held);
@@ -154,6 +153,23 @@ fn retention_waits_for_a_reader_but_not_for_one_that_was_killed() {
         site.archive.runtime.sleep(HOUR).await;
         assert_eq!(prune().await, Pruned::Done);
         assert_eq!(site.catalogue().await.fulls.len(), 2);
+    });
+}
+
+#[test]
+fn retention_keeps_the_snapshot_after_a_damaged_segment() {
+    on_site(async |site| {
+        for revision in 1..=4 {
+            site.full(revision).await;
+            site.segment(revision, revision + 1).await;
+        }
+        site.flip_a_bit(&site.name_with("-1-10-2-20-"), 50);
+        for _ in 0..2 {
+            site.prune(Keep::default()).await;
+            let kept: Vec<u64> = site.catalogue().await.fulls.iter().map(|full| full.end.revision).collect();
+            assert_eq!(kept, [1, 2, 4]);
+        }
+        assert_eq!(site.read(Until::Revision(3)).await.0, [2, 3]);
     });
 }
 

@@ -3,7 +3,7 @@
 use std::io;
 use std::time::Duration;
 
-use kv_backup::{Catalogue, Error, Holds, Keep, Kind, Notice, Piece, PieceWriter, Position, Pruned, prune};
+use kv_backup::{Catalogue, Error, Keep, Kind, Notice, Piece, PieceWriter, Position, Pruned, Pruner};
 use raft_node::host::Export;
 use rpc_core::rpc::retry::Backoff;
 
@@ -34,7 +34,7 @@ impl Snapshots<'_> {
     pub(super) async fn run(&self) {
         let Shared { inspector, progress, .. } = self.shared;
         let mut retries = Backoff::new(RETRY_PAUSE_MIN, UPLOAD_PAUSE_MAX);
-        let mut holds = Holds::default();
+        let mut pruner = Pruner::new(self.keep);
         let mut refusal_count = 0;
         loop {
             let checked = if refusal_count < REFUSALS_MAX {
@@ -53,7 +53,7 @@ impl Snapshots<'_> {
             // Also after a failure, because a full target takes no snapshot until something is removed.
             let hangs =
                 matches!(&checked, Err(Error::Target(error)) if error.kind() == io::ErrorKind::TimedOut);
-            let is_pruned = !hangs && refusal_count == 0 && self.prune(&mut holds).await;
+            let is_pruned = !hangs && refusal_count == 0 && self.prune(&mut pruner).await;
             match checked {
                 Ok(Checked::Uploaded) => {}
                 Ok(Checked::Current { full, pause }) => {
@@ -139,7 +139,7 @@ impl Snapshots<'_> {
     }
 
     /// Runs the retention. Returns whether it has nothing left to do.
-    async fn prune(&self, holds: &mut Holds) -> bool {
+    async fn prune(&self, pruner: &mut Pruner) -> bool {
         let Shared { inspector, progress, series, .. } = self.shared;
         let pruned = async {
             let catalogue = Catalogue::load(&inspector.archive, *series).await?;
@@ -147,7 +147,7 @@ impl Snapshots<'_> {
             if inspector.is_foreign(&catalogue, Scrutiny::Names).await? {
                 return Ok(Pruned::Held);
             }
-            Ok::<_, Error>(prune(&inspector.archive, catalogue, self.keep, holds).await?)
+            pruner.prune(&inspector.archive, catalogue).await
         };
         match pruned.await {
             Ok(pruned) => {
