@@ -95,7 +95,7 @@ def test_no_file_of_a_standby_has_the_key_of_its_source(a: Cluster, b: Cluster) 
     secret = a.key_file.read_bytes().split()[-1]
     assert not [file for file in b.data(1).rglob("*") if file.is_file() and secret in file.read_bytes()]
 
-    b.up()
+    b.start()
     a.kv("put", "greeting", "still")
     eventually("the standby goes on", lambda: b.kv("get", "greeting", says="still"))
 

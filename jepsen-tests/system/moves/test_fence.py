@@ -115,7 +115,8 @@ def test_a_follower_that_was_away_does_not_trust_its_old_ready(rig: Rig, absence
     lost = etcd.insist("Put", {"key": b"lost"}).header.revision
     etcd.kill()
     if absence == "restart":
-        ours.up()
+        ours.start()
+        ours.kv("wait", "--ready")
     else:
         eventually("a pause that counts", lambda: time.monotonic() > away_since + PAUSE_SECONDS)
         ours.processes[1].resume()

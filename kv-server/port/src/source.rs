@@ -117,6 +117,8 @@ pub struct Changes {
     pub records: Vec<Record>,
     /// The last revision so far has no further changes.
     pub is_whole: bool,
+    /// As [`Head::lineage`], of a state that has these changes. It may be older than the present one.
+    pub lineage: Lineage,
 }
 
 /// Lease of a source. Part of the log format.

@@ -238,12 +238,12 @@ impl Feed for ClusterFeed<'_> {
                     self.next.revision += 1;
                     continue;
                 }
-                let Answer::Changes { records, next } = answer? else { return Err(unexpected()) };
+                let Answer::Changes { records, next, lineage } = answer? else { return Err(unexpected()) };
                 // The last part of a revision may be empty.
                 let has_ended = self.next.skipped > 0 && next.skipped == 0;
                 self.next = next;
                 if !records.is_empty() || has_ended {
-                    return Ok(Changes { records: decode(records)?, is_whole: next.skipped == 0 });
+                    return Ok(Changes { records: decode(records)?, is_whole: next.skipped == 0, lineage });
                 }
             }
         })

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use bytes::Bytes;
+use raft_types::Descent;
 
 use super::continuity::{RecordsDigest, require_continuity};
 use super::difference::compare;
@@ -115,15 +116,25 @@ impl Copying<'_> {
     /// Fails unless the pile and `rest` may replace the present keys. This is the last step, because the source may have been
     /// replaced at any time before.
     async fn confirm(&self, rest: &Chunk) -> Result<(), Stop> {
-        let Self { work, revision, .. } = *self;
-        work.head().await?;
+        let work = self.work;
         let follower = work.follower()?;
+        let head = work.head().await?;
+        let is_proven =
+            follower.source_tip.is_some_and(|tip| head.lineage.descent_of(tip) == Descent::Ancestor);
         let is_unordered =
             follower.has_copy && !follower.is_given_up && work.follow.node.level() >= LEVEL_LINEAGE;
-        if !is_unordered || plant::SOURCE_TRUSTED.is_planted() {
-            return Ok(());
+        if is_unordered && !is_proven && !plant::SOURCE_TRUSTED.is_planted() {
+            self.read_again(rest).await?;
         }
+        match work.tip_of(&head.lineage) {
+            Some(tip) => work.step(Step::SourceTip(tip)).await,
+            None => Ok(()),
+        }
+    }
 
+    /// Checks a source that cannot prove its descent: its keys must continue the present ones, and be those that were copied.
+    async fn read_again(&self, rest: &Chunk) -> Result<(), Stop> {
+        let Self { work, revision, .. } = *self;
         let judged = require_continuity(work, revision).await?;
         let mut copied = RecordsDigest::default();
         for record in rest.records() {

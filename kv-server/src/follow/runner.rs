@@ -223,7 +223,11 @@ async fn run(work: &mut Work<'_>) -> Result<Infallible, Stop> {
     let head = work.head().await?;
     work.step(Step::Claim { source_entry: head.entry }).await?;
     work.epoch += 1;
-    work.note_tip(&head).await?;
+    // A tip vouches for the present keys, so it is only noted here if none of them is kept.
+    let follower = work.follower()?;
+    if let Some(tip) = work.tip_of(&head.lineage).filter(|_| !follower.has_copy || follower.is_given_up) {
+        work.step(Step::SourceTip(tip)).await?;
+    }
     catch_up(work.follow).await?;
 
     if work.follower()?.needs_copy {

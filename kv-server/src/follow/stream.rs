@@ -10,6 +10,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use kv_port::source::{Changes, Feed, Record, SourceError};
 use raft_node::machine::{RowSet, VersionsRead};
+use raft_types::Tip;
 
 use super::work::{CHUNK_COUNT_MAX, CHUNK_SIZE_MAX, Chunk, Stop, Work, size_of};
 use crate::machine::follow::{Part, Step};
@@ -20,9 +21,11 @@ use crate::machine::{row_key, rows_of};
 pub(super) async fn stream(work: &Work<'_>) -> Result<Infallible, Stop> {
     let first = work.follow.revision();
     let mut feed = work.source.changes(first);
-    let mut stream = Stream { work, first, applied: first, last: first, batch: Chunk::default(), open: None };
+    let mut stream =
+        Stream { work, first, applied: first, last: first, batch: Chunk::default(), open: None, tip: None };
     loop {
         let changes = stream.next_changes(feed.as_mut()).await?;
+        stream.tip = work.tip_of_changes(&changes.lineage).await?;
         if changes.records.iter().any(|record| matches!(record, Record::Key(_))) {
             work.wait_for_memory().await;
         }
@@ -47,6 +50,8 @@ struct Stream<'a> {
     /// Whole revisions for the next step.
     batch: Chunk,
     open: Option<Open>,
+    /// Command of the source's log that has all changes so far.
+    tip: Option<Tip>,
 }
 
 /// Revision of which more changes may follow.
@@ -152,6 +157,9 @@ impl Stream<'_> {
         let revision = open.revision;
         if open.part_count > 0 {
             self.pile(&mut open).await?;
+            if let Some(tip) = self.tip {
+                self.work.step(Step::SourceTip(tip)).await?;
+            }
             self.work.step(Step::ApplyPile { after: self.applied, revision, count: open.part_count }).await?;
             self.applied = revision;
         } else {
@@ -169,7 +177,9 @@ impl Stream<'_> {
 
     async fn flush(&mut self) -> Result<(), Stop> {
         if !self.batch.is_empty() {
-            self.work.step(Step::Apply { after: self.applied, records: self.batch.take() }).await?;
+            self.work
+                .step(Step::Apply { after: self.applied, records: self.batch.take(), tip: self.tip })
+                .await?;
             self.applied = self.last;
             self.work.note_progress();
         }

@@ -17,7 +17,7 @@ use crate::plant;
 /// Works according to the phase, until something fails.
 pub(super) async fn beside_stream(work: &Work<'_>) -> Result<Infallible, Stop> {
     let runtime = &work.follow.runtime;
-    let mut upkeep = Upkeep { work, asked: Asked::All, noted_revision: 0, access_due: runtime.now() };
+    let mut upkeep = Upkeep { work, asked: Asked::All, access_due: runtime.now() };
     loop {
         let follower = work.follower()?;
         if follower.phase == FollowPhase::Switching {
@@ -41,8 +41,6 @@ pub(super) async fn beside_stream(work: &Work<'_>) -> Result<Infallible, Stop> {
 struct Upkeep<'a> {
     work: &'a Work<'a>,
     asked: Asked,
-    /// Revision of the source when its tip was last noted.
-    noted_revision: u64,
     /// Time of the next look at users and members.
     access_due: Instant,
 }
@@ -56,11 +54,6 @@ impl Upkeep<'_> {
                 return work.step(Step::Unready).await;
             }
         } else {
-            let head = work.head().await?;
-            if head.revision != self.noted_revision {
-                work.note_tip(&head).await?;
-                self.noted_revision = head.revision;
-            }
             copy_leases(work, self.asked).await?;
             self.asked = Asked::New;
         }

@@ -7,7 +7,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use kv_client::api::KvError;
 use kv_port::source::{Head, KeyPage, KeyVersion, Record, Source, SourceError};
-use raft_types::Descent;
+use raft_types::{Descent, Lineage, Tip};
 
 use super::difference::misfit;
 use super::standby::Follow;
@@ -47,6 +47,12 @@ pub(super) enum Stop {
 
 impl Stop {
     pub(super) const COMPACTED: Self = Self::CopyAgain("the source no longer has the next revision");
+
+    fn other_history() -> Self {
+        let reason =
+            "the source has another history: its disks were rolled back, or a copy of it has its addresses";
+        Self::Diverged(reason.to_owned())
+    }
 }
 
 impl From<SourceError> for Stop {
@@ -109,18 +115,26 @@ impl Work<'_> {
             )));
         }
         if tip.is_some_and(|tip| head.lineage.descent_of(tip) == Descent::Foreign) {
-            let reason = "the source has another history: its disks were rolled back, or a copy of it has its addresses";
-            return Err(Stop::Diverged(reason.to_owned()));
+            return Err(Stop::other_history());
         }
         Ok(head)
     }
 
-    /// Notes the last command of a source, so that another history under its id is noticed.
-    pub(super) async fn note_tip(&self, head: &Head) -> Result<(), Stop> {
-        match head.lineage.tip().filter(|_| self.follow.node.level() >= LEVEL_LINEAGE) {
-            Some(tip) => self.step(Step::SourceTip(tip)).await,
-            None => Ok(()),
+    /// Returns the last command of a lineage of the source, if the state can hold it.
+    pub(super) fn tip_of(&self, lineage: &Lineage) -> Option<Tip> {
+        lineage.tip().filter(|_| self.follow.node.level() >= LEVEL_LINEAGE)
+    }
+
+    /// As [`Work::tip_of`], for a lineage that has come with changes. Fails if they belong to another history.
+    pub(super) async fn tip_of_changes(&self, lineage: &Lineage) -> Result<Option<Tip>, Stop> {
+        let Some(tip) = self.tip_of(lineage) else { return Ok(None) };
+        let descends =
+            self.follower()?.source_tip.is_none_or(|known| lineage.descent_of(known) == Descent::Ancestor);
+        // Otherwise its node may only be behind.
+        if !descends && self.head().await?.lineage.descent_of(tip) == Descent::Foreign {
+            return Err(Stop::other_history());
         }
+        Ok(Some(tip))
     }
 
     /// Returns a page of the source's keys.

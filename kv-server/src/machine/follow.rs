@@ -107,7 +107,7 @@ pub(crate) struct Follower {
     /// Highest number of a log entry that the source is known to have.
     #[serde(rename = "e")]
     source_entry: u64,
-    /// Recent command of the source's log. Each later state of the source descends from it. Since format level 8.
+    /// Command of the source's log that has all revisions of the copy. Each later state of the source descends from it. Since format level 8.
     #[serde(rename = "t", default, skip_serializing_if = "Option::is_none")]
     pub(crate) source_tip: Option<Tip>,
     /// An operator has given up the present copy. Since format level 8.

@@ -147,7 +147,7 @@ impl Serving<'_> {
         if records.is_empty() && !self.node.hears_leader() {
             return Err(unavailable("the node hears from no leader"));
         }
-        Ok(Answer::Changes { records: records.into(), next })
+        Ok(Answer::Changes { records: records.into(), next, lineage: self.node.lineage() })
     }
 }
 

@@ -2,6 +2,7 @@
 
 use bytes::Bytes;
 use kv_port::source::{Head, Pair, SourceError, SourceLease};
+use raft_types::Lineage;
 use rpc_core::rpc::Ctx;
 use serde::{Deserialize, Serialize};
 
@@ -47,8 +48,16 @@ pub(crate) enum Answer {
     Done,
     Head(Head),
     Number(u64),
-    Keys { records: Bytes, next: Option<Bytes> },
-    Changes { records: Bytes, next: Place },
+    Keys {
+        records: Bytes,
+        next: Option<Bytes>,
+    },
+    Changes {
+        records: Bytes,
+        next: Place,
+        #[serde(default)]
+        lineage: Lineage,
+    },
     Leases(Vec<SourceLease>),
     Access(Vec<(Bytes, Bytes)>),
     Members(Vec<String>),

@@ -64,7 +64,13 @@ pub(crate) enum Step {
     /// Begins the next epoch, in which only the sender works. It has the last log entry of the source.
     Claim { source_entry: u64 },
     /// Applies the encoded records of whole revisions, if `after` is the newest one.
-    Apply { after: u64, records: Bytes },
+    Apply {
+        after: u64,
+        records: Bytes,
+        /// As [`Step::SourceTip`].
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        tip: Option<Tip>,
+    },
     /// Adds a part of a large revision to the pile, if that has `number` parts.
     Pile { number: u64, part: Part },
     /// Applies the `count` parts of the pile as the revision `revision`, if `after` is the newest one.

@@ -35,7 +35,8 @@ pub(super) fn perform(
                 pile.give_up();
             }
         }
-        Step::Apply { after, records } if is_streaming && after == newest => {
+        Step::Apply { after, records, tip } if is_streaming && after == newest => {
+            follower.source_tip = follower.source_tip.max(tip);
             unready(&mut follower.phase);
             return revisions::apply(rows, moment, records);
         }
