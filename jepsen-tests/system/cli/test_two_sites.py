@@ -83,6 +83,7 @@ def test_the_sites_change_roles(a: Cluster, b: Cluster) -> None:
     # The command can be repeated.
     switch(b)
     a.kv("status", says="fenced at revision 3")
+    a.kv("status", "--check", code=4, says="serves no client")
     follow_back(a, b)
     a.kv("get", "greeting", says="here")
 
@@ -127,9 +128,11 @@ def test_a_forced_switch_loses_the_last_write(a: Cluster, b: Cluster) -> None:
     assert b"ok" in get(a, "/readyz")
     a.kv("follow", "switch", "--force", code=2, says="after revision 4 will be lost")
     a.kv("follow", "switch", "--force", "--yes", says="by a forced switch after revision 4")
+    a.kv("status", says="the old site of the forced switch is not fenced yet")
 
-    b.up()
+    b.start()
     eventually("the old site is fenced", lambda: b.kv("follow", "status", says="fenced at revision 5"))
+    eventually("the end of the warning", lambda: "not fenced yet" not in a.kv("status").output)
     b.kv("follow", "start", *source(a), code=7, says="--replace")
     b.kv("follow", "start", *source(a), "--replace", code=2, says="--yes is missing")
     b.kv("follow", "start", *source(a), "--replace", "--yes", says="follows")

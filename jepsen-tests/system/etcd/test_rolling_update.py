@@ -15,6 +15,8 @@ from .messages import Message
 # The commits that an update starts from, each with its last format level.
 RELEASES = {"6982806": 6, "904a698": 7}
 NEW_LEVEL = 8
+# Number of steps that each client must make after each restart.
+PROGRESS = 10
 
 
 class Update:

@@ -96,6 +96,10 @@ pub struct BackupStatus {
     #[doc(hidden)]
     #[serde(default)]
     pub earlier_clusters: Vec<String>,
+    /// Folder of the target to which the node uploads, if the cluster has left its first one because of another history.
+    #[doc(hidden)]
+    #[serde(default)]
+    pub moved_to: Option<String>,
     /// Newest revision for which this node has read all that a restore needs.
     #[doc(hidden)]
     #[serde(default)]

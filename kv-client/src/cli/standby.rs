@@ -122,8 +122,12 @@ async fn show_status(nodes: &mut Nodes<'_>) -> Result<(), Exit> {
 }
 
 async fn unfence(nodes: &mut Nodes<'_>, yes: bool) -> Result<(), Exit> {
-    if nodes.status().await?.fenced_for.is_none() && !nodes.context.quiet {
+    let status = nodes.status().await?;
+    if status.fenced_for.is_none() && !nodes.context.quiet {
         note("this cluster does not seem to be fenced");
+        if status.switched.is_some_and(|switched| switched.was_forced) {
+            note("if it still tries to fence the old site of its forced switch, this ends those attempts");
+        }
     }
     if !yes {
         if !nodes.context.quiet {

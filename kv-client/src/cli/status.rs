@@ -151,6 +151,7 @@ fn text(
         },
     );
     notes.extend(open_udp(asked));
+    notes.extend(old_site(asked));
     notes.extend(quorum::loss(asked));
     notes.extend(format_level(asked).iter().flat_map(FormatLevel::lines));
     notes.extend(history(asked));
@@ -166,6 +167,13 @@ fn open_udp(asked: &[NodeAnswer<api::Status>]) -> Option<String> {
     let warning = "WARNING: authentication is on, but UDP stays open: without a key file, every\n \
                    client that reaches a node over UDP is root. Start the nodes with --key-file";
     answered(asked).any(|status| status.insecure && has_users(status)).then(|| warning.to_owned())
+}
+
+/// Returns a warning while the source of a forced switch may take writes.
+fn old_site(asked: &[NodeAnswer<api::Status>]) -> Option<String> {
+    let warning = "WARNING: the old site of the forced switch is not fenced yet, so keep clients\n \
+                   away from it. If it is gone for good, `follow unfence` here ends the attempts";
+    counter(reference(asked)?, "old_site_unfenced").map(|_| warning.to_owned())
 }
 
 /// Returns how far back the cluster's keys can be read, if a node tells it.

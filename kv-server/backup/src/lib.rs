@@ -45,7 +45,7 @@ pub use name::{Kind, Position, Series, hour_of};
 pub use notice::Notice;
 pub use origin::{Beginning, Origin};
 pub use piece::Piece;
-pub use proof::{Proof, prove};
+pub use proof::{Proof, prove, prove_and_report};
 pub use reader::{Batch, Reached, Reader};
 pub use record::{KeyVersion, Record};
 pub use retention::{Keep, Pruned, Pruner};

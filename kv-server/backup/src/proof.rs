@@ -33,23 +33,50 @@ pub struct Proof {
 /// the last revision before it that can be restored.
 pub async fn prove(archive: &Archive, mut catalogue: Catalogue, until: Until) -> Result<Proof, Error> {
     catalogue.exclude_unknown_keys(archive.keys());
-    if let Until::TimeMs(time_ms) = until {
-        clock::require_order(&catalogue, time_ms)?;
+    find(archive, &mut catalogue, until).await
+}
+
+/// As [`prove`], and leaves a notice about each damaged piece that it finds, so that a running cluster replaces it.
+///
+/// # Errors
+/// As [`prove`].
+pub async fn prove_and_report(
+    archive: &Archive,
+    mut catalogue: Catalogue,
+    until: Until,
+) -> Result<Proof, Error> {
+    catalogue.exclude_unknown_keys(archive.keys());
+    let listed_count = catalogue.broken.len();
+    let found = find(archive, &mut catalogue, until).await;
+    for (piece, _) in
+        catalogue.broken[listed_count..].iter().filter(|(piece, _)| !catalogue.is_doubted(piece))
+    {
+        // The reader may have no right to write.
+        if Notice::Damaged(piece.name().to_owned()).post(archive, catalogue.series).await.is_err() {
+            break;
+        }
     }
-    let mut shortfall = match search(archive, &mut catalogue, until).await? {
+    found
+}
+
+async fn find(archive: &Archive, catalogue: &mut Catalogue, until: Until) -> Result<Proof, Error> {
+    if let Until::TimeMs(time_ms) = until {
+        clock::require_order(catalogue, time_ms)?;
+    }
+    let mut shortfall = match search(archive, catalogue, until).await? {
         Ok(proof) => {
-            require_no_lack(archive, &catalogue, &proof, until)?;
+            require_no_lack(archive, catalogue, &proof, until)?;
             return Ok(proof);
         }
         Err(shortfall) => shortfall,
     };
-    let cause = cause(&catalogue, &shortfall, until);
+    let cause = cause(catalogue, &shortfall, until);
     if shortfall == Shortfall::TooEarly {
         return Err(Error::Unreachable(cause));
     }
     // The advice must hold, so that chain is read too. It may be damaged in turn.
     while let Shortfall::Ends { last, .. } = shortfall {
-        match search(archive, &mut catalogue, Until::Revision(last.end.revision)).await? {
+        match search(archive, catalogue, Until::Revision(last.end.revision)).await? {
             Ok(Proof { reached: Reached { revision, time_ms }, .. }) => {
                 let advice =
                     format!("the last revision that can be reached is {revision}, of {}", time(time_ms));

@@ -106,8 +106,7 @@ impl Scrubber {
             && let Some(name) = self.pass.pop_front()
         {
             if let Some(part) = self.sound.remove(&name) {
-                self.paid_until =
-                    self.paid_until + time_for(part.size.max(REQUEST_COST), AGAIN_BYTES_PER_SECOND);
+                self.paid_until += time_for(part.size.max(REQUEST_COST), AGAIN_BYTES_PER_SECOND);
             }
         }
     }

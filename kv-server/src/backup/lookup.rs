@@ -21,6 +21,8 @@ pub(crate) struct Question {
     pub(crate) request: PastRequest,
     /// Oldest revision in the history.
     pub(crate) oldest: u64,
+    /// Revision at which `follow start --replace` has given the cluster another history.
+    pub(crate) replaced_at: Option<u64>,
 }
 
 pub(crate) struct Lookups {
@@ -119,7 +121,7 @@ impl Lookups {
         None
     }
 
-    async fn read(&self, Question { request, oldest }: &Question) -> Result<Window, Error> {
+    async fn read(&self, Question { request, oldest, replaced_at }: &Question) -> Result<Window, Error> {
         let until = match request.point {
             Point::Revision(revision) => Until::Revision(revision),
             Point::TimeMs(time_ms) => Until::TimeMs(time_ms),
@@ -127,6 +129,11 @@ impl Lookups {
         let catalogue = self.inspector.own_pieces().await?;
         let proof = prove(&self.archive, catalogue, until).await?;
         let revision = proof.reached.revision;
+        if let Some(first) = replaced_at.filter(|first| revision < *first) {
+            return Err(Error::Unreachable(format!(
+                "the backups before revision {first} have the keys that `follow start --replace` has given up"
+            )));
+        }
         if let Until::TimeMs(time_ms) = until
             && proof.chain.last().time_ms <= time_ms
             && revision < *oldest

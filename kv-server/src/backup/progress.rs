@@ -3,6 +3,7 @@
 use std::fmt;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
+use kv_backup::Series;
 use kv_client::api::BackupStatus;
 use rpc_core::runtime::{Instant, Runtime};
 
@@ -38,6 +39,7 @@ struct State {
     errors: [Option<String>; 3],
     failure_count: u64,
     earlier_clusters: Vec<String>,
+    series: Option<Series>,
     /// `None` unless this node verifies.
     verification: Option<Verification>,
 }
@@ -66,6 +68,10 @@ impl Progress {
     /// Sets the newest state that can be restored.
     pub(super) fn set_restorable(&self, covered: Option<Covered>) {
         self.lock().restorable = covered;
+    }
+
+    pub(super) fn set_series(&self, series: Series) {
+        self.lock().series = Some(series);
     }
 
     pub(super) fn set_uploaded(&self, index: u64) {
@@ -140,6 +146,7 @@ impl Progress {
             status.verified_age_ms = Some((self.runtime.now() - verification.since).as_millis() as u64);
             status.error = status.error.or_else(|| verification.problem.clone());
         }
+        status.moved_to = state.series.filter(|series| series.rollbacks > 0).map(|series| series.to_string());
         status.earlier_clusters.clone_from(&state.earlier_clusters);
         status
     }

@@ -56,6 +56,7 @@ impl Uploader<'_> {
             self.inspector.runtime.sleep(retries.exact()).await;
         };
 
+        self.progress.set_series(catalogue.series);
         let shared = Shared::new(self.inspector, self.progress, &catalogue, cursor.position());
         let segments = Segments { shared: &shared, interval: self.schedule.changes, hurry: self.hurry };
         let snapshots = Snapshots { shared: &shared, interval: self.schedule.full, keep: self.keep };

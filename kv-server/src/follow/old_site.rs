@@ -7,16 +7,6 @@ use raft_node::offline::REVISION_STEP;
 use super::standby::Follow;
 use super::work::{Stop, Work};
 use crate::machine::follow::{OldSite, Step};
-use crate::plant;
-
-/// Returns the cluster that this one has yet to fence.
-pub(super) fn unfenced(follow: &Follow) -> Option<OldSite> {
-    let own = follow.node.cluster();
-    follow
-        .relations()
-        .old_site
-        .filter(|site| Some(site.successor) == own && !plant::OLD_SITE_UNFENCED.is_planted())
-}
 
 /// Makes one attempt.
 pub(super) async fn fence(follow: &Follow, site: OldSite) -> Result<(), Stop> {

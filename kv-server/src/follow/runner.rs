@@ -26,9 +26,7 @@ use crate::machine::follow::{self, Fence, Step};
 pub(crate) fn start_if_due(follow: &Arc<Follow>) {
     follow.discard_key();
     let is_following = follows(follow);
-    if !is_following && old_site::unfenced(follow).is_none()
-        || follow.is_running.swap(true, Ordering::Relaxed)
-    {
+    if !is_following && follow.old_site().is_none() || follow.is_running.swap(true, Ordering::Relaxed) {
         return;
     }
     let follow = Arc::clone(follow);
@@ -54,7 +52,7 @@ async fn follow_source(follow: &Follow) {
 }
 
 async fn fence_old_site(follow: &Follow) {
-    while let Some(site) = old_site::unfenced(follow) {
+    while let Some(site) = follow.old_site() {
         follow.obtain_key().await;
         if leads(follow) {
             // It may be away for good.

@@ -24,7 +24,7 @@ use super::permit::FencePermit;
 use super::vault::Vault;
 use super::vigil::Vigil;
 use crate::index_limit::IndexLimit;
-use crate::machine::follow::{self, Fence, Follower, Relations};
+use crate::machine::follow::{self, Fence, Follower, OldSite, Relations};
 use crate::machine::{KvMachine, rows_of};
 use crate::plant;
 
@@ -76,6 +76,23 @@ impl Follow {
     /// Lets the node reach etcd, and clusters with other keys. Only the first call has an effect.
     pub(crate) fn reach(&self, outside: Arc<dyn Outside>) {
         let _ = self.links.outside.set(outside);
+    }
+
+    /// Returns the conditions that `status` warns about, as its counters.
+    pub(crate) fn counters(&self) -> Vec<(String, u64)> {
+        let conditions = [
+            ("fenced", self.relations().fenced_for.is_some()),
+            ("old_site_unfenced", self.old_site().is_some()),
+        ];
+        conditions.into_iter().filter(|(_, holds)| *holds).map(|(name, _)| (name.to_owned(), 1)).collect()
+    }
+
+    /// Returns the source of a forced switch, if this cluster has yet to fence it.
+    pub(super) fn old_site(&self) -> Option<OldSite> {
+        let own = self.node.cluster();
+        self.relations()
+            .old_site
+            .filter(|site| Some(site.successor) == own && !plant::OLD_SITE_UNFENCED.is_planted())
     }
 
     /// Answers another member.

@@ -64,6 +64,10 @@ pub(crate) struct Relations {
     /// Source of a forced switch, until it is fenced. Since format level 8.
     #[serde(rename = "x", default, skip_serializing_if = "Option::is_none")]
     pub(crate) old_site: Option<OldSite>,
+    /// Revision of the last copy for which an operator has given up the keys. Backups of earlier revisions may have another
+    /// history. Since format level 8.
+    #[serde(rename = "g", default, skip_serializing_if = "Option::is_none")]
+    pub(crate) replaced_at: Option<u64>,
 }
 
 /// Cluster that may still take writes, although another one has taken over from it.

@@ -56,6 +56,7 @@ pub(crate) fn status(service: &Service, running: &Running) -> Status {
     counters.extend(level_counters(running));
     counters.extend(running.node.cluster_size().map(|size| ("cluster_size".to_owned(), size.voters)));
     counters.extend(running.node.awaited_voters().map(|count| ("awaited_voters".to_owned(), count as u64)));
+    counters.extend(running.follow.counters());
     counters.push(("auth_enabled".to_owned(), u64::from(service.requires_users())));
     counters.extend(running.node.space().ok().map(|space| ("disk_free_bytes".to_owned(), space.free)));
     counters.extend(transport_counters(&running.peer.counters()));

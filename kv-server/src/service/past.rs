@@ -73,7 +73,8 @@ impl Service {
         let Some(backups) = self.backups.get() else {
             return Ok(PastReply::Unreachable(format!("{history}, and this node has no backup_to")));
         };
-        let question = Question { request, oldest: span.oldest };
+        let question =
+            Question { request, oldest: span.oldest, replaced_at: running.follow.relations().replaced_at };
         Ok(match backups.lookups.page(&question, deadline.min(self.runtime.now() + WAIT_MAX)).await {
             PastReply::Unreachable(reason) => PastReply::Unreachable(format!("{history}, and {reason}")),
             reply => reply,

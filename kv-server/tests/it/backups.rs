@@ -665,6 +665,7 @@ fn a_leader_leaves_a_series_to_which_a_copy_has_uploaded() {
         let series = cluster.eventually("another series", moved).await;
         let site = Site { series, ..site };
         site.backed_up().await;
+        assert_eq!(site.status().await.moved_to, Some(series.to_string()));
         site.restore(Until::Latest).await;
         assert_eq!(state(&site.client()).await.1, keys);
     });

@@ -864,3 +864,39 @@ fn no_disk_has_the_password_of_the_source_and_its_key_goes_with_the_switch() {
         standby.cluster.eventually("no key", async || (key_count() == 0).then_some(())).await;
     });
 }
+
+#[test]
+fn the_backups_of_a_history_that_was_given_up_are_not_looked_into() {
+    on_two_sites(async |source, standby| {
+        let target = Arc::new(Memory::default());
+        for node in standby.nodes {
+            let keys = Keys::new(&KeySet::one(SharedKey::new([9; 32])));
+            let backups = standby.cluster.server(node).back_up(
+                target.clone(),
+                keys,
+                Schedule::default(),
+                Keep::default(),
+            );
+            standby.cluster.runtime(node).spawn("backups", backups.run());
+        }
+        let own = standby.put("k", "given up").await;
+        standby.cluster.clock.sleep(Duration::from_secs(5)).await;
+        for _ in 0..3 {
+            source.put("k", "real").await;
+        }
+        source.compact().await;
+        standby.start(&source, true).await.unwrap();
+        standby.state().await;
+
+        let node: KvPastClient =
+            standby.client.service(address(standby.cluster.leader(&standby.nodes).await));
+        let request = PastRequest { prefix: key("k"), point: Point::Revision(own), from: Bytes::new() };
+        let ask =
+            async || node.past_keys(request.clone()).await.ok().filter(|reply| *reply != PastReply::Reading);
+        let reply = standby.cluster.eventually("an answer", ask).await;
+        assert!(
+            matches!(&reply, PastReply::Unreachable(reason) if reason.contains("--replace")),
+            "{reply:?}"
+        );
+    });
+}

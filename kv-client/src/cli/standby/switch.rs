@@ -154,7 +154,9 @@ async fn force(nodes: &mut Nodes<'_>, yes: bool) -> Result<FollowStatus, Exit> {
              is {}. Recent changes of leases and users may be lost too",
             status.revision,
             following.source_revision,
-            report::lag(following)
+            following
+                .lag_ms
+                .map_or_else(|| "behind by an unknown time".to_owned(), |_| report::lag(following))
         ));
     }
     // Also without a copy in the status: a node that has just started may apply it before the order.

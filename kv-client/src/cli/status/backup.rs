@@ -168,6 +168,12 @@ fn upload_lines(status: &BackupStatus, verified: Option<Verified>) -> Vec<String
         lines.push(format!("  the last attempt failed: {}", terminal::field(error.as_bytes())));
     }
     lines.push(format!("  {verified}"));
+    if let Some(series) = &status.moved_to {
+        lines.push(
+            "  the target also has another history of this cluster. To restore this one, add".to_owned(),
+        );
+        lines.push(format!("    --cluster {}", terminal::field(series.as_bytes())));
+    }
 
     let earlier: Vec<_> = status.earlier_clusters.iter().map(|id| terminal::field(id.as_bytes())).collect();
     if let Some(first) = earlier.first() {

@@ -130,6 +130,9 @@ fn with_leader(leader: &Status, asked: &[NodeAnswer<Status>], learners: &[Learne
         problems
             .push(format!("the restored cluster has only {} of its {listed} listed members", voters.len()));
     }
+    if counter(leader, "fenced").is_some() {
+        problems.push("the cluster is fenced for a switch to its standby, and serves no client".to_owned());
+    }
     if clusters(asked).len() > 1 {
         problems.push("nodes of different clusters answered".to_owned());
     }

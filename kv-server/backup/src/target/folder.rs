@@ -110,6 +110,7 @@ fn create_folder(folder: &Path) -> io::Result<()> {
     }
     create_folder(parent(folder))?;
     match fs::create_dir(folder) {
+        Err(_) if folder.is_file() => Err(io::ErrorKind::NotADirectory.into()),
         Err(error) if !folder.is_dir() => Err(error),
         _ => File::open(parent(folder))?.sync_all(),
     }

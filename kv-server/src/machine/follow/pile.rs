@@ -134,7 +134,7 @@ pub(super) fn tick(
 }
 
 fn install_some(rows: &mut dyn VersionedRows, moment: &Moment, relations: &mut Relations) -> io::Result<()> {
-    let Relations { follower: Some(follower), pile, copy_count, .. } = relations else {
+    let Relations { follower: Some(follower), pile, copy_count, replaced_at, .. } = relations else {
         return Err(damaged());
     };
     let Some(copy) = &mut pile.copy else { return Ok(()) };
@@ -148,6 +148,9 @@ fn install_some(rows: &mut dyn VersionedRows, moment: &Moment, relations: &mut R
         copy.is_mixed = true;
         follower.has_copy = plant::FOLLOWER_SERVES_MIXTURE.is_planted();
         *copy_count += 1;
+        if follower.is_given_up {
+            *replaced_at = Some(copy.revision);
+        }
         return Ok(());
     }
     // The old keys go first, so that the index never holds both copies.

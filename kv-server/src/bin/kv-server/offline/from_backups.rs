@@ -8,7 +8,7 @@ use std::fs::{self, File};
 use std::io;
 use std::path::Path;
 
-use kv_backup::{Archive, Catalogue, Proof, Reader, Series, Until, choose, holding, prove};
+use kv_backup::{Archive, Catalogue, Proof, Reader, Series, Until, choose, holding, prove_and_report};
 use kv_client::api::Point;
 use kv_client::calendar::rfc3339;
 use kv_client::point;
@@ -154,14 +154,26 @@ impl Verified {
         let until = parse_until(args.until.as_deref(), runtime.wall_ms())?;
         let all = catalogues(&archive).await?;
         let has_several = all.len() > 1;
+        let names: Vec<(u128, String)> = all.iter().map(|it| (it.series.cluster, it.name())).collect();
         let catalogue = select(&archive, all, args.cluster.as_deref(), until)?;
         let series = catalogue.series;
         let name = catalogue.name();
         let end_ms = catalogue.pieces().map(|piece| piece.time_ms).max().unwrap_or_default();
-        let proof = prove(&archive, catalogue, until).await.map_err(unreadable)?;
+        let proof = prove_and_report(&archive, catalogue, until).await.map_err(unreadable)?;
         let mut warnings: Vec<String> =
             proof.avoided.iter().map(|problem| format!("{problem}; other pieces take its place")).collect();
         warnings.extend(doubt_about_time(until, &proof, end_ms));
+        let others: Vec<&str> = names
+            .iter()
+            .filter(|it| it.0 == series.cluster && it.1 != name)
+            .map(|it| it.1.as_str())
+            .collect();
+        if !others.is_empty() {
+            warnings.push(format!(
+                "this cluster was copied or rolled back, and also has backups as {}. Any of them may be the original's",
+                others.join(", ")
+            ));
+        }
         // A revision belongs to one cluster, but a time does not.
         if has_several && args.cluster.is_none() && !matches!(until, Until::Revision(_)) {
             warnings.push(format!(
