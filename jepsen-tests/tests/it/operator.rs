@@ -38,3 +38,8 @@ fn a_superseded_member_that_lists_only_itself_founds_nothing_once_it_is_set_asid
 fn a_restore_that_waits_for_a_choice_reaches_an_emptied_member_before_that_founds() {
     passes_with(2893, &["style: Grown", "restored from different states", "sets the folder of 0 aside"]);
 }
+
+#[test]
+fn the_retention_keeps_the_snapshot_that_has_replaced_a_damaged_segment() {
+    passes_with(91, &["the target damages", "restores Revision"]);
+}

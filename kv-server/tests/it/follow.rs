@@ -140,9 +140,24 @@ impl Site {
     }
 
     async fn restart(&self) {
+        self.restart_holding(None).await;
+    }
+
+    async fn restart_holding(&self, level_max: Option<u8>) {
         for node in self.nodes {
-            self.cluster.start(node).await;
+            self.cluster.start_holding(node, level_max).await;
         }
+    }
+
+    /// Makes it a new cluster of format level 7, which has no lineage, as etcd has none.
+    async fn found_without_lineage(&self) {
+        self.crash();
+        for node in self.nodes {
+            self.cluster.wipe(node);
+        }
+        self.restart_holding(Some(7)).await;
+        let is_founded = async || (self.cluster.server(self.nodes[0]).node().level() == 7).then_some(());
+        self.cluster.eventually("format level 7", is_founded).await;
     }
 
     /// Makes the history drop all that there is so far.
@@ -710,12 +725,13 @@ fn it_keeps_its_copy_if_the_source_has_lost_writes_and_compacted() {
     // The source gives the lost revisions to a new key, to an old one, or to one that it deletes again.
     for (has_old_key, deletes) in [(false, false), (true, false), (false, true)] {
         on_two_sites(async move |source, standby| {
+            source.found_without_lineage().await;
             if has_old_key {
                 source.put("heartbeat", "").await;
             }
             source.crash();
             let images = source.cluster.copy();
-            source.restart().await;
+            source.restart_holding(Some(7)).await;
             for name in ["order/1", "order/2"] {
                 source.put(name, "paid").await;
             }
@@ -726,7 +742,7 @@ fn it_keeps_its_copy_if_the_source_has_lost_writes_and_compacted() {
 
             let client = source.cluster.connect(9_100, Security::insecure()).0;
             let source = Site { cluster: images, client, ..source };
-            source.restart().await;
+            source.restart_holding(Some(7)).await;
             for _ in 0..5 {
                 source.put("heartbeat", "").await;
             }
@@ -898,5 +914,49 @@ fn the_backups_of_a_history_that_was_given_up_are_not_looked_into() {
             matches!(&reply, PastReply::Unreachable(reason) if reason.contains("--replace")),
             "{reply:?}"
         );
+    });
+}
+
+#[test]
+fn a_source_without_a_lineage_that_is_replaced_during_a_new_copy_does_not_get_it_installed() {
+    on_two_sites(async |source, standby| {
+        source.found_without_lineage().await;
+        source.crash();
+        let images = source.cluster.copy();
+        source.restart_holding(Some(7)).await;
+        source.put("order", "paid").await;
+        standby.follow(&source).await;
+        let (revision, copy) = standby.state().await;
+
+        // Both histories reach the same revision, with more keys than one page has.
+        let fill = async |site: &Site| {
+            for number in 0..3 {
+                site.put(&format!("large/{number}"), &"v".repeat(1 << 20)).await;
+            }
+            site.compact().await;
+        };
+        standby.set_cut(&source, true);
+        source.crash();
+        let other = Site {
+            client: source.cluster.connect(9_100, Security::insecure()).0,
+            cluster: images,
+            nodes: ALL,
+        };
+        other.restart_holding(Some(7)).await;
+        other.put("other", "").await;
+        fill(&other).await;
+        other.crash();
+        source.restart_holding(Some(7)).await;
+        fill(&source).await;
+
+        standby.set_cut(&source, false);
+        let leader = standby.cluster.server(standby.cluster.leader(&standby.nodes).await);
+        while leader.follow_status().unwrap().following.unwrap().copied_keys.is_none_or(|count| count == 0) {
+            standby.cluster.clock.sleep(Duration::from_millis(1)).await;
+        }
+        source.crash();
+        other.restart_holding(Some(7)).await;
+        standby.until("a halt", |it| matches!(it.phase, FollowPhase::Halted(_))).await;
+        assert_eq!(standby.client.read(read_at(revision)).await.unwrap().items, copy);
     });
 }
