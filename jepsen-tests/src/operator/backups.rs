@@ -210,6 +210,7 @@ async fn work_and_remember(operator: &mut Operator) -> Result<Restored, String> 
     let duration = Duration::from_millis(operator.random.between(200, 3_000));
     scribe::work(operator, duration).await;
     let revision = await_upload(operator).await?;
+    await_segments(operator, revision).await?;
     let (_, leader) = operator.await_leader().await?;
     Ok(Restored {
         revision,

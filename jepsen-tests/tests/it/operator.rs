@@ -43,3 +43,8 @@ fn a_restore_that_waits_for_a_choice_reaches_an_emptied_member_before_that_found
 fn the_retention_keeps_the_snapshot_that_has_replaced_a_damaged_segment() {
     passes_with(91, &["the target damages", "restores Revision"]);
 }
+
+#[test]
+fn both_sides_of_a_fork_restore_though_a_snapshot_has_overtaken_the_segments() {
+    passes_with(1115, &["starts a copy of the cluster", "restores Revision"]);
+}
