@@ -151,6 +151,12 @@ impl Running {
         self.metrics.borrow_watched().state == ServerState::Leader
     }
 
+    /// Returns the term in which this node leads, if it does.
+    fn led_term(&self) -> Option<u64> {
+        let metrics = self.metrics.borrow_watched();
+        (metrics.state == ServerState::Leader).then_some(metrics.vote.leader_id.term)
+    }
+
     /// Returns all members except this node.
     pub(crate) fn others(&self) -> Vec<Target> {
         let metrics = self.metrics.borrow_watched();

@@ -1,5 +1,6 @@
 //! What nodes tell each other about themselves. This is a format of the wire.
 
+use raft_types::Tip;
 use serde::{Deserialize, Serialize};
 
 use crate::consensus::old_copy::{LogPlace, MemberRecords, Progress, Voters};
@@ -80,6 +81,9 @@ pub(crate) struct Card {
     /// Last entry of its log.
     #[serde(rename = "e")]
     pub(crate) last_entry: Option<Witness>,
+    /// Last command that it has applied, since format level 8.
+    #[serde(rename = "i", default, skip_serializing_if = "Option::is_none")]
+    pub(crate) tip: Option<Tip>,
     /// Sender and receiver have committed different logs.
     #[serde(rename = "f")]
     pub(crate) is_apart: bool,

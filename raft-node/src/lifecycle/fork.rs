@@ -1,6 +1,8 @@
-//! Compares this node's committed log with that of another member, by [`Witness`].
+//! Compares this node's committed log with that of another member, by [`Witness`] and by lineage.
 
-use super::Lifecycle;
+use raft_types::{Descent, Tip};
+
+use super::{Lifecycle, Running};
 use crate::consensus::introduction::Introduction;
 use crate::consensus::old_copy::LogPlace;
 use crate::consensus::witness::Witness;
@@ -37,6 +39,25 @@ impl Lifecycle {
             || has_leader_forgotten
             || self.contradicts(card.witness)
             || card.last_entry.is_some_and(|theirs| self.has_namesake(theirs))
+            || card.last_entry.is_some_and(|theirs| self.has_forgotten(theirs.place))
+            || card.tip.is_some_and(|theirs| self.has_bypassed(theirs))
+    }
+
+    /// Returns whether `theirs` claims to be an entry that this leader has made, and lies beyond its log. An earlier
+    /// life of this folder has then led in the same term.
+    fn has_forgotten(&self, theirs: LogPlace) -> bool {
+        let last = self.progress().last;
+        let is_own =
+            self.running().and_then(Running::led_term) == Some(theirs.0) && theirs.1 == self.identity().id;
+        is_own && theirs > last
+    }
+
+    /// Returns whether this state has reached the index of `theirs` without applying that command. Unlike a witness,
+    /// this needs neither log to have the other's entries.
+    fn has_bypassed(&self, theirs: Tip) -> bool {
+        let head = self.host.head();
+        let has_reached = head.last_applied.is_some_and(|last| last.index >= theirs.index);
+        has_reached && head.lineage.descent_of(theirs) == Descent::Foreign
     }
 
     /// Returns whether this log has another entry with the same id. Raft would take them for equal, committed or not.

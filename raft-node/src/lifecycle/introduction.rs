@@ -78,6 +78,7 @@ impl Lifecycle {
             applied: LogPlace::from(head.last_applied),
             witness: self.witness(),
             last_entry: self.last_entry(),
+            tip: head.lineage.tip(),
             is_apart: other.is_some_and(|other| self.is_apart_from(other)),
             revision: head.revision(),
             has_writes: self.has_writes(identity),
