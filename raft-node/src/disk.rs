@@ -180,8 +180,8 @@ pub struct LogSource {
     pub tail: Bytes,
     /// Index of the entry.
     pub index: u64,
-    /// Number of the piece of the entry in which the value begins. Values of which no piece is known are
-    /// looked for in an entry of one item.
+    /// Number of the piece of the entry in which the value probably begins. It is not needed for an entry of one
+    /// item, or for a value that is a slice of its entry.
     pub piece: Option<u32>,
 }
 

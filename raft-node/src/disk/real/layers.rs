@@ -11,10 +11,12 @@ use std::ops::Bound;
 use std::sync::{Arc, RwLock, RwLockReadGuard, RwLockWriteGuard};
 
 use bytes::Bytes;
-use smallvec::SmallVec;
+use smallvec::{SmallVec, smallvec};
 
 use self::in_log::LogItem;
-use super::super::{LOG_PIECES_TREE, LOG_TREE, LogSource, MapKey, StoreChange, log_piece_key, merge, plant};
+use super::super::{
+    LOG_PIECES_TREE, LOG_TREE, LogSource, MapKey, PIECE_SIZE_MAX, StoreChange, log_piece_key, merge, plant,
+};
 use super::database::Database;
 use super::group::Group;
 use super::journal_files::Extents;
@@ -150,14 +152,27 @@ impl Unsaved {
 
     /// Returns the items of the log that may contain the bytes of `source`, as far as they are in memory.
     fn log_items(&self, source: &LogSource) -> SmallVec<[LogItem<'_>; 3]> {
-        let Some(piece) = source.piece else {
-            return self.log_item(LOG_TREE, &source.index.to_be_bytes()).into_iter().collect();
-        };
+        let whole = self.log_item(LOG_TREE, &source.index.to_be_bytes());
+        // The item of an entry in pieces is shorter than any tail.
+        if let Some(whole) =
+            whole.filter(|whole| source.piece.is_none() && whole.bytes.len() >= source.tail.len())
+        {
+            return smallvec![whole];
+        }
+        let Some(piece) = self.piece_with(source).or(source.piece) else { return SmallVec::new() };
         // Rows are cut at other places than entries, by up to a piece.
         let pieces = piece.saturating_sub(1)..=piece.saturating_add(1);
         pieces
             .filter_map(|piece| self.log_item(LOG_PIECES_TREE, &log_piece_key(source.index, piece)))
             .collect()
+    }
+
+    /// Returns the piece in which `source` begins, if it is a slice of its entry, as the pieces are.
+    fn piece_with(&self, source: &LogSource) -> Option<u32> {
+        let piece_at = |piece| self.log_item(LOG_PIECES_TREE, &log_piece_key(source.index, piece));
+        let offset = source.tail.as_ptr().addr().checked_sub(piece_at(0)?.bytes.as_ptr().addr())?;
+        let piece = u32::try_from(offset / PIECE_SIZE_MAX).ok()?;
+        piece_at(piece)?.bytes.as_ptr_range().contains(&source.tail.as_ptr()).then_some(piece)
     }
 
     fn log_item(&self, tree: &str, key: &[u8]) -> Option<LogItem<'_>> {

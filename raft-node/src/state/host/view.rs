@@ -1,6 +1,7 @@
 //! Rows of the machine, as a reader sees them, or the command of one entry with its own changes.
 
 mod bulk;
+mod command;
 mod copied;
 
 use std::io;
@@ -8,6 +9,7 @@ use std::ops::{ControlFlow, Deref};
 
 use bytes::Bytes;
 
+use self::command::CommandBytes;
 use super::chain::Kept;
 use super::history::RowChange;
 use super::notes::Note;
@@ -36,8 +38,7 @@ pub(super) struct View<R> {
     timeline: Timeline,
     moment: Moment,
     is_command: bool,
-    /// Size of the command in bytes.
-    command_size: usize,
+    command: CommandBytes,
     /// Origin of the command's next change.
     origin: Origin,
     /// The command has the revision in `timeline`. Otherwise its first change takes the next one.
@@ -60,14 +61,15 @@ impl<'a> View<&'a mut Replica> {
     /// Lets the command of the entry at `index` change the rows. At format level 0, it has a revision.
     pub(super) fn change<T>(
         replica: &'a mut Replica,
-        (index, command_size): (u64, usize),
+        index: u64,
+        body: Bytes,
         moment: Moment,
         command: impl FnOnce(&mut dyn VersionedRows) -> io::Result<T>,
     ) -> io::Result<T> {
         let (origin, has_revision) = (Origin { index, n: 0 }, moment.level == 0);
         let mut view = Self {
             is_command: true,
-            command_size,
+            command: CommandBytes::new(body),
             origin,
             has_revision,
             ..Self::new(replica, moment.entry, moment)
@@ -113,6 +115,8 @@ impl<'a> View<&'a mut Replica> {
     }
 
     fn add(&mut self, key: &[u8], version: Version, value: &Bytes, is_change: bool) -> io::Result<()> {
+        let slice = self.command.slice_for(value);
+        let value = slice.as_ref().unwrap_or(value);
         let (replica, clock_ms) = (&mut *self.replica, self.moment.clock_ms);
         let (wall_ms, writer) =
             if is_change { (self.moment.wall_ms, self.writer.clone()) } else { Default::default() };
@@ -123,7 +127,7 @@ impl<'a> View<&'a mut Replica> {
         replica.tree.insert(&row_key, false, encoded, value);
         self.origin.n += 1;
         // A value that keeps the memory of its command must be most of it.
-        let is_shared = value.len() >= SHARED_SIZE_MIN && self.command_size < value.len() + SHARED_SIZE_MIN;
+        let is_shared = value.len() >= SHARED_SIZE_MIN && self.command.is_mostly(value, SHARED_SIZE_MIN);
         let replaced = replica.versions.add(
             key,
             Kept { version, hash },
@@ -149,7 +153,7 @@ impl<R: Deref<Target = Replica>> View<R> {
             timeline,
             moment,
             is_command: false,
-            command_size: 0,
+            command: CommandBytes::default(),
             origin,
             has_revision: false,
             writer,

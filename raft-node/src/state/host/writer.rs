@@ -187,7 +187,7 @@ impl<S: StateMachine> Writer<'_, S> {
             moment.clock_ms = wall_ms;
         }
         let done =
-            View::change(self.replica, (index, usize::MAX), moment, |rows| self.machine.tick(&moment, rows))?;
+            View::change(self.replica, index, Bytes::new(), moment, |rows| self.machine.tick(&moment, rows))?;
         // What is left is removed by the next one.
         let is_unfinished = self.replica.forget(Some(limits), FORGOTTEN_PER_TICK)? >= FORGOTTEN_PER_TICK;
         let sessions = if let Reply::Expired { count } = expired { count } else { 0 };
@@ -197,7 +197,7 @@ impl<S: StateMachine> Writer<'_, S> {
     /// Applies a command of the machine. Returns the record of its outcome.
     fn apply_body(&mut self, index: u64, wall_ms: u64, body: &Bytes) -> io::Result<Record> {
         let moment = self.moment(index, wall_ms);
-        let detail = View::change(self.replica, (index, body.len()), moment, |rows| match moment.level {
+        let detail = View::change(self.replica, index, body.clone(), moment, |rows| match moment.level {
             0 => self.machine.apply(
                 &ApplyContext { revision: moment.entry, time_ms: moment.clock_ms },
                 rows,
