@@ -100,7 +100,14 @@ pub trait Store: Send + Sync + 'static {
     /// Returns the value of `key` in `tree`.
     fn get(&self, tree: &str, key: &[u8]) -> io::Result<Option<Bytes>>;
 
-    /// Returns up to `limit` pairs with `from <= key` and, if given, `key < to`, in ascending order.
+    /// As [`get`](Store::get), but fails with `WouldBlock` if that might wait for the disk.
+    #[doc(hidden)]
+    fn get_from_memory(&self, _tree: &str, _key: &[u8]) -> io::Result<Option<Bytes>> {
+        Err(io::ErrorKind::WouldBlock.into())
+    }
+
+    /// Returns up to `limit` pairs with `from <= key` and, if given, `key < to`, in ascending order. Each is valid
+    /// at some moment of the call.
     fn range(
         &self,
         tree: &str,

@@ -39,6 +39,7 @@ mod opening;
 mod os;
 mod pack;
 mod ranges;
+mod readers;
 mod references;
 mod renewal;
 pub(super) mod seams;

@@ -8,8 +8,8 @@
 //! kind 2     values alone, from 4,096 on: there were few in their first files
 //! ```
 //!
-//! A number says nothing about the age of a file. Readers open a file for each read, so the number of files
-//! is not limited by that of descriptors.
+//! A number says nothing about the age of a file. Only the files that were read last stay open, so the number of
+//! files is not limited by that of descriptors.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -19,6 +19,7 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex};
 
 use bytes::Bytes;
+use lru::LruCache;
 use smallvec::SmallVec;
 
 use super::super::{Space, damaged, locked, seal, unseal};
@@ -100,6 +101,8 @@ pub(super) struct JournalFiles {
     pub(super) file_size: u64,
     /// Kinds of the files, by number.
     kinds: Mutex<BTreeMap<u32, Kind>>,
+    /// Files that are open for reading, by number.
+    readable: Mutex<LruCache<u32, Arc<dyn File>>>,
 }
 
 impl JournalFiles {
@@ -114,6 +117,7 @@ impl JournalFiles {
         }
         Ok(Self {
             page_size: folder.page_size(),
+            readable: Mutex::new(LruCache::new(folder.open_files_max())),
             folder,
             file_size: file_size.min(FILE_SIZE_MAX),
             kinds: Mutex::new(kinds),
@@ -143,6 +147,16 @@ impl JournalFiles {
         Ok(JournalFile { number, file, salt, page_size: self.page_size })
     }
 
+    /// Returns a file for reading.
+    fn readable(&self, number: u32) -> io::Result<Arc<dyn File>> {
+        if let Some(file) = locked(&self.readable).get(&number) {
+            return Ok(Arc::clone(file));
+        }
+        let file: Arc<dyn File> = self.folder.open(&name(number), Access::Read)?.into();
+        locked(&self.readable).put(number, Arc::clone(&file));
+        Ok(file)
+    }
+
     /// Creates a file. It gets its name only after its head is durable, because a file without a head counts
     /// as damaged.
     pub(super) fn create(&self, kind: Kind) -> io::Result<JournalFile> {
@@ -169,6 +183,8 @@ impl JournalFiles {
 
     /// Removes a file to which no row refers.
     pub(super) fn remove(&self, number: u32) -> io::Result<()> {
+        // Its space is free only once it is closed, and the next file may get its number.
+        locked(&self.readable).pop(&number);
         self.folder.remove(&name(number))?;
         locked(&self.kinds).remove(&number);
         Ok(())
@@ -211,8 +227,7 @@ pub(super) struct Reader<'a> {
 /// File that is being read.
 struct ReadFile {
     number: u32,
-    file: Box<dyn File>,
-    size: u64,
+    file: Arc<dyn File>,
     /// Part of the file in memory, and its offset.
     window: Vec<u8>,
     window_offset: u64,
@@ -241,21 +256,15 @@ impl<'a> Reader<'a> {
 
     /// Returns the bytes at one extent.
     pub(super) fn part(&mut self, extent: Extent) -> io::Result<&[u8]> {
-        // Another file is closed first, so a reader never needs two descriptors.
         let current = match self.current.take().filter(|current| current.number == extent.file) {
             Some(current) => current,
-            None => {
-                let file = self.files.folder.open(&name(extent.file), Access::Read)?;
-                let size = file.size()?;
-                ReadFile {
-                    number: extent.file,
-                    file,
-                    size,
-                    window: Vec::new(),
-                    window_offset: 0,
-                    last_end: None,
-                }
-            }
+            None => ReadFile {
+                number: extent.file,
+                file: self.files.readable(extent.file)?,
+                window: Vec::new(),
+                window_offset: 0,
+                last_end: None,
+            },
         };
         self.current.insert(current).part(extent.offset.into(), extent.length.into())
     }
@@ -266,7 +275,7 @@ impl ReadFile {
         let window_end = self.window_offset + self.window.len() as u64;
         if offset < self.window_offset || window_end < offset + length {
             let follows = self.last_end.is_some_and(|end| (end..=end + GAP_SIZE_MAX).contains(&offset));
-            let ahead = if follows { WINDOW_SIZE.min(self.size.saturating_sub(offset)) } else { 0 };
+            let ahead = if follows { WINDOW_SIZE.min(self.file.size()?.saturating_sub(offset)) } else { 0 };
             // After an error, the window is empty.
             let mut window = mem::take(&mut self.window);
             window.resize(length.max(ahead) as usize, 0);

@@ -22,11 +22,16 @@ use super::group::Group;
 use super::journal_files::Extents;
 use super::memory::{Memory, Tree, Value};
 use super::ranges::Range;
+use super::readers::Readers;
+
+/// Least number of changes that a range copies from the active layer at once.
+const COPIED_COUNT_MIN: usize = 16;
 
 /// All layers of one store.
 pub(super) struct Layers {
     pub(super) unsaved: RwLock<Unsaved>,
     pub(super) database: Database,
+    pub(super) readers: Readers,
 }
 
 /// Changes that the database lacks.
@@ -43,21 +48,33 @@ pub(super) struct Unsaved {
     pub(super) last_source: u64,
 }
 
+/// Result of a search in the unsaved changes.
+enum Lookup {
+    /// The value, or `None` if the key was removed.
+    Known(Option<Bytes>),
+    InDatabase,
+}
+
 type Items<'a> = Box<dyn Iterator<Item = io::Result<(Bytes, Bytes)>> + 'a>;
 
 impl Layers {
     /// Returns the value of `key` in `tree`.
     pub(super) fn get(&self, tree: &str, key: &[u8]) -> io::Result<Option<Bytes>> {
         let unsaved = self.read()?;
-        for layer in unsaved.layers(tree) {
-            if let Some(value) = MapKey::find(&layer.items, key) {
-                return Ok(value.as_deref().map(Value::bytes));
-            }
-            if layer.removed.holds(key) {
-                return Ok(None);
-            }
+        if let Lookup::Known(value) = unsaved.look_up(tree, key) {
+            return Ok(value);
         }
+        let _reading = self.readers.begin();
+        drop(unsaved);
         self.database.get(tree, key)
+    }
+
+    /// As [`Layers::get`], but fails with `WouldBlock` instead of asking the database.
+    pub(super) fn get_from_memory(&self, tree: &str, key: &[u8]) -> io::Result<Option<Bytes>> {
+        match self.read()?.look_up(tree, key) {
+            Lookup::Known(value) => Ok(value),
+            Lookup::InDatabase => Err(io::ErrorKind::WouldBlock.into()),
+        }
     }
 
     /// Returns the first `limit` items of `tree` in a range.
@@ -67,12 +84,28 @@ impl Layers {
         (from, to): Range<'_>,
         limit: usize,
     ) -> io::Result<Vec<(Bytes, Bytes)>> {
-        let unsaved = self.read()?;
-        if to.is_some_and(|to| to <= from) {
-            return Ok(Vec::new());
+        self.database.engine.check()?;
+        let mut items = Vec::new();
+        let mut next = Some(Bytes::copy_from_slice(from)).filter(|_| to.is_none_or(|to| from < to));
+        let mut copied_count = limit.max(COPIED_COUNT_MIN);
+        // A further step follows only if some of the copied changes were removals.
+        while let Some(from) = next.filter(|_| items.len() < limit) {
+            let unsaved = self.read()?;
+            let _reading = self.readers.begin();
+            let active = unsaved.active.trees.get(tree).map(|it| it.excerpt((&from, to), copied_count));
+            let frozen = unsaved.frozen.clone();
+            drop(unsaved);
+
+            let (active, end) = active.unwrap_or_default();
+            let frozen = frozen.as_ref().and_then(|frozen| frozen.trees.get(tree));
+            let layers: Vec<&Tree> = iter::once(&active).chain(frozen).collect();
+            for item in self.items(&layers, tree, (&from, end.as_deref().or(to))).take(limit - items.len()) {
+                items.push(item?);
+            }
+            next = end;
+            copied_count = copied_count.saturating_mul(2);
         }
-        let layers: Vec<&Tree> = unsaved.layers(tree).collect();
-        self.items(&layers, tree, (from, to)).take(limit).collect()
+        Ok(items)
     }
 
     /// Returns the items of a range in `layers` and the database below them. Removed ranges are not read.
@@ -119,6 +152,18 @@ impl Layers {
 }
 
 impl Unsaved {
+    fn look_up(&self, tree: &str, key: &[u8]) -> Lookup {
+        for layer in self.layers(tree) {
+            if let Some(value) = MapKey::find(&layer.items, key) {
+                return Lookup::Known(value.as_deref().map(Value::bytes));
+            }
+            if layer.removed.holds(key) {
+                return Lookup::Known(None);
+            }
+        }
+        Lookup::InDatabase
+    }
+
     /// Adds a change to the group and to the memory. Its value may continue with bytes from a log entry.
     pub(super) fn add(&mut self, tree: &str, change: StoreChange<'_>, source: Option<&LogSource>) {
         match change {

@@ -1,12 +1,13 @@
 //! Combined effect of the changes in one journal file, until the database has it.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Bound;
 
 use bytes::Bytes;
 
 use super::super::{LOG_TREE, MapKey, is_queue, join, take_range};
 use super::journal_files::Extents;
-use super::ranges::Ranges;
+use super::ranges::{Range, Ranges};
 use super::usage::row_size;
 
 /// Minimum size in bytes of a shared head. Sharing takes an allocation too, so smaller ones are copied.
@@ -40,6 +41,19 @@ pub(super) struct Value {
     /// Bytes after `head`. Most share the memory of a log entry.
     pub(super) tail: Bytes,
     pub(super) extents: Extents,
+}
+
+impl Tree {
+    /// Copies the changes of a range, with at most `count_max` items. Also returns the key of the first item that is
+    /// left out.
+    pub(super) fn excerpt(&self, (from, to): Range<'_>, count_max: usize) -> (Self, Option<Bytes>) {
+        let bounds = (Bound::Included(from), to.map_or(Bound::Unbounded, Bound::Excluded));
+        let mut changes = self.items.range::<[u8], _>(bounds);
+        let items =
+            changes.by_ref().take(count_max).map(|(key, value)| (key.clone(), value.clone())).collect();
+        let end = changes.next().map(|(key, _)| Bytes::copy_from_slice(key));
+        (Self { removed: self.removed.clone(), items }, end)
+    }
 }
 
 impl Value {

@@ -3,6 +3,7 @@
 use std::fs::{self, OpenOptions};
 use std::hash::{BuildHasher, RandomState};
 use std::io;
+use std::num::NonZeroUsize;
 use std::os::unix::fs::FileExt;
 use std::path::PathBuf;
 use std::thread;
@@ -10,6 +11,7 @@ use std::time::{Duration, Instant};
 
 use rustix::fs::{Advice, FallocateFlags, fadvise, fallocate};
 use rustix::io::Errno;
+use rustix::process::{Resource, getrlimit};
 
 use super::super::{Space, is_out_of_descriptors};
 use super::folder::{private, space, sync_new, while_syncing};
@@ -17,6 +19,8 @@ use super::seams::{Access, File, Folder, Job, Scheduler};
 
 /// No two parts of a journal file share a page of the kernel's cache, and therefore no sector.
 const PAGE_SIZE: u64 = 4_096;
+/// Maximum number of journal files that stay open for reading. They have 4 GiB.
+const OPEN_FILES_MAX: u64 = 256;
 /// Time between two attempts to get a file descriptor for writing. All attempts take 30 s together.
 const DESCRIPTOR_PAUSE: Duration = Duration::from_millis(10);
 const DESCRIPTOR_TRIES_MAX: u32 = 3_000;
@@ -66,6 +70,11 @@ impl Folder for OsFolder {
 
     fn salt(&self) -> u64 {
         RandomState::new().hash_one(&self.0)
+    }
+
+    fn open_files_max(&self) -> NonZeroUsize {
+        let share = getrlimit(Resource::Nofile).current.map_or(u64::MAX, |limit| limit / 8);
+        NonZeroUsize::new(share.min(OPEN_FILES_MAX) as usize).unwrap_or(NonZeroUsize::MIN)
     }
 }
 

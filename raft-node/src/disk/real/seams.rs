@@ -5,6 +5,7 @@
 //! in any other way.
 
 use std::io;
+use std::num::NonZeroUsize;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -37,6 +38,9 @@ pub(in crate::disk) trait Folder: Send + Sync {
 
     /// Returns a number that no client can predict.
     fn salt(&self) -> u64;
+
+    /// Returns the number of files that may stay open between reads.
+    fn open_files_max(&self) -> NonZeroUsize;
 }
 
 /// Purpose for which a file is opened.

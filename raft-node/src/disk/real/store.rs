@@ -22,6 +22,7 @@ use super::layers::{Layers, Unsaved};
 use super::mark::Mark;
 use super::memory::Memory;
 use super::os::{OsFolder, OsScheduler};
+use super::readers::Readers;
 use super::seams::{Folder, Scheduler};
 use super::syncer::{FROZEN_TIME_MAX, Frozen, Purpose, Syncer};
 use super::table::{Format, Packing};
@@ -93,7 +94,8 @@ impl JournaledStore {
             can_refer,
             last_source: 0,
         };
-        let layers = Arc::new(Layers { unsaved: RwLock::new(unsaved), database });
+        let layers =
+            Arc::new(Layers { unsaved: RwLock::new(unsaved), database, readers: Readers::default() });
         let syncer = Arc::new(Mutex::new(Syncer::new(Arc::clone(&layers), scheduler, journal, mark, frozen)));
         Ok(Self { layers, syncer, due_save: Arc::default() })
     }
@@ -158,6 +160,10 @@ impl Store for JournaledStore {
 
     fn get(&self, tree: &str, key: &[u8]) -> io::Result<Option<Bytes>> {
         self.layers.get(tree, key)
+    }
+
+    fn get_from_memory(&self, tree: &str, key: &[u8]) -> io::Result<Option<Bytes>> {
+        self.layers.get_from_memory(tree, key)
     }
 
     fn range(

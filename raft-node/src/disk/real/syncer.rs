@@ -251,13 +251,16 @@ impl Drop for Syncer {
 /// Saves frozen changes, which end with group `number`. Their memory is freed here, not on a thread that
 /// waits for a sync.
 fn save(layers: &Layers, memory: Arc<Memory>, number: u64, purpose: Purpose) -> io::Result<()> {
+    // A reader from before the changes were frozen may be asking the database for one of their keys.
+    layers.readers.wait_for_earlier();
     let format = layers.database.save(&memory, number)?;
-    // No reader that knows rows from before the save is left then.
     let mut unsaved = layers.write()?;
     unsaved.frozen = None;
     unsaved.can_refer = format == Format::Values;
     let needed = unsaved.needed_files();
     drop(unsaved);
+    // Readers may know the places that values had before the save.
+    layers.readers.wait_for_earlier();
     layers.database.remove_unused_files(&needed, purpose == Purpose::FullFile)?;
     if purpose == Purpose::Reclaim { layers.database.plan_reclaiming() } else { Ok(()) }
 }
@@ -267,8 +270,9 @@ fn reclaim_next(layers: &Layers) -> io::Result<bool> {
     if !layers.database.reclaim_next()? {
         return Ok(false);
     }
-    // The lock for writing waits for the readers that know the old places of the values.
-    let needed = layers.write()?.needed_files();
+    // Readers may know the old places of the values.
+    layers.readers.wait_for_earlier();
+    let needed = layers.read()?.needed_files();
     layers.database.remove_unused_files(&needed, false)?;
     Ok(true)
 }

@@ -73,6 +73,10 @@ impl Store for JournaledHandle {
         self.opened()?.store.get(tree, key)
     }
 
+    fn get_from_memory(&self, tree: &str, key: &[u8]) -> io::Result<Option<Bytes>> {
+        self.opened()?.store.get_from_memory(tree, key)
+    }
+
     fn range(
         &self,
         tree: &str,

@@ -1,6 +1,7 @@
 //! Files of the journal on the simulated medium.
 
 use std::io;
+use std::num::NonZeroUsize;
 
 use bytes::Bytes;
 
@@ -59,6 +60,10 @@ impl Folder for Process {
 
     fn salt(&self) -> u64 {
         self.lock().random.next_u64()
+    }
+
+    fn open_files_max(&self) -> NonZeroUsize {
+        const { NonZeroUsize::new(2).unwrap() }
     }
 }
 
