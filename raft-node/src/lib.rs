@@ -35,6 +35,7 @@ pub mod spans;
 mod state;
 pub mod status;
 mod storage;
+mod thread_pool;
 mod types;
 
 pub use config::NodeConfig;

@@ -8,6 +8,7 @@
 //! Raft is compiled once, in this crate, and not again for each machine.
 
 mod life;
+mod loading;
 mod notes;
 mod size;
 
@@ -605,26 +606,43 @@ impl<S: StateMachine> Node<S> {
         deadline: Instant,
         read: impl FnOnce(&dyn VersionsRead) -> std::io::Result<T> + Send,
     ) -> Result<Read<T>, ReadError> {
+        let torn = self.prepare_read(consistency, deadline).await?;
+        let (value, applied) = self.life.host.read_versions(|rows, applied| (read(rows), *applied));
+        let value = value.inspect_err(|error| self.stop_if_damaged(error)).map_err(ReadError::Disk)?;
+        Ok(self.finish_read(consistency, value, torn.unwrap_or(applied)))
+    }
+
+    /// Waits until the state is fresh enough for a read. Returns a watermark only for a planted bug.
+    async fn prepare_read(
+        &self,
+        consistency: Consistency,
+        deadline: Instant,
+    ) -> Result<Option<Applied>, ReadError> {
         if consistency == Consistency::Linearizable {
             self.enter(reads::catch_up(&self.life, &self.proposals, deadline)).await?;
         }
-        let torn = self.life.host.applied();
-        if plant::READ_TORN.is_planted() {
-            self.life.runtime.sleep(Duration::from_millis(2)).await;
+        if !plant::READ_TORN.is_planted() {
+            return Ok(None);
         }
-        let (value, applied) = self.life.host.read_versions(|rows, applied| (read(rows), *applied));
-        let applied = if plant::READ_TORN.is_planted() { torn } else { applied };
+        let torn = self.life.host.applied();
+        self.life.runtime.sleep(Duration::from_millis(2)).await;
+        Ok(Some(torn))
+    }
+
+    /// Adds revision and age to a value that was read at `applied`.
+    fn finish_read<T>(&self, consistency: Consistency, value: T, applied: Applied) -> Read<T> {
         let age = match consistency {
             Consistency::Linearizable => Age::Linearizable,
             Consistency::Stale => self.life.age(applied.index()),
         };
-        if let Err(error) = &value
-            && error.kind() == ErrorKind::InvalidData
-        {
-            // Other rows may be damaged too.
+        Read { value, revision: applied.revision, age }
+    }
+
+    /// Stops the node if a read has found a damaged row, because others may be damaged too.
+    fn stop_if_damaged(&self, error: &std::io::Error) {
+        if error.kind() == ErrorKind::InvalidData {
             self.life.fail_damaged(error);
         }
-        Ok(Read { value: value.map_err(ReadError::Disk)?, revision: applied.revision, age })
     }
 
     /// Calls `look` with the rows and the watermark of the state that this node has applied. No entry is
@@ -659,10 +677,8 @@ impl<S: StateMachine> Node<S> {
         read: impl FnOnce(&dyn VersionsRead) -> std::io::Result<T>,
     ) -> Result<T, PinError> {
         let found = self.life.host.read_pinned(pin, read);
-        if let Err(PinError::Disk(error)) = &found
-            && error.kind() == ErrorKind::InvalidData
-        {
-            self.life.fail_damaged(error);
+        if let Err(PinError::Disk(error)) = &found {
+            self.stop_if_damaged(error);
         }
         found
     }

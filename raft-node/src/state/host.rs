@@ -15,6 +15,7 @@ mod export;
 mod forget;
 mod held_export;
 mod history;
+mod loads;
 mod marks;
 mod notes;
 mod offline;
@@ -34,6 +35,7 @@ mod waiters;
 mod watchers;
 mod writer;
 
+use std::cell::RefCell;
 use std::fmt;
 use std::future::Future;
 use std::io;
@@ -42,6 +44,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
+use bytes::Bytes;
 use raft_types::Lineage;
 use rpc_core::runtime::{Instant, Runtime};
 use tokio::sync::oneshot;
@@ -50,6 +53,7 @@ use self::core::Core;
 pub use self::export::ExportedRow;
 pub use self::held_export::Export;
 pub use self::history::{Compacted, RowChange};
+use self::loads::Loads;
 pub(crate) use self::marks::Mark;
 pub use self::notes::Note;
 pub use self::pins::{Pin, PinError};
@@ -177,6 +181,9 @@ pub const WAITERS_MAX: usize = 65_536;
 /// Maximum number of waiting watches. A further one is refused.
 pub const WATCHES_MAX: usize = 65_536;
 
+/// Maximum number of passes of a read that postpone values. Most need one. A search by time needs one for each step.
+const LOADING_PASSES_MAX: usize = 64;
+
 impl<S: StateMachine> Host<S> {
     /// Opens the state on `disk` at its last complete save, and removes the leftovers of a crash.
     ///
@@ -222,7 +229,56 @@ impl<S: StateMachine> Host<S> {
         read: impl FnOnce(&dyn VersionsRead) -> io::Result<T>,
     ) -> Result<T, PinError> {
         let replica = self.core.replica();
-        pinned::read_pinned(&View::of(&replica), &replica.pinned, pin, read)
+        pinned::read_pinned(&View::of(&replica), &replica.pinned, pin, None, read)
+    }
+
+    /// As [`Host::read_versions`] or, with a pin, [`Host::read_pinned`]. Values are loaded from the disk on other threads
+    /// and without a lock, so `read` may be called several times, and only its last result counts ([`loads`]).
+    pub(crate) async fn load<T>(
+        &self,
+        pin: Option<&Pin>,
+        mut read: impl FnMut(&dyn VersionsRead, &Applied) -> io::Result<T>,
+    ) -> Result<T, PinError> {
+        let mut loads = Some(Loads::new(&self.core.loader));
+        let mut pass_count = 0;
+        loop {
+            let mut missing = {
+                let replica = self.core.replica();
+                let mut view = View::of(&replica);
+                view.loads = loads.take().map(RefCell::new);
+                let mut read = |rows: &dyn VersionsRead| read(rows, &replica.applied);
+                let found = match pin {
+                    Some(pin) => pinned::read_pinned(&view, &replica.pinned, pin, view.loads.as_ref(), read),
+                    None => read(&view).map_err(PinError::Disk),
+                };
+                match view.loads.map(RefCell::into_inner) {
+                    Some(missing) if !missing.is_complete() => missing,
+                    _ => return found,
+                }
+            };
+            // Boxed so that the frequent reads are small.
+            let has_loaded = Box::pin(missing.load_missing()).await;
+
+            // A value that cannot be loaded is gone or damaged. A pass that reads the disk itself finds out which.
+            pass_count += 1;
+            loads = (has_loaded && pass_count < LOADING_PASSES_MAX).then_some(missing);
+        }
+    }
+
+    /// Sets the memory in bytes for values that were loaded from the disk.
+    pub(crate) fn limit_cache(&self, size_max: usize) {
+        self.core.loader.limit_cache(size_max);
+    }
+
+    /// Reads a part of a finished snapshot on another thread.
+    pub(crate) async fn load_snapshot_part(
+        &self,
+        name: String,
+        offset: u64,
+        length: usize,
+    ) -> io::Result<Bytes> {
+        let snapshots = Arc::clone(&self.snapshots);
+        self.core.loader.run(move || snapshots.read(&name, offset, length)).await
     }
 
     /// Keeps the newest notes from now on, up to `size_max` bytes.

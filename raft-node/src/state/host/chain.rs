@@ -201,15 +201,20 @@ impl Chain {
 
     /// Returns the version that was the newest at `revision`, which may be a removal.
     pub(super) fn at(&self, revision: u64) -> Option<Version> {
-        let newest = self.version();
-        if newest.revision <= revision {
+        self.kept_at(revision).map(|kept| kept.version)
+    }
+
+    /// As [`Chain::at`], with the hash of its row.
+    pub(super) fn kept_at(&self, revision: u64) -> Option<Kept> {
+        let (newest, _) = self.newest().parts();
+        if newest.version.revision <= revision {
             return Some(newest);
         }
-        if let Some(Kept { version, .. }) = self.newest().folded() {
-            return (version.revision <= revision).then_some(version);
+        if let Some(folded) = self.newest().folded() {
+            return (folded.version.revision <= revision).then_some(folded);
         }
         let count = self.listed().partition_point(|kept| kept.version.revision <= revision);
-        self.listed().get(count.checked_sub(1)?).map(|kept| kept.version)
+        self.listed().get(count.checked_sub(1)?).copied()
     }
 
     /// Returns the versions from `revision` on, ascending.

@@ -15,6 +15,7 @@ use openraft::type_config::alias::EntryOf;
 use rpc_core::runtime::{Instant, Runtime};
 
 use super::cut::Cuts;
+use super::loads::Loader;
 use super::marks::Marks;
 use super::replica::Replica;
 use super::row::{CLASS_HEAD, CLASS_SESSION, Origin, Row, encode_head, key_of};
@@ -43,6 +44,7 @@ pub(super) struct Core {
     pub(super) disk: Disk,
     pub(super) runtime: Runtime,
     pub(super) config: HostConfig,
+    pub(super) loader: Arc<Loader>,
     pub(super) sessions: Mutex<Sessions>,
     pub(super) cuts: Mutex<Cuts>,
     pub(super) waiters: Mutex<Waiters>,
@@ -73,6 +75,7 @@ impl Core {
         let (cuts, waiters, watchers, marks, committed) = Default::default();
         Ok(Self {
             disk,
+            loader: Arc::new(Loader::new(runtime.clone())),
             runtime,
             config,
             sessions,

@@ -34,7 +34,7 @@ pub(super) struct Tree {
     store: Arc<dyn Store>,
     generation: u64,
     /// Names of the store's trees for rows and for pieces.
-    names: [String; 2],
+    names: Arc<[String; 2]>,
     unsaved: BTreeMap<MapKey, Change>,
     /// Approximate size in bytes of the unsaved changes, and of all changes so far.
     pub(super) unsaved_size: usize,
@@ -71,10 +71,13 @@ impl Tree {
     }
 
     fn new(store: &Arc<dyn Store>, generation: u64) -> Self {
-        let (store, names) =
-            (Arc::clone(store), ["", ".pieces"].map(|end| format!("{PREFIX}{generation}{end}")));
+        let names = ["", ".pieces"].map(|end| format!("{PREFIX}{generation}{end}"));
+        Self::named(store, generation, Arc::new(names))
+    }
+
+    fn named(store: &Arc<dyn Store>, generation: u64, names: Arc<[String; 2]>) -> Self {
         Self {
-            store,
+            store: Arc::clone(store),
             generation,
             names,
             unsaved: BTreeMap::new(),
@@ -86,7 +89,7 @@ impl Tree {
 
     /// Returns this generation without its unsaved changes.
     pub(super) fn saved(&self) -> Self {
-        Self::new(&self.store, self.generation)
+        Self::named(&self.store, self.generation, Arc::clone(&self.names))
     }
 
     /// Returns the next generation, empty. A failed installation may have left a part of it.
@@ -131,6 +134,15 @@ impl Tree {
     /// Returns the value of a row.
     pub(super) fn value(&self, key: &[u8]) -> io::Result<Option<Bytes>> {
         self.get(key)?.map(|item| Ok(self.decode(key, item)?.1)).transpose()
+    }
+
+    /// As [`Tree::value`], but fails with `WouldBlock` if that might wait for the disk.
+    pub(super) fn value_from_memory(&self, key: &[u8]) -> io::Result<Option<Bytes>> {
+        let get = |key: &[u8]| match MapKey::find(&self.unsaved, key) {
+            Some(change) => Ok(change.item()),
+            None => self.store.get_from_memory(self.name_of(key), key),
+        };
+        get(key)?.map(|item| Row::decode(key, item)?.value(key, get)).transpose()
     }
 
     /// Checks the item of a row. Returns the row and its value.

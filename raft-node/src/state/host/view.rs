@@ -3,18 +3,22 @@
 mod bulk;
 mod command;
 mod copied;
+mod stored;
 
+use std::cell::RefCell;
 use std::io;
 use std::ops::{ControlFlow, Deref};
 
 use bytes::Bytes;
 
 use self::command::CommandBytes;
+use self::stored::Part;
 use super::chain::Kept;
 use super::history::RowChange;
+use super::loads::Loads;
 use super::notes::Note;
 use super::replica::Replica;
-use super::row::{CLASS_USER, CLASS_VERSION, CLASS_VERSION_VALUE, Origin, damaged, key_of};
+use super::row::{CLASS_USER, CLASS_VERSION, CLASS_VERSION_VALUE, Origin, key_of};
 use super::tree::Tree;
 use super::version_row::{VersionRow, version_key};
 use crate::machine::{
@@ -45,6 +49,8 @@ pub(super) struct View<R> {
     has_revision: bool,
     /// Writer of the next versions; empty if the command has named none.
     writer: Bytes,
+    /// Values of a reader that must not wait for the disk.
+    pub(super) loads: Option<RefCell<Loads>>,
 }
 
 impl<'a> View<&'a Replica> {
@@ -157,6 +163,7 @@ impl<R: Deref<Target = Replica>> View<R> {
             origin,
             has_revision: false,
             writer,
+            loads: None,
         }
     }
 
@@ -170,29 +177,6 @@ impl<R: Deref<Target = Replica>> View<R> {
     /// Returns the rows, unless a command that has failed may have changed some of them.
     fn tree(&self) -> io::Result<&Tree> {
         if self.is_command { Ok(()) } else { self.replica.check() }.map(|()| &self.replica.tree)
-    }
-
-    /// Reads the row of a version, and its value if that is in the same row.
-    fn read(&self, key: &[u8], version: &Version) -> io::Result<(VersionRow, Option<Bytes>)> {
-        let key = version_key(CLASS_VERSION, version.revision, key);
-        VersionRow::decode(
-            &key,
-            &self.tree()?.value(&key)?.ok_or_else(|| damaged(&key, "a version is missing"))?,
-        )
-    }
-
-    /// Returns the origin of a removal. Those of a bulk removal have no rows, and share the origin of the last
-    /// change of their revision, which has one.
-    fn removal_written(&self, key: &[u8], revision: u64) -> io::Result<Written> {
-        let last = self.replica.versions.last_changed_at(revision).map(|last| &last[..]);
-        for key in [key].into_iter().chain(last) {
-            let key = version_key(CLASS_VERSION, revision, key);
-            if let Some(row) = self.tree()?.value(&key)? {
-                let (row, _) = VersionRow::decode(&key, &row)?;
-                return Ok(Written { time_ms: row.wall_ms, writer: row.writer });
-            }
-        }
-        Ok(Written::default())
     }
 }
 
@@ -247,15 +231,10 @@ impl<R: Deref<Target = Replica>> VersionsRead for View<R> {
         if version.is_removal() {
             return Ok(Bytes::new());
         }
-        let known = self.replica.versions.find(key).and_then(|chain| chain.value(version.revision));
-        if let Some(value) =
-            known.map_or_else(|| self.read(key, version).map(|(_, value)| value), |it| Ok(Some(it)))?
-        {
-            return Ok(value);
+        match self.replica.versions.find(key).and_then(|chain| chain.value(version.revision)) {
+            Some(value) => Ok(value),
+            None => Ok(self.stored(key, version, Part::Value)?.value),
         }
-        let key = version_key(CLASS_VERSION_VALUE, version.revision, key);
-        let value = self.tree()?.value(&key)?.filter(|value| value.len() == version.size as usize);
-        value.ok_or_else(|| damaged(&key, "the value of a version"))
     }
 
     fn version_time_ms(&self, key: &[u8], version: &Version) -> io::Result<u64> {
@@ -264,11 +243,13 @@ impl<R: Deref<Target = Replica>> VersionsRead for View<R> {
 
     fn version_written(&self, key: &[u8], version: &Version) -> io::Result<Written> {
         // Wall clocks must not affect the state.
-        if !self.is_command && version.is_removal() {
+        if self.is_command {
+            return Ok(Written::default());
+        }
+        if version.is_removal() {
             return self.removal_written(key, version.revision);
         }
-        let row = (!self.is_command).then(|| self.read(key, version)).transpose()?;
-        Ok(row.map_or_else(Written::default, |(row, _)| Written { time_ms: row.wall_ms, writer: row.writer }))
+        Ok(self.stored(key, version, Part::Origin)?.written)
     }
 
     fn each_row(&self, from: &[u8], to: Option<&[u8]>, revision: u64, each: &mut VersionVisitor<'_>) {

@@ -7,6 +7,7 @@
 //!
 //! The files are never synced, and each start removes them. Any value may be given up: its reader then loses its pin.
 
+use std::cell::RefCell;
 use std::collections::VecDeque;
 use std::io;
 use std::mem;
@@ -14,6 +15,7 @@ use std::sync::Arc;
 
 use bytes::{Buf, BufMut, Bytes};
 
+use super::super::loads::{Loads, Name, Stored};
 use super::super::row::{CLASS_VERSION, CLASS_VERSION_VALUE};
 use super::super::tree::Tree;
 use super::super::version_row::{VersionRow, version_key};
@@ -121,20 +123,21 @@ impl Values {
         ValuePlace { segment: self.open.number, offset: offset as u32, size }
     }
 
-    /// Returns a value with its origin, or `None` if it was given up or its file is damaged.
-    pub(super) fn read(&self, place: ValuePlace) -> Option<(Written, Bytes)> {
-        let mut item = if place.segment == self.open.number {
-            Bytes::copy_from_slice(self.items.get(place.offset as usize..)?.get(..place.size as usize)?)
-        } else {
-            self.files.read(&self.name(place.segment), place.offset.into(), place.size as usize).ok()?
-        };
-        if item.try_get_u32().ok()? != crc32c::crc32c(&item) {
-            return None;
+    /// Returns a value with its origin, or `None` if it was given up or its file is damaged. With `loads`, it does not
+    /// wait for the disk.
+    pub(super) fn read(&self, place: ValuePlace, loads: Option<&RefCell<Loads>>) -> Option<Stored> {
+        let ValuePlace { segment, offset, size } = place;
+        if segment == self.open.number {
+            return decode(Bytes::copy_from_slice(self.items.get(offset as usize..)?.get(..size as usize)?));
         }
-        let time_ms = item.try_get_u64().ok()?;
-        let writer_size = usize::from(item.try_get_u8().ok()?);
-        let writer = (writer_size <= item.len()).then(|| item.split_to(writer_size))?;
-        Some((Written { time_ms, writer }, item))
+
+        let files = Arc::clone(&self.files);
+        let file = self.name(segment);
+        let load = move || decode(files.read(&file, offset.into(), size as usize).ok()?);
+        let Some(loads) = loads else { return load() };
+        let name = Name::Pinned { state: self.state, segment, offset };
+        let mut loads = loads.borrow_mut();
+        Some(loads.find(name).unwrap_or_else(|| loads.postpone(name, Box::new(load))))
     }
 
     /// Removes the segments that only changes up to `revision` have added to.
@@ -196,6 +199,17 @@ impl Values {
     fn name(&self, segment: u32) -> String {
         format!("pinned-{}-{segment}.tmp", self.state)
     }
+}
+
+/// Decodes an item, unless it is damaged.
+fn decode(mut item: Bytes) -> Option<Stored> {
+    if item.try_get_u32().ok()? != crc32c::crc32c(&item) {
+        return None;
+    }
+    let time_ms = item.try_get_u64().ok()?;
+    let writer_size = usize::from(item.try_get_u8().ok()?);
+    let writer = (writer_size <= item.len()).then(|| item.split_to(writer_size))?;
+    Some(Stored { written: Written { time_ms, writer }, value: item })
 }
 
 impl Drop for Values {

@@ -1,12 +1,13 @@
 //! Rows as the reader of a pin sees them: the history, continued by the pinned versions.
 
-use std::cell::Cell;
+use std::cell::{Cell, RefCell};
 use std::collections::VecDeque;
 use std::io;
 use std::ops::{Bound, ControlFlow};
 
 use bytes::Bytes;
 
+use super::super::loads::{Loads, Stored};
 use super::super::pins::{Pin, PinError};
 use super::super::versions::RowKey;
 use super::{Pinned, PinnedVersion};
@@ -19,6 +20,7 @@ pub(in super::super) fn read_pinned<T>(
     history: &dyn VersionsRead,
     pinned: &Pinned,
     pin: &Pin,
+    loads: Option<&RefCell<Loads>>,
     read: impl FnOnce(&dyn VersionsRead) -> io::Result<T>,
 ) -> Result<T, PinError> {
     let oldest = history.span().oldest;
@@ -29,7 +31,7 @@ pub(in super::super) fn read_pinned<T>(
         return Err(PinError::Lost { oldest });
     }
     pin.touch();
-    let view = PinnedView { history, pinned, oldest: pin.revision(), lacks_value: Cell::new(false) };
+    let view = PinnedView { history, pinned, loads, oldest: pin.revision(), lacks_value: Cell::new(false) };
     let found = read(&view);
     if view.lacks_value.get() {
         return Err(PinError::Lost { oldest });
@@ -41,6 +43,7 @@ pub(in super::super) fn read_pinned<T>(
 struct PinnedView<'a> {
     history: &'a dyn VersionsRead,
     pinned: &'a Pinned,
+    loads: Option<&'a RefCell<Loads>>,
     oldest: u64,
     /// The reader has asked for a value that was given up.
     lacks_value: Cell<bool>,
@@ -58,9 +61,9 @@ impl PinnedView<'_> {
     }
 
     /// Returns the origin and the value of a version, or `None` if it is in the history.
-    fn read(&self, key: &[u8], version: &Version) -> Option<io::Result<(Written, Bytes)>> {
+    fn read(&self, key: &[u8], version: &Version) -> Option<io::Result<Stored>> {
         let pinned = self.first_from(key, version.revision).filter(|pinned| pinned.version == *version)?;
-        let found = pinned.value.and_then(|place| self.pinned.values.read(place));
+        let found = pinned.value.and_then(|place| self.pinned.values.read(place, self.loads));
         if found.is_none() {
             self.lacks_value.set(true);
         }
@@ -118,7 +121,7 @@ impl VersionsRead for PinnedView<'_> {
 
     fn version_value(&self, key: &[u8], version: &Version) -> io::Result<Bytes> {
         match self.read(key, version) {
-            Some(found) => found.map(|(_, value)| value),
+            Some(found) => found.map(|stored| stored.value),
             None => self.history.version_value(key, version),
         }
     }
@@ -129,7 +132,7 @@ impl VersionsRead for PinnedView<'_> {
 
     fn version_written(&self, key: &[u8], version: &Version) -> io::Result<Written> {
         match self.read(key, version) {
-            Some(found) => found.map(|(written, _)| written),
+            Some(found) => found.map(|stored| stored.written),
             None => self.history.version_written(key, version),
         }
     }
