@@ -25,6 +25,7 @@ mod raft;
 mod replica;
 mod row;
 mod snapshots;
+mod state_lock;
 #[cfg(test)]
 mod tests;
 mod tree;
@@ -338,7 +339,7 @@ impl<S: StateMachine> Host<S> {
 
     /// Returns the format level of the state.
     pub fn level(&self) -> u8 {
-        self.core.replica().head.level()
+        self.core.summary().level
     }
 
     /// Returns the limits of the history.
@@ -405,7 +406,7 @@ impl<S: StateMachine> Host<S> {
 
     /// Returns the watermark of the state.
     pub fn applied(&self) -> Applied {
-        self.core.replica().applied
+        self.core.summary().applied
     }
 
     /// Waits until the entry at `index` is applied and can be read.
@@ -466,7 +467,7 @@ impl<S: StateMachine> Host<S> {
 
     /// Returns the id of the cluster, once [`crate::command::Command::Found`] has been applied.
     pub fn cluster(&self) -> Option<u128> {
-        self.core.replica().head.cluster
+        self.core.summary().cluster
     }
 
     /// Returns a summary of the session table.

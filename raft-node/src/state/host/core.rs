@@ -7,7 +7,7 @@ use std::collections::VecDeque;
 use std::io;
 use std::mem;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, OnceLock, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard};
+use std::sync::{Arc, Mutex, OnceLock};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -19,6 +19,7 @@ use super::loads::Loader;
 use super::marks::Marks;
 use super::replica::Replica;
 use super::row::{CLASS_HEAD, CLASS_SESSION, Origin, Row, encode_head, key_of};
+use super::state_lock::{ReadGuard, StateLock, Summary, WriteGuard};
 use super::waiters::Waiters;
 use super::watchers::Watchers;
 use super::writer::Writer;
@@ -31,10 +32,14 @@ use crate::plant;
 use crate::snapshot;
 use crate::state::head::LINEAGE_LEVEL;
 use crate::state::session::Sessions;
+use crate::thread_pool::ThreadPool;
 use crate::types::{LogId, TypeConfig};
 
 /// Number of entries after which a save is due. It limits the entries that are applied again after a start.
 const UNSAVED_COUNT_MAX: usize = 1_024;
+/// Maximum number of entries in a round on the thread of consensus, and the size of their commands in bytes.
+const QUICK_COUNT_MAX: usize = 8;
+const QUICK_SIZE_MAX: usize = 8 * 1024;
 /// Number of rows of a bulk removal that one step settles.
 const SETTLED_PER_STEP: usize = 256;
 /// Maximum number of changes of a round that are compared with the waiting watches. More wake all of them.
@@ -49,7 +54,9 @@ pub(super) struct Core {
     pub(super) cuts: Mutex<Cuts>,
     pub(super) waiters: Mutex<Waiters>,
     pub(super) watchers: Mutex<Watchers>,
-    replica: RwLock<Replica>,
+    replica: StateLock,
+    /// Thread for large rounds and for saves.
+    pub(super) applier: ThreadPool,
     /// Hashes of recent states.
     pub(super) marks: Mutex<Marks>,
     /// Number of entries, from the first one on, whose effects are saved.
@@ -71,10 +78,11 @@ impl Core {
             replica.verify(&sessions)?;
         }
         let (saved, sessions, replica) =
-            (Arc::new(entry_count(&replica).into()), sessions.into(), replica.into());
+            (Arc::new(entry_count(&replica).into()), sessions.into(), StateLock::new(replica));
         let (cuts, waiters, watchers, marks, committed) = Default::default();
         Ok(Self {
             disk,
+            applier: ThreadPool::new(runtime.clone(), "apply", 1),
             loader: Arc::new(Loader::new(runtime.clone())),
             runtime,
             config,
@@ -103,6 +111,18 @@ impl Core {
             }
             Writer { machine, replica, sessions }.apply(entries)
         })
+    }
+
+    /// Returns whether a round of `count` entries with `size` bytes of commands probably takes less time than its way to
+    /// another thread and back.
+    pub(super) fn is_quick(&self, count: usize, size: usize) -> bool {
+        if count > QUICK_COUNT_MAX || size > QUICK_SIZE_MAX || self.sessions.try_lock().is_err() {
+            return false;
+        }
+        // A save may wait for a snapshot that is being read from the disk.
+        let replica = self.replica();
+        replica.unsaved_count + count < UNSAVED_COUNT_MAX
+            && replica.tree.unsaved_size + 2 * QUICK_SIZE_MAX < self.config.unsaved_size_max
     }
 
     /// Completes a round that has ended with a bulk removal. Other tasks run between its steps.
@@ -237,7 +257,7 @@ impl Core {
     /// Wakes the calls that wait for an applied index, and the watches of rows that changed after the
     /// revision `before`. Readers already see the changes, so a watch that starts now finds them.
     fn wake(&self, before: u64) {
-        let index = self.replica().applied.index();
+        let index = self.summary().applied.index();
         index.inspect(|index| locked(&self.waiters).wake(*index));
         let (mut watchers, replica) = (locked(&self.watchers), self.replica());
         if replica.head.timeline.is_some_and(|timeline| timeline.oldest > before) {
@@ -257,13 +277,16 @@ impl Core {
         watchers.wake(&replica.history);
     }
 
-    /// Locks the state for reading. A panic in a round leaves it torn.
-    pub(super) fn replica(&self) -> RwLockReadGuard<'_, Replica> {
-        self.replica.read().unwrap_or_else(PoisonError::into_inner)
+    pub(super) fn summary(&self) -> Summary {
+        self.replica.summary()
     }
 
-    pub(super) fn replica_mut(&self) -> RwLockWriteGuard<'_, Replica> {
-        self.replica.write().unwrap_or_else(PoisonError::into_inner)
+    pub(super) fn replica(&self) -> ReadGuard<'_> {
+        self.replica.read()
+    }
+
+    pub(super) fn replica_mut(&self) -> WriteGuard<'_> {
+        self.replica.write()
     }
 }
 

@@ -9,11 +9,12 @@ use std::sync::atomic::Ordering;
 use futures_util::{Stream, StreamExt};
 use openraft::RaftSnapshotBuilder;
 use openraft::entry::RaftEntry;
-use openraft::storage::{EntryResponder, RaftStateMachine};
-use openraft::type_config::alias::SnapshotOf;
+use openraft::storage::{ApplyResponder, EntryResponder, RaftStateMachine};
+use openraft::type_config::alias::{EntryOf, SnapshotOf};
 
 use super::Host;
 use super::snapshots::{HeldCut, Snapshots};
+use crate::command::Reply;
 use crate::machine::StateMachine;
 use crate::snapshot::{SnapshotFile, breathe, meta_of, on_thread};
 use crate::types::{LogId, SnapshotMeta, StoredMembership, TypeConfig, command_size};
@@ -35,25 +36,30 @@ impl<S: StateMachine> RaftStateMachine<TypeConfig> for Host<S> {
         // by the next one.
         let mut entries = entries.fuse();
         loop {
-            let (mut batch, mut responders) = (VecDeque::new(), VecDeque::new());
+            let mut batch = Batch::default();
             let mut size = 0;
-            while batch.len() < ROUND_ENTRIES_MAX && size < BATCH_SIZE_FULL {
+            while batch.entries.len() < ROUND_ENTRIES_MAX && size < BATCH_SIZE_FULL {
                 let Some(next) = entries.next().await else { break };
                 let (entry, responder) = next?;
                 size += command_size(&entry);
-                batch.push_back(entry);
-                responders.push_back(responder);
+                batch.entries.push_back(entry);
+                batch.responders.push_back(responder);
             }
-            let Some(last) = batch.back().map(RaftEntry::index) else { return Ok(()) };
+            let Some(last) = batch.entries.back().map(RaftEntry::index) else { return Ok(()) };
             // An applied entry that another leader replaces would be lost.
             let committed = self.core.committed.get().map_or(u64::MAX, |it| it.load(Ordering::Relaxed));
             assert!(last < committed, "entry {last} is applied, but only {committed} entries are committed");
-            while !batch.is_empty() {
-                let replies = self.core.apply_round(self.machine.as_ref(), &mut batch)?;
+            while !batch.entries.is_empty() {
+                if self.core.is_quick(batch.entries.len(), size) {
+                    batch.apply_round(self)?;
+                } else {
+                    let host = self.clone();
+                    batch = self.core.applier.run(move || batch.apply_round(&host).map(|()| batch)).await?;
+                }
+                // Its steps run here, where the other tasks get their turns between them.
                 self.core.settle().await?;
                 self.core.runtime.trace(|| format!("applied {}", self.applied().index().unwrap_or(0)));
-                let answered = responders.drain(..replies.len()).zip(replies);
-                answered.filter_map(|(to, reply)| Some((to?, reply))).for_each(|(to, reply)| to.send(reply));
+                batch.answer();
                 breathe().await;
             }
         }
@@ -85,13 +91,43 @@ impl<S: StateMachine> RaftStateMachine<TypeConfig> for Host<S> {
             return Ok(Some(SnapshotOf::<TypeConfig, _> { meta: meta_of(&head), snapshot: file.into() }));
         }
         let is_empty = self.applied().log_id.is_none();
-        Ok(if is_empty { None } else { Some(present(&self.snapshots)?) })
+        Ok(if is_empty { None } else { Some(present(&self.snapshots).await?) })
+    }
+}
+
+/// Committed entries, and the proposals that wait for them.
+#[derive(Default)]
+struct Batch {
+    /// Entries that are not applied yet.
+    entries: VecDeque<EntryOf<TypeConfig>>,
+    /// Replies to applied entries that are not sent yet.
+    replies: Vec<Reply>,
+    /// One for each reply, and then one for each entry.
+    responders: VecDeque<Option<ApplyResponder<TypeConfig>>>,
+}
+
+impl Batch {
+    /// Applies the next round, and answers if readers see all of it.
+    fn apply_round<S: StateMachine>(&mut self, host: &Host<S>) -> io::Result<()> {
+        self.replies = host.core.apply_round(host.machine.as_ref(), &mut self.entries)?;
+        if !host.core.is_unsettled() {
+            self.answer();
+        }
+        Ok(())
+    }
+
+    fn answer(&mut self) {
+        for (responder, reply) in self.responders.drain(..self.replies.len()).zip(self.replies.drain(..)) {
+            if let Some(responder) = responder {
+                responder.send(reply);
+            }
+        }
     }
 }
 
 /// Returns the present state as a snapshot.
-fn present(snapshots: &Arc<Snapshots>) -> io::Result<SnapshotOf<TypeConfig, SnapshotSource>> {
-    let cut = snapshots.cut()?;
+async fn present(snapshots: &Arc<Snapshots>) -> io::Result<SnapshotOf<TypeConfig, SnapshotSource>> {
+    let cut = snapshots.cut_aside().await?;
     Ok(SnapshotOf::<TypeConfig, _> { meta: meta_of(&cut.head), snapshot: SnapshotSource::State(cut) })
 }
 
@@ -102,7 +138,7 @@ impl RaftSnapshotBuilder<TypeConfig> for SnapshotBuilder {
     type SnapshotData = SnapshotSource;
 
     async fn build_snapshot(&mut self) -> Result<SnapshotOf<TypeConfig, SnapshotSource>, io::Error> {
-        present(&self.0)
+        present(&self.0).await
     }
 }
 

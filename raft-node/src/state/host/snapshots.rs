@@ -66,6 +66,12 @@ impl Snapshots {
         })
     }
 
+    /// As [`Snapshots::cut`], on the thread that saves the state.
+    pub(super) async fn cut_aside(self: &Arc<Self>) -> io::Result<HeldCut> {
+        let snapshots = Arc::clone(self);
+        self.core.applier.run(move || snapshots.cut()).await
+    }
+
     /// Starts an export of the present state.
     pub(crate) async fn export(&self) -> io::Result<Export> {
         loop {
@@ -86,7 +92,7 @@ impl Snapshots {
             if let Some(current) = self.current_since(index) {
                 return Ok(current);
             }
-            match self.cut()?.file().await {
+            match self.cut_aside().await?.file().await {
                 Err(error) if error.kind() == io::ErrorKind::Interrupted => {
                     let pause = backoff.exact();
                     tracing::warn!(?pause, %error, "it starts again");

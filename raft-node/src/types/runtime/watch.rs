@@ -7,11 +7,12 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::future::poll_fn;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, RwLock, RwLockReadGuard};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::task::{Context, Poll, Waker};
 
 use openraft::rt::watch::{RecvError, SendError, Watch, WatchReceiver, WatchSender};
 use openraft::rt::{OptionalSend, OptionalSync};
+use parking_lot::{RwLock, RwLockReadGuard};
 
 /// Type of the channel for openraft's runtime trait.
 pub(crate) struct Channel;
@@ -51,7 +52,8 @@ struct Waiting {
 
 impl<T> Shared<T> {
     fn borrow(&self) -> RwLockReadGuard<'_, T> {
-        self.value.read().unwrap_or_else(PoisonError::into_inner)
+        // A thread may borrow the value twice while another one waits to send.
+        self.value.read_recursive()
     }
 
     fn waiting(&self) -> MutexGuard<'_, Waiting> {
@@ -110,7 +112,7 @@ impl<T: OptionalSend + OptionalSync> WatchSender<Channel, T> for Sender<T> {
 
     fn send_if_modified<F: FnOnce(&mut T) -> bool>(&self, modify: F) -> bool {
         {
-            let mut value = self.shared.value.write().unwrap_or_else(PoisonError::into_inner);
+            let mut value = self.shared.value.write();
             if !modify(&mut value) {
                 return false;
             }
