@@ -35,6 +35,7 @@ use crate::consensus::introduction::Introduction;
 use crate::consensus::old_copy::{LogPlace, MemberRecords};
 use crate::storage::identity::NodeName;
 use crate::storage::log::LogStore;
+use crate::thread_pool::ThreadPool;
 use crate::types::{LogId, Member, TypeConfig};
 
 pub(crate) mod addresses;
@@ -43,6 +44,7 @@ pub(crate) mod client;
 mod distance;
 pub(crate) mod messages;
 mod pace;
+pub(crate) mod part_window;
 pub mod resolver;
 mod roles;
 mod rounds;
@@ -150,6 +152,7 @@ pub(crate) struct Network {
     pub(crate) addresses: Addresses,
     /// Snapshots that this node sends.
     pub(crate) transfers: Transfers,
+    snapshot_reader: ThreadPool,
     pub(crate) traffic: Traffic,
     /// Time after sending a message that a quorum answered, during which reads use the lease. `None` disables
     /// lease reads.
@@ -185,6 +188,7 @@ impl Network {
         let (transfers, unconfirmed) = (Transfers::default(), Batch::default());
         let [appends, heartbeats] = [timers.heartbeat / PAUSES_PER_HEARTBEAT; 2].map(Pace::new);
         Self {
+            snapshot_reader: ThreadPool::new(runtime.clone(), "snapshot-send", 1),
             runtime,
             timers,
             peer,

@@ -13,7 +13,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::task::Poll;
 use std::time::Duration;
 
-use futures_util::stream::FuturesUnordered;
+use futures_util::stream::{FuturesOrdered, FuturesUnordered};
 use futures_util::{Stream, StreamExt};
 use openraft::alias::VoteOf;
 use openraft::base::{BoxFuture, BoxStream};
@@ -31,6 +31,7 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use super::messages::{self, Append, Appended, Denied, Stamped, StreamAppend, Transferred, Voted};
+use super::part_window::{PART_SIZE, PartWindow};
 use super::{ELECTION_ROUND_TRIPS, Network, Target, method};
 use crate::consensus::freshness::Stamp;
 use crate::consensus::old_copy::MemberRecords;
@@ -46,10 +47,6 @@ pub(crate) const APPEND_COUNT_MAX: usize = 1_024;
 const APPEND_SIZE_FULL: usize = 128 * 1024;
 /// Number of consecutive unanswered heartbeats after which a warning is logged.
 const MISSES_UNTIL_WARNING: u32 = 10;
-/// Maximum number of parts of a snapshot in flight.
-pub(crate) const SNAPSHOT_WINDOW: usize = 8;
-/// Size of one part of a snapshot in bytes.
-pub(crate) const SNAPSHOT_PART_SIZE: usize = 32 * 1024;
 /// Timeout of one message about a snapshot.
 const SNAPSHOT_TIMEOUT: Duration = Duration::from_secs(10);
 /// Timeout for verifying and installing a snapshot.
@@ -97,6 +94,14 @@ struct Line {
     target: Target,
     /// Timestamp of the member's clock in its last answer.
     stamp: Mutex<Option<Stamp>>,
+}
+
+/// Answer to the part of a snapshot at `offset`.
+struct PartAnswer {
+    offset: u64,
+    /// Number of bytes that the follower had then, without a gap.
+    received: u64,
+    time: Duration,
 }
 
 /// Heartbeats in flight, each with its number.
@@ -277,14 +282,23 @@ impl Client {
             network.transfers.receive(target.name.id, received, offer.size, network.runtime.now());
         };
         note(received);
+        let mut window = PartWindow::new();
         while received < offer.size {
             let before = received;
-            let offsets = (received..offer.size).step_by(SNAPSHOT_PART_SIZE);
-            let parts = futures_util::stream::iter(offsets).map(|offset| self.send_part(file, offset));
-            let mut parts = pin!(parts.buffered(SNAPSHOT_WINDOW));
-            while let Some(answer) = parts.next().await {
-                received = answer?;
+            let mut offsets = (received..offer.size).step_by(PART_SIZE);
+            let mut parts = FuturesOrdered::new();
+            loop {
+                let room = window.size().saturating_sub(parts.len());
+                parts.extend(offsets.by_ref().take(room).map(|offset| self.send_part(file, offset)));
+                let Some(answer) = parts.next().await.transpose()? else { break };
+                received = received.max(answer.received);
                 note(received);
+                // All parts up to this one are answered, so the follower has them unless it has dropped one.
+                if received <= answer.offset {
+                    window.dropped();
+                    break;
+                }
+                window.answered(answer.time);
             }
             if received <= before {
                 return Err(Unreachable::from_string("the follower takes no parts of the snapshot").into());
@@ -301,10 +315,20 @@ impl Client {
         Ok(vote.into())
     }
 
-    async fn send_part(&self, file: &SnapshotFile, offset: u64) -> Result<u64, StreamingError<TypeConfig>> {
-        let bytes = file.read(offset, SNAPSHOT_PART_SIZE).map_err(|error| NetworkError::new(&error))?;
+    async fn send_part(
+        &self,
+        file: &SnapshotFile,
+        offset: u64,
+    ) -> Result<PartAnswer, StreamingError<TypeConfig>> {
+        let Network { runtime, snapshot_reader, .. } = &*self.line.network;
+        let read = file.clone();
+        let bytes = snapshot_reader.run(move || read.read(offset, PART_SIZE)).await;
+        let bytes = bytes.map_err(|error| NetworkError::new(&error))?;
+
+        let sent_at = runtime.now();
         let part = messages::SnapshotPart { name: file.offer().name.clone(), offset, bytes };
-        self.snapshot(method::SNAPSHOT_PART, SNAPSHOT_TIMEOUT, part).await
+        let received = self.snapshot(method::SNAPSHOT_PART, SNAPSHOT_TIMEOUT, part).await?;
+        Ok(PartAnswer { offset, received, time: runtime.now() - sent_at })
     }
 
     async fn snapshot<Q: Serialize, R: DeserializeOwned + Send + 'static>(

@@ -5,8 +5,8 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use tokio::sync::Mutex;
 
-use crate::network::client::SNAPSHOT_WINDOW;
 use crate::network::messages::{Denied, SnapshotPart};
+use crate::network::part_window::PARTS_MAX;
 use crate::snapshot::{SnapshotFile, SnapshotOffer, SnapshotReceiver};
 use crate::state::any_machine::AnyHost;
 use crate::types::SnapshotMeta;
@@ -47,7 +47,7 @@ impl Incoming {
             return Err(Denied::StreamOver);
         };
         if part.offset > current.receiver.received() {
-            if current.early.len() < SNAPSHOT_WINDOW {
+            if current.early.len() < PARTS_MAX {
                 current.early.insert(part.offset, part.bytes);
             }
             return Ok(current.receiver.received());
