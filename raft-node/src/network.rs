@@ -28,6 +28,7 @@ pub(crate) use self::roles::Roles;
 use self::rounds::Rounds;
 use self::traffic::Traffic;
 use self::transfers::Transfers;
+use self::watch_notice::WatchNotice;
 use crate::config::Timers;
 use crate::consensus::acks::{Acks, Quorum};
 use crate::consensus::freshness::Freshness;
@@ -50,6 +51,7 @@ mod roles;
 mod rounds;
 mod traffic;
 pub(crate) mod transfers;
+pub(crate) mod watch_notice;
 
 /// Path of this crate's services.
 pub(crate) const SERVICE: &str = "raft";
@@ -89,11 +91,12 @@ pub(crate) mod method {
     pub(crate) const LEVEL: &str = "level";
     pub(crate) const SPACE: &str = "space";
     pub(crate) const HISTORY_BUDGET: &str = "history_budget";
+    pub(crate) const WATCHED: &str = "watched";
 
     /// Id of [`ASK`].
     pub(crate) const ASK_ID: MethodId = MethodId::of("raft.ask");
     /// Ids of all methods except [`ASK`]. They carry no proposals of clients.
-    pub(crate) const BESIDE_PROPOSALS: [MethodId; 19] = [
+    pub(crate) const BESIDE_PROPOSALS: [MethodId; 20] = [
         MethodId::of("raft.hello"),
         MethodId::of("raft.assign"),
         MethodId::of("raft.append"),
@@ -113,11 +116,12 @@ pub(crate) mod method {
         MethodId::of("raft.level"),
         MethodId::of("raft.space"),
         MethodId::of("raft.history_budget"),
+        MethodId::of("raft.watched"),
     ];
 
     /// Returns whether a repeated call has no further effect.
     pub(super) fn is_idempotent(method: &str) -> bool {
-        matches!(method, HELLO | ASSIGN | MARKS | LEARNERS | LEVEL | SPACE | HISTORY_BUDGET)
+        matches!(method, HELLO | ASSIGN | MARKS | LEARNERS | LEVEL | SPACE | HISTORY_BUDGET | WATCHED)
     }
 }
 
@@ -153,6 +157,7 @@ pub(crate) struct Network {
     /// Snapshots that this node sends.
     pub(crate) transfers: Transfers,
     snapshot_reader: ThreadPool,
+    pub(crate) watch_notice: WatchNotice,
     pub(crate) traffic: Traffic,
     /// Time after sending a message that a quorum answered, during which reads use the lease. `None` disables
     /// lease reads.
@@ -207,6 +212,7 @@ impl Network {
             unconfirmed,
             addresses,
             transfers,
+            watch_notice: WatchNotice::default(),
             traffic: Traffic::default(),
             lease,
         }
@@ -426,6 +432,11 @@ impl Network {
         for pace in [&self.appends, &self.heartbeats] {
             pace.reads(member, index, self.runtime.now());
         }
+    }
+
+    /// Records that clients watch changes at a follower, which therefore learns of each commit at once.
+    pub(crate) fn watched_at(&self, member: u64) {
+        self.appends.watched(member, self.runtime.now());
     }
 
     /// Returns the number of the last message to a follower.

@@ -11,6 +11,7 @@ mod life;
 mod loading;
 mod notes;
 mod size;
+mod watched;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -701,6 +702,7 @@ impl<S: StateMachine> Node<S> {
     /// [changes](Self::changes) and finds none will not miss any. Returns `None` if
     /// [`WATCHES_MAX`](crate::host::WATCHES_MAX) watches are already waiting.
     pub fn watch(&self, rows: RowRange, revision: u64) -> Option<Watch<'_>> {
+        self.note_watchers();
         self.life.host.watch(rows, revision)
     }
 

@@ -119,6 +119,10 @@ pub(crate) fn services(life: &Arc<Lifecycle>, proposals: &Arc<Proposals>) -> Ser
     let methods = served.serve(methods, method::HISTORY_BUDGET, |_, called, ()| async move {
         Ok(called.life.history_budget())
     });
+    let methods = served.serve(methods, method::WATCHED, |_, called, ()| async move {
+        called.running.network.watched_at(called.header.from.id);
+        Ok(())
+    });
     let methods = served.serve(methods, method::LEARNERS, |_, called, ()| async move {
         Ok(learners_here(&called.life, &called.running).await)
     });

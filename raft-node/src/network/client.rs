@@ -369,10 +369,12 @@ impl RaftNetworkV2<TypeConfig> for Client {
         let line = &client.line;
         let stream = line.network.stream();
         let mut is_first = true;
-        // An append without entries only reports a higher commit index, which can wait for the next entries or a
-        // heartbeat. Otherwise, a put by a single client would need twice as many messages.
-        let input =
-            input.filter(move |request| ready(mem::take(&mut is_first) || !request.entries.is_empty()));
+        // An append without entries only reports a higher commit index. Unless a watch waits for it, it can wait for the
+        // next entries or a heartbeat. Otherwise, a put by a single client would need twice as many messages.
+        let is_watched = || line.network.appends.is_watched(line.target.name.id, line.network.runtime.now());
+        let input = input.filter(move |request| {
+            ready(mem::take(&mut is_first) || !request.entries.is_empty() || is_watched())
+        });
         // openraft collects the entries of a request when it is taken, so the pause comes first.
         let requests = futures_util::stream::unfold(input, move |mut input| async move {
             let Line { network, target, .. } = &**line;

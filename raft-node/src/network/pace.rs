@@ -13,6 +13,8 @@ use tokio::sync::Notify;
 
 /// Time after a linearizable read in which its follower is not spare. Such a read waits for its entries.
 const READING_TIME: Duration = Duration::from_millis(100);
+/// Time for which a follower counts as watched after it has said so.
+pub(crate) const WATCHED_TIME: Duration = Duration::from_secs(10);
 /// An answer makes up one part in this many of the usual time.
 const SMOOTHING: u32 = 8;
 
@@ -37,6 +39,7 @@ struct Follower {
     is_behind: bool,
     paused_until: Instant,
     reads_until: Instant,
+    watched_until: Instant,
     /// Last index that the leader had applied at the follower's last read.
     read_index: Option<u64>,
 }
@@ -87,6 +90,16 @@ impl Pace {
         }
     }
 
+    /// Records that clients watch changes at a follower, which is therefore not spare.
+    pub(crate) fn watched(&self, member: u64, now: Instant) {
+        self.lock().entry(member).or_default().watched_until = now + WATCHED_TIME;
+    }
+
+    /// Returns whether clients watch changes at a follower.
+    pub(crate) fn is_watched(&self, member: u64, now: Instant) -> bool {
+        self.lock().get(&member).is_some_and(|follower| now < follower.watched_until)
+    }
+
     /// Begins a pause if `member` is spare, and returns its end. The leader `own` needs `own_time` to accept a message
     /// itself. A quorum needs a majority of each set of `voters`.
     pub(crate) fn pause(
@@ -107,7 +120,7 @@ impl Pace {
             other.is_some_and(|other| (other, **id) < (time, member))
         };
         let is_spare = voters.iter().all(|voters| voters.iter().filter(is_faster).count() > voters.len() / 2);
-        if !is_spare || end <= now || now < follower.reads_until {
+        if !is_spare || end <= now || now < follower.reads_until.max(follower.watched_until) {
             return None;
         }
         followers.get_mut(&member)?.paused_until = end;
