@@ -7,7 +7,7 @@
 /// Minimum memory of a node in bytes.
 pub const MEMORY_MIN: u64 = 256 << 20;
 /// Memory in bytes at which a node has its default limits. More memory changes only the shares of the index,
-/// the history and the HTTP port.
+/// the history, the cache and the HTTP port.
 pub const MEMORY_FULL: u64 = 1 << 30;
 /// Maximum size of a message in bytes. It exceeds the largest message of the store.
 pub(crate) const MESSAGE_SIZE_MAX: usize = 8 << 20;
@@ -22,6 +22,13 @@ pub fn index_share(memory: u64) -> usize {
 #[doc(hidden)]
 pub fn history_share(memory: u64) -> u64 {
     (memory / 8).min(256 << 20)
+}
+
+/// Returns the memory in bytes for values that were read from the disk on a node that may use `memory` bytes.
+#[doc(hidden)]
+pub fn cache_share(memory: u64) -> usize {
+    // The smallest node needs half of its memory for itself.
+    ((memory.max(MEMORY_MIN) - MEMORY_MIN / 2) / 16).min(1 << 30) as usize
 }
 
 /// Returns the size in bytes of the HTTP port's budget on a node that may use `memory` bytes. Most of it can

@@ -711,7 +711,7 @@ impl Kv for Service {
     async fn snapshot_part(&self, ctx: Ctx, request: SnapshotPart) -> Result<SnapshotBytes, KvError> {
         let admitted = self.admit(&ctx, Operation::Snapshot).await?;
         let running = admitted.running;
-        admitted.serve(async { admin::snapshot_part(running, &request) }).await
+        admitted.serve(admin::snapshot_part(running, request)).await
     }
 
     async fn connections(&self, ctx: Ctx, request: ConnectionsRequest) -> Result<Connections, KvError> {

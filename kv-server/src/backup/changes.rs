@@ -116,10 +116,13 @@ pub(crate) struct Place {
 
 impl Changes<'_> {
     /// Returns the next records, or `None` after the last one.
-    pub(super) fn next_page(&mut self) -> Result<Option<Vec<Record>>, Halt> {
-        let Some(mut next) = self.next else { return Ok(None) };
-        let read = self.node.read_pinned(self.pin, |rows| read_keys(rows, &mut next, self.last_revision));
-        let keys = read.map_err(|error| match error {
+    pub(super) async fn next_page(&mut self) -> Result<Option<Vec<Record>>, Halt> {
+        let Some(first) = self.next else { return Ok(None) };
+        let read = |rows: &dyn VersionsRead| {
+            let mut next = first;
+            Ok((read_keys(rows, &mut next, self.last_revision)?, next))
+        };
+        let (keys, next) = self.node.load_pinned(self.pin, read).await.map_err(|error| match error {
             PinError::Lost { .. } => Halt::Gap,
             PinError::Disk(error) => Halt::Failed(error),
         })?;

@@ -33,11 +33,9 @@ pub(super) async fn require_continuity(work: &Work<'_>, revision: u64) -> Result
     let mut next = Some(Bytes::new());
     while let Some(from) = next {
         let page = work.read_page(revision, &from).await?;
-        let compared = work.follow.node.look(|rows, _| {
-            let compared = compare(rows, rows.span().newest, &from, page)?;
-            evidence.add(rows, &compared)?;
-            Ok::<_, Stop>(compared)
-        })?;
+        let node = &work.follow.node;
+        let compared = node.load(|rows| compare(rows, rows.span().newest, &from, &page)).await?;
+        node.look(|rows, _| evidence.add(rows, &compared))?;
         for difference in compared.differences {
             judged.add(&difference.into_record().1);
         }

@@ -81,7 +81,7 @@ impl Copying<'_> {
             for key in &page.keys {
                 self.work.check_fit(key).await?;
             }
-            let compared = follow.node.look(|rows, _| compare(rows, rows.span().newest, &from, page))?;
+            let compared = follow.node.load(|rows| compare(rows, rows.span().newest, &from, &page)).await?;
             if !compared.differences.is_empty() {
                 self.leave_own_revision().await?;
             }

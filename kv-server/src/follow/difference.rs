@@ -45,15 +45,15 @@ pub(super) fn compare(
     rows: &dyn VersionsRead,
     revision: u64,
     from: &[u8],
-    page: KeyPage,
+    page: &KeyPage,
 ) -> io::Result<Compared> {
     let (own, own_next) =
         keys::range(rows, from, page.next.as_deref(), revision, 2 * PAGE_KEYS_MAX, PLAIN_SIZE_FULL)?;
-    let next = own_next.or(page.next);
+    let next = own_next.or_else(|| page.next.clone());
     let mut own = own.into_iter().peekable();
     let mut differences = Vec::new();
     let mut passed = KeyTotals::default();
-    for theirs in page.keys.into_iter().take_while(|it| next.as_ref().is_none_or(|next| it.key < *next)) {
+    for theirs in page.keys.iter().take_while(|it| next.as_ref().is_none_or(|next| it.key < *next)).cloned() {
         passed.add(&theirs.key);
         while let Some(extra) = own.next_if(|own| own.key < theirs.key) {
             differences.push(Difference::Extra(extra.key));

@@ -114,12 +114,12 @@ pub(super) async fn verify_page(
 ) -> Result<Inspected, SourceError> {
     let NextPage { revision, from, key_count, .. } = next;
     let page = source.keys(revision, from.clone()).await?;
-    let compared = follow.node.look(|rows, _| {
+    let compared = follow.node.load(|rows| {
         let is_kept = rows.next_kept(revision) == revision && crate::machine::follow::is_whole(rows);
-        is_kept.then(|| compare(rows, revision, &from, page)).transpose()
+        is_kept.then(|| compare(rows, revision, &from, &page)).transpose()
     });
     let disk = |error: io::Error| SourceError::Unavailable(format!("this node's disk failed: {error}"));
-    let compared = compared.map_err(disk)?.ok_or(SourceError::Compacted)?;
+    let compared = compared.await.map_err(disk)?.ok_or(SourceError::Compacted)?;
     let described = |difference| {
         let (key, problem) = match difference {
             Difference::Missing(theirs) => (theirs.key, "only the source has this key"),

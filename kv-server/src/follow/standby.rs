@@ -382,14 +382,14 @@ impl Follow {
         self.links.close();
     }
 
-    /// Reads the state of this node's own cluster.
+    /// Reads the state of this node's own cluster. `read` may be called several times ([`Node::load_versions`]).
     pub(super) async fn read_node<T: Send>(
         &self,
         consistency: Consistency,
         deadline: Instant,
-        read: impl FnOnce(&dyn VersionsRead) -> io::Result<T> + Send,
+        read: impl FnMut(&dyn VersionsRead) -> io::Result<T> + Send,
     ) -> Result<Read<T>, KvError> {
-        let read = self.node.read_versions(consistency, deadline, read).await;
+        let read = self.node.load_versions(consistency, deadline, read).await;
         read.map_err(|error| crate::refusal::of_read(error, &self.node))
     }
 

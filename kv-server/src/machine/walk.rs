@@ -54,14 +54,6 @@ impl Effort {
         self.0 = self.0.saturating_sub(units);
     }
 
-    /// Lets `work` have an effort of its own, and counts what it has spent of that.
-    pub(crate) fn allow<T>(&mut self, allowed: Self, work: impl FnOnce(&mut Self) -> T) -> T {
-        let mut left = allowed;
-        let result = work(&mut left);
-        self.spend(allowed.0 - left.0);
-        result
-    }
-
     /// Returns whether no further work may begin.
     pub(crate) fn is_spent(self) -> bool {
         self.0 == 0

@@ -137,8 +137,11 @@ pub(super) async fn snapshot(running: &Running, deadline: Instant) -> Result<Sna
     Ok(SnapshotOffer { name: offer.name, size: offer.size, crc: offer.crc, index, revision })
 }
 
-pub(super) fn snapshot_part(running: &Running, request: &SnapshotPart) -> Result<SnapshotBytes, KvError> {
-    let read = running.node.read_backup(&request.name, request.offset, SNAPSHOT_PART_SIZE);
+pub(super) async fn snapshot_part(
+    running: &Running,
+    request: SnapshotPart,
+) -> Result<SnapshotBytes, KvError> {
+    let read = running.node.load_backup(request.name, request.offset, SNAPSHOT_PART_SIZE).await;
     let bytes = read.map_err(|error| KvError::Disk {
         reason: match error.kind() {
             io::ErrorKind::NotFound => "newer snapshots took the place of this one".to_owned(),

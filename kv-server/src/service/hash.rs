@@ -1,6 +1,6 @@
 //! Hash of all keys at one revision, with which operators compare members.
 //!
-//! It reads every value from the disk of this node, a page at a time under a pin. Other requests take turns with it.
+//! It reads every value of this node, a page at a time under a pin. Other requests take turns with it.
 
 use std::io;
 
@@ -16,7 +16,8 @@ use super::admission::Load;
 use super::operation::Operation;
 use super::origin::Origin;
 use super::{Service, access};
-use crate::machine::{compaction, keys};
+use crate::machine::compaction;
+use crate::machine::keys::{self, Found};
 
 impl Service {
     /// Returns the hash of the keys at `revision`, or at the one that this node has applied. Returns `None` if the
@@ -56,7 +57,8 @@ impl Service {
             while let Some(from) = next {
                 let mut turn = self.take_turn(origin(), &asker.login, Load::Range).await?;
                 let page =
-                    node.read_pinned(&pin, |rows| add_page(rows, revision, &from, &mut crc)).map_err(lost)?;
+                    node.load_pinned(&pin, |rows| read_page(rows, revision, &from)).await.map_err(lost)?;
+                page.add_to(&mut crc);
                 if let Some(turn) = &mut turn {
                     turn.weigh(page.size);
                 }
@@ -71,30 +73,40 @@ impl Service {
 }
 
 struct Page {
+    keys: Vec<(Found, Bytes)>,
     /// Size of its keys and values in bytes.
     size: usize,
     /// First key of the next page.
     next: Option<Bytes>,
 }
 
-/// Adds some keys to `crc`, beginning with `from`.
-fn add_page(rows: &dyn VersionsRead, revision: u64, from: &[u8], crc: &mut Crc) -> io::Result<Page> {
-    let (found, next) = keys::range(rows, from, None, revision, PAGE_KEYS_MAX, PAGE_SIZE_FULL)?;
-    let mut size = 0;
-    for found in found {
-        if size >= PAGE_SIZE_FULL {
-            return Ok(Page { size, next: Some(found.key) });
+impl Page {
+    fn add_to(&self, crc: &mut Crc) {
+        for (found, value) in &self.keys {
+            let Version { revision, created, number, tag: lease, .. } = found.version;
+            for number in [found.key.len() as u64, value.len() as u64, revision, created, number, lease] {
+                crc.update(&number.to_be_bytes());
+            }
+            crc.update(&found.key);
+            crc.update(value);
         }
-        let value = found.value(rows)?;
-        let Version { revision, created, number, tag: lease, .. } = found.version;
-        for number in [found.key.len() as u64, value.len() as u64, revision, created, number, lease] {
-            crc.update(&number.to_be_bytes());
-        }
-        crc.update(&found.key);
-        crc.update(&value);
-        size += found.key.len() + value.len();
     }
-    Ok(Page { size, next })
+}
+
+/// Reads some keys with their values, beginning with `from`.
+fn read_page(rows: &dyn VersionsRead, revision: u64, from: &[u8]) -> io::Result<Page> {
+    let (found, next) = keys::range(rows, from, None, revision, PAGE_KEYS_MAX, PAGE_SIZE_FULL)?;
+    let mut page = Page { keys: Vec::new(), size: 0, next };
+    for found in found {
+        if page.size >= PAGE_SIZE_FULL {
+            page.next = Some(found.key);
+            break;
+        }
+        page.size += found.key.len() + found.version.size as usize;
+        let value = found.value(rows)?;
+        page.keys.push((found, value));
+    }
+    Ok(page)
 }
 
 fn compacted(after: u64) -> Error {
@@ -110,5 +122,5 @@ fn lost(error: PinError) -> Error {
 
 /// Maximum number of keys in a page.
 const PAGE_KEYS_MAX: usize = 256;
-/// Size in bytes at which a page ends. No entry is applied while one is read.
+/// Size in bytes at which a page ends.
 const PAGE_SIZE_FULL: usize = 256 * 1024;

@@ -65,7 +65,7 @@ impl Service {
         };
         if let Some(revision) = revision
             && let Some(page) =
-                node.look(|rows, _| page(rows, keys, &request.from, revision)).map_err(disk)?
+                node.load(|rows| page(rows, keys, &request.from, revision)).await.map_err(disk)?
         {
             return Ok(PastReply::Page(page));
         }
@@ -122,7 +122,7 @@ fn page(
             break;
         }
         let value = found.value(rows)?;
-        size += found.key.len() + value.len();
+        size += found.key.len() + found.version.size as usize;
         page.keys.push(PastKey { key: found.key, value, lease: found.version.tag });
     }
     Ok(Some(page))
@@ -130,10 +130,12 @@ fn page(
 
 /// Returns the revision that the cluster had at a time, or `None` if the history does not show it.
 async fn revision_at(node: &Node<KvMachine>, time_ms: u64) -> io::Result<Option<u64>> {
-    let (span, revision, is_after_change) = node.look(|rows, _| {
-        last_revision_until(rows, time_ms)
-            .map(|(revision, is_after_change)| (rows.span(), revision, is_after_change))
-    })?;
+    let (span, revision, is_after_change) = node
+        .load(|rows| {
+            last_revision_until(rows, time_ms)
+                .map(|(revision, is_after_change)| (rows.span(), revision, is_after_change))
+        })
+        .await?;
     // Before its first change, a cluster was empty.
     if is_after_change || span.oldest <= 1 {
         return Ok(Some(revision));
@@ -169,7 +171,7 @@ fn last_revision_until(rows: &dyn VersionsRead, time_ms: u64) -> io::Result<(u64
 async fn time_of_state(node: &Node<KvMachine>, revision: u64) -> io::Result<Option<u64>> {
     let mut from = Some(Bytes::new());
     while let Some(first) = from.take() {
-        let found = node.look(|rows, _| {
+        let found = node.load(|rows| {
             let mut count = 0;
             let mut found = None;
             rows.each_row(&first, None, revision, &mut |row, version| {
@@ -183,11 +185,11 @@ async fn time_of_state(node: &Node<KvMachine>, revision: u64) -> io::Result<Opti
                 }
                 ControlFlow::Break(())
             });
-            found
+            found.transpose()
         });
-        if let Some(time_ms) = found {
+        if let Some(time_ms) = found.await? {
             // An imported key has no time.
-            return Ok(Some(time_ms?).filter(|time_ms| *time_ms > 0));
+            return Ok(Some(time_ms).filter(|time_ms| *time_ms > 0));
         }
         tokio::task::yield_now().await;
     }

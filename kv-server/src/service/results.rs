@@ -65,11 +65,11 @@ pub(super) async fn settled(
                 // it.
                 reach_own(running, seen, deadline).await.map_err(|_| KvError::Unknown)?;
             }
-            let branch = running.node.look(|rows, _| {
+            let branch = running.node.load(|rows| {
                 let (numbers, size) = (&mut Path::numbers(&path), &mut 0);
                 Results { rows, seen, numbers, size }.branch(transaction)
             });
-            let branch = branch.map_err(|_| KvError::Unknown)?;
+            let branch = branch.await.map_err(|_| KvError::Unknown)?;
             Ok(Settled::Answered(CommitReply::Committed(Performed { revision, seen, branch, lease })))
         }
         Some(TransactionAnswer::ConditionFailed { modified, number }) => {
@@ -131,8 +131,7 @@ impl Results<'_> {
     }
 
     fn next(&mut self) -> io::Result<u64> {
-        let missing =
-            || io::Error::new(io::ErrorKind::InvalidData, "the record belongs to another transaction");
+        let missing = || io::Error::other("the record belongs to another transaction");
         self.numbers.next().ok_or_else(missing)
     }
 }

@@ -158,12 +158,12 @@ impl Service {
         // Meanwhile, more keys may have changed than one entry can visit.
         for compare in costly {
             let newest = reading.newest();
-            let updated = reading.look(newest, |rows, effort| {
-                effort.allow(Effort::ENTRY, |own| compare::check(rows, compare, own))
-            });
-            if let Ok(Some(checked)) = updated.await {
+            let updated =
+                reading.load(newest, |rows| compare::check(rows, compare, &mut { Effort::ENTRY })).await;
+            if let Ok(Some(checked)) = updated {
                 compare.checked = Some(checked);
             }
+            tokio::task::yield_now().await;
         }
         txn
     }

@@ -77,7 +77,7 @@ impl Segments<'_> {
 }
 
 async fn add_changes(writer: &mut PieceWriter<'_>, mut changes: Changes<'_>) -> Result<(), Halt> {
-    while let Some(records) = changes.next_page()? {
+    while let Some(records) = changes.next_page().await? {
         for record in &records {
             writer.add(record).await?;
         }

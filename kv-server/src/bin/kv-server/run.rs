@@ -120,6 +120,7 @@ async fn run_node(
     if let Some(memory) = memory {
         server.limit_index(kv_server::memory::index_share(memory));
         server.node().limit_history_memory(kv_server::memory::history_share(memory));
+        server.node().limit_cache(kv_server::memory::cache_share(memory));
     }
     history.apply(&server);
     if let Some(backup) = backup {

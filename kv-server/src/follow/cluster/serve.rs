@@ -72,14 +72,14 @@ impl Serving<'_> {
     /// Reads linearizably, unless this cluster is a follower itself.
     async fn read<T: Send>(
         &self,
-        read: impl FnOnce(&dyn VersionsRead) -> io::Result<T> + Send,
+        mut read: impl FnMut(&dyn VersionsRead) -> io::Result<T> + Send,
     ) -> Result<T, SourceError> {
         let deadline = self.deadline.min(self.runtime.now() + QUORUM_TIME_MAX);
         let unless_follower = |rows: &dyn VersionsRead| match follow::standby(rows) {
             Some(Standby::Follows) => Ok(None),
             Some(Standby::Fenced) | None => read(rows).map(Some),
         };
-        let read = self.node.read_versions(Consistency::Linearizable, deadline, unless_follower).await;
+        let read = self.node.load_versions(Consistency::Linearizable, deadline, unless_follower).await;
         let read = read.map_err(|error| unavailable(refusal::of_read(error, self.node)))?;
         read.value.ok_or_else(|| SourceError::Refused("it follows another cluster itself".to_owned()))
     }
@@ -138,9 +138,13 @@ impl Serving<'_> {
             watch.wait(self.runtime.sleep(CHANGES_WAIT)).await;
         }
         let mut records = Vec::new();
-        while records.len() < PAGE_SIZE_FULL
-            && self.node.look(|rows, _| add_changes(rows, &mut next, &mut records))?
-        {
+        while records.len() < PAGE_SIZE_FULL {
+            let step = self.node.load(|rows| next_changes(rows, next)).await.map_err(unavailable)??;
+            records.extend(step.records);
+            next = step.next;
+            if step.is_last {
+                break;
+            }
             // The same thread answers heartbeats.
             tokio::task::yield_now().await;
         }
@@ -151,34 +155,39 @@ impl Serving<'_> {
     }
 }
 
-/// Adds a few changes from `next` on, and moves it behind them. Returns false if there were none.
-fn add_changes(
-    rows: &dyn VersionsRead,
-    next: &mut Place,
-    records: &mut Vec<u8>,
-) -> Result<bool, SourceError> {
+/// A few encoded changes.
+struct Changes {
+    records: Vec<u8>,
+    /// Place behind them.
+    next: Place,
+    /// There were no changes of keys left.
+    is_last: bool,
+}
+
+/// Returns a few changes from `next` on.
+fn next_changes(rows: &dyn VersionsRead, mut next: Place) -> io::Result<Result<Changes, SourceError>> {
     let newest = rows.span().newest;
     let before = next.revision.saturating_sub(1);
+    let mut records = Vec::new();
     if follow::standby(rows) == Some(Standby::Follows) {
-        return Err(SourceError::Refused("it follows another cluster itself".to_owned()));
+        return Ok(Err(SourceError::Refused("it follows another cluster itself".to_owned())));
     }
     if newest <= before {
-        return Ok(false);
+        return Ok(Ok(Changes { records, next, is_last: true }));
     }
     if rows.next_kept(before) != before {
-        return Err(SourceError::Compacted);
+        return Ok(Err(SourceError::Compacted));
     }
-    let changes = read_keys(rows, next, newest).map_err(unavailable)?;
+    let changes = read_keys(rows, &mut next, newest)?;
     if changes.is_empty() {
         // Revisions without changes were skipped.
         if next.revision < newest {
-            Record::Revision { revision: newest, time_ms: 0 }.encode(records);
+            Record::Revision { revision: newest, time_ms: 0 }.encode(&mut records);
         }
-        *next = Place { revision: newest + 1, skipped: 0 };
-        return Ok(false);
+        return Ok(Ok(Changes { records, next: Place { revision: newest + 1, skipped: 0 }, is_last: true }));
     }
     for record in changes {
-        record.encode(records);
+        record.encode(&mut records);
     }
     let mut is_whole = true;
     rows.each_changed_key_from(next.revision, next.skipped, &mut |_, revision| {
@@ -186,9 +195,9 @@ fn add_changes(
         ControlFlow::Break(())
     });
     if is_whole {
-        *next = Place { revision: next.revision + 1, skipped: 0 };
+        next = Place { revision: next.revision + 1, skipped: 0 };
     }
-    Ok(true)
+    Ok(Ok(Changes { records, next, is_last: false }))
 }
 
 /// Returns a page of the keys at a revision, or `None` if the history does not have it.
@@ -198,11 +207,13 @@ fn key_page(rows: &dyn VersionsRead, revision: u64, from: &[u8]) -> io::Result<O
     }
     let (found, mut next) = keys::range(rows, from, None, revision, PAGE_KEYS_MAX, PAGE_SIZE_FULL)?;
     let mut records = Vec::new();
+    let mut size = 0;
     for found in found {
-        if records.len() >= PAGE_SIZE_FULL {
+        if size >= PAGE_SIZE_FULL {
             next = Some(found.key);
             break;
         }
+        size += found.key.len() + found.version.size as usize;
         key_record(found.key.clone(), &found.version, found.value(rows)?).encode(&mut records);
     }
     Ok(Some(Answer::Keys { records: Bytes::from(records), next }))

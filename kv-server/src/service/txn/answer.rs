@@ -177,9 +177,9 @@ impl<'a> Answering<'a> {
             let changes = Arc::make_mut(self.changes.get_or_insert_default());
             match op {
                 Op::Put(put) => {
-                    self.reading
-                        .look(seen, |rows, effort| changes.add_put(rows, put, seen, revision, effort))
-                        .await?;
+                    let result =
+                        self.reading.load(seen, |rows| changes.result_of(rows, put, seen, revision)).await?;
+                    changes.add_put(put, result);
                 }
                 Op::Delete(delete) => changes.add_delete(&delete.keys),
                 Op::Range(_) | Op::Txn(_) => {}

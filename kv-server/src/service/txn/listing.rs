@@ -30,7 +30,7 @@ pub(super) async fn list(
     let mut page = Page::default();
     let mut rest_from = None;
     let mut left = Extent::default();
-    let visit = |rows: &dyn VersionsRead, key: Visited<'_>, effort: &mut Effort| {
+    let visit = |_: &dyn VersionsRead, key: Visited<'_>, _: &mut Effort| {
         count += 1;
         if range.wanted == Wanted::Count || !passes(range, key) {
             return Ok(ControlFlow::Continue(()));
@@ -41,7 +41,7 @@ pub(super) async fn list(
         }
         let size = size_in(range, key);
         if rest_from.is_none() && allowance.admit(&mut page, size) {
-            page.load(rows, range, key, effort)?;
+            page.add(range, key);
         } else {
             rest_from.get_or_insert_with(|| Bytes::copy_from_slice(key.key));
             left.add(size);
@@ -49,6 +49,7 @@ pub(super) async fn list(
         Ok(ControlFlow::Continue(()))
     };
     reading.walk(&view, view.keys.from.clone(), visit).await?;
+    page.load(reading, view.revision).await?;
     let rest = rest_from
         .map(|from| Cursor { reading: reading.clone(), view, range: range.clone(), from, left }.into_rest());
     Ok(Ranged { revision, keys: page.before(rest), count, more: matched > range.limit })
@@ -71,7 +72,7 @@ impl Cursor {
     }
 
     async fn load(mut self, mut page: Page) -> Result<Listing, TxnError> {
-        let visit = |rows: &dyn VersionsRead, key: Visited<'_>, effort: &mut Effort| {
+        let visit = |_: &dyn VersionsRead, key: Visited<'_>, _: &mut Effort| {
             if !passes(&self.range, key) {
                 return Ok(ControlFlow::Continue(()));
             }
@@ -79,11 +80,12 @@ impl Cursor {
             if self.left.count == 0 || !page.fits(size) {
                 return Ok(ControlFlow::Break(()));
             }
-            page.load(rows, &self.range, key, effort)?;
+            page.add(&self.range, key);
             self.left.remove(size);
             Ok(ControlFlow::Continue(()))
         };
         let next = self.reading.walk(&self.view, self.from.clone(), visit).await?;
+        page.load(&self.reading, self.view.revision).await?;
         match next {
             _ if self.left.count == 0 => Ok(page.before(None)),
             Some(from) => Ok(page.before(Some(Self { from, ..self }.into_rest()))),

@@ -1,4 +1,4 @@
-//! Reads the state at past revisions in short turns, between which the node does its other work.
+//! Reads the state at past revisions in short turns, between which entries are applied. A turn reads only the index.
 
 use std::io;
 use std::ops::ControlFlow;
@@ -6,15 +6,18 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use kv_port::Error;
-use kv_port::txn::{Checked, Compare, Op, Txn, TxnError};
+use kv_port::txn::{Checked, Compare, Op, Target, Txn, TxnError};
 use raft_node::Node;
 use raft_node::host::{Pin, PinError};
-use raft_node::machine::VersionsRead;
+use raft_node::machine::{Version, VersionsRead};
 
 use super::view::View;
 use crate::machine::KvMachine;
 use crate::machine::txn::compare;
 use crate::machine::walk::{Effort, Visited, Walked};
+
+/// Size in bytes of a page. A page has at least one key, and may be larger for it.
+pub(super) const PAGE_SIZE: usize = 256 << 10;
 
 /// Queue of the readings of a node that need another turn. Only one of them works between two rounds of the node's
 /// other tasks, however many there are.
@@ -51,7 +54,7 @@ impl Reading {
         self.node.look(|rows, _| rows.span().newest)
     }
 
-    /// Calls `read` with rows that have the state at `revision`.
+    /// Calls `read` with rows that have the state at `revision`. It must not read values.
     pub(super) async fn look<T>(
         &mut self,
         revision: u64,
@@ -66,11 +69,17 @@ impl Reading {
         let read = |rows: &dyn VersionsRead| {
             (rows.span().oldest <= revision).then(|| read(rows, effort)).transpose()
         };
-        match self.node.read_pinned(&self.pin, read) {
-            Ok(Some(value)) => Ok(value),
-            Ok(None) | Err(PinError::Lost { .. }) => Err(TxnError::RevisionLost),
-            Err(PinError::Disk(error)) => Err(Error::disk(error).into()),
-        }
+        if_kept(self.node.read_pinned(&self.pin, read))
+    }
+
+    /// As [`Reading::look`], for about a page of values. `read` may be called several times ([`Node::load_pinned`]).
+    pub(super) async fn load<T>(
+        &self,
+        revision: u64,
+        mut read: impl FnMut(&dyn VersionsRead) -> io::Result<T>,
+    ) -> Result<T, TxnError> {
+        let read = |rows: &dyn VersionsRead| (rows.span().oldest <= revision).then(|| read(rows)).transpose();
+        if_kept(self.node.load_pinned(&self.pin, read).await)
     }
 
     async fn next_turn(&mut self) {
@@ -98,27 +107,108 @@ impl Reading {
         }
     }
 
+    /// As [`Reading::walk`], with the value of each key.
+    pub(super) async fn walk_values(
+        &mut self,
+        view: &View,
+        mut from: Bytes,
+        mut visit: impl FnMut(&dyn VersionsRead, Visited<'_>, &mut Effort) -> io::Result<ControlFlow<()>>,
+    ) -> Result<Option<Bytes>, TxnError> {
+        loop {
+            let mut keys = Vec::new();
+            let mut size = 0;
+            let collect = |_: &dyn VersionsRead, key: Visited<'_>, _: &mut Effort| {
+                if size >= PAGE_SIZE {
+                    return Ok(ControlFlow::Break(()));
+                }
+                size += size_of::<Noted>() + key.key.len() + key.version.size as usize;
+                keys.push(Noted::of(key));
+                Ok(ControlFlow::Continue(()))
+            };
+            let next = self.walk(view, from, collect).await?;
+            let values = self.values(view.revision, &keys).await?;
+
+            let visit_all = |rows: &dyn VersionsRead, effort: &mut Effort| {
+                for (key, value) in keys.iter().zip(&values) {
+                    if visit(rows, Visited { value: Some(value), ..key.visited() }, effort)?.is_break() {
+                        return Ok(Some(key.key.clone()));
+                    }
+                }
+                Ok(None)
+            };
+            match (self.look(view.revision, visit_all).await?, next) {
+                (None, Some(next)) => from = next,
+                (broken_at, _) => return Ok(broken_at),
+            }
+        }
+    }
+
+    /// Returns the values of keys that were visited at `revision`.
+    pub(super) async fn values(&self, revision: u64, keys: &[Noted]) -> Result<Vec<Bytes>, TxnError> {
+        let mut effort = Effort::UNLIMITED;
+        self.load(revision, |rows| keys.iter().map(|key| key.visited().read(rows, &mut effort)).collect())
+            .await
+    }
+
     /// Returns whether a comparison holds at a revision.
     pub(super) async fn holds(&mut self, compare: &Compare, revision: u64) -> Result<bool, TxnError> {
-        let mut is_empty = true;
-        let view = View::at(compare.keys.clone(), revision);
-        let visit = |rows: &dyn VersionsRead, key: Visited<'_>, effort: &mut Effort| {
-            is_empty = false;
-            compare::visit(rows, compare, key, effort)
-        };
-        let failing = self.walk(&view, compare.keys.from.clone(), visit).await?;
+        let Compared { is_empty, failing } = self.compare(compare, revision).await?;
         Ok(if is_empty { compare::holds_if_empty(compare) } else { failing.is_none() })
     }
 
     /// Returns the result of a comparison at the revision that the node has applied.
     pub(super) async fn check(&mut self, compare: &Compare) -> Result<Checked, TxnError> {
         let revision = self.newest();
+        Ok(Checked { revision, failing: self.compare(compare, revision).await?.failing })
+    }
+
+    async fn compare(&mut self, compare: &Compare, revision: u64) -> Result<Compared, TxnError> {
+        let mut is_empty = true;
         let view = View::at(compare.keys.clone(), revision);
+        let from = compare.keys.from.clone();
         let visit = |rows: &dyn VersionsRead, key: Visited<'_>, effort: &mut Effort| {
+            is_empty = false;
             compare::visit(rows, compare, key, effort)
         };
-        let failing = self.walk(&view, compare.keys.from.clone(), visit).await?;
-        Ok(Checked { revision, failing })
+        let failing = match compare.target {
+            // Boxed so that the frequent requests are small.
+            Target::Value(_) => Box::pin(self.walk_values(&view, from, visit)).await?,
+            _ => self.walk(&view, from, visit).await?,
+        };
+        Ok(Compared { is_empty, failing })
+    }
+}
+
+/// Result of a comparison of all keys in a range.
+struct Compared {
+    is_empty: bool,
+    /// First key for which it does not hold.
+    failing: Option<Bytes>,
+}
+
+/// Key that was visited, and whose value may not be read yet.
+pub(super) struct Noted {
+    pub(super) key: Bytes,
+    version: Version,
+    value: Option<Bytes>,
+}
+
+impl Noted {
+    pub(super) fn of(key: Visited<'_>) -> Self {
+        Self { key: Bytes::copy_from_slice(key.key), version: *key.version, value: key.value.cloned() }
+    }
+
+    fn visited(&self) -> Visited<'_> {
+        Visited { key: &self.key, version: &self.version, value: self.value.as_ref() }
+    }
+}
+
+/// Returns the result of a read, which is `None` if the rows did not reach back to its revision.
+fn if_kept<T>(read: Result<Option<T>, PinError>) -> Result<T, TxnError> {
+    match read {
+        Ok(Some(value)) => Ok(value),
+        Ok(None) | Err(PinError::Lost { .. }) => Err(TxnError::RevisionLost),
+        Err(PinError::Disk(error)) => Err(Error::disk(error).into()),
     }
 }
 

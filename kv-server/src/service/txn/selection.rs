@@ -1,17 +1,12 @@
 //! Keys of a range that belong to its answer, and the pages in which they are loaded.
 
-use std::io;
-
-use bytes::Bytes;
 use kv_client::api::{Item, Wanted};
 use kv_port::answers::{Reader, Room};
-use kv_port::txn::{Listing, Range, Rest, wire_size};
-use raft_node::machine::VersionsRead;
+use kv_port::txn::{Listing, Range, Rest, TxnError, wire_size};
 
-use crate::machine::walk::{Effort, Visited};
+use super::reading::{Noted, PAGE_SIZE, Reading};
+use crate::machine::walk::Visited;
 
-/// Size in bytes of a page. A page has at least one key, and may be larger for it.
-pub(super) const PAGE_SIZE: usize = 256 << 10;
 /// Size in bytes of the keys of an answer that the charge for its request covers.
 const FREE_SIZE: usize = 4 << 10;
 /// Least number of bytes by which the room of a page grows.
@@ -110,6 +105,8 @@ impl Allowance {
 #[derive(Default)]
 pub(super) struct Page {
     items: Vec<Item>,
+    /// The same keys until their values are loaded, if those are wanted.
+    unread: Vec<Noted>,
     room: Option<Room>,
     /// Number of bytes that further keys may take.
     free: usize,
@@ -118,7 +115,7 @@ pub(super) struct Page {
 impl Page {
     /// Creates a page that may fill a room.
     pub(super) fn in_room(room: Room) -> Self {
-        Self { items: Vec::new(), free: room.size(), room: Some(room) }
+        Self { items: Vec::new(), unread: Vec::new(), free: room.size(), room: Some(room) }
     }
 
     /// Returns whether a key of `size` bytes fits.
@@ -126,25 +123,34 @@ impl Page {
         size + ITEM_OVERHEAD <= self.free
     }
 
-    /// Loads a key that fits.
-    pub(super) fn load(
-        &mut self,
-        rows: &dyn VersionsRead,
-        range: &Range,
-        key: Visited<'_>,
-        effort: &mut Effort,
-    ) -> io::Result<()> {
+    /// Adds a key that fits, without its value.
+    pub(super) fn add(&mut self, range: &Range, key: Visited<'_>) {
         self.free -= size_in(range, key) + ITEM_OVERHEAD;
-        let value = if range.wanted == Wanted::Values { Some(key.read(rows, effort)?) } else { None };
         let version = key.version;
+        let noted = Noted::of(key);
         self.items.push(Item {
-            key: Bytes::copy_from_slice(key.key),
-            value,
+            key: noted.key.clone(),
+            value: None,
             created: version.created,
             modified: version.revision,
             version: version.number,
             lease: (version.tag != 0).then_some(version.tag),
         });
+        if range.wanted == Wanted::Values {
+            self.unread.push(noted);
+        }
+    }
+
+    /// Loads the values of all keys, which were visited at `revision`.
+    pub(super) async fn load(&mut self, reading: &Reading, revision: u64) -> Result<(), TxnError> {
+        if self.unread.is_empty() {
+            return Ok(());
+        }
+        let values = reading.values(revision, &std::mem::take(&mut self.unread)).await?;
+        assert_eq!(values.len(), self.items.len(), "a page is loaded once");
+        for (item, value) in self.items.iter_mut().zip(values) {
+            item.value = Some(value);
+        }
         Ok(())
     }
 

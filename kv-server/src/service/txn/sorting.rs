@@ -15,8 +15,8 @@ use kv_port::txn::{Listing, Order, Pages, Range, Ranged, Rest, SortBy, TxnError}
 use raft_node::machine::{Version, VersionsRead};
 use rpc_core::runtime::BoxFuture;
 
-use super::reading::Reading;
-use super::selection::{Allowance, Extent, PAGE_SIZE, Page, passes, size_in};
+use super::reading::{PAGE_SIZE, Reading};
+use super::selection::{Allowance, Extent, Page, passes, size_in};
 use super::view::View;
 use crate::machine::walk::{Effort, VALUE_COST, Visited};
 
@@ -89,7 +89,12 @@ impl Sorter {
             }
             Ok(ControlFlow::Continue(()))
         };
-        reading.walk(&self.view, self.view.keys.from.clone(), visit).await?;
+        let from = self.view.keys.from.clone();
+        if self.order.by == SortBy::Value {
+            reading.walk_values(&self.view, from, visit).await?;
+        } else {
+            reading.walk(&self.view, from, visit).await?;
+        }
         Ok(tally)
     }
 
@@ -130,13 +135,11 @@ impl Sorter {
             if !admit(page, size) {
                 break;
             }
-            reading
-                .look(self.view.revision, |rows, effort| page.load(rows, &self.range, key, effort))
-                .await?;
+            page.add(&self.range, key);
             left.remove(size);
             self.after = self.window.entries.pop_first().map(|(rank, _)| rank);
         }
-        Ok(())
+        page.load(reading, self.view.revision).await
     }
 }
 

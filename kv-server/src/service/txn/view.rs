@@ -75,16 +75,15 @@ pub(super) struct Changes {
 }
 
 impl Changes {
-    /// Adds a put of a transaction that saw the revision `seen`, and has made its changes at `revision`.
-    pub(super) fn add_put(
-        &mut self,
+    /// Returns the version and the value after a put of a transaction that saw the revision `seen`, and has made its changes
+    /// at `revision`.
+    pub(super) fn result_of(
+        &self,
         rows: &dyn VersionsRead,
         put: &Put,
         seen: u64,
         revision: u64,
-        effort: &mut Effort,
-    ) -> io::Result<()> {
-        effort.spend(VALUE_COST);
+    ) -> io::Result<(Version, Bytes)> {
         let before = keys::find(rows, &put.key, seen)?;
         let value = match (&put.value, &before) {
             (Some(value), _) => value.clone(),
@@ -103,8 +102,12 @@ impl Changes {
             tag,
             size: value.len() as u32,
         };
-        self.put.insert(put.key.clone(), (version, value));
-        Ok(())
+        Ok((version, value))
+    }
+
+    /// Adds a put with its [result](Changes::result_of).
+    pub(super) fn add_put(&mut self, put: &Put, result: (Version, Bytes)) {
+        self.put.insert(put.key.clone(), result);
     }
 
     /// Adds a delete.
