@@ -129,7 +129,7 @@ pub(crate) struct Service {
     /// session are served first.
     opens: Semaphore,
     turns: Turns,
-    turnstile: txn::Turnstile,
+    readings: Arc<txn::Readings>,
     /// Number of sessions that are still being closed after their client was answered.
     closing: Arc<AtomicUsize>,
     counts: Counts,
@@ -189,7 +189,7 @@ impl Service {
             in_flight: AtomicUsize::new(0),
             opens: Semaphore::new(write::OPENS_MAX),
             closing: Arc::default(),
-            turnstile: txn::Turnstile::default(),
+            readings: Arc::default(),
             counts: Counts::default(),
             requests: Requests::default(),
             renewals: renewals::Renewals::default(),

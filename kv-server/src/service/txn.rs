@@ -16,7 +16,7 @@ use rpc_core::runtime::Instant;
 
 use self::answer::{Answering, Outcome};
 pub(crate) use self::reading::Reading;
-pub(super) use self::reading::Turnstile;
+pub(super) use self::reading::Readings;
 use super::admission::Load;
 use super::operation::Operation;
 use super::origin::{Named, Origin, WriteId};
@@ -30,6 +30,7 @@ use crate::plant;
 use crate::proposal;
 
 mod answer;
+mod counts;
 mod listing;
 mod reading;
 mod selection;
@@ -61,7 +62,7 @@ impl Service {
             }
             // A new copy that begins after this ends the pin of the reading.
             running.follow.check_readable()?;
-            let reading = Reading::begin(&running.node, &self.turnstile, txn);
+            let reading = Reading::begin(&running.node, &self.readings, txn);
             let revision = reading.newest();
             let outcome = Outcome { seen: revision, revision, path: None };
             let branch =
@@ -94,7 +95,7 @@ impl Service {
     /// applied.
     pub(crate) fn prepare_txn(&self, txn: &Txn) -> Option<Reading> {
         let node = &self.running.get()?.node;
-        (node.level() >= LEVEL_TXN).then(|| Reading::begin(node, &self.turnstile, txn))
+        (node.level() >= LEVEL_TXN).then(|| Reading::begin(node, &self.readings, txn))
     }
 
     /// Checks the rights for all keys of a transaction, which its translation for an earlier format may not name.
@@ -148,7 +149,7 @@ impl Service {
 
     /// Returns a transaction with the present results of its costly comparisons.
     async fn checked(&self, running: &Running, mut txn: Txn) -> Txn {
-        let mut reading = Reading::begin(&running.node, &self.turnstile, &Txn::default());
+        let mut reading = Reading::begin(&running.node, &self.readings, &Txn::default());
         let mut costly = Vec::new();
         collect_costly(&mut txn, &mut costly);
         // A lost revision costs only the result. The transaction is correct without it.

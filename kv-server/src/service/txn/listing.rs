@@ -1,17 +1,19 @@
 //! Answers to ranges in the order of their keys.
 //!
-//! A first pass over the index counts and measures the keys, and loads the first page. The other pages are loaded when
+//! A first pass over the index counts and measures the keys, unless an earlier list has counted the rest (`counts`), and loads
+//! the first page. The other pages are loaded when
 //! the client has taken those before them.
 
 use std::ops::ControlFlow;
 
 use bytes::Bytes;
-use kv_client::api::Wanted;
+use kv_client::api::{KeyRange, Wanted};
 use kv_port::answers::Room;
-use kv_port::txn::{Listing, Pages, Range, Ranged, Rest, TxnError};
+use kv_port::txn::{Listing, Pages, Range, Ranged, Rest, TxnError, is_one_key};
 use raft_node::machine::VersionsRead;
 use rpc_core::runtime::BoxFuture;
 
+use super::counts::COUNT_MIN;
 use super::reading::Reading;
 use super::selection::{Allowance, Extent, Page, passes, size_in};
 use super::view::View;
@@ -25,18 +27,31 @@ pub(super) async fn list(
     range: &Range,
     revision: u64,
 ) -> Result<Ranged, TxnError> {
+    let is_plain_range = view.changes.is_none() && !is_one_key(&view.keys);
+    let mut mark = if is_plain_range { reading.recall_count(&view).await? } else { None };
     let mut count = 0;
+    // Number of all keys, once the walk has passed the mark.
+    let mut total = None;
+    // First key after the answer, and the number of keys before it.
+    let mut answer_end = None;
     let mut matched = 0;
     let mut page = Page::default();
     let mut rest_from = None;
     let mut left = Extent::default();
     let visit = |_: &dyn VersionsRead, key: Visited<'_>, _: &mut Effort| {
+        if let Some(mark) = mark.take_if(|mark| *mark.keys.from <= *key.key) {
+            total = Some(count + mark.count);
+        }
+        if total.is_some() && (matched > range.limit || range.wanted == Wanted::Count) {
+            return Ok(ControlFlow::Break(()));
+        }
         count += 1;
         if range.wanted == Wanted::Count || !passes(range, key) {
             return Ok(ControlFlow::Continue(()));
         }
         matched += 1;
         if matched > range.limit {
+            answer_end.get_or_insert_with(|| (Bytes::copy_from_slice(key.key), count - 1));
             return Ok(ControlFlow::Continue(()));
         }
         let size = size_in(range, key);
@@ -49,6 +64,15 @@ pub(super) async fn list(
         Ok(ControlFlow::Continue(()))
     };
     reading.walk(&view, view.keys.from.clone(), visit).await?;
+    let count = total.unwrap_or(count);
+    if let Some((from, before)) =
+        answer_end.filter(|(_, before)| is_plain_range && count - before >= COUNT_MIN)
+    {
+        reading
+            .remember_count(KeyRange { from, to: view.keys.to.clone() }, view.revision, count - before)
+            .await?;
+    }
+
     page.load(reading, view.revision).await?;
     let rest = rest_from
         .map(|from| Cursor { reading: reading.clone(), view, range: range.clone(), from, left }.into_rest());

@@ -5,12 +5,14 @@ use std::ops::ControlFlow;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use kv_client::api::KeyRange;
 use kv_port::Error;
 use kv_port::txn::{Checked, Compare, Op, Target, Txn, TxnError};
 use raft_node::Node;
 use raft_node::host::{Pin, PinError};
 use raft_node::machine::{Version, VersionsRead};
 
+use super::counts::{Counts, Mark};
 use super::view::View;
 use crate::machine::KvMachine;
 use crate::machine::txn::compare;
@@ -19,34 +21,34 @@ use crate::machine::walk::{Effort, Visited, Walked};
 /// Size in bytes of a page. A page has at least one key, and may be larger for it.
 pub(super) const PAGE_SIZE: usize = 256 << 10;
 
-/// Queue of the readings of a node that need another turn. Only one of them works between two rounds of the node's
-/// other tasks, however many there are.
-pub(in crate::service) type Turnstile = Arc<tokio::sync::Mutex<()>>;
+/// State that all readings of a node share.
+#[derive(Default)]
+pub(in crate::service) struct Readings {
+    /// Queue of those that need another turn. Only one of them begins one between two rounds of the other tasks, however
+    /// many there are.
+    turnstile: tokio::sync::Mutex<()>,
+    counts: Counts,
+}
 
 /// Access to the states that a transaction may read. Clones share its pin.
 #[derive(Clone)]
 pub(crate) struct Reading {
     node: Node<KvMachine>,
     pin: Arc<Pin>,
-    turnstile: Turnstile,
+    all: Arc<Readings>,
     /// Work that is left in this turn.
     effort: Effort,
 }
 
 impl Reading {
     /// Keeps the present and all later revisions readable, and the earlier ones that `txn` asks for.
-    pub(super) fn begin(node: &Node<KvMachine>, turnstile: &Turnstile, txn: &Txn) -> Self {
+    pub(super) fn begin(node: &Node<KvMachine>, all: &Arc<Readings>, txn: &Txn) -> Self {
         let mut pin = node.pin();
         if let Some(earliest) = earliest_revision(txn).filter(|earliest| *earliest < pin.revision()) {
             // A range at a revision that is gone is refused only if its branch is performed.
             pin = node.pin_at(earliest).or_else(|gone| node.pin_at(gone.begin)).unwrap_or(pin);
         }
-        Self {
-            node: node.clone(),
-            pin: Arc::new(pin),
-            turnstile: Arc::clone(turnstile),
-            effort: Effort::TURN,
-        }
+        Self { node: node.clone(), pin: Arc::new(pin), all: Arc::clone(all), effort: Effort::TURN }
     }
 
     /// Returns the revision that the node has applied.
@@ -83,7 +85,7 @@ impl Reading {
     }
 
     async fn next_turn(&mut self) {
-        let _first = self.turnstile.lock().await;
+        let _first = self.all.turnstile.lock().await;
         tokio::task::yield_now().await;
         self.effort = Effort::TURN;
     }
@@ -148,6 +150,23 @@ impl Reading {
         let mut effort = Effort::UNLIMITED;
         self.load(revision, |rows| keys.iter().map(|key| key.visited().read(rows, &mut effort)).collect())
             .await
+    }
+
+    /// As [`Counts::recall`].
+    pub(super) async fn recall_count(&mut self, view: &View) -> Result<Option<Mark>, TxnError> {
+        let all = Arc::clone(&self.all);
+        self.look(view.revision, |rows, _| all.counts.recall(rows, &view.keys, view.revision)).await
+    }
+
+    /// As [`Counts::remember`].
+    pub(super) async fn remember_count(
+        &mut self,
+        keys: KeyRange,
+        revision: u64,
+        count: u64,
+    ) -> Result<(), TxnError> {
+        let all = Arc::clone(&self.all);
+        self.look(revision, |rows, _| all.counts.remember(rows, keys, revision, count)).await
     }
 
     /// Returns whether a comparison holds at a revision.
