@@ -21,7 +21,6 @@
 pub mod audit;
 #[doc(hidden)]
 pub mod backup;
-mod crossing;
 mod etcd_snapshot;
 #[doc(hidden)]
 pub mod follow;
@@ -44,3 +43,4 @@ mod service;
 #[doc(hidden)]
 pub mod size;
 mod whole;
+mod workers;

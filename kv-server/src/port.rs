@@ -1,8 +1,8 @@
 //! Node for its HTTP port: the implementation of [`kv_port::Node`]. It is not a public API.
 //!
-//! A request crosses to the thread of the node once (`handle`). There it passes the same admission as a request over UDP,
+//! A request becomes a task on one of the node's workers (`handle`). There it passes the same admission as a request over UDP,
 //! and is repeated while the node cannot serve it (`repeat`). A write has a name in one of the node's sessions (`writer`).
-//! What the node knows without waiting is read on the thread of the port.
+//! What the node knows without waiting is read at once.
 
 mod handle;
 mod loading;
@@ -34,7 +34,7 @@ use kv_port::{
 use rpc_core::runtime::BoxFuture;
 
 pub use self::handle::{PortNode, Process};
-use self::handle::{Started, starting};
+use self::handle::{Started, Thread, starting};
 use crate::readiness;
 use crate::service::{Service, admin};
 
@@ -59,7 +59,7 @@ impl Node for PortNode {
     }
 
     fn counted_status(&self) -> Answer<Status> {
-        self.ask(Asker { timeout: STATUS_TIME_MAX, ..Asker::port() }, |call| async move {
+        self.ask_node(Asker { timeout: STATUS_TIME_MAX, ..Asker::port() }, |call| async move {
             let running = call.service().running().ok_or(KvError::Draining)?;
             Ok(admin::status(call.service(), running))
         })
@@ -71,10 +71,11 @@ impl Node for PortNode {
             if node.started().is_none() {
                 return Ok(Health { healthy: true, reason: None });
             }
-            let health = node.ask(Asker { timeout: STATUS_TIME_MAX, ..Asker::port() }, |call| async move {
-                let running = call.service().running().ok_or(KvError::Draining)?;
-                Ok(admin::health_local(running, call.deadline).await)
-            });
+            let health =
+                node.ask_node(Asker { timeout: STATUS_TIME_MAX, ..Asker::port() }, |call| async move {
+                    let running = call.service().running().ok_or(KvError::Draining)?;
+                    Ok(admin::health_local(running, call.deadline).await)
+                });
             // The timer runs on this thread, because that of the node may hang.
             let health = node.0.runtime.timeout(STATUS_TIME_MAX, health).await;
             health.map_err(|_| {
@@ -88,7 +89,7 @@ impl Node for PortNode {
     }
 
     fn alarms(&self) -> Answer<Vec<u64>> {
-        self.ask(Asker::port(), |call| async move { Ok(call.service().members_without_space().await) })
+        self.ask_node(Asker::port(), |call| async move { Ok(call.service().members_without_space().await) })
     }
 
     fn is_removed(&self) -> bool {
@@ -112,19 +113,22 @@ impl Node for PortNode {
     }
 
     fn member(&self, address: String) -> Answer<(Status, Option<String>)> {
-        self.ask(Asker::port(), |call| members::member(call, address))
+        self.ask_node(Asker::port(), |call| members::member(call, address))
     }
 
     fn backup_status(&self, address: Option<String>) -> Answer<Option<BackupStatus>> {
-        self.ask(Asker::port(), |call| members::backup_status(call, address))
+        self.ask_node(Asker::port(), |call| members::backup_status(call, address))
     }
 
     fn follow_status(&self, asks_leader: bool) -> Answer<FollowStatus> {
-        self.ask(Asker::port(), move |call| async move { Ok(call.service().relations(asks_leader).await?) })
+        self.ask_node(
+            Asker::port(),
+            move |call| async move { Ok(call.service().relations(asks_leader).await?) },
+        )
     }
 
     fn change_members(&self, asker: Asker, change: MemberChange) -> BoxFuture<Result<Changed, MemberError>> {
-        let changed = self.ask(asker, |call| async move { Ok(members::change(call, change).await) });
+        let changed = self.ask_node(asker, |call| async move { Ok(members::change(call, change).await) });
         Box::pin(async move {
             changed.await.unwrap_or_else(|error| match error {
                 // The node has stopped while it had the request.
@@ -135,7 +139,10 @@ impl Node for PortNode {
     }
 
     fn roster(&self) -> Answer<Roster> {
-        self.ask(Asker::port(), |call| async move { Ok(call.service().recent_roster(call.deadline).await?) })
+        self.ask_node(
+            Asker::port(),
+            |call| async move { Ok(call.service().recent_roster(call.deadline).await?) },
+        )
     }
 
     fn member_id(&self, node: u64) -> u64 {
@@ -145,7 +152,8 @@ impl Node for PortNode {
     fn change_roster(&self, asker: Asker, change: RosterChange) -> Answer<Result<Changed, RosterError>> {
         let node = self.clone();
         Box::pin(async move {
-            let changed = node.perform(asker, |call| members::change_roster(call, change)).await?;
+            let changed =
+                node.perform(Thread::Node, asker, |call| members::change_roster(call, change)).await?;
             // The node has stopped while it had the request.
             changed.unwrap_or_else(|| Err(KvError::Unknown.into()))
         })
@@ -158,8 +166,9 @@ impl Node for PortNode {
     fn defragment(&self, asker: Asker) -> Answer<()> {
         let node = self.clone();
         Box::pin(async move {
-            let done =
-                node.perform(asker, |call| async move { call.service().defragment(call.origin()).await });
+            let done = node.perform(Thread::Node, asker, |call| async move {
+                call.service().defragment(call.origin()).await
+            });
             done.await?.unwrap_or(Err(Error::Store(KvError::Draining)))
         })
     }
@@ -284,7 +293,6 @@ impl Node for PortNode {
     }
 
     fn user_removed(&self, login: Login, token: Option<Arc<str>>) -> BoxFuture<Error> {
-        // Not on the thread of the node, which would have a request for each open stream.
         let node = self.clone();
         Box::pin(async move {
             match node.wait_for_start(&mut { STATUS_TIME_MAX }).await {
@@ -295,7 +303,7 @@ impl Node for PortNode {
     }
 
     fn authenticate(&self, asker: Asker, credentials: Credentials) -> Answer<AuthToken> {
-        self.ask(asker, |call| users::authenticate(call, credentials))
+        self.ask_node(asker, |call| users::authenticate(call, credentials))
     }
 
     fn auth(&self, asker: Asker, question: AuthQuestion) -> Answer<AuthAnswer> {

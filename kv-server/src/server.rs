@@ -18,11 +18,11 @@ use rpc_core::driver::fault::{FaultySocket, LinkFaults};
 use rpc_core::driver::usage::Usage;
 use rpc_core::endpoint::Config;
 use rpc_core::peer::{Builder, Peer};
+use rpc_core::rpc::context;
 use rpc_core::runtime::{BoxFuture, Runtime};
 use rpc_core::security::Security;
 
 use crate::audit::AuditLog;
-use crate::crossing::Crossing;
 use crate::follow::Follow;
 use crate::follow::cluster::MEMBER_LABEL;
 use crate::machine::KvMachine;
@@ -93,7 +93,7 @@ pub struct Server {
     service: Arc<Service>,
     follow: Arc<Follow>,
     /// Set by the deprecated `called_from`.
-    crossing: Option<Arc<Crossing<deprecated::Inside>>>,
+    local_caller: Option<Arc<context::Caller>>,
 }
 
 impl Server {
@@ -180,7 +180,7 @@ impl Server {
             ));
             service.start(Running { node: node.clone(), peer: peer.clone(), follow: Arc::clone(&follow) });
             runtime.spawn("changed users", tell_changes(Arc::clone(&service), node.clone(), peer.clone()));
-            Ok(Self { runtime, node, peer, service, follow, crossing: None })
+            Ok(Self { runtime, node, peer, service, follow, local_caller: None })
         })
     }
 
@@ -223,6 +223,13 @@ impl Server {
     /// awaited after the start. Without a key, it does not keep out a program that poses as a member.
     pub fn serve_members_only(&self) {
         self.service.serve_members_only();
+    }
+
+    /// Lets the tasks of `runtime` serve requests, apart from consensus. Call this before anything is awaited after the
+    /// start. Default: the node's own runtime.
+    #[doc(hidden)]
+    pub fn use_workers(&self, runtime: Runtime) {
+        self.service.workers.set(runtime);
     }
 
     /// Returns the service, for the port in this process.

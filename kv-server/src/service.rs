@@ -38,6 +38,7 @@ use crate::follow::Follow;
 use crate::index_limit::IndexLimit;
 use crate::machine::KvMachine;
 use crate::measure::{FAILURES, Method, WRITES};
+use crate::workers::{WhileAwaited, Workers};
 use crate::{readiness, refusal};
 use access::Access;
 use admission::{Admission, Applicant, Client, Load, Turn};
@@ -110,6 +111,7 @@ pub(crate) struct ServiceConfig {
 pub(crate) struct Service {
     config: ServiceConfig,
     runtime: Runtime,
+    pub(crate) workers: Workers,
     started: Instant,
     /// Set if link faults were enabled at the start.
     faults: Option<LinkFaults>,
@@ -155,6 +157,7 @@ pub(crate) struct Service {
 }
 
 /// Node and peer of a running service.
+#[derive(Clone)]
 pub(crate) struct Running {
     pub(crate) node: Node<KvMachine>,
     pub(crate) peer: Peer,
@@ -180,6 +183,7 @@ impl Service {
             sizing: size::Sizing::default(),
             config,
             started: runtime.now(),
+            workers: Workers::new(runtime.clone()),
             runtime,
             faults,
             running: SetOnce::new(),
@@ -271,6 +275,19 @@ impl Service {
     /// Returns the runtime of the node.
     pub(crate) fn runtime(&self) -> &Runtime {
         &self.runtime
+    }
+
+    /// Performs a read for a call over UDP. Unless it is small, a worker does that, because the call has arrived on the thread
+    /// of consensus.
+    async fn read_aside<T: Send + 'static>(
+        &self,
+        load: Load,
+        read: impl Future<Output = Result<T, KvError>> + Send + 'static,
+    ) -> Result<T, KvError> {
+        if load == Load::Key {
+            return read.await;
+        }
+        WhileAwaited::new(self.workers.runtime().spawn("read", read)).await.unwrap_or(Err(KvError::Draining))
     }
 
     /// Refuses new requests from now on.
@@ -672,7 +689,8 @@ impl Kv for Service {
     async fn range(&self, ctx: Ctx, request: RangeRequest) -> Result<RangeReply, KvError> {
         let admitted = self.admit(&ctx, Operation::Range(&request.keys)).await?;
         let (running, deadline) = (admitted.running, admitted.deadline);
-        let read = move || read::range(running, request.clone(), deadline);
+        let load = Load::of_read(&request.keys);
+        let read = move || self.read_aside(load, read::range(running.clone(), request.clone(), deadline));
         admitted.serve_as(self.turns.serve(deadline, read), requests::read).await
     }
 

@@ -1,4 +1,4 @@
-//! Way from the thread of the port to that of the node, and the wait for a node that is starting.
+//! Way from a connection of the port to the task that serves its request, and the wait for a node that is starting.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -7,15 +7,15 @@ use std::time::Duration;
 use kv_client::Client;
 use kv_client::api::KvError;
 use kv_port::{Answer, Asker, Error, WriteError, Written};
-use rpc_core::runtime::{Instant, Runtime};
+use rpc_core::runtime::{Instant, Runtime, Task};
 use tokio::sync::SetOnce;
 
 use super::writer::{Write, Writer};
-use crate::crossing::Crossing;
 use crate::server::Server;
 use crate::service::origin::Origin;
 use crate::service::subscriptions::Hub;
 use crate::service::{Running, Service};
+use crate::workers::WhileAwaited;
 
 /// Parts of a node's process that the node itself does not know. A simulated node has none.
 pub trait Process: Send + Sync {
@@ -45,22 +45,30 @@ pub(super) struct Shared {
     pub(super) snapshot_turn: tokio::sync::Mutex<()>,
 }
 
-/// Node that has started, on the thread of the port.
+/// Node that has started.
 pub(super) struct Started {
     pub(super) server: Server,
     pub(super) running: Running,
     pub(super) hub: Arc<Hub>,
-    crossing: Crossing<Arc<Inside>>,
+    inside: Arc<Inside>,
 }
 
-/// Context of requests on the thread of the node. Only that thread clones it, because two processors that count the
-/// same references wait for each other.
+/// Thread on which a request is served.
+#[derive(Clone, Copy)]
+pub(super) enum Thread {
+    /// Any worker. This is for the frequent requests.
+    Worker,
+    /// Thread of consensus. This is for requests about the node and its cluster, whose steps must not overlap with its own.
+    Node,
+}
+
+/// Context of requests.
 struct Inside {
     service: Arc<Service>,
     writer: Writer,
 }
 
-/// Request that has arrived on the thread of the node.
+/// Request that is being served.
 pub(super) struct Call {
     inside: Arc<Inside>,
     pub(super) asker: Asker,
@@ -90,17 +98,17 @@ impl PortNode {
     pub fn start(&self, server: &Server) {
         let service = server.service();
         let inside = Inside { service: Arc::clone(service), writer: Writer::new(Arc::clone(service)) };
-        let crossing = Crossing::start(&self.0.runtime, service.runtime(), Arc::new(inside));
         let running = server.running();
         let hub = Arc::new(Hub::new(running.node.clone(), self.0.runtime.clone()));
-        let _ = self.0.started.set(Started { server: server.clone(), running, hub, crossing });
+        let _ =
+            self.0.started.set(Started { server: server.clone(), running, hub, inside: Arc::new(inside) });
     }
 
     /// Closes the sessions of the port within `patience`, except for those with a write of unknown outcome.
     pub async fn close(&self, patience: Duration) {
         if self.started().is_some() {
             let asker = Asker { timeout: patience, ..Asker::port() };
-            let closed = self.ask(asker, |call| async move {
+            let closed = self.ask_node(asker, |call| async move {
                 call.writer().close(call.deadline).await;
                 Ok(())
             });
@@ -114,7 +122,7 @@ impl PortNode {
         self.0.started.get()
     }
 
-    /// Returns the service of the node if it has started. Only what does not wait may be called on this thread.
+    /// Returns the service of the node if it has started.
     pub(super) fn service(&self) -> Option<&Service> {
         Some(self.started()?.server.service())
     }
@@ -137,9 +145,35 @@ impl PortNode {
         started.map_err(|_| starting())
     }
 
-    /// Performs a request on the thread of the node. It ends if its answer is dropped.
+    /// Performs a request on a worker. It ends if its answer is dropped.
     pub(super) fn ask<T, F>(
         &self,
+        asker: Asker,
+        request: impl FnOnce(Call) -> F + Send + 'static,
+    ) -> Answer<T>
+    where
+        T: Send + 'static,
+        F: Future<Output = Result<T, Error>> + Send + 'static,
+    {
+        self.ask_on(Thread::Worker, asker, request)
+    }
+
+    /// As [`PortNode::ask`], on the thread of consensus.
+    pub(super) fn ask_node<T, F>(
+        &self,
+        asker: Asker,
+        request: impl FnOnce(Call) -> F + Send + 'static,
+    ) -> Answer<T>
+    where
+        T: Send + 'static,
+        F: Future<Output = Result<T, Error>> + Send + 'static,
+    {
+        self.ask_on(Thread::Node, asker, request)
+    }
+
+    fn ask_on<T, F>(
+        &self,
+        thread: Thread,
         mut asker: Asker,
         request: impl FnOnce(Call) -> F + Send + 'static,
     ) -> Answer<T>
@@ -150,7 +184,7 @@ impl PortNode {
         let node = self.clone();
         Box::pin(async move {
             let started = node.wait_for_start(&mut asker.timeout).await?;
-            let answer = started.crossing.perform_while_awaited(started.with_call(asker, request));
+            let answer = WhileAwaited::new(started.spawn(thread, asker, request));
             answer.await.unwrap_or(Err(Error::Store(KvError::Draining)))
         })
     }
@@ -159,6 +193,7 @@ impl PortNode {
     /// node stops while it has the request.
     pub(super) async fn perform<T, F>(
         &self,
+        thread: Thread,
         mut asker: Asker,
         request: impl FnOnce(Call) -> F + Send + 'static,
     ) -> Result<Option<T>, Error>
@@ -167,7 +202,7 @@ impl PortNode {
         F: Future<Output = T> + Send + 'static,
     {
         let started = self.wait_for_start(&mut asker.timeout).await?;
-        Ok(started.crossing.perform(started.with_call(asker, request)).await.ok())
+        Ok(started.spawn(thread, asker, request).await.ok())
     }
 
     /// As [`PortNode::perform`], for a write through the [`Writer`].
@@ -181,7 +216,9 @@ impl PortNode {
         F: Future<Output = Result<T, WriteError>> + Send + 'static,
     {
         let node = self.clone();
-        Box::pin(async move { node.perform(asker, write).await?.unwrap_or(Err(WriteError::Interrupted)) })
+        Box::pin(async move {
+            node.perform(Thread::Worker, asker, write).await?.unwrap_or(Err(WriteError::Interrupted))
+        })
     }
 }
 
@@ -191,14 +228,19 @@ pub(super) fn starting() -> Error {
 }
 
 impl Started {
-    /// Returns the function that starts `request` on the thread of the node. The time in the crossing counts.
-    fn with_call<F, R: FnOnce(Call) -> F>(
-        &self,
-        asker: Asker,
-        request: R,
-    ) -> impl FnOnce(&Arc<Inside>) -> F + use<F, R> {
-        let deadline = self.server.service().runtime().now() + asker.timeout;
-        move |inside| request(Call { inside: Arc::clone(inside), asker, deadline })
+    /// Starts a request as a task of its own. As a part of its connection, it would keep its turn in the admission while a
+    /// client that takes no answers holds that up.
+    fn spawn<F>(&self, thread: Thread, asker: Asker, request: impl FnOnce(Call) -> F) -> Task<F::Output>
+    where
+        F: Future<Output: Send> + Send + 'static,
+    {
+        let service = self.server.service();
+        let deadline = service.runtime().now() + asker.timeout;
+        let runtime = match thread {
+            Thread::Worker => service.workers.runtime(),
+            Thread::Node => service.runtime(),
+        };
+        runtime.spawn("port request", request(Call { inside: Arc::clone(&self.inside), asker, deadline }))
     }
 }
 

@@ -1,7 +1,7 @@
 //! Reads whose answers stay within the port's memory for answers.
 //!
-//! The size of an answer is known only once it is read. If there is no room for it then, it is dropped on the thread of
-//! the node, so at most one is in memory without a room. The request waits outside the node's admission, where it would
+//! The size of an answer is known only once it is read. If there is no room for it then, it is dropped at once, so only those
+//! that the admission lets in are in memory without a room. The request waits outside the node's admission, where it would
 //! hold up others, and reads again.
 
 use kv_port::answers::Room;
@@ -11,14 +11,14 @@ use super::handle::{Call, PortNode};
 use crate::service::turns::AnswerSize;
 
 enum Loaded<T> {
-    /// The room lasts until the answer is on the thread of the port, which encodes and charges it.
+    /// The room lasts until the answer is with its connection, which encodes and charges it.
     Answer(T, Room),
     NoRoom {
         size: usize,
     },
 }
 
-/// Performs `read` on the thread of the node, and again if its answer had to wait for memory.
+/// Performs `read`, and again if its answer had to wait for memory.
 pub(super) async fn within_memory<Q, T, F>(
     node: PortNode,
     asker: Asker,

@@ -19,8 +19,8 @@ pub(super) async fn write(node: PortNode, asker: Asker) -> Result<Snapshot, Erro
     node.ask(asker.clone(), |call| async move { call.service().check_operator(call.origin()).await }).await?;
     let _turn = node.0.snapshot_turn.lock().await;
     let asker = Asker { timeout: CATCH_UP_TIME_MAX, ..asker };
-    let export =
-        node.ask(asker, |call| async move { call.repeat(|| call.service().export(call.origin())).await });
+    let export = node
+        .ask_node(asker, |call| async move { call.repeat(|| call.service().export(call.origin())).await });
     let export = export.await?;
     let revision = export.revision();
     let (sender, written) = oneshot::channel();

@@ -6,7 +6,7 @@ use kv_port::txn::{Listing, Performed, Rest, Txn, TxnError};
 use kv_port::{Asker, WriteError};
 use rpc_core::runtime::{BoxFuture, Runtime};
 
-use super::handle::{Call, PortNode};
+use super::handle::{Call, PortNode, Thread};
 
 /// Performs a transaction. Only one that writes goes on if its answer is dropped.
 pub(super) fn perform(node: &PortNode, asker: Asker, txn: Txn) -> BoxFuture<Result<Performed, TxnError>> {
@@ -21,7 +21,7 @@ pub(super) fn perform(node: &PortNode, asker: Asker, txn: Txn) -> BoxFuture<Resu
         });
     }
     Box::pin(async move {
-        let answer = node.perform(asker, |call| write(call, txn)).await?;
+        let answer = node.perform(Thread::Worker, asker, |call| write(call, txn)).await?;
         answer.unwrap_or(Err(TxnError::Node(WriteError::Interrupted)))
     })
 }

@@ -11,7 +11,7 @@ use super::handle::{Call, PortNode};
 use super::repeat::Pauses;
 use crate::service::origin::Origin;
 
-/// Returns the client that shows a credential. That takes a crossing only if the node must catch up to tell.
+/// Returns the client that shows a credential. That takes a task only if the node must catch up to tell.
 pub(super) fn identify(node: &PortNode, credential: Credential<'_>) -> Soon<Login> {
     let token = match credential {
         Credential::Nothing => "",

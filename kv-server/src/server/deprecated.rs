@@ -19,32 +19,15 @@ use rpc_core::runtime::{BoxFuture, Runtime};
 use rpc_core::security::Identity;
 
 use super::Server;
-use crate::crossing::Crossing;
 use crate::service::Service;
 use crate::service::origin::Origin;
-
-/// Context of requests on the thread of the node.
-pub(super) struct Inside {
-    service: Arc<Service>,
-    /// The port as the caller of requests: a program with the cluster's key.
-    caller: Arc<context::Caller>,
-}
-
-impl Inside {
-    /// Returns the context of a call that begins now.
-    fn ctx(&self, call: LocalCall) -> Ctx {
-        let deadline = self.service.runtime().now() + call.timeout;
-        let mut ctx = Ctx::new(Arc::clone(&self.caller), CallId(0), deadline);
-        ctx.meta = Some(Arc::new(call.meta));
-        ctx
-    }
-}
+use crate::workers::WhileAwaited;
 
 impl Server {
-    /// Returns the same node for requests from tasks of `runtime`, which has a thread of its own.
+    /// Returns the same node for requests from the tasks of another runtime.
     #[deprecated(note = "the port is a part of the node: run `kv-server` with `--http`")]
     #[must_use]
-    pub fn called_from(&self, runtime: &Runtime) -> Self {
+    pub fn called_from(&self, _runtime: &Runtime) -> Self {
         let address = self.peer.local_addr();
         let caller = Arc::new(context::Caller {
             address,
@@ -53,8 +36,14 @@ impl Server {
             caller: self.peer.remote(address),
             runtime: self.runtime.clone(),
         });
-        let inside = Inside { service: Arc::clone(&self.service), caller };
-        Self { crossing: Some(Arc::new(Crossing::start(runtime, &self.runtime, inside))), ..self.clone() }
+        Self { local_caller: Some(caller), ..self.clone() }
+    }
+
+    /// Returns the context of a call of the port that begins now. The port is a program with the cluster's key.
+    fn local_ctx(&self, call: LocalCall) -> Option<Ctx> {
+        let mut ctx = Ctx::new(self.local_caller.clone()?, CallId(0), self.runtime.now() + call.timeout);
+        ctx.meta = Some(Arc::new(call.meta));
+        Some(ctx)
     }
 
     /// Reads a page of keys for the HTTP port in this process, without a connection. Returns `None` if
@@ -172,23 +161,16 @@ impl Server {
         T: Send + 'static,
         F: Future<Output = Result<T, Error>> + Send + 'static,
     {
-        let stopped = KvError::Draining;
-        match &self.crossing {
-            Some(crossing) => {
-                or_else(crossing.perform(|inside| request(Arc::clone(&inside.service))), stopped)
-            }
-            None => or_else(self.runtime.spawn("local request", request(Arc::clone(&self.service))), stopped),
-        }
+        or_else(self.runtime.spawn("local request", request(Arc::clone(&self.service))), KvError::Draining)
     }
 }
 
 /// Needs [`Server::called_from`].
 impl LocalNode for Server {
     fn write(&self, call: LocalCall, request: WriteRequest) -> Option<LocalAnswer<WriteAnswer>> {
-        let answer = self.crossing.as_ref()?.perform(move |inside| {
-            let (service, ctx) = (Arc::clone(&inside.service), inside.ctx(call));
-            async move { service.write(ctx, request).await }
-        });
+        let ctx = self.local_ctx(call)?;
+        let service = Arc::clone(&self.service);
+        let answer = self.runtime.spawn("local request", async move { service.write(ctx, request).await });
         Some(or_else(answer, KvError::Unknown))
     }
 
@@ -198,20 +180,19 @@ impl LocalNode for Server {
         request: CommitRequest,
         terms: Option<Terms>,
     ) -> Option<LocalAnswer<CommitAnswer>> {
-        let answer = self.crossing.as_ref()?.perform(move |inside| {
-            let (service, ctx) = (Arc::clone(&inside.service), inside.ctx(call));
-            async move { service.commit_on(&ctx, request, terms).await }
-        });
+        let ctx = self.local_ctx(call)?;
+        let service = Arc::clone(&self.service);
+        let answer =
+            self.runtime.spawn("local request", async move { service.commit_on(&ctx, request, terms).await });
         Some(or_else(answer, KvError::Unknown))
     }
 
     fn changes(&self, call: LocalCall, request: ChangesRequest) -> Option<LocalAnswer<ChangesReply>> {
         // A node has a limited number of watches, so this one ends with its caller.
-        let answer = self.crossing.as_ref()?.perform_while_awaited(move |inside| {
-            let (service, ctx) = (Arc::clone(&inside.service), inside.ctx(call));
-            async move { service.changes(ctx, request).await }
-        });
-        Some(or_else(answer, KvError::Draining))
+        let ctx = self.local_ctx(call)?;
+        let service = Arc::clone(&self.service);
+        let answer = self.runtime.spawn("local request", async move { service.changes(ctx, request).await });
+        Some(or_else(WhileAwaited::new(answer), KvError::Draining))
     }
 }
 

@@ -33,7 +33,7 @@ pub(super) async fn get(
 }
 
 pub(super) async fn range(
-    running: &Running,
+    running: Running,
     request: RangeRequest,
     deadline: Instant,
 ) -> Result<RangeReply, KvError> {
@@ -54,9 +54,9 @@ pub(super) async fn range(
     Ok(RangeReply { entries, next, revision, age: age(of), leader: running.other_leader() })
 }
 
+/// Reads a page of keys. A request for an earlier revision needs a cluster that has a history.
 pub(super) async fn read(
-    service: &Service,
-    running: &Running,
+    running: Running,
     request: ReadRequest,
     deadline: Instant,
 ) -> Result<ReadReply, KvError> {
@@ -65,8 +65,7 @@ pub(super) async fn read(
         return Err(no_limit());
     }
     if let Some(at) = at {
-        service.require_versions(running, deadline).await?;
-        reach(running, at, deadline).await?;
+        reach(&running, at, deadline).await?;
     }
     // An earlier state does not change, so it does not matter which node reads it.
     let consistency = if at.is_some() { Consistency::Stale } else { consistency.into() };

@@ -8,6 +8,7 @@ use kv_client::api::{
 use kv_port::{Commit, Error};
 use rpc_core::rpc::Ctx;
 
+use super::admission::Load;
 use super::operation::Operation;
 use super::origin::{Named, Origin, WriteId};
 use super::results::Settled;
@@ -59,11 +60,16 @@ impl Service {
         let admitted = self.admit(origin, Operation::Read(&request.keys)).await?;
         let (running, deadline) = (admitted.running, admitted.deadline);
         let confirmed = admitted.access.confirm_read(&running.node, &request, deadline).await;
-        let read = move || read::read(self, running, request.clone(), deadline);
+        let read = || read::read(running.clone(), request.clone(), deadline);
         let work = async {
             confirmed?;
+            if request.at.is_some() {
+                self.require_versions(running, deadline).await?;
+            }
             match origin {
-                Origin::Call(_) => self.turns.serve(deadline, read).await,
+                Origin::Call(_) => {
+                    self.turns.serve(deadline, || self.read_aside(Load::of_read(&request.keys), read())).await
+                }
                 // The port has its own limit for the answers that it is sending.
                 Origin::Port { .. } => read().await,
             }

@@ -10,6 +10,7 @@
 //! typed values to the same struct. [`RunConfig::new`] validates it, whatever its sources were.
 
 use std::net::SocketAddr;
+use std::num::NonZeroUsize;
 use std::path::PathBuf;
 
 use kv_server::server::ServerConfig;
@@ -36,6 +37,7 @@ mod members;
 pub(crate) mod memory;
 mod profile;
 pub(crate) mod settings;
+mod threads;
 pub(crate) mod typed;
 pub(crate) mod urls;
 pub(crate) mod values;
@@ -132,6 +134,9 @@ pub(crate) struct RunArgs {
     /// Memory that this node may use, as in 500MB [default: what its control group or the machine allows]
     #[arg(long, value_name = "SIZE")]
     pub(crate) memory: Option<String>,
+    /// Number of threads that serve requests [default: the processors that its control group or the machine allows]
+    #[arg(long, value_name = "COUNT")]
+    pub(crate) threads: Option<String>,
     /// Size of the earlier versions of keys that the cluster keeps, as in 1GiB [default: 64MiB, and more for
     /// the last 10 minutes]
     #[arg(long, value_name = "SIZE")]
@@ -189,6 +194,8 @@ pub(crate) struct RunConfig {
     pub(crate) cluster_token: Option<String>,
     /// Memory in bytes that the node may use, if it is known.
     pub(crate) memory: Option<u64>,
+    /// Number of workers.
+    pub(crate) threads: NonZeroUsize,
     pub(crate) history: HistoryConfig,
     pub(crate) backup: Option<BackupConfig>,
     /// Set if the members come from a pattern.
@@ -305,6 +312,7 @@ impl RunConfig {
             is_address_guessed: settings.is_address_guessed,
             cluster_token: settings.cluster_token.get()?,
             memory,
+            threads: settings.threads.get()?.unwrap_or_else(|| threads::available(memory)),
             history,
             backup,
             size,

@@ -1,6 +1,6 @@
-//! HTTP port of a node (docs/HTTP.md): its settings, and the thread that serves it.
+//! HTTP port of a node (docs/HTTP.md): its settings, its start and its end.
 //!
-//! The port has a thread and a tokio runtime of its own, so that its work cannot delay the node. It answers as soon as
+//! The port runs on the workers of the node, so that its work cannot delay consensus. It answers as soon as
 //! the process runs, with errors while the node cannot serve.
 
 mod addresses;
@@ -19,7 +19,6 @@ use kv_client::{Client, SystemNames};
 use kv_http::{Access, Address, TlsError};
 use kv_server::port::{PortNode, Process};
 use kv_server::server::Server;
-use rpc_core::driver::system;
 use rpc_core::driver::udp::UdpSocket;
 use rpc_core::endpoint;
 use rpc_core::peer::Peer;
@@ -35,7 +34,6 @@ use crate::config::typed::NodeSettings;
 use crate::config::urls::{self, ClientUrl};
 use crate::config::values::member_address;
 use crate::exit::Exit;
-use crate::runtime;
 use crate::text_file::{self, Content};
 
 /// Configuration of the port.
@@ -216,15 +214,16 @@ pub(crate) struct HttpPort {
     /// Clients need a certificate or a token.
     is_guarded: bool,
     node: PortNode,
-    /// Runtime of the port's thread.
+    /// Runtime of the workers.
     runtime: Runtime,
 }
 
 impl HttpPort {
-    /// Opens the port, and serves it on a thread. `data` is the folder of the node, `listen` the address on
+    /// Opens the port, and serves it in `runtime`. `data` is the folder of the node, `listen` the address on
     /// which it listens, and `memory` the number of bytes that it may use.
-    /// Must be called outside of a tokio runtime.
+    /// The tokio runtime below `runtime` must be entered.
     pub(crate) fn open(
+        runtime: Runtime,
         config: HttpConfig,
         data: PathBuf,
         listen: SocketAddr,
@@ -233,14 +232,11 @@ impl HttpPort {
     ) -> Result<Self, Exit> {
         let HttpConfig { port: mut config, tls: files, client_ca, .. } = config;
         let failed = |error: io::Error| Exit::Fatal(format!("the HTTP port cannot be served: {error}"));
-        let tokio = runtime::single_thread().map_err(failed)?;
-        let runtime = system::runtime(tokio.handle().clone());
         let (close, closing) = oneshot::channel();
         config.connections = connections();
         if let Some(memory) = memory {
             config.memory = kv_server::memory::http_share(memory);
         }
-        let entered = tokio.enter();
         let client = client(runtime.clone(), listen, security).map_err(failed)?;
         let node =
             PortNode::new(runtime.clone(), Some(Box::new(ThisProcess { data, client: client.clone() })));
@@ -255,7 +251,6 @@ impl HttpPort {
         if let Some(file) = client_ca {
             file.follow(&runtime).map_err(failed)?;
         }
-        drop(entered);
         let mut url = None;
         for Address { socket: address, access } in serving.addresses() {
             if *access == Access::Monitoring {
@@ -267,13 +262,9 @@ impl HttpPort {
         }
         let (end, closed) = oneshot::channel();
         let served = node.clone();
-        runtime.spawn_thread("http", async move {
-            tokio.block_on(async {
-                serving.ended().await;
-                tokio::join!(biased; served.close(SESSIONS_TIME_MAX), client.close(SESSIONS_TIME_MAX));
-            });
-            // A name lookup may still block one of the threads; its result is no longer needed.
-            tokio.shutdown_background();
+        runtime.spawn("http end", async move {
+            serving.ended().await;
+            tokio::join!(biased; served.close(SESSIONS_TIME_MAX), client.close(SESSIONS_TIME_MAX));
             drop(end);
         });
         Ok(Self { close, closed, url, is_guarded, node, runtime })

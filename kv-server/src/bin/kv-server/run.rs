@@ -34,6 +34,8 @@ use crate::{aside, backups, data_folder, notify, output, runtime};
 /// Time limit of a graceful stop, in which the node transfers leadership and answers open requests. Container
 /// systems allow ten seconds.
 const GRACE: Duration = Duration::from_secs(5);
+/// Time limit for the workers to end, after the node has stopped.
+const WORKERS_END_TIME_MAX: Duration = Duration::from_millis(200);
 
 /// Runs one node until a signal stops it.
 pub(crate) fn run(args: RunArgs) -> Result<(), Exit> {
@@ -67,20 +69,22 @@ pub(crate) fn prepare(config: &RunConfig) {
 /// Runs a node, after [`prepare`], until a signal stops it.
 pub(crate) fn serve(mut config: RunConfig, launch: Launch) -> Result<(), Exit> {
     data_folder::prepare(&config)?;
+    let no_runtime = |error| Exit::Fatal(format!("no tokio runtime: {error}"));
+    let worker_threads = runtime::workers(config.threads).map_err(no_runtime)?;
+    let workers = system::runtime(worker_threads.handle().clone());
     let open = |http| {
-        HttpPort::open(
-            http,
-            config.data.clone(),
-            config.listen,
-            config.server.security.clone(),
-            config.memory,
-        )
+        let _entered = worker_threads.enter();
+        let security = config.server.security.clone();
+        HttpPort::open(workers.clone(), http, config.data.clone(), config.listen, security, config.memory)
     };
     let http = config.http.take().map(open).transpose()?;
-    let tokio =
-        runtime::single_thread().map_err(|error| Exit::Fatal(format!("no tokio runtime: {error}")))?;
+
+    let tokio = runtime::single_thread().map_err(no_runtime)?;
     let runtime = system::runtime(tokio.handle().clone());
-    let ended = tokio.block_on(runtime.enter(run_node(runtime.clone(), config, http, launch)));
+    let ended = tokio.block_on(runtime.enter(run_node(runtime.clone(), workers, config, http, launch)));
+
+    // The workers end first, because their requests use the node's timers.
+    worker_threads.shutdown_timeout(WORKERS_END_TIME_MAX);
     // A name lookup may still block one of the threads; its result is no longer needed.
     tokio.shutdown_background();
     ended
@@ -88,6 +92,7 @@ pub(crate) fn serve(mut config: RunConfig, launch: Launch) -> Result<(), Exit> {
 
 async fn run_node(
     runtime: Runtime,
+    workers: Runtime,
     config: RunConfig,
     http: Option<HttpPort>,
     launch: Launch,
@@ -112,6 +117,7 @@ async fn run_node(
     drop(launch.reserved);
     let Some(server) = start(&life, listen, &data, &mut signals).await? else { return Ok(()) };
 
+    server.use_workers(workers);
     if members_only {
         server.serve_members_only();
     }

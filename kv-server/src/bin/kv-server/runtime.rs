@@ -1,7 +1,7 @@
-//! Runtimes of this process, each with a single thread: one for the node and one for its HTTP port, or one
-//! for another command.
+//! Runtimes of this process: one thread for consensus or for another command, and the workers of a node.
 
 use std::io;
+use std::num::NonZeroUsize;
 use std::os::unix::process::CommandExt;
 use std::process::Command;
 
@@ -12,21 +12,19 @@ use tokio::runtime::{self, Builder};
 
 use crate::exit::Exit;
 
-/// Number of tasks after which one from another thread is next: a read of the HTTP port, the answer to it, or
+/// Number of tasks after which one from another thread is next: the proposal of a worker, or
 /// what the writer of the log has finished. By default it is 31, and a task that polls a socket counts each
 /// time.
 const FOREIGN_TASK_INTERVAL: u32 = 2;
-/// Number of sockets that are taken up at once. With all that are ready, the HTTP port would read hundreds of
-/// requests before the node gets the first one, and the two threads would take turns instead of working side by side.
-const SOCKETS_AT_ONCE: usize = 16;
 
 /// Creates a runtime for the thread that will run it.
 pub(crate) fn single_thread() -> io::Result<runtime::Runtime> {
-    Builder::new_current_thread()
-        .enable_all()
-        .global_queue_interval(FOREIGN_TASK_INTERVAL)
-        .max_io_events_per_tick(SOCKETS_AT_ONCE)
-        .build()
+    Builder::new_current_thread().enable_all().global_queue_interval(FOREIGN_TASK_INTERVAL).build()
+}
+
+/// Starts the threads that serve the requests of clients.
+pub(crate) fn workers(count: NonZeroUsize) -> io::Result<runtime::Runtime> {
+    Builder::new_multi_thread().enable_all().thread_name("worker").worker_threads(count.get()).build()
 }
 
 /// Runs `work` on its own runtime, whose threads end with it.

@@ -1,6 +1,7 @@
 //! Typed settings of a node, whatever their source. [`super::RunConfig::new`] validates them.
 
 use std::net::SocketAddr;
+use std::num::NonZeroUsize;
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -9,7 +10,7 @@ use kv_backup::Keep;
 use super::settings::{ConfigError, Setting, Settings};
 use super::urls::{self, ClientUrl, ListenUrl};
 use super::values::{self, Location, MemberList, boolean};
-use super::{RunArgs, log, memory};
+use super::{RunArgs, log, memory, threads};
 
 /// Declares each setting with its type and the parser of its text. `in` names the group of [`RunArgs`] that has its
 /// flag, and parsers know the parser of paths as `$path`.
@@ -87,6 +88,7 @@ settings! {
     log: String = log::parse,
     replace_lost: bool = boolean,
     memory: u64 = memory::parse,
+    threads: NonZeroUsize = threads::parse,
     history_size: u64 = values::size,
     history_age: Duration = values::age,
     format_level_max: u8 = values::format_level,

@@ -37,6 +37,7 @@ pub(crate) fn validate(settings: &NodeSettings) -> Result<Option<HttpConfig>, Co
 
 impl HttpPort {
     pub(crate) fn open(
+        _: Runtime,
         config: HttpConfig,
         _: PathBuf,
         _: SocketAddr,

@@ -1,0 +1,57 @@
+//! Threads that serve requests, so that the thread of consensus need not (docs/ARCHITECTURE.md).
+
+use std::pin::Pin;
+use std::sync::OnceLock;
+use std::task::{Context, Poll};
+
+use rpc_core::runtime::{Aborted, Runtime, Task};
+
+/// Workers of one node. Until it gets any, as in a simulation, its own runtime does their work.
+pub(crate) struct Workers {
+    own: Runtime,
+    given: OnceLock<Runtime>,
+}
+
+impl Workers {
+    pub(crate) fn new(own: Runtime) -> Self {
+        Self { own, given: OnceLock::new() }
+    }
+
+    /// Only the first call has an effect.
+    pub(crate) fn set(&self, runtime: Runtime) {
+        let _ = self.given.set(runtime);
+    }
+
+    /// Returns their runtime. Its instants are not those of the node.
+    pub(crate) fn runtime(&self) -> &Runtime {
+        self.given.get().unwrap_or(&self.own)
+    }
+}
+
+/// Task that ends when its result is no longer awaited.
+pub(crate) struct WhileAwaited<T>(Option<Task<T>>);
+
+impl<T> WhileAwaited<T> {
+    pub(crate) fn new(task: Task<T>) -> Self {
+        Self(Some(task))
+    }
+}
+
+impl<T> Future for WhileAwaited<T> {
+    type Output = Result<T, Aborted>;
+
+    fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
+        let task = self.0.as_mut().expect("a future is not polled after its end");
+        let ended = std::task::ready!(Pin::new(task).poll(cx));
+        self.0 = None;
+        Poll::Ready(ended)
+    }
+}
+
+impl<T> Drop for WhileAwaited<T> {
+    fn drop(&mut self) {
+        if let Some(task) = &self.0 {
+            task.abort();
+        }
+    }
+}
