@@ -1,6 +1,6 @@
 //! Role, vote and leader of this node, for tasks that wait until one of them changes.
 
-use std::sync::RwLockReadGuard;
+use parking_lot::RwLockReadGuard;
 
 use openraft::async_runtime::watch::{RecvError, Watch, WatchReceiver, WatchSender};
 use openraft::metrics::RaftServerMetrics;
