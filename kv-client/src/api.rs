@@ -12,6 +12,7 @@ mod admin;
 mod audit;
 mod auth;
 mod candidates;
+mod denial;
 mod error;
 mod follow;
 mod history;
@@ -48,6 +49,8 @@ pub use auth::{
     PASSWORD_SIZE_MAX, Permission, ROOT, kv_auth_services,
 };
 pub use candidates::{Candidacy, Candidates, Position};
+#[doc(hidden)]
+pub use denial::Denial;
 pub use error::{Hint, KvError, Limited};
 #[doc(hidden)]
 pub use follow::{

@@ -16,9 +16,9 @@ use rpc_core::runtime::{Instant, Runtime};
 use serde::de::DeserializeOwned;
 
 use crate::api::{
-    self, ADDRESS, Caller, ChangeError, Changed, CloseRequest, Consistency, Expect, GetReply, GetRequest,
-    Hint, KvClient, KvError, KvRosterClient, Login, MemberChange, OpenRequest, ResolveRequest, Resolved,
-    Roster, RosterChange, RosterError, Version, WriteAnswer, WriteOp, WriteReply, WriteRequest,
+    self, ADDRESS, Caller, ChangeError, Changed, CloseRequest, Consistency, Denial, Expect, GetReply,
+    GetRequest, Hint, KvClient, KvError, KvRosterClient, Login, MemberChange, OpenRequest, ResolveRequest,
+    Resolved, Roster, RosterChange, RosterError, Version, WriteAnswer, WriteOp, WriteReply, WriteRequest,
 };
 use crate::endpoint::{Endpoint, NoNames};
 use crate::inner::{Inner, Parts};
@@ -548,7 +548,7 @@ impl Client {
                     ..
                 }) = &error
                 {
-                    let reason = "the key belongs to no user".to_owned();
+                    let reason = Denial::UNKNOWN_KEY.to_owned();
                     ledger.note(CallError::Method(KvError::Denied { reason }));
                     let may_be_new = now < *known_until.get_or_insert(now + NEW_KEY_TIME);
                     let again = Retry::Again { after: None, elsewhere: true };
@@ -708,7 +708,7 @@ fn is_disk_full(error: &CallError<KvError>) -> bool {
 fn name_older_version(error: CallError<KvError>) -> CallError<KvError> {
     match error {
         CallError::Rpc(error) if error.code == Code::MethodNotFound => {
-            let reason = "the node runs an older version, which does not have this request".to_owned();
+            let reason = Denial::OLDER_NODE.to_owned();
             CallError::Method(KvError::Denied { reason })
         }
         error => error,

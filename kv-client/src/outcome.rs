@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-use crate::api::{AuthError, KvError, WriteReply};
+use crate::api::{AuthError, Denial, KvError, WriteReply};
 use crate::token::Token;
 
 /// Outcome of a write. [`Outcome::committed`] converts it to a `Result`.
@@ -235,10 +235,18 @@ impl Refusal {
     /// [`KvError::Denied`] also covers what passes by itself, such as a member that runs an older version.
     #[doc(hidden)]
     pub fn is_denial(&self) -> bool {
-        let Self::Node(error @ KvError::Denied { reason }) = self else { return false };
-        let is_of_rights =
-            matches!(error.auth_error(), Some(AuthError::PermissionDenied | AuthError::UserEmpty));
-        is_of_rights || reason == "the key belongs to no user"
+        matches!(
+            self.denial(),
+            Some(
+                Denial::UnknownKey
+                    | Denial::Auth { error: AuthError::PermissionDenied | AuthError::UserEmpty, .. }
+            )
+        )
+    }
+
+    pub(crate) fn denial(&self) -> Option<Denial<'_>> {
+        let Self::Node(error) = self else { return None };
+        Denial::of(error)
     }
 
     /// Returns whether the same request would be refused again, at any node and at any time.

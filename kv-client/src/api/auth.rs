@@ -11,7 +11,7 @@ use bytes::Bytes;
 use rpc_core::rpc::Ctx;
 use serde::{Deserialize, Serialize};
 
-use super::{KeyRange, KvError};
+use super::{Denial, KeyRange, KvError};
 
 /// Name of the user that must exist before authentication is turned on, and of the role that may do everything.
 pub const ROOT: &str = "root";
@@ -452,7 +452,7 @@ pub enum AuthError {
 }
 
 impl AuthError {
-    const ALL: [Self; 16] = [
+    pub(super) const ALL: [Self; 16] = [
         Self::RootUserMissing,
         Self::RootRoleMissing,
         Self::UserExists,
@@ -518,12 +518,8 @@ impl From<AuthError> for KvError {
 impl KvError {
     /// Returns the reason if the request was refused because of its user, or of a rule for users and roles.
     pub fn auth_error(&self) -> Option<AuthError> {
-        let Self::Denied { reason } = self else { return None };
-        let is_reason = |error: &AuthError| {
-            let remaining = reason.strip_prefix(error.text());
-            remaining.is_some_and(|remaining| remaining.is_empty() || remaining.starts_with(": "))
-        };
-        AuthError::ALL.into_iter().find(is_reason)
+        let Denial::Auth { error, .. } = Denial::of(self)? else { return None };
+        Some(error)
     }
 }
 

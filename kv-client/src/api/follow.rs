@@ -7,7 +7,7 @@ use bytes::Bytes;
 use rpc_core::rpc::{Call, Ctx};
 use serde::{Deserialize, Serialize};
 
-use super::{Credentials, KvError};
+use super::{Credentials, Denial, KvError};
 
 /// Service of a cluster that follows a source, below `kv`. Nodes of earlier versions do not have it. Any node serves
 /// it. A request that cannot succeed as it is fails with [`KvError::Denied`] and a sentence.
@@ -283,11 +283,11 @@ impl Standby {
 
     /// Returns the reason for which [`Standby::error`] has made an error, if it has.
     pub fn of(error: &KvError) -> Option<Self> {
-        let KvError::Denied { reason } = error else { return None };
-        [Self::Follows, Self::Fenced].into_iter().find(|standby| reason.starts_with(standby.beginning()))
+        let Denial::Standby(standby) = Denial::of(error)? else { return None };
+        Some(standby)
     }
 
-    fn beginning(self) -> &'static str {
+    pub(super) fn beginning(self) -> &'static str {
         match self {
             Self::Follows => "this cluster follows",
             Self::Fenced => "this cluster is fenced",

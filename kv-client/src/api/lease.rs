@@ -7,7 +7,7 @@
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-use super::{At, Consistency, KvError};
+use super::{At, Consistency, Denial, KvError};
 
 /// Request to extend a lease to its full time to live from now on. It may be sent several times.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -94,18 +94,13 @@ pub fn check_ttl(ttl_ms: u64) -> Result<(), KvError> {
 /// Returns the reason with which a node refuses a transaction that names a lease which does not exist.
 /// [`KvError::missing_lease`] finds the lease in it.
 pub fn no_lease(lease: u64) -> String {
-    format!("{NO_LEASE}{lease:x}: it has ended, or was never granted")
+    format!("{}{lease:x}: it has ended, or was never granted", Denial::NO_LEASE)
 }
 
 impl KvError {
     /// Returns the lease that a refused transaction names and that does not exist, if that is the reason.
     pub fn missing_lease(&self) -> Option<u64> {
-        let Self::Denied { reason } = self else { return None };
-        let lease = reason.strip_prefix(NO_LEASE)?.split(':').next()?;
-        u64::from_str_radix(lease, 16).ok()
+        let Denial::NoLease(lease) = Denial::of(self)? else { return None };
+        Some(lease)
     }
 }
-
-/// Beginning of the reason, before the lease in hexadecimal and a colon. It is part of the protocol, which has no
-/// error of its own for this: nodes of other versions write the same text.
-const NO_LEASE: &str = "there is no lease ";

@@ -4,8 +4,8 @@
 use bytes::Bytes;
 use indicatif::HumanCount;
 use kv_client::api::{
-    CHANGED_KEYS_MAX, Consistency, KeyRange, KvError, Operation, OperationResult, ReadRequest, Transaction,
-    Wanted,
+    CHANGED_KEYS_MAX, Consistency, Denial, KeyRange, KvError, Operation, OperationResult, ReadRequest,
+    Transaction, Wanted,
 };
 use kv_client::{Outcome, Reason, Refusal};
 use serde::Serialize;
@@ -89,11 +89,8 @@ fn deletion(keys: KeyRange) -> Transaction {
 
 /// Returns whether a cluster has refused a delete because of its number of keys, as those before format level 7 do.
 fn is_too_large(outcome: &Outcome) -> bool {
-    let Outcome::NotCommitted(Reason::Refused(Refusal::Node(KvError::Denied { reason }))) = outcome else {
-        return false;
-    };
-    // The protocol has only a sentence for this reason. It is the same in all versions that can send it.
-    reason.starts_with("a transaction changes at most")
+    let Outcome::NotCommitted(Reason::Refused(Refusal::Node(error))) = outcome else { return false };
+    Denial::of(error) == Some(Denial::TooManyKeys)
 }
 
 fn not_committed(refusal: Refusal) -> WriteResult {

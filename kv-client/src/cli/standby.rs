@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use clap::{Args, Subcommand};
 use kv_client::Refusal;
-use kv_client::api::{Credentials, FollowOrder, FollowPhase, FollowStatus, KvError, KvFollowClient};
+use kv_client::api::{Credentials, Denial, FollowOrder, FollowPhase, FollowStatus, KvError, KvFollowClient};
 use rpc_core::rpc::{Call, CallError, CallOutcome, Code};
 use serde::de::DeserializeOwned;
 
@@ -263,7 +263,7 @@ fn refusal_of(name: &str, error: CallError<KvError>) -> Refusal {
         CallError::Rpc(error) if error.code == Code::MethodNotFound => {
             denied("a node runs an earlier version, which cannot follow: update all members")
         }
-        CallError::Rpc(error) if error.code == Code::Unauthorized => denied("the key belongs to no user"),
+        CallError::Rpc(error) if error.code == Code::Unauthorized => denied(Denial::UNKNOWN_KEY),
         CallError::Rpc(error) => Refusal::Unreachable { detail: format!("{name}: {error}") },
     }
 }

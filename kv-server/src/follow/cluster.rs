@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
-use kv_client::api::{Credentials, SourceConfig};
+use kv_client::api::{Credentials, Denial, SourceConfig};
 use kv_port::source::{
     Access, Changes, Depth, Endpoints, Feed, Head, KeyPage, Pair, Presence, Record, Reply, Source,
     SourceError, SourceLease,
@@ -272,7 +272,7 @@ fn unexpected() -> SourceError {
     SourceError::Refused("the source's answer is not one that this version knows".to_owned())
 }
 
-const NO_ANSWER: &str = "no answer over UDP";
+const NO_ANSWER: &str = Denial::SILENT_SOURCE;
 /// Timeout of a request at one node.
 const TIMEOUT: Duration = Duration::from_secs(2);
 /// Time without changes after which a node is asked whether it runs. One that has none says so sooner.

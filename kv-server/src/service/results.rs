@@ -4,7 +4,8 @@
 use std::io;
 
 use kv_client::api::{
-    Branch, CommitReply, KvError, Operation, OperationResult, Performed, Transaction, Wanted, no_lease,
+    Branch, CommitReply, Denial, KvError, Operation, OperationResult, Performed, Transaction, Wanted,
+    no_lease,
 };
 use kv_port::Error;
 use raft_node::command::{Record, Verdict};
@@ -153,8 +154,9 @@ pub(super) fn sentence(refused: Rejection) -> String {
         Rejection::Limit => "the transaction exceeds a limit of the store".to_owned(),
         Rejection::TooManyKeys => {
             format!(
-                "a transaction changes at most {CHANGED_KEYS_MAX} keys, and a lease has at most as many, before format \
-                 level 7 (`kv-client status` shows what holds the level)"
+                "{} {CHANGED_KEYS_MAX} keys, and a lease has at most as many, before format level 7 (`kv-client status` \
+                 shows what holds the level)",
+                Denial::TOO_MANY_KEYS
             )
         }
         Rejection::Twice => "the transaction changes a key twice".to_owned(),

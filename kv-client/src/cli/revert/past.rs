@@ -5,8 +5,8 @@ use std::time::Duration;
 use bytes::Bytes;
 use kv_client::Refusal;
 use kv_client::api::{
-    At, Consistency, Item, KeyRange, KvError, KvPastClient, PAGE_KEYS_MAX, PastKey, PastPage, PastReply,
-    PastRequest, Point, ReadRequest, Wanted,
+    At, Consistency, Denial, Item, KeyRange, KvError, KvPastClient, PAGE_KEYS_MAX, PastKey, PastPage,
+    PastReply, PastRequest, Point, ReadRequest, Wanted,
 };
 use rpc_core::rpc::{CallError, Code};
 
@@ -103,7 +103,7 @@ impl<'a> Past<'a> {
                     return Err(NodeError::Older);
                 }
                 Err(CallError::Rpc(error)) if error.code == Code::Unauthorized => {
-                    let reason = "the key belongs to no user".to_owned();
+                    let reason = Denial::UNKNOWN_KEY.to_owned();
                     return Err(NodeError::Refused(KvError::Denied { reason }.into()));
                 }
                 Err(CallError::Rpc(error)) => return Err(unreachable(error.to_string())),

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use kv_client::api::{Finding, InspectRequest, KvError, NextPage, SourceConfig, SourceKind};
+use kv_client::api::{Denial, Finding, InspectRequest, KvError, NextPage, SourceConfig, SourceKind};
 use kv_client::{Refusal, terminal};
 use serde::Serialize;
 
@@ -89,8 +89,9 @@ fn failed(context: &Context, source: Option<&SourceConfig>, refusal: &Refusal) -
             context.fail(Exit::NotApplied, refusal.code(), message)
         }
         // A node with another key does not answer at all.
-        Refusal::Node(KvError::Denied { reason })
-            if reason.contains("over UDP") && source.is_some_and(|it| it.kind == SourceKind::Cluster) =>
+        Refusal::Node(error @ KvError::Denied { reason })
+            if Denial::of(error) == Some(Denial::SilentSource)
+                && source.is_some_and(|it| it.kind == SourceKind::Cluster) =>
         {
             let message = format!(
                 "{what}: {reason}. For etcd, write http:// or https:// before its addresses. For a cluster with another key than this one, pass --source-key-file"

@@ -1,7 +1,7 @@
 //! Typed errors and outcomes from those of a client. The UDP protocol has only sentences for some reasons, so this is the
 //! one place where the port reads a reason from its text.
 
-use kv_client::api::{CommitReply, KvError, WriteReply};
+use kv_client::api::{CommitReply, Denial, KvError, WriteReply};
 use kv_client::{CommitOutcome, Outcome, Reason, Refusal};
 use kv_port::{Error, WriteError};
 
@@ -11,14 +11,9 @@ pub(super) fn error(refusal: impl Into<Refusal>) -> Error {
         Refusal::Node(error) => error,
         Refusal::Unreachable { detail } => return Error::Unreachable(detail),
     };
-    if let Some(lease) = error.missing_lease() {
-        return Error::LeaseNotFound(lease);
-    }
-    match (error.auth_error(), &error) {
-        (Some(auth), KvError::Denied { reason }) => {
-            let details = reason.strip_prefix(auth.text()).and_then(|rest| rest.strip_prefix(": "));
-            Error::Auth { error: auth, details: details.map(str::to_owned) }
-        }
+    match Denial::of(&error) {
+        Some(Denial::NoLease(lease)) => Error::LeaseNotFound(lease),
+        Some(Denial::Auth { error, details }) => Error::Auth { error, details: details.map(str::to_owned) },
         _ => Error::Store(error),
     }
 }
