@@ -1,16 +1,14 @@
 //! Failed attempts of one request: what they prove about it, and whether another one may succeed.
-//!
-//! An outcome belongs to (session, sequence), never to one attempt: once any attempt may have reached a
-//! proposer, no later refusal makes the write *not committed*.
 
 use std::time::Duration;
 
-use rpc_core::rpc::{CallError, CallOutcome, Code, RpcError};
+use rpc_core::rpc::{CallError, Code, RpcError};
 
 use crate::api::{KvError, Standby};
 use crate::endpoint::Endpoint;
 use crate::outcome::{Reason, Refusal, WriteError};
 use crate::plant;
+use crate::session::Doubt;
 use crate::token::Token;
 
 /// Number of attempts in a row that a standby may refuse: more than it has nodes.
@@ -19,8 +17,7 @@ const FOLLOWERS_ASKED_MAX: usize = 7;
 /// Failed attempts of one request so far.
 #[derive(Debug, Default)]
 pub(crate) struct Ledger {
-    /// An attempt may have reached a proposer.
-    maybe_proposed: bool,
+    doubt: Doubt,
     /// Last refusal of a node.
     refusal: Option<KvError>,
     /// Last reason why a node did not answer.
@@ -58,14 +55,13 @@ impl Ledger {
                 } else {
                     Retry::from(&error)
                 };
-                self.maybe_proposed |= !error.is_definite();
+                self.doubt.note_refusal(&error);
                 self.refusal = Some(error);
                 retry
             }
             CallError::Rpc(error) => {
                 let retry = Retry::from(&error);
-                // A request whose answer could not be read was executed, so its effect is not known either.
-                self.maybe_proposed |= error.outcome != CallOutcome::NotExecuted;
+                self.doubt.note_silence(&error);
                 self.silence = Some(error.message);
                 retry
             }
@@ -74,17 +70,17 @@ impl Ledger {
 
     /// Records that an attempt was given up before its answer.
     pub(crate) fn note_abandoned(&mut self) {
-        self.maybe_proposed = true;
+        self.doubt.note_abandoned();
     }
 
     /// Returns the last refusal, if it denies the client a write that another attempt may have proposed.
     pub(crate) fn doubtful_denial(&self) -> Option<&KvError> {
-        self.refusal.as_ref().filter(|refusal| self.maybe_proposed && refusal.auth_error().is_some())
+        self.refusal.as_ref().filter(|refusal| self.doubt.is_unknown() && refusal.auth_error().is_some())
     }
 
     /// Returns what is known about a write when there are no more attempts and none has settled it.
     pub(crate) fn conclude(self, token: Token, endpoints: &[Endpoint]) -> WriteError {
-        if self.maybe_proposed && !plant::FAIL_ON_TIMEOUT.is_planted() {
+        if self.doubt.is_unknown() && !plant::FAIL_ON_TIMEOUT.is_planted() {
             return WriteError::Unknown(token);
         }
         WriteError::NotCommitted(Reason::Refused(self.refusal(endpoints)))
@@ -158,6 +154,8 @@ impl From<&RpcError> for Retry {
 
 #[cfg(test)]
 mod tests {
+    use rpc_core::rpc::CallOutcome;
+
     use super::*;
     use crate::api::Limited;
 

@@ -8,10 +8,13 @@
 //! is sent in a session that may expire in the meantime, and a new token is valid for at least half a
 //! lifetime.
 
+mod doubt;
+
 use std::time::Duration;
 
 use rpc_core::runtime::BootTime;
 
+pub use self::doubt::Doubt;
 use crate::api::Opened;
 use crate::sequences::Sequences;
 use crate::token::Token;

@@ -1,14 +1,11 @@
 //! Writes of the port's clients, each exactly once. The node keeps the sessions that a client over UDP keeps itself.
-//!
-//! An outcome belongs to (session, sequence), never to one attempt: once an attempt may have reached a proposer, no later
-//! refusal makes the write *not committed*.
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use futures_util::future::join_all;
 use kv_client::Token;
 use kv_client::api::{KvError, OpenRequest, ResolveRequest, Resolved, WriteReply};
-use kv_client::session::{Full, SessionId, Sessions};
+use kv_client::session::{Doubt, Full, SessionId, Sessions};
 use kv_port::{Asker, Error, WriteError};
 use rpc_core::runtime::Instant;
 use tokio::sync::Notify;
@@ -143,7 +140,7 @@ impl Write<'_> {
         let Self { writer, deadline, .. } = *self;
         let runtime = writer.service.runtime();
         let mut pauses = Pauses::new(runtime, deadline);
-        let mut may_be_proposed = false;
+        let mut doubt = Doubt::default();
         let error = loop {
             if self.token().is_none() && writer.check_room().is_err() {
                 // Boxed because it is large, and few writes need it.
@@ -161,13 +158,18 @@ impl Write<'_> {
                 }
                 Err(error) => error,
             };
-            may_be_proposed |= !error.is_definite() && !plant::UNKNOWN_CALLED_REFUSED.is_planted();
-            self.set_unknown(may_be_proposed);
+            // The other errors are found before a proposal.
+            if let Error::Store(refusal) = &error
+                && !plant::UNKNOWN_CALLED_REFUSED.is_planted()
+            {
+                doubt.note_refusal(refusal);
+            }
+            self.set_unknown(doubt.is_unknown());
             if let Error::Store(KvError::SessionExpired | KvError::ForeignCluster { .. }) = error
                 && let Some(token) = self.token()
             {
                 writer.sessions().forget(session_of(token));
-                if may_be_proposed || runtime.now() >= deadline {
+                if doubt.is_unknown() || runtime.now() >= deadline {
                     break error;
                 }
                 // No attempt had an effect, so the write may have another name.
@@ -177,7 +179,7 @@ impl Write<'_> {
             }
         };
         writer.service.count_failed_write(&error);
-        let Some(token) = self.token().filter(|_| may_be_proposed) else { return Err(error.into()) };
+        let Some(token) = self.token().filter(|_| doubt.is_unknown()) else { return Err(error.into()) };
         // A refusal holds for the last attempt, and no further one would be admitted to settle the earlier ones.
         if error.is_definite()
             && let Ok(Resolved::Settled(WriteReply::RolledBack { .. } | WriteReply::Rejected { .. })) =
