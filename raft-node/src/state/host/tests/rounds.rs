@@ -186,7 +186,8 @@ fn large_batches_are_cut_into_rounds_and_answered_in_order() {
 #[test]
 fn openraft_sees_applied_state_and_membership() {
     let world = World::new(1);
-    let mut host = open(TestDisk::default().handle()).unwrap();
+    let disk = TestDisk::default().handle();
+    let mut host = Host::open(disk, Arc::new(Script), world.start(1), HostConfig::default()).unwrap();
     let (applied, membership) = world.run(async move {
         let entries = scenario().into_iter().map(|entry| Ok((entry, None)));
         host.apply(stream::iter(entries)).await.unwrap();
