@@ -4,8 +4,8 @@
 use bytes::Bytes;
 use indicatif::HumanCount;
 use kv_client::api::{
-    CHANGED_KEYS_MAX, Consistency, Denial, KeyRange, KvError, Operation, OperationResult, ReadRequest,
-    Transaction, Wanted,
+    CHANGED_KEYS_MAX, Consistency, Denial, KeyRange, Operation, OperationResult, ReadRequest, Transaction,
+    Wanted,
 };
 use kv_client::{Outcome, Reason, Refusal};
 use serde::Serialize;
