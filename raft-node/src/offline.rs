@@ -474,8 +474,9 @@ fn empty(runtime: &Runtime, disk: &Disk, machine: Arc<dyn StateMachine>) -> Resu
             "it is not empty, and nothing is overwritten",
         )));
     }
-    Host::open(disk.clone(), AnyMachine::new(machine), runtime.clone(), HostConfig::default())
-        .map_err(StartError::from_io)
+    // No client reads this state, so its index need not keep many values.
+    let config = HostConfig { snapshot_undo_bytes_max: 16 << 20, ..HostConfig::default() };
+    Host::open(disk.clone(), AnyMachine::new(machine), runtime.clone(), config).map_err(StartError::from_io)
 }
 
 fn summary(host: &AnyHost) -> io::Result<StateSummary> {
