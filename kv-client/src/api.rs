@@ -12,6 +12,7 @@ mod admin;
 mod audit;
 mod auth;
 mod candidates;
+mod changes_part;
 mod denial;
 mod error;
 mod follow;
@@ -49,6 +50,10 @@ pub use auth::{
     PASSWORD_SIZE_MAX, Permission, ROOT, kv_auth_services,
 };
 pub use candidates::{Candidacy, Candidates, Position};
+#[doc(hidden)]
+pub use changes_part::{
+    KvChangesPart, KvChangesPartClient, PartReply, PartRequest, kv_changes_part_services,
+};
 #[doc(hidden)]
 pub use denial::Denial;
 pub use error::{Hint, KvError, Limited};

@@ -38,6 +38,7 @@ mod endpoint;
 pub mod flows;
 mod inner;
 mod key_source;
+mod large_revision;
 mod lease;
 mod ledger;
 mod local;

@@ -12,6 +12,7 @@ use crate::api::{
     ReadRequest, RenewRequest, Renewed, Terms, Transaction, VersionsReply, VersionsRequest, Wanted,
 };
 use crate::client::{Client, Names, Write};
+use crate::large_revision::LargeRevision;
 use crate::local::{LocalCall, LocalNode};
 use crate::outcome::{Reason, Refusal, WriteError};
 use crate::pursuit::Kind;
@@ -64,7 +65,7 @@ impl Client {
     /// Follows the changes of `keys` after a revision, with their metadata. With the revision of a read, no
     /// later change is missed. If `previous` is set, each change contains the state before it, with its value.
     pub fn follow(&self, keys: KeyRange, after: At, previous: bool) -> Changes {
-        Changes { client: self.clone(), keys, after, previous }
+        Changes { client: self.clone(), keys, after, previous, large: LargeRevision::default() }
     }
 
     /// Commits a transaction. Also returns the cluster that answered.
@@ -251,6 +252,7 @@ pub struct Changes {
     keys: KeyRange,
     after: At,
     previous: bool,
+    large: LargeRevision,
 }
 
 impl Changes {
@@ -297,7 +299,11 @@ impl Changes {
             ChangesRequest { keys: self.keys.clone(), after: self.after, wait_ms, previous: self.previous };
         request.keys.check()?;
         let kind = Kind::Watching(Duration::from_millis(wait_ms.into()));
-        let reply = self.client.ask(kind, |node: &KvStoreClient| node.changes(request.clone())).await?;
+        let reply = match self.client.ask(kind, |node: &KvStoreClient| node.changes(request.clone())).await {
+            Ok(reply) => reply,
+            Err(refusal) => self.large.read(&self.client, &request, refusal).await?,
+        };
+        self.large.forget();
         let (mut changes, revision) = (reply.changes, self.after.revision.max(reply.revision));
         for change in &mut changes {
             if let Some(request) = change.previous_request(reply.cluster) {

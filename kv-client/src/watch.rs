@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use crate::api::{KeyChange, KeyRange, KvClient, WatchRequest};
 use crate::client::{Client, TIMEOUT_DEFAULT};
+use crate::large_revision::LargeRevision;
 use crate::outcome::Refusal;
 use crate::pursuit::Kind;
 
@@ -13,6 +14,7 @@ pub struct Watch {
     client: Client,
     keys: KeyRange,
     revision: u64,
+    large: LargeRevision,
 }
 
 impl Client {
@@ -27,7 +29,7 @@ impl Client {
 
 impl Watch {
     pub(crate) fn new(client: Client, keys: KeyRange, revision: u64) -> Self {
-        Self { client, keys, revision }
+        Self { client, keys, revision, large: LargeRevision::default() }
     }
 
     /// Waits for the next changes. They belong to one or more revisions, and a transaction is never split.
@@ -43,7 +45,13 @@ impl Watch {
             let request = WatchRequest { keys: self.keys.clone(), after: self.revision, wait_ms };
             request.keys.check()?;
             let kind = Kind::Watching(Duration::from_millis(wait_ms.into()));
-            let reply = self.client.ask(kind, |node: &KvClient| node.watch(request.clone())).await?;
+            let reply = match self.client.ask(kind, |node: &KvClient| node.watch(request.clone())).await {
+                Ok(reply) => reply,
+                Err(refusal) => {
+                    self.large.read(&self.client, &request.into_changes(), refusal).await?.into_watch()
+                }
+            };
+            self.large.forget();
             self.revision = self.revision.max(reply.revision);
             if !reply.changes.is_empty() {
                 return Ok(reply.changes);

@@ -124,7 +124,7 @@ pub(crate) struct Service {
     /// Set if the HTTP port demands a certificate or a token.
     guarded_port: OnceLock<()>,
     in_flight: AtomicUsize,
-    admission: Admission,
+    admission: Arc<Admission>,
     pub(crate) removal: removal::Removal,
     pub(crate) sizing: size::Sizing,
     /// Permits for opening sessions. The other clients wait in order, so that those that already have a
@@ -142,8 +142,10 @@ pub(crate) struct Service {
     owners: Owners,
     /// Notified after users or roles have changed, and every few minutes.
     pub(crate) auth_changed: Arc<Notify>,
-    /// Notified when the cluster is fenced. Requests that wait for changes then end.
-    fenced: Notify,
+    /// Made for the first watch, when the workers are known.
+    hub: OnceLock<Arc<subscriptions::Hub>>,
+    /// Permits for the watches over UDP that wait.
+    long_polls: Semaphore,
     /// Reads the resource usage of this process. Not set in a simulation, which must not depend on the
     /// machine.
     usage: OnceLock<fn() -> Option<Usage>>,
@@ -178,7 +180,7 @@ impl Service {
     pub(crate) fn new(config: ServiceConfig, runtime: Runtime, faults: Option<LinkFaults>) -> Self {
         Self {
             turns: Turns::new(runtime.clone(), config.answers_size_max),
-            admission: Admission::new(runtime.clone(), config.writes_size_max),
+            admission: Arc::new(Admission::new(runtime.clone(), config.writes_size_max)),
             removal: removal::Removal::default(),
             sizing: size::Sizing::default(),
             config,
@@ -201,7 +203,8 @@ impl Service {
             extensions: Extensions::default(),
             owners: Owners::default(),
             auth_changed: Arc::default(),
-            fenced: Notify::new(),
+            hub: OnceLock::new(),
+            long_polls: Semaphore::new(raft_node::host::WATCHES_MAX),
             usage: OnceLock::new(),
             index_limit: Arc::default(),
             http_url: OnceLock::new(),
@@ -287,7 +290,16 @@ impl Service {
         if load == Load::Key {
             return read.await;
         }
-        WhileAwaited::new(self.workers.runtime().spawn("read", read)).await.unwrap_or(Err(KvError::Draining))
+        self.aside(read).await
+    }
+
+    /// Has a worker do a part of a call over UDP.
+    async fn aside<T: Send + 'static, E: From<KvError> + Send + 'static>(
+        &self,
+        work: impl Future<Output = Result<T, E>> + Send + 'static,
+    ) -> Result<T, E> {
+        let done = WhileAwaited::new(self.workers.runtime().spawn("read", work)).await;
+        done.unwrap_or_else(|_| Err(KvError::Draining.into()))
     }
 
     /// Refuses new requests from now on.
@@ -374,18 +386,22 @@ impl Service {
         if matches!(origin, Origin::Port { asker, .. } if asker.address.is_none()) {
             return Ok(None);
         }
-        let client = match &login.caller {
-            Caller::User(name) if self.requires_users() => Client::user(name),
-            _ => Client::Connection(origin.client_address()),
-        };
         let applicant = Applicant {
-            client,
+            client: self.client(origin, login),
             load,
             deadline: answer_by(self.runtime.now(), origin.deadline()),
             is_remote: matches!(origin, Origin::Call(_)),
             is_crowded: self.in_flight.load(Ordering::Relaxed) > self.config.requests_max / 8 * 7,
         };
         self.admission.enter(applicant).await.map(Some)
+    }
+
+    /// Returns the owner of the share of the node that a request uses.
+    fn client(&self, origin: Origin<'_>, login: &Login) -> Client {
+        match &login.caller {
+            Caller::User(name) if self.requires_users() => Client::user(name),
+            _ => Client::Connection(origin.client_address()),
+        }
     }
 
     /// Waits a moment until the node has the cluster's data.
@@ -695,11 +711,8 @@ impl Kv for Service {
     }
 
     async fn watch(&self, ctx: Ctx, request: WatchRequest) -> Result<WatchReply, KvError> {
-        let mut admitted = self.admit(&ctx, Operation::Watch(&request.keys)).await?;
-        // A watch mostly waits, and the node limits the number of waiting watches.
-        drop(admitted.permit.take());
-        let (running, deadline) = (admitted.running, admitted.deadline);
-        admitted.serve(watch::watch(self, running, request, deadline)).await
+        let admitted = self.admit(&ctx, Operation::Watch(&request.keys)).await?;
+        Ok(self.serve_changes((&ctx).into(), admitted, request.into_changes()).await?.into_watch())
     }
 
     async fn status(&self, _ctx: Ctx) -> Result<Status, Never> {
@@ -772,6 +785,7 @@ pub(crate) fn services(service: &Arc<Service>) -> rpc_core::rpc::Services {
         .merge(kv_client::api::kv_http_services(Arc::clone(service)))
         .merge(kv_client::api::kv_keys_services(Arc::clone(service)))
         .merge(kv_client::api::kv_learners_services(Arc::clone(service)))
+        .merge(kv_client::api::kv_changes_part_services(Arc::clone(service)))
         .merge(kv_client::api::kv_lease_keys_services(Arc::clone(service)))
         .merge(kv_client::api::kv_past_services(Arc::clone(service)))
         .merge(kv_client::api::kv_quorum_services(Arc::clone(service)))

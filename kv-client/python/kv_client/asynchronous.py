@@ -382,7 +382,8 @@ class AsyncClient:
             after = int((await self._ask("range", request, self._deadline(None)))["r"])
         # The time for which a node holds the question does not count as time that it takes to answer.
         ask = self._asker("watch", None, contract.WATCH_WAIT_MS / 1000)
-        return AsyncItems(Changes(ask, keys, contract.to_revision("after", after)))
+        ask_part = self._asker("changes_part", None)
+        return AsyncItems(Changes(ask, ask_part, keys, contract.to_revision("after", after)))
 
     # --- leases -------------------------------------------------------------------------------------------------------
 

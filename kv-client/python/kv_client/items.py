@@ -6,7 +6,7 @@ from collections import deque
 from typing import Any, Callable, Coroutine, Deque, Generic, Mapping, TypeVar
 
 from .contract import WATCH_WAIT_MS, Change, Entry
-from .outcome import Revision
+from .outcome import Compacted, NoSuchMethod, Revision
 
 PAGE_KEYS = 1000
 
@@ -49,12 +49,39 @@ class Pages(Source[Entry]):
 class Changes(Source[Change]):
     """The changes of a range after a revision, in the order of revisions. There is always a next one."""
 
+    def __init__(self, ask: Ask, ask_part: Ask, keys: Mapping[str, Any], revision: int) -> None:
+        super().__init__(ask, keys, revision)
+        self.ask_part = ask_part
+        self.offset = 0
+        """The place within the next revision, if a part of it was fetched."""
+
     async def fetch(self) -> bool:
         while not self.waiting:
-            news = await self.ask({"k": self.keys, "r": self.revision, "w": WATCH_WAIT_MS})
-            self.waiting.extend(Change(change["k"], change.get("v"), Revision(change["r"])) for change in news["c"])
-            self.revision = max(self.revision, news["r"])
+            if self.offset:
+                await self._fetch_part()
+            else:
+                await self._fetch_whole()
         return True
+
+    async def _fetch_whole(self) -> None:
+        try:
+            news = await self.ask({"k": self.keys, "r": self.revision, "w": WATCH_WAIT_MS})
+        except Compacted as compacted:
+            # A node also says so if the next revision is too large for one answer.
+            try:
+                await self._fetch_part()
+            except NoSuchMethod:
+                raise compacted from None
+            return
+        self.waiting.extend(Change(change["k"], change.get("v"), Revision(change["r"])) for change in news["c"])
+        self.revision = max(self.revision, news["r"])
+
+    async def _fetch_part(self) -> None:
+        part = await self.ask_part({"k": self.keys, "r": {"c": None, "r": self.revision}, "o": self.offset, "p": False})
+        for change in part["c"]:
+            item = change.get("i")
+            self.waiting.append(Change(change["k"], item["v"] if item else None, Revision(change["r"])))
+        self.revision, self.offset = part["r"], part["o"]
 
     def seen(self) -> int:
         # What waits was not given yet, and may be the rest of a transaction.

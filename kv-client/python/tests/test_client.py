@@ -106,6 +106,21 @@ class Methods(unittest.TestCase):
         self.assertEqual(state, {b"w/a": None, b"w/b": b"3"})
         self.assertEqual((change.revision, watch.revision), (last.revision, last.revision))
 
+    def test_a_watch_gets_all_of_a_large_delete(self):
+        keys = [b"large/%04d" % number for number in range(5_000)]
+        for first in range(0, len(keys), 100):
+            self.kv.txn(put=dict.fromkeys(keys[first : first + 100], ""))
+        watch = self.kv.watch("large/")
+        before = watch.revision
+        cluster.command("delete", "--prefix", "large/")
+        self.kv.put("large/later", "1")
+        changes = [next(watch) for _ in keys[1:]]
+        self.assertLess(watch.revision, changes[0].revision)
+        self.assertGreaterEqual(watch.revision, before)
+        changes.append(next(watch))
+        self.assertEqual([(change.key, change.value) for change in changes], [(key, None) for key in keys])
+        self.assertEqual(next(watch).key, b"large/later")
+
     def test_a_watch_begins_now(self):
         self.kv.put("now", "before")
         watch = self.kv.watch("now")

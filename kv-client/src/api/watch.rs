@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-use super::KeyRange;
+use super::{At, Change, ChangesReply, ChangesRequest, KeyRange};
 
 /// Request for the changes of keys after a revision. If there are none yet, the answer waits for one.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -42,4 +42,26 @@ pub struct KeyChange {
     /// Revision of the write. All changes of one transaction have the same revision.
     #[serde(rename = "r")]
     pub revision: u64,
+}
+
+impl WatchRequest {
+    /// Returns the same request in the form that has replaced this one.
+    #[doc(hidden)]
+    pub fn into_changes(self) -> ChangesRequest {
+        let Self { keys, after, wait_ms } = self;
+        ChangesRequest { keys, after: At { cluster: None, revision: after }, wait_ms, previous: false }
+    }
+}
+
+impl ChangesReply {
+    /// Returns the changes without their metadata.
+    #[doc(hidden)]
+    pub fn into_watch(self) -> WatchReply {
+        let plain = |Change { key, item, revision, .. }| KeyChange {
+            key,
+            value: item.and_then(|item| item.value),
+            revision,
+        };
+        WatchReply { changes: self.changes.into_iter().map(plain).collect(), revision: self.revision }
+    }
 }

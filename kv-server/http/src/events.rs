@@ -94,8 +94,12 @@ impl Sender {
             return Ok(bytes);
         }
         self.loan = None;
-        let Self { subscription, encode, .. } = self;
-        let load = || Ok(encode(label.format, subscription.read(&label.page)?));
+        let (subscription, encode) = (&mut self.subscription, self.encode);
+        let load = move || {
+            // The subscription is not `Sync`, so the future must not hold a shared reference.
+            let changes = subscription.as_mut().read(&label.page);
+            async move { Ok(encode(label.format, changes.await?)) }
+        };
         let (loan, bytes) = self.shelf.lend(label, load).await?;
         self.loan = Some(loan);
         Ok(bytes)

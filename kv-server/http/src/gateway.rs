@@ -294,7 +294,7 @@ impl Gateway {
         subscription.add(0, Watch { keys, start: Some(after.saturating_add(1)), selection }).await?;
         loop {
             match subscription.update().await {
-                Update::Changes { pages, .. } => return subscription.read(&pages[0]),
+                Update::Changes { pages, .. } => return subscription.read(&pages[0]).await,
                 Update::Ended { error, .. } => return Err(error),
                 Update::Progress(_) => {}
             }

@@ -48,8 +48,8 @@ pub trait Subscription: Send {
     fn poll_update(&mut self, cx: &mut Context<'_>) -> Poll<Update>;
 
     /// Reads a page of the last update. Each call returns the same changes. Fails with `Compacted` if the node no
-    /// longer has them.
-    fn read(&mut self, page: &Page) -> Result<Vec<Change>, Error>;
+    /// longer has them. The read takes a turn of the node, so it must be polled to its end, or dropped.
+    fn read(&self, page: &Page) -> BoxFuture<'static, Result<Vec<Change>, Error>>;
 }
 
 impl dyn Subscription {

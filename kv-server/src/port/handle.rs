@@ -13,7 +13,6 @@ use tokio::sync::SetOnce;
 use super::writer::{Write, Writer};
 use crate::server::Server;
 use crate::service::origin::Origin;
-use crate::service::subscriptions::Hub;
 use crate::service::{Running, Service};
 use crate::workers::WhileAwaited;
 
@@ -49,7 +48,6 @@ pub(super) struct Shared {
 pub(super) struct Started {
     pub(super) server: Server,
     pub(super) running: Running,
-    pub(super) hub: Arc<Hub>,
     inside: Arc<Inside>,
 }
 
@@ -99,9 +97,7 @@ impl PortNode {
         let service = server.service();
         let inside = Inside { service: Arc::clone(service), writer: Writer::new(Arc::clone(service)) };
         let running = server.running();
-        let hub = Arc::new(Hub::new(running.node.clone(), self.0.runtime.clone()));
-        let _ =
-            self.0.started.set(Started { server: server.clone(), running, hub, inside: Arc::new(inside) });
+        let _ = self.0.started.set(Started { server: server.clone(), running, inside: Arc::new(inside) });
     }
 
     /// Closes the sessions of the port within `patience`, except for those with a write of unknown outcome.

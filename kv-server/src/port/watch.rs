@@ -1,4 +1,4 @@
-//! Subscriptions of the port: the part that needs the thread of the node. The rest is a [`Subscriber`].
+//! Subscriptions of the port: tokens, the audit log and waits for the leader. The rest is a [`Subscriber`].
 
 use std::sync::Arc;
 use std::task::{Context, Poll};
@@ -6,10 +6,11 @@ use std::task::{Context, Poll};
 use futures_util::future::BoxFuture;
 use kv_client::api::{Change, KvError};
 use kv_port::watch::{Page, Subscription, Update, Watch};
-use kv_port::{Asker, Error, Node};
+use kv_port::{Answer, Asker, Error, Node};
+use raft_node::machine::VersionsRead;
 
 use super::handle::PortNode;
-use crate::service::subscriptions::Subscriber;
+use crate::service::subscriptions::{Changed, Subscriber};
 
 /// Returns a subscription without watches.
 pub(super) async fn subscribe(
@@ -17,7 +18,7 @@ pub(super) async fn subscribe(
     mut asker: Asker,
     token: Option<Arc<str>>,
 ) -> Result<Box<dyn Subscription>, Error> {
-    let hub = Arc::clone(&node.wait_for_start(&mut asker.timeout).await?.hub);
+    let started = node.wait_for_start(&mut asker.timeout).await?;
     // Even a stream without watches reports a revision.
     if node.check_data().is_err() {
         node.ask(asker.clone(), |call| async move {
@@ -27,7 +28,7 @@ pub(super) async fn subscribe(
         .await?;
     }
 
-    let subscriber = Subscriber::new(hub, asker.login.clone());
+    let subscriber = started.server.service().subscriber(&started.running, &asker);
     Ok(Box::new(PortSubscription { node, asker, token, subscriber }))
 }
 
@@ -93,7 +94,12 @@ impl Subscription for PortSubscription {
         self.subscriber.poll_update(cx)
     }
 
-    fn read(&mut self, page: &Page) -> Result<Vec<Change>, Error> {
-        self.subscriber.read(page)
+    fn read(&self, page: &Page) -> Answer<Vec<Change>> {
+        let (mut source, page) = (self.subscriber.source(), *page);
+        let read = |rows: &dyn VersionsRead, found: Vec<Changed>| {
+            let mut previous_left = usize::MAX;
+            found.into_iter().map(|changed| changed.read(rows, &mut previous_left)).collect()
+        };
+        Box::pin(async move { source.load(&page, read).await })
     }
 }

@@ -17,7 +17,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use kv_client::api::{
     Branch, CALLER, Caller, CommitReply, Consistency, KeyRange, KvError, LOGIN, Login, Operation as Step,
-    OperationResult, ReadRequest, Standby, Transaction, WriteOp, WriteReply,
+    OperationResult, ReadRequest, Transaction, WriteOp, WriteReply,
 };
 use kv_port::Error;
 use raft_node::Node;
@@ -34,7 +34,7 @@ use super::origin::Origin;
 use super::{Running, Service};
 use crate::follow::start_if_due;
 use crate::machine::rights::{self, Needs};
-use crate::machine::{KvMachine, auth, follow};
+use crate::machine::{KvMachine, auth};
 use crate::{readiness, refusal};
 
 /// Client of a request, and the rights that the request needs.
@@ -293,9 +293,6 @@ pub(crate) async fn tell_changes(service: Arc<Service>, node: Node<KvMachine>, p
     while runtime.timeout(INTERVAL, node.stopped()).await.is_err() {
         if let Some(running) = service.running() {
             start_if_due(&running.follow);
-        }
-        if node.look(|rows, _| follow::standby(rows)) == Some(Standby::Fenced) {
-            service.fenced.notify_waiters();
         }
         let revision = |rows: &dyn VersionsRead| auth::settings(rows).map(|settings| settings.revision);
         // The node notices a failed disk by itself.

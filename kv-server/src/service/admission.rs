@@ -1,7 +1,7 @@
 //! Order in which a busy node serves requests, over UDP and from its port.
 //!
 //! Each kind of [`Load`] has a window of bytes in flight, which bounds the work that a new request finds before it: in
-//! the log, and on the thread of the node. Further requests wait here, where they can still be reordered or refused, in
+//! the log, and on the threads that serve it. Further requests wait here, where they can still be reordered or refused, in
 //! a queue that is fair among clients. Renewals of leases, health checks and messages between nodes never wait.
 
 use std::hash::{DefaultHasher, Hash, Hasher};
@@ -132,6 +132,19 @@ impl Admission {
             tokio::task::yield_now().await;
         }
         Ok(turn)
+    }
+
+    /// Waits for the turn to read `size` bytes of changes for a watch, however long that takes.
+    pub(super) async fn enter_for_changes(&self, client: Client, size: usize) -> Turn {
+        let gate = if size <= 2 * KEY_SIZE_GUESS { &self.keys } else { &self.ranges };
+        let grant = gate.lock().queue.try_begin(client, Some(size));
+        if let Some(grant) = grant {
+            return Turn::new(gate, grant);
+        }
+        let (sender, granted) = oneshot::channel();
+        let ticket = gate.update(|state| state.queue.enqueue(client, Some(size), sender));
+        let _place = Place { gate, client, ticket };
+        granted.await.expect("only its place takes a request from the queue without a turn")
     }
 
     async fn wait(&self, gate: &Arc<Gate>, size: Option<usize>, applicant: Applicant) -> Option<Turn> {

@@ -1,18 +1,20 @@
 //! Methods that tell who changed a key.
 
+use std::io;
+
 use kv_client::api::{
-    AuditReply, AuditRequest, AuditedChange, HistoryReply, KvAudit, KvError, VersionsRequest,
+    AuditReply, AuditRequest, AuditedChange, ChangesRequest, HistoryReply, KvAudit, KvError, VersionsRequest,
 };
 use kv_port::Error;
-use raft_node::host::RowRange;
+use raft_node::machine::VersionsRead;
 use rpc_core::rpc::Ctx;
-use rpc_core::runtime::Instant;
 
 use super::operation::Operation;
 use super::origin::Origin;
 use super::read::{self, writer};
-use super::watch::{self, Next, Search, next_in_history};
-use super::{Running, Service, requests};
+use super::subscriptions::Changed;
+use super::watch::{Found, IfLarge};
+use super::{Service, requests};
 
 impl KvAudit for Service {
     async fn audit(&self, ctx: Ctx, request: AuditRequest) -> Result<AuditReply, KvError> {
@@ -20,7 +22,23 @@ impl KvAudit for Service {
         // As a watch, this mostly waits.
         drop(admitted.permit.take());
         let (running, deadline) = (admitted.running, admitted.deadline);
-        admitted.serve(changes(self, running, request, deadline)).await
+        let AuditRequest { keys, after, wait_ms } = request;
+        let poll = self.long_poll(
+            (&ctx).into(),
+            &admitted,
+            &ChangesRequest { keys, after, wait_ms, previous: false },
+        );
+        let work = async move {
+            self.require_versions(running, deadline).await?;
+            read::reach(running, after, deadline).await?;
+            let Found { changes, next } = poll.answer(IfLarge::Refuse, audited).await?;
+            Ok::<_, Error>(AuditReply {
+                changes,
+                revision: next.revision_before(),
+                cluster: running.cluster()?,
+            })
+        };
+        admitted.serve(work).await
     }
 
     async fn history(&self, ctx: Ctx, request: VersionsRequest) -> Result<HistoryReply, KvError> {
@@ -42,39 +60,17 @@ impl Service {
     }
 }
 
-async fn changes(
-    service: &Service,
-    running: &Running,
-    request: AuditRequest,
-    deadline: Instant,
-) -> Result<AuditReply, KvError> {
-    let AuditRequest { keys, after, wait_ms } = request;
-    service.require_versions(running, deadline).await?;
-    let next = |rows: &RowRange, after, search: &mut Search| next(running, rows, after, search);
-    let (changes, revision) = watch::wait(service, running, (keys, after, wait_ms), deadline, next).await?;
-    Ok(AuditReply { changes, revision, cluster: running.cluster()? })
-}
-
-fn next(
-    running: &Running,
-    rows: &RowRange,
-    after: u64,
-    search: &mut Search,
-) -> Result<Next<AuditedChange>, KvError> {
-    running.node.look(|state, _| {
-        next_in_history(state, rows, (after, false, CHANGES_MAX), search, |changed| {
-            let written = state.version_written(&changed.row_key, &changed.version)?;
-            Ok(AuditedChange {
-                key: changed.row_key.slice(1..),
-                revision: changed.version.revision,
-                version: changed.version.number,
-                time_ms: written.time_ms,
-                writer: writer(&written),
-            })
-        })
+fn audited(
+    changed: Changed,
+    state: &dyn VersionsRead,
+    _previous_left: &mut usize,
+) -> io::Result<AuditedChange> {
+    let written = state.version_written(&changed.row_key, &changed.version)?;
+    Ok(AuditedChange {
+        key: changed.key(),
+        revision: changed.version.revision,
+        version: changed.version.number,
+        time_ms: written.time_ms,
+        writer: writer(&written),
     })
 }
-
-/// Approximate maximum number of changes in an answer. Each is read from the disk, and no entry is applied in the
-/// meantime.
-const CHANGES_MAX: usize = 500;

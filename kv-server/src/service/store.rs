@@ -12,7 +12,7 @@ use super::admission::Load;
 use super::operation::Operation;
 use super::origin::{Named, Origin, WriteId};
 use super::results::Settled;
-use super::{Running, Service, access, leases, read, requests, watch, write};
+use super::{Running, Service, access, leases, read, requests, write};
 
 impl KvStore for Service {
     async fn read(&self, ctx: Ctx, request: ReadRequest) -> Result<ReadReply, KvError> {
@@ -83,11 +83,8 @@ impl Service {
         origin: Origin<'_>,
         request: ChangesRequest,
     ) -> Result<ChangesReply, Error> {
-        let mut admitted = self.admit(origin, Operation::Changes(&request.keys)).await?;
-        // A watch mostly waits, and the node limits the number of waiting watches.
-        drop(admitted.permit.take());
-        let (running, deadline) = (admitted.running, admitted.deadline);
-        admitted.serve(watch::changes(self, running, request, deadline)).await
+        let admitted = self.admit(origin, Operation::Changes(&request.keys)).await?;
+        self.serve_changes(origin, admitted, request).await
     }
 
     /// Returns a page of leases.

@@ -1,31 +1,35 @@
-//! Subscriptions: the watches of the HTTP port ([`kv_port::watch`]).
+//! Subscriptions: the engine of all watches, at the HTTP port ([`kv_port::watch`]) and over UDP (`watch`).
 //!
 //! One task compares each change with the watched ranges (`hub`), and marks the watches that have something to report
-//! (`registry`). A stream takes them in turn when it is polled, and finds their changes in the history (`pages`).
+//! (`registry`). A stream takes them in turn when it is polled, finds their changes in the history (`pages`), and loads
+//! their values (`source`).
 //!
-//! All of this runs on the thread of the port. The node only wakes the hub, once per round of entries, whatever the
-//! number of watches. It applies no entry while the history is read, so each read is short.
+//! All of this runs on the workers. The node only wakes the hub, once per round of entries, whatever the number of watches.
+//! It applies no entry while the index is read, so each look at it is short.
 
 mod hub;
 mod index;
 mod pages;
 mod registry;
+mod source;
 
-use std::io;
 use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
-use kv_client::api::{Caller, Change, KeyRange, KvError, Login, Standby};
+use kv_client::api::{Caller, KeyRange, KvError, Login, Standby};
 use kv_port::Error;
-use kv_port::watch::{Page, Position, Update, Watch};
-use raft_node::host::{Compacted, Pin, PinError};
-use raft_node::machine::VersionsRead;
+use kv_port::watch::{Position, Selection, Update, Watch};
+use raft_node::host::{Compacted, Pin};
 use rpc_core::runtime::BoxFuture;
 
 pub(crate) use self::hub::Hub;
-use self::pages::{Feed, Planner};
+pub(crate) use self::pages::Changed;
+use self::pages::{Division, Planner};
 use self::registry::{NewWatch, Next, Turn, WatchId};
+pub(crate) use self::source::Source;
+use self::source::{check_kept, compacted};
+use super::admission::Client;
 use crate::follow::fenced;
 use crate::machine::rights::{self, Needs};
 use crate::machine::{auth, compaction, follow};
@@ -35,19 +39,30 @@ use crate::{plant, readiness};
 pub(crate) struct Subscriber {
     hub: Arc<Hub>,
     stream: u64,
+    client: Client,
     login: Login,
     /// Turn whose changes were too many for one read.
     unfinished: Option<(Turn, Planner)>,
-    /// Keys and pin for the pages of the last update.
-    reported: Option<(Arc<Feed>, Arc<Pin>)>,
+    /// Source of the pages of the last update.
+    reported: Option<Source>,
     /// Wait before the next look for a leader.
     pause: Option<BoxFuture<()>>,
 }
 
 impl Subscriber {
-    pub(crate) fn new(hub: Arc<Hub>, login: Login) -> Self {
-        let stream = hub.registry().open_stream(login.caller != Caller::Root);
-        Self { hub, stream, login, unfinished: None, reported: None, pause: None }
+    /// Creates a stream of the port.
+    pub(super) fn new(hub: Arc<Hub>, client: Client, login: Login) -> Self {
+        Self::open(hub, client, login, Division::Revisions)
+    }
+
+    /// Creates the stream of a call over UDP. The call checks the rights itself.
+    pub(super) fn of_call(hub: Arc<Hub>, client: Client) -> Self {
+        Self::open(hub, client, Caller::Root.into(), Division::Answers)
+    }
+
+    fn open(hub: Arc<Hub>, client: Client, login: Login, division: Division) -> Self {
+        let stream = hub.registry().open_stream(login.caller != Caller::Root, division);
+        Self { hub, stream, client, login, unfinished: None, reported: None, pause: None }
     }
 
     /// Returns the revision that the node has applied.
@@ -65,24 +80,52 @@ impl Subscriber {
         }
         self.check_fence()?;
         self.check_rights(&watch.keys)?;
-        // While the registry is locked, the hub gets no further than the revision that is read here.
-        let mut registry = self.hub.registry();
-        let present = node.pin();
-        let newest = present.revision();
-        let after = watch
-            .start
-            .map_or(newest, |start| start.saturating_sub(u64::from(!plant::START_EXCLUDED.is_planted())));
-        let history = match watch.start {
-            Some(_) => Some(self.pin_start(after)?).filter(|_| after < newest),
+        let is_excluded = plant::START_EXCLUDED.is_planted();
+        let after = watch.start.map(|start| start.saturating_sub(u64::from(!is_excluded)));
+        let start = match after {
+            Some(after) => Some((Position::after(after), self.pin_start(after)?)),
             None => None,
         };
+        Ok(self.register(id, &watch.keys, watch.selection, start))
+    }
+
+    /// Adds a watch from a place on, as long as the history has it, whatever was compacted at the port.
+    pub(super) fn add_from(
+        &mut self,
+        id: i64,
+        keys: &KeyRange,
+        selection: Selection,
+        from: Position,
+    ) -> Result<(), Error> {
+        let node = &self.hub.node;
+        node.look(|rows, _| check_kept(rows, from))?;
+        let pin = node.pin_at(from.revision_before()).map_err(|Compacted { begin }| compacted(begin))?;
+        self.register(id, keys, selection, Some((from, pin)));
+        Ok(())
+    }
+
+    /// Registers a watch that begins at a pinned place, or else now. Returns the present revision.
+    fn register(
+        &self,
+        id: i64,
+        keys: &KeyRange,
+        selection: Selection,
+        start: Option<(Position, Pin)>,
+    ) -> u64 {
+        // While the registry is locked, the hub gets no further than the revision that is read here.
+        let mut registry = self.hub.registry();
+        let present = self.hub.node.pin();
+        let newest = present.revision();
+        let (from, pin) = start.unzip();
+        let from = from.unwrap_or_else(|| Position::after(newest));
+        let history = pin.filter(|_| from.revision <= newest);
         if !registry.is_followed() {
             registry.begin_following(present);
             self.hub.start();
         }
-        let new = NewWatch { keys: &watch.keys, selection: watch.selection, after, newest, history };
-        registry.add(WatchId { stream: self.stream, id }, new);
-        Ok(newest)
+        registry
+            .add(WatchId { stream: self.stream, id }, NewWatch { keys, selection, from, newest, history });
+        newest
     }
 
     /// Pins the revision after which a new watch reports changes.
@@ -107,6 +150,11 @@ impl Subscriber {
     /// As [`kv_port::watch::Subscription::progress_of`].
     pub(crate) fn progress_of(&self, id: i64) -> Option<u64> {
         self.hub.registry().progress_of(WatchId { stream: self.stream, id })
+    }
+
+    /// Returns the place before which a watch has reported everything.
+    pub(super) fn position_of(&self, id: i64) -> Position {
+        self.hub.registry().position_of(WatchId { stream: self.stream, id })
     }
 
     /// As [`kv_port::watch::Subscription::request_progress`].
@@ -144,7 +192,7 @@ impl Subscriber {
                 }
             }
         }
-        // The other tasks of the port run first.
+        // The other tasks run first.
         cx.waker().wake_by_ref();
         Poll::Pending
     }
@@ -160,10 +208,12 @@ impl Subscriber {
             self.unfinished = Some((turn, planner));
             return Ok(None);
         }
+        let (hub, feed) = (Arc::clone(&self.hub), Arc::clone(&turn.feed));
+        let mut source = Source { hub, client: self.client, feed, pin: Arc::clone(&turn.pin) };
         let mut plan = turn.feed.shared_plan(turn.wanted);
         if plan.is_none() {
-            let step = |rows: &dyn VersionsRead| Ok(planner.step(rows, &turn.feed));
-            plan = self.read_from(turn.wanted.from, &mut turn.pin, step)?;
+            plan = source.look(turn.wanted.from, |rows| planner.step(rows, &turn.feed))?;
+            turn.pin = Arc::clone(&source.pin);
         }
         let Some(plan) = plan else {
             self.unfinished = Some((turn, planner));
@@ -173,41 +223,13 @@ impl Subscriber {
         if plan.pages.is_empty() {
             return Ok(None);
         }
-        self.reported = Some((turn.feed, turn.pin));
+        self.reported = Some(source);
         Ok(Some(Update::Changes { id: turn.id, revision: plan.next.revision_before(), pages: plan.pages }))
     }
 
-    /// As [`kv_port::watch::Subscription::read`].
-    pub(crate) fn read(&mut self, page: &Page) -> Result<Vec<Change>, Error> {
-        let (feed, mut pin) = self.reported.clone().expect("a page belongs to the last update");
-        self.read_from(page.from, &mut pin, |rows| pages::read(rows, &feed, page))
-    }
-
-    /// Reads a history that has all changes from a place on.
-    fn read_from<T>(
-        &self,
-        from: Position,
-        pin: &mut Arc<Pin>,
-        mut read: impl FnMut(&dyn VersionsRead) -> io::Result<T>,
-    ) -> Result<T, Error> {
-        let node = &self.hub.node;
-        let after = from.revision_before();
-        let mut checked = |rows: &dyn VersionsRead| match rows.next_kept(after) {
-            kept if kept == after => read(rows).map(Ok),
-            // A restored cluster has skipped the revision.
-            kept => Ok(Err(compacted(kept))),
-        };
-        let mut found = node.read_pinned(pin, &mut checked);
-        if let Err(PinError::Lost { .. }) = found {
-            // Watches share pins, so this one may have been for earlier changes.
-            *pin = Arc::new(node.pin_at(after).map_err(|Compacted { begin }| compacted(begin))?);
-            found = node.read_pinned(pin, &mut checked);
-        }
-        match found {
-            Ok(found) => found,
-            Err(PinError::Lost { oldest }) => Err(compacted(oldest)),
-            Err(PinError::Disk(error)) => Err(Error::disk(error)),
-        }
+    /// Returns the source of the pages of the last update.
+    pub(crate) fn source(&self) -> Source {
+        self.reported.clone().expect("a page belongs to the last update")
     }
 
     /// Checks that the changes have not moved to another cluster, where the client must continue.
@@ -238,11 +260,6 @@ impl Drop for Subscriber {
         self.hub.registry().close_stream(self.stream);
         self.hub.note_removal();
     }
-}
-
-/// Returns the error of a watch whose changes are known only after this revision.
-fn compacted(after: u64) -> Error {
-    KvError::Compacted { after }.into()
 }
 
 /// Number of reads of the history without a result after which a stream lets other tasks run.

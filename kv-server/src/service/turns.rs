@@ -11,9 +11,7 @@ use std::future::Future;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use kv_client::api::{
-    AuditedChange, Change, GetReply, HistoryReply, Item, KvError, RangeReply, ReadReply, VersionsReply,
-};
+use kv_client::api::{Change, GetReply, HistoryReply, Item, KvError, RangeReply, ReadReply, VersionsReply};
 use rpc_core::rpc::scope;
 use rpc_core::runtime::{Instant, Runtime};
 use tokio::sync::Semaphore;
@@ -131,12 +129,6 @@ impl AnswerSize for VersionsReply {
 impl AnswerSize for Change {
     fn size(&self) -> usize {
         self.item.iter().chain(&self.previous).map(size_of_item).sum()
-    }
-}
-
-impl AnswerSize for AuditedChange {
-    fn size(&self) -> usize {
-        self.key.len() + self.writer.as_ref().map_or(0, String::len)
     }
 }
 

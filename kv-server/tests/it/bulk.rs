@@ -4,9 +4,9 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use kv_client::api::{
-    At, Attach, CHANGED_KEYS_MAX, ChangesRequest, Consistency, KeyRange, KvError, KvStoreClient,
-    LeaseKeysRequest, LeasesRequest, Operation, OperationResult, PAGE_COUNT_MAX, Performed, ReadRequest,
-    Transaction, Wanted,
+    At, Attach, CHANGED_KEYS_MAX, ChangesRequest, Consistency, KeyRange, KvChangesPartClient, KvError,
+    KvStoreClient, LeaseKeysRequest, LeasesRequest, Operation, OperationResult, PAGE_COUNT_MAX, PartRequest,
+    Performed, ReadRequest, Transaction, Wanted,
 };
 use kv_client::{Client, CommitOutcome};
 use kv_server::server::ServerConfig;
@@ -83,6 +83,45 @@ async fn wait_for_equal_states(cluster: &Cluster) {
     let state = |node| cluster.server(node).node().look(|_, applied| *applied);
     let are_equal = async || ALL.iter().all(|node| state(*node) == state(1)).then_some(());
     cluster.eventually("all nodes have the same state", are_equal).await;
+}
+
+#[test]
+#[expect(deprecated, reason = "it tests the released watch as well")]
+fn a_watch_continues_within_a_large_revision_at_another_node() {
+    simulate(
+        75,
+        3,
+        |_: &mut ServerConfig| {},
+        async |cluster: Cluster| {
+            let client = cluster.library();
+            let before = fill(&client, COUNT, Attach::None).await;
+            commit(&client, delete_many()).await;
+            let (keys, after) = (KeyRange::default(), At { cluster: None, revision: before });
+            let expected: Vec<_> = (0..COUNT).map(name).collect();
+
+            let whole = client.follow(keys.clone(), after, true).next().await.unwrap();
+            assert!(whole.iter().all(|change| change.previous.is_some() && change.revision == before + 1));
+            assert_eq!(whole.into_iter().map(|change| change.key).collect::<Vec<_>>(), expected);
+            let mut released = client.watch(keys.clone(), before);
+            assert_eq!(released.next().await.unwrap().len() as u64, COUNT);
+
+            let mut request = PartRequest { keys, after, offset: 0, previous: false };
+            let mut reported = Vec::new();
+            for node in ALL.into_iter().cycle() {
+                let node = KvChangesPartClient::new(cluster.client.remote(address(node)));
+                let part = node.changes_part(request.clone()).timeout(CALL).await.unwrap();
+                assert!(part.changes.len() <= CHANGED_KEYS_MAX);
+                reported.extend(part.changes.into_iter().map(|change| change.key));
+                if part.offset == 0 {
+                    break;
+                }
+                request.offset = part.offset;
+            }
+            assert_eq!(reported, expected);
+            commit(&client, Transaction::default().then(Operation::put("later", "1"))).await;
+            assert_eq!(released.next().await.unwrap()[0].key, key("later"));
+        },
+    );
 }
 
 #[test]

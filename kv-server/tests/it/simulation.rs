@@ -375,14 +375,15 @@ fn a_watch_tells_every_change_once_and_never_half_of_a_transaction() {
         for node in ALL {
             // A node that has not applied the last change yet waits for it.
             assert_eq!(told(&watch(node, third - 1).await.unwrap()), [("w/a".to_owned(), Some(2), third)]);
-            let page = watch(node, first - 1).await.unwrap();
+            let before = watch(node, first - 1).await.unwrap();
+            assert_eq!(
+                told(&before),
+                [("w/a".to_owned(), Some(1), first)],
+                "the transaction does not fit behind it"
+            );
+            let page = watch(node, before.revision).await.unwrap();
             let size = Some(large.len());
-            let expected = [
-                ("w/a", Some(1), first),
-                ("w/b", size, second),
-                ("w/c", size, second),
-                ("w/a", None, second),
-            ];
+            let expected = [("w/b", size, second), ("w/c", size, second), ("w/a", None, second)];
             assert_eq!(told(&page), expected.map(|(key, size, at)| (key.to_owned(), size, at)));
             assert_eq!(page.revision, third - 1, "a full page ends with a whole transaction");
             assert_eq!(told(&watch(node, page.revision).await.unwrap()).len(), 1);

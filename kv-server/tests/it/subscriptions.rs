@@ -43,11 +43,11 @@ impl Stream {
     }
 
     /// Returns the watch and the changes of an update.
-    fn read(&mut self, update: Update) -> (i64, Vec<Change>) {
+    async fn read(&mut self, update: Update) -> (i64, Vec<Change>) {
         let Update::Changes { id, revision, pages } = update else { panic!("{update:?}") };
         let mut changes = Vec::new();
         for page in pages.iter() {
-            let read = self.subscription.read(page).unwrap();
+            let read = self.subscription.read(page).await.unwrap();
             assert!(read.len() == 1 || !read.is_empty() && page.size <= PAGE_SIZE_MAX, "{page:?}");
             changes.extend(read);
         }
@@ -58,7 +58,7 @@ impl Stream {
 
     async fn changes(&mut self) -> Vec<Change> {
         let update = self.update().await;
-        self.read(update).1
+        self.read(update).await.1
     }
 }
 
@@ -142,7 +142,7 @@ fn each_watch_reports_its_changes_once_in_order_and_by_whole_revisions() {
                     if update == Update::Progress(revision) {
                         break;
                     }
-                    let (id, changes) = stream.read(update);
+                    let (id, changes) = stream.read(update).await;
                     let reported = &mut watches[id as usize].2;
                     assert!(
                         reported.last().is_none_or(|last| last.1 < changes[0].revision),

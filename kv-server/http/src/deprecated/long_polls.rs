@@ -241,8 +241,8 @@ impl Subscription for LongPolls {
         }
     }
 
-    fn read(&mut self, page: &Page) -> Result<Vec<Change>, Error> {
-        Ok(self.reported[page.from.offset..page.end.offset].to_vec())
+    fn read(&self, page: &Page) -> Answer<Vec<Change>> {
+        Box::pin(std::future::ready(Ok(self.reported[page.from.offset..page.end.offset].to_vec())))
     }
 }
 

@@ -10,9 +10,11 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use bytes::Bytes;
+use futures_util::FutureExt;
 use kv_port::Error;
 use kv_port::watch::Page;
 use rpc_core::runtime::{Instant, Runtime};
+use tokio::sync::SetOnce;
 
 use crate::budget::{Budget, Charge, Share};
 
@@ -49,6 +51,9 @@ struct Contents {
     pages: BTreeMap<Label, Entry>,
     /// Size of the pages in bytes, with [`ENTRY_OVERHEAD`] for each.
     size: usize,
+    /// Pages that are being read, and their estimated size in bytes.
+    loads: BTreeMap<Label, Load>,
+    loading_size: usize,
     size_max: usize,
     /// Size at which the pages that are not on loan are dropped next.
     sweep_size: usize,
@@ -65,6 +70,22 @@ struct Entry {
     loans: Arc<()>,
 }
 
+/// Page that is being read.
+#[derive(Clone, Default)]
+struct Load {
+    /// Its `loans`. A stream that waits has a clone, so that the page is not swept away before its turn.
+    loans: Arc<()>,
+    ended: Arc<SetOnce<Result<(), Error>>>,
+}
+
+/// Next step of a stream that needs a page.
+enum Need {
+    Lent(Arc<()>, Bytes),
+    Begin(Load),
+    Join(Load),
+    Room,
+}
+
 /// Wish of a stream that a page stays on the shelf.
 pub(super) struct Loan {
     shelf: Arc<Shelf>,
@@ -79,6 +100,8 @@ impl Shelf {
         let contents = Contents {
             pages: BTreeMap::new(),
             size: 0,
+            loads: BTreeMap::new(),
+            loading_size: 0,
             size_max,
             sweep_size: SWEEP_STEP,
             search_at: runtime.now(),
@@ -88,28 +111,48 @@ impl Shelf {
     }
 
     /// Returns a page, which `load` encodes unless it is there. The bytes must not be kept.
-    pub(super) async fn lend(
+    pub(super) async fn lend<F: Future<Output = Result<Vec<u8>, Error>> + Send + 'static>(
         self: &Arc<Self>,
         label: Label,
-        load: impl FnOnce() -> Result<Vec<u8>, Error>,
+        mut load: impl FnMut() -> F,
     ) -> Result<(Loan, Bytes), Error> {
-        let loan = |token| Loan { shelf: Arc::clone(self), label, token };
+        let mut _claim = None;
         loop {
-            let now = self.runtime.now();
-            if let Some((token, bytes)) = self.contents().lend(&label, now) {
-                return Ok((loan(token), bytes));
-            }
-            if self.contents().make_room(now) || label.page.size <= SMALL_PAGE_SIZE_MAX {
-                break;
-            }
-            // Not a queue: a stream that has its turn there may never be polled again.
-            self.runtime.sleep(ROOM_INTERVAL).await;
+            let need = self.contents().need(label, self.runtime.now());
+            let awaited = match need {
+                Need::Lent(token, bytes) => {
+                    return Ok((Loan { shelf: Arc::clone(self), label, token }, bytes));
+                }
+                Need::Begin(begun) => {
+                    self.begin(label, load());
+                    begun
+                }
+                Need::Join(begun) => begun,
+                Need::Room => {
+                    // Not a queue: a stream that has its turn there may never be polled again.
+                    self.runtime.sleep(ROOM_INTERVAL).await;
+                    continue;
+                }
+            };
+            _claim = Some(awaited.loans);
+            awaited.ended.wait().await.clone()?;
         }
-        let bytes = Bytes::from(load()?.into_boxed_slice());
-        let token = Arc::new(());
-        let entry = Entry { bytes: bytes.clone(), used_at: self.runtime.now(), loans: Arc::clone(&token) };
-        self.contents().add(label, entry);
-        Ok((loan(token), bytes))
+    }
+
+    /// Puts a page on the shelf. If it has to wait, a task does that, since its stream may never be polled again.
+    fn begin(
+        self: &Arc<Self>,
+        label: Label,
+        load: impl Future<Output = Result<Vec<u8>, Error>> + Send + 'static,
+    ) {
+        let shelf = Arc::clone(self);
+        let mut loading = Box::pin(async move {
+            let bytes = load.await.map(|bytes| Bytes::from(bytes.into_boxed_slice()));
+            shelf.contents().end_load(label, bytes, shelf.runtime.now());
+        });
+        if (&mut loading).now_or_never().is_none() {
+            self.runtime.spawn("page of changes", loading);
+        }
     }
 
     fn contents(&self) -> MutexGuard<'_, Contents> {
@@ -124,11 +167,30 @@ impl Contents {
         Some((Arc::clone(&entry.loans), entry.bytes.clone()))
     }
 
-    fn add(&mut self, label: Label, entry: Entry) {
-        self.remove(&label);
-        self.size += entry.size();
-        self.pages.insert(label, entry);
+    fn need(&mut self, label: Label, now: Instant) -> Need {
+        if let Some((token, bytes)) = self.lend(&label, now) {
+            return Need::Lent(token, bytes);
+        }
+        if let Some(load) = self.loads.get(&label) {
+            return Need::Join(load.clone());
+        }
+        if !self.make_room(now) && label.page.size > SMALL_PAGE_SIZE_MAX {
+            return Need::Room;
+        }
+        self.loading_size += label.page.size;
+        Need::Begin(self.loads.entry(label).or_default().clone())
+    }
+
+    fn end_load(&mut self, label: Label, bytes: Result<Bytes, Error>, now: Instant) {
+        let Load { loans, ended } = self.loads.remove(&label).expect("a load ends once");
+        self.loading_size -= label.page.size;
+        let added = bytes.map(|bytes| {
+            let entry = Entry { bytes, used_at: now, loans };
+            self.size += entry.size();
+            self.pages.insert(label, entry);
+        });
         self.settle();
+        let _ = ended.set(added);
     }
 
     fn remove(&mut self, label: &Label) {
@@ -171,12 +233,12 @@ impl Contents {
     }
 
     fn has_room(&mut self) -> bool {
-        self.settle() && self.size < self.size_max
+        self.settle() && self.size + self.loading_size < self.size_max
     }
 
     /// Adapts the charge to the size. Returns false if the budget has no room for that.
     fn settle(&mut self) -> bool {
-        self.charge.resize(self.size.saturating_sub(UNCHARGED_SIZE_MAX)).is_ok()
+        self.charge.resize((self.size + self.loading_size).saturating_sub(UNCHARGED_SIZE_MAX)).is_ok()
     }
 }
 
@@ -251,15 +313,30 @@ mod tests {
     }
 
     async fn borrow(shelf: &Arc<Shelf>, label: Label) -> Loan {
-        shelf.lend(label, || Ok(vec![0; label.page.size])).await.unwrap().0
+        shelf.lend(label, || async move { Ok(vec![0; label.page.size]) }).await.unwrap().0
     }
 
     #[test]
     fn a_page_is_encoded_once_for_streams_that_come_one_after_the_other() {
         run(|shelf, _| async move {
             drop(borrow(&shelf, label(1, 100)).await);
-            let again = shelf.lend(label(1, 100), || panic!("the page is read again")).await;
+            let again = shelf.lend(label(1, 100), || async { panic!("the page is read again") }).await;
             assert_eq!(again.unwrap().1.len(), 100);
+        });
+    }
+
+    #[test]
+    fn a_page_from_a_slow_disk_is_read_once_though_its_first_stream_stalls() {
+        run(|shelf, budget| async move {
+            let runtime = budget.runtime();
+            let slow = || {
+                let read = runtime.sleep(Duration::from_secs(1));
+                read.map(|()| Ok(vec![0; 100]))
+            };
+            let mut stalled = Box::pin(shelf.lend(label(1, 100), slow));
+            assert!((&mut stalled).now_or_never().is_none());
+            let joined = shelf.lend(label(1, 100), || async { panic!("the page is read again") }).await;
+            assert_eq!(joined.unwrap().1.len(), 100);
         });
     }
 

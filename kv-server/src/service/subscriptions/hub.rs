@@ -19,21 +19,30 @@ use super::pages::{LOOKED_AT_MAX, each_change};
 use super::registry::Registry;
 use crate::machine::{KvMachine, auth, follow};
 use crate::plant;
+use crate::service::admission::Admission;
 
-/// Shared state of all subscriptions of a port.
+/// Shared state of all subscriptions of a node.
 pub(crate) struct Hub {
     pub(super) node: Node<KvMachine>,
-    /// Runtime of the port.
+    /// Runtime of the workers.
     pub(super) runtime: Runtime,
+    pub(super) admission: Arc<Admission>,
     /// Locked before the state of the node, never inside a read of it.
     registry: Mutex<Registry>,
     /// Signal that the last watch is gone.
     emptied: Notify,
+    /// Notified twice a second while the node hears no leader.
+    pub(crate) leaderless: Notify,
 }
 
 impl Hub {
-    pub(crate) fn new(node: Node<KvMachine>, runtime: Runtime) -> Self {
-        Self { node, runtime, registry: Mutex::default(), emptied: Notify::new() }
+    pub(in crate::service) fn new(
+        node: Node<KvMachine>,
+        runtime: Runtime,
+        admission: Arc<Admission>,
+    ) -> Self {
+        let (emptied, leaderless) = (Notify::new(), Notify::new());
+        Self { node, runtime, admission, registry: Mutex::default(), emptied, leaderless }
     }
 
     pub(super) fn registry(&self) -> MutexGuard<'_, Registry> {
@@ -54,8 +63,10 @@ impl Hub {
 
     async fn follow(self: Arc<Self>) {
         let mut checked_rights = None;
+        let mut tick = Box::pin(self.runtime.sleep(TICK));
         loop {
             let Some(seen) = self.registry().continue_following() else { return };
+            self.node.note_watchers();
             let (index, newest, rights) =
                 self.node.look(|rows, applied| (applied.index(), applied.revision, rights_revision(rows)));
             if newest > seen.revision() {
@@ -74,6 +85,12 @@ impl Hub {
             tokio::select! {
                 biased;
                 () = self.emptied.notified() => {}
+                () = &mut tick => {
+                    tick = Box::pin(self.runtime.sleep(TICK));
+                    if !self.node.hears_leader() {
+                        self.leaderless.notify_waiters();
+                    }
+                }
                 applied = self.node.wait_applied(index.map_or(0, |index| index + 1)) => {
                     if applied.is_err() {
                         self.runtime.sleep(RETRY_PAUSE).await;
@@ -146,3 +163,6 @@ fn rights_revision(rows: &dyn VersionsRead) -> Option<u64> {
 const RANGES_COMPARED_MAX: usize = 16_384;
 /// Pause if the node has no place for another call that waits for an entry.
 const RETRY_PAUSE: Duration = Duration::from_millis(10);
+/// Interval at which the task looks for a leader, and reminds it of the watches.
+const TICK: Duration = Duration::from_millis(500);
+const _: () = assert!(TICK.as_millis() <= Node::<KvMachine>::WATCHERS_INTERVAL.as_millis());

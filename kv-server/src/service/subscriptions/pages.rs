@@ -7,7 +7,7 @@ use std::ops::{ControlFlow, Range};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use bytes::Bytes;
-use kv_client::api::{Change, KeyRange};
+use kv_client::api::{CHANGED_KEYS_MAX, Change, KeyRange};
 use kv_port::watch::{ITEM_OVERHEAD, PAGE_SIZE_MAX, Page, Position, Selection};
 use raft_node::host::RowRange;
 use raft_node::machine::{Version, VersionsRead};
@@ -24,14 +24,27 @@ pub(super) struct Feed {
     pub(super) number: u64,
     pub(super) keys: KeyRange,
     pub(super) rows: RowRange,
-    /// Last plan that has pages, for each selection. Watches that are up to date all need the same one.
-    plans: Mutex<BTreeMap<Selection, Box<(Wanted, Plan)>>>,
+    /// Last plan that has pages, for each kind of watch. Those that are up to date all need the same one.
+    plans: Mutex<Plans>,
+}
+
+type Plans = BTreeMap<(Selection, Division), Box<(Wanted, Plan)>>;
+
+/// Places at which an update may end.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Division {
+    /// Between revisions. A stream sends any number of pages one after the other.
+    #[default]
+    Revisions,
+    /// Also after [`CHANGED_KEYS_MAX`] changes of one revision, which are one answer over UDP.
+    Answers,
 }
 
 /// Changes that a watch has yet to report.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Wanted {
     pub(super) selection: Selection,
+    pub(super) division: Division,
     pub(super) from: Position,
     /// Place after them. The rest of its revision has no change of the keys.
     pub(super) end: Position,
@@ -54,11 +67,11 @@ impl Feed {
     /// Returns the plan that another watch has made for the same changes.
     pub(super) fn shared_plan(&self, wanted: Wanted) -> Option<Plan> {
         let plans = self.plans();
-        let (planned, plan) = &**plans.get(&wanted.selection)?;
+        let (planned, plan) = &**plans.get(&(wanted.selection, wanted.division))?;
         (*planned == wanted).then(|| plan.clone())
     }
 
-    fn plans(&self) -> MutexGuard<'_, BTreeMap<Selection, Box<(Wanted, Plan)>>> {
+    fn plans(&self) -> MutexGuard<'_, Plans> {
         self.plans.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
@@ -148,27 +161,37 @@ pub(super) struct Planner {
     open: Option<Page>,
     /// Number of changes since the beginning of the open page, with those of other keys.
     open_length: usize,
+    /// Number of changes in the pages.
+    count: usize,
 }
 
 impl Planner {
     pub(super) fn new(wanted: Wanted) -> Self {
         let cursor = wanted.from;
-        Self { wanted, cursor, revision: cursor.revision, full: Vec::new(), open: None, open_length: 0 }
+        Self {
+            wanted,
+            cursor,
+            revision: cursor.revision,
+            full: Vec::new(),
+            open: None,
+            open_length: 0,
+            count: 0,
+        }
     }
 
     /// Looks at the next changes. Returns `None` if it must go on within a large revision.
     pub(super) fn step(&mut self, state: &dyn VersionsRead, feed: &Feed) -> Option<Plan> {
-        let Wanted { selection, from, end } = self.wanted;
+        let Wanted { selection, division, from, end } = self.wanted;
         if from >= end {
             return Some(Plan { pages: Arc::default(), next: from });
         }
         let mut looked_at = 0;
-        // Last revision of the update, if it ends early.
-        let mut last = None;
+        // End of the update, if it is early.
+        let mut early_end = None;
         let stopped = feed.each_candidate(state, self.cursor..end, |position, key| {
             let is_spent = looked_at == LOOKED_AT_MAX;
             if position.revision != self.revision && (is_spent || !self.full.is_empty()) {
-                last = Some(position.revision_before());
+                early_end = Some(Position { offset: 0, ..position });
                 return ControlFlow::Break(());
             }
             if is_spent {
@@ -180,17 +203,22 @@ impl Planner {
             let Some(Versions { after, before }) = feed.versions(state, selection, key, position) else {
                 return ControlFlow::Continue(());
             };
+            if division == Division::Answers && self.count == CHANGED_KEYS_MAX {
+                early_end = Some(position);
+                return ControlFlow::Break(());
+            }
+            self.count += 1;
             let size_of = |version: Version| ITEM_OVERHEAD + key.len() + version.size as usize;
             let size = size_of(after) + before.map_or(0, size_of);
             let added =
                 self.add(Page { feed: feed.number, selection, from: position, end: position.next(), size });
             if added.is_break() {
-                last = Some(position.revision_before());
+                early_end = Some(Position { offset: 0, ..position });
             }
             added
         });
-        let next = match (last, stopped) {
-            (Some(last), _) => Position::after(last),
+        let next = match (early_end, stopped) {
+            (Some(early_end), _) => early_end,
             (None, Some(position)) => {
                 self.cursor = position;
                 return None;
@@ -201,7 +229,7 @@ impl Planner {
         let plan =
             Plan { pages: mem::take(&mut self.full).into_iter().chain(self.open.take()).collect(), next };
         if !plan.pages.is_empty() {
-            feed.plans().insert(selection, Box::new((self.wanted, plan.clone())));
+            feed.plans().insert((selection, division), Box::new((self.wanted, plan.clone())));
         }
         Some(plan)
     }
@@ -226,24 +254,45 @@ impl Planner {
     }
 }
 
-/// Reads the changes of a page with their values.
-pub(super) fn read(state: &dyn VersionsRead, feed: &Feed, page: &Page) -> io::Result<Vec<Change>> {
+/// Returns the changes of a page, without their values.
+pub(super) fn find(state: &dyn VersionsRead, feed: &Feed, page: &Page) -> Vec<Changed> {
     let mut found = Vec::new();
     feed.each_candidate(state, page.from..page.end, |position, row_key| {
-        if let Some(versions) = feed.versions(state, page.selection, row_key, position) {
-            // The first byte is the class of the row.
-            found.push((Bytes::copy_from_slice(&row_key[1..]), versions));
+        if let Some(Versions { after, before }) = feed.versions(state, page.selection, row_key, position) {
+            found.push(Changed { row_key: Bytes::copy_from_slice(row_key), version: after, before });
         }
         ControlFlow::Continue(())
     });
     if plant::EVENTS_BY_KEY.is_planted() {
-        found.sort_by(|(key, _), (other, _)| key.cmp(other));
+        found.sort_by(|one, other| one.row_key.cmp(&other.row_key));
     }
-    let change = |(key, Versions { after, before }): (Bytes, Versions)| {
-        let read = |version| item(state, &Found::versioned(key.clone(), version), true);
-        let item = if after.is_removal() { None } else { Some(read(after)?) };
-        let previous = before.map(read).transpose()?;
-        Ok(Change { key, item, revision: after.revision, previous })
-    };
-    found.into_iter().map(change).collect()
+    found
+}
+
+/// Change whose values were not read yet.
+pub(crate) struct Changed {
+    pub(crate) row_key: Bytes,
+    pub(crate) version: Version,
+    /// Version before the change, if it was requested.
+    before: Option<Version>,
+}
+
+impl Changed {
+    pub(crate) fn key(&self) -> Bytes {
+        // The first byte is the class of the row.
+        self.row_key.slice(1..)
+    }
+
+    /// Reads the values. The previous one is taken from `previous_left` bytes, and omitted if it has more.
+    pub(crate) fn read(self, state: &dyn VersionsRead, previous_left: &mut usize) -> io::Result<Change> {
+        let key = self.key();
+        let item = |version, with_value| item(state, &Found::versioned(key.clone(), version), with_value);
+        let present = if self.version.is_removal() { None } else { Some(item(self.version, true)?) };
+        let previous = self.before.map(|before| {
+            let left = previous_left.checked_sub(before.size as usize);
+            *previous_left = left.unwrap_or(*previous_left);
+            item(before, left.is_some())
+        });
+        Ok(Change { revision: self.version.revision, item: present, previous: previous.transpose()?, key })
+    }
 }

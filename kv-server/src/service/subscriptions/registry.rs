@@ -1,4 +1,4 @@
-//! All watches of a port, and which of them have changes to report. This module does not read the history.
+//! All watches of a node, and which of them have changes to report. This module does not read the history.
 //!
 //! Watches of the same range form a group. A change costs work only for the groups that contain its key, and in
 //! those only for the idle watches: one that is ready already just finds more when its stream gets to it.
@@ -14,7 +14,7 @@ use kv_port::watch::{Position, Selection};
 use raft_node::host::Pin;
 
 use super::index::Index;
-use super::pages::{Feed, Wanted};
+use super::pages::{Division, Feed, Wanted};
 use crate::machine::rows_of;
 use crate::plant;
 
@@ -49,11 +49,11 @@ pub(super) struct WatchId {
 pub(super) struct NewWatch<'a> {
     pub(super) keys: &'a KeyRange,
     pub(super) selection: Selection,
-    /// Revision after which it reports changes.
-    pub(super) after: u64,
+    /// Place from which it reports changes.
+    pub(super) from: Position,
     /// Present revision.
     pub(super) newest: u64,
-    /// Pin of `after`, if that is before the present revision.
+    /// Pin of the revision before `from`, if that is before the present revision.
     pub(super) history: Option<Pin>,
 }
 
@@ -86,6 +86,7 @@ struct Group {
 struct Stream {
     /// The client's rights can change.
     has_rights: bool,
+    division: Division,
     watches: BTreeMap<i64, Box<Watch>>,
     ready: BTreeSet<i64>,
     /// Watch that had the last turn.
@@ -151,9 +152,9 @@ impl Registry {
     }
 
     /// Adds a stream, and returns its number.
-    pub(super) fn open_stream(&mut self, has_rights: bool) -> u64 {
+    pub(super) fn open_stream(&mut self, has_rights: bool, division: Division) -> u64 {
         self.last_number += 1;
-        self.streams.insert(self.last_number, Stream { has_rights, ..Stream::default() });
+        self.streams.insert(self.last_number, Stream { has_rights, division, ..Stream::default() });
         self.last_number
     }
 
@@ -167,7 +168,8 @@ impl Registry {
     }
 
     pub(super) fn add(&mut self, watch_id: WatchId, new: NewWatch<'_>) {
-        let NewWatch { keys, selection, after, newest, history } = new;
+        let NewWatch { keys, selection, from, newest, history } = new;
+        let after = from.revision_before();
         let rows = rows_of(&keys.from, keys.to.as_deref());
         self.last_number += 1;
         let number = self.index.find_or_add(&rows, self.last_number);
@@ -192,7 +194,7 @@ impl Registry {
             group.idle.insert(watch_id);
             State::Idle
         };
-        let watch = Watch { group: number, selection, next: Position::after(after), is_early, state };
+        let watch = Watch { group: number, selection, next: from, is_early, state };
         let replaced = stream.watches.insert(watch_id.id, Box::new(watch));
         assert!(replaced.is_none(), "the port gives no id to two watches");
     }
@@ -319,7 +321,12 @@ impl Registry {
             let State::Ready(pin) = &watch.state else {
                 unreachable!("only ready watches are listed as such")
             };
-            let wanted = Wanted { selection: watch.selection, from: watch.next, end: group.end.min(limit) };
+            let wanted = Wanted {
+                selection: watch.selection,
+                division: stream.division,
+                from: watch.next,
+                end: group.end.min(limit),
+            };
             return Next::Turn(Turn { id, feed: Arc::clone(&group.feed), wanted, pin: Arc::clone(pin) });
         }
         match stream.progress {
@@ -363,6 +370,12 @@ impl Registry {
     pub(super) fn progress_of(&self, watch_id: WatchId) -> Option<u64> {
         let watch = self.streams.get(&watch_id.stream)?.watches.get(&watch_id.id)?;
         matches!(watch.state, State::Idle).then(|| self.seen().revision().max(watch.next.revision_before()))
+    }
+
+    /// Returns the place before which a watch has reported everything.
+    pub(super) fn position_of(&mut self, watch_id: WatchId) -> Position {
+        let progress = self.progress_of(watch_id).map(Position::after);
+        progress.unwrap_or_else(|| stream_of(&mut self.streams, watch_id.stream).watch(watch_id.id).next)
     }
 
     /// Makes the watches of a stream stop at the present revision, and the stream report that they have reached it.
