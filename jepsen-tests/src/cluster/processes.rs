@@ -219,6 +219,11 @@ impl ProcessCluster {
         let http = self.inner.has_ports.then(|| format!("--http={}", addresses[&id]));
         let child = command
             .args(["run", "--enable-faults", "--supervised", "--id", &id.to_string()])
+            // More threads than cores are interrupted at more places. Earlier programs ignore the variable.
+            .env(
+                "KV_THREADS",
+                (4 * std::thread::available_parallelism().map_or(1, usize::from)).min(64).to_string(),
+            )
             .args(http)
             .args(["--members", &members.join(","), "--data"])
             .arg(self.folder(id))

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 use std::path::PathBuf;
-use std::sync::atomic::{AtomicI64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
 use std::thread;
 use std::time::Duration;
 
@@ -232,6 +232,54 @@ fn with_kept_rows(folder: &Path) -> JournaledStore {
         }
     }
     store
+}
+
+/// Real threads, more than there are cores: a reader may pause between the row of a value and its file.
+#[test]
+fn readers_get_whole_values_while_their_files_are_emptied_and_reused() {
+    const KEY_COUNT: u32 = 64;
+    let folder = tempfile::tempdir().unwrap();
+    let store = open(folder.path(), 64 << 10);
+    store.keep_values("rows", 1);
+    let key = |slot: u32| [&[1], &slot.to_be_bytes()[..]].concat();
+    let write = |number: u32| store.insert("rows", &key(number % KEY_COUNT), &kept_row(number).1).unwrap();
+    (0..KEY_COUNT).for_each(write);
+    let (written, is_over) = (AtomicI64::new(KEY_COUNT.into()), AtomicBool::new(false));
+    let check = |slot: u32, value: &[u8], written_before: i64| {
+        let number = u32::from_be_bytes(value[..4].try_into().unwrap());
+        assert_eq!((number % KEY_COUNT, value), (slot, &kept_row(number).1[..]));
+        assert!(i64::from(number + KEY_COUNT) >= written_before, "{number} was replaced before the read");
+    };
+    let read = |first: u32| {
+        for slot in (first..).map(|count| count % KEY_COUNT).take_while(|_| !is_over.load(Ordering::Relaxed))
+        {
+            let before = written.load(Ordering::Acquire);
+            check(slot, &store.get("rows", &key(slot)).unwrap().unwrap(), before);
+            let rows = store.range("rows", &key(slot), None, 8).unwrap();
+            assert_eq!(rows.len(), 8.min(KEY_COUNT - slot) as usize);
+            (slot..).zip(rows).for_each(|(slot, (_, value))| check(slot, &value, before));
+        }
+    };
+    thread::scope(|scope| {
+        for first in 0..8 {
+            scope.spawn(move || read(8 * first));
+        }
+        let writer = scope.spawn(|| {
+            for number in KEY_COUNT..3_000 {
+                write(number);
+                written.store(i64::from(number) + 1, Ordering::Release);
+                if number % 16 == 15 {
+                    store.sync_now().unwrap();
+                }
+                if number % 500 == 0 {
+                    store.reclaim();
+                }
+            }
+        });
+        let ended = writer.join();
+        is_over.store(true, Ordering::Relaxed);
+        ended.unwrap();
+    });
 }
 
 /// Returns the size of the journal beyond its two empty files.
