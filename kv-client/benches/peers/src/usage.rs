@@ -1,5 +1,6 @@
 //! Resource use of processes and of the machine, as counted by the kernel.
 
+use std::collections::BTreeMap;
 use std::fs;
 use std::os::unix::fs::MetadataExt;
 
@@ -18,6 +19,8 @@ struct Used {
 pub struct Mark {
     pids: Vec<u32>,
     nodes: Vec<Used>,
+    /// Processor time of each thread of the nodes, by its id.
+    threads_cpu_s: BTreeMap<u32, f64>,
     own: Used,
     machine_cpu_s: f64,
     device_bytes: Option<f64>,
@@ -28,6 +31,8 @@ pub struct Mark {
 pub struct Use {
     /// Processor time of each node.
     pub nodes_cpu_s: Vec<f64>,
+    /// Processor time of the one thread of all nodes that has used most.
+    pub busiest_thread_cpu_s: f64,
     /// Processor time of this program.
     pub own_cpu_s: f64,
     /// Processor time of all other processes, including time that the hypervisor gave to other machines.
@@ -46,6 +51,7 @@ impl Mark {
             device_bytes: pids.first().map_or(Ok(None), |pid| device_bytes(*pid))?,
             pids: pids.to_vec(),
             nodes: pids.iter().map(|pid| used(*pid)).collect::<Result<_>>()?,
+            threads_cpu_s: threads_cpu_s(pids)?,
             own: used(std::process::id())?,
             machine_cpu_s: machine_cpu_s()?,
         })
@@ -62,8 +68,16 @@ impl Mark {
         let own_cpu_s = now.own.cpu_s - self.own.cpu_s;
         let contestant_cpu_s = nodes_cpu_s.iter().sum::<f64>() + own_cpu_s;
         let foreign_cpu_s = now.machine_cpu_s - self.machine_cpu_s - contestant_cpu_s;
+        let since = |(thread, cpu_s): (&u32, &f64)| cpu_s - self.threads_cpu_s.get(thread).unwrap_or(&0.0);
+        let busiest_thread_cpu_s = now.threads_cpu_s.iter().map(since).fold(0.0, f64::max);
         // The machine's time is sampled while that of processes is exact, so the difference can be negative.
-        Ok(Use { nodes_cpu_s, own_cpu_s, foreign_cpu_s: foreign_cpu_s.max(0.0), written_bytes })
+        Ok(Use {
+            nodes_cpu_s,
+            busiest_thread_cpu_s,
+            own_cpu_s,
+            foreign_cpu_s: foreign_cpu_s.max(0.0),
+            written_bytes,
+        })
     }
 }
 
@@ -94,6 +108,21 @@ fn used(pid: u32) -> Result<Used> {
     let io = fs::read_to_string(format!("/proc/{pid}/io"))?;
     let written = io.lines().find_map(|line| line.strip_prefix("write_bytes:")).context("no write_bytes")?;
     Ok(Used { cpu_s: cpu_s(&stat)?, written_bytes: written.trim().parse()? })
+}
+
+/// Returns the time that each thread of some processes has run (Documentation/scheduler/sched-stats.rst).
+fn threads_cpu_s(pids: &[u32]) -> Result<BTreeMap<u32, f64>> {
+    let mut threads = BTreeMap::new();
+    for pid in pids {
+        for entry in fs::read_dir(format!("/proc/{pid}/task"))? {
+            let entry = entry?;
+            // The thread may have ended in the meantime.
+            let Ok(statistics) = fs::read_to_string(entry.path().join("schedstat")) else { continue };
+            let run_ns: f64 = statistics.split(' ').next().context("schedstat is empty")?.parse()?;
+            threads.insert(entry.file_name().to_string_lossy().parse()?, run_ns / 1e9);
+        }
+    }
+    Ok(threads)
 }
 
 /// Returns user and system time: fields 14 and 15 of `/proc/PID/stat` (proc_pid_stat(5)). The process name
@@ -152,6 +181,7 @@ mod tests {
         }
         let used = mark.until_now().unwrap();
         assert!(sum > 0 && used.own_cpu_s > 0.05, "{used:?}");
+        assert!(used.busiest_thread_cpu_s > 0.05, "{used:?}");
         assert_eq!(used.nodes_cpu_s.len(), 1);
     }
 

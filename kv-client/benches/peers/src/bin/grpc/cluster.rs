@@ -3,6 +3,7 @@
 use std::fs;
 use std::net::{Ipv4Addr, TcpListener, UdpSocket};
 use std::path::{Path, PathBuf};
+use std::process::Command;
 use std::time::Duration;
 
 use anyhow::{Context, Result, bail};
@@ -14,6 +15,8 @@ use serde::Serialize;
 use tokio::time::{Instant, sleep};
 
 use crate::connection::{Connection, Members};
+use crate::handshakes::{Certificate, Handshaker};
+use crate::load::Client;
 use crate::message::{Done, PutRequest, StatusRequest, StatusResponse};
 
 /// Server that speaks etcd's gRPC API.
@@ -26,18 +29,30 @@ pub enum Server {
     Etcd,
 }
 
+/// Settings of all nodes.
+#[derive(Clone, Copy, Debug)]
+pub struct Setup {
+    /// First of six ports.
+    pub port: u16,
+    /// Number of threads for requests, unless each server chooses it.
+    pub threads: Option<usize>,
+    /// The ports for gRPC demand TLS. Such a cluster serves only for handshakes.
+    pub has_tls: bool,
+}
+
 /// Running cluster. Dropping it kills its processes and removes its data.
 pub struct Cluster {
     folder: PathBuf,
     nodes: Vec<Process>,
     /// Addresses for gRPC, that of the leader first.
     addresses: Vec<String>,
+    certificate: Option<Certificate>,
 }
 
 impl Cluster {
-    /// Starts three empty nodes in `folder`, and waits until one of them leads and has committed a write. They
-    /// use six ports from `port` on.
-    pub async fn start(server: Server, program: &Path, folder: &Path, port: u16) -> Result<Self> {
+    /// Starts three empty nodes in `folder`, and waits until one of them leads and has committed a write.
+    pub async fn start(server: Server, program: &Path, folder: &Path, setup: Setup) -> Result<Self> {
+        let Setup { port, threads, has_tls } = setup;
         for port in port..port + 2 * NODES {
             let address = (Ipv4Addr::LOCALHOST, port);
             TcpListener::bind(address).with_context(|| format!("TCP port {port} (--port)"))?;
@@ -46,11 +61,13 @@ impl Cluster {
         fs::create_dir(folder)?;
         let address = |port: u16| format!("127.0.0.1:{port}");
         let peers: Vec<_> = (port..port + NODES).map(address).collect();
-        let mut cluster = Self { folder: folder.to_owned(), nodes: Vec::new(), addresses: Vec::new() };
+        let certificate = has_tls.then(|| Certificate::create(folder)).transpose()?;
+        let mut cluster =
+            Self { folder: folder.to_owned(), nodes: Vec::new(), addresses: Vec::new(), certificate };
         for (node, port) in (port + NODES..port + 2 * NODES).enumerate() {
             let (data, clients) = (folder.join(format!("node{}", node + 1)), address(port));
             fs::create_dir(&data)?;
-            let command = match server {
+            let mut command = match server {
                 Server::Etcd => servers::etcd(program, &data, node, &peers, &clients),
                 Server::Ours | Server::Baseline => {
                     let mut command = servers::kv_server(program, &data, node, &peers);
@@ -58,6 +75,19 @@ impl Cluster {
                     command
                 }
             };
+            match (server, threads) {
+                (Server::Ours, Some(threads)) => {
+                    command.arg(format!("--threads={threads}"));
+                }
+                (Server::Etcd, Some(threads)) => {
+                    command.env("GOMAXPROCS", threads.to_string());
+                }
+                // The baseline may have no such setting.
+                (Server::Baseline, _) | (_, None) => {}
+            }
+            if let Some(certificate) = &cluster.certificate {
+                demand_tls(&mut command, server, certificate, &clients);
+            }
             let log = folder.join(format!("node{}.log", node + 1));
             cluster.nodes.push(Process::start(command, &data, &log)?);
             cluster.addresses.push(clients);
@@ -73,7 +103,16 @@ impl Cluster {
         Ok(cluster)
     }
 
+    /// Returns the address of one node and its certificate, if it demands TLS.
+    pub fn secure_port(&self) -> Option<(&str, &Certificate)> {
+        Some((&self.addresses[0], self.certificate.as_ref()?))
+    }
+
     async fn find_leader(&mut self) -> Result<()> {
+        if let Some((address, certificate)) = self.secure_port() {
+            // Handshakes need no leader.
+            return Handshaker::new(address, certificate)?.ask().await;
+        }
         for node in 0..self.addresses.len() {
             let connection = Connection::open(&self.addresses[node]).await?;
             let status: StatusResponse =
@@ -130,6 +169,18 @@ impl Drop for Cluster {
         self.nodes.clear();
         // The folder above removes the rest.
         let _ = fs::remove_dir_all(&self.folder);
+    }
+}
+
+fn demand_tls(command: &mut Command, server: Server, files: &Certificate, address: &str) {
+    let Certificate { certificate, key } = files;
+    if server == Server::Etcd {
+        // These replace the earlier flags of the same names.
+        let url = format!("https://{address}");
+        command.args(["--listen-client-urls", &url, "--advertise-client-urls", &url]);
+        command.arg("--cert-file").arg(certificate).arg("--key-file").arg(key);
+    } else {
+        command.arg("--http-tls-cert").arg(certificate).arg("--http-tls-key").arg(key);
     }
 }
 

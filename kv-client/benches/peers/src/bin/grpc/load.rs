@@ -26,6 +26,8 @@ pub struct Measured {
     pub p99_ms: f64,
     /// Processor time of all nodes for each request, in microseconds.
     pub nodes_cpu_us: f64,
+    /// The same for their busiest thread, which bounds the rate on any number of cores.
+    pub busiest_cpu_us: f64,
     /// Processor use of all other programs but this one, in percent of a core.
     pub foreign_cpu_percent: f64,
 }
@@ -71,6 +73,7 @@ pub async fn run(cluster: &Cluster, clients: Vec<impl Client>, time: Duration) -
         p50_ms: all.value_at_quantile(0.5) as f64 / 1e3,
         p99_ms: all.value_at_quantile(0.99) as f64 / 1e3,
         nodes_cpu_us: used.nodes_cpu_s.iter().sum::<f64>() * 1e6 / all.len() as f64,
+        busiest_cpu_us: used.busiest_thread_cpu_s * 1e6 / all.len() as f64,
         foreign_cpu_percent: used.foreign_cpu_s / seconds * 100.0,
     })
 }

@@ -7,6 +7,7 @@
 mod cluster;
 mod connection;
 mod fan_out;
+mod handshakes;
 mod keys;
 mod load;
 mod message;
@@ -24,7 +25,7 @@ use anyhow::{Context, Result, ensure};
 use clap::{Parser, ValueEnum};
 use peers::processes;
 
-use crate::cluster::{Cluster, Server};
+use crate::cluster::{Cluster, Server, Setup};
 use crate::report::{Figure, Sample};
 use crate::requests::Request;
 use crate::rows::{Loads, Row};
@@ -41,6 +42,9 @@ struct Options {
     /// Numbers of callers in the row `requests`.
     #[arg(long, value_delimiter = ',', default_values_t = [1, 64])]
     callers: Vec<u64>,
+    /// Number of threads for requests in our server and in etcd. Without it, they follow the machine.
+    #[arg(long)]
+    threads: Option<usize>,
     /// Servers to measure. The baseline needs `--baseline`.
     #[arg(long, value_enum, value_delimiter = ',', default_values_t = Server::value_variants().to_vec())]
     only: Vec<Server>,
@@ -146,7 +150,8 @@ fn measure(
     // The processes die with the thread that started them, which must be this one.
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     runtime.block_on(async {
-        let cluster = Cluster::start(server, program, folder, options.port).await?;
+        let setup = Setup { port: options.port, threads: options.threads, has_tls: row == Row::Handshakes };
+        let cluster = Cluster::start(server, program, folder, setup).await?;
         let figures = row.measure(&cluster, loads).await;
         cluster.check()?;
         figures

@@ -98,7 +98,7 @@ fn line(what: &str, bar: Bar, samples: &[&Sample]) -> String {
 }
 
 /// Share by which a figure must be worse than the baseline in every round to be marked.
-const BASELINE_MARGIN: f64 = 0.2;
+const BASELINE_MARGIN: f64 = 0.15;
 
 #[cfg(test)]
 mod tests {

@@ -9,6 +9,7 @@ use tokio::time::sleep;
 
 use crate::cluster::Cluster;
 use crate::fan_out::FanOut;
+use crate::handshakes::Handshaker;
 use crate::keys::{end_of, fill};
 use crate::load::{self, Measured};
 use crate::message::{RangeRequest, RangeResponse};
@@ -22,8 +23,11 @@ pub enum Row {
     Requests,
     Heartbeats,
     List,
+    LongList,
     Watches,
     FanOut,
+    Events,
+    Handshakes,
     Memory,
 }
 
@@ -46,8 +50,11 @@ impl Row {
             Self::Requests => requests(cluster, loads).await,
             Self::Heartbeats => heartbeats(cluster, loads).await,
             Self::List => list(cluster).await,
+            Self::LongList => long_list(cluster).await,
             Self::Watches => watches(cluster, loads).await,
             Self::FanOut => fan_out(cluster, loads).await,
+            Self::Events => events(cluster, loads).await,
+            Self::Handshakes => handshakes(cluster, loads).await,
             Self::Memory => memory(cluster).await,
         }
     }
@@ -104,9 +111,22 @@ async fn fan_out(cluster: &Cluster, loads: Loads<'_>) -> Result<Vec<Figure>> {
     Ok(figures)
 }
 
+async fn events(cluster: &Cluster, loads: Loads<'_>) -> Result<Vec<Figure>> {
+    let client = FanOut::open(cluster, 1_000, 1).await?;
+    let measured = load::run(cluster, vec![client], loads.time).await?;
+    Ok(figures_of("put that 1,000 connections receive", Bar::AtLeast(1.0), &measured))
+}
+
+async fn handshakes(cluster: &Cluster, loads: Loads<'_>) -> Result<Vec<Figure>> {
+    let (address, certificate) = cluster.secure_port().context("the cluster has no TLS")?;
+    let clients = vec![Handshaker::new(address, certificate)?; 64];
+    let measured = load::run(cluster, clients, loads.time).await?;
+    Ok(figures_of("TLS handshake, 64 in flight", Bar::AtLeast(1.0), &measured))
+}
+
 /// Returns the figures of a closed loop. `bar` is for its requests per second.
 fn figures_of(what: &str, bar: Bar, measured: &Measured) -> Vec<Figure> {
-    let Measured { per_s, p50_ms, p99_ms, nodes_cpu_us, foreign_cpu_percent } = measured;
+    let Measured { per_s, p50_ms, p99_ms, nodes_cpu_us, busiest_cpu_us, foreign_cpu_percent } = measured;
     eprintln!(
         "  {what}: {per_s:.0}/s, p50 {p50_ms:.1} ms, p99 {p99_ms:.1} ms, others {foreign_cpu_percent:.0} % of a core"
     );
@@ -114,6 +134,7 @@ fn figures_of(what: &str, bar: Bar, measured: &Measured) -> Vec<Figure> {
         Figure::new(format!("{what}: per second"), bar, *per_s),
         Figure::new(format!("{what}: p99, ms"), Bar::None, *p99_ms),
         Figure::new(format!("{what}: processor time of three nodes, µs"), Bar::None, *nodes_cpu_us),
+        Figure::new(format!("{what}: processor time of the busiest thread, µs"), Bar::None, *busiest_cpu_us),
     ]
 }
 
@@ -124,33 +145,46 @@ fn memory_figure(cluster: &Cluster, what: &str, bar: Bar) -> Result<Figure> {
     Ok(Figure::new(what, bar, largest_mb))
 }
 
-/// Lists objects as an apiserver does: in pages, all at the revision of the first one.
 async fn list(cluster: &Cluster) -> Result<Vec<Figure>> {
     fill(cluster, OBJECTS, OBJECT_COUNT, 1_024).await?;
+    time_lists(cluster, OBJECTS, OBJECT_COUNT, "1 KiB").await
+}
+
+async fn long_list(cluster: &Cluster) -> Result<Vec<Figure>> {
+    let mut figures = Vec::new();
+    for (prefix, count) in [("/few/", OBJECT_COUNT), ("/many/", 10 * OBJECT_COUNT)] {
+        fill(cluster, prefix, count, 64).await?;
+        figures.extend(time_lists(cluster, prefix, count, "64 B").await?);
+    }
+    Ok(figures)
+}
+
+/// Lists objects as an apiserver does: in pages, all at the revision of the first one.
+async fn time_lists(cluster: &Cluster, prefix: &'static str, total: u64, size: &str) -> Result<Vec<Figure>> {
     let members = cluster.members().await?;
     let mut times = Vec::new();
     let mark = Mark::now(&cluster.pids())?;
     for _ in 0..LISTS {
         let (begun, mut count) = (Instant::now(), 0);
-        let range_end = end_of(OBJECTS);
+        let range_end = end_of(prefix);
         let mut request =
-            RangeRequest { key: OBJECTS.into(), range_end, limit: 500, ..RangeRequest::default() };
+            RangeRequest { key: prefix.into(), range_end, limit: 500, ..RangeRequest::default() };
         loop {
             let page: RangeResponse = members.ask("/etcdserverpb.KV/Range", &request).await?;
             count += page.kvs.len() as u64;
             let Some(last) = page.kvs.last().filter(|_| page.more) else { break };
-            ensure!(page.count as u64 == OBJECT_COUNT - count + page.kvs.len() as u64, "{} left", page.count);
+            ensure!(page.count as u64 == total - count + page.kvs.len() as u64, "{} left", page.count);
             request.key = [last.key.as_ref(), &[0]].concat().into();
             if request.revision == 0 {
                 request.revision = page.header.context("the answer has no header")?.revision;
             }
         }
-        ensure!(count == OBJECT_COUNT, "{count} objects were listed");
+        ensure!(count == total, "{count} objects were listed");
         times.push(begun.elapsed().as_secs_f64() * 1e3);
     }
     let cpu_ms = mark.until_now()?.nodes_cpu_s.iter().sum::<f64>() * 1e3 / f64::from(LISTS);
     times.sort_by(f64::total_cmp);
-    let what = format!("list of {OBJECT_COUNT} objects of 1 KiB in pages of 500");
+    let what = format!("list of {total} objects of {size} in pages of 500");
     eprintln!("  {what}: {times:.0?} ms, {cpu_ms:.0} ms of processor time");
     Ok(vec![
         Figure::new(format!("{what}: ms"), Bar::AtMost(1.0), times[times.len() / 2]),
