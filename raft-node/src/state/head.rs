@@ -110,12 +110,15 @@ fn is_zero(number: &u64) -> bool {
 /// - Level 6: versions may have the name of their writer.
 /// - Level 7: one row removes any number of versioned rows, and a large revision leaves the history in steps. The
 ///   last minutes of the history are retained, and a new cluster begins at revision 1. Members have registrations.
-/// - Level 8: ids of sessions are drawn, the state head has the lineage of the log, and notes are saved.
+/// - Level 8: ids of sessions are drawn, the state head has the lineage of the log, and notes are saved. Long
+///   keys leave the history in smaller steps.
 pub(crate) const LEVEL: u8 = 8;
 /// Format level from which on the id of a session is not the index of its entry.
 pub(crate) const DRAWN_IDS_LEVEL: u8 = 8;
 /// Format level from which on the state head has a lineage, and a node saves its notes.
 pub(crate) const LINEAGE_LEVEL: u8 = 8;
+/// Format level from which on long keys leave the history in smaller steps.
+pub(crate) const KEY_WORK_LEVEL: u8 = 8;
 /// Format level from which on the last minutes of the history are retained, and a large revision leaves it in steps.
 pub(crate) const RETENTION_LEVEL: u8 = 7;
 /// Format level from which on members have registrations.

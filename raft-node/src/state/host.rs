@@ -328,7 +328,8 @@ impl<S: StateMachine> Host<S> {
     /// Returns the approximate memory use in bytes of the index of versioned rows, which grows with their
     /// keys.
     pub fn index_size(&self) -> usize {
-        self.core.replica().versions.memory_size()
+        let versions = &self.core.replica().versions;
+        versions.memory_size() + versions.key_copies_size()
     }
 
     /// Returns the number of the last applied entry.

@@ -13,7 +13,7 @@ use super::row::{CLASS_VERSION, CLASS_VERSION_VALUE};
 use super::version_row::{may_be_apart, version_key};
 use super::versions::{ChangedRow, Forgotten};
 use crate::machine::HistoryLimits;
-use crate::state::head::{RETENTION_LEVEL, Timeline};
+use crate::state::head::{KEY_WORK_LEVEL, RETENTION_LEVEL, Timeline};
 use crate::state::retention::{HistoryBudget, HistoryUse, Retention};
 
 impl Replica {
@@ -119,12 +119,14 @@ impl Replica {
 }
 
 /// Returns the work of removing a change. Since format level 7, large values count more, because pins may copy them.
+/// Since level 8, so do long keys, which are in the buffers of the store until their removal is saved.
 fn work_of(forgotten: &Forgotten, level: u8) -> usize {
     if level < RETENTION_LEVEL {
         return forgotten.versions.len();
     }
     let size: usize = forgotten.versions.iter().map(|kept| kept.version.size as usize).sum();
-    forgotten.versions.len().max(1) + size / SIZE_PER_WORK
+    let keys_size = if level < KEY_WORK_LEVEL { 0 } else { forgotten.versions.len() * forgotten.key.len() };
+    forgotten.versions.len().max(1) + size / SIZE_PER_WORK + keys_size / KEYS_SIZE_PER_WORK
 }
 
 /// Work after which an entry removes no further revision from the history. Most entries add one version, so the
@@ -134,3 +136,5 @@ pub(super) const FORGOTTEN_PER_ENTRY: usize = 64;
 pub(super) const FORGOTTEN_PER_TICK: usize = 4_096;
 /// Size in bytes of the values that count as much as one version.
 const SIZE_PER_WORK: usize = 8 * 1024;
+/// Size in bytes of the keys that count as much as one version.
+const KEYS_SIZE_PER_WORK: usize = 512;

@@ -203,6 +203,13 @@ impl Versions {
             + self.changes.len() * mem::size_of::<ChangedRow>()
     }
 
+    /// Returns the memory in bytes that long keys need outside of the index. The buffers of the store share a value with
+    /// its log entry, but each has a copy of the key.
+    pub(super) fn key_copies_size(&self) -> usize {
+        let usual = (self.rows.len() + self.removed.len()) * KEY_SIZE_USUAL;
+        self.keys_size.saturating_sub(usual).min(KEY_COPIES_SIZE_MAX)
+    }
+
     /// Builds the index of the tags from the rows.
     fn index_tags(&mut self) {
         self.tags = Tags::of(self.rows.iter().map(|(key, chain)| (key, chain.version().tag)));
@@ -474,6 +481,10 @@ const ROW_MEMORY: usize = 110;
 const OLDER_MEMORY: usize = 100;
 /// Approximate memory use in bytes of an earlier version in the record of a removal.
 const FOLDED_MEMORY: usize = 32;
+/// Mean size in bytes up to which the copies of keys are a part of every node's fixed memory.
+const KEY_SIZE_USUAL: usize = 256;
+/// Maximum memory use of those copies in bytes. The buffers have fixed sizes.
+const KEY_COPIES_SIZE_MAX: usize = 64 << 20;
 
 #[cfg(test)]
 mod tests {

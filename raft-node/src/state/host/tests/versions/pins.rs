@@ -171,3 +171,13 @@ fn a_large_revision_leaves_the_history_in_steps_that_survive_restarts() {
     assert_eq!(steady.verify_rows().unwrap(), COUNT as u64 / 2 + 1);
     assert_eq!(value_at(&steady, &pin, "k3").unwrap(), pattern(1, 1));
 }
+
+#[test]
+fn long_keys_leave_the_history_in_smaller_steps() {
+    for (length, takes_steps) in [(10, false), (1_600, true)] {
+        let host = host(&TestDisk::default(), NONE);
+        let set = (0..1_100).map(|key| format!("set {key:0length$} 1 1")).collect::<Vec<_>>().join(";");
+        host.run(vec![raise(1), submit(2, &set), submit(3, &set)], 1);
+        assert_eq!(host.has_excess_history(), takes_steps, "keys of {length} bytes");
+    }
+}
