@@ -244,7 +244,7 @@ impl Proposals {
         deadline: Instant,
     ) -> Result<Reply, ProposeError> {
         let runtime = &self.life.runtime;
-        let mut written = pin!(async { self.batches.propose(running, bytes).await.await });
+        let mut written = pin!(async { self.batches.propose(&self.life, running, bytes).await.await });
         let written = loop {
             let look = deadline.min(runtime.now() + self.life.config.timers.election_max / 2);
             let written = runtime.timeout_at(look, written.as_mut()).await;
