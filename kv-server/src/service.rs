@@ -58,6 +58,7 @@ mod alarms;
 mod audit;
 mod auth;
 mod bound_leases;
+mod catch_ups;
 mod compaction;
 mod extensions;
 mod follow;
@@ -132,6 +133,7 @@ pub(crate) struct Service {
     opens: Semaphore,
     turns: Turns,
     readings: Arc<txn::Readings>,
+    catch_ups: Arc<catch_ups::CatchUps>,
     /// Number of sessions that are still being closed after their client was answered.
     closing: Arc<AtomicUsize>,
     counts: Counts,
@@ -196,6 +198,7 @@ impl Service {
             opens: Semaphore::new(write::OPENS_MAX),
             closing: Arc::default(),
             readings: Arc::default(),
+            catch_ups: Arc::default(),
             counts: Counts::default(),
             requests: Requests::default(),
             renewals: renewals::Renewals::default(),

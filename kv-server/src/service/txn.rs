@@ -58,7 +58,7 @@ impl Service {
                 // A node that has no state yet would answer that there are no keys.
                 running.cluster()?;
             } else {
-                running.follow.catch_up(deadline).await?;
+                self.catch_up_together(running, deadline).await?;
             }
             // A new copy that begins after this ends the pin of the reading.
             running.follow.check_readable()?;
