@@ -310,6 +310,7 @@ impl Connections {
             }
             if let Some(admission) = admission {
                 let connection = Arc::clone(&connections).connection::<L>(accepted, admission);
+                // The workers of kv-server know this task by its name.
                 connections.runtime.spawn("http connection", connection);
             }
         }

@@ -37,6 +37,7 @@ mod signals;
 mod sources;
 mod temporary;
 mod text_file;
+mod workers;
 
 use std::process::ExitCode;
 

@@ -29,7 +29,7 @@ use crate::http::HttpPort;
 use crate::signals::Signals;
 use crate::sources::Machine;
 use crate::temporary::Temporary;
-use crate::{aside, backups, data_folder, notify, output, runtime};
+use crate::{aside, backups, data_folder, notify, output, runtime, workers};
 
 /// Time limit of a graceful stop, in which the node transfers leadership and answers open requests. Container
 /// systems allow ten seconds.
@@ -70,8 +70,7 @@ pub(crate) fn prepare(config: &RunConfig) {
 pub(crate) fn serve(mut config: RunConfig, launch: Launch) -> Result<(), Exit> {
     data_folder::prepare(&config)?;
     let no_runtime = |error| Exit::Fatal(format!("no tokio runtime: {error}"));
-    let worker_threads = runtime::workers(config.threads).map_err(no_runtime)?;
-    let workers = system::runtime(worker_threads.handle().clone());
+    let (worker_threads, workers) = workers::start(config.threads).map_err(no_runtime)?;
     let open = |http| {
         let _entered = worker_threads.enter();
         let security = config.server.security.clone();

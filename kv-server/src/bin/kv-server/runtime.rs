@@ -1,7 +1,6 @@
-//! Runtimes of this process: one thread for consensus or for another command, and the workers of a node.
+//! Runtime with a single thread, for consensus or for another command.
 
 use std::io;
-use std::num::NonZeroUsize;
 use std::os::unix::process::CommandExt;
 use std::process::Command;
 
@@ -20,11 +19,6 @@ const FOREIGN_TASK_INTERVAL: u32 = 2;
 /// Creates a runtime for the thread that will run it.
 pub(crate) fn single_thread() -> io::Result<runtime::Runtime> {
     Builder::new_current_thread().enable_all().global_queue_interval(FOREIGN_TASK_INTERVAL).build()
-}
-
-/// Starts the threads that serve the requests of clients.
-pub(crate) fn workers(count: NonZeroUsize) -> io::Result<runtime::Runtime> {
-    Builder::new_multi_thread().enable_all().thread_name("worker").worker_threads(count.get()).build()
 }
 
 /// Runs `work` on its own runtime, whose threads end with it.
