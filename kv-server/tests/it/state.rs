@@ -358,7 +358,8 @@ fn keys_beyond_the_memory_for_them_are_refused_and_removals_are_not() {
                 outcome => panic!("{outcome:?}"),
             }
         };
-        assert!((150..300).contains(&count), "{count} keys of 4,000 bytes");
+        // A long key counts nearly twice, because the buffers of the store have copies of it.
+        assert!((110..150).contains(&count), "{count} keys of 4,000 bytes");
         assert!(refused.contains("more than the 1 MiB of memory"), "{refused}");
         assert!(matches!(client.delete(key("a")).await, Outcome::Committed { .. }));
     });
