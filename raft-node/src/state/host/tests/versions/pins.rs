@@ -177,7 +177,8 @@ fn long_keys_leave_the_history_in_smaller_steps() {
     for (length, takes_steps) in [(10, false), (1_600, true)] {
         let host = host(&TestDisk::default(), NONE);
         let set = (0..1_100).map(|key| format!("set {key:0length$} 1 1")).collect::<Vec<_>>().join(";");
-        host.run(vec![raise(1), submit(2, &set), submit(3, &set)], 1);
+        // Entry 3 removes the revision that created the keys, and entry 4 makes one step in the next.
+        host.run(vec![raise(1), submit(2, &set), submit(3, &set), submit(4, "plain p")], 1);
         assert_eq!(host.has_excess_history(), takes_steps, "keys of {length} bytes");
     }
 }
