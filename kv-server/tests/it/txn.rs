@@ -200,6 +200,33 @@ fn a_long_answer_keeps_its_revision_after_the_history_has_dropped_it() {
 }
 
 #[test]
+fn each_page_of_a_list_counts_the_rest_whichever_member_serves_it() {
+    on_cluster(4508, 3, async |cluster: Cluster| {
+        cluster.leader(&ALL).await;
+        let ports = ALL.map(|node| Port::of(&cluster, node));
+        ports[0].fill(1_500, "v").await;
+        let mut revision = None;
+        for number in 0..12 {
+            let keys = KeyRange { from: key(&format!("k{:06}", number * 100)), ..range("k").keys };
+            let count = async |range| match ports[number % 3].one(Op::Range(range)).await.unwrap() {
+                Whole::Range { count, revision, .. } => (count as usize, revision),
+                _ => unreachable!(),
+            };
+            let page = Range { limit: 100, ..Range::of(keys) };
+            let (listed_count, seen) = count(Range { revision, ..page.clone() }).await;
+            assert_eq!(listed_count, 1_500 - number * 100);
+            revision.get_or_insert(seen);
+
+            // Keys go before the next page and after it.
+            assert_eq!(count(page).await.0, 1_500 - number * 101);
+            for gone in [number * 100 + 50, 1_499 - number] {
+                ports[0].one(delete(&format!("k{gone:06}"), false)).await.unwrap();
+            }
+        }
+    });
+}
+
+#[test]
 fn reads_write_nothing_and_serializable_ones_need_no_quorum() {
     on_cluster(4504, 3, async |cluster: Cluster| {
         let node = others(cluster.leader(&ALL).await)[0];

@@ -1,7 +1,8 @@
 //! Numbers of keys that lists have counted.
 //!
 //! Each page of a list must say how many keys remain. If each counted them, a list would take quadratic time. So a page leaves a
-//! mark at the key after it, and the next one counts only up to a mark.
+//! mark at its beginning, and a later one subtracts the keys in between. That need not be the next page, because a client takes
+//! turns among the members.
 
 use std::collections::{BTreeSet, VecDeque};
 use std::io;
@@ -18,7 +19,7 @@ use crate::machine::{keys, rows_of};
 /// Maximum number of marks. Each further one displaces the oldest.
 const MARKS_MAX: usize = 1_024;
 /// Number of keys below which counting them again costs less than a mark.
-pub(super) const COUNT_MIN: u64 = 256;
+const COUNT_MIN: u64 = 256;
 /// Maximum number of changes across which a mark is used at another revision.
 const CHANGES_MAX: usize = 4_096;
 
@@ -54,12 +55,16 @@ impl Counts {
     pub(super) fn remember(
         &self,
         rows: &dyn VersionsRead,
-        keys: KeyRange,
+        keys: &KeyRange,
         revision: u64,
         count: u64,
     ) -> io::Result<()> {
-        // The end would keep the memory of its whole request.
-        let keys = KeyRange { to: keys.to.as_deref().map(Bytes::copy_from_slice), ..keys };
+        if count < COUNT_MIN {
+            return Ok(());
+        }
+        // The keys would keep the memory of their whole request.
+        let from = Bytes::copy_from_slice(&keys.from);
+        let keys = KeyRange { from, to: keys.to.as_deref().map(Bytes::copy_from_slice) };
         let mark = Mark { keys, count, revision, era: Era::of(rows)? };
         let mut marks = self.lock();
         if marks.len() == MARKS_MAX {
@@ -69,7 +74,7 @@ impl Counts {
         Ok(())
     }
 
-    /// Returns the number of keys in the last part of a range at a revision, if it is known for any.
+    /// Returns the number of keys at a revision in a range that ends with `keys`, if it is known for any.
     pub(super) fn recall(
         &self,
         rows: &dyn VersionsRead,
@@ -85,8 +90,8 @@ impl Counts {
 
     fn nearest(&self, keys: &KeyRange, revision: u64) -> Option<Mark> {
         let marks = self.lock();
-        let within = marks.iter().rev().filter(|mark| mark.keys.to == keys.to && mark.keys.from >= keys.from);
-        within.min_by_key(|mark| (mark.revision != revision, &mark.keys.from)).cloned()
+        let around = marks.iter().filter(|mark| mark.keys.to == keys.to && mark.keys.from <= keys.from);
+        around.max_by_key(|mark| (mark.revision == revision, &mark.keys.from)).cloned()
     }
 
     fn lock(&self) -> MutexGuard<'_, VecDeque<Mark>> {

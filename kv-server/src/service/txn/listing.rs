@@ -1,23 +1,26 @@
 //! Answers to ranges in the order of their keys.
 //!
-//! A first pass over the index counts and measures the keys, unless an earlier list has counted the rest (`counts`), and loads
-//! the first page. The other pages are loaded when
-//! the client has taken those before them.
+//! A first pass over the index measures the keys, counts them unless an earlier list has (`counts`), and loads the first page.
+//! The other pages are loaded when the client has taken those before them.
 
 use std::ops::ControlFlow;
 
 use bytes::Bytes;
-use kv_client::api::{KeyRange, Wanted};
+use kv_client::api::Wanted;
 use kv_port::answers::Room;
 use kv_port::txn::{Listing, Pages, Range, Ranged, Rest, TxnError, is_one_key};
 use raft_node::machine::VersionsRead;
 use rpc_core::runtime::BoxFuture;
 
-use super::counts::COUNT_MIN;
 use super::reading::Reading;
 use super::selection::{Allowance, Extent, Page, passes, size_in};
 use super::view::View;
 use crate::machine::walk::{Effort, Visited};
+
+/// Number of pages between two that one member serves, up to which it need not count the rest of a list again.
+const PAGES_SKIPPED_MAX: u64 = 16;
+/// Number of keys that are assumed for each of them at least.
+const PAGE_COUNT_MIN: u64 = 500;
 
 /// Returns the answer to a range without an order. `revision` is only passed on.
 pub(super) async fn list(
@@ -27,22 +30,22 @@ pub(super) async fn list(
     range: &Range,
     revision: u64,
 ) -> Result<Ranged, TxnError> {
-    let is_plain_range = view.changes.is_none() && !is_one_key(&view.keys);
-    let mut mark = if is_plain_range { reading.recall_count(&view).await? } else { None };
+    let limit = if range.wanted == Wanted::Count { 0 } else { range.limit };
+    // Without a limit, all keys are visited anyway.
+    let is_part = limit < u64::MAX && view.changes.is_none() && !is_one_key(&view.keys);
+    let mut known_count = None;
+    if is_part {
+        let gap_max = limit.max(PAGE_COUNT_MIN).saturating_mul(PAGES_SKIPPED_MAX);
+        // Boxed so that the frequent requests are small.
+        known_count = Box::pin(reading.recall_count(&view, gap_max)).await?;
+    }
     let mut count = 0;
-    // Number of all keys, once the walk has passed the mark.
-    let mut total = None;
-    // First key after the answer, and the number of keys before it.
-    let mut answer_end = None;
     let mut matched = 0;
     let mut page = Page::default();
     let mut rest_from = None;
     let mut left = Extent::default();
     let visit = |_: &dyn VersionsRead, key: Visited<'_>, _: &mut Effort| {
-        if let Some(mark) = mark.take_if(|mark| *mark.keys.from <= *key.key) {
-            total = Some(count + mark.count);
-        }
-        if total.is_some() && (matched > range.limit || range.wanted == Wanted::Count) {
+        if known_count.is_some() && (matched > range.limit || range.wanted == Wanted::Count) {
             return Ok(ControlFlow::Break(()));
         }
         count += 1;
@@ -51,7 +54,6 @@ pub(super) async fn list(
         }
         matched += 1;
         if matched > range.limit {
-            answer_end.get_or_insert_with(|| (Bytes::copy_from_slice(key.key), count - 1));
             return Ok(ControlFlow::Continue(()));
         }
         let size = size_in(range, key);
@@ -64,13 +66,9 @@ pub(super) async fn list(
         Ok(ControlFlow::Continue(()))
     };
     reading.walk(&view, view.keys.from.clone(), visit).await?;
-    let count = total.unwrap_or(count);
-    if let Some((from, before)) =
-        answer_end.filter(|(_, before)| is_plain_range && count - before >= COUNT_MIN)
-    {
-        reading
-            .remember_count(KeyRange { from, to: view.keys.to.clone() }, view.revision, count - before)
-            .await?;
+    let count = known_count.unwrap_or(count);
+    if is_part {
+        reading.remember_count(&view, count).await?;
     }
 
     page.load(reading, view.revision).await?;

@@ -12,7 +12,7 @@ use raft_node::Node;
 use raft_node::host::{Pin, PinError};
 use raft_node::machine::{Version, VersionsRead};
 
-use super::counts::{Counts, Mark};
+use super::counts::Counts;
 use super::view::View;
 use crate::machine::KvMachine;
 use crate::machine::txn::compare;
@@ -152,21 +152,26 @@ impl Reading {
             .await
     }
 
-    /// As [`Counts::recall`].
-    pub(super) async fn recall_count(&mut self, view: &View) -> Result<Option<Mark>, TxnError> {
+    /// Returns the number of keys in a view without changes, if a range was counted that has at most `gap_max` more.
+    pub(super) async fn recall_count(&mut self, view: &View, gap_max: u64) -> Result<Option<u64>, TxnError> {
         let all = Arc::clone(&self.all);
-        self.look(view.revision, |rows, _| all.counts.recall(rows, &view.keys, view.revision)).await
+        let mark = self.look(view.revision, |rows, _| all.counts.recall(rows, &view.keys, view.revision));
+        let Some(mark) = mark.await? else { return Ok(None) };
+
+        let gap = KeyRange { from: mark.keys.from.clone(), to: Some(view.keys.from.clone()) };
+        let mut gap_count = 0;
+        let count = |_: &dyn VersionsRead, _: Visited<'_>, _: &mut Effort| {
+            gap_count += 1;
+            Ok(if gap_count > gap_max { ControlFlow::Break(()) } else { ControlFlow::Continue(()) })
+        };
+        let broken_at = self.walk(&View::at(gap, view.revision), mark.keys.from, count).await?;
+        Ok(broken_at.is_none().then(|| mark.count - gap_count))
     }
 
     /// As [`Counts::remember`].
-    pub(super) async fn remember_count(
-        &mut self,
-        keys: KeyRange,
-        revision: u64,
-        count: u64,
-    ) -> Result<(), TxnError> {
+    pub(super) async fn remember_count(&mut self, view: &View, count: u64) -> Result<(), TxnError> {
         let all = Arc::clone(&self.all);
-        self.look(revision, |rows, _| all.counts.remember(rows, keys, revision, count)).await
+        self.look(view.revision, |rows, _| all.counts.remember(rows, &view.keys, view.revision, count)).await
     }
 
     /// Returns whether a comparison holds at a revision.
