@@ -24,7 +24,7 @@ use self::distance::Distance;
 use self::messages::{Denied, Envelope, Header, KnownCommit, ReadIndex, Supported, VERSION};
 use self::pace::Pace;
 use self::resolver::KnownAddresses;
-pub(crate) use self::roles::Roles;
+pub(crate) use self::roles::{Roles, deposed};
 use self::rounds::Rounds;
 use self::traffic::Traffic;
 use self::transfers::Transfers;
@@ -82,6 +82,7 @@ pub(crate) mod method {
     pub(crate) const SNAPSHOT_PART: &str = "snapshot.part";
     pub(crate) const SNAPSHOT_FINISH: &str = "snapshot.finish";
     pub(crate) const ASK: &str = "ask";
+    pub(crate) const ASK_ALL: &str = "ask_all";
     pub(crate) const READ_INDEX: &str = "read_index";
     pub(crate) const CHANGE: &str = "change";
     pub(crate) const ROSTER: &str = "roster";
@@ -93,9 +94,9 @@ pub(crate) mod method {
     pub(crate) const HISTORY_BUDGET: &str = "history_budget";
     pub(crate) const WATCHED: &str = "watched";
 
-    /// Id of [`ASK`].
-    pub(crate) const ASK_ID: MethodId = MethodId::of("raft.ask");
-    /// Ids of all methods except [`ASK`]. They carry no proposals of clients.
+    /// Ids of [`ASK`] and [`ASK_ALL`].
+    pub(crate) const PROPOSALS: [MethodId; 2] = [MethodId::of("raft.ask"), MethodId::of("raft.ask_all")];
+    /// Ids of all other methods. They carry no proposals of clients.
     pub(crate) const BESIDE_PROPOSALS: [MethodId; 20] = [
         MethodId::of("raft.hello"),
         MethodId::of("raft.assign"),

@@ -142,7 +142,7 @@ impl<S: StateMachine> Boot<S> {
             let _ = resolver.resolve(address);
         }
         let holding = peer.clone();
-        let of_nodes = [&method::BESIDE_PROPOSALS[..], &[method::ASK_ID]].concat();
+        let of_nodes = [&method::BESIDE_PROPOSALS[..], &method::PROPOSALS].concat();
         proposals.room.on_full(move |waiting| match waiting {
             Waiting::None => holding.hold_requests(None),
             Waiting::Clients => holding.hold_requests(Some(&of_nodes)),

@@ -10,6 +10,7 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use futures_util::FutureExt;
+use futures_util::future::join_all;
 use openraft::Snapshot;
 use openraft::async_runtime::watch::WatchReceiver;
 use openraft::errors::{Fatal, RaftError};
@@ -83,6 +84,17 @@ pub(crate) fn services(life: &Arc<Lifecycle>, proposals: &Arc<Proposals>) -> Ser
     let methods = served.appends(methods, streams);
     let methods = served.elections(methods);
     let methods = served.snapshots(methods, &incoming);
+    let methods = served.serve(methods, method::ASK_ALL, {
+        let proposals = proposals.clone();
+        move |ctx, _, asks: Vec<Ask>| {
+            let proposals = proposals.upgrade();
+            async move {
+                let proposals = proposals.ok_or(Denied::NotRunning)?;
+                let answers = asks.iter().map(|Ask(command)| proposals.propose(command, ctx.deadline));
+                Ok(join_all(answers).await.into_iter().map(AskAnswer::from).collect::<Vec<_>>())
+            }
+        }
+    });
     let methods = served.serve(methods, method::ASK, move |ctx, called, Ask(command): Ask| {
         let proposals = proposals.upgrade();
         async move {

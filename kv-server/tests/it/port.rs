@@ -77,6 +77,25 @@ fn each_write_takes_effect_once_or_never_when_the_leader_is_lost() {
 }
 
 #[test]
+fn concurrent_writes_at_a_follower_share_calls_and_each_has_its_own_answer() {
+    on_cluster(22, 3, async |cluster: Cluster| {
+        let leader = cluster.leader(&ALL).await;
+        let port = cluster.port(others(leader)[0]);
+        write(&port, "first").await;
+        let calls = || cluster.server(leader).measure().packets.requests_received;
+        let before = calls();
+
+        let names: Vec<_> = (0..100).map(|number| format!("k{number:03}")).collect();
+        let outcomes = join_all(names.iter().map(|name| port.write(anyone(), put(name, "v")))).await;
+        assert!(calls() - before < 20, "{} calls", calls() - before);
+
+        let page = port.read(anyone(), read("k", Consistency::Linearizable)).await.unwrap();
+        let stored = page.items.iter().map(|it| Ok(WriteReply::Committed { revision: it.modified, existed: false }));
+        assert_eq!(outcomes, stored.collect::<Vec<_>>());
+    });
+}
+
+#[test]
 fn a_write_whose_answer_is_lost_is_unknown_until_any_port_resolves_it() {
     on_cluster(5, 3, async |cluster: Cluster| {
         let leader = cluster.leader(&ALL).await;

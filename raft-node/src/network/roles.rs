@@ -65,3 +65,12 @@ impl Roles {
         }
     }
 }
+
+/// Waits until this node learns of another leader than `leader`.
+pub(crate) async fn deposed(mut roles: Roles, leader: u64) {
+    // An error means that openraft has stopped. The forwarded request may still be answered.
+    let other = roles.wait_until(|roles| roles.current_leader.is_some_and(|id| id != leader)).await;
+    if other.is_err() {
+        std::future::pending::<()>().await;
+    }
+}

@@ -16,21 +16,19 @@ use bytes::Bytes;
 use openraft::ServerState;
 use openraft::async_runtime::watch::WatchReceiver;
 use openraft::errors::{ClientWriteError, ForwardReason, ForwardToLeader};
-use rpc_core::endpoint::Lane;
 use rpc_core::rpc::retry::{Attempts, Backoff};
-use rpc_core::rpc::{CallError, CallOutcome, Code};
 use rpc_core::runtime::{Instant, Runtime};
 use tokio::sync::{Semaphore, SemaphorePermit};
 
 use self::batches::Batches;
+use self::forwards::Forwards;
 use self::repeats::Repeats;
 pub(crate) use self::room::Waiting;
 use self::room::{Admitted, Room};
 use crate::command::{Reply, SMALL_BODY_SIZE_MAX};
 use crate::lifecycle::{Lifecycle, Running};
 use crate::machine::StateMachine;
-use crate::network::messages::{Ask, AskAnswer, Denied};
-use crate::network::{Roles, Target, method};
+use crate::network::Target;
 use crate::outcome::{Hint, NodeRefusal};
 use crate::plant;
 use crate::requests::propose_error::{ProposeError, word_of};
@@ -42,6 +40,7 @@ use crate::types::TypeConfig;
 
 mod alone;
 mod batches;
+mod forwards;
 mod repeats;
 mod room;
 
@@ -51,16 +50,23 @@ pub(crate) struct Proposals {
     pub(crate) room: Room,
     repeats: Repeats,
     batches: Batches,
+    forwards: Forwards,
     closed: AtomicBool,
     /// Permits for commands that are forwarded to another node.
-    forwards: Semaphore,
+    places: Semaphore,
 }
 
 impl Proposals {
     pub(crate) fn new(life: Arc<Lifecycle>) -> Self {
-        let room = Room::new(life.runtime.clone(), life.config.limits.clone());
-        let (repeats, batches, closed) = (Repeats::default(), Batches::default(), AtomicBool::new(false));
-        Self { life, room, repeats, batches, closed, forwards: Semaphore::new(FORWARDS_MAX) }
+        Self {
+            room: Room::new(life.runtime.clone(), life.config.limits.clone()),
+            life,
+            repeats: Repeats::default(),
+            batches: Batches::default(),
+            forwards: Forwards::default(),
+            closed: AtomicBool::new(false),
+            places: Semaphore::new(FORWARDS_MAX),
+        }
     }
 
     /// Refuses all later commands.
@@ -115,7 +121,7 @@ impl Proposals {
                     if place.is_none() && !matches!(command, ClientCommand::Submit { .. }) =>
                 {
                     place =
-                        runtime.timeout_at(until, self.forwards.acquire()).await.ok().and_then(Result::ok);
+                        runtime.timeout_at(until, self.places.acquire()).await.ok().and_then(Result::ok);
                     if place.is_none() && runtime.now() >= deadline {
                         return Err(if lost { ProposeError::Lost } else { NodeRefusal::Busy.into() });
                     }
@@ -124,8 +130,8 @@ impl Proposals {
                 }
                 Ok(Route::There(running, leader)) => {
                     let span = self.life.spans.begin(|| TraceStep::Forwarded { to: leader.name.id });
-                    // Boxed because the future is large, and the leader does not need it.
-                    let answer = Box::pin(forward(&running, leader, &command, until)).await;
+                    let level = self.life.host.level();
+                    let answer = self.forwards.forward(&running, leader, level, &command, until).await;
                     span.end(word_of(&answer));
                     answer
                 }
@@ -360,38 +366,6 @@ pub(crate) enum Route {
     Nowhere,
 }
 
-/// Forwards a command to `leader`, until this node learns of another leader.
-async fn forward(
-    running: &Running,
-    leader: Target,
-    command: &ClientCommand,
-    deadline: Instant,
-) -> Result<Reply, ProposeError> {
-    let call = running.network.call(&leader, method::ASK, Lane::Normal, deadline, Ask(command.clone()));
-    let answer: Result<AskAnswer, CallError<Denied>> = tokio::select! {
-        biased;
-        answer = call => answer,
-        () = deposed(running.roles.clone(), leader.name.id) => return Err(ProposeError::Lost),
-    };
-    let refusal = match answer.map(Result::<Reply, ProposeError>::from) {
-        // This node is not the leader (any more). Another one will be.
-        Ok(Err(ProposeError::Refused(NodeRefusal::Draining | NodeRefusal::NotMember)))
-        | Err(CallError::Method(_)) => NodeRefusal::NotLeader { leader: None },
-        Ok(answer) => return answer,
-        Err(CallError::Rpc(error)) if error.outcome != CallOutcome::NotExecuted => {
-            return Err(ProposeError::Lost);
-        }
-        Err(CallError::Rpc(error)) => match error.code {
-            // The call was still waiting to be sent.
-            Code::Timeout => NodeRefusal::Deadline,
-            // An overloaded leader must not be asked again immediately.
-            Code::ServerBusy => NodeRefusal::Busy,
-            _ => NodeRefusal::NotLeader { leader: None },
-        },
-    };
-    Err(refusal.into())
-}
-
 /// Returns the final answer to a command whose last attempt returned `answer`, or `None` if it must be tried
 /// again. `lost` means that an earlier attempt may be in a log, whatever the later ones return.
 fn conclude(
@@ -422,15 +396,6 @@ fn conclude(
 /// Returns the time at which to answer a caller that waits until `deadline`.
 pub(crate) fn answer_by(runtime: &Runtime, deadline: Instant) -> Instant {
     deadline - ((deadline - runtime.now()) / 10).min(ANSWER_RESERVE)
-}
-
-/// Waits until this node learns of another leader than `leader`.
-pub(crate) async fn deposed(mut roles: Roles, leader: u64) {
-    // An error means that openraft has stopped. The forwarded request may still be answered.
-    let other = roles.wait_until(|roles| roles.current_leader.is_some_and(|id| id != leader)).await;
-    if other.is_err() {
-        std::future::pending::<()>().await;
-    }
 }
 
 /// Returns the reason why openraft did not append a proposal.

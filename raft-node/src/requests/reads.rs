@@ -18,10 +18,10 @@ use tokio::sync::oneshot;
 use crate::host::WaitError;
 use crate::lifecycle::{Lifecycle, Running, SILENCE_MAX};
 use crate::network::messages::{Denied, ReadIndex};
-use crate::network::{Network, Target, method};
+use crate::network::{Network, Target, deposed, method};
 use crate::outcome::{NodeRefusal, ReadError};
 use crate::plant;
-use crate::requests::proposals::{Proposals, ROUTE_BACKOFF, Route, deposed, refusal};
+use crate::requests::proposals::{Proposals, ROUTE_BACKOFF, Route, refusal};
 use crate::spans::TraceStep;
 use crate::types::TypeConfig;
 

@@ -119,6 +119,8 @@ pub(crate) const DRAWN_IDS_LEVEL: u8 = 8;
 pub(crate) const LINEAGE_LEVEL: u8 = 8;
 /// Format level from which on long keys leave the history in smaller steps.
 pub(crate) const KEY_WORK_LEVEL: u8 = 8;
+/// Level from which on every leader takes several forwarded writes in one call.
+pub(crate) const SHARED_ASKS_LEVEL: u8 = 8;
 /// Format level from which on the last minutes of the history are retained, and a large revision leaves it in steps.
 pub(crate) const RETENTION_LEVEL: u8 = 7;
 /// Format level from which on members have registrations.

@@ -20,9 +20,9 @@ use crate::types::{Proposal, TypeConfig};
 /// takes none.
 const WAITING_MAX: usize = 1_024;
 /// Number of entries in a batch from which on the next one waits for it. A few callers never wait for each other.
-const LOADED_COUNT: usize = 4;
+pub(super) const LOADED_COUNT: usize = 4;
 /// Maximum time of that wait. With a slow disk or distant members, several batches are under way.
-const FILLING_TIME_MAX: Duration = Duration::from_millis(5);
+pub(super) const FILLING_TIME_MAX: Duration = Duration::from_millis(5);
 
 /// Proposals of one node that wait for their batch.
 #[derive(Clone, Default)]
