@@ -59,7 +59,9 @@ impl Storage {
             return Err(StartError::Foreign { found: identity.configured, configured });
         }
         check_not_refused(disk).map_err(StartError::from_io)?;
-        Self::open_as(runtime, disk, machine, identity, host)
+        let log = LogStore::open(disk.clone(), runtime).map_err(StartError::from_io)?;
+        let host = Host::open_on_threads(disk.clone(), AnyMachine::new(machine), runtime.clone(), host).await;
+        Self::of(identity, log, host.map_err(StartError::from_io)?)
     }
 
     /// Opens the data on `disk`, whichever node it belongs to.
@@ -73,7 +75,9 @@ impl Storage {
     ) -> Result<Self, StartError> {
         let missing = || StartError::Disk(io::Error::new(io::ErrorKind::NotFound, "there is no node's data"));
         let identity = Self::identity(disk)?.ok_or_else(missing)?;
-        Self::open_as(runtime, disk, machine, identity, HostConfig::default())
+        let log = LogStore::open(disk.clone(), runtime).map_err(StartError::from_io)?;
+        let host = Host::open(disk.clone(), AnyMachine::new(machine), runtime.clone(), HostConfig::default());
+        Self::of(identity, log, host.map_err(StartError::from_io)?)
     }
 
     /// Loads the identity. It is written before all other data, so a disk without it must be empty.
@@ -85,16 +89,7 @@ impl Storage {
         Ok(identity)
     }
 
-    fn open_as(
-        runtime: &Runtime,
-        disk: &Disk,
-        machine: Arc<dyn StateMachine>,
-        identity: Identity,
-        host: HostConfig,
-    ) -> Result<Self, StartError> {
-        let log = LogStore::open(disk.clone(), runtime).map_err(StartError::from_io)?;
-        let host = Host::open(disk.clone(), AnyMachine::new(machine), runtime.clone(), host)
-            .map_err(StartError::from_io)?;
+    fn of(identity: Identity, log: LogStore, host: AnyHost) -> Result<Self, StartError> {
         log.follow(host.follow(log.committed()));
         if host.cluster().is_some_and(|cluster| Some(cluster) != identity.cluster) {
             return Err(StartError::Damaged("state and identity belong to different clusters".to_owned()));

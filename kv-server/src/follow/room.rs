@@ -5,7 +5,7 @@ use crate::machine::follow::KeyTotals;
 
 /// Returns about the size in bytes of the index of these keys.
 pub(super) fn index_size(keys: KeyTotals) -> u64 {
-    keys.size + keys.count * INDEX_SIZE_PER_KEY
+    raft_node::host::index_size_of(keys.count as usize, keys.size as usize) as u64
 }
 
 /// Returns a sentence if this node has too little memory for these keys.
@@ -18,6 +18,3 @@ pub(super) fn lack_of_memory(follow: &Follow, keys: KeyTotals) -> Option<String>
         max >> 20
     ))
 }
-
-/// Approximate memory in bytes that the index needs for a key besides its name.
-const INDEX_SIZE_PER_KEY: u64 = 110;

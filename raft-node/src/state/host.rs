@@ -15,10 +15,12 @@ mod export;
 mod forget;
 mod held_export;
 mod history;
+mod loading;
 mod loads;
 mod marks;
 mod notes;
 mod offline;
+mod opening;
 mod pinned;
 mod pins;
 mod raft;
@@ -57,11 +59,14 @@ pub use self::history::{Compacted, RowChange};
 use self::loads::Loads;
 pub(crate) use self::marks::Mark;
 pub use self::notes::Note;
+use self::opening::Opening;
 pub use self::pins::{Pin, PinError};
 pub use self::raft::{SnapshotBuilder, SnapshotSource};
 use self::snapshots::Snapshots;
 use self::view::View;
 use self::watchers::Place;
+#[doc(hidden)]
+pub use self::versions::index_size_of;
 pub use self::watchers::RowRange;
 use crate::disk::{Disk, locked};
 use crate::machine::{HistoryLimits, RowsRead, StateMachine, VersionsRead};
@@ -191,8 +196,24 @@ impl<S: StateMachine> Host<S> {
     /// # Errors
     /// If the disk fails, or its data is damaged (`InvalidData`).
     pub fn open(disk: Disk, machine: Arc<S>, runtime: Runtime, config: HostConfig) -> io::Result<Self> {
-        let core = Arc::new(Core::open(disk, runtime, config)?);
-        Ok(Self { snapshots: Arc::new(Snapshots::new(Arc::clone(&core))), core, machine })
+        let state = Opening::begin(&disk, &config)?.read()?;
+        Ok(Self::of(Core::new(disk, runtime, config, state)?, machine))
+    }
+
+    /// As [`Host::open`], on several threads.
+    pub(crate) async fn open_on_threads(
+        disk: Disk,
+        machine: Arc<S>,
+        runtime: Runtime,
+        config: HostConfig,
+    ) -> io::Result<Self> {
+        let state = Opening::begin(&disk, &config)?.read_on_threads(&runtime).await?;
+        Ok(Self::of(Core::new(disk, runtime, config, state)?, machine))
+    }
+
+    fn of(core: Core, machine: Arc<S>) -> Self {
+        let core = Arc::new(core);
+        Self { snapshots: Arc::new(Snapshots::new(Arc::clone(&core))), core, machine }
     }
 
     /// Reads rows and watermark at the same round boundary. Does not wait for a sync of the disk. Rounds wait

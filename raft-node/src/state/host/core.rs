@@ -70,8 +70,12 @@ pub(super) struct Core {
 }
 
 impl Core {
-    pub(super) fn open(disk: Disk, runtime: Runtime, config: HostConfig) -> io::Result<Self> {
-        let (replica, sessions) = Replica::open(&disk, &config)?;
+    pub(super) fn new(
+        disk: Disk,
+        runtime: Runtime,
+        config: HostConfig,
+        (replica, sessions): (Replica, Sessions),
+    ) -> io::Result<Self> {
         // This also removes the copy of the index, which is outdated soon.
         snapshot::remove_unfinished(disk.files.as_ref())?;
         if config.verify {

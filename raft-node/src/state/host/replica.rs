@@ -2,22 +2,19 @@
 
 use std::io;
 use std::mem;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use bytes::Bytes;
 
 use super::history::{History, RowChange};
+use super::loading::Loading;
 use super::notes::Notes;
 use super::pinned::Pinned;
-use super::row::{
-    CLASS_HEAD, CLASS_SESSION, CLASS_VERSION, CLASS_VERSION_VALUE, CLASSES_END, Origin, Row, damaged,
-    decode_head, encode_head, key_of,
-};
+use super::row::{CLASS_HEAD, CLASS_SESSION, CLASSES_END, Origin, Row, damaged, encode_head, key_of};
 use super::tree::{BATCH_ROWS_MAX, Tree};
-use super::versions::{Loader, Versions};
+use super::versions::Versions;
 use super::{Applied, HostConfig, SessionsSummary};
-use crate::disk::{self, Disk};
+use crate::disk;
 use crate::machine::Memo;
 use crate::plant;
 use crate::snapshot::{ROWS_PER_YIELD, SnapshotReader, SnapshotRow, breathe};
@@ -54,40 +51,6 @@ pub(super) struct Replica {
 }
 
 impl Replica {
-    /// Opens the state on `disk` as of the last save. A copy of its index may be among the files.
-    pub(super) fn open(disk: &Disk, config: &HostConfig) -> io::Result<(Self, Sessions)> {
-        let tree = Tree::open(&disk.store)?;
-        let item = tree.get(&[CLASS_HEAD])?;
-        let head = match (&item, tree.stored(&[], &[u8::MAX], 1)?.first()) {
-            (Some(item), _) => decode_head(item)?,
-            (None, Some((key, _))) => return Err(damaged(key, "there is no state head")),
-            (None, None) => StateHead::default(),
-        };
-        // The store may save what the last process wrote before this one writes anything. It would copy all
-        // values into its database then.
-        tree.allow_formats(head.level());
-        let copy = item.filter(|_| head.timeline.is_some() && !config.verify).and_then(|item| {
-            let copy = Versions::read_copy(&*disk.files, &item, config.values_size_max());
-            if let Some(error) = copy.as_ref().err().filter(|error| error.kind() != io::ErrorKind::NotFound) {
-                tracing::warn!(%error, "all keys are read instead");
-            }
-            copy.ok()?
-        });
-        let (mut loading, end) =
-            (Loading::new(&head, config), if copy.is_some() { CLASS_HEAD } else { CLASS_VERSION_VALUE });
-        for row in tree.rows(&[CLASS_SESSION], &[end], BATCH_ROWS_MAX) {
-            row.and_then(|(key, (row, value))| loading.add(&key, &row, &value))?;
-        }
-        let Loading { sessions, versions } = loading;
-        let pinned = Pinned::new(Arc::clone(&disk.files), config);
-        let mut replica =
-            Self::new(tree, copy.unwrap_or_else(|| versions.finish()), pinned, head, &sessions)?;
-        if let Some(notes) = Notes::load(&replica.tree)? {
-            replica.notes = notes;
-        }
-        Ok((replica, sessions))
-    }
-
     /// Loads a snapshot into an empty `tree`, and saves it. `progress` counts the bytes read.
     pub(super) async fn load(
         mut tree: Tree,
@@ -100,8 +63,9 @@ impl Replica {
         let (mut loading, mut sum, mut count) = (Loading::new(&head, config), 0u128, 0u64);
         while let Some(SnapshotRow { key, index, n, value }) = reader.next_row()? {
             let row = Row::of(&key, Origin { index, n }, &value);
-            sum = sum.wrapping_add(if key[0] == CLASS_SESSION { 0 } else { row.hash(&key) });
-            loading.add(&key, &row, &value)?;
+            let hash = row.hash(&key);
+            sum = sum.wrapping_add(if key[0] == CLASS_SESSION { 0 } else { hash });
+            loading.add(&key, &row, &value, hash)?;
             tree.insert(&key, false, row, &value);
             count += 1;
             if count.is_multiple_of(ROWS_PER_YIELD) || tree.unsaved_size >= config.unsaved_size_max {
@@ -122,7 +86,7 @@ impl Replica {
         Ok((Self::new(tree.saved(), versions.finish(), pinned, head, &sessions)?, sessions))
     }
 
-    fn new(
+    pub(super) fn new(
         tree: Tree,
         versions: Versions,
         pinned: Pinned,
@@ -210,30 +174,6 @@ impl Replica {
         match sum == self.head.rows_hash {
             true => Ok(count as u64),
             false => Err(disk::damaged("the rows of the state are not those that its head hashed")),
-        }
-    }
-}
-
-/// Sessions and index of the rows that were read so far.
-struct Loading {
-    sessions: Sessions,
-    versions: Loader,
-}
-
-impl Loading {
-    fn new(head: &StateHead, config: &HostConfig) -> Self {
-        let timeline = head.timeline.unwrap_or_default();
-        Self { sessions: Sessions::default(), versions: Loader::new(&timeline, config.values_size_max()) }
-    }
-
-    /// Adds a row. Rows must be added in the order of their keys.
-    fn add(&mut self, key: &[u8], row: &Row, value: &Bytes) -> io::Result<()> {
-        match key {
-            [CLASS_SESSION, name @ ..] => {
-                self.sessions.load_row(name, value).map_err(|what| damaged(key, what))
-            }
-            [CLASS_VERSION, ..] => self.versions.add(key, value, row),
-            _ => Ok(()),
         }
     }
 }

@@ -203,11 +203,9 @@ impl Versions {
             + self.changes.len() * mem::size_of::<ChangedRow>()
     }
 
-    /// Returns the memory in bytes that long keys need outside of the index. The buffers of the store share a value with
-    /// its log entry, but each has a copy of the key.
+    /// Returns the memory in bytes that long keys need outside of the index.
     pub(super) fn key_copies_size(&self) -> usize {
-        let usual = (self.rows.len() + self.removed.len()) * KEY_SIZE_USUAL;
-        self.keys_size.saturating_sub(usual).min(KEY_COPIES_SIZE_MAX)
+        key_copies_size(self.rows.len() + self.removed.len(), self.keys_size)
     }
 
     /// Builds the index of the tags from the rows.
@@ -389,10 +387,9 @@ impl Loader {
         Self { last: Vec::new(), found: Vec::new(), valueless: 0, bulk, versions, timeline: *timeline }
     }
 
-    /// Adds a version that was saved, with its row in the tree, whose value is `value`. Versions must be
+    /// Adds a version that was saved, with its row in the tree, which has this `value` and `hash`. Versions must be
     /// added in the order of their keys in the tree.
-    pub(super) fn add(&mut self, key: &[u8], value: &Bytes, row: &Row) -> io::Result<()> {
-        let hash = row.hash(key);
+    pub(super) fn add(&mut self, key: &[u8], value: &Bytes, row: &Row, hash: u128) -> io::Result<()> {
         let (VersionRow { version, clock_ms, bulk, .. }, value) = VersionRow::decode(key, value)?;
         let (revision, key) = parts_of_key(key).ok_or_else(|| damaged(key, "key of a version"))?;
         let key = RowKey::from(key);
@@ -460,6 +457,17 @@ impl Loader {
     }
 }
 
+/// Returns about the index size in bytes of a node that has only `count` rows, whose keys have `keys_size` bytes.
+#[doc(hidden)]
+pub fn index_size_of(count: usize, keys_size: usize) -> usize {
+    keys_size + count * ROW_MEMORY + key_copies_size(count, keys_size)
+}
+
+/// The buffers of the store share a value with its log entry, but each has a copy of the key.
+fn key_copies_size(count: usize, keys_size: usize) -> usize {
+    keys_size.saturating_sub(count * KEY_SIZE_USUAL).min(KEY_COPIES_SIZE_MAX)
+}
+
 /// Returns the size of a version, as the limit of the history counts it.
 fn size_of(key: &[u8], version: &Version) -> u64 {
     key.len() as u64 + u64::from(version.size) + VERSION_OVERHEAD
@@ -502,7 +510,7 @@ mod tests {
             let row = VersionRow { version, clock_ms: 0, wall_ms: 0, writer: Bytes::new(), bulk: None };
             let key = version_key(CLASS_VERSION, revision, key);
             let row = row.encode(&key, Origin { index: revision, n: 0 }, &vec![revision as u8; 100].into());
-            loader.add(&key, &row.value(&key, |_| Ok(None)).unwrap(), &row).unwrap();
+            loader.add(&key, &row.value(&key, |_| Ok(None)).unwrap(), &row, 0).unwrap();
         }
         let versions = loader.finish();
         let first_byte = |(revision, key)| Some(versions.find(key)?.value(revision)?[0]);
