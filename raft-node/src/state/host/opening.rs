@@ -4,7 +4,6 @@
 //! others, and builds the index on its own.
 
 use std::io;
-use std::pin::pin;
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -93,7 +92,8 @@ impl Opening {
             let rows = rows.clone();
             threads.run(move || rows.check(items))
         });
-        let mut checked = pin!(checks.try_buffered(CHECK_COUNT));
+        // Boxed because the compiler cannot show otherwise that the start of a node is `Send`.
+        let mut checked = checks.try_buffered(CHECK_COUNT).boxed();
         let mut added = Ok(());
         // Also after an error: a thread that still reads would keep the folder locked, which may be set aside next.
         while let Some(rows) = checked.next().await {

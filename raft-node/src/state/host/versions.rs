@@ -6,6 +6,7 @@
 
 mod bulk;
 mod bulk_loader;
+mod chunked;
 mod copy;
 mod tags;
 
@@ -24,6 +25,7 @@ use smallvec::SmallVec;
 pub(super) use self::bulk::BulkEnds;
 use self::bulk::Unsettled;
 use self::bulk_loader::BulkLoader;
+use self::chunked::Chunked;
 use self::tags::Tags;
 use super::chain::{Chain, Kept, Record};
 use super::row::{Row, damaged};
@@ -45,7 +47,7 @@ pub(super) struct Versions {
     /// Revision of the last removal.
     last_removal: u64,
     /// All changes after the oldest revision, in the order in which they were made.
-    changes: VecDeque<ChangedRow>,
+    changes: Chunked<ChangedRow>,
     /// Size of the versions that are no longer current, as the limit of the history counts it.
     old_size: u64,
     /// Size of the keys of all removals.
@@ -149,13 +151,13 @@ impl Versions {
     /// Returns the changes after `revision`, in order.
     pub(super) fn changes_after(&self, revision: u64) -> impl Iterator<Item = &ChangedRow> {
         let first = self.changes.partition_point(|change| change.revision <= revision);
-        self.changes.range(first..)
+        self.changes.iter_from(first)
     }
 
     /// Returns the changes from `revision` on, in order, without the first `skip` of them.
     pub(super) fn changes_from(&self, revision: u64, skip: usize) -> impl Iterator<Item = &ChangedRow> {
         let first = self.changes.partition_point(|change| change.revision < revision);
-        self.changes.range(first.saturating_add(skip).min(self.changes.len())..)
+        self.changes.iter_from(first.saturating_add(skip))
     }
 
     /// Returns the key of the last change of a revision in the history.
@@ -216,7 +218,7 @@ impl Versions {
     /// Lets the changes of a row share the memory of its long key.
     fn share_keys(&mut self) {
         let Self { rows, removed, changes, .. } = self;
-        for ChangedRow { key, .. } in changes {
+        for ChangedRow { key, .. } in changes.iter_mut() {
             // The first version of a row shares it already.
             if matches!(key, RowKey::Long(bytes) if Arc::strong_count(bytes) == 1)
                 && let Some((known, _)) = rows.get_key_value(key).or_else(|| removed.get_key_value(key))
@@ -263,8 +265,9 @@ impl Versions {
         let first = replaced.and_then(|replaced| self.count_replaced(&key, replaced, revision));
         if first.is_some() {
             // The last write determines the place of the change, as it does after a restart.
-            let mut own = self.changes.iter().rev().take_while(|change| change.revision == revision);
-            if let Some(back) = own.position(|change| change.key == key) {
+            let is_own = |change: &&ChangedRow| change.revision == revision;
+            let back = self.changes.iter().rev().take_while(is_own).position(|change| change.key == key);
+            if let Some(back) = back {
                 let position = self.changes.len() - 1 - back;
                 self.changes.remove(position);
                 self.unsettled.note_replaced_change(position);
@@ -343,7 +346,8 @@ impl Versions {
 
     /// Removes the oldest change from the history, if it has this revision.
     pub(super) fn forget_change(&mut self, revision: u64) -> Option<Forgotten> {
-        let ChangedRow { key, .. } = self.changes.pop_front_if(|change| change.revision == revision)?;
+        self.changes.front().filter(|change| change.revision == revision)?;
+        let ChangedRow { key, .. } = self.changes.pop_front()?;
         let chain = self.rows.get_mut(&key).or_else(|| self.removed.get_mut(&key));
         let mut versions: SmallVec<[Kept; 2]> =
             chain.into_iter().flat_map(|chain| chain.forget(revision)).collect();
@@ -446,7 +450,9 @@ impl Loader {
         bulk.insert_changes(&mut versions.changes);
         // Rows that the oldest revision has set stay after their changes have left the history.
         let forgotten = versions.count_up_to(timeline.oldest).saturating_sub(timeline.unforgotten as usize);
-        versions.changes.drain(..forgotten);
+        for _ in 0..forgotten {
+            versions.changes.pop_front();
+        }
         versions.keys_size = found.iter().map(|(key, _)| key.len()).sum();
         let is_removed = |(_, chain): &mut (RowKey, Chain)| chain.newest().parts().0.version.is_removal();
         versions.removed = found.extract_if(.., is_removed).collect();
@@ -517,6 +523,6 @@ mod tests {
         assert_eq!(rows.map(first_byte), [None, None, Some(4), Some(5)]);
         assert_eq!((versions.values_size, versions.older_count), (200, 1));
         let is_shared = |key: &RowKey| matches!(key, RowKey::Long(key) if Arc::strong_count(key) == 3);
-        assert!(is_shared(&versions.changes[1].key) && is_shared(&versions.changes[3].key));
+        assert!([1, 3].iter().all(|at| is_shared(&versions.changes.get(*at).unwrap().key)));
     }
 }

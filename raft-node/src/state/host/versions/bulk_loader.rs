@@ -4,11 +4,12 @@
 //! another version up to that revision. All rows are visited once, in the order of their keys.
 
 use std::cmp::Reverse;
-use std::collections::{BTreeMap, BinaryHeap, VecDeque};
+use std::collections::{BTreeMap, BinaryHeap};
 use std::mem;
 
 use super::super::chain::Chain;
 use super::super::version_row::Bulk;
+use super::chunked::Chunked;
 use super::{ChangedRow, RowKey, Versions};
 
 /// Saved bulk removals.
@@ -79,14 +80,14 @@ impl BulkLoader {
     }
 
     /// Inserts the changes of each bulk removal before that of its last key.
-    pub(super) fn insert_changes(self, changes: &mut VecDeque<ChangedRow>) {
+    pub(super) fn insert_changes(self, changes: &mut Chunked<ChangedRow>) {
         if self.removals.is_empty() {
             return;
         }
-        let count = changes.len() + self.removals.iter().map(|saved| saved.keys.len()).sum::<usize>();
         let mut keys: BTreeMap<(u64, RowKey), Vec<RowKey>> =
             self.removals.into_iter().map(|saved| ((saved.rank.revision, saved.last), saved.keys)).collect();
-        for change in mem::replace(changes, VecDeque::with_capacity(count)) {
+        let mut saved = mem::take(changes);
+        while let Some(change) = saved.pop_front() {
             let before = keys.remove(&(change.revision, change.key.clone())).unwrap_or_default();
             changes.extend(before.into_iter().map(|key| ChangedRow { key, ..change }));
             changes.push_back(change);

@@ -65,7 +65,7 @@ impl Versions {
             chain.older().for_each(|kept| copy.put(&Record::new(kept, &[]).0));
             copy.end_item()?;
         }
-        for ChangedRow { revision, key, clock_ms } in changes {
+        for ChangedRow { revision, key, clock_ms } in changes.iter() {
             copy.block.extend([*revision, *clock_ms].into_iter().flat_map(u64::to_be_bytes));
             copy.put(key);
             copy.end_item()?;
