@@ -13,10 +13,14 @@ pub(super) async fn notice(life: &Life, server: &Server, before: Option<&Notice>
     let own = server.node().status();
     if own.is_ready() || !matches!(own.phase, Phase::Running | Phase::OldCopy { .. }) {
         server.tell_removed(false);
-        return unfinished_replacement(server, &own);
+        // Such a node repeats its request by itself.
+        let is_rejoining = life.size.is_none() && life.replaces_lost();
+        return unfinished_replacement(server, &own).filter(|_| !is_rejoining);
     }
     let others = own.members.iter().filter(|member| member.id != own.id);
-    let members: Vec<String> = others.map(|member| member.address.clone()).collect();
+    // A new node learns the members with the state, whose transfer may take minutes.
+    let awaits_state = own.members.is_empty();
+    let members = if awaits_state { life.others() } else { others.map(|it| it.address.clone()).collect() };
     let cause = match &own.phase {
         Phase::OldCopy { missing } if !missing.is_empty() => {
             format!("this node does not serve: {}", own.phase)
@@ -38,7 +42,7 @@ pub(super) async fn notice(life: &Life, server: &Server, before: Option<&Notice>
         return Some(no_quorum);
     };
     if leader.members.iter().any(|member| (member.id, member.incarnation) == (own.id, own.incarnation)) {
-        return Some(no_quorum);
+        return (!awaits_state).then_some(no_quorum);
     }
 
     server.tell_removed(true);
