@@ -42,6 +42,8 @@ pub(crate) struct Gateway {
     pub(crate) deadline: Option<Deadline>,
     /// Charges for the input of the request. A write keeps them until it is settled.
     pub(crate) account: Option<Arc<Account>>,
+    /// [`Asker::has_task`].
+    pub(crate) has_task: bool,
     shared: Arc<Shared>,
 }
 
@@ -123,6 +125,7 @@ impl Gateway {
             reader: None,
             deadline: None,
             account: None,
+            has_task: false,
             shared: Arc::new(shared),
         }
     }
@@ -137,6 +140,7 @@ impl Gateway {
             reader: None,
             deadline: None,
             account: None,
+            has_task: false,
             shared,
         }
     }
@@ -153,6 +157,7 @@ impl Gateway {
             address: self.address,
             reader: self.reader.clone(),
             timeout: TIMEOUT_DEFAULT,
+            has_task: self.has_task,
         }
     }
 

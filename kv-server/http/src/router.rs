@@ -358,6 +358,8 @@ impl Router {
         let gateway = {
             let mut gateway = self.gateway.acting_for(login, address);
             gateway.login.ends_with_password = token.is_some() && !form.is_long(path);
+            // HTTP/2 has a task for each request. That of a stream also waits for its client.
+            gateway.has_task = form.is_grpc() && !form.is_long(path);
             gateway.token = token;
             gateway.reader = Some(link.reader.clone());
             gateway.deadline = deadline;

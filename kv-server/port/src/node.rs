@@ -213,12 +213,14 @@ pub struct Asker {
     pub reader: Option<Reader>,
     /// Time from the start of the request until it is answered, at the latest.
     pub timeout: Duration,
+    /// The answer is awaited by a task of the workers that no slow client can hold up, so a read needs none of its own.
+    pub has_task: bool,
 }
 
 impl Asker {
     /// Returns a client without an address that waits for the default time.
     pub fn new(login: impl Into<Login>) -> Self {
-        Self { login: login.into(), address: None, reader: None, timeout: TIMEOUT_DEFAULT }
+        Self { login: login.into(), address: None, reader: None, timeout: TIMEOUT_DEFAULT, has_task: false }
     }
 
     /// Returns the port itself, which may do everything.

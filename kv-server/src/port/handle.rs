@@ -141,6 +141,11 @@ impl PortNode {
         started.map_err(|_| starting())
     }
 
+    /// Begins a request that the task of its caller serves.
+    pub(super) async fn call(&self, mut asker: Asker) -> Result<Call, Error> {
+        Ok(self.wait_for_start(&mut asker.timeout).await?.call(asker))
+    }
+
     /// Performs a request on a worker. It ends if its answer is dropped.
     pub(super) fn ask<T, F>(
         &self,
@@ -231,12 +236,16 @@ impl Started {
         F: Future<Output: Send> + Send + 'static,
     {
         let service = self.server.service();
-        let deadline = service.runtime().now() + asker.timeout;
         let runtime = match thread {
             Thread::Worker => service.workers.runtime(),
             Thread::Node => service.runtime(),
         };
-        runtime.spawn("port request", request(Call { inside: Arc::clone(&self.inside), asker, deadline }))
+        runtime.spawn("port request", request(self.call(asker)))
+    }
+
+    fn call(&self, asker: Asker) -> Call {
+        let deadline = self.server.service().runtime().now() + asker.timeout;
+        Call { inside: Arc::clone(&self.inside), asker, deadline }
     }
 }
 

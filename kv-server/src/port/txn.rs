@@ -3,7 +3,7 @@
 use kv_client::api::KvError;
 use kv_port::answers::Reader;
 use kv_port::txn::{Listing, Performed, Rest, Txn, TxnError};
-use kv_port::{Asker, WriteError};
+use kv_port::{Asker, Error, WriteError};
 use rpc_core::runtime::{BoxFuture, Runtime};
 
 use super::handle::{Call, PortNode, Thread};
@@ -12,18 +12,20 @@ use super::handle::{Call, PortNode, Thread};
 pub(super) fn perform(node: &PortNode, asker: Asker, txn: Txn) -> BoxFuture<Result<Performed, TxnError>> {
     let node = node.clone();
     if txn.is_read_only() {
-        return Box::pin(async move {
-            let read = |call: Call| async move {
-                let reader = reader(call.service().runtime(), &call.asker);
-                call.repeat(|| call.service().read_txn(call.origin(), &txn, &reader)).await
-            };
-            node.ask(asker, read).await?
-        });
+        if !asker.has_task {
+            return Box::pin(async move { node.ask(asker, |call| read(call, txn)).await? });
+        }
+        return Box::pin(async move { read(node.call(asker).await?, txn).await? });
     }
     Box::pin(async move {
         let answer = node.perform(Thread::Worker, asker, |call| write(call, txn)).await?;
         answer.unwrap_or(Err(TxnError::Node(WriteError::Interrupted)))
     })
+}
+
+async fn read(call: Call, txn: Txn) -> Result<Result<Performed, TxnError>, Error> {
+    let reader = reader(call.service().runtime(), &call.asker);
+    call.repeat(|| call.service().read_txn(call.origin(), &txn, &reader)).await
 }
 
 async fn write(call: Call, txn: Txn) -> Result<Performed, TxnError> {

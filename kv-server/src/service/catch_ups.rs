@@ -24,7 +24,7 @@ pub(super) struct CatchUps(Mutex<State>);
 struct State {
     /// Number of reads, whether they are alone or not.
     count: usize,
-    /// Reads for the next round. They are told only of a success.
+    /// Reads for the next round.
     waiting: Vec<Waiting>,
     has_task: bool,
     /// The last round had several reads. Their clients come back together, and the first of them should not go alone.

@@ -90,7 +90,8 @@ fn concurrent_writes_at_a_follower_share_calls_and_each_has_its_own_answer() {
         assert!(calls() - before < 20, "{} calls", calls() - before);
 
         let page = port.read(anyone(), read("k", Consistency::Linearizable)).await.unwrap();
-        let stored = page.items.iter().map(|it| Ok(WriteReply::Committed { revision: it.modified, existed: false }));
+        let stored =
+            page.items.iter().map(|it| Ok(WriteReply::Committed { revision: it.modified, existed: false }));
         assert_eq!(outcomes, stored.collect::<Vec<_>>());
     });
 }
