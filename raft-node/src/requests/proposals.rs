@@ -120,8 +120,7 @@ impl Proposals {
                 Ok(Route::There(..))
                     if place.is_none() && !matches!(command, ClientCommand::Submit { .. }) =>
                 {
-                    place =
-                        runtime.timeout_at(until, self.places.acquire()).await.ok().and_then(Result::ok);
+                    place = runtime.timeout_at(until, self.places.acquire()).await.ok().and_then(Result::ok);
                     if place.is_none() && runtime.now() >= deadline {
                         return Err(if lost { ProposeError::Lost } else { NodeRefusal::Busy.into() });
                     }

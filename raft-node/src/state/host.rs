@@ -63,10 +63,10 @@ use self::opening::Opening;
 pub use self::pins::{Pin, PinError};
 pub use self::raft::{SnapshotBuilder, SnapshotSource};
 use self::snapshots::Snapshots;
-use self::view::View;
-use self::watchers::Place;
 #[doc(hidden)]
 pub use self::versions::index_size_of;
+use self::view::View;
+use self::watchers::Place;
 pub use self::watchers::RowRange;
 use crate::disk::{Disk, locked};
 use crate::machine::{HistoryLimits, RowsRead, StateMachine, VersionsRead};

@@ -133,7 +133,9 @@ async fn send(running: Running, writes: Vec<Waiting>) {
     for (write, answer) in writes.into_iter().zip(answers) {
         let answer = match answer {
             // The time of another write was over. This one is tried again.
-            Err(ProposeError::Refused(NodeRefusal::Deadline)) if write.deadline > deadline => Err(ask_again()),
+            Err(ProposeError::Refused(NodeRefusal::Deadline)) if write.deadline > deadline => {
+                Err(ask_again())
+            }
             answer => answer,
         };
         // Its caller may have left.
