@@ -34,6 +34,8 @@ use crate::{aside, backups, data_folder, notify, output, runtime, workers};
 /// Time limit of a graceful stop, in which the node transfers leadership and answers open requests. Container
 /// systems allow ten seconds.
 const GRACE: Duration = Duration::from_secs(5);
+/// Time from which on a start is long.
+const LONG_START_TIME: Duration = Duration::from_secs(2);
 /// Time limit for the workers to end, after the node has stopped.
 const WORKERS_END_TIME_MAX: Duration = Duration::from_millis(200);
 
@@ -224,7 +226,11 @@ async fn start(
         };
         let failed = |error| Exit::Start { folder: data.to_owned(), error };
         let started = match disk {
-            Ok(disk) => life.start(disk, Box::new(socket)).await.map_err(failed),
+            Ok(disk) => tokio::select! {
+                biased;
+                started = life.start(disk, Box::new(socket)) => started.map_err(failed),
+                () = attend_long_start(&life.runtime, signals) => return Ok(None),
+            },
             Err(exit) => Err(exit),
         };
         match started.as_ref().err().and_then(Exit::damage) {
@@ -232,6 +238,14 @@ async fn start(
             _ => return started.map(Some),
         }
     }
+}
+
+/// Says why a start takes long, and completes if a signal ends it. A short start goes on to a clean stop instead.
+async fn attend_long_start(runtime: &Runtime, signals: &mut Signals) {
+    runtime.sleep(LONG_START_TIME).await;
+    tracing::info!("reading the data folder; after a crash, that takes a few seconds per million keys");
+    let signal = signals.next().await;
+    tracing::info!(%signal, "stopped while reading the data folder");
 }
 
 /// Moves damaged data aside if the other members are a quorum without this node; fails otherwise.
