@@ -5,7 +5,7 @@
 
 use std::time::Duration;
 
-use kv_client::api::{MemberChange, RosterMember};
+use kv_client::api::{ChangeError, MemberChange, RosterMember};
 use raft_node::life::Decision;
 use raft_node::status::Phase;
 use rpc_core::rpc::CallError;
@@ -128,6 +128,10 @@ impl Rejoiner<'_> {
             self.has_moved = !self.has_moved;
         }
 
+        let is_taken_in = self.server.node().status().phase == Phase::Running;
+        if is_taken_in && matches!(changed, Err(CallError::Method(ChangeError::Unfinished { .. }))) {
+            return Err(GETTING_DATA.to_owned());
+        }
         let id = changed.map_err(|error| error.to_string())?.id;
         let is_learner = self.server.node().roster().of_node(id).is_some_and(|member| member.learner);
         let role = if is_learner { "is a learner" } else { "votes" };
@@ -149,6 +153,8 @@ impl Rejoiner<'_> {
 }
 
 const NO_LEADER: &str = "the other members have no leader";
+const GETTING_DATA: &str =
+    "this node is still getting the cluster's data; `kv-client status` shows how far it is";
 /// Time limit of one request. A longer transfer of the state continues with the next.
 const CHANGE_TIMEOUT: Duration = Duration::from_secs(20);
 const LOOK_INTERVAL: Duration = Duration::from_millis(100);

@@ -115,7 +115,9 @@ impl Check {
             Self::ConfirmedRead => unready(gateway).await,
             Self::Voter => {
                 let status = gateway.status().await.ok()?;
-                let is_learner = status.members.iter().any(|member| member.id == status.id && !member.voter);
+                // A new member learns the others only with its data.
+                let is_learner = status.cluster.is_some() && status.members.is_empty()
+                    || status.members.iter().any(|member| member.id == status.id && !member.voter);
                 is_learner.then(|| "not supported for learner".to_owned())
             }
         }

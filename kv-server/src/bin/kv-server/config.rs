@@ -135,7 +135,7 @@ pub(crate) struct RunArgs {
     #[arg(long, value_name = "SIZE")]
     pub(crate) memory: Option<String>,
     /// Number of threads that serve requests [default: the processors that its control group or the machine allows]
-    #[arg(long, value_name = "COUNT")]
+    #[arg(long, value_name = "COUNT", allow_negative_numbers = true)]
     pub(crate) threads: Option<String>,
     /// Size of the earlier versions of keys that the cluster keeps, as in 1GiB [default: 64MiB, and more for
     /// the last 10 minutes]
