@@ -48,7 +48,8 @@ struct Waiting {
 }
 
 impl Forwards {
-    /// Forwards a command to `leader`, once, until this node learns of another leader. `level` is that of the cluster.
+    /// Sends a command to `leader` once, and waits for the answer. If this node learns of another leader first, the outcome
+    /// is unknown. `level` is the cluster's format level.
     pub(super) async fn forward(
         &self,
         running: &Running,

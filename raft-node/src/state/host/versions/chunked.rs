@@ -113,7 +113,9 @@ impl<T> Chunked<T> {
 
 impl<T> Extend<T> for Chunked<T> {
     fn extend<I: IntoIterator<Item = T>>(&mut self, items: I) {
-        items.into_iter().for_each(|item| self.push_back(item));
+        for item in items {
+            self.push_back(item);
+        }
     }
 }
 
@@ -134,7 +136,8 @@ mod tests {
     #[test]
     fn it_has_the_items_of_a_plain_queue() {
         let mut random = SeededRandom::new(1);
-        let (mut chunked, mut plain) = (Chunked::default(), VecDeque::new());
+        let mut chunked = Chunked::default();
+        let mut plain = VecDeque::new();
         for number in 0..5_000 {
             let index = random.below(plain.len() as u64 + 1) as usize;
             match random.below(40) {
