@@ -188,12 +188,14 @@ pub(crate) struct Attempt {
     cookies: u32,
     /// Versions from a version negotiation packet, which is not authenticated.
     supported: Option<Vec<u32>>,
+    /// Protections of the offers, if they are not those of the endpoint.
+    routed: Option<KeySet<Security>>,
 }
 
 impl Attempt {
-    pub(crate) fn new(offers: Vec<Offer>, params: Vec<u8>) -> Self {
+    pub(crate) fn new(offers: Vec<Offer>, params: Vec<u8>, routed: Option<KeySet<Security>>) -> Self {
         assert!(!offers.is_empty(), "a setup exchange without a handshake");
-        Self { offers, next_offer: 0, offers_sent: 1, params, cookies: 0, supported: None }
+        Self { offers, next_offer: 0, offers_sent: 1, params, cookies: 0, supported: None, routed }
     }
 }
 
@@ -281,6 +283,9 @@ impl Conn {
     fn new(cx: &Cx<'_>, id: ConnId, remote: SocketAddr, remote_id: u64, phase: Phase) -> Self {
         let (now, config) = (cx.now, cx.config);
         let initiator = matches!(phase, Phase::Connecting { .. });
+        let routed =
+            if let Phase::Connecting { attempt, .. } = &phase { attempt.routed.as_ref() } else { None };
+        let key = routed.unwrap_or(cx.securities).newest().key_id();
         let calls_max = usize::try_from(config.calls_max).unwrap_or(usize::MAX);
         Self {
             id,
@@ -288,7 +293,7 @@ impl Conn {
             remote_id,
             bytes_sent: 0,
             bytes_received: 0,
-            key: cx.securities.newest().key_id(),
+            key,
             initiator,
             phase,
             keys: Keys::None,

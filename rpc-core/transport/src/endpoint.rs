@@ -204,7 +204,7 @@ impl Endpoint {
     pub fn connect(&mut self, now: Instant, remote: SocketAddr) -> ConnId {
         self.follow_keys(now);
         let id = self.unused_id(false);
-        let attempt = setup::attempt(self, ConnId(id));
+        let attempt = setup::attempt(self, ConnId(id), remote);
         let mut conn = Conn::initiate(&cx!(self, now), ConnId(id), remote, attempt);
         if self.draining {
             conn.drain();

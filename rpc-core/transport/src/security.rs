@@ -5,6 +5,7 @@
 //! is used for the handshake only, not for packets.
 
 mod cookie;
+mod directory;
 #[doc(hidden)]
 pub mod handshake;
 mod key;
@@ -14,10 +15,13 @@ pub mod packet_key;
 mod resolver;
 
 use std::fmt;
+use std::net::SocketAddr;
 use std::sync::Arc;
 
 use ring::hmac;
 
+#[doc(hidden)]
+pub use self::directory::{Directory, Route};
 pub use self::key::{ClientKeys, KeyError, KeyId, NodeKey, PublicKey, SharedKey};
 pub use self::key_ring::{KeyRing, KeySet, RingKeys};
 
@@ -39,6 +43,8 @@ pub struct Security {
     ring: Option<KeyRing>,
     /// Upper half of the client ids of peers with this protection, if it is not random.
     label: Option<u64>,
+    /// Source of the keys of other peers, if they have keys of their own.
+    directory: Option<Arc<dyn Directory>>,
 }
 
 #[derive(Clone)]
@@ -48,11 +54,14 @@ enum Mode {
     NodeKeys { shared: SharedKey, own: NodeKey, allowed: Allowed },
 }
 
+/// Number of the insecure mode on the wire.
+pub(crate) const PLAIN_MODE: u8 = 0;
+
 type Allowed = Arc<dyn Fn(&PublicKey) -> bool + Send + Sync>;
 
 impl Security {
     const fn new(mode: Mode, key_id: Option<KeyId>) -> Self {
-        Self { mode, clients: None, key_id, ring: None, label: None }
+        Self { mode, clients: None, key_id, ring: None, label: None, directory: None }
     }
 
     /// Disables encryption and authentication. A checksum detects damage, and every peer that can reach the
@@ -109,6 +118,39 @@ impl Security {
         Self { label: Some(label), ..self }
     }
 
+    /// Opens connections as `directory` says. Has an effect only on [`Security::shared_key`].
+    #[doc(hidden)]
+    #[must_use]
+    pub fn with_directory(self, directory: Arc<dyn Directory>) -> Self {
+        Self { directory: matches!(self.mode, Mode::SharedKey(_)).then_some(directory), ..self }
+    }
+
+    /// Returns the protections of a connection to `remote`, unless they are those of [`Security::present`].
+    pub(crate) fn routed(&self, remote: SocketAddr) -> Option<KeySet<Self>> {
+        match self.directory.as_ref()?.route(remote) {
+            Route::Shared => None,
+            Route::Key(key) => Some(KeySet::one(Self::shared_key(key))),
+            Route::Plain => Some(KeySet::one(Self::insecure())),
+        }
+    }
+
+    /// Returns the protections with which peers may connect, beside those of [`Security::present`].
+    pub(crate) fn further(&self) -> Vec<Self> {
+        let handed_out = self.directory.iter().flat_map(|directory| directory.handed_out());
+        handed_out.map(Self::shared_key).chain(self.accepts_plain().then(Self::insecure)).collect()
+    }
+
+    /// Returns whether some connections may lack the encryption that others have.
+    pub(crate) const fn has_directory(&self) -> bool {
+        self.directory.is_some()
+    }
+
+    /// Returns whether peers may connect without the encryption that this side has.
+    #[doc(hidden)]
+    pub fn accepts_plain(&self) -> bool {
+        self.directory.as_ref().is_some_and(|directory| directory.accepts_plain())
+    }
+
     /// Returns the client id of a peer with this protection, given a random one.
     #[doc(hidden)]
     pub fn client_id(&self, random: u128) -> u128 {
@@ -136,10 +178,11 @@ impl Security {
         }
     }
 
-    /// Returns a number that changes whenever the result of [`Security::present`] does.
+    /// Returns a number that changes whenever the result of [`Security::present`] does, or the directory.
     #[inline]
     pub(crate) fn version(&self) -> u64 {
-        self.ring.as_ref().map_or(0, KeyRing::version)
+        let of_directory = self.directory.as_ref().map_or(0, |directory| directory.version());
+        self.ring.as_ref().map_or(0, KeyRing::version) + of_directory
     }
 
     pub(crate) const fn key_id(&self) -> Option<KeyId> {
@@ -154,7 +197,7 @@ impl Security {
     /// Returns the number of the mode on the wire.
     pub(crate) fn wire_mode(&self) -> u8 {
         match self.mode {
-            Mode::Insecure => 0,
+            Mode::Insecure => PLAIN_MODE,
             Mode::SharedKey(_) => 1,
             Mode::NodeKeys { .. } => 2,
         }

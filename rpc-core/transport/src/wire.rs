@@ -12,6 +12,8 @@ pub mod frame;
 #[doc(hidden)]
 pub mod packet;
 #[doc(hidden)]
+pub mod probe;
+#[doc(hidden)]
 pub mod seal;
 #[doc(hidden)]
 pub mod setup;

@@ -1,3 +1,4 @@
+mod directories;
 mod key_changes;
 mod limits;
 mod links;

@@ -54,7 +54,8 @@ impl Conn {
             cx.counters.dropped_unexpected += 1;
             return Ok(false);
         };
-        let is_valid = |key| cx.securities.iter().any(|security| security.key_id() == key);
+        let securities = attempt.routed.as_ref().unwrap_or(cx.securities);
+        let is_valid = |key| securities.iter().any(|security| security.key_id() == key);
         // A key may have been dropped since it was offered.
         let mut offers = attempt.offers.iter_mut().filter(|offer| offer.key.is_none() || is_valid(offer.key));
         let Some((payload, offer)) =
@@ -66,7 +67,7 @@ impl Conn {
         let (remote_id, peer) = Params::read_second(payload)?;
         let identity = offer.handshake.identity();
         let is_offered = |security: &&Security| offer.key.is_none() || security.key_id() == offer.key;
-        let security = cx.securities.iter().filter(is_offered).find(|security| security.allows(&identity));
+        let security = securities.iter().filter(is_offered).find(|security| security.allows(&identity));
         let Some(security) = security else {
             cx.counters.refused_identities += 1;
             self.end(cx, LostReason::Refused { identity }, None);

@@ -11,6 +11,8 @@ use crate::wire::close;
 /// Keys of an endpoint, as its [`Security`] had them when it was last asked.
 pub(super) struct HeldKeys {
     pub(super) securities: KeySet<Security>,
+    /// Further protections that are accepted, but not offered.
+    pub(super) further: Vec<Security>,
     pub(super) resets: KeySet<Option<ResetKey>>,
     /// For connections in the mode of clients without the shared key, whose ids are odd. All others are even then.
     pub(super) client_resets: KeySet<Option<ResetKey>>,
@@ -30,6 +32,7 @@ impl HeldKeys {
             resets: securities.map(Security::reset_key),
             client_resets: securities.map(Security::client_reset_key),
             securities,
+            further: security.further(),
             version,
             since: now,
             next_round: now,
@@ -69,7 +72,15 @@ impl Endpoint {
         let has_new_key = !before.has(self.keys.securities.newest().key_id());
         for id in self.ids() {
             let Some(slot) = self.conns.get(&id.0).filter(|slot| !slot.conn.is_over()) else { continue };
-            if !self.keys.has(slot.conn.key) {
+            let is_used = |security: &Security| security.key_id() == slot.conn.key;
+            let is_valid = match slot.inbound {
+                true => self.keys.securities.iter().chain(&self.keys.further).any(is_used),
+                false => {
+                    let routed = self.security.routed(slot.conn.remote);
+                    routed.as_ref().unwrap_or(&self.keys.securities).iter().any(is_used)
+                }
+            };
+            if !is_valid {
                 self.close(now, id, close::NORMAL, "the key of this connection is no longer valid");
             } else if has_new_key && slot.conn.is_initiator() {
                 // Open calls go on. The layer above makes the next one on a new connection, which offers the new key.

@@ -15,7 +15,9 @@ use rpc_core_runtime::Instant;
 
 use super::{Conn, ConnId, Cx, Endpoint, Way, cx};
 use crate::conn::{Accepted, Attempt, Offer, SETUP_BACKOFF_MIN};
-use crate::security::{CookieKey, Handshake, Identity, KeyId, KeySet, Pending, Prologue, Security};
+use crate::security::{
+    CookieKey, Handshake, Identity, KeyId, KeySet, PLAIN_MODE, Pending, Prologue, Security,
+};
 use crate::wire::packet::{self, LONG_HEADER_SIZE, LongKind, RESET_SIZE, SHORT_HEADER_SIZE};
 use crate::wire::seal::{self, Keys};
 use crate::wire::setup::{self, Init, Message, Params, VERSIONS};
@@ -31,10 +33,11 @@ pub(super) struct Long {
 }
 
 /// Begins the setup exchange of a new connection.
-pub(super) fn attempt(endpoint: &mut Endpoint, id: ConnId) -> Attempt {
+pub(super) fn attempt(endpoint: &mut Endpoint, id: ConnId, remote: SocketAddr) -> Attempt {
     let prologue = Prologue::new(VERSION, id.0, VERSIONS);
     let params = params(endpoint).payload(None);
-    let securities = endpoint.keys.securities.clone();
+    let routed = endpoint.security.routed(remote);
+    let securities = routed.as_ref().unwrap_or(&endpoint.keys.securities).clone();
     let mut offers = Vec::new();
     if endpoint.security.has_third_message() {
         // The shared key is not needed before the third message. The acceptor chooses one of those that are named here.
@@ -47,7 +50,7 @@ pub(super) fn attempt(endpoint: &mut Endpoint, id: ConnId) -> Attempt {
             offers.push(offer(security, security.key_id(), &prologue, ephemeral(endpoint), &params));
         }
     }
-    Attempt::new(offers, params)
+    Attempt::new(offers, params, routed)
 }
 
 /// Begins a handshake, whose first message has `payload`.
@@ -144,10 +147,13 @@ pub(super) fn on_unknown(
         .iter()
         .chain(of_clients)
         .find_map(|key| packet::read_reset(datagram, key.as_ref()));
-    if let Some((remote_id, pn_low)) = reset {
+    let is_plain = reset.is_none();
+    let plain_reset = || packet::read_reset(datagram, None).filter(|_| endpoint.security.has_directory());
+    if let Some((remote_id, pn_low)) = reset.or_else(plain_reset) {
         let id = endpoint.by_remote.get(&(way.remote, remote_id)).copied();
         if let Some(id) = id
             && let Some(slot) = endpoint.conns.get_mut(&id)
+            && (!is_plain || slot.conn.key.is_none())
             && slot.conn.on_reset(&mut cx!(endpoint, now), pn_low)
         {
             endpoint.counters.resets_received += 1;
@@ -172,6 +178,10 @@ pub(super) fn on_unknown(
         return;
     }
     endpoint.counters.resets_sent += 1;
+    if endpoint.security.has_directory() && seal::checked(datagram, SHORT_HEADER_SIZE).is_some() {
+        let reset = packet::reset(dcid, pn_low, None, &mut endpoint.random);
+        return send_stray(endpoint, way, reset);
+    }
     let is_client = endpoint.keys.accepts_clients() && dcid & 1 == 1;
     let keys = if is_client { &endpoint.keys.client_resets } else { &endpoint.keys.resets };
     // The key of a forgotten connection is unknown. Two resets are still less than three times the packet.
@@ -233,7 +243,9 @@ fn on_init(
         endpoint.counters.dropped_downgrade += 1;
         return Ok(());
     }
-    if endpoint.security.accepted(init.mode).is_none() {
+    let has_mode = |security: &&Security| security.wire_mode() == init.mode;
+    let further: Vec<Security> = endpoint.keys.further.iter().filter(has_mode).cloned().collect();
+    if further.is_empty() && endpoint.security.accepted(init.mode).is_none() {
         endpoint.counters.dropped_wrong_mode += 1;
         return Ok(());
     }
@@ -250,9 +262,9 @@ fn on_init(
     if !admit(endpoint, now, way, header.scid, &init.cookie) {
         return Ok(());
     }
-    let id = ConnId(endpoint.unused_id(init.mode != endpoint.security.wire_mode()));
+    let id = ConnId(endpoint.unused_id(further.is_empty() && init.mode != endpoint.security.wire_mode()));
     let mut accepted = None;
-    for security in candidates(&endpoint.keys.securities, header, &init) {
+    for security in candidates(&endpoint.keys.securities, header, &init).into_iter().chain(further) {
         accepted = accept(endpoint, &security, now, id, header, &init)?;
         if accepted.is_some() {
             break;
@@ -410,11 +422,13 @@ fn on_reply(
     if !initiating(endpoint, from, header.dcid) {
         return Ok(());
     }
-    if reply.mode != endpoint.security.wire_mode() {
+    let Some(slot) = endpoint.conns.get_mut(&header.dcid) else { return Ok(()) };
+    let is_plain_route = endpoint.security.has_directory() && slot.conn.key.is_none();
+    let offered_mode = if is_plain_route { PLAIN_MODE } else { endpoint.security.wire_mode() };
+    if reply.mode != offered_mode {
         endpoint.counters.dropped_wrong_mode += 1;
         return Ok(());
     }
-    let Some(slot) = endpoint.conns.get_mut(&header.dcid) else { return Ok(()) };
     let result = slot.conn.on_reply(&mut cx!(endpoint, now), &reply.message);
     if result == Ok(true) {
         // The entry exists only if the peer used one id twice.
