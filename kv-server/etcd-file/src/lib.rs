@@ -15,6 +15,9 @@
 //! Numbers in keys are big-endian. This crate knows nothing of this store and its limits.
 
 mod bolt;
+mod changes;
+#[doc(hidden)]
+pub mod folder;
 mod message;
 mod reader;
 #[cfg(test)]

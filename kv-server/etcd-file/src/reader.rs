@@ -8,6 +8,7 @@ use prost::Message;
 use ring::digest::{Context, SHA256};
 
 use crate::bolt;
+use crate::changes::Changes;
 use crate::{
     AUTH, AUTH_ENABLED, AUTH_REVISION, COMPACTED, HASH_SIZE, KEY, KeyValue, LEASE, Lease, META, ROLES, Role,
     USERS, User,
@@ -16,8 +17,10 @@ use crate::{
 /// Snapshot whose checksum is right, if it has one. It holds the names of all keys in memory while it reads them.
 #[derive(Debug)]
 pub struct Reader<F = File> {
-    database: bolt::Reader<F>,
+    pub(crate) database: bolt::Reader<F>,
     has_checksum: bool,
+    /// Laid over the keys and leases of a data folder.
+    pub(crate) changes: Changes,
 }
 
 impl Reader {
@@ -46,7 +49,11 @@ impl<F: Read + Seek> Reader<F> {
         if has_checksum {
             compare_checksum(&mut file, database_size)?;
         }
-        Ok(Self { database: bolt::Reader::open(file, database_size)?, has_checksum })
+        Ok(Self {
+            database: bolt::Reader::open(file, database_size)?,
+            has_checksum,
+            changes: Changes::default(),
+        })
     }
 
     /// Returns whether the file has a checksum. Without one, damage inside of a value goes unnoticed.
@@ -143,9 +150,9 @@ impl<F: Read + Seek> Reader<F> {
             if lease.id.to_be_bytes() != id {
                 return Err(invalid("a lease is damaged: it is stored under another id"));
             }
-            each(lease)
+            if self.changes.leases.contains_key(&lease.id) { Ok(()) } else { each(lease) }
         })?;
-        Ok(())
+        self.changes.leases.values().flatten().copied().try_for_each(each)
     }
 
     /// Calls `each` for the newest version of each key that exists, in the order of their revisions. Returns the
@@ -172,6 +179,7 @@ impl<F: Read + Seek> Reader<F> {
         if !has_keys {
             return Err(invalid("it has no keys of etcd 3"));
         }
+        newest.retain(|key, _| !self.changes.keys.contains_key(key));
         let mut changes: Vec<_> = newest.into_values().collect();
         changes.sort_unstable();
         let mut changes = changes.into_iter().peekable();
@@ -179,7 +187,10 @@ impl<F: Read + Seek> Reader<F> {
             Some(_) => each(KeyValue::decode(value).map_err(unreadable)?),
             None => Ok(()),
         })?;
-        Ok(last)
+        let mut later: Vec<&KeyValue> = self.changes.keys.values().flatten().collect();
+        later.sort_by_key(|key| key.mod_revision);
+        later.into_iter().cloned().try_for_each(each)?;
+        Ok(last.max(self.changes.revision))
     }
 }
 
@@ -218,11 +229,11 @@ fn decode_small<M: Message + Default>(value: &[u8]) -> io::Result<M> {
     M::decode(value).map_err(unreadable)
 }
 
-fn unreadable(error: prost::DecodeError) -> io::Error {
+pub(crate) fn unreadable(error: prost::DecodeError) -> io::Error {
     invalid(&format!("an item cannot be read: {error}"))
 }
 
-fn invalid(what: &str) -> io::Error {
+pub(crate) fn invalid(what: &str) -> io::Error {
     io::Error::new(io::ErrorKind::InvalidData, what)
 }
 

@@ -34,6 +34,11 @@ impl<F: Read + Seek> Reader<F> {
         Ok(Self { file, meta })
     }
 
+    /// Returns numbers that change with every transaction.
+    pub(crate) fn version(&self) -> [u64; 3] {
+        [self.meta.transaction, self.meta.root, self.meta.page_count]
+    }
+
     /// Calls `each` for all items of the bucket `name` in the order of their keys, without buckets in it.
     /// Returns whether there is such a bucket.
     ///
