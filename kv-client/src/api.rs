@@ -33,6 +33,7 @@ mod terms;
 #[cfg(test)]
 mod tests;
 mod transaction;
+mod unreachable;
 mod watch;
 mod write;
 
@@ -98,6 +99,8 @@ pub use transaction::{
     Attach, BOUND_LEASE, Branch, CommitAnswer, CommitReply, CommitRequest, Condition, Operation,
     OperationResult, Performed, Relation, Test, Transaction,
 };
+#[doc(hidden)]
+pub use unreachable::Unreachable;
 pub use watch::{KeyChange, WatchReply, WatchRequest};
 pub use write::{
     Expect, ResolveRequest, Resolved, Txn, Unknowable, WriteAnswer, WriteOp, WriteReply, WriteRequest,

@@ -2,11 +2,13 @@
 //!
 //! The decisions are made without I/O: [`folder::decide`] before the folder is opened, and that of [`raft_node::life`]
 //! from then on. This module supplies their settings, gets the node its place in the cluster (`rejoin`), and says what
-//! an operator has to do (`notice`).
+//! an operator has to do (`notice`), and why a member does not answer (`reach`).
 
 mod advice;
 pub mod folder;
+mod force;
 mod notice;
+mod reach;
 mod rejoin;
 mod removal;
 mod setup;
@@ -14,7 +16,7 @@ mod setup;
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures_util::future::join;
+use futures_util::future::join3;
 use raft_node::disk::Disk;
 use raft_node::life::{Decision, LifeSettings};
 use raft_node::resolver::NameCache;
@@ -30,6 +32,10 @@ use crate::server::{Server, StartError};
 pub enum End {
     /// The node must start again, which sets its folder aside.
     Restart,
+    /// As `Restart`, for a node whose data [`Life::is_cleared`] has doomed.
+    Wipe,
+    /// The node must start again as the only member of a new cluster with its data, as [`LifeSettings::is_forced`] asks.
+    Recover,
     /// The folder must not be served here.
     Refused(Notice),
     /// The node's data is lost, and [`Life::ends_if_lost`] is set.
@@ -48,7 +54,11 @@ impl Life {
     pub async fn start(&self, disk: Disk, socket: Box<dyn DatagramSocket>) -> Result<Server, StartError> {
         let listen = socket.local_addr();
         let settings = LifeSettings {
-            listen_time: if listen.ip().is_loopback() { Duration::ZERO } else { LISTEN_TIME },
+            listen_time: if listen.ip().is_loopback() {
+                Duration::ZERO
+            } else {
+                LISTEN_TIME + self.settings.listen_time
+            },
             further: self.size.iter().flat_map(|size| size.further()).collect(),
             ..self.settings.clone()
         };
@@ -83,8 +93,13 @@ impl Life {
             tokio::select! {
                 biased;
                 reason = server.fatal() => life.end_of(&server, reason),
-                notice = life.keep_advising(&server) => End::Lost(notice),
-                ((), end) = join(rejoin::take_place(&life, &server), std::future::pending()) => end,
+                end = life.keep_advising(&server) => end,
+                () = force::until_due(&life, &server) => End::Recover,
+                ((), (), end) = join3(
+                    rejoin::take_place(&life, &server),
+                    reach::keep_explaining(&life, &server),
+                    std::future::pending(),
+                ) => end,
             }
         })
     }
@@ -100,14 +115,15 @@ impl Life {
         notice::of(self, server, &decision).map_or(End::Restart, End::Refused)
     }
 
-    /// Reports each cause that keeps the node from serving, once it has lasted. Returns one that ends the process.
-    async fn keep_advising(&self, server: &Server) -> Notice {
+    /// Reports each cause that keeps the node from serving, once it has lasted. Returns if one ends the process.
+    async fn keep_advising(&self, server: &Server) -> End {
         let mut current = None;
         let mut since = self.runtime.now();
         let mut is_told = false;
         loop {
             let decision = server.node().decision();
             let notice = match decision {
+                Decision::Resume if server.node().lacks_majority() => Some(notice::gathering(self)),
                 Decision::Resume => removal::notice(self, server, current.as_ref()).await,
                 _ => notice::of(self, server, &decision),
             };
@@ -120,9 +136,12 @@ impl Life {
 
             if let Some(notice) = &current {
                 let lasted = self.runtime.now() - since;
+                if self.is_cleared && matches!(notice.advice, Advice::TakeBack(_)) {
+                    return End::Wipe;
+                }
                 if self.ends_if_lost && matches!(notice.advice, Advice::Replace { .. }) {
                     if lasted >= LOST_TIME {
-                        return notice.clone();
+                        return End::Lost(notice.clone());
                     }
                 } else if !is_told && lasted >= notice.advice.patience() {
                     self.surroundings.advise(Some(notice));

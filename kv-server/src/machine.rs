@@ -12,7 +12,7 @@
 //! checked once more when it is applied (`rights`). Since level 6, versions have the name of that client, and users
 //! may have keys. Since level 7, a command names the login of its client, tokens in use are extended (`token_ends`),
 //! a password may have the hash of etcd, the machine performs etcd's transactions (`txn`), and a cluster can follow
-//! another one (`follow`).
+//! another one (`follow`). Since level 8, an alarm stops writes (`alarms`).
 
 use std::io;
 
@@ -27,6 +27,7 @@ use serde::{Deserialize, Serialize};
 use self::transaction::{Rejection, TransactionAnswer, TransactionCommand};
 use crate::plant;
 
+pub(crate) mod alarms;
 pub(crate) mod auth;
 pub(crate) mod compaction;
 pub(crate) mod export;
@@ -47,6 +48,9 @@ pub(crate) mod walk;
 pub const KEY_SIZE_MAX: usize = 4 * 1024;
 /// Maximum size of a value in bytes. Part of the log format: a command beyond it is refused.
 pub const VALUE_SIZE_MAX: usize = 2 * 1024 * 1024;
+/// Maximum size in bytes of a value that comes through etcd's API or from its files, since format level 8.
+#[doc(hidden)]
+pub const HUGE_VALUE_SIZE_MAX: usize = 10 * 1024 * 1024;
 /// Maximum size of a value in bytes before format level 4.
 pub(crate) const SMALL_VALUE_SIZE_MAX: usize = 1024 * 1024;
 /// Maximum number of keys that a transaction changes, and that a lease has, before [`LEVEL_BULK`]. Part of the log
@@ -172,6 +176,8 @@ const CLASS_TOKEN: u8 = 12;
 const CLASS_TOKEN_END: u8 = 13;
 /// First byte of the rows about following another cluster.
 const CLASS_FOLLOW: u8 = 14;
+/// Key of the row with the alarms.
+const CLASS_ALARMS: u8 = 15;
 /// Format number of commands and answers since format level 1.
 const FORMAT_TRANSACTION: u8 = 2;
 /// Format level since which transactions may have terms.
@@ -194,6 +200,10 @@ pub(crate) const LEVEL_TXN: u8 = 7;
 pub(crate) const LEVEL_FOLLOW: u8 = 7;
 /// Format level since which the log has a lineage, which backups and followers compare.
 pub(crate) const LEVEL_LINEAGE: u8 = 8;
+/// Format level since which values may have [`HUGE_VALUE_SIZE_MAX`] bytes.
+pub(crate) const LEVEL_HUGE: u8 = 8;
+/// Format level since which there are alarms.
+pub(crate) const LEVEL_ALARMS: u8 = 8;
 /// Encoded answer to a put that created its key.
 const CREATED: &[u8] = b"\x01\xa1\x67Written\xa1\x67existed\xf4";
 /// Encoded answer to a put that replaced a value.
@@ -388,6 +398,10 @@ impl StateMachine for KvMachine {
                 Err(error) => return answer(&TransactionAnswer::Refused(Rejection::Denied(error))),
             },
         };
+        if let Some(alarm) = alarms::against(rows, || writes_keys(command).then(|| self.frees_space(command)))
+        {
+            return answer(&TransactionAnswer::Refused(Rejection::Alarm(alarm)));
+        }
         rows.set_writer(writer(rows, sent.as_ref().map_or(&Caller::Root, |(sender, _)| &sender.caller)));
         if moment.level >= LEVEL_TXN
             && let Some(txn) = txn::encoding::decode(command)
@@ -408,9 +422,15 @@ impl StateMachine for KvMachine {
             Some(TransactionCommand::Auth(command)) if moment.level >= command.level() => {
                 TransactionAnswer::AuthChanged(auth::change(rows, command)?.err())
             }
+            Some(TransactionCommand::Alarms(change)) if moment.level >= LEVEL_ALARMS => {
+                TransactionAnswer::AlarmsChanged(alarms::change(rows, change)?)
+            }
             // A command of a later level is refused, as by a program that does not know it.
             Some(
-                TransactionCommand::With(..) | TransactionCommand::Compact(_) | TransactionCommand::Auth(_),
+                TransactionCommand::With(..)
+                | TransactionCommand::Compact(_)
+                | TransactionCommand::Auth(_)
+                | TransactionCommand::Alarms(_),
             )
             | None => {
                 let answer = match KeyCommand::decode(command) {
@@ -460,7 +480,7 @@ impl StateMachine for KvMachine {
                 return transaction::frees_space(&transaction);
             }
             Some(TransactionCommand::Auth(command)) => return auth::frees_space(&command),
-            Some(TransactionCommand::Compact(_)) => return true,
+            Some(TransactionCommand::Compact(_) | TransactionCommand::Alarms(_)) => return true,
             Some(TransactionCommand::Renew(_)) | None => {}
         }
         match KeyCommand::decode(command) {
@@ -473,9 +493,18 @@ impl StateMachine for KvMachine {
     }
 }
 
-/// Returns whether the cluster decides when leases end. Each end may be a revision, which a standby must not have.
+/// Returns whether the cluster decides when leases end. Each end may be a revision, which a standby must not have, nor a
+/// cluster that an alarm has frozen.
 fn ends_leases(rows: &dyn VersionsRead) -> bool {
-    follow::standby(rows).is_none() || plant::STANDBY_ENDS_LEASES.is_planted()
+    !alarms::is_frozen(rows) && (follow::standby(rows).is_none() || plant::STANDBY_ENDS_LEASES.is_planted())
+}
+
+/// Returns whether a command may change keys, or grant or revoke a lease.
+fn writes_keys(command: &Bytes) -> bool {
+    matches!(
+        decode_transaction(command),
+        Some(TransactionCommand::Transaction(_) | TransactionCommand::With(..)) | None
+    )
 }
 
 /// Returns the name that versions of a command have: that of its user. It is empty while authentication is off,

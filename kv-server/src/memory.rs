@@ -10,7 +10,7 @@ pub const MEMORY_MIN: u64 = 256 << 20;
 /// the history, the cache and the HTTP port.
 pub const MEMORY_FULL: u64 = 1 << 30;
 /// Maximum size of a message in bytes. It exceeds the largest message of the store.
-pub(crate) const MESSAGE_SIZE_MAX: usize = 8 << 20;
+pub(crate) const MESSAGE_SIZE_MAX: usize = 16 << 20;
 
 /// Returns the maximum size in bytes of the index of the keys on a node that may use `memory` bytes.
 pub fn index_share(memory: u64) -> usize {
@@ -60,7 +60,8 @@ impl Shares {
         let writes = share(64 << 20);
         // When a quarter of the share for writes is in use, further writes wait at their senders. The rest is
         // for the writes that are already being received.
-        Self { writes, incoming: writes / 4 * 3, answers: writes, snapshot_undo: share(256 << 20) }
+        let incoming = (writes / 4 * 3).max(MESSAGE_SIZE_MAX as u64);
+        Self { writes, incoming, answers: writes, snapshot_undo: share(256 << 20) }
     }
 }
 

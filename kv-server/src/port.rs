@@ -25,6 +25,7 @@ use kv_client::api::{
     Status, VersionsRequest, WriteOp, WriteReply,
 };
 use kv_client::{Client, Token};
+use kv_port::alarm::Raised;
 use kv_port::history::{Compaction, KeysHash};
 use kv_port::txn::{Listing, Performed, Rest, Txn, TxnError};
 use kv_port::watch::Subscription;
@@ -90,6 +91,20 @@ impl Node for PortNode {
 
     fn alarms(&self) -> Answer<Vec<u64>> {
         self.ask_node(Asker::port(), |call| async move { Ok(call.service().members_without_space().await) })
+    }
+
+    fn raised_alarms(&self) -> Vec<Raised> {
+        self.service().map(Service::raised_alarms).unwrap_or_default()
+    }
+
+    fn change_alarm(&self, asker: Asker, alarm: Raised, is_raised: bool) -> Answer<bool> {
+        self.ask(asker, move |call| async move {
+            call.repeat(|| call.service().change_alarm(call.origin(), alarm, is_raised)).await
+        })
+    }
+
+    fn unreachable(&self) -> Vec<String> {
+        self.service().map(|service| service.silences.sentences()).unwrap_or_default()
     }
 
     fn is_removed(&self) -> bool {

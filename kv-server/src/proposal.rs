@@ -11,6 +11,7 @@ use kv_client::api::{
     Unknowable, VALUE_SIZE_MAX, WriteOp, WriteReply, WriteRequest,
 };
 use kv_port::Error;
+use kv_port::alarm::Alarm;
 use raft_node::Node;
 use raft_node::command::{BODY_SIZE_MAX, Record, Verdict};
 use raft_node::machine::VersionsRead;
@@ -51,6 +52,7 @@ pub(crate) async fn write(
         // The right was taken away after the request was admitted.
         Some(TransactionAnswer::Refused(Rejection::Denied(error))) => Err(error.into()),
         Some(TransactionAnswer::Refused(Rejection::Standby(standby))) => Err(too_late(standby).into()),
+        Some(TransactionAnswer::Refused(Rejection::Alarm(kind))) => Err(Alarm::from(kind).error().into()),
         _ => Ok(reply(&record)?),
     }
 }
@@ -216,9 +218,9 @@ fn reply_of_transaction(revision: u64, answer: &TransactionAnswer) -> WriteReply
         TransactionAnswer::ConditionFailed { modified, number } => {
             WriteReply::ConditionFailed { revision, mod_revision: modified, number: Some(number) }
         }
-        TransactionAnswer::AuthChanged(None) | TransactionAnswer::Compacted => {
-            WriteReply::Committed { revision, existed: false }
-        }
+        TransactionAnswer::AuthChanged(None)
+        | TransactionAnswer::Compacted
+        | TransactionAnswer::AlarmsChanged(_) => WriteReply::Committed { revision, existed: false },
         // A renewal has no token.
         TransactionAnswer::Refused(_)
         | TransactionAnswer::Renewed(_)

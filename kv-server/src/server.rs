@@ -7,6 +7,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use raft_node::command::{BODY_SIZE_MAX, HUGE_BODY_SIZE_MAX};
 use raft_node::disk::Disk;
 use raft_node::life::LifeSettings;
 use raft_node::machine::HistoryLimits;
@@ -29,6 +30,7 @@ use crate::machine::KvMachine;
 use crate::measure::Measures;
 use crate::memory::{MEMORY_FULL, MESSAGE_SIZE_MAX, Shares};
 use crate::service::access::tell_changes;
+use crate::service::silence::Silence;
 use crate::service::{Running, Service, ServiceConfig, services};
 
 mod backup;
@@ -37,6 +39,9 @@ mod follow;
 mod size;
 
 pub use raft_node::StartError;
+
+#[doc(hidden)]
+pub use crate::service::tokens::TokenLife;
 
 /// Maximum delay of an acknowledgement. A write is answered when a majority has synced it. With this delay,
 /// the acknowledgement can be sent together with that answer instead of before it. As a cost, a lost request
@@ -64,7 +69,11 @@ pub struct ServerConfig {
 
 impl ServerConfig {
     /// Creates a configuration with default limits and timers.
-    pub fn new(node: NodeConfig, security: Security) -> Self {
+    pub fn new(mut node: NodeConfig, security: Security) -> Self {
+        // A lower limit is the caller's own.
+        if node.limits.body_size_max == BODY_SIZE_MAX {
+            node.limits.body_size_max = HUGE_BODY_SIZE_MAX;
+        }
         let transport = Config { ack_delay_max: ACK_DELAY_MAX, calls_max: CALLS_MAX, ..Config::default() };
         // Also for the other sockets of the node, which are created from this field.
         let security = security.labelled(MEMBER_LABEL);
@@ -213,6 +222,20 @@ impl Server {
         self.service.index_limit.set(size_max);
     }
 
+    /// Sets the life of the tokens that this node makes and extends. Only the first call has an effect. Default: a day after
+    /// the last use.
+    #[doc(hidden)]
+    pub fn limit_tokens(&self, life: TokenLife) {
+        let _ = self.service.token_life.set(life);
+    }
+
+    /// Raises the alarm NOSPACE when a write at this node would bring the keys and values above `size_max` bytes. Only the
+    /// first call has an effect.
+    #[doc(hidden)]
+    pub fn set_quota(&self, size_max: u64) {
+        self.service.quota.set(size_max);
+    }
+
     /// Sets the URL at which clients reach the HTTP port of this node. Other nodes ask for it. Call this
     /// before anything is awaited after the start: until then, the answer is that the node has no HTTP port.
     pub fn tell_http_url(&self, url: String) {
@@ -252,6 +275,11 @@ impl Server {
     #[doc(hidden)]
     pub fn tell_removed(&self, is_removed: bool) {
         self.service.removal.set(is_removed);
+    }
+
+    /// Sets the members that do not answer, for the status.
+    pub(crate) fn tell_silences(&self, silences: Vec<Silence>) {
+        self.service.silences.set(silences);
     }
 
     /// Returns the address of the socket.

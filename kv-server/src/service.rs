@@ -54,7 +54,7 @@ use turns::Turns;
 pub(crate) mod access;
 pub(crate) mod admin;
 mod admission;
-mod alarms;
+pub(crate) mod alarms;
 mod audit;
 mod auth;
 mod bound_leases;
@@ -85,6 +85,7 @@ mod requests;
 pub(crate) mod results;
 mod roster;
 mod sessions;
+pub(crate) mod silence;
 mod size;
 mod store;
 pub(crate) mod subscriptions;
@@ -127,6 +128,10 @@ pub(crate) struct Service {
     in_flight: AtomicUsize,
     admission: Arc<Admission>,
     pub(crate) removal: removal::Removal,
+    pub(crate) silences: silence::Silences,
+    pub(crate) quota: alarms::Quota,
+    /// Not set if it is the default.
+    pub(crate) token_life: OnceLock<tokens::TokenLife>,
     pub(crate) sizing: size::Sizing,
     /// Permits for opening sessions. The other clients wait in order, so that those that already have a
     /// session are served first.
@@ -184,6 +189,9 @@ impl Service {
             turns: Turns::new(runtime.clone(), config.answers_size_max),
             admission: Arc::new(Admission::new(runtime.clone(), config.writes_size_max)),
             removal: removal::Removal::default(),
+            silences: silence::Silences::default(),
+            quota: alarms::Quota::default(),
+            token_life: OnceLock::new(),
             sizing: size::Sizing::default(),
             config,
             started: runtime.now(),
@@ -336,6 +344,7 @@ impl Service {
         };
         let decided = decided.and_then(|(running, access)| {
             running.check_standby(&operation)?;
+            running.check_majority(&operation)?;
             Ok((running, access))
         });
         let decided = match (decided, operation.load()) {
@@ -656,6 +665,13 @@ fn answer_by(now: Instant, deadline: Instant) -> Instant {
 }
 
 impl Running {
+    /// Holds clients back while the members of a takeover copy the data. Leases run meanwhile, so they can be renewed.
+    fn check_majority(&self, operation: &Operation<'_>) -> Result<(), KvError> {
+        let is_held =
+            (operation.is_write() || operation.is_read()) && !matches!(operation, Operation::Renew(_));
+        if is_held && self.node.lacks_majority() { Err(KvError::NoQuorum) } else { Ok(()) }
+    }
+
     /// Returns the leader to ask instead of this node, or `None` on the leader.
     fn other_leader(&self) -> Option<Hint> {
         self.node.other_leader().map(refusal::hint)

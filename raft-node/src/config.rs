@@ -101,6 +101,16 @@ impl Timers {
         }
     }
 
+    /// Returns these timers, or longer ones with which a follower waits at least `timeout` for a silent leader. The
+    /// warning of [`Timers::for_round_trip`] applies.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn with_election_timeout(self, timeout: Duration) -> Self {
+        // The silence begins up to one heartbeat after the last one.
+        let election_max = self.election_max.max(timeout + self.heartbeat);
+        Self { election_max, quorum_loss_probe: self.quorum_loss_probe.max(election_max * 2), ..self }
+    }
+
     /// Returns the time for which a leader may answer reads by itself after sending a message that a quorum
     /// answered: three fifths of `election_max`, 210 ms by default. The rest is a margin for clocks that run
     /// at different speeds.

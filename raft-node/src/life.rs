@@ -2,5 +2,5 @@
 
 pub use crate::consensus::decision::facts::LifeSettings;
 pub use crate::consensus::decision::verdict::{Absent, Decision, Join, Obstacle, OtherState, Refusal, Wait};
-pub use crate::storage::ancestry::{Ancestry, Source};
+pub use crate::storage::ancestry::{Ancestry, Predecessor, Source};
 pub use crate::storage::identity::{Departure, Home};

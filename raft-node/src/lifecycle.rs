@@ -85,6 +85,8 @@ pub(crate) struct Lifecycle {
     /// Random number of this start.
     process: u64,
     began_empty: bool,
+    /// See [`LifeSettings::needs_majority`].
+    lacks_majority: AtomicBool,
     log_end_at_start: Option<LogId>,
     /// The applied state has been that of the cluster at some time since the start.
     has_had_data: AtomicBool,
@@ -108,6 +110,7 @@ struct State {
     asking: BTreeSet<String>,
     /// The first search at the further addresses has not ended.
     is_searching: bool,
+    has_given_up: bool,
     /// The node has decided to start Raft, which may not run yet.
     is_launching: bool,
 }
@@ -201,7 +204,11 @@ impl Lifecycle {
         let (phase, _) = watch::Channel::channel(Phase::Forming { missing: Vec::new() });
         Self {
             process: runtime.random_u64(),
-            began_empty: host.cluster().is_none(),
+            // After a crash, a young cluster has all its state in the log.
+            began_empty: host.cluster().is_none() && log.bounds().committed_end() == 0,
+            lacks_majority: AtomicBool::new(
+                settings.needs_majority && !settings.is_forced && identity.transit.is_some(),
+            ),
             log_end_at_start: log.bounds().last,
             has_had_data: AtomicBool::new(false),
             is_withheld: AtomicBool::new(false),
@@ -227,6 +234,7 @@ impl Lifecycle {
                 reports: Reports::default(),
                 asking: BTreeSet::new(),
                 is_searching: !settings.further.is_empty(),
+                has_given_up: false,
                 is_launching: false,
             }),
             settings,

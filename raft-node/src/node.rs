@@ -509,6 +509,12 @@ impl<S: StateMachine> Node<S> {
         self.life.host.index_size()
     }
 
+    /// Returns the size in bytes of the keys and values of the versioned rows that exist.
+    #[doc(hidden)]
+    pub fn content_size(&self) -> u64 {
+        self.life.host.content_size()
+    }
+
     /// Returns the format level of the applied state. Versioned rows are available from level 1 on.
     pub fn level(&self) -> u8 {
         self.life.host.level()
@@ -798,6 +804,15 @@ impl<S: StateMachine> Node<S> {
     #[doc(hidden)]
     pub async fn export(&self, deadline: Instant) -> Result<Export, ReadError> {
         self.enter(backup::export(&self.life, &self.proposals, deadline)).await
+    }
+
+    /// As [`Node::export`], for the state that this node has applied. It needs no quorum, and may be outdated.
+    ///
+    /// # Errors
+    /// Fails if the disk does.
+    #[doc(hidden)]
+    pub async fn export_own(&self) -> Result<Export, ReadError> {
+        self.enter(async { self.life.host.snapshots.export().await.map_err(ReadError::Disk) }).await
     }
 
     /// Returns up to `length` bytes at `offset` of a snapshot that [`Node::backup`] returned. Returns no

@@ -28,7 +28,7 @@ use crate::state::any_machine::{AnyHost, AnyMachine};
 use crate::state::entry::{EntryContent, Order};
 pub use crate::state::head::REVISION_STEP;
 use crate::status::{LogPosition, Vote};
-use crate::storage::ancestry::{Ancestry, Source};
+use crate::storage::ancestry::{Ancestry, Predecessor, Source};
 use crate::storage::identity::{Departure, Home, Identity, Restore, Transit};
 use crate::storage::log::{self, LogStore};
 use crate::storage::{StartError, Storage};
@@ -164,6 +164,24 @@ pub fn ancestry(files: &dyn Files) -> Option<Ancestry> {
     Identity::read(files).ok()??.ancestry
 }
 
+/// Returns whether a disk was restored and has not served yet, without opening it.
+#[doc(hidden)]
+pub fn is_unserved(files: &dyn Files) -> bool {
+    matches!(Identity::read(files), Ok(Some(Identity { transit: Some(Transit::Restored(_)), .. })))
+}
+
+/// Returns whether a disk has never belonged to a cluster, without opening it.
+#[doc(hidden)]
+pub fn is_empty(files: &dyn Files) -> bool {
+    matches!(Identity::read(files), Ok(Some(Identity { cluster: None, .. })))
+}
+
+/// Returns whether a disk has its place in a cluster that awaits no member of a restore, without opening it.
+#[doc(hidden)]
+pub fn is_settled(files: &dyn Files) -> bool {
+    matches!(Identity::read(files), Ok(Some(Identity { cluster: Some(_), transit: None, .. })))
+}
+
 /// Returns why a disk never serves again, without opening it. A start reports an identity that cannot be read.
 #[doc(hidden)]
 pub fn departure(files: &dyn Files) -> Option<Departure> {
@@ -194,7 +212,6 @@ pub async fn describe_restore(
     members: Vec<(u64, String)>,
     correct: impl FnOnce(&mut Source),
 ) -> Result<(), StartError> {
-    let not_restored = || StartError::Config("the folder was not just restored".to_owned());
     let mut identity = Identity::load(disk).map_err(crate::storage::damaged)?.ok_or_else(not_restored)?;
     let Identity {
         transit: Some(Transit::Restored(restore)),
@@ -207,6 +224,21 @@ pub async fn describe_restore(
     restore.members = members;
     correct(source);
     identity.store(disk).await.map_err(StartError::Disk)
+}
+
+/// Completes a restore of the folder of a member of etcd.
+///
+/// # Errors
+/// As [`describe_restore`].
+#[doc(hidden)]
+pub async fn describe_predecessor(disk: &Disk, predecessor: Predecessor) -> Result<(), StartError> {
+    let mut identity = Identity::load(disk).map_err(crate::storage::damaged)?.ok_or_else(not_restored)?;
+    identity.ancestry.as_mut().ok_or_else(not_restored)?.predecessor = Some(predecessor);
+    identity.store(disk).await.map_err(StartError::Disk)
+}
+
+fn not_restored() -> StartError {
+    StartError::Config("the folder was not just restored".to_owned())
 }
 
 /// Reads and verifies a whole snapshot file.
@@ -427,6 +459,7 @@ async fn establish(
         token: None,
         revision: after.revision(),
         rows_hash: after.rows_hash,
+        predecessor: None,
     });
     identity.transit = Some(Transit::Restored(Restore::default()));
 

@@ -245,7 +245,7 @@ impl Machines {
         self.stop(number);
         self.change(number, |machine| machine.settings = Some(settings));
         match end {
-            End::Restart => {}
+            End::Restart | End::Wipe | End::Recover => {}
             End::Refused(notice) | End::Lost(notice) => {
                 self.advise(number, Some(&notice));
                 self.clock().sleep(RESTART_PAUSE).await;
@@ -290,6 +290,7 @@ impl Machines {
             replace_lost: self.layout.replace_lost,
             rebuild: false,
             ends_if_lost: false,
+            is_cleared: false,
         }
     }
 

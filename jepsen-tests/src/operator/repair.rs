@@ -99,7 +99,7 @@ async fn follow(operator: &mut Operator, number: u64, advice: Advice) -> Result<
                 restart_empty(other);
             }
         }
-        Advice::StartFounders(absent) | Advice::StartRestorers(absent) => {
+        Advice::StartFounders(absent) | Advice::StartRestorers(absent) | Advice::StartHeirs(absent) => {
             for member in absent.iter().filter(|it| matches!(it.obstacle, Obstacle::Data(_))) {
                 restart_empty(if is_unwanted(&number) { number } else { member.number });
             }

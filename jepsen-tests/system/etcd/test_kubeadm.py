@@ -104,11 +104,6 @@ def join(first: Machine, number: int) -> Machine:
     first.ctl.write_and_read()
 
     new.start(*flags)
-    assert new.pod.wait(code=None) != 0, "a member has started without the key"
-    assert "kv-cluster.key: copy that file" in new.pod.output()
-
-    shutil.copy(first.pki / "kv-cluster.key", new.pki)
-    new.start(*flags)
     eventually(f"{new.name} is promoted", lambda: first.ctl("member", "promote", member))
     new.wait_for_probes()
     new.pod.wait_for_output(READY)

@@ -36,7 +36,7 @@ def test_a_deleted_member_folder_sets_the_data_aside(rig: Rig, node: Etcd) -> No
     rig.run(rig.kv_server, "inspect", node.data(1) / "set-aside-1", says="revision 2")
 
 
-def test_a_restored_member_folder_is_refused_until_it_is_imported(rig: Rig, node: Etcd) -> None:
+def test_a_restored_member_folder_is_taken_over_and_the_former_data_kept(rig: Rig, node: Etcd) -> None:
     node.ctl("snapshot", "save", "backup")
     node.ctl("put", "key", "mistake")
     node.stop()
@@ -44,9 +44,8 @@ def test_a_restored_member_folder_is_refused_until_it_is_imported(rig: Rig, node
     shutil.rmtree(node.data(1) / "member")
     (rig.folder / "restored/member").rename(node.data(1) / "member")
 
-    importing, _ = printed_commands(node, "member/ has the data of etcd")
-    type_in_shell(rig, importing)
     node.up().ctl("get", "key").expect(says="saved")
+    rig.run(rig.kv_server, "inspect", node.data(1) / "set-aside-1", says="revision 3")
 
 
 def test_an_earlier_copy_of_the_member_folder_is_no_backup(rig: Rig, node: Etcd) -> None:

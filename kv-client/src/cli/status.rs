@@ -13,7 +13,7 @@ use clap::Args;
 use comfy_table::presets::NOTHING;
 use comfy_table::{CellAlignment, Table};
 use futures_util::future::join3;
-use kv_client::api::{self, Learner, Role, Roster};
+use kv_client::api::{self, Learner, Role, Roster, Unreachable};
 use kv_client::calendar::rfc3339;
 use kv_client::shell::quote;
 use serde::Serialize;
@@ -116,6 +116,11 @@ fn text(
                 }
                 if status.phase.contains(' ') {
                     notes.push(format!("node {}: {}", status.id, status.phase));
+                }
+                for member in &status.members {
+                    if let Some(cause) = Unreachable::of(status, member.id) {
+                        notes.push(format!("node {} does not reach node {}: {cause}", status.id, member.id));
+                    }
                 }
                 table.add_row([
                     status.id.to_string(),

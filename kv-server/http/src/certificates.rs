@@ -9,6 +9,8 @@ use tokio_rustls::rustls::pki_types::pem::{self, PemObject};
 use tokio_rustls::rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use x509_cert::Certificate;
 use x509_cert::der::Decode;
+use x509_cert::der::oid::db::rfc4519;
+use x509_cert::ext::pkix::name::DirectoryString;
 
 /// Returns the algorithms of TLS.
 #[expect(deprecated, reason = "the provider with post-quantum algorithms needs more than a C compiler")]
@@ -40,6 +42,16 @@ pub(crate) fn first_expiry(certificates: &[CertificateDer<'_>]) -> Option<u64> {
     readable.map(|it| it.tbs_certificate().validity().not_after.to_unix_duration().as_secs()).min()
 }
 
+/// Returns the common name in a certificate, if it has one. Of several, the last one counts, as in etcd: the
+/// others name folders of a directory, as in `DC=corp, CN=Users, CN=alice`.
+pub(crate) fn common_name(certificate: &CertificateDer<'_>) -> Option<Arc<str>> {
+    let certificate = Certificate::from_der(certificate).ok()?;
+    let subject = certificate.tbs_certificate().subject();
+    let last = subject.iter().filter(|attribute| attribute.oid == rfc4519::COMMON_NAME).last()?;
+    let name = DirectoryString::try_from(&last.value).ok()?;
+    Some(name.value()).filter(|name| !name.is_empty()).map(Into::into)
+}
+
 /// Reads the private key in a file.
 pub(crate) fn private_key(file: &[u8]) -> Result<PrivateKeyDer<'static>, String> {
     const DAMAGED: &str = "has a private key that is damaged or incomplete";
@@ -68,5 +80,5 @@ fn marks_on_own_lines(file: &[u8]) -> String {
 }
 
 /// First byte of a certificate or a key in DER format.
-const DER: u8 = 0x30;
+pub(crate) const DER: u8 = 0x30;
 pub(crate) const DAMAGED_CERTIFICATE: &str = "has a certificate that is damaged or incomplete";

@@ -4,7 +4,8 @@
 //! refusal is an answer with its reason, a client with a token may still be let in, and a resumed session is
 //! judged again.
 
-mod refusal_log;
+pub(crate) mod refusal_log;
+pub(crate) mod restrictions;
 
 use std::io;
 use std::net::SocketAddr;
@@ -21,17 +22,19 @@ use tokio_rustls::rustls::{
 };
 use x509_cert::Certificate;
 use x509_cert::der::Decode;
-use x509_cert::der::oid::db::{rfc4519, rfc5280};
-use x509_cert::ext::pkix::name::DirectoryString;
+use x509_cert::der::oid::ObjectIdentifier;
+use x509_cert::der::oid::db::rfc5280;
 use x509_cert::ext::pkix::{BasicConstraints, ExtendedKeyUsage};
 
 use self::refusal_log::RefusalLog;
-use crate::certificates::{DAMAGED_CERTIFICATE, certificates, first_expiry};
+use self::restrictions::Restrictions;
+use crate::certificates::{DAMAGED_CERTIFICATE, certificates, common_name, first_expiry};
 
 /// Authorities that sign the certificates of clients. New ones count for new connections.
 #[derive(Debug)]
 pub struct ClientAuthorities {
     trusted: RwLock<Arc<Trusted>>,
+    restrictions: RwLock<Restrictions>,
     refusals: RefusalLog,
 }
 
@@ -59,7 +62,8 @@ impl ClientAuthorities {
     /// Fails if the file has no certificate, or one that cannot be read. The text continues a sentence that
     /// begins with the name of the file.
     pub fn new(file: &[u8]) -> Result<Self, String> {
-        Ok(Self { trusted: RwLock::new(Trusted::read(file)?), refusals: RefusalLog::default() })
+        let trusted = RwLock::new(Trusted::read(file)?);
+        Ok(Self { trusted, restrictions: RwLock::default(), refusals: RefusalLog::default() })
     }
 
     /// Trusts other authorities on new connections. Open ones are not judged again.
@@ -72,13 +76,24 @@ impl ClientAuthorities {
         Ok(())
     }
 
+    /// Refuses some certificates of these authorities on new connections.
+    #[doc(hidden)]
+    pub fn restrict(&self, restrictions: Restrictions) {
+        *self.restrictions.write().unwrap_or_else(PoisonError::into_inner) = restrictions;
+    }
+
     /// Judges the certificate that a client has shown, followed by those of its issuers, at a time in
     /// milliseconds since 1970. Returns `None` if there is no certificate.
     pub(crate) fn judge(&self, chain: &[CertificateDer<'_>], wall_ms: u64) -> Option<ClientCertificate> {
         let (certificate, issuers) = chain.split_first()?;
         let now = UnixTime::since_unix_epoch(Duration::from_millis(wall_ms));
         let Err(error) = self.trusted().verify(certificate, issuers, now) else {
-            return Some(ClientCertificate::Trusted(common_name(certificate)));
+            return Some(
+                match self.restrictions.read().unwrap_or_else(PoisonError::into_inner).check(chain) {
+                    Ok(()) => ClientCertificate::Trusted(common_name(certificate)),
+                    Err(reason) => self.refuse(certificate, reason, wall_ms),
+                },
+            );
         };
         let reason = match error {
             Error::InvalidCertificate(
@@ -98,13 +113,23 @@ impl ClientAuthorities {
             }
             _ => "cannot be verified: it or one of its issuers has a form that TLS cannot use here",
         };
+        tracing::debug!(%error, "a client certificate cannot be verified");
+        Some(self.refuse(certificate, reason, wall_ms))
+    }
+
+    fn refuse(
+        &self,
+        certificate: &CertificateDer<'_>,
+        reason: &'static str,
+        wall_ms: u64,
+    ) -> ClientCertificate {
         if let Some(skipped) = self.refusals.admit(reason, wall_ms) {
             // A stranger chooses the name.
             let name: String =
                 common_name(certificate).unwrap_or_default().chars().take(NAME_SHOWN_MAX).collect();
-            tracing::warn!(?name, %error, skipped, "a client certificate is refused: it {reason}");
+            tracing::warn!(?name, skipped, "a client certificate is refused: it {reason}");
         }
-        Some(ClientCertificate::Refused(reason))
+        ClientCertificate::Refused(reason)
     }
 
     /// Returns the time at which the first of the authorities expires, in seconds since 1970.
@@ -141,15 +166,19 @@ impl Trusted {
             Ok(_) => Ok(()),
             // Its key can sign certificates with any name, so it may as well be used directly.
             Err(_) if self.listed.iter().any(|listed| listed[..] == certificate[..]) => {
-                check_listed(&readable, now)
+                check_listed(&readable, rfc5280::ID_KP_CLIENT_AUTH, now)
             }
             Err(error) => Err(error),
         }
     }
 }
 
-/// Checks the certificate of a client that is itself listed as an authority, and so needs no issuer.
-fn check_listed(certificate: &CertificateDer<'_>, now: UnixTime) -> Result<(), Error> {
+/// Checks a certificate that is itself listed as an authority, and so needs no issuer.
+pub(crate) fn check_listed(
+    certificate: &CertificateDer<'_>,
+    purpose: ObjectIdentifier,
+    now: UnixTime,
+) -> Result<(), Error> {
     // This refuses critical extensions that are not known.
     ParsedCertificate::try_from(certificate)?;
     let certificate = Certificate::from_der(certificate).map_err(|_| CertificateError::BadEncoding)?;
@@ -162,7 +191,7 @@ fn check_listed(certificate: &CertificateDer<'_>, now: UnixTime) -> Result<(), E
     }
     match certificate.tbs_certificate().get_extension::<ExtendedKeyUsage>() {
         Ok(None) => Ok(()),
-        Ok(Some((_, purposes))) if purposes.0.contains(&rfc5280::ID_KP_CLIENT_AUTH) => Ok(()),
+        Ok(Some((_, purposes))) if purposes.0.contains(&purpose) => Ok(()),
         _ => Err(CertificateError::InvalidPurpose.into()),
     }
 }
@@ -171,16 +200,6 @@ fn is_authority(certificate: &CertificateDer<'_>) -> bool {
     let Ok(certificate) = Certificate::from_der(certificate) else { return false };
     let constraints = certificate.tbs_certificate().get_extension::<BasicConstraints>();
     matches!(constraints, Ok(Some((_, BasicConstraints { ca: true, .. }))))
-}
-
-/// Returns the common name in a certificate, if it has one. Of several, the last one counts, as in etcd: the
-/// others name folders of a directory, as in `DC=corp, CN=Users, CN=alice`.
-fn common_name(certificate: &CertificateDer<'_>) -> Option<Arc<str>> {
-    let certificate = Certificate::from_der(certificate).ok()?;
-    let subject = certificate.tbs_certificate().subject();
-    let last = subject.iter().filter(|attribute| attribute.oid == rfc4519::COMMON_NAME).last()?;
-    let name = DirectoryString::try_from(&last.value).ok()?;
-    Some(name.value()).filter(|name| !name.is_empty()).map(Into::into)
 }
 
 /// Logs why a TLS handshake has failed. Connections that only break, as those of port checks do, are no refusals.

@@ -24,6 +24,13 @@ pub struct Config {
     /// Addresses to listen on instead of `listen`, if there are any. Default: none.
     #[doc(hidden)]
     pub addresses: Vec<Address>,
+    /// Unix sockets to listen on. With any, `listen` has no effect. Default: none.
+    #[doc(hidden)]
+    pub unix_addresses: Vec<UnixAddress>,
+    /// While authentication is on, the members and the status need a user, and the list of leases needs the right to read
+    /// their keys, as since etcd 3.6.9. Default: false.
+    #[doc(hidden)]
+    pub strict_auth: bool,
     /// Secret that requests must carry in the header `Authorization`. Default: none. Without
     /// `client_authorities`, every request is allowed then.
     pub token: Option<String>,
@@ -94,6 +101,16 @@ pub struct Address {
     pub access: Access,
 }
 
+/// Unix socket of a port.
+#[doc(hidden)]
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct UnixAddress {
+    /// Path of the socket.
+    pub path: PathBuf,
+    /// Requests that it serves, and their protection.
+    pub access: Access,
+}
+
 /// Requests that an [`Address`] serves, and their protection.
 #[doc(hidden)]
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -104,13 +121,27 @@ pub enum Access {
     Tls,
     /// Only metrics, health and the version, without TLS and without credentials.
     Monitoring,
+    /// As `Monitoring`, with TLS. Clients need a certificate if the port asks for one.
+    MonitoringTls,
+}
+
+impl Access {
+    /// Returns whether connections have TLS.
+    pub fn has_tls(self) -> bool {
+        matches!(self, Self::Tls | Self::MonitoringTls)
+    }
+
+    /// Returns whether only metrics, health and the version are served.
+    pub fn is_monitoring(self) -> bool {
+        matches!(self, Self::Monitoring | Self::MonitoringTls)
+    }
 }
 
 impl Config {
     /// Greatest value of `max_txn_ops`. The three lists of such a transaction fit into one log entry.
     pub const MAX_TXN_OPS_MAX: usize = 10_000;
     /// Greatest value of `max_request_bytes`. Such a request fits into one log entry.
-    pub const MAX_REQUEST_BYTES_MAX: usize = 2 << 20;
+    pub const MAX_REQUEST_BYTES_MAX: usize = 10 << 20;
 
     /// Creates a configuration without a token and without encryption.
     pub fn new(listen: SocketAddr) -> Self {
@@ -118,6 +149,8 @@ impl Config {
         Self {
             listen,
             addresses: Vec::new(),
+            unix_addresses: Vec::new(),
+            strict_auth: false,
             token: None,
             hosts: Vec::new(),
             tls: None,
@@ -140,9 +173,9 @@ impl Config {
         }
     }
 
-    /// Returns all addresses to listen on. There is at least one.
+    /// Returns all TCP addresses to listen on. There is at least one, or a Unix socket.
     pub(crate) fn all_addresses(&self) -> Vec<Address> {
-        if !self.addresses.is_empty() {
+        if !self.addresses.is_empty() || !self.unix_addresses.is_empty() {
             return self.addresses.clone();
         }
         let access = if self.tls.is_some() { Access::Tls } else { Access::Plain };

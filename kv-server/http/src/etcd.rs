@@ -142,7 +142,8 @@ impl<'a> Target<'a> {
             return None;
         }
         Some(match self.encoding {
-            Encoding::Json => Whole { size_max: BODY_SIZE_MAX, prefix: None },
+            // Base 64 and the names of the fields make it larger.
+            Encoding::Json => Whole { size_max: BODY_SIZE_MAX.max(request_size_max / 2 * 3), prefix: None },
             Encoding::Grpc => grpc::whole_body(request_size_max),
         })
     }
@@ -155,6 +156,11 @@ impl<'a> Target<'a> {
     /// Returns whether clients send the request before they have a token.
     pub(crate) fn is_login(self) -> bool {
         self.callers() == Callers::BeforeLogin
+    }
+
+    /// Returns whether the request needs a user since etcd 3.6.9, and none before.
+    pub(crate) fn describes_cluster(self) -> bool {
+        matches!(self.method, Some(Method::MemberList | Method::Status))
     }
 
     /// Returns whether the request needs a user if the store requires them.

@@ -85,6 +85,8 @@ pub(crate) struct Site {
     pub(crate) request_size_max: usize,
     /// Time between two notices of progress for a quiet watch.
     pub(crate) progress_interval: Duration,
+    /// [`Config::strict_auth`](crate::Config::strict_auth).
+    pub(crate) strict_auth: bool,
 }
 
 /// Place of a watch among those of the port, and its memory.

@@ -2,7 +2,7 @@
 //! for people with `curl` (docs/HTTP.md).
 //!
 //! The layers, each of which depends only on earlier ones:
-//! - what is observed: `load`, `members`, `grpc_counts`, `traffic`, `leader`
+//! - what is observed: `load`, `members`, `grpc_counts`, `key_counts`, `traffic`, `leader`
 //! - the memory budget: `budget`, and the state of a connection: `link`
 //! - what all requests share: `gateway`, with `deadline`, `events`, `settling` and `limits`
 //! - bodies of requests and answers: `body`, `gzip`, `json_size`, `reply`, `stall`
@@ -13,7 +13,8 @@
 //!
 //! The port has one way to its node, `kv_port::Node`, and knows neither consensus nor storage. `deprecated` has the
 //! adapter for programs that [`serve`] a port with a client, and the translation of etcd's transactions for clusters
-//! below format level 7. `source` is no part of the port: it is the client with which a cluster follows etcd.
+//! below format level 7. Two modules are no part of the port: `source` is the client with which a cluster follows etcd,
+//! and `peers` is TLS between members.
 
 mod authority;
 mod body;
@@ -33,6 +34,7 @@ mod gzip;
 mod health;
 mod http2;
 mod json_size;
+mod key_counts;
 mod leader;
 mod limits;
 mod link;
@@ -42,6 +44,8 @@ mod meter;
 mod outbox;
 mod pace;
 mod page;
+#[doc(hidden)]
+pub mod peers;
 mod plain;
 mod reply;
 mod router;
@@ -56,7 +60,8 @@ mod tls_rules;
 mod traffic;
 
 pub use clients::ClientAuthorities;
-pub use config::{Access, Address, Config};
+pub use clients::restrictions::{Restrictions, Revoked};
+pub use config::{Access, Address, Config, UnixAddress};
 #[allow(deprecated, reason = "released programs use these names")]
 pub use deprecated::{Compactions, DataSize, EventClusters, LocalRead, Metrics, Users, serve};
 #[doc(hidden)]

@@ -64,7 +64,7 @@ impl<'a> Form<'a> {
         };
         match form {
             Self::Version | Self::Health => form,
-            _ if access == Access::Monitoring => Self::Misdirected,
+            _ if access.is_monitoring() => Self::Misdirected,
             _ => form,
         }
     }

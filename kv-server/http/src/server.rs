@@ -20,13 +20,13 @@ use hyper_util::server::conn::auto::Builder;
 use kv_port::Node;
 use rpc_core::driver::system;
 use rpc_core::runtime::{BoxFuture, Runtime, Task};
-use socket2::{SockRef, TcpKeepalive};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpStream;
 use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore, SetOnce};
 use tokio_rustls::TlsAcceptor;
 
 use self::sockets::Sockets;
+pub(crate) use self::sockets::tcp_socket;
 pub use self::streams::serve_streams;
 pub use self::tasks::Tasks;
 use crate::authority::Repaired;
@@ -130,8 +130,12 @@ pub(crate) fn open(
     let (mut clients, mut monitoring) = (Sockets::default(), Sockets::default());
     config.addresses = config.all_addresses();
     for address in &mut config.addresses {
-        let sockets = if address.access == Access::Monitoring { &mut monitoring } else { &mut clients };
+        let sockets = if address.access.is_monitoring() { &mut monitoring } else { &mut clients };
         address.socket = sockets.listen(*address)?;
+    }
+    for address in &config.unix_addresses {
+        let sockets = if address.access.is_monitoring() { &mut monitoring } else { &mut clients };
+        sockets.listen_unix(address)?;
     }
     let monitoring = (!monitoring.is_empty()).then_some(monitoring);
     start(system::runtime(tokio), config, limits, node, Listeners { clients, monitoring }, shutdown)
@@ -167,7 +171,8 @@ fn start(
         .clone()
         .map(|it| tls::acceptor(it, authorities.clone(), &config.tls_rules))
         .transpose()?;
-    if tls.is_none() && addresses.iter().any(|address| address.access == Access::Tls) {
+    let of_unix = config.unix_addresses.iter().map(|address| address.access);
+    if tls.is_none() && addresses.iter().map(|address| address.access).chain(of_unix).any(Access::has_tls) {
         return Err(invalid("the HTTP port needs a TLS certificate for its address with TLS"));
     }
     let closing = Arc::new(SetOnce::new());
@@ -175,6 +180,7 @@ fn start(
         |is_tls| Guard::new(config.token.clone(), config.hosts.clone(), is_tls).with_url(config.url.clone());
     let site = Site {
         progress_interval: config.progress_interval,
+        strict_auth: config.strict_auth,
         txn_ops_max: config.max_txn_ops.min(Config::MAX_TXN_OPS_MAX),
         request_size_max: config.max_request_bytes.min(Config::MAX_REQUEST_BYTES_MAX),
         plain_guard: guard(false),
@@ -225,9 +231,11 @@ fn start(
 
 /// Returns the URL of the first address for clients. One that other machines can reach is preferred.
 fn default_url(addresses: &[Address]) -> String {
-    let rank = |address: &&Address| (address.access == Access::Monitoring, address.socket.ip().is_loopback());
-    let Address { socket, access } = addresses.iter().min_by_key(rank).expect("a port has an address");
-    format!("http{}://{socket}", if *access == Access::Tls { "s" } else { "" })
+    let rank = |address: &&Address| (address.access.is_monitoring(), address.socket.ip().is_loopback());
+    let url = |Address { socket, access }: &Address| {
+        format!("http{}://{socket}", if access.has_tls() { "s" } else { "" })
+    };
+    addresses.iter().min_by_key(rank).map(url).unwrap_or_default()
 }
 
 fn invalid(message: &str) -> io::Error {
@@ -324,7 +332,7 @@ impl Connections {
     /// Returns `None` if there are too many connections, or if the budget has no room for another one.
     fn admit(&self, address: SocketAddr, access: Access) -> Option<Admission> {
         let slot = Arc::clone(&self.slots).try_acquire_owned().ok()?;
-        let cost = CONNECTION_COST + if access == Access::Tls { TLS_COST } else { 0 };
+        let cost = CONNECTION_COST + if access.has_tls() { TLS_COST } else { 0 };
         let charge = self.budget.take(Share::Connections, address, cost).ok()?;
         Some(Admission { _slot: slot, charge: Some(charge) })
     }
@@ -380,16 +388,7 @@ impl Connections {
     }
 
     async fn handshake_and_requests(&self, stream: TcpStream, link: &Arc<Link>) {
-        let keepalive = TcpKeepalive::new().with_time(PROBE_INTERVAL).with_interval(PROBE_INTERVAL);
-        let options =
-            SockRef::from(&stream).set_tcp_keepalive(&keepalive).and_then(|()| stream.set_nodelay(true));
-        // Otherwise, the kernel takes megabytes for a client that reads nothing, and small answers wait behind them.
-        #[cfg(target_os = "linux")]
-        let options = options.and_then(|()| SockRef::from(&stream).set_tcp_notsent_lowat(128 << 10));
-        if let Err(error) = options {
-            tracing::debug!(%error, "options of an HTTP connection not set");
-        }
-        let Some(tls) = self.tls.as_ref().filter(|_| link.access == Access::Tls) else {
+        let Some(tls) = self.tls.as_ref().filter(|_| link.access.has_tls()) else {
             return self.requests(stream, link, None).await;
         };
         // Connections above the limits are few, and not charged.

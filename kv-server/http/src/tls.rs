@@ -68,7 +68,7 @@ impl Tls {
         }
     }
 
-    fn pair(&self) -> Result<CertifiedKey, TlsError> {
+    pub(crate) fn pair(&self) -> Result<CertifiedKey, TlsError> {
         let chain = certificates(&self.certificate).map_err(TlsError::Certificate)?;
         let key = private_key(&self.key).map_err(TlsError::Key)?;
         let completed = chain.iter().filter_map(|certificate| ec_key::with_public_part(&key, certificate));

@@ -15,10 +15,12 @@ use prometheus_client::metrics::histogram::{Histogram, exponential_buckets};
 use prometheus_client::registry::Registry;
 
 use crate::grpc_counts::GrpcCounts;
+use crate::key_counts::KeyCounts;
 
 /// Requests at this port since its start.
 pub(crate) struct Traffic {
     pub(crate) grpc: Arc<GrpcCounts>,
+    pub(crate) keys: KeyCounts,
     registry: Registry,
     requests: Family<Answered, Counter>,
     times: Family<Api, Histogram>,
@@ -59,10 +61,12 @@ impl Traffic {
             "Memory that is charged to the budget of the HTTP port",
             memory.clone(),
         );
+        let keys = KeyCounts::default();
+        keys.register(&mut registry);
         let grpc = Arc::new(grpc);
         registry.register_collector(Box::new(Arc::clone(&grpc)));
         registry.register_collector(others);
-        Self { grpc, registry, requests, times, watches, memory }
+        Self { grpc, keys, registry, requests, times, watches, memory }
     }
 
     /// Counts an answer. `time` is `None` for a request that may wait for long.

@@ -4,6 +4,8 @@
 
 #![doc(hidden)]
 
+#[doc(hidden)]
+pub mod alarm;
 pub mod answers;
 mod error;
 pub mod history;

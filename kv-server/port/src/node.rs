@@ -16,6 +16,7 @@ use kv_client::api::{
 use kv_client::{Client, TIMEOUT_DEFAULT, Token};
 use rpc_core::runtime::BoxFuture;
 
+use crate::alarm::Raised;
 use crate::answers::Reader;
 use crate::error::{Error, MemberError, WriteError};
 use crate::history::{Compaction, KeysHash};
@@ -55,6 +56,24 @@ pub trait Node: Send + Sync {
 
     /// Returns the ids of the members for whose lack of space this node's writes are refused.
     fn alarms(&self) -> Answer<Vec<u64>>;
+
+    /// Returns the alarms that last until they are disarmed, as far as the node knows.
+    #[doc(hidden)]
+    fn raised_alarms(&self) -> Vec<Raised> {
+        Vec::new()
+    }
+
+    /// Raises or disarms such an alarm, and returns whether that was a change. A repetition does no harm.
+    #[doc(hidden)]
+    fn change_alarm(&self, _asker: Asker, _alarm: Raised, _is_raised: bool) -> Answer<bool> {
+        Box::pin(ready(Err(Error::Unsupported("this port cannot raise alarms"))))
+    }
+
+    /// Returns a sentence for each member that runs, but that the node cannot reach.
+    #[doc(hidden)]
+    fn unreachable(&self) -> Vec<String> {
+        Vec::new()
+    }
 
     /// Returns whether the cluster has removed the node.
     fn is_removed(&self) -> bool;

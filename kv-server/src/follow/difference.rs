@@ -9,7 +9,7 @@ use raft_node::machine::VersionsRead;
 use crate::machine::follow::KeyTotals;
 use crate::machine::keys::{self, PLAIN_SIZE_FULL};
 use crate::machine::replay::version_of;
-use crate::machine::{KEY_SIZE_MAX, VALUE_SIZE_MAX};
+use crate::machine::{HUGE_VALUE_SIZE_MAX, KEY_SIZE_MAX};
 
 /// Key that differs.
 pub(super) enum Difference {
@@ -74,5 +74,6 @@ pub(super) fn misfit(key: &KeyVersion) -> Option<String> {
         return Some(format!("a key has {} bytes, and the limit is {KEY_SIZE_MAX}", key.key.len()));
     }
     let size = key.value.len();
-    (size > VALUE_SIZE_MAX).then(|| format!("a value has {size} bytes, and the limit is {VALUE_SIZE_MAX}"))
+    (size > HUGE_VALUE_SIZE_MAX)
+        .then(|| format!("a value has {size} bytes, and the limit is {HUGE_VALUE_SIZE_MAX}"))
 }

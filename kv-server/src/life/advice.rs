@@ -20,6 +20,8 @@ pub enum Advice {
     StartFounders(Vec<Absent>),
     /// Start these members, empty or restored from the same state.
     StartRestorers(Vec<Absent>),
+    /// Start these members on etcd's folders, or force this one to go on without them.
+    StartHeirs(Vec<Absent>),
     /// Start the members at these addresses, or recover the cluster from one of their folders.
     RegainQuorum(Vec<String>),
     /// Start the members at these addresses, or set the folder aside if another cluster has taken over.
@@ -59,7 +61,9 @@ impl Advice {
     pub(super) fn patience(&self) -> Duration {
         match self {
             Self::StartFounders(_) | Self::Resize(_) | Self::FinishReplacing { .. } => Duration::from_secs(5),
-            Self::StartRestorers(_) | Self::RegainQuorum(_) | Self::Choose(_) => Duration::from_secs(3),
+            Self::StartRestorers(_) | Self::StartHeirs(_) | Self::RegainQuorum(_) | Self::Choose(_) => {
+                Duration::from_secs(3)
+            }
             Self::Add(_) => Duration::from_secs(2),
             Self::TakeBack(_) | Self::Replace { .. } | Self::SetAside | Self::Salvage | Self::Discard => {
                 Duration::ZERO

@@ -14,8 +14,12 @@ pub enum MemberFolder {
     Deleted,
     /// It has the mark of another data folder, or of an earlier time.
     OtherMark,
-    /// It has data of etcd.
+    /// It has data of etcd that the operator means the node to serve.
     Etcd,
+    /// etcd has run on it since the node began here, so each of them may have writes that the other lacks.
+    Rival,
+    /// The files of etcd that the node has taken over are gone. That is a clean-up, unless the cluster has removed the node.
+    Cleared,
 }
 
 /// Step before a folder is opened.
@@ -25,6 +29,8 @@ pub enum Step {
     Open,
     /// Set its data aside for this cause, and start empty.
     SetAside(String),
+    /// Set its data aside if it has any, and import etcd's.
+    TakeOver,
     /// Refuse it: the operator expects data that the node does not have.
     Refuse,
 }
@@ -32,13 +38,16 @@ pub enum Step {
 /// Decides what happens to a folder. With `rebuild`, the operator has given up its data.
 pub fn decide(member: MemberFolder, departure: Option<Departure>, rebuild: bool) -> Step {
     match (member, departure) {
-        (MemberFolder::OtherMark | MemberFolder::Etcd, _) => Step::Refuse,
+        (MemberFolder::OtherMark | MemberFolder::Rival, _) => Step::Refuse,
+        (MemberFolder::Etcd, _) => Step::TakeOver,
         (MemberFolder::Deleted, _) => {
             Step::SetAside("member/ was deleted, so this node starts empty".to_owned())
         }
-        (MemberFolder::Unchanged, Some(departure)) if rebuild || !departure.has_writes => {
+        (MemberFolder::Unchanged | MemberFolder::Cleared, Some(departure))
+            if rebuild || !departure.has_writes =>
+        {
             Step::SetAside(departure.cause)
         }
-        (MemberFolder::Unchanged, _) => Step::Open,
+        (MemberFolder::Unchanged | MemberFolder::Cleared, _) => Step::Open,
     }
 }

@@ -20,6 +20,12 @@ pub(super) fn of(life: &Life, server: &Server, decision: &Decision) -> Option<No
     Some(Notice { cause, advice })
 }
 
+/// Returns the notice of a node that has taken over from etcd, and is no majority yet.
+pub(super) fn gathering(life: &Life) -> Notice {
+    let cause = "this node holds clients back until most members have copied the data".to_owned();
+    Notice { cause, advice: Advice::RegainQuorum(life.others()) }
+}
+
 fn for_wait(life: &Life, server: &Server, wait: &Wait) -> Option<Advice> {
     Some(match wait {
         Wait::Listening | Wait::Founder => return None,
@@ -27,6 +33,7 @@ fn for_wait(life: &Life, server: &Server, wait: &Wait) -> Option<Advice> {
         Wait::Cluster => Advice::Add(life.others()),
         Wait::Founders(absent) => Advice::StartFounders(absent.clone()),
         Wait::Restorers(absent) => Advice::StartRestorers(absent.clone()),
+        Wait::Heirs(absent) => Advice::StartHeirs(absent.clone()),
         Wait::OtherState(_) => Advice::SetAside,
         Wait::Home(home) => Advice::RegainQuorum(home.addresses.clone()),
         Wait::Disputed { address, .. } => {

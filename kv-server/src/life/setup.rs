@@ -11,7 +11,7 @@ use raft_node::life::LifeSettings;
 use rpc_core::driver::DatagramSocket;
 use rpc_core::driver::names::Resolver;
 use rpc_core::peer::Peer;
-use rpc_core::runtime::Runtime;
+use rpc_core::runtime::{BoxFuture, Runtime};
 
 use super::advice::Notice;
 use crate::server::ServerConfig;
@@ -33,6 +33,16 @@ pub trait Surroundings: Send + Sync {
 
     /// Reports that the node needs an operator, or with `None`, that the last notice no longer holds.
     fn advise(&self, notice: Option<&Notice>);
+
+    /// Returns whether a program answers over TCP at the address of a member.
+    fn answers_tcp(&self, _address: SocketAddr) -> BoxFuture<bool> {
+        Box::pin(std::future::ready(false))
+    }
+
+    /// Returns why this node and the member at `address` do not accept each other's certificates.
+    fn distrust(&self, _address: SocketAddr) -> Option<String> {
+        None
+    }
 }
 
 /// Settings of one process of a node.
@@ -56,6 +66,8 @@ pub struct Life {
     pub rebuild: bool,
     /// A node that only an operator can replace ends, as etcd does, so that its supervisor shows a failure.
     pub ends_if_lost: bool,
+    /// A script may have meant to delete the data, so it is set aside if the cluster has removed the node.
+    pub is_cleared: bool,
 }
 
 impl Life {
@@ -109,10 +121,20 @@ impl Contact {
         None
     }
 
+    /// Returns whether a node answers at `socket`.
+    pub(super) async fn answers(&self, socket: SocketAddr) -> bool {
+        self.client.node(socket).status().timeout(STATUS_TIMEOUT).once().await.is_ok()
+    }
+
     async fn ready_member(&self, cluster: u128, address: &str) -> Option<(SocketAddr, Status)> {
+        self.member(cluster, address).await.filter(|(_, status)| status.ready)
+    }
+
+    /// Returns the socket address and the status of the node at `address`, if it belongs to `cluster`.
+    pub(super) async fn member(&self, cluster: u128, address: &str) -> Option<(SocketAddr, Status)> {
         for socket in self.client.addresses(address).await.ok()? {
             if let Ok(status) = self.client.node(socket).status().timeout(STATUS_TIMEOUT).once().await {
-                return (status.ready && status.cluster == Some(cluster)).then_some((socket, status));
+                return (status.cluster == Some(cluster)).then_some((socket, status));
             }
         }
         None

@@ -112,7 +112,9 @@ impl Needs {
                 Self::of_transaction(&transaction, Some(&terms), level)
             }
             Some(TransactionCommand::Renew(leases)) => Self::renew(&leases),
-            Some(TransactionCommand::Compact(_) | TransactionCommand::Auth(_)) => Self::Root,
+            Some(
+                TransactionCommand::Compact(_) | TransactionCommand::Auth(_) | TransactionCommand::Alarms(_),
+            ) => Self::Root,
             None => Self::Keys(match KeyCommand::decode(command) {
                 Some(KeyCommand::Put { key, .. } | KeyCommand::Delete { key }) => vec![writes_key(&key)],
                 Some(KeyCommand::Cas { key, .. }) => vec![reads_key(&key), writes_key(&key)],

@@ -43,6 +43,9 @@ pub(crate) enum TransactionCommand {
     /// Changes users or roles. Since format level 5.
     #[serde(rename = "a")]
     Auth(AuthCommand),
+    /// Changes the alarms. Since format level 8.
+    #[serde(rename = "l")]
+    Alarms(super::alarms::Change),
 }
 
 /// Result of a command of format 2. It is kept in the session table, so it has no values: they are read from
@@ -88,6 +91,9 @@ pub(crate) enum TransactionAnswer {
     /// Outcome of a command about following. Since format level 7.
     #[serde(rename = "o")]
     Followed(follow::Outcome),
+    /// Whether the alarms have changed. Since format level 8.
+    #[serde(rename = "l")]
+    AlarmsChanged(bool),
 }
 
 /// Reason why a transaction was refused.
@@ -137,6 +143,9 @@ pub(crate) enum Rejection {
     /// The cluster has begun to follow another one, or was fenced, after the command was admitted.
     #[serde(rename = "s")]
     Standby(Standby),
+    /// This alarm is raised. Since format level 8.
+    #[serde(rename = "a")]
+    Alarm(super::alarms::Kind),
 }
 
 /// Performs a transaction. It has terms only since format level 2.

@@ -20,7 +20,7 @@ use raft_node::machine::{Moment, VersionedRows, VersionsRead};
 
 use super::transaction::{PATH_SIZE_MAX, Path, Rejection, TransactionAnswer};
 use super::walk::Effort;
-use super::{KEY_SIZE_MAX, VALUE_SIZE_MAX, compaction, keys, lease};
+use super::{HUGE_VALUE_SIZE_MAX, KEY_SIZE_MAX, LEVEL_HUGE, VALUE_SIZE_MAX, compaction, keys, lease};
 use crate::plant;
 
 pub(crate) mod compare;
@@ -40,7 +40,9 @@ pub(super) fn perform(
     txn: &Txn,
 ) -> io::Result<TransactionAnswer> {
     let seen = rows.span().newest;
-    let mut plan = Plan { steps: Vec::new(), effort: Effort::ENTRY, kept_size: 0, range_deletes: 0 };
+    let value_size_max = if moment.level < LEVEL_HUGE { VALUE_SIZE_MAX } else { HUGE_VALUE_SIZE_MAX };
+    let mut plan =
+        Plan { value_size_max, steps: Vec::new(), effort: Effort::ENTRY, kept_size: 0, range_deletes: 0 };
     match plan.branch(rows, txn) {
         Ok(()) => {}
         Err(Halt::Disk(error)) => return Err(error),
@@ -108,6 +110,7 @@ pub(crate) fn unreadable(
 
 /// Steps that a transaction will take.
 struct Plan<'a> {
+    value_size_max: usize,
     steps: Vec<Step<'a>>,
     /// Work that is left for comparisons.
     effort: Effort,
@@ -173,7 +176,7 @@ impl<'a> Plan<'a> {
 
     fn put(&mut self, rows: &dyn VersionsRead, put: &'a Put) -> Result<(), Halt> {
         let value_size = put.value.as_ref().map_or(0, Bytes::len);
-        if !(1..=KEY_SIZE_MAX).contains(&put.key.len()) || value_size > VALUE_SIZE_MAX {
+        if !(1..=KEY_SIZE_MAX).contains(&put.key.len()) || value_size > self.value_size_max {
             return Err(Rejection::Limit.into());
         }
         if let Some(lease) = put.lease.filter(|lease| *lease != 0)

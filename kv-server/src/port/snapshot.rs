@@ -9,14 +9,16 @@ use tokio::sync::oneshot;
 use super::handle::PortNode;
 use crate::etcd_snapshot;
 
-/// Writes the keys, leases, users and roles of one state to a file, with every write that was answered before this call.
-/// The work ends if the future is dropped.
+/// Writes the keys, leases, users and roles of one state to a file. The work ends if the future is dropped.
 pub(super) async fn write(node: PortNode, asker: Asker) -> Result<Snapshot, Error> {
     let process = node.0.process.as_ref();
     let folder =
         process.ok_or(Error::Unsupported("backups are made with `kv-client snapshot save`"))?.folder();
     // A client that is no operator must not wait in the queue.
-    node.ask(asker.clone(), |call| async move { call.service().check_operator(call.origin()).await }).await?;
+    node.ask(asker.clone(), |call| async move {
+        call.repeat(|| call.service().check_exporter(call.origin())).await
+    })
+    .await?;
     let _turn = node.0.snapshot_turn.lock().await;
     let asker = Asker { timeout: CATCH_UP_TIME_MAX, ..asker };
     let export = node

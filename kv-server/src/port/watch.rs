@@ -96,9 +96,13 @@ impl Subscription for PortSubscription {
 
     fn read(&self, page: &Page) -> Answer<Vec<Change>> {
         let (mut source, page) = (self.subscriber.source(), *page);
-        let read = |rows: &dyn VersionsRead, found: Vec<Changed>| {
+        let compacted = self.node.compacted();
+        let read = move |rows: &dyn VersionsRead, found: Vec<Changed>| {
             let mut previous_left = usize::MAX;
-            found.into_iter().map(|changed| changed.read(rows, &mut previous_left)).collect()
+            found
+                .into_iter()
+                .map(|changed| changed.after_compaction(compacted).read(rows, &mut previous_left))
+                .collect()
         };
         Box::pin(async move { source.load(&page, read).await })
     }

@@ -47,6 +47,8 @@ pub(super) struct Access {
     is_read: bool,
     /// The client is a user who is connected with its own key.
     is_direct: bool,
+    /// The rights count only while the node hears a leader.
+    needs_leader: bool,
 }
 
 impl Access {
@@ -62,7 +64,8 @@ impl Access {
         // when they are applied.
         let is_checked = is_kept || !is_root && node.look(|rows, _| auth::is_on(rows));
         let needs = if is_checked { operation.needs(is_direct, node.level()) } else { Needs::Nothing };
-        Self { needs, login, is_kept, is_read: operation.is_read(), is_direct }
+        let needs_leader = needs != Needs::Nothing && !matches!(operation, Operation::OwnSnapshot);
+        Self { needs, login, is_kept, is_read: operation.is_read(), is_direct, needs_leader }
     }
 
     /// Returns the user who is connected with its own key, if the client is one.
@@ -82,7 +85,7 @@ impl Access {
         let (is_on, checked) =
             node.look(|rows, _| (auth::is_on(rows), rights::check(rows, &self.login, &self.needs)));
         checked.map_err(Error::disk)??;
-        if is_on && self.needs != Needs::Nothing && !node.hears_leader() {
+        if is_on && self.needs_leader && !node.hears_leader() {
             return Err(KvError::NoQuorum.into());
         }
         Ok(())
@@ -297,7 +300,7 @@ pub(crate) async fn tell_changes(service: Arc<Service>, node: Node<KvMachine>, p
         let revision = |rows: &dyn VersionsRead| auth::settings(rows).map(|settings| settings.revision);
         // The node notices a failed disk by itself.
         let (is_on, revision) = node.look(|rows, _| (auth::is_on(rows), revision(rows).unwrap_or_default()));
-        if is_on && !was_on && !peer.security().is_encrypted() {
+        if is_on && !was_on && (!peer.security().is_encrypted() || peer.security().accepts_plain()) {
             warn_of_open_port(members_only.get().is_some());
         }
         was_on = is_on;

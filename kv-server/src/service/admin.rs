@@ -56,23 +56,33 @@ pub(crate) fn status(service: &Service, running: &Running) -> Status {
     counters.extend(level_counters(running));
     counters.extend(running.node.cluster_size().map(|size| ("cluster_size".to_owned(), size.voters)));
     counters.extend(running.node.awaited_voters().map(|count| ("awaited_voters".to_owned(), count as u64)));
+    let alarm_count = service.raised_alarms().len() as u64;
+    counters.extend((alarm_count > 0).then(|| ("alarms".to_owned(), alarm_count)));
     counters.extend(running.follow.counters());
     counters.push(("auth_enabled".to_owned(), u64::from(service.requires_users())));
     counters.extend(running.node.space().ok().map(|space| ("disk_free_bytes".to_owned(), space.free)));
     counters.extend(transport_counters(&running.peer.counters()));
     counters.extend(service.usage.get().and_then(|read| read()).into_iter().flat_map(usage_counters));
-    Status { counters, ..brief_status(service, running) }
+    let brief = brief_status(service, running);
+    counters.extend(service.silences.counters(&brief.members));
+    Status { counters, ..brief }
 }
 
 /// Returns the status without its counters, which read the disk.
 pub(crate) fn brief_status(service: &Service, running: &Running) -> Status {
     let node = readiness::reported_status(&running.node);
     let index = |position: Option<LogPosition>| position.map(|position| position.index);
+    let mut phase = readiness::phase_text(&running.node, &node.phase);
+    // Scripts compare the phase of a member, which names the causes in its counters instead.
+    if node.members.is_empty() {
+        phase = [vec![phase], service.silences.sentences()].concat().join("; ");
+    }
+    let security = running.peer.security();
     Status {
         id: node.id,
         incarnation: node.incarnation,
         cluster: node.cluster,
-        phase: readiness::phase_text(&running.node, &node.phase),
+        phase,
         ready: node.is_ready(),
         role: node.role,
         leader: node.leader.map(refusal::hint),
@@ -88,7 +98,7 @@ pub(crate) fn brief_status(service: &Service, running: &Running) -> Status {
         version: version(),
         uptime_ms: milliseconds(service.runtime.now() - service.started),
         faults_enabled: service.faults.is_some(),
-        insecure: !running.peer.security().is_encrypted(),
+        insecure: !security.is_encrypted() || security.accepts_plain(),
         counters: Vec::new(),
     }
 }

@@ -18,7 +18,7 @@ use rpc_core::runtime::Instant;
 use super::operation::Operation;
 use super::origin::{Named, Origin, WriteId};
 use super::passwords::Checked;
-use super::tokens::Signer;
+use super::tokens::{Signer, TokenLife};
 use super::{Running, Service, passwords, requests};
 use crate::machine::auth::{self, AuthCommand, Settings, User};
 use crate::machine::transaction::{Rejection, TransactionAnswer, TransactionCommand};
@@ -144,17 +144,23 @@ impl Service {
             return Err(AuthError::Failed.into());
         }
         let read_by = deadline.min(self.runtime.now() + READ_TIME_MAX);
-        let (settings, user) = read_user(running, &credentials.name, read_by).await?;
+        // Operators need a snapshot and the status most when there is no quorum. A token for an outdated password gives
+        // nothing else, because every node that has the new one refuses it.
+        let is_alone = !running.node.hears_leader() && self.requires_users();
+        let consistency = if is_alone { Consistency::Stale } else { Consistency::Linearizable };
+        let (settings, user) = read_user(running, &credentials.name, consistency, read_by).await?;
         let signer = Signer::new(&settings, running.cluster()?).ok_or(AuthError::NotEnabled)?;
         let stored = user.as_ref().and_then(|user| user.password.as_ref());
         let checked = self.passwords.check(&self.runtime, &credentials, address, stored, deadline).await?;
         let Credentials { name, password } = credentials;
         // Of many logins at once, only those that have computed the hash replace it.
         let needs_rehash = checked == Checked::Right
+            && !is_alone
             && running.node.look(|rows, _| follow::standby(rows).is_none())
             && stored.is_some_and(|stored| passwords::needs_rehash(&password, stored));
-        let user = user.filter(|_| checked != Checked::Wrong).ok_or(AuthError::Failed)?;
-        let token = signer.token(&name, user.since, self.runtime.wall_ms());
+        let failure = || if is_alone { Error::from(KvError::NoQuorum) } else { AuthError::Failed.into() };
+        let user = user.filter(|_| checked != Checked::Wrong).ok_or_else(failure)?;
+        let token = signer.token(&name, user.since, self.token_life().end_s(self.runtime.wall_ms()));
         if needs_rehash && let Err(error) = self.rehash(running, name, user.since, password, deadline).await {
             // A later login tries again.
             tracing::debug!(%error, "the imported hash of a password was not replaced");
@@ -183,6 +189,10 @@ impl Service {
         self.running.get().is_some_and(|running| running.node.look(|rows, _| auth::is_on(rows)))
     }
 
+    pub(super) fn token_life(&self) -> TokenLife {
+        self.token_life.get().copied().unwrap_or_default()
+    }
+
     /// Returns the signer of tokens, or `None` while authentication is off.
     pub(crate) fn signer(&self) -> Option<Signer> {
         let running = self.running.get()?;
@@ -194,10 +204,11 @@ impl Service {
 async fn read_user(
     running: &Running,
     name: &str,
+    consistency: Consistency,
     deadline: Instant,
 ) -> Result<(Settings, Option<User>), KvError> {
     let user = |rows: &dyn VersionsRead| Ok((auth::settings(rows)?, auth::user(rows, name)?));
-    let read = running.node.read_versions(Consistency::Linearizable, deadline, user).await;
+    let read = running.node.read_versions(consistency, deadline, user).await;
     read.map(|read| read.value).map_err(|error| refusal::of_read(error, &running.node))
 }
 

@@ -8,7 +8,7 @@ use kv_client::api::KvError;
 use raft_node::Node;
 use rpc_core::runtime::Runtime;
 
-use super::tokens::LIFETIME_S;
+use super::tokens::TokenLife;
 use crate::machine::auth::AuthCommand;
 use crate::machine::token_ends::{EXTENDED_MAX, Extension, TokenId};
 use crate::machine::transaction::TransactionCommand;
@@ -19,14 +19,9 @@ use crate::proposal;
 #[derive(Clone, Default)]
 pub(super) struct Extensions(Arc<Mutex<BTreeSet<TokenId>>>);
 
-/// Returns whether a token with this end must be extended if it is used now.
-pub(super) fn is_due(end_s: u64, now_s: u64) -> bool {
-    end_s.saturating_add(INTERVAL_S) <= now_s + LIFETIME_S
-}
-
 impl Extensions {
     /// Extends a token soon. If that fails, its next use tries again.
-    pub(super) fn add(&self, runtime: &Runtime, node: &Node<KvMachine>, token: TokenId) {
+    pub(super) fn add(&self, runtime: &Runtime, node: &Node<KvMachine>, token: TokenId, life: TokenLife) {
         if node.level() < LEVEL_LOGINS {
             return;
         }
@@ -34,14 +29,14 @@ impl Extensions {
         let has_task = !waiting.is_empty();
         waiting.insert(token);
         if !has_task {
-            runtime.spawn("token extensions", self.clone().extend_all(runtime.clone(), node.clone()));
+            runtime.spawn("token extensions", self.clone().extend_all(runtime.clone(), node.clone(), life));
         }
     }
 
-    async fn extend_all(self, runtime: Runtime, node: Node<KvMachine>) {
+    async fn extend_all(self, runtime: Runtime, node: Node<KvMachine>, life: TokenLife) {
         loop {
             let tokens: Vec<_> = self.lock().iter().take(EXTENDED_MAX).cloned().collect();
-            if let Err(error) = propose(&runtime, &node, tokens.clone()).await {
+            if let Err(error) = propose(&runtime, &node, tokens.clone(), life).await {
                 tracing::debug!(%error, "tokens were not extended");
             }
             // Meanwhile this node applies the entry. Until then, each use of these tokens would add them again.
@@ -61,16 +56,19 @@ impl Extensions {
     }
 }
 
-async fn propose(runtime: &Runtime, node: &Node<KvMachine>, tokens: Vec<TokenId>) -> Result<(), KvError> {
-    let now_s = runtime.wall_ms() / 1_000;
-    let extension = Extension { now_s, end_s: now_s + LIFETIME_S, tokens };
+async fn propose(
+    runtime: &Runtime,
+    node: &Node<KvMachine>,
+    tokens: Vec<TokenId>,
+    life: TokenLife,
+) -> Result<(), KvError> {
+    let wall_ms = runtime.wall_ms();
+    let extension = Extension { now_s: wall_ms / 1_000, end_s: life.end_s(wall_ms), tokens };
     let command = TransactionCommand::Auth(AuthCommand::ExtendTokens(extension)).encode();
     let command = command.map_err(|error| KvError::Disk { reason: error.to_string() })?;
     proposal::settled(node.submit(command, runtime.now() + TIMEOUT).await, node).map(drop)
 }
 
-/// Minimum time between two extensions of a token.
-const INTERVAL_S: u64 = 3_600;
 /// Pause after a log entry with extensions.
 const PAUSE: Duration = Duration::from_millis(50);
 /// Timeout of such an entry.

@@ -1,8 +1,11 @@
 //! Requests that only HTTP ports make: for the address of this node's port, and the maintenance of etcd's API.
 
+use std::time::Duration;
+
 use kv_client::api::{HttpAddress, KvHttp};
 use kv_port::Error;
 use raft_node::host::Export;
+use raft_node::status::Status;
 use rpc_core::rpc::{Ctx, Never};
 
 use super::Service;
@@ -32,11 +35,35 @@ impl Service {
         admitted.serve(async { node.defragment().await.map_err(Error::disk) }).await
     }
 
-    /// Begins to export a state that has every write that was answered before.
+    /// Checks that a client may ask for a snapshot, as far as this node knows.
+    pub(crate) async fn check_exporter(&self, origin: Origin<'_>) -> Result<(), Error> {
+        let operation = if self.is_alone().await { Operation::OwnSnapshot } else { Operation::Operate };
+        self.admit(origin, operation).await.map(drop)
+    }
+
+    /// Begins to export a state that has every write that was answered before. Without a quorum, it exports the state of this
+    /// node, as etcd does: that is the first step of a recovery.
     pub(crate) async fn export(&self, origin: Origin<'_>) -> Result<Export, Error> {
+        if self.is_alone().await {
+            let admitted = self.admit(origin, Operation::OwnSnapshot).await?;
+            let node = &admitted.running.node;
+            tracing::warn!(
+                "this node has no leader, so its snapshot may lack the last writes of the cluster"
+            );
+            return admitted.serve(whole::only_whole(node, node.export_own())).await;
+        }
         let admitted = self.admit(origin, Operation::Snapshot).await?;
         let (node, deadline) = (&admitted.running.node, admitted.deadline);
+        // If the quorum is lost meanwhile, the next attempt must still find time.
+        let deadline = deadline.min(self.runtime.now() + 2 * ELECTION_TIME);
         admitted.serve(whole::only_whole(node, node.export(deadline))).await
+    }
+
+    /// Returns whether the node has no leader, and finds none in the time of an election.
+    async fn is_alone(&self) -> bool {
+        let node = &self.running.wait().await.node;
+        let is_led = |status: &Status| status.is_ready() && node.hears_leader();
+        node.wait_for(is_led, self.runtime.now() + ELECTION_TIME).await.is_err()
     }
 
     /// Returns whether the HTTP ports of all members know ids of events that name the cluster.
@@ -44,3 +71,5 @@ impl Service {
         self.running.get().is_some_and(|running| running.node.level() >= LEVEL_LARGE)
     }
 }
+
+const ELECTION_TIME: Duration = Duration::from_secs(1);

@@ -8,8 +8,8 @@ use kv_client::api::{AuthError, Caller, KvError, Login};
 use kv_port::Error;
 use raft_node::machine::VersionsRead;
 
-use super::tokens::{self, Claim, Signer};
-use super::{Running, Service, access, extensions};
+use super::tokens::{self, Claim, Signer, TokenLife};
+use super::{Running, Service, access};
 use crate::machine::rights::{self, Needs};
 use crate::machine::{auth, token_ends};
 
@@ -36,8 +36,12 @@ impl Service {
         if let Some(login) = self.known_login(token) {
             return Ok(login);
         }
-        self.catch_up().await?;
-        self.identify_locally(self.running.wait().await, token)
+        let running = self.running.wait().await;
+        // Without a leader, waiting would only hide from an operator that the command lacks its user.
+        if !(token.is_empty() && running.node.has_data() && !running.node.hears_leader()) {
+            self.catch_up().await?;
+        }
+        self.identify_locally(running, token)
     }
 
     /// As [`Service::identify`], without waiting. Returns `None` if the node must catch up to tell: it may not know the
@@ -105,15 +109,16 @@ impl Service {
     fn identify_locally(&self, running: &Running, token: &str) -> Result<Login, Error> {
         // Before the look, which holds a lock.
         let cluster = running.node.cluster();
-        let now_s = self.runtime.wall_ms() / 1_000;
-        let meaning = running.node.look(|rows, _| meaning(rows, cluster, token, now_s));
+        let wall_ms = self.runtime.wall_ms();
+        let life = self.token_life();
+        let meaning = running.node.look(|rows, _| meaning(rows, cluster, token, life, wall_ms));
         match meaning.map_err(Error::disk)? {
             Meaning::NotNeeded => Ok(Caller::Anyone.into()),
             Meaning::Invalid if token.is_empty() => Err(AuthError::UserEmpty.into()),
             Meaning::Invalid => Err(AuthError::InvalidToken.into()),
             Meaning::Valid { claim, is_due } => {
                 if is_due {
-                    self.extensions.add(&self.runtime, &running.node, claim.id.clone());
+                    self.extensions.add(&self.runtime, &running.node, claim.id.clone(), life);
                 }
                 Ok(Login { since: Some(claim.since), ..Caller::User(claim.id.user).into() })
             }
@@ -149,7 +154,13 @@ impl Service {
     }
 }
 
-fn meaning(rows: &dyn VersionsRead, cluster: Option<u128>, token: &str, now_s: u64) -> io::Result<Meaning> {
+fn meaning(
+    rows: &dyn VersionsRead,
+    cluster: Option<u128>,
+    token: &str,
+    life: TokenLife,
+    wall_ms: u64,
+) -> io::Result<Meaning> {
     if !auth::is_on(rows) {
         return Ok(Meaning::NotNeeded);
     }
@@ -161,13 +172,13 @@ fn meaning(rows: &dyn VersionsRead, cluster: Option<u128>, token: &str, now_s: u
     }
     // A new token has no row.
     let mut end_s = claim.id.first_end_s;
-    if extensions::is_due(end_s, now_s) {
+    if life.is_due(end_s, wall_ms) {
         end_s = token_ends::end_s(rows, &claim.id)?;
     }
-    if now_s >= end_s {
+    if wall_ms / 1_000 >= end_s {
         return Ok(Meaning::Invalid);
     }
-    Ok(Meaning::Valid { claim, is_due: extensions::is_due(end_s, now_s) })
+    Ok(Meaning::Valid { claim, is_due: life.is_due(end_s, wall_ms) })
 }
 
 /// Maximum time for which a client of the port waits until the node has caught up. It is enough for an election.

@@ -49,7 +49,11 @@ pub(super) enum Operation<'a> {
         replaces: bool,
     },
     MemberChange,
+    /// Raises or disarms an alarm.
+    Alarm,
     Snapshot,
+    /// Snapshot at a node without a quorum. The rights are those in the state that it shows.
+    OwnSnapshot,
     Connections,
     Sessions,
     EndSessions,
@@ -71,10 +75,12 @@ impl Operation<'_> {
     /// Returns the way in which the operation comes to obey the latest rights.
     pub(super) fn confirmation(&self) -> Confirmation {
         match self {
-            Self::Follow { .. } | Self::MemberChange | Self::Snapshot | Self::EndSessions => {
+            Self::Follow { .. } | Self::MemberChange | Self::Alarm | Self::Snapshot | Self::EndSessions => {
                 Confirmation::Required
             }
-            Self::Operate | Self::Connections | Self::Sessions | Self::Faults => Confirmation::IfLed,
+            Self::Operate | Self::OwnSnapshot | Self::Connections | Self::Sessions | Self::Faults => {
+                Confirmation::IfLed
+            }
             Self::OpenSession
             | Self::CloseSession
             | Self::Write(_)
@@ -122,7 +128,9 @@ impl Operation<'_> {
             | Self::Operate
             | Self::Follow { .. }
             | Self::MemberChange
+            | Self::Alarm
             | Self::Snapshot
+            | Self::OwnSnapshot
             | Self::Connections
             | Self::Sessions
             | Self::EndSessions
@@ -150,10 +158,10 @@ impl Operation<'_> {
             Self::Auth(_) => "auth",
             Self::AuthChange(_) => "auth_change",
             Self::Authenticate(_) => "authenticate",
-            Self::Operate => "operate",
+            Self::Operate | Self::Alarm => "operate",
             Self::Follow { .. } => "follow",
             Self::MemberChange => "member_change",
-            Self::Snapshot => "snapshot",
+            Self::Snapshot | Self::OwnSnapshot => "snapshot",
             Self::Connections => "connections",
             Self::Sessions => "sessions",
             Self::EndSessions => "end_sessions",
@@ -211,7 +219,9 @@ impl Operation<'_> {
             | Self::Operate
             | Self::Follow { .. }
             | Self::MemberChange
+            | Self::Alarm
             | Self::Snapshot
+            | Self::OwnSnapshot
             | Self::Connections
             | Self::Sessions
             | Self::EndSessions
@@ -248,7 +258,9 @@ impl Operation<'_> {
             | Self::Operate
             | Self::Follow { .. }
             | Self::MemberChange
+            | Self::Alarm
             | Self::Snapshot
+            | Self::OwnSnapshot
             | Self::Connections
             | Self::Sessions
             | Self::EndSessions
@@ -277,7 +289,9 @@ impl Operation<'_> {
             | Self::Operate
             | Self::Follow { .. }
             | Self::MemberChange
+            | Self::Alarm
             | Self::Snapshot
+            | Self::OwnSnapshot
             | Self::Connections
             | Self::Sessions
             | Self::EndSessions

@@ -8,6 +8,7 @@ use kv_client::api::{
     no_lease,
 };
 use kv_port::Error;
+use kv_port::alarm::Alarm;
 use raft_node::command::{Record, Verdict};
 use raft_node::machine::VersionsRead;
 use rpc_core::runtime::Instant;
@@ -84,6 +85,7 @@ pub(super) async fn settled(
             TransactionAnswer::Renewed(_)
             | TransactionAnswer::Followed(_)
             | TransactionAnswer::Compacted
+            | TransactionAnswer::AlarmsChanged(_)
             | TransactionAnswer::AuthChanged(_),
         )
         | None => Err(KvError::Unknown),
@@ -172,6 +174,7 @@ pub(super) fn sentence(refused: Rejection) -> String {
         Rejection::NoLease(lease) => no_lease(lease),
         Rejection::Denied(error) => error.to_string(),
         Rejection::Standby(standby) => proposal::too_late(standby).to_string(),
+        Rejection::Alarm(kind) => Alarm::from(kind).sentence().to_owned(),
         Rejection::KeyNotFound => "a put keeps the value or the lease of a key that does not exist".to_owned(),
         Rejection::Compacted => "a range asks for a revision that is no longer kept".to_owned(),
         Rejection::FutureRevision => "a range asks for a revision that does not exist yet".to_owned(),

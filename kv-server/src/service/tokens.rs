@@ -7,6 +7,8 @@
 //! The signature is HMAC-SHA-256 over the cluster and all before it. A token ends with its time, unless its use has
 //! [extended](crate::machine::token_ends) that, with a new password of its user, and when authentication is turned off.
 
+use std::time::Duration;
+
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use kv_client::Token;
@@ -23,6 +25,43 @@ pub(crate) struct Claim {
     pub(crate) since: u64,
 }
 
+/// Time for which tokens are valid. Default: a day after the last use.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct TokenLife {
+    seconds: u64,
+    /// Each use renews the time.
+    is_extended: bool,
+}
+
+impl TokenLife {
+    /// Returns the life of tokens that end `time` after their login.
+    pub fn fixed(time: Duration) -> Self {
+        Self { is_extended: false, ..Self::after_last_use(time) }
+    }
+
+    /// Returns the life of tokens that end after `time` without use.
+    pub fn after_last_use(time: Duration) -> Self {
+        Self { seconds: time.as_secs().clamp(1, u32::MAX.into()), is_extended: true }
+    }
+
+    /// Returns the end of a token that is made or extended now.
+    pub(super) fn end_s(self, wall_ms: u64) -> u64 {
+        wall_ms.div_ceil(1_000) + self.seconds
+    }
+
+    /// Returns whether a token with this end must be extended if it is used now. Each extension is a log entry, so it may
+    /// lose a 24th of its time first.
+    pub(super) fn is_due(self, end_s: u64, wall_ms: u64) -> bool {
+        self.is_extended && end_s.saturating_add((self.seconds / 24).max(1)) <= self.end_s(wall_ms)
+    }
+}
+
+impl Default for TokenLife {
+    fn default() -> Self {
+        Self::after_last_use(Duration::from_secs(24 * 3_600))
+    }
+}
+
 /// Signs for one cluster.
 pub(crate) struct Signer {
     key: hmac::Key,
@@ -36,9 +75,8 @@ impl Signer {
         (!settings.secret.is_empty()).then_some(Self { key, cluster })
     }
 
-    /// Returns a token for a user.
-    pub(crate) fn token(&self, user: &str, since: u64, wall_ms: u64) -> String {
-        let end_s = wall_ms / 1_000 + LIFETIME_S;
+    /// Returns a token for a user, which ends at `end_s`.
+    pub(crate) fn token(&self, user: &str, since: u64, end_s: u64) -> String {
         let claim = format!("{}.{since}.{end_s}", URL_SAFE_NO_PAD.encode(user));
         let signature = URL_SAFE_NO_PAD.encode(hmac::sign(&self.key, &self.message("user", &claim)));
         format!("{claim}.{signature}")
@@ -83,9 +121,6 @@ fn parse(token: &str) -> Option<Claim> {
     parts.next().is_none().then_some(Claim { id: TokenId { user, first_end_s }, since })
 }
 
-/// Lifetime of a token after it was made or extended.
-pub(super) const LIFETIME_S: u64 = 24 * 3_600;
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -97,11 +132,11 @@ mod tests {
     #[test]
     fn a_token_is_valid_for_its_cluster_and_its_time() {
         let own = signer(b"secret", 1);
-        let token = own.token("älice", 7, 1_000_000);
+        let token = own.token("älice", 7, 1_000);
         assert!(token.bytes().all(|byte| byte.is_ascii_graphic()), "{token}");
         let claim = own.verify(&token).unwrap();
         assert_eq!((claim.id.user.as_str(), claim.since), ("älice", 7));
-        assert_eq!(claim.id.first_end_s, 1_000 + LIFETIME_S);
+        assert_eq!(claim.id.first_end_s, 1_000);
         assert_eq!((is_well_formed(&token), is_well_formed("secret")), (true, false));
         for other in [signer(b"other", 1), signer(b"secret", 2)] {
             assert_eq!(other.verify(&token), None);

@@ -25,7 +25,7 @@ use super::{Running, Service, results};
 use crate::machine::transaction::{Path, Rejection, TransactionAnswer};
 use crate::machine::txn::{KEPT_SIZE_MAX, RANGE_DELETES_MAX, compare, encoding};
 use crate::machine::walk::Effort;
-use crate::machine::{LEVEL_TXN, keys, sender};
+use crate::machine::{LEVEL_HUGE, LEVEL_TXN, VALUE_SIZE_MAX, keys, sender};
 use crate::plant;
 use crate::proposal;
 
@@ -118,7 +118,11 @@ impl Service {
         let login = admitted.access.login.clone();
         let work = async {
             running.check_cluster(id.cluster)?;
-            self.check_index(running, txn.frees_space())?;
+            let size = txn.size();
+            if size > VALUE_SIZE_MAX {
+                Box::pin(self.require_level(running, LEVEL_HUGE, deadline)).await?;
+            }
+            self.check_room(running, Some(size).filter(|_| !txn.frees_space()), deadline).await?;
             let record = self.propose_txn(running, id, txn, &login, deadline).await?;
             settled(running, &record, txn, reading, reader, deadline).await
         };

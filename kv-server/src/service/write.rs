@@ -162,7 +162,7 @@ async fn write(
         WriteOp::Delete { .. } => true,
         WriteOp::Txn(txn) => txn.changes.iter().all(|(_, value)| value.is_none()),
     };
-    service.check_index(running, frees_space)?;
+    service.check_room(running, Some(size_of(&request.op)).filter(|_| !frees_space), deadline).await?;
     if proposal::needs_leader(&running.node, &request.op)
         && let Some(leader) = running.node.leader_address()
     {
@@ -170,6 +170,15 @@ async fn write(
     }
     let reply = proposal::write(&running.node, request, sender, deadline).await?;
     Ok(WriteAnswer { reply, leader: running.other_leader() })
+}
+
+/// Returns the size of the keys and values of a write in bytes.
+fn size_of(op: &WriteOp) -> usize {
+    match op {
+        WriteOp::Put { key, value } | WriteOp::Cas { key, value, .. } => key.len() + value.len(),
+        WriteOp::Delete { key } => key.len(),
+        WriteOp::Txn(txn) => txn.size(),
+    }
 }
 
 /// Returns whether a write exceeds the limits before format level 4.
@@ -225,7 +234,8 @@ pub(super) async fn commit(
         None => LEVEL_VERSIONS,
     };
     service.require_level(running, level, deadline).await?;
-    service.check_index(running, frees_space(&request.transaction))?;
+    let size = Some(request.transaction.size()).filter(|_| !frees_space(&request.transaction));
+    service.check_room(running, size, deadline).await?;
     let CommitRequest { session, sequence, floor, transaction, .. } = request;
     let terms = match terms {
         None if is_bound && transaction.grant_ms.is_some() => {

@@ -93,8 +93,8 @@ async fn with_data_the_initial_cluster_no_longer_counts() {
 
     // Alone, `b` would be the first member, and might make a key that `a` does not have.
     let mut with_tls = etcd("b", port + 2, folder.path());
-    with_tls.arg("--peer-auto-tls");
-    client.refused(with_tls, 2, &["--peer-auto-tls", "kv-server keygen"]).await;
+    with_tls.env("ETCD_LISTEN_PEER_URLS", format!("https://127.0.0.1:{}", port + 3));
+    client.refused(with_tls, 2, &["ETCD_LISTEN_PEER_URLS", "--peer-cert-file", "kv-server keygen"]).await;
     let mut second = etcd("b", port + 2, folder.path()).spawn().unwrap();
     client.line_with(&mut lines(second.stderr.take()), READY).await;
     let (_, found) = request(&client, port + 2, "POST", "/v3/kv/range", r#"{"key":"YQ=="}"#).await;
@@ -110,12 +110,12 @@ async fn with_data_the_initial_cluster_no_longer_counts() {
 }
 
 #[tokio::test]
-async fn a_folder_of_etcd_is_refused_and_left_as_it_is() {
+async fn a_damaged_folder_of_etcd_is_refused_and_left_as_it_is() {
     let (client, folder) = (Client::start(), tempfile::tempdir().unwrap());
     fs::create_dir_all(folder.path().join("a/member/snap")).unwrap();
     fs::write(folder.path().join("a/member/snap/db"), "").unwrap();
     let mut command = etcd("a", free_ports(2), folder.path());
     command.arg("--peer-auto-tls");
-    client.refused(command, 1, &["it has the data of etcd", "kv-server restore"]).await;
+    client.refused(command, 1, &["cannot be taken over, and is unchanged", "restore a snapshot"]).await;
     assert_eq!(fs::read_dir(folder.path().join("a")).unwrap().count(), 1);
 }

@@ -4,6 +4,7 @@
 
 mod empty;
 pub(crate) mod facts;
+mod heir;
 mod member;
 pub(crate) mod report;
 mod restored;

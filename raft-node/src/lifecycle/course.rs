@@ -35,6 +35,7 @@ impl Lifecycle {
             reports: state.reports.all(),
             waited: now - self.started,
             is_searching: state.is_searching,
+            has_given_up: state.has_given_up,
             is_old_copy,
             raft,
         })
@@ -122,11 +123,12 @@ impl Lifecycle {
 
     fn resume(self: &Arc<Self>) {
         let token = self.settings.token.clone();
-        self.launch_as(|identity| {
+        let is_forced = self.settings.is_forced;
+        self.launch_as(move |identity| {
             if !matches!(identity.transit, Some(Transit::Restored(_))) {
                 return;
             }
-            identity.transit = Some(Transit::Growing);
+            identity.transit = (!is_forced).then_some(Transit::Growing);
             if let Some(ancestry) = &mut identity.ancestry {
                 ancestry.token = token;
             }
@@ -172,7 +174,7 @@ fn is_final(decision: &Decision) -> bool {
 /// Returns the phase of a node that waits without a running Raft.
 fn phase_of(wait: &Wait) -> Phase {
     match wait {
-        Wait::Founders(absent) | Wait::Restorers(absent) => {
+        Wait::Founders(absent) | Wait::Restorers(absent) | Wait::Heirs(absent) => {
             Phase::Forming { missing: absent.iter().map(|member| member.number).collect() }
         }
         Wait::Listening | Wait::OtherState(_) | Wait::Disputed { .. } => {

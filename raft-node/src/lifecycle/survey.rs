@@ -1,6 +1,7 @@
 //! Asks other nodes about themselves, from the start of a node to its end.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use futures_util::future::join_all;
@@ -34,6 +35,7 @@ impl Lifecycle {
                         | Wait::Founder
                         | Wait::Founders(_)
                         | Wait::Restorers(_)
+                        | Wait::Heirs(_)
                         | Wait::OtherState(_)
                 )
             );
@@ -112,6 +114,21 @@ impl Lifecycle {
         (self.lock().identity.transit == Some(Transit::Growing)).then_some(self.config.members.len())
     }
 
+    /// Returns whether the node must hold clients back, because most listed members are no voters yet.
+    pub(crate) fn lacks_majority(&self) -> bool {
+        if !self.lacks_majority.load(Ordering::Relaxed) {
+            return false;
+        }
+        let lacks = 2 * self.host.membership().voter_ids().count() <= self.config.members.len();
+        self.lacks_majority.fetch_and(lacks, Ordering::Relaxed);
+        lacks
+    }
+
+    /// Lets a restored node go on without the members that are silent.
+    pub(crate) fn give_up_absent(&self) {
+        self.lock().has_given_up = true;
+    }
+
     fn forget_rival(self: &Arc<Self>) {
         if self.identity().rival.is_some() && !self.has_left() && self.hears_leader() {
             self.amend_identity(|identity| identity.rival = None);
@@ -119,7 +136,8 @@ impl Lifecycle {
     }
 
     fn end_growing(self: &Arc<Self>) {
-        if self.awaited_voters().is_some_and(|count| self.host.membership().voter_ids().count() >= count) {
+        let is_over = |count| self.settings.is_forced || self.host.membership().voter_ids().count() >= count;
+        if self.awaited_voters().is_some_and(is_over) {
             self.amend_identity(|identity| drop(identity.transit.take_if(|it| *it == Transit::Growing)));
         }
     }

@@ -30,6 +30,18 @@ impl<S: StateMachine> Node<S> {
         self.life.awaited_voters()
     }
 
+    /// Returns whether clients must wait for [a majority](crate::life::LifeSettings::needs_majority). Cheap.
+    #[doc(hidden)]
+    pub fn lacks_majority(&self) -> bool {
+        self.life.lacks_majority()
+    }
+
+    /// Lets a restored node go on without the members that do not answer.
+    #[doc(hidden)]
+    pub fn give_up_absent(&self) {
+        self.life.give_up_absent();
+    }
+
     /// Returns the cluster to which the node returns without an operator, until it has its place there.
     #[doc(hidden)]
     pub fn rejoining(&self) -> Option<Home> {

@@ -25,7 +25,7 @@ use self::forwards::Forwards;
 use self::repeats::Repeats;
 pub(crate) use self::room::Waiting;
 use self::room::{Admitted, Room};
-use crate::command::{Reply, SMALL_BODY_SIZE_MAX};
+use crate::command::{BODY_SIZE_MAX, Reply, SMALL_BODY_SIZE_MAX};
 use crate::lifecycle::{Lifecycle, Running};
 use crate::machine::StateMachine;
 use crate::network::Target;
@@ -35,7 +35,7 @@ use crate::requests::propose_error::{ProposeError, word_of};
 use crate::spans::TraceStep;
 use crate::state::client_command::ClientCommand;
 use crate::state::entry::{EntryContent, Order};
-use crate::state::head::LARGE_LEVEL;
+use crate::state::head::{HUGE_LEVEL, LARGE_LEVEL};
 use crate::types::TypeConfig;
 
 mod alone;
@@ -337,9 +337,12 @@ impl Proposals {
             return Err(NodeRefusal::Draining);
         }
         let size = command.size();
-        // Programs before this level do not read larger entries.
+        // Programs before these levels do not read larger entries.
         if size > SMALL_BODY_SIZE_MAX && self.life.host.level() < LARGE_LEVEL {
             return Err(NodeRefusal::TooLarge { size, max: SMALL_BODY_SIZE_MAX });
+        }
+        if size > BODY_SIZE_MAX && self.life.host.level() < HUGE_LEVEL {
+            return Err(NodeRefusal::TooLarge { size, max: BODY_SIZE_MAX });
         }
         self.room.admit(size)
     }

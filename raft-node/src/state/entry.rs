@@ -13,7 +13,7 @@ use bytes::{BufMut, Bytes};
 use rpc_core::rpc::codec;
 use serde::{Deserialize, Serialize};
 
-use crate::command::{COMMAND_SIZE_MAX, CodecError, Command, FORMAT_VERSION};
+use crate::command::{CodecError, Command, FORMAT_VERSION, HUGE_COMMAND_SIZE_MAX};
 use crate::state::history_limits::HistoryLimits;
 use crate::state::registry::Registration;
 use crate::state::retention::Retention;
@@ -175,7 +175,7 @@ const FORMAT_RAISE: u8 = 4;
 /// Size of format and clock in bytes.
 const HEADER_SIZE: usize = 9;
 /// Maximum size of the content in bytes.
-const ENTRY_SIZE_MAX: usize = COMMAND_SIZE_MAX + HEADER_SIZE;
+const ENTRY_SIZE_MAX: usize = HUGE_COMMAND_SIZE_MAX + HEADER_SIZE;
 
 #[cfg(test)]
 mod tests {

@@ -133,6 +133,8 @@ pub(crate) const PACKED_LEVEL: u8 = 3;
 pub(crate) const WRITERS_LEVEL: u8 = 6;
 /// Format level from which on one row can remove many versioned rows.
 pub(crate) const BULK_LEVEL: u8 = 7;
+/// Format level from which on entries may have [`crate::command::HUGE_BODY_SIZE_MAX`] bytes.
+pub(crate) const HUGE_LEVEL: u8 = 8;
 /// Format level from which on entries may have [`crate::command::BODY_SIZE_MAX`] bytes.
 pub(crate) const LARGE_LEVEL: u8 = 4;
 

@@ -353,6 +353,11 @@ impl<S: StateMachine> Host<S> {
         versions.memory_size() + versions.key_copies_size()
     }
 
+    /// Returns the size in bytes of the keys and values of the versioned rows that exist.
+    pub(crate) fn content_size(&self) -> u64 {
+        self.core.replica().versions.current_size()
+    }
+
     /// Returns the number of the last applied entry.
     pub(crate) fn entry_number(&self) -> u64 {
         let head = &self.core.replica().head;

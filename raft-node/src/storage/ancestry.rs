@@ -20,6 +20,9 @@ pub struct Ancestry {
     /// Hash of the rows before the first write. Changes of users and leases take no revision.
     #[serde(rename = "h")]
     pub(crate) rows_hash: u128,
+    /// Set if the cluster has taken over from a running one of etcd.
+    #[serde(rename = "e", default, skip_serializing_if = "Option::is_none")]
+    pub(crate) predecessor: Option<Predecessor>,
 }
 
 /// State from which a cluster was restored.
@@ -36,10 +39,30 @@ pub struct Source {
     pub digest: u128,
 }
 
+/// Member of etcd whose folder a node has imported. Its mates have stopped at other places of the same log.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Predecessor {
+    /// Id of etcd's cluster.
+    #[serde(rename = "c")]
+    pub cluster: u64,
+    /// Id of the member.
+    #[serde(rename = "m")]
+    pub member: u64,
+    /// Term of its last entry.
+    #[serde(rename = "t")]
+    pub term: u64,
+    /// Index of its last entry.
+    #[serde(rename = "i")]
+    pub index: u64,
+    /// Ids and addresses of the voters that it knew, including itself.
+    #[serde(rename = "v")]
+    pub voters: Vec<(u64, String)>,
+}
+
 impl Ancestry {
     /// Returns the ancestry of a cluster that begins empty.
     pub(crate) fn founded(token: Option<String>) -> Self {
-        Self { source: None, token, revision: 1, rows_hash: 0 }
+        Self { source: None, token, revision: 1, rows_hash: 0, predecessor: None }
     }
 }
 

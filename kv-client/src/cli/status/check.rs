@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use clap::ValueEnum;
-use kv_client::api::{KvQuorumClient, Learner, Member, Role, Status};
+use kv_client::api::{KvQuorumClient, Learner, Member, Role, Status, Unreachable};
 use serde::Serialize;
 
 use super::backup::Backups;
@@ -116,7 +116,9 @@ fn with_leader(leader: &Status, asked: &[NodeAnswer<Status>], learners: &[Learne
         if learners.iter().any(|learner| learner.id == voter.id && learner.answers) {
             problems.push(format!("{node} receives a snapshot"));
         } else if !follows {
-            problems.push(format!("{node} does not answer the leader"));
+            let cause =
+                Unreachable::of(leader, voter.id).map(|cause| format!(": {cause}")).unwrap_or_default();
+            problems.push(format!("{node} does not answer the leader{cause}"));
         } else if let Some(status) =
             answered(asked).find(|it| it.incarnation == voter.incarnation && !it.ready)
         {
@@ -132,6 +134,9 @@ fn with_leader(leader: &Status, asked: &[NodeAnswer<Status>], learners: &[Learne
     }
     if counter(leader, "fenced").is_some() {
         problems.push("the cluster is fenced for a switch to its standby, and serves no client".to_owned());
+    }
+    if counter(leader, "alarms").is_some() {
+        problems.push("an alarm stops writes: see `etcdctl alarm list`".to_owned());
     }
     if clusters(asked).len() > 1 {
         problems.push("nodes of different clusters answered".to_owned());

@@ -6,7 +6,7 @@ use std::sync::{Mutex, PoisonError};
 
 /// Lines of each reason.
 #[derive(Debug, Default)]
-pub(super) struct RefusalLog(Mutex<BTreeMap<&'static str, Minute>>);
+pub(crate) struct RefusalLog(Mutex<BTreeMap<&'static str, Minute>>);
 
 #[derive(Debug, Default)]
 struct Minute {
@@ -18,7 +18,7 @@ struct Minute {
 
 impl RefusalLog {
     /// Counts a refusal. If it gets a line, returns the number of those before it that had none.
-    pub(super) fn admit(&self, reason: &'static str, wall_ms: u64) -> Option<u64> {
+    pub(crate) fn admit(&self, reason: &'static str, wall_ms: u64) -> Option<u64> {
         let mut reasons = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         let minute = reasons.entry(reason).or_default();
         if minute.number != wall_ms / 60_000 {

@@ -66,7 +66,8 @@ pub(crate) async fn disable(gateway: &Gateway, _: Empty) -> Result<Done, Fault> 
 /// Adds a user.
 pub(crate) async fn add_user(gateway: &Gateway, request: UserAddRequest) -> Result<Done, Fault> {
     let UserAddRequest { name, password, options } = request;
-    let has_password = !options.is_some_and(|options| options.no_password);
+    // Scripts give an empty password to a user with a certificate. No client of etcd logs in with one.
+    let has_password = !password.is_empty() && !options.is_some_and(|options| options.no_password);
     change(gateway, AuthChange::AddUser { name, password: has_password.then_some(password) }).await
 }
 

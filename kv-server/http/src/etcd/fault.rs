@@ -11,6 +11,7 @@ use std::fmt::Display;
 use hyper::StatusCode;
 use kv_client::api::{AuthError, KvError, Standby};
 use kv_client::{Reason, Refusal, Token};
+use kv_port::alarm::Alarm;
 use kv_port::txn::TxnError;
 use kv_port::{Error, WriteError};
 use serde::Serialize;
@@ -34,6 +35,7 @@ pub(crate) enum Code {
     Unimplemented = 12,
     Internal = 13,
     Unavailable = 14,
+    DataLoss = 15,
     Unauthenticated = 16,
 }
 
@@ -48,6 +50,7 @@ impl Code {
             Self::PermissionDenied => StatusCode::FORBIDDEN,
             Self::ResourceExhausted => StatusCode::TOO_MANY_REQUESTS,
             Self::Unimplemented => StatusCode::NOT_IMPLEMENTED,
+            Self::DataLoss => StatusCode::INTERNAL_SERVER_ERROR,
             Self::Unavailable => StatusCode::SERVICE_UNAVAILABLE,
             Self::Unauthenticated => StatusCode::UNAUTHORIZED,
         }
@@ -370,7 +373,11 @@ impl From<KvError> for Fault {
             KvError::Denied { reason } if Standby::of(&error).is_some() => {
                 (Code::Unavailable, Some(reason.as_str()))
             }
-            KvError::Denied { .. } => (Code::FailedPrecondition, None),
+            KvError::Denied { .. } => match Alarm::of(&error) {
+                Some(Alarm::NoSpace) => (Code::ResourceExhausted, Some("mvcc: database space exceeded")),
+                Some(Alarm::Corrupt) => (Code::DataLoss, Some("corrupt cluster")),
+                None => (Code::FailedPrecondition, None),
+            },
             // The answer to the write was received before. It says nothing about its effect.
             KvError::Stale => (Code::Internal, None),
         };

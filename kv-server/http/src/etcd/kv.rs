@@ -95,7 +95,10 @@ pub(crate) async fn txn(
     request: TxnRequest,
 ) -> Result<HttpReply, Fault> {
     match perform(gateway, request::txn(&request, gateway.site.txn_ops_max)?).await? {
-        Some(answer) => answer.reply(gateway, encoding),
+        Some(answer) => {
+            gateway.traffic.keys.add_txn();
+            answer.reply(gateway, encoding)
+        }
         None => Ok(encoding.reply(&Box::pin(translation::txn(gateway, request)).await?)),
     }
 }
@@ -145,6 +148,7 @@ async fn perform(gateway: &Gateway, txn: Txn) -> Result<Option<Answer>, Fault> {
         Err(TxnError::NeedsTranslation) => return Ok(None),
         Err(error) => return Err(error.into()),
     };
+    gateway.traffic.keys.add(&branch);
     let header = identity.renewed(gateway).await.header(revision);
     Ok(Some(Answer { done: Done::Txn(branch), revision, header }))
 }

@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use kv_client::api::{
-    Consistency, Lease, LeaseKeysRequest, LeasesRequest, Operation, OperationResult, PAGE_KEYS_MAX,
+    Caller, Consistency, Lease, LeaseKeysRequest, LeasesRequest, Operation, OperationResult, PAGE_KEYS_MAX,
     TTL_MS_MIN, Transaction,
 };
 use kv_port::Grant;
@@ -104,9 +104,11 @@ pub(crate) async fn leases(gateway: &Gateway, _: Empty) -> Result<LeasesResponse
     let mut response = LeasesResponse::default();
     // etcd lists the leases that the member knows, also without a quorum.
     let consistency = if gateway.has_leader().await { Consistency::Linearizable } else { Consistency::Stale };
+    // Asking for the keys checks the right to read them.
+    let keys = gateway.site.strict_auth && matches!(gateway.login.caller, Caller::User(_));
     let mut next = Some(0);
     while let Some(from) = next {
-        let page = LeasesRequest { from, limit: PAGE_KEYS_MAX, keys: false, consistency };
+        let page = LeasesRequest { from, limit: PAGE_KEYS_MAX, keys, consistency };
         let reply = gateway.leases(page).await?;
         response.header = identity.header(reply.at.revision);
         response

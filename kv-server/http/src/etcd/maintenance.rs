@@ -1,7 +1,8 @@
 //! Requests of operators.
 
 use kv_client::api::{ChangeError, MemberChange, Role};
-use kv_port::MemberError;
+use kv_port::alarm::{Alarm, Raised};
+use kv_port::{Error, MemberError};
 
 use super::call::{recent, short_id};
 use super::cluster::ETCD_VERSION;
@@ -24,6 +25,8 @@ pub(crate) async fn status(gateway: &Gateway, _: Empty) -> Result<StatusResponse
     let leader =
         status.leader.as_ref().map_or(0, |leader| short_id(gateway.node.member_id(leader.id).into()));
     let no_leader = (leader == 0).then(|| "etcdserver: no leader".to_owned());
+    let line = |Raised { member, alarm }| format!("memberID:{member} alarm:{} ", alarm.name());
+    let alarms = gateway.node.raised_alarms().into_iter().map(line);
     let size = int(gateway.node.data_size().unwrap_or_default());
     Ok(StatusResponse {
         header: Some(ResponseHeader { revision: int(status.revision), ..header }),
@@ -35,31 +38,68 @@ pub(crate) async fn status(gateway: &Gateway, _: Empty) -> Result<StatusResponse
         raft_applied_index: status.applied.unwrap_or_default(),
         // The store reuses its space by itself.
         db_size_in_use: size,
-        errors: no_leader.into_iter().chain(no_data).collect(),
+        errors: no_leader
+            .into_iter()
+            .chain(no_data)
+            .chain(gateway.node.unreachable())
+            .chain(alarms)
+            .collect(),
         is_learner: status.role == Role::Learner,
     })
 }
 
-/// Returns the alarms. NOSPACE lasts exactly as long as writes are refused for lack of space, so disarming it has no
-/// effect.
+/// Lists, raises or disarms alarms. One for a full disk or memory lasts exactly as long as its reason, so disarming it has
+/// no effect.
 pub(crate) async fn alarm(gateway: &Gateway, request: AlarmRequest) -> Result<AlarmResponse, Fault> {
     let action = known(request.action)?;
-    match action {
-        AlarmAction::Activate => return Err(Fault::invalid("etcdserver: alarms cannot be activated")),
-        AlarmAction::Deactivate => gateway.check_operator().await?,
-        // etcdctl reads them to tell whether a node is healthy.
-        AlarmAction::Get => gateway.node.check_data()?,
-    }
-    let no_space = |node: u64| AlarmMember {
-        member_id: short_id(gateway.node.member_id(node).into()),
-        alarm: AlarmType::Nospace as i32,
+    let kind = match known(request.alarm)? {
+        AlarmType::None => None,
+        AlarmType::Nospace => Some(Alarm::NoSpace),
+        AlarmType::Corrupt => Some(Alarm::Corrupt),
     };
-    let mut alarms: Vec<_> = gateway.node.alarms().await?.into_iter().map(no_space).collect();
-    alarms.retain(|alarm| match action {
-        AlarmAction::Deactivate => alarm.alarm == request.alarm && alarm.member_id == request.member_id,
-        _ => alarm.alarm == request.alarm || request.alarm == AlarmType::None as i32,
-    });
-    Ok(AlarmResponse { header: Some(recent(gateway).await?), alarms })
+    let named = kind.map(|alarm| Raised { member: request.member_id, alarm });
+    let alarms = match (action, named) {
+        (AlarmAction::Get, _) => {
+            // etcdctl reads them to tell whether a node is healthy.
+            gateway.node.check_data()?;
+            let mut alarms = all_alarms(gateway).await?;
+            alarms.retain(|raised| kind.is_none_or(|kind| raised.alarm == kind));
+            alarms
+        }
+        (_, None) => gateway.check_operator().await.map(|()| Vec::new())?,
+        (AlarmAction::Activate, Some(raised)) => {
+            gateway.node.change_alarm(gateway.writer(), raised, true).await?;
+            vec![raised]
+        }
+        (AlarmAction::Deactivate, Some(raised)) => {
+            let was_raised = match gateway.node.change_alarm(gateway.writer(), raised, false).await {
+                Err(Error::Unsupported(_)) => gateway.check_operator().await.map(|()| false)?,
+                changed => changed?,
+            };
+            let is_known = was_raised || all_alarms(gateway).await?.contains(&raised);
+            Vec::from_iter(is_known.then_some(raised))
+        }
+    };
+    let listed = |Raised { member, alarm }| {
+        let kind = if alarm == Alarm::NoSpace { AlarmType::Nospace } else { AlarmType::Corrupt };
+        AlarmMember { member_id: member, alarm: kind.into() }
+    };
+    Ok(AlarmResponse {
+        header: Some(recent(gateway).await?),
+        alarms: alarms.into_iter().map(listed).collect(),
+    })
+}
+
+async fn all_alarms(gateway: &Gateway) -> Result<Vec<Raised>, Fault> {
+    let full = gateway.node.alarms().await?;
+    let mut alarms = gateway.node.raised_alarms();
+    for node in full {
+        let raised = Raised { member: short_id(gateway.node.member_id(node).into()), alarm: Alarm::NoSpace };
+        if !alarms.contains(&raised) {
+            alarms.push(raised);
+        }
+    }
+    Ok(alarms)
 }
 
 /// Gives the space of deleted keys back to the file system of this node, which serves meanwhile.

@@ -6,6 +6,7 @@ use std::time::Duration;
 use hyper::StatusCode;
 use kv_client::api::{Consistency, KeyRange, ReadRequest, Wanted};
 use kv_port::Asker;
+use kv_port::alarm::Alarm;
 use percent_encoding::percent_decode_str;
 use serde_json::json;
 
@@ -85,6 +86,10 @@ pub(super) async fn serve(gateway: &Gateway, path: &str, query: Option<&str>) ->
 
 /// Returns the reason for which `/health` fails, in the words of etcd.
 async fn unhealthy(gateway: &Gateway, query: Query<'_>) -> Option<String> {
+    let mut raised = gateway.node.raised_alarms().into_iter().map(|raised| raised.alarm.name());
+    if let Some(name) = raised.find(|name| !query.excludes(name)) {
+        return Some(format!("ALARM {name}"));
+    }
     if !query.excludes("NOSPACE") {
         // A node that cannot tell has no alarm. The checks below say what is wrong with it.
         let alarms = gateway.runtime.timeout(ALARMS_TIME_MAX, gateway.node.alarms()).await;
@@ -109,8 +114,12 @@ impl Check {
     async fn run(self, gateway: &Gateway) -> Option<String> {
         match self {
             Self::Alive => dead(gateway).await,
-            // A node that finds damage in its data stops, so there is no alarm for it.
-            Self::Undamaged => None,
+            // A node that finds damage in its data stops, so only an operator raises this alarm.
+            Self::Undamaged => {
+                let is_raised =
+                    gateway.node.raised_alarms().iter().any(|raised| raised.alarm == Alarm::Corrupt);
+                is_raised.then(|| "alarm activated: CORRUPT".to_owned())
+            }
             Self::LocalRead => unread_locally(gateway).await,
             Self::ConfirmedRead => unready(gateway).await,
             Self::Voter => {

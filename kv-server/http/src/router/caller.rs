@@ -21,7 +21,7 @@ impl Router {
     ) -> Result<Identified, Unidentified> {
         let guard = match link.access {
             Access::Plain => &self.gateway.site.plain_guard,
-            Access::Tls => &self.gateway.site.tls_guard,
+            Access::Tls | Access::MonitoringTls => &self.gateway.site.tls_guard,
             // Scrapers and probes use any name of the host, and the answers have no keys.
             Access::Monitoring => return Ok(Caller::Anyone.into()),
         };
@@ -30,11 +30,14 @@ impl Router {
             Err(denial @ (Denial::Host(_) | Denial::Origin(_))) => return Err(denial.into()),
             proof => proof,
         };
-        if !form.needs_user(path) {
+        let node = &self.gateway.node;
+        let is_hidden =
+            self.gateway.site.strict_auth && matches!(form, Form::Etcd(it) if it.describes_cluster());
+        // A node without data has nothing to hide, and its status must say why it has none.
+        if !(form.needs_user(path) || is_hidden && node.check_data().is_ok() && node.requires_users()) {
             proof?;
             return Ok(Caller::Anyone.into());
         }
-        let node = &self.gateway.node;
         // As in etcd, a token or a password counts more than a certificate.
         let token = given_token(parts);
         if let Some(credentials) = given_credentials(parts) {

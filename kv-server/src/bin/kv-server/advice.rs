@@ -1,9 +1,11 @@
 //! The surroundings of a node on a real machine. Its advice becomes commands that can be typed as they are printed.
 
 use std::io;
+use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::sync::Arc;
 
+use futures_util::future::OptionFuture;
 use kv_client::SystemNames;
 use kv_client::shell::{command_line, quote};
 use kv_server::life::{Advice, Notice, Surroundings};
@@ -11,9 +13,11 @@ use raft_node::life::{Absent, Obstacle};
 use rpc_core::driver::DatagramSocket;
 use rpc_core::driver::names::Resolver;
 use rpc_core::driver::udp::UdpSocket;
+use rpc_core::runtime::BoxFuture;
 
 use crate::etcd_member::EtcdMember;
 use crate::output;
+use crate::peer_port::Peers;
 
 /// Settings of a node that its commands contain.
 pub(crate) struct Console {
@@ -22,6 +26,8 @@ pub(crate) struct Console {
     pub(crate) key_file: Option<PathBuf>,
     /// Set if the operator has `etcdctl`.
     pub(crate) etcd: Option<EtcdMember>,
+    /// Set if the peer port has a TCP side.
+    pub(crate) peers: Option<Peers>,
 }
 
 impl Surroundings for Console {
@@ -30,7 +36,18 @@ impl Surroundings for Console {
     }
 
     fn names(&self) -> Arc<dyn Resolver> {
-        Arc::new(SystemNames)
+        self.peers.as_ref().map_or_else(|| Arc::new(SystemNames) as _, Peers::names)
+    }
+
+    fn answers_tcp(&self, address: SocketAddr) -> BoxFuture<bool> {
+        let peers = self.peers.clone();
+        Box::pin(async move {
+            OptionFuture::from(peers.as_ref().map(|it| it.answers(address))).await == Some(true)
+        })
+    }
+
+    fn distrust(&self, address: SocketAddr) -> Option<String> {
+        self.peers.as_ref()?.distrust(address)
     }
 
     fn tell(&self, sentence: &str) {
@@ -48,17 +65,22 @@ impl Console {
     /// Returns the cause and the next command.
     pub(crate) fn text(&self, Notice { cause, advice }: &Notice) -> String {
         let next = match (advice, &self.etcd) {
-            (Advice::Add(_), Some(etcd)) => format!(
-                "Check that its peer port is open for UDP, that it has the cluster's key, and that it was added \
-                 with:\n  {}",
-                etcd.adding
-            ),
+            (Advice::Add(_), Some(etcd)) => format!("Check that it was added with:\n  {}", etcd.adding),
             (Advice::TakeBack(_), Some(etcd)) => format!(
                 "Stop it. To take it back, type this, and start it with --initial-cluster-state existing:\n  {}\n  {}",
                 self.set_aside(),
                 etcd.adding
             ),
             (Advice::Replace { member, .. }, Some(etcd)) => etcd.replacement(*member),
+            (Advice::RegainQuorum(members), Some(_)) => format!(
+                "Start the other members ({}). If most are lost for good, start the survivor that is furthest ahead with \
+                 --force-new-cluster",
+                members.join(", ")
+            ),
+            (Advice::StartRestorers(absent), Some(_)) => format!(
+                "Another member could be serving. {}. If one is gone for good, start this node with --force-new-cluster",
+                remedies(absent)
+            ),
             _ => self.next_step(advice),
         };
         format!("{cause}. {next}")
@@ -80,8 +102,13 @@ impl Console {
                  again without that member in --members:\n  {set_aside}",
                 remedies(absent)
             ),
+            Advice::StartHeirs(absent) => format!(
+                "Another member may have later writes. {}. If one is gone for good, start all the others, and then restart the \
+                 one that still prints this line with --force-new-cluster",
+                remedies(absent)
+            ),
             Advice::RegainQuorum(members) => format!(
-                "Start the other members ({}), with the same key and their UDP ports open. If most are lost for good, \
+                "Start the other members ({}). If most are lost for good, \
                  make a new cluster from a surviving folder: see `kv-server recover DIR --dry-run`",
                 members.join(", ")
             ),
@@ -132,7 +159,8 @@ impl Console {
 /// Returns a sentence for each kind of obstacle.
 fn remedies(absent: &[Absent]) -> String {
     let remedy = |member: &Absent| match member.obstacle {
-        Obstacle::Silent => "Start every member, with the same key and its UDP port open",
+        Obstacle::Silent => "Start every member with this program, and its UDP port open",
+        Obstacle::Empty => "Put the folders of etcd back",
         Obstacle::Number(_) | Obstacle::List(_) => {
             "Give all members the same list, and each its own id or name"
         }

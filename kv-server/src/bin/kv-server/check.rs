@@ -46,7 +46,7 @@ fn check_data(config: &RunConfig) -> Result<(), Exit> {
     etcd_folder::refuse(data)?;
     // The node's user may be the only one that can look inside.
     if data.read_dir().is_ok() {
-        data_folder::check(data, Some(config))?;
+        data_folder::check_own(config)?;
     }
     Ok(())
 }

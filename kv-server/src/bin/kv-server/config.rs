@@ -22,6 +22,7 @@ use rpc_core::security::Security;
 
 use self::backup::{BackupArgs, BackupConfig, BackupPlace};
 use self::history::HistoryConfig;
+use self::log::LogFormat;
 use self::members::Members;
 use self::settings::{ConfigError, Settings, variable_name};
 use self::typed::NodeSettings;
@@ -30,6 +31,8 @@ use crate::cluster_keys::ClusterKeys;
 use crate::http::{self, HttpConfig};
 
 pub(crate) mod backup;
+#[cfg(feature = "http")]
+pub(crate) mod etcd_port;
 mod file;
 mod history;
 pub(crate) mod log;
@@ -122,13 +125,17 @@ pub(crate) struct RunArgs {
     /// Allow an HTTP port without token or TLS on addresses other than loopback
     #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     pub(crate) http_insecure: Option<String>,
+    /// While users are on, show the members and the status only after a login, and the leases only to a user who may
+    /// read their keys, as etcd does since 3.6.9
+    #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
+    pub(crate) strict_auth: Option<String>,
     /// Time between two notices of progress for a quiet watch of etcd's API that asks for them [default: 5s]
     #[arg(long, value_name = "TIME")]
     pub(crate) http_progress_interval: Option<String>,
     /// Maximum number of operations in a transaction of etcd's API, up to 10000 [default: 128]
     #[arg(long, value_name = "COUNT")]
     pub(crate) max_txn_ops: Option<String>,
-    /// Maximum size of a request of etcd's API, up to 2MiB [default: 1536KiB]
+    /// Maximum size of a request of etcd's API, up to 10MiB [default: 1536KiB]
     #[arg(long, value_name = "SIZE")]
     pub(crate) max_request_bytes: Option<String>,
     /// Memory that this node may use, as in 500MB [default: what its control group or the machine allows]
@@ -164,6 +171,9 @@ pub(crate) struct RunArgs {
     /// Events to log to standard error: off, error, warn, info, debug, trace, or target=level,...
     #[arg(long, value_name = "FILTER")]
     pub(crate) log: Option<String>,
+    /// Form of the log: text, or json for one object in each line [default: text]
+    #[arg(long, value_name = "FORMAT")]
+    pub(crate) log_format: Option<String>,
     /// TOML file with any of these settings
     #[arg(long, value_name = "FILE")]
     pub(crate) config: Option<String>,
@@ -213,6 +223,7 @@ pub(crate) struct RunConfig {
     pub(crate) keys: Option<ClusterKeys>,
     pub(crate) members_only: bool,
     pub(crate) log: LogFilter,
+    pub(crate) log_format: LogFormat,
     pub(crate) supervised: bool,
     pub(crate) rebuild: bool,
     pub(crate) replace_lost: bool,
@@ -264,14 +275,15 @@ impl RunConfig {
         let key_file = settings.key_file.get()?;
         let keys = settings.key_file.checked(|file| ClusterKeys::read(&file))?;
         let members_only = settings.members_only.is_on()?;
-        let security = match &keys {
-            Some(keys) => keys.security(),
-            None if !listen.ip().is_loopback() && !insecure => {
+        let security = match (&keys, &settings.private_key) {
+            (Some(keys), _) => keys.security(),
+            (None, Some(key)) => Security::shared_key(key.clone()),
+            (None, None) if !listen.ip().is_loopback() && !insecure => {
                 let problem = "is not loopback, and packets are not encrypted: name a --key-file \
                                (kv-server keygen), or add --insecure if the network is trusted";
                 return Err(settings.listen.error(problem));
             }
-            None => Security::insecure(),
+            (None, None) => Security::insecure(),
         };
 
         let http = http::validate(settings)?;
@@ -295,6 +307,9 @@ impl RunConfig {
                 return Err(settings.round_trip.error(problem));
             }
             node.timers = Timers::for_round_trip(time);
+        }
+        if let Some(timeout) = settings.election_timeout {
+            node.timers = node.timers.with_election_timeout(timeout);
         }
         let mut server = ServerConfig::new(node, security);
         server.enable_faults = settings.enable_faults.is_on()?;
@@ -325,6 +340,7 @@ impl RunConfig {
             keys,
             members_only,
             log,
+            log_format: settings.log_format.get()?.unwrap_or_default(),
             supervised: settings.supervised,
             rebuild: settings.rebuild,
             replace_lost,

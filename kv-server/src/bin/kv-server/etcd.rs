@@ -1,16 +1,19 @@
 //! The server as `etcd`: it takes etcd's flags, variables and YAML file, and runs one node (docs/FROM-ETCD.md).
 //!
 //! `table` says what each flag means here. `given` and `yaml` read the flags from their sources, and `plan` turns
-//! them into the typed settings of `kv-server run`, with the help of `clients`, `peers` and `key`.
+//! them into the typed settings of `kv-server run`, with the help of `clients`, `peers`, `protection` and `tuning`.
 
 mod clients;
 mod given;
 mod key;
 mod peers;
 mod plan;
+mod protection;
+mod self_signed;
 mod table;
 #[cfg(test)]
 mod tests;
+mod tuning;
 mod url;
 mod yaml;
 
@@ -21,7 +24,7 @@ use kv_http::ETCD_VERSION;
 use self::given::{Request, Variables};
 use self::plan::Plan;
 use crate::exit::Exit;
-use crate::{output, run};
+use crate::{data_folder, force, output, run};
 
 /// Arguments of `kv-server etcd`. They have the syntax of Go's flags, which clap does not know.
 #[derive(Clone, Debug, clap::Args)]
@@ -41,15 +44,26 @@ pub(crate) fn etcd(args: EtcdArgs) -> Result<(), Exit> {
         Request::Version => return output::print(&version()),
         Request::Run(given) => given,
     };
-    let Plan { config, launch, unused } = Plan::new(&given, &variables)?;
+    let Plan { config, mut launch, unused, warnings, step, takeover, files } = Plan::new(&given, &variables)?;
     output::log_to(plan::log_outputs(&given)?);
     run::prepare(&config);
     if !unused.is_empty() {
         tracing::warn!("these settings of etcd have no effect here: {}", unused.join(", "));
     }
-    if let Some(file) = &config.key_file {
-        tracing::info!(file = %file.display(), "peer traffic is encrypted with this key, which all members need");
+    for warning in warnings {
+        tracing::warn!("{warning}");
     }
+    if let Some(file) = &config.key_file {
+        tracing::info!(file = %file.display(), "members and clients with this key reach the peer port");
+    }
+
+    match takeover {
+        Some(takeover) => takeover.run(&config)?,
+        None => data_folder::prepare(&config.data, &step)?,
+    }
+    launch.is_forced = force::prepare(&config, launch.is_forced)?;
+    let data = config.data.clone();
+    launch.after_start = Some(Box::new(move || files.write(&data)));
     let advice = launch.etcd.as_ref().map(|member| member.replacement(None)).unwrap_or_default();
     run::serve(config, launch).map_err(|exit| {
         // The advice of `run` names a flag that etcd does not have.

@@ -4,8 +4,8 @@
 //! the process runs, with errors while the node cannot serve.
 
 mod addresses;
-mod certificate;
-mod client_ca;
+pub(crate) mod certificate;
+pub(crate) mod client_ca;
 mod metrics;
 
 use std::io;
@@ -16,7 +16,7 @@ use std::time::Duration;
 
 use anyhow::{Context as _, anyhow, bail};
 use kv_client::{Client, SystemNames};
-use kv_http::{Access, Address, TlsError};
+use kv_http::{Access, Address, TlsError, UnixAddress};
 use kv_server::port::{PortNode, Process};
 use kv_server::server::Server;
 use rpc_core::driver::udp::UdpSocket;
@@ -29,6 +29,7 @@ use tokio::sync::oneshot;
 
 use self::certificate::Files;
 use self::client_ca::ClientCa;
+use crate::config::etcd_port::EtcdPort;
 use crate::config::settings::{ConfigError, Label};
 use crate::config::typed::NodeSettings;
 use crate::config::urls::{self, ClientUrl};
@@ -71,22 +72,29 @@ const SESSIONS_TIME_MAX: Duration = Duration::from_millis(500);
 
 /// Returns the configuration of the port, or `None` if there is none.
 pub(crate) fn validate(settings: &NodeSettings) -> Result<Option<HttpConfig>, ConfigError> {
-    let has_certificate = settings.http_tls_cert.is_set();
+    let has_certificate = settings.http_tls_cert.is_set() || settings.etcd_port.self_signed.is_some();
     let clients = settings.http.checked(|urls| addresses::for_clients(&urls, has_certificate))?;
     let clients = clients.unwrap_or_default();
-    let monitoring = settings.http_metrics.checked(|urls| addresses::for_monitoring(&urls, &clients))?;
+    let unix = &settings.etcd_port.unix_addresses;
+    let has_clients = !clients.is_empty() || unix.iter().any(|address| !address.access.is_monitoring());
+    let has_tls = has_certificate && has_clients;
+    let monitoring =
+        settings.http_metrics.checked(|urls| addresses::for_monitoring(&urls, &clients, has_tls))?;
     // Variables and files may serve several nodes. An option that has no effect is a mistake.
-    if clients.is_empty()
-        && let Some(flag) = flag_for_clients(settings)
-    {
+    if !has_clients && let Some(flag) = flag_for_clients(settings) {
         return Err(flag.error("has no effect without --http IP:PORT"));
     }
 
     let addresses = [clients.clone(), monitoring.unwrap_or_default()].concat();
-    let Some(first) = addresses.first() else { return Ok(None) };
-    let mut config = kv_http::Config::new(first.socket);
+    if addresses.is_empty() && !has_clients {
+        return Ok(None);
+    }
+    let mut config = kv_http::Config::new(
+        addresses.first().map_or_else(|| (Ipv4Addr::LOCALHOST, 0).into(), |it| it.socket),
+    );
     config.addresses = addresses;
-    if clients.is_empty() {
+    config.unix_addresses.clone_from(unix);
+    if !has_clients {
         return Ok(Some(HttpConfig { port: config, tls: None, client_ca: None, advertised: Vec::new() }));
     }
 
@@ -102,8 +110,9 @@ pub(crate) fn validate(settings: &NodeSettings) -> Result<Option<HttpConfig>, Co
     config.max_request_bytes =
         settings.max_request_bytes.checked(request_size)?.unwrap_or(config.max_request_bytes);
     config.token = settings.http_token_file.checked(|file| token(&file))?;
+    config.strict_auth = settings.strict_auth.get()?.unwrap_or(settings.etcd_port.is_strict);
 
-    let key_content = if settings.is_tls_key_shared { Content::Public } else { Content::Secret };
+    let key_content = if settings.etcd_port.is_key_shared { Content::Public } else { Content::Secret };
     let certificate = settings.http_tls_cert.get()?;
     let tls = match (certificate, settings.http_tls_key.get()?) {
         (Some(certificate), Some(key)) => Some(Files { certificate, key, key_content }),
@@ -115,8 +124,11 @@ pub(crate) fn validate(settings: &NodeSettings) -> Result<Option<HttpConfig>, Co
         TlsError::Certificate(problem) => settings.http_tls_cert.error(&problem),
         TlsError::Key(problem) => settings.http_tls_key.error(&problem),
     })?;
+    config.tls = config.tls.or_else(|| settings.etcd_port.self_signed.clone());
+    let EtcdPort { restrictions, revocations, .. } = &settings.etcd_port;
     let client_ca = settings.http_client_ca.checked(ClientCa::read)?;
-    if client_ca.is_some() && tls.is_none() {
+    let client_ca = client_ca.map(|file| file.restricted(restrictions.clone(), revocations.clone()));
+    if client_ca.is_some() && config.tls.is_none() {
         return Err(settings.http_client_ca.error("needs --http-tls-cert and --http-tls-key"));
     }
     config.client_authorities = client_ca.as_ref().map(|file| Arc::clone(&file.authorities));
@@ -141,6 +153,7 @@ fn flag_for_clients(settings: &NodeSettings) -> Option<&Label> {
         settings.http_insecure.as_flag(),
         settings.max_txn_ops.as_flag(),
         settings.max_request_bytes.as_flag(),
+        settings.strict_auth.as_flag(),
     ];
     flags.into_iter().flatten().next()
 }
@@ -171,7 +184,7 @@ fn check_protection(config: &kv_http::Config, clients: &[Address]) -> Result<(),
 fn client_urls(urls: &[ClientUrl]) -> anyhow::Result<Vec<String>> {
     let texts: Vec<String> = urls.iter().map(ClientUrl::to_string).collect();
     urls::check_size(&texts)?;
-    for url in urls {
+    for url in urls.iter().filter(|url| !url.is_unix) {
         member_address(&url.address).map_err(|problem| anyhow!("has an address that {problem}"))?;
     }
     Ok(texts)
@@ -241,6 +254,7 @@ impl HttpPort {
         let node =
             PortNode::new(runtime.clone(), Some(Box::new(ThisProcess { data, client: client.clone() })));
         let tls = config.tls.clone();
+        let unix_addresses = config.unix_addresses.clone();
         let is_guarded = has_credentials(&config);
         let serving =
             kv_http::serve_node(config, Arc::new(node.clone()), Box::pin(async { drop(closing.await) }));
@@ -252,8 +266,12 @@ impl HttpPort {
             file.follow(&runtime).map_err(failed)?;
         }
         let mut url = None;
+        for UnixAddress { path, access } in unix_addresses {
+            tracing::info!(path = %path.display(), "Unix socket open");
+            url = url.or_else(|| (!access.is_monitoring()).then(|| serving.url().to_owned()));
+        }
         for Address { socket: address, access } in serving.addresses() {
-            if *access == Access::Monitoring {
+            if access.is_monitoring() {
                 tracing::info!(%address, "metrics port open");
             } else {
                 tracing::info!(%address, "HTTP port open");

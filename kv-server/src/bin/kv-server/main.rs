@@ -17,24 +17,31 @@ mod cluster_keys;
 mod config;
 mod data_folder;
 mod dev;
+mod durable;
 #[cfg(feature = "http")]
 mod etcd;
 mod etcd_folder;
 mod etcd_member;
 mod exit;
+mod force;
 #[cfg_attr(not(feature = "http"), path = "http/absent.rs")]
 mod http;
 mod init;
+mod json_log;
 mod keygen;
 mod manual;
 mod member_mark;
 mod notify;
 mod offline;
 mod output;
+#[cfg_attr(not(feature = "http"), path = "peer_port/absent.rs")]
+mod peer_port;
 mod run;
 mod runtime;
+mod serving;
 mod signals;
 mod sources;
+mod takeover;
 mod temporary;
 mod text_file;
 mod workers;

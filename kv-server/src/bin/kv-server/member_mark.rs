@@ -3,14 +3,15 @@
 //! Both have a random id and a count, which grows with each start and each clean stop. The mark is written first, so one
 //! with a lower count than the record is an older copy.
 
-use std::fs::{self, File};
-use std::io::{self, Write};
-use std::os::unix::fs::OpenOptionsExt;
+use std::fs;
+use std::io;
 use std::path::Path;
 
 use kv_server::life::folder::MemberFolder;
 use raft_node::disk::real::aside::{MEMBER, MEMBER_RECORD};
 use rpc_core::runtime::Runtime;
+
+use crate::durable;
 
 #[derive(Clone, Copy)]
 struct Mark {
@@ -46,7 +47,14 @@ pub(crate) fn renew(runtime: &Runtime, folder: &Path) -> io::Result<()> {
 
     let next = Mark { count: last.count.saturating_add(1), ..last };
     write(&folder.join(MEMBER).join(FILE), next)?;
-    write(&record, next)
+    write(&record, next)?;
+    add_stand_ins(&folder.join(MEMBER))
+}
+
+/// Removes the mark and its record, so that the next one is the first.
+pub(crate) fn forget(folder: &Path) -> io::Result<()> {
+    durable::remove(&folder.join(MEMBER_RECORD))?;
+    durable::remove(&folder.join(MEMBER).join(FILE))
 }
 
 /// Returns whether a node has put a mark into this data folder.
@@ -71,14 +79,27 @@ fn read(file: &Path) -> io::Result<Option<Mark>> {
 }
 
 fn write(file: &Path, Mark { id, count }: Mark) -> io::Result<()> {
-    let temporary = file.with_extension("new");
-    let mut written = File::options().write(true).create(true).truncate(true).mode(0o600).open(&temporary)?;
-    written.write_all(format!("{id:032x} {count}\n{EXPLANATION}\n").as_bytes())?;
-    written.sync_all()?;
-    fs::rename(temporary, file)?;
-    file.parent().map_or(Ok(()), |folder| File::open(folder)?.sync_all())
+    durable::write(file, &format!("{id:032x} {count}\n{EXPLANATION}\n"))
 }
 
+/// Creates the paths by which installers learn that a member has begun. etcd itself refuses to start on them.
+fn add_stand_ins(member: &Path) -> io::Result<()> {
+    fs::create_dir_all(member.join("wal"))?;
+    fs::create_dir_all(member.join("snap"))?;
+    let database = member.join(DATABASE);
+    if database.exists() { Ok(()) } else { durable::write(&database, STAND_IN) }
+}
+
+/// Returns whether a file only stands in for etcd's database.
+pub(crate) fn is_stand_in(database: &Path) -> bool {
+    let has_size = database.metadata().is_ok_and(|file| file.len() == STAND_IN.len() as u64);
+    has_size && fs::read(database).is_ok_and(|text| text == STAND_IN.as_bytes())
+}
+
+/// Path of etcd's database in `member/`.
+pub(crate) const DATABASE: &str = "snap/db";
+const STAND_IN: &str =
+    "This is no database of etcd, and a copy of it is no backup. Use `etcdctl snapshot save`.\n";
 /// Name of the mark. It is also a warning to people who look into `member/`.
 const FILE: &str = "DATA-IS-IN-THE-PARENT-FOLDER";
 const EXPLANATION: &str =

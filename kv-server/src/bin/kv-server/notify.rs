@@ -9,6 +9,12 @@ pub(crate) fn ready() {
     send("READY=1");
 }
 
+/// Asks for another minute for the start.
+#[cfg(feature = "http")]
+pub(crate) fn still_starting() {
+    send("EXTEND_TIMEOUT_USEC=60000000");
+}
+
 /// Reports that the node has begun to stop.
 pub(crate) fn stopping() {
     send("STOPPING=1");

@@ -23,7 +23,7 @@ use crate::{data_folder, etcd_folder};
 mod backup_list;
 mod findings;
 mod from_backups;
-mod from_etcd;
+pub(crate) mod from_etcd;
 mod report;
 mod source;
 mod unpack;

@@ -20,7 +20,9 @@ use kv_client::terminal::{self, has_colours};
 use tracing_subscriber::EnvFilter;
 
 use crate::config::LogFilter;
+use crate::config::log::LogFormat;
 use crate::exit::Exit;
+use crate::json_log::{self, JsonLines};
 
 /// Maximum size of the text queued for one stream, in bytes.
 const QUEUE_SIZE_MAX: usize = 1 << 20;
@@ -31,6 +33,8 @@ const RETRY: Duration = Duration::from_millis(20);
 
 static STDERR: OnceLock<Lines> = OnceLock::new();
 static STDOUT: OnceLock<Lines> = OnceLock::new();
+/// Set when the log starts.
+static FORMAT: OnceLock<LogFormat> = OnceLock::new();
 /// Destinations of the log, if it does not go to standard error alone.
 static LOG: OnceLock<Vec<Lines>> = OnceLock::new();
 
@@ -39,7 +43,11 @@ pub(crate) type Stream = Box<dyn Write + Send>;
 
 /// Prints a message about the process itself to standard error, regardless of the log filter.
 pub(crate) fn tell(message: &str) {
-    stderr().push(format!("kv-server: {}\n", terminal::text(message.as_bytes())).as_bytes());
+    let line = match FORMAT.get() {
+        Some(LogFormat::Json) => json_log::message(message),
+        Some(LogFormat::Text) | None => format!("kv-server: {}\n", terminal::text(message.as_bytes())),
+    };
+    stderr().push(line.as_bytes());
 }
 
 /// Prints a line to standard output.
@@ -67,13 +75,14 @@ pub(crate) fn log_to(streams: Vec<Stream>) {
 }
 
 /// Starts to write the events of this process that pass the filter to standard error.
-pub(crate) fn start_log(filter: &LogFilter) {
-    tracing_subscriber::fmt()
-        .with_env_filter(EnvFilter::new(&filter.text))
-        .with_writer(|| Log)
-        .with_ansi(LOG.get().is_none() && has_colours(&io::stderr()))
-        .fmt_fields(log_fields())
-        .init();
+pub(crate) fn start_log(filter: &LogFilter, format: LogFormat) {
+    let log = tracing_subscriber::fmt().with_env_filter(EnvFilter::new(&filter.text)).with_writer(|| Log);
+    match *FORMAT.get_or_init(|| format) {
+        LogFormat::Text => {
+            log.with_ansi(LOG.get().is_none() && has_colours(&io::stderr())).fmt_fields(log_fields()).init();
+        }
+        LogFormat::Json => log.event_format(JsonLines).init(),
+    }
     if let Some(problem) = &filter.problem {
         tell(&problem.to_string());
     }

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use kv_server::life::{End, Life};
 use kv_server::memory::MEMORY_FULL;
-use kv_server::server::Server;
+use kv_server::server::{Server, TokenLife};
 use raft_node::disk::real::OpenError;
 use raft_node::disk::{self, Disk};
 use raft_node::life::LifeSettings;
@@ -26,10 +26,12 @@ use crate::config::{RunArgs, RunConfig};
 use crate::etcd_member::EtcdMember;
 use crate::exit::Exit;
 use crate::http::HttpPort;
+use crate::peer_port::{PeerPort, PeerSettings, Peers};
+use crate::serving::Serving;
 use crate::signals::Signals;
 use crate::sources::Machine;
 use crate::temporary::Temporary;
-use crate::{aside, backups, data_folder, notify, output, runtime, workers};
+use crate::{aside, backups, data_folder, force, notify, output, runtime, workers};
 
 /// Time limit of a graceful stop, in which the node transfers leadership and answers open requests. Container
 /// systems allow ten seconds.
@@ -48,7 +50,9 @@ pub(crate) fn run(args: RunArgs) -> Result<(), Exit> {
     let variable = |name: &str| Some(std::env::var_os(name)?.to_string_lossy().into_owned());
     let config = RunConfig::load(args, variable)?;
     prepare(&config);
-    serve(config, Launch::default())
+    data_folder::prepare(&config.data, &data_folder::check_own(&config)?)?;
+    let is_forced = force::prepare(&config, false)?;
+    serve(config, Launch { is_forced, ..Launch::default() })
 }
 
 /// Differences of a start from that of `kv-server run`.
@@ -58,6 +62,15 @@ pub(crate) struct Launch {
     pub(crate) etcd: Option<EtcdMember>,
     /// Socket that keeps the node's port free until the node takes it.
     pub(crate) reserved: Option<std::net::UdpSocket>,
+    /// TCP side of the peer port.
+    pub(crate) peer_port: Option<PeerSettings>,
+    /// The node may go on without members that do not answer.
+    pub(crate) is_forced: bool,
+    pub(crate) token_life: Option<TokenLife>,
+    /// Size in bytes of all keys and values above which the alarm NOSPACE is raised.
+    pub(crate) quota: Option<u64>,
+    /// Called once the node has opened its folder.
+    pub(crate) after_start: Option<Box<dyn FnOnce()>>,
 }
 
 /// Sets up the allocator and the log. The process may start again for that.
@@ -65,14 +78,18 @@ pub(crate) fn prepare(config: &RunConfig) {
     if config.memory.is_some_and(|memory| memory < MEMORY_FULL) {
         return_memory_soon();
     }
-    output::start_log(&config.log);
+    output::start_log(&config.log, config.log_format);
 }
 
-/// Runs a node, after [`prepare`], until a signal stops it.
-pub(crate) fn serve(mut config: RunConfig, launch: Launch) -> Result<(), Exit> {
-    data_folder::prepare(&config)?;
+/// Runs a node whose process and folder are prepared, until a signal stops it.
+pub(crate) fn serve(mut config: RunConfig, mut launch: Launch) -> Result<(), Exit> {
     let no_runtime = |error| Exit::Fatal(format!("no tokio runtime: {error}"));
     let (worker_threads, workers) = workers::start(config.threads).map_err(no_runtime)?;
+    let peer_port = launch.peer_port.take().map(|settings| {
+        let _entered = worker_threads.enter();
+        PeerPort::open(workers.clone(), settings, &mut config.server.security)
+    });
+    let peer_port = peer_port.transpose()?;
     let open = |http| {
         let _entered = worker_threads.enter();
         let security = config.server.security.clone();
@@ -82,7 +99,8 @@ pub(crate) fn serve(mut config: RunConfig, launch: Launch) -> Result<(), Exit> {
 
     let tokio = runtime::single_thread().map_err(no_runtime)?;
     let runtime = system::runtime(tokio.handle().clone());
-    let ended = tokio.block_on(runtime.enter(run_node(runtime.clone(), workers, config, http, launch)));
+    let ended =
+        tokio.block_on(runtime.enter(run_node(runtime.clone(), workers, config, http, peer_port, launch)));
 
     // The workers end first, because their requests use the node's timers.
     worker_threads.shutdown_timeout(WORKERS_END_TIME_MAX);
@@ -96,6 +114,7 @@ async fn run_node(
     workers: Runtime,
     config: RunConfig,
     http: Option<HttpPort>,
+    peer_port: Option<PeerPort>,
     launch: Launch,
 ) -> Result<(), Exit> {
     let mut signals = Signals::new().map_err(|error| Exit::Fatal(format!("no signal handlers: {error}")))?;
@@ -105,8 +124,9 @@ async fn run_node(
         data: config.data.clone(),
         key_file: config.key_file.clone(),
         etcd: launch.etcd.clone(),
+        peers: peer_port.as_ref().map(PeerPort::peers),
     });
-    let life = life_of(&runtime, &config, &console);
+    let life = life_of(&runtime, &config, &console, launch.is_forced);
     let id = config.server.node.id;
     let RunConfig {
         mut profile, memory, history, backup, listen, data, keys, members_only, audit_file, ..
@@ -119,6 +139,15 @@ async fn run_node(
     let Some(server) = start(&life, listen, &data, &mut signals).await? else { return Ok(()) };
 
     server.use_workers(workers);
+    if let Some(token_life) = launch.token_life {
+        server.limit_tokens(token_life);
+    }
+    if let Some(quota) = launch.quota {
+        server.set_quota(quota);
+    }
+    if let Some(port) = peer_port {
+        port.started(&server);
+    }
     if members_only {
         server.serve_members_only();
     }
@@ -145,9 +174,13 @@ async fn run_node(
     }
     server.node().publish(profile);
     tracing::info!(node_id = id, %listen, data = %data.display(), "listening");
-    if let Some(member) = &launch.etcd {
+    if let Some(after_start) = launch.after_start {
+        after_start();
+    }
+    let serving = Serving { data: data.clone(), is_etcd: launch.etcd.is_some(), life: life.clone() };
+    serving.attend(&server);
+    if launch.etcd.is_some() {
         data_folder::mark(&runtime, &data);
-        member.report(&runtime, &server);
     } else {
         // The node does not wait for a quorum, so that members can be started one after the other.
         notify::ready();
@@ -183,7 +216,7 @@ async fn run_node(
     Ok(())
 }
 
-fn life_of(runtime: &Runtime, config: &RunConfig, console: &Arc<Console>) -> Life {
+fn life_of(runtime: &Runtime, config: &RunConfig, console: &Arc<Console>, is_forced: bool) -> Life {
     Life {
         runtime: runtime.clone(),
         surroundings: console.clone(),
@@ -195,6 +228,9 @@ fn life_of(runtime: &Runtime, config: &RunConfig, console: &Arc<Console>) -> Lif
             name: config.profile.name.clone(),
             awaits_restore: data_folder::awaits_restore(&config.data),
             home: data_folder::home(&config.data),
+            listen_time: console.peers.as_ref().map(Peers::listen_time).unwrap_or_default(),
+            is_forced,
+            needs_majority: data_folder::has_taken_over(&config.data),
             ..LifeSettings::default()
         },
         size: config.size.clone(),
@@ -202,6 +238,7 @@ fn life_of(runtime: &Runtime, config: &RunConfig, console: &Arc<Console>) -> Lif
         replace_lost: config.replace_lost,
         rebuild: config.rebuild,
         ends_if_lost: console.etcd.is_some() && config.size.is_none(),
+        is_cleared: data_folder::is_cleared(&config.data),
     }
 }
 
@@ -268,8 +305,14 @@ async fn set_damaged_aside(life: &Life, folder: &Path, damage: &str) -> Result<(
 }
 
 fn exit_of(end: End, console: &Console) -> Exit {
+    let restart_after = |ordered: std::io::Result<()>| match ordered {
+        Ok(()) => restart(),
+        Err(error) => Exit::Folder { folder: console.data.clone(), error },
+    };
     match end {
         End::Restart => restart(),
+        End::Wipe => restart_after(data_folder::order_wipe(&console.data)),
+        End::Recover => restart_after(force::order(&console.data)),
         End::Refused(notice) => Exit::Foreign(console.text(&notice)),
         End::Lost(notice) => Exit::Fatal(console.text(&notice)),
         End::Damaged(reason) => Exit::Damaged(reason),

@@ -283,6 +283,12 @@ impl Changed {
         self.row_key.slice(1..)
     }
 
+    /// Drops the previous version if the change is at the `compacted` revision. A new watch can begin there, and must not
+    /// see what came before. Only a watch that was open then still gets earlier changes, and those are whole.
+    pub(crate) fn after_compaction(self, compacted: u64) -> Self {
+        Self { before: self.before.filter(|_| self.version.revision != compacted), ..self }
+    }
+
     /// Reads the values. The previous one is taken from `previous_left` bytes, and omitted if it has more.
     pub(crate) fn read(self, state: &dyn VersionsRead, previous_left: &mut usize) -> io::Result<Change> {
         let key = self.key();

@@ -6,7 +6,7 @@ use std::time::Duration;
 use super::report::Report;
 use crate::consensus::introduction::Seat;
 use crate::plant;
-use crate::storage::identity::{Home, Transit};
+use crate::storage::identity::{Home, Restore, Transit};
 
 /// Settings for a node's life, in addition to its [`NodeConfig`](crate::NodeConfig).
 #[derive(Clone, Debug, Default)]
@@ -25,6 +25,11 @@ pub struct LifeSettings {
     pub awaits_restore: bool,
     /// Cluster to which an empty node returns, after its folder was set aside.
     pub home: Option<Home>,
+    /// An operator wants the node to go on without members that are gone.
+    pub is_forced: bool,
+    /// A restored cluster serves clients only once most listed members are voters, as etcd's does. Until then, the loss of
+    /// one disk would lose writes.
+    pub needs_majority: bool,
 }
 
 /// All that a node knows at one moment.
@@ -41,6 +46,8 @@ pub(crate) struct Facts<'a> {
     pub(crate) waited: Duration,
     /// The first search at the further addresses has not ended.
     pub(crate) is_searching: bool,
+    /// The members that do not answer count as gone.
+    pub(crate) has_given_up: bool,
     /// Another member remembers entries that this node has acknowledged, and lacks.
     pub(crate) is_old_copy: bool,
     /// `None` until Raft runs.
@@ -144,6 +151,11 @@ impl Facts<'_> {
     /// Returns whether the node must still give an unlisted cluster time to show up.
     pub(super) fn is_listening(&self) -> bool {
         self.is_searching || self.waited < self.settings.listen_time
+    }
+
+    /// Returns whether a restored node goes on without the members that are silent.
+    pub(super) fn gives_up_absent(&self, restore: &Restore) -> bool {
+        self.has_given_up && !restore.is_contested
     }
 
     /// Returns the addresses whose answers may change the decision, apart from the further ones.

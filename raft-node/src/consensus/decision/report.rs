@@ -4,7 +4,7 @@ use rpc_core::runtime::Instant;
 
 use crate::consensus::introduction::{Card, Introduction, Seat};
 use crate::consensus::old_copy::Voter;
-use crate::storage::ancestry::Source;
+use crate::storage::ancestry::{Predecessor, Source};
 use crate::storage::identity::NodeName;
 
 /// Way in which an introduction has arrived.
@@ -115,6 +115,11 @@ impl Report {
     /// Returns the state from which the node's cluster was restored.
     pub(super) fn source(&self) -> Option<Source> {
         self.card.ancestry.as_ref()?.source
+    }
+
+    /// Returns the member of etcd from whose folder the node's cluster was made.
+    pub(super) fn predecessor(&self) -> Option<&Predecessor> {
+        self.card.ancestry.as_ref()?.predecessor.as_ref()
     }
 
     /// Returns whether the node's cluster is known to have begun without this token.

@@ -2,10 +2,12 @@
 //!
 //! Each such folder is a cluster of one member. Of those with the same state, one serves, and the others set their
 //! copies aside and join it. A member waits for all that have lower ids, so only the first one can serve unheard.
+//! Among the folders of a running etcd, [`heir`] chooses.
 
 use std::time::Duration;
 
 use super::facts::Facts;
+use super::heir;
 use super::report::Report;
 use super::verdict::{Absent, Decision, Obstacle, OtherState, Refusal, Wait};
 use crate::plant;
@@ -35,16 +37,16 @@ pub(super) fn decide(facts: &Facts<'_>, restore: &Restore) -> Decision {
         };
     }
     // A refusal would end the process, and the other member would then take the silence for consent.
-    if let Some(states) = restored.iter().find_map(|peer| other_state(own, peer)) {
+    let mut strangers = restored.iter().filter(|peer| !heir::are_mates(own, peer));
+    if let Some(states) = strangers.find_map(|peer| other_state(own, peer)) {
         return Decision::Wait(Wait::OtherState(states));
     }
-    if restored.iter().any(|peer| rank(peer) < rank(own)) {
-        return Decision::Wait(Wait::Founder);
-    }
-
-    let absent = absent(facts, restore);
-    if !absent.is_empty() {
-        return Decision::Wait(Wait::Restorers(absent));
+    let obstacle = match own.predecessor() {
+        Some(predecessor) => heir::obstacle(facts, predecessor, facts.gives_up_absent(restore)),
+        None => obstacle(facts, restore, &restored),
+    };
+    if let Some(wait) = obstacle {
+        return Decision::Wait(wait);
     }
     if facts.is_listening() || expects_answers {
         return Decision::Wait(Wait::Listening);
@@ -52,16 +54,33 @@ pub(super) fn decide(facts: &Facts<'_>, restore: &Restore) -> Decision {
     Decision::Resume
 }
 
+/// Returns what keeps this node from serving the state that the `restored` peers have too.
+fn obstacle(facts: &Facts<'_>, restore: &Restore, restored: &[&Report]) -> Option<Wait> {
+    if restored.iter().any(|peer| peer.predecessor().is_some() || rank(peer) < rank(&facts.own)) {
+        return Some(Wait::Founder);
+    }
+    let mut absent = absent(facts, restore);
+    if facts.gives_up_absent(restore) {
+        absent.retain(|member| member.obstacle != Obstacle::Silent);
+    }
+    (!absent.is_empty()).then_some(Wait::Restorers(absent))
+}
+
 /// Decides beside `peer`, whose cluster has a quorum.
 fn give_way(facts: &Facts<'_>, peer: &Report) -> Decision {
     let own = &facts.own;
     let home = facts.home_with(peer);
+    if heir::is_included(own, peer) {
+        let cause =
+            format!("{} serves all that etcd had here, as cluster {:032x}", peer.place(), home.cluster);
+        return Decision::Leave(Departure { home, cause, has_writes: false });
+    }
     if let Some(states) = other_state(own, peer) {
         return Decision::Refuse(Refusal::OtherState(states));
     }
     // If this node was a member and that cluster has moved on, the operator wants the earlier state back.
     let is_restored_again = !home.is_newcomer && peer.card.has_writes;
-    if peer.source().is_none() || is_restored_again {
+    if peer.source().is_none() || is_restored_again || own.predecessor().is_some() {
         let members = facts.numbers_of(peer.cluster);
         return Decision::Refuse(Refusal::Foreign {
             own: own.cluster.unwrap_or_default(),

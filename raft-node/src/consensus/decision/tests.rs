@@ -10,7 +10,7 @@ use super::verdict::{Obstacle, Refusal, Wait};
 use super::*;
 use crate::consensus::introduction::{Card, Seat};
 use crate::consensus::old_copy::LogPlace;
-use crate::storage::ancestry::{Ancestry, Source};
+use crate::storage::ancestry::{Ancestry, Predecessor, Source};
 use crate::storage::identity::{NodeName, Restore};
 
 const ALL: &[u64] = &[1, 2, 3];
@@ -92,6 +92,7 @@ fn decision_with(own: &Report, reports: &[Report], change: impl FnOnce(&mut Fact
         reports,
         waited: Duration::from_secs(10),
         is_searching: false,
+        has_given_up: false,
         is_old_copy: false,
         raft: own.cluster.map(|_| RaftFacts { was_led: own.card.serves, leads_alone_since: None }),
     };
@@ -292,4 +293,63 @@ fn a_member_restored_alone_gives_way_to_the_same_state_if_that_lists_it() {
     let founder = empty(3, &[3]).of(NEW + 1, &[3]);
     assert_eq!(decision(&founder, &cluster(ALL, 5)), Decision::Resume);
     assert!(!leaves_with_writes(decision(&founder.with(|card| card.has_writes = false), &cluster(ALL, 5))));
+}
+
+/// Returns a node that has imported the folder of an etcd member with the same number.
+fn heir(number: u64, term: u64, index: u64, voters: &[u64]) -> Report {
+    let voters = voters.iter().map(|voter| (*voter, address(*voter))).collect();
+    let predecessor = Predecessor { cluster: 5, member: number, term, index, voters };
+    just_restored(number, index).with(|card| card.ancestry.as_mut().unwrap().predecessor = Some(predecessor))
+}
+
+fn obstacles_of_heir(decision: Decision) -> Vec<Obstacle> {
+    let Decision::Wait(Wait::Heirs(absent)) = decision else { panic!("{decision:?}") };
+    absent.into_iter().map(|member| member.obstacle).collect()
+}
+
+#[test]
+fn of_the_members_of_etcd_only_the_one_with_the_newest_log_serves_and_only_after_hearing_all() {
+    // The longest log has only entries of a leader that was deposed.
+    let heirs = [heir(1, 2, 90, ALL), heir(2, 3, 80, ALL), heir(3, 3, 70, ALL)];
+    let decisions = heirs.each_ref().map(|own| decision(own, &heirs));
+    assert_eq!(decisions, [Decision::Wait(Wait::Founder), Decision::Resume, Decision::Wait(Wait::Founder)]);
+    assert_eq!(obstacles_of_heir(decision(&heirs[1], &heirs[..1])), [Obstacle::Silent]);
+
+    let serving = [heirs[1].clone().with(|card| card.is_restoring = false).with(|card| card.serves = true)];
+    assert!(matches!(decision(&heirs[0], &serving), Decision::Leave(it) if !it.has_writes));
+    assert!(matches!(decision(&heir(3, 3, 81, ALL), &serving), Decision::Refuse(Refusal::OtherState(_))));
+}
+
+#[test]
+fn members_of_etcd_that_have_lost_their_data_must_be_a_minority() {
+    let own = heir(1, 2, 90, ALL);
+    assert_eq!(decision(&own, &[heir(2, 2, 80, ALL), empty(3, ALL)]), Decision::Resume);
+    assert_eq!(
+        obstacles_of_heir(decision(&own, &[empty(2, ALL), empty(3, ALL)])),
+        [Obstacle::Empty, Obstacle::Empty]
+    );
+}
+
+#[test]
+fn members_of_etcd_that_differ_at_one_place_of_the_log_do_not_serve() {
+    let differing = heir(2, 2, 90, &[1, 2])
+        .with(|card| card.ancestry.as_mut().unwrap().source.as_mut().unwrap().digest = 1);
+    assert!(matches!(decision(&differing, &[heir(1, 2, 90, &[1, 2])]), Decision::Wait(Wait::OtherState(_))));
+}
+
+#[test]
+fn a_member_of_etcd_does_not_serve_beside_one_that_has_left_it_behind() {
+    let forced = heir(2, 2, 50, &[2]);
+    assert!(matches!(
+        obstacles_of_heir(decision(&heir(1, 2, 90, &[1, 2]), &[forced]))[..],
+        [Obstacle::Data(_)]
+    ));
+}
+
+#[test]
+fn a_forced_node_gives_up_silent_members_but_not_newer_ones() {
+    let forced =
+        |reports: &[Report]| decision_with(&heir(1, 2, 90, ALL), reports, |facts| facts.has_given_up = true);
+    assert_eq!(forced(&[]), Decision::Resume);
+    assert_eq!(forced(&[heir(2, 2, 91, ALL)]), Decision::Wait(Wait::Founder));
 }

@@ -66,6 +66,8 @@ pub enum Wait {
     Founders(Vec<Absent>),
     /// A restore cannot begin to serve without these members.
     Restorers(Vec<Absent>),
+    /// The data of etcd cannot be served without these members, which may have later writes.
+    Heirs(Vec<Absent>),
     /// Another member was restored from another state, and neither has served.
     OtherState(OtherState),
     /// The cluster to which the node returns does not answer.
@@ -105,6 +107,8 @@ pub enum Obstacle {
     Data(u128),
     /// It is empty, and expects a restored member.
     AwaitsRestore,
+    /// It has lost etcd's data, as too many others have.
+    Empty,
 }
 
 /// Two members that were restored from different states.
@@ -160,6 +164,7 @@ impl fmt::Display for Wait {
             Self::Cluster => f.write_str("this node is empty and waits to be added"),
             Self::Founders(absent) => write!(f, "no cluster yet: {}", list(absent)),
             Self::Restorers(absent) => write!(f, "the restored data is not served yet: {}", list(absent)),
+            Self::Heirs(absent) => write!(f, "the data of etcd is not served yet: {}", list(absent)),
             Self::OtherState(states) => states.fmt(f),
             Self::Home(Home { cluster, addresses, .. }) => write!(
                 f,
@@ -184,6 +189,7 @@ impl fmt::Display for Absent {
             Obstacle::Token => f.write_str("has another cluster token"),
             Obstacle::Data(cluster) => write!(f, "still has the data of cluster {cluster:032x}"),
             Obstacle::AwaitsRestore => f.write_str("expects the data of a restore"),
+            Obstacle::Empty => f.write_str("has no data of etcd"),
         }
     }
 }

@@ -19,6 +19,8 @@ pub const AWAITS_RESTORE: &str = "AWAITS-RESTORE";
 pub const MEMBER: &str = "member";
 /// File that records what the node has put into [`MEMBER`].
 pub const MEMBER_RECORD: &str = "MEMBER-MARK";
+/// File that records a takeover of the data of etcd in [`MEMBER`]. While it exists, both stay in their places.
+pub const TAKEOVER_RECORD: &str = "ETCD-TAKEOVER";
 
 const PREFIX: &str = "set-aside-";
 const UNFINISHED: &str = "set-aside.tmp";
@@ -30,11 +32,27 @@ const UNFINISHED: &str = "set-aside.tmp";
 pub fn set_aside(folder: &Path) -> Result<PathBuf, OpenError> {
     let _lock = Lock::take(folder)?;
     let moved = || {
-        create_private_folder(&folder.join(UNFINISHED))?;
-        sync_new(&[folder])?;
+        order(folder)?;
         move_data(folder)
     };
     moved().map_err(|error| OpenError::Unusable { folder: folder.to_owned(), error })
+}
+
+/// Begins a move, which the next process that opens `folder` completes.
+///
+/// # Errors
+/// Fails if the disk fails.
+pub fn order(folder: &Path) -> io::Result<()> {
+    create_private_folder(&folder.join(UNFINISHED))?;
+    sync_new(&[folder])
+}
+
+/// Checks that no process uses `folder`.
+///
+/// # Errors
+/// As [`set_aside`].
+pub fn check_unused(folder: &Path) -> Result<(), OpenError> {
+    Lock::take(folder).map(drop)
 }
 
 /// Returns whether a move was interrupted. [`set_aside`] completes it.
@@ -44,8 +62,11 @@ pub fn is_unfinished(folder: &Path) -> bool {
 
 /// Returns whether `folder` has anything to set aside.
 pub fn has_data(folder: &Path) -> bool {
-    let has_files =
-        fs::read_dir(folder).into_iter().flatten().flatten().any(|entry| is_data(&entry.file_name()));
+    let has_files = fs::read_dir(folder)
+        .into_iter()
+        .flatten()
+        .flatten()
+        .any(|entry| is_moved(folder, &entry.file_name()));
     has_files || is_unfinished(folder)
 }
 
@@ -76,7 +97,7 @@ fn move_data(folder: &Path) -> io::Result<PathBuf> {
     for entry in fs::read_dir(folder)?.collect::<io::Result<Vec<_>>>()? {
         if entry.file_name() == ballast::FILE {
             fs::remove_file(entry.path())?;
-        } else if is_data(&entry.file_name()) {
+        } else if is_moved(folder, &entry.file_name()) {
             fs::rename(entry.path(), unfinished.join(entry.file_name()))?;
         }
     }
@@ -88,8 +109,14 @@ fn move_data(folder: &Path) -> io::Result<PathBuf> {
     Ok(aside)
 }
 
-fn is_data(name: &OsStr) -> bool {
-    let names = ["files", "sled", renewal::FOLDER, mark::FILE, AWAITS_RESTORE, MEMBER, MEMBER_RECORD];
+fn is_moved(folder: &Path, name: &OsStr) -> bool {
+    let is_member = name == MEMBER && !folder.join(TAKEOVER_RECORD).exists();
+    is_member || name == AWAITS_RESTORE || name == MEMBER_RECORD || is_storage(name)
+}
+
+/// Returns whether a name in a data folder has the log or the state of a node.
+pub(super) fn is_storage(name: &OsStr) -> bool {
+    let names = ["files", "sled", renewal::FOLDER, mark::FILE];
     name.to_str().is_some_and(|name| names.contains(&name) || name.starts_with(journal_files::PREFIX))
 }
 

@@ -5,7 +5,7 @@
 //! never used as a node's data, and the next attempt starts again in it.
 
 use std::ffi::OsStr;
-use std::fs::{self, File};
+use std::fs::{self, DirEntry, File};
 use std::io;
 use std::path::{Path, PathBuf};
 
@@ -35,11 +35,26 @@ impl NewFolder {
     /// See [`OpenError`]. [`OpenError::Unusable`] with `AlreadyExists` if the folder has any other contents:
     /// nothing is overwritten.
     pub fn make(folder: &Path) -> Result<Self, OpenError> {
+        Self::check(folder)?;
+        Self::make_among_others(folder)
+    }
+
+    /// As [`NewFolder::make`], in a folder that may have files of other programs. They are left as they are.
+    ///
+    /// # Errors
+    /// As [`NewFolder::make`], if the folder has the data of a node.
+    #[doc(hidden)]
+    pub fn make_among_others(folder: &Path) -> Result<Self, OpenError> {
         let unusable = |error| OpenError::Unusable { folder: folder.to_owned(), error };
         let made = missing_folders(folder);
         fs::create_dir_all(folder).map_err(unusable)?;
         if !is_unfinished(folder) {
-            Self::check(folder)?;
+            if !storage_in(folder).map_err(unusable)?.is_empty() {
+                return Err(unusable(io::Error::new(
+                    io::ErrorKind::AlreadyExists,
+                    "it has the data of a node",
+                )));
+            }
             let mark = folder.join(FILE);
             File::create(&mark).and_then(|_| sync_new(&[&mark, folder])).map_err(unusable)?;
         }
@@ -67,6 +82,12 @@ impl NewFolder {
             return Err(unusable(io::Error::new(io::ErrorKind::AlreadyExists, reason)));
         }
         Ok(())
+    }
+
+    /// Returns whether the creation of `folder` was interrupted.
+    #[doc(hidden)]
+    pub fn is_unfinished(folder: &Path) -> bool {
+        is_unfinished(folder)
     }
 
     /// Returns the disk to fill.
@@ -104,15 +125,15 @@ fn is_empty(folder: &Path) -> io::Result<bool> {
     Ok(true)
 }
 
-/// Removes everything that an earlier attempt left, except for the mark that it is unfinished and the lock
-/// file, which is in use.
+fn storage_in(folder: &Path) -> io::Result<Vec<DirEntry>> {
+    let mut entries = fs::read_dir(folder)?.collect::<io::Result<Vec<_>>>()?;
+    entries.retain(|entry| aside::is_storage(&entry.file_name()));
+    Ok(entries)
+}
+
+/// Removes the log and the state that an earlier attempt left.
 fn clear(folder: &Path) -> io::Result<()> {
-    for entry in fs::read_dir(folder)? {
-        let entry = entry?;
-        let name = entry.file_name();
-        if name == FILE || is_bystander(&name) {
-            continue;
-        }
+    for entry in storage_in(folder)? {
         if entry.file_type()?.is_dir() {
             fs::remove_dir_all(entry.path())?;
         } else {

@@ -27,7 +27,8 @@ impl Proposals {
         if self.is_closed() {
             return Err(NodeRefusal::Draining.into());
         }
-        let _admitted = self.room.admit(self.life.config.limits.body_size_max)?;
+        let _admitted =
+            self.room.admit(self.life.config.limits.body_size_max.min(crate::command::BODY_SIZE_MAX))?;
         let turn = self.room.turn(usize::MAX, deadline).await?;
         // The outcome of earlier writes may be unknown. They are applied before the blank entry, or never.
         let blank = running.call(running.raft.write_blank());

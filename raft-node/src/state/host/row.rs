@@ -28,8 +28,9 @@ use std::io;
 use bytes::{Buf, Bytes};
 use smallvec::SmallVec;
 
+use crate::command::HUGE_COMMAND_SIZE_MAX;
 use crate::disk::{self, KEY_SIZE_MAX, LogSource, PIECE_SIZE_MAX, TAIL_SIZE_MIN, join};
-use crate::machine::{ROW_KEY_SIZE_MAX, ROW_VALUE_SIZE_MAX};
+use crate::machine::ROW_KEY_SIZE_MAX;
 use crate::state::hash;
 use crate::state::head::{LEVEL, StateHead};
 
@@ -121,7 +122,7 @@ impl Row {
         if value.len() <= VALUE_PIECE_SIZE {
             return Self::inline(key, origin, &[], value.clone());
         }
-        // ROW_VALUE_SIZE_MAX was checked when the value was set.
+        // The size was checked when the value was set.
         let head = [&(value.len() as u32).to_be_bytes()[..], &hash::hash(value).to_be_bytes()].concat();
         Self::new(key, KIND_PIECES, origin, &head, Bytes::new())
     }
@@ -200,7 +201,7 @@ impl Row {
         get: impl Fn(&[u8]) -> io::Result<Option<Bytes>>,
     ) -> io::Result<Bytes> {
         let Some(size) = self.large_size() else { return Ok(join(&self.0.slice(HEADER_SIZE..), &self.1)) };
-        let mut value = Vec::with_capacity(size.min(ROW_VALUE_SIZE_MAX));
+        let mut value = Vec::with_capacity(size.min(HUGE_COMMAND_SIZE_MAX));
         for piece in self.piece_keys() {
             let item = get(&piece)?.ok_or_else(|| damaged(key, "a piece is missing"))?;
             let checked = item.split_first_chunk().filter(|(crc, bytes)| **crc == piece_crc(&piece, bytes));

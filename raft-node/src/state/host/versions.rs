@@ -50,6 +50,8 @@ pub(super) struct Versions {
     changes: Chunked<ChangedRow>,
     /// Size of the versions that are no longer current, as the limit of the history counts it.
     old_size: u64,
+    /// Size of the keys and values of the rows that exist.
+    current_size: u64,
     /// Size of the keys of all removals.
     removal_keys_size: u64,
     /// Size of all values in memory, and its limit.
@@ -193,6 +195,11 @@ impl Versions {
         self.rows.len()
     }
 
+    /// Returns the size in bytes of the keys and values of the rows that exist.
+    pub(super) fn current_size(&self) -> u64 {
+        self.current_size
+    }
+
     /// Returns the approximate memory use of the index in bytes.
     pub(super) fn memory_size(&self) -> usize {
         let rows = self.rows.len() + self.removed.len();
@@ -242,7 +249,7 @@ impl Versions {
         let shared = if fits && is_shared { value.clone() } else { Bytes::new() };
         let (record, revision) =
             (Record::new(kept, if fits && !is_shared { value } else { &[] }), kept.version.revision);
-        let (side, other) = match self.count_removal(key, &kept.version) {
+        let (side, other) = match self.count_version(key, &kept.version) {
             true => (&mut self.removed, &mut self.rows),
             false => (&mut self.rows, &mut self.removed),
         };
@@ -277,13 +284,14 @@ impl Versions {
         first
     }
 
-    /// Counts a version if it is a removal, and returns whether it is one.
-    fn count_removal(&mut self, key: &[u8], version: &Version) -> bool {
+    /// Counts a new version of a row, and returns whether it is a removal.
+    fn count_version(&mut self, key: &[u8], version: &Version) -> bool {
         if version.is_removal() {
             self.old_size += size_of(key, version);
             self.removal_keys_size += key.len() as u64;
             self.last_removal = self.last_removal.max(version.revision);
         }
+        self.current_size += content_size(key, version);
         version.is_removal()
     }
 
@@ -291,6 +299,7 @@ impl Versions {
     fn count_replaced(&mut self, key: &[u8], replaced: (Kept, usize), revision: u64) -> Option<u128> {
         let (Kept { version, hash }, value_size) = replaced;
         self.values_size -= value_size;
+        self.current_size -= content_size(key, &version);
         if version.revision == revision {
             if version.is_removal() {
                 self.old_size -= size_of(key, &version);
@@ -341,6 +350,7 @@ impl Versions {
         self.tags.change(&key, kept.version.tag, 0);
         self.keys_size -= key.len();
         self.values_size -= chain.value_size();
+        self.current_size -= content_size(&key, &kept.version);
         Some(Forgotten { revision: kept.version.revision, key, versions: SmallVec::from_slice(&[kept]) })
     }
 
@@ -408,7 +418,7 @@ impl Loader {
             self.last.push((row.origin().n, ChangedRow { revision, key: key.clone(), clock_ms }));
         }
         let versions = &mut self.versions;
-        versions.count_removal(&key, &version);
+        versions.count_version(&key, &version);
         let value = value.filter(|value| value.len() <= VALUE_SIZE_KEPT).unwrap_or_default();
         versions.values_size += value.len();
         self.found.push((key, Chain::One(Record::new(Kept { version, hash }, &value))));
@@ -477,6 +487,11 @@ fn key_copies_size(count: usize, keys_size: usize) -> usize {
 /// Returns the size of a version, as the limit of the history counts it.
 fn size_of(key: &[u8], version: &Version) -> u64 {
     key.len() as u64 + u64::from(version.size) + VERSION_OVERHEAD
+}
+
+/// Returns the size in bytes of the key and the value of a version, and 0 for a removal.
+fn content_size(key: &[u8], version: &Version) -> u64 {
+    if version.is_removal() { 0 } else { key.len() as u64 + u64::from(version.size) }
 }
 
 /// Memory use of a version besides its key and value, in bytes.

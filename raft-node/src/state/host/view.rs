@@ -21,12 +21,13 @@ use super::replica::Replica;
 use super::row::{CLASS_USER, CLASS_VERSION, CLASS_VERSION_VALUE, Origin, key_of};
 use super::tree::Tree;
 use super::version_row::{VersionRow, version_key};
+use crate::command::HUGE_COMMAND_SIZE_MAX;
 use crate::machine::{
     CopiedRows, Memo, Moment, ROW_KEY_SIZE_MAX, ROW_VALUE_SIZE_MAX, Removed, RowSet, RowVisitor, Rows,
     RowsRead, Span, Version, VersionVisitor, VersionedRows, VersionsRead, WRITER_SIZE_MAX, Written,
 };
 use crate::plant;
-use crate::state::head::{LARGE_LEVEL, RETENTION_LEVEL, Timeline, WRITERS_LEVEL};
+use crate::state::head::{HUGE_LEVEL, LARGE_LEVEL, RETENTION_LEVEL, Timeline, WRITERS_LEVEL};
 
 /// Maximum size of a row value in bytes before [`LARGE_LEVEL`].
 const SMALL_ROW_VALUE_SIZE_MAX: usize = ROW_VALUE_SIZE_MAX - 1024 * 1024;
@@ -88,8 +89,11 @@ impl<'a> View<&'a mut Replica> {
 
     /// Checks a row against the limits for machines.
     fn check_size(&self, key: &[u8], value: &Bytes) -> io::Result<()> {
-        let size_max =
-            if self.timeline.level >= LARGE_LEVEL { ROW_VALUE_SIZE_MAX } else { SMALL_ROW_VALUE_SIZE_MAX };
+        let size_max = match self.timeline.level {
+            ..LARGE_LEVEL => SMALL_ROW_VALUE_SIZE_MAX,
+            LARGE_LEVEL..HUGE_LEVEL => ROW_VALUE_SIZE_MAX,
+            HUGE_LEVEL.. => HUGE_COMMAND_SIZE_MAX,
+        };
         let (key, value) = (key.len(), value.len());
         if key > ROW_KEY_SIZE_MAX || value > size_max {
             let what =

@@ -21,8 +21,9 @@ use super::{
     ROWS_PER_YIELD, SUFFIX_BUILDING, SUFFIX_DONE, SnapshotFile, SnapshotInput, SnapshotName, SnapshotOffer,
     breathe, publish,
 };
+use crate::command::HUGE_COMMAND_SIZE_MAX;
 use crate::disk::Files;
-use crate::machine::{ROW_KEY_SIZE_MAX, ROW_VALUE_SIZE_MAX};
+use crate::machine::ROW_KEY_SIZE_MAX;
 use crate::state::head::{LEVEL, StateHead};
 
 /// One row of a snapshot, with its whole value.
@@ -195,7 +196,7 @@ impl SnapshotReader {
         let mut header = self.buffer.split_to(ROW_HEADER_SIZE);
         let (key_length, index) = (usize::from(header.get_u16()), header.get_u64());
         let (n, value_length) = (header.get_u32(), header.get_u32() as usize);
-        if key_length > KEY_HEADER_SIZE_MAX + ROW_KEY_SIZE_MAX || value_length > ROW_VALUE_SIZE_MAX {
+        if key_length > KEY_HEADER_SIZE_MAX + ROW_KEY_SIZE_MAX || value_length > HUGE_COMMAND_SIZE_MAX {
             return Err(self.damaged("a row exceeds the limits"));
         }
         if !self.fill(key_length + value_length)? {

@@ -12,6 +12,24 @@ const TARGETS: [&str; 6] = ["kv_client", "kv_server", "openraft", "raft_node", "
 /// Maximum levels of libraries that the filter does not name. At `info`, openraft logs every heartbeat.
 const LIBRARIES: [(&str, LevelFilter); 2] = [("openraft", LevelFilter::ERROR), ("sled", LevelFilter::WARN)];
 
+/// Form of the lines.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) enum LogFormat {
+    #[default]
+    Text,
+    Json,
+}
+
+impl LogFormat {
+    pub(super) fn parse(text: &str) -> anyhow::Result<Self> {
+        match text {
+            "text" => Ok(Self::Text),
+            "json" => Ok(Self::Json),
+            _ => bail!("must be text or json"),
+        }
+    }
+}
+
 /// Returns the filter with one level for all crates of this program.
 #[cfg(feature = "http")]
 pub(crate) fn of_level(level: LevelFilter) -> String {

@@ -6,7 +6,9 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use kv_backup::Keep;
+use rpc_core::security::SharedKey;
 
+use super::log::LogFormat;
 use super::settings::{ConfigError, Setting, Settings};
 use super::urls::{self, ClientUrl, ListenUrl};
 use super::values::{self, Location, MemberList, boolean};
@@ -25,9 +27,12 @@ macro_rules! settings {
             $(pub(crate) $name: Setting<$type>,)*
             pub(crate) rebuild: bool,
             pub(crate) supervised: bool,
-            /// Other users may be able to read the key of the TLS certificate, as etcd allows it.
             #[cfg(feature = "http")]
-            pub(crate) is_tls_key_shared: bool,
+            pub(crate) etcd_port: super::etcd_port::EtcdPort,
+            /// Key that only this process has. It takes the place of a key file if members get each other's keys over TLS.
+            pub(crate) private_key: Option<SharedKey>,
+            /// Time for which a follower waits for a silent leader, at least.
+            pub(crate) election_timeout: Option<Duration>,
             /// This node's address in `members` is only a default.
             pub(crate) is_address_guessed: bool,
         }
@@ -86,6 +91,7 @@ settings! {
     insecure: bool = boolean,
     members_only: bool = boolean,
     log: String = log::parse,
+    log_format: LogFormat = LogFormat::parse,
     replace_lost: bool = boolean,
     memory: u64 = memory::parse,
     threads: NonZeroUsize = threads::parse,
@@ -100,6 +106,7 @@ settings! {
     http_tls_key: PathBuf = path,
     http_client_ca: PathBuf = path,
     http_insecure: bool = boolean,
+    strict_auth: bool = boolean,
     http_progress_interval: Duration = values::duration,
     max_txn_ops: u64 = values::number,
     max_request_bytes: u64 = values::size,

@@ -45,15 +45,20 @@ impl ListenUrl {
 #[derive(Clone, Debug)]
 pub(crate) struct ClientUrl {
     pub(crate) is_tls: bool,
-    /// `HOST:PORT`.
+    pub(crate) is_unix: bool,
+    /// `HOST:PORT`, or the path of a Unix socket.
     pub(crate) address: String,
 }
 
 impl ClientUrl {
     pub(super) fn parse(text: &str) -> anyhow::Result<Self> {
         match text.trim_end_matches('/').split_once("://") {
-            Some(("http", address)) => Ok(Self { is_tls: false, address: address.to_owned() }),
-            Some(("https", address)) => Ok(Self { is_tls: true, address: address.to_owned() }),
+            Some(("http", address)) => {
+                Ok(Self { is_tls: false, is_unix: false, address: address.to_owned() })
+            }
+            Some(("https", address)) => {
+                Ok(Self { is_tls: true, is_unix: false, address: address.to_owned() })
+            }
             _ => bail!("must be a URL with a port, as in http://node1:2379"),
         }
     }
@@ -65,7 +70,8 @@ impl ClientUrl {
 
 impl fmt::Display for ClientUrl {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}://{}", if self.is_tls { "https" } else { "http" }, self.address)
+        let scheme = if self.is_unix { "unix" } else { "http" };
+        write!(f, "{scheme}{}://{}", if self.is_tls { "s" } else { "" }, self.address)
     }
 }
 

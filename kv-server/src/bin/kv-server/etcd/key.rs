@@ -1,62 +1,54 @@
-//! The cluster's key, which takes the place of TLS between members.
+//! The key file, with which members and `kv-client` reach the peer port without a certificate.
 
-use std::fs::DirBuilder;
-use std::os::unix::fs::DirBuilderExt;
+use std::fs::{self, DirBuilder, Permissions};
+use std::os::unix::fs::{DirBuilderExt, MetadataExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 
-use kv_client::shell;
+use rpc_core::driver::text_file::is_private;
 
 use super::given::Given;
-use super::peers::Peers;
-use super::table::{self, Treatment};
-use crate::config::settings::ConfigError;
 use crate::exit::Exit;
 use crate::{keygen, runtime};
 
 /// Name of the key file.
 const FILE: &str = "kv-cluster.key";
 
-/// Returns the key file if the flags ask for TLS between members. It is beside `--peer-key-file`, or in the data
-/// folder. A node that `is_new` and alone makes it.
-pub(super) fn find(given: &Given, peers: &Peers, data: &Path, is_new: bool) -> Result<Option<PathBuf>, Exit> {
-    let Some(flag) = flag_for_tls(given)? else { return Ok(None) };
-    let beside = given.text("peer-key-file").map(|file| Path::new(file).with_file_name(FILE));
-    let in_data = data.join(FILE);
+/// Returns the key file beside `--peer-key-file`, or else the one in the data folder.
+pub(super) fn find(given: &Given, data: &Path) -> Option<PathBuf> {
     // A file that cannot be checked counts as present, so that the error about it is shown.
-    let is_present = |file: &&PathBuf| file.try_exists().unwrap_or(true);
-    if let Some(file) = beside.iter().chain([&in_data]).find(is_present) {
-        return Ok(Some(file.clone()));
-    }
-    // The first member of a cluster that has grown still lists only itself, but a new key would cut it off.
-    if !(is_new && peers.is_alone()) {
-        let file = beside.unwrap_or(in_data).display().to_string();
-        let problem = format!(
-            "asks for encrypted traffic between members, which needs the cluster's key in {file}: copy that file \
-             from another member, or make it once with `kv-server keygen --out {}` and copy it to all",
-            shell::quote(&file)
-        );
-        return Err(given.error(flag, &problem).into());
-    }
+    let file = places(given, data).into_iter().find(|file| file.try_exists().unwrap_or(true))?;
+    take_from_group(&file);
+    Some(file)
+}
+
+/// Creates the key file, in the first place that can be written.
+pub(super) fn create(given: &Given, data: &Path) -> Result<PathBuf, Exit> {
     runtime::run(async |runtime| {
         // The folder of the certificates is read-only if it is a secret of Kubernetes.
-        if let Some(file) = beside.filter(|file| keygen::make(&runtime, file).is_ok()) {
-            return Ok(Some(file));
+        if let Some(file) = beside(given).filter(|file| keygen::make(&runtime, file).is_ok()) {
+            return Ok(file);
         }
         let created = DirBuilder::new().recursive(true).mode(0o700).create(data);
         created.map_err(|error| Exit::Folder { folder: data.to_owned(), error })?;
-        keygen::make(&runtime, &in_data)?;
-        Ok(Some(in_data))
+        keygen::make(&runtime, &data.join(FILE))?;
+        Ok(data.join(FILE))
     })
 }
 
-/// Returns a flag that asks for TLS between members, if there is one.
-fn flag_for_tls(given: &Given) -> Result<Option<&'static str>, ConfigError> {
-    for flag in table::flags().filter(|flag| flag.row.treatment == Treatment::PeerTls) {
-        if given.is_active(flag)? {
-            return Ok(Some(flag.name));
-        }
+/// Returns the places of the key file, the preferred one first.
+pub(super) fn places(given: &Given, data: &Path) -> Vec<PathBuf> {
+    beside(given).into_iter().chain([data.join(FILE)]).collect()
+}
+
+fn beside(given: &Given) -> Option<PathBuf> {
+    given.text("peer-key-file").map(|file| Path::new(file).with_file_name(FILE))
+}
+
+/// Makes a file private again that its group can read and write, as the kubelet leaves all files of a volume with `fsGroup`.
+fn take_from_group(file: &Path) {
+    let Ok(metadata) = file.metadata() else { return };
+    if metadata.mode() & 0o067 == 0o060 && !is_private(metadata.mode(), metadata.uid()) {
+        // If this fails, reading the file names its mode.
+        let _ = fs::set_permissions(file, Permissions::from_mode(0o600));
     }
-    let has_https = |name: &&str| given.text(name).is_some_and(|urls| urls.contains("https://"));
-    let with_urls = ["listen-peer-urls", "initial-advertise-peer-urls", "initial-cluster"];
-    Ok(with_urls.into_iter().find(has_https))
 }

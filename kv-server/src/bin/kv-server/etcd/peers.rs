@@ -3,7 +3,7 @@
 //! etcd has names where a node has numbers. The founders of a cluster have the same `--initial-cluster`, so a
 //! member's number is its position in that list, sorted by name. Later members have other lists, so their numbers
 //! come from their names, and they are found by their addresses. Once there is data, the number in the folder counts,
-//! because the list may have changed.
+//! because the list may have changed. After a takeover, the members in etcd's data take the place of that list.
 
 use std::collections::BTreeMap;
 use std::net::{SocketAddr, UdpSocket};
@@ -17,6 +17,7 @@ use super::url::{Listener, Url};
 use crate::config::settings::ConfigError;
 use crate::config::typed::NodeSettings;
 use crate::config::values::MemberList;
+use crate::takeover::record::Place;
 
 const PORT_DEFAULT: u16 = 2380;
 /// Default of `--initial-cluster`. As in etcd, it stands for this member alone, whatever its name is.
@@ -35,6 +36,12 @@ pub(super) struct Peers {
     /// Socket that holds the port, if the system has chosen it.
     pub(super) reserved: Option<UdpSocket>,
     pub(super) is_joining: bool,
+    /// The node has no data, neither its own nor etcd's.
+    is_new: bool,
+    /// The URL that it listens on, or the one that it advertises, has `https://`.
+    pub(super) is_tls: bool,
+    /// Peer URLs of all listed members.
+    pub(super) urls: Vec<String>,
 }
 
 /// Member in `--initial-cluster`.
@@ -44,16 +51,36 @@ struct Listed {
 }
 
 impl Peers {
-    /// Reads the flags. `stored` is the number in the data folder, if there is one.
-    pub(super) fn new(given: &Given, name: &str, stored: Option<u64>) -> Result<Self, ConfigError> {
-        let is_joining = given.parsed("initial-cluster-state", is_existing)?.unwrap_or(false);
+    /// Reads the flags. `stored` is the number in the data folder, if there is one, and `place` the node's among the members
+    /// of an etcd that it takes over from.
+    pub(super) fn new(
+        given: &Given,
+        name: &str,
+        stored: Option<u64>,
+        place: Option<&Place>,
+    ) -> Result<Self, ConfigError> {
+        let is_existing = given.parsed("initial-cluster-state", is_existing)?.unwrap_or(false);
+        // Without its import, the node must not found a cluster beside the one that has taken over.
+        let is_joining = is_existing || place.is_some();
+        let stored = stored.or_else(|| Some(place?.number.unwrap_or_else(|| later_number(name))));
         let mut listed = given.parsed("initial-cluster", cluster)?.unwrap_or_default();
+        if let Some(place) = place {
+            let unusable =
+                |problem| given.error("data-dir", &format!("{problem:#} (among the members of etcd)"));
+            listed = inherited(place, name).map_err(unusable)?;
+        }
+        if listed.len() > 1 && stored.is_none() && listed.iter().any(|member| member.urls[0].port == 0) {
+            let problem =
+                "must have a host and a port for each member: they talk UDP, which no Unix socket carries";
+            return Err(given.error("initial-cluster", problem));
+        }
         let position = listed.iter().position(|member| member.name == name);
         if position.is_none() && !listed.is_empty() && stored.is_none() {
             return Err(
                 given.error("initial-cluster", &format!("must have this member, whose --name is `{name}`"))
             );
         }
+        let urls = listed.iter().flat_map(|member| &member.urls).map(Url::to_string).collect();
         let own_entry = position.map(|position| listed.remove(position).urls);
         let advertised = given.parsed("initial-advertise-peer-urls", Url::parse_list)?;
         if let (Some(entry), Some(advertised), None) = (&own_entry, &advertised, stored)
@@ -68,7 +95,7 @@ impl Peers {
         let advertised = advertised.or_else(|| own_entry.clone()).filter(|urls| urls[0].port != 0);
 
         let listeners = given.parsed("listen-peer-urls", Url::parse_listeners)?.unwrap_or_default();
-        let mut listener = choose(&listeners, advertised.as_ref().map(|urls| &urls[0]));
+        let mut listener = choose(&listeners, advertised.as_ref().map(|urls| &urls[0])).for_both_versions();
         // Only a flag that says so can mean a forwarded port. Otherwise no other member would ever reach this one.
         if let (Some([entry, ..]), false, None) = (own_entry.as_deref(), is_advertised, stored)
             && ![0, listener.url.port].contains(&entry.port)
@@ -106,12 +133,24 @@ impl Peers {
         // A new node that listens on one address has no other one.
         let is_guessed = is_unnamed && (stored.is_some() || listener.ip.is_unspecified());
         let advertised = if is_guessed { Vec::new() } else { advertised };
-        Ok(Self { id, members, advertised, listen: listener.address(), reserved, is_joining })
+        let listen = listener.address();
+        let is_tls = listener.url.is_tls || advertised.first().is_some_and(|url: &Url| url.is_tls);
+        Ok(Self {
+            id,
+            members,
+            advertised,
+            listen,
+            reserved,
+            is_joining,
+            is_new: stored.is_none(),
+            is_tls,
+            urls,
+        })
     }
 
-    /// Returns whether the flags describe a cluster of only this node.
-    pub(super) fn is_alone(&self) -> bool {
-        self.members.len() == 1 && !self.is_joining
+    /// Returns whether the node begins a cluster alone. The first member of one that has grown still lists only itself.
+    pub(super) fn is_first(&self) -> bool {
+        self.is_new && self.members.len() == 1 && !self.is_joining
     }
 
     /// Sets the settings that describe the members and this node's place among them.
@@ -165,6 +204,14 @@ fn cluster(text: &str) -> anyhow::Result<Vec<Listed>> {
     }
     members.sort_by(|one, other| one.name.cmp(&other.name));
     Ok(members)
+}
+
+/// Returns the members of etcd as a list. Only this one has its `name`.
+fn inherited(place: &Place, name: &str) -> anyhow::Result<Vec<Listed>> {
+    let listed = |name: &str, urls: &Vec<String>| {
+        Ok(Listed { name: name.to_owned(), urls: Url::parse_list(&urls.join(","))? })
+    };
+    place.other_urls.iter().map(|urls| listed("", urls)).chain([listed(name, &place.own_urls)]).collect()
 }
 
 /// Returns the listener that the other members reach at `advertised`, because a node has only one socket.

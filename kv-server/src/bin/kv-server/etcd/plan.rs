@@ -3,29 +3,31 @@
 use std::fs::OpenOptions;
 use std::io;
 use std::os::unix::fs::OpenOptionsExt;
-use std::path::Path;
-use std::time::Duration;
+use std::path::{Path, PathBuf};
 
-use anyhow::{Context as _, bail};
+use anyhow::bail;
 use kv_client::shell;
-use raft_node::{disk, offline};
+use kv_http::Tls;
+use kv_server::life::folder::Step;
+use raft_node::disk::real::files;
+use raft_node::offline;
 use tracing_subscriber::filter::LevelFilter;
 
 use super::given::{Given, Variables};
 use super::peers::Peers;
-use super::{clients, key};
-use crate::config::settings::{ConfigError, Label, Setting};
+use super::protection::{self, Protection};
+use super::{clients, self_signed, tuning};
+use crate::config::log::LogFormat;
+use crate::config::settings::ConfigError;
 use crate::config::typed::NodeSettings;
-use crate::config::{RunArgs, RunConfig, log, values};
+use crate::config::{RunArgs, RunConfig, log};
 use crate::etcd_member::EtcdMember;
 use crate::exit::Exit;
 use crate::output::{self, Stream};
 use crate::run::Launch;
-use crate::{data_folder, etcd_folder};
-
-const MINUTE: Duration = Duration::from_secs(60);
-const HOUR: Duration = Duration::from_secs(3_600);
-const DAY: Duration = Duration::from_secs(24 * 3_600);
+use crate::takeover::import::Takeover;
+use crate::takeover::record::{Place, Record};
+use crate::{data_folder, etcd_folder, force};
 
 /// Node that etcd's flags describe.
 pub(super) struct Plan {
@@ -33,132 +35,160 @@ pub(super) struct Plan {
     pub(super) launch: Launch,
     /// Flags, variables and keys that have no effect.
     pub(super) unused: Vec<String>,
+    /// Sentences for the log.
+    pub(super) warnings: Vec<String>,
+    /// What happens to the data folder first.
+    pub(super) step: Step,
+    /// Set for [`Step::TakeOver`].
+    pub(super) takeover: Option<Takeover>,
+    pub(super) files: FolderFiles,
+}
+
+/// Files that a start keeps in the data folder. The node runs without them too, as it must on a full disk.
+pub(super) struct FolderFiles {
+    takes_plain: bool,
+    self_signed: Option<Tls>,
 }
 
 impl Plan {
-    /// Translates the flags. Settings that they leave open may be set by `KV_*` variables. Creates the key file of a
-    /// new member that is alone.
+    /// Translates the flags. Settings that they leave open may be set by `KV_*` variables. Once all are known to be valid,
+    /// creates the key file of a new member that is alone.
     pub(super) fn new(given: &Given, variables: &Variables) -> Result<Self, Exit> {
         let name = given.text("name").unwrap_or("default");
-        let data = given.text("data-dir").map_or_else(|| format!("{name}.etcd"), str::to_owned);
-        let folder = Path::new(&data);
-        etcd_folder::refuse_with(folder, IMPORT)?;
-        let starts_empty = data_folder::check(folder, None)?.is_some();
-        let stored = stored_id(folder).filter(|_| !starts_empty);
-        let peers = Peers::new(given, name, stored)?;
-
-        let mut idle = Vec::new();
-        let token = given.text("initial-cluster-token").map(str::to_owned);
-        let mut settings = NodeSettings {
-            name: given.setting("name", Some(name.to_owned())),
-            data: given.setting("data-dir", Some(folder.to_owned())),
-            cluster_token: given.setting("initial-cluster-token", token),
-            max_txn_ops: limit(given, "max-txn-ops")?,
-            max_request_bytes: limit(given, "max-request-bytes")?,
-            history_age: history_age(given, &mut idle)?,
-            http_progress_interval: progress_interval(given)?,
-            log: given.setting("log-level", log_level(given)?.map(log::of_level)),
-            ..NodeSettings::default()
+        let data =
+            PathBuf::from(given.text("data-dir").map_or_else(|| format!("{name}.etcd"), str::to_owned));
+        let wal = given.text("wal-dir").map_or_else(|| data_folder::default_wal(&data), PathBuf::from);
+        let step = data_folder::check(&data, &wal, false)?;
+        let takeover = (step == Step::TakeOver).then(|| Takeover::open(&data, &wal)).transpose()?;
+        let place = match &takeover {
+            Some(takeover) => Some(takeover.place().clone()),
+            None => {
+                // Between setting its import aside and its next start, a node has only the files of etcd.
+                if !data_folder::has_taken_over(&data) {
+                    etcd_folder::refuse(&data)?;
+                }
+                inherited_place(&data, &step)?
+            }
         };
-        peers.translate(given, &mut settings);
-        let home = variables.get("HOME").map(String::as_str);
-        let rules = clients::translate(given, home, &mut settings, &mut idle)?;
+        let stored = stored_id(&data).filter(|_| step == Step::Open);
+        let peers = Peers::new(given, name, stored, place.as_ref())?;
 
         // A TOML file would be a fourth source of settings.
         let variable = |name: &str| variables.get(name).filter(|_| name != "KV_CONFIG").cloned();
-        if variable("KV_KEY_FILE").is_none_or(|file| file.trim().is_empty()) {
-            match key::find(given, &peers, folder, stored.is_none())? {
-                Some(file) => {
-                    let label = Label::new("key_file").with_text(&file.display().to_string(), None);
-                    settings.key_file = Setting::new(Some(file), label);
-                }
-                None => {
-                    settings.insecure = given.setting("listen-peer-urls", Some(true));
-                    // Calls of clients on the peer port would bypass users and client certificates.
-                    settings.members_only = given.setting("listen-peer-urls", Some(true));
-                }
-            }
-        }
+        let has_named_key = variable("KV_KEY_FILE").is_some_and(|file| !file.trim().is_empty());
+        let mut protection = Protection::new(given, &peers, &data, has_named_key)?;
+        let mut idle = Vec::new();
+        let mut settings = own_settings(given, name, &data, &mut idle)?;
+        peers.translate(given, &mut settings);
+        protection.translate(given, &mut settings)?;
+        let home = variables.get("HOME").map(String::as_str);
+        let rules = clients::translate(given, home, &data, &mut settings, &mut idle)?;
+        let token_life = tuning::token_life(given)?;
+        let quota = tuning::quota(given)?;
+        let is_forced = given.is_on("force-new-cluster")?;
 
-        let mut config = RunConfig::new(&settings.fill(RunArgs::default(), &variable)?)?;
+        let mut settings = settings.fill(RunArgs::default(), &variable)?;
+        let mut config = RunConfig::new(&settings)?;
+        if protection.make_key(given, &data, &mut settings)? {
+            config = RunConfig::new(&settings)?;
+        }
         if let Some(http) = &mut config.http {
             rules.apply(http.port_mut());
         }
+        let mut warnings = std::mem::take(&mut protection.warnings);
+        if config.server.node.lease_reads && settings.election_timeout.is_some() {
+            config.server.node.lease_reads = false;
+            warnings.push(
+                "KV_LEASE_READS has no effect, because --election-timeout may differ between members"
+                    .to_owned(),
+            );
+        }
 
-        let urls: Vec<String> = peers.advertised.iter().map(|url| url.reachable().to_string()).collect();
-        let urls = if config.is_address_guessed { "PEER_URL".to_owned() } else { urls.join(",") };
-        let adding = format!("etcdctl member add {} --peer-urls {}", shell::quote(name), shell::quote(&urls));
-        let launch = Launch { etcd: Some(EtcdMember { adding }), reserved: peers.reserved };
-        Ok(Self { config, launch, unused: given.unused(&idle) })
+        let files = FolderFiles {
+            takes_plain: protection.takes_plain(),
+            self_signed: settings.etcd_port.self_signed,
+        };
+        let launch = Launch {
+            etcd: Some(member(name, &peers, &config, place.as_ref())),
+            peer_port: Some(protection.into_port(&peers)),
+            reserved: peers.reserved,
+            is_forced,
+            token_life,
+            quota,
+            after_start: None,
+        };
+        Ok(Self { config, launch, unused: given.unused(&idle), warnings, step, takeover, files })
     }
+}
+
+impl FolderFiles {
+    pub(super) fn write(&self, data: &Path) {
+        let write = || {
+            protection::mark(data, self.takes_plain)?;
+            self.self_signed.as_ref().map_or(Ok(()), |tls| self_signed::keep(data, tls))
+        };
+        if let Err(error) = write() {
+            tracing::warn!(%error, "the data folder does not keep the settings of TLS");
+        }
+    }
+}
+
+/// Returns the settings that concern neither the members nor the ports.
+fn own_settings(
+    given: &Given,
+    name: &str,
+    data: &Path,
+    idle: &mut Vec<&'static str>,
+) -> Result<NodeSettings, ConfigError> {
+    let token = given.text("initial-cluster-token").map(str::to_owned);
+    Ok(NodeSettings {
+        name: given.setting("name", Some(name.to_owned())),
+        data: given.setting("data-dir", Some(data.to_owned())),
+        cluster_token: given.setting("initial-cluster-token", token),
+        max_txn_ops: tuning::limit(given, "max-txn-ops")?,
+        max_request_bytes: tuning::limit(given, "max-request-bytes")?,
+        history_age: tuning::history_age(given, idle)?,
+        http_progress_interval: tuning::progress_interval(given)?,
+        election_timeout: tuning::election_timeout(given)?,
+        log: given.setting("log-level", log_level(given)?.map(log::of_level)),
+        log_format: given.setting("log-format", given.parsed("log-format", log_format)?),
+        ..NodeSettings::default()
+    })
+}
+
+fn member(name: &str, peers: &Peers, config: &RunConfig, place: Option<&Place>) -> EtcdMember {
+    let urls: Vec<String> = peers.advertised.iter().map(|url| url.reachable().to_string()).collect();
+    let urls = if config.is_address_guessed { "PEER_URL".to_owned() } else { urls.join(",") };
+    let role = if place.is_some_and(|place| place.number.is_none()) { " --learner" } else { "" };
+    EtcdMember {
+        adding: format!(
+            "etcdctl member add {}{role} --peer-urls {}",
+            shell::quote(name),
+            shell::quote(&urls)
+        ),
+    }
+}
+
+/// Returns the node's place among the members of etcd, until it has one in the cluster that has taken over.
+fn inherited_place(data: &Path, step: &Step) -> Result<Option<Place>, Exit> {
+    let record = Record::read(data).map_err(|error| Exit::Folder { folder: data.to_owned(), error })?;
+    let is_settled = *step == Step::Open && offline::is_settled(&*files(&data.join("files")));
+    Ok(record.filter(|_| !is_settled).map(|record| record.place))
 }
 
 /// Returns the number that the node had at its first start, or `None` if the folder is new.
-fn stored_id(folder: &Path) -> Option<u64> {
+fn stored_id(data: &Path) -> Option<u64> {
+    let folder = force::former_folder(data).unwrap_or_else(|| data.to_owned());
     // A folder whose identity cannot be read is not new. Any number will do, because the start fails with the reason.
-    offline::configured_id(&*disk::real::files(&folder.join("files"))).unwrap_or(Some(1))
+    offline::configured_id(&*files(&folder.join("files"))).unwrap_or(Some(1))
 }
 
-/// Advice for a data folder of etcd.
-const IMPORT: &str = "it has the data of etcd, which must be imported: run etcd, type `etcdctl snapshot save FILE`, \
-                      stop etcd, move its folder away, and type `kv-server restore FILE --id 1 --members \
-                      1=PEER_HOST:PEER_PORT --data FOLDER` (see FROM-ETCD.md)";
-
-/// Returns a limit of requests, which is not set if it is 0.
-fn limit(given: &Given, flag: &str) -> Result<Setting<u64>, ConfigError> {
-    let limit = given.parsed(flag, values::number)?;
-    Ok(given.setting(flag, limit.filter(|limit| *limit > 0)))
-}
-
-fn history_age(given: &Given, idle: &mut Vec<&'static str>) -> Result<Setting<Duration>, ConfigError> {
-    const MODE: &str = "auto-compaction-mode";
-    const RETENTION: &str = "auto-compaction-retention";
-    match given.text(MODE) {
-        None | Some("periodic") => {}
-        // The history is limited by its size and age, and not by a number of revisions.
-        Some("revision") => {
-            idle.extend([MODE, RETENTION]);
-            return Ok(Setting::default());
-        }
-        Some(_) => return Err(given.error(MODE, "must be periodic or revision")),
+fn log_format(text: &str) -> anyhow::Result<LogFormat> {
+    match text {
+        "json" => Ok(LogFormat::Json),
+        "console" => Ok(LogFormat::Text),
+        _ => bail!("must be json or console"),
     }
-    let age = given.parsed(RETENTION, |text| {
-        text.parse::<u32>().map(|hours| HOUR * hours).or_else(|_| duration(text))
-    })?;
-    Ok(given.setting(RETENTION, age.filter(|age| !age.is_zero()).map(|age| age.clamp(MINUTE, DAY * 400))))
-}
-
-fn progress_interval(given: &Given) -> Result<Setting<Duration>, ConfigError> {
-    const FLAG: &str = "watch-progress-notify-interval";
-    let interval = given.parsed(FLAG, duration)?.filter(|time| !time.is_zero());
-    Ok(given.setting(FLAG, interval.map(|time| time.clamp(Duration::from_millis(100), DAY))))
-}
-
-/// Parses a duration of Go, such as `1h30m` or `0.5s`. A YAML file has a number of nanoseconds instead.
-fn duration(text: &str) -> anyhow::Result<Duration> {
-    const PROBLEM: &str = "must be a duration, as in 30s or 1h30m";
-    if let Ok(nanoseconds) = text.parse() {
-        return Ok(Duration::from_nanos(nanoseconds));
-    }
-    let is_numeric = |character: char| character.is_ascii_digit() || character == '.';
-    let mut seconds = 0.0;
-    let mut rest = text;
-    while !rest.is_empty() {
-        let (number, tail) = rest.split_at(rest.find(|it| !is_numeric(it)).context(PROBLEM)?);
-        let (unit, tail) = tail.split_at(tail.find(is_numeric).unwrap_or(tail.len()));
-        let unit_in_seconds = match unit {
-            "ns" => 1e-9,
-            "us" | "µs" => 1e-6,
-            "ms" => 1e-3,
-            "s" => 1.0,
-            "m" => 60.0,
-            "h" => 3_600.0,
-            _ => bail!(PROBLEM),
-        };
-        seconds += number.parse::<f64>().ok().context(PROBLEM)? * unit_in_seconds;
-        rest = tail;
-    }
-    Duration::try_from_secs_f64(seconds).ok().context(PROBLEM)
 }
 
 fn log_level(given: &Given) -> Result<Option<LevelFilter>, ConfigError> {

@@ -19,7 +19,7 @@ pub(super) enum Treatment {
     Setting(&'static str),
     /// It has an effect for which `kv-server run` has no setting.
     Used,
-    /// It asks for protected traffic between members, which the cluster's key provides.
+    /// As `Used`, and it asks for protected traffic between members.
     PeerTls,
     /// It has no effect, and is named in the log.
     Ignored,
@@ -45,12 +45,12 @@ const fn row(flags: &'static str, treatment: Treatment, note: &'static str) -> R
 #[rustfmt::skip]
 static TABLE: &[Row] = &[
     row("name", Setting("name"), "`default` if it is not set"),
-    row("data-dir", Setting("data"), "`NAME.etcd` if it is not set. A folder with the data of etcd is refused"),
+    row("data-dir", Setting("data"), "`NAME.etcd` if it is not set. The data of etcd in it is taken over"),
     row("listen-client-urls listen-client-http-urls", Setting("http"),
-        "each address serves gRPC and HTTP. `http://` and `https://` may be mixed"),
+        "each address serves gRPC and HTTP. `http://`, `https://`, `unix://` and `unixs://` may be mixed"),
     row("advertise-client-urls", Setting("http_advertise"), "the addresses to listen on if it is not set"),
-    row("listen-metrics-urls", Setting("http_metrics"), "only `http://`"),
-    row("listen-peer-urls", Setting("listen"), "one UDP socket. Of several URLs, the advertised one counts"),
+    row("listen-metrics-urls", Setting("http_metrics"), "with `https://`, the certificates are those for clients"),
+    row("listen-peer-urls", Setting("listen"), "one port, for UDP and TCP. Of several URLs, the advertised one counts"),
     row("initial-advertise-peer-urls", Setting("peer_advertise"),
         "members reach each other at the first URL. If no flag names one, a member with data keeps its URLs"),
     row("initial-cluster", Setting("members"), "the same on all members of a new cluster"),
@@ -60,11 +60,21 @@ static TABLE: &[Row] = &[
     row("key-file", Setting("http_tls_key"), "as in etcd, other users may be able to read it"),
     row("trusted-ca-file", Setting("http_client_ca"), "clients of `https://` addresses need a certificate"),
     row("max-txn-ops", Setting("max_txn_ops"), "more than 10000 is refused"),
-    row("max-request-bytes", Setting("max_request_bytes"), "more than 2 MiB is refused"),
+    row("max-request-bytes", Setting("max_request_bytes"), "more than 10 MiB is refused"),
     row("auto-compaction-retention auto-compaction-mode", Setting("history_age"),
         "in the mode `periodic`, from 1 minute to 400 days. The mode `revision` has no effect"),
     row("watch-progress-notify-interval+", Setting("http_progress_interval"), "from 100 ms to 24 hours"),
     row("log-level debug!", Setting("log"), "`panic` and `fatal` count as `error`"),
+    row("log-format", Setting("log_format"), "`json` or `console`. Without the flag, the log is text"),
+    row("force-new-cluster!", Used, "drops the other members only if they are no quorum, and only once"),
+    row("wal-dir", Used, "only to read the log of etcd for a takeover"),
+    row("election-timeout", Used, "a leader may be silent for this long. Without the flag, that is 350 ms"),
+    row("quota-backend-bytes", Used, "counts keys and values, without their history. Without the flag, there is no quota"),
+    row("auth-token", Used, "with `jwt`, a token ends after its `ttl`. It is opaque, and the keys are not read"),
+    row("auth-token-ttl", Used, "seconds without use after which a token ends. Without the flag, that is a day"),
+    row("auto-tls!", Used, "makes a certificate in `fixtures/client` of the data folder"),
+    row("client-crl-file client-cert-allowed-hostname client-cert-allowed-cn", Used,
+        "need `--trusted-ca-file`. The list is read again when it changes. etcd has the last one only in its YAML file"),
     row("client-cert-auth!", Used, "the common name of a client's certificate is its user. Needs `--trusted-ca-file`"),
     row("tls-min-version tls-max-version", Used, "`TLS1.2` or `TLS1.3`"),
     row("cipher-suites", Used, "of those for TLS 1.2, the ones with ECDHE and AES-GCM or ChaCha20 exist here"),
@@ -75,20 +85,19 @@ static TABLE: &[Row] = &[
     row("version!", Used, "prints the version of etcd whose API is served"),
     row("peer-key-file peer-cert-file peer-client-key-file peer-client-cert-file peer-trusted-ca-file \
          peer-client-cert-auth! peer-auto-tls! peer-crl-file peer-cert-allowed-cn peer-cert-allowed-hostname", PeerTls,
-        "the cluster's key takes the place of the certificates, which are not read"),
-    row("auto-tls!", Ignored, "no certificate is made, so an `https://` address without `--cert-file` is refused"),
-    row("client-cert-file client-key-file self-signed-cert-validity peer-skip-client-san-verification!+", Ignored,
-        "members do not talk TLS"),
-    row("heartbeat-interval election-timeout initial-election-tick-advance! pre-vote! raft-read-timeout \
-         raft-write-timeout", Ignored, "nodes measure their round trips"),
+        "members get each other's keys over TLS. The files are read again when they change"),
+    row("peer-skip-client-san-verification!+", Used, "a peer certificate need not be made for the address from which it connects"),
+    row("client-cert-file client-key-file self-signed-cert-validity", Ignored,
+        "the node is no client of itself, and the certificates that it makes do not expire"),
+    row("heartbeat-interval initial-election-tick-advance! pre-vote! raft-read-timeout raft-write-timeout", Ignored,
+        "nodes measure their round trips"),
     row("strict-reconfig-check! max-learners", Ignored,
         "changes of members are always checked, and there may be several learners"),
-    row("quota-backend-bytes", Ignored, "disk and memory are the limits"),
-    row("wal-dir max-wals max-snapshots snapshot-count snapshot-catchup-entries+ backend-batch-interval \
+    row("max-wals max-snapshots snapshot-count snapshot-catchup-entries+ backend-batch-interval \
          backend-batch-limit backend-bbolt-freelist-type+ bootstrap-defrag-threshold-megabytes+ \
          compaction-batch-limit+ compaction-sleep-interval+ memory-mlock!+ experimental-stop-grpc-service-on-defrag! \
          experimental-txn-mode-write-with-shared-buffer! unsafe-no-fsync!", Ignored,
-        "the storage is another one. All of it is in the data folder, and every write is synced"),
+        "they tune etcd's storage. Here, all data is in the data folder, and every write is synced"),
     row("experimental-initial-corrupt-check! corrupt-check-time+ experimental-compact-hash-check-enabled! \
          compact-hash-check-time+ experimental-enable-lease-checkpoint! experimental-enable-lease-checkpoint-persist! \
          feature-gates", Ignored, "members always compare their data, and leases keep their time in an election"),
@@ -98,8 +107,8 @@ static TABLE: &[Row] = &[
     row("cors", Ignored, "web pages of other origins are always refused"),
     row("bcrypt-cost", Ignored, "passwords are hashed with argon2id"),
     row("enable-v2! v2-deprecation", Ignored, "as in etcd 3.6, there is no API v2"),
-    row("logger log-format log-package-levels enable-log-rotation! log-rotation-config-json warning-apply-duration+ \
-         warning-unary-request-duration+", Ignored, "the log is text. Rotate a file with logrotate's `copytruncate`"),
+    row("logger log-package-levels enable-log-rotation! log-rotation-config-json warning-apply-duration+ \
+         warning-unary-request-duration+", Ignored, "rotate a file with logrotate's `copytruncate`"),
     row("metrics enable-pprof! enable-distributed-tracing!+ distributed-tracing-address+ \
          distributed-tracing-service-name+ distributed-tracing-instance-id+ distributed-tracing-sampling-rate+", Ignored,
         "all metrics are always exported. There are no profiles or traces"),
@@ -114,12 +123,6 @@ static TABLE: &[Row] = &[
          test.coverprofile! test.outputdir!", Ignored, "etcd ignores them too"),
     row("discovery discovery-srv discovery-endpoints discovery-token", Refused(""),
         "there is no discovery, so list the members in `--initial-cluster`"),
-    row("force-new-cluster!", Refused(""), "`kv-server recover` makes a new cluster from the data of one member"),
-    row("client-crl-file", Refused(""), "revoked certificates would be accepted, so replace the authority instead"),
-    row("client-cert-allowed-hostname", Refused(""),
-        "every certificate of the authority would be accepted, so give these clients an authority of their own"),
-    row("auth-token", Refused("simple"), "tokens are not JWTs, and are valid on all members without this flag"),
-    row("auth-token-ttl", Refused("300"), "a token ends only after a day without use"),
     row("proxy", Refused("off"), "there is no proxy, and any member takes any request"),
     row("experimental-enable-v2v3", Refused(""), "there is no API v2"),
 ];
@@ -148,8 +151,7 @@ impl Row {
     fn effect(&self) -> String {
         match self.treatment {
             Setting(setting) => format!("`{setting}`"),
-            Used => "used".to_owned(),
-            PeerTls => "needs the key".to_owned(),
+            Used | PeerTls => "used".to_owned(),
             Ignored => "no effect".to_owned(),
             Refused("") => "refused".to_owned(),
             Refused(default) => format!("refused, except `{default}`"),

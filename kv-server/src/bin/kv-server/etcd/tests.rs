@@ -138,9 +138,11 @@ fn addresses_and_limits_reach_the_port() {
          --experimental-watch-progress-notify-interval 1m0.5s --trusted-ca-file DIR/ca --tls-max-version TLS1.2 \
          --cipher-suites TLS_ECDHE_RSA_WITH_CHACHA20_POLY1305"
     ));
+    let has_ipv6 = std::net::UdpSocket::bind("[::]:0").is_ok();
+    let any = format!("Tls {}:1", if has_ipv6 { "[::]" } else { "0.0.0.0" });
     assert_eq!(
         addresses(&port),
-        ["Tls 0.0.0.0:1", "Plain 127.0.0.1:2", "Plain [::1]:3", "Monitoring 127.0.0.1:4"]
+        [any.as_str(), "Plain 127.0.0.1:2", "Plain [::1]:3", "Monitoring 127.0.0.1:4"]
     );
     assert_eq!(port.url.as_deref(), Some("https://127.0.0.1:1"));
     assert_eq!((port.max_txn_ops, port.max_request_bytes), (500, 2_000_000));
@@ -184,28 +186,35 @@ fn every_mistake_is_one_sentence_that_names_the_flag() {
         ("grpc-proxy start", "`grpc-proxy` is a command of etcd"),
         ("ETCD_NAME=a --name a", "is set twice, by --name and by ETCD_NAME"),
         ("ETCD_ROOT_PASSWORD=x", "`ETCD_ROOT_PASSWORD` would leave the store open"),
-        (
-            "ETCD_FORCE_NEW_CLUSTER=true",
-            "(from ETCD_FORCE_NEW_CLUSTER) is not supported: `kv-server recover`",
-        ),
         ("--force-new-cluster=yes", "(from --force-new-cluster) must be true or false"),
         ("--discovery-srv example.org", "(from --discovery-srv) is not supported"),
-        ("--client-crl-file x", "(from --client-crl-file) is not supported"),
-        ("--auth-token-ttl 60", "(from --auth-token-ttl) is not supported"),
-        ("--max-request-bytes 10485760", "(from --max-request-bytes) must be 1KiB to 2MiB"),
+        (&format!("{TLS} --trusted-ca-file DIR/ca --client-crl-file DIR/crt"), "(from --client-crl-file) "),
+        (&format!("{TLS} --client-cert-allowed-hostname a"), "needs --trusted-ca-file"),
+        ("--election-timeout 1s", "(from --election-timeout) must be a number of milliseconds"),
+        ("--quota-backend-bytes 8G", "(from --quota-backend-bytes) must be a number of bytes"),
+        ("--auth-token oauth", "(from --auth-token) must be simple, or jwt"),
+        ("--auth-token jwt,ttl=soon", "(from --auth-token) has a ttl that must be a duration"),
+        ("--log-format xml", "(from --log-format) must be json or console"),
+        ("--peer-cert-file DIR/crt", "(from --peer-cert-file) needs --peer-key-file"),
+        ("--peer-cert-file DIR/crt --peer-key-file DIR/none", "(from --peer-key-file) "),
+        (
+            "--peer-cert-file DIR/crt --peer-key-file DIR/key --peer-trusted-ca-file DIR/key",
+            "(from --peer-trusted-ca-file) ",
+        ),
+        ("--auth-token-ttl 1m", "(from --auth-token-ttl) must be"),
+        ("--max-request-bytes 10485761", "(from --max-request-bytes) must be 1KiB to 10MiB"),
         ("ETCD_MAX_TXN_OPS=20000", "(from ETCD_MAX_TXN_OPS) must be a number from 1 to 10000"),
         ("--auto-compaction-retention 1d", "(from --auto-compaction-retention) must be a duration"),
         ("--auto-compaction-mode daily", "must be periodic or revision"),
         ("--log-level loud", "(from --log-level) must be debug"),
-        ("--listen-client-urls unix://socket:0", "Unix sockets are not supported"),
+        ("--listen-client-urls unix://", "a Unix socket without a path"),
         ("--listen-client-urls 127.0.0.1:1", "must begin with http://"),
         ("--listen-client-urls http://node:1", "must have an IP address or localhost"),
         ("--listen-peer-urls ,", "(from --listen-peer-urls) must have at least one URL"),
         ("--advertise-client-urls http://a:1/v3", "must have a host and a port, and no path"),
         ("--listen-client-urls http://127.0.0.1:1,https://localhost:1", "with and without TLS"),
-        ("--listen-metrics-urls https://127.0.0.1:1", "(from --listen-metrics-urls) must have only http://"),
+        ("--listen-metrics-urls https://127.0.0.1:1", "`cert-file` is not set"),
         ("--listen-client-urls https://127.0.0.1:1", "`cert-file` is not set"),
-        ("--listen-client-urls https://127.0.0.1:1 --auto-tls", "(from --auto-tls) is not supported"),
         (&format!("{TLS} --key-file DIR/none"), "(from --key-file) cannot be read"),
         (&format!("{TLS} --client-cert-auth"), "(from --client-cert-auth) needs --trusted-ca-file"),
         (&format!("{TLS} --tls-min-version TLS1.3 --tls-max-version TLS1.2"), "is below --tls-min-version"),
@@ -221,6 +230,7 @@ fn every_mistake_is_one_sentence_that_names_the_flag() {
             "--initial-advertise-peer-urls http://a*b:2380",
             "(from --initial-advertise-peer-urls) has the address",
         ),
+        ("--name a --initial-cluster a=unix://a:1,b=unix://b:1", "which no Unix socket carries"),
         ("--initial-cluster-state old", "must be new or existing"),
         ("--config-file DIR/none", "`config-file` = `"),
     ] {
@@ -234,7 +244,7 @@ fn every_mistake_is_one_sentence_that_names_the_flag() {
 
 #[test]
 fn founders_agree_on_their_numbers_and_the_folder_keeps_them() {
-    let peers = |line: &str, name, stored| Peers::new(&read(line).unwrap().0, name, stored).unwrap();
+    let peers = |line: &str, name, stored| Peers::new(&read(line).unwrap().0, name, stored, None).unwrap();
     let reordered = "--initial-cluster b=http://b:2380,b=http://b2:2380,c=http://c:2380,a=http://a:2380";
     for (line, name, id) in [(THREE, "a", 1), (reordered, "b", 2), (THREE, "c", 3)] {
         let peers = peers(line, name, None);
@@ -262,7 +272,7 @@ fn a_member_with_data_publishes_no_default_as_its_peer_url() {
     ] {
         let given = read(flags).unwrap().0;
         let mut settings = NodeSettings::default();
-        Peers::new(&given, "a", stored).unwrap().translate(&given, &mut settings);
+        Peers::new(&given, "a", stored, None).unwrap().translate(&given, &mut settings);
         let args = RunArgs { data: Some("data".to_owned()), ..RunArgs::default() };
         let config = RunConfig::new(&settings.fill(args, &|_| None).unwrap()).unwrap();
 
@@ -286,26 +296,28 @@ fn our_variables_set_only_what_the_flags_leave_open() {
 #[test]
 fn a_member_that_joins_has_a_number_that_no_founder_has() {
     let given = read(&format!("{THREE} --initial-cluster-state existing")).unwrap().0;
-    let number = |name, stored| Peers::new(&given, name, stored).unwrap().id;
+    let number = |name, stored| Peers::new(&given, name, stored, None).unwrap().id;
     let numbers = [number("a", None), number("b", None)];
     assert!(numbers.iter().all(|it| (100..1_000).contains(it)) && numbers[0] != numbers[1], "{numbers:?}");
     assert_eq!(number("b", Some(2)), 2);
 }
 
 #[test]
-fn peer_tls_needs_the_key_which_only_a_new_member_that_is_alone_makes() {
+fn peer_tls_needs_certificates_or_the_key_which_only_a_new_member_that_is_alone_makes() {
     let folder = Folder::new();
     let key = folder.path().join("kv-cluster.key");
     let plan = |flags: &str| folder.plan(&format!("--name a --data-dir DIR/data {flags}"));
-    for flags in [
-        format!("--peer-key-file DIR/key {THREE}"),
-        format!("--peer-auto-tls {THREE}"),
-        THREE.replace("http://c", "https://c"),
-        "--peer-key-file DIR/key --initial-cluster-state existing".to_owned(),
-    ] {
-        let error = plan(&flags).err().unwrap();
-        assert!(error.contains("`kv-server keygen --out /") && !key.exists(), "{flags}: {error}");
+    let three = THREE.replace("http:", "https:");
+    let error = plan(&three).err().unwrap();
+    assert!(error.contains("--peer-cert-file") && error.contains("`kv-server keygen --out /"), "{error}");
+    for flags in ["--peer-auto-tls", "--peer-cert-file DIR/crt --peer-key-file DIR/key"] {
+        let config = plan(&format!("{flags} {three}")).unwrap().config;
+        assert!(
+            config.server.security.is_encrypted() && config.key_file.is_none() && !key.exists(),
+            "{flags}"
+        );
     }
+
     let alone = plan("--peer-key-file DIR/key").unwrap().config;
     assert!(alone.server.security.is_encrypted() && alone.key_file.as_ref() == Some(&key));
     let made = fs::read(&key).unwrap();
@@ -344,8 +356,11 @@ fn a_file_replaces_flags_and_variables() {
 fn a_mistake_in_a_file_has_its_line() {
     let folder = Folder::new();
     for (text, expected) in [
-        ("name: a\n\nforce-new-cluster: true", "etcd.yml, line 3) is not supported"),
-        ("client-transport-security:\n  allowed-cn: [a]\n  allowed-hostname:", "line 2) is not supported"),
+        ("name: a\n\nproxy: readonly", "etcd.yml, line 3) is not supported"),
+        (
+            "client-transport-security:\n  allowed-cn: [a]\n  auto-tls: true\nlisten-client-urls: https://127.0.0.1:1",
+            "line 2) needs --trusted-ca-file",
+        ),
         ("discovery-config:\n  discovery-token: x", "line 2) is not supported"),
         ("name: a\n  b: c", "is not YAML: line 2"),
         ("name: {a: b}", "a list of values for `name` in line 1"),

@@ -1,7 +1,7 @@
 //! URLs in etcd's flags. Errors continue a sentence that begins with the flag.
 
 use std::fmt;
-use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket};
 
 use anyhow::{Context as _, bail};
 
@@ -25,7 +25,9 @@ impl Url {
         let (is_tls, address) = match text.split_once("://") {
             Some(("http", address)) => (false, address),
             Some(("https", address)) => (true, address),
-            _ if text.starts_with("unix") => bail!("has `{text}`, but Unix sockets are not supported"),
+            // kops reads a backup with one member on such a peer URL. UDP needs a port, and any will do.
+            Some(("unix", _)) => return Ok(Self::localhost(0)),
+            Some(("unixs", _)) => return Ok(Self { is_tls: true, ..Self::localhost(0) }),
             _ => bail!("has `{text}`, which must begin with http:// or https://"),
         };
         let parts = address.trim_end_matches('/').rsplit_once(':').filter(|(host, _)| !host.is_empty());
@@ -46,13 +48,13 @@ impl Url {
 
     /// As [`Url::parse_list`], with the address to listen on for each URL.
     pub(super) fn parse_listeners(text: &str) -> anyhow::Result<Vec<Listener>> {
-        let listener = |url: Self| {
-            let ip = if url.host == "localhost" { Some(Ipv4Addr::LOCALHOST.into()) } else { url.ip() };
-            let ip =
-                ip.with_context(|| format!("has `{url}`, which must have an IP address or localhost"))?;
-            Ok(Listener { ip, url })
-        };
-        Self::parse_list(text)?.into_iter().map(listener).collect()
+        Self::parse_list(text)?.into_iter().map(Self::into_listener).collect()
+    }
+
+    pub(super) fn into_listener(self) -> anyhow::Result<Listener> {
+        let ip = if self.host == "localhost" { Some(Ipv4Addr::LOCALHOST.into()) } else { self.ip() };
+        let ip = ip.with_context(|| format!("has `{self}`, which must have an IP address or localhost"))?;
+        Ok(Listener { ip, url: self })
     }
 
     fn ip(&self) -> Option<IpAddr> {
@@ -101,6 +103,13 @@ impl Listener {
         Self { url: Url::localhost(port), ip: Ipv4Addr::LOCALHOST.into() }
     }
 
+    /// Returns the listener with `[::]` in the place of `0.0.0.0`, if the machine has IPv6. Go listens like that.
+    pub(super) fn for_both_versions(self) -> Self {
+        let is_widened =
+            self.ip == Ipv4Addr::UNSPECIFIED && UdpSocket::bind((Ipv6Addr::UNSPECIFIED, 0)).is_ok();
+        Self { ip: if is_widened { Ipv6Addr::UNSPECIFIED.into() } else { self.ip }, ..self }
+    }
+
     pub(super) fn address(&self) -> SocketAddr {
         (self.ip, self.url.port).into()
     }
@@ -114,6 +123,12 @@ impl From<&Listener> for ListenUrl {
 
 impl From<&Url> for ClientUrl {
     fn from(url: &Url) -> Self {
-        Self { is_tls: url.is_tls, address: url.reachable().address() }
+        Self { is_tls: url.is_tls, is_unix: false, address: url.reachable().address() }
     }
+}
+
+/// Returns the URL in `text` if it begins with `unix://` or `unixs://`. As in etcd, `HOST:PORT` is then the name of a file.
+pub(super) fn unix_url(text: &str) -> Option<ClientUrl> {
+    let (scheme, path) = text.split_once("://").filter(|(scheme, _)| ["unix", "unixs"].contains(scheme))?;
+    Some(ClientUrl { is_tls: scheme == "unixs", is_unix: true, address: path.to_owned() })
 }

@@ -79,7 +79,9 @@ fn prefix_of_section(key: &str) -> Option<&'static str> {
 
 fn entry(key: String, flag: String, pair: &Pair) -> anyhow::Result<Entry> {
     let flag = match flag.as_str() {
-        "allowed-cn" | "allowed-hostname" => "client-cert-allowed-hostname".to_owned(),
+        // etcd has no flag for the common names of clients.
+        "allowed-cn" => "client-cert-allowed-cn".to_owned(),
+        "allowed-hostname" => "client-cert-allowed-hostname".to_owned(),
         "peer-allowed-cn" => "peer-cert-allowed-cn".to_owned(),
         "peer-allowed-hostname" => "peer-cert-allowed-hostname".to_owned(),
         _ => flag,

@@ -17,10 +17,17 @@ pub(super) fn for_clients(urls: &[ListenUrl], has_certificate: bool) -> anyhow::
 }
 
 /// Checks the addresses for metrics and probes. They must differ from those for `clients`.
-pub(super) fn for_monitoring(urls: &[ListenUrl], clients: &[Address]) -> anyhow::Result<Vec<Address>> {
+pub(super) fn for_monitoring(
+    urls: &[ListenUrl],
+    clients: &[Address],
+    has_certificate: bool,
+) -> anyhow::Result<Vec<Address>> {
     list(urls, clients, |is_tls| match is_tls {
         None | Some(false) => Ok(Access::Monitoring),
-        Some(true) => bail!("has the scheme `https`, but the metrics port serves only plain HTTP"),
+        Some(true) if has_certificate => Ok(Access::MonitoringTls),
+        Some(true) => {
+            bail!("has an address with https://, which needs --http with --http-tls-cert and --http-tls-key")
+        }
     })
 }
 
@@ -59,7 +66,7 @@ mod tests {
     }
 
     fn for_monitoring(text: &str, clients: &[Address]) -> anyhow::Result<Vec<Address>> {
-        super::for_monitoring(&ListenUrl::parse_list(text, "")?, clients)
+        super::for_monitoring(&ListenUrl::parse_list(text, "")?, clients, false)
     }
 
     #[test]
@@ -83,7 +90,7 @@ mod tests {
             (for_clients("0.0.0.0:2379,[::]:2379", false), "overlaps"),
             (for_clients(",", false), "at least one"),
             (for_monitoring("0.0.0.0:2379", &clients), "overlaps with this node's address 127.0.0.1:2379"),
-            (for_monitoring("https://127.0.0.1:2381", &clients), "only plain HTTP"),
+            (for_monitoring("https://127.0.0.1:2381", &clients), "needs --http with --http-tls-cert"),
         ] {
             let error = parsed.unwrap_err().to_string();
             assert!(error.contains(expected), "{error:?} lacks {expected:?}");

@@ -2,10 +2,11 @@
 //! as the port's own certificate is.
 
 use std::io;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::time::Duration;
 
-use kv_http::ClientAuthorities;
+use kv_http::{ClientAuthorities, Restrictions, Revoked};
 use rpc_core::runtime::Runtime;
 use tokio::signal::unix::{self, SignalKind};
 
@@ -18,6 +19,9 @@ pub(crate) struct ClientCa {
     path: PathBuf,
     content: Vec<u8>,
     pub(super) authorities: Arc<ClientAuthorities>,
+    restrictions: Restrictions,
+    /// File with the revoked certificates, which is read again too.
+    revocations: Option<PathBuf>,
 }
 
 impl ClientCa {
@@ -29,7 +33,13 @@ impl ClientCa {
     pub(super) fn read(path: PathBuf) -> anyhow::Result<Self> {
         let content = text_file::read(&path, Content::Public)?;
         let authorities = Arc::new(ClientAuthorities::new(&content).map_err(anyhow::Error::msg)?);
-        Ok(Self { path, content, authorities })
+        Ok(Self { path, content, authorities, restrictions: Restrictions::default(), revocations: None })
+    }
+
+    /// Refuses some certificates of these authorities.
+    pub(super) fn restricted(self, restrictions: Restrictions, revocations: Option<PathBuf>) -> Self {
+        self.authorities.restrict(restrictions.clone());
+        Self { restrictions, revocations, ..self }
     }
 
     /// Trusts the authorities that the file has from now on, as long as the runtime lives. Must be called in a
@@ -38,10 +48,13 @@ impl ClientCa {
     /// # Errors
     /// Fails if the process cannot listen for SIGHUP.
     pub(super) fn follow(self, runtime: &Runtime) -> io::Result<()> {
+        if let Some(file) = self.revocations.clone() {
+            runtime.spawn("http revocations", self.clone().follow_revocations(runtime.clone(), file));
+        }
         let mut hangup = unix::signal(SignalKind::hangup())?;
         let clock = runtime.clone();
         runtime.spawn("http client authorities", async move {
-            let Self { path, content, authorities } = self;
+            let Self { path, content, authorities, .. } = self;
             let mut last = Ok(content);
             loop {
                 // SIGHUP asks for a look at once.
@@ -63,13 +76,42 @@ impl ClientCa {
         });
         Ok(())
     }
+
+    async fn follow_revocations(self, runtime: Runtime, file: PathBuf) {
+        let mut last = Ok(self.restrictions.revoked.clone());
+        loop {
+            runtime.sleep(REVOCATIONS_INTERVAL).await;
+            let found = read_revoked(&file);
+            if found == last {
+                continue;
+            }
+            match found.clone() {
+                Ok(revoked) => {
+                    self.authorities.restrict(Restrictions { revoked, ..self.restrictions.clone() });
+                    tracing::info!(file = %file.display(), "revoked client certificates read again");
+                }
+                Err(problem) => {
+                    tracing::warn!("the HTTP port keeps its revocation list: `{}` {problem}", file.display())
+                }
+            }
+            last = found;
+        }
+    }
 }
+
+/// Reads a revocation list. The error continues a sentence that begins with the name of the file.
+pub(crate) fn read_revoked(file: &Path) -> Result<Revoked, String> {
+    let content = text_file::read(file, Content::Public).map_err(|error| format!("{error:#}"))?;
+    Ok(Revoked::read(&content)?)
+}
+
+/// Time between two readings of a revocation list. etcd reads it for each connection.
+const REVOCATIONS_INTERVAL: Duration = Duration::from_secs(1);
 
 #[cfg(test)]
 mod tests {
     use std::fs;
     use std::process::Command;
-    use std::time::Duration;
 
     use rpc_core::driver::system;
 

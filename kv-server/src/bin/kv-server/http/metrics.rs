@@ -40,6 +40,7 @@ pub(super) fn text(server: &Server, folder: &Path) -> String {
     });
     let relations = server.follow_status().unwrap_or_default();
     let sheet = Sheet {
+        id: label(node.status.id),
         node,
         peers,
         backups,
@@ -103,6 +104,8 @@ const BLOCK_SIZE: u64 = 512;
 /// Metrics at one moment.
 #[derive(Debug)]
 struct Sheet {
+    /// Id of the member, as etcd writes it.
+    id: String,
     node: Measures,
     /// Traffic with the other members, by their ids as etcd's tools print them.
     peers: BTreeMap<String, MemberTraffic>,
@@ -319,6 +322,13 @@ impl Sheet {
     fn etcd(&self, writer: &mut Writer<'_>) -> fmt::Result {
         let Measures { status, events, proposals_pending, failed_writes, .. } = &self.node;
         let Status { committed, applied, .. } = status;
+        let mut family = writer.0.encode_descriptor(
+            "etcd_server_id",
+            "1, by the id of the member",
+            None,
+            MetricType::Gauge,
+        )?;
+        family.encode_family(&[("server_id", self.id.as_str())])?.encode_gauge(&1_u64)?;
         // A leader of etcd steps down when it loses its quorum. Here, it keeps its role.
         writer.gauge("etcd_server_has_leader", "As kv_ready", flag(status.is_ready()))?;
         let is_learner = status.members.iter().any(|member| member.id == status.id && !member.voter);

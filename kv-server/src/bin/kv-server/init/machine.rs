@@ -191,6 +191,11 @@ impl Members {
                  http_client_ca = \"ca.crt\"\n"
             );
         }
+        if self.inherited.is_none() {
+            text += "\n\
+                     # While users are on, members and status need a login. Old clients of etcd may need `false`.\n\
+                     strict_auth = true\n";
+        }
         text += "\n\
                  # To turn backups on, name the same S3 bucket or shared folder on all machines.\n\
                  # backup_to = \"s3://BUCKET/PREFIX\"\n\

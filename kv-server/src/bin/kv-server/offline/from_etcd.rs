@@ -2,11 +2,13 @@
 
 use std::collections::BTreeSet;
 use std::fs::File;
-use std::io;
-use std::sync::mpsc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, mpsc};
+use std::{fmt, io};
 
-use kv_client::api::{KEY_SIZE_MAX, VALUE_SIZE_MAX};
+use kv_client::api::KEY_SIZE_MAX;
 use kv_etcd_file::{KeyValue, Lease, Reader};
+use kv_server::machine::HUGE_VALUE_SIZE_MAX;
 use kv_server::offline::{self, EtcdUsers, Imported, revision_for_lease};
 use kv_server::server::StartError;
 use raft_node::disk::Disk;
@@ -20,20 +22,41 @@ use super::findings::Findings;
 
 /// Snapshot of etcd that this store can hold.
 #[derive(Debug)]
-pub(super) struct Snapshot {
+pub(crate) struct Snapshot {
     reader: Reader,
     /// Size of the file in bytes.
-    pub(super) size: u64,
+    pub(crate) size: u64,
     /// Revision of the state in the file.
-    pub(super) revision: u64,
-    pub(super) key_count: u64,
+    pub(crate) revision: u64,
+    pub(crate) key_count: u64,
     /// Hash of the keys, leases, users and roles. Files from different members differ in their other bytes.
     digest: u128,
     /// Number of keys of each lease, by its id.
-    pub(super) leases: BTreeSet<i64>,
-    pub(super) users: EtcdUsers,
+    pub(crate) leases: BTreeSet<i64>,
+    pub(crate) users: EtcdUsers,
     /// Sentences about what an import does not carry over.
-    pub(super) notes: Vec<String>,
+    pub(crate) notes: Vec<String>,
+    progress: Progress,
+}
+
+/// Numbers of the keys that were checked and imported so far. Clones share them.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Progress(Arc<Counts>);
+
+#[derive(Debug, Default)]
+struct Counts {
+    checked: AtomicU64,
+    imported: AtomicU64,
+}
+
+impl fmt::Display for Progress {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match (self.0.checked.load(Ordering::Relaxed), self.0.imported.load(Ordering::Relaxed)) {
+            (0, _) => f.write_str("reading the database"),
+            (checked, 0) => write!(f, "{checked} keys checked"),
+            (checked, imported) => write!(f, "{imported} of {checked} keys imported"),
+        }
+    }
 }
 
 impl Snapshot {
@@ -41,22 +64,35 @@ impl Snapshot {
     ///
     /// # Errors
     /// `InvalidData` if it is damaged, and `InvalidInput` with all reasons if it is sound but cannot be imported.
-    pub(super) fn open(file: File) -> io::Result<Self> {
+    pub(crate) fn open(file: File) -> io::Result<Self> {
         let size = file.metadata()?.len();
-        let mut reader = Reader::open(file)?;
+        let reader = Reader::open(file)?;
+        let lacks_checksum = !reader.has_checksum();
+        let mut snapshot = Self { size, ..Self::of_folder(reader, Progress::default())? };
+        if lacks_checksum {
+            snapshot.notes.push(NO_CHECKSUM.to_owned());
+        }
+        if !snapshot.reader.has_auth_setting()? {
+            snapshot.notes.push(NO_AUTH_SETTING.to_owned());
+        }
+        Ok(snapshot)
+    }
+
+    /// As [`Snapshot::open`], for the state in a data folder of etcd.
+    pub(crate) fn of_folder(mut reader: Reader, progress: Progress) -> io::Result<Self> {
         let mut obstacles = Findings::default();
         let mut losses = Findings::default();
         let users = EtcdUsers::read(&mut reader, &mut |what, name| losses.add(what, name))?;
 
-        let mut digest = Context::new(&SHA256);
-        digest.update(&users.fingerprint()?);
+        // A sum, because the keys of one revision come in another order from the log than from the database.
+        let mut digest = digest_of(&[&users.fingerprint()?]);
         let mut leases = BTreeSet::new();
         reader.leases(&mut |Lease { id, ttl }| {
             if ttl <= 0 || id == 0 {
                 let what = "a lease has an id or a time to live that this store cannot keep";
                 obstacles.add(what, format!("{id:x}").as_bytes());
             }
-            digest.update(&id.to_be_bytes());
+            digest = digest.wrapping_add(digest_of(&[&id.to_be_bytes()]));
             leases.insert(id);
             Ok(())
         })?;
@@ -64,16 +100,19 @@ impl Snapshot {
         let mut key_count = 0;
         let last_change = reader.keys(&mut |key| {
             key_count += 1;
-            for number in [key.key.len() as i64, key.value.len() as i64, key.mod_revision, key.lease] {
-                digest.update(&number.to_be_bytes());
-            }
-            digest.update(&key.key);
-            digest.update(&key.value);
+            progress.0.checked.store(key_count, Ordering::Relaxed);
+            let numbers =
+                [key.key.len() as i64, key.create_revision, key.mod_revision, key.version, key.lease];
+            digest = digest.wrapping_add(digest_of(&[
+                numbers.map(i64::to_be_bytes).as_flattened(),
+                &key.key,
+                &key.value,
+            ]));
             if key.key.is_empty() {
                 return Err(io::Error::new(io::ErrorKind::InvalidData, "a key is damaged: it has no name"));
             }
-            if key.key.len() > KEY_SIZE_MAX || key.value.len() > VALUE_SIZE_MAX {
-                obstacles.add("a key has more than 4 KiB, or its value more than 2 MiB", &key.key);
+            if key.key.len() > KEY_SIZE_MAX || key.value.len() > HUGE_VALUE_SIZE_MAX {
+                obstacles.add("a key has more than 4 KiB, or its value more than 10 MiB", &key.key);
             }
             if key.lease != 0 && !leases.contains(&key.lease) {
                 losses.add("a key never expires, because its lease is not in the file", &key.key);
@@ -93,31 +132,32 @@ impl Snapshot {
             );
             return Err(io::Error::new(io::ErrorKind::InvalidInput, what));
         }
-        let mut notes = losses.lines();
-        if !reader.has_checksum() {
-            notes.push(NO_CHECKSUM.to_owned());
-        }
-        if !reader.has_auth_setting()? {
-            notes.push(NO_AUTH_SETTING.to_owned());
-        }
-        let digest =
-            digest.finish().as_ref().iter().take(16).fold(0, |sum, byte| sum << 8 | u128::from(*byte));
-        Ok(Self { reader, size, revision, key_count, digest, leases, users, notes })
+        Ok(Self {
+            reader,
+            size: 0,
+            revision,
+            key_count,
+            digest,
+            leases,
+            users,
+            notes: losses.lines(),
+            progress,
+        })
     }
 
     /// Returns the name of this state. The imported rows cannot give it, because each import draws a secret for tokens.
-    pub(super) fn source(&self) -> Source {
+    pub(crate) fn source(&self) -> Source {
         Source { cluster: None, revision: self.revision, digest: self.digest }
     }
 
     /// Initializes `disk` for the first member of a new cluster with these keys, leases, users and roles.
-    pub(super) async fn import(
+    pub(crate) async fn import(
         self,
         runtime: &Runtime,
         disk: &Disk,
         founder: &Founder,
     ) -> Result<Founded, StartError> {
-        let Self { mut reader, revision, leases, users, .. } = self;
+        let Self { mut reader, revision, leases, users, progress, .. } = self;
         let revision =
             leases.iter().map(|id| revision_for_lease(id.cast_unsigned())).fold(revision, u64::max);
         // The file is read on a thread of its own, a few records ahead.
@@ -126,7 +166,11 @@ impl Snapshot {
         runtime.spawn_thread("etcd snapshot", async move {
             let send = |record| sender.send(Ok(record)).map_err(|_| io::ErrorKind::BrokenPipe.into());
             let read = reader.leases(&mut |lease| send(lease_record(lease)));
-            let read = read.and_then(|()| reader.keys(&mut |key| send(key_record(key, &leases))));
+            let mut send_key = |key| {
+                progress.0.imported.fetch_add(1, Ordering::Relaxed);
+                send(key_record(key, &leases))
+            };
+            let read = read.and_then(|()| reader.keys(&mut send_key));
             if let Err(error) = read {
                 // There is no receiver if the import has failed.
                 let _ = sender.send(Err(error));
@@ -141,6 +185,14 @@ impl Snapshot {
             Err(_) => Err(StartError::Disk(io::Error::other("the thread that reads the snapshot panicked"))),
         }
     }
+}
+
+fn digest_of(parts: &[&[u8]]) -> u128 {
+    let mut digest = Context::new(&SHA256);
+    for part in parts {
+        digest.update(part);
+    }
+    digest.finish().as_ref().iter().take(16).fold(0, |sum, byte| sum << 8 | u128::from(*byte))
 }
 
 fn lease_record(Lease { id, ttl }: Lease) -> Imported {
@@ -161,7 +213,7 @@ fn key_record(key: KeyValue, leases: &BTreeSet<i64>) -> Imported {
     }
 }
 
-/// Number of records that are read ahead. Each may have 2 MiB.
+/// Number of records that are read ahead. Each may have 10 MiB.
 const RECORDS_AHEAD: usize = 4;
 /// Highest revision from which a cluster can continue. It makes the ids of leases of its revisions.
 const REVISION_MAX: u64 = 1 << 50;
@@ -203,7 +255,7 @@ mod tests {
         });
         let said = refused.unwrap_err().to_string();
         assert!(
-            said.contains("or its value more than 2 MiB: aaaa") && said.contains(" and 2 others"),
+            said.contains("or its value more than 10 MiB: aaaa") && said.contains(" and 2 others"),
             "{said}"
         );
         assert!(said.contains("a time to live that this store cannot keep: 7"), "{said}");

@@ -219,7 +219,7 @@ impl Versions {
     /// Adds a removal that has no row on the disk to the versions of a row, and counts it.
     pub(super) fn remove_without_row(&mut self, key: &[u8], chain: &mut Chain, revision: u64) {
         let version = Version { revision, created: chain.version().created, number: 0, tag: 0, size: 0 };
-        self.count_removal(key, &version);
+        self.count_version(key, &version);
         let replaced = chain.push(Record::new(Kept::without_row(version), &[]), Bytes::new());
         self.count_replaced(key, replaced, revision);
     }

@@ -118,6 +118,8 @@ impl Versions {
             versions.removal_keys_size +=
                 (key.len() * chain.since(0).filter(Version::is_removal).count()) as u64;
         }
+        versions.current_size =
+            versions.rows.iter().map(|(key, chain)| super::content_size(key, &chain.version())).sum();
         versions.share_keys();
         versions.index_tags();
         Ok(Some(versions))
