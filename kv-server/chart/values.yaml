@@ -28,8 +28,11 @@ tls:
   # Further DNS names of the servers' certificate, such as that of a load balancer.
   extraNames: []
 
-# Further settings of `kv-server run`, as in `history_size: 256MiB`.
+# Further settings of `kv-server run`, as in `history_size: 256MiB`. A new installation has `strict_auth: true`.
 settings: {}
+
+# Further variables of all containers, as in a pod's `env`.
+extraEnv: []
 
 # Kubernetes does not allow changing these after the installation.
 storage:
@@ -61,6 +64,13 @@ disruptionBudget: true
 service:
   type: ClusterIP
   annotations: {}
+
+# Lets only the pods of this release reach the members' UDP port.
+networkPolicy:
+  enabled: false
+  # Who may reach the ports of clients and of metrics, as in a policy's `from`. By default, everyone.
+  clientsFrom: []
+  metricsFrom: []
 
 # Continuous backups. Set `to` or `claim`, and `keySecret`. Their schedule and retention are `settings`.
 backup:
@@ -105,8 +115,10 @@ clusterDomain: cluster.local
 # Listens on IPv6 as well. Needed where pods have no IPv4 address.
 ipv6: false
 
+# For the members, and for the pods that resize and restore.
 podAnnotations: {}
 podLabels: {}
+
 nodeSelector: {}
 nodeAffinity: {}
 tolerations: []

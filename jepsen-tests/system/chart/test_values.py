@@ -30,8 +30,11 @@ ACCEPTED = [
         "--cluster=e967",
     ),
     ("backup.claim=shared,backup.keySecret=backups", 'claimName: "shared"'),
+    ("replicas=3", '{name: KV_STRICT_AUTH, value: "true"}'),
+    ("networkPolicy.enabled=true", "{port: 7301, protocol: UDP}"),
+    ("networkPolicy.enabled=true,networkPolicy.clientsFrom[0].podSelector.matchLabels.app=mine", "app: mine"),
     # As after `helm upgrade --reuse-values` of a release that is older than these values.
-    ("backup=null,serviceAccountName=null,restore.until=null", "kind: StatefulSet"),
+    ("backup=null,serviceAccountName=null,restore.until=null,networkPolicy=null,extraEnv=null", "kind: StatefulSet"),
 ]
 # Values, and a text in their refusal.
 REFUSED = [
@@ -53,6 +56,7 @@ REFUSED = [
     ("restore.cluster=e967", "restore.cluster needs restore.until"),
     ("restore.until=latest", "restore.until needs backup.to"),
     ("settings.backup_keep=7d", "settings.backup_keep needs backup.to"),
+    ("extraEnv[0].name=KV_DATA", "extraEnv cannot have KV_DATA"),
     ("settings.members=x", "settings.members cannot be set"),
     ("settings.histroy_size=1GiB", "settings.histroy_size is not a setting"),
 ]
@@ -72,6 +76,18 @@ def test_good_values_are_rendered(rig: Rig, values: str, text: str) -> None:
 @pytest.mark.parametrize(("values", "text"), REFUSED)
 def test_bad_values_are_refused(rig: Rig, values: str, text: str) -> None:
     assert text in helm(rig, "template kv", values, code=1).output
+
+
+@pytest.mark.parametrize("template", ["statefulset", "resize", "restore"])
+def test_each_pod_has_the_users_labels_annotations_and_variables(rig: Rig, template: str) -> None:
+    values = "restore.enabled=true,podLabels.team=db,podAnnotations.mesh=none,extraEnv[0].name=TZ"
+    manifests = helm(rig, f"template kv --show-only templates/{template}.yaml", values)
+    manifests.expect(says="team: db").expect(says="mesh: none").expect(says="- name: TZ")
+
+
+def test_only_a_new_installation_is_strict(rig: Rig) -> None:
+    assert "KV_STRICT_AUTH" not in helm(rig, "template kv --is-upgrade", "replicas=3").stdout
+    assert helm(rig, "template kv", "settings.strict_auth=false").stdout.count("KV_STRICT_AUTH") == 1
 
 
 def test_the_chart_knows_each_setting() -> None:

@@ -66,9 +66,9 @@
   "http" "http_advertise" "http_metrics" "http_tls_cert" "http_tls_key" "http_client_ca" "http_insecure"
   "backup_to" "backup_key_file" "backup_credentials_file" -}}
 {{/* The server ignores a variable that it does not know, so a misspelt setting would have no effect. */}}
-{{- $others := list "peer_advertise" "lease_reads" "round_trip" "enable_faults" "insecure" "members_only" "memory"
+{{- $others := list "peer_advertise" "lease_reads" "round_trip" "enable_faults" "insecure" "members_only" "memory" "threads"
   "cluster_token" "history_size" "history_age" "format_level_max" "http_token_file" "http_progress_interval" "max_txn_ops"
-  "max_request_bytes" "audit_file" "log" "backup_every" "backup_full_every" "backup_keep" -}}
+  "max_request_bytes" "audit_file" "log" "log_format" "strict_auth" "backup_every" "backup_full_every" "backup_keep" -}}
 {{- range $setting, $_ := .Values.settings -}}
   {{- if has $setting $own -}}
     {{- fail (printf "settings.%s cannot be set, because the chart manages it" $setting) -}}
@@ -76,6 +76,11 @@
     {{- fail (printf "settings.%s is not a setting of kv-server: see docs/CONFIG.md" $setting) -}}
   {{- else if and (hasPrefix "backup_" $setting) (not $hasBackups) -}}
     {{- fail (printf "settings.%s needs backup.to or backup.claim" $setting) -}}
+  {{- end -}}
+{{- end -}}
+{{- range .Values.extraEnv -}}
+  {{- if hasPrefix "KV_" .name -}}
+    {{- fail (printf "extraEnv cannot have %s: put the settings of kv-server into `settings`" .name) -}}
   {{- end -}}
 {{- end -}}
 {{- range $label, $_ := .Values.podLabels -}}

@@ -24,6 +24,23 @@ priorityClassName: {{ quote . }}
 {{- end }}
 {{- end }}
 
+{{/* Labels and annotations of a pod that is no member. Takes the context and the pod's component. */}}
+{{- define "kv.helperMetadata" -}}
+{{- $root := first . -}}
+{{- $own := include "kv.labels" $root | fromYaml -}}
+{{- $_ := set $own "app.kubernetes.io/component" (last .) -}}
+labels: {{- merge $own ($root.Values.podLabels | default dict) | toYaml | nindent 2 }}
+{{- with $root.Values.podAnnotations }}
+annotations: {{- toYaml . | nindent 2 }}
+{{- end }}
+{{- end }}
+
+{{/* "true" if the release has the strict checks of logins by default. An upgrade keeps what the installation had. */}}
+{{- define "kv.isStrict" -}}
+{{- $kept := lookup "v1" "ConfigMap" .Release.Namespace (printf "%s-size" (include "kv.name" .)) -}}
+{{ or .Release.IsInstall (eq (dig "data" "strictAuth" "" $kept) "true") }}
+{{- end }}
+
 {{/* Fields that all containers of the chart share. */}}
 {{- define "kv.container" -}}
 image: {{ include "kv.image" . | quote }}

@@ -5,10 +5,7 @@
   # Also ends a job whose pod cannot start, so that it does not resize the cluster long after the upgrade has failed.
   activeDeadlineSeconds: {{ add .Values.resize.timeoutSeconds 60 }}
   template:
-    metadata:
-      labels:
-        {{- include "kv.labels" . | nindent 8 }}
-        app.kubernetes.io/component: resize
+    metadata: {{- include "kv.helperMetadata" (list . "resize") | nindent 6 }}
     spec:
       {{- include "kv.pod" . | nindent 6 }}
       {{- with .Values.nodeAffinity }}
@@ -26,6 +23,7 @@
               value: "{{ range $number := until $replicas }}{{ include "kv.members" $ | replace "{}" (toString $number) }},{{ end }}"
             - {name: KV_KEY_FILE, value: /keys/key}
             - {name: KV_TIMEOUT, value: {{ .Values.resize.timeoutSeconds }}s}
+            {{- with .Values.extraEnv }}{{ toYaml . | nindent 12 }}{{ end }}
           resources:
             requests: {cpu: 10m, memory: 64Mi}
             limits: {memory: 64Mi}

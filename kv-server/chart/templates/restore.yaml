@@ -22,9 +22,7 @@ kind: Pod
 metadata:
   name: {{ $name }}-restore
   namespace: {{ quote .Release.Namespace }}
-  labels:
-    {{- include "kv.labels" . | nindent 4 }}
-    app.kubernetes.io/component: restore
+  {{- include "kv.helperMetadata" (list . "restore") | nindent 2 }}
 spec:
   {{- include "kv.pod" . | nindent 2 }}
   {{- with .Values.nodeAffinity }}
@@ -51,14 +49,17 @@ spec:
         - --id=0
         - --members=0={{ include "kv.members" . | replace "{}" "0" }}
         - --data=/data
-      {{- if .Values.backup.caSecret }}
-      env:
-        - {name: SSL_CERT_FILE, value: /backup-ca/ca.crt}
-      {{- end }}
       {{- else }}
       args: [restore, "-", --id, "0", --members, "0={{ include "kv.members" . | replace "{}" "0" }}", --data, /data]
       stdin: true
       stdinOnce: true
+      {{- end }}
+      {{- $env := .Values.extraEnv | default list }}
+      {{- if and $until .Values.backup.caSecret }}
+        {{- $env = prepend $env (dict "name" "SSL_CERT_FILE" "value" "/backup-ca/ca.crt") }}
+      {{- end }}
+      {{- with $env }}
+      env: {{- toYaml . | nindent 8 }}
       {{- end }}
       resources: {{- toYaml .Values.resources | nindent 8 }}
       volumeMounts:

@@ -11,6 +11,7 @@ metadata:
   labels: {{- include "kv.labels" . | nindent 4 }}
 data:
   size: {{ quote .Values.replicas }}
+  strictAuth: {{ include "kv.isStrict" . | quote }}
 ---
 apiVersion: apps/v1
 kind: StatefulSet
@@ -103,11 +104,15 @@ spec:
             {{- if (.Values.backup).caSecret }}
             - {name: SSL_CERT_FILE, value: /backup-ca/ca.crt}
             {{- end }}
+            {{- if and (eq (include "kv.isStrict" .) "true") (not (hasKey (.Values.settings | default dict) "strict_auth")) }}
+            - {name: KV_STRICT_AUTH, value: "true"}
+            {{- end }}
             {{- range $setting, $value := .Values.settings }}
             {{- /* Helm reads numbers as floats, and would print a large one with an exponent. */}}
             - name: KV_{{ upper $setting }}
               value: {{ kindIs "float64" $value | ternary (int64 $value) $value | quote }}
             {{- end }}
+            {{- with .Values.extraEnv }}{{ toYaml . | nindent 12 }}{{ end }}
           ports:
             - {name: client, containerPort: 2379}
             - {name: metrics, containerPort: 2381}
