@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import signal
 from collections.abc import Mapping, Sequence
 from pathlib import Path
 
@@ -52,6 +53,10 @@ class Etcd(Nodes):
             return all(self.ctl("del", "rig/missing", "--command-timeout=3s", node=node) for node in self.processes)
 
         eventually(f"each {self.name} commits a write", serves)
+
+    def code_after_stop(self) -> int:
+        # etcd raises the signal again when it has shut down.
+        return -signal.SIGTERM if self.program == tools.etcd() else 0
 
     def version(self) -> str:
         """Returns the version of the program, whose first line is like `etcd Version: 3.5.1`."""

@@ -71,9 +71,12 @@ class Nodes(ABC):
             self.processes[node] = self.rig.start(f"{self.name}{node}", *self.command(node))
 
     def stop(self, *nodes: int) -> None:
-        """Stops nodes with SIGTERM. Their exit code must be 0."""
+        """Stops nodes with SIGTERM, and checks their exit code."""
         for process in self._end(nodes, signal.SIGTERM):
-            process.wait()
+            process.wait(self.code_after_stop())
+
+    def code_after_stop(self) -> int:
+        return 0
 
     def kill(self, *nodes: int) -> None:
         """Kills nodes with -9, all at the same moment."""
