@@ -112,13 +112,19 @@ impl EtcdUsers {
         self.commands
     }
 
-    /// Returns bytes that are equal for equal users and roles.
+    /// Returns bytes that are equal for equal users and roles, whatever their passwords are.
     ///
     /// # Errors
     /// Fails if they cannot be encoded.
     #[doc(hidden)]
     pub fn fingerprint(&self) -> io::Result<Bytes> {
-        rpc_core::rpc::codec::encode(&(self.is_on, &self.commands)).map_err(io::Error::other)
+        // Each member of etcd 3.4 hashes a password with a salt of its own, and those hashes outlast an upgrade.
+        let without_password = |command: &AuthCommand| match command {
+            AuthCommand::AddUser(name, _) => AuthCommand::AddUser(name.clone(), None),
+            other => other.clone(),
+        };
+        let commands: Vec<AuthCommand> = self.commands.iter().map(without_password).collect();
+        rpc_core::rpc::codec::encode(&(self.is_on, commands)).map_err(io::Error::other)
     }
 
     fn add_role(&mut self, role: Role, left_out: &mut LeftOut<'_>) {
@@ -233,3 +239,21 @@ impl fmt::Debug for EtcdUsers {
 const SECRET_SIZE: usize = 32;
 /// Size of the public key of a user in bytes.
 const PUBLIC_KEY_SIZE: usize = 32;
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn members_with_other_salts_have_the_same_users() {
+        let fingerprint = |name: &str, salt: char| {
+            let mut user = User::default();
+            user.name = name.into();
+            user.password = format!("$2a$04${salt}{}", ".".repeat(52)).into();
+            let mut left_out = |what: &'static str, _: &[u8]| panic!("{what}");
+            EtcdUsers::of(false, Vec::new(), vec![user], &mut left_out).unwrap().fingerprint().unwrap()
+        };
+        assert_eq!(fingerprint("app", 'a'), fingerprint("app", 'b'));
+        assert_ne!(fingerprint("app", 'a'), fingerprint("other", 'a'));
+    }
+}

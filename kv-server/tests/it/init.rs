@@ -211,7 +211,13 @@ async fn a_new_machine_joins_with_the_settings_of_the_others_and_an_unused_id() 
     fs::remove_dir_all(desk.path("kv-cluster/c")).unwrap();
     done(desk.server("init --add d")).await;
     let text = fs::read_to_string(desk.path("kv-cluster/d/kv-server.toml")).unwrap();
-    for line in ["id = 4", "join = true", "history_age = \"7d\"", "http_advertise = \"https://d:8443\""] {
+    for line in [
+        "id = 4",
+        "join = true",
+        "strict_auth = true",
+        "history_age = \"7d\"",
+        "http_advertise = \"https://d:8443\"",
+    ] {
         assert!(text.lines().any(|found| found == line), "no {line} in {text}");
     }
     assert!(!text.contains("name = ") && !text.contains("=c:"), "{text}");
