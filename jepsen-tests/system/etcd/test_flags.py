@@ -7,7 +7,7 @@ import json
 import time
 
 import pytest
-from rig import Rig, eventually, flags
+from rig import Rig, eventually, flags, tools
 
 from .authority import Authority
 from .installation import Installation
@@ -76,6 +76,16 @@ def test_the_quota_stops_writes_until_there_is_room_and_the_alarm_is_disarmed(ri
     assert members.ctl("alarm", "list").stdout == ""
 
 
+def test_an_operator_raises_and_disarms_an_alarm(rig: Rig) -> None:
+    member = Installation(rig, 1).up()
+    alarm = {"action": "ACTIVATE", "memberID": 7, "alarm": "CORRUPT"}
+    request(rig, f"{member.url(1)}/v3/maintenance/alarm", "--data", json.dumps(alarm))
+    member.client()("put", "key", "value", code=1, says="corrupt cluster")
+    rig.run(rig.kv_client, "status", "--check", f"--endpoints={member.addresses[1]}", code=4)
+    member.ctl("alarm", "disarm").expect(says="memberID:7 alarm:CORRUPT")
+    member.ctl("put", "key", "value")
+
+
 def test_a_store_that_is_above_a_new_quota_only_warns(rig: Rig) -> None:
     member = Installation(rig, 1).up()
     member.ctl("put", "first", "x" * 60_000)
@@ -119,6 +129,24 @@ def test_members_and_status_need_a_login_unless_old_clients_are_allowed(rig: Rig
 
     rig.start("old", *member.command(1), env={"KV_STRICT_AUTH": "false"}).wait_for_output(READY)
     member.ctl("member", "list")
+
+
+def test_an_empty_password_is_none(rig: Rig) -> None:
+    member = Installation(rig, 1).up()
+    login = '{"name":"app","password":""}'
+    request(rig, f"{member.url(1)}/v3/auth/user/add", "--data", login)
+    with_users(member).ctl("user", "list", ROOT).expect(says="app")
+    request(rig, f"{member.url(1)}/v3/auth/authenticate", "--data", login, code=22)
+
+
+def test_a_watch_shows_no_value_from_before_a_compaction(rig: Rig) -> None:
+    member = Installation(rig, 1).up()
+    for value in ("first", "second", "third"):
+        member.ctl("put", "key", value)
+    member.ctl("compaction", 3)
+    watch = rig.start("watch", tools.etcdctl(), f"--endpoints={member.url(1)}", "watch", "key", "--rev=3", "--prev-kv")
+    watch.wait_for_output("third")
+    assert watch.output().split() == ["PUT", "key", "second", "PUT", "key", "second", "key", "third"]
 
 
 def test_unix_sockets_and_metrics_over_tls(rig: Rig) -> None:
