@@ -197,7 +197,7 @@ enum Remote {
     List(list::List),
     History(history::History),
     Audit(audit::Audit),
-    Watch(watch::Watch),
+    Watch(Box<watch::Watch>),
     #[command(alias = "del")]
     Delete(delete::Delete),
     Cas(cas::Cas),

@@ -5,7 +5,9 @@ mod hook;
 use std::ffi::OsString;
 
 use clap::Args;
-use kv_client::api::{At, Change, Item, KeyChange, KeyRange, KvError};
+use kv_client::api::{
+    At, Change, Consistency, Item, KeyChange, KeyRange, KvError, PAGE_KEYS_MAX, ReadRequest, Wanted,
+};
 use kv_client::{Changes, Client, Refusal, terminal};
 use serde::Serialize;
 
@@ -29,6 +31,12 @@ use super::{Exit, Format, input};
 pub(crate) struct Watch {
     #[command(flatten)]
     follow: Follow,
+    /// Only this key, and not the others that begin with it
+    #[arg(long, conflicts_with_all = ["prefix", "prefix_option", "from", "to"], allow_hyphen_values = true)]
+    key: Option<OsString>,
+    /// Begin with a `put` for each key that exists, so that nothing is missed between a read and the watch
+    #[arg(long, conflicts_with = "after")]
+    initial: bool,
     /// Print the value before each change too, in JSON with its metadata. A command gets it in KV_WATCH_PREVIOUS
     #[arg(long)]
     previous: bool,
@@ -68,6 +76,8 @@ struct WatchFeed<'a> {
     keys: KeyRange,
     previous: bool,
     changes: Changes,
+    /// Read of the next keys that existed at the beginning, while there are any to report.
+    initial: Option<ReadRequest>,
     /// True if the request of older versions is sufficient.
     can_be_older: bool,
     /// Used if the cluster runs an older version.
@@ -102,7 +112,7 @@ impl Watch {
     /// Returns the prefix in `watch -- PREFIX`, which is how all commands take a key that looks like an option.
     fn escaped_prefix(&self) -> Option<&OsString> {
         match &self.command[..] {
-            [prefix] if !self.follow.has_keys() => Some(prefix),
+            [prefix] if !self.follow.has_keys() && self.key.is_none() => Some(prefix),
             _ => None,
         }
     }
@@ -129,15 +139,16 @@ impl Watch {
             Ok(feed) => feed?,
             Err(exit) => return Ok(exit),
         };
-        let after = feed.changes.at().revision;
-        hook.run(self.follow.following(feed), after, context).await
+        let begin = feed.changes.at().revision;
+        hook.run(self.follow.following(feed), begin, self.initial, context).await
     }
 
     /// Returns the changes after `--after`, or else from now on.
     async fn begin<'a>(&self, context: &'a Context) -> Result<WatchFeed<'a>, Refusal> {
-        let keys = match self.escaped_prefix() {
-            Some(prefix) => KeyRange::of_prefix(input::bytes(prefix.clone())),
-            None => self.follow.keys(),
+        let keys = match (&self.key, self.escaped_prefix()) {
+            (Some(key), _) => KeyRange::of_key(input::bytes(key.clone())),
+            (None, Some(prefix)) => KeyRange::of_prefix(input::bytes(prefix.clone())),
+            (None, None) => self.follow.keys(),
         };
         let at = match self.follow.after() {
             Some(at) => at,
@@ -150,7 +161,14 @@ impl Watch {
         let previous = self.previous;
         let changes = client.follow(keys.clone(), at, previous);
         let can_be_older = !previous && at.cluster.is_none();
-        Ok(WatchFeed { client, keys, previous, changes, can_be_older, older: None })
+        let initial = self.initial.then(|| ReadRequest {
+            keys: keys.clone(),
+            at: Some(at),
+            limit: PAGE_KEYS_MAX,
+            what: Wanted::Values,
+            consistency: Consistency::Linearizable,
+        });
+        Ok(WatchFeed { client, keys, previous, changes, initial, can_be_older, older: None })
     }
 }
 
@@ -159,6 +177,11 @@ impl Feed for WatchFeed<'_> {
 
     #[expect(deprecated, reason = "every version of the server has this request")]
     async fn next(&mut self) -> Result<Option<Vec<Change>>, Refusal> {
+        if let Some(request) = &self.initial {
+            let page = self.client.read(request.clone()).await?;
+            self.initial = request.next(&page);
+            return Ok(Some(page.items.into_iter().map(as_put).collect()));
+        }
         let older = match &mut self.older {
             Some(older) => older,
             None => match self.changes.next().await {
@@ -176,6 +199,11 @@ impl Feed for WatchFeed<'_> {
     fn text(&self, changes: &[Change], format: Format, fields: Fields) -> Result<Vec<u8>, Exit> {
         text(changes, self.previous, format, fields)
     }
+}
+
+/// Returns the change that has last written a key.
+fn as_put(item: Item) -> Change {
+    Change { key: item.key.clone(), revision: item.modified, item: Some(item), previous: None }
 }
 
 fn without_metadata(KeyChange { key, value, revision }: KeyChange) -> Change {

@@ -48,6 +48,25 @@ async fn a_command_gets_each_change_as_data() {
 }
 
 #[tokio::test]
+async fn one_key_is_watched_from_its_present_value_on() {
+    let real = Real::start_with_history();
+    let first = write(&real, &["put", "app.toml", "old"]).await;
+    real.run(&["put", "app.toml.bak", "backup"]).await;
+    let script = "echo $KV_WATCH_REV $KV_WATCH_KEY $KV_WATCH_VALUE";
+    let (watch, line) = started(
+        &real,
+        &["watch", "--key", "app.toml", "--initial", "--limit", "2", "--", "sh", "-c", script],
+    )
+    .await;
+    assert_eq!(line, format!("{first} app.toml old"));
+
+    real.run(&["put", "app.toml.bak", "later backup"]).await;
+    let second = write(&real, &["put", "app.toml", "new"]).await;
+    let rest = watch.wait_with_output().await.unwrap().stdout;
+    assert_eq!(String::from_utf8(rest).unwrap(), format!("{second} app.toml new\n"));
+}
+
+#[tokio::test]
 async fn bytes_that_fit_into_no_variable_still_reach_the_command() {
     let real = Real::start_with_history();
     let after = revision(&real).await.to_string();

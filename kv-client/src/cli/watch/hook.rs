@@ -39,14 +39,16 @@ impl<'a> Hook<'a> {
     }
 
     /// Runs the command for one change after the other, until `--limit` or a signal. The changes follow the
-    /// revision `after`. Returns the exit code of the last command that failed, if any did.
+    /// revision `begin`, and if `has_initial`, the keys at that revision come first. Returns the exit code of the last command that failed, if any did.
     pub(super) async fn run(
         mut self,
         mut changes: Following<impl Feed<Change = Change>>,
-        mut after: u64,
+        begin: u64,
+        has_initial: bool,
         context: &Context,
     ) -> Result<Exit, Refusal> {
         let mut exit = Exit::Done;
+        let mut after = (!has_initial).then_some(begin);
         let ended = 'watch: loop {
             let next = match self.signals.until(changes.next(context)).await {
                 Ok(Ok(Some(next))) => next,
@@ -63,11 +65,14 @@ impl<'a> Hook<'a> {
                         Err(ended) => break 'watch ended,
                     }
                 }
-                after = revision[0].revision;
+                if revision[0].revision > begin {
+                    after = Some(revision[0].revision);
+                }
             }
         };
         if !context.quiet {
-            note(format_args!("to continue without missing a change, use --after {after}"));
+            let option = after.map_or_else(|| "--initial".to_owned(), |after| format!("--after {after}"));
+            note(format_args!("to continue without missing a change, use {option}"));
         }
         Ok(ended)
     }
