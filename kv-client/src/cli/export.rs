@@ -23,7 +23,7 @@ use super::leased::{self, Leased};
 use super::output::{json, note, print_line, print_while_read};
 use super::{Exit, Format, input};
 
-/// Write keys and values to a file or folder: JSON, YAML, .env, CSV, or as Consul and etcd do
+/// Write keys and values to a file or folder: JSON, YAML, TOML, .properties, .env, CSV, or as Consul and etcd do
 ///
 /// All keys are of one revision. `import` reads exactly the same keys and values back; a format that cannot hold one
 /// of them is refused.

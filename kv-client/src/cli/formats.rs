@@ -12,31 +12,41 @@ mod json_object;
 mod json_parser;
 mod lines;
 mod nesting;
+mod properties;
 mod record;
 #[cfg(test)]
 mod tests;
 mod text;
+mod toml;
 mod tree;
 mod yaml;
 
 use std::path::Path;
 
-use anyhow::bail;
+use anyhow::{bail, ensure};
 
 pub(crate) use self::content::{Content, Pair, SIZE_MAX, quoted};
 pub(crate) use self::csv::Columns;
 pub(crate) use self::detect::FileFormat;
+pub(crate) use self::text::Encoding;
 
-/// Reads the bytes of a file. Without a `format`, the file's name and content decide. Errors name the line.
-pub(crate) fn read(
-    path: &Path,
-    bytes: Vec<u8>,
-    format: Option<FileFormat>,
-    columns: &Columns,
-) -> anyhow::Result<(FileFormat, Content)> {
-    let text = text::decode(bytes)?;
+/// What the user has said about a file.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Options {
+    /// Without it, the file's name and content decide.
+    pub(crate) format: Option<FileFormat>,
+    pub(crate) encoding: Option<Encoding>,
+    pub(crate) columns: Columns,
+    /// Numbers of the YAML documents to read, from 1. If there are none, the file must have only one.
+    pub(crate) documents: Vec<usize>,
+}
+
+/// Reads the bytes of a file. Errors name the line.
+pub(crate) fn read(path: &Path, bytes: Vec<u8>, options: &Options) -> anyhow::Result<(FileFormat, Content)> {
+    let Options { format, encoding, columns, documents } = options;
+    let text = text::decode(bytes, *encoding)?;
     let is_named = format.is_some();
-    let format = match format {
+    let format = match *format {
         Some(format) => format,
         None if *columns != Columns::Usual => FileFormat::Csv,
         None => detect::of_file(path, &text)?,
@@ -44,14 +54,20 @@ pub(crate) fn read(
     if format != FileFormat::Csv && *columns != Columns::Usual {
         bail!("--columns and --no-header are for CSV only");
     }
-    let mut content = Content::default();
+    ensure!(format == FileFormat::Yaml || documents.is_empty(), "--document is for YAML only");
+    let mut content = Content::for_file(text.len());
     if text.trim().is_empty() {
+        // These programs print something even if they find no keys.
+        let is_export = matches!(format, FileFormat::Consul | FileFormat::Etcd);
+        ensure!(!is_export, "it is empty, so the export from {format} has failed");
         return Ok((format, content));
     }
     match format {
         FileFormat::Jsonl => lines::read(&text, &mut content)?,
         FileFormat::Json => json_object::read(&text, &mut content)?,
-        FileFormat::Yaml => yaml::read(&text, &mut content)?,
+        FileFormat::Yaml => yaml::read(&text, documents, &mut content)?,
+        FileFormat::Toml => toml::read(&text, &mut content)?,
+        FileFormat::Properties => properties::read(&text, &mut content)?,
         FileFormat::Env => dotenv::read(&text, &mut content)?,
         FileFormat::Csv => csv::read(&text, columns, &mut content)?,
         FileFormat::Consul => consul::read(&text, &mut content)?,
@@ -70,6 +86,8 @@ pub(crate) fn write(format: FileFormat, pairs: &[Pair], revision: u64) -> anyhow
         FileFormat::Jsonl => lines::write(pairs),
         FileFormat::Json => json_object::write(pairs),
         FileFormat::Yaml => yaml::write(pairs),
+        FileFormat::Toml => toml::write(pairs),
+        FileFormat::Properties => properties::write(pairs),
         FileFormat::Env => dotenv::write(pairs),
         FileFormat::Csv => csv::write(pairs),
         FileFormat::Consul => consul::write(pairs),

@@ -17,12 +17,12 @@ use serde::Serialize;
 
 use super::bulk::{self, Account, AccountObject, Change, KeyLine, counted};
 use super::context::Context;
-use super::formats::{self, Columns, Content, FileFormat, Pair, SIZE_MAX, folder, quoted};
+use super::formats::{self, Columns, Content, Encoding, FileFormat, Options, Pair, SIZE_MAX, folder, quoted};
 use super::leased::{self, Leased};
 use super::output::{note, print_json, print_line};
 use super::{Exit, Format, input, write};
 
-/// Put the keys of a file or folder: JSON, YAML, .env, CSV, or an export of this store, Consul or etcd
+/// Put the keys of a file or folder: JSON, YAML, TOML, .properties, .env, CSV, or an export of this store, Consul or etcd
 ///
 /// The whole file is checked first, so a file with a mistake writes nothing. Keys that have their value already
 /// are not written again, and no key is deleted. If the command ends early, the same command continues.
@@ -55,6 +55,12 @@ pub(crate) struct Import {
     /// CSV: the file has no header, and each row is a key and a value
     #[arg(long, conflicts_with = "columns")]
     no_header: bool,
+    /// YAML: numbers of the documents to read, from 1. A later one overrides the keys of earlier ones
+    #[arg(long, value_name = "N,..", value_delimiter = ',')]
+    document: Vec<usize>,
+    /// Encoding of a file that is neither UTF-8 nor UTF-16
+    #[arg(long, value_enum)]
+    encoding: Option<Encoding>,
 }
 
 /// State of a key in the cluster, compared with the file.
@@ -147,7 +153,13 @@ impl Import {
         } else {
             let unnamed = self.no_header.then_some(Columns::Unnamed);
             let columns = self.columns.clone().or(unnamed).unwrap_or(Columns::Usual);
-            formats::read(&self.file, self.read_bytes()?, self.format, &columns)?
+            let options = Options {
+                format: self.format,
+                encoding: self.encoding,
+                columns,
+                documents: self.document.clone(),
+            };
+            formats::read(&self.file, self.read_bytes()?, &options)?
         };
         let prefix = self.prefix.clone().map(input::bytes).unwrap_or_default();
         let stripped = self.strip_prefix.clone().map(input::bytes).unwrap_or_default();

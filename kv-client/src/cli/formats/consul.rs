@@ -1,4 +1,5 @@
-//! Output of `consul kv export`: an array of objects, with keys as text and values in base 64.
+//! Output of `consul kv export`: an array of objects, with keys as text and values in base 64. Its HTTP API answers
+//! with the same array, but with capital letters in the names.
 
 use anyhow::Context as _;
 use serde::Serialize;
@@ -19,10 +20,15 @@ pub(super) fn read(text: &str, content: &mut Content) -> anyhow::Result<()> {
     let mut parser = Parser::new(text);
     let mut first_flagged = None;
     parser.elements(|parser| {
-        let record = Record::read(parser, &["key", "flags", "value", "namespace", "partition"])?;
-        let key = record.text("key")?.with_context(|| record.missing("key"))?;
-        let mut pair = Pair::new(record.line, key.to_owned(), record.base64("value")?.unwrap_or_default());
-        let flags = record.text("flags")?.map_or(Ok(0), str::parse::<u64>).ok();
+        let record = Record::read(parser, FIELDS)?;
+        let [key, flags, value] =
+            if record.field("Key").is_some() { ["Key", "Flags", "Value"] } else { ["key", "flags", "value"] };
+        let key = record.text(key)?.with_context(|| record.missing(key))?;
+        let mut pair = Pair::new(record.line, key.to_owned(), record.base64(value)?.unwrap_or_default());
+        if record.text("Session")?.is_some_and(|session| !session.is_empty()) {
+            pair.lease = Some(u64::MAX);
+        }
+        let flags = record.text(flags)?.map_or(Ok(0), str::parse::<u64>).ok();
         match flags.with_context(|| format!("line {}: `flags` must be a whole number", record.line))? {
             0 => {}
             // The file does not name the session that holds the lock.
@@ -50,6 +56,11 @@ pub(super) fn write(pairs: &[Pair]) -> anyhow::Result<Vec<u8>> {
     Ok(text)
 }
 
+#[rustfmt::skip]
+const FIELDS: &[&str] = &[
+    "key", "flags", "value", "namespace", "partition",
+    "Key", "Flags", "Value", "Namespace", "Partition", "Session", "LockIndex", "CreateIndex", "ModifyIndex",
+];
 /// Flags with which Consul's clients mark the key of a lock (`LockFlagValue`).
 const FLAGS_LOCK: u64 = 0x2ddc_cbc0_58a5_0c18;
 /// Flags with which they mark the keys of a semaphore (`SemaphoreFlagValue`).

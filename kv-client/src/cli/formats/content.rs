@@ -38,19 +38,36 @@ impl Pair {
 }
 
 /// Content of a file that was read.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub(crate) struct Content {
     pub(crate) pairs: Vec<Pair>,
     /// Sentences about the parts of the file that are not imported.
     pub(crate) notes: Vec<String>,
     /// Bytes of all keys and values. Long paths and YAML aliases make them larger than their file.
     size: u64,
+    size_max: u64,
+}
+
+impl Default for Content {
+    fn default() -> Self {
+        Self { pairs: Vec::new(), notes: Vec::new(), size: 0, size_max: SIZE_MAX }
+    }
 }
 
 impl Content {
+    /// Returns the content for a file of `size` bytes. A small file cannot make it fill the memory.
+    pub(super) fn for_file(size: usize) -> Self {
+        let size_max = (size as u64).saturating_mul(GROWTH_MAX).clamp(SIZE_ALWAYS_ALLOWED, SIZE_MAX);
+        Self { size_max, ..Self::default() }
+    }
+
     pub(crate) fn add(&mut self, pair: Pair) -> anyhow::Result<()> {
         self.size += (pair.key.len() + pair.value.len()) as u64;
-        ensure!(self.size <= SIZE_MAX, "the keys and values are larger than {}", HumanBytes(SIZE_MAX));
+        ensure!(
+            self.size <= self.size_max,
+            "the keys and values are larger than {}",
+            HumanBytes(self.size_max)
+        );
         self.pairs.push(pair);
         Ok(())
     }
@@ -82,4 +99,7 @@ pub(crate) fn quoted(bytes: impl AsRef<[u8]>) -> String {
 /// Maximum size in bytes of a file, and of its keys and values. `import` checks all of them in memory before it
 /// writes the first one.
 pub(crate) const SIZE_MAX: u64 = 2 << 30;
+/// The keys and values may be this many times as large as their file, or have [`SIZE_ALWAYS_ALLOWED`] bytes.
+const GROWTH_MAX: u64 = 25;
+const SIZE_ALWAYS_ALLOWED: u64 = 128 << 20;
 const QUOTED_CHARACTERS_MAX: usize = 120;

@@ -15,9 +15,10 @@ use crate::cli::lease_id::LeaseId;
 use crate::cli::output::{base64, from_base64};
 
 /// Way to find the keys and values in a table.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) enum Columns {
     /// The header has `key` and `value`.
+    #[default]
     Usual,
     /// The header has these names.
     Named { key: String, value: String },

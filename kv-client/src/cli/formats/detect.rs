@@ -23,6 +23,10 @@ pub(crate) enum FileFormat {
     /// One YAML mapping; nested mappings form paths
     #[value(alias = "yml")]
     Yaml,
+    /// A TOML document; tables form paths
+    Toml,
+    /// Properties of Java and Spring
+    Properties,
     /// Lines of NAME=value
     #[value(alias = "dotenv")]
     Env,
@@ -31,7 +35,7 @@ pub(crate) enum FileFormat {
     /// A file for each key
     #[value(alias = "dir")]
     Folder,
-    /// The output of `consul kv export`
+    /// The output of `consul kv export`, or of its HTTP API
     Consul,
     /// The output of `etcdctl get -w json`
     Etcd,
@@ -45,6 +49,8 @@ impl FileFormat {
             "jsonl" | "ndjson" => Some(Self::Jsonl),
             "json" => Some(Self::Json),
             "yaml" | "yml" => Some(Self::Yaml),
+            "toml" => Some(Self::Toml),
+            "properties" => Some(Self::Properties),
             "env" => Some(Self::Env),
             "csv" | "tsv" => Some(Self::Csv),
             _ => name.starts_with(".env.").then_some(Self::Env),
@@ -67,8 +73,8 @@ impl fmt::Display for FileFormat {
 pub(super) fn of_file(path: &Path, text: &str) -> anyhow::Result<FileFormat> {
     let extension = path.extension().and_then(OsStr::to_str).unwrap_or_default();
     // These look like `.env` in part, and would be misread.
-    if ["toml", "ini", "properties", "xml"].iter().any(|other| other.eq_ignore_ascii_case(extension)) {
-        bail!("`import` does not read .{extension} files: convert it to JSON or YAML, or pass --format");
+    if ["ini", "xml"].iter().any(|other| other.eq_ignore_ascii_case(extension)) {
+        bail!("`import` does not read .{extension} files: convert it to JSON, YAML or TOML");
     }
     let Some(first) = text.lines().find(|line| !dotenv::is_blank_or_comment(line)) else {
         // It has no keys, and only this format reads any blank lines and comments.
@@ -181,7 +187,7 @@ fn of_array(mut parser: Parser<'_>) -> anyhow::Result<FileFormat> {
         parser.members(|parser, name| {
             let node = parser.node()?;
             match (name.as_ref(), node.kind) {
-                ("flags", _) => has_flags = true,
+                ("flags" | "Flags", _) => has_flags = true,
                 ("key", _) => {}
                 ("value", Kind::Text(value)) if has_flags || from_base64(&value).is_ok() => {}
                 _ => is_ours = true,

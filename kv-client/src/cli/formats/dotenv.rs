@@ -56,7 +56,7 @@ struct Value<'a> {
 /// Reads the value at the beginning of `text`.
 fn read_value(text: &str) -> anyhow::Result<Value<'_>> {
     let trimmed = text.trim_start_matches([' ', '\t']);
-    let Some(quote @ ('"' | '\'')) = trimmed.chars().next() else {
+    let Some(quote @ ('"' | '\'' | '`')) = trimmed.chars().next() else {
         let (line, rest) = split_line(text);
         let comment = [" #", "\t#"].into_iter().filter_map(|mark| line.find(mark)).min();
         let text = line[..comment.unwrap_or(line.len())].trim_matches([' ', '\t']);

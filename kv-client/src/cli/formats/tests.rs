@@ -6,12 +6,16 @@ use std::path::Path;
 
 use rpc_core::random::SeededRandom;
 
-use super::{Columns, FileFormat, Pair, folder, read, write};
+use super::{Columns, Encoding, FileFormat, Options, Pair, folder, read, write};
 
 /// Reads a file, and returns its pairs as `key=value`, or the error.
 fn pairs_with(name: &str, bytes: impl AsRef<[u8]>, columns: &Columns) -> Result<Vec<String>, String> {
+    pairs_by(name, bytes, &Options { columns: columns.clone(), ..Options::default() })
+}
+
+fn pairs_by(name: &str, bytes: impl AsRef<[u8]>, options: &Options) -> Result<Vec<String>, String> {
     let error = |error| format!("{error:#}");
-    let (_, mut content) = read(Path::new(name), bytes.as_ref().to_vec(), None, columns).map_err(error)?;
+    let (_, mut content) = read(Path::new(name), bytes.as_ref().to_vec(), options).map_err(error)?;
     content.sort().map_err(error)?;
     let line =
         |pair: &Pair| String::from_utf8_lossy(&[&pair.key[..], b"=", &pair.value].concat()).into_owned();
@@ -59,7 +63,29 @@ fn every_format_is_detected_however_it_is_saved() {
 
 #[test]
 fn values_keep_their_spelling() {
-    let table: [(&str, &str, &[&str]); 8] = [
+    let table: [(&str, &str, &[&str]); 12] = [
+        (".env", "A=`we are #1 in \"town\"` # why\n", &["A=we are #1 in \"town\""]),
+        (
+            "a.toml",
+            "a = 1.10\nb = [0xff, 'x', true]\n[db.main]\nsince = 2026-03-01\n\"x.y\" = \"\\t\"\n[[list]]\nn = 1\n",
+            &[
+                "a=1.10",
+                "b=[\"0xff\",\"x\",true]",
+                "db/main/since=2026-03-01",
+                "db/main/x.y=\t",
+                "list=[{\"n\":1}]",
+            ],
+        ),
+        (
+            "a.properties",
+            "! note \\\na.b = \"x\" # y \n c:1,\\\n  2\nd\\ e\\=f \\u00e9\\ud83d\\ude00\\\\\nflag\n",
+            &["a.b=\"x\" # y ", "c=1,2", "d e=f=é😀\\", "flag="],
+        ),
+        (
+            "-",
+            r#"[{"LockIndex":0,"Key":"a","Flags":0,"Value":"MQ==","CreateIndex":5,"ModifyIndex":5},{"Key":"b/","Value":null}]"#,
+            &["a=1", "b/="],
+        ),
         (
             "a.json",
             r#"{"a":123456789012345678901234567890,"b":1e3,"c":null}"#,
@@ -128,7 +154,12 @@ fn a_mistake_names_its_line_and_cause() {
         ("-", "key,value,\"a\n(b, c)\"\nd,1,x\n".into(), "line 1: the header must fit on one line"),
         ("-", "key,value,ttl\n".into(), "the column `ttl`"),
         ("-", "Date: today\nkey,value\n".into(), "--format yaml or --format csv"),
-        ("a.toml", "a = 1\n".into(), "does not read .toml"),
+        ("a.ini", "a = 1\n".into(), "does not read .ini"),
+        ("a.toml", "a = 1\nb = \n".into(), "line 2: invalid TOML"),
+        ("a.toml", format!("a = {}", "[".repeat(10_000)), "invalid TOML"),
+        ("a.toml", format!("{}a = 1", "a.".repeat(10_000)), "invalid TOML"),
+        ("a.properties", "a=1\npath=C:\\users\n".into(), "line 2: `\\u` needs four hex digits"),
+        ("a.properties", "a=\\ud83d\n".into(), "only half of a character"),
         ("-", "hello\n".into(), "its format is unknown"),
     ];
     for (name, file, expected) in table {
@@ -136,6 +167,54 @@ fn a_mistake_names_its_line_and_cause() {
         assert!(error.contains(expected), "{file}: {error}");
     }
     assert!(pairs("-", b"A=1\nB=caf\xe9\n").unwrap_err().contains("line 2 is not text in UTF-8"));
+}
+
+#[test]
+fn chosen_yaml_documents_override_each_other() {
+    let file = "---\na: 1\nb: 1\n---\n---\nb: 2\n---\nb: 3\nc: 3\n";
+    let chosen = |documents: &[usize]| {
+        pairs_by("-", file, &Options { documents: documents.to_vec(), ..Options::default() })
+    };
+    assert_eq!(chosen(&[2]).unwrap(), ["b=2"]);
+    assert_eq!(chosen(&[1, 3]).unwrap(), ["a=1", "b=3", "c=3"]);
+    assert!(chosen(&[]).unwrap_err().contains("among the 3 with --document"));
+    assert!(chosen(&[0]).is_err() && chosen(&[4]).unwrap_err().contains("no document 4"));
+}
+
+#[test]
+fn windows_1252_is_read_on_request() {
+    let options = Options { encoding: Some(Encoding::Windows1252), ..Options::default() };
+    assert_eq!(pairs_by("-", b"key;value\r\ncaf\xe9;5 \x80\x9f\r\n", &options).unwrap(), ["café=5 €Ÿ"]);
+    assert!(pairs_by("-", "key;value\ncafé;5\n", &options).unwrap_err().contains("it is UTF-8"));
+}
+
+#[test]
+fn no_bytes_are_no_export() {
+    for format in [FileFormat::Etcd, FileFormat::Consul] {
+        let options = Options { format: Some(format), ..Options::default() };
+        assert!(pairs_by("-", "", &options).unwrap_err().contains("has failed"));
+    }
+}
+
+#[test]
+fn toml_and_properties_hold_any_text() {
+    let texts = [" a b ", "#!=:", "\\u", "\"'", "a", "a/b", "\r\n\t\0\u{7f}\u{feff}", "é😀", "x\\"];
+    let mut written: Vec<Pair> = texts.iter().map(|text| Pair::new(0, *text, *text)).collect();
+    written.sort_by(|a, b| a.key.cmp(&b.key));
+    for (format, name) in [(FileFormat::Toml, "a.toml"), (FileFormat::Properties, "a.properties")] {
+        let (_, mut content) =
+            read(Path::new(name), write(format, &written, 1).unwrap(), &Options::default()).unwrap();
+        content.sort().unwrap();
+        let back: Vec<Pair> = content.pairs.into_iter().map(|pair| Pair { line: 0, ..pair }).collect();
+        assert_eq!(back, written, "{format}");
+    }
+}
+
+#[test]
+fn long_paths_cannot_fill_the_memory() {
+    let members: Vec<String> = (0..40_000).map(|number| format!("\"{number}\":1")).collect();
+    let file = format!("{{\"{}\":{{{}}}}}", "p".repeat(4_000), members.join(","));
+    assert!(pairs("a.json", file).unwrap_err().contains("larger than 128"));
 }
 
 #[test]
@@ -185,7 +264,7 @@ fn what_is_written_is_read_back_exactly_or_refused() {
                 continue;
             };
             let text = String::from_utf8(bytes.clone()).unwrap();
-            let mut back = match read(Path::new("-"), bytes, None, &Columns::Usual) {
+            let mut back = match read(Path::new("-"), bytes, &Options::default()) {
                 Ok((_, content)) => content.pairs,
                 Err(error) => panic!("{format}: {error:#}\n{text}"),
             };

@@ -4,8 +4,10 @@
 use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write as _;
+use std::rc::Rc;
 
 use anyhow::{Context as _, anyhow, bail, ensure};
+use bytes::Bytes;
 use indicatif::HumanBytes;
 use saphyr_parser::{Event, Parser, ScalarStyle, StrInput, Tag};
 
@@ -16,7 +18,35 @@ use super::text::is_fragile;
 use super::tree::{self, DEPTH_MAX, Kind, Member, Node};
 use crate::cli::output::{base64, from_base64};
 
-pub(super) fn read(text: &str, content: &mut Content) -> anyhow::Result<()> {
+/// Reads the documents with these numbers. A later one overrides the keys of earlier ones, as a profile of Spring does.
+pub(super) fn read(text: &str, chosen: &[usize], content: &mut Content) -> anyhow::Result<()> {
+    let documents = documents_of(text)?;
+    if let ([], [_, (line, _), ..]) = (chosen, &documents[..]) {
+        bail!(
+            "line {line}: a second YAML document begins; choose among the {} with --document, as in --document 1,2",
+            documents.len()
+        );
+    }
+    let chosen = if chosen.is_empty() && !documents.is_empty() { &[1] } else { chosen };
+    for number in chosen {
+        let document = number.checked_sub(1).and_then(|index| documents.get(index));
+        let (_, members) =
+            document.with_context(|| format!("it has no document {number}, but {}", documents.len()))?;
+        let earlier = std::mem::take(&mut content.pairs);
+        members.iter().try_for_each(|member| tree::flatten("", member, content))?;
+        if !earlier.is_empty() {
+            let overridden: BTreeSet<Bytes> = content.pairs.iter().map(|pair| pair.key.clone()).collect();
+            content.pairs.extend(earlier.into_iter().filter(|pair| !overridden.contains(&pair.key)));
+        }
+    }
+    Ok(())
+}
+
+/// First line and members of a document.
+type Document<'a> = (usize, Rc<[Member<'a>]>);
+
+/// Returns the documents that are not empty.
+fn documents_of(text: &str) -> anyhow::Result<Vec<Document<'_>>> {
     let mut loader = Loader {
         parser: Parser::new_from_str(text),
         line: 1,
@@ -24,20 +54,16 @@ pub(super) fn read(text: &str, content: &mut Content) -> anyhow::Result<()> {
         aliased_size: 0,
         aliased_size_max: ALIASED_SIZE_MIN.max(text.len().saturating_mul(ALIASED_SIZE_FACTOR)),
     };
-    let mut has_document = false;
+    let mut documents = Vec::new();
     loop {
         let Node { line, kind } = match loader.next()? {
-            Event::StreamEnd => return Ok(()),
+            Event::StreamEnd => return Ok(documents),
             Event::StreamStart | Event::DocumentStart(_) | Event::DocumentEnd => continue,
             event => loader.load(event, 0)?.node,
         };
         match kind {
             Kind::Null => {}
-            _ if has_document => bail!("line {line}: a second YAML document begins; import each by itself"),
-            Kind::Map(members) => {
-                has_document = true;
-                members.iter().try_for_each(|member| tree::flatten("", member, content))?;
-            }
+            Kind::Map(members) => documents.push((line, members)),
             _ => bail!("line {line}: expected a YAML mapping, with lines such as `name: value`"),
         }
     }
