@@ -31,7 +31,18 @@ from .rpc.errors import Code
 from .session import Session, boot_ms
 from .timeouts import to_timeout
 from .token import Token
-from .transaction import Performed, Transaction, of_key, performed, revoke, to_transaction, to_ttl_ms
+from .transaction import (
+    BOUND_LEASE,
+    NEW_LEASE,
+    Performed,
+    Transaction,
+    delete_range,
+    of_key,
+    performed,
+    revoke,
+    to_transaction,
+    to_ttl_ms,
+)
 
 ROOM_PAUSE = 0.005  # seconds between looks at whether the session has room: only with 960 writes in flight
 BACKGROUND_MAX = 64  # requests of flows at the same time: with thousands, none would be answered in its time
@@ -114,10 +125,19 @@ class AsyncClient:
         value: Bytes,
         *,
         lease: Optional[AsyncLease] = None,
+        ttl: Optional[float] = None,
         token: Optional[str] = None,
         timeout: Optional[float] = None,
     ) -> Committed:
-        """Sets a key, whatever it holds. With a `lease`, the key is removed when that ends."""
+        """Sets a key, whatever it holds. With a `lease`, the key is removed when that ends, and with `ttl` after that
+        many seconds."""
+        if ttl is not None:
+            if lease is not None:
+                raise ValueError("a key has either a lease or a ttl: give one of them")
+            expiring = to_transaction({}, {key: value}, (), NEW_LEASE)
+            expiring.grant_ms = to_ttl_ms(ttl)
+            done = await self._commit(expiring, token, timeout, {BOUND_LEASE: b""})
+            return Committed(done.revision, done.existed())
         if lease is not None:
             return await self._write_transaction(to_transaction({}, {key: value}, (), lease_id(lease)), token, timeout)
         return await self._write(contract.put(key, value), token, timeout)
@@ -125,6 +145,13 @@ class AsyncClient:
     async def delete(self, key: Bytes, *, token: Optional[str] = None, timeout: Optional[float] = None) -> Committed:
         """Removes a key; one that is not there is no error (`existed` is false)."""
         return await self._write(contract.delete(key), token, timeout)
+
+    async def delete_prefix(
+        self, prefix: Bytes, *, token: Optional[str] = None, timeout: Optional[float] = None
+    ) -> Committed:
+        """Removes all keys that begin with `prefix`, at one revision. An empty prefix is refused."""
+        keys = contract.key_range(contract.to_key(prefix, "prefix"), None, None)
+        return await self._write_transaction(Transaction(then=[delete_range(keys)]), token, timeout)
 
     async def cas(
         self,

@@ -79,15 +79,21 @@ class Client:
         value: Bytes,
         *,
         lease: Optional[Lease] = None,
+        ttl: Optional[float] = None,
         token: Optional[str] = None,
         timeout: Optional[float] = None,
     ) -> Committed:
-        """Sets a key, whatever it holds. With a `lease`, the key is removed when that ends."""
-        return self._run(self._client.put(key, value, lease=_source(lease), token=token, timeout=timeout))
+        """Sets a key, whatever it holds. With a `lease`, the key is removed when that ends, and with `ttl` after that
+        many seconds."""
+        return self._run(self._client.put(key, value, lease=_source(lease), ttl=ttl, token=token, timeout=timeout))
 
     def delete(self, key: Bytes, *, token: Optional[str] = None, timeout: Optional[float] = None) -> Committed:
         """Removes a key; one that is not there is no error (`existed` is false)."""
         return self._run(self._client.delete(key, token=token, timeout=timeout))
+
+    def delete_prefix(self, prefix: Bytes, *, token: Optional[str] = None, timeout: Optional[float] = None) -> Committed:
+        """Removes all keys that begin with `prefix`, at one revision. An empty prefix is refused."""
+        return self._run(self._client.delete_prefix(prefix, token=token, timeout=timeout))
 
     def cas(
         self,

@@ -166,6 +166,10 @@ class Found(NamedTuple):
     age: float
     """How old the answer may be, in seconds: 0 unless it was asked for `stale`, `inf` if the node cannot tell."""
 
+    def __bool__(self) -> bool:
+        """Whether the key is there, even with an empty value."""
+        return self.value is not None
+
 
 class Entry(NamedTuple):
     """A key of a listing."""

@@ -21,6 +21,22 @@ class Leases(unittest.TestCase):
         self.kv = cluster.client()
         self.addCleanup(self.kv.close)
 
+    def test_a_key_with_a_ttl_expires_and_is_then_false(self):
+        self.kv.put("lasting", "", ttl=3600)
+        self.kv.put("brief", "1", ttl=1)
+        until(lambda: not self.kv.get("brief"))
+        self.assertTrue(self.kv.get("lasting"))
+        with self.kv.grant(30) as lease, self.assertRaisesRegex(ValueError, "either a lease or a ttl"):
+            self.kv.put("both", "1", lease=lease, ttl=5)
+
+    def test_a_prefix_is_deleted_at_once(self):
+        self.kv.txn(put={"tree/1": "", "tree/2": "", "tree0": ""})
+        self.assertTrue(self.kv.delete_prefix("tree/").existed)
+        self.assertFalse(self.kv.delete_prefix("tree/").existed)
+        self.assertEqual([entry.key for entry in self.kv.list("tree")], [b"tree0"])
+        with self.assertRaisesRegex(ValueError, "prefix is empty"):
+            self.kv.delete_prefix("")
+
     def test_keys_end_with_their_lease(self):
         with self.kv.grant(30) as lease:
             self.assertFalse(self.kv.put("a", "1", lease=lease).existed)
