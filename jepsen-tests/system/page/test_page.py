@@ -233,6 +233,29 @@ class TestPage:
             expect(page.locator(".version")).to_have_count(3)
             assert self.port.get(key) == value
 
+    def test_versions_of_a_restored_cluster_are_compared(self) -> None:
+        cluster = Cluster(self.rig, 1).up()
+        cluster.kv("snapshot", "save", "backup")
+        cluster.wipe()
+        identity = ["--id=1", f"--members=1={cluster.addresses[1]}", f"--data={cluster.data(1)}"]
+        self.rig.run(self.rig.kv_server, "restore", "backup", *identity)
+        port = self.connect(cluster.up())
+        lines = [f"line {number}" for number in range(20)]
+        for text in (lines, [*lines[:8], "<b>new</b>", *lines[9:12], *lines[13:]]):
+            port.put([(b"app", "\n".join(text).encode())])
+
+        for size in SIZES:
+            page = self.open("keys?key=app", size, url=port.url)
+            newest = page.locator(".version summary").first
+            expect(newest.locator(".rev")).to_have_text(re.compile(r"^\d{13}$"))
+            assert newest.locator(".rev").evaluate("it => it.scrollWidth <= it.clientWidth")
+            newest.click()
+            button(page, "Show what it changed").click()
+            expect(page.locator("del")).to_have_text(["- line 8", "- line 12"])
+            expect(page.locator("ins")).to_have_text(["+ <b>new</b>"])
+            page.locator(".difference").scroll_into_view_if_needed()
+            self.picture(page, f"difference-{size}")
+
     def test_many_keys(self):
         page = self.open("keys")
         expect(page.locator(".found p")).to_have_text(f"{KEYS + len(STRANGE):,} keys")
@@ -579,7 +602,7 @@ class TestPage:
         cluster["backup"] = {"rev": 1234, "age_ms": 4000, "error": None, "verified_rev": 1230, "verify_error": None}
         page.get_by_role("link", name="Cluster").click()
         expect(page.locator(".backup.quiet")).to_have_text(
-            "The newest backup is 4 s old, and restores revision 1,234. It is verified up to revision 1,230."
+            "The newest backup is 4 s old, and restores revision 1234. It is verified up to revision 1230."
         )
         boxes = page.locator("svg .line").evaluate_all("lines => lines.map(it => [it.getBBox().x, it.getBBox().width])")
         assert [0 <= left and 90 < left + width <= 100 for left, width in boxes] == [True] * 4

@@ -20,6 +20,7 @@ const PROGRAM: &str = concat!(
     include_str!("page/chart.js"),
     include_str!("page/cluster.js"),
     include_str!("page/value.js"),
+    include_str!("page/difference.js"),
     include_str!("page/editor.js"),
     include_str!("page/keys.js"),
     include_str!("page/leases.js"),

@@ -32,8 +32,8 @@ function state({ members, leader, standby }, ready) {
 function backupLine({ rev, age_ms, error, verified_rev, verify_error }) {
   const is_bad = error !== null || verify_error !== null || age_ms > BACKUP_AGE_LATE_MS;
   const reach = rev === null ? `No backup can be restored yet, after ${duration(age_ms)}.`
-    : `The newest backup is ${age_ms < 1000 ? 'less than 1 s' : duration(age_ms)} old, and restores revision ${number(rev)}.`;
-  const verified = verified_rev === null ? ' No node has verified it yet.' : ` It is verified up to revision ${number(verified_rev)}.`;
+    : `The newest backup is ${age_ms < 1000 ? 'less than 1 s' : duration(age_ms)} old, and restores revision ${rev}.`;
+  const verified = verified_rev === null ? ' No node has verified it yet.' : ` It is verified up to revision ${verified_rev}.`;
   return h('p', { className: `backup ${is_bad ? 'warn' : 'quiet'}` }, reach, rev !== null && verified,
     error !== null && ` The last attempt failed: ${error}`, verify_error !== null && ` The verification fails at ${verify_error}`);
 }
@@ -79,7 +79,7 @@ function clusterView(root) {
       const is_open = cluster.members.some(member => member.encrypted === false);
       update(headline, [level, title, detail, cluster.rev, is_open, cluster.backup, cluster.standby], () => [
         h('h1', { className: level }, title),
-        h('p', {}, detail, ' ', h('span', { className: 'quiet' }, `Revision ${number(cluster.rev)}.${is_open ? ' Traffic is not encrypted.' : ''}`)),
+        h('p', {}, detail, ' ', h('span', { className: 'quiet' }, `Revision ${cluster.rev}.${is_open ? ' Traffic is not encrypted.' : ''}`)),
         remedy && h('p', { className: 'hint' }, `${remedy[0]} `, h('code', {}, remedy[1])),
         cluster.standby?.source && standbyLine(cluster.standby),
         cluster.backup && backupLine(cluster.backup),

@@ -13,7 +13,7 @@ const back = query => h('a', { className: 'back', href: address('keys', query) }
 function tellOutcome(place, result, again, settled) {
   const { outcome, revision, reason, token } = result;
   const texts = {
-    committed: () => [h('b', {}, 'Committed'), ` at revision ${number(revision)}.`],
+    committed: () => [h('b', {}, 'Committed'), ` at revision ${revision}.`],
     not_committed: () => [h('b', {}, 'Not committed. '), reason, ' ', action('Try again', again)],
     unknown: () => token ? [
       h('b', {}, 'Unknown. '), reason ?? 'The write may be applied now, later or never.', ' ',
@@ -71,7 +71,7 @@ function keyPane(name, query, changed) {
   const describe = () => {
     const { revision, version, created, lease, value } = present ?? nothing;
     meta.textContent = present === null ? 'This key does not exist.'
-      : [size(value.length), `revision ${number(revision)}`, `${plural(version, 'write')} since revision ${number(created)}`,
+      : [size(value.length), `revision ${revision}`, `${plural(version, 'write')} since revision ${created}`,
         lease && `lease ${lease}`, !mayWrite(key) && 'read only'].filter(Boolean).join(' · ');
     form.hidden = false;
     buttons();
@@ -95,7 +95,7 @@ function keyPane(name, query, changed) {
   const tellWritten = () => {
     take(present);
     outcome.className = 'outcome';
-    outcome.replaceChildren(present === null ? 'The key is gone already.' : `The key has this value since revision ${number(present.revision)}.`);
+    outcome.replaceChildren(present === null ? 'The key is gone already.' : `The key has this value since revision ${present.revision}.`);
   };
   /** Tells that another client has changed the key, and lets the user choose. */
   const conflict = is_refused => {
@@ -107,7 +107,7 @@ function keyPane(name, query, changed) {
       keep();
       put();
     };
-    const what = present === null ? 'Another client has deleted the key.' : `Another client has written revision ${number(present.revision)}.`;
+    const what = present === null ? 'Another client has deleted the key.' : `Another client has written revision ${present.revision}.`;
     outcome.className = 'outcome not_committed';
     outcome.replaceChildren(is_refused ? h('b', {}, 'Not committed. ') : '', what, ' Your value is still here. ',
       action('Show the new value', () => take(present)), action('Save mine instead', mine));
@@ -209,14 +209,23 @@ function keyPane(name, query, changed) {
 
 /** Returns the list of versions. `reuse` puts an earlier value into the text field. */
 function historyOf(key, { versions, more, oldest }, reuse) {
-  const row = ({ event, rev, time_ms, by, size: length, ...entry }) => {
+  const row = ({ event, rev, time_ms, by, size: length, ...entry }, place) => {
     const value = bytesOf(entry, 'value');
     const when = time_ms > 0 && clock.format(time_ms);
-    const summary = h('summary', {}, h('span', { className: 'rev' }, number(rev)),
+    const summary = h('summary', {}, h('span', { className: 'rev' }, String(rev)),
       h('span', { className: 'value' }, event === 'delete' ? h('em', {}, 'deleted') : value.length === 0 ? h('em', {}, 'empty') : shown(value)),
       (when || by) && h('time', {}, [when, by && `by ${by}`].filter(Boolean).join(' ')));
     if (event === 'delete') return h('div', { className: 'version' }, ...summary.childNodes);
     const whole = h('pre');
+    const difference = h('div');
+    const showDifference = async (earlier, later) => {
+      try {
+        const [before, after] = await Promise.all([readKey(key, earlier), readKey(key, later)]);
+        difference.replaceChildren(h('p', { className: 'quiet' }, `From revision ${earlier} to ${later}`), differenceOf(before.value, after.value));
+      } catch (error) {
+        difference.replaceChildren(h('p', { className: 'bad' }, error.message));
+      }
+    };
     const open = async () => {
       if (whole.hasChildNodes()) return;
       try {
@@ -225,16 +234,22 @@ function historyOf(key, { versions, more, oldest }, reuse) {
         else for (const part of shownLines(old.subarray(0, SHOWN_SIZE_MAX))) whole.append(part);
         if (!isLargeBinary(old) && old.length > SHOWN_SIZE_MAX) whole.append(h('em', {}, ` and ${size(old.length - SHOWN_SIZE_MAX)} more`));
         whole.after(action('Download this version', () => download(key, old)));
+        const previous = versions[place + 1];
+        if (previous && previous.event !== 'delete') whole.after(action('Show what it changed', () => showDifference(previous.rev, rev)));
+        if (place > 0 && versions[0].event !== 'delete') whole.after(action('Compare with the newest', () => showDifference(rev, versions[0].rev)));
         if (mayWrite(key)) whole.after(action('Edit this version', () => reuse(old)));
       } catch (error) {
         whole.replaceChildren(error.message);
       }
     };
-    return h('details', { className: 'version', ontoggle: open }, summary, whole);
+    return h('details', { className: 'version', ontoggle: open }, summary, whole, difference);
   };
   if (versions.length === 0) return [];
-  return [h('h2', {}, 'History'), ...versions.map(row),
-    h('p', { className: 'quiet' }, more ? 'There are older versions.' : `History is kept from revision ${number(oldest)} on.`)];
+  const rows = h('div', {}, versions.map(row));
+  // After a restore, revisions have 13 digits.
+  rows.style.setProperty('--digits', String(versions[0].rev).length);
+  return [h('h2', {}, 'History'), rows,
+    h('p', { className: 'quiet' }, more ? 'There are older versions.' : `History is kept from revision ${oldest} on.`)];
 }
 
 /** Returns the pane that creates a key. `changed` is called after that. */

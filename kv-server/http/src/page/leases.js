@@ -32,7 +32,7 @@ function lockRow({ prefix, queue: [holder, ...waiting] }, leases) {
   return h('tr', {},
     h('th', { scope: 'row', className: 'mono' }, h('a', { href: address('keys', { find: prefix }) }, shown(fromAddress(prefix).slice(0, -1)))),
     h('td', { 'data-name': 'Held by', className: 'mono' }, value?.length ? shown(value) : `lease ${holder.lease}`),
-    h('td', { 'data-name': 'Fencing token' }, number(holder.create_rev)),
+    h('td', { 'data-name': 'Fencing token' }, String(holder.create_rev)),
     h('td', { 'data-name': 'Waiting' }, waiting.length === 0 ? '–' : number(waiting.length)),
     h('td', { 'data-name': 'Ends in' }, lease ? duration(lease.left_ms) : '–',
       lease && h('small', {}, `renewed ${duration(Math.max(lease.ttl_ms - lease.left_ms, 0))} ago`)));
