@@ -203,7 +203,7 @@ async fn secrets_are_private_and_no_run_loses_a_file() {
 async fn a_new_machine_joins_with_the_settings_of_the_others_and_an_unused_id() {
     let desk = Desk::new();
     done(desk.server("init a b c --http-port 8443")).await;
-    desk.append("kv-cluster/b/kv-server.toml", "history_age = \"7d\"\nname = \"b\"");
+    desk.append("kv-cluster/b/kv-server.toml", "history_age = \"7d\"");
     let file = desk.path("kv-cluster/b/kv-server.toml");
     let behind_balancer =
         fs::read_to_string(&file).unwrap().replace("https://b:8443", "https://balancer:443");
@@ -213,6 +213,7 @@ async fn a_new_machine_joins_with_the_settings_of_the_others_and_an_unused_id() 
     let text = fs::read_to_string(desk.path("kv-cluster/d/kv-server.toml")).unwrap();
     for line in [
         "id = 4",
+        "name = \"d\"",
         "join = true",
         "strict_auth = true",
         "history_age = \"7d\"",
@@ -220,8 +221,35 @@ async fn a_new_machine_joins_with_the_settings_of_the_others_and_an_unused_id() 
     ] {
         assert!(text.lines().any(|found| found == line), "no {line} in {text}");
     }
-    assert!(!text.contains("name = ") && !text.contains("=c:"), "{text}");
+    assert!(!text.contains("=c:"), "{text}");
     done(desk.server("run --check --config kv-cluster/d/kv-server.toml --data data")).await;
+}
+
+#[tokio::test]
+async fn every_machine_gets_the_target_and_the_credentials_of_the_backups() {
+    let (desk, client) = (Desk::new(), Client::start());
+    let credentials = "[default]\naws_access_key_id = id\naws_secret_access_key = secret\n";
+    fs::write(desk.path("aws"), credentials).unwrap();
+    fs::set_permissions(desk.path("aws"), Permissions::from_mode(0o600)).unwrap();
+    for wrong in ["backups", "s3://", "s3://bucket --backup-credentials-file missing"] {
+        client
+            .refused(desk.server(format!("init a --backup-to {wrong}").as_str()), 2, &["--backup-to"])
+            .await;
+        assert!(!desk.path("kv-cluster").exists());
+    }
+
+    done(desk.server("init a b --backup-to s3://bucket/kv?region=eu-west-1 --backup-credentials-file aws"))
+        .await;
+    done(desk.server("init --add c")).await;
+    for machine in ["a", "c"] {
+        let read = |file| fs::read_to_string(desk.path(&format!("kv-cluster/{machine}/{file}"))).unwrap();
+        assert_eq!(read("backup.credentials"), credentials);
+        assert!(read("kv-server.toml").contains("\nbackup_to = \"s3://bucket/kv?region=eu-west-1\"\n"));
+        done(desk.server(
+            format!("run --check --config kv-cluster/{machine}/kv-server.toml --data data").as_str(),
+        ))
+        .await;
+    }
 }
 
 #[tokio::test]

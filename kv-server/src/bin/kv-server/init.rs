@@ -4,6 +4,7 @@
 //! These folders are its only state: later runs read them to add a machine or a client, or to renew the certificates.
 
 mod authority;
+mod backups;
 mod folder;
 mod host;
 mod machine;
@@ -15,6 +16,7 @@ use anyhow::ensure;
 use rpc_core::runtime::Runtime;
 
 use self::authority::{Authority, Role, Validity};
+use self::backups::{BackupArgs, CREDENTIALS};
 use self::folder::{ADMIN, CLIENTS, Draft, Folder};
 use self::host::{Address, Host};
 use self::machine::{CLIENT_SETTINGS_FILE, HTTP_PORT_DEFAULT, Machine, Members, SETTINGS_FILE};
@@ -60,6 +62,8 @@ pub(crate) struct InitArgs {
     /// Days for which new certificates are valid
     #[arg(long, value_name = "N", default_value_t = 730, value_parser = clap::value_parser!(u16).range(1..=3650))]
     days: u16,
+    #[command(flatten)]
+    backups: BackupArgs,
 }
 
 /// Writes the files, and prints what to do with them.
@@ -77,13 +81,16 @@ pub(crate) fn init(args: InitArgs) -> Result<(), Exit> {
 }
 
 fn create(runtime: &Runtime, args: &InitArgs, validity: Validity) -> Result<String, Exit> {
+    let backups = args.backups.read()?;
     let mut members = Members::default();
+    members.backups.clone_from(&backups);
     let machines = members.add(&args.hosts, args.http_port.unwrap_or(HTTP_PORT_DEFAULT))?;
     let folder = Folder::create(&args.dir)?;
     let (authority, authority_key) = Authority::create(runtime)?;
     let shared = Shared {
         cluster_key: keygen::random(runtime).to_text(),
         backup_key: keygen::random(runtime).to_text(),
+        backup_credentials: backups.and_then(|backups| backups.credentials),
         tls_names: args.tls_name.clone(),
         authority,
     };
@@ -96,6 +103,9 @@ fn create(runtime: &Runtime, args: &InitArgs, validity: Validity) -> Result<Stri
     admin.add(CLIENT_SETTINGS_FILE, members.client_settings(), Public);
     admin.add(CLUSTER_KEY, shared.cluster_key, Secret);
     admin.add(BACKUP_KEY, shared.backup_key, Secret);
+    if let Some(credentials) = shared.backup_credentials {
+        admin.add(CREDENTIALS, credentials, Secret);
+    }
     admin.add(AUTHORITY_KEY, authority_key, Secret);
     drafts.push(admin);
     folder.add(&drafts)?;
@@ -111,7 +121,10 @@ fn add_machines(runtime: &Runtime, args: &InitArgs, validity: Validity) -> Resul
     let mut members = Members::read(&folder)?;
     let http_port = args.http_port.unwrap_or_else(|| members.last_http_port());
     let machines = members.add(&args.hosts, http_port)?;
+    let credentials = Path::new(ADMIN).join(CREDENTIALS);
+    let read_credentials = || folder.parse(&credentials, Secret, |text| Ok(text.to_owned()));
     let shared = Shared {
+        backup_credentials: folder.path().join(&credentials).exists().then(read_credentials).transpose()?,
         cluster_key: folder.read_key(&Path::new(ADMIN).join(CLUSTER_KEY))?,
         backup_key: folder.read_key(&Path::new(ADMIN).join(BACKUP_KEY))?,
         tls_names: folder.tls_names()?,
@@ -165,6 +178,7 @@ fn renew(runtime: &Runtime, args: &InitArgs, validity: Validity) -> Result<Strin
 struct Shared {
     cluster_key: String,
     backup_key: String,
+    backup_credentials: Option<String>,
     tls_names: Vec<Host>,
     authority: Authority,
 }
@@ -183,6 +197,9 @@ impl Shared {
         draft.add(CLIENT_SETTINGS_FILE, members.client_settings(), Public);
         draft.add(CLUSTER_KEY, self.cluster_key.clone(), Secret);
         draft.add(BACKUP_KEY, self.backup_key.clone(), Secret);
+        if let Some(credentials) = &self.backup_credentials {
+            draft.add(CREDENTIALS, credentials.clone(), Secret);
+        }
         Ok(draft)
     }
 }

@@ -127,6 +127,11 @@ impl BackupPlace {
     }
 }
 
+/// Checks the address of a bucket and its credentials, without contacting it.
+pub(crate) fn check_bucket(url: &str, credentials: Option<PathBuf>) -> anyhow::Result<()> {
+    bucket(url, credentials).map(drop)
+}
+
 #[cfg(feature = "s3")]
 fn bucket(url: &str, credentials: Option<PathBuf>) -> anyhow::Result<Arc<dyn Target>> {
     kv_s3::open(url, credentials.as_deref()).map_err(|error| anyhow!("cannot be used: {error}"))

@@ -7,6 +7,7 @@ use anyhow::{Context as _, anyhow};
 use serde::Deserialize;
 use toml::{Table, Value};
 
+use super::backups::Backups;
 use super::folder::{self, ADMIN, CLIENTS, Folder, REPLACED};
 use super::host::{Address, Host};
 use crate::config::values::MEMBERS_MAX;
@@ -57,6 +58,8 @@ pub(super) struct Members {
     inherited: Option<Table>,
     /// Port on which the last machine listens for HTTP.
     last_http_port: Option<u16>,
+    /// Set for a new cluster with backups. Later machines inherit the settings.
+    pub(super) backups: Option<Backups>,
 }
 
 impl Members {
@@ -85,6 +88,7 @@ impl Members {
             id_max: found.iter().map(|found| found.id_max).max().unwrap_or_default(),
             machines: found.into_iter().map(|found| found.machine).collect(),
             inherited: Some(inherited),
+            backups: None,
         })
     }
 
@@ -159,7 +163,7 @@ impl Members {
 
     /// Returns the text of the settings file of a new machine. It has no table, so that lines can be appended.
     pub(super) fn settings_of(&self, machine: &Machine) -> String {
-        let Machine { id, address, .. } = machine;
+        let Machine { id, address, folder: name, .. } = machine;
         let members: String =
             self.machines.iter().map(|other| format!("  \"{}={}\",\n", other.id, other.address)).collect();
         let join = if self.inherited.is_some() { "join = true\n" } else { "" };
@@ -173,6 +177,7 @@ impl Members {
              relative_to_file = true\n\
              \n\
              id = {id}\n\
+             name = \"{name}\"\n\
              members = [\n{members}]\n\
              {join}\
              listen = \"{listen}\"\n\
@@ -196,11 +201,9 @@ impl Members {
                      # While users are on, members and status need a login. Old clients of etcd may need `false`.\n\
                      strict_auth = true\n";
         }
-        text += "\n\
-                 # To turn backups on, name the same S3 bucket or shared folder on all machines.\n\
-                 # backup_to = \"s3://BUCKET/PREFIX\"\n\
-                 # backup_credentials_file = \"backup.credentials\"\n\
-                 backup_key_file = \"backup.key\"\n";
+        text += "\n";
+        text += &self.backups.as_ref().map_or_else(|| BACKUPS_OFF.to_owned(), Backups::settings);
+        text += "backup_key_file = \"backup.key\"\n";
         for (name, value) in self.inherited.iter().flatten() {
             text += &format!("{name} = {value}\n");
         }
@@ -272,6 +275,10 @@ impl Found {
         Ok(Self { machine, id_max: id_max.into(), other: settings.other })
     }
 }
+
+const BACKUPS_OFF: &str = "# To turn backups on, name the same S3 bucket or shared folder on all machines.\n\
+                           # backup_to = \"s3://BUCKET/PREFIX\"\n\
+                           # backup_credentials_file = \"backup.credentials\"\n";
 
 /// Settings that a new machine does not take from another one: it has its own value, or they describe one machine.
 const OWN_SETTINGS: [&str; 13] = [
