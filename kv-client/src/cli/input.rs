@@ -78,6 +78,12 @@ impl FromStr for Endpoints {
         if items.iter().any(|item| item.matches(':').count() > 1 && !item.contains(['[', '/'])) {
             bail!("must have IPv6 addresses in brackets, as in [::1]:7301");
         }
+        if items.iter().any(|item| item.starts_with("http://") || item.starts_with("https://")) {
+            bail!(
+                "must be HOST:PORT of the nodes' UDP ports, as in kv1:7301, or those of their peer URLs under etcd's flags. \
+                 A URL with http:// or https:// is for etcdctl and curl"
+            );
+        }
         let endpoints: Result<_, BadEndpoint> = items.into_iter().map(str::parse).collect();
         Ok(Self(endpoints?))
     }
@@ -238,6 +244,7 @@ mod tests {
         assert_eq!(read("a:1").unwrap(), 1);
         assert_eq!(read("\u{feff} a:1 , b:2,\r\n").unwrap(), 2);
         let wrong = [
+            ("https://kv1:2379", "is for etcdctl and curl"),
             ("", "at least one HOST:PORT"),
             (",", "at least one HOST:PORT"),
             ("a:1,b", "`b`: no port"),

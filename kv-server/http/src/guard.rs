@@ -241,8 +241,8 @@ pub(crate) fn given_credentials(request: &Parts) -> Option<Credentials> {
     Some(Credentials { name: name.to_owned(), password: password.to_owned() })
 }
 
-const CERTIFICATE_MISSING: &str =
-    "is missing: this port needs one of an authority that it trusts (--http-client-ca)";
+const CERTIFICATE_MISSING: &str = "is missing: this port needs one of an authority that it trusts (--http-client-ca). `kv-server init --client NAME` \
+     issues one. For a browser, import the file of `openssl pkcs12 -export -in client.crt -inkey client.key -out client.p12`";
 
 /// Header in which clients of etcd's gRPC API send the token.
 const TOKEN: HeaderName = HeaderName::from_static("token");
