@@ -1,4 +1,6 @@
-//! `user add|delete|get|list|passwd|new-key|grant-role|revoke-role`
+//! `user add|add-app|delete|get|list|passwd|new-key|grant-role|revoke-role`
+
+mod application;
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -10,6 +12,7 @@ use kv_client::api::{AuthChange, AuthQuestion};
 use rpc_core::driver::key_file;
 use rpc_core::security::{KeyRing, KeySet, NodeKey, RingKeys, SharedKey};
 
+use self::application::Application;
 use super::Exit;
 use super::auth::{change, print_names};
 use super::context::Context;
@@ -38,6 +41,8 @@ enum Verb {
         #[arg(long, value_name = "FILE")]
         new_key: Option<PathBuf>,
     },
+    /// Add a user for an application, with rights for a prefix, and write a folder with its key and its client.toml
+    AddApp(Application),
     /// Remove a user
     Delete {
         /// Name of the user
@@ -111,6 +116,7 @@ impl User {
                 }
                 return register(name, &key, &file, context).await;
             }
+            Verb::AddApp(application) => return application.add(context).await.unwrap_or_else(|exit| exit),
             Verb::NewKey { name, file } => {
                 return match create(&file, context) {
                     Ok(key) => register(name, &key, &file, context).await,
