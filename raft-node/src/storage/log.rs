@@ -38,6 +38,9 @@ use crate::types::TypeConfig;
 /// Maximum size in bytes of the entries kept in memory for replication and apply. Older ones are read from
 /// the store.
 const TAIL_SIZE_MAX: usize = 8 * 1024 * 1024;
+/// Number of entries that are kept whatever their size. Otherwise the thread of consensus would read a huge entry back
+/// for each follower, for the state, and for each introduction, and miss its heartbeats.
+const TAIL_COUNT_MIN: usize = 2;
 /// Approximate memory use of an entry besides its payload, in bytes.
 const TAIL_ENTRY_SIZE: usize = 192;
 /// Maximum size in bytes of the entries returned by one read for replication. A single larger entry is
@@ -375,7 +378,7 @@ impl Log {
         self.tail.push_back((entry, size));
         self.tail_size += size + TAIL_ENTRY_SIZE;
         self.pushed_size += size as u64;
-        while self.tail_size > TAIL_SIZE_MAX {
+        while self.tail_size > TAIL_SIZE_MAX && self.tail.len() > TAIL_COUNT_MIN {
             self.tail_is_all = false;
             if !self.forget_oldest() {
                 break;

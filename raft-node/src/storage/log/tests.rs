@@ -393,3 +393,17 @@ fn one_life(disk: &SimDisk, random: &mut SeededRandom, promised: Promised, seed:
     world.crash(1);
     kept.lock().unwrap().clone()
 }
+
+#[test]
+fn the_newest_entries_stay_in_memory_whatever_their_size() {
+    let world = World::new(9);
+    let (runtime, opened) = (world.observer(), disk(9).open(&world.observer()));
+    world.run(async move {
+        let mut log = LogStore::open(opened, &runtime).unwrap();
+        for index in 0..3 {
+            append(&mut log, vec![entry(1, index, TAIL_SIZE_MAX + 1)]).await.unwrap();
+        }
+        let kept: Vec<u64> = log.log().tail.iter().map(|(entry, _)| entry.index()).collect();
+        assert_eq!(kept, [1, 2]);
+    });
+}
