@@ -101,7 +101,11 @@ impl Visit {
             return Err(io::Error::other("it speaks another protocol"));
         }
         let chain = session.peer_certificates().unwrap_or_default();
-        match trust.judge_client(chain, self.from.ip(), links.known(), self.runtime.wall_ms()).await {
+        let ip = self.from.ip();
+        let judging = trust.judge_client(chain, ip, links.known(), self.runtime.wall_ms());
+        let unresolved =
+            |_| Err(format!("does not name {ip}, from which it connects, and DNS is too slow for its names"));
+        match self.runtime.timeout(LOOKUP_TIME_MAX, judging).await.unwrap_or_else(unresolved) {
             Ok(()) => Ok(stream),
             Err(reason) => Err(self.refuse(&mut stream, reason).await),
         }
@@ -136,5 +140,7 @@ const STRANGERS_MAX: usize = 128;
 const MEMBERS_MAX: usize = 64;
 /// Time limit of a handshake with the lookups for its certificate.
 const ADMISSION_TIME_MAX: Duration = Duration::from_secs(3);
+/// The part of it for those lookups, so that a refusal still reaches the member.
+const LOOKUP_TIME_MAX: Duration = Duration::from_secs(2);
 /// Pause after a connection could not be accepted, for example because the process has too many open files.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);

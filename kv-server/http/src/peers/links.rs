@@ -11,7 +11,7 @@ use std::time::Duration;
 use rpc_core::runtime::{Instant, Runtime};
 use rpc_core::security::{Directory, Route, SharedKey};
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, BufReader};
-use tokio::net::TcpStream;
+use tokio::net::{TcpSocket, TcpStream};
 use tokio_rustls::client::TlsStream;
 use tokio_rustls::rustls;
 
@@ -153,7 +153,7 @@ impl Links {
 
     async fn listen_to(&self, address: SocketAddr) -> Result<std::convert::Infallible, Break> {
         let runtime = &self.0.runtime;
-        let stream = runtime.timeout(CONNECT_TIME_MAX, TcpStream::connect(address)).await;
+        let stream = runtime.timeout(CONNECT_TIME_MAX, self.connect(address)).await;
         let stream = stream.map_err(|_| Break::Silence)??;
         let stream = runtime.timeout(SILENCE_MAX, self.shake_hands(address, stream)).await;
         let mut stream = BufReader::new(stream.map_err(|_| Break::Silence)??);
@@ -178,6 +178,17 @@ impl Links {
                 }
             }
         }
+    }
+
+    /// Connects from the address of the UDP socket. On a machine with several, the certificate is made for that one.
+    async fn connect(&self, address: SocketAddr) -> io::Result<TcpStream> {
+        let own = self.0.listen.ip();
+        if own.is_unspecified() || own.is_ipv4() != address.is_ipv4() {
+            return TcpStream::connect(address).await;
+        }
+        let socket = if own.is_ipv4() { TcpSocket::new_v4() } else { TcpSocket::new_v6() }?;
+        socket.bind(SocketAddr::new(own, 0))?;
+        socket.connect(address).await
     }
 
     async fn shake_hands(
