@@ -30,7 +30,7 @@ pub(crate) use self::csv::Columns;
 pub(crate) use self::detect::FileFormat;
 pub(crate) use self::text::Encoding;
 
-/// What the user has said about a file.
+/// Options with which a file is read.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Options {
     /// Without it, the file's name and content decide.

@@ -91,7 +91,7 @@ pub(crate) enum TransactionAnswer {
     /// Outcome of a command about following. Since format level 7.
     #[serde(rename = "o")]
     Followed(follow::Outcome),
-    /// Whether the alarms have changed. Since format level 8.
+    /// True if the alarms have changed. Since format level 8.
     #[serde(rename = "l")]
     AlarmsChanged(bool),
 }

@@ -117,7 +117,7 @@ impl Service {
             }
             return Ok(());
         }
-        // The outcomes of these entries are not that of the client's write. The next write repeats them.
+        // A failure of these entries is not reported to the client. The next write submits them again.
         if stored.has_fitted || submit(running, Change::Fit, deadline).await.is_ok() {
             self.quota.has_fitted.store(true, Ordering::Relaxed);
         }

@@ -15,7 +15,7 @@ use prost::Message;
 
 use crate::reader::invalid;
 
-/// What a takeover needs of a log.
+/// Parts of a log that a takeover needs.
 #[derive(Debug, Default)]
 pub(super) struct Log {
     pub(super) cluster: u64,

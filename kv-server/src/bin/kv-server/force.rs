@@ -17,7 +17,7 @@ use crate::{durable, output, runtime};
 const RECORD: &str = "FORCE-NEW-CLUSTER";
 /// The node has found no quorum, and its data must become that of a new cluster.
 const DUE: &str = "due\n";
-/// The data is that of the new cluster, which has not served yet.
+/// The data now belongs to the new cluster, which has not served yet.
 const RECOVERED: &str = "recovered\n";
 /// The node has served with the flag.
 const DONE: &str = "done\n";

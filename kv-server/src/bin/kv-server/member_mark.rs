@@ -90,7 +90,7 @@ fn add_stand_ins(member: &Path) -> io::Result<()> {
     if database.exists() { Ok(()) } else { durable::write(&database, STAND_IN) }
 }
 
-/// Returns whether a file only stands in for etcd's database.
+/// Returns whether a file is our placeholder, and not a database of etcd.
 pub(crate) fn is_stand_in(database: &Path) -> bool {
     let has_size = database.metadata().is_ok_and(|file| file.len() == STAND_IN.len() as u64);
     has_size && fs::read(database).is_ok_and(|text| text == STAND_IN.as_bytes())

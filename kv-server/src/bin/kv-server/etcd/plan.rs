@@ -37,7 +37,7 @@ pub(super) struct Plan {
     pub(super) unused: Vec<String>,
     /// Sentences for the log.
     pub(super) warnings: Vec<String>,
-    /// What happens to the data folder first.
+    /// Step that prepares the data folder.
     pub(super) step: Step,
     /// Set for [`Step::TakeOver`].
     pub(super) takeover: Option<Takeover>,
