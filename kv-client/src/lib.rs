@@ -46,6 +46,8 @@ mod lock;
 #[cfg(feature = "cli")]
 #[doc(hidden)]
 pub mod log_fields;
+#[doc(hidden)]
+pub mod memory;
 mod outcome;
 #[doc(hidden)]
 pub mod period;

@@ -313,7 +313,7 @@ impl RunConfig {
         }
         let mut server = ServerConfig::new(node, security);
         server.enable_faults = settings.enable_faults.is_on()?;
-        let memory = settings.memory.get()?.or_else(memory::available);
+        let memory = settings.memory.get()?.or_else(kv_client::memory::available);
         if let Some(memory) = memory {
             server.set_memory(memory);
         }

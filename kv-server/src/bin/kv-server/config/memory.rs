@@ -1,9 +1,7 @@
 //! Memory that this process may use: the setting, or else the limit of its control group or of the machine.
 
-use std::fs;
-use std::path::Path;
-
 use anyhow::ensure;
+use kv_client::memory::available;
 use kv_server::memory::{MEMORY_FULL, MEMORY_MIN};
 
 /// Parses the memory of a node. The error continues a sentence that begins with the setting.
@@ -13,48 +11,11 @@ pub(super) fn parse(text: &str) -> anyhow::Result<u64> {
     Ok(size)
 }
 
-/// Returns the memory that the process may use, if the system reports it.
-pub(super) fn available() -> Option<u64> {
-    available_in(Path::new("/"))
-}
-
 /// Returns an equal share of this process's memory for each of `count` nodes, if it is less than a node would
 /// use.
 pub(crate) fn share(count: usize) -> Option<u64> {
     let share = available()? / count.max(1) as u64;
     (share < MEMORY_FULL).then_some(share.max(MEMORY_MIN))
-}
-
-/// As [`available`], for a system whose files are in `root`.
-fn available_in(root: &Path) -> Option<u64> {
-    let read = |path: &str| fs::read_to_string(root.join(path)).ok();
-    let meminfo = read("proc/meminfo").unwrap_or_default();
-    let total = meminfo.lines().find_map(|line| line.strip_prefix("MemTotal:")?.trim().strip_suffix("kB"));
-    let mut least = total.and_then(|size| size.trim().parse::<u64>().ok()).map(|size| size << 10);
-    for line in read("proc/self/cgroup").unwrap_or_default().lines() {
-        // Version 2 of control groups has `0::/path`, and version 1 `4:memory:/path`.
-        let mut fields = line.splitn(3, ':').skip(1);
-        let (Some(controllers), Some(group)) = (fields.next(), fields.next()) else { continue };
-        // Above `memory.high`, the kernel slows the processes of the group down. Version 1 has no such limit:
-        // its soft limit is a share that the group keeps when memory is short.
-        let (mount, files) = match controllers {
-            "" => ("sys/fs/cgroup", &["memory.max", "memory.high"][..]),
-            _ if controllers.split(',').any(|it| it == "memory") => {
-                ("sys/fs/cgroup/memory", &["memory.limit_in_bytes"][..])
-            }
-            _ => continue,
-        };
-        // The limits of all parent groups apply as well. In a container, the path may be that of the host,
-        // and only the top group exists.
-        for group in Path::new(group.trim_start_matches('/')).ancestors() {
-            let limits = files.iter().filter_map(|file| {
-                let limit = fs::read_to_string(root.join(mount).join(group).join(file)).ok()?;
-                limit.trim().parse::<u64>().ok()
-            });
-            least = least.into_iter().chain(limits).min();
-        }
-    }
-    least
 }
 
 #[cfg(test)]
@@ -66,33 +27,5 @@ mod tests {
         assert_eq!(parse("512MiB").unwrap(), 512 << 20);
         assert_eq!(parse("much").unwrap_err().to_string(), "must be a size, as in 500MB or 2GiB");
         assert_eq!(parse("100MB").unwrap_err().to_string(), "must be at least 256MiB");
-    }
-
-    #[test]
-    fn the_lowest_limit_counts_of_the_machine_the_group_and_those_above_it() {
-        let folder = tempfile::tempdir().unwrap();
-        let write = |path: &str, text: &str| {
-            let path = folder.path().join(path);
-            fs::create_dir_all(path.parent().unwrap()).unwrap();
-            fs::write(path, text).unwrap();
-        };
-        let available = || available_in(folder.path());
-        assert_eq!(available(), None);
-        write("proc/meminfo", "MemFree:   5 kB\nMemTotal:       8000 kB\n");
-        assert_eq!(available(), Some(8_000 << 10));
-        write("proc/self/cgroup", "4:cpu,memory:/docker/ab\n3:cpuset:/\n0::/kv.slice/kv.service\n");
-        write("sys/fs/cgroup/kv.slice/kv.service/memory.max", "max\n");
-        write("sys/fs/cgroup/kv.slice/memory.max", "5000000\n");
-        write("sys/fs/cgroup/memory/memory.limit_in_bytes", "9223372036854771712\n");
-        assert_eq!(available(), Some(5_000_000));
-        // In a container, the host's group does not exist, and the top group is that of the container.
-        write("sys/fs/cgroup/memory/memory.limit_in_bytes", "4000000\n");
-        assert_eq!(available(), Some(4_000_000));
-        write("sys/fs/cgroup/memory/memory.soft_limit_in_bytes", "3000000\n");
-        assert_eq!(available(), Some(4_000_000));
-        write("sys/fs/cgroup/kv.slice/kv.service/memory.high", "max\n");
-        assert_eq!(available(), Some(4_000_000));
-        write("sys/fs/cgroup/kv.slice/memory.high", "2000000\n");
-        assert_eq!(available(), Some(2_000_000));
     }
 }
