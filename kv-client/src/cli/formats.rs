@@ -1,6 +1,7 @@
 //! File formats of `import` and `export`. Each format has a module that reads and writes it; none of them knows the
 //! cluster.
 
+mod budget;
 mod consul;
 mod content;
 mod csv;
@@ -25,6 +26,7 @@ use std::path::Path;
 
 use anyhow::{bail, ensure};
 
+pub(crate) use self::budget::{Budget, TooLarge};
 pub(crate) use self::content::{Content, Pair, SIZE_MAX, quoted};
 pub(crate) use self::csv::Columns;
 pub(crate) use self::detect::FileFormat;
@@ -39,12 +41,15 @@ pub(crate) struct Options {
     pub(crate) columns: Columns,
     /// Numbers of the YAML documents to read, from 1. If there are none, the file must have only one.
     pub(crate) documents: Vec<usize>,
+    /// Memory that is left, after the bytes of the file were charged.
+    pub(crate) budget: Budget,
 }
 
 /// Reads the bytes of a file. Errors name the line.
 pub(crate) fn read(path: &Path, bytes: Vec<u8>, options: &Options) -> anyhow::Result<(FileFormat, Content)> {
-    let Options { format, encoding, columns, documents } = options;
-    let text = text::decode(bytes, *encoding)?;
+    let Options { format, encoding, columns, documents, budget } = options;
+    let mut budget = *budget;
+    let text = text::decode(bytes, *encoding, &mut budget)?;
     let is_named = format.is_some();
     let format = match *format {
         Some(format) => format,
@@ -55,7 +60,7 @@ pub(crate) fn read(path: &Path, bytes: Vec<u8>, options: &Options) -> anyhow::Re
         bail!("--columns and --no-header are for CSV only");
     }
     ensure!(format == FileFormat::Yaml || documents.is_empty(), "--document is for YAML only");
-    let mut content = Content::for_file(text.len());
+    let mut content = Content::for_file(text.len(), budget);
     if text.trim().is_empty() {
         // These programs print something even if they find no keys.
         let is_export = matches!(format, FileFormat::Consul | FileFormat::Etcd);

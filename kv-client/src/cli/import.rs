@@ -2,7 +2,7 @@
 
 use std::ffi::OsString;
 use std::fs::File;
-use std::io::{self, IsTerminal as _, Read as _};
+use std::io::{self, IsTerminal as _, Read};
 use std::path::PathBuf;
 
 use anyhow::{Context as _, ensure};
@@ -17,7 +17,9 @@ use serde::Serialize;
 
 use super::bulk::{self, Account, AccountObject, Change, KeyLine, counted};
 use super::context::Context;
-use super::formats::{self, Columns, Content, Encoding, FileFormat, Options, Pair, SIZE_MAX, folder, quoted};
+use super::formats::{
+    self, Budget, Columns, Content, Encoding, FileFormat, Options, Pair, SIZE_MAX, TooLarge, folder, quoted,
+};
 use super::leased::{self, Leased};
 use super::output::{note, print_json, print_line};
 use super::{Exit, Format, input, write};
@@ -76,7 +78,7 @@ enum Found {
 }
 
 /// Changes that the import makes.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 struct Plan {
     changes: Vec<Change>,
     /// Word for each change: `create`, `change` or `put`.
@@ -117,7 +119,8 @@ impl Import {
     async fn import(&self, context: &Context) -> Result<Exit, Exit> {
         bulk::refuse_token_file(context)?;
         let (format, mut content) = self.load().map_err(|mistake| {
-            let exit = if mistake.is::<KvError>() { Exit::Limit } else { Exit::Usage };
+            let is_limit = mistake.is::<KvError>() || mistake.is::<TooLarge>();
+            let exit = if is_limit { Exit::Limit } else { Exit::Usage };
             exit.because(format_args!("nothing was written: {}: {mistake:#}", self.name()))
         })?;
         if !context.quiet {
@@ -147,19 +150,22 @@ impl Import {
 
     /// Reads and checks the whole input. Returns its keys as they will be written, in ascending order.
     fn load(&self) -> anyhow::Result<(FileFormat, Content)> {
+        let mut budget = Budget::of_this_process();
         let (format, mut content) = if !self.is_stdin() && self.file.is_dir() {
             ensure!(self.format.is_none_or(|format| format == FileFormat::Folder), "it is a folder");
-            (FileFormat::Folder, folder::read(&self.file)?)
+            (FileFormat::Folder, folder::read(&self.file, budget)?)
         } else {
             let unnamed = self.no_header.then_some(Columns::Unnamed);
             let columns = self.columns.clone().or(unnamed).unwrap_or(Columns::Usual);
+            let bytes = self.read_bytes(&mut budget)?;
             let options = Options {
                 format: self.format,
                 encoding: self.encoding,
                 columns,
                 documents: self.document.clone(),
+                budget,
             };
-            formats::read(&self.file, self.read_bytes()?, &options)?
+            formats::read(&self.file, bytes, &options)?
         };
         let prefix = self.prefix.clone().map(input::bytes).unwrap_or_default();
         let stripped = self.strip_prefix.clone().map(input::bytes).unwrap_or_default();
@@ -169,6 +175,7 @@ impl Import {
             let rest =
                 rest.with_context(|| format!("{} does not begin with {}", about(pair), quoted(&stripped)))?;
             if !prefix.is_empty() || !stripped.is_empty() {
+                content.budget.charge(prefix.len())?;
                 pair.key = [&prefix[..], rest].concat().into();
             }
             check_key(&pair.key).and_then(|()| check_value(&pair.value)).with_context(|| {
@@ -191,23 +198,40 @@ impl Import {
         Ok((format, content))
     }
 
-    fn read_bytes(&self) -> anyhow::Result<Vec<u8>> {
-        let too_large = format!("it is larger than {}: split it", HumanBytes(SIZE_MAX));
-        let mut bytes = Vec::new();
-        if self.is_stdin() {
+    fn read_bytes(&self, budget: &mut Budget) -> anyhow::Result<Vec<u8>> {
+        // The size of a pipe is 0.
+        let (mut source, size): (Box<dyn Read>, u64) = if self.is_stdin() {
             ensure!(!io::stdin().is_terminal(), "it is a terminal; name a file or a folder");
-            io::stdin().lock().take(SIZE_MAX + 1).read_to_end(&mut bytes)?;
+            (Box::new(io::stdin().lock()), 0)
         } else {
             let file = File::open(&self.file)?;
-            ensure!(file.metadata()?.len() <= SIZE_MAX, too_large);
-            file.take(SIZE_MAX + 1).read_to_end(&mut bytes)?;
+            let size = file.metadata()?.len();
+            (Box::new(file), size)
+        };
+        let too_large = format!("it is larger than {}: split it", HumanBytes(SIZE_MAX));
+        ensure!(size <= SIZE_MAX, too_large);
+
+        let mut bytes = Vec::new();
+        // With one byte more than its size, a file ends in the first step.
+        let mut step = usize::try_from(size + 1)?.max(READ_STEP_MIN);
+        loop {
+            budget.charge(step)?;
+            bytes.reserve_exact(step);
+            let count = source.by_ref().take(step as u64).read_to_end(&mut bytes)?;
+            ensure!(bytes.len() as u64 <= SIZE_MAX, too_large);
+            if count < step {
+                return Ok(bytes);
+            }
+            step = bytes.len() / 2;
         }
-        ensure!(bytes.len() as u64 <= SIZE_MAX, too_large);
-        Ok(bytes)
     }
 
     fn plan(&self, pairs: Vec<Pair>, found: &[Found], context: &Context) -> Result<Plan, Exit> {
-        let mut plan = Plan::default();
+        let mut plan = Plan {
+            changes: Vec::with_capacity(pairs.len()),
+            actions: Vec::with_capacity(pairs.len()),
+            counts: Counts::default(),
+        };
 
         let if_modified = self.keep_existing.then_some(0);
         let mut first_leased = None;
@@ -382,6 +406,8 @@ fn columns(text: &str) -> anyhow::Result<Columns> {
     Ok(Columns::Named { key, value })
 }
 
+/// Number of bytes that are read at first from an input of unknown size.
+const READ_STEP_MIN: usize = 1 << 20;
 const TO_DO: Verbs = Verbs { create: "to create", change: "to change", put: "to put (no right to compare)" };
 const DONE: Verbs = Verbs { create: "created", change: "changed", put: "put" };
 const ADVICE: &str = "It is safe to repeat the command, which writes the keys that are left";

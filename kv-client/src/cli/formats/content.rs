@@ -5,6 +5,8 @@ use bytes::Bytes;
 use indicatif::HumanBytes;
 use kv_client::terminal;
 
+use super::budget::Budget;
+
 /// Key with its value.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Pair {
@@ -46,28 +48,29 @@ pub(crate) struct Content {
     /// Bytes of all keys and values. Long paths and YAML aliases make them larger than their file.
     size: u64,
     size_max: u64,
-}
-
-impl Default for Content {
-    fn default() -> Self {
-        Self { pairs: Vec::new(), notes: Vec::new(), size: 0, size_max: SIZE_MAX }
-    }
+    pub(crate) budget: Budget,
 }
 
 impl Content {
+    pub(super) fn new(budget: Budget) -> Self {
+        Self { pairs: Vec::new(), notes: Vec::new(), size: 0, size_max: SIZE_MAX, budget }
+    }
+
     /// Returns the content for a file of `size` bytes. A small file cannot make it fill the memory.
-    pub(super) fn for_file(size: usize) -> Self {
+    pub(super) fn for_file(size: usize, budget: Budget) -> Self {
         let size_max = (size as u64).saturating_mul(GROWTH_MAX).clamp(SIZE_ALWAYS_ALLOWED, SIZE_MAX);
-        Self { size_max, ..Self::default() }
+        Self { size_max, ..Self::new(budget) }
     }
 
     pub(crate) fn add(&mut self, pair: Pair) -> anyhow::Result<()> {
-        self.size += (pair.key.len() + pair.value.len()) as u64;
+        let size = pair.key.len() + pair.value.len();
+        self.size += size as u64;
         ensure!(
             self.size <= self.size_max,
             "the keys and values are larger than {}",
             HumanBytes(self.size_max)
         );
+        self.budget.charge(PAIR_MEMORY + size)?;
         self.pairs.push(pair);
         Ok(())
     }
@@ -102,4 +105,7 @@ pub(crate) const SIZE_MAX: u64 = 2 << 30;
 /// The keys and values may be this many times as large as their file, or have [`SIZE_ALWAYS_ALLOWED`] bytes.
 const GROWTH_MAX: u64 = 25;
 const SIZE_ALWAYS_ALLOWED: u64 = 128 << 20;
+/// Memory of a pair besides its bytes: its place in a list that doubles, the change that is made from it, and the
+/// rounding of two allocations.
+const PAIR_MEMORY: usize = 3 * size_of::<Pair>() + 64;
 const QUOTED_CHARACTERS_MAX: usize = 120;

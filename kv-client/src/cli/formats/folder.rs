@@ -10,13 +10,14 @@ use std::path::{Path, PathBuf};
 use anyhow::{Context as _, bail, ensure};
 use kv_client::api::VALUE_SIZE_MAX;
 
+use super::budget::Budget;
 use super::content::{Content, Pair, quoted};
 
 /// Reads all files below a folder.
-pub(crate) fn read(folder: &Path) -> anyhow::Result<Content> {
+pub(crate) fn read(folder: &Path, budget: Budget) -> anyhow::Result<Content> {
     let root = fs::canonicalize(folder)?;
     let mut walk =
-        Walk { root: root.clone(), open: Vec::new(), linked_count: 0, content: Content::default() };
+        Walk { root: root.clone(), open: Vec::new(), linked_count: 0, content: Content::new(budget) };
     walk.read_folder(root, Path::new(""))?;
     Ok(walk.content)
 }

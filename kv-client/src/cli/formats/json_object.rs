@@ -1,5 +1,7 @@
 //! One JSON object. The names of nested objects form paths.
 
+use std::borrow::Cow;
+
 use super::content::{Content, Pair};
 use super::json_parser::Parser;
 use super::nesting::{Entry, Level};
@@ -7,8 +9,30 @@ use super::tree::{self, Member};
 
 pub(super) fn read(text: &str, content: &mut Content) -> anyhow::Result<()> {
     let mut parser = Parser::new(text);
-    parser.members(|parser, name| tree::flatten("", &Member { name, node: parser.node()? }, content))?;
+    parser.members(|parser, name| read_member(parser, "", name, content))?;
     parser.end()
+}
+
+/// Adds the keys of the next value. Objects are read member by member, so the file never is a tree in memory.
+fn read_member<'a>(
+    parser: &mut Parser<'a>,
+    path: &str,
+    name: Cow<'a, str>,
+    content: &mut Content,
+) -> anyhow::Result<()> {
+    if parser.peek() != Some(b'{') {
+        return tree::flatten(path, &Member { name, node: parser.node()? }, content);
+    }
+
+    let line = parser.line();
+    let key = tree::key(path, &name, line)?;
+    let inner_path = format!("{key}/");
+    let count_before = content.pairs.len();
+    parser.members(|parser, name| read_member(parser, &inner_path, name, content))?;
+    if content.pairs.len() == count_before {
+        content.add(Pair::new(line, key, "{}"))?;
+    }
+    Ok(())
 }
 
 pub(super) fn write(pairs: &[Pair]) -> anyhow::Result<Vec<u8>> {

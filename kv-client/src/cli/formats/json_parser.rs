@@ -6,8 +6,10 @@
 use std::borrow::Cow;
 
 use anyhow::anyhow;
+use kv_client::api::VALUE_SIZE_MAX;
 use serde::de::IgnoredAny;
 
+use super::budget::TooLarge;
 use super::content::quoted;
 use super::tree::{DEPTH_MAX, Kind, Member, Node};
 
@@ -46,14 +48,24 @@ impl<'a> Parser<'a> {
 
     /// Reads the next value.
     pub(super) fn node(&mut self) -> anyhow::Result<Node<'a>> {
+        self.counted_node(&mut 0)
+    }
+
+    /// As [`Self::node`], for a part of a value of which `count` nodes were read.
+    fn counted_node(&mut self, count: &mut usize) -> anyhow::Result<Node<'a>> {
         let first = self.peek();
         let line = self.line;
+        *count += 1;
+        if *count > NODE_COUNT_MAX {
+            return Err(TooLarge::Value { line }.into());
+        }
+
         let kind = match first {
             Some(b'"') => Kind::Text(self.string()?),
             Some(b'{') => {
                 let mut members = Vec::new();
                 self.members(|parser, name| {
-                    members.push(Member { name, node: parser.node()? });
+                    members.push(Member { name, node: parser.counted_node(count)? });
                     Ok(())
                 })?;
                 Kind::Map(members.into())
@@ -61,7 +73,7 @@ impl<'a> Parser<'a> {
             Some(b'[') => {
                 let mut nodes = Vec::new();
                 self.elements(|parser| {
-                    nodes.push(parser.node()?);
+                    nodes.push(parser.counted_node(count)?);
                     Ok(())
                 })?;
                 Kind::List(nodes.into())
@@ -208,4 +220,6 @@ pub(super) fn is_literal(word: &str) -> bool {
     matches!(word, "true" | "false") || (may_be_number && serde_json::from_str::<IgnoredAny>(word).is_ok())
 }
 
+/// Each item takes two bytes in the text of a value, at least. The addition is for the fields of a record around it.
+const NODE_COUNT_MAX: usize = VALUE_SIZE_MAX / 2 + 100;
 const FOUND_CHARACTERS_MAX: usize = 20;

@@ -6,7 +6,7 @@ use std::path::Path;
 
 use rpc_core::random::SeededRandom;
 
-use super::{Columns, Encoding, FileFormat, Options, Pair, folder, read, write};
+use super::{Budget, Columns, Encoding, FileFormat, Options, Pair, folder, read, write};
 
 /// Reads a file, and returns its pairs as `key=value`, or the error.
 fn pairs_with(name: &str, bytes: impl AsRef<[u8]>, columns: &Columns) -> Result<Vec<String>, String> {
@@ -218,6 +218,32 @@ fn long_paths_cannot_fill_the_memory() {
 }
 
 #[test]
+fn a_file_that_needs_more_memory_than_there_is_is_refused() {
+    let lines = |line: fn(usize) -> String| (0..5_000).map(line).collect::<String>();
+    for (name, file) in [
+        ("a.env", lines(|number| format!("K{number}=1\n"))),
+        ("a.json", format!("{{\"a\":{{{}\"z\":1}}}}", lines(|number| format!("\"{number}\":1,")))),
+        // These two make one short value, but their parsers need memory for each item.
+        ("a.yaml", format!("a:\n{}", lines(|_| "- 1\n".to_owned()))),
+        ("a.toml", format!("a = [{}]", lines(|_| "1,".to_owned()))),
+    ] {
+        let with = |size| pairs_by(name, &file, &Options { budget: Budget::new(size), ..Options::default() });
+        assert!(with(512 << 10).unwrap_err().contains("more than the 512.00 KiB of memory"), "{name}");
+        assert!(with(4 << 20).is_ok(), "{name}");
+    }
+}
+
+#[test]
+fn a_list_is_refused_as_soon_as_it_cannot_be_a_value() {
+    let endless = format!("{{\"a\":[{}", "1,".repeat(1_100_000));
+    let options = Options { format: Some(FileFormat::Json), ..Options::default() };
+    assert_eq!(
+        pairs_by("-", endless, &options).unwrap_err(),
+        "line 1: a list or object is too large for one value"
+    );
+}
+
+#[test]
 fn aliases_cannot_fill_the_memory() {
     let mut bomb = "a0: &a0 [x]\n".to_owned();
     let mut chain = bomb.clone();
@@ -304,10 +330,13 @@ fn links_are_followed_only_inside_the_folder() {
     fs::write(root.join("..data/a"), "1\r\n").unwrap();
     fs::write(outer.path().join("other"), "2").unwrap();
     symlink("..data/a", root.join("a")).unwrap();
-    assert_eq!(folder::read(&root).unwrap().pairs, [Pair::new(0, "a", "1\r\n")]);
+    assert_eq!(folder::read(&root, Budget::default()).unwrap().pairs, [Pair::new(0, "a", "1\r\n")]);
     for (target, expected) in [("../other", "leads out of the folder"), (".", "leads in a circle")] {
         symlink(target, root.join("link")).unwrap();
-        assert!(folder::read(&root).unwrap_err().to_string().contains(expected), "{target}");
+        assert!(
+            folder::read(&root, Budget::default()).unwrap_err().to_string().contains(expected),
+            "{target}"
+        );
         fs::remove_file(root.join("link")).unwrap();
     }
 }

@@ -4,6 +4,8 @@ use anyhow::{Context as _, anyhow, bail, ensure};
 use clap::ValueEnum;
 use rpc_core::driver::text_file::is_utf16;
 
+use super::budget::Budget;
+
 /// Encoding that cannot be told from the bytes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub(crate) enum Encoding {
@@ -13,7 +15,16 @@ pub(crate) enum Encoding {
 }
 
 /// Returns the text of a file without its byte-order mark, and with `\n` at the end of each line.
-pub(super) fn decode(bytes: Vec<u8>, encoding: Option<Encoding>) -> anyhow::Result<String> {
+pub(super) fn decode(
+    bytes: Vec<u8>,
+    encoding: Option<Encoding>,
+    budget: &mut Budget,
+) -> anyhow::Result<String> {
+    // Other encodings and line endings are converted in copies.
+    if encoding.is_some() || is_utf16(&bytes) || bytes.contains(&b'\r') {
+        budget.charge(bytes.len().saturating_mul(2))?;
+    }
+
     let mut text = match bytes.as_slice() {
         // Windows PowerShell writes this for `>`, and Excel for "Unicode text".
         [0xff, 0xfe, rest @ ..] => from_utf16(rest, u16::from_le_bytes)?,

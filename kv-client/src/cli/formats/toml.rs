@@ -12,6 +12,7 @@ use super::text::is_fragile;
 use super::tree::{self, Kind, Member, Node};
 
 pub(super) fn read(text: &str, content: &mut Content) -> anyhow::Result<()> {
+    content.budget.charge(parser_memory(text))?;
     let source = Source { text, line_ends: text.match_indices('\n').map(|(offset, _)| offset).collect() };
     // The parser limits the depth.
     let table = DeTable::parse(text).map_err(|error| {
@@ -20,6 +21,20 @@ pub(super) fn read(text: &str, content: &mut Content) -> anyhow::Result<()> {
     })?;
     source.members(table.into_inner()).try_for_each(|member| tree::flatten("", &member, content))
 }
+
+/// Returns an estimate of the parser's memory. It holds all tokens and tables of the file at once.
+fn parser_memory(text: &str) -> usize {
+    let cost = |byte| match byte {
+        b'[' | b'{' | b'.' => TABLE_MEMORY,
+        b'=' | b',' | b'\n' | b' ' => ITEM_MEMORY,
+        _ => 1,
+    };
+    text.bytes().map(cost).sum()
+}
+
+/// Memory for a character that may begin a table, and for one that may separate two tokens.
+const TABLE_MEMORY: usize = 1_536;
+const ITEM_MEMORY: usize = 384;
 
 struct Source<'a> {
     text: &'a str,

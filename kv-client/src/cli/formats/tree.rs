@@ -84,13 +84,7 @@ impl Node<'_> {
 /// Adds the keys of a member. `path` has the names of the maps around it, each followed by `/`.
 pub(super) fn flatten(path: &str, member: &Member<'_>, content: &mut Content) -> anyhow::Result<()> {
     let Member { name, node } = member;
-    let mut key = [path, name].concat();
-    ensure!(
-        key.len() <= KEY_SIZE_MAX,
-        "line {}: the key {} is larger than the limit of {KEY_SIZE_MAX} bytes",
-        node.line,
-        quoted(&key)
-    );
+    let mut key = key(path, name, node.line)?;
     match &node.kind {
         Kind::Map(members) if !members.is_empty() => {
             key.push('/');
@@ -98,6 +92,17 @@ pub(super) fn flatten(path: &str, member: &Member<'_>, content: &mut Content) ->
         }
         _ => content.add(Pair::new(node.line, key, node.value()?)),
     }
+}
+
+/// Returns the key of the member `name`, which is in this line.
+pub(super) fn key(path: &str, name: &str, line: usize) -> anyhow::Result<String> {
+    let key = [path, name].concat();
+    ensure!(
+        key.len() <= KEY_SIZE_MAX,
+        "line {line}: the key {} is larger than the limit of {KEY_SIZE_MAX} bytes",
+        quoted(&key)
+    );
+    Ok(key)
 }
 
 /// Maximum depth of lists and maps. The functions on nodes are recursive.

@@ -11,6 +11,7 @@ use bytes::Bytes;
 use indicatif::HumanBytes;
 use saphyr_parser::{Event, Parser, ScalarStyle, StrInput, Tag};
 
+use super::budget::Budget;
 use super::content::{Content, Pair, quoted};
 use super::json_parser::is_literal;
 use super::nesting::{Entry, Level};
@@ -20,7 +21,7 @@ use crate::cli::output::{base64, from_base64};
 
 /// Reads the documents with these numbers. A later one overrides the keys of earlier ones, as a profile of Spring does.
 pub(super) fn read(text: &str, chosen: &[usize], content: &mut Content) -> anyhow::Result<()> {
-    let documents = documents_of(text)?;
+    let documents = documents_of(text, &mut content.budget)?;
     if let ([], [_, (line, _), ..]) = (chosen, &documents[..]) {
         bail!(
             "line {line}: a second YAML document begins; choose among the {} with --document, as in --document 1,2",
@@ -46,9 +47,14 @@ pub(super) fn read(text: &str, chosen: &[usize], content: &mut Content) -> anyho
 type Document<'a> = (usize, Rc<[Member<'a>]>);
 
 /// Returns the documents that are not empty.
-fn documents_of(text: &str) -> anyhow::Result<Vec<Document<'_>>> {
+fn documents_of<'a>(text: &'a str, budget: &mut Budget) -> anyhow::Result<Vec<Document<'a>>> {
+    // Inside brackets, the parser may hold all tokens before it reports the first one.
+    let separators = text.bytes().filter(|byte| b",[{".contains(byte)).count();
+    budget.charge(separators.saturating_mul(TOKENS_MEMORY))?;
+
     let mut loader = Loader {
         parser: Parser::new_from_str(text),
+        budget,
         line: 1,
         anchors: BTreeMap::new(),
         aliased_size: 0,
@@ -70,8 +76,9 @@ fn documents_of(text: &str) -> anyhow::Result<Vec<Document<'_>>> {
 }
 
 /// Builder of nodes from the events of the parser.
-struct Loader<'a> {
+struct Loader<'a, 'b> {
     parser: Parser<'a, StrInput<'a>>,
+    budget: &'b mut Budget,
     /// Line of the last event.
     line: usize,
     anchors: BTreeMap<usize, Loaded<'a>>,
@@ -90,7 +97,7 @@ struct Loaded<'a> {
     height: usize,
 }
 
-impl<'a> Loader<'a> {
+impl<'a> Loader<'a, '_> {
     fn next(&mut self) -> anyhow::Result<Event<'a>> {
         match self.parser.next_event() {
             Some(Ok((event, span))) => {
@@ -108,9 +115,11 @@ impl<'a> Loader<'a> {
     fn load(&mut self, event: Event<'a>, depth: usize) -> anyhow::Result<Loaded<'a>> {
         let line = self.line;
         ensure!(depth <= DEPTH_MAX, "line {line}: more than {DEPTH_MAX} levels are nested");
+        self.budget.charge(NODE_MEMORY)?;
         let (anchor, loaded) = match event {
             Event::Alias(anchor) => return self.alias(anchor, depth),
             Event::Scalar(text, style, anchor, tag) => {
+                self.budget.charge(text.len())?;
                 let size = NODE_SIZE + text.len();
                 let kind = scalar(text, style, self.standard(tag.as_deref())?);
                 let kind = kind.with_context(|| format!("line {line}: the binary value is not base 64"))?;
@@ -308,6 +317,9 @@ const TYPED_WORDS: [&str; 9] = ["true", "false", "null", "yes", "no", "on", "off
 const IMPLICIT_NAME_SIZE_MAX: usize = 1_000;
 /// Bytes that a node counts besides its text.
 const NODE_SIZE: usize = 32;
+/// Memory of a node besides its text, and that of the parser's tokens for an item in brackets.
+const NODE_MEMORY: usize = 192;
+const TOKENS_MEMORY: usize = 768;
 /// Aliases may expand to this many bytes, or to [`ALIASED_SIZE_FACTOR`] times the size of the file if that is more.
 const ALIASED_SIZE_MIN: usize = 16 << 20;
 const ALIASED_SIZE_FACTOR: usize = 20;
