@@ -40,6 +40,7 @@ mod lock;
 mod log;
 mod man;
 mod member;
+mod names;
 mod nodes;
 mod output;
 mod password;

@@ -77,7 +77,7 @@ def test_the_founder_loses_its_data_and_still_has_size_one(pods: Pods) -> None:
     pods.until("member list", "^ *0 +kv-0 +0 +[0-9]{4} +voter")
     pods.wait_until_ready()
     pods.kv("--endpoints", pods.addresses[0], "get", "k", matches="^v$")
-    pods.until("leader move 0", "node [0-9]{4} leads")
+    pods.until("leader move 0", "member (0|kv-0) leads")
 
 
 def test_a_learner_is_added_before_it_starts(rig: Rig, pods: Pods) -> None:
@@ -103,7 +103,7 @@ def test_a_learner_is_added_before_it_starts(rig: Rig, pods: Pods) -> None:
     pods.kv("member", "update", "replica", f"https://{address}", says="has the peer URLs")
     pods.until("member list --output=json", rf'"peer_urls":\["https://{address}"\].*"learner":true')
 
-    pods.until("member promote replica", r"\(replica\) votes")
+    pods.until("member promote replica", "member replica votes")
     pods.kv("member", "promote", "replica", "--output=json", code=4, says="not_learner")
     pods.kv("member", "remove", "replica", says="no longer a member")
     replica.stop()

@@ -1,12 +1,12 @@
 //! `leader move [MEMBER]`
 
 use clap::{Args, Subcommand};
-use kv_client::api::MemberChange;
+use kv_client::api::{MemberChange, Roster};
 use serde::Serialize;
 
 use super::context::Context;
-use super::member::named::{Named, label};
-use super::{Exit, member};
+use super::member::named::Named;
+use super::{Exit, member, names};
 
 /// Move the leadership to another member
 #[derive(Debug, Args)]
@@ -42,7 +42,9 @@ impl Leader {
                 Err(exit) => return exit,
             },
         };
-        let describe = |leader| (LeaderObject { leader }, format!("node {leader} leads"));
+        let describe = |leader, roster: &Roster| {
+            (LeaderObject { leader }, format!("{} leads", names::node(roster, leader)))
+        };
         member::change(context, MemberChange::Lead { id }, describe).await
     }
 }
@@ -51,7 +53,7 @@ impl Leader {
 async fn voter(context: &Context, text: &str) -> Result<u64, Exit> {
     match Named::find(context, text).await? {
         Named::Listed(member) if member.learner => {
-            let message = format!("not changed: {} is a learner, which cannot lead", label(&member));
+            let message = format!("not changed: {} is a learner, which cannot lead", names::member(&member));
             Err(context.fail(Exit::NotApplied, "refused", message))
         }
         named => named.node(context),

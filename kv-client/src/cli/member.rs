@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use clap::{Args, Subcommand};
 use kv_client::Endpoint;
-use kv_client::api::{ChangeError, KvError, MemberChange, RosterChange, RosterError, peer_address};
+use kv_client::api::{ChangeError, KvError, MemberChange, Roster, RosterChange, RosterError, peer_address};
 use kv_client::shell::quote;
 use rpc_core::rpc::{CallError, CallOutcome, Code};
 use serde::Serialize;
@@ -18,7 +18,7 @@ use self::named::Named;
 use super::context::Context;
 use super::learners::{Newcomer, sentence};
 use super::output::{print_json, print_line};
-use super::{Exit, Format};
+use super::{Exit, Format, names};
 
 /// List, add, remove and replace members of the cluster
 #[derive(Debug, Args)]
@@ -62,7 +62,7 @@ struct Remove {
     member: String,
 }
 
-/// Replace a member that lost its data with an empty node, which gets a new id
+/// Replace a member that lost its data with an empty node, which gets a new node id
 ///
 /// Waits as long as the node makes progress, unless --timeout is given. If the command ends earlier, run it
 /// again to continue.
@@ -115,7 +115,7 @@ impl Promote {
     async fn run(self, context: &Context) -> Result<Exit, Exit> {
         let member = named::listed(context, &self.member).await?;
         change_roster(context, RosterChange::Promote { id: member.id }).await?;
-        let sentence = format!("{} votes", named::label(&member));
+        let sentence = format!("{} votes", names::member(&member));
         Ok(report(context, &PromotedObject { promoted: member.id }, &sentence))
     }
 }
@@ -123,7 +123,7 @@ impl Promote {
 impl Update {
     async fn run(self, context: &Context) -> Result<Exit, Exit> {
         let member = named::listed(context, &self.member).await?;
-        let sentence = format!("{} has the peer URLs {}", named::label(&member), self.urls.join(","));
+        let sentence = format!("{} has the peer URLs {}", names::member(&member), self.urls.join(","));
         change_roster(context, RosterChange::Update { id: member.id, peer_urls: self.urls }).await?;
         Ok(report(context, &UpdatedObject { updated: member.id }, &sentence))
     }
@@ -131,15 +131,19 @@ impl Update {
 
 impl Remove {
     async fn run(self, context: &Context) -> Result<Exit, Exit> {
-        let describe = |id| (RemovedObject { removed: id }, format!("node {id} is no longer a member"));
+        let removed = |name: String| format!("{name} is no longer a member");
         match Named::find(context, &self.member).await? {
             // The member has no node yet, or two during a replacement.
             Named::Listed(member) if member.node.is_none() || member.successor.is_some() => {
                 change_roster(context, RosterChange::Remove { id: member.id }).await?;
-                let (object, sentence) = describe(member.node.unwrap_or(member.id));
-                Ok(report(context, &object, &sentence))
+                let object = RemovedObject { removed: member.node.unwrap_or(member.id) };
+                Ok(report(context, &object, &removed(names::member(&member))))
             }
-            named => Ok(change(context, MemberChange::Remove { id: named.node(context)? }, describe).await),
+            named => {
+                let describe =
+                    |id, roster: &Roster| (RemovedObject { removed: id }, removed(names::node(roster, id)));
+                Ok(change(context, MemberChange::Remove { id: named.node(context)? }, describe).await)
+            }
         }
     }
 }
@@ -152,8 +156,9 @@ impl Replace {
             Named::Listed(member) if member.learner => "is a learner",
             _ => "votes",
         };
-        let describe = |new| {
-            let sentence = format!("node {old} is replaced: its successor {role} as node {new}");
+        let describe = |new, roster: &Roster| {
+            let sentence =
+                format!("{} is replaced: its successor {role} as node {new}", names::node(roster, old));
             (ReplacedObject { old, new }, sentence)
         };
         let address = self.address.map(|address| address.to_string());
@@ -179,8 +184,10 @@ async fn change_roster(context: &Context, change: RosterChange) -> Result<(), Ex
 /// As [`fail`], for a change of the roster.
 fn fail_roster(context: &Context, error: CallError<RosterError>) -> Exit {
     let error = match error {
-        CallError::Rpc(error) => return fail(context, &CallError::Rpc(error)),
-        CallError::Method(RosterError::Change(error)) => return fail(context, &CallError::Method(error)),
+        CallError::Rpc(error) => return fail(context, &CallError::Rpc(error), &Roster::default()),
+        CallError::Method(RosterError::Change(error)) => {
+            return fail(context, &CallError::Method(error), &Roster::default());
+        }
         CallError::Method(error) => error,
     };
     let (exit, code) = match error {
@@ -192,12 +199,13 @@ fn fail_roster(context: &Context, error: CallError<RosterError>) -> Exit {
 }
 
 /// Changes the membership and prints the result. `describe` converts the id in the answer to JSON and to a
-/// sentence.
+/// sentence. It also gets the members from before the change.
 pub(super) async fn change<T: Serialize>(
     context: &Context,
     change: MemberChange,
-    describe: impl FnOnce(u64) -> (T, String),
+    describe: impl FnOnce(u64, &Roster) -> (T, String),
 ) -> Exit {
+    let roster = names::look_up(context).await;
     let again = match &change {
         MemberChange::Add { address } => Some(format!("member add {}", quote(address))),
         MemberChange::Replace { old, address: None } => Some(format!("member replace {old}")),
@@ -222,7 +230,7 @@ pub(super) async fn change<T: Serialize>(
     };
     match (changed, seen, again) {
         (Ok(changed), ..) => {
-            let (object, sentence) = describe(changed.id);
+            let (object, sentence) = describe(changed.id, &roster);
             report(context, &object, &sentence)
         }
         // The node is already a member, whatever the error is.
@@ -234,7 +242,7 @@ pub(super) async fn change<T: Serialize>(
                 format!("{error}. But the cluster took it in: {}; {again}", sentence(&seen)),
             )
         }
-        (Err(error), ..) => fail(context, &error),
+        (Err(error), ..) => fail(context, &error, &roster),
     }
 }
 
@@ -249,7 +257,7 @@ fn report(context: &Context, object: &impl Serialize, sentence: &str) -> Exit {
 }
 
 /// Prints the reason why a change failed.
-fn fail(context: &Context, error: &CallError<ChangeError>) -> Exit {
+fn fail(context: &Context, error: &CallError<ChangeError>, roster: &Roster) -> Exit {
     let (exit, code) = judge(error);
     let message = match error {
         _ if exit == Exit::Unknown => {
@@ -262,6 +270,21 @@ fn fail(context: &Context, error: &CallError<ChangeError>) -> Exit {
             "not changed: the node runs an older version, which does not have this command".to_owned()
         }
         _ if !context.is_answered() => context.silence(),
+        CallError::Method(ChangeError::StillAlive { id }) => format!(
+            "not changed: {} is running with its data; only a member that lost its data can be replaced",
+            names::node(roster, *id)
+        ),
+        CallError::Method(ChangeError::AlreadyMember { id }) => format!(
+            "not changed: {} is already a member at this address; if its data is lost, replace it",
+            names::node(roster, *id)
+        ),
+        CallError::Method(ChangeError::QuorumAtRisk { alive, needed }) if !alive.is_empty() => {
+            let alive: Vec<_> = alive.iter().map(|id| names::node(roster, *id)).collect();
+            format!(
+                "not changed: the cluster would lose its quorum: {needed} voters are needed, and only {} would answer",
+                alive.join(" and ")
+            )
+        }
         error => format!("not changed: {error}"),
     };
     context.fail(exit, code, message)

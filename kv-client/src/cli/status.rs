@@ -26,7 +26,7 @@ use super::member::list::ListedObject;
 use super::nodes::NodeAnswer;
 use super::output::{print_json, print_line};
 use super::standby::StandbyObject;
-use super::{Exit, Format, learners, nodes};
+use super::{Exit, Format, learners, names, nodes};
 
 /// Show the state of every node
 ///
@@ -63,14 +63,14 @@ impl Status {
         .await;
         let printed = match context.format {
             Format::Json => {
-                let backup = backups.object();
+                let backup = backups.object(&roster);
                 let follow = standby.as_ref().map(StandbyObject::new);
                 print_json(&StatusObject { backup, follow, ..StatusObject::new(&asked, &learners, &roster) })
             }
             Format::Simple => {
                 let adding = |address: &str| context.line(&format!("member add {}", quote(address)));
                 let mut lines = vec![text(&asked, &learners, &roster, adding)];
-                lines.extend(backups.lines());
+                lines.extend(backups.lines(&roster));
                 lines.extend(standby.iter().flat_map(super::standby::lines));
                 print_line(&lines.join("\n "))
             }
@@ -104,8 +104,9 @@ fn text(
     for NodeAnswer { name, answer, .. } in asked {
         match answer {
             Ok(status) => {
+                let label = names::node(roster, status.id);
                 if status.faults_enabled {
-                    notes.push(format!("node {} accepts link faults (--enable-faults)", status.id));
+                    notes.push(format!("{label} accepts link faults (--enable-faults)"));
                 }
                 if is_removed(status, asked) {
                     let adding = adding(name);
@@ -115,11 +116,14 @@ fn text(
                     ));
                 }
                 if status.phase.contains(' ') {
-                    notes.push(format!("node {}: {}", status.id, status.phase));
+                    notes.push(format!("{label}: {}", status.phase));
                 }
                 for member in &status.members {
                     if let Some(cause) = Unreachable::of(status, member.id) {
-                        notes.push(format!("node {} does not reach node {}: {cause}", status.id, member.id));
+                        notes.push(format!(
+                            "{label} does not reach {}: {cause}",
+                            names::node(roster, member.id)
+                        ));
                     }
                 }
                 table.add_row([
@@ -157,12 +161,12 @@ fn text(
     );
     notes.extend(open_udp(asked));
     notes.extend(old_site(asked));
-    notes.extend(quorum::loss(asked));
-    notes.extend(format_level(asked).iter().flat_map(FormatLevel::lines));
+    notes.extend(quorum::loss(asked, roster));
+    notes.extend(format_level(asked).iter().flat_map(|level| level.lines(roster)));
     notes.extend(history(asked));
     notes.extend(short_history(asked));
     notes.extend(roster::without_vote(roster, learners));
-    notes.extend(disagreement(asked));
+    notes.extend(disagreement(asked, roster));
     format!("{}\n\n {}", table.trim_fmt(), notes.join("\n "))
 }
 
@@ -269,7 +273,7 @@ fn clusters(asked: &[NodeAnswer<api::Status>]) -> Vec<u128> {
 }
 
 /// Compares the nodes that have applied the same entries: their states must be equal.
-fn disagreement(asked: &[NodeAnswer<api::Status>]) -> Option<String> {
+fn disagreement(asked: &[NodeAnswer<api::Status>], roster: &Roster) -> Option<String> {
     let mut states: Vec<_> = answered(asked)
         .filter_map(|status| Some((status.cluster?, status.applied?, status.state_hash, status.id)))
         .collect();
@@ -278,7 +282,8 @@ fn disagreement(asked: &[NodeAnswer<api::Status>]) -> Option<String> {
         [(cluster, applied, hash, id), (other_cluster, other_applied, other_hash, other_id)]
             if (cluster, applied) == (other_cluster, other_applied) && hash != other_hash =>
         {
-            Some(format!("WARNING: nodes {id} and {other_id} differ at log index {applied}: one is damaged"))
+            let [first, second] = [id, other_id].map(|id| names::node(roster, *id));
+            Some(format!("WARNING: {first} and {second} differ at log index {applied}: one is damaged"))
         }
         _ => None,
     })
@@ -530,14 +535,14 @@ mod tests {
             "  node 2 holds it: --format-level-max 6",
             "  node 4 holds it: it does not answer",
         ];
-        assert_eq!(format_level(&nodes).unwrap().lines(), expected);
+        assert_eq!(format_level(&nodes).unwrap().lines(&Roster::default()), expected);
         let json = serde_json::to_value(StatusObject::new(&nodes, &[], &Roster::default())).unwrap();
         let held = serde_json::json!({"id": 2, "address": "10.0.0.2:7301", "reason": "setting", "level": 6});
         assert_eq!((&json["format"]["level"], &json["format"]["held_by"][1]), (&6.into(), &held));
 
         set_counters(&mut nodes[1], &updated(7));
         let late = "WARNING: node 2 has --format-level-max 6, but the switch is already made";
-        assert_eq!(format_level(&nodes).unwrap().lines(), ["format level 7", late]);
+        assert_eq!(format_level(&nodes).unwrap().lines(&Roster::default()), ["format level 7", late]);
     }
 
     #[test]

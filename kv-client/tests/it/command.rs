@@ -648,7 +648,7 @@ async fn members_are_added_replaced_removed_and_lead() {
     let said = "kv-client: not changed: node 8 is not a member\n";
     assert_eq!((unknown.code, &*unknown.stderr), (Some(3), said));
     let refused = real.run(&["member", "remove", "2"]).await;
-    refused.says(5, "the cluster would lose its quorum: 2 voters are needed, [1] answer");
+    refused.says(5, "the cluster would lose its quorum: 2 voters are needed, and only node 1 would answer");
 }
 
 #[tokio::test]

@@ -62,7 +62,7 @@ impl Rejoiner<'_> {
         };
         match join.lost {
             Some(old) if join.is_rejoin || self.life.replaces_lost() => self.tell_once(format!(
-                "{}. It takes its old place under a new id once the other members are a quorum",
+                "{}. It takes its old place, with a new node id, once the other members are a quorum",
                 notice::lost(old)
             )),
             None if join.home.is_newcomer => {}
@@ -133,10 +133,11 @@ impl Rejoiner<'_> {
             return Err(GETTING_DATA.to_owned());
         }
         let id = changed.map_err(|error| error.to_string())?.id;
-        let is_learner = self.server.node().roster().of_node(id).is_some_and(|member| member.learner);
-        let role = if is_learner { "is a learner" } else { "votes" };
+        let roster = self.server.node().roster();
+        let member = roster.of_node(id);
+        let role = if member.is_some_and(|member| member.learner) { "is a learner" } else { "votes" };
         self.tell_once(match old {
-            Some(old) => format!("node {old} is rebuilt: it {role} as node {id}"),
+            Some(_) => format!("this member is rebuilt: it {role} as node {id}"),
             None => format!("this node has joined cluster {cluster:032x}: it {role} as node {id}"),
         });
         Ok(Progress::Done)

@@ -449,7 +449,7 @@ async fn a_damaged_node_is_rebuilt_by_one_command_unless_its_data_may_be_needed(
     nodes[1] = rebuild(2).spawn().unwrap();
     let mut said = lines(nodes[1].stderr.take());
     client.line_with(&mut said, "the damaged data is now in").await;
-    client.line_with(&mut said, "node 2 is rebuilt: it votes as node").await;
+    client.line_with(&mut said, "this member is rebuilt: it votes as node").await;
     assert_eq!(client.get(port + 1, "k").await, Some(bytes("v")));
     assert!(folder.path().join("node2.damaged").exists());
 
@@ -482,7 +482,7 @@ async fn nodes_that_lost_their_data_replace_themselves_only_while_the_others_are
     gone(2);
     nodes[1] = start(2);
     let mut said = lines(nodes[1].stderr.take());
-    client.line_with(&mut said, "node 2 is rebuilt: it votes as node").await;
+    client.line_with(&mut said, "this member is rebuilt: it votes as node").await;
     assert_eq!(client.get(port + 1, "k").await, Some(bytes("v")));
 
     let members = async || client.status(port + 1).await.map(|status| status.members);

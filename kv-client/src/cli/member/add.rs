@@ -14,7 +14,7 @@ use serde::Serialize;
 use super::{TIMEOUT_DEFAULT, change, fail_roster, named, peer_url, report};
 use crate::cli::context::Context;
 use crate::cli::output::note;
-use crate::cli::{Exit, Format, learners};
+use crate::cli::{Exit, Format, learners, names};
 
 /// Add an empty node: it gets an id, copies the state, and becomes a voter once it has caught up
 ///
@@ -46,13 +46,14 @@ impl Add {
         let address = peer_address(&self.url).map_err(|problem| Exit::Usage.because(problem))?;
         // Every version has this way, but it stores no URL.
         if !self.learner && !self.no_wait && !self.url.contains("://") {
-            let describe =
-                |id| (AddedObject { added: id }, format!("the node at {address} votes as node {id}"));
+            let describe = |id, _: &Roster| {
+                (AddedObject { added: id }, format!("the node at {address} votes as node {id}"))
+            };
             return Ok(change(context, MemberChange::Add { address: address.clone() }, describe).await);
         }
         let roster = named::roster(context).await?;
         if let Some(other) = roster.members.iter().find(|member| Some(&member.name) == self.name.as_ref()) {
-            let message = format!("not changed: {} has this --name", named::label(other));
+            let message = format!("not changed: {} has this --name", names::member(other));
             return Err(context.fail(Exit::ConditionFailed, "already_member", message));
         }
         let id = self.register(context, &roster).await?;

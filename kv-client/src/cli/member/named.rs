@@ -71,8 +71,8 @@ fn choose(context: &Context, roster: &Roster, text: &str) -> Result<RosterMember
         note(format_args!(
             "`{}` means {}. It is also the name or number of {}, which you can name by that id",
             terminal::line(text.as_bytes()),
-            label(member),
-            label(other)
+            with_id(member),
+            with_id(other)
         ));
     }
     Ok(member.clone())
@@ -88,8 +88,8 @@ fn of_etcdctl<'a>(roster: &'a Roster, text: &str) -> Option<&'a RosterMember> {
     roster.members.iter().find(|member| member.id == id)
 }
 
-/// Returns the member for a sentence: its node, and its name if that says more.
-pub(in crate::cli) fn label(member: &RosterMember) -> String {
+/// Returns a member with the id that means only this one.
+fn with_id(member: &RosterMember) -> String {
     match member.node {
         None => format!("member {}", member.id),
         Some(node) if member.name == node.to_string() => format!("node {node}"),

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use clap::Args;
 use kv_client::api::{
-    CLUSTER_SIZE_MAX, ChangeError, KvError, KvSizeClient, ResizeRequest, Resized, Role, Status,
+    CLUSTER_SIZE_MAX, ChangeError, KvError, KvSizeClient, ResizeRequest, Resized, Role, Roster, Status,
 };
 use rpc_core::rpc::{CallError, CallOutcome, Code};
 use rpc_core::runtime::Instant;
@@ -46,7 +46,7 @@ impl Resize {
                 let object = ResizedObject { size, removed: &resized.removed, missing: &resized.missing };
                 report(context, &object, &sentence(size, &resized))
             }
-            Err(error) => fail(context, &error),
+            Err(error) => fail(context, &error, &Roster::default()),
         }
     }
 }

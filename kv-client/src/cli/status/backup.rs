@@ -3,11 +3,12 @@
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use kv_client::api::{BackupStatus, KvPastClient, Status};
+use kv_client::api::{BackupStatus, KvPastClient, Roster, Status};
 use kv_client::terminal;
 use serde::Serialize;
 
 use crate::cli::context::Context;
+use crate::cli::names;
 use crate::cli::nodes::{self, NodeAnswer};
 
 /// Age from which the backups count as behind. The alert `KvBackupStale` has the same limit.
@@ -47,16 +48,19 @@ impl Backups {
     }
 
     /// Returns the notes below the table of nodes.
-    pub(super) fn lines(&self) -> Vec<String> {
+    pub(super) fn lines(&self, roster: &Roster) -> Vec<String> {
         let mut lines =
-            self.uploads().map(|status| upload_lines(status, self.verified())).unwrap_or_default();
+            self.uploads().map(|status| upload_lines(status, self.verified(), roster)).unwrap_or_default();
         for (id, status) in &self.nodes {
             match status.as_ref().map(|status| &status.error) {
                 None if self.configured().next().is_some() => {
-                    lines.push(format!("WARNING: {}", self.unset(*id)))
+                    lines.push(format!("WARNING: {}", self.unset(*id, roster)))
                 }
                 Some(Some(reason)) if Some(*id) != self.leader => {
-                    lines.push(format!("WARNING: node {id} cannot verify the newest backups"));
+                    lines.push(format!(
+                        "WARNING: {} cannot verify the newest backups",
+                        names::node(roster, *id)
+                    ));
                     lines.push(format!("  {}", terminal::field(reason.as_bytes())));
                 }
                 _ => {}
@@ -66,7 +70,7 @@ impl Backups {
     }
 
     /// Returns the JSON, unless the leader makes no backups.
-    pub(super) fn object(&self) -> Option<BackupObject<'_>> {
+    pub(super) fn object(&self, roster: &Roster) -> Option<BackupObject<'_>> {
         let status = self.uploads()?;
         Some(BackupObject {
             target: &status.target,
@@ -76,24 +80,24 @@ impl Backups {
             error: status.error.as_deref(),
             earlier_clusters: &status.earlier_clusters,
             verified: self.verified(),
-            problems: self.check().err().unwrap_or_default(),
+            problems: self.check(roster).err().unwrap_or_default(),
         })
     }
 
     /// Returns a phrase if the backups are current and verified, and otherwise all that is wrong with them.
-    pub(super) fn check(&self) -> Result<String, Vec<String>> {
+    pub(super) fn check(&self, roster: &Roster) -> Result<String, Vec<String>> {
         if self.configured().next().is_none() {
             return Err(vec!["no node makes backups: set backup_to".to_owned()]);
         }
         let mut problems = Vec::new();
         for (id, status) in &self.nodes {
             let Some(status) = status else {
-                problems.push(self.unset(*id));
+                problems.push(self.unset(*id, roster));
                 continue;
             };
             if let Some(error) = &status.error {
-                problems
-                    .push(format!("the backups fail at node {id}: {}", terminal::field(error.as_bytes())));
+                let name = names::node(roster, *id);
+                problems.push(format!("the backups fail at {name}: {}", terminal::field(error.as_bytes())));
             }
         }
         match self.uploads() {
@@ -137,19 +141,20 @@ impl Backups {
     }
 
     /// Returns the sentence about a node without `backup_to`.
-    fn unset(&self, id: u64) -> String {
+    fn unset(&self, id: u64, roster: &Roster) -> String {
+        let name = names::node(roster, id);
         if Some(id) == self.leader {
-            format!("the leader, node {id}, has no backup_to, so nothing is backed up")
+            format!("the leader, {name}, has no backup_to, so nothing is backed up")
         } else {
-            format!("node {id} has no backup_to, and backs nothing up if it leads")
+            format!("{name} has no backup_to, and backs nothing up if it leads")
         }
     }
 }
 
-fn upload_lines(status: &BackupStatus, verified: Option<Verified>) -> Vec<String> {
+fn upload_lines(status: &BackupStatus, verified: Option<Verified>, roster: &Roster) -> Vec<String> {
     let verified = match verified {
         Some(Verified { node, rev, age_ms }) => {
-            format!("node {node} has verified revision {rev}, {} ago", age(age_ms))
+            format!("{} has verified revision {rev}, {} ago", names::node(roster, node), age(age_ms))
         }
         None => "no node has verified them yet".to_owned(),
     };
@@ -231,8 +236,11 @@ mod tests {
 
     #[test]
     fn backups_pass_only_if_all_nodes_have_them_and_one_has_verified_them() {
-        assert_eq!(backups(|_, _| {}).check().unwrap(), "the backups are verified up to revision 8");
-        let problem = |change| backups(change).check().unwrap_err().concat();
+        assert_eq!(
+            backups(|_, _| {}).check(&Roster::default()).unwrap(),
+            "the backups are verified up to revision 8"
+        );
+        let problem = |change| backups(change).check(&Roster::default()).unwrap_err().concat();
         assert!(problem(|leader, _| *leader = None).contains("the leader, node 1, has no backup_to"));
         assert!(problem(|_, follower| *follower = None).contains("node 2 has no backup_to"));
         assert!(problem(|leader, _| leader.as_mut().unwrap().age_ms = AGE_MS_MAX).contains("5 min old"));
@@ -247,12 +255,17 @@ mod tests {
 
     #[test]
     fn an_earlier_cluster_is_shown_with_the_command_that_restores_it() {
-        assert!(!backups(|_, _| {}).lines().concat().contains("WARNING"));
+        assert!(!backups(|_, _| {}).lines(&Roster::default()).concat().contains("WARNING"));
 
         let backups =
             backups(|leader, _| leader.as_mut().unwrap().earlier_clusters = vec!["ab".into(), "cd".into()]);
-        assert!(backups.lines().iter().any(|line| line.ends_with("--until latest --cluster ab")));
-        let json = serde_json::to_value(backups.object()).unwrap();
+        assert!(
+            backups
+                .lines(&Roster::default())
+                .iter()
+                .any(|line| line.ends_with("--until latest --cluster ab"))
+        );
+        let json = serde_json::to_value(backups.object(&Roster::default())).unwrap();
         assert_eq!(json["earlier_clusters"], serde_json::json!(["ab", "cd"]));
     }
 }

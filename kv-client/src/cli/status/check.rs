@@ -3,15 +3,15 @@
 use std::time::Duration;
 
 use clap::ValueEnum;
-use kv_client::api::{KvQuorumClient, Learner, Member, Role, Status, Unreachable};
+use kv_client::api::{KvQuorumClient, Learner, Member, Role, Roster, Status, Unreachable};
 use serde::Serialize;
 
 use super::backup::Backups;
-use super::{answered, clusters, counter, disagreement, leader, quorum, standby};
+use super::{answered, clusters, counter, disagreement, leader, quorum, roster, standby};
 use crate::cli::context::Context;
 use crate::cli::nodes::{self, NodeAnswer};
 use crate::cli::output::{print_json, print_line};
-use crate::cli::{Exit, Format, learners};
+use crate::cli::{Exit, Format, learners, names};
 
 /// Part of a cluster that is checked only on request, because the cluster serves without it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
@@ -75,12 +75,14 @@ async fn check(context: &Context, parts: &[Part], timeout: Duration) -> Verdict 
     if answered(&asked).next().is_none() {
         return Verdict { health: Health::NoQuorum, reason: context.silence() };
     }
+    let roster = roster::ask(context, &asked, timeout).await;
     if let Some(leader) = leader(&asked).filter(|leader| leader.ready) {
         let address = super::address_of(&asked, leader.id);
         let learners = learners::learners(context, address, timeout).await.unwrap_or_default();
-        let mut verdict = with_leader(leader, &asked, &learners);
+        let mut verdict = with_leader(leader, &asked, &learners, &roster);
         if parts.contains(&Part::Backups) {
-            verdict.add(Backups::ask(context, &asked, timeout).await.check().map_err(|all| all.join("; ")));
+            let backups = Backups::ask(context, &asked, timeout).await;
+            verdict.add(backups.check(&roster).map_err(|all| all.join("; ")));
         }
         if parts.contains(&Part::Standby) {
             verdict.add(standby::check(standby::ask(context, address, timeout).await.as_ref()));
@@ -91,7 +93,7 @@ async fn check(context: &Context, parts: &[Part], timeout: Duration) -> Verdict 
         let reason = "the cluster serves, but its leader does not answer this command".to_owned();
         return Verdict { health: Health::Degraded, reason };
     }
-    Verdict { health: Health::NoQuorum, reason: without_leader(&asked) }
+    Verdict { health: Health::NoQuorum, reason: without_leader(&asked, &roster) }
 }
 
 /// Returns whether a follower reaches a leader that has a quorum.
@@ -106,13 +108,18 @@ async fn is_led(context: &Context, asked: &[NodeAnswer<Status>], timeout: Durati
 }
 
 /// Judges a cluster whose leader has a quorum. Members without a vote do not count.
-fn with_leader(leader: &Status, asked: &[NodeAnswer<Status>], learners: &[Learner]) -> Verdict {
+fn with_leader(
+    leader: &Status,
+    asked: &[NodeAnswer<Status>],
+    learners: &[Learner],
+    roster: &Roster,
+) -> Verdict {
     let voters: Vec<&Member> = leader.members.iter().filter(|member| member.voter).collect();
     let mut problems = Vec::new();
     for voter in &voters {
         // The leader's view counts: this command may be unable to reach a node that works.
         let follows = voter.id == leader.id || voter.ack_age_ms.is_some_and(|age| age < SILENCE_MS_MAX);
-        let node = format!("node {} ({})", voter.id, voter.address);
+        let node = format!("{} ({})", names::node(roster, voter.id), voter.address);
         if learners.iter().any(|learner| learner.id == voter.id && learner.answers) {
             problems.push(format!("{node} receives a snapshot"));
         } else if !follows {
@@ -141,21 +148,22 @@ fn with_leader(leader: &Status, asked: &[NodeAnswer<Status>], learners: &[Learne
     if clusters(asked).len() > 1 {
         problems.push("nodes of different clusters answered".to_owned());
     }
-    problems.extend(disagreement(asked).map(|text| text.replace("WARNING: ", "")));
+    problems.extend(disagreement(asked, roster).map(|text| text.replace("WARNING: ", "")));
     if problems.is_empty() {
-        let reason = format!("node {0} leads, and {1} of {1} voters are up", leader.id, voters.len());
+        let name = names::node(roster, leader.id);
+        let reason = format!("{name} leads, and {0} of {0} voters are up", voters.len());
         return Verdict { health: Health::Healthy, reason };
     }
     Verdict { health: Health::Degraded, reason: problems.join("; ") }
 }
 
 /// Returns the reason why there is no quorum.
-fn without_leader(asked: &[NodeAnswer<Status>]) -> String {
+fn without_leader(asked: &[NodeAnswer<Status>], roster: &Roster) -> String {
     let waits = |status: &&Status| status.cluster.is_some() && status.members.is_empty();
     if let Some(status) = answered(asked).find(waits) {
-        return format!("node {} is not ready: {}", status.id, status.phase);
+        return format!("{} is not ready: {}", names::node(roster, status.id), status.phase);
     }
-    match quorum::shortage(asked) {
+    match quorum::shortage(asked, roster) {
         Some(shortage) => format!("{}; start {}", shortage.count, shortage.missing),
         None if clusters(asked).is_empty() => "the nodes have not formed a cluster yet".to_owned(),
         None => "enough voters answer this command, but they have no leader".to_owned(),
@@ -180,7 +188,7 @@ mod tests {
             member.ack_age_ms = Some(40);
         }
         change(&mut leader);
-        let Verdict { health, reason } = with_leader(&leader, &nodes, &[]);
+        let Verdict { health, reason } = with_leader(&leader, &nodes, &[], &Roster::default());
         (health, reason)
     }
 

@@ -1,8 +1,9 @@
 //! Format level of the cluster, and the members that keep it from rising.
 
-use kv_client::api;
+use kv_client::api::{self, Roster};
 use serde::Serialize;
 
+use crate::cli::names;
 use crate::cli::nodes::NodeAnswer;
 
 /// Format level of a cluster. Its JSON is a part of `status`.
@@ -62,7 +63,7 @@ impl<'a> FormatLevel<'a> {
     }
 
     /// Returns the lines for people.
-    pub(super) fn lines(&self) -> Vec<String> {
+    pub(super) fn lines(&self, roster: &Roster) -> Vec<String> {
         let Self { level, supported, .. } = self;
         let mut lines = vec![if level < supported {
             format!("format level {level}; not switched to level {supported} yet")
@@ -70,17 +71,18 @@ impl<'a> FormatLevel<'a> {
             format!("format level {level}")
         }];
         for Holder { id, reason, level: allowed, .. } in &self.held_by {
+            let name = names::node(roster, *id);
             lines.push(match (reason, allowed) {
                 (Reason::Setting, Some(allowed)) if allowed < level => {
                     format!(
-                        "WARNING: node {id} has --format-level-max {allowed}, but the switch is already made"
+                        "WARNING: {name} has --format-level-max {allowed}, but the switch is already made"
                     )
                 }
                 (Reason::Setting, Some(allowed)) => {
-                    format!("  node {id} holds it: --format-level-max {allowed}")
+                    format!("  {name} holds it: --format-level-max {allowed}")
                 }
-                (Reason::Silent, _) => format!("  node {id} holds it: it does not answer"),
-                _ => format!("  node {id} holds it: it runs an older version"),
+                (Reason::Silent, _) => format!("  {name} holds it: it does not answer"),
+                _ => format!("  {name} holds it: it runs an older version"),
             });
         }
         lines

@@ -1,8 +1,9 @@
 //! The members as the nodes know them, and whether enough of them answer.
 
-use kv_client::api::{Member, Status};
+use kv_client::api::{Member, Roster, Status};
 
 use super::answered;
+use crate::cli::names;
 use crate::cli::nodes::NodeAnswer;
 
 /// Returns the members that the node with the latest term lists.
@@ -17,8 +18,8 @@ pub(super) fn id_at(asked: &[NodeAnswer<Status>], address: &str) -> Option<u64> 
 }
 
 /// If too few voters answer, says so, and which ones are missing.
-pub(super) fn loss(asked: &[NodeAnswer<Status>]) -> Option<String> {
-    let Shortage { count, missing } = shortage(asked)?;
+pub(super) fn loss(asked: &[NodeAnswer<Status>], roster: &Roster) -> Option<String> {
+    let Shortage { count, missing } = shortage(asked, roster)?;
     Some(format!("THE QUORUM IS LOST: {count}.\n Start {missing}"))
 }
 
@@ -31,7 +32,7 @@ pub(super) struct Shortage {
 }
 
 /// Returns the lack of voters, if too few answer.
-pub(super) fn shortage(asked: &[NodeAnswer<Status>]) -> Option<Shortage> {
+pub(super) fn shortage(asked: &[NodeAnswer<Status>], roster: &Roster) -> Option<Shortage> {
     let voters = || members(asked).iter().filter(|member| member.voter);
     let missing: Vec<_> =
         voters().filter(|voter| answered(asked).all(|status| status.id != voter.id)).collect();
@@ -40,8 +41,10 @@ pub(super) fn shortage(asked: &[NodeAnswer<Status>]) -> Option<Shortage> {
     if count == 0 || answering >= needed {
         return None;
     }
-    let missing: Vec<_> =
-        missing.into_iter().map(|voter| format!("node {} ({})", voter.id, voter.address)).collect();
+    let missing: Vec<_> = missing
+        .into_iter()
+        .map(|voter| format!("{} ({})", names::node(roster, voter.id), voter.address))
+        .collect();
     let verb = if answering == 1 { "answers" } else { "answer" };
     let count = format!("{answering} of {count} voters {verb}, {needed} are needed");
     Some(Shortage { count, missing: missing.join(" or ") })

@@ -7,9 +7,8 @@ use kv_client::terminal;
 
 use super::{address_of, reference};
 use crate::cli::context::Context;
-use crate::cli::learners;
-use crate::cli::member::named::label;
 use crate::cli::nodes::{self, NodeAnswer};
+use crate::cli::{learners, names};
 
 /// Returns the roster of the node whose view counts. An earlier version has none, so its status must do.
 pub(super) async fn ask(context: &Context, asked: &[NodeAnswer<Status>], timeout: Duration) -> Roster {
@@ -39,7 +38,7 @@ pub(super) fn without_vote(roster: &Roster, progress: &[Learner]) -> Vec<String>
     let started = |learner: &Learner| match roster.of_node(learner.id).filter(|member| member.learner) {
         Some(member) => {
             let silence = if learner.answers { "" } else { "; it does not answer" };
-            format!("{} is a learner: {}{silence}", label(member), learners::how_far(learner))
+            format!("{} is a learner: {}{silence}", names::member(member), learners::how_far(learner))
         }
         None => learners::sentence(learner),
     };

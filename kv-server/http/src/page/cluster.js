@@ -3,13 +3,18 @@
 // Age from which a backup is shown as a warning: a minute more than the longest `backup_every`.
 const BACKUP_AGE_LATE_MS = 360000;
 
+/** Returns a member as the subject of a sentence: by its name, unless that is the id of its node. */
+function memberLabel({ id, name }) {
+  return name && name !== String(id) ? `Member ${name}` : `Node ${id}`;
+}
+
 /** Returns the state of the cluster in two sentences, with how bad it is, and what to type if it stays so. */
 function state({ members, leader, standby }, ready) {
   const voters = members.filter(member => member.voter);
   const answering = voters.filter(member => member.answers).length;
   const quorum = Math.floor(voters.length / 2) + 1;
-  const silent = members.filter(member => !member.answers).map(member => member.id);
-  const silence = silent.length === 1 ? `Node ${silent[0]} does not answer.` : `Nodes ${silent.join(', ')} do not answer.`;
+  const silent = members.filter(member => !member.answers);
+  const silence = silent.map(member => `${memberLabel(member)} does not answer.`).join(' ');
   if (members.length === 0) return ['warn', 'This node has no cluster yet.', 'It waits for the other members.'];
   if (answering < quorum) {
     const needed = `Nothing can be read or written until ${quorum} of ${voters.length} voters answer.`;
@@ -22,10 +27,11 @@ function state({ members, leader, standby }, ready) {
   const spare = answering - quorum;
   const reserve = spare > 0 ? `The cluster can lose ${plural(spare, 'voter')}.`
     : voters.length === 1 ? 'There is no other copy of the data.' : 'The cluster cannot lose another voter.';
-  const removal = [`If node ${silent[0]} is gone for good:`, `kv-client member remove ${silent[0]}`];
-  if (silent.length > 0) return ['warn', silence, `Node ${leader} leads. ${reserve}`, removal];
+  const leads = `${memberLabel(members.find(member => member.id === leader) ?? { id: leader })} leads. ${reserve}`;
+  // The command has the id, because a name may need quotes or match another member.
+  if (silent.length > 0) return ['warn', silence, leads, [`If node ${silent[0].id} is gone for good:`, `kv-client member remove ${silent[0].id}`]];
   const all = members.length === 1 ? 'The node answers.' : `All ${members.length} members answer.`;
-  return ['good', all, `Node ${leader} leads. ${reserve}`];
+  return ['good', all, leads];
 }
 
 /** Returns how far the backups reach, and why they fail if they do. */
@@ -51,10 +57,10 @@ function memberRow(member, own) {
   const role = member.answers ? member.role : 'no answer';
   const lag = member.lag === null ? '–' : member.lag === 0 ? '0' : plural(member.lag, 'entry', 'entries');
   const contact = member.contact_ms === null ? 'never' : member.contact_ms < 2000 ? 'now' : `${duration(member.contact_ms)} ago`;
-  const name = member.name && member.name !== String(member.id) && `name: ${member.name}`;
-  const notes = [name, member.id === own && 'this node', !member.voter && 'no vote'].filter(Boolean).join(', ');
+  const node = member.name && member.name !== String(member.id) && `node ${member.id}`;
+  const notes = [node, member.id === own && 'this node', !member.voter && 'no vote'].filter(Boolean).join(', ');
   return h('tr', { className: member.answers ? '' : 'silent' },
-    h('th', { scope: 'row' }, `Node ${member.id}`, notes && h('small', {}, notes)),
+    h('th', { scope: 'row' }, memberLabel(member), notes && h('small', {}, notes)),
     h('td', { className: `role ${role.replace(' ', '-')}`, 'data-name': 'Role' }, role),
     h('td', { 'data-name': 'Lag' }, lag),
     h('td', { 'data-name': 'Last contact' }, contact),
