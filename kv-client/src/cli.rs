@@ -176,7 +176,7 @@ struct Global {
 enum Format {
     /// Lines for people.
     Simple,
-    /// JSON objects, as docs/JSON.md describes them.
+    /// JSON objects, as docs/reference/json.md describes them.
     Json,
 }
 

@@ -3,7 +3,7 @@
 //! A flow is an ordinary async function with named steps. The store keeps the result of each step. If the
 //! worker dies, another one runs the function again: finished steps return their saved results, and the flow
 //! continues where it stopped. If the function returns an error, its steps are undone, the last one first.
-//! docs/FLOWS.md describes what is promised.
+//! docs/guides/flows.md describes what is promised.
 //!
 //! ```no_run
 //! # async fn run(client: kv_client::Client) -> Result<(), Box<dyn std::error::Error>> {

@@ -1,5 +1,5 @@
-//! The command `kv-client`. docs/CLI.md lists the commands and exit codes that scripts may rely on, and
-//! docs/JSON.md the JSON fields.
+//! The command `kv-client`. docs/reference/kv-client.md lists the commands and exit codes that scripts may rely on, and
+//! docs/reference/json.md the JSON fields.
 
 mod cli;
 

@@ -146,7 +146,7 @@ pub enum Reason {
 }
 
 impl Reason {
-    /// Returns the reason as one word, for programs (listed in docs/JSON.md).
+    /// Returns the reason as one word, for programs (listed in docs/reference/json.md).
     pub fn code(&self) -> &'static str {
         match self {
             Self::ConditionFailed { .. } => "condition_failed",
@@ -203,7 +203,7 @@ pub enum Refusal {
 }
 
 impl Refusal {
-    /// Returns the reason as one word, for programs (listed in docs/JSON.md).
+    /// Returns the reason as one word, for programs (listed in docs/reference/json.md).
     pub fn code(&self) -> &'static str {
         match self {
             Self::Unreachable { .. } => "unreachable",

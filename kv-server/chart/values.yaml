@@ -1,4 +1,4 @@
-# docs/KUBERNETES.md is the manual of this chart.
+# docs/guides/kubernetes.md is the manual of this chart.
 
 # Number of members, from 1 to 15. Change it with `helm upgrade`, not with `kubectl scale`.
 replicas: 3

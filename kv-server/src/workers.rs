@@ -1,4 +1,4 @@
-//! Threads that serve requests, so that the thread of consensus need not (docs/ARCHITECTURE.md).
+//! Threads that serve requests, so that the thread of consensus need not (docs/internals/architecture.md).
 
 use std::pin::Pin;
 use std::sync::OnceLock;

@@ -1,4 +1,4 @@
-//! Measurements for the design decisions in docs/STORAGE.md. They use sled directly, with syncs to the real
+//! Measurements for the design decisions in raft-node/STORAGE.md. They use sled directly, with syncs to the real
 //! disk.
 //!
 //! ```text

@@ -1,6 +1,6 @@
 //! Log format: commands of log entries, and the replies from applying them.
 //!
-//! An outcome belongs to (session, sequence), never to one attempt; the rules are in docs/GUARANTEES.md.
+//! An outcome belongs to (session, sequence), never to one attempt; the rules are in docs/reference/guarantees.md.
 //! These types are durable formats: they are versioned, and never shared with the network protocol. The
 //! encoding is one version byte ([`FORMAT_VERSION`]), followed by exactly one CBOR item (RFC 8949) with the
 //! short names in the attributes below.

@@ -304,7 +304,7 @@ pub const RESERVE_MAX: u64 = 1 << 30;
 /// because sled moves a leaf that outgrows its segment to a file that it never syncs (see [`real`]).
 ///
 /// 16 KiB keeps a command with a value of 4 KiB in one piece, which takes a third less processor time than
-/// pieces of 4 KiB. Larger pieces bring no further improvement (docs/STORAGE.md).
+/// pieces of 4 KiB. Larger pieces bring no further improvement (raft-node/STORAGE.md).
 pub const PIECE_SIZE_MAX: usize = 16 * 1024;
 
 /// Maximum size of a key in a [`Store`], in bytes: a row key of 4 KiB and the prefixes that the layers above

@@ -1,1 +1,1 @@
-"""Continuous backups (docs/BACKUPS.md)."""
+"""Continuous backups (docs/guides/backups.md)."""

@@ -1,1 +1,1 @@
-"""The Helm chart (docs/KUBERNETES.md)."""
+"""The Helm chart (docs/guides/kubernetes.md)."""

@@ -91,7 +91,7 @@ def test_only_a_new_installation_is_strict(rig: Rig) -> None:
 
 
 def test_the_chart_knows_each_setting() -> None:
-    settings = re.findall(r"^\| `([a-z0-9_]*)` \|", (TOP / "kv-server/CONFIG.md").read_text(), re.MULTILINE)
+    settings = re.findall(r"^\| `([a-z0-9_]*)` \|", (TOP / "docs/reference/settings.md").read_text(), re.MULTILINE)
     checks = (CHART / "templates/_checks.tpl").read_text()
     assert settings
     assert [setting for setting in settings if f'"{setting}"' not in checks] == []

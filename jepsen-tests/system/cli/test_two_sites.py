@@ -1,4 +1,4 @@
-"""The commands for a standby (docs/OPERATIONS.md), on two sites of one node each, with different keys."""
+"""The commands for a standby (docs/guides/standby.md), on two sites of one node each, with different keys."""
 
 from __future__ import annotations
 

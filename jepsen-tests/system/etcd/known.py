@@ -1,4 +1,4 @@
-"""Differences from etcd 3.5.1 that the comparison accepts. Each must be a part of "What differs" in docs/HTTP.md."""
+"""Differences from etcd 3.5.1 that the comparison accepts. Each must be a part of "What differs" in docs/reference/http.md."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ from rig import TOP
 from .client import Refusal
 from .messages import Fields, Message, covers
 
-MANUAL = TOP / "docs" / "HTTP.md"
+MANUAL = TOP / "docs/reference/http.md"
 
 
 class Known(Enum):

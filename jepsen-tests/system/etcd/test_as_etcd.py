@@ -1,4 +1,4 @@
-"""The server under the name `etcd` (docs/FROM-ETCD.md), with the command lines of other projects."""
+"""The server under the name `etcd` (docs/guides/from-etcd.md), with the command lines of other projects."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Members that have certificates, and no key file (docs/FROM-ETCD.md)."""
+"""Members that have certificates, and no key file (docs/guides/from-etcd.md)."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Stop etcd on all members, swap the program, start (docs/FROM-ETCD.md)."""
+"""Stop etcd on all members, swap the program, start (docs/guides/from-etcd.md)."""
 
 from __future__ import annotations
 

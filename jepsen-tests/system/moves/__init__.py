@@ -1,1 +1,1 @@
-"""Moves from etcd (docs/FROM-ETCD.md)."""
+"""Moves from etcd (docs/guides/from-etcd.md)."""

@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""Measures the HTTP port (docs/HTTP.md), with the gateway of etcd beside it. Takes two minutes.
+"""Measures the HTTP port (docs/reference/http.md), with the gateway of etcd beside it. Takes two minutes.
 
 usage: http_port.py KV-SERVER [ETCD]
 

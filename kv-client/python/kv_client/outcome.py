@@ -46,7 +46,7 @@ class NotCommitted(Failure):
     def __init__(self, reason: str, message: str, revision: Optional[int] = None) -> None:
         super().__init__(message)
         self.reason = reason
-        """One word for programs, as in the table of docs/JSON.md."""
+        """One word for programs, as in the table of docs/reference/json.md."""
         self.revision = revision
         """The revision at which the write was judged; `None` if it did not get so far."""
 
@@ -89,7 +89,7 @@ class Unavailable(Failure):
     def __init__(self, reason: str, message: str) -> None:
         super().__init__(message)
         self.reason = reason
-        """One word for programs, as in the table of docs/JSON.md."""
+        """One word for programs, as in the table of docs/reference/json.md."""
 
 
 class NoSuchMethod(Unavailable):

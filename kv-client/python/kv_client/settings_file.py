@@ -1,4 +1,4 @@
-"""The settings file of clients, which `kv-server init` writes and `kv-client` reads too (docs/CLI.md)."""
+"""The settings file of clients, which `kv-server init` writes and `kv-client` reads too (docs/reference/kv-client.md)."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""docs/CLIENT.md says what nodes and the client do."""
+"""docs/internals/client-protocol.md says what nodes and the client do."""
 
 import asyncio
 import os

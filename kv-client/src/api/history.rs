@@ -1,6 +1,6 @@
 //! Reads of present and earlier states, and changes of keys with their metadata.
 //!
-//! The store keeps every change for a while (docs/GUARANTEES.md). A request that names a revision also names
+//! The store keeps every change for a while (docs/reference/guarantees.md). A request that names a revision also names
 //! its cluster, because revisions of different clusters are unrelated. Requests for a revision that is no
 //! longer kept fail with [`super::KvError::Compacted`].
 

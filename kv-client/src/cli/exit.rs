@@ -1,4 +1,4 @@
-//! Exit codes: part of the interface (docs/CLI.md).
+//! Exit codes: part of the interface (docs/reference/kv-client.md).
 
 use std::fmt;
 

@@ -28,7 +28,7 @@ use super::{Exit, Format};
 
 /// Start and see flows, and help those that are stuck
 ///
-/// A flow is a function whose steps survive a crash. docs/FLOWS.md describes them.
+/// A flow is a function whose steps survive a crash. docs/guides/flows.md describes them.
 #[derive(Debug, Args)]
 pub(crate) struct Flow {
     /// Prefix of the keys of the flows

@@ -17,7 +17,7 @@ use super::{Exit, branches, input, results};
 
 /// Change several keys if all conditions hold: all of them at one revision, or none
 ///
-/// With `then` and `else`, it performs one of two lists of operations, which can also read keys. docs/JSON.md
+/// With `then` and `else`, it performs one of two lists of operations, which can also read keys. docs/reference/json.md
 /// describes all conditions and operations.
 #[derive(Debug, Args)]
 pub(crate) struct Txn {

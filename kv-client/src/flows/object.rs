@@ -1,4 +1,4 @@
-//! Flows as JSON objects, which docs/JSON.md describes. The command line and the HTTP port print them.
+//! Flows as JSON objects, which docs/reference/json.md describes. The command line and the HTTP port print them.
 
 use serde::Serialize;
 

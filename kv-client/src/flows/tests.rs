@@ -1,4 +1,4 @@
-//! Examples of the records that programs in other languages read and write, too. docs/FLOW-RECORDS.md describes
+//! Examples of the records that programs in other languages read and write, too. docs/internals/flow-records.md describes
 //! them.
 
 use bytes::Bytes;

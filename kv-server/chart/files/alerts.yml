@@ -1,4 +1,4 @@
-# Alert rules for Prometheus (docs/METRICS.md). A cluster is one `job`, within its `namespace` if it has that label.
+# Alert rules for Prometheus (docs/guides/monitoring.md). A cluster is one `job`, within its `namespace` if it has that label.
 # The Helm chart replaces the selector of the job, so write it in the same way in each rule.
 groups:
   - name: kv-server

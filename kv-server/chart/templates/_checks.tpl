@@ -73,7 +73,7 @@
   {{- if has $setting $own -}}
     {{- fail (printf "settings.%s cannot be set, because the chart manages it" $setting) -}}
   {{- else if not (has $setting $others) -}}
-    {{- fail (printf "settings.%s is not a setting of kv-server: see docs/CONFIG.md" $setting) -}}
+    {{- fail (printf "settings.%s is not a setting of kv-server: see docs/reference/settings.md" $setting) -}}
   {{- else if and (hasPrefix "backup_" $setting) (not $hasBackups) -}}
     {{- fail (printf "settings.%s needs backup.to or backup.claim" $setting) -}}
   {{- end -}}

@@ -1,5 +1,5 @@
 //! HTTP port of a node. It serves etcd's API for tools that know it, as JSON and as gRPC, and plain requests
-//! for people with `curl` (docs/HTTP.md).
+//! for people with `curl` (docs/reference/http.md).
 //!
 //! The layers, each of which depends only on earlier ones:
 //! - what is observed: `load`, `members`, `grpc_counts`, `key_counts`, `traffic`, `leader`

@@ -1,4 +1,4 @@
-//! TCP side of the peer port, on which members with etcd's peer certificates get each other's keys (docs/SECURITY.md).
+//! TCP side of the peer port, on which members with etcd's peer certificates get each other's keys (docs/reference/security.md).
 //!
 //! Each process draws a key that it keeps only in memory. It hands that key to every peer that passes etcd's checks over
 //! mutual TLS, and the peer connects to it over UDP with that key. So there is no secret that members must share, or

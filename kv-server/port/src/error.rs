@@ -69,7 +69,7 @@ impl Error {
         !is_standby && Refusal::from(self.clone()).is_final()
     }
 
-    /// Returns the reason as one word, for programs (listed in docs/JSON.md).
+    /// Returns the reason as one word, for programs (listed in docs/reference/json.md).
     pub fn code(&self) -> &'static str {
         Refusal::from(self.clone()).code()
     }

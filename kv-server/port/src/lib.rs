@@ -1,4 +1,4 @@
-//! Interface between a node and its HTTP port: typed requests, answers and errors (docs/ARCHITECTURE.md).
+//! Interface between a node and its HTTP port: typed requests, answers and errors (docs/internals/architecture.md).
 //!
 //! This crate is internal to `kv-server` and `kv-http`, and may change in any release. Programs use `kv-client`.
 

@@ -32,7 +32,7 @@ use kv_backup::Target;
 ///
 /// Other credentials come from `credentials_file`, which is read for every request, else from `AWS_ACCESS_KEY_ID` and
 /// `AWS_SECRET_ACCESS_KEY`, else from `AWS_WEB_IDENTITY_TOKEN_FILE` and `AWS_ROLE_ARN`. Proxies and certificate
-/// authorities come from the variables that curl reads (docs/BACKUPS.md).
+/// authorities come from the variables that curl reads (docs/guides/backups.md).
 pub fn open(url: &str, credentials_file: Option<&Path>) -> io::Result<Arc<dyn Target>> {
     let environment = environment::Environment::of_process();
     let bucket = bucket::Bucket::open(url, credentials_file, &environment, transport::SILENCE_MAX)?;

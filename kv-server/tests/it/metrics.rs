@@ -28,7 +28,7 @@ async fn the_page_describes_exactly_the_metrics_that_a_node_has() {
 
     let types = text.lines().filter_map(|line| line.strip_prefix("# TYPE ")?.split_once(' '));
     let named = types.map(|(name, kind)| format!("{name}{}", if kind == "counter" { "_total" } else { "" }));
-    let rows = include_str!("../../../docs/METRICS.md").lines().skip_while(|line| *line != "## Reference");
+    let rows = include_str!("../../../docs/reference/metrics.md").lines();
     let described = rows.filter_map(|row| Some(row.strip_prefix("| `")?.split_once('`')?.0.to_owned()));
     assert_eq!(named.collect::<BTreeSet<_>>(), described.collect::<BTreeSet<_>>());
 

@@ -1,4 +1,4 @@
-//! The one decision about a node's life: found, join, resume, wait, refuse or leave (docs/ARCHITECTURE.md).
+//! The one decision about a node's life: found, join, resume, wait, refuse or leave (docs/internals/architecture.md).
 //!
 //! [`decide`] has no I/O and no memory. A node calls it again whenever it hears another one, for as long as it runs.
 

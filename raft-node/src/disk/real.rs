@@ -1,7 +1,7 @@
 //! Real disk: sled behind a journal for the store, and a plain directory for the files.
 //!
 //! sled 0.34.7 is reliable only with these five rules. Each one prevents a failure that was reproduced
-//! (docs/STORAGE.md):
+//! (raft-node/STORAGE.md):
 //! 1. Never use `apply_batch` or `transaction` (clippy rejects them): they take a process-wide lock, stall
 //!    and leak memory.
 //! 2. Never rely on `flush` alone: on Linux it does not sync. Call it, then `fdatasync` on a separate

@@ -2,7 +2,7 @@
 //! later.
 //!
 //! It is deterministic and has no I/O: all nodes that apply the same commands have the same table. The rules
-//! are in docs/GUARANTEES.md. The table lists the rows that a save must write ([`Sessions::unsaved_rows`]),
+//! are in docs/reference/guarantees.md. The table lists the rows that a save must write ([`Sessions::unsaved_rows`]),
 //! and is loaded from rows ([`Sessions::load_row`]).
 //!
 //! A session consists of one row, plus one row per record, so a save writes only the changes. Most records

@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 #[test]
 fn the_reading_order_leads_through_files_that_exist() {
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("..");
-    for (page, folder) in [("docs/ARCHITECTURE.md", ""), ("rpc-core/DEVELOPING.md", "rpc-core")] {
+    for (page, folder) in [("docs/internals/architecture.md", ""), ("rpc-core/DEVELOPING.md", "rpc-core")] {
         let text = std::fs::read_to_string(root.join(page)).unwrap();
         let is_file = |part: &&str| part.contains('/') && part.ends_with(".rs");
         let files: Vec<&str> = text.split('`').filter(is_file).collect();

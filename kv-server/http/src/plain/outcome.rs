@@ -1,5 +1,5 @@
 //! Outcomes of writes, and errors, as plain answers: the status, headers, and the JSON that `kv-client`
-//! prints (docs/JSON.md). This module has no I/O.
+//! prints (docs/reference/json.md). This module has no I/O.
 
 use hyper::StatusCode;
 use hyper::header::{HeaderName, HeaderValue, RETRY_AFTER};

@@ -1,4 +1,4 @@
-//! Keys and changes as JSON for people, with the field names of `kv-client` (docs/JSON.md). This module has no
+//! Keys and changes as JSON for people, with the field names of `kv-client` (docs/reference/json.md). This module has no
 //! I/O.
 
 use base64::Engine;

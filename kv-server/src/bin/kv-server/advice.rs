@@ -139,7 +139,7 @@ impl Console {
                  `kv-server recover`. To take theirs, type this while this node is stopped, and start it again: {set_aside}"
             ),
             Advice::Salvage => format!(
-                "It has stopped, and keeps the writes that only it has (OPERATIONS.md, \"Two histories\", shows how to \
+                "It has stopped, and keeps the writes that only it has (docs/guides/disaster-recovery.md, \"Two histories\", shows how to \
                  read them). To rejoin, type this, and start it again: {set_aside}"
             ),
             Advice::Discard => format!(

@@ -1,4 +1,4 @@
-//! File for `--audit-file`: one JSON object in a line for each event of the node's audit log (docs/SECURITY.md).
+//! File for `--audit-file`: one JSON object in a line for each event of the node's audit log (docs/guides/users.md).
 //!
 //! A thread of its own writes the lines. If it cannot keep up, requests wait for it. Lines that the disk refuses are
 //! lost, which the next line tells. The file may be renamed at any time: the thread then creates a new one.

@@ -83,7 +83,7 @@ pub(crate) struct RunArgs {
     #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     pub(crate) join: Option<String>,
     /// While this node leads, answer reads without asking a majority each time. This trusts clocks: see
-    /// docs/GUARANTEES.md
+    /// docs/reference/guarantees.md
     #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     pub(crate) lease_reads: Option<String>,
     /// Longest round trip between two members, as in 300ms; the same on all members [default: 150ms]
@@ -675,7 +675,7 @@ mod tests {
 
     #[test]
     fn the_manual_has_every_setting() {
-        let manual = include_str!("../../../CONFIG.md");
+        let manual = include_str!("../../../settings.md");
         for name in typed::NAMES {
             assert!(manual.contains(&format!("\n| `{name}` | ")), "{name}");
         }
@@ -683,7 +683,7 @@ mod tests {
 
     #[test]
     fn the_examples_in_the_manual_work() {
-        let manual = include_str!("../../../CONFIG.md");
+        let manual = include_str!("../../../settings.md");
         let block = |language: &str| {
             let begin = manual.split(&format!("```{language}\n")).nth(1).unwrap();
             begin.split("```").next().unwrap()

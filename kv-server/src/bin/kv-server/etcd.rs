@@ -1,4 +1,4 @@
-//! The server as `etcd`: it takes etcd's flags, variables and YAML file, and runs one node (docs/FROM-ETCD.md).
+//! The server as `etcd`: it takes etcd's flags, variables and YAML file, and runs one node (docs/guides/from-etcd.md).
 //!
 //! `table` says what each flag means here. `given` and `yaml` read the flags from their sources, and `plan` turns
 //! them into the typed settings of `kv-server run`, with the help of `clients`, `peers`, `protection` and `tuning`.

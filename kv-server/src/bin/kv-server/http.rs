@@ -1,4 +1,4 @@
-//! HTTP port of a node (docs/HTTP.md): its settings, its start and its end.
+//! HTTP port of a node (docs/reference/http.md): its settings, its start and its end.
 //!
 //! The port runs on the workers of the node, so that its work cannot delay consensus. It answers as soon as
 //! the process runs, with errors while the node cannot serve.

@@ -34,7 +34,7 @@ pub(crate) struct InspectArgs {
     /// Data folder of a stopped node
     #[arg(value_name = "DIR")]
     data: PathBuf,
-    /// Output format; docs/CONFIG.md describes the JSON
+    /// Output format; docs/reference/kv-server.md describes the JSON
     #[arg(long, value_enum, default_value_t = Format::Simple)]
     output: Format,
 }
@@ -51,7 +51,7 @@ pub(crate) struct VerifyArgs {
     /// TOML file of `run`, for the place of the backups
     #[arg(long, value_name = "FILE")]
     config: Option<String>,
-    /// Output format; docs/CONFIG.md describes the JSON
+    /// Output format; docs/reference/kv-server.md describes the JSON
     #[arg(long, value_enum, default_value_t = Format::Simple)]
     output: Format,
 }
@@ -69,7 +69,7 @@ pub(crate) struct RestoreArgs {
     backups: ChainArgs,
     #[command(flatten)]
     new: FounderArgs,
-    /// Output format; docs/CONFIG.md describes the JSON
+    /// Output format; docs/reference/kv-server.md describes the JSON
     #[arg(long, value_enum, default_value_t = Format::Simple)]
     output: Format,
 }
@@ -86,7 +86,7 @@ pub(crate) struct RecoverArgs {
     dry_run: bool,
     #[command(flatten)]
     new: FounderArgs,
-    /// Output format; docs/CONFIG.md describes the JSON
+    /// Output format; docs/reference/kv-server.md describes the JSON
     #[arg(long, value_enum, default_value_t = Format::Simple)]
     output: Format,
 }
@@ -116,7 +116,7 @@ pub(crate) struct CommonArgs {
     /// TOML file of `run`, for the place of the backups
     #[arg(long, value_name = "FILE")]
     config: Option<String>,
-    /// Output format; docs/BACKUPS.md describes the JSON
+    /// Output format; docs/reference/kv-server.md describes the JSON
     #[arg(long, value_enum, default_value_t = Format::Simple)]
     output: Format,
 }

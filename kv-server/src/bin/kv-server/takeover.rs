@@ -1,4 +1,4 @@
-//! Takeover of a data folder of etcd, in place (docs/FROM-ETCD.md).
+//! Takeover of a data folder of etcd, in place (docs/guides/from-etcd.md).
 //!
 //! Each member imports its own `member/` as a restore, and leaves those files as they are. The decision about a node's
 //! life then lets one of them serve, and the others join it.

@@ -18,7 +18,7 @@ use super::values::Location;
 /// Flags that say where the backups are.
 #[derive(Clone, Debug, Default, clap::Args)]
 pub(crate) struct BackupArgs {
-    /// Place of the backups: a folder, or s3://BUCKET/PREFIX (docs/BACKUPS.md)
+    /// Place of the backups: a folder, or s3://BUCKET/PREFIX (docs/guides/backups.md)
     #[arg(long, value_name = "PLACE")]
     pub(super) backup_to: Option<String>,
     /// File with the key that encrypts the backups (see keygen); not the cluster's key

@@ -1,4 +1,4 @@
-//! All flags of etcd 3.4 to 3.6, and what each means here. docs/FROM-ETCD.md has the same table.
+//! All flags of etcd 3.4 to 3.6, and what each means here. docs/guides/from-etcd.md has the same table.
 
 use self::Treatment::{Ignored, PeerTls, Refused, Setting, Used};
 

@@ -1,4 +1,4 @@
-//! Metrics of a node as text for Prometheus. docs/METRICS.md describes each of them.
+//! Metrics of a node as text for Prometheus. docs/guides/monitoring.md describes each of them.
 //!
 //! Labels have few values: words of this program, and the ids of members.
 
@@ -401,7 +401,7 @@ fn flag(is_set: bool) -> u64 {
     u64::from(is_set)
 }
 
-/// Returns the outcome of a request in the words of docs/GUARANTEES.md. Only writes are committed or not.
+/// Returns the outcome of a request in the words of docs/reference/guarantees.md. Only writes are committed or not.
 fn outcome(method: &str, code: &str) -> &'static str {
     match code {
         "committed" => "committed",

@@ -1,4 +1,4 @@
-//! Output of the offline commands: text for people, JSON for scripts (docs/CONFIG.md).
+//! Output of the offline commands: text for people, JSON for scripts (docs/reference/kv-server.md).
 
 use std::path::{Path, PathBuf};
 
