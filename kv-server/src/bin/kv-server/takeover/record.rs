@@ -57,6 +57,7 @@ impl Record {
         durable::write(&data.join(TAKEOVER_RECORD), "")
     }
 
+    #[cfg(feature = "http")]
     pub(super) fn write(&self, data: &Path) -> io::Result<()> {
         if self.is_restored {
             durable::write(&data.join(MEMBER).join(TAG), "kv-server has imported this folder.\n")?;
