@@ -28,13 +28,14 @@ impl Collector for Facts {
             let version = versions[field].as_str().unwrap_or_default();
             // etcd has no patch number in this label.
             let version = if field == "etcdcluster" { version.trim_end_matches(".0") } else { version };
-            let mut family =
-                encoder.encode_descriptor(name, "1, by the version in /version", None, MetricType::Gauge)?;
+            let help = format!("1, by `{label}`: the version of etcd that /version reports");
+            let mut family = encoder.encode_descriptor(name, &help, None, MetricType::Gauge)?;
             family.encode_family(&[(label, version)])?.encode_gauge(&1_u64)?;
         }
 
         let name = "kv_certificate_expiry_timestamp_seconds";
-        let help = "Time at which the first certificate of a file expires";
+        let help = "Unix time at which the first certificate of a file expires, by `file` (`http_tls_cert`, \
+             `http_client_ca`). It follows renewals";
         let mut family = encoder.encode_descriptor(name, help, None, MetricType::Gauge)?;
         for (file, expiry) in [
             ("http_tls_cert", self.certificate.as_ref().and_then(|it| it.expiry())),

@@ -216,7 +216,7 @@ impl Collector for GrpcCounts {
     fn encode(&self, mut encoder: DescriptorEncoder<'_>) -> fmt::Result {
         let mut family = encoder.encode_descriptor(
             "grpc_server_started",
-            "Calls that have started",
+            "gRPC calls that have started, by `grpc_service`, `grpc_method` and `grpc_type`",
             None,
             MetricType::Counter,
         )?;
@@ -227,7 +227,8 @@ impl Collector for GrpcCounts {
 
         let mut family = encoder.encode_descriptor(
             "grpc_server_handled",
-            "Calls that have ended",
+            "gRPC calls that have ended, also by `grpc_code`. A call whose client leaves is `Canceled`, \
+             or `DeadlineExceeded` at its deadline",
             None,
             MetricType::Counter,
         )?;
@@ -241,7 +242,8 @@ impl Collector for GrpcCounts {
             }
         }
 
-        let help = "Time from the start of a call to its status";
+        let help = "Time of unary gRPC calls, except `Lock` and `Campaign`, which wait for other clients. \
+             Methods outside the service `KV` appear with their first call";
         let mut family =
             encoder.encode_descriptor("grpc_server_handling_seconds", help, None, MetricType::Histogram)?;
         for (method, counts) in &self.methods {
@@ -262,10 +264,14 @@ impl Collector for GrpcCounts {
         for (name, help, count) in [
             (
                 "etcd_network_client_grpc_received_bytes",
-                "Bytes in messages from gRPC clients",
+                "Bytes in messages from gRPC clients, with the 5 bytes before each",
                 &self.bytes_received,
             ),
-            ("etcd_network_client_grpc_sent_bytes", "Bytes in messages to gRPC clients", &self.bytes_sent),
+            (
+                "etcd_network_client_grpc_sent_bytes",
+                "Bytes in messages to gRPC clients, with the 5 bytes before each",
+                &self.bytes_sent,
+            ),
         ] {
             let mut metric = encoder.encode_descriptor(name, help, None, MetricType::Counter)?;
             metric.encode_counter::<NoLabelSet, _, u64>(&count.load(Relaxed), None)?;

@@ -48,10 +48,15 @@ impl Traffic {
         let times = || Histogram::new(exponential_buckets(0.000_256, 2.0, 16));
         let times = Family::new_with_constructor(times as fn() -> Histogram);
         let mut registry = Registry::default();
-        registry.register("kv_http_requests", "Requests at the HTTP port", requests.clone());
+        registry.register(
+            "kv_http_requests",
+            "Requests at the HTTP port, by `api` (`v3`, `grpc`, `plain`, `page`, `health`) and `status`. \
+             A gRPC call has the status that it would have in JSON",
+            requests.clone(),
+        );
         registry.register(
             "kv_http_request_seconds",
-            "Time to answer a request at the HTTP port",
+            "Time to answer a request at the HTTP port, by `api`, without those that wait",
             times.clone(),
         );
         registry.register("kv_http_watches", "Watches at the HTTP port", watches.clone());

@@ -1,4 +1,4 @@
-//! Metrics of a node as text for Prometheus. docs/guides/monitoring.md describes each of them.
+//! Metrics of a node as text for Prometheus. docs/reference/metrics.md is generated from their help texts.
 //!
 //! Labels have few values: words of this program, and the ids of members.
 
@@ -143,16 +143,29 @@ impl Sheet {
         let Measures { status, events, .. } = &self.node;
         let index = |position: Option<raft_node::status::LogPosition>| position.map_or(0, |it| it.index);
         let (last, applied) = (status.last_log_index.unwrap_or_default(), index(status.applied));
-        writer.gauge("kv_ready", "1 if the node is a member and knows a leader", flag(status.is_ready()))?;
-        writer.gauge("kv_raft_leader", "1 if the node is the leader", flag(status.role == Role::Leader))?;
+        writer.gauge(
+            "kv_ready",
+            "1 if the node is a member that has heard from its leader within the last second, or a leader \
+             that has heard from a quorum",
+            flag(status.is_ready()),
+        )?;
+        writer.gauge(
+            "kv_raft_leader",
+            "1 if the node is the leader, and a quorum has answered it within the last second",
+            flag(status.role == Role::Leader),
+        )?;
         let voters = status.members.iter().filter(|member| member.voter).count();
         writer.gauge("kv_raft_voters", "Members with a vote", voters as u64)?;
         writer.gauge("kv_raft_learners", "Members without a vote", (status.members.len() - voters) as u64)?;
         writer.gauge("kv_raft_term", "Current term", status.vote.term)?;
-        writer.counter("kv_raft_elections", "Elections in which the node voted", events.elections)?;
+        writer.counter(
+            "kv_raft_elections",
+            "Elections in which the node voted, for itself or for another",
+            events.elections,
+        )?;
         writer.counter(
             "kv_raft_leader_changes",
-            "Times that the node got a leader",
+            "Times that the node got a leader, itself included",
             events.leader_changes,
         )?;
         writer.gauge("kv_raft_log_index", "Last entry of the log", last)?;
@@ -160,7 +173,7 @@ impl Sheet {
         writer.gauge("kv_raft_applied_index", "Last entry in the state", applied)?;
         writer.gauge(
             "kv_raft_log_entries",
-            "Entries in the log",
+            "Entries in the log; older ones are in the snapshot",
             last.saturating_sub(index(status.purged)),
         )?;
         writer.gauge(
@@ -171,30 +184,52 @@ impl Sheet {
         writer.histogram("kv_fsync_seconds", "Time to make written data durable", &events.syncs)?;
         let others = || status.members.iter().filter(|member| member.id != status.id);
         let lags = others().filter_map(|member| Some((member.id, last.saturating_sub(member.matched?))));
-        writer.gauges("kv_raft_member_lag_entries", "Entries that a member lacks, on the leader", lags)?;
+        writer.gauges(
+            "kv_raft_member_lag_entries",
+            "Entries that a member has not stored yet, by `member`, on the leader",
+            lags,
+        )?;
         // A new leader has never heard from a member that was down before, and an alert must see that one too.
         let ages = others()
             .filter(|_| status.role == Role::Leader)
             .map(|member| (member.id, member.ack_age.map_or(f64::INFINITY, |age| age.as_secs_f64())));
-        writer.gauges("kv_raft_member_contact_seconds", "Time since a member answered, on the leader", ages)
+        writer.gauges(
+            "kv_raft_member_contact_seconds",
+            "Time since a member last answered, by `member`, on the leader. Infinite if it has not \
+             answered this leader",
+            ages,
+        )
     }
 
     fn following(&self, writer: &mut Writer<'_>) -> fmt::Result {
         let FollowStatus { revision, following, fenced_for, .. } = &self.relations;
         let following = following.as_ref();
-        writer.gauge("kv_following", "1 if the cluster follows a source", flag(following.is_some()))?;
+        writer.gauge(
+            "kv_following",
+            "1 if the cluster follows a source. Otherwise all metrics `kv_follow_*` are 0",
+            flag(following.is_some()),
+        )?;
         let lag = match following.map(|it| it.lag_ms) {
             None => 0.0,
             // An alert must also see a follower that has never caught up.
             Some(None) => f64::INFINITY,
             Some(Some(lag_ms)) => Duration::from_millis(lag_ms).as_secs_f64(),
         };
-        writer.gauge("kv_follow_lag_seconds", "Time since the node had all that its source had", lag)?;
+        writer.gauge(
+            "kv_follow_lag_seconds",
+            "Time since the node last had all that its source had; infinite if it has not since its \
+             start. A forced switch would lose the writes of this time",
+            lag,
+        )?;
         let behind = following.map_or(0, |it| it.source_revision.saturating_sub(*revision));
         writer.gauge("kv_follow_lag_revisions", "Revisions that the source is known to be ahead", behind)?;
         let is_halted = following.is_some_and(|it| matches!(it.phase, FollowPhase::Halted(_)));
         writer.gauge("kv_follow_halted", "1 if following waits for an operator", flag(is_halted))?;
-        writer.gauge("kv_fenced", "1 if the cluster is fenced for its standby", flag(fenced_for.is_some()))
+        writer.gauge(
+            "kv_fenced",
+            "1 if the cluster is fenced for a switch to its standby",
+            flag(fenced_for.is_some()),
+        )
     }
 
     fn backups(&self, writer: &mut Writer<'_>) -> fmt::Result {
@@ -203,7 +238,8 @@ impl Sheet {
         let age = uploading.map(|status| Duration::from_millis(status.age_ms).as_secs_f64());
         writer.gauge_if(
             "kv_backup_age_seconds",
-            "Time since the backups held every write, on the leader",
+            "Time since the backups last held every committed write, on the leader. A loss of all \
+             machines would lose the writes of this time",
             age,
         )?;
         let revision = uploading.and_then(|status| status.revision);
@@ -220,7 +256,8 @@ impl Sheet {
         let status = backups.map(|backups| &backups.status);
         writer.gauge_if(
             "kv_backup_verified_revision",
-            "Newest revision whose backup this node has read",
+            "Newest revision whose backup this node has verified. The leader verifies only in a cluster \
+             of one",
             status.and_then(|status| status.verified_revision),
         )?;
         writer.gauge_if(
@@ -238,13 +275,27 @@ impl Sheet {
 
     fn requests(&self, writer: &mut Writer<'_>) -> fmt::Result {
         let Measures { status, requests, .. } = &self.node;
-        writer.requests("kv_requests", "Requests of clients", requests)?;
+        writer.requests(
+            "kv_requests",
+            "Requests of clients, by `method`, `code` and `outcome`. Writes are `committed`, \
+             `not_committed` or `unknown`, others `answered`, `refused` or `unknown`",
+            requests,
+        )?;
         let times = requests.iter().map(|(name, method)| (*name, &method.times));
-        writer.histograms("kv_request_seconds", "Time to answer a request", "method", times)?;
-        writer.gauge("kv_watches", "Watches that wait", self.node.watches)?;
-        writer.gauge("kv_leases", "Leases, counted up to 10000", self.node.leases as u64)?;
-        writer.gauge("kv_flows_stuck", "Stuck flows, counted up to 1000", self.node.stuck_flows as u64)?;
-        writer.gauge("kv_sessions", "Sessions of clients", status.sessions as u64)
+        writer.histograms(
+            "kv_request_seconds",
+            "Time to answer a request, by `method`. `changes` and `watch` wait for changes",
+            "method",
+            times,
+        )?;
+        writer.gauge("kv_watches", "Watches over UDP that wait on the node", self.node.watches)?;
+        writer.gauge("kv_leases", "Leases of the cluster, counted up to 10000", self.node.leases as u64)?;
+        writer.gauge(
+            "kv_flows_stuck",
+            "Stuck flows with the default prefix `flows`, counted up to 1000",
+            self.node.stuck_flows as u64,
+        )?;
+        writer.gauge("kv_sessions", "Sessions of clients in the cluster", status.sessions as u64)
     }
 
     fn sizes(&self, writer: &mut Writer<'_>) -> fmt::Result {
@@ -271,19 +322,27 @@ impl Sheet {
     fn history(&self, writer: &mut Writer<'_>) -> fmt::Result {
         let history = self.node.history;
         writer.gauge("kv_history_bytes", "Size of the earlier versions of keys", history.size)?;
-        writer.gauge("kv_history_memory_bytes", "Memory for them in the index", history.memory_size)?;
+        writer.gauge(
+            "kv_history_memory_bytes",
+            "Memory for the earlier versions of keys in the index",
+            history.memory_size,
+        )?;
         if let Some(budget) = history.budget {
             writer.gauge(
                 "kv_history_budget_bytes",
-                "Size that the last 10 minutes may have",
+                "Size that the last 10 minutes of the history may have. Missing if `history_size` is set",
                 budget.size_max,
             )?;
-            writer.gauge("kv_history_memory_budget_bytes", "Memory that they may take", budget.memory_max)?;
+            writer.gauge(
+                "kv_history_memory_budget_bytes",
+                "Memory that the last 10 minutes of the history may take. Missing if `history_size` is set",
+                budget.memory_max,
+            )?;
         }
         let is_cut_short = flag(history.cut_to_ms.is_some());
         writer.gauge(
             "kv_history_cut_short",
-            "1 if the budget has removed some of the last 10 minutes",
+            "1 if the budget or a full disk has removed some of the last 10 minutes",
             is_cut_short,
         )
     }
@@ -298,18 +357,26 @@ impl Sheet {
             "Bytes in datagrams received",
             packets.bytes_received,
         )?;
-        writer.counter("kv_datagrams_lost", "Datagrams sent that did not arrive", packets.packets_lost)?;
+        writer.counter(
+            "kv_datagrams_lost",
+            "Datagrams sent that did not arrive; their contents were sent again",
+            packets.packets_lost,
+        )?;
         writer.counters(
             "kv_datagrams_dropped",
-            "Datagrams received that were not valid",
+            "Datagrams received that were not valid, by `reason`",
             "reason",
             packets.drops(),
         )
     }
 
     fn process(&self, writer: &mut Writer<'_>) -> fmt::Result {
-        let mut family =
-            writer.0.encode_descriptor("kv_build_info", "1, by version", None, MetricType::Gauge)?;
+        let mut family = writer.0.encode_descriptor(
+            "kv_build_info",
+            "1, by the `version` of the program",
+            None,
+            MetricType::Gauge,
+        )?;
         family.encode_family(&[("version", env!("CARGO_PKG_VERSION"))])?.encode_gauge(&1_u64)?;
         let Some(usage) = self.usage else { return Ok(()) };
         let processor = usage.processor.as_secs_f64();
@@ -324,7 +391,7 @@ impl Sheet {
         let Status { committed, applied, .. } = status;
         let mut family = writer.0.encode_descriptor(
             "etcd_server_id",
-            "1, by the id of the member",
+            "1, by `server_id`: the id of this member",
             None,
             MetricType::Gauge,
         )?;
@@ -341,7 +408,7 @@ impl Sheet {
         writer.gauge("etcd_server_is_leader", "1 if the node leads and has a quorum", flag(is_leader))?;
         writer.counter(
             "etcd_server_leader_changes_seen",
-            "As kv_raft_leader_changes",
+            "As kv_raft_leader_changes_total",
             events.leader_changes,
         )?;
         let index = committed.map_or(0, |position| position.index);
@@ -359,14 +426,20 @@ impl Sheet {
             *failed_writes,
         )?;
         writer.histogram("etcd_disk_wal_fsync_duration_seconds", "As kv_fsync_seconds", &events.syncs)?;
-        let help = "Time to write a batch of applied changes to the storage";
+        let help = "Time for which applying pauses to write a batch of changes to the storage. Unlike in etcd, \
+             this includes no sync. A batch has 1024 entries or 1 MiB, so a quiet node has few samples";
         writer.histogram("etcd_disk_backend_commit_duration_seconds", help, &events.saves)?;
         if let Some(keys) = self.node.keys {
             writer.gauge("etcd_debugging_mvcc_keys_total", "As kv_keys", keys as u64)?;
         }
         if let Some(size) = self.data_size {
             // The difference is what an operator could gain by defragmenting. A node does that by itself.
-            writer.gauge("etcd_mvcc_db_total_size_in_use_in_bytes", "As kv_data_bytes", size)?;
+            writer.gauge(
+                "etcd_mvcc_db_total_size_in_use_in_bytes",
+                "As kv_data_bytes. A node gives unused space back by itself, so the alert that asks for \
+             defragmentation never fires",
+                size,
+            )?;
             writer.gauge("etcd_mvcc_db_total_size_in_bytes", "As kv_data_bytes", size)?;
             if let Some(space) = self.node.space {
                 let quota = size + space.free.saturating_sub(space.reserve());
@@ -381,16 +454,21 @@ impl Sheet {
         let by_peer = |count: fn(&MemberTraffic) -> u64| {
             self.peers.iter().map(move |(id, it)| (id.as_str(), count(it)))
         };
-        let (name, help) = ("etcd_network_peer_sent_bytes", "Bytes in datagrams to a member");
+        let (name, help) = ("etcd_network_peer_sent_bytes", "Bytes in datagrams to a member, by `To`");
         writer.counters(name, help, "To", by_peer(|it| it.bytes_sent))?;
-        let (name, help) = ("etcd_network_peer_received_bytes", "Bytes in datagrams from a member");
+        let (name, help) =
+            ("etcd_network_peer_received_bytes", "Bytes in datagrams from a member's address, by `From`");
         writer.counters(name, help, "From", by_peer(|it| it.bytes_received))?;
-        let (name, help) = ("etcd_network_peer_sent_failures", "Messages that a member did not answer");
+        let (name, help) = (
+            "etcd_network_peer_sent_failures",
+            "Heartbeats, appends and vote requests that a member did not answer, by `To`",
+        );
         writer.counters(name, help, "To", by_peer(|it| it.unanswered))?;
         let times = self.peers.iter().map(|(id, traffic)| (id.as_str(), &traffic.round_trips));
         writer.histograms(
             "etcd_network_peer_round_trip_time_seconds",
-            "Round trip time to a member",
+            "Smoothed round trip time of each connection in use, by `To`, sampled once a second. Two \
+             followers rarely have one",
             "To",
             times,
         )
