@@ -48,6 +48,8 @@ mod put;
 mod question;
 mod read;
 mod reader;
+#[cfg(test)]
+mod reference;
 mod resolve;
 mod results;
 mod revert;

@@ -1,4 +1,7 @@
-"""Key files: the cluster's from `kv-server keygen`, and a user's from `kv-client user add` (CLIENT.md, section 7)."""
+"""Key files: the cluster's from `kv-server keygen`, and a user's from `kv-client user add`.
+
+Section 7 of docs/internals/client-protocol.md describes them.
+"""
 
 from __future__ import annotations
 

@@ -1,6 +1,8 @@
 //! Metrics of `kv-server run`, and their page.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
+
+use expect_test::expect_file;
 
 use crate::http::request;
 use crate::process::{Client, address, free_ports, member, single};
@@ -14,8 +16,29 @@ fn samples(text: &str) -> BTreeMap<&str, f64> {
         .collect()
 }
 
+/// Line of the page below which everything is generated. `UPDATE_EXPECT=1 cargo test` rewrites it.
+const GENERATED: &str = "<!-- The rest of this page is generated: see CONTRIBUTING.md. -->\n";
+
+/// Returns the tables for the manual, from the lines `# HELP` and `# TYPE`.
+fn tables(text: &str) -> String {
+    let described = |kind: &str| -> BTreeMap<&str, &str> {
+        text.lines().filter_map(|line| line.strip_prefix(kind)?.split_once(' ')).collect()
+    };
+    let helps = described("# HELP ");
+    let head = "| metric | type | meaning |\n| --- | --- | --- |\n";
+    let mut own = format!("\n## The store's own metrics\n\n{head}");
+    let mut of_etcd = format!("\n## With etcd's names\n\n{head}");
+    for (name, kind) in described("# TYPE ") {
+        let suffix = if kind == "counter" { "_total" } else { "" };
+        let is_of_etcd = name.starts_with("etcd_") || name.starts_with("grpc_");
+        let table = if is_of_etcd { &mut of_etcd } else { &mut own };
+        table.push_str(&format!("| `{name}{suffix}` | {kind} | {} |\n", helps[name].trim_end_matches('.')));
+    }
+    own + &of_etcd
+}
+
 #[tokio::test]
-async fn the_page_describes_exactly_the_metrics_that_a_node_has() {
+async fn the_manual_has_the_metrics_of_a_node() {
     let client = Client::start();
     let (port, folder) = (free_ports(1), tempfile::tempdir().unwrap());
     let mut node = single(port, folder.path()).args(["--http", &address(port).to_string()]).spawn().unwrap();
@@ -26,11 +49,10 @@ async fn the_page_describes_exactly_the_metrics_that_a_node_has() {
     let (head, text) = answer.split_once("\r\n\r\n").unwrap();
     assert!(head.contains("application/openmetrics-text") && text.ends_with("\n# EOF\n"), "{answer}");
 
-    let types = text.lines().filter_map(|line| line.strip_prefix("# TYPE ")?.split_once(' '));
-    let named = types.map(|(name, kind)| format!("{name}{}", if kind == "counter" { "_total" } else { "" }));
-    let rows = include_str!("../../../docs/reference/metrics.md").lines();
-    let described = rows.filter_map(|row| Some(row.strip_prefix("| `")?.split_once('`')?.0.to_owned()));
-    assert_eq!(named.collect::<BTreeSet<_>>(), described.collect::<BTreeSet<_>>());
+    let page = expect_file!["../../../docs/reference/metrics.md"];
+    let written = page.data();
+    let (written, _) = written.split_once(GENERATED).unwrap();
+    page.assert_eq(&[written, GENERATED, &tables(text)].concat());
 
     let samples = samples(text);
     let committed = r#"kv_requests_total{method="write",code="committed",outcome="committed"}"#;

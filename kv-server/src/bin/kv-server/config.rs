@@ -53,105 +53,162 @@ pub(crate) const SOURCES: &str = "Each option but --rebuild and --check can also
 /// Options of `kv-server run`. Each may be set in the environment (`KV_ID`) or in the file (`id`) instead.
 #[derive(Clone, Debug, Default, clap::Args)]
 pub(crate) struct RunArgs {
-    /// Id of this node in --members, or a host name that ends with it, as in kv-0
+    /// Number of this node in --members, or a host name that ends with it, as in kv-0 [required]
+    ///
+    /// From 0 to 999. A data folder belongs to the number with which it was created.
     #[arg(long, value_name = "N", allow_negative_numbers = true)]
     pub(crate) id: Option<String>,
-    /// All members, with the addresses at which they reach each other: 1=HOST:PORT,2=HOST:PORT,3=HOST:PORT. With
-    /// --size, one address with {} for the number from 0, as in kv-{}.kv:7301
+    /// All members, with the addresses at which they reach each other: 1=HOST:PORT,2=HOST:PORT,3=HOST:PORT [required]
+    ///
+    /// At most 15. In the file, it can also be a list or a table. With --size, it is one address with {} for the
+    /// number from 0, as in kv-{}.kv:7301.
     #[arg(long, value_name = "LIST")]
     pub(crate) members: Option<String>,
-    /// Number of members of a new cluster, for a pattern in --members. Nodes then join and heal by themselves, and
-    /// `kv-client member resize` changes the size
+    /// Number of members of a new cluster, from 1 to 15, for a pattern in --members
+    ///
+    /// Nodes then join and heal by themselves. After the first `kv-client member resize`, the size stored in the
+    /// cluster applies.
     #[arg(long, value_name = "N", allow_negative_numbers = true)]
     pub(crate) size: Option<String>,
     /// Text on which the founders of a new cluster must agree; a new token makes a new cluster
     #[arg(long, value_name = "TEXT")]
     pub(crate) cluster_token: Option<String>,
-    /// Name of this member, which it keeps when it is replaced [default: its id in --members]
+    /// Name of this member, which it keeps when it is replaced [default: its number in --members]
+    ///
+    /// Up to 255 bytes. Messages show it, and commands accept it.
     #[arg(long, value_name = "NAME")]
     pub(crate) name: Option<String>,
     /// Peer URLs that lists of the members show for this one [default: udp:// with its address]
+    ///
+    /// They are separated by commas. The members still call each other at the addresses in --members.
     #[arg(long, value_name = "URLS")]
     pub(crate) peer_advertise: Option<String>,
     /// UDP address to listen on [default: this node's address in --members]
+    ///
+    /// Required if that address is a name, as in a container: `0.0.0.0:7301` for IPv4, `[::]:7301` for IPv4 and IPv6.
     #[arg(long, value_name = "IP:PORT")]
     pub(crate) listen: Option<String>,
-    /// Folder of this node's data; created if missing
+    /// Data folder (data directory) of this node [required]
+    ///
+    /// It is created if it is missing, and locked while it is in use.
     #[arg(long, value_name = "DIR")]
     pub(crate) data: Option<String>,
     /// With an empty data folder, wait to be added to a running cluster instead of forming a new one
     #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     pub(crate) join: Option<String>,
-    /// While this node leads, answer reads without asking a majority each time. This trusts clocks: see
-    /// docs/reference/guarantees.md
+    /// While this node leads, answer linearizable reads without asking a majority each time
+    ///
+    /// This trusts clocks: first read docs/reference/guarantees.md. Each node has its own setting. Turn it on only
+    /// when all members run a version that has it.
     #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     pub(crate) lease_reads: Option<String>,
-    /// Longest round trip between two members, as in 300ms; the same on all members [default: 150ms]
+    /// Round trip for which heartbeats and election timeouts are sized, up to 400ms [default: 150ms]
+    ///
+    /// Set the same value on all members. Distant members work without it. With a higher value, a new leader takes
+    /// longer. Cannot be combined with --lease-reads.
     #[arg(long, value_name = "TIME")]
     pub(crate) round_trip: Option<String>,
-    /// Let clients disturb the links of this node, for tests
+    /// Let clients cut, delay or damage the links of this node, for tests
+    ///
+    /// `kv-client status` shows it.
     #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     pub(crate) enable_faults: Option<String>,
-    /// File with the cluster's key (see keygen); it is read again when it changes. Without it, traffic is not encrypted
+    /// File with the cluster's key (see keygen). Without it, traffic is not encrypted
+    ///
+    /// It is read again when it changes, and has two keys during a key rotation.
     #[arg(long, value_name = "FILE")]
     pub(crate) key_file: Option<String>,
     /// Allow unencrypted traffic on addresses other than loopback
+    ///
+    /// Has no effect with --key-file.
     #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     pub(crate) insecure: Option<String>,
     /// Refuse clients at the UDP port, so that they must use the HTTP port
+    ///
+    /// This does not replace a key.
     #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     pub(crate) members_only: Option<String>,
-    /// TCP addresses of the HTTP port, as in 127.0.0.1:2379 or http://IP:PORT,https://IP:PORT [default: no HTTP port]
+    /// TCP addresses of the HTTP port, for curl and etcd clients, as in 127.0.0.1:2379 [default: no HTTP port]
+    ///
+    /// They are separated by commas. `http://` or `https://` before an address decides whether it has TLS.
     #[arg(long, value_name = "IP:PORT")]
     pub(crate) http: Option<String>,
-    /// URLs at which others reach the HTTP port, as in http://node1:2379
+    /// URLs at which clients reach the HTTP port, as in `http://node1:2379` [default: those of --http]
+    ///
+    /// They are separated by commas, and all nodes list them. Required if --http is `0.0.0.0` or `[::]`.
     #[arg(long, value_name = "URLS")]
     pub(crate) http_advertise: Option<String>,
     /// TCP addresses that serve only metrics and health, without TLS or credentials, as in 0.0.0.0:2381
+    ///
+    /// They give no access to keys, and also work without --http.
     #[arg(long, value_name = "IP:PORT")]
     pub(crate) http_metrics: Option<String>,
     /// File with the token that HTTP requests must carry
+    ///
+    /// The token is one word. With --http-client-ca, either the token or a certificate is enough.
     #[arg(long, value_name = "FILE")]
     pub(crate) http_token_file: Option<String>,
-    /// File with the TLS certificate of the HTTP port; it is read again when it changes
+    /// File with the TLS certificate of the HTTP port, followed by any intermediate certificates
+    ///
+    /// It is read again when it changes.
     #[arg(long, value_name = "FILE")]
     pub(crate) http_tls_cert: Option<String>,
-    /// File with the private key of that certificate
+    /// File with the private key of --http-tls-cert
     #[arg(long, value_name = "FILE")]
     pub(crate) http_tls_key: Option<String>,
-    /// File with the authorities whose certificates let HTTP clients in, instead of the token or beside it
+    /// File with the certificate authorities (CA) that sign client certificates
+    ///
+    /// Such a certificate replaces the token. Needs --http-tls-cert.
     #[arg(long, value_name = "FILE")]
     pub(crate) http_client_ca: Option<String>,
-    /// Allow an HTTP port without token or TLS on addresses other than loopback
+    /// Allow an HTTP port on addresses other than loopback without TLS, or without token and client certificates
     #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     pub(crate) http_insecure: Option<String>,
-    /// While users are on, show the members and the status only after a login, and the leases only to a user who may
-    /// read their keys, as etcd does since 3.6.9
+    /// While users are on, check logins as etcd does since 3.6.9 [default: false; true under etcd's flags]
+    ///
+    /// etcd's API then shows the members and the status only after a login, and the leases only to a user who may
+    /// read their keys. `init` and a new installation of the Helm chart set it.
     #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     pub(crate) strict_auth: Option<String>,
-    /// Time between two notices of progress for a quiet watch of etcd's API that asks for them [default: 5s]
+    /// Time between two progress notifications for an idle watch that asks for them, from 100ms to 24h [default: 5s]
     #[arg(long, value_name = "TIME")]
     pub(crate) http_progress_interval: Option<String>,
     /// Maximum number of operations in a transaction of etcd's API, up to 10000 [default: 128]
+    ///
+    /// It limits the comparisons, and the operations in each branch. As in etcd, a nested transaction may have what
+    /// the longest list around it leaves. It applies to requests at this node, so members may differ.
     #[arg(long, value_name = "COUNT")]
     pub(crate) max_txn_ops: Option<String>,
-    /// Maximum size of a request of etcd's API, up to 10MiB [default: 1536KiB]
+    /// Maximum size of a request of etcd's API at this node, from 1KiB to 10MiB [default: 1536KiB]
+    ///
+    /// A request is one log entry.
     #[arg(long, value_name = "SIZE")]
     pub(crate) max_request_bytes: Option<String>,
-    /// Memory that this node may use, as in 500MB [default: what its control group or the machine allows]
+    /// Memory that this node may use, at least 256MiB [default: what its control group or the machine allows]
+    ///
+    /// Bytes, or a number with a unit, as in 500MB (powers of 1000) or 512MiB (powers of 1024).
     #[arg(long, value_name = "SIZE")]
     pub(crate) memory: Option<String>,
-    /// Number of threads that serve requests [default: the processors that its control group or the machine allows]
+    /// Number of threads that serve the HTTP port, lists and watches, from 1 to 1024 [default: the processors that
+    /// its control group or the machine allows]
+    ///
+    /// The default is at most one for each 64 MiB of --memory. Consensus, the log and the state have threads of their
+    /// own.
     #[arg(long, value_name = "COUNT", allow_negative_numbers = true)]
     pub(crate) threads: Option<String>,
-    /// Size of the earlier versions of keys that the cluster keeps, as in 1GiB [default: 64MiB, and more for
+    /// Size of the earlier versions of keys that the cluster keeps, from 1MiB to 64GiB [default: 64MiB, and more for
     /// the last 10 minutes]
+    ///
+    /// Each version takes about 100 bytes of memory on every node. Set it on all members: the leader's value applies,
+    /// and stays if the setting is removed.
     #[arg(long, value_name = "SIZE")]
     pub(crate) history_size: Option<String>,
-    /// Age of the earlier versions of keys that the cluster keeps, as in 7d [default: 24h]
+    /// Age of the earlier versions of keys that the cluster keeps, from 1m to 400d [default: 24h]
+    ///
+    /// Set it on all members, like --history-size.
     #[arg(long, value_name = "TIME")]
     pub(crate) history_age: Option<String>,
-    /// Keep the cluster at this format level, so that the version before can still read its data
+    /// Hold the cluster at this format level, so that an upgrade can be rolled back
     #[arg(long, value_name = "N", allow_negative_numbers = true)]
     pub(crate) format_level_max: Option<String>,
     /// File to which this node adds changes of keys and rights, and denied requests, as JSON lines
@@ -159,29 +216,37 @@ pub(crate) struct RunArgs {
     pub(crate) audit_file: Option<String>,
     #[command(flatten)]
     pub(crate) backup: BackupArgs,
-    /// Time between two uploads of the changes [default: 2s]
+    /// Time between two uploads of the changes, from 1s to 5m [default: 2s]
     #[arg(long, value_name = "TIME")]
     pub(crate) backup_every: Option<String>,
-    /// Time between two full snapshots in the backups [default: 1h]
+    /// Time between two full snapshots in the backups, from 1s to 30d [default: 1h]
     #[arg(long, value_name = "TIME")]
     pub(crate) backup_full_every: Option<String>,
     /// Numbers of hourly, daily and weekly backups to keep [default: 24h,7d,4w]
+    ///
+    /// A kind that is left out is not kept, but the last hour always is.
     #[arg(long, value_name = "LIST")]
     pub(crate) backup_keep: Option<String>,
-    /// Events to log to standard error: off, error, warn, info, debug, trace, or target=level,...
+    /// Events to log to standard error: off, error, warn, info, debug, trace, or a list of target=level [default: info]
+    ///
+    /// Unless the filter names them, `openraft` logs only errors, and `sled` errors and warnings.
     #[arg(long, value_name = "FILTER")]
     pub(crate) log: Option<String>,
     /// Form of the log: text, or json for one object in each line [default: text]
+    ///
+    /// An object has `level`, `ts`, `msg` and the fields of its event.
     #[arg(long, value_name = "FORMAT")]
     pub(crate) log_format: Option<String>,
     /// TOML file with any of these settings
     #[arg(long, value_name = "FILE")]
     pub(crate) config: Option<String>,
-    /// If this node's data is lost, let it take its old place under a new id, once the other members are a
-    /// quorum
+    /// If this node's data is lost, let it take its old place once the other members are a quorum [default: false;
+    /// true with --size]
+    ///
+    /// It gets a new node id. The setting is safe to leave on.
     #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     pub(crate) replace_lost: Option<String>,
-    /// If the data is damaged or lost, copy it from the other members; the node gets a new id
+    /// If the data is damaged or lost, copy it from the other members; the node gets a new node id
     #[arg(long)]
     pub(crate) rebuild: bool,
     /// Stop when standard input closes, because the process that started this node has ended
@@ -670,14 +735,6 @@ mod tests {
         ] {
             let error = load(args).unwrap_err();
             assert!(error.contains(problem), "{error}");
-        }
-    }
-
-    #[test]
-    fn the_manual_has_every_setting() {
-        let manual = include_str!("../../../settings.md");
-        for name in typed::NAMES {
-            assert!(manual.contains(&format!("\n| `{name}` | ")), "{name}");
         }
     }
 

@@ -10,7 +10,7 @@ mod peers;
 mod plan;
 mod protection;
 mod self_signed;
-mod table;
+pub(crate) mod table;
 #[cfg(test)]
 mod tests;
 mod tuning;

@@ -36,6 +36,8 @@ mod offline;
 mod output;
 #[cfg_attr(not(feature = "http"), path = "peer_port/absent.rs")]
 mod peer_port;
+#[cfg(all(test, feature = "http"))]
+mod reference;
 mod run;
 mod runtime;
 mod serving;

@@ -18,10 +18,14 @@ use super::values::Location;
 /// Flags that say where the backups are.
 #[derive(Clone, Debug, Default, clap::Args)]
 pub(crate) struct BackupArgs {
-    /// Place of the backups: a folder, or s3://BUCKET/PREFIX (docs/guides/backups.md)
+    /// Place of the backups: a folder that all members share, or s3://BUCKET/PREFIX
+    ///
+    /// Set the same value on all members. See docs/guides/backups.md.
     #[arg(long, value_name = "PLACE")]
     pub(super) backup_to: Option<String>,
-    /// File with the key that encrypts the backups (see keygen); not the cluster's key
+    /// File with the key that encrypts the backups (see keygen and init)
+    ///
+    /// Required with --backup-to. It must differ from the cluster's key.
     #[arg(long, value_name = "FILE")]
     pub(super) backup_key_file: Option<String>,
     /// File with the credentials for S3 [default: the variables AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY]

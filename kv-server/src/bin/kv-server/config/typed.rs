@@ -19,7 +19,7 @@ use super::{RunArgs, log, memory, threads};
 macro_rules! settings {
     (|$path:ident| $($name:ident $(in $group:ident)?: $type:ty = $parse:expr,)*) => {
         /// Names of the settings. Each one is also a flag and an environment variable.
-        pub(super) const NAMES: &[&str] = &[$(stringify!($name)),*];
+        pub(crate) const NAMES: &[&str] = &[$(stringify!($name)),*];
 
         /// Settings of a node before their validation. [`RunArgs`] describes them.
         #[derive(Default)]

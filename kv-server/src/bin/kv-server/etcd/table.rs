@@ -1,4 +1,4 @@
-//! All flags of etcd 3.4 to 3.6, and what each means here. docs/guides/from-etcd.md has the same table.
+//! All flags of etcd 3.4 to 3.6, and what each means here. docs/reference/etcd-flags.md is generated from it.
 
 use self::Treatment::{Ignored, PeerTls, Refused, Setting, Used};
 
@@ -183,7 +183,7 @@ pub(super) fn help() -> String {
 
 /// Returns the table for the manual.
 #[cfg(test)]
-pub(super) fn markdown() -> String {
+pub(crate) fn markdown() -> String {
     let mut text = "| flag | here | note |\n| --- | --- | --- |\n".to_owned();
     for row in TABLE {
         text += &format!("| `{}` | {} | {} |\n", row.names().join("`, `"), row.effect(), row.note);

@@ -76,14 +76,6 @@ fn members(peers: &Peers) -> String {
 }
 
 #[test]
-fn the_manual_has_the_table_of_flags() {
-    // Read at run time, because the package of this crate does not have the manual.
-    let manual = fs::read_to_string(concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/reference/etcd-flags.md")).unwrap();
-    let table = table::markdown();
-    assert!(manual.contains(&format!("\n\n{table}\n")), "FROM-ETCD.md must have this table:\n{table}");
-}
-
-#[test]
 fn each_flag_is_in_the_table_once() {
     for flag in table::flags() {
         assert_eq!(table::flags().filter(|other| other.name == flag.name).count(), 1, "{}", flag.name);
