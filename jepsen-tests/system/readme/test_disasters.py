@@ -51,6 +51,10 @@ def blocks(heading: str) -> list[str]:
     return re.findall(r"^```sh\n(.*?)^```", section, re.MULTILINE | re.DOTALL)
 
 
+def everywhere(block: str) -> str:
+    return f"for number in 1 2 3; do at $number\n{block}done"
+
+
 def type_in(rig: Rig, *steps: str) -> None:
     env = {"PATH": f"{rig.programs}:{os.environ['PATH']}"}
     rig.run("bash", "-exc", "\n".join([CLUSTER, *steps, RESULT]), env=env, says="the end", seconds=300)
@@ -69,12 +73,12 @@ def test_one_survivor_becomes_a_new_cluster(rig: Rig) -> None:
 
 
 def test_the_backups_are_restored(rig: Rig) -> None:
-    [restore] = blocks("Restore from the backups")
+    restore, start = blocks("Restore from the backups")
     is_verified = 'until kv-client status | grep "verified revision $revision,"; do sleep 0.2; done'
-    type_in(rig, is_verified, "lose 1 2 3", f"for number in 1 2 3; do at $number\n{restore}done")
+    type_in(rig, is_verified, "lose 1 2 3", everywhere(restore), everywhere(start))
 
 
 def test_a_snapshot_file_is_restored(rig: Rig) -> None:
     [restore] = blocks("Restore a snapshot file")
-    set_aside = 'for number in 1 2 3; do at $number; systemctl stop; kv-server set-aside "$machine/data"; done'
-    type_in(rig, "kv-client snapshot save backup", set_aside, f"for number in 3 2 1; do at $number\n{restore}done")
+    set_aside = 'systemctl stop; kv-server set-aside "$machine/data"\n'
+    type_in(rig, "kv-client snapshot save backup", everywhere(set_aside), everywhere(restore))
