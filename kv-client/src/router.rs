@@ -1,7 +1,7 @@
 //! Selection of the node to ask next. This module has no I/O: addresses, answers and the time are its input.
 //!
 //! The given endpoints are tried in order. A node that has answered stays the preferred one, and a node that
-//! has failed is avoided for a while. A leader named in an answer becomes the preferred node only after it
+//! has failed is avoided for a while, and then comes after those that have not. A leader named in an answer becomes the preferred node only after it
 //! has answered itself, because its address may not be reachable for this client.
 
 use std::collections::BTreeMap;
@@ -82,11 +82,16 @@ impl Router {
     /// Returns the node to ask next. Excludes `busy`, which are already being asked. Returns `None` if there
     /// is none.
     pub(crate) fn choose(&self, now: Instant, busy: &[SocketAddr]) -> Option<SocketAddr> {
+        let is_free = |address: &SocketAddr| !busy.contains(address);
+        let preferred = self.preferred.filter(|address| is_free(address) && !self.is_avoided(*address, now));
+        if preferred.is_some() {
+            return preferred;
+        }
+
+        // Nodes that have not failed come first, in the given order, and then the one whose failure is oldest. The
+        // pauses of a request outlast a detour, so the given order alone would never get past the first nodes.
         let known = self.preferred.iter().chain(self.endpoints.iter().flatten());
-        let candidates = known.copied().filter(|address| !busy.contains(address));
-        let welcome = candidates.clone().find(|address| !self.is_avoided(*address, now));
-        // If all nodes are avoided, uses the one whose time ends first.
-        welcome.or_else(|| candidates.min_by_key(|address| self.avoided_until(*address)))
+        known.copied().filter(is_free).min_by_key(|address| self.avoided_until(*address))
     }
 
     /// Records that a node answered at `now`. It becomes the preferred node if there is none.
@@ -213,6 +218,20 @@ mod tests {
         router.silent(address(3), at(2));
         assert_eq!(router.choose(at(3), &[]), Some(address(1)), "when all are avoided, the first avoided");
         assert_eq!(router.choose(at(3), &[address(1), address(2), address(3)]), None);
+    }
+
+    #[test]
+    fn every_node_gets_its_turn_however_long_the_pauses_are() {
+        let mut router = router();
+        let mut asked = Vec::new();
+        for attempt in 0..6 {
+            let now = at(attempt * 160);
+            let node = router.choose(now, &[]).unwrap();
+            router.heard(node, now);
+            router.detour(node, now);
+            asked.push(node.port());
+        }
+        assert_eq!(asked, [1, 2, 3, 1, 2, 3]);
     }
 
     #[test]

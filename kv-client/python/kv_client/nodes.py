@@ -98,9 +98,11 @@ class Nodes:
             self._look_up(endpoint, now)
             known += endpoint.addresses
         free = [address for address in known if address not in busy]
-        # When all are avoided: the one that was avoided first.
-        fallback = min(free, key=lambda address: self.avoided_until.get(address, 0), default=None)
-        return next((address for address in free if not self._is_avoided(address, now)), fallback)
+        if self.preferred and self.preferred in free and not self._is_avoided(self.preferred, now):
+            return self.preferred
+        # Nodes that have not failed come first, and then the one whose failure is oldest. The pauses of a request
+        # outlast a detour, so the given order alone would never get past the first nodes.
+        return min(free, key=lambda address: self.avoided_until.get(address, 0), default=None)
 
     def _look_up(self, endpoint: Endpoint, now: float) -> None:
         """Looks a name up beside the requests: it may take many seconds."""
