@@ -95,7 +95,9 @@ def test_a_learner_is_added_before_it_starts(rig: Rig, pods: Pods) -> None:
     options = [*added.output.splitlines()[-1].split(), "--replace-lost"]
     replica = rig.start("replica", rig.kv_server, "run", "--data=replica", *options, env={"KV_KEY_FILE": pods.key_file})
     pods.kv(*add, says="is a learner as node")
-    pods.until("status", r"\(replica\) is a learner")
+    pods.kv("member", "list", says=" replica ")
+    pods.kv("member", "add", address, code=4, says="member replica is a learner. To give it a vote")
+    pods.until("status", "member replica is a learner")
     pods.kv("--endpoints", address, "get", "k", matches="^v$")
     pods.kv("leader", "move", "replica", code=5, says="cannot lead")
     pods.kv("member", "resize", 3, matches="^the size is 3$")

@@ -1,7 +1,7 @@
 //! `leader move [MEMBER]`
 
 use clap::{Args, Subcommand};
-use kv_client::api::{MemberChange, Roster};
+use kv_client::api::MemberChange;
 use serde::Serialize;
 
 use super::context::Context;
@@ -42,10 +42,14 @@ impl Leader {
                 Err(exit) => return exit,
             },
         };
-        let describe = |leader, roster: &Roster| {
-            (LeaderObject { leader }, format!("{} leads", names::node(roster, leader)))
-        };
-        member::change(context, MemberChange::Lead { id }, describe).await
+        let roster = names::look_up(context).await;
+        match member::change(context, MemberChange::Lead { id }, &roster).await {
+            Ok(leader) => {
+                let sentence = format!("{} leads", names::node(&roster, leader));
+                member::report(context, &LeaderObject { leader }, &sentence)
+            }
+            Err(exit) => exit,
+        }
     }
 }
 

@@ -140,9 +140,10 @@ impl Remove {
                 Ok(report(context, &object, &removed(names::member(&member))))
             }
             named => {
-                let describe =
-                    |id, roster: &Roster| (RemovedObject { removed: id }, removed(names::node(roster, id)));
-                Ok(change(context, MemberChange::Remove { id: named.node(context)? }, describe).await)
+                let id = named.node(context)?;
+                let roster = names::look_up(context).await;
+                let id = change(context, MemberChange::Remove { id }, &roster).await?;
+                Ok(report(context, &RemovedObject { removed: id }, &removed(names::node(&roster, id))))
             }
         }
     }
@@ -156,13 +157,12 @@ impl Replace {
             Named::Listed(member) if member.learner => "is a learner",
             _ => "votes",
         };
-        let describe = |new, roster: &Roster| {
-            let sentence =
-                format!("{} is replaced: its successor {role} as node {new}", names::node(roster, old));
-            (ReplacedObject { old, new }, sentence)
-        };
         let address = self.address.map(|address| address.to_string());
-        Ok(change(context, MemberChange::Replace { old, address }, describe).await)
+        let roster = names::look_up(context).await;
+        let new = change(context, MemberChange::Replace { old, address }, &roster).await?;
+        let sentence =
+            format!("{} is replaced: its successor {role} as node {new}", names::node(&roster, old));
+        Ok(report(context, &ReplacedObject { old, new }, &sentence))
     }
 }
 
@@ -198,14 +198,9 @@ fn fail_roster(context: &Context, error: CallError<RosterError>) -> Exit {
     context.fail(exit, code, format!("not changed: {error}"))
 }
 
-/// Changes the membership and prints the result. `describe` converts the id in the answer to JSON and to a
-/// sentence. It also gets the members from before the change.
-pub(super) async fn change<T: Serialize>(
-    context: &Context,
-    change: MemberChange,
-    describe: impl FnOnce(u64, &Roster) -> (T, String),
-) -> Exit {
-    let roster = names::look_up(context).await;
+/// Changes the membership, and returns the id in the answer. Prints the reason if that fails; `roster` has the names
+/// for it.
+pub(super) async fn change(context: &Context, change: MemberChange, roster: &Roster) -> Result<u64, Exit> {
     let again = match &change {
         MemberChange::Add { address } => Some(format!("member add {}", quote(address))),
         MemberChange::Replace { old, address: None } => Some(format!("member replace {old}")),
@@ -229,25 +224,19 @@ pub(super) async fn change<T: Serialize>(
         }
     };
     match (changed, seen, again) {
-        (Ok(changed), ..) => {
-            let (object, sentence) = describe(changed.id, &roster);
-            report(context, &object, &sentence)
-        }
+        (Ok(changed), ..) => Ok(changed.id),
         // The node is already a member, whatever the error is.
         (Err(error), Some(seen), Some(again)) => {
             let (exit, code) = judge(&error);
-            context.fail(
-                exit,
-                code,
-                format!("{error}. But the cluster took it in: {}; {again}", sentence(&seen)),
-            )
+            let message = format!("{error}. But the cluster took it in: {}; {again}", sentence(&seen));
+            Err(context.fail(exit, code, message))
         }
-        (Err(error), ..) => fail(context, &error, &roster),
+        (Err(error), ..) => Err(fail(context, &error, roster)),
     }
 }
 
 /// Prints the result of a change.
-fn report(context: &Context, object: &impl Serialize, sentence: &str) -> Exit {
+pub(super) fn report(context: &Context, object: &impl Serialize, sentence: &str) -> Exit {
     let printed = match context.format {
         Format::Json => print_json(object),
         Format::Simple if context.quiet => Ok(()),

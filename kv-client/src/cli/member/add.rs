@@ -5,7 +5,9 @@ use std::time::Duration;
 
 use clap::Args;
 use kv_client::Endpoint;
-use kv_client::api::{ChangeError, Learner, MemberChange, Roster, RosterChange, RosterError, peer_address};
+use kv_client::api::{
+    ChangeError, KvRosterClient, Learner, MemberChange, Roster, RosterChange, RosterError, peer_address,
+};
 use kv_client::shell::quote;
 use kv_client::terminal;
 use rpc_core::rpc::CallError;
@@ -14,7 +16,7 @@ use serde::Serialize;
 use super::{TIMEOUT_DEFAULT, change, fail_roster, named, peer_url, report};
 use crate::cli::context::Context;
 use crate::cli::output::note;
-use crate::cli::{Exit, Format, learners, names};
+use crate::cli::{Exit, Format, learners, names, nodes};
 
 /// Add an empty node: it gets an id, copies the state, and becomes a voter once it has caught up
 ///
@@ -46,10 +48,7 @@ impl Add {
         let address = peer_address(&self.url).map_err(|problem| Exit::Usage.because(problem))?;
         // Every version has this way, but it stores no URL.
         if !self.learner && !self.no_wait && !self.url.contains("://") {
-            let describe = |id, _: &Roster| {
-                (AddedObject { added: id }, format!("the node at {address} votes as node {id}"))
-            };
-            return Ok(change(context, MemberChange::Add { address: address.clone() }, describe).await);
+            return add_voter(context, &address).await;
         }
         let roster = named::roster(context).await?;
         if let Some(other) = roster.members.iter().find(|member| Some(&member.name) == self.name.as_ref()) {
@@ -64,6 +63,7 @@ impl Add {
             return Ok(report(context, &AddedObject { added: id }, &sentence));
         }
         let node = self.await_node(context, id).await?;
+        await_name(context, &address, node).await;
         let sentence = match self.learner {
             true => format!("the node at {address} is a learner as node {node}"),
             false => format!("the node at {address} votes as node {node}"),
@@ -133,6 +133,42 @@ impl Add {
     }
 }
 
+/// Adds the running node at `address` with a vote.
+async fn add_voter(context: &Context, address: &str) -> Result<Exit, Exit> {
+    let before = names::look_up(context).await;
+    let node = change(context, MemberChange::Add { address: address.to_owned() }, &before).await?;
+
+    // The cluster also agrees if the node was added as a learner, and leaves it without a vote.
+    if let Some(learner) = before.members.iter().find(|member| member.learner && member.node == Some(node)) {
+        let promote = context.line(&format!("member promote {node}"));
+        let message =
+            format!("not changed: {} is a learner. To give it a vote:\n  {promote}", names::member(learner));
+        return Err(context.fail(Exit::ConditionFailed, "already_member", message));
+    }
+
+    await_name(context, address, node).await;
+    Ok(report(context, &AddedObject { added: node }, &format!("the node at {address} votes as node {node}")))
+}
+
+/// Waits briefly until the cluster knows the name of a new node, so that the next command can use it. The node
+/// publishes its name a moment after it has joined.
+async fn await_name(context: &Context, address: &str, node: u64) {
+    let runtime = &context.runtime;
+    let deadline = runtime.now() + NAME_TIME_MAX;
+    let Ok(socket) = nodes::address(&context.client, runtime, address, deadline).await else { return };
+    let asked = KvRosterClient::new(context.remote(socket)).roster().timeout(LOOK_INTERVAL * 2).await;
+    let Some(own) = asked.ok().filter(|roster| roster.is_replicated) else { return };
+    let Some(name) = own.of_node(node).map(|member| &member.name) else { return };
+
+    while runtime.now() < deadline {
+        let known = names::look_up(context).await;
+        if known.of_node(node).is_some_and(|member| member.name == *name) {
+            return;
+        }
+        runtime.sleep(LOOK_INTERVAL).await;
+    }
+}
+
 /// Returns the options of `kv-server run` for a new node at `address`.
 fn start_options(roster: &Roster, address: &str, name: Option<&str>) -> String {
     let numbered = roster.members.iter().filter_map(|member| Some((member.number?, member.address.as_str())));
@@ -150,5 +186,7 @@ fn start_options(roster: &Roster, address: &str, name: Option<&str>) -> String {
 
 /// Time between two checks of the new member.
 const LOOK_INTERVAL: Duration = Duration::from_millis(250);
+/// Time for which the command waits for the name of the new member.
+const NAME_TIME_MAX: Duration = Duration::from_secs(3);
 /// Time after which the command first says what it waits for.
 const FIRST_NOTE: Duration = Duration::from_secs(2);
