@@ -32,6 +32,8 @@ healthy
 revision=$(kv-client put greeting hello | grep -o '[0-9][0-9]*')
 """
 
+FIRST_HAS_KEY = "until kv-client --endpoints 127.0.0.1:7301 get greeting --consistency stale; do sleep 0.2; done"
+
 # All members are back under their names, and have the key.
 RESULT = """
 healthy
@@ -67,9 +69,18 @@ def test_a_node_with_lost_or_corrupt_data_is_rebuilt(rig: Rig) -> None:
 
 def test_one_survivor_becomes_a_new_cluster(rig: Rig) -> None:
     look, recover, add = blocks("After the loss of a quorum")
-    has_key = "until kv-client --endpoints 127.0.0.1:7301 get greeting --consistency stale; do sleep 0.2; done"
     start_others = "at 2; systemctl start; at 3; systemctl start"
-    type_in(rig, has_key, "lose 2 3; at 1", look, recover, start_others, add)
+    type_in(rig, FIRST_HAS_KEY, "lose 2 3; at 1", look, recover, start_others, add)
+
+
+def test_a_recovery_notices_outdated_settings(rig: Rig) -> None:
+    recover = """
+at 1; systemctl stop
+kv-server recover "$machine/data" --id 1 --members 1=127.0.0.1:7301,4=127.0.0.4:7301 --data new > said
+grep 'had the members 127.0.0.1:7301, 127.0.0.2:7301, 127.0.0.3:7301, but' said
+systemctl start
+"""
+    type_in(rig, FIRST_HAS_KEY, recover)
 
 
 def test_the_backups_are_restored(rig: Rig) -> None:

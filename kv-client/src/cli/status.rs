@@ -162,6 +162,7 @@ fn text(
     notes.extend(open_udp(asked));
     notes.extend(old_site(asked));
     notes.extend(quorum::loss(asked, roster));
+    notes.extend(quorum::unfinished_restore(asked));
     notes.extend(format_level(asked).iter().flat_map(|level| level.lines(roster)));
     notes.extend(history(asked));
     notes.extend(short_history(asked));

@@ -132,12 +132,10 @@ fn with_leader(
             problems.push(format!("{node} is not ready: {}", status.phase));
         }
     }
-    let awaited = answered(asked).filter_map(|status| counter(status, "awaited_voters")).max();
     if let Some(size) = counter(leader, "cluster_size").filter(|size| (voters.len() as u64) < *size) {
         problems.push(format!("the size is {size}, but the number of voters is {}", voters.len()));
-    } else if let Some(listed) = awaited.filter(|listed| (voters.len() as u64) < *listed) {
-        problems
-            .push(format!("the restored cluster has only {} of its {listed} listed members", voters.len()));
+    } else {
+        problems.extend(quorum::unfinished_restore(asked));
     }
     if counter(leader, "fenced").is_some() {
         problems.push("the cluster is fenced for a switch to its standby, and serves no client".to_owned());

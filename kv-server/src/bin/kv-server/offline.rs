@@ -221,7 +221,11 @@ pub(crate) fn recover(args: RecoverArgs) -> Result<(), Exit> {
         made.finish().map_err(Exit::Disk)?;
         Ok(founded)
     })?;
-    report::founded(&data, &NewCluster { founded, founder, others, key_file, notes: Vec::new() }, output)
+
+    // The old folder is locked until the first runtime has ended. The recovery is complete, even if this look fails.
+    let old = run(async |runtime| look(&runtime, &from).await).ok();
+    let notes = Vec::from_iter(old.and_then(|old| report::other_members(&old, &founder.address, &others)));
+    report::founded(&data, &NewCluster { founded, founder, others, key_file, notes }, output)
 }
 
 async fn verified(name: &Path, snapshot: impl Read + Send + 'static) -> Result<SnapshotSummary, Exit> {

@@ -143,7 +143,8 @@ fn restored_text(verified: &Verified, data: &Path, founded: Option<Founded>, fir
         ),
         None => format!(
             "{}{data} stays empty: this node gets the data from node {first_id}\n\
-             Run this command on node {first_id} before that one starts, then start all nodes as usual\n",
+             Run this command on node {first_id} before that one starts, then start all nodes as usual. If it is no \
+             longer a member, correct `members` on all machines, and restore again\n",
             verified.text("can be restored"),
         ),
     }

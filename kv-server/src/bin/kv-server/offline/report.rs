@@ -1,5 +1,6 @@
 //! Output of the offline commands: text for people, JSON for scripts (docs/reference/kv-server.md).
 
+use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
 use kv_client::shell;
@@ -227,6 +228,22 @@ pub(super) fn import_notes(snapshot: &Snapshot, has_key_file: bool) -> Vec<Strin
         notes.push(advice.to_owned());
     }
     notes
+}
+
+/// Returns a note if the settings list other members than a recovered folder had. Settings are not updated when members
+/// are added or removed.
+pub(super) fn other_members(old: &Inspection, founder: &str, others: &[String]) -> Option<String> {
+    let had: BTreeSet<&str> = old.state.members.iter().map(|(_, address, _)| address.as_str()).collect();
+    let listed: BTreeSet<&str> = others.iter().map(String::as_str).chain([founder]).collect();
+    // Without others, the members come from a pattern, or a single node is wanted.
+    if others.is_empty() || had == listed {
+        return None;
+    }
+    let [had, listed] = [had, listed].map(|addresses| Vec::from_iter(addresses).join(", "));
+    Some(format!(
+        "the old cluster had the members {had}, but the settings list {listed}. If that list is outdated, correct \
+         `members` on all machines before you start them"
+    ))
 }
 
 pub(super) fn note_lines(notes: &[String]) -> String {
