@@ -6,6 +6,7 @@ mod consul;
 mod content;
 mod csv;
 mod detect;
+mod documents;
 mod dotenv;
 mod etcd;
 pub(crate) mod folder;
@@ -39,7 +40,7 @@ pub(crate) struct Options {
     pub(crate) format: Option<FileFormat>,
     pub(crate) encoding: Option<Encoding>,
     pub(crate) columns: Columns,
-    /// Numbers of the YAML documents to read, from 1. If there are none, the file must have only one.
+    /// Numbers of the documents to read, from 1. If there are none, the file must have only one.
     pub(crate) documents: Vec<usize>,
     /// Memory that is left, after the bytes of the file were charged.
     pub(crate) budget: Budget,
@@ -59,7 +60,8 @@ pub(crate) fn read(path: &Path, bytes: Vec<u8>, options: &Options) -> anyhow::Re
     if format != FileFormat::Csv && *columns != Columns::Usual {
         bail!("--columns and --no-header are for CSV only");
     }
-    ensure!(format == FileFormat::Yaml || documents.is_empty(), "--document is for YAML only");
+    let has_documents = matches!(format, FileFormat::Yaml | FileFormat::Properties);
+    ensure!(has_documents || documents.is_empty(), "--document is for YAML and .properties only");
     let mut content = Content::for_file(text.len(), budget);
     if text.trim().is_empty() {
         // These programs print something even if they find no keys.
@@ -72,7 +74,7 @@ pub(crate) fn read(path: &Path, bytes: Vec<u8>, options: &Options) -> anyhow::Re
         FileFormat::Json => json_object::read(&text, &mut content)?,
         FileFormat::Yaml => yaml::read(&text, documents, &mut content)?,
         FileFormat::Toml => toml::read(&text, &mut content)?,
-        FileFormat::Properties => properties::read(&text, &mut content)?,
+        FileFormat::Properties => properties::read(&text, documents, &mut content)?,
         FileFormat::Env => dotenv::read(&text, &mut content)?,
         FileFormat::Csv => csv::read(&text, columns, &mut content)?,
         FileFormat::Consul => consul::read(&text, &mut content)?,

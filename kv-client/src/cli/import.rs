@@ -57,7 +57,7 @@ pub(crate) struct Import {
     /// CSV: the file has no header, and each row is a key and a value
     #[arg(long, conflicts_with = "columns")]
     no_header: bool,
-    /// YAML: numbers of the documents to read, from 1. A later one overrides the keys of earlier ones
+    /// YAML and .properties: numbers of the documents to read, from 1. A later one overrides the keys of earlier ones
     #[arg(long, value_name = "N,..", value_delimiter = ',')]
     document: Vec<usize>,
     /// Encoding of a file that is neither UTF-8 nor UTF-16

@@ -5,13 +5,48 @@ use std::fmt::Write as _;
 use anyhow::{Context as _, ensure};
 
 use super::content::{Content, Pair};
+use super::documents::{self, Document};
 
 const BLANKS: [char; 3] = [' ', '\t', '\u{c}'];
 
-pub(super) fn read(text: &str, content: &mut Content) -> anyhow::Result<()> {
-    let mut lines = (1..).zip(text.split('\n').map(|line| line.trim_start_matches(BLANKS)));
+/// Reads the documents with these numbers.
+pub(super) fn read(text: &str, chosen: &[usize], content: &mut Content) -> anyhow::Result<()> {
+    documents::read(&documents_of(text), chosen, content, read_document)
+}
+
+/// Returns the parts between Spring's separators that have a property.
+fn documents_of(text: &str) -> Vec<Document<&str>> {
+    let mut documents = Vec::new();
+    let mut first_line = 1;
+    let mut start = 0;
+    let mut end = 0;
+    let mut is_continued = false;
+    for (number, line) in (1..).zip(text.split_inclusive('\n')) {
+        end += line.len();
+        let line = line.trim_end_matches('\n');
+        if !is_continued && matches!(line.trim_end_matches(BLANKS), "#---" | "!---") {
+            documents.push(Document { first_line, body: &text[start..end] });
+            first_line = number + 1;
+            start = end;
+        }
+        is_continued = (is_continued || has_property(line)) && continues(line);
+    }
+    documents.push(Document { first_line, body: &text[start..] });
+    documents.retain(|document| document.body.lines().any(has_property));
+    documents
+}
+
+/// Returns whether a line is neither empty nor a comment.
+fn has_property(line: &str) -> bool {
+    let line = line.trim_start_matches(BLANKS);
+    !line.is_empty() && !line.starts_with(['#', '!'])
+}
+
+fn read_document(document: &Document<&str>, content: &mut Content) -> anyhow::Result<()> {
+    let trimmed = document.body.split('\n').map(|line| line.trim_start_matches(BLANKS));
+    let mut lines = (document.first_line..).zip(trimmed);
     while let Some((number, first)) = lines.next() {
-        if first.is_empty() || first.starts_with(['#', '!']) {
+        if !has_property(first) {
             continue;
         }
         let mut line = first.to_owned();

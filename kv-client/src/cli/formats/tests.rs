@@ -138,7 +138,7 @@ fn a_mistake_names_its_line_and_cause() {
         ("-", "{\"a\":01}".into(), "line 1: expected a value"),
         ("-", "{\"a\":\"\\é\"}".into(), "invalid escape"),
         ("-", "{\"a\":".repeat(1_000), "more than 100 levels"),
-        ("-", "a: 1\n---\nb: 2\n".into(), "line 3: a second YAML document"),
+        ("-", "a: 1\n---\nb: 2\n".into(), "line 3: a second document"),
         ("-", "a: 1\nb: !vault x\n".into(), "line 2: the tag `!vault`"),
         ("-", "a: &a\n  b: *a\n".into(), "line 2: an alias is inside its own anchor"),
         ("a.yaml", "- ".repeat(1_000), "more than 100 levels"),
@@ -179,6 +179,17 @@ fn chosen_yaml_documents_override_each_other() {
     assert_eq!(chosen(&[1, 3]).unwrap(), ["a=1", "b=3", "c=3"]);
     assert!(chosen(&[]).unwrap_err().contains("among the 3 with --document"));
     assert!(chosen(&[0]).is_err() && chosen(&[4]).unwrap_err().contains("no document 4"));
+}
+
+#[test]
+fn the_profiles_of_a_properties_file_are_documents() {
+    let file = "#---\na=1\nb=1\n#---\nb=2\nc=x\\\n#---\n#----\n";
+    let chosen = |documents: &[usize]| {
+        pairs_by("a.properties", file, &Options { documents: documents.to_vec(), ..Options::default() })
+    };
+    assert_eq!(chosen(&[1, 2]).unwrap(), ["a=1", "b=2", "c=x#---"]);
+    assert!(chosen(&[]).unwrap_err().starts_with("line 5: a second document begins; choose among the 2"));
+    assert!(pairs("a.yml", "a: @b@\n").unwrap_err().ends_with("put the value in quotes"));
 }
 
 #[test]

@@ -7,47 +7,28 @@ use std::fmt::Write as _;
 use std::rc::Rc;
 
 use anyhow::{Context as _, anyhow, bail, ensure};
-use bytes::Bytes;
 use indicatif::HumanBytes;
 use saphyr_parser::{Event, Parser, ScalarStyle, StrInput, Tag};
 
 use super::budget::Budget;
 use super::content::{Content, Pair, quoted};
+use super::documents::{self, Document};
 use super::json_parser::is_literal;
 use super::nesting::{Entry, Level};
 use super::text::is_fragile;
 use super::tree::{self, DEPTH_MAX, Kind, Member, Node};
 use crate::cli::output::{base64, from_base64};
 
-/// Reads the documents with these numbers. A later one overrides the keys of earlier ones, as a profile of Spring does.
+/// Reads the documents with these numbers.
 pub(super) fn read(text: &str, chosen: &[usize], content: &mut Content) -> anyhow::Result<()> {
     let documents = documents_of(text, &mut content.budget)?;
-    if let ([], [_, (line, _), ..]) = (chosen, &documents[..]) {
-        bail!(
-            "line {line}: a second YAML document begins; choose among the {} with --document, as in --document 1,2",
-            documents.len()
-        );
-    }
-    let chosen = if chosen.is_empty() && !documents.is_empty() { &[1] } else { chosen };
-    for number in chosen {
-        let document = number.checked_sub(1).and_then(|index| documents.get(index));
-        let (_, members) =
-            document.with_context(|| format!("it has no document {number}, but {}", documents.len()))?;
-        let earlier = std::mem::take(&mut content.pairs);
-        members.iter().try_for_each(|member| tree::flatten("", member, content))?;
-        if !earlier.is_empty() {
-            let overridden: BTreeSet<Bytes> = content.pairs.iter().map(|pair| pair.key.clone()).collect();
-            content.pairs.extend(earlier.into_iter().filter(|pair| !overridden.contains(&pair.key)));
-        }
-    }
-    Ok(())
+    documents::read(&documents, chosen, content, |document, content| {
+        document.body.iter().try_for_each(|member| tree::flatten("", member, content))
+    })
 }
 
-/// First line and members of a document.
-type Document<'a> = (usize, Rc<[Member<'a>]>);
-
 /// Returns the documents that are not empty.
-fn documents_of<'a>(text: &'a str, budget: &mut Budget) -> anyhow::Result<Vec<Document<'a>>> {
+fn documents_of<'a>(text: &'a str, budget: &mut Budget) -> anyhow::Result<Vec<Document<Rc<[Member<'a>]>>>> {
     // Inside brackets, the parser may hold all tokens before it reports the first one.
     let separators = text.bytes().filter(|byte| b",[{".contains(byte)).count();
     budget.charge(separators.saturating_mul(TOKENS_MEMORY))?;
@@ -69,7 +50,7 @@ fn documents_of<'a>(text: &'a str, budget: &mut Budget) -> anyhow::Result<Vec<Do
         };
         match kind {
             Kind::Null => {}
-            Kind::Map(members) => documents.push((line, members)),
+            Kind::Map(members) => documents.push(Document { first_line: line, body: members }),
             _ => bail!("line {line}: expected a YAML mapping, with lines such as `name: value`"),
         }
     }
@@ -105,7 +86,9 @@ impl<'a> Loader<'a, '_> {
                 Ok(event)
             }
             Some(Err(error)) => {
-                Err(anyhow!("line {}: invalid YAML: {}", error.marker().line(), error.info()))
+                // Maven replaces `@name@` in Spring's files before they are read.
+                let advice = if error.info().contains('@') { "; put the value in quotes" } else { "" };
+                Err(anyhow!("line {}: invalid YAML: {}{advice}", error.marker().line(), error.info()))
             }
             None => Ok(Event::StreamEnd),
         }
