@@ -69,6 +69,15 @@ class Faults(unittest.TestCase):
         self.assertEqual((refusals, self.nodes.count("write")), ([], 1))
 
     @in_virtual_time
+    async def test_every_endpoint_gets_its_turn(self):
+        asked, connect = set(), self.nodes.connect
+        self.nodes.connect = lambda address: asked.add(address) or connect(address)
+        self.nodes.manner = refuse({"dn": {"w": "this cluster is fenced for a switch"}})
+        with self.assertRaises(NotCommitted):
+            await AsyncClient([f"127.0.0.1:{port}" for port in range(1, 11)]).put("k", "1")
+        self.assertEqual(len(asked), 10)
+
+    @in_virtual_time
     async def test_a_client_that_knows_only_a_standby_is_told_so_soon(self):
         self.nodes.manner = refuse({"dn": {"w": "this cluster follows the cluster at a:1"}})
         begun = now()
