@@ -211,18 +211,27 @@ impl Import {
         let too_large = format!("it is larger than {}: split it", HumanBytes(SIZE_MAX));
         ensure!(size <= SIZE_MAX, too_large);
 
-        let mut bytes = Vec::new();
-        // With one byte more than its size, a file ends in the first step.
-        let mut step = usize::try_from(size + 1)?.max(READ_STEP_MIN);
+        // A buffer that grows would need its old and its new size at once. With one byte more than its size, a
+        // file ends in the first part.
+        let mut parts: Vec<Vec<u8>> = Vec::new();
+        let mut part_size = usize::try_from(size + 1)?;
+        let mut total = 0;
         loop {
-            budget.charge(step)?;
-            bytes.reserve_exact(step);
-            let count = source.by_ref().take(step as u64).read_to_end(&mut bytes)?;
-            ensure!(bytes.len() as u64 <= SIZE_MAX, too_large);
-            if count < step {
-                return Ok(bytes);
+            budget.charge(part_size)?;
+            let mut part = Vec::with_capacity(part_size);
+            let count = source.by_ref().take(part_size as u64).read_to_end(&mut part)?;
+            total += count;
+            ensure!(total as u64 <= SIZE_MAX, too_large);
+            let is_last = count < part_size;
+            if is_last && parts.is_empty() {
+                return Ok(part);
             }
-            step = bytes.len() / 2;
+            parts.push(part);
+            if is_last {
+                budget.charge(total)?;
+                return Ok(parts.concat());
+            }
+            part_size = PART_SIZE;
         }
     }
 
@@ -406,8 +415,8 @@ fn columns(text: &str) -> anyhow::Result<Columns> {
     Ok(Columns::Named { key, value })
 }
 
-/// Number of bytes that are read at first from an input of unknown size.
-const READ_STEP_MIN: usize = 1 << 20;
+/// Size of the parts in which an input of unknown size is read.
+const PART_SIZE: usize = 1 << 20;
 const TO_DO: Verbs = Verbs { create: "to create", change: "to change", put: "to put (no right to compare)" };
 const DONE: Verbs = Verbs { create: "created", change: "changed", put: "put" };
 const ADVICE: &str = "It is safe to repeat the command, which writes the keys that are left";
