@@ -43,7 +43,7 @@ pub(crate) struct Lock {
     /// with code 0. Periods are aligned in UTC: one of 1h begins at the full hour
     #[arg(long, value_name = "TIME", requires = "command", value_parser = input::ttl)]
     once_per: Option<Duration>,
-    /// Command to run, after `--`. The exit code is that of the command
+    /// Command to run, after `--`. kv-client exits with its code
     #[arg(last = true, value_name = "COMMAND")]
     command: Vec<OsString>,
 }

@@ -70,7 +70,7 @@ struct Remove {
 struct Replace {
     /// Name, number or id of the lost member
     member: String,
-    /// Address of the empty node, if it differs from that of the lost member
+    /// Address of the empty node, if it differs from the lost member's
     #[arg(long, value_name = "HOST:PORT")]
     address: Option<Endpoint>,
 }

@@ -11,7 +11,7 @@ use super::{Exit, Format, token_file, write};
 /// Settle a write whose outcome is unknown
 ///
 /// Tells whether the write was committed. If it was not applied yet, it is rolled back and can never be
-/// applied. The exit code is that of the write.
+/// applied. The command exits with the write's code.
 #[derive(Debug, Args)]
 pub(crate) struct Resolve {
     /// Token of the write; the one in --token-file if omitted

@@ -454,16 +454,24 @@ impl Sheet {
         let by_peer = |count: fn(&MemberTraffic) -> u64| {
             self.peers.iter().map(move |(id, it)| (id.as_str(), count(it)))
         };
-        let (name, help) = ("etcd_network_peer_sent_bytes", "Bytes in datagrams to a member, by `To`");
-        writer.counters(name, help, "To", by_peer(|it| it.bytes_sent))?;
-        let (name, help) =
-            ("etcd_network_peer_received_bytes", "Bytes in datagrams from a member's address, by `From`");
-        writer.counters(name, help, "From", by_peer(|it| it.bytes_received))?;
-        let (name, help) = (
+        writer.counters(
+            "etcd_network_peer_sent_bytes",
+            "Bytes in datagrams to a member, by `To`",
+            "To",
+            by_peer(|it| it.bytes_sent),
+        )?;
+        writer.counters(
+            "etcd_network_peer_received_bytes",
+            "Bytes in datagrams from a member's address, by `From`",
+            "From",
+            by_peer(|it| it.bytes_received),
+        )?;
+        writer.counters(
             "etcd_network_peer_sent_failures",
             "Heartbeats, appends and vote requests that a member did not answer, by `To`",
-        );
-        writer.counters(name, help, "To", by_peer(|it| it.unanswered))?;
+            "To",
+            by_peer(|it| it.unanswered),
+        )?;
         let times = self.peers.iter().map(|(id, traffic)| (id.as_str(), &traffic.round_trips));
         writer.histograms(
             "etcd_network_peer_round_trip_time_seconds",
