@@ -2,11 +2,15 @@
 
 from __future__ import annotations
 
+import re
+
 import pytest
 from rig import Rig, eventually
 
 from .authority import Authority
+from .certificate_cases import CA, ROOT, leaf
 from .installation import Installation
+from .pki import Issued
 
 
 @pytest.fixture
@@ -119,3 +123,42 @@ def test_a_key_file_survives_the_kubelets_change_of_modes(rig: Rig, authority: A
     member.up().stop()
     (authority.folder / "kv-cluster.key").chmod(0o660)
     member.up()
+
+
+AUTO_TLS = {"peer-auto-tls": "true", "peer-cert-file": None, "peer-key-file": None}
+APPLICATIONS = "an application's certificate .* --peer-cert-allowed-cn"
+
+
+@pytest.mark.gate
+@pytest.mark.parametrize(
+    ("of_clients", "options", "warning"),
+    [
+        pytest.param(ROOT, {}, APPLICATIONS, id="one authority"),
+        pytest.param(Issued("root", None, CA, key=ROOT.key), {}, APPLICATIONS, id="renewed"),
+        pytest.param(Issued("apps", ROOT, CA), {}, APPLICATIONS, id="intermediate"),
+        pytest.param(Issued("root", None, CA), {}, None, id="two authorities"),
+        pytest.param(ROOT, {"peer-cert-allowed-cn": "leaf"}, None, id="allowed name"),
+        pytest.param(ROOT, AUTO_TLS, "--peer-auto-tls, any caller .* --peer-trusted-ca-file", id="auto"),
+        pytest.param(ROOT, {"peer-trusted-ca-file": None}, "any caller .* --peer-trusted-ca-file", id="no authority"),
+    ],
+)
+def test_a_member_warns_if_others_pass_as_members(
+    rig: Rig, of_clients: Issued, options: dict[str, object], warning: str | None
+) -> None:
+    own = leaf(ROOT)
+    (rig.folder / "own.pem").write_text(own.pem + own.key_pem())
+    (rig.folder / "peers.pem").write_text(ROOT.pem)
+    (rig.folder / "clients.pem").write_text(of_clients.pem)
+    member = Installation(
+        rig, 1, dict.fromkeys(["cert-file", "key-file", "peer-cert-file", "peer-key-file"], "own.pem")
+    )
+    member.with_tls = {1}
+    member.own[1] = {
+        "trusted-ca-file": "clients.pem",
+        "peer-trusted-ca-file": "peers.pem",
+        "listen-client-urls": f"{member.url(1)},https://{rig.address()}",
+        **options,
+    }
+
+    log = member.up().processes[1].output()
+    assert re.search(warning, log) if warning else "gets all rights" not in log

@@ -1,22 +1,10 @@
-//! Certificates and keys in the forms that people have, and the algorithms for them.
+//! Certificates and keys in the forms that people have.
 
 pub(crate) mod ec_key;
 
-use std::sync::Arc;
-
-use tokio_rustls::rustls::crypto::{CryptoProvider, ring};
+use kv_x509::Authorities;
 use tokio_rustls::rustls::pki_types::pem::{self, PemObject};
 use tokio_rustls::rustls::pki_types::{CertificateDer, PrivateKeyDer};
-use x509_cert::Certificate;
-use x509_cert::der::Decode;
-use x509_cert::der::oid::db::rfc4519;
-use x509_cert::ext::pkix::name::DirectoryString;
-
-/// Returns the algorithms of TLS.
-#[expect(deprecated, reason = "the provider with post-quantum algorithms needs more than a C compiler")]
-pub(crate) fn provider() -> Arc<CryptoProvider> {
-    Arc::new(ring::default_provider())
-}
 
 /// Reads the certificates in a file.
 pub(crate) fn certificates(file: &[u8]) -> Result<Vec<CertificateDer<'static>>, String> {
@@ -36,20 +24,9 @@ pub(crate) fn certificates(file: &[u8]) -> Result<Vec<CertificateDer<'static>>, 
     }
 }
 
-/// Returns the time at which the first of these certificates expires, in seconds since 1970.
-pub(crate) fn first_expiry(certificates: &[CertificateDer<'_>]) -> Option<u64> {
-    let readable = certificates.iter().filter_map(|certificate| Certificate::from_der(certificate).ok());
-    readable.map(|it| it.tbs_certificate().validity().not_after.to_unix_duration().as_secs()).min()
-}
-
-/// Returns the common name in a certificate, if it has one. Of several, the last one counts, as in etcd: the
-/// others name folders of a directory, as in `DC=corp, CN=Users, CN=alice`.
-pub(crate) fn common_name(certificate: &CertificateDer<'_>) -> Option<Arc<str>> {
-    let certificate = Certificate::from_der(certificate).ok()?;
-    let subject = certificate.tbs_certificate().subject();
-    let last = subject.iter().filter(|attribute| attribute.oid == rfc4519::COMMON_NAME).last()?;
-    let name = DirectoryString::try_from(&last.value).ok()?;
-    Some(name.value()).filter(|name| !name.is_empty()).map(Into::into)
+/// Reads a CA file.
+pub(crate) fn authorities(file: &[u8]) -> Result<Authorities, String> {
+    Authorities::new(&certificates(file)?).map_err(|_| DAMAGED_CERTIFICATE.to_owned())
 }
 
 /// Reads the private key in a file.
@@ -80,5 +57,5 @@ fn marks_on_own_lines(file: &[u8]) -> String {
 }
 
 /// First byte of a certificate or a key in DER format.
-pub(crate) const DER: u8 = 0x30;
+const DER: u8 = 0x30;
 pub(crate) const DAMAGED_CERTIFICATE: &str = "has a certificate that is damaged or incomplete";

@@ -60,13 +60,14 @@ mod tls_rules;
 mod traffic;
 
 pub use clients::ClientAuthorities;
-pub use clients::restrictions::{Restrictions, Revoked};
 pub use config::{Access, Address, Config, UnixAddress};
 #[allow(deprecated, reason = "released programs use these names")]
 pub use deprecated::{Compactions, DataSize, EventClusters, LocalRead, Metrics, Users, serve};
 #[doc(hidden)]
 pub use etcd::ETCD_VERSION;
 pub use etcd::call::short_id;
+#[doc(hidden)]
+pub use kv_x509::{Restrictions, Revoked};
 pub use server::{Serving, serve_node};
 #[doc(hidden)]
 pub use source::etcd_source;

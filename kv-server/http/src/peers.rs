@@ -11,10 +11,12 @@
 //! key <64 hex digits>     or once, before it closes:     refused <reason>
 //! ```
 
+mod caller_address;
 mod door;
 mod known;
 mod links;
 mod own_key;
+mod refusal;
 mod trust;
 
 use std::io;

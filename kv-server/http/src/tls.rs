@@ -3,16 +3,14 @@
 use std::fmt;
 use std::io;
 use std::sync::{Arc, PoisonError, RwLock};
-use std::time::Duration;
 
+use kv_x509::{Certificate, Refusal, provider};
 use tokio_rustls::TlsAcceptor;
-use tokio_rustls::rustls::client::verify_server_cert_signed_by_trust_anchor;
-use tokio_rustls::rustls::pki_types::UnixTime;
-use tokio_rustls::rustls::server::{ClientHello, ParsedCertificate, ResolvesServerCert};
+use tokio_rustls::rustls::ServerConfig;
+use tokio_rustls::rustls::server::{ClientHello, ResolvesServerCert};
 use tokio_rustls::rustls::sign::CertifiedKey;
-use tokio_rustls::rustls::{CertificateError, Error, InconsistentKeys, RootCertStore, ServerConfig};
 
-use crate::certificates::{DAMAGED_CERTIFICATE, certificates, ec_key, first_expiry, private_key, provider};
+use crate::certificates::{DAMAGED_CERTIFICATE, certificates, ec_key, private_key};
 use crate::clients::ClientAuthorities;
 use crate::tls_rules::TlsRules;
 
@@ -52,19 +50,9 @@ impl Tls {
     /// not valid yet. The text continues a sentence that begins with the name of the file.
     pub fn untimely(&self, wall_ms: u64) -> Option<&'static str> {
         let chain = certificates(&self.certificate).ok()?;
-        let certificate = ParsedCertificate::try_from(chain.first()?).ok()?;
-        let now = UnixTime::since_unix_epoch(Duration::from_millis(wall_ms));
-        let algorithms = provider().signature_verification_algorithms.all;
-        // The time is checked first. The issuer is not known here, and does not matter.
-        let roots = RootCertStore::empty();
-        match verify_server_cert_signed_by_trust_anchor(&certificate, &roots, &[], now, algorithms) {
-            Err(Error::InvalidCertificate(
-                CertificateError::Expired | CertificateError::ExpiredContext { .. },
-            )) => Some("has a certificate that has expired"),
-            Err(Error::InvalidCertificate(CertificateError::NotValidYetContext { .. })) => {
-                Some("has a certificate that is not valid yet")
-            }
-            _ => None,
+        match Certificate::decode(chain.first()?).ok()?.check_dates(wall_ms).err()? {
+            Refusal::NotYetValid => Some("has a certificate that is not valid yet"),
+            _ => Some("has a certificate that has expired"),
         }
     }
 
@@ -78,28 +66,20 @@ impl Tls {
                            the curve P-256 or P-384, or Ed25519";
             TlsError::Key(problem.to_owned())
         })?;
-        let fit = |chain| CertifiedKey::new(chain, Arc::clone(&key)).keys_match();
-        match fit(chain.clone()) {
-            Ok(()) | Err(Error::InconsistentKeys(InconsistentKeys::Unknown)) => {
-                Ok(CertifiedKey::new(chain, key))
+
+        for (index, der) in chain.iter().enumerate() {
+            let certificate = Certificate::decode(der)
+                .map_err(|_| TlsError::Certificate(DAMAGED_CERTIFICATE.to_owned()))?;
+            if key.public_key().is_some_and(|public| public != *certificate.key()) {
+                continue;
             }
-            Err(Error::InconsistentKeys(_)) if chain.iter().any(|it| fit(vec![it.clone()]).is_ok()) => {
+            if index > 0 {
                 let problem = "must begin with the certificate of this port; those of its issuers follow";
-                Err(TlsError::Certificate(problem.to_owned()))
+                return Err(TlsError::Certificate(problem.to_owned()));
             }
-            Err(Error::InconsistentKeys(_)) => {
-                Err(TlsError::Key("does not belong to the certificate".to_owned()))
-            }
-            Err(Error::InvalidCertificate(CertificateError::BadEncoding)) => {
-                Err(TlsError::Certificate(DAMAGED_CERTIFICATE.to_owned()))
-            }
-            // OpenSSL makes version 1 of a request without a file of extensions.
-            Err(_) => {
-                let problem = "has a certificate that TLS cannot use here: it must be of version 3, with the \
-                               names of this port in subjectAltName";
-                Err(TlsError::Certificate(problem.to_owned()))
-            }
+            return Ok(CertifiedKey::new(chain, key));
         }
+        Err(TlsError::Key("does not belong to the certificate".to_owned()))
     }
 }
 
@@ -141,7 +121,8 @@ impl ServedCertificate {
 
     /// Returns the time at which the certificate or one of its issuers expires, in seconds since 1970.
     pub(crate) fn expiry(&self) -> Option<u64> {
-        first_expiry(&self.0.read().unwrap_or_else(PoisonError::into_inner).cert)
+        let served = self.0.read().unwrap_or_else(PoisonError::into_inner);
+        served.cert.iter().filter_map(|der| Some(Certificate::decode(der).ok()?.expiry())).min()
     }
 }
 

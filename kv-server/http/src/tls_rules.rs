@@ -1,10 +1,9 @@
 //! Restrictions of TLS, as etcd's flags set them.
 
+use kv_x509::provider;
 use tokio_rustls::rustls::crypto::CryptoProvider;
 use tokio_rustls::rustls::version::{TLS12, TLS13};
 use tokio_rustls::rustls::{SupportedCipherSuite, SupportedProtocolVersion};
-
-use crate::certificates::provider;
 
 /// Restrictions of TLS. The default has none.
 #[doc(hidden)]

@@ -17,6 +17,7 @@ use hyper_rustls::HttpsConnector;
 use hyper_util::client::legacy::{Client, connect};
 use hyper_util::rt::{TokioExecutor, TokioTimer};
 use kv_backup::OBJECT_SIZE_MAX;
+use kv_x509::Refusal;
 use object_store::client::{
     HttpClient, HttpConnector, HttpError, HttpErrorKind, HttpRequest, HttpRequestBody, HttpResponse,
     HttpService,
@@ -186,12 +187,11 @@ fn disconnected(host: &str, error: &(dyn Error + 'static)) -> Sentence {
         cause = source;
     }
     let mut text = format!("cannot reach {host}: {cause}");
-    if text.contains("UnknownIssuer") {
-        text += "; set SSL_CERT_FILE to the certificate of its authority";
-    } else if text.contains("CaUsedAsEndEntity") {
-        text += "; set SSL_CERT_FILE to the server's own certificate";
-    } else if text.contains("UnsupportedCertVersion") {
-        text += "; issue the certificate again with a subjectAltName";
+    if let Some(refusal) = Refusal::behind(error) {
+        text = format!("cannot reach {host}: its certificate {refusal}");
+        if matches!(refusal, Refusal::UnknownIssuer | Refusal::BadSignature) {
+            text += "; set SSL_CERT_FILE to the certificate of its authority, or to its own";
+        }
     } else if text.contains("InvalidContentType") {
         text = format!("{host} does not speak TLS; check whether the endpoint should begin with http://");
     }

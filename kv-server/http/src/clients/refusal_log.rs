@@ -4,6 +4,9 @@
 use std::collections::BTreeMap;
 use std::sync::{Mutex, PoisonError};
 
+use kv_x509::Certificate;
+use tokio_rustls::rustls::pki_types::CertificateDer;
+
 /// Lines of each reason.
 #[derive(Debug, Default)]
 pub(crate) struct RefusalLog(Mutex<BTreeMap<&'static str, Minute>>);
@@ -34,6 +37,14 @@ impl RefusalLog {
     }
 }
 
+/// Returns the start of a refused certificate's common name. A stranger chooses it, so log it in its `Debug` form.
+pub(crate) fn shown_name(chain: &[CertificateDer<'_>]) -> String {
+    let name = chain.first().and_then(|der| Certificate::decode(der).ok()?.common_name());
+    name.unwrap_or_default().chars().take(NAME_SHOWN_MAX).collect()
+}
+
+/// Maximum number of characters of a common name in the log.
+const NAME_SHOWN_MAX: usize = 64;
 /// Maximum number of lines with one reason in a minute.
 const LINES_MAX: u32 = 5;
 

@@ -2,9 +2,10 @@
 
 use std::io;
 use std::net::SocketAddr;
-use std::sync::{Arc, LazyLock};
+use std::sync::Arc;
 use std::time::Duration;
 
+use kv_x509::Refusal;
 use rpc_core::driver::canonical;
 use rpc_core::runtime::Runtime;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -14,7 +15,7 @@ use tokio_rustls::server::TlsStream;
 
 use super::links::Links;
 use super::own_key::{LINE_INTERVAL, Line, PROTOCOL};
-use crate::clients::refusal_log::RefusalLog;
+use super::refusal::PeerRefusal;
 
 /// Accepts connections for ever. Without `links`, the node has no key to give.
 pub(super) async fn serve(runtime: Runtime, socket: TcpSocket, links: Option<Links>) {
@@ -83,7 +84,7 @@ impl Visit {
                 .revoked
                 .has_any(stream.get_ref().1.peer_certificates().unwrap_or_default())
             {
-                return Err(self.refuse(&mut stream, "is revoked".to_owned()).await);
+                return Err(self.refuse(&mut stream, Refusal::Revoked.into()).await);
             }
             self.send(&mut stream, &Line::Key(key)).await?;
             // The member sends nothing, so a read ends only with the connection.
@@ -95,29 +96,33 @@ impl Visit {
 
     async fn admit(&self, links: &Links, stream: TcpStream) -> io::Result<TlsStream<TcpStream>> {
         let trust = links.trust();
-        let mut stream = trust.acceptor.accept(stream).await?;
+        let mut stream = trust.acceptor.accept(stream).await.inspect_err(|error| {
+            if let Some(refusal) = Refusal::behind(error) {
+                PeerRefusal::Invalid(refusal).log(self.from, &[], self.runtime.wall_ms());
+            }
+        })?;
         let session = stream.get_ref().1;
         if session.alpn_protocol() != Some(PROTOCOL) {
             return Err(io::Error::other("it speaks another protocol"));
         }
         let chain = session.peer_certificates().unwrap_or_default();
         let ip = self.from.ip();
-        let judging = trust.judge_client(chain, ip, links.known(), self.runtime.wall_ms());
-        let unresolved =
-            |_| Err(format!("does not name {ip}, from which it connects, and DNS is too slow for its names"));
-        match self.runtime.timeout(LOOKUP_TIME_MAX, judging).await.unwrap_or_else(unresolved) {
+        let judging = trust.judge_client(chain, ip, links.known(), &self.runtime);
+        match self.runtime.timeout(LOOKUP_TIME_MAX, judging).await.unwrap_or(Err(PeerRefusal::SlowLookup(ip)))
+        {
             Ok(()) => Ok(stream),
             Err(reason) => Err(self.refuse(&mut stream, reason).await),
         }
     }
 
     /// Logs a refusal, tells the member, and returns the end of the connection.
-    async fn refuse(&self, stream: &mut TlsStream<TcpStream>, reason: String) -> io::Error {
-        static REFUSALS: LazyLock<RefusalLog> = LazyLock::new(RefusalLog::default);
-        if let Some(skipped) = REFUSALS.admit("peer", self.runtime.wall_ms()) {
-            tracing::warn!(from = %self.from, skipped, "a peer certificate is refused: it {reason}");
-        }
-        let sent = self.send(stream, &Line::Refused(reason)).await;
+    async fn refuse(&self, stream: &mut TlsStream<TcpStream>, reason: PeerRefusal) -> io::Error {
+        reason.log(
+            self.from,
+            stream.get_ref().1.peer_certificates().unwrap_or_default(),
+            self.runtime.wall_ms(),
+        );
+        let sent = self.send(stream, &Line::Refused(reason.to_string())).await;
         sent.err().unwrap_or_else(|| io::ErrorKind::PermissionDenied.into())
     }
 

@@ -8,15 +8,18 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use kv_x509::Refusal;
 use rpc_core::runtime::{Instant, Runtime};
 use rpc_core::security::{Directory, Route, SharedKey};
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, BufReader};
 use tokio::net::{TcpSocket, TcpStream};
 use tokio_rustls::client::TlsStream;
 use tokio_rustls::rustls;
+use tokio_rustls::rustls::pki_types::CertificateDer;
 
 use super::known::Known;
 use super::own_key::{LINE_INTERVAL, LINE_SIZE_MAX, Line, Secret};
+use super::refusal::PeerRefusal;
 use super::trust::PeerTrust;
 
 /// Connections that go without encryption, while peer TLS is turned on member by member.
@@ -197,10 +200,20 @@ impl Links {
         stream: TcpStream,
     ) -> Result<TlsStream<TcpStream>, Break> {
         let trust = self.trust();
-        let stream = trust.connector.connect(address.ip().into(), stream).await?;
+        let wall_ms = self.0.runtime.wall_ms();
+        let refuse = |refusal: PeerRefusal, chain: &[CertificateDer<'_>]| {
+            refusal.log(address, chain, wall_ms);
+            Break::Distrust(format!("its peer certificate {refusal}"))
+        };
+
+        let connected = trust.connector.connect(address.ip().into(), stream).await;
+        let stream = connected.map_err(|error| match Refusal::behind(&error) {
+            Some(refusal) => refuse(refusal.into(), &[]),
+            None => error.into(),
+        })?;
         let chain = stream.get_ref().1.peer_certificates().unwrap_or_default();
-        let judged = trust.judge_server(chain, &self.0.known.hosts_of(address), self.0.runtime.wall_ms());
-        judged.map_err(|reason| Break::Distrust(format!("its peer certificate {reason}")))?;
+        let judged = trust.judge_server(chain, self.0.known.hosts_of(address), wall_ms);
+        judged.map_err(|refusal| refuse(refusal, chain))?;
         Ok(stream)
     }
 

@@ -6,6 +6,7 @@ use kv_port::Credential;
 
 use super::identity::{Identified, Unidentified};
 use super::{Form, Router};
+use crate::clients::{ClientCertificate, log_missing_certificate};
 use crate::config::Access;
 use crate::guard::{Denial, Proof, given_credentials, given_token};
 use crate::link::Link;
@@ -30,19 +31,27 @@ impl Router {
             Err(denial @ (Denial::Host(_) | Denial::Origin(_))) => return Err(denial.into()),
             proof => proof,
         };
+        // A certificate that was shown has been logged with its connection.
+        let log = |denial: &Denial| {
+            if matches!(denial, Denial::Certificate(_))
+                && parts.extensions.get::<ClientCertificate>().is_none()
+            {
+                log_missing_certificate(self.gateway.runtime.wall_ms());
+            }
+        };
         let node = &self.gateway.node;
         let is_hidden =
             self.gateway.site.strict_auth && matches!(form, Form::Etcd(it) if it.describes_cluster());
         // A node without data has nothing to hide, and its status must say why it has none.
         if !(form.needs_user(path) || is_hidden && node.check_data().is_ok() && node.requires_users()) {
-            proof?;
+            proof.inspect_err(log)?;
             return Ok(Caller::Anyone.into());
         }
         // As in etcd, a token or a password counts more than a certificate.
         let token = given_token(parts);
         if let Some(credentials) = given_credentials(parts) {
             // A password is checked only where a login is: without a token, the port first needs its certificate.
-            guard.check(parts, guard.has_token())?;
+            guard.check(parts, guard.has_token()).inspect_err(log)?;
             // Boxed because each request would have its memory.
             if let Some(identified) = Box::pin(self.log_in(credentials, link)).await? {
                 return Ok(identified);
@@ -53,7 +62,7 @@ impl Router {
                 return Ok(Identified { login, token: Some(token.into()) });
             }
         }
-        let login = match proof? {
+        let login = match proof.inspect_err(log)? {
             Proof::Certificate(Some(name)) if !name.is_empty() => {
                 node.identify(Credential::Certificate(&name))
             }

@@ -6,17 +6,20 @@ use std::time::Duration;
 use hyper::Uri;
 use kv_client::api::SourceConfig;
 use kv_port::source::{Pair, SourceError};
+use kv_x509::{Authorities, ServerVerifier, provider};
 use prost::Message;
 use rpc_core::runtime::Runtime;
 use tokio::sync::Mutex;
 use tokio_rustls::TlsConnector;
-use tokio_rustls::rustls::{ClientConfig, RootCertStore};
+use tokio_rustls::rustls::ClientConfig;
+use tokio_rustls::rustls::sign::SingleCertAndKey;
 
 use super::connection::{Connection, Failure, STATUS};
-use crate::certificates::{certificates, private_key, provider};
+use crate::certificates::certificates;
 use crate::etcd::message::{
     AuthenticateRequest, AuthenticateResponse, Empty, ResponseHeader, StatusResponse,
 };
+use crate::tls::{Tls, TlsError};
 
 /// Settings for all connections to one etcd.
 pub(super) struct Dialer {
@@ -54,19 +57,20 @@ impl Dialer {
 }
 
 fn connector(authorities: &[u8], config: &SourceConfig) -> Result<TlsConnector, String> {
-    let mut roots = RootCertStore::empty();
-    roots.add_parsable_certificates(
-        certificates(authorities).map_err(|problem| format!("--cacert {problem}"))?,
-    );
+    let listed = certificates(authorities).map_err(|problem| format!("--cacert {problem}"))?;
+    let verifier = Arc::new(ServerVerifier::AlternativeName(Authorities::from_bundle(&listed)));
     let builder = ClientConfig::builder_with_provider(provider()).with_safe_default_protocol_versions();
-    let builder = builder.map_err(|error| error.to_string())?.with_root_certificates(roots);
+    let builder =
+        builder.map_err(|error| error.to_string())?.dangerous().with_custom_certificate_verifier(verifier);
     let mut tls = match (&config.certificate, &config.private_key) {
         (None, None) => builder.with_no_client_auth(),
         (Some(certificate), Some(key)) => {
-            let chain = certificates(certificate).map_err(|problem| format!("--cert {problem}"))?;
-            let key = private_key(key).map_err(|problem| format!("--key {problem}"))?;
-            let unfit = |error| format!("--cert and --key cannot be used together: {error}");
-            builder.with_client_auth_cert(chain, key).map_err(unfit)?
+            let own = Tls { certificate: certificate.to_vec(), key: key.to_vec() };
+            let pair = own.pair().map_err(|error| match error {
+                TlsError::Certificate(problem) => format!("--cert {problem}"),
+                TlsError::Key(problem) => format!("--key {problem}"),
+            })?;
+            builder.with_client_cert_resolver(Arc::new(SingleCertAndKey::from(pair)))
         }
         _ => return Err("--cert and --key need each other".to_owned()),
     };

@@ -10,6 +10,7 @@ use hyper::client::conn::http2::{Builder, SendRequest};
 use hyper::{HeaderMap, Request, StatusCode, Uri};
 use hyper_util::rt::{TokioExecutor, TokioIo};
 use kv_port::source::SourceError;
+use kv_x509::Refusal;
 use percent_encoding::percent_decode;
 use prost::Message;
 use rpc_core::runtime::Runtime;
@@ -86,11 +87,11 @@ impl Connection {
     ) -> Result<TlsStream<TcpStream>, Failure> {
         let name =
             ServerName::try_from(host_of(url).to_owned()).map_err(|error| Failure::Tls(error.to_string()))?;
-        match tls.connect(name, stream).await {
-            Ok(stream) => Ok(stream),
-            Err(error) if error.kind() == io::ErrorKind::InvalidData => Err(Failure::Tls(error.to_string())),
-            Err(error) => Err(Failure::Closed(error.to_string())),
-        }
+        tls.connect(name, stream).await.map_err(|error| match Refusal::behind(&error) {
+            Some(refusal) => Failure::Tls(format!("its certificate {refusal}")),
+            None if error.kind() == io::ErrorKind::InvalidData => Failure::Tls(error.to_string()),
+            None => Failure::Closed(error.to_string()),
+        })
     }
 
     async fn over(

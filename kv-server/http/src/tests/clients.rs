@@ -7,6 +7,7 @@ use std::sync::{Arc, Mutex};
 
 use kv_client::Token;
 use kv_client::api::{AuthError, Caller, KvError, ReadReply, ReadRequest};
+use kv_x509::provider;
 use rpc_core::runtime::BoxFuture;
 use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
@@ -19,7 +20,7 @@ use super::Port;
 use super::grpc_client::GrpcClient;
 use super::http_client::Client;
 use crate::Users;
-use crate::certificates::{certificates, provider};
+use crate::certificates::certificates;
 use crate::clients::{ClientAuthorities, ClientCertificate};
 use crate::etcd::message::{
     HealthCheckRequest, HealthCheckResponse, MemberListResponse, RangeRequest, RangeResponse,
@@ -268,7 +269,7 @@ fn certificates_that_etcd_accepts_name_their_users() {
         (OWN, OWN, 2030, "alice"),
         (OWN, OWN, 2020, "is not valid yet"),
         (OWN, OWN, 2200, "has expired"),
-        (AUTHORITY, OWN, 2030, "is that of an authority"),
+        (AUTHORITY, OWN, 2030, "is not signed"),
         (OWN, VERSION_1, 2030, "bob"),
         (OWN, VERSION_1, 2200, "has expired"),
         (AUTHORITY, VERSION_1, 2030, "is not signed"),
@@ -279,5 +280,5 @@ fn certificates_that_etcd_accepts_name_their_users() {
     let mut changed = certificates(VERSION_1.as_bytes()).unwrap()[0].to_vec();
     let name = changed.windows(3).position(|bytes| bytes == b"bob").unwrap();
     changed[name] = b'r';
-    assert!(judge(OWN, &changed, 2030).starts_with("cannot be verified"));
+    assert!(judge(OWN, &changed, 2030).starts_with("is not signed"));
 }

@@ -8,6 +8,7 @@ use bytes::Bytes;
 use hyper::Request;
 use hyper::client::conn::http2;
 use hyper_util::rt::{TokioExecutor, TokioIo};
+use kv_x509::provider;
 use rpc_core::driver::system;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
@@ -18,7 +19,6 @@ use tokio_rustls::rustls::{ClientConfig, RootCertStore};
 
 use super::Port;
 use super::http_client::{Body, Lines};
-use crate::certificates::provider;
 use crate::clients::ClientAuthorities;
 use crate::config::Config;
 use crate::limits::{HEAD_SIZE_MAX, Limits};

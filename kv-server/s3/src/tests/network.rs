@@ -34,7 +34,7 @@ impl Identity {
         let folder = TempDir::new().unwrap();
         let file = folder.path().join("ca.pem").display().to_string();
         std::fs::write(&file, certificate).unwrap();
-        let provider = crate::tls::provider();
+        let provider = kv_x509::provider();
         // This way, the server does not parse its own certificate.
         let key =
             provider.key_provider.load_private_key(PrivateKeyDer::from_pem_slice(key.as_bytes()).unwrap());
@@ -107,9 +107,9 @@ async fn a_listed_certificate_needs_the_right_name_dates_and_purpose() {
     for (parameters, expected) in [
         (expired, "expired"),
         (early, "not valid yet"),
-        (for_clients, "InvalidPurpose"),
-        (authority("other", None), "not valid for name"),
-        (authority("127.0.0.1", Some("other.invalid")), "not valid for name"),
+        (for_clients, "serverAuth"),
+        (authority("other", None), "not made for this host"),
+        (authority("127.0.0.1", Some("other.invalid")), "not made for this host"),
     ] {
         let store = Identity::self_signed(&parameters);
         let text = store.upload(&[("SSL_CERT_FILE", &store.file)]).await.unwrap_err();
@@ -130,6 +130,24 @@ async fn an_unlisted_certificate_needs_a_listed_issuer() {
     let leaf = CertificateParams::new(["127.0.0.1".into()]).unwrap();
     let leaf = leaf.signed_by(&key, &Issuer::new(parameters, root_key)).unwrap();
     Identity::new(&leaf, &key).upload(&variables).await.unwrap();
+}
+
+#[tokio::test]
+async fn a_listed_certificate_signs_only_as_a_valid_authority() {
+    let mut application = authority("application", None);
+    application.is_ca = IsCa::ExplicitNoCa;
+    let mut expired = authority("authority", None);
+    expired.not_after = date_time_ymd(2001, 1, 1);
+
+    for (parameters, expected) in [(application, "lacks CA:TRUE"), (expired, "issuer that has expired")] {
+        let listed_key = KeyPair::generate().unwrap();
+        let listed = Identity::new(&parameters.self_signed(&listed_key).unwrap(), &listed_key);
+        let key = KeyPair::generate().unwrap();
+        let leaf = CertificateParams::new(["127.0.0.1".into()]).unwrap();
+        let leaf = leaf.signed_by(&key, &Issuer::new(parameters, listed_key)).unwrap();
+        let text = Identity::new(&leaf, &key).upload(&[("SSL_CERT_FILE", &listed.file)]).await.unwrap_err();
+        assert!(text.contains(expected), "{text}");
+    }
 }
 
 #[tokio::test]

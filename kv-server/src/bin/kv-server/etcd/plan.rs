@@ -95,6 +95,8 @@ impl Plan {
         if let Some(http) = &mut config.http {
             rules.apply(http.port_mut());
         }
+        let clients = config.http.as_mut().and_then(|http| http.port_mut().client_authorities.as_deref());
+        protection.warn_of_exposure(clients)?;
         let mut warnings = std::mem::take(&mut protection.warnings);
         if config.server.node.lease_reads && settings.election_timeout.is_some() {
             config.server.node.lease_reads = false;

@@ -8,8 +8,8 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 use kv_client::shell;
-use kv_http::Restrictions;
 use kv_http::peers::{PeerConfig, PeerTrust, Plain};
+use kv_http::{ClientAuthorities, Restrictions};
 
 use super::given::Given;
 use super::peers::Peers;
@@ -113,6 +113,15 @@ impl Protection {
             settings.key_file = key_setting(&key::create(given, data)?);
         }
         Ok(self.makes_key)
+    }
+
+    /// Adds a warning if others than members pass the check of peer certificates.
+    pub(super) fn warn_of_exposure(&mut self, clients: Option<&ClientAuthorities>) -> Result<(), Exit> {
+        if let Some((_, trust)) = &self.certificates {
+            let wall_ms = runtime::run(async |runtime| Ok(runtime.wall_ms()))?;
+            self.warnings.extend(trust.exposure(clients, wall_ms).map(str::to_owned));
+        }
+        Ok(())
     }
 
     pub(super) fn takes_plain(&self) -> bool {
