@@ -36,6 +36,8 @@ use crate::service::{Running, Service, ServiceConfig, services};
 mod backup;
 mod deprecated;
 mod follow;
+#[doc(hidden)]
+pub mod method_class;
 mod size;
 
 pub use raft_node::StartError;
@@ -171,7 +173,7 @@ impl Server {
                 .services(boot.services().merge(services(&service)))
                 .security(security)
                 .open_to_node_keys(|method| method.starts_with("kv."))
-                .vital(is_vital)
+                .vital(method_class::is_vital)
                 .config(transport);
             let peer = match faults {
                 Some(faults) => start_peer(builder, FaultySocket::new(socket, faults, runtime.clone())),
@@ -380,32 +382,6 @@ const DECISION_CHECK: Duration = Duration::from_secs(3_600);
 /// Minimum time for sending the last answers, even if `grace` is over.
 const ANSWERS: Duration = Duration::from_millis(100);
 
-/// Returns whether a method is served even when clients use all connections. This keeps a place for other
-/// nodes, health checks and admin commands.
-fn is_vital(method: &str) -> bool {
-    !CLIENT_METHODS.contains(&method)
-}
-
-/// Methods that only clients use for their work.
-const CLIENT_METHODS: [&str; 16] = [
-    "kv.open_session",
-    "kv.close_session",
-    "kv.write",
-    "kv.resolve",
-    "kv.get",
-    "kv.range",
-    "kv.watch",
-    "kv.read",
-    "kv.versions",
-    "kv.changes",
-    "kv.audit",
-    "kv.history",
-    "kv.commit",
-    "kv.renew",
-    "kv.leases",
-    "kv.authenticate",
-];
-
 fn start_peer(builder: Builder, socket: impl DatagramSocket) -> Result<Peer, StartError> {
     builder.start(socket).map_err(|error| StartError::Config(error.to_string()))
 }
@@ -413,22 +389,5 @@ fn start_peer(builder: Builder, socket: impl DatagramSocket) -> Result<Peer, Sta
 impl fmt::Debug for Server {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "Server({:?} on {})", self.node, self.peer.local_addr())
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use kv_client::api::{KvAuditClient, KvAuthClient, KvClient, KvStoreClient};
-
-    use super::*;
-
-    #[test]
-    fn the_work_of_clients_is_named_as_it_is_served() {
-        let stored =
-            || KvStoreClient::METHODS.iter().chain(KvAuthClient::METHODS).chain(KvAuditClient::METHODS);
-        let methods = || KvClient::METHODS.iter().chain(stored()).copied();
-        let vital: Vec<_> = methods().filter(|method| is_vital(method)).collect();
-        assert_eq!(vital.len() + CLIENT_METHODS.len(), methods().count(), "{vital:?}");
-        assert!(vital.contains(&"kv.health_local") && vital.contains(&"kv.member_change"));
     }
 }

@@ -32,6 +32,7 @@ mod logins;
 mod members;
 #[cfg(feature = "http")]
 mod members_only;
+mod method_classes;
 #[cfg(feature = "http")]
 mod metrics;
 mod operations;

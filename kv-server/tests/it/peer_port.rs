@@ -1,7 +1,7 @@
 //! UDP port for members only and without a key, as a node has it that runs as etcd. It must be no way around the users
 //! and certificates of the HTTP port.
 
-mod sample;
+pub(crate) mod sample;
 
 use std::collections::BTreeMap;
 

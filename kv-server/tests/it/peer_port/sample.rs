@@ -6,7 +6,7 @@ use serde::de::{
 };
 
 /// Returns a value with 1 for each number, `k` for each text, no items, and the first variant of each enum.
-pub(super) fn sample<T: DeserializeOwned>() -> T {
+pub(crate) fn sample<T: DeserializeOwned>() -> T {
     T::deserialize(Sample).unwrap_or_else(|error| panic!("{}: {error}", std::any::type_name::<T>()))
 }
 
