@@ -68,7 +68,7 @@ pub use history::{
     VersionsReply, VersionsRequest, Wanted,
 };
 pub use http::{HttpAddress, KvHttp, KvHttpClient, kv_http_services};
-pub use keys::{KeyUse, KvKeys, KvKeysClient, OLD_CLIENTS_MAX, OldClient, kv_keys_services};
+pub use keys::{KeyUse, KvKeys, KvKeysClient, OLD_CLIENTS_MAX, OldClient, UserFile, kv_keys_services};
 pub use learners::{KvLearners, KvLearnersClient, Learners, kv_learners_services};
 pub use lease::{Lease, LeasesReply, LeasesRequest, RenewRequest, Renewed, check_ttl, no_lease};
 pub use lease_keys::{

@@ -169,7 +169,12 @@ impl Server {
             }
             let users = Arc::clone(&service);
             let security = security.labelled(MEMBER_LABEL).accept_clients(move |key| users.knows_key(key));
+            let shown_keys = Arc::clone(&service.shown_keys);
             let builder = Peer::builder(runtime.clone())
+                .on_connect(move |connection| {
+                    shown_keys.record(connection);
+                    Ok(())
+                })
                 .services(boot.services().merge(services(&service)))
                 .security(security)
                 .open_to_node_keys(|method| method.starts_with("kv."))

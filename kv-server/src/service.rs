@@ -147,6 +147,7 @@ pub(crate) struct Service {
     passwords: Passwords,
     extensions: Extensions,
     owners: Owners,
+    pub(crate) shown_keys: Arc<keys::ShownKeys>,
     /// Notified after users or roles have changed, and every few minutes.
     pub(crate) auth_changed: Arc<Notify>,
     /// Made for the first watch, when the workers are known.
@@ -193,6 +194,7 @@ impl Service {
             quota: alarms::Quota::default(),
             token_life: OnceLock::new(),
             sizing: size::Sizing::default(),
+            shown_keys: Arc::default(),
             config,
             started: runtime.now(),
             workers: Workers::new(runtime.clone()),

@@ -26,6 +26,23 @@ pub struct KeyUse {
     pub old_count: u64,
     /// At most [`OLD_CLIENTS_MAX`] of them. Empty for a caller with the key of a user.
     pub old_clients: Vec<OldClient>,
+    /// Key files of all users. `None` unless the node has two keys, and from nodes of earlier versions.
+    #[doc(hidden)]
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub user_files: Option<Vec<UserFile>>,
+}
+
+/// Key file of a user, as far as one node knows it.
+#[doc(hidden)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct UserFile {
+    /// Public key of the user.
+    pub key: String,
+    /// Name of the user; `None` for a caller with the key of a user.
+    pub user: Option<String>,
+    /// The last connection of this user to the running node was made with the new key.
+    pub has_new_key: bool,
 }
 
 /// Client that is connected with the old key only.

@@ -88,8 +88,13 @@ impl Context {
 
     /// Returns another client of the same cluster, with its own socket and sessions.
     pub(crate) fn connect(&self) -> io::Result<(Client, Peer)> {
+        self.connect_with(self.peer.security())
+    }
+
+    /// As [`Context::connect`], with another key.
+    pub(crate) fn connect_with(&self, security: Security) -> io::Result<(Client, Peer)> {
         let endpoints = self.client.endpoints().to_vec();
-        connect(&self.runtime, self.peer.security(), endpoints, self.client.timeout())
+        connect(&self.runtime, security, endpoints, self.client.timeout())
     }
 
     /// Returns the client, with `default` as its timeout unless `--timeout` is given.

@@ -2,9 +2,11 @@
 
 mod survey;
 
+use std::net::SocketAddr;
 use std::time::Duration;
 
 use clap::{Args, Subcommand};
+use futures_util::future::join_all;
 use kv_client::UserKey;
 use kv_client::api::KvKeysClient;
 use rpc_core::driver::key_file;
@@ -26,7 +28,7 @@ pub(crate) struct Key {
 enum Verb {
     /// Print the keys of each node, and the clients that still use the old one. Exits 1 if a node is silent or differs
     Status,
-    /// Wait until the old key can be dropped: every node has the new one, and no client uses the old one
+    /// Wait until the old key can be dropped: every node and the key file of every user have the new one, and no client uses the old one
     Wait,
     /// Rewrite the key file of a user (--key-file) for the keys that the nodes have now
     Update,
@@ -60,7 +62,14 @@ async fn wait(context: &Context) -> Result<(), Exit> {
     let mut told = None;
     loop {
         let survey = Survey::take(context, ANSWER_TIME).await;
-        let Some(obstacle) = survey.obstacle() else { return survey.print(context) };
+        let Some(obstacle) = survey.obstacle() else {
+            if !survey.knows_user_files() {
+                note(format_args!(
+                    "the key files of users were not checked: nodes of earlier versions do not report them"
+                ));
+            }
+            return survey.print(context);
+        };
         if context.runtime.now() + WAIT_PAUSE >= deadline {
             survey.print(context)?;
             let obstacle = if context.is_answered() { obstacle } else { context.silence() };
@@ -82,7 +91,8 @@ async fn update(context: &Context, own: RingKeys) -> Result<(), Exit> {
     };
     let timeout = context.client_with_default(ANSWER_TIME).timeout();
     let mut answers = Vec::new();
-    for address in Survey::take(context, timeout).await.addresses() {
+    let nodes = Survey::take(context, timeout).await.addresses();
+    for &address in &nodes {
         let answer = KvKeysClient::new(context.remote(address)).user_keys().timeout(timeout).await;
         answers.extend(answer.ok().and_then(|text| UserKey::parse_cluster_keys(&text).ok()));
     }
@@ -96,10 +106,12 @@ async fn update(context: &Context, own: RingKeys) -> Result<(), Exit> {
     let keys = needed(&before, &answers).clone();
     let ids: Vec<_> = keys.iter().map(|keys| keys.id().to_string()).collect();
     let is_changed = keys != before;
+    let key = UserKey::of_parts(private, keys);
     if is_changed {
-        let written = key_file::replace_text(file, &UserKey::of_parts(private, keys).to_text());
+        let written = key_file::replace_text(file, &key.to_text());
         written.map_err(|error| context.fail(Exit::Failure, "key_file", error.to_string()))?;
     }
+    show_to(&nodes, key, context).await;
     match context.format {
         Format::Json => print_json(&serde_json::json!({"keys": ids, "changed": is_changed})),
         Format::Simple if context.quiet => Ok(()),
@@ -107,6 +119,27 @@ async fn update(context: &Context, own: RingKeys) -> Result<(), Exit> {
             let state = if is_changed { "now works" } else { "already works" };
             print_line(&format!("{} {state} with {}", file.display(), ids.join(" and ")))
         }
+    }
+}
+
+/// Lets `key wait` know that a user's new file has both keys.
+pub(super) async fn show(key: UserKey, context: &Context) {
+    show_to(&Survey::take(context, ANSWER_TIME).await.addresses(), key, context).await;
+}
+
+/// Connects with the content of a file that was written. That is the nodes' only proof that the file has the new key.
+async fn show_to(nodes: &[SocketAddr], key: UserKey, context: &Context) {
+    let mut is_shown = false;
+    if let Ok((_, peer)) = context.connect_with(kv_client::Key::User(key).security()) {
+        let call = |node: &SocketAddr| {
+            KvKeysClient::new(peer.remote(*node)).user_keys().timeout(ANSWER_TIME).into_future()
+        };
+        is_shown = join_all(nodes.iter().map(call)).await.iter().any(Result::is_ok);
+        // The nodes drop the connections by themselves if this takes too long.
+        let _ = context.runtime.timeout(ANSWER_TIME, peer.close()).await;
+    }
+    if !is_shown {
+        note(format_args!("no node has seen the new file yet: `key wait` lists its user until it is used"));
     }
 }
 

@@ -187,10 +187,13 @@ fn create(file: &Path, context: &Context) -> Result<UserKey, Exit> {
 /// Tells the cluster the public key of a user. The file stays if the outcome is unknown.
 async fn register(name: String, key: &UserKey, file: &Path, context: &Context) -> Exit {
     let done = format!("the key of {name} is in {}", file.display());
-    let key = Bytes::copy_from_slice(&key.public().0);
-    let registered = change(AuthChange::SetKey { name, key }, &done, context).await;
+    let public = Bytes::copy_from_slice(&key.public().0);
+    let registered = change(AuthChange::SetKey { name, key: public }, &done, context).await;
     if !matches!(registered, Exit::Done | Exit::Unknown) {
         discard(file);
+    }
+    if registered == Exit::Done && cluster_keys(context).is_some_and(|keys| keys.has_two()) {
+        super::key::show(key.clone(), context).await;
     }
     registered
 }

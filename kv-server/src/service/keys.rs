@@ -1,15 +1,19 @@
 //! Keys of the cluster that this node accepts, for those who change them.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::io;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use kv_client::UserKey;
-use kv_client::api::{KeyUse, KvKeys, OLD_CLIENTS_MAX, OldClient};
+use kv_client::api::{KeyUse, KvKeys, OLD_CLIENTS_MAX, OldClient, UserFile};
+use raft_node::Node;
 use rpc_core::peer::PeerInfo;
 use rpc_core::rpc::{Ctx, Never};
-use rpc_core::security::{Identity, KeyId};
+use rpc_core::security::{Identity, KeyId, PublicKey};
 
 use super::{Running, Service};
-use crate::machine::auth;
+use crate::machine::{KvMachine, auth};
+use crate::workers::WhileAwaited;
 
 // Neither method needs a right or a quorum: the caller has proved a key, and learns no secret but that of all users.
 impl KvKeys for Service {
@@ -21,10 +25,20 @@ impl KvKeys for Service {
         if keys.has_two() {
             let clients = without_key(running.peer.peers(), keys.newest().id());
             answer.old_count = clients.len() as u64;
-            if ctx.identity == Identity::SharedKey {
+            let may_see_names = ctx.identity == Identity::SharedKey;
+            if may_see_names {
                 let listed = clients.values().take(OLD_CLIENTS_MAX);
                 answer.old_clients = listed.map(|client| describe(running, client)).collect();
             }
+
+            // This reads the row of each user, which is no work for the thread of consensus.
+            let shown = Arc::clone(&self.shown_keys);
+            let node = running.node.clone();
+            let new = keys.newest().id();
+            let listing = async move { shown.files(&node, new, may_see_names) };
+            let listed = WhileAwaited::new(self.workers.runtime().spawn("key files", listing)).await;
+            // The node notices a failed disk by itself.
+            answer.user_files = listed.ok().and_then(Result::ok);
         }
         Ok(answer)
     }
@@ -32,6 +46,41 @@ impl KvKeys for Service {
     async fn user_keys(&self, _ctx: Ctx) -> Result<String, Never> {
         let keys = self.running.wait().await.peer.security().for_clients();
         Ok(keys.as_ref().map(UserKey::cluster_keys_text).unwrap_or_default())
+    }
+}
+
+/// Key of the cluster with which each user last connected to this process. Only a connection proves that a file has a
+/// key: a user who has fetched one may have failed to write it. A forgotten user counts as lacking the new key.
+#[derive(Default)]
+pub(crate) struct ShownKeys(Mutex<BTreeMap<PublicKey, KeyId>>);
+
+impl ShownKeys {
+    pub(crate) fn record(&self, connection: &PeerInfo) {
+        let (Identity::Node(user), Some(key)) = (&connection.identity, connection.key) else { return };
+        let mut shown = self.lock();
+        if shown.len() >= SHOWN_KEYS_MAX {
+            shown.clear();
+        }
+        shown.insert(*user, key);
+    }
+
+    fn files(&self, node: &Node<KvMachine>, new: KeyId, has_names: bool) -> io::Result<Vec<UserFile>> {
+        let mut files = Vec::new();
+        for name in node.look(|rows, _| auth::users(rows))? {
+            let Some(user) = node.look(|rows, _| auth::user(rows, &name))? else { continue };
+            // Users of the HTTP port need no key.
+            let Ok(key) = user.key[..].try_into().map(PublicKey) else { continue };
+            let mut file = UserFile::default();
+            file.key = key.to_string();
+            file.user = has_names.then_some(name);
+            file.has_new_key = self.lock().get(&key) == Some(&new);
+            files.push(file);
+        }
+        Ok(files)
+    }
+
+    fn lock(&self) -> MutexGuard<'_, BTreeMap<PublicKey, KeyId>> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -53,3 +102,6 @@ fn describe(running: &Running, connection: &PeerInfo) -> OldClient {
     }
     client
 }
+
+/// Number of users' keys at which all are forgotten. Only keys that were replaced or deleted can add up to it.
+const SHOWN_KEYS_MAX: usize = 2 * auth::COUNT_MAX as usize;

@@ -1,9 +1,10 @@
 //! Keys of all nodes at one time, and whether the old one is still needed.
 
+use std::collections::BTreeSet;
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use kv_client::api::{KeyUse, KvKeysClient};
+use kv_client::api::{KeyUse, KvKeysClient, OLD_CLIENTS_MAX, UserFile};
 use kv_client::terminal;
 use rpc_core::rpc::{CallError, Code};
 use serde::Serialize;
@@ -16,6 +17,9 @@ use super::super::{Exit, Format, nodes};
 #[derive(Serialize)]
 pub(super) struct Survey {
     nodes: Vec<Node>,
+    /// Users whose key file no node has seen with the new key. `None` if no node reports such files.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    old_users: Option<BTreeSet<String>>,
 }
 
 #[derive(Serialize)]
@@ -53,7 +57,24 @@ impl Survey {
                 }
             });
         }
-        Self { nodes: asked }
+        Self::new(asked)
+    }
+
+    fn new(mut nodes: Vec<Node>) -> Self {
+        let mut files: Option<Vec<UserFile>> = None;
+        for node in &mut nodes {
+            if let Answer::Keys(used) = &mut node.answer
+                && let Some(reported) = used.user_files.take()
+            {
+                files.get_or_insert_default().extend(reported);
+            }
+        }
+        Self { nodes, old_users: files.as_deref().map(old_users) }
+    }
+
+    /// Returns whether any node has reported the key files of users.
+    pub(super) fn knows_user_files(&self) -> bool {
+        self.old_users.is_some()
     }
 
     /// Returns the addresses of the nodes that answered.
@@ -86,6 +107,17 @@ impl Survey {
             .iter()
             .find(is_used)
             .map(|node| format!("{} has clients that use the old key", node.address))
+            .or_else(|| self.describe_old_users())
+    }
+
+    fn describe_old_users(&self) -> Option<String> {
+        let users = self.old_users.as_ref().filter(|users| !users.is_empty())?;
+        let mut names: Vec<String> = users.iter().take(OLD_CLIENTS_MAX).cloned().collect();
+        if users.len() > names.len() {
+            names.push(format!("{} not listed", users.len() - names.len()));
+        }
+        let names = names.join(", ");
+        Some(format!("the key files of these users need `key update`: {}", terminal::line(names.as_bytes())))
     }
 
     pub(super) fn print(&self, context: &Context) -> Result<(), Exit> {
@@ -100,6 +132,9 @@ impl Survey {
             };
             print_line(&terminal::line(format!("{address:width$}  {text}").as_bytes()))?;
         }
+        if let Some(line) = self.describe_old_users() {
+            print_line(&line)?;
+        }
         Ok(())
     }
 }
@@ -111,6 +146,15 @@ impl Node {
             Answer::Failed { .. } => None,
         }
     }
+}
+
+/// Returns the names of the users that lack the new key, or their public keys if the caller may not see names.
+fn old_users(files: &[UserFile]) -> BTreeSet<String> {
+    // One witness is enough: a client need not call every node, and a node forgets when it restarts.
+    let updated: BTreeSet<&String> =
+        files.iter().filter(|file| file.has_new_key).map(|file| &file.key).collect();
+    let old = files.iter().filter(|file| !updated.contains(&file.key));
+    old.map(|file| file.user.as_ref().unwrap_or(&file.key).clone()).collect()
 }
 
 async fn ask(context: &Context, name: &str, timeout: Duration) -> Result<(SocketAddr, KeyUse), String> {
@@ -157,7 +201,7 @@ mod tests {
                 });
             Node { address: format!("n{index}"), reached_at: None, answer }
         };
-        Survey { nodes: nodes.iter().enumerate().map(node).collect() }
+        Survey::new(nodes.iter().enumerate().map(node).collect())
     }
 
     #[test]
