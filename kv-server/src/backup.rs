@@ -12,6 +12,7 @@ use kv_backup::{Archive, Keep};
 use kv_client::api::BackupStatus;
 use raft_node::Node;
 use raft_node::status::Role;
+use rpc_core::peer::Peer;
 use rpc_core::runtime::Runtime;
 use tokio::sync::Notify;
 
@@ -43,6 +44,7 @@ pub struct Backups {
     keep: Keep,
     progress: Progress,
     inspector: Inspector,
+    peer: Peer,
     hurry: Notify,
     pub(crate) lookups: Lookups,
 }
@@ -51,6 +53,7 @@ impl Backups {
     pub(crate) fn new(
         runtime: Runtime,
         node: Node<KvMachine>,
+        peer: Peer,
         archive: Archive,
         schedule: Schedule,
         keep: Keep,
@@ -60,7 +63,18 @@ impl Backups {
         let progress = Progress::new(runtime.clone());
         let inspector = Inspector { runtime: runtime.clone(), node: node.clone(), archive: archive.clone() };
         let lookups = Lookups::new(inspector.clone());
-        Self { runtime, node, archive, schedule, keep, progress, inspector, hurry: Notify::new(), lookups }
+        Self {
+            runtime,
+            node,
+            archive,
+            schedule,
+            keep,
+            progress,
+            inspector,
+            peer,
+            hurry: Notify::new(),
+            lookups,
+        }
     }
 
     /// Uploads while the node leads, verifies while it does not, and reads backups for clients, until the node stops. This compresses, encrypts and
@@ -71,7 +85,7 @@ impl Backups {
                 biased;
                 _ = self.node.stopped() => {}
                 () = self.upload_while_leading() => {}
-                () = Verifier::run(&self.inspector, &self.progress, self.schedule.changes) => {}
+                () = Verifier::run(&self.inspector, &self.progress, &self.peer, self.schedule.changes) => {}
                 () = self.lookups.run() => {}
             }
         })

@@ -98,6 +98,14 @@ impl Progress {
         }
     }
 
+    /// Withdraws earlier findings, but does not count as a verification.
+    pub(super) fn set_nothing_to_verify(&self) {
+        if let Some(verification) = &mut self.lock().verification {
+            verification.revision = None;
+            verification.problem = None;
+        }
+    }
+
     /// Records why the backups cannot be verified. Only the first reason in a row is logged.
     pub(super) fn set_unverified(&self, reason: String) {
         let mut state = self.lock();

@@ -8,7 +8,9 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use kv_backup::{Catalogue, Error, Notice, Piece, Scrubbed, Scrubber};
+use kv_client::api::{BackupStatus, KvPastClient};
 use raft_node::status::Role;
+use rpc_core::peer::Peer;
 use rpc_core::runtime::Instant;
 
 use super::changes::EMPTY_REVISION;
@@ -19,6 +21,7 @@ use crate::machine::LEVEL_BULK;
 pub(super) struct Verifier<'a> {
     inspector: &'a Inspector,
     progress: &'a Progress,
+    peer: &'a Peer,
     /// Time in which a committed revision should arrive.
     upload_time: Duration,
     scrubber: Scrubber,
@@ -31,24 +34,40 @@ pub(super) struct Verifier<'a> {
     pause: Duration,
 }
 
+/// Result of one round.
+enum Finding {
+    /// This revision can be restored.
+    Restorable(u64),
+    /// The leader is still uploading the first full snapshot, so there is nothing to verify. Its own status shows that.
+    FirstUpload,
+    /// The backups are not as they should be.
+    Problem(String),
+}
+
 impl<'a> Verifier<'a> {
     /// Verifies for ever, whenever that is this node's task. The leader uploads every `interval`.
-    pub(super) async fn run(inspector: &'a Inspector, progress: &'a Progress, interval: Duration) {
+    pub(super) async fn run(
+        inspector: &'a Inspector,
+        progress: &'a Progress,
+        peer: &'a Peer,
+        interval: Duration,
+    ) {
         loop {
             if is_verifier(inspector) {
                 progress.set_verifying(true);
-                Self::new(inspector, progress, interval).verify_while_due().await;
+                Self::new(inspector, progress, peer, interval).verify_while_due().await;
                 progress.set_verifying(false);
             }
             inspector.runtime.sleep(ROLE_CHECK).await;
         }
     }
 
-    fn new(inspector: &'a Inspector, progress: &'a Progress, interval: Duration) -> Self {
+    fn new(inspector: &'a Inspector, progress: &'a Progress, peer: &'a Peer, interval: Duration) -> Self {
         let now = inspector.runtime.now();
         Self {
             inspector,
             progress,
+            peer,
             upload_time: interval + UPLOAD_DELAY_MAX,
             scrubber: Scrubber::new(now),
             sample: (now, inspector.revision()),
@@ -74,40 +93,69 @@ impl<'a> Verifier<'a> {
                 self.expected = Some(self.sample.1);
                 self.sample = (runtime.now(), self.inspector.revision());
             }
-            let found =
-                self.round().await.unwrap_or_else(|error| Err(format!("{archive} cannot be read: {error}")));
+            let found = self
+                .round()
+                .await
+                .unwrap_or_else(|error| Finding::Problem(format!("{archive} cannot be read: {error}")));
             listed_at = runtime.now();
-            verified = found.as_ref().ok().copied();
+            verified = None;
             match found {
-                Ok(revision) => self.progress.set_verified(revision),
-                // The first upload may be on its way, and an election is no fault of the backups.
-                Err(_) if self.expected.is_none() || !node.hears_leader() => {}
-                Err(reason) => self.progress.set_unverified(reason),
+                Finding::Restorable(revision) => {
+                    verified = Some(revision);
+                    self.progress.set_verified(revision);
+                }
+                Finding::FirstUpload => self.progress.set_nothing_to_verify(),
+                // No upload may be due yet, and an election is no fault of the backups.
+                Finding::Problem(_) if self.expected.is_none() || !node.hears_leader() => {}
+                Finding::Problem(reason) => self.progress.set_unverified(reason),
             }
         }
     }
 
-    /// Returns the revision that can be restored, or a sentence if the backups are not as they should be.
-    async fn round(&mut self) -> Result<Result<u64, String>, Error> {
+    async fn round(&mut self) -> Result<Finding, Error> {
+        // The leader is asked before the listing, so a shared target has all that it reports.
+        let uploads = self.leaders_uploads().await;
         let archive = &self.inspector.archive;
         let OwnSeries { catalogue, is_after_fork } = self.inspector.own_series(Scrutiny::Names).await?;
         if is_after_fork {
-            return Ok(Err(format!("{archive} has changes that this cluster has not made")));
+            return Ok(Finding::Problem(format!("{archive} has changes that this cluster has not made")));
         }
         self.pause = pause_after(&catalogue);
 
         let listed = catalogue.pieces().map(|piece| piece.end.revision).max().unwrap_or(EMPTY_REVISION);
         let lacking = self.expected.filter(|expected| *expected > listed);
+        // Whatever the cause is, a restore from here would lack that revision.
         self.report_lack(&catalogue, listed, lacking).await;
+        let is_beginning = uploads.as_ref().is_some_and(|it| it.revision.is_none() && it.error.is_none());
+        if is_beginning && catalogue.fulls.is_empty() {
+            return Ok(Finding::FirstUpload);
+        }
         if let Some(revision) = lacking {
-            return Ok(Err(format!(
-                "{archive} lacks revision {revision}: it is not shared, or the leader's uploads are late"
-            )));
+            let cause = match uploads {
+                Some(uploads) if uploads.revision.is_some_and(|uploaded| uploaded > listed) => {
+                    "it is not shared with the leader, or has lost some of its uploads"
+                }
+                Some(_) => "the leader's uploads are late",
+                None => "the leader reports no uploads",
+            };
+            return Ok(Finding::Problem(format!("{archive} lacks revision {revision}: {cause}")));
         }
 
         let Scrubbed { revision, damaged } = self.scrubber.round(archive, catalogue.clone()).await?;
         self.report_damage(&catalogue, &damaged).await;
-        Ok(revision)
+        Ok(revision.map_or_else(Finding::Problem, Finding::Restorable))
+    }
+
+    /// Returns the status of the leader's backups, or `None` if it does not answer or does not upload.
+    async fn leaders_uploads(&self) -> Option<BackupStatus> {
+        let node = &self.inspector.node;
+        let status = if node.status().role == Role::Leader {
+            self.progress.status()
+        } else {
+            let leader = KvPastClient::new(self.peer.remote(node.leader_address()?));
+            leader.backup_status().timeout(ANSWER_TIME_MAX).await.ok()??
+        };
+        status.is_uploading.then_some(status)
     }
 
     /// Leaves a notice about a revision that is missing, and withdraws those that no longer hold.
@@ -158,6 +206,8 @@ fn is_verifier(inspector: &Inspector) -> bool {
 
 /// Time by which an upload may be late, as after an election.
 const UPLOAD_DELAY_MAX: Duration = LIST_PAUSE_MIN;
+/// Time limit for the status of the leader.
+const ANSWER_TIME_MAX: Duration = Duration::from_secs(2);
 /// Time before the first round.
 const FIRST_PAUSE: Duration = Duration::from_secs(2);
 /// Time between two looks at the node's role.

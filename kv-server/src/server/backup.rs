@@ -19,7 +19,16 @@ impl Server {
         keep: Keep,
     ) -> Arc<Backups> {
         let archive = Archive::new(self.runtime.clone(), target, keys);
-        let new = || Arc::new(Backups::new(self.runtime.clone(), self.node.clone(), archive, schedule, keep));
+        let new = || {
+            Arc::new(Backups::new(
+                self.runtime.clone(),
+                self.node.clone(),
+                self.peer.clone(),
+                archive,
+                schedule,
+                keep,
+            ))
+        };
         Arc::clone(self.service.backups.get_or_init(new))
     }
 

@@ -35,11 +35,16 @@ enum Mood {
     /// All uploads are stored wrongly.
     Corrupting,
     Dead,
+    /// Each upload with content takes [`CRAWL`].
+    Crawling,
     /// Uploads fail.
     Full,
     /// Deletes fail.
     Unremovable,
 }
+
+/// Just below the time limit of an upload.
+const CRAWL: Duration = Duration::from_secs(14);
 
 struct Moody {
     clock: Runtime,
@@ -78,6 +83,12 @@ impl Target for Moody {
     fn put<'a>(&'a self, name: &'a str, content: Bytes) -> Reply<'a, ()> {
         if *self.mood.lock().unwrap() == Mood::Full {
             return Box::pin(async { Err(io::Error::other("no space")) });
+        }
+        if *self.mood.lock().unwrap() == Mood::Crawling && !content.is_empty() {
+            return Box::pin(async move {
+                self.clock.sleep(CRAWL).await;
+                self.memory.put(name, content).await
+            });
         }
         let is_wrong = self.is_unlucky() || *self.mood.lock().unwrap() == Mood::Corrupting;
         let content = if is_wrong { content.slice(1..) } else { content };
@@ -644,6 +655,32 @@ fn a_follower_with_a_target_of_its_own_says_so() {
             cluster.eventually("a warning", async || backups.status().error).await.contains("not shared")
         );
         assert_eq!(cluster.server(followers[1]).backups().unwrap().status().error, None);
+    });
+}
+
+#[test]
+fn a_slow_target_is_not_taken_for_one_that_is_not_shared() {
+    on_cluster(22, 3, async |cluster: Cluster| {
+        let follower = others(cluster.leader(&ALL).await)[0];
+        set(&cluster.library(), "k", "before the backups").await;
+        let mood = Mutex::new(Mood::Crawling);
+        let target = Arc::new(Moody { clock: cluster.clock.clone(), memory: Memory::default(), mood });
+        for node in ALL {
+            let backups =
+                cluster.server(node).back_up(target.clone(), keys(), Schedule::default(), Keep::default());
+            cluster.runtime(node).spawn("backups", backups.run());
+        }
+        let status = || cluster.server(follower).backups().unwrap().status();
+
+        cluster.clock.sleep(CRAWL).await;
+        assert_eq!((status().verified_revision, status().error), (None, None));
+        target.set(Mood::Slow);
+        cluster.eventually("a verified backup", async || status().verified_revision).await;
+
+        target.set(Mood::Full);
+        set(&cluster.library(), "k", "later").await;
+        let warning = cluster.eventually("a warning", async || status().error).await;
+        assert!(warning.contains("late") && !warning.contains("not shared"), "{warning}");
     });
 }
 
