@@ -12,7 +12,7 @@
 //! functions whose steps survive a crash. `auth` manages users and roles, and `audit` tells who changed a key.
 //! `deprecated` has the earlier ways to read, watch and commit.
 //!
-//! `calendar`, `log_fields`, `period`, `shell`, `size` and `terminal` are parts of the commands `kv-client` and
+//! `calendar`, `log_fields`, `period`, `shell`, `size`, `survey` and `terminal` are parts of the commands `kv-client` and
 //! `kv-server`.
 //!
 //! This crate knows neither consensus nor storage. Only `connect` uses the system's clock, tasks and
@@ -69,6 +69,8 @@ pub mod shell;
 #[doc(hidden)]
 pub mod size;
 mod store;
+#[doc(hidden)]
+pub mod survey;
 #[doc(hidden)]
 pub mod terminal;
 mod token;

@@ -16,11 +16,12 @@ use futures_util::future::join3;
 use kv_client::api::{self, Learner, Role, Roster, Unreachable};
 use kv_client::calendar::rfc3339;
 use kv_client::shell::quote;
+use kv_client::survey::Survey;
+pub(super) use kv_client::survey::counter;
 use serde::Serialize;
 
 use self::backup::{BackupObject, Backups};
 use self::level::FormatLevel;
-pub(super) use self::level::counter;
 use super::context::Context;
 use super::member::list::ListedObject;
 use super::nodes::NodeAnswer;
@@ -150,7 +151,7 @@ fn text(
     }
     let is_encrypted = answered(asked).all(|status| !status.insecure);
     let traffic = if is_encrypted { "encrypted" } else { "not encrypted" };
-    let clusters = clusters(asked);
+    let clusters = survey(asked).clusters();
     notes.insert(
         0,
         match clusters.as_slice() {
@@ -162,12 +163,13 @@ fn text(
     notes.extend(open_udp(asked));
     notes.extend(old_site(asked));
     notes.extend(quorum::loss(asked, roster));
-    notes.extend(quorum::unfinished_restore(asked));
+    notes.extend(survey(asked).unfinished_restore());
     notes.extend(format_level(asked).iter().flat_map(|level| level.lines(roster)));
     notes.extend(history(asked));
     notes.extend(short_history(asked));
     notes.extend(roster::without_vote(roster, learners));
-    notes.extend(disagreement(asked, roster));
+    let disagreement = survey(asked).disagreement(&|id| names::node(roster, id));
+    notes.extend(disagreement.map(|text| format!("WARNING: {text}")));
     format!("{}\n\n {}", table.trim_fmt(), notes.join("\n "))
 }
 
@@ -237,10 +239,12 @@ fn answered(asked: &[NodeAnswer<api::Status>]) -> impl Iterator<Item = &api::Sta
     asked.iter().filter_map(|node| node.answer.as_ref().ok())
 }
 
-/// Returns the leader of the highest term. An isolated leader of an older term may not know yet that it was
-/// replaced.
+fn survey(asked: &[NodeAnswer<api::Status>]) -> Survey<'_> {
+    Survey::new(answered(asked))
+}
+
 fn leader(asked: &[NodeAnswer<api::Status>]) -> Option<&api::Status> {
-    answered(asked).filter(|status| status.role == Role::Leader).max_by_key(|status| status.term)
+    survey(asked).leader()
 }
 
 /// Returns whether the leader of the node's cluster no longer lists it as a member. The node itself is not
@@ -264,30 +268,6 @@ fn state(status: &api::Status) -> &str {
 
 fn index_or_dash(index: Option<u64>) -> String {
     index.map_or_else(|| "-".to_owned(), |index| index.to_string())
-}
-
-fn clusters(asked: &[NodeAnswer<api::Status>]) -> Vec<u128> {
-    let mut clusters: Vec<_> = answered(asked).filter_map(|status| status.cluster).collect();
-    clusters.sort_unstable();
-    clusters.dedup();
-    clusters
-}
-
-/// Compares the nodes that have applied the same entries: their states must be equal.
-fn disagreement(asked: &[NodeAnswer<api::Status>], roster: &Roster) -> Option<String> {
-    let mut states: Vec<_> = answered(asked)
-        .filter_map(|status| Some((status.cluster?, status.applied?, status.state_hash, status.id)))
-        .collect();
-    states.sort_unstable();
-    states.windows(2).find_map(|pair| match pair {
-        [(cluster, applied, hash, id), (other_cluster, other_applied, other_hash, other_id)]
-            if (cluster, applied) == (other_cluster, other_applied) && hash != other_hash =>
-        {
-            let [first, second] = [id, other_id].map(|id| names::node(roster, *id));
-            Some(format!("WARNING: {first} and {second} differ at log index {applied}: one is damaged"))
-        }
-        _ => None,
-    })
 }
 
 /// JSON of `status`. Ids of 128 bits and hashes are hexadecimal text.
@@ -359,7 +339,7 @@ struct MemberObject<'a> {
 impl<'a> StatusObject<'a> {
     fn new(asked: &'a [NodeAnswer<api::Status>], learners: &'a [Learner], roster: &'a Roster) -> Self {
         let leader = leader(asked).map(|status| status.id);
-        let clusters = clusters(asked);
+        let clusters = survey(asked).clusters();
         let cluster = match clusters.as_slice() {
             [cluster] => Some(hex(*cluster)),
             _ => None,

@@ -3,11 +3,11 @@
 use std::time::Duration;
 
 use clap::ValueEnum;
-use kv_client::api::{KvQuorumClient, Learner, Member, Role, Roster, Status, Unreachable};
-use serde::Serialize;
+use kv_client::api::{KvQuorumClient, Role, Roster, Status};
+use kv_client::survey::{Health, Verdict};
 
 use super::backup::Backups;
-use super::{answered, clusters, counter, disagreement, leader, quorum, roster, standby};
+use super::{answered, leader, quorum, roster, standby, survey};
 use crate::cli::context::Context;
 use crate::cli::nodes::{self, NodeAnswer};
 use crate::cli::output::{print_json, print_line};
@@ -20,32 +20,6 @@ pub(super) enum Part {
     Backups,
     /// This cluster follows its source, and is at most a minute behind
     Standby,
-}
-
-/// Result of a check. It is also its JSON.
-#[derive(Debug, Serialize)]
-struct Verdict {
-    health: Health,
-    reason: String,
-}
-
-impl Verdict {
-    /// Adds the result for a part. The reason of a degraded cluster names only its problems.
-    fn add(&mut self, checked: Result<String, String>) {
-        match (self.health, checked) {
-            (Health::Healthy, Err(problem)) => *self = Self { health: Health::Degraded, reason: problem },
-            (Health::Healthy, Ok(text)) | (_, Err(text)) => self.reason = format!("{}; {text}", self.reason),
-            (_, Ok(_)) => {}
-        }
-    }
-}
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
-#[serde(rename_all = "snake_case")]
-enum Health {
-    Healthy,
-    Degraded,
-    NoQuorum,
 }
 
 /// Checks the cluster, and prints one line.
@@ -79,7 +53,7 @@ async fn check(context: &Context, parts: &[Part], timeout: Duration) -> Verdict 
     if let Some(leader) = leader(&asked).filter(|leader| leader.ready) {
         let address = super::address_of(&asked, leader.id);
         let learners = learners::learners(context, address, timeout).await.unwrap_or_default();
-        let mut verdict = with_leader(leader, &asked, &learners, &roster);
+        let mut verdict = survey(&asked).judge(leader, &learners, &|id| names::node(&roster, id));
         if parts.contains(&Part::Backups) {
             let backups = Backups::ask(context, &asked, timeout).await;
             verdict.add(backups.check(&roster).map_err(|all| all.join("; ")));
@@ -107,54 +81,6 @@ async fn is_led(context: &Context, asked: &[NodeAnswer<Status>], timeout: Durati
     KvQuorumClient::new(context.remote(address)).reaches_quorum().deadline(deadline).await.unwrap_or(false)
 }
 
-/// Judges a cluster whose leader has a quorum. Members without a vote do not count.
-fn with_leader(
-    leader: &Status,
-    asked: &[NodeAnswer<Status>],
-    learners: &[Learner],
-    roster: &Roster,
-) -> Verdict {
-    let voters: Vec<&Member> = leader.members.iter().filter(|member| member.voter).collect();
-    let mut problems = Vec::new();
-    for voter in &voters {
-        // The leader's view counts: this command may be unable to reach a node that works.
-        let follows = voter.id == leader.id || voter.ack_age_ms.is_some_and(|age| age < SILENCE_MS_MAX);
-        let node = format!("{} ({})", names::node(roster, voter.id), voter.address);
-        if learners.iter().any(|learner| learner.id == voter.id && learner.answers) {
-            problems.push(format!("{node} receives a snapshot"));
-        } else if !follows {
-            let cause =
-                Unreachable::of(leader, voter.id).map(|cause| format!(": {cause}")).unwrap_or_default();
-            problems.push(format!("{node} does not answer the leader{cause}"));
-        } else if let Some(status) =
-            answered(asked).find(|it| it.incarnation == voter.incarnation && !it.ready)
-        {
-            problems.push(format!("{node} is not ready: {}", status.phase));
-        }
-    }
-    if let Some(size) = counter(leader, "cluster_size").filter(|size| (voters.len() as u64) < *size) {
-        problems.push(format!("the size is {size}, but the number of voters is {}", voters.len()));
-    } else {
-        problems.extend(quorum::unfinished_restore(asked));
-    }
-    if counter(leader, "fenced").is_some() {
-        problems.push("the cluster is fenced for a switch to its standby, and serves no client".to_owned());
-    }
-    if counter(leader, "alarms").is_some() {
-        problems.push("an alarm stops writes: see `etcdctl alarm list`".to_owned());
-    }
-    if clusters(asked).len() > 1 {
-        problems.push("nodes of different clusters answered".to_owned());
-    }
-    problems.extend(disagreement(asked, roster).map(|text| text.replace("WARNING: ", "")));
-    if problems.is_empty() {
-        let name = names::node(roster, leader.id);
-        let reason = format!("{name} leads, and {0} of {0} voters are up", voters.len());
-        return Verdict { health: Health::Healthy, reason };
-    }
-    Verdict { health: Health::Degraded, reason: problems.join("; ") }
-}
-
 /// Returns the reason why there is no quorum.
 fn without_leader(asked: &[NodeAnswer<Status>], roster: &Roster) -> String {
     let waits = |status: &&Status| status.cluster.is_some() && status.members.is_empty();
@@ -163,13 +89,11 @@ fn without_leader(asked: &[NodeAnswer<Status>], roster: &Roster) -> String {
     }
     match quorum::shortage(asked, roster) {
         Some(shortage) => format!("{}; start {}", shortage.count, shortage.missing),
-        None if clusters(asked).is_empty() => "the nodes have not formed a cluster yet".to_owned(),
+        None if survey(asked).clusters().is_empty() => "the nodes have not formed a cluster yet".to_owned(),
         None => "enough voters answer this command, but they have no leader".to_owned(),
     }
 }
 
-/// Time without an answer after which the leader counts a voter as down.
-const SILENCE_MS_MAX: u64 = 1_000;
 /// Time in which a cluster with a quorum elects a leader.
 const ELECTION_TIME: Duration = Duration::from_secs(1);
 
@@ -186,7 +110,7 @@ mod tests {
             member.ack_age_ms = Some(40);
         }
         change(&mut leader);
-        let Verdict { health, reason } = with_leader(&leader, &nodes, &[], &Roster::default());
+        let Verdict { health, reason } = survey(&nodes).judge(&leader, &[], &|id| format!("node {id}"));
         (health, reason)
     }
 

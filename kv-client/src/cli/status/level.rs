@@ -1,6 +1,7 @@
 //! Format level of the cluster, and the members that keep it from rising.
 
 use kv_client::api::{self, Roster};
+use kv_client::survey::counter;
 use serde::Serialize;
 
 use crate::cli::names;
@@ -87,9 +88,4 @@ impl<'a> FormatLevel<'a> {
         }
         lines
     }
-}
-
-/// Returns a counter of a node, if its version has it.
-pub(crate) fn counter(status: &api::Status, name: &str) -> Option<u64> {
-    status.counters.iter().find(|(found, _)| found == name).map(|(_, value)| *value)
 }

@@ -2,7 +2,7 @@
 
 use kv_client::api::{Member, Roster, Status};
 
-use super::{answered, counter, leader};
+use super::answered;
 use crate::cli::names;
 use crate::cli::nodes::NodeAnswer;
 
@@ -21,14 +21,6 @@ pub(super) fn id_at(asked: &[NodeAnswer<Status>], address: &str) -> Option<u64> 
 pub(super) fn loss(asked: &[NodeAnswer<Status>], roster: &Roster) -> Option<String> {
     let Shortage { count, missing } = shortage(asked, roster)?;
     Some(format!("THE QUORUM IS LOST: {count}.\n Start {missing}"))
-}
-
-/// Returns a sentence while a restored cluster has fewer voters than the settings of its founder list.
-pub(super) fn unfinished_restore(asked: &[NodeAnswer<Status>]) -> Option<String> {
-    let listed = answered(asked).filter_map(|status| counter(status, "awaited_voters")).max()?;
-    let voters = leader(asked)?.members.iter().filter(|member| member.voter).count() as u64;
-    (voters < listed)
-        .then(|| format!("the restored cluster has only {voters} of its {listed} listed members"))
 }
 
 /// Lack of voters, as parts of a sentence.

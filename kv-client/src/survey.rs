@@ -1,0 +1,157 @@
+//! Conclusions from the statuses of several nodes, above all the verdict of `kv-client status --check`. This module
+//! asks no node, so the simulation can compare the same verdict with the truth.
+
+use serde::Serialize;
+
+use crate::api::{Learner, Member, Role, Status, Unreachable};
+
+/// Statuses of the nodes that answered.
+#[derive(Debug)]
+pub struct Survey<'a>(Vec<&'a Status>);
+
+/// Function that names a node for people, given its id.
+pub type Names<'a> = &'a dyn Fn(u64) -> String;
+
+impl<'a> Survey<'a> {
+    /// Collects the statuses, one per node.
+    pub fn new(statuses: impl IntoIterator<Item = &'a Status>) -> Self {
+        Self(statuses.into_iter().collect())
+    }
+
+    /// Returns the leader of the highest term. An isolated leader of an older term may not know yet that it was
+    /// replaced.
+    pub fn leader(&self) -> Option<&'a Status> {
+        self.statuses().filter(|status| status.role == Role::Leader).max_by_key(|status| status.term)
+    }
+
+    /// Returns the clusters of the nodes, without duplicates.
+    pub fn clusters(&self) -> Vec<u128> {
+        let mut clusters: Vec<_> = self.statuses().filter_map(|status| status.cluster).collect();
+        clusters.sort_unstable();
+        clusters.dedup();
+        clusters
+    }
+
+    /// Judges a cluster whose leader has a quorum. Members without a vote do not count.
+    pub fn judge(&self, leader: &Status, learners: &[Learner], names: Names<'_>) -> Verdict {
+        let voters: Vec<&Member> = leader.members.iter().filter(|member| member.voter).collect();
+        let mut problems = Vec::new();
+        for voter in &voters {
+            if let Some(problem) = self.problem_of(voter, leader, learners) {
+                problems.push(format!("{} ({}) {problem}", names(voter.id), voter.address));
+            }
+        }
+
+        if let Some(size) = counter(leader, "cluster_size").filter(|size| (voters.len() as u64) < *size) {
+            problems.push(format!("the size is {size}, but the number of voters is {}", voters.len()));
+        } else {
+            problems.extend(self.unfinished_restore());
+        }
+        if counter(leader, "fenced").is_some() {
+            problems
+                .push("the cluster is fenced for a switch to its standby, and serves no client".to_owned());
+        }
+        if counter(leader, "alarms").is_some() {
+            problems.push("an alarm stops writes: see `etcdctl alarm list`".to_owned());
+        }
+        if self.clusters().len() > 1 {
+            problems.push("nodes of different clusters answered".to_owned());
+        }
+        problems.extend(self.disagreement(names));
+
+        if problems.is_empty() {
+            let reason = format!("{0} leads, and {1} of {1} voters are up", names(leader.id), voters.len());
+            return Verdict { health: Health::Healthy, reason };
+        }
+        Verdict { health: Health::Degraded, reason: problems.join("; ") }
+    }
+
+    /// Returns why the cluster cannot rely on a voter, as the predicate of a sentence.
+    fn problem_of(&self, voter: &Member, leader: &Status, learners: &[Learner]) -> Option<String> {
+        let own = self.status_of(voter);
+        if learners.iter().any(|learner| learner.id == voter.id && learner.answers) {
+            return Some("receives a snapshot".to_owned());
+        }
+        // The leader's view counts: this command may be unable to reach a node that works.
+        let follows = voter.id == leader.id || voter.ack_age_ms.is_some_and(|age| age < SILENCE_MS_MAX);
+        if !follows {
+            let cause = Unreachable::of(leader, voter.id).map(|cause| format!(": {cause}"));
+            return Some(format!("does not answer the leader{}", cause.unwrap_or_default()));
+        }
+        own.filter(|status| !status.ready).map(|status| format!("is not ready: {}", status.phase))
+    }
+
+    /// Returns a sentence while a restored cluster has fewer voters than the settings of its founder list.
+    pub fn unfinished_restore(&self) -> Option<String> {
+        let listed = self.statuses().filter_map(|status| counter(status, "awaited_voters")).max()?;
+        let voters = self.leader()?.members.iter().filter(|member| member.voter).count() as u64;
+        (voters < listed)
+            .then(|| format!("the restored cluster has only {voters} of its {listed} listed members"))
+    }
+
+    /// Compares the nodes that have applied the same entries: their states must be equal.
+    pub fn disagreement(&self, names: Names<'_>) -> Option<String> {
+        let mut states: Vec<_> = self
+            .statuses()
+            .filter_map(|status| Some((status.cluster?, status.applied?, status.state_hash, status.id)))
+            .collect();
+        states.sort_unstable();
+        states.windows(2).find_map(|pair| match pair {
+            [(cluster, applied, hash, id), (other_cluster, other_applied, other_hash, other_id)]
+                if (cluster, applied) == (other_cluster, other_applied) && hash != other_hash =>
+            {
+                let [first, second] = [*id, *other_id].map(names);
+                Some(format!("{first} and {second} differ at log index {applied}: one is damaged"))
+            }
+            _ => None,
+        })
+    }
+
+    fn status_of(&self, member: &Member) -> Option<&'a Status> {
+        self.statuses().find(|status| (status.id, status.incarnation) == (member.id, member.incarnation))
+    }
+
+    fn statuses(&self) -> impl Iterator<Item = &'a Status> {
+        self.0.iter().copied()
+    }
+}
+
+/// Result of a check. It is also its JSON.
+#[derive(Debug, Serialize)]
+pub struct Verdict {
+    /// Result in one word.
+    pub health: Health,
+    /// Explanation for people.
+    pub reason: String,
+}
+
+impl Verdict {
+    /// Adds the result for a part. The reason of a degraded cluster names only its problems.
+    pub fn add(&mut self, checked: Result<String, String>) {
+        match (self.health, checked) {
+            (Health::Healthy, Err(problem)) => *self = Self { health: Health::Degraded, reason: problem },
+            (Health::Healthy, Ok(text)) | (_, Err(text)) => self.reason = format!("{}; {text}", self.reason),
+            (_, Ok(_)) => {}
+        }
+    }
+}
+
+/// Health of a cluster. Each has an exit code.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Health {
+    /// The cluster survives the loss of as many voters as its size promises.
+    Healthy,
+    /// The cluster has a quorum, but needs attention.
+    Degraded,
+    /// The cluster commits nothing.
+    NoQuorum,
+}
+
+/// Returns a counter of a status, if the node reports it.
+pub fn counter(status: &Status, name: &str) -> Option<u64> {
+    status.counters.iter().find(|(found, _)| found == name).map(|(_, value)| *value)
+}
+
+/// Time without an answer after which the leader counts a voter as down.
+const SILENCE_MS_MAX: u64 = 1_000;
