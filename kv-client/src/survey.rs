@@ -41,6 +41,10 @@ impl<'a> Survey<'a> {
                 problems.push(format!("{} ({}) {problem}", names(voter.id), voter.address));
             }
         }
+        // A voter that is down would be named again by each of the others.
+        if problems.is_empty() {
+            problems.extend(self.broken_links(&voters, names));
+        }
 
         if let Some(size) = counter(leader, "cluster_size").filter(|size| (voters.len() as u64) < *size) {
             problems.push(format!("the size is {size}, but the number of voters is {}", voters.len()));
@@ -63,22 +67,65 @@ impl<'a> Survey<'a> {
             let reason = format!("{0} leads, and {1} of {1} voters are up", names(leader.id), voters.len());
             return Verdict { health: Health::Healthy, reason };
         }
-        Verdict { health: Health::Degraded, reason: problems.join("; ") }
+        // A quorum may answer heartbeats, and still store no entries.
+        let commits = leader.committed.unwrap_or_default() >= self.due_index(leader);
+        Verdict {
+            health: if commits { Health::Degraded } else { Health::NoQuorum },
+            reason: problems.join("; "),
+        }
     }
 
     /// Returns why the cluster cannot rely on a voter, as the predicate of a sentence.
     fn problem_of(&self, voter: &Member, leader: &Status, learners: &[Learner]) -> Option<String> {
         let own = self.status_of(voter);
+        if let Some(problem) = own.and_then(disk_problem) {
+            return Some(problem);
+        }
         if learners.iter().any(|learner| learner.id == voter.id && learner.answers) {
             return Some("receives a snapshot".to_owned());
         }
-        // The leader's view counts: this command may be unable to reach a node that works.
+        // The leader's view counts: this command may be unable to reach a node that works. A node with a stalled disk
+        // acknowledges no heartbeat.
         let follows = voter.id == leader.id || voter.ack_age_ms.is_some_and(|age| age < SILENCE_MS_MAX);
         if !follows {
             let cause = Unreachable::of(leader, voter.id).map(|cause| format!(": {cause}"));
             return Some(format!("does not answer the leader{}", cause.unwrap_or_default()));
         }
+        let stored = voter.matched.unwrap_or_default();
+        if stored < self.due_index(leader) {
+            let last = leader.last_log.unwrap_or_default();
+            return Some(format!("does not keep up: it has stored the log up to {stored} of {last}"));
+        }
         own.filter(|status| !status.ready).map(|status| format!("is not ready: {}", status.phase))
+    }
+
+    /// Returns the index that every voter should have stored. A leader of an earlier version does not report it, but its
+    /// followers may.
+    fn due_index(&self, leader: &Status) -> u64 {
+        let followers =
+            self.statuses().filter(|status| (status.cluster, status.term) == (leader.cluster, leader.term));
+        let of_followers = followers.filter_map(|status| counter(status, DUE_INDEX)).max();
+        counter(leader, DUE_INDEX).or(of_followers).unwrap_or_default()
+    }
+
+    /// Returns a sentence for each voter that could not ask another one for its vote.
+    fn broken_links(&self, voters: &[&Member], names: Names<'_>) -> Vec<String> {
+        let has_just_started =
+            |voter| self.status_of(voter).is_some_and(|status| status.uptime_ms < CALLED_AGAIN_MS);
+        let mut sentences = Vec::new();
+        for from in voters.iter().filter_map(|voter| self.status_of(voter)) {
+            for to in voters {
+                if counter(from, &unreached_voter(to.id)).is_some() && !has_just_started(to) {
+                    sentences.push(format!(
+                        "{} does not reach {} ({})",
+                        names(from.id),
+                        names(to.id),
+                        to.address
+                    ));
+                }
+            }
+        }
+        sentences
     }
 
     /// Returns a sentence while a restored cluster has fewer voters than the settings of its founder list.
@@ -153,5 +200,27 @@ pub fn counter(status: &Status, name: &str) -> Option<u64> {
     status.counters.iter().find(|(found, _)| found == name).map(|(_, value)| *value)
 }
 
+/// Returns what a node reports against its own disk, as the predicate of a sentence.
+pub fn disk_problem(status: &Status) -> Option<String> {
+    match counter(status, DISK_STALLED_MS) {
+        Some(ms) => Some(format!("has had a stalled disk for {} s", ms / 1_000)),
+        None => counter(status, DISK_FULL).map(|_| "has a full disk".to_owned()),
+    }
+}
+
+/// Returns the name of the counter that a follower has while the voter `id` does not answer it.
+pub fn unreached_voter(id: u64) -> String {
+    format!("unreached_voter_{id}")
+}
+
+/// Counter with the duration of a stall of the disk, while there is one.
+pub const DISK_STALLED_MS: &str = "disk_stalled_ms";
+/// Counter that a node has while its disk is full.
+pub const DISK_FULL: &str = "disk_full";
+/// Counter with the log index that every member should have stored by now.
+pub const DUE_INDEX: &str = "log_due_index";
+
+/// Time after the start of a voter by which the other followers have called it again.
+const CALLED_AGAIN_MS: u64 = 3_000;
 /// Time without an answer after which the leader counts a voter as down.
 const SILENCE_MS_MAX: u64 = 1_000;

@@ -228,6 +228,19 @@ tests:
           - { labels: '{alertname="KvManyElections", job="kv-etcd"}', value: 1 }
           - { labels: '{alertname="KvUnknownOutcomes", job="kv-etcd"}', value: 1 }
 
+  - name: a disk stalls
+    interval: 1m
+    input_series:
+      - { series: 'up{job="kv-etcd", instance="a"}', values: '1x10' }
+      - { series: 'kv_ready{job="kv-etcd", instance="a"}', values: '1x10' }
+      - { series: 'kv_disk_stalled{job="kv-etcd", instance="a"}', values: '0x10' }
+      - { series: 'kv_disk_stalled{job="kv-etcd", instance="b"}', values: '0 1x9' }
+    promql_expr_test:
+      - expr: *firing
+        eval_time: 3m
+        exp_samples:
+          - { labels: '{alertname="KvDiskStalled", job="kv-etcd", instance="b"}', value: 1 }
+
   - name: a disk fills up
     interval: 1m
     input_series:

@@ -1,6 +1,7 @@
 //! State and work of a node at one moment, for operators.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use raft_node::Node;
 use raft_node::disk::Space;
@@ -19,6 +20,18 @@ use crate::readiness;
 pub struct Measures {
     /// View of the node of itself and its cluster.
     pub status: Status,
+    /// The node has a leader with a quorum, and keeps up with its log.
+    #[doc(hidden)]
+    pub is_ready: bool,
+    /// Time for which the disk has not completed a sync in time, if it is stalled.
+    #[doc(hidden)]
+    pub stalled_for: Option<Duration>,
+    /// Size in bytes of the keys and values that exist.
+    #[doc(hidden)]
+    pub content_size: u64,
+    /// Limit of that size, if one is set.
+    #[doc(hidden)]
+    pub quota: Option<u64>,
     /// Events of Raft and its log since the start.
     pub events: Events,
     /// Number of writes that are not answered yet.
@@ -84,6 +97,7 @@ impl Measures {
         peer: &Peer,
         requests: BTreeMap<&'static str, Method>,
         failed_writes: u64,
+        quota: Option<u64>,
     ) -> Self {
         let methods = peer.method_metrics();
         let open = |name: &str| methods.get(name).map_or(0, |(method, _)| method.in_flight);
@@ -99,6 +113,10 @@ impl Measures {
             .look(|rows, applied| keys::count(rows, STUCK_FROM, Some(STUCK_TO), applied.revision, STUCK_MAX));
         let has_plain_keys = node.look(|rows, _| keys::has_plain(rows, b"", None));
         Self {
+            is_ready: readiness::is_ready(node, &status),
+            stalled_for: node.condition().stalled_for,
+            content_size: node.content_size(),
+            quota,
             status,
             members,
             // Keys are the only versioned rows.

@@ -75,7 +75,7 @@ impl Node for PortNode {
             let health =
                 node.ask_node(Asker { timeout: STATUS_TIME_MAX, ..Asker::port() }, |call| async move {
                     let running = call.service().running().ok_or(KvError::Draining)?;
-                    Ok(admin::health_local(running, call.deadline).await)
+                    Ok(admin::liveness(running, call.deadline).await)
                 });
             // The timer runs on this thread, because that of the node may hang.
             let health = node.0.runtime.timeout(STATUS_TIME_MAX, health).await;
@@ -83,6 +83,10 @@ impl Node for PortNode {
                 Error::Unreachable(format!("the node did not answer within {STATUS_TIME_MAX:?}"))
             })?
         })
+    }
+
+    fn disk_stall(&self) -> Option<String> {
+        readiness::stall(&self.started()?.running.node)
     }
 
     fn check_data(&self) -> Result<(), Error> {

@@ -1,4 +1,4 @@
-//! Claims that a node may make to clients: that its state is the cluster's, and that it leads.
+//! Claims that a node may make to clients: that its state is the cluster's, that it leads, and that it can serve.
 
 use kv_client::api::KvError;
 use raft_node::Node;
@@ -35,11 +35,23 @@ pub(crate) async fn wait_for_data(node: &Node<KvMachine>, deadline: Instant) -> 
 /// later term. Here it is a follower without a leader, as in etcd, because the others may have elected one.
 pub(crate) fn reported_status(node: &Node<KvMachine>) -> Status {
     let mut status = node.status();
-    if status.role == Role::Leader && status.phase == Phase::Running && !status.is_ready() {
+    let is_out_of_office = status.leader.is_none() || status.phase == Phase::Running && !status.is_ready();
+    if status.role == Role::Leader && is_out_of_office {
         status.role = Role::Follower;
         status.leader = None;
     }
     status
+}
+
+/// Returns whether the node with this status can serve: it has a leader, and keeps up with that leader's log.
+pub(crate) fn is_ready(node: &Node<KvMachine>, status: &Status) -> bool {
+    status.is_ready() && status.last_log_index.unwrap_or_default() >= node.condition().due_index
+}
+
+/// Returns a sentence while the disk does not complete its syncs.
+pub(crate) fn stall(node: &Node<KvMachine>) -> Option<String> {
+    let seconds = node.condition().stalled_for?.as_secs();
+    Some(format!("the disk is stalled: no sync has completed in time for {seconds} s"))
 }
 
 /// Returns the phase for people, or the cause of a wait that no phase names.

@@ -207,7 +207,13 @@ impl Server {
 
     /// Returns what operators watch.
     pub fn measure(&self) -> Measures {
-        Measures::of(&self.node, &self.peer, self.service.requests(), self.service.failed_writes())
+        Measures::of(
+            &self.node,
+            &self.peer,
+            self.service.requests(),
+            self.service.failed_writes(),
+            self.service.quota.size_max(),
+        )
     }
 
     /// Adds the result of `usage` to the counters in the status: processor time and memory of the process.

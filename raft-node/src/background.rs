@@ -24,9 +24,11 @@ use crate::types::LogId;
 pub(crate) mod level;
 mod member_records;
 mod pins;
+mod redundancy;
 mod retention;
 mod roster;
 mod space;
+mod stall;
 mod state_check;
 mod ticks;
 mod unused_space;
@@ -35,6 +37,7 @@ mod unused_space;
 pub(crate) fn start(life: &Arc<Lifecycle>, proposals: &Arc<Proposals>) {
     let (life, proposals) = (Arc::clone(life), Arc::clone(proposals));
     let runtime = life.runtime.clone();
+    runtime.spawn("stall", stall::watch(Arc::clone(&life)));
     runtime.clone().spawn("duties", async move {
         let Some(running) = until_running(&life).await else { return };
         life.space.check();
@@ -58,6 +61,8 @@ pub(crate) fn start(life: &Arc<Lifecycle>, proposals: &Arc<Proposals>) {
         runtime.spawn("member records", member_records::keep(Arc::clone(&life), running.clone()));
         runtime.spawn("profile", roster::publish(Arc::clone(&life), running.clone()));
         runtime.spawn("roster", roster::pursue(Arc::clone(&life)));
+        runtime.spawn("due index", redundancy::track_due_index(Arc::clone(&life), running.clone()));
+        runtime.spawn("followers", redundancy::call_followers(Arc::clone(&life), running.clone()));
         runtime.spawn("watches", end_watches(Arc::clone(&life)));
         runtime.spawn("agreement", state_check::watch(Arc::clone(&life), running.clone()));
         runtime.spawn("shorten the log", shorten_log(Arc::clone(&life), running));
@@ -123,7 +128,7 @@ async fn replace_silent_leader(life: Arc<Lifecycle>, running: Running) {
             continue;
         }
         over = led_at;
-        let is_follower = running.roles.borrow_watched().state == ServerState::Follower;
+        let is_follower = running.roles.current().state == ServerState::Follower;
         if is_follower && life.may_stand() && running.raft.trigger().elect(true).await.is_err() {
             return;
         }
@@ -143,7 +148,7 @@ async fn report(life: Arc<Lifecycle>, running: Running) {
     let mut logged = None;
     loop {
         let now = {
-            let roles = roles.borrow_watched();
+            let roles = roles.current();
             (roles.state, roles.vote, roles.current_leader)
         };
         if logged != Some(now) {
@@ -174,7 +179,12 @@ async fn report(life: Arc<Lifecycle>, running: Running) {
 async fn report_silence(life: Arc<Lifecycle>, running: Running) {
     let (mut was_led, mut is_logged) = (true, false);
     while life.pause(SILENCE_CHECK).await {
-        let is_led = if running.leads() { !running.network.is_cut_off() } else { life.is_led() };
+        if life.log.stall().stalled_for().is_some() {
+            // That is logged with its own cause.
+            continue;
+        }
+        let is_led =
+            if running.leads() { !running.network.is_cut_off() } else { life.follows_quorum(&running) };
         if !is_led && !was_led && !is_logged {
             let members: Vec<String> = running.others().into_iter().map(|other| other.address).collect();
             tracing::warn!(

@@ -21,6 +21,7 @@ use std::borrow::Borrow;
 use std::collections::BTreeMap;
 use std::io;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
 
 use bytes::Bytes;
 use rpc_core::runtime::BoxFuture;
@@ -127,6 +128,13 @@ pub trait Store: Send + Sync + 'static {
     /// their answers. It may block the thread.
     fn finish_sync(&self) -> io::Result<()> {
         Ok(())
+    }
+
+    /// Makes a small write durable that changes no item, to test the disk. A sync without changes may not reach the
+    /// disk. Blocks as [`Store::sync`] does.
+    #[doc(hidden)]
+    fn probe(&self) -> BoxFuture<io::Result<()>> {
+        self.sync()
     }
 
     /// Announces the next operation. A simulation can cut the power at `point`, and then returns an error.
@@ -293,6 +301,9 @@ impl Space {
         (self.total / 10).min(RESERVE_MAX)
     }
 }
+
+/// Duration of a sync from which the disk counts as stalled.
+pub(crate) const STALL_TIME: Duration = Duration::from_secs(3);
 
 /// Upper bound of [`Store::growth`] in bytes.
 const GROWTH_MAX: u64 = 128 << 20;

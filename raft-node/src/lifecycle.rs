@@ -12,6 +12,7 @@ mod catch_up;
 mod contacts;
 mod course;
 mod fork;
+mod health;
 mod history;
 mod introduction;
 mod launch;
@@ -33,6 +34,7 @@ use rpc_core::runtime::{Aborted, Instant, Runtime};
 use tokio::sync::SetOnce;
 
 use self::contacts::Contacts;
+use self::health::Findings;
 use self::history::HistorySettings;
 pub(crate) use self::launch::raft_config;
 use crate::config::NodeConfig;
@@ -75,6 +77,7 @@ pub(crate) struct Lifecycle {
     pub(crate) guard: RestartGuard,
     pub(crate) spans: Spans,
     pub(crate) contacts: Contacts,
+    pub(crate) findings: Findings,
     /// Last membership change that this node completed, and its result. Locked during a change.
     pub(crate) changed: tokio::sync::Mutex<Option<(MemberChange, u64)>>,
     pub(crate) history: HistorySettings,
@@ -151,7 +154,8 @@ impl Running {
 
     /// Returns whether this node is the leader.
     pub(crate) fn leads(&self) -> bool {
-        self.metrics.borrow_watched().state == ServerState::Leader
+        let state = self.metrics.borrow_watched().state;
+        state == ServerState::Leader && self.roles.announced_leader().is_none()
     }
 
     /// Returns the term in which this node leads, if it does.
@@ -174,8 +178,10 @@ impl Running {
 
     /// Returns the leader that this node knows, with its current address.
     pub(crate) fn leader(&self) -> Option<Target> {
+        let announced = self.roles.announced_leader();
         let metrics = self.metrics.borrow_watched();
-        let id = metrics.current_leader.or_else(|| self.network.leader_before_start(&metrics))?;
+        let id =
+            announced.or(metrics.current_leader).or_else(|| self.network.leader_before_start(&metrics))?;
         let mut leader = Target::of(id, metrics.membership_config.get_node(&id)?);
         leader.address = self.network.addresses.of(leader.name.incarnation, &leader.address);
         Some(leader)
@@ -216,6 +222,7 @@ impl Lifecycle {
             freshness: Arc::new(Freshness::new(runtime.random_u64())),
             guard: RestartGuard::new(&runtime, log.vote_saved(), &config.timers),
             contacts: Contacts::load(&*disk.store, identity.incarnation),
+            findings: Findings::default(),
             clock: ClusterClock::default(),
             started: runtime.now(),
             runtime,

@@ -24,7 +24,7 @@ use self::distance::Distance;
 use self::messages::{Denied, Envelope, Header, KnownCommit, ReadIndex, Supported, VERSION};
 use self::pace::Pace;
 use self::resolver::KnownAddresses;
-pub(crate) use self::roles::{Roles, deposed};
+pub(crate) use self::roles::{RoleView, Roles, deposed};
 use self::rounds::Rounds;
 use self::traffic::Traffic;
 use self::transfers::Transfers;
@@ -299,6 +299,16 @@ impl Network {
         answer.ok().filter(|it: &Supported| it.incarnation == target.name.incarnation)
     }
 
+    /// Returns whether a node at the address of `target` answers until `deadline`.
+    pub(crate) async fn reaches(&self, target: &Target, deadline: Instant) -> bool {
+        let address = self.addresses.of(target.name.incarnation, &target.address);
+        match self.send::<_, Supported>(&address, method::LEVEL, Lane::Control, deadline, &()).await {
+            Ok(answer) => answer.incarnation == target.name.incarnation,
+            // The earliest versions answer that they lack the method.
+            Err(error) => !is_unanswered(&error),
+        }
+    }
+
     async fn send<Q: Serialize, R: DeserializeOwned + Send + 'static>(
         &self,
         address: &str,
@@ -546,6 +556,10 @@ impl Network {
     /// Returns the commit index and the age of the last quorum acknowledgement, if this node leads and has
     /// committed an entry of its term. Before that, a new leader does not know everything that is committed.
     pub(crate) fn known(&self) -> Option<KnownCommit> {
+        // Such a leader serves nothing, so its followers must not report that they are ready.
+        if self.log.stall().is_blocked() {
+            return None;
+        }
         let metrics = self.metrics.get()?.borrow_watched();
         let committed = metrics.cluster_committed?;
         if metrics.state != ServerState::Leader || committed.leader_id != metrics.vote.leader_id {

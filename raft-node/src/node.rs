@@ -66,7 +66,7 @@ use crate::service;
 use crate::spans::Spans;
 use crate::state::client_command::ClientCommand;
 use crate::status::{
-    LogPosition, MemberStatus, Phase, Role, SessionTable, SessionsEnded, Status, StopReason, Vote,
+    Condition, LogPosition, MemberStatus, Phase, Role, SessionTable, SessionsEnded, Status, StopReason, Vote,
 };
 use crate::storage::{StartError, Storage};
 
@@ -195,6 +195,12 @@ impl<S: StateMachine> Node<S> {
         status
     }
 
+    /// Returns the evidence of whether the cluster can rely on this node. Does not touch the disk.
+    #[doc(hidden)]
+    pub fn condition(&self) -> Condition {
+        self.life.condition()
+    }
+
     /// Returns the leader known to this node, if it is another node. Cheap enough to add a hint to every
     /// answer.
     pub fn other_leader(&self) -> Option<Hint> {
@@ -230,7 +236,12 @@ impl<S: StateMachine> Node<S> {
 
     fn describe(&self, running: &Running, status: &mut Status) {
         // openraft names the last leader until it knows another one, however long that leader is silent.
-        let leader = running.leader().filter(|leader| leader.name == running.name || self.life.is_led());
+        let leader = running
+            .leader()
+            .filter(|leader| leader.name == running.name || self.life.follows_quorum(running));
+        let takes_part =
+            self.life.log.stall().stalled_for().is_none() && !matches!(status.phase, Phase::Stopped(_));
+        let leader = leader.filter(|_| takes_part);
         let metrics = running.metrics.borrow_watched();
         let now = self.life.runtime.now();
         status.role = match metrics.state {

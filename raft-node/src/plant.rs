@@ -48,6 +48,22 @@ pub const LIFE_BUGS: &[Bug] = &[
     NOTES_LOST_AT_RESTART,
 ];
 
+/// Bugs in what a node claims about itself, which only long faults reveal.
+#[doc(hidden)]
+pub const HEALTH_BUGS: &[Bug] =
+    &[STALL_UNNOTICED, IDLE_DISK_UNPROBED, STALLED_LEADER_STAYS, LED_WITHOUT_QUORUM, VOTERS_UNCHECKED];
+
+pub(crate) const STALL_UNNOTICED: Bug =
+    Bug::new("stall-unnoticed", "a node is healthy although its sync does not return");
+pub(crate) const IDLE_DISK_UNPROBED: Bug =
+    Bug::new("idle-disk-unprobed", "a stalled disk is noticed only if there are writes");
+pub(crate) const STALLED_LEADER_STAYS: Bug =
+    Bug::new("stalled-leader-stays", "a leader with a stalled disk does not hand over");
+pub(crate) const LED_WITHOUT_QUORUM: Bug =
+    Bug::new("led-without-quorum", "a follower is ready although its leader has no quorum");
+pub(crate) const VOTERS_UNCHECKED: Bug =
+    Bug::new("voters-unchecked", "a cluster is healthy although its followers cannot reach each other");
+
 pub(crate) const SESSION_ID_REPEATS: Bug =
     Bug::new("session-id-repeats", "after images are put back, a new session gets the id of a lost one");
 pub(crate) const NOTES_LOST_AT_RESTART: Bug = Bug::new(

@@ -107,7 +107,7 @@ pub(crate) fn services(life: &Arc<Lifecycle>, proposals: &Arc<Proposals>) -> Ser
     let methods = served.serve(methods, method::READ_INDEX, |ctx, called, ()| async move {
         let span = called.life.spans.begin(|| served_for(method::READ_INDEX, &ctx));
         called.running.network.reads_at(called.header.from.id, called.life.host.applied().index());
-        let answer = reads::read_index(&called.running, &ctx.runtime, ctx.deadline).await;
+        let answer = reads::read_index(&called.life, &called.running, ctx.deadline).await;
         span.end(answer.word());
         Ok(answer)
     });
@@ -164,6 +164,7 @@ impl Called {
         ctx: &Ctx,
         request: VoteRequest,
     ) -> Result<openraft::raft::VoteRequest<TypeConfig>, Denied> {
+        self.check_disk()?;
         if !self.life.guard.pass(&self.life.runtime, ctx.deadline).await {
             return Err(Denied::NotRunning);
         }
@@ -211,6 +212,26 @@ impl Called {
         answer.now_or_never().unwrap_or(Ok(Appended::Matching(None)))
     }
 
+    /// Refuses a message while the disk is blocked. The sender must not count on this node, and whatever the node
+    /// accepted would pile up in memory.
+    fn check_disk(&self) -> Result<(), Denied> {
+        if self.life.log.stall().is_blocked() {
+            return Err(Denied::Disk("a sync does not return".to_owned()));
+        }
+        Ok(())
+    }
+
+    /// Takes note of a heartbeat that [`Called::check_disk`] has refused, without waiting for the disk.
+    async fn overhear(&self, at: Instant, request: AppendEntriesRequest<TypeConfig>) {
+        if self.prepare_vote(&request.vote).now_or_never() != Some(Ok(())) {
+            return self.running.roles.announce(request.vote);
+        }
+        // If all disks stall together, this keeps the leader in office when they recover.
+        if let Ok(Appended::Matching(_) | Appended::Conflict(_)) = self.heartbeat(request).await {
+            self.life.freshness.set_led(at);
+        }
+    }
+
     /// Makes `vote` durable before openraft asks for it, so that openraft need not wait for the disk.
     async fn prepare_vote(&self, vote: &VoteOf<TypeConfig>) -> Result<(), Denied> {
         self.life.log.prepare_vote(vote).await.map_err(|error| Denied::Disk(error.to_string()))
@@ -256,6 +277,7 @@ impl Served {
                     is_inherited: append.stamp.is_some_and(|stamp| !called.life.freshness.is_own(stamp)),
                 };
                 let request = receive(&called.life, append)?;
+                called.check_disk().inspect_err(|_| called.running.roles.announce(request.vote))?;
                 called.prepare_vote(&request.vote).await?;
                 if !defragment::wait_for_space(&called.life, ctx.deadline).await {
                     return Err(Denied::Disk("it is full, and is getting space back".to_owned()));
@@ -267,6 +289,10 @@ impl Served {
         });
         self.serve(services, method::HEARTBEAT, |_, called, append: Append| async move {
             let (at, request) = (called.life.runtime.now(), receive(&called.life, append)?);
+            if let Err(denied) = called.check_disk() {
+                called.overhear(at, request).await;
+                return Err(denied);
+            }
             called.prepare_vote(&request.vote).await?;
             Ok(stamped(&called.life, at, called.heartbeat(request).await?))
         })
@@ -293,6 +319,7 @@ impl Served {
                 Ok(voted(response))
             });
         self.serve(services, method::TRANSFER, |_, called, transfer: Transfer| async move {
+            called.check_disk()?;
             if !called.life.may_stand() {
                 return Err(Denied::NotRunning);
             }
@@ -311,11 +338,17 @@ impl Served {
         let services =
             self.serve(services, method::SNAPSHOT_BEGIN, move |_, called, offer: SnapshotOffer| {
                 let incoming = Arc::clone(&begun);
-                async move { incoming.begin(&called.life.host, offer).await }
+                async move {
+                    called.check_disk()?;
+                    incoming.begin(&called.life.host, offer).await
+                }
             });
-        let services = self.serve(services, method::SNAPSHOT_PART, move |_, _, part: SnapshotPart| {
+        let services = self.serve(services, method::SNAPSHOT_PART, move |_, called, part: SnapshotPart| {
             let incoming = Arc::clone(&parts);
-            async move { incoming.part(part).await }
+            async move {
+                called.check_disk()?;
+                incoming.part(part).await
+            }
         });
         self.serve(services, method::SNAPSHOT_FINISH, move |_, called, finish: SnapshotFinish| {
             let incoming = Arc::clone(&finished);
@@ -345,6 +378,9 @@ fn receive(life: &Lifecycle, append: Append) -> Result<AppendEntriesRequest<Type
     let leader_commit = append.commit.map(LogId::from);
     if !append.memory.is_empty() {
         life.contacts.remember(&append.memory);
+    }
+    if Some(append.vote.into()) > life.log.bounds().vote {
+        life.freshness.set_elected(life.runtime.boot_time());
     }
     if let (Some(KnownCommit { commit, age_us }), Some(stamp)) = (append.known, append.stamp) {
         let (now, quorum_ack_age) = (life.runtime.boot_time(), Duration::from_micros(age_us));

@@ -24,7 +24,8 @@ pub struct Status {
     pub phase: Phase,
     /// Role in the current term.
     pub role: Role,
-    /// Leader that this node follows, and has heard from within the last second, or the node itself.
+    /// Leader that this node follows, and has heard from within the last second, or the node itself. A follower
+    /// names no leader that has lost its quorum, and a node that is stopped or has a stalled disk names none.
     pub leader: Option<Hint>,
     /// Last vote. Its term is the current one.
     pub vote: Vote,
@@ -69,6 +70,21 @@ impl Status {
 /// Age of a quorum's last acknowledgement from which a leader counts as being without a quorum. Twenty
 /// heartbeats by default.
 const QUORUM_ACK_AGE_MAX: Duration = Duration::from_secs(1);
+
+/// Evidence beyond the [`Status`] of whether a cluster can rely on a node.
+#[doc(hidden)]
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Condition {
+    /// Time for which the disk has not completed a sync in time, if it is stalled.
+    pub stalled_for: Option<Duration>,
+    /// The free space is below the reserve.
+    pub is_disk_full: bool,
+    /// Log index that the cluster had reached five seconds ago, or 0. A member that lacks it does not keep up.
+    pub due_index: u64,
+    /// On a follower: other followers that do not answer it. It needs their votes if the leader is lost.
+    pub unreached_voters: Vec<u64>,
+}
 
 /// Phase in the lifecycle of a node.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -64,11 +64,14 @@ def test_values_of_the_largest_size_are_replicated_and_saved(rig: Rig) -> None:
 def test_the_quota_stops_writes_until_there_is_room_and_the_alarm_is_disarmed(rig: Rig) -> None:
     members = Installation(rig, options={"quota-backend-bytes": 100_000}).up()
     members.ctl("put", "first", "x" * 60_000)
+    metrics = request(rig, f"{members.url(1)}/metrics")
+    metrics.expect(says="etcd_server_quota_backend_bytes 100000\n")
     members.client(2)("put", "second", "x" * 60_000, code=1, says="database space exceeded")
     members.stop()
     members.up().ctl("alarm", "list", node=3).expect(says="NOSPACE")
     members.client(3)("put", "small", "x", code=1, says="database space exceeded")
     request(rig, f"{members.url(1)}/health", code=22)
+    request(rig, f"{members.url(3)}/metrics").expect(matches=r"etcd_mvcc_db_total_size_in_bytes 600\d\d\n")
 
     members.ctl("del", "first")
     members.ctl("alarm", "disarm")

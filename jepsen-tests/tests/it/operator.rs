@@ -21,7 +21,7 @@ fn a_clone_that_starts_together_with_its_original_does_not_stay() {
 
 #[test]
 fn images_that_repeat_a_term_are_noticed_by_an_entry_that_was_not_known_to_be_committed() {
-    passes_with(183, &["older copies of folders were put back"]);
+    passes_with(191, &["older copies of folders were put back"]);
 }
 
 #[test]

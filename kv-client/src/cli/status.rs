@@ -16,8 +16,8 @@ use futures_util::future::join3;
 use kv_client::api::{self, Learner, Role, Roster, Unreachable};
 use kv_client::calendar::rfc3339;
 use kv_client::shell::quote;
-use kv_client::survey::Survey;
 pub(super) use kv_client::survey::counter;
+use kv_client::survey::{Survey, disk_problem};
 use serde::Serialize;
 
 use self::backup::{BackupObject, Backups};
@@ -116,6 +116,7 @@ fn text(
                         status.id
                     ));
                 }
+                notes.extend(disk_problem(status).map(|problem| format!("{label} {problem}")));
                 if status.phase.contains(' ') {
                     notes.push(format!("{label}: {}", status.phase));
                 }

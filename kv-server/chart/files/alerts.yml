@@ -99,6 +99,14 @@ groups:
           summary: "The disk of {{ $labels.instance }} is slow."
           description: The p99 of its syncs is above 100 ms.
 
+      - alert: KvDiskStalled
+        expr: kv_disk_stalled{job=~".*kv-etcd.*"} == 1
+        for: 15s
+        labels: { severity: critical }
+        annotations:
+          summary: "The disk of {{ $labels.instance }} does not complete its syncs."
+          description: The node stores nothing and counts for no quorum. Repair its volume before you restart another member.
+
       - alert: KvDiskLow
         expr: kv_disk_free_bytes{job=~".*kv-etcd.*"} < 2 * kv_disk_reserve_bytes{job=~".*kv-etcd.*"}
         for: 5m

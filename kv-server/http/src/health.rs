@@ -31,6 +31,9 @@ async fn dead(gateway: &Gateway) -> Option<String> {
 
 /// Returns why the node cannot serve requests.
 pub(crate) async fn unready(gateway: &Gateway) -> Option<String> {
+    if let Some(stall) = gateway.node.disk_stall() {
+        return Some(stall);
+    }
     match gateway.status().await {
         Ok(status) if status.ready || status.phase == "running" => unread(gateway, status.ready).await,
         Ok(status) if status.leader.is_none() => Some("no leader is known".to_owned()),

@@ -45,6 +45,13 @@ pub trait Node: Send + Sync {
     /// would make the start longer.
     fn health(&self) -> Answer<Health>;
 
+    /// Returns a sentence while the disk does not complete its syncs. [`Node::health`] passes then, because a restart
+    /// would not help.
+    #[doc(hidden)]
+    fn disk_stall(&self) -> Option<String> {
+        None
+    }
+
     /// Checks that the node has had the cluster's data, and has not failed since. Reads check this themselves.
     ///
     /// # Errors

@@ -10,6 +10,10 @@ use crate::server::Server;
 /// Returns the notice of a node without a leader or a vote, and tells the HTTP port whether it was removed. `before` is the last
 /// notice.
 pub(super) async fn notice(life: &Life, server: &Server, before: Option<&Notice>) -> Option<Notice> {
+    // Such a node names no leader, but advice about the quorum would mislead.
+    if server.node().condition().stalled_for.is_some() {
+        return None;
+    }
     let own = server.node().status();
     if own.is_ready() || !matches!(own.phase, Phase::Running | Phase::OldCopy { .. }) {
         server.tell_removed(false);

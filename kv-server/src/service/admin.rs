@@ -9,6 +9,7 @@ use kv_client::api::{
     KvError, LinkFault, Member, MemberChange, SnapshotBytes, SnapshotOffer, SnapshotPart, Status, TraceSpan,
     Traced,
 };
+use kv_client::survey;
 use kv_port::Error;
 use raft_node::backup::Backup;
 use raft_node::host::HistoryUse;
@@ -51,16 +52,20 @@ impl Service {
 pub(crate) fn status(service: &Service, running: &Running) -> Status {
     let mut counters = service.counts.list();
     counters.extend(service.requests.load());
-    counters.extend(history_counters(running));
+    // These read the disk, and the status must not hang on it.
+    if running.node.condition().stalled_for.is_none() {
+        counters.extend(history_counters(running));
+        counters.extend(running.node.space().ok().map(|space| ("disk_free_bytes".to_owned(), space.free)));
+    }
     counters.extend(retention_counters(running));
     counters.extend(level_counters(running));
+    counters.extend(condition_counters(running));
     counters.extend(running.node.cluster_size().map(|size| ("cluster_size".to_owned(), size.voters)));
     counters.extend(running.node.awaited_voters().map(|count| ("awaited_voters".to_owned(), count as u64)));
     let alarm_count = service.raised_alarms().len() as u64;
     counters.extend((alarm_count > 0).then(|| ("alarms".to_owned(), alarm_count)));
     counters.extend(running.follow.counters());
     counters.push(("auth_enabled".to_owned(), u64::from(service.requires_users())));
-    counters.extend(running.node.space().ok().map(|space| ("disk_free_bytes".to_owned(), space.free)));
     counters.extend(transport_counters(&running.peer.counters()));
     counters.extend(service.usage.get().and_then(|read| read()).into_iter().flat_map(usage_counters));
     let brief = brief_status(service, running);
@@ -83,7 +88,7 @@ pub(crate) fn brief_status(service: &Service, running: &Running) -> Status {
         incarnation: node.incarnation,
         cluster: node.cluster,
         phase,
-        ready: node.is_ready(),
+        ready: readiness::is_ready(&running.node, &node),
         role: node.role,
         leader: node.leader.map(refusal::hint),
         term: node.vote.term,
@@ -117,11 +122,21 @@ pub(super) fn trace(service: &Service, running: &Running, trace: u128) -> Traced
     Traced { node: running.node.status().id, spans }
 }
 
-/// Returns whether this process and its disk work. This requires that the process answers, that it has not
-/// stopped after a failure, and that it can read a row. A quorum is not required.
+/// Returns whether the node is [alive](liveness), and its disk completes its syncs.
 pub(crate) async fn health_local(running: &Running, deadline: Instant) -> Health {
+    match readiness::stall(&running.node) {
+        Some(reason) => Health { healthy: false, reason: Some(reason) },
+        None => liveness(running, deadline).await,
+    }
+}
+
+/// Returns whether the node has no need of a restart. This requires that the process answers, that it has not
+/// stopped after a failure, and that it can read a row. A quorum is not required.
+pub(crate) async fn liveness(running: &Running, deadline: Instant) -> Health {
     let reason = match running.node.status().phase {
         Phase::Stopped(reason) if reason.failure().is_some() => Some(reason.to_string()),
+        // A restart does not help such a disk, and a read could hang on it.
+        _ if running.node.condition().stalled_for.is_some() => None,
         _ => match running.node.read(Consistency::Stale, deadline, |rows| rows.get(b"")).await {
             Err(ReadError::Disk(error)) => Some(format!("disk: {error}")),
             Ok(_) | Err(ReadError::Refused(_) | ReadError::Deadline) => None,
@@ -258,6 +273,17 @@ fn level_counters(running: &Running) -> impl Iterator<Item = (String, u64)> {
         ("format_level_supported", Some(KvMachine.level_max().into())),
         ("format_level_max", running.node.level_hold().map(u64::from)),
     ])
+}
+
+/// Returns the evidence on which `status --check` rests.
+fn condition_counters(running: &Running) -> impl Iterator<Item = (String, u64)> {
+    let condition = running.node.condition();
+    let own = present([
+        (survey::DISK_STALLED_MS, condition.stalled_for.map(milliseconds)),
+        (survey::DISK_FULL, condition.is_disk_full.then_some(1)),
+        (survey::DUE_INDEX, Some(condition.due_index)),
+    ]);
+    own.chain(condition.unreached_voters.into_iter().map(|id| (survey::unreached_voter(id), 1)))
 }
 
 fn present<const N: usize>(counters: [(&str, Option<u64>); N]) -> impl Iterator<Item = (String, u64)> {

@@ -31,6 +31,10 @@ impl Quota {
     pub(crate) fn set(&self, size_max: u64) {
         let _ = self.size_max.set(size_max);
     }
+
+    pub(crate) fn size_max(&self) -> Option<u64> {
+        self.size_max.get().copied()
+    }
 }
 
 impl Service {

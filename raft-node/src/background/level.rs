@@ -11,17 +11,15 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use openraft::ServerState;
-use openraft::metrics::RaftServerMetrics;
 use rpc_core::rpc::retry::Backoff;
 use rpc_core::runtime::Instant;
 
 use crate::lifecycle::{Lifecycle, Running};
-use crate::network::Target;
 use crate::network::messages::Supported;
+use crate::network::{RoleView, Target};
 use crate::outcome::Hint;
 use crate::requests::proposals::Proposals;
 use crate::state::entry::Order;
-use crate::types::TypeConfig;
 
 /// Raises the format level while this node is the leader, until it is the highest one.
 pub(crate) async fn keep_raised(life: Arc<Lifecycle>, running: Running, proposals: Arc<Proposals>) {
@@ -30,11 +28,11 @@ pub(crate) async fn keep_raised(life: Arc<Lifecycle>, running: Running, proposal
     if applied.wait_until(|_| life.host.cluster().is_some()).await.is_err() {
         return;
     }
-    let leads = |roles: &RaftServerMetrics<TypeConfig>| roles.state == ServerState::Leader;
+    let leads = |roles: &RoleView| roles.state == ServerState::Leader;
     let (mut roles, level_max) = (running.roles.clone(), life.level_allowed());
     while life.host.level() < level_max && roles.wait_until(leads).await.is_ok() {
         let mut intervals = Backoff::new(INTERVAL_MIN, INTERVAL_MAX);
-        while life.host.level() < level_max && leads(&roles.borrow_watched()) {
+        while life.host.level() < level_max && leads(&roles.current()) {
             let next = life.runtime.now() + intervals.exact();
             raise(&life, &running, &proposals).await;
             if !life.pause(next - life.runtime.now()).await {

@@ -32,7 +32,7 @@ pub(super) async fn watch(life: Arc<Lifecycle>, running: Running, proposals: Arc
         }
         let is_full = life.space.check();
         // `running.metrics` may say this later than `roles`, for which the task waits below.
-        let leads = roles.borrow_watched().state == ServerState::Leader;
+        let leads = roles.current().state == ServerState::Leader;
         let (now, applied) = (life.runtime.now(), life.host.applied().log_id);
         let mut wait = INTERVAL;
         if is_full && leads {

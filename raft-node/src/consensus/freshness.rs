@@ -18,6 +18,7 @@ use std::time::Duration;
 use rpc_core::runtime::{BootTime, Instant};
 use serde::{Deserialize, Serialize};
 
+use crate::disk::locked;
 use crate::outcome::Age;
 use crate::plant;
 
@@ -34,6 +35,8 @@ pub(crate) struct Freshness {
     /// Arrival time of the last message that was accepted from a leader, in nanoseconds of the node's clock;
     /// 0 if there was none.
     led_at: AtomicU64,
+    /// Time at which this node last learned of a new leader.
+    elected_at: Mutex<Option<BootTime>>,
     heard: Mutex<VecDeque<Heard>>,
 }
 
@@ -118,6 +121,23 @@ impl Freshness {
             return Age::AtMost(Duration::ZERO);
         }
         ages.min().map_or(Age::Unbounded, Age::AtMost)
+    }
+
+    /// Records that a leader is new to this node. Its election stands for a quorum until it can report one.
+    pub(crate) fn set_elected(&self, now: BootTime) {
+        *locked(&self.elected_at) = Some(now);
+    }
+
+    /// Returns the time since a leader last had a quorum and heard this node. It serves the status, and no read.
+    pub(crate) fn quorum_age(&self, now: BootTime) -> Option<Duration> {
+        let reported = self.heard().back().map(|it| now.since(it.at) + it.quorum_ack_age);
+        let elected = locked(&self.elected_at).map(|at| now.since(at));
+        reported.into_iter().chain(elected).min()
+    }
+
+    /// Returns the commit index that a leader has last reported.
+    pub(crate) fn leader_commit(&self) -> Option<u64> {
+        self.heard().back()?.commit
     }
 
     fn heard(&self) -> MutexGuard<'_, VecDeque<Heard>> {

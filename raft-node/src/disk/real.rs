@@ -46,6 +46,7 @@ pub(super) mod seams;
 mod sizes;
 mod sled_db;
 mod store;
+mod sync_gate;
 mod syncer;
 mod table;
 mod usage;

@@ -59,6 +59,10 @@ struct State {
     poison: Option<&'static str>,
     /// Number of upcoming syncs that fail.
     failing_syncs: u32,
+    /// No sync returns while this is set.
+    is_stalled: bool,
+    /// Number of syncs that had to wait for the end of a stall.
+    stalled_count: u64,
     /// Point at which the power will fail.
     cut: Option<CutPoint>,
     /// A snapshot has replaced the state since the last sync of the store.
@@ -86,6 +90,8 @@ impl SimDisk {
             life: 0,
             poison: None,
             failing_syncs: 0,
+            is_stalled: false,
+            stalled_count: 0,
             cut: None,
             switched: false,
             cuts: Vec::new(),
@@ -202,6 +208,18 @@ impl SimDisk {
     /// lack of space.
     pub fn full_count(&self) -> u64 {
         self.lock().full_count
+    }
+
+    /// Begins or ends a stall, during which no sync returns. It outlasts a restart of the node.
+    #[doc(hidden)]
+    pub fn set_stalled(&self, is_stalled: bool) {
+        self.lock().is_stalled = is_stalled;
+    }
+
+    /// Returns the number of syncs that had to wait for the end of a stall.
+    #[doc(hidden)]
+    pub fn stalled_count(&self) -> u64 {
+        self.lock().stalled_count
     }
 
     /// Changes the settings from now on.

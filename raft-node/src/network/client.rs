@@ -419,6 +419,9 @@ impl RaftNetworkV2<TypeConfig> for Client {
         if self.line.network.awaits_successor() {
             return Err(Unreachable::from_string("the chosen successor may still take over").into());
         }
+        if self.line.network.log.stall().is_blocked() {
+            return Err(Unreachable::from_string("this node could not save its own vote").into());
+        }
         let vote = request.vote;
         let response = self.ask_vote(method::PRE_VOTE, request, self.election_timeout(&option)).await?;
         if response.vote_granted {

@@ -46,7 +46,7 @@ pub(crate) async fn change(
     // Leader that has asked a successor to take over, without a result so far.
     let mut transferring = None;
     loop {
-        let asked = life.running().and_then(|running| running.roles.borrow_watched().current_leader);
+        let asked = life.running().and_then(|running| running.roles.current().current_leader);
         let answer = match proposals.route().map_err(ChangeError::Refused)? {
             Route::Here => change_here(life, change.clone(), deadline).await,
             Route::There(running, leader) => {
@@ -505,6 +505,10 @@ impl Work {
                 (alive.len() < needed).then_some(ChangeError::QuorumAtRisk { alive, needed })
             });
             let Some(risk) = risk else { return Ok(()) };
+            if !self.running.leads() {
+                // Only a leader is acknowledged, so its successor must judge this.
+                return Err(ChangeError::Refused(NodeRefusal::NotLeader { leader: None }));
+            }
             if self.life.runtime.now() >= patience {
                 return Err(risk);
             }

@@ -13,7 +13,6 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
-use openraft::ServerState;
 use openraft::async_runtime::watch::WatchReceiver;
 use openraft::errors::{ClientWriteError, ForwardReason, ForwardToLeader};
 use rpc_core::rpc::retry::{Attempts, Backoff};
@@ -163,6 +162,10 @@ impl Proposals {
             // The founding command must be the first one in the log.
             return Err(NodeRefusal::NotLeader { leader: None }.into());
         }
+        if self.life.log.stall().is_blocked() {
+            // The command is tried again, at the successor or after the stall.
+            return Err(NodeRefusal::NotLeader { leader: running.other_leader() }.into());
+        }
         if self.life.runtime.now() >= deadline {
             return Err(NodeRefusal::Deadline.into());
         }
@@ -258,7 +261,7 @@ impl Proposals {
             }
             // Another leader may commit the entry. The caller finds that leader sooner than this node learns
             // of it.
-            if running.network.is_cut_off() {
+            if running.network.is_cut_off() || running.roles.announced_leader().is_some() {
                 return Err(ProposeError::Lost);
             }
         };
@@ -295,7 +298,7 @@ impl Proposals {
             return Err(NodeRefusal::NotMember);
         }
         let Some(running) = self.life.running() else { return Ok(Route::Nowhere) };
-        if running.metrics.borrow_watched().state == ServerState::Leader {
+        if running.leads() {
             return Ok(Route::Here);
         }
         Ok(match running.leader() {

@@ -3,6 +3,7 @@
 //! The leader asks a quorum whether it is still the leader, or uses its lease if that is enabled
 //! ([`crate::consensus::lease`]).
 
+use std::io;
 use std::pin::pin;
 
 use openraft::async_runtime::watch::WatchReceiver;
@@ -12,7 +13,7 @@ use openraft::{LinearizerOption, ReadPolicy};
 use rpc_core::endpoint::Lane;
 use rpc_core::rpc::CallError;
 use rpc_core::rpc::retry::Attempts;
-use rpc_core::runtime::{Instant, Runtime};
+use rpc_core::runtime::Instant;
 use tokio::sync::oneshot;
 
 use crate::host::WaitError;
@@ -27,7 +28,12 @@ use crate::types::TypeConfig;
 
 /// Returns the index that a node must apply before it serves a linearizable read. Fails unless this node is
 /// the leader and a quorum confirms it.
-pub(crate) async fn read_index(running: &Running, runtime: &Runtime, deadline: Instant) -> ReadIndex {
+pub(crate) async fn read_index(life: &Lifecycle, running: &Running, deadline: Instant) -> ReadIndex {
+    let runtime = &life.runtime;
+    // A leader with a blocked disk is handing over. During the wait, a follower that asks learns of the successor.
+    if life.stays_blocked(running.network.answer_timeout().min(deadline - runtime.now())).await {
+        return ReadIndex::Refused(NodeRefusal::LeaseExpired);
+    }
     if plant::READ_WITHOUT_QUORUM.is_planted() {
         let applied = running.metrics.borrow_watched().last_applied;
         return ReadIndex::At(applied.map_or(0, |id| id.index));
@@ -136,7 +142,7 @@ pub(crate) async fn catch_up(
             Route::Here => match life.running() {
                 Some(running) => {
                     let span = life.spans.begin(|| TraceStep::Confirmed);
-                    let answer = read_index(running, runtime, deadline).await;
+                    let answer = read_index(life, running, deadline).await;
                     span.end(answer.word());
                     answer
                 }
@@ -177,6 +183,7 @@ pub(crate) async fn catch_up(
 /// member, for example, would wait in vain.
 async fn await_applied(life: &Lifecycle, index: u64, deadline: Instant) -> Result<(), ReadError> {
     let runtime = &life.runtime;
+    check_disk(life).await?;
     if life.host.applied().index() >= Some(index) {
         return Ok(());
     }
@@ -195,9 +202,18 @@ async fn await_applied(life: &Lifecycle, index: u64, deadline: Instant) -> Resul
                 return Err(ReadError::Refused(NodeRefusal::NotLeader { leader }));
             }
             // The leader has sent something in the meantime.
-            Err(_) => {}
+            Err(_) => check_disk(life).await?,
         }
     }
+}
+
+/// Sends a reader to another node while the disk is blocked, because this one receives no entries. Disks that have
+/// stalled together get a moment to recover together.
+async fn check_disk(life: &Lifecycle) -> Result<(), ReadError> {
+    if life.stays_blocked(life.config.timers.heartbeat).await {
+        return Err(ReadError::Disk(io::Error::new(io::ErrorKind::TimedOut, "a sync does not return")));
+    }
+    Ok(())
 }
 
 /// Requests the read index from another node. Reads share these requests.

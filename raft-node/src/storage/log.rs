@@ -9,6 +9,7 @@
 //! This module knows nothing of the state machine. The formats are in [`record`].
 
 pub(crate) mod record;
+pub(crate) mod stall;
 mod vote;
 
 use std::collections::VecDeque;
@@ -27,6 +28,7 @@ use tokio::sync::mpsc::error::TrySendError;
 use tokio::sync::{Notify, mpsc, oneshot};
 
 use self::record::{decode_meta, encode_meta};
+use self::stall::StallDetector;
 use self::vote::VoteRecord;
 use crate::disk::real::with_descriptor;
 use crate::disk::{CutPoint, Disk, Store};
@@ -69,6 +71,7 @@ struct Shared {
     committed: Arc<AtomicU64>,
     /// Notified after every sync.
     synced: Notify,
+    stall: StallDetector,
 }
 
 /// State of the log that every call needs, cached in memory.
@@ -115,6 +118,8 @@ impl Shared {
 enum Work {
     Appended(IOFlushed<TypeConfig>),
     Durable(oneshot::Sender<io::Result<()>>),
+    /// Tests an idle disk.
+    Probe,
 }
 
 /// Vote of a node, with the first and last position of its log.
@@ -159,7 +164,8 @@ impl LogStore {
         let (writer, work) = mpsc::channel(QUEUE_COUNT_MAX);
         let committed = Arc::new(AtomicU64::new(count(log.committed)));
         let (log, saved, synced) = (Mutex::new(log), OnceLock::new(), Notify::new());
-        let shared = Arc::new(Shared { disk, log, saved, committed, synced });
+        let shared =
+            Arc::new(Shared { disk, log, saved, committed, synced, stall: StallDetector::default() });
         runtime.spawn_thread("log writer", write(Arc::clone(&shared), runtime.clone(), work));
         Ok(Self { shared, writer })
     }
@@ -253,6 +259,19 @@ impl LogStore {
     pub(crate) fn sync_time(&self, now: Instant) -> Duration {
         let log = self.log();
         log.sync_time.max(now - log.syncing_since.unwrap_or(now))
+    }
+
+    /// Returns the detector that tells whether the disk completes its syncs.
+    pub(crate) fn stall(&self) -> &StallDetector {
+        &self.shared.stall
+    }
+
+    /// Checks on the writer, and lets it probe an idle disk. Call it every [`stall::CHECK_INTERVAL`].
+    pub(crate) fn check_disk(&self, idle_time_max: Duration) {
+        if self.shared.stall.check(idle_time_max) && !plant::IDLE_DISK_UNPROBED.is_planted() {
+            // A full queue leads to a sync, which tests the disk too.
+            let _ = self.writer.try_send(Work::Probe);
+        }
     }
 
     /// Returns the durable vote.
@@ -404,6 +423,16 @@ impl Log {
 async fn write(shared: Arc<Shared>, runtime: Runtime, mut work: mpsc::Receiver<Work>) {
     let mut group = Vec::new();
     while work.recv_many(&mut group, GROUP_COUNT_MAX).await > 0 {
+        shared.stall.begin();
+        if group.iter().all(|work| matches!(work, Work::Probe)) {
+            group.clear();
+            // An error has poisoned the store, which stops the node.
+            let _ = shared.disk.store.probe().await;
+            shared.stall.synced();
+            shared.stall.end();
+            continue;
+        }
+
         let is_synced =
             !plant::ACK_BEFORE_SYNC.is_planted() || group.iter().any(|work| matches!(work, Work::Durable(_)));
         let begun = runtime.now();
@@ -418,6 +447,7 @@ async fn write(shared: Arc<Shared>, runtime: Runtime, mut work: mpsc::Receiver<W
         } else {
             Ok(())
         };
+        shared.stall.synced();
         {
             let (mut log, time) = (shared.log(), runtime.now() - begun);
             (log.sync_time, log.syncing_since) = (time, None);
@@ -428,10 +458,12 @@ async fn write(shared: Arc<Shared>, runtime: Runtime, mut work: mpsc::Receiver<W
             match work {
                 Work::Appended(flushed) => flushed.io_completed(copy(&synced)),
                 Work::Durable(waiting) => drop(waiting.send(copy(&synced))),
+                Work::Probe => {}
             }
         }
         // An error has poisoned the store, and the next sync reports it.
         let _ = shared.disk.store.finish_sync();
+        shared.stall.end();
     }
 }
 

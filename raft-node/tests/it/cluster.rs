@@ -325,6 +325,11 @@ impl Cluster {
         self.disks[&number].set_options(options);
     }
 
+    /// Begins or ends a time in which no sync of a node returns.
+    pub(crate) fn stall_disk(&self, number: u64, is_stalled: bool) {
+        self.disks[&number].set_stalled(is_stalled);
+    }
+
     /// Cuts `number` off from all others, in both directions.
     pub(crate) fn isolate(&self, number: u64) {
         let cut = LinkPolicy { cut: true, ..LinkPolicy::default() };

@@ -164,8 +164,9 @@ fn a_follower_that_hears_its_leader_hardly_wakes() {
     });
     cluster.pass(Duration::from_secs(10));
     let fired = fired.load(Ordering::Relaxed);
-    // Heartbeats need no timers; each check of the leader needs about one per lease.
-    assert!(fired < 350, "{fired} timers in 10 s");
+    // Heartbeats need no timers; each check of the leader needs about one per lease, and the checks of health
+    // about ten per second.
+    assert!(fired < 450, "{fired} timers in 10 s");
 }
 
 /// Returns the time from the loss of the leader to the first write that another node answers.

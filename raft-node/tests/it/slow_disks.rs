@@ -92,6 +92,34 @@ fn a_new_leader_removes_a_member_while_its_first_entry_is_still_being_synced() {
     assert_eq!(cluster.change(next, MemberChange::Remove { id: leader }, PATIENCE), Ok(leader));
 }
 
+#[test]
+fn a_leader_with_a_stalled_disk_hands_over_and_still_forwards_writes() {
+    for seed in seeds::chosen(0..6) {
+        let (cluster, leader) = Cluster::three(seed);
+        let asked = cluster.numbers()[seed as usize % 3];
+        let mut session = cluster.open(leader, 7);
+        cluster.stall_disk(leader, true);
+
+        let begun = cluster.world.now();
+        while cluster.world.now() - begun < Duration::from_secs(5) {
+            let called = cluster.world.now();
+            for number in [leader, asked] {
+                cluster.add(number, &mut session, 1);
+            }
+            let took = cluster.world.now() - called;
+            assert!(took < Duration::from_millis(300), "seed {seed}: writes paused for {took:?}");
+            cluster.pass(Duration::from_millis(10));
+        }
+        let successor = cluster.status(cluster.other_than(leader)).leader.unwrap().id;
+        assert_ne!(successor, leader, "seed {seed}");
+        assert!(!cluster.status(leader).is_ready(), "seed {seed}");
+
+        cluster.stall_disk(leader, false);
+        cluster.until("the node is ready again", |cluster| cluster.status(leader).is_ready());
+        cluster.agree();
+    }
+}
+
 /// Writes through the leader, once per second for this time. Each write may wait for one sync that began
 /// before it, and for its own. The leader must stay in its term.
 fn keeps_writing(

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use clap::ValueEnum;
 use kv_client::api::{KvQuorumClient, Role, Roster, Status};
-use kv_client::survey::{Health, Verdict};
+use kv_client::survey::{Health, Verdict, disk_problem};
 
 use super::backup::Backups;
 use super::{answered, leader, quorum, roster, standby, survey};
@@ -67,7 +67,13 @@ async fn check(context: &Context, parts: &[Part], timeout: Duration) -> Verdict 
         let reason = "the cluster serves, but its leader does not answer this command".to_owned();
         return Verdict { health: Health::Degraded, reason };
     }
-    Verdict { health: Health::NoQuorum, reason: without_leader(&asked, &roster) }
+    let mut verdict = Verdict { health: Health::NoQuorum, reason: without_leader(&asked, &roster) };
+    for status in answered(&asked) {
+        if let Some(problem) = disk_problem(status) {
+            verdict.add(Err(format!("{} {problem}", names::node(&roster, status.id))));
+        }
+    }
+    verdict
 }
 
 /// Returns whether a follower reaches a leader that has a quorum.
@@ -129,5 +135,21 @@ mod tests {
             leader.members[2].ack_age_ms = None;
         });
         assert_eq!(learner.0, Health::Healthy);
+    }
+
+    #[test]
+    fn a_voter_that_answers_must_also_store_the_entries() {
+        fn stored(leader: &mut Status, indexes: [u64; 3]) {
+            leader.counters = vec![(kv_client::survey::DUE_INDEX.to_owned(), 100)];
+            leader.last_log = Some(indexes[0]);
+            leader.committed = Some(indexes[1]);
+            for (member, index) in leader.members.iter_mut().zip(indexes) {
+                member.matched = Some(index);
+            }
+        }
+        assert_eq!(judged(|leader| stored(leader, [9_000, 8_000, 100])).0, Health::Healthy);
+        let reason = "node 3 (10.0.0.3:7301) does not keep up: it has stored the log up to 99 of 100";
+        assert_eq!(judged(|leader| stored(leader, [100, 100, 99])), (Health::Degraded, reason.to_owned()));
+        assert_eq!(judged(|leader| stored(leader, [100, 99, 99])).0, Health::NoQuorum);
     }
 }

@@ -41,6 +41,7 @@ pub(crate) async fn status(gateway: &Gateway, _: Empty) -> Result<StatusResponse
         errors: no_leader
             .into_iter()
             .chain(no_data)
+            .chain(gateway.node.disk_stall())
             .chain(gateway.node.unreachable())
             .chain(alarms)
             .collect(),

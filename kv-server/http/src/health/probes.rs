@@ -17,7 +17,8 @@ use crate::reply::{self, HttpReply, Type};
 /// One check of `/livez` or `/readyz`.
 #[derive(Clone, Copy)]
 enum Check {
-    /// The process and its disk work. A node that is still reading its data passes: a restart would not help it.
+    /// The process and its disk work. A node that is still reading its data, or whose disk is stalled, passes: a
+    /// restart would not help it.
     Alive,
     Undamaged,
     LocalRead,
@@ -86,6 +87,9 @@ pub(super) async fn serve(gateway: &Gateway, path: &str, query: Option<&str>) ->
 
 /// Returns the reason for which `/health` fails, in the words of etcd.
 async fn unhealthy(gateway: &Gateway, query: Query<'_>) -> Option<String> {
+    if let Some(stall) = gateway.node.disk_stall() {
+        return Some(format!("RANGE ERROR:{stall}"));
+    }
     let mut raised = gateway.node.raised_alarms().into_iter().map(|raised| raised.alarm.name());
     if let Some(name) = raised.find(|name| !query.excludes(name)) {
         return Some(format!("ALARM {name}"));
@@ -135,6 +139,9 @@ impl Check {
 
 /// Returns why the node cannot answer a read from its own state.
 async fn unread_locally(gateway: &Gateway) -> Option<String> {
+    if let Some(stall) = gateway.node.disk_stall() {
+        return Some(stall);
+    }
     let request = ReadRequest {
         keys: KeyRange::of_key(&[0][..]),
         at: None,

@@ -82,6 +82,19 @@ impl Mark {
         Ok(())
     }
 
+    /// Writes the record of the last sync, `number`, again and syncs it. That tests the disk, and lets no file grow.
+    pub(super) fn probe(&self, number: u64) -> io::Result<()> {
+        match self.write(number % 2, number).and_then(|()| self.file.sync_data()) {
+            // A copy-on-write file system needs space even for this. It has answered, and nothing is lost.
+            Err(error)
+                if matches!(error.kind(), io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded) =>
+            {
+                Ok(())
+            }
+            probed => probed,
+        }
+    }
+
     fn write(&self, slot: u64, number: u64) -> io::Result<()> {
         self.file.write_all_at(&seal(MAGIC, number), slot * SLOT_SIZE)
     }

@@ -24,6 +24,7 @@ use super::memory::Memory;
 use super::os::{OsFolder, OsScheduler};
 use super::readers::Readers;
 use super::seams::{Folder, Scheduler};
+use super::sync_gate::SyncGate;
 use super::syncer::{FROZEN_TIME_MAX, Frozen, Purpose, Syncer};
 use super::table::{Format, Packing};
 use super::usage::Sizes;
@@ -31,6 +32,9 @@ use super::usage::Sizes;
 /// Size in bytes at which a group is written immediately. Loading a snapshot, for example, calls sync only at
 /// its end.
 const GROUP_SIZE_MAX: usize = 8 * 1024 * 1024;
+/// Size in bytes up to which a group grows while the disk is stalled. That covers the writes that were under way when
+/// the node noticed the stall. Beyond it, writes wait without a limit.
+const STALLED_GROUP_SIZE_MAX: usize = 4 * GROUP_SIZE_MAX;
 
 /// Store of one node. Its clones share everything.
 #[derive(Clone)]
@@ -38,6 +42,7 @@ pub(super) struct JournaledStore {
     layers: Arc<Layers>,
     /// Locked during a sync.
     syncer: Arc<Mutex<Syncer>>,
+    gate: Arc<SyncGate>,
     /// Save that the next sync starts, although the active file is not full.
     due_save: Arc<Mutex<Option<Purpose>>>,
 }
@@ -97,7 +102,7 @@ impl JournaledStore {
         let layers =
             Arc::new(Layers { unsaved: RwLock::new(unsaved), database, readers: Readers::default() });
         let syncer = Arc::new(Mutex::new(Syncer::new(Arc::clone(&layers), scheduler, journal, mark, frozen)));
-        Ok(Self { layers, syncer, due_save: Arc::default() })
+        Ok(Self { layers, syncer, gate: Arc::default(), due_save: Arc::default() })
     }
 
     fn sync_now(&self) -> io::Result<()> {
@@ -117,9 +122,11 @@ impl JournaledStore {
 
     /// Runs an operation whose failure poisons the store.
     fn with_syncer(&self, work: impl FnOnce(&mut Syncer) -> io::Result<()>) -> io::Result<()> {
-        let mut syncer = self.syncer.lock().map_err(|_| self.layers.panicked())?;
-        self.layers.database.engine.check()?;
-        work(&mut syncer).map_err(|error| self.layers.database.engine.fail(error))
+        self.gate.during(|| {
+            let mut syncer = self.syncer.lock().map_err(|_| self.layers.panicked())?;
+            self.layers.database.engine.check()?;
+            work(&mut syncer).map_err(|error| self.layers.database.engine.fail(error))
+        })
     }
 
     fn sizes(&self) -> io::Result<Sizes> {
@@ -153,9 +160,13 @@ impl Store for JournaledStore {
         for (index, (tree, change)) in changes.iter().enumerate() {
             unsaved.add(tree, *change, sources.get(index));
         }
-        let is_full = unsaved.group.bytes.len() >= GROUP_SIZE_MAX;
+        let size = unsaved.group.bytes.len();
         drop(unsaved);
-        if is_full { self.sync_now() } else { Ok(()) }
+
+        if size >= STALLED_GROUP_SIZE_MAX || size >= GROUP_SIZE_MAX && self.gate.wait() {
+            self.sync_now()?;
+        }
+        Ok(())
     }
 
     fn get(&self, tree: &str, key: &[u8]) -> io::Result<Option<Bytes>> {
@@ -194,6 +205,11 @@ impl Store for JournaledStore {
 
     fn finish_sync(&self) -> io::Result<()> {
         self.with_syncer(|syncer| syncer.mark.sync())
+    }
+
+    fn probe(&self) -> BoxFuture<io::Result<()>> {
+        let store = self.clone();
+        Box::pin(async move { store.with_syncer(Syncer::probe) })
     }
 
     fn pack(&self, tree: &str, first: u8) {

@@ -131,6 +131,11 @@ impl Syncer {
         Ok(())
     }
 
+    /// Tests the disk with a write that changes nothing.
+    pub(super) fn probe(&mut self) -> io::Result<()> {
+        self.mark.probe(self.journal.number)
+    }
+
     /// As [`Syncer::sync`], and begins a save of all changes, although the active file is not full.
     pub(super) fn save_early(&mut self, purpose: Purpose) -> io::Result<()> {
         self.counts_rows |= purpose == Purpose::Reclaim;

@@ -12,6 +12,9 @@ use rpc_core::runtime::{BoxFuture, Runtime};
 use super::{SimDisk, SimDiskOptions, State};
 use crate::disk::{CutPoint, Files, Space, Store, StoreChange, ValueSpace, check_item};
 
+/// Time between two checks for the end of a stall.
+const STALL_PAUSE: Duration = Duration::from_millis(20);
+
 /// Disk as used by one process of its node.
 #[derive(Clone)]
 pub(super) struct Handle {
@@ -47,6 +50,17 @@ impl Handle {
         }
     }
 
+    /// Waits while the disk is stalled.
+    async fn outlast_stall(&self) -> io::Result<()> {
+        if self.state()?.is_stalled {
+            self.state()?.stalled_count += 1;
+        }
+        while self.state()?.is_stalled {
+            self.runtime.sleep(STALL_PAUSE).await;
+        }
+        Ok(())
+    }
+
     /// Waits for the duration of a sync, passes `point`, and then calls `done` to mark the operations that
     /// the sync covered.
     fn sync_with(
@@ -65,6 +79,7 @@ impl Handle {
         let handle = self.clone();
         Box::pin(async move {
             handle.runtime.sleep(duration?).await;
+            handle.outlast_stall().await?;
             let mut state = handle.state()?;
             point.map_or(Ok(()), |point| state.reach(point))?;
             if state.failing_syncs > 0 {
@@ -133,6 +148,16 @@ impl Store for Handle {
 
     fn reach(&self, point: CutPoint) -> io::Result<()> {
         self.state()?.reach(point)
+    }
+
+    /// Makes no item durable, as on a real disk. Planned failures wait for a sync that has something to lose.
+    fn probe(&self) -> BoxFuture<io::Result<()>> {
+        let handle = self.clone();
+        Box::pin(async move {
+            let duration = handle.state()?.options.sync_time_min;
+            handle.runtime.sleep(duration).await;
+            handle.outlast_stall().await
+        })
     }
 
     fn reclaim(&self) {

@@ -101,6 +101,14 @@ impl Store for JournaledHandle {
         })
     }
 
+    fn probe(&self) -> BoxFuture<io::Result<()>> {
+        let this = self.clone();
+        Box::pin(async move {
+            this.handle.probe().await?;
+            this.opened()?.store.probe().await
+        })
+    }
+
     fn finish_sync(&self) -> io::Result<()> {
         self.opened()?.store.finish_sync()?;
         self.schedule_save()

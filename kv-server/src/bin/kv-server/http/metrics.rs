@@ -41,11 +41,12 @@ pub(super) fn text(server: &Server, folder: &Path) -> String {
     let relations = server.follow_status().unwrap_or_default();
     let sheet = Sheet {
         id: label(node.status.id),
+        // A scrape must not hang on the disk whose stall it reports.
+        data_size: if node.stalled_for.is_none() { size(folder).ok() } else { None },
         node,
         peers,
         backups,
         relations,
-        data_size: size(folder).ok(),
         usage: Usage::of_this_process(),
     };
     registry.register_collector(Box::new(sheet));
@@ -145,9 +146,9 @@ impl Sheet {
         let (last, applied) = (status.last_log_index.unwrap_or_default(), index(status.applied));
         writer.gauge(
             "kv_ready",
-            "1 if the node is a member that has heard from its leader within the last second, or a leader \
-             that has heard from a quorum",
-            flag(status.is_ready()),
+            "1 if the node has a leader with a quorum or is one, its disk is not stalled, and its log is at \
+             most 5 s behind",
+            flag(self.node.is_ready),
         )?;
         writer.gauge(
             "kv_raft_leader",
@@ -182,6 +183,12 @@ impl Sheet {
             self.node.proposals_pending as u64,
         )?;
         writer.histogram("kv_fsync_seconds", "Time to make written data durable", &events.syncs)?;
+        writer.gauge(
+            "kv_disk_stalled",
+            "1 from when a sync has taken 3 s until one completes in time. An idle node tests its disk once a \
+             second",
+            flag(self.node.stalled_for.is_some()),
+        )?;
         let others = || status.members.iter().filter(|member| member.id != status.id);
         let lags = others().filter_map(|member| Some((member.id, last.saturating_sub(member.matched?))));
         writer.gauges(
@@ -397,7 +404,11 @@ impl Sheet {
         )?;
         family.encode_family(&[("server_id", self.id.as_str())])?.encode_gauge(&1_u64)?;
         // A leader of etcd steps down when it loses its quorum. Here, it keeps its role.
-        writer.gauge("etcd_server_has_leader", "As kv_ready", flag(status.is_ready()))?;
+        writer.gauge(
+            "etcd_server_has_leader",
+            "As kv_ready, but also 1 while the log is behind",
+            flag(status.is_ready()),
+        )?;
         let is_learner = status.members.iter().any(|member| member.id == status.id && !member.voter);
         writer.gauge(
             "etcd_server_is_learner",
@@ -432,22 +443,34 @@ impl Sheet {
         if let Some(keys) = self.node.keys {
             writer.gauge("etcd_debugging_mvcc_keys_total", "As kv_keys", keys as u64)?;
         }
-        if let Some(size) = self.data_size {
-            // The difference is what an operator could gain by defragmenting. A node does that by itself.
-            writer.gauge(
-                "etcd_mvcc_db_total_size_in_use_in_bytes",
-                "As kv_data_bytes. A node gives unused space back by itself, so the alert that asks for \
-             defragmentation never fires",
-                size,
-            )?;
-            writer.gauge("etcd_mvcc_db_total_size_in_bytes", "As kv_data_bytes", size)?;
-            if let Some(space) = self.node.space {
-                let quota = size + space.free.saturating_sub(space.reserve());
-                let help = "Size of the data folder above which writes are refused";
-                writer.gauge("etcd_server_quota_backend_bytes", help, quota)?;
-            }
-        }
-        Ok(())
+        self.etcd_sizes(writer)
+    }
+
+    /// Writes the size and its limit. Alerts for etcd divide one by the other, so both must count the same bytes.
+    fn etcd_sizes(&self, writer: &mut Writer<'_>) -> fmt::Result {
+        let Measures { quota, content_size, space, .. } = self.node;
+        let size = if quota.is_some() { Some(content_size) } else { self.data_size };
+        let Some(size) = size else { return Ok(()) };
+        // The difference is what an operator could gain by defragmenting. A node does that by itself.
+        writer.gauge(
+            "etcd_mvcc_db_total_size_in_use_in_bytes",
+            "As etcd_mvcc_db_total_size_in_bytes. A node gives unused space back by itself, so the alert that \
+             asks for defragmentation never fires",
+            size,
+        )?;
+        writer.gauge(
+            "etcd_mvcc_db_total_size_in_bytes",
+            "With a quota, the size of the keys and values, which it limits. Otherwise as kv_data_bytes",
+            size,
+        )?;
+
+        let disk_limit = space.map(|space| size + space.free.saturating_sub(space.reserve()));
+        writer.gauge_if(
+            "etcd_server_quota_backend_bytes",
+            "Value of `--quota-backend-bytes`. Without a quota, the size of the data folder above which writes \
+             are refused",
+            quota.or(disk_limit),
+        )
     }
 
     fn etcd_peers(&self, writer: &mut Writer<'_>) -> fmt::Result {

@@ -1,0 +1,47 @@
+//! Evidence of whether the cluster can rely on this node.
+
+use std::sync::Mutex;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
+
+use super::{Lifecycle, Running, SILENCE_MAX};
+use crate::disk::locked;
+use crate::plant;
+use crate::status::Condition;
+
+/// Results of the background checks, for the fields of [`Condition`] with the same names.
+#[derive(Default)]
+pub(crate) struct Findings {
+    pub(crate) due_index: AtomicU64,
+    pub(crate) unreached_voters: Mutex<Vec<u64>>,
+}
+
+impl Lifecycle {
+    /// Returns the condition of this node, from memory.
+    pub(crate) fn condition(&self) -> Condition {
+        Condition {
+            stalled_for: self.log.stall().stalled_for(),
+            is_disk_full: self.space.shortage().is_some(),
+            due_index: self.findings.due_index.load(Ordering::Relaxed),
+            unreached_voters: locked(&self.findings.unreached_voters).clone(),
+        }
+    }
+
+    /// Returns whether this node and a leader with a quorum hear each other.
+    pub(crate) fn follows_quorum(&self, running: &Running) -> bool {
+        // The leader may go without its quorum for a moment, and this node without the leader's report.
+        let age_max = SILENCE_MAX * 2 + running.network.round_trips(2);
+        let has_quorum =
+            self.freshness.quorum_age(self.runtime.boot_time()).is_some_and(|age| age <= age_max);
+        self.is_led() && (has_quorum || plant::LED_WITHOUT_QUORUM.is_planted())
+    }
+
+    /// Returns whether the disk is blocked now, and again after `patience`. Waits only in the first case.
+    pub(crate) async fn stays_blocked(&self, patience: Duration) -> bool {
+        if !self.log.stall().is_blocked() {
+            return false;
+        }
+        self.runtime.sleep(patience).await;
+        self.log.stall().is_blocked()
+    }
+}
