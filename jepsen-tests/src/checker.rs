@@ -5,6 +5,7 @@
 //! [`witness`] takes the order from the revisions, which is fast, and detects wrong revisions.
 //! The checkers depend on [`History`] only, not on its source.
 
+pub(crate) mod claims;
 pub mod copies;
 pub mod effects;
 pub mod etcd;

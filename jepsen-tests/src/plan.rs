@@ -43,18 +43,32 @@ impl Plan {
     /// Draws faults of `kinds` for `duration`. Each starts after a pause, has a random length, and may
     /// overlap with one other. The order of kinds is random, but no kind repeats before each was used once.
     pub fn draw(kinds: &[FaultKind], nodes: u64, duration: Duration, random: &mut SeededRandom) -> Self {
+        Self::draw_extended(kinds, nodes, duration, Duration::ZERO, random)
+    }
+
+    /// As [`Plan::draw`], but each fault lasts longer by `extension`, and so do the pauses between overlapping faults.
+    pub(crate) fn draw_extended(
+        kinds: &[FaultKind],
+        nodes: u64,
+        duration: Duration,
+        extension: Duration,
+        random: &mut SeededRandom,
+    ) -> Self {
         let mut steps = Vec::new();
         let mut bag: Vec<FaultKind> = Vec::new();
         let mut number = 0;
         for lane in 0..2 {
             let mut at = Duration::from_millis(random.between(300, 1_500) * (lane + 1));
             loop {
+                if lane > 0 {
+                    at += extension;
+                }
                 if bag.is_empty() {
                     bag.extend(kinds);
                     random.shuffle(&mut bag);
                 }
                 let Some(kind) = bag.pop() else { break };
-                let lasts = kind.duration(random);
+                let lasts = kind.duration(random) + extension;
                 if at + lasts > duration {
                     bag.push(kind);
                     break;

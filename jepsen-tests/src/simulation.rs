@@ -10,6 +10,7 @@ use rpc_core::random::SeededRandom;
 use rpc_core::runtime::panic_message;
 use serde::{Deserialize, Serialize};
 
+use crate::checker::claims;
 use crate::cluster::Cluster;
 use crate::cluster::sim::{self, Format, NodeOptions, SimCluster};
 use crate::history::History;
@@ -20,6 +21,11 @@ use crate::{operator, switch};
 
 /// Duration of the faults of one seed, in virtual time.
 pub const FAULTS_TIME: Duration = Duration::from_secs(21);
+
+/// The same for [`Workload::Health`], and the time by which each of its faults is longer: a false claim counts only
+/// after its grace.
+const HEALTH_FAULTS_TIME: Duration = Duration::from_secs(60);
+const HEALTH_EXTENSION: Duration = claims::GRACE.saturating_add(Duration::from_secs(2));
 
 /// Settings of a simulation. The seed determines everything that is not set.
 #[derive(Clone, Debug)]
@@ -95,7 +101,11 @@ impl Simulation {
         }
         kinds.retain(|kind| kind.nodes_min() <= nodes);
         // Use a separate generator, so that the workload does not depend on the kinds of faults.
-        let plan = Plan::draw(&kinds, nodes, FAULTS_TIME, &mut random.fork());
+        let plan = if self.workload == Some(Workload::Health) {
+            Plan::draw_extended(&kinds, nodes, HEALTH_FAULTS_TIME, HEALTH_EXTENSION, &mut random.fork())
+        } else {
+            Plan::draw(&kinds, nodes, FAULTS_TIME, &mut random.fork())
+        };
         (nodes, self.plan.clone().unwrap_or(plan))
     }
 
@@ -145,6 +155,9 @@ impl Simulation {
             }
             let new_disk = if has_journal(self.seed) { SimDisk::with_journal } else { SimDisk::new };
             let cluster = SimCluster::start_on(&world, nodes, self.node_options(), new_disk);
+            if self.workload == Some(Workload::Health) {
+                cluster.check_claims().map_err(|error| error.to_string())?;
+            }
             let run = runner::run(cluster.clone(), planned, options, random, recording, |_| {});
             world.run(run).map_err(|error| {
                 let broken =

@@ -70,6 +70,9 @@ pub enum Workload {
     Users,
     /// Uses etcd's API at the gRPC ports: transactions, leases and watches. Every answer must be that of a model of etcd.
     Grpc,
+    /// Is idle for half of the run, and then as `Register`. In a simulation, faults last longer, and every status,
+    /// probe and metric is compared with the truth.
+    Health,
     /// Works on two clusters while one follows the other and takes over. Only a simulation has them ([`crate::switch`]).
     Switch,
     /// Writes through every node while an operator wipes, copies, restores and moves them. Only a simulation does that.
@@ -78,7 +81,7 @@ pub enum Workload {
 
 impl Workload {
     /// All workloads, with their names.
-    pub const ALL: [(Self, &'static str); 18] = [
+    pub const ALL: [(Self, &'static str); 19] = [
         (Self::Register, "register"),
         (Self::Large, "large"),
         (Self::Recreate, "recreate"),
@@ -95,6 +98,7 @@ impl Workload {
         (Self::Transfer, "transfer"),
         (Self::Users, "users"),
         (Self::Grpc, "grpc"),
+        (Self::Health, "health"),
         (Self::Switch, "switch"),
         (Self::Operator, "operator"),
     ];
@@ -102,12 +106,12 @@ impl Workload {
     /// Returns whether the workload has checkers of its own, so that most of its operations are not in the
     /// history.
     fn is_apart(self) -> bool {
-        self >= Self::Lock
+        self >= Self::Lock && self != Self::Health
     }
 
     /// Returns whether the nodes need HTTP ports. Such a workload runs only if it is selected.
     pub fn needs_ports(self) -> bool {
-        self == Self::Grpc
+        matches!(self, Self::Grpc | Self::Health)
     }
 
     /// Returns whether the workload brings its own simulated machines and faults, instead of following a plan.
@@ -228,6 +232,11 @@ impl Worker {
             Workload::Transfer => transfer::run(self).await,
             Workload::Users => users::run(self).await,
             Workload::Grpc => grpc::run(self).await,
+            Workload::Health => {
+                let clock = self.recorder.clock();
+                clock.sleep((self.end.time() - clock.now()) / 2).await;
+                register::run(self, &register::REGISTER).await;
+            }
             Workload::Switch => switch::run(self).await,
             Workload::Operator => self.recorder.contradiction("only a simulation has an operator".to_owned()),
         }

@@ -39,6 +39,10 @@ impl Away {
         self.0.values_mut().for_each(|returns| *returns = true);
     }
 
+    pub(super) fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
     pub(super) fn returns(&self, node: u64) -> bool {
         self.0.get(&node).is_some_and(|returns| *returns)
     }

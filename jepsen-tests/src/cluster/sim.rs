@@ -1,6 +1,7 @@
 //! Simulated cluster: the real crates in virtual time, with nodes, disks, network and clocks derived from one
 //! seed.
 
+mod monitor;
 mod port;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -111,6 +112,11 @@ struct State {
     links: LinkState,
     /// Nodes with slow disks, with the number of syncs before the fault.
     slow: BTreeMap<u64, u64>,
+    /// Faults since the disks were last healed.
+    disk_faults: DiskFaults,
+    are_links_narrow: bool,
+    /// Number of steps of the plan so far.
+    step_count: u64,
     /// Hits that no other component counts.
     hits: BTreeMap<FaultKind, u64>,
     servers: BTreeMap<u64, Server>,
@@ -122,6 +128,14 @@ struct State {
     leadership: Leadership,
     failures: Vec<String>,
     violations: Vec<String>,
+}
+
+#[derive(Default)]
+struct DiskFaults {
+    stalled: BTreeSet<u64>,
+    full: BTreeSet<u64>,
+    /// Highest mean duration of a slow disk's syncs.
+    sync_time: Duration,
 }
 
 impl SimCluster {
@@ -298,6 +312,7 @@ impl SimCluster {
     }
 
     fn narrow_links(&self, rate_bytes_per_s: u64) {
+        self.state().are_links_narrow = true;
         let capacity = Capacity { rate_bytes_per_s, queue_max: NARROW_QUEUE, ..Capacity::default() };
         for from in &self.nodes {
             for to in self.nodes.iter().filter(|to| *to != from) {
@@ -483,9 +498,19 @@ impl SimCluster {
             disk.set_options(slow);
             self.state().slow.entry(*node).or_insert_with(|| disk.sync_count());
         }
+        let faults = &mut self.state().disk_faults;
+        faults.sync_time = faults.sync_time.max(mean);
+    }
+
+    fn stall_disks(&self, nodes: &[u64]) {
+        for node in nodes {
+            self.disks[node].set_stalled(true);
+            self.state().disk_faults.stalled.insert(*node);
+        }
     }
 
     fn heal_disks(&self) {
+        self.state().disk_faults = DiskFaults::default();
         let slow = std::mem::take(&mut self.state().slow);
         let mut syncs = 0;
         for (node, before) in slow {
@@ -494,6 +519,7 @@ impl SimCluster {
         self.count(FaultKind::SlowDisk, syncs);
         for disk in self.disks.values() {
             disk.set_free(u64::MAX);
+            disk.set_stalled(false);
             disk.set_options(SimDiskOptions::default());
         }
     }
@@ -609,6 +635,7 @@ impl Cluster for SimCluster {
 
     async fn apply(&self, fault: &Fault, leader: Option<u64>) -> Result<(), ClusterError> {
         let resolve = |who: &Who| who.resolve(&self.nodes, leader);
+        self.state().step_count += 1;
         match fault {
             Fault::Partition(_)
             | Fault::IsolateLeader
@@ -623,6 +650,7 @@ impl Cluster for SimCluster {
             Fault::Narrow(rate) => self.narrow_links(*rate),
             Fault::HealLinks => {
                 self.state().links = LinkState::default();
+                self.state().are_links_narrow = false;
                 self.world.widen_links();
                 self.set_links();
             }
@@ -633,8 +661,10 @@ impl Cluster for SimCluster {
             Fault::Restart => self.restart(),
             Fault::FillDisk(who) => {
                 resolve(who).iter().for_each(|node| self.disks[node].set_free(RESERVE_MAX / 2));
+                self.state().disk_faults.full.extend(resolve(who));
             }
             Fault::SlowDisk(who, ms) => self.slow_disks(&resolve(who), *ms),
+            Fault::StallDisk(who) => self.stall_disks(&resolve(who)),
             Fault::HealDisks => self.heal_disks(),
             Fault::ClockRate(who, rate) => {
                 let nodes = self.alive(who, leader, FaultKind::ClockRate);
@@ -698,6 +728,7 @@ impl Cluster for SimCluster {
         others.insert(FaultKind::Install, disks(|disk| disk.cut_count(&[CutPoint::Switched])));
         others.insert(FaultKind::Disk, disks(SimDisk::failed_count));
         others.insert(FaultKind::DiskFull, disks(SimDisk::full_count));
+        others.insert(FaultKind::StalledDisk, disks(SimDisk::stalled_count));
         others.insert(FaultKind::Suspend, self.world.missed_count());
         Hits { links: self.world.fault_hits(), others }
     }

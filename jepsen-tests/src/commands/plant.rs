@@ -32,8 +32,13 @@ pub(crate) struct Args {
 
 /// Returns the known bugs of all crates.
 fn bugs() -> Vec<Bug> {
-    let of_node =
-        [&raft_node::plant::BUGS[..], raft_node::plant::JOURNAL_BUGS, raft_node::plant::LIFE_BUGS].concat();
+    let of_node = [
+        &raft_node::plant::BUGS[..],
+        raft_node::plant::JOURNAL_BUGS,
+        raft_node::plant::LIFE_BUGS,
+        raft_node::plant::HEALTH_BUGS,
+    ]
+    .concat();
     let of_server =
         [&kv_server::plant::BUGS[..], &kv_server::plant::SWITCH_BUGS, &kv_server::plant::accident_bugs()]
             .concat();
@@ -105,6 +110,10 @@ fn start(bug: &Bug, args: &Args) -> io::Result<Child> {
     if let Some(workload) = workload_for(bug) {
         command.args(["--workload", workload]);
     }
+    if raft_node::plant::HEALTH_BUGS.contains(bug) {
+        // A seed has only a few of these long faults, and most kinds change no claim.
+        command.args(["--faults", "stalled-disk,partition,bridge"]);
+    }
     command.env(plant::VARIABLE, bug.name).env("KV_LOG", "off");
     command.stdout(Stdio::piped()).stderr(Stdio::null()).spawn()
 }
@@ -122,6 +131,7 @@ fn workload_for(bug: &Bug) -> Option<&'static str> {
         _ if kv_server::plant::SWITCH_BUGS.contains(bug) => Some("switch"),
         _ if kv_server::plant::accident_bugs().contains(bug) => Some("operator"),
         _ if raft_node::plant::LIFE_BUGS.contains(bug) => Some("operator"),
+        _ if raft_node::plant::HEALTH_BUGS.contains(bug) => Some("health"),
         _ => None,
     }
 }

@@ -49,6 +49,8 @@ pub enum Fault {
     FillDisk(Who),
     /// Syncs of the nodes' disks take about this many milliseconds.
     SlowDisk(Who, u32),
+    /// No sync of the nodes' disks returns.
+    StallDisk(Who),
     /// All disks work normally again.
     HealDisks,
     /// The nodes' clocks run at this rate, in parts per million of real time.
@@ -171,6 +173,7 @@ impl fmt::Display for Fault {
             Self::Restart => f.write_str("restart"),
             Self::FillDisk(who) => write!(f, "no space on the disk of {who}"),
             Self::SlowDisk(who, ms) => write!(f, "syncs take about {ms} ms: {who}"),
+            Self::StallDisk(who) => write!(f, "no sync returns: {who}"),
             Self::HealDisks => f.write_str("heal disks"),
             Self::ClockRate(who, rate) => write!(f, "clocks run at {} %: {who}", f64::from(*rate) / 10_000.0),
             Self::ClockJump(who, ms) => write!(f, "wall clocks jump by {ms} ms: {who}"),

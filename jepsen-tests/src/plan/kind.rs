@@ -66,6 +66,8 @@ pub enum FaultKind {
     DiskFull,
     /// Disks are slow to sync.
     SlowDisk,
+    /// Syncs of disks do not return.
+    StalledDisk,
     /// Clocks run too fast or too slow.
     ClockRate,
     /// Wall clocks jump.
@@ -86,7 +88,7 @@ pub enum FaultKind {
 
 impl FaultKind {
     /// All kinds, with their names.
-    pub const ALL: [(Self, &'static str); 31] = [
+    pub const ALL: [(Self, &'static str); 32] = [
         (Self::Partition, "partition"),
         (Self::Isolate, "isolate"),
         (Self::OneWay, "one-way"),
@@ -111,6 +113,7 @@ impl FaultKind {
         (Self::Disk, "disk"),
         (Self::DiskFull, "disk-full"),
         (Self::SlowDisk, "slow-disk"),
+        (Self::StalledDisk, "stalled-disk"),
         (Self::ClockRate, "clock-rate"),
         (Self::ClockJump, "clock-jump"),
         (Self::Suspend, "suspend"),
@@ -150,6 +153,7 @@ impl FaultKind {
                 | Self::Install
                 | Self::Disk
                 | Self::SlowDisk
+                | Self::StalledDisk
                 | Self::ClockRate
                 | Self::ClockJump
                 | Self::Suspend
@@ -171,7 +175,7 @@ impl FaultKind {
                     Self::Kill | Self::PowerLoss | Self::Cut | Self::Install | Self::Disk | Self::Rolling
                 )
             }
-            Fault::HealDisks => matches!(self, Self::DiskFull | Self::SlowDisk),
+            Fault::HealDisks => matches!(self, Self::DiskFull | Self::SlowDisk | Self::StalledDisk),
             Fault::HealClocks => matches!(self, Self::ClockRate | Self::ClockJump),
             Fault::Connect => self == Self::Disconnect,
             Fault::Resume => self == Self::Pause,
@@ -199,6 +203,8 @@ impl FaultKind {
         let more = match self {
             // The other nodes must write more than they keep in their logs.
             Self::Install => Duration::from_secs(2),
+            // The node must notice it.
+            Self::StalledDisk => Duration::from_secs(3),
             _ => Duration::ZERO,
         };
         Duration::from_millis(random.between(600, 3_000)) + more
@@ -261,6 +267,7 @@ impl FaultKind {
                 let ms_max = if random.chance(500_000) { 60 } else { SYNC_MEAN_MS_MAX };
                 (Fault::SlowDisk(Who::draw(nodes, random), share(random, 5, ms_max)), Fault::HealDisks)
             }
+            Self::StalledDisk => (Fault::StallDisk(Who::draw(nodes, random)), Fault::HealDisks),
             Self::ClockRate => {
                 let least = 100 - CLOCK_RATE_PERCENT;
                 let rate = share(random, least * 10_000, (100 + CLOCK_RATE_PERCENT) * 10_000);

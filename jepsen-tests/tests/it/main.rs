@@ -5,6 +5,7 @@ mod agreement;
 mod circles;
 mod command;
 mod grpc;
+mod health;
 mod known_verdicts;
 mod nemeses;
 mod operator;

@@ -75,7 +75,7 @@ nemeses! {
     datagrams_are_damaged: [FaultKind::Corrupt, FaultKind::Truncate];
     nodes_end: [FaultKind::Kill, FaultKind::Cut, FaultKind::Install, FaultKind::Rolling];
     nodes_stand_still: [FaultKind::Pause, FaultKind::Suspend, FaultKind::Transfer];
-    disks_fail: [FaultKind::Disk, FaultKind::DiskFull, FaultKind::SlowDisk];
+    disks_fail: [FaultKind::Disk, FaultKind::DiskFull, FaultKind::SlowDisk, FaultKind::StalledDisk];
     members_come_and_go: [FaultKind::Members, FaultKind::Flip];
     clocks_are_wrong: [FaultKind::ClockRate, FaultKind::ClockJump];
 }
