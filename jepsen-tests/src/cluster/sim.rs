@@ -115,6 +115,7 @@ struct State {
     /// Faults since the disks were last healed.
     disk_faults: DiskFaults,
     are_links_narrow: bool,
+    are_clocks_drifting: bool,
     /// Number of steps of the plan so far.
     step_count: u64,
     /// Hits that no other component counts.
@@ -667,6 +668,7 @@ impl Cluster for SimCluster {
             Fault::StallDisk(who) => self.stall_disks(&resolve(who)),
             Fault::HealDisks => self.heal_disks(),
             Fault::ClockRate(who, rate) => {
+                self.state().are_clocks_drifting = true;
                 let nodes = self.alive(who, leader, FaultKind::ClockRate);
                 nodes.into_iter().for_each(|node| self.world.set_clock_rate(node, *rate));
             }
@@ -675,6 +677,7 @@ impl Cluster for SimCluster {
                 nodes.into_iter().for_each(|node| self.world.jump_wall_clock(node, *ms));
             }
             Fault::HealClocks => {
+                self.state().are_clocks_drifting = false;
                 self.nodes.iter().for_each(|node| self.world.set_clock_rate(*node, EXACT_RATE));
             }
             Fault::Pause(who) => self.pause(&resolve(who)),

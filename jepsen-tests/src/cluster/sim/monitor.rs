@@ -185,7 +185,11 @@ impl SimCluster {
             stalled: disks.stalled.clone(),
             full: disks.full.clone(),
             cut: links.cut.clone(),
-            is_doubtful: has_link_faults || has_weak_disks || !state.away.is_empty(),
+            // A node whose clock gains for seconds refuses heartbeats as late, and is then rightly reported.
+            is_doubtful: has_link_faults
+                || state.are_clocks_drifting
+                || has_weak_disks
+                || !state.away.is_empty(),
             step_count: state.step_count,
         }
     }
