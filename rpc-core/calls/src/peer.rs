@@ -14,6 +14,7 @@ mod drops;
 mod mounts;
 mod open;
 mod peers;
+mod restores;
 mod roster;
 mod serving;
 mod sessions;
@@ -117,6 +118,14 @@ impl Peer {
     pub fn remote(&self, address: SocketAddr) -> Remote {
         let target = Target::Address(canonical(address));
         Remote::with_root(Arc::new(Link::new(Arc::clone(&self.inner), target)), self.inner.root.clone())
+    }
+
+    /// As [`Peer::remote`], for a process that may be copied with its connections, as serverless platforms do. No call
+    /// takes the answer to the call of another copy. The connection ends when the wall clock jumps, as after a restore.
+    #[doc(hidden)]
+    pub fn copy_safe_remote(&self, address: SocketAddr) -> Remote {
+        let link = Link::new(Arc::clone(&self.inner), Target::Address(canonical(address))).copy_safe();
+        Remote::with_root(Arc::new(link), self.inner.root.clone())
     }
 
     /// Returns the peer at `address` as the only remote of this peer, which is closed when the last clone of

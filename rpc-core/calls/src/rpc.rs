@@ -28,6 +28,7 @@ pub mod session;
 pub mod stream;
 mod window;
 
+pub(crate) use rpc_core_messages::call_tag::CallTag;
 pub(crate) use rpc_core_messages::envelope;
 pub use rpc_core_messages::{codec, error, meta, path, schema};
 

@@ -11,6 +11,7 @@ use bytes::Bytes;
 use rpc_core_transport::endpoint::Form;
 use rpc_core_transport::wire::varint;
 
+use super::call_tag::CallTag;
 use super::codec;
 use super::error::{Code, RpcError};
 use super::meta::{META_SIZE_MAX, Meta};
@@ -71,7 +72,9 @@ fn fold(meta: Option<&Meta>, body: Bytes, compress: bool) -> Result<(Form, Bytes
 /// Returns a code with a message: BAD_REQUEST if the message is invalid, TOO_LARGE if the body would exceed
 /// the limit, SERVER_BUSY if too many decompressed bodies are in use.
 pub fn unpack(form: Form, message: Bytes, space: &Space) -> Result<Unpacked, (Code, String)> {
-    let (meta, mut body) = if form.meta {
+    let (meta, mut body) = if let Some(body) = CallTag::bare_body(form, &message) {
+        (None, body)
+    } else if form.meta {
         let (meta, size) =
             Meta::read(&message).map_err(|error| (Code::BadRequest, format!("metadata: {error}")))?;
         (Some(Arc::new(meta)), message.slice(size..))

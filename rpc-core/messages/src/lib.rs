@@ -34,6 +34,8 @@ macro_rules! structs_without_names {
     };
 }
 
+#[doc(hidden)]
+pub mod call_tag;
 pub mod codec;
 pub mod envelope;
 pub mod error;

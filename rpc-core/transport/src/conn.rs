@@ -116,6 +116,8 @@ pub(crate) struct Conn {
     mtu: Mtu,
     /// New address of the peer, until it is validated.
     new_path: Option<NewPath>,
+    /// Addresses at which copies of the peer run. The connection does not move there.
+    copies: Vec<SocketAddr>,
     /// PATH_RESPONSE to send: destination and data.
     path_response: Option<(SocketAddr, u64)>,
     recovery: Recovery,
@@ -305,6 +307,7 @@ impl Conn {
             peer: None,
             mtu: Mtu::new(SETUP_DATAGRAM_SIZE),
             new_path: None,
+            copies: Vec::new(),
             path_response: None,
             recovery: Recovery::new(now, config, SETUP_DATAGRAM_SIZE as u64),
             received: Received::default(),
@@ -508,6 +511,10 @@ impl Conn {
 
     pub(crate) fn close(&mut self, cx: &mut Cx<'_>, code: u64, reason: &str) {
         self.end(cx, LostReason::LocalClose, Some((code, reason)));
+    }
+
+    pub(crate) fn abandon(&mut self, cx: &mut Cx<'_>) {
+        self.end(cx, LostReason::LocalClose, None);
     }
 
     pub(crate) const fn keep(&mut self, keep: bool) {

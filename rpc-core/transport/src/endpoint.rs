@@ -224,6 +224,11 @@ impl Endpoint {
             Ok(Header::Short { dcid, pn_low }) => match self.conns.get_mut(&dcid) {
                 None => setup::on_unknown(self, now, way, dcid, pn_low, &datagram.contents),
                 Some(slot) => {
+                    if slot.conn.is_from_copy(way.remote, pn_low) {
+                        // It would hear nothing, and wait for its idle timeout.
+                        self.counters.dropped_duplicate += 1;
+                        return setup::send_reset(self, now, way, dcid, pn_low, &datagram.contents);
+                    }
                     slot.conn.bytes_received += size;
                     let before = slot.conn.remote;
                     slot.conn.on_packet(&mut cx!(self, now), pn_low, datagram);
@@ -404,6 +409,12 @@ impl Endpoint {
     /// [`crate::wire::close`]) and the first 256 bytes of `reason`.
     pub fn close(&mut self, now: Instant, conn: ConnId, code: u64, reason: &str) {
         self.with(now, conn, |conn, cx| conn.close(cx, code, reason));
+    }
+
+    /// As [`Endpoint::close`], without a further packet: a copy of this process may still use the connection.
+    #[doc(hidden)]
+    pub fn abandon(&mut self, now: Instant, conn: ConnId) {
+        self.with(now, conn, Conn::abandon);
     }
 
     /// Closes every connection, see [`Endpoint::close`].

@@ -62,3 +62,7 @@ pub(crate) const CHECKSUM_IGNORED: Bug =
     Bug::new("checksum-ignored", "without encryption, a packet is taken whatever its checksum says");
 pub(crate) const ANSWER_MISMATCHED: Bug =
     Bug::new("answer-mismatched", "an answer that comes late is given to the oldest call that is open");
+/// Bug that only copies of a process reveal.
+#[doc(hidden)]
+pub const ANSWER_OF_COPY: Bug =
+    Bug::new("answer-of-copy", "a copy of a client takes the answer to another copy's call for its own");

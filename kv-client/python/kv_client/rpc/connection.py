@@ -4,10 +4,11 @@ from __future__ import annotations
 
 import asyncio
 import os
+import time
 from collections import deque
 from typing import Any, Callable, Deque, Iterable, Mapping, NamedTuple, Optional, Protocol, Tuple, cast
 
-from . import cbor
+from . import call_tag, cbor
 from .errors import Code, Outcome, RpcError, read_answer
 from .messages import Incoming, Outgoing
 from .packets import Packets
@@ -50,6 +51,7 @@ ROOM_OF_A_PART = 1150
 HEAD_MAX = 36  # bytes of REQ and RESP before the body
 MAX_DATA = 16 << 20
 KEEP_ALIVE = 3.0
+JUMP_MAX = 1.0  # seconds by which the wall clock may jump without being taken for a restore
 WINDOW_MAX = 128.0  # packets on the way: what the buffer of a socket holds by default
 
 
@@ -155,6 +157,7 @@ class Connection:
         self.expiries, self.probes, self.last_sent = 0, 0, 0.0
         self.phase_started, self.phase_acked = 0, False
         self.heard = self.expecting_since = self.pinged = self.loop.time()
+        self.wall_offset = _wall_offset()
         self.challenge: Optional[Tuple[Address, int]] = None
         # Frames to send.
         self.control: Deque[Frame] = deque()
@@ -183,13 +186,21 @@ class Connection:
         meta: Optional[Mapping[int, Any]] = None,
     ) -> Any:
         """The result of a method that takes one argument or none. Raises MethodError or RpcError."""
-        flags = NORMAL_LANE | (IDEMPOTENT if idempotent else 0) | (META if meta else 0)
-        message = (cbor.write(meta) if meta else b"") + cbor.write(argument)
+        flags = NORMAL_LANE | META | (IDEMPOTENT if idempotent else 0)
+        tag, message = call_tag.tagged(meta or {}, cbor.write(argument))
         answer = await self.exchange(method_id(name), flags, message, timeout)
-        return read_answer(answer.status, answer.body)
+        repeated, body = call_tag.split(answer.body) if answer.flags & META else (None, answer.body)
+        if repeated not in (None, tag):
+            # A call number is executed at most once, and this one went to the other request.
+            why = "a copy of this process uses the connection"
+            self.end(why)
+            raise RpcError(Code.CONNECTION_LOST, Outcome.NOT_EXECUTED, why)
+        return read_answer(answer.status, body)
 
     async def exchange(self, method: int, flags: int, message: bytes, timeout: float) -> Answer:
         """Sends a request, and waits for its answer. Raises RpcError."""
+        if not self.expects() and self.loop.time() >= self._silence_at():
+            self.end("idle")  # The process was frozen, and its timer has not fired yet.
         if self.ended:
             raise RpcError(self.ended.code, Outcome.NOT_EXECUTED, self.ended.message)
         if self.peer_drains:
@@ -260,6 +271,7 @@ class Connection:
 
     def flush(self) -> None:
         """Sends what may be sent now."""
+        self._end_if_restored()
         if self.ended or not self.connected:
             return
         while self.probes or len(self.sent) < self.window:
@@ -607,10 +619,19 @@ class Connection:
         self.flush()
 
     def close(self, code: int = 0, reason: str = "") -> None:
+        self._end_if_restored()
         if not self.ended:
             self.last_word = Close(code, reason.encode())
             self.send_packet([self.last_word], write_frame(self.last_word))
             self.end(f"closed: {reason}")
+
+    def _end_if_restored(self) -> None:
+        """Ends without a packet if this process was restored from a snapshot. Other copies may have used the
+        connection since, and with it the nonces of the encryption."""
+        before = self.wall_offset
+        self.wall_offset = _wall_offset()
+        if abs(self.wall_offset - before) > JUMP_MAX:
+            self.end("the wall clock has jumped")
 
     def _close_again(self) -> None:
         if self.last_word and self.last_words:
@@ -646,6 +667,10 @@ class Connection:
                 call.answer.set_exception(RpcError(Code.CONNECTION_LOST, outcome, why))
         self.open.clear()
         self.loop.call_later(min(3.0, 3 * self.probe_timeout()), self.peer.forget, self)
+
+
+def _wall_offset() -> float:
+    return time.time() - time.monotonic()
 
 
 def wants_acknowledgement(frames: list[Frame]) -> bool:

@@ -8,6 +8,7 @@ use std::task::{Context, Poll, Waker, ready};
 use bytes::Bytes;
 use rpc_core_runtime::{BoxFuture, Instant, Runtime};
 use rpc_core_transport::endpoint::{ConnId, Form, LostReason, Request, SendError};
+use rpc_core_transport::plant;
 use rpc_core_transport::wire::{close, status};
 
 use super::state::State;
@@ -19,7 +20,7 @@ use crate::rpc::error::Origin;
 use crate::rpc::handle::Carrier;
 use crate::rpc::metrics::CallCounters;
 use crate::rpc::retry::{Budget, RetryPolicy};
-use crate::rpc::{CallOutcome, Code, Failure, RpcError, codec};
+use crate::rpc::{CallOutcome, CallTag, Code, Failure, RpcError, codec};
 
 /// Channel to one remote peer.
 pub(super) struct Link {
@@ -29,6 +30,8 @@ pub(super) struct Link {
     budget: OnceLock<Arc<Budget>>,
     /// The local peer, if it exists for this link only.
     owned: Option<Arc<Owned>>,
+    /// See [`Peer::copy_safe_remote`].
+    is_copy_safe: bool,
 }
 
 /// Peer that is closed when it is dropped.
@@ -42,7 +45,11 @@ impl Drop for Owned {
 
 impl Link {
     pub(super) const fn new(inner: Arc<Inner>, target: Target) -> Self {
-        Self { inner, target, budget: OnceLock::new(), owned: None }
+        Self { inner, target, budget: OnceLock::new(), owned: None, is_copy_safe: false }
+    }
+
+    pub(super) fn copy_safe(self) -> Self {
+        Self { is_copy_safe: true, ..self }
     }
 
     /// Keeps `peer` running as long as this link and its calls exist.
@@ -70,7 +77,11 @@ impl Target {
 
 impl Channel for Link {
     fn attempt(&self, request: Attempt) -> BoxFuture<Answer> {
-        let link = Self { owned: self.owned.clone(), ..Self::new(Arc::clone(&self.inner), self.target) };
+        let link = Self {
+            owned: self.owned.clone(),
+            is_copy_safe: self.is_copy_safe,
+            ..Self::new(Arc::clone(&self.inner), self.target)
+        };
         Box::pin(transmit(link, request))
     }
 
@@ -143,8 +154,17 @@ impl Link {
         let compress = request.compress.unwrap_or(inner.policy.compress);
         let compress = compress && peer_inflates(inner, self.target, now)?;
         let (form, body) = envelope::pack(meta, request.body.clone(), compress)?;
+        let tag = self.is_copy_safe.then(|| CallTag::new(inner.runtime.random_u64(), form, &body));
+        let (form, body) = match tag {
+            Some(tag) => tag.attach(form, body),
+            None => (form, body),
+        };
+
         let mut state = inner.lock();
         let conn = state.connection_to(self.target, now)?;
+        if self.is_copy_safe {
+            state.restores.watch(conn, &inner.runtime, now);
+        }
         let request_out = Request { method: method.0, lane, deadline, idempotent, form, body };
         let call = state.endpoint.request(now, conn, request_out).map_err(|error| refused(&error))?;
         // Must be done before any part of the call can be sent.
@@ -158,13 +178,20 @@ impl Link {
         state.waiting.open(conn, call, deadline, waker.clone());
         drop(state);
         inner.doorbell.ring();
-        Ok(Ticket { conn, call, passed })
+        Ok(Ticket { conn, call, tag, passed })
     }
 
     /// Converts the end of a transmission into the answer of the call.
     fn read(&self, ended: Ended, request: &Attempt, ticket: &Ticket) -> Answer {
         let address = self.address();
         match ended {
+            Ended::Answered { form, body, .. } if answers_a_copy(ticket, form, &body) => {
+                self.inner.lock().endpoint.abandon(self.inner.runtime.now(), ticket.conn);
+                self.inner.doorbell.ring();
+                // A call number is executed at most once, and this one went to the other request.
+                let message = format!("a copy of this process uses the connection to {address}");
+                Err(RpcError::not_executed(Code::ConnectionLost, message).into())
+            }
             Ended::Answered { status, form, body } => {
                 let origin = || Origin { address, method: request.name.to_string() };
                 let body = read_answer(status, unpack_answer(&self.inner, form, body)?, origin)?;
@@ -239,6 +266,12 @@ impl Drop for OpenCall {
             self.link.give_up(ticket);
         }
     }
+}
+
+/// Returns whether an answer belongs to another request with the same call number. Earlier versions repeat no tag.
+fn answers_a_copy(ticket: &Ticket, form: Form, answer: &[u8]) -> bool {
+    CallTag::of(form, answer).is_some_and(|tag| Some(tag) != ticket.tag)
+        && !plant::ANSWER_OF_COPY.is_planted()
 }
 
 /// Takes back the services and streams that were passed with a failed call.

@@ -20,7 +20,7 @@ use super::waiting::Ended;
 use super::{HANDLERS_MAX, Inner, peers, sessions};
 use crate::rpc::dispatch::Response;
 use crate::rpc::registry::Table;
-use crate::rpc::{Code, MethodId, RpcError};
+use crate::rpc::{CallTag, Code, MethodId, RpcError};
 
 /// Peer with a running driver. It releases its services when the driver ends, even if a runtime drops the
 /// driver: services that hold their peer would otherwise keep it for ever.
@@ -260,6 +260,11 @@ fn round(inner: &Arc<Inner>, arrived: &mut Drain<'_, Datagram>, events_max: usiz
         let mut state = inner.lock();
         methods = Arc::clone(&state.methods);
         round = Round::new(inner, &methods, now);
+        if let Some(outdated) = state.restores.take_outdated(&inner.runtime, now) {
+            for conn in outdated {
+                state.endpoint.abandon(now, conn);
+            }
+        }
         while state.endpoint.events_len() < events_max
             && let Some(datagram) = arrived.next()
         {
@@ -379,6 +384,7 @@ impl<'a> Round<'a> {
             Event::Lost { conn, reason, calls } => {
                 state.lose_session(conn, &reason);
                 state.roster.on_lost(conn, &reason);
+                state.restores.on_lost(conn);
                 state.outgoing.retain(|_, other| *other != conn);
                 for (call, sent) in calls {
                     let ended = Ended::Lost { reason: reason.clone(), sent };
@@ -422,7 +428,11 @@ impl<'a> Round<'a> {
         (form, body): (Form, Bytes),
     ) {
         let busy = |message| RpcError::not_executed(Code::ServerBusy, message).retry_after(RETRY_AFTER);
+        let tag = CallTag::of(form, &body);
         let refusal = match self.methods.get(method) {
+            _ if tag.is_some_and(|tag| !tag.covers(&body)) => {
+                RpcError::not_executed(Code::Aborted, "the request has parts from two copies of its sender")
+            }
             _ if state.serving.len() + self.arrivals.len() >= HANDLERS_MAX => {
                 busy(format!("{HANDLERS_MAX} calls are being served"))
             }
@@ -438,13 +448,13 @@ impl<'a> Round<'a> {
                         Code::Forbidden,
                         format!("{} is not for clients", served.name),
                     );
-                    return state.answer(conn, call, Response::refusal(&refusal));
+                    return state.answer(conn, call, None, Response::refusal(&refusal));
                 }
                 if let Some(caller) = caller {
                     if self.arrivals.is_empty() {
                         self.arrivals.reserve(self.expected);
                     }
-                    self.arrivals.push(Arrival { conn, call, caller, deadline, served, form, body });
+                    self.arrivals.push(Arrival { conn, call, tag, caller, deadline, served, form, body });
                 }
                 return;
             }
@@ -452,7 +462,7 @@ impl<'a> Round<'a> {
                 RpcError::not_executed(Code::MethodNotFound, format!("no method with id {:#010x}", method.0))
             }
         };
-        state.answer(conn, call, Response::refusal(&refusal));
+        state.answer(conn, call, None, Response::refusal(&refusal));
     }
 }
 

@@ -15,15 +15,16 @@ use rpc_core_transport::security::Identity;
 use super::Inner;
 use super::channel::{Link, Target};
 use super::state::State;
-use crate::rpc::Remote;
 use crate::rpc::context::{self, Ctx};
 use crate::rpc::dispatch::{self, Arrived, Serving};
 use crate::rpc::registry::Served;
+use crate::rpc::{CallTag, Remote};
 
 /// Request that is served in this round of the driver.
 pub(super) struct Arrival<'a> {
     pub(super) conn: ConnId,
     pub(super) call: CallId,
+    pub(super) tag: Option<CallTag>,
     pub(super) caller: Caller,
     pub(super) deadline: Instant,
     pub(super) served: &'a Arc<Served>,
@@ -86,7 +87,7 @@ pub(super) fn serve(inner: &Arc<Inner>, arrivals: Vec<Arrival<'_>>) {
     // The first poll needs no waker: the task of a handler that has to wait polls it again, and the handler
     // is then ready or registers the waker of the task.
     let mut cx = Context::from_waker(Waker::noop());
-    for Arrival { conn, call, caller, deadline, served, form, body } in arrivals {
+    for Arrival { conn, call, tag, caller, deadline, served, form, body } in arrivals {
         let arrived = Arrived {
             served: Arc::clone(served),
             ctx: Ctx::new(caller.from, call, deadline),
@@ -96,30 +97,31 @@ pub(super) fn serve(inner: &Arc<Inner>, arrivals: Vec<Arrival<'_>>) {
             caller_inflates: caller.inflates,
         };
         match dispatch::start(&inner.policy, arrived, &mut cx) {
-            Ok(end) => ended.push((conn, call, end)),
-            Err(serving) => waiting.push((conn, call, serving)),
+            Ok(end) => ended.push((conn, call, tag, end)),
+            Err(serving) => waiting.push((conn, call, tag, serving)),
         }
     }
     let now = inner.runtime.now();
-    let replies: Vec<_> = ended.into_iter().map(|(conn, call, end)| (conn, call, end.answer(now))).collect();
+    let replies: Vec<_> =
+        ended.into_iter().map(|(conn, call, tag, end)| (conn, call, tag, end.answer(now))).collect();
     let mut state = inner.lock();
-    for (conn, call, response) in replies {
-        state.answer(conn, call, response);
+    for (conn, call, tag, response) in replies {
+        state.answer(conn, call, tag, response);
     }
     // Under the lock, so that no task can end before it is in the table.
-    for (conn, call, serving) in waiting {
-        let task = inner.runtime.spawn("handler", finish(Arc::clone(inner), conn, call, serving));
+    for (conn, call, tag, serving) in waiting {
+        let task = inner.runtime.spawn("handler", finish(Arc::clone(inner), conn, call, tag, serving));
         state.serving.insert((conn, call), task);
     }
 }
 
 /// Runs a handler that has to wait to its end.
-async fn finish(inner: Arc<Inner>, conn: ConnId, call: CallId, serving: Serving) {
+async fn finish(inner: Arc<Inner>, conn: ConnId, call: CallId, tag: Option<CallTag>, serving: Serving) {
     let end = serving.await;
     let response = end.answer(inner.runtime.now());
     let done = {
         let mut state = inner.lock();
-        state.answer(conn, call, response);
+        state.answer(conn, call, tag, response);
         state.serving.remove(&(conn, call))
     };
     drop(done);

@@ -8,12 +8,13 @@ use std::time::Duration;
 use rpc_core_runtime::Task;
 use rpc_core_transport::endpoint::{CallId, ConnId, Endpoint};
 
+use super::restores::Restores;
 use super::roster::Roster;
 use super::waiting::Waiting;
 use crate::rpc::dispatch::Response;
 use crate::rpc::registry::Table;
 use crate::rpc::session::Session;
-use crate::rpc::{CallOutcome, Code, RpcError};
+use crate::rpc::{CallOutcome, CallTag, Code, RpcError};
 
 /// Time after which a caller that was refused because of a limit may retry.
 pub(super) const RETRY_AFTER: Duration = Duration::from_millis(100);
@@ -33,6 +34,7 @@ pub(super) struct State {
     pub(super) sessions: BTreeMap<ConnId, Arc<Session>>,
     /// Sessions of lost connections, which must be ended without the lock.
     pub(super) lost_sessions: Vec<(Arc<Session>, RpcError)>,
+    pub(super) restores: Restores,
     pub(super) roster: Roster,
     pub(super) draining: bool,
     pub(super) closing: bool,
@@ -51,6 +53,7 @@ impl State {
             serving: BTreeMap::new(),
             sessions: BTreeMap::new(),
             lost_sessions: Vec::new(),
+            restores: Restores::default(),
             roster: Roster::new(),
             draining: false,
             closing: false,
@@ -60,7 +63,15 @@ impl State {
     }
 
     /// Answers a call of a peer. A large response for which there is no room is replaced by an error.
-    pub(super) fn answer(&mut self, conn: ConnId, call: CallId, mut response: Response) {
+    ///
+    /// `tag` is that of the request. A refusal needs none, because it holds for every request with this call number.
+    pub(super) fn answer(
+        &mut self,
+        conn: ConnId,
+        call: CallId,
+        tag: Option<CallTag>,
+        mut response: Response,
+    ) {
         if !self.endpoint.has_room(response.body.len()) {
             let message = format!("no room for the answer of {} bytes beside others", response.body.len());
             let error =
@@ -68,6 +79,10 @@ impl State {
             response = Response::refusal(&error);
         }
         let Response { status, form, body } = response;
+        let (form, body) = match tag {
+            Some(tag) => tag.attach(form, body),
+            None => (form, body),
+        };
         self.endpoint.respond(conn, call, status, form, body);
     }
 

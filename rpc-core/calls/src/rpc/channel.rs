@@ -129,6 +129,8 @@ pub struct Attempt {
 pub struct Ticket {
     pub(crate) conn: ConnId,
     pub(crate) call: CallId,
+    /// Tag of the request, which its answer repeats.
+    pub(crate) tag: Option<super::CallTag>,
     /// Cargo of the transmission, which is withdrawn if it fails.
     pub(crate) passed: Option<(Carrier, Cargo)>,
 }

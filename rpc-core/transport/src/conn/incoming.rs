@@ -158,6 +158,23 @@ impl Conn {
         true
     }
 
+    /// Returns whether a packet comes from a copy of the peer: from another address, which has repeated a packet number.
+    pub(crate) fn is_from_copy(&mut self, from: SocketAddr, pn_low: u32) -> bool {
+        if from == self.remote || self.new_path.as_ref().is_some_and(|path| path.address == from) {
+            return false;
+        }
+        // With a later packet, the copy would take the connection over, and wait for answers that the other one has got.
+        if self.copies.contains(&from) {
+            return true;
+        }
+        let is_copy =
+            self.received.is_duplicate(packet::expand_packet_number(self.received.largest(), pn_low));
+        if is_copy && self.copies.len() < COPIES_MAX {
+            self.copies.push(from);
+        }
+        is_copy
+    }
+
     /// Handles a data packet.
     pub(crate) fn on_packet(&mut self, cx: &mut Cx<'_>, pn_low: u32, datagram: Datagram) {
         let Datagram { from, ecn, contents: datagram, .. } = datagram;
@@ -174,6 +191,11 @@ impl Conn {
         let pn = packet::expand_packet_number(self.received.largest(), pn_low);
         if self.received.is_duplicate(pn) {
             cx.counters.dropped_duplicate += 1;
+            // The peer may have been restored from a snapshot. An acknowledgement of packets that it has not sent ends
+            // its connection at once.
+            if from == self.remote && !self.initiator && Some(pn) < self.received.largest() {
+                self.received.repeat();
+            }
             return;
         }
         let (keep, size) = (self.recovery.pto() * 3, datagram.len());
@@ -547,3 +569,6 @@ impl Conn {
         Ok(())
     }
 }
+
+/// Addresses of copies that a connection remembers. Further copies get a reset only for repeated packet numbers.
+const COPIES_MAX: usize = 16;

@@ -169,6 +169,18 @@ pub(super) fn on_unknown(
         return;
     }
     endpoint.counters.dropped_unknown_connection += 1;
+    send_reset(endpoint, now, way, dcid, pn_low, datagram);
+}
+
+/// Tells the sender of a data packet that it has no connection here.
+pub(super) fn send_reset(
+    endpoint: &mut Endpoint,
+    now: Instant,
+    way: Way,
+    dcid: u64,
+    pn_low: u32,
+    datagram: &Bytes,
+) {
     // Shorter than the packet it answers, or two endpoints could answer each other for ever.
     if datagram.len() <= RESET_SIZE {
         return;

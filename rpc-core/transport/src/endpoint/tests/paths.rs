@@ -212,8 +212,13 @@ fn a_repeated_or_older_packet_from_elsewhere_starts_nothing() {
         pair.inject_from(elsewhere(999), Server, flight.datagram);
     }
     pair.run_for(Duration::from_secs(1));
-    assert!(pair.strays.iter().all(|(to, _)| *to != elsewhere(999)));
+
+    // The sender may be a copy of the peer, so it gets resets, and nothing else.
+    let answers = pair.strays.iter().filter(|(to, _)| *to == elsewhere(999)).count() as u64;
+    assert!(answers > 0);
+    assert_eq!(answers, pair.at(Server).counters().resets_sent);
     assert_eq!(pair.at(Server).counters().paths_failed, 0);
+    pair.exchange(Client, client, 100);
 }
 
 #[test]
