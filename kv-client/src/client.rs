@@ -26,7 +26,7 @@ use crate::ledger::{Ledger, Retry};
 use crate::local::{Attempt, LocalAnswer, LocalCall, LocalNode};
 use crate::outcome::{Outcome, Reason, Refusal, WriteError};
 use crate::pursuit::{Kind, pursue};
-use crate::session::{Full, SessionId};
+use crate::session::{Full, SessionId, WriteEnd};
 use crate::token::Token;
 
 /// Default timeout of a request.
@@ -129,16 +129,19 @@ impl Client {
         written.map_or_else(Outcome::from, Outcome::from)
     }
 
-    /// Sends a write with `send`. If its session no longer exists, the write is certainly not committed, and
-    /// is sent again in a new session.
+    /// Sends a write with `send`. If its session no longer exists, or a copy of this process uses it, the write
+    /// is certainly not committed, and is sent again in a new session.
     pub(crate) async fn in_session<R, F: Future<Output = Result<R, WriteError>>>(
         &self,
         send: impl Fn(Write) -> F,
     ) -> Result<R, WriteError> {
         let deadline = self.deadline();
         loop {
-            match send(self.begin_by(deadline).await?).await {
-                Err(error) if error.is_session_gone() && self.inner.runtime().now() < deadline => {}
+            let write = self.begin_by(deadline).await?;
+            let token = write.token;
+            match send(write).await {
+                Err(error)
+                    if error.needs_another_session(&token) && self.inner.runtime().now() < deadline => {}
                 settled => return settled,
             }
         }
@@ -150,7 +153,9 @@ impl Client {
     /// # Errors
     /// Fails if no session could be opened in time.
     pub async fn begin(&self) -> Result<Write, Refusal> {
-        self.begin_by(self.deadline()).await
+        let mut write = self.begin_by(self.deadline()).await?;
+        write.is_token_known = true;
+        Ok(write)
     }
 
     /// Settles the outcome of a write: it was committed, it is rolled back permanently, or its outcome can no
@@ -171,8 +176,8 @@ impl Client {
             })
         };
         let resolved = self.ask(Kind::Proposal, call).await?;
-        if matches!(resolved, Resolved::Settled(_)) {
-            inner.sessions().settle(id, token.sequence);
+        if let Resolved::Settled(reply) = &resolved {
+            inner.sessions().end(id, token.sequence, WriteEnd::resolved(reply));
             inner.room.notify_waiters();
         }
         Ok(resolved)
@@ -452,10 +457,10 @@ impl Client {
     fn try_begin(&self, deadline: Instant) -> Result<Write, Full> {
         let (runtime, mut sessions) = (self.inner.runtime(), self.inner.sessions());
         let now = runtime.boot_time();
-        let (id, sequence) = sessions.reserve(now)?;
+        let (id, sequence) = sessions.reserve(now, runtime.random_u64())?;
         let token = sessions.token(id, sequence, now, runtime.wall_ms());
         drop(sessions);
-        Ok(Write { client: self.clone(), deadline, id, token, is_unknown: false })
+        Ok(Write { client: self.clone(), deadline, id, token, is_token_known: false, end: WriteEnd::Unused })
     }
 
     async fn open(&self, deadline: Instant) -> Result<(), Refusal> {
@@ -532,7 +537,7 @@ impl Client {
             Ok(answer) => ControlFlow::Break(Some(answer)),
             Err(error) => {
                 let are_others_open = open.fetch_sub(1, Ordering::Relaxed) > 1;
-                if kind == Kind::Write && are_others_open && is_denial(&error) {
+                if kind == Kind::Write && are_others_open && ends_all_attempts(&error) {
                     // Their nodes may be dead, and would be awaited until the deadline.
                     ledger.note(error);
                     ledger.note_abandoned();
@@ -562,25 +567,6 @@ impl Client {
         let answer = pursue(&self.inner, kind, deadline, call, judge).await;
         answer.flatten().ok_or(ledger)
     }
-
-    /// Returns the outcome of a write that no attempt has settled.
-    ///
-    /// A denial holds for one attempt, and no further one would be admitted to settle the others. So the write is
-    /// rolled back, unless it was applied.
-    async fn conclude(&self, ledger: Ledger, token: Token, deadline: Instant) -> WriteError {
-        if let Some(denial) = ledger.doubtful_denial() {
-            let Token { cluster, session, sequence, .. } = token;
-            let floor = self.inner.sessions().floor(SessionId { cluster, session });
-            let call = |node: &KvClient| node.resolve(ResolveRequest { cluster, session, sequence, floor });
-            // All callers share the sessions of this client.
-            let owner = self.acting_for(Caller::Root);
-            let resolved = owner.request(Kind::Proposal, deadline, owner.remotely(call)).await;
-            if let Ok(Resolved::Settled(WriteReply::RolledBack { .. })) = resolved {
-                return WriteError::NotCommitted(Reason::Refused(denial.clone().into()));
-            }
-        }
-        ledger.conclude(token, self.endpoints())
-    }
 }
 
 /// One write with its (session, sequence). If it is dropped after it was sent and before its outcome is
@@ -592,8 +578,10 @@ pub struct Write {
     deadline: Instant,
     id: SessionId,
     token: Token,
-    /// It may have been sent, and its outcome is not known.
-    is_unknown: bool,
+    /// The application may have the token before the write has ended.
+    is_token_known: bool,
+    /// End that the session records when this is dropped.
+    end: WriteEnd,
 }
 
 impl Write {
@@ -651,23 +639,63 @@ impl Write {
         };
         let call = client.anywhere(|node: &C| call(node, names()), |node, call| local(node, call, names()));
         let begun = inner.runtime().boot_time();
-        self.is_unknown = true;
-        let answer = client.request(Kind::Write, self.deadline, call).await;
-        let settled = match answer {
-            Ok(answer) => Ok(answer),
-            // Boxed because it is large, and few writes need it.
-            Err(ledger) => Err(Box::pin(client.conclude(ledger, self.token, self.deadline)).await),
-        };
-        match &settled {
+        self.end = WriteEnd::Unknown;
+        match client.request(Kind::Write, self.deadline, call).await {
             Ok(answer) => {
-                inner.follow(leader(answer));
+                inner.follow(leader(&answer));
                 inner.sessions().used(id, begun);
+                self.end = WriteEnd::Recorded;
+                Ok(answer)
             }
-            Err(error) if error.is_session_gone() => inner.sessions().forget(id),
-            Err(_) => {}
+            // Boxed because it is large, and few writes need it.
+            Err(ledger) => Err(Box::pin(self.conclude(ledger)).await),
         }
-        self.is_unknown = matches!(settled, Err(WriteError::Unknown(_)));
-        settled
+    }
+
+    /// Returns the outcome of a write that no attempt has settled.
+    async fn conclude(&mut self, ledger: Ledger) -> WriteError {
+        let not_committed = |error: &KvError| WriteError::from(Refusal::Node(error.clone()));
+        if let Some(error) = ledger.last_refusal() {
+            let is_stale = *error == KvError::Stale;
+            let is_token_used = Denial::of(error) == Some(Denial::TokenUsed);
+            if is_stale || is_token_used {
+                self.client.inner.sessions().forget(self.id);
+            }
+            // The number went to a write of another copy, so no attempt of this one had an effect (`crate::sequences`).
+            // But a token that the application has may have been copied too, and then names that very write.
+            if is_token_used || (is_stale && self.token.has_stamp() && !self.is_token_known) {
+                return not_committed(error);
+            }
+        }
+
+        // A denial holds for one attempt, and no further one would be admitted to settle the others. So the write is
+        // rolled back, unless it was applied.
+        if let Some(denial) = ledger.doubtful_denial()
+            && self.roll_back().await
+        {
+            self.end = WriteEnd::RolledBack;
+            return not_committed(denial);
+        }
+
+        let error = ledger.conclude(self.token, self.client.endpoints());
+        if matches!(error, WriteError::NotCommitted(_)) {
+            self.end = WriteEnd::Unused;
+        }
+        if error.needs_another_session(&self.token) {
+            self.client.inner.sessions().forget(self.id);
+        }
+        error
+    }
+
+    /// Resolves the write. Returns whether it is known to be rolled back.
+    async fn roll_back(&self) -> bool {
+        let Token { cluster, session, sequence, .. } = self.token;
+        let floor = self.client.inner.sessions().floor(self.id);
+        let call = |node: &KvClient| node.resolve(ResolveRequest { cluster, session, sequence, floor });
+        // All callers share the sessions of this client.
+        let owner = self.client.acting_for(Caller::Root);
+        let resolved = owner.request(Kind::Proposal, self.deadline, owner.remotely(call)).await;
+        matches!(resolved, Ok(Resolved::Settled(WriteReply::RolledBack { .. })))
     }
 }
 
@@ -683,20 +711,15 @@ pub(crate) struct Names {
 impl Drop for Write {
     fn drop(&mut self) {
         let inner = &self.client.inner;
-        let mut sessions = inner.sessions();
-        if self.is_unknown {
-            sessions.give_up(self.id, self.token.sequence);
-        } else {
-            sessions.settle(self.id, self.token.sequence);
-        }
-        drop(sessions);
+        inner.sessions().end(self.id, self.token.sequence, self.end);
         inner.room.notify_waiters();
     }
 }
 
-/// Returns whether a node has refused a request because of its client.
-fn is_denial(error: &CallError<KvError>) -> bool {
-    matches!(error, CallError::Method(error) if error.auth_error().is_some())
+/// Returns whether a node has refused a write because of its client or its name, as every other node would.
+fn ends_all_attempts(error: &CallError<KvError>) -> bool {
+    let CallError::Method(error) = error else { return false };
+    *error == KvError::Stale || matches!(Denial::of(error), Some(Denial::Auth { .. } | Denial::TokenUsed))
 }
 
 fn is_disk_full(error: &CallError<KvError>) -> bool {

@@ -112,7 +112,7 @@ impl Inner {
 
     /// Returns any service of the node at `address`.
     pub(crate) fn service<C: From<Remote>>(&self, address: SocketAddr) -> C {
-        C::from(self.parts.peer.remote(address))
+        C::from(self.parts.peer.copy_safe_remote(address))
     }
 
     /// Returns the node at `address`, if it runs in this process.

@@ -73,9 +73,15 @@ impl Ledger {
         self.doubt.note_abandoned();
     }
 
+    /// Returns the last refusal of a node.
+    pub(crate) fn last_refusal(&self) -> Option<&KvError> {
+        self.refusal.as_ref()
+    }
+
     /// Returns the last refusal, if it denies the client a write that another attempt may have proposed.
     pub(crate) fn doubtful_denial(&self) -> Option<&KvError> {
-        self.refusal.as_ref().filter(|refusal| self.doubt.is_unknown() && refusal.auth_error().is_some())
+        let denies = |refusal: &KvError| refusal.auth_error().is_some() || *refusal == KvError::Stale;
+        self.refusal.as_ref().filter(|refusal| self.doubt.is_unknown() && denies(refusal))
     }
 
     /// Returns what is known about a write when there are no more attempts and none has settled it.

@@ -69,13 +69,14 @@ impl WriteError {
         matches!(self, Self::NotCommitted(Reason::Refused(refusal)) if refusal.is_denial())
     }
 
-    /// Returns whether the session of the write no longer exists, so that the write needs another one.
-    pub(crate) fn is_session_gone(&self) -> bool {
-        use KvError::{ForeignCluster, SessionExpired};
-        matches!(
-            self,
-            Self::NotCommitted(Reason::Refused(Refusal::Node(SessionExpired | ForeignCluster { .. })))
-        )
+    /// Returns whether the write with this token has failed only for its session, and may be sent in another one.
+    pub(crate) fn needs_another_session(&self, token: &Token) -> bool {
+        let Self::NotCommitted(Reason::Refused(Refusal::Node(error))) = self else { return false };
+        match error {
+            KvError::SessionExpired | KvError::ForeignCluster { .. } => true,
+            KvError::Stale => token.has_stamp(),
+            _ => false,
+        }
     }
 }
 

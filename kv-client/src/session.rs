@@ -12,11 +12,13 @@ mod doubt;
 
 use std::time::Duration;
 
+use raft_types::Numbering;
 use rpc_core::runtime::BootTime;
 
 pub use self::doubt::Doubt;
 use crate::api::Opened;
 use crate::sequences::Sequences;
+pub use crate::sequences::WriteEnd;
 use crate::token::Token;
 
 /// Maximum number of sessions of one client. When all are full, the oldest one that is held back only by
@@ -63,10 +65,11 @@ pub enum Full {
 }
 
 impl Sessions {
-    /// Returns a sequence for a write, from the first session that has space and is not idle `now`.
-    pub fn reserve(&mut self, now: BootTime) -> Result<(SessionId, u64), Full> {
+    /// Returns a sequence for a write, from the first session that has space and is not idle `now`. `random` must be
+    /// drawn for this write, so that no copy of the process has the same.
+    pub fn reserve(&mut self, now: BootTime, random: u64) -> Result<(SessionId, u64), Full> {
         for session in self.open.iter_mut().filter(|session| !session.is_idle(now)) {
-            if let Some(sequence) = session.sequences.reserve() {
+            if let Some(sequence) = session.sequences.reserve(random) {
                 return Ok((session.id, sequence));
             }
         }
@@ -118,10 +121,16 @@ impl Sessions {
             // The session was dropped while it was being renewed. Its used sequences are no longer known.
             return;
         }
-        self.open.push(Session { id, nonce, lifetime, used: asked, sequences: Sequences::new() });
+        self.open.push(Session {
+            id,
+            nonce,
+            lifetime,
+            used: asked,
+            sequences: Sequences::new(Numbering::of(id.session)),
+        });
     }
 
-    /// Removes a session that no longer exists on the servers.
+    /// Removes a session that no longer exists on the servers, or that a copy of this process uses.
     pub fn forget(&mut self, id: SessionId) {
         self.open.retain(|session| session.id != id);
     }
@@ -139,10 +148,10 @@ impl Sessions {
         Token { cluster: id.cluster, session: id.session, sequence, expires_ms }
     }
 
-    /// Records that the answer of a write was received, or that it was never sent.
-    pub fn settle(&mut self, id: SessionId, sequence: u64) {
+    /// Records the end of a write.
+    pub fn end(&mut self, id: SessionId, sequence: u64, end: WriteEnd) {
         if let Some(session) = self.find_mut(id) {
-            session.sequences.settle(sequence);
+            session.sequences.end(sequence, end);
         }
     }
 
@@ -150,13 +159,6 @@ impl Sessions {
     pub fn used(&mut self, id: SessionId, begun: BootTime) {
         if let Some(session) = self.find_mut(id) {
             session.used = begun;
-        }
-    }
-
-    /// Records that nobody waits for the answer of a write any more, whose outcome is unknown.
-    pub fn give_up(&mut self, id: SessionId, sequence: u64) {
-        if let Some(session) = self.find_mut(id) {
-            session.sequences.give_up(sequence);
         }
     }
 
@@ -211,32 +213,36 @@ mod tests {
     fn a_full_window_opens_another_session_and_at_last_waits() {
         let mut sessions = Sessions::default();
         for session in 1..=SESSIONS_MAX as u64 {
-            assert_eq!(sessions.reserve(at(0)), Err(Full::Open));
+            assert_eq!(sessions.reserve(at(0), 0), Err(Full::Open));
             open(&mut sessions, session, 0);
             for sequence in 1..=SEQUENCE_WINDOW {
-                assert_eq!(sessions.reserve(at(0)), Ok((SessionId { cluster: 1, session }, sequence)));
+                assert_eq!(sessions.reserve(at(0), 0), Ok((SessionId { cluster: 1, session }, sequence)));
             }
         }
-        assert_eq!(sessions.reserve(at(0)), Err(Full::Wait));
-        sessions.settle(SessionId { cluster: 1, session: 3 }, 1);
-        assert_eq!(sessions.reserve(at(0)).unwrap().0.session, 3);
+        assert_eq!(sessions.reserve(at(0), 0), Err(Full::Wait));
+        sessions.end(SessionId { cluster: 1, session: 3 }, 1, WriteEnd::Recorded);
+        assert_eq!(sessions.reserve(at(0), 0).unwrap().0.session, 3);
     }
 
     #[test]
     fn a_session_held_back_by_an_unknown_write_makes_room_but_is_not_closed() {
         let mut sessions = Sessions::default();
         for session in 1..=SESSIONS_MAX as u64 {
-            assert_eq!(sessions.reserve(at(0)), Err(Full::Open));
+            assert_eq!(sessions.reserve(at(0), 0), Err(Full::Open));
             open(&mut sessions, session, 0);
             for sequence in 1..=SEQUENCE_WINDOW {
-                let (id, _) = sessions.reserve(at(0)).unwrap();
-                if sequence == 1 { sessions.give_up(id, 1) } else { sessions.settle(id, sequence) }
+                let (id, _) = sessions.reserve(at(0), 0).unwrap();
+                sessions.end(
+                    id,
+                    sequence,
+                    if sequence == 1 { WriteEnd::Unknown } else { WriteEnd::Recorded },
+                );
             }
         }
-        assert_eq!(sessions.reserve(at(0)), Err(Full::Open));
+        assert_eq!(sessions.reserve(at(0), 0), Err(Full::Open));
         open(&mut sessions, 99, 0);
-        assert_eq!(sessions.reserve(at(0)).unwrap().0.session, 99);
-        sessions.settle(SessionId { cluster: 1, session: 99 }, 1);
+        assert_eq!(sessions.reserve(at(0), 0).unwrap().0.session, 99);
+        sessions.end(SessionId { cluster: 1, session: 99 }, 1, WriteEnd::Recorded);
         let settled = sessions.take_settled();
         assert_eq!(settled, [SessionId { cluster: 1, session: 99 }], "the others have unknown writes");
     }
@@ -254,34 +260,34 @@ mod tests {
     fn an_idle_session_is_renewed_and_goes_on_with_its_numbers() {
         let mut sessions = Sessions::default();
         open(&mut sessions, 5, 0);
-        let (id, _) = sessions.reserve(at(MINUTE / 2)).unwrap();
-        assert_eq!(sessions.reserve(at(MINUTE / 2 + 1)), Err(Full::Open));
+        let (id, _) = sessions.reserve(at(MINUTE / 2), 0).unwrap();
+        assert_eq!(sessions.reserve(at(MINUTE / 2 + 1), 0), Err(Full::Open));
         open(&mut sessions, 5, MINUTE);
-        assert_eq!(sessions.reserve(at(MINUTE)), Ok((id, 2)));
+        assert_eq!(sessions.reserve(at(MINUTE), 0), Ok((id, 2)));
 
         // The session had expired nevertheless. The new one starts at sequence 1.
         let nonce = sessions.nonce(at(2 * MINUTE), || 0);
         assert_eq!(nonce, 5);
         sessions.add(nonce, &opened(6), at(2 * MINUTE));
-        assert_eq!(sessions.reserve(at(2 * MINUTE)), Ok((SessionId { session: 6, ..id }, 1)));
+        assert_eq!(sessions.reserve(at(2 * MINUTE), 0), Ok((SessionId { session: 6, ..id }, 1)));
     }
 
     #[test]
     fn a_session_that_was_given_up_while_it_was_renewed_is_not_used_again() {
         let mut sessions = Sessions::default();
         open(&mut sessions, 5, 0);
-        let (id, _) = sessions.reserve(at(0)).unwrap();
+        let (id, _) = sessions.reserve(at(0), 0).unwrap();
         let nonce = sessions.nonce(at(MINUTE), || 0);
         sessions.forget(id);
         sessions.add(nonce, &opened(5), at(MINUTE));
-        assert_eq!(sessions.reserve(at(MINUTE)), Err(Full::Open), "its number 1 was used");
+        assert_eq!(sessions.reserve(at(MINUTE), 0), Err(Full::Open), "its number 1 was used");
     }
 
     #[test]
     fn a_token_expires_a_lifetime_after_the_last_use_that_is_certain() {
         let mut sessions = Sessions::default();
         open(&mut sessions, 5, 10_000);
-        let (id, sequence) = sessions.reserve(at(10_000)).unwrap();
+        let (id, sequence) = sessions.reserve(at(10_000), 0).unwrap();
         let token = Token { cluster: 1, session: 5, sequence: 1, expires_ms: 70_000 };
         assert_eq!(sessions.token(id, sequence, at(10_000), 10_000), token);
         sessions.used(id, at(10_500));

@@ -14,10 +14,18 @@ pub struct Token {
     pub cluster: u128,
     /// Id of the session.
     pub session: u64,
-    /// Number of the write in the session.
+    /// Name of the write in the session: its number, and since format level 9 also a random stamp.
     pub sequence: u64,
     /// Earliest expiry of the session, in milliseconds since the Unix epoch by the client's wall clock.
     pub expires_ms: u64,
+}
+
+impl Token {
+    /// Returns whether the sequence has a stamp, so that no copy of the client gives it to another write.
+    #[doc(hidden)]
+    pub fn has_stamp(&self) -> bool {
+        raft_types::Numbering::of(self.session).has_stamp(self.sequence)
+    }
 }
 
 impl fmt::Display for Token {

@@ -12,7 +12,8 @@
 //! checked once more when it is applied (`rights`). Since level 6, versions have the name of that client, and users
 //! may have keys. Since level 7, a command names the login of its client, tokens in use are extended (`token_ends`),
 //! a password may have the hash of etcd, the machine performs etcd's transactions (`txn`), and a cluster can follow
-//! another one (`follow`). Since level 8, an alarm stops writes (`alarms`).
+//! another one (`follow`). Since level 8, an alarm stops writes (`alarms`). Since level 9, an answer names its
+//! request (`digest`).
 
 use std::io;
 
@@ -24,12 +25,14 @@ use raft_node::machine::{ApplyContext, Moment, Rows, RowsRead, StateMachine, Ver
 use rpc_core::rpc::codec::{self, CodecError};
 use serde::{Deserialize, Serialize};
 
+use self::digest::Digest;
 use self::transaction::{Rejection, TransactionAnswer, TransactionCommand};
 use crate::plant;
 
 pub(crate) mod alarms;
 pub(crate) mod auth;
 pub(crate) mod compaction;
+pub(crate) mod digest;
 pub(crate) mod export;
 pub(crate) mod follow;
 pub(crate) mod import;
@@ -204,6 +207,8 @@ pub(crate) const LEVEL_LINEAGE: u8 = 8;
 pub(crate) const LEVEL_HUGE: u8 = 8;
 /// Format level since which there are alarms.
 pub(crate) const LEVEL_ALARMS: u8 = 8;
+/// Format level since which a command and its answer may have the digest of their request.
+pub(crate) const LEVEL_DIGESTS: u8 = 9;
 /// Encoded answer to a put that created its key.
 const CREATED: &[u8] = b"\x01\xa1\x67Written\xa1\x67existed\xf4";
 /// Encoded answer to a put that replaced a value.
@@ -226,11 +231,16 @@ impl KeyCommand {
 
     /// As [`KeyCommand::encode`], for a command of this client. Others than [`Caller::Root`] need format level 5.
     pub(crate) fn encode_for(&self, sender: &Login) -> Result<Bytes, CodecError> {
+        self.encode_after(&sender::head(sender))
+    }
+
+    /// As [`KeyCommand::encode`], after the bytes `head`: the digest and the sender.
+    pub(crate) fn encode_after(&self, head: &[u8]) -> Result<Bytes, CodecError> {
         let size = match self {
             Self::Put { key, value } | Self::Cas { key, value, .. } => key.len() + value.len(),
             Self::Delete { .. } | Self::Txn { .. } => 0,
         };
-        encode_after(&sender::head(sender), FORMAT, self, size)
+        encode_after(head, FORMAT, self, size)
     }
 
     /// Decodes the output of [`KeyCommand::encode`]. Returns `None` if the bytes do not have this format.
@@ -284,7 +294,12 @@ impl TransactionCommand {
 
     /// As [`KeyCommand::encode_for`].
     pub(crate) fn encode_for(&self, sender: &Login) -> Result<Bytes, CodecError> {
-        encode_after(&sender::head(sender), FORMAT_TRANSACTION, self, 0)
+        self.encode_after(&sender::head(sender))
+    }
+
+    /// As [`KeyCommand::encode_after`].
+    pub(crate) fn encode_after(&self, head: &[u8]) -> Result<Bytes, CodecError> {
+        encode_after(head, FORMAT_TRANSACTION, self, 0)
     }
 }
 
@@ -381,6 +396,63 @@ impl StateMachine for KvMachine {
         rows: &mut dyn VersionedRows,
         command: &Bytes,
     ) -> io::Result<Bytes> {
+        match Digest::split(command) {
+            (Some(digest), command) if moment.level >= LEVEL_DIGESTS => {
+                Ok(digest.before(&self.perform(moment, rows, &command)?).into())
+            }
+            _ => self.perform(moment, rows, command),
+        }
+    }
+
+    fn tick(&self, moment: &Moment, rows: &mut dyn VersionedRows) -> io::Result<u64> {
+        let done = keys::adopt_some(rows)? + follow::tick(rows, moment)?;
+        if !ends_leases(rows) {
+            return Ok(done);
+        }
+        Ok(done + lease::end_emptied(rows, moment.level)? + lease::end_due(rows, moment)?)
+    }
+
+    fn due_ms(&self, rows: &dyn VersionsRead) -> io::Result<Option<u64>> {
+        if !keys::are_adopted(rows) || follow::has_work(rows) {
+            return Ok(Some(0));
+        }
+        if !ends_leases(rows) {
+            return Ok(None);
+        }
+        if lease::may_be_emptied(rows)? { Ok(Some(0)) } else { lease::next_end(rows) }
+    }
+
+    fn frees_space(&self, command: &Bytes) -> bool {
+        if let Some(command) = follow::Command::decode(command) {
+            return command.is_small();
+        }
+        let (_, command) = Digest::split(command);
+        let sent = sender::split(&command);
+        let command = sent.as_ref().map_or(&command, |(_, command)| command);
+        if let Some(txn) = txn::encoding::decode(command) {
+            return txn.frees_space();
+        }
+        match decode_transaction(command) {
+            Some(TransactionCommand::Transaction(transaction) | TransactionCommand::With(transaction, _)) => {
+                return transaction::frees_space(&transaction);
+            }
+            Some(TransactionCommand::Auth(command)) => return auth::frees_space(&command),
+            Some(TransactionCommand::Compact(_) | TransactionCommand::Alarms(_)) => return true,
+            Some(TransactionCommand::Renew(_)) | None => {}
+        }
+        match KeyCommand::decode(command) {
+            Some(KeyCommand::Delete { .. }) => true,
+            Some(KeyCommand::Txn { changes, .. }) => {
+                !changes.is_empty() && changes.iter().all(|(_, value)| value.is_none())
+            }
+            _ => false,
+        }
+    }
+}
+
+impl KvMachine {
+    /// Applies a command without its digest, and returns its answer.
+    fn perform(self, moment: &Moment, rows: &mut dyn VersionedRows, command: &Bytes) -> io::Result<Bytes> {
         if moment.level >= LEVEL_FOLLOW
             && let Some(command) = follow::Command::decode(command)
         {
@@ -446,50 +518,6 @@ impl StateMachine for KvMachine {
             }
         };
         answer(&result)
-    }
-
-    fn tick(&self, moment: &Moment, rows: &mut dyn VersionedRows) -> io::Result<u64> {
-        let done = keys::adopt_some(rows)? + follow::tick(rows, moment)?;
-        if !ends_leases(rows) {
-            return Ok(done);
-        }
-        Ok(done + lease::end_emptied(rows, moment.level)? + lease::end_due(rows, moment)?)
-    }
-
-    fn due_ms(&self, rows: &dyn VersionsRead) -> io::Result<Option<u64>> {
-        if !keys::are_adopted(rows) || follow::has_work(rows) {
-            return Ok(Some(0));
-        }
-        if !ends_leases(rows) {
-            return Ok(None);
-        }
-        if lease::may_be_emptied(rows)? { Ok(Some(0)) } else { lease::next_end(rows) }
-    }
-
-    fn frees_space(&self, command: &Bytes) -> bool {
-        if let Some(command) = follow::Command::decode(command) {
-            return command.is_small();
-        }
-        let sent = sender::split(command);
-        let command = sent.as_ref().map_or(command, |(_, command)| command);
-        if let Some(txn) = txn::encoding::decode(command) {
-            return txn.frees_space();
-        }
-        match decode_transaction(command) {
-            Some(TransactionCommand::Transaction(transaction) | TransactionCommand::With(transaction, _)) => {
-                return transaction::frees_space(&transaction);
-            }
-            Some(TransactionCommand::Auth(command)) => return auth::frees_space(&command),
-            Some(TransactionCommand::Compact(_) | TransactionCommand::Alarms(_)) => return true,
-            Some(TransactionCommand::Renew(_)) | None => {}
-        }
-        match KeyCommand::decode(command) {
-            Some(KeyCommand::Delete { .. }) => true,
-            Some(KeyCommand::Txn { changes, .. }) => {
-                !changes.is_empty() && changes.iter().all(|(_, value)| value.is_none())
-            }
-            _ => false,
-        }
     }
 }
 

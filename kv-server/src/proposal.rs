@@ -7,8 +7,8 @@ use std::io;
 
 use bytes::Bytes;
 use kv_client::api::{
-    Caller, Expect, KEY_SIZE_MAX, KvError, Login, NAME_SIZE_MAX, ResolveRequest, Resolved, Standby, Txn,
-    Unknowable, VALUE_SIZE_MAX, WriteOp, WriteReply, WriteRequest,
+    Caller, Denial, Expect, KEY_SIZE_MAX, KvError, Login, NAME_SIZE_MAX, ResolveRequest, Resolved, Standby,
+    Txn, Unknowable, VALUE_SIZE_MAX, WriteOp, WriteReply, WriteRequest,
 };
 use kv_port::Error;
 use kv_port::alarm::Alarm;
@@ -16,10 +16,15 @@ use raft_node::Node;
 use raft_node::command::{BODY_SIZE_MAX, Record, Verdict};
 use raft_node::machine::VersionsRead;
 use raft_node::outcome::WriteOutcome;
+use raft_types::Numbering;
 use rpc_core::runtime::Instant;
+use serde::Serialize;
 
+use crate::machine::digest::Digest;
 use crate::machine::transaction::{Rejection, TransactionAnswer, TransactionCommand};
-use crate::machine::{self, CommandAnswer, KeyCommand, KvMachine, LEVEL_LOGINS, LEVEL_USERS, keys};
+use crate::machine::{
+    self, CommandAnswer, KeyCommand, KvMachine, LEVEL_DIGESTS, LEVEL_LOGINS, LEVEL_USERS, keys,
+};
 use crate::refusal;
 
 // A client that respects the window of the protocol also respects that of the log.
@@ -29,6 +34,62 @@ const _: () = assert!(kv_client::api::SEQUENCE_WINDOW <= raft_node::command::SEQ
 // can set it, which `Node::write_alone` lets pass.
 const _: () = assert!(ENTRY_OVERHEAD_MAX - KEY_SIZE_MAX - COMMAND_OVERHEAD > 16 << 10);
 
+/// Attempt of a write: its name, and the digest of what the client has asked for under that name.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Attempt {
+    session: u64,
+    sequence: u64,
+    floor: u64,
+    digest: Digest,
+}
+
+impl Attempt {
+    /// Returns an attempt of `request`, which must be the same for all attempts of the write, on nodes of all versions.
+    pub(crate) fn new(
+        session: u64,
+        sequence: u64,
+        floor: u64,
+        request: &impl Serialize,
+    ) -> Result<Self, KvError> {
+        let digest = Digest::of(request).map_err(|error| KvError::Disk { reason: error.to_string() })?;
+        Ok(Self { session, sequence, floor, digest })
+    }
+
+    /// Returns the bytes before the command.
+    fn head(&self, sender: &Login, node: &Node<KvMachine>) -> Vec<u8> {
+        let sender = machine::sender::head(&known(sender, node));
+        // The id of the session may show the level before this node has applied it.
+        if self.is_session_stamped() || node.level() >= LEVEL_DIGESTS {
+            self.digest.before(&sender)
+        } else {
+            sender
+        }
+    }
+
+    /// Returns the record of the settled write, unless it is that of a different write with the same name.
+    fn own_record(&self, outcome: WriteOutcome, node: &Node<KvMachine>) -> Result<Record, KvError> {
+        let (digest, record) = settled_with_digest(outcome, node)?;
+        let is_own = match digest {
+            Some(digest) => digest == self.digest,
+            // A tombstone holds for every write with this name. An older session may have records from before the
+            // digests. In a newer one, only etcd's transactions have none, and no client can repeat those by their token.
+            None => record.verdict == Verdict::RolledBack || !self.is_session_stamped(),
+        };
+        if is_own || kv_client::plant::RECORD_REPLAYED.is_planted() {
+            Ok(record)
+        } else if Numbering::of(self.session).has_stamp(self.sequence) {
+            Err(KvError::Denied { reason: Denial::TOKEN_USED.to_owned() })
+        } else {
+            // Without a stamp, this is most likely a copy of a client. All versions open a new session after this error.
+            Err(KvError::SessionExpired)
+        }
+    }
+
+    fn is_session_stamped(&self) -> bool {
+        Numbering::of(self.session) == Numbering::Stamped
+    }
+}
+
 /// Proposes a write for a client, and returns its outcome.
 pub(crate) async fn write(
     node: &Node<KvMachine>,
@@ -37,17 +98,18 @@ pub(crate) async fn write(
     deadline: Instant,
 ) -> Result<WriteReply, Error> {
     let WriteRequest { session, sequence, floor, op, .. } = request;
-    let (names, sender) = ((session, sequence, floor), &known(sender, node));
+    let attempt = Attempt::new(session, sequence, floor, &op)?;
+    let head = &attempt.head(sender, node);
     let outcome = match op {
         WriteOp::Cas { key, expect: Expect::Value(expected), value }
             if !fits(node, &key, &expected, &value) =>
         {
-            let make = |rows: &dyn VersionsRead| shortened(rows, key, &expected, value, sender);
-            node.write_alone(names, make, deadline).await
+            let make = |rows: &dyn VersionsRead| shortened(rows, key, &expected, value, head);
+            node.write_alone((session, sequence, floor), make, deadline).await
         }
-        op => node.write(session, sequence, floor, command(op, sender)?, deadline).await,
+        op => node.write(session, sequence, floor, command(op, head)?, deadline).await,
     };
-    let record = settled(outcome, node)?;
+    let record = attempt.own_record(outcome, node)?;
     match TransactionAnswer::decode(&record.detail) {
         // The right was taken away after the request was admitted.
         Some(TransactionAnswer::Refused(Rejection::Denied(error))) => Err(error.into()),
@@ -114,7 +176,7 @@ fn shortened(
     key: Bytes,
     expected: &Bytes,
     value: Bytes,
-    sender: &Login,
+    head: &[u8],
 ) -> io::Result<Bytes> {
     let revision = match keys::find(rows, &key, rows.span().newest)? {
         Some(found) if found.value(rows)? == *expected => found.version.revision,
@@ -122,29 +184,41 @@ fn shortened(
         _ => REVISION_NEVER,
     };
     let command = KeyCommand::Cas { key, expect: machine::Expect::Revision(revision), value };
-    command.encode_for(sender).map_err(io::Error::other)
+    command.encode_after(head).map_err(io::Error::other)
 }
 
 /// Revision that no write ever has.
 const REVISION_NEVER: u64 = u64::MAX;
 
-/// Proposes a command for a client as the write (session, sequence, floor), and returns its record.
+/// Proposes a command for a client, and returns its record.
 pub(crate) async fn commit(
     node: &Node<KvMachine>,
-    (session, sequence, floor): (u64, u64, u64),
+    attempt: Attempt,
     command: TransactionCommand,
     sender: &Login,
     deadline: Instant,
 ) -> Result<Record, KvError> {
-    let command = command.encode_for(&known(sender, node));
+    let command = command.encode_after(&attempt.head(sender, node));
     let command = command.map_err(|error| KvError::Disk { reason: error.to_string() })?;
-    settled(node.write(session, sequence, floor, command, deadline).await, node)
+    let Attempt { session, sequence, floor, .. } = attempt;
+    attempt.own_record(node.write(session, sequence, floor, command, deadline).await, node)
 }
 
 /// Returns the record of a settled write.
 pub(crate) fn settled(outcome: WriteOutcome, node: &Node<KvMachine>) -> Result<Record, KvError> {
+    settled_with_digest(outcome, node).map(|(_, record)| record)
+}
+
+/// As [`settled`], with the digest of the request that has made the record.
+fn settled_with_digest(
+    outcome: WriteOutcome,
+    node: &Node<KvMachine>,
+) -> Result<(Option<Digest>, Record), KvError> {
     match outcome {
-        WriteOutcome::Settled(record) => Ok(record),
+        WriteOutcome::Settled(record) => {
+            let (digest, detail) = Digest::split(&record.detail);
+            Ok((digest, Record { detail, ..record }))
+        }
         WriteOutcome::Stale => Err(KvError::Stale),
         WriteOutcome::SessionExpired => Err(KvError::SessionExpired),
         WriteOutcome::RecordsFull => Err(KvError::RecordsFull),
@@ -168,7 +242,7 @@ pub(crate) async fn resolve(
 }
 
 /// Converts an operation from the protocol's type to that of the log. The two may change independently.
-fn command(op: WriteOp, sender: &Login) -> Result<Bytes, KvError> {
+fn command(op: WriteOp, head: &[u8]) -> Result<Bytes, KvError> {
     let command = match op {
         WriteOp::Put { key, value } => KeyCommand::Put { key, value },
         WriteOp::Delete { key } => KeyCommand::Delete { key },
@@ -179,7 +253,7 @@ fn command(op: WriteOp, sender: &Login) -> Result<Bytes, KvError> {
         }
     };
     // Plain data always has an encoding. Nothing was proposed.
-    command.encode_for(sender).map_err(|error| KvError::Disk { reason: error.to_string() })
+    command.encode_after(head).map_err(|error| KvError::Disk { reason: error.to_string() })
 }
 
 fn expected(expect: Expect) -> machine::Expect {

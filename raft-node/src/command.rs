@@ -129,7 +129,8 @@ pub enum Reply {
     /// effect. The outcome of earlier writes of that session can no longer be determined.
     #[serde(rename = "x")]
     SessionExpired,
-    /// The sequence is below the floor, so its answer was already received. The command had no effect.
+    /// The sequence is below the floor, so its answer was already received, or another write has its number. The
+    /// command had no effect.
     #[serde(rename = "s")]
     Stale,
     /// The sequence is too far above the floor to be recorded, and the command had no effect. A later attempt

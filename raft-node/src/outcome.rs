@@ -13,7 +13,7 @@ use crate::command::Record;
 pub enum WriteOutcome {
     /// The write is settled permanently: applied, or rolled back.
     Settled(Record),
-    /// The sequence is below the session's floor, so its answer was already received.
+    /// The sequence is below the session's floor, so its answer was already received, or another write has its number.
     Stale,
     /// There is no such session, and the write had no effect. The outcome of earlier attempts can no longer
     /// be determined.

@@ -14,7 +14,7 @@ from .messages import Message
 
 # The commits that an update starts from, each with its last format level.
 RELEASES = {"6982806": 6, "904a698": 7, "a610a71": 8}
-NEW_LEVEL = 8
+NEW_LEVEL = 9
 # Number of steps that each client must make after each restart.
 PROGRESS = 10
 

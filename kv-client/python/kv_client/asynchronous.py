@@ -31,6 +31,7 @@ from .rpc.errors import Code
 from .session import Session, boot_ms
 from .timeouts import to_timeout
 from .token import Token
+from .token_uses import TokenUses
 from .transaction import (
     BOUND_LEASE,
     NEW_LEASE,
@@ -91,6 +92,7 @@ class AsyncClient:
         self._opening: Optional[asyncio.Task[Session]] = None
         self._nonce: Optional[int] = None  # of the next session: an open that is repeated with it opens no second one
         self._unsent: set[Token] = set()
+        self._token_uses = TokenUses()
         self._background: asyncio.Semaphore  # for requests that wait for their turn before their time begins
         self._is_closed = False
 
@@ -110,7 +112,7 @@ class AsyncClient:
         self._is_closed = True
         session, self._session = self._session, None
         try:
-            if session and not session.open:
+            if session and session.is_settled():
                 await self._ask("close_session", {"c": session.cluster, "s": session.id}, _now() + GOODBYE)
         except Unavailable:
             pass
@@ -240,6 +242,8 @@ class AsyncClient:
     ) -> T:
         """Sends a write until its outcome is known, or its time is over. `read` makes the outcome of the answer."""
         named, deadline = None if token is None else Token.parse(token), self._deadline(timeout)
+        if named and self._token_uses.is_of_another(named, body):
+            raise _token_used()
         while True:
             try:
                 write = named or await self._reserve(deadline)
@@ -252,19 +256,32 @@ class AsyncClient:
                 session = self._session if self._session and self._session.owns(write) else None
                 request = _request(write, session, body)
                 pursuit = Pursuit(self._nodes, method, request, deadline, tally, meta)
-                return _raised(await self._send(write, session, pursuit, read, is_named=named is not None))
+                outcome = await self._send(write, session, pursuit, read, is_named=named is not None)
+                if named:
+                    self._token_uses.note(write, body)
+                return _raised(outcome)
             except Unanswered:
                 reason = tally.refusal.reason if tally.refusal else "unreachable"
             self._forget(write, reason)
+            if tally.refusal and tally.refusal.is_token_used():
+                raise _token_used()
+            # The number went to a write of another copy of this process, so no attempt of this one had an effect. But
+            # a token that the application has may have been copied too, and then names that very write.
+            is_taken = reason == "stale" and write._has_stamp()
+            if is_taken and not named:
+                tally.maybe_executed = False
+            elif is_taken and tally.maybe_executed and _now() < deadline:
+                await self.resolve(str(write), timeout=max(deadline - _now(), ROOM_PAUSE))  # raises what is known
             if self._nodes.is_closed and not tally.maybe_executed:
                 raise RuntimeError("the client was closed")
             if tally.maybe_executed:
                 reason = "answer_received" if reason == "stale" else reason
                 if reason in contract.LOST:
                     raise contract.lost(reason)
+                self._token_uses.note(write, body)
                 raise _unknown(write)
             # A write that only lacked a session is tried again in another one, unless its token was handed out.
-            if named or reason not in SESSION_GONE or _now() >= deadline:
+            if named or not (is_taken or reason in SESSION_GONE) or _now() >= deadline:
                 raise NotCommitted(reason, f"not committed: {self._why(tally)}")
 
     async def _send(
@@ -275,15 +292,17 @@ class AsyncClient:
         read: Callable[[Any], Union[T, NotCommitted]],
         is_named: bool,
     ) -> Union[T, NotCommitted]:
-        is_settled, asked_ms = False, boot_ms()
+        end = Session.give_up
+        asked_ms = boot_ms()
         try:
             outcome = await pursuit.run(lambda answer: read(answer["r"]))
-            is_settled = True
+            end = Session.settle
             if session:
                 session.used_ms = asked_ms
             return outcome
         except Unanswered:
-            is_settled = not pursuit.tally.maybe_executed
+            if not pursuit.tally.maybe_executed:
+                end = Session.take_back
             raise
         except asyncio.CancelledError:
             if self._is_closed:
@@ -292,12 +311,14 @@ class AsyncClient:
             raise
         finally:
             # What has a name can be asked for later: the floor must not pass it.
+            if is_named:
+                end = Session.give_up
             if session:
-                session.settle(write.sequence) if is_settled and not is_named else session.give_up(write.sequence)
+                end(session, write.sequence)
 
     def _forget(self, write: Token, reason: str) -> None:
-        """Drops the session of a write that failed because the servers no longer have it."""
-        if reason in SESSION_GONE and self._session and self._session.owns(write):
+        """Drops the session of a write that failed because the servers no longer have it, or a copy uses it."""
+        if reason in (*SESSION_GONE, "stale") and self._session and self._session.owns(write):
             self._session = None
 
     async def _reserve(self, deadline: float) -> Token:
@@ -560,6 +581,10 @@ def _raised(outcome: Union[T, NotCommitted, OutcomeLost]) -> T:
 
 def _unknown(write: Token) -> OutcomeUnknown:
     return OutcomeUnknown(str(write), f"it is unknown whether the write takes effect; its token is {write}")
+
+
+def _token_used() -> NotCommitted:
+    return NotCommitted("denied", f"not committed: denied: {contract.TOKEN_USED}")
 
 
 def _now() -> float:

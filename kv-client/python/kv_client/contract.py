@@ -237,6 +237,9 @@ class Refusal(NamedTuple):
     message: str
     fields: Mapping[str, Any] = {}
 
+    def is_token_used(self) -> bool:
+        return self.reason == "denied" and self.fields.get("w") == TOKEN_USED
+
     def is_from_follower(self) -> bool:
         return self.reason == "denied" and str(self.fields.get("w")).startswith(FOLLOWS)
 
@@ -250,7 +253,7 @@ REFUSALS: Mapping[str, Tuple[str, Next, str]] = {
     "e": ("empty_key", Next.STOP, "the key is empty; it must have at least one byte"),
     "sf": ("sessions_full", Next.STOP, "the cluster has 100000 sessions, its limit"),
     "sx": ("session_expired", Next.STOP, "the session has expired"),
-    "st": ("stale", Next.STOP, "the answer was received before"),
+    "st": ("stale", Next.STOP, "the answer was received before, or a copy of this client uses its session"),
     "sr": ("records_full", Next.AGAIN, f"{SEQUENCE_WINDOW} writes of the session are not acknowledged yet"),
     "dr": ("draining", Next.ELSEWHERE, "the node is stopping"),
     "nm": ("not_member", Next.ELSEWHERE, "the node is not part of a cluster: {w}"),
@@ -266,6 +269,7 @@ REFUSALS: Mapping[str, Tuple[str, Next, str]] = {
 FOLLOWS = "this cluster follows"
 STANDBY = (FOLLOWS, "this cluster is fenced")
 
+TOKEN_USED = "the token belongs to a different write"
 UNKNOWN_KEY = Refusal("denied", Next.STOP, "denied: permission denied: the key belongs to no user")
 
 

@@ -179,6 +179,10 @@ class Pursuit:
             self.nodes.heard(address)
             if refused:
                 then, self.tally.refusal = refused.next, refused
+                if refused.reason == "stale" or refused.is_token_used():
+                    # Every node would say so, and the others may stay silent until the deadline.
+                    self.tally.maybe_executed |= bool(self.attempts)
+                    raise Unanswered
                 if refused.reason == "busy":
                     wanted = refused.fields["w"] / 1000
                 elif refused.reason == "not_leader":

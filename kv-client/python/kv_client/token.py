@@ -11,6 +11,10 @@ ALPHABET = "0123456789abcdefghjkmnpqrstvwxyz"
 LENGTH = 71  # characters after the prefix: 352 bits and 3 zeros
 FIELDS = (16, 8, 8, 8)  # bytes
 
+STAMPED_SESSIONS = range(1 << 51, 1 << 52)  # Their sequences may be: STAMP_MARK | number << STAMP_BITS | stamp.
+STAMP_MARK = 1 << 63
+STAMP_BITS = 39
+
 
 class Token(NamedTuple):
     cluster: int
@@ -22,6 +26,10 @@ class Token(NamedTuple):
         data = b"".join(value.to_bytes(size, "big") for value, size in zip(self, FIELDS))
         number = int.from_bytes(data + crc32c(data).to_bytes(4, "big"), "big") << 3
         return PREFIX + "".join(ALPHABET[number >> 5 * at & 31] for at in reversed(range(LENGTH)))
+
+    def _has_stamp(self) -> bool:
+        """Whether no copy of the client gives this name to another write."""
+        return self.session in STAMPED_SESSIONS and self.sequence >= STAMP_MARK
 
     @classmethod
     def parse(cls, text: str) -> Token:

@@ -27,6 +27,8 @@ pub enum Denial<'a> {
     OlderNode,
     /// The source of a standby is silent at its UDP port.
     SilentSource,
+    /// The token of the write was used for a different write, so that no attempt of this one has an effect.
+    TokenUsed,
     /// The reason is only for people.
     Other,
 }
@@ -40,6 +42,8 @@ impl<'a> Denial<'a> {
     pub const UNKNOWN_KEY: &'static str = "the key belongs to no user";
     /// Sentence of [`Denial::OlderNode`].
     pub const OLDER_NODE: &'static str = "the node runs an older version, which does not have this request";
+    /// Sentence of [`Denial::TokenUsed`].
+    pub const TOKEN_USED: &'static str = "the token belongs to a different write";
     /// Words within the sentence of [`Denial::SilentSource`].
     pub const SILENT_SOURCE: &'static str = "no answer over UDP";
 
@@ -71,6 +75,7 @@ impl<'a> Denial<'a> {
     fn plain(reason: &str) -> Self {
         match reason {
             Self::UNKNOWN_KEY => Self::UnknownKey,
+            Self::TOKEN_USED => Self::TokenUsed,
             Self::OLDER_NODE => Self::OlderNode,
             _ if reason.starts_with(Self::TOO_MANY_KEYS) => Self::TooManyKeys,
             _ if reason.contains(Self::SILENT_SOURCE) => Self::SilentSource,

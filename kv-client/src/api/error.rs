@@ -60,7 +60,8 @@ pub enum KvError {
     /// be determined.
     #[serde(rename = "sx")]
     SessionExpired,
-    /// Definite: the sequence is below the session's floor. The outcome of the write was returned before.
+    /// Definite: the sequence is below the session's floor, so the outcome of the write was returned before. Or another
+    /// write has its number, because a copy of the client uses the session.
     #[serde(rename = "st")]
     Stale,
     /// Definite: the sequence is [`SEQUENCE_WINDOW`] or more above the floor. A later attempt with a higher
@@ -188,7 +189,9 @@ impl fmt::Display for KvError {
                  with `kv-client admin sessions --end-unused 1h`"
             ),
             Self::SessionExpired => f.write_str("the session has expired"),
-            Self::Stale => f.write_str("the answer was received before"),
+            Self::Stale => {
+                f.write_str("the answer was received before, or a copy of this client uses its session")
+            }
             Self::RecordsFull => {
                 write!(f, "{SEQUENCE_WINDOW} writes of the session are not acknowledged yet")
             }

@@ -5,7 +5,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use futures_util::future::join_all;
 use kv_client::Token;
 use kv_client::api::{KvError, OpenRequest, ResolveRequest, Resolved, WriteReply};
-use kv_client::session::{Doubt, Full, SessionId, Sessions};
+use kv_client::session::{Doubt, Full, SessionId, Sessions, WriteEnd};
 use kv_port::{Asker, Error, WriteError};
 use rpc_core::runtime::Instant;
 use tokio::sync::Notify;
@@ -42,9 +42,13 @@ impl Writer {
 
     /// Settles the outcome of a write, whichever port or client has made it.
     pub(super) async fn resolve(&self, token: Token, deadline: Instant) -> Result<Resolved, Error> {
-        let resolved = self.ask_to_resolve(token, deadline).await?;
-        if matches!(resolved, Resolved::Settled(_)) {
-            self.sessions().settle(session_of(token), token.sequence);
+        let Token { cluster, session, sequence, .. } = token;
+        let request = ResolveRequest { cluster, session, sequence, floor: 0 };
+        let origin = Origin::Port { asker: &Asker::port(), deadline };
+        let attempt = || self.service.resolve_for(origin, request.clone());
+        let resolved = repeat(self.service.runtime(), deadline, attempt).await?;
+        if let Resolved::Settled(reply) = &resolved {
+            self.sessions().end(session_of(token), sequence, WriteEnd::resolved(reply));
             self.room.notify_waiters();
         }
         Ok(resolved)
@@ -56,13 +60,6 @@ impl Writer {
         let settled = self.sessions().take_settled();
         // A session that is not closed expires.
         join_all(settled.into_iter().map(|id| running.node.close_session(id.session, deadline))).await;
-    }
-
-    async fn ask_to_resolve(&self, token: Token, deadline: Instant) -> Result<Resolved, Error> {
-        let Token { cluster, session, sequence, .. } = token;
-        let request = ResolveRequest { cluster, session, sequence, floor: 0 };
-        let origin = Origin::Port { asker: &Asker::port(), deadline };
-        repeat(self.service.runtime(), deadline, || self.service.resolve_for(origin, request.clone())).await
     }
 
     fn check_room(&self) -> Result<(), Full> {
@@ -124,8 +121,8 @@ pub(super) struct Write<'a> {
 #[derive(Clone, Copy)]
 struct Place {
     token: Token,
-    /// An attempt is open, or has ended in a way that leaves open whether it is in a log.
-    is_unknown: bool,
+    /// End that the session records when the write is dropped. It is unknown while an attempt is open.
+    end: WriteEnd,
 }
 
 impl Write<'_> {
@@ -153,7 +150,7 @@ impl Write<'_> {
                     if let Some(token) = self.token() {
                         writer.sessions().used(session_of(token), begun);
                     }
-                    self.set_unknown(false);
+                    self.set_end(WriteEnd::Recorded);
                     return Ok(answer);
                 }
                 Err(error) => error,
@@ -164,10 +161,16 @@ impl Write<'_> {
             {
                 doubt.note_refusal(refusal);
             }
-            self.set_unknown(doubt.is_unknown());
-            if let Error::Store(KvError::SessionExpired | KvError::ForeignCluster { .. }) = error
-                && let Some(token) = self.token()
-            {
+            self.set_end(if doubt.is_unknown() { WriteEnd::Unknown } else { WriteEnd::Unused });
+            // Another write has the number, so no attempt of this one had an effect.
+            let is_taken = matches!(error, Error::Store(KvError::Stale))
+                && self.token().is_some_and(|it| it.has_stamp());
+            if is_taken {
+                doubt = Doubt::default();
+            }
+            let is_gone =
+                matches!(error, Error::Store(KvError::SessionExpired | KvError::ForeignCluster { .. }));
+            if let Some(token) = self.token().filter(|_| is_taken || is_gone) {
                 writer.sessions().forget(session_of(token));
                 if doubt.is_unknown() || runtime.now() >= deadline {
                     break error;
@@ -183,9 +186,8 @@ impl Write<'_> {
         // A refusal holds for the last attempt, and no further one would be admitted to settle the earlier ones.
         if error.is_definite()
             && let Ok(Resolved::Settled(WriteReply::RolledBack { .. } | WriteReply::Rejected { .. })) =
-                Box::pin(writer.ask_to_resolve(token, deadline)).await
+                Box::pin(writer.resolve(token, deadline)).await
         {
-            self.set_unknown(false);
             return Err(error.into());
         }
         Err(WriteError::Unknown(token))
@@ -195,9 +197,9 @@ impl Write<'_> {
         self.place().map(|place| place.token)
     }
 
-    fn set_unknown(&self, is_unknown: bool) {
+    fn set_end(&self, end: WriteEnd) {
         if let Some(place) = &mut *self.place() {
-            place.is_unknown = is_unknown;
+            place.end = end;
         }
     }
 
@@ -216,11 +218,12 @@ impl Named for Write<'_> {
                 let runtime = self.writer.service.runtime();
                 let now = runtime.boot_time();
                 // Other writes may have taken the space since the check. The next attempt makes more.
-                let (session, sequence) = sessions.reserve(now).map_err(|_| KvError::RecordsFull)?;
+                let (session, sequence) =
+                    sessions.reserve(now, runtime.random_u64()).map_err(|_| KvError::RecordsFull)?;
                 sessions.token(session, sequence, now, runtime.wall_ms())
             }
         };
-        *place = Some(Place { token, is_unknown: true });
+        *place = Some(Place { token, end: WriteEnd::Unknown });
         let Token { cluster, session, sequence, .. } = token;
         // A session that was forgotten has the floor 0.
         let floor = sessions.floor(session_of(token)).clamp(1, sequence);
@@ -230,14 +233,8 @@ impl Named for Write<'_> {
 
 impl Drop for Write<'_> {
     fn drop(&mut self) {
-        let Some(Place { token, is_unknown }) = *self.place() else { return };
-        let mut sessions = self.writer.sessions();
-        if is_unknown {
-            sessions.give_up(session_of(token), token.sequence);
-        } else {
-            sessions.settle(session_of(token), token.sequence);
-        }
-        drop(sessions);
+        let Some(Place { token, end }) = *self.place() else { return };
+        self.writer.sessions().end(session_of(token), token.sequence, end);
         self.writer.room.notify_waiters();
     }
 }

@@ -70,9 +70,9 @@ impl Service {
             running.check_cluster(cluster)?;
             let has_key = matches!(change, AuthChange::SetKey { .. });
             self.require_level(running, if has_key { LEVEL_KEYS } else { LEVEL_USERS }, deadline).await?;
+            let attempt = proposal::Attempt::new(session, sequence, floor, &without_password(&change))?;
             let command = TransactionCommand::Auth(self.command(running, change, deadline).await?);
-            let names = (session, sequence, floor);
-            changed(&proposal::commit(&running.node, names, command, &sender, deadline).await?)
+            changed(&proposal::commit(&running.node, attempt, command, &sender, deadline).await?)
         };
         admitted.serve_as(work, requests::changed).await
     }
@@ -199,6 +199,17 @@ impl Service {
         let settings = running.node.look(|rows, _| auth::settings(rows)).ok()?;
         Signer::new(&settings, running.cluster().ok()?)
     }
+}
+
+/// Returns a change for its digest, which is stored and would make a password quick to guess.
+fn without_password(change: &AuthChange) -> AuthChange {
+    let mut change = change.clone();
+    if let AuthChange::AddUser { password: Some(password), .. }
+    | AuthChange::ChangePassword { password, .. } = &mut change
+    {
+        password.clear();
+    }
+    change
 }
 
 async fn read_user(

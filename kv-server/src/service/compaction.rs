@@ -55,9 +55,8 @@ impl Service {
         let work = async {
             running.check_cluster(cluster)?;
             let command = TransactionCommand::Compact(revision);
-            let record =
-                proposal::commit(&running.node, (session, sequence, floor), command, &sender, deadline)
-                    .await?;
+            let attempt = proposal::Attempt::new(session, sequence, floor, &command)?;
+            let record = proposal::commit(&running.node, attempt, command, &sender, deadline).await?;
             outcome(&record)
         };
         admitted.serve(work).await

@@ -237,6 +237,7 @@ pub(super) async fn commit(
     let size = Some(request.transaction.size()).filter(|_| !frees_space(&request.transaction));
     service.check_room(running, size, deadline).await?;
     let CommitRequest { session, sequence, floor, transaction, .. } = request;
+    let attempt = proposal::Attempt::new(session, sequence, floor, &(&transaction, &terms, is_bound))?;
     let terms = match terms {
         None if is_bound && transaction.grant_ms.is_some() => {
             bound_leases::terms(&service.runtime, &running.node)?
@@ -244,12 +245,11 @@ pub(super) async fn commit(
         terms => terms,
     };
     wait_until_moved(service, running, &transaction, terms.as_ref(), deadline).await?;
-    let names = (session, sequence, floor);
     let command = match terms {
         None => TransactionCommand::Transaction(transaction.clone()),
         Some(terms) => TransactionCommand::With(transaction.clone(), terms),
     };
-    let settled = proposal::commit(&running.node, names, command, sender, deadline).await?;
+    let settled = proposal::commit(&running.node, attempt, command, sender, deadline).await?;
     Ok(results::settled(running, settled, &transaction, deadline).await?)
 }
 

@@ -10,6 +10,7 @@ mod backup_commands;
 mod backups;
 mod bulk;
 mod cluster;
+mod copies;
 mod dev;
 #[cfg(feature = "http")]
 mod flows;

@@ -112,7 +112,10 @@ fn is_zero(number: &u64) -> bool {
 ///   last minutes of the history are retained, and a new cluster begins at revision 1. Members have registrations.
 /// - Level 8: ids of sessions are drawn, the state head has the lineage of the log, and notes are saved. Long
 ///   keys leave the history in smaller steps.
-pub(crate) const LEVEL: u8 = 8;
+/// - Level 9: sequences may have stamps.
+pub(crate) const LEVEL: u8 = 9;
+/// Format level from which on new sessions take sequences with stamps.
+pub(crate) const STAMPS_LEVEL: u8 = 9;
 /// Format level from which on the id of a session is not the index of its entry.
 pub(crate) const DRAWN_IDS_LEVEL: u8 = 8;
 /// Format level from which on the state head has a lineage, and a node saves its notes.

@@ -13,18 +13,21 @@
 //! ```
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
 
 use bytes::{Buf, Bytes};
+use raft_types::Numbering;
 use smallvec::SmallVec;
 
 use crate::command::{EXPIRE_ROWS_MAX, RESOLVES_AHEAD_MAX, Record, Reply, SEQUENCE_WINDOW, Verdict};
 use crate::plant;
 use crate::state::hash::hash_all;
+use crate::state::head::STAMPS_LEVEL;
 
 pub(crate) mod lifetime;
 
-/// Lowest id that is drawn. It is above all log indexes, and twice as much is still exact in every JSON parser.
-const DRAWN_ID_MIN: u64 = 1 << 52;
+/// Ids that are drawn at format level 8. They are above all log indexes, and still exact in every JSON parser.
+const PLAIN_SESSIONS: Range<u64> = 1 << 52..1 << 53;
 
 /// All open sessions.
 ///
@@ -91,9 +94,10 @@ impl Sessions {
     ///
     /// The index alone is not enough: after all disks were rolled back, it is given to another entry, and a client of
     /// the lost session would get the outcomes of another client's writes.
-    pub(crate) fn draw_id(&self, index: u64, nonce: u128) -> u64 {
+    pub(crate) fn draw_id(&self, index: u64, nonce: u128, level: u8) -> u64 {
+        let ids = if level >= STAMPS_LEVEL { Numbering::STAMPED_SESSIONS } else { PLAIN_SESSIONS };
         let drawn = hash_all([&index.to_be_bytes(), &nonce.to_be_bytes()]) as u64;
-        let mut id = DRAWN_ID_MIN + drawn % DRAWN_ID_MIN;
+        let mut id = ids.start + drawn % (ids.end - ids.start);
         while self.table.contains_key(&id) {
             id += 1;
         }
@@ -125,7 +129,11 @@ impl Sessions {
         {
             return Admission::Answer(reply);
         }
-        if sequence.saturating_sub(found.floor) >= SEQUENCE_WINDOW {
+        let numbering = Numbering::of(session);
+        if found.rival(numbering, sequence).is_some() {
+            return Admission::Answer(Reply::Stale);
+        }
+        if numbering.distance(found.floor, sequence) >= SEQUENCE_WINDOW {
             return Admission::Answer(Reply::RecordsFull);
         }
         Admission::Apply
@@ -159,11 +167,23 @@ impl Sessions {
         if let Some(reply) = found.known(sequence) {
             return reply;
         }
-        if sequence - found.floor >= SEQUENCE_WINDOW {
-            let ahead = found.records.range(found.floor.saturating_add(SEQUENCE_WINDOW)..).count();
-            if ahead >= RESOLVES_AHEAD_MAX {
-                return Reply::RecordsFull;
+
+        let numbering = Numbering::of(session);
+        if let Some(rival) = found.rival(numbering, sequence) {
+            // A resolve with a floor is the last attempt of a write. Its client must leave the session: after a settled
+            // outcome, it would move the floor past the rival's record.
+            if floor > 0 {
+                return Reply::Stale;
             }
+            let revision = rival.revision;
+            return Reply::Settled(Record { verdict: Verdict::RolledBack, revision, detail: Bytes::new() });
+        }
+
+        let is_ahead = |sequence: u64| numbering.distance(found.floor, sequence) >= SEQUENCE_WINDOW;
+        if is_ahead(sequence)
+            && found.records.keys().filter(|it| is_ahead(**it)).count() >= RESOLVES_AHEAD_MAX
+        {
+            return Reply::RecordsFull;
         }
         let tombstone = Record { verdict: Verdict::RolledBack, revision, detail: Bytes::new() };
         if !plant::RESOLVE_WITHOUT_TOMBSTONE.is_planted() {
@@ -345,6 +365,13 @@ impl Session {
             return Some(Reply::Stale);
         }
         self.records.get(&sequence).cloned().map(Reply::Settled)
+    }
+
+    /// Returns the record of another write with the same number. While there is one, `sequence` is not applied, and
+    /// afterwards it is below the floor.
+    fn rival(&self, numbering: Numbering, sequence: u64) -> Option<&Record> {
+        let mut records = self.records.range(numbering.with_same_number(sequence));
+        records.find(|(other, _)| **other != sequence).map(|(_, record)| record)
     }
 
     /// Returns the part of the state hash for the row of this session.

@@ -3,6 +3,7 @@
 //! Their serde form is part of the protocols between nodes and with clients, so it never changes.
 
 mod lineage;
+mod numbering;
 mod roster;
 
 use std::fmt;
@@ -12,6 +13,8 @@ use serde::{Deserialize, Serialize};
 
 #[doc(hidden)]
 pub use self::lineage::{Descent, Lineage, Tip};
+#[doc(hidden)]
+pub use self::numbering::Numbering;
 pub use self::roster::{FindError, Profile, Roster, RosterChange, RosterError, RosterMember};
 
 /// Role of a node in a term.

@@ -107,7 +107,7 @@ impl<S: StateMachine> Writer<'_, S> {
             }
             Command::Open { nonce, .. } => {
                 let is_drawn = head.level() >= DRAWN_IDS_LEVEL && !plant::SESSION_ID_REPEATS.is_planted();
-                let id = if is_drawn { sessions.draw_id(index, nonce) } else { index };
+                let id = if is_drawn { sessions.draw_id(index, nonce, head.level()) } else { index };
                 sessions.open(id, nonce, time_ms, self.machine.sessions_max())
             }
             Command::Write { session, sequence, floor, body, time_ms: wall_ms } => {
