@@ -24,6 +24,8 @@ use kv_client::api::{KvClient, Role, Status};
 use rpc_core::driver::fault::{FaultHits, LinkPolicy};
 use rpc_core::peer::Peer;
 use rpc_core::runtime::{BoxFuture, Instant, Runtime};
+use rpc_core::security::Security;
+use rpc_core::sim::SimSocket;
 use tokio::io::{AsyncRead, AsyncWrite};
 
 use crate::plan::{Fault, FaultKind, HEALTHY, Who};
@@ -41,6 +43,12 @@ pub trait Cluster: Clone + Send + Sync + 'static {
 
     /// Creates a runtime and a socket for client process number `client`. Faults do not affect them.
     fn client(&self, client: u64) -> Result<(Runtime, Peer), ClusterError>;
+
+    /// Starts or restarts a machine with the addresses of the clients `client` and `client + 1`, if the cluster is simulated.
+    #[doc(hidden)]
+    fn client_machine(&self, _client: u64) -> Option<ClientMachine> {
+        None
+    }
 
     /// Connects to the HTTP port of a node. Fails if the node is down, or has no such port.
     fn connect(&self, _node: u64) -> BoxFuture<io::Result<Box<dyn Connection>>> {
@@ -85,6 +93,14 @@ pub trait Cluster: Clone + Send + Sync + 'static {
 
     /// Returns the nodes that ended on their own, which is never allowed, with the reasons.
     fn failures(&self) -> impl Future<Output = Vec<String>> + Send;
+}
+
+/// Simulated machine on which a workload starts client processes itself.
+#[doc(hidden)]
+pub struct ClientMachine {
+    pub(crate) runtime: Runtime,
+    pub(crate) sockets: [SimSocket; 2],
+    pub(crate) security: Security,
 }
 
 /// Connection to the HTTP port of a node, real or simulated.

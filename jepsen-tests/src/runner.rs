@@ -295,6 +295,7 @@ fn start_workers<C: Cluster>(
     for (index, workload) in workloads.into_iter().enumerate() {
         let (paused, connected, number) = (cluster.clone(), cluster.clone(), index as u64 + 1);
         let ports = cluster.clone();
+        let machines = cluster.clone();
         let worker = Worker {
             recorder: recorder.clone(),
             client: clients[index].clone(),
@@ -306,6 +307,7 @@ fn start_workers<C: Cluster>(
             pause_process: Arc::new(move |is_paused| paused.pause_client(number, is_paused)),
             peer: Arc::new(move |number| Some(connected.client(500 + number).ok()?.1)),
             connect: Arc::new(move |node| ports.connect(node)),
+            machine: Arc::new(move || machines.client_machine(700 + 2 * number)),
         };
         workers.push(cluster.clock().spawn("client", worker.run(workload)));
     }

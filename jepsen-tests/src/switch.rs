@@ -188,6 +188,7 @@ impl<'a> Staff<'a> {
 
     fn worker(&mut self, client: Client, other: Client) -> Worker {
         Worker {
+            machine: Arc::new(|| None),
             recorder: self.recorder.clone(),
             client,
             other,

@@ -4,6 +4,7 @@
 //! The keys change during a run, so that each has few operations and few clients. Otherwise the black-box
 //! search could not reach a verdict.
 
+mod clone;
 mod count;
 mod grpc;
 mod history;
@@ -31,7 +32,7 @@ use rpc_core::runtime::Instant;
 use serde::{Deserialize, Serialize};
 
 pub use self::recorder::{Circumstances, KeyWrite, Recorder};
-use crate::cluster::Connect;
+use crate::cluster::{ClientMachine, Connect};
 
 /// Operations that one client repeats.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -77,11 +78,13 @@ pub enum Workload {
     Switch,
     /// Writes through every node while an operator wipes, copies, restores and moves them. Only a simulation does that.
     Operator,
+    /// Clones a client process again and again, with its session and its connections. Only a simulation does that.
+    Clone,
 }
 
 impl Workload {
     /// All workloads, with their names.
-    pub const ALL: [(Self, &'static str); 19] = [
+    pub const ALL: [(Self, &'static str); 20] = [
         (Self::Register, "register"),
         (Self::Large, "large"),
         (Self::Recreate, "recreate"),
@@ -101,6 +104,7 @@ impl Workload {
         (Self::Health, "health"),
         (Self::Switch, "switch"),
         (Self::Operator, "operator"),
+        (Self::Clone, "clone"),
     ];
 
     /// Returns whether the workload has checkers of its own, so that most of its operations are not in the
@@ -120,9 +124,15 @@ impl Workload {
         matches!(self, Self::Switch | Self::Operator)
     }
 
+    /// Returns whether the workload cannot run against real nodes.
+    #[doc(hidden)]
+    pub fn needs_simulation(self) -> bool {
+        self.has_own_machines() || self == Self::Clone
+    }
+
     /// Returns whether a seed may choose the workload.
     fn is_drawn(self) -> bool {
-        !self.needs_ports() && !self.has_own_machines()
+        !self.needs_ports() && !self.needs_simulation()
     }
 
     /// Draws the workloads of `clients` clients. Of six, three are `Register`, and one has checkers of its
@@ -210,6 +220,8 @@ pub(crate) struct Worker {
     pub peer: Arc<dyn Fn(u64) -> Option<Peer> + Send + Sync>,
     /// Connects to the HTTP port of a node.
     pub connect: Connect,
+    /// Restarts a further machine for clients, if the cluster is simulated.
+    pub machine: Arc<dyn Fn() -> Option<ClientMachine> + Send + Sync>,
 }
 
 impl Worker {
@@ -238,6 +250,7 @@ impl Worker {
                 register::run(self, &register::REGISTER).await;
             }
             Workload::Switch => switch::run(self).await,
+            Workload::Clone => clone::run(self).await,
             Workload::Operator => self.recorder.contradiction("only a simulation has an operator".to_owned()),
         }
     }
@@ -255,6 +268,7 @@ impl Worker {
             pause_process: Arc::new(|_| ()),
             peer: Arc::clone(&self.peer),
             connect: Arc::clone(&self.connect),
+            machine: Arc::clone(&self.machine),
         }
     }
 

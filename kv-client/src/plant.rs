@@ -29,7 +29,11 @@ pub(crate) const WORKER_WITHOUT_FENCE: Bug =
     Bug::new("worker-without-fence", "the writes of a flow do not require that its worker still has it");
 pub(crate) const CANCEL_WITHOUT_UNDO: Bug =
     Bug::new("cancel-without-undo", "a cancelled flow ends without undoing its steps");
-/// Bug of client and server, which only copies of a client reveal.
+
+/// Bugs that only copies of a client reveal.
+#[doc(hidden)]
+pub const CLONE_BUGS: &[Bug] = &[RECORD_REPLAYED, rpc_core::plant::ANSWER_OF_COPY];
+/// Bug of client and server.
 #[doc(hidden)]
 pub const RECORD_REPLAYED: Bug =
     Bug::new("record-replayed", "a write gets the record of its number, whichever write has made that");

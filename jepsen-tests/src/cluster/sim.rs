@@ -25,7 +25,7 @@ use rpc_core::sim::{Capacity, CapacityHits, World};
 use self::port::SimPort;
 use super::leadership::Leadership;
 use super::operator::{self, Away, Operator};
-use super::{Cluster, ClusterError, Connection, Hits, LinkState};
+use super::{ClientMachine, Cluster, ClusterError, Connection, Hits, LinkState};
 use crate::invariants::{self, Invariants};
 use crate::plan::{CUT_POINTS, Fault, FaultKind, Who};
 
@@ -612,6 +612,13 @@ impl Cluster for SimCluster {
         let socket = self.world.bind(number, address(number));
         let peer = Peer::builder(runtime.clone()).security(self.security.clone()).start(socket);
         Ok((runtime, peer.map_err(|error| ClusterError(error.to_string()))?))
+    }
+
+    fn client_machine(&self, client: u64) -> Option<ClientMachine> {
+        let number = CLIENTS + client;
+        let runtime = self.world.start(number);
+        let sockets = [number, number + 1].map(|client| self.world.bind(number, address(client)));
+        Some(ClientMachine { runtime, sockets, security: self.security.clone() })
     }
 
     fn connect(&self, node: u64) -> BoxFuture<io::Result<Box<dyn Connection>>> {

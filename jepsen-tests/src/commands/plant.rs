@@ -42,7 +42,7 @@ fn bugs() -> Vec<Bug> {
     let of_server =
         [&kv_server::plant::BUGS[..], &kv_server::plant::SWITCH_BUGS, &kv_server::plant::accident_bugs()]
             .concat();
-    [&plant::BUGS[..], &of_node, &kv_client::plant::BUGS, &of_server].concat()
+    [&plant::BUGS[..], &of_node, &kv_client::plant::BUGS, &of_server, kv_client::plant::CLONE_BUGS].concat()
 }
 
 pub(crate) fn run(args: &Args) -> Exit {
@@ -127,6 +127,7 @@ fn workload_for(bug: &Bug) -> Option<&'static str> {
         "result-saved-late" | "decision-written-twice" | "worker-without-fence" | "cancel-without-undo" => {
             Some("transfer")
         }
+        _ if kv_client::plant::CLONE_BUGS.contains(bug) => Some("clone"),
         _ if kv_server::plant::BUGS.contains(bug) => Some("grpc"),
         _ if kv_server::plant::SWITCH_BUGS.contains(bug) => Some("switch"),
         _ if kv_server::plant::accident_bugs().contains(bug) => Some("operator"),

@@ -163,7 +163,7 @@ pub(crate) fn run(args: &Args) -> Exit {
 /// Starts a runtime for the run. An error is the exit status of a request that was not carried out.
 fn start(args: &Args) -> Result<Exit, Exit> {
     let kinds = kinds(args)?;
-    if let Some(workload) = args.workload.filter(|workload| workload.has_own_machines()) {
+    if let Some(workload) = args.workload.filter(|workload| workload.needs_simulation()) {
         return Err(
             Exit::Usage.because(format_args!("the workload `{workload}` needs machines that only `sim` has"))
         );

@@ -68,6 +68,8 @@ pub(super) struct Observed {
     pub copies: copies::Observations,
     /// Changes of users during a switch.
     pub user_changes: Vec<UserChange>,
+    /// Sessions that two copies of a client have had.
+    pub shared_sessions: Vec<u64>,
 }
 
 /// Circumstances of a run that the checkers take into account.
@@ -236,7 +238,7 @@ impl Recorder {
             lock(&self.shared.watched).iter().filter_map(|watched| watching::check(&history, watched).err()),
         );
         let Circumstances { delays, forgets, copies: expectations } = circumstances;
-        let Observed { leased, holds, guarded, past, denied, user_writes, etcd, copies, user_changes: _ } =
+        let Observed { leased, holds, guarded, past, denied, user_writes, etcd, copies, .. } =
             &*lock(&self.shared.observed);
         found.extend(leased.iter().filter_map(|leased| leasing::check(leased, delays.as_ref()).err()));
         found.extend(match expectations.and_then(|expectations| expectations.loss) {
@@ -392,9 +394,15 @@ impl Recorder {
                 open += 1;
                 continue;
             }
-            let Ok(Resolved::Settled(reply)) = client.resolve(&token).await else {
-                open += 1;
-                continue;
+            let is_shared = lock(&self.shared.observed).shared_sessions.contains(&token.session);
+            let reply = match client.resolve(&token).await {
+                Ok(Resolved::Settled(reply)) => reply,
+                // The other copy has moved the floor, or closed the session.
+                Ok(Resolved::Unknowable(_)) if is_shared => continue,
+                Ok(Resolved::Unknowable(_)) | Err(_) => {
+                    open += 1;
+                    continue;
+                }
             };
             let ret = self.now();
             let mut history = lock(&self.shared.history);

@@ -3,6 +3,7 @@
 
 mod agreement;
 mod circles;
+mod clones;
 mod command;
 mod grpc;
 mod health;
