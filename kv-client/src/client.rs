@@ -354,6 +354,10 @@ impl Client {
         self.inner.runtime()
     }
 
+    pub(crate) fn lock_watches(&self) -> &tokio::sync::Semaphore {
+        &self.inner.lock_watches
+    }
+
     /// Uses the leader named in an answer from now on.
     pub(crate) fn follow_hint(&self, leader: Option<&Hint>) {
         self.inner.follow(leader);

@@ -9,7 +9,8 @@ use std::future::Future;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use rpc_core::runtime::{BootTime, Task};
+use rpc_core::runtime::{BootTime, Runtime, Task};
+use tokio::select;
 use tokio::sync::Notify;
 
 use crate::api::{Consistency, KvError, LeasesRequest, Operation, RenewRequest, Transaction};
@@ -27,6 +28,8 @@ pub struct KeptLease {
     lease: u64,
     shared: Arc<Shared>,
     renewals: Task<()>,
+    /// Task of [`KeptLease::lose_when`].
+    watch: Option<Task<()>>,
 }
 
 impl Client {
@@ -83,7 +86,24 @@ impl KeptLease {
         let shared = Arc::new(Shared { countdown, answered: Notify::new() });
         let renewals = renew(client.clone(), request, Arc::clone(&shared));
         let renewals = client.runtime().spawn("lease renewals", renewals);
-        Self { client: client.clone(), lease: request.lease, shared, renewals }
+        Self { client: client.clone(), lease: request.lease, shared, renewals, watch: None }
+    }
+
+    /// Makes the lease count as ended as soon as `gone` completes, because what it was kept for has ended.
+    pub(crate) fn lose_when(&mut self, gone: impl Future<Output = ()> + Send + 'static) {
+        assert!(self.watch.is_none(), "a lease belongs to one lock");
+        let shared = Arc::clone(&self.shared);
+        let runtime = self.client.runtime().clone();
+        self.watch = Some(self.client.runtime().spawn("watch of a held key", async move {
+            select! {
+                biased;
+                () = gone => {
+                    shared.countdown().end();
+                    shared.answered.notify_waiters();
+                }
+                () = shared.lost(&runtime) => {}
+            }
+        }));
     }
 
     /// Returns the id of the lease.
@@ -108,17 +128,9 @@ impl KeptLease {
 
     /// Waits until the holder must stop relying on the lease: a renewal was answered that the lease has
     /// ended, or none has succeeded for two thirds of its time to live. Its keys may still exist for the last
-    /// third ([`KeptLease::left`]).
+    /// third ([`KeptLease::left`]). The lease of a lock or an election also counts as ended once its key is deleted.
     pub async fn lost(&self) {
-        loop {
-            // Created before the check, so that no later answer is missed.
-            let answered = self.shared.answered.notified();
-            if self.is_lost() {
-                return;
-            }
-            // A timer may stop while the machine is suspended, so the clock is read again and again.
-            let _ = self.client.runtime().timeout(pause(self.ttl()), answered).await;
-        }
+        self.shared.lost(self.client.runtime()).await;
     }
 
     /// Ends the lease, and removes its keys. It is not an error if the lease has ended before.
@@ -142,6 +154,9 @@ impl KeptLease {
 impl Drop for KeptLease {
     fn drop(&mut self) {
         self.renewals.abort();
+        if let Some(watch) = &self.watch {
+            watch.abort();
+        }
     }
 }
 
@@ -186,6 +201,19 @@ struct Shared {
 }
 
 impl Shared {
+    async fn lost(&self, runtime: &Runtime) {
+        loop {
+            // Created before the check, so that no later answer is missed.
+            let answered = self.answered.notified();
+            if self.countdown().is_lost(runtime.boot_time()) {
+                return;
+            }
+            // A timer may stop while the machine is suspended, so the clock is read again and again.
+            let ttl = self.countdown().ttl;
+            let _ = runtime.timeout(pause(ttl), answered).await;
+        }
+    }
+
     fn countdown(&self) -> MutexGuard<'_, Countdown> {
         self.countdown.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -212,11 +240,16 @@ impl Countdown {
         self.ttl.saturating_sub(now.since(self.renewed))
     }
 
+    fn end(&mut self) {
+        self.ttl = Duration::ZERO;
+        self.is_lost = true;
+    }
+
     /// Records the answer to a renewal that began at `begun`: the time to live, or `None` if the lease has
     /// ended.
     fn answered(&mut self, now: BootTime, begun: BootTime, ttl_ms: Option<u64>) {
         match ttl_ms {
-            None => (self.ttl, self.is_lost) = (Duration::ZERO, true),
+            None => self.end(),
             Some(_) if self.is_lost(now) => {}
             Some(ttl_ms) => (self.ttl, self.renewed) = (Duration::from_millis(ttl_ms), begun),
         }

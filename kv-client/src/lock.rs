@@ -13,9 +13,9 @@ use crate::queue::{AcquireError, Candidate, Queue};
 
 /// Lock with a name. One client at a time holds it.
 ///
-/// Each acquisition has a lease of its own, which is renewed in the background. A holder whose lease ends
-/// loses the lock. A holder that was paused or suspended learns this only afterwards, and one whose key was
-/// removed by another client does not learn it at all. Therefore, writes that the lock protects need its
+/// Each acquisition has a lease of its own, which is renewed in the background. A holder whose lease ends, or
+/// whose key is deleted, loses the lock ([`KeptLease::lost`]). A holder that was paused, suspended or cut off
+/// learns this only afterwards. Therefore, writes that the lock protects need its
 /// guard: the store then refuses those of a former holder.
 ///
 /// ```no_run
@@ -70,26 +70,18 @@ impl Lock {
     /// Acquires the lock if no other client holds it or waits for it.
     ///
     /// # Errors
-    /// Fails if it cannot be determined whether the lock is free.
+    /// Fails if it cannot be determined whether the lock is free, or if it is [blocked](AcquireError::Blocked).
     pub async fn try_acquire(&self) -> Result<Option<HeldLock>, AcquireError> {
-        if self.holder().await.map_err(AcquireError::Read)?.is_some() {
-            return Ok(None);
-        }
-        let candidate = self.queue.enter(self.value.clone()).await?;
-        if candidate.is_first().await? {
-            return Ok(Some(HeldLock { candidate }));
-        }
-        // Another client has entered in the meantime. A program that ends now would leave its key in the queue, so
-        // the removal is awaited. If it fails, the key ends with its lease.
-        let _ = candidate.leave().await;
-        Ok(None)
+        let candidate = self.queue.try_take(self.value.clone()).await?;
+        Ok(candidate.map(|candidate| HeldLock { candidate }))
     }
 
     /// Waits until this client holds the lock. If the future is dropped, it leaves the queue in the
     /// background.
     ///
     /// # Errors
-    /// Fails if a request is refused, or if no node answers for two thirds of the lease's time to live
+    /// Fails if the lock is [blocked](AcquireError::Blocked), if a request is refused, or if no node answers
+    /// for two thirds of the lease's time to live
     /// ([`Lock::fail_fast`]: for the client's timeout).
     pub async fn acquire(&self) -> Result<HeldLock, AcquireError> {
         let candidate = self.queue.take(self.value.clone()).await?;

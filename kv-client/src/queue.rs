@@ -13,6 +13,7 @@ use bytes::Bytes;
 use rpc_core::runtime::Task;
 use tokio::select;
 
+use self::wait::NotFirst;
 pub use self::wait::{QueueStore, wait_until_first};
 use crate::api::{
     At, Candidacy, Candidates, Change, Item, KeyRange, Position, ReadReply, ReadRequest, Wanted, check_key,
@@ -20,6 +21,7 @@ use crate::api::{
 use crate::client::Client;
 use crate::lease::KeptLease;
 use crate::outcome::{Reason, Refusal, WriteError};
+use crate::terminal;
 
 /// Default time to live of the lease of a lock or an election.
 pub const TTL_DEFAULT: Duration = Duration::from_secs(30);
@@ -55,6 +57,9 @@ pub enum AcquireError {
     Read(Refusal),
     /// The lease was lost during the wait.
     LeaseLost,
+    /// This key counts as an earlier candidate, but has no lease, so the wait would never end. Most likely it is a record
+    /// such as `orders/17` below the lock `orders`.
+    Blocked(Bytes),
 }
 
 impl Queue {
@@ -115,8 +120,29 @@ impl Queue {
     /// Adds a candidate and waits until it is the first one.
     pub(crate) async fn take(&self, value: Bytes) -> Result<Candidate, AcquireError> {
         let candidate = self.enter(value).await?;
-        candidate.wait().await?;
-        Ok(candidate)
+        let first = candidate.wait().await;
+        candidate.hold_or_leave(first).await
+    }
+
+    /// Adds a candidate if there is none, and returns it if it is the first one.
+    pub(crate) async fn try_take(&self, value: Bytes) -> Result<Option<Candidate>, AcquireError> {
+        match self.first().await.map_err(AcquireError::Read)? {
+            Some(first) if blocks(&first) => return Err(AcquireError::Blocked(first.key)),
+            Some(_) => return Ok(None),
+            None => {}
+        }
+        let candidate = self.enter(value).await?;
+        let (candidates, at) = self.candidates(Wanted::Keys).await.map_err(AcquireError::Read)?;
+        match candidate.candidacy.position(&candidates) {
+            Position::First => Ok(Some(candidate.hold(at))),
+            Position::Gone => Err(AcquireError::LeaseLost),
+            Position::After(_) => {
+                // Another client has entered in the meantime. A program that ends now would leave its key in the queue,
+                // so the removal is awaited. If it fails, the key ends with its lease.
+                let _ = candidate.leave().await;
+                Ok(None)
+            }
+        }
     }
 
     /// As [`Queue::take`], until `stop` completes. Then removes the candidate, and returns `None`.
@@ -140,7 +166,7 @@ impl Queue {
         };
         select! {
             biased;
-            first = candidate.wait() => first.map(|()| Some(candidate)),
+            first = candidate.wait() => candidate.hold_or_leave(first).await.map(Some),
             () = &mut stop => {
                 let _ = runtime.timeout(LEAVE_PATIENCE, candidate.leave()).await;
                 Ok(None)
@@ -148,9 +174,35 @@ impl Queue {
         }
     }
 
+    /// Waits until the key of a holder is gone, which was there at `seen`. Continues through all failures: if they last,
+    /// the lease is lost too.
+    async fn until_gone(self, holder: Candidacy, mut seen: At) {
+        let runtime = self.client.runtime();
+        loop {
+            // A client with very many locks reads the keys of the others as often as it renews their leases.
+            if let Ok(_permit) = runtime.timeout(self.ttl / 3, self.client.lock_watches().acquire()).await {
+                if wait::removed_or(&self, holder.key.clone(), seen, |_| false).await.is_ok() {
+                    return;
+                }
+                runtime.sleep(WATCH_RETRY_PAUSE).await;
+            }
+            // The removal may have left the history.
+            match self.client.read_all(KeyRange::of_key(holder.key.clone()), Wanted::Keys).await {
+                Ok((items, _)) if holder.position(&items) == Position::Gone => return,
+                Ok((_, at)) => seen = at,
+                Err(_) => {}
+            }
+        }
+    }
+
     fn names(&self) -> Candidates {
         Candidates::of(&self.name)
     }
+}
+
+/// Returns whether a candidate would hold the lock for ever.
+fn blocks(candidate: &Item) -> bool {
+    candidate.lease.is_none()
 }
 
 impl QueueStore for Queue {
@@ -183,26 +235,34 @@ impl Candidate {
         &self.queue.client
     }
 
-    /// Returns whether this candidate is the first one.
-    pub(crate) async fn is_first(&self) -> Result<bool, AcquireError> {
-        let (candidates, _) = self.queue.candidates(Wanted::Keys).await.map_err(AcquireError::Read)?;
-        match self.candidacy.position(&candidates) {
-            Position::First => Ok(true),
-            Position::After(_) => Ok(false),
-            Position::Gone => Err(AcquireError::LeaseLost),
+    /// Makes this candidate the holder, which it was at `first`. From now on, its lease counts as lost with its key.
+    fn hold(mut self, first: At) -> Self {
+        self.lease.lose_when(self.queue.clone().until_gone(self.candidacy.clone(), first));
+        self
+    }
+
+    /// Ends a wait with its result.
+    async fn hold_or_leave(self, first: Result<At, AcquireError>) -> Result<Self, AcquireError> {
+        match first {
+            Ok(first) => Ok(self.hold(first)),
+            Err(blocked @ AcquireError::Blocked(_)) => {
+                // A program that ends now would leave its key among the records.
+                let runtime = self.client().runtime().clone();
+                let _ = runtime.timeout(LEAVE_PATIENCE, self.leave()).await;
+                Err(blocked)
+            }
+            Err(error) => Err(error),
         }
     }
 
     /// Waits until this candidate is the first one. Continues while no node answers, as long as the lease is
     /// not lost, unless the queue fails fast.
-    async fn wait(&self) -> Result<(), AcquireError> {
+    async fn wait(&self) -> Result<At, AcquireError> {
         let names = self.queue.names();
         select! {
             biased;
             () = self.lease.lost() => Err(AcquireError::LeaseLost),
-            first = wait_until_first(&self.queue, self.client().runtime(), &names, &self.candidacy) => {
-                first.map_err(AcquireError::Read)?.map(drop).ok_or(AcquireError::LeaseLost)
-            }
+            first = wait::wait(&self.queue, self.client().runtime(), &names, &self.candidacy, blocks) => Ok(first?),
         }
     }
 
@@ -226,6 +286,16 @@ impl Drop for Candidate {
     }
 }
 
+impl From<NotFirst> for AcquireError {
+    fn from(reason: NotFirst) -> Self {
+        match reason {
+            NotFirst::Gone => Self::LeaseLost,
+            NotFirst::Blocked(key) => Self::Blocked(key),
+            NotFirst::Refused(refusal) => Self::Read(refusal),
+        }
+    }
+}
+
 impl From<WriteError> for AcquireError {
     fn from(error: WriteError) -> Self {
         Self::Write(error)
@@ -241,6 +311,11 @@ impl fmt::Display for AcquireError {
             }
             Self::Read(refusal) => refusal.fmt(f),
             Self::LeaseLost => f.write_str("its lease was lost during the wait"),
+            Self::Blocked(key) => write!(
+                f,
+                "the key {} has no lease, and would hold the lock for ever; choose a name that has no records below it",
+                terminal::field(key)
+            ),
         }
     }
 }
@@ -249,3 +324,5 @@ impl std::error::Error for AcquireError {}
 
 /// Maximum time to wait for the removal of a candidate that was stopped.
 const LEAVE_PATIENCE: Duration = Duration::from_millis(500);
+/// Pause after a failed watch of a holder's key.
+const WATCH_RETRY_PAUSE: Duration = Duration::from_millis(200);

@@ -226,11 +226,11 @@ impl From<CommitReply> for CommitOutcome {
 }
 
 /// Reads all keys of a range at one revision, page by page.
-pub(crate) async fn read_pages<F: Future<Output = Result<ReadReply, Refusal>>>(
+pub(crate) async fn read_pages<E, F: Future<Output = Result<ReadReply, E>>>(
     read: impl Fn(ReadRequest) -> F,
     keys: KeyRange,
     what: Wanted,
-) -> Result<(Vec<Item>, At), Refusal> {
+) -> Result<(Vec<Item>, At), E> {
     let (limit, consistency) = (PAGE_KEYS_MAX, Consistency::Linearizable);
     let mut request = ReadRequest { keys, at: None, limit, what, consistency };
     let mut items = Vec::new();

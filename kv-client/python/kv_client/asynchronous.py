@@ -47,6 +47,7 @@ from .transaction import (
 
 ROOM_PAUSE = 0.005  # seconds between looks at whether the session has room: only with 960 writes in flight
 BACKGROUND_MAX = 64  # requests of flows at the same time: with thousands, none would be answered in its time
+LOCK_WATCHES_MAX = 64  # held locks whose keys are watched: with thousands, their renewals would come too late
 GOODBYE = 0.1  # seconds that it may take to close the session: what the nodes do not hear, they let expire
 SESSION_GONE = ("session_expired", "foreign_cluster")
 
@@ -94,6 +95,7 @@ class AsyncClient:
         self._unsent: set[Token] = set()
         self._token_uses = TokenUses()
         self._background: asyncio.Semaphore  # for requests that wait for their turn before their time begins
+        self._lock_watches: asyncio.Semaphore
         self._is_closed = False
 
     async def __aenter__(self: AnyClient) -> AnyClient:
@@ -497,7 +499,9 @@ class AsyncClient:
         return AsyncItems(Leaders(self._queue(name)))
 
     def _queue(self, name: Bytes, timeout: Optional[float] = None) -> Queue:
-        return Queue(name, self._asker("read", timeout), self._asker("changes", None, contract.WATCH_WAIT_MS / 1000))
+        self._settle_down()
+        changes = self._asker("changes", None, contract.WATCH_WAIT_MS / 1000)
+        return Queue(name, self._asker("read", timeout), changes, self._lock_watches)
 
     # --- requests -----------------------------------------------------------------------------------------------------
 
@@ -552,6 +556,7 @@ class AsyncClient:
                 raise RuntimeError("the client belongs to another event loop: make one for each")
             self._nodes, self._opening = Nodes(self._endpoints, self._key), None
         self._home, self._background = home, asyncio.Semaphore(BACKGROUND_MAX)
+        self._lock_watches = asyncio.Semaphore(LOCK_WATCHES_MAX)
 
     def _deadline(self, timeout: Optional[float]) -> float:
         if self._is_closed:

@@ -43,22 +43,39 @@ class NotAcquired(Failure):
         """`None` if it has just left, or could not be read."""
 
 
-class Queue:
-    """The candidates for one name. `read` and `changes` call the methods of these names."""
+class Blocked(NotAcquired):
+    """A record such as `orders/17` counts as the holder of the lock `orders`, and no lease would ever end that."""
 
-    def __init__(self, name: Bytes, read: Ask, changes: Ask) -> None:
+    def __init__(self, name: bytes, record: Holder) -> None:
+        super().__init__(name, record)
+        message = (
+            f"the key {record.key.decode(errors='replace')!r} has no lease, and would hold the lock for ever; "
+            "choose a name that has no records below it"
+        )
+        self.args = (message,)
+
+
+class Queue:
+    """The candidates for one name. `read` and `changes` call the methods of these names. `watches` has a permit
+    for each held lock of the client whose key may be watched."""
+
+    def __init__(self, name: Bytes, read: Ask, changes: Ask, watches: asyncio.Semaphore) -> None:
         self.name = to_key(name, "name")
         if len(self.name) > NAME_SIZE_MAX:
             raise ValueError(f"name has {len(self.name)} bytes, more than the limit of {NAME_SIZE_MAX}")
         self.keys = key_range(self.name + b"/", None, None)
         self.read = read
         self._changes = changes
+        self._watches = watches
 
     def key(self, lease: int) -> bytes:
         return b"%b/%x" % (self.name, lease)
 
-    async def candidates(self, values: bool) -> tuple[list[Holder], At]:
-        """Returns the candidates in their order, all at one revision. Without `values`, theirs are empty."""
+    async def candidates(self, values: bool, waits_behind: float = 0) -> tuple[list[Holder], At]:
+        """Returns the candidates in their order, all at one revision. Without `values`, theirs are empty.
+
+        Raises Blocked if a key without a lease was created before the revision `waits_behind`.
+        """
         found: list[Holder] = []
         request = {"k": self.keys, "r": None, "n": PAGE_KEYS, "w": "v" if values else "k", "c": "l"}
         while True:
@@ -68,6 +85,8 @@ class Queue:
                 # Other keys below the name, such as those of the lock `NAME/other`, do not count.
                 if re.fullmatch(b"[0-9a-f]+", item["k"][len(self.name) + 1 :]):
                     found.append(Holder(item["k"], item.get("v") or b"", item["c"], Revision(item["m"])))
+                    if item.get("l") is None and item["c"] < waits_behind:
+                        raise Blocked(self.name, found[-1])
             if page.get("x") is None:
                 return sorted(found, key=lambda it: (it.fencing_token, it.key)), at
             request = {**request, "k": {"f": page["x"], "t": self.keys["t"]}, "r": at}
@@ -78,7 +97,7 @@ class Queue:
 
     async def predecessor(self, key: bytes, created: int) -> tuple[bytes | None, At]:
         """Returns the key before that of a candidate, or `None` if it is first. Raises Unavailable if it is gone."""
-        candidates, at = await self.candidates(values=False)
+        candidates, at = await self.candidates(values=False, waits_behind=created)
         before = None
         for candidate in candidates:
             if (candidate.key, candidate.fencing_token) == (key, created):
@@ -104,6 +123,24 @@ class Queue:
             except Compacted:
                 pass
             await asyncio.sleep(RETRY_PAUSE)
+
+    async def until_gone(self, key: bytes, created: int, read_interval: float) -> None:
+        """Waits until the key of a holder is removed. Continues while no node answers.
+
+        A client with very many locks watches only some, and reads the keys of the others at this interval.
+        """
+        while True:
+            try:
+                page = await self.read({"k": of_key(key), "r": None, "n": 1, "w": "k", "c": "l"})
+                if [item["c"] for item in page["k"]] != [created]:
+                    return
+                if self._watches.locked():
+                    await asyncio.sleep(read_interval)
+                else:
+                    async with self._watches:
+                        await self.until_changed(of_key(key), {"c": page["c"], "r": page["r"]})
+            except (Unavailable, Compacted):
+                await asyncio.sleep(RETRY_PAUSE)
 
     async def until_changed(self, keys: Mapping[str, Any], after: At) -> None:
         while True:

@@ -89,6 +89,16 @@ class AsyncLease:
         self._renewals.cancel()
         self._is_lost = True
 
+    def _lose_when(self, gone: asyncio.Task[None]) -> None:
+        """Makes the lease count as ended when this task has succeeded. The task ends with the renewals."""
+
+        def on_end(_: object) -> None:
+            if not gone.cancelled() and not gone.exception():
+                self._take(boot_ms(), None)
+
+        gone.add_done_callback(on_end)
+        self._renewals.add_done_callback(lambda _: gone.cancel())
+
     async def _renew(self) -> None:
         while not self.is_lost:
             begun_ms = boot_ms()

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import math
 import os
 import socket
 from collections.abc import Coroutine, Mapping
@@ -37,8 +38,8 @@ class LockClient(Protocol):
 class AsyncLock:
     """A lock that this client holds. In `async with`, it is released at the end.
 
-    A holder that was paused learns only afterwards that it has lost the lock, and one whose key was deleted does not
-    learn it at all. So writes that the lock protects need its `guard`.
+    The lock is lost when its lease ends or its key is deleted. A holder that was paused or cut off learns that only
+    afterwards. So writes that the lock protects need its `guard`.
     """
 
     def __init__(self, client: LockClient, lease: AsyncLease, key: bytes, fencing_token: int) -> None:
@@ -103,15 +104,16 @@ async def acquire(
     loop = asyncio.get_running_loop()
     begun = loop.time()
     if wait == 0:
-        holder = await queue.first()
-        if holder:
-            raise NotAcquired(queue.name, holder)
+        candidates, _ = await queue.candidates(values=True, waits_behind=math.inf)
+        if candidates:
+            raise NotAcquired(queue.name, candidates[0])
     lease = await _written(client.grant(ttl))
     try:
         key = queue.key(lease.id)
         entered = await _written(client._commit(Transaction([absent(key)], [put(key, written, lease.id)])))
         left = None if wait is None else max(0.0, begun + wait - loop.time())
         if await _becomes_first(queue, lease, key, entered.revision, left):
+            lease._lose_when(shared(queue.until_gone(key, entered.revision, ttl / 3)))
             return kind(client, lease, key, int(entered.revision))
     except (Exception, asyncio.CancelledError):
         await asyncio.wait([_leave(lease)], timeout=LEAVE_PATIENCE)
@@ -172,8 +174,8 @@ def _leave(lease: AsyncLease) -> asyncio.Task[None]:
 class Lock:
     """A lock that the synchronous client holds. In `with`, it is released at the end.
 
-    A holder that was paused learns only afterwards that it has lost the lock, and one whose key was deleted does not
-    learn it at all. So writes that the lock protects need its `guard`.
+    The lock is lost when its lease ends or its key is deleted. A holder that was paused or cut off learns that only
+    afterwards. So writes that the lock protects need its `guard`.
     """
 
     def __init__(self, lock: AsyncLock, run: Callable[[Coroutine[Any, Any, Any]], Any]) -> None:

@@ -102,6 +102,27 @@ class Locks(WithClient):
             self.assertRaises(ConditionFailed, self.kv.txn, when=lock.guard, put={"report": "second"})
         self.assertEqual(self.kv.get("report").value, b"first")
 
+    def test_a_holder_learns_that_its_key_was_deleted(self) -> None:
+        with self.kv.lock("deleted", ttl=600) as lock, self.kv.campaign("deposed", "a", ttl=600) as lead:
+            lead.proclaim("b")
+            for held in lock, lead:
+                self.assertFalse(held.is_lost)
+                self.kv.delete(held.key)
+                self.pool.submit(held.lost).result(20)
+
+    @mock.patch("kv_client.asynchronous.LOCK_WATCHES_MAX", 0)
+    def test_a_holder_without_a_watch_learns_it_too(self) -> None:
+        with self.kv.lock("unwatched", ttl=6) as lock:
+            self.kv.delete(lock.key)
+            self.pool.submit(lock.lost).result(20)
+
+    def test_a_record_that_would_hold_the_lock_is_named(self) -> None:
+        self.kv.put("orders/17", "30")
+        for wait in 0, 20:
+            with self.assertRaisesRegex(NotAcquired, "'orders/17' has no lease"):
+                self.kv.lock("orders", wait=wait)
+        until(lambda: self.keys("orders"), [b"orders/17"])
+
     def test_a_waiter_that_loses_its_lease_gets_an_error(self) -> None:
         with self.kv.lock("lost") as lock:
             waiter = self.pool.submit(self.kv.lock, "lost", ttl=15)

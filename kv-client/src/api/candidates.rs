@@ -57,9 +57,14 @@ impl Candidates {
     /// Removes the items that are not candidates, and sorts the others: the first one has the lowest create
     /// revision.
     pub fn in_order(&self, mut items: Vec<Item>) -> Vec<Item> {
-        items.retain(|item| item.key.strip_prefix(self.prefix.as_ref()).is_some_and(is_lease_id));
+        items.retain(|item| self.contains(item));
         items.sort_unstable_by(|a, b| (a.created, &a.key).cmp(&(b.created, &b.key)));
         items
+    }
+
+    /// Returns whether a key counts as a candidate.
+    pub(crate) fn contains(&self, item: &Item) -> bool {
+        item.key.strip_prefix(self.prefix.as_ref()).is_some_and(is_lease_id)
     }
 }
 

@@ -122,6 +122,9 @@ pub(crate) async fn acquire_at_once(
     let observer = Lock::new(&context.client, name.0.clone());
     let holder = signals.until(observer.holder()).await?;
     let holder = holder.map_err(|refusal| not_acquired(name, &AcquireError::Read(refusal), context))?;
+    if let Some(record) = holder.as_ref().filter(|holder| holder.lease.is_none()) {
+        return Err(not_acquired(name, &AcquireError::Blocked(record.key.clone()), context));
+    }
     if holder.is_none() {
         // Not interrupted by signals, because the key could stay behind.
         let held = lock.try_acquire().await.map_err(|error| not_acquired(name, &error, context))?;
@@ -178,6 +181,7 @@ fn not_acquired(name: &Name, error: &AcquireError, context: &Context) -> Exit {
         }
         AcquireError::Write(WriteError::Unknown(_)) => (Exit::NotApplied, "deadline", error.to_string()),
         AcquireError::Read(refusal) => (Exit::of_refusal(refusal), refusal.code(), context.explain(refusal)),
+        AcquireError::Blocked(_) => (Exit::Failure, "blocked", error.to_string()),
         _ => (Exit::NotApplied, "lost", error.to_string()),
     };
     context.fail(exit, code, format!("{name} is not acquired: {why}"))
@@ -222,7 +226,7 @@ pub(crate) async fn hold(
 
 /// Returns the message for a lock that is lost.
 pub(crate) fn lost(name: &Name) -> String {
-    format!("{name} is lost: its lease has ended, or could not be renewed in time")
+    format!("{name} is lost: its key was deleted, or its lease has ended or could not be renewed in time")
 }
 
 /// Releases the lock, so that the next one in the queue need not wait until the lease ends.

@@ -34,12 +34,13 @@ async fn a_command_runs_while_the_lock_is_held() {
     assert!(token.parse::<u64>().unwrap() > 100, "{ran:?}");
     assert_eq!(real.table.keys(), [""; 0], "it is released");
 
-    // The store refuses the write of a command whose key was removed.
-    let script = r#"[ "$0" = keep ] || "$1" delete "$KV_LOCK_KEY" -q
+    // The store refuses the write with another fencing token. A command whose key is deleted is ended.
+    let script = r#"[ "$0" != former ] || KV_LOCK_TOKEN=$((KV_LOCK_TOKEN - 1))
+        [ "$0" != delete ] || { "$1" delete "$KV_LOCK_KEY" -q; exec tail -f /dev/null; }
         "$1" txn -q <<EOF
         {"if":[{"key":"$KV_LOCK_KEY","create_rev":$KV_LOCK_TOKEN}],"then":[{"put":"report","value":"$0"}]}
 EOF"#;
-    for (word, code) in [("keep", 0), ("delete", 4)] {
+    for (word, code) in [("keep", 0), ("former", 4), ("delete", 9)] {
         let command = ["sh", "-c", script, word, env!("CARGO_BIN_EXE_kv-client")];
         let guarded = real.run(&[&["lock", "jobs", "--"], &command[..]].concat()).await;
         assert_eq!(guarded.code, Some(code), "{word}: {guarded:?}");

@@ -230,3 +230,49 @@ fn an_election_shows_its_leader_to_all() {
         assert!(matches!(late, Err(WriteError::NotCommitted(Reason::ConditionFailed { .. }))), "{late:?}");
     });
 }
+
+#[test]
+fn a_holder_learns_at_once_that_its_key_was_deleted() {
+    let (world, _table, [one, operator]) = world(21);
+    let runtime = world.observer();
+    world.run(async move {
+        let waited = Lock::new(&one, "waited").acquire().await.unwrap();
+        let tried = Lock::new(&one, "tried").try_acquire().await.unwrap().unwrap();
+        let lead = Election::new(&one, "led").campaign("a").await.unwrap();
+        lead.proclaim("b").await.unwrap();
+        runtime.sleep(TTL_DEFAULT * 2).await;
+
+        for (key, lease) in
+            [(waited.key(), waited.lease()), (tried.key(), tried.lease()), (lead.key(), lead.lease())]
+        {
+            assert!(!lease.is_lost());
+            let delete = Transaction::default().then(Operation::delete(key.clone()));
+            operator.commit(delete).await.committed().unwrap();
+            runtime.timeout(Duration::from_millis(200), lease.lost()).await.expect("it is lost at once");
+            assert_eq!(lease.left(), Duration::ZERO, "the next holder may have begun");
+        }
+    });
+}
+
+#[test]
+fn a_record_that_would_hold_a_lock_for_ever_is_named() {
+    let (world, table, [one, other]) = world(22);
+    let runtime = world.observer();
+    world.run(async move {
+        let record = Transaction::default().then(Operation::put("orders/17", "30"));
+        other.commit(record).await.committed().unwrap();
+        let blocked = AcquireError::Blocked("orders/17".into());
+        assert_eq!(Lock::new(&one, "orders").try_acquire().await.unwrap_err(), blocked);
+        assert_eq!(Lock::new(&one, "orders").acquire().await.unwrap_err(), blocked);
+        assert_eq!(Election::new(&one, "orders").campaign("a").await.unwrap_err(), blocked);
+        assert_eq!(table.keys(), ["orders/17"]);
+
+        // A put takes the key of a holder off its lease while another client waits.
+        let held = Lock::new(&other, "jobs").acquire().await.unwrap();
+        let waiter = runtime.spawn("waiter", async move { Lock::new(&one, "jobs").acquire().await });
+        runtime.sleep(Duration::from_secs(1)).await;
+        let detach = Transaction::default().then(Operation::put(held.key().clone(), ""));
+        other.commit(detach).await.committed().unwrap();
+        assert_eq!(waiter.await.unwrap().unwrap_err(), AcquireError::Blocked(held.key().clone()));
+    });
+}
