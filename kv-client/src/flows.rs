@@ -44,6 +44,7 @@
 
 mod ballot;
 mod cancel;
+mod claims;
 mod commit_error;
 mod cover;
 mod denials;

@@ -61,6 +61,29 @@ async def permit(flow: Flow, key: str) -> bytes:
     return await flow.wait_for("permit", key)
 
 
+class Claims(unittest.TestCase):
+    @in_store
+    async def test_a_step_stops_when_its_claim_is_deleted(self, kv: AsyncClient) -> None:
+        events: asyncio.Queue[str] = asyncio.Queue()
+
+        async def work(_: Once) -> None:
+            events.put_nowait("begun")
+            try:
+                await asyncio.Event().wait()
+            finally:
+                events.put_nowait("stopped")
+
+        async def job(flow: Flow, _: None) -> None:
+            await flow.step("work", work)
+
+        client = Flows(kv, prefix="claimed")
+        async with serve(client, {"job/1": job}):
+            await client.start("job/1", "j", None)
+            self.assertEqual(await events.get(), "begun")
+            self.assertTrue((await kv.delete("claimed/claims/j")).existed)
+            self.assertEqual([await events.get(), await events.get()], ["stopped", "begun"])
+
+
 class Waits(unittest.TestCase):
     @in_store
     async def test_a_flow_waits_without_a_worker(self, kv: AsyncClient) -> None:

@@ -4,7 +4,7 @@ use std::future::{Future, poll_fn};
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::pin::Pin;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
 use std::task::Poll;
 use std::time::Duration;
 
@@ -24,7 +24,7 @@ use super::sleep;
 use super::store::{DENIED_PAUSE, RETRY_PAUSE, Saved, Store};
 use super::suspects::Suspects;
 use crate::api::{Attach, Operation, Transaction};
-use crate::plant::CANCEL_WITHOUT_UNDO;
+use crate::plant::{CANCEL_WITHOUT_UNDO, WORKER_WITHOUT_FENCE};
 
 /// Flow that this worker has claimed.
 pub(super) struct Run {
@@ -64,16 +64,6 @@ impl Run {
         }
     }
 
-    /// Waits until an operator has ended the flow. Steps that only wait would not notice it.
-    pub(super) async fn until_abandoned(&self) {
-        loop {
-            self.store.runtime().sleep(ABANDONED_PAUSE).await;
-            if self.store.has_ended(&self.id).await == Ok(true) {
-                return;
-            }
-        }
-    }
-
     async fn proceed(&self, token: u64, saved: Option<Saved>) -> Result<Option<EndedFlow>, Interrupted> {
         let saved = match saved {
             Some(saved) => Some(saved),
@@ -81,7 +71,16 @@ impl Run {
         };
         let Some(Saved { mut flow, input, steps }) = saved else { return Ok(None) };
         let mut journal = self.journal(token, &flow, steps);
-        let end = match self.conclude(&mut journal, &mut flow, &input).await {
+        // Only after this does the run remove its claim itself.
+        let concluded = select! {
+            biased;
+            () = self.recall.unclaimed_after(token) => {
+                self.recall.call();
+                return Ok(None);
+            }
+            concluded = self.conclude(&mut journal, &mut flow, &input) => concluded,
+        };
+        let end = match concluded {
             Ok(end) => end,
             Err(Halt::Stuck(stuck)) => {
                 tracing::warn!(flow = self.id, kind = flow.kind, %stuck, "the flow is stuck");
@@ -118,7 +117,6 @@ impl Run {
             failures: 1,
             trouble: stuck.reason.clone(),
         });
-        self.recall.ignore();
         let waiting = self.store.keys.waiting(&self.id);
         let leave = Transaction::default()
             .when(journal.fence())
@@ -308,23 +306,18 @@ impl Run {
     }
 }
 
-/// Request to a worker to take a flow again.
+/// News about a flow for its present run.
 #[derive(Debug, Default)]
 pub(super) struct Recall {
-    changed: Notify,
     is_called: AtomicBool,
-    is_ignored: AtomicBool,
+    /// Last revision at which this worker is known to have had no claim of the flow.
+    unclaimed_at: AtomicU64,
+    unclaimed: Notify,
 }
 
 impl Recall {
-    /// Ends the present run, because an operator has changed the flow.
+    /// Has the flow taken again after the present run, which ends by itself or with its claim.
     pub(super) fn call(&self) {
-        self.call_later();
-        self.changed.notify_one();
-    }
-
-    /// Lets the present run end by itself. It may be the end of a sleep that is over already.
-    pub(super) fn call_later(&self) {
         self.is_called.store(true, Relaxed);
     }
 
@@ -333,24 +326,20 @@ impl Recall {
         self.is_called.load(Relaxed)
     }
 
-    /// Ignores all further changes, because they come from this worker.
-    fn ignore(&self) {
-        self.is_ignored.store(true, Relaxed);
+    /// Records that this worker had no claim of the flow at a revision, which may be before the present claim.
+    pub(super) fn note_unclaimed(&self, revision: u64) {
+        self.unclaimed_at.fetch_max(revision, Relaxed);
+        self.unclaimed.notify_one();
     }
 
-    pub(super) async fn called(&self) {
-        loop {
-            self.changed.notified().await;
-            if !self.is_ignored.load(Relaxed) {
-                return;
-            }
+    /// Waits until the claim with this fencing token is known to be gone.
+    async fn unclaimed_after(&self, token: u64) {
+        while self.unclaimed_at.load(Relaxed) <= token || WORKER_WITHOUT_FENCE.is_planted() {
+            self.unclaimed.notified().await;
         }
     }
 }
 
-/// Pause between two checks whether an operator has ended the flow. A watch would be sooner, but a worker can
-/// have thousands of flows, and a read per minute costs the nodes less than an open request for each.
-const ABANDONED_PAUSE: Duration = Duration::from_secs(60);
 /// Pause between two checks whether another worker has taken a flow that this one has left.
 const LOOK_PAUSE: Duration = Duration::from_secs(30);
 /// Number of checks after which no worker knows the steps of the flow. A rolling update takes less time.

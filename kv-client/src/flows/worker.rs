@@ -6,7 +6,7 @@
 //! All workers see each flow that needs one. To spare the store their claims, they take turns: the id of the
 //! flow determines who tries first, and the others wait a moment longer each.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::convert::Infallible;
 use std::future::Future;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -18,6 +18,7 @@ use tokio::select;
 use tokio::sync::{Notify, Semaphore};
 
 use super::ballot;
+use super::claims::{self, Runs};
 use super::function::Function;
 use super::losses;
 use super::record::{Active, CANCELS, EndedFlow, Wait, pack, unpack};
@@ -141,6 +142,7 @@ impl Worker {
                         biased;
                         () = lease.lost() => {}
                         never = self.find_flows(&lease) => match never {},
+                        never = claims::watch(&self.store, lease.id(), &*self) => match never {},
                         never = wake::run(&self.store, &delay, &self.served) => match never {},
                         never = self.report.publish(&self.store, lease.id()) => match never {},
                         never = self.suspects.watch() => match never {},
@@ -260,21 +262,21 @@ impl Worker {
                 match (self.store.keys.split(&change.key), change.item) {
                     (Some(("waiting", id)), Some(item)) => {
                         let kind = item.value.unwrap_or_default();
-                        if !self.recall(id, Recall::call) {
+                        if !self.recall(id) {
                             self.take(id, &String::from_utf8_lossy(&kind), lease, Take::New);
                         }
                     }
                     // Only a flow without a worker has its kind there.
                     (Some(("timers", timer)), None) if !before.is_empty() && !timer.ends_with("//") => {
                         let id = timer.split_once('/').map_or(timer, |(id, _)| id);
-                        if !self.recall(id, Recall::call_later) {
+                        if !self.recall(id) {
                             self.take(id, &String::from_utf8_lossy(&before), lease, Take::New);
                         }
                     }
                     (Some(("waits", wait)), None) => {
                         if let (Some(id), Ok(Wait { kind, .. })) =
                             (wait.split('/').nth(1), codec::decode(&before))
-                            && !self.recall(id, Recall::call_later)
+                            && !self.recall(id)
                         {
                             self.take(id, &kind, lease, Take::New);
                         }
@@ -288,11 +290,11 @@ impl Worker {
     }
 
     /// Tells the run of a flow to take it again. Returns false if this worker does not run the flow.
-    fn recall(&self, id: &str, call: fn(&Recall)) -> bool {
+    fn recall(&self, id: &str) -> bool {
         // Under the lock, by which the end of the run sees it.
         let state = self.state();
         let running = state.running.get(id);
-        running.map(|recall| call(recall)).is_some()
+        running.map(|recall| recall.call()).is_some()
     }
 
     /// Runs a flow in the background, if this worker serves its kind and can claim it when its turn comes.
@@ -341,6 +343,16 @@ impl Worker {
     }
 }
 
+impl Runs for Worker {
+    fn ids(&self) -> BTreeSet<String> {
+        self.state().running.keys().cloned().collect()
+    }
+
+    fn find(&self, id: &str) -> Option<Arc<Recall>> {
+        self.state().running.get(id).cloned()
+    }
+}
+
 impl Entry {
     /// Runs the flow in the background after `claim`, which returns the fencing token, and the state if it is
     /// known. The task returns `None` if this worker does not have the flow, or loses it.
@@ -371,9 +383,7 @@ impl Entry {
                 biased;
                 _ = self.worker.stopped.acquire() => None,
                 () = lease.lost() => None,
-                () = self.recall.called() => None,
                 ended = ended => ended,
-                () = run.until_abandoned() => None,
             }
         })
     }

@@ -1162,7 +1162,7 @@ fn steps_of_many_flows_share_a_write_and_each_keeps_its_fence() {
         }
         sim.clock.sleep(SECOND).await;
         // The worker does not notice this until it writes.
-        let fenced = caller.commit(Transaction::default().then(Operation::delete("flows/claims/t7"))).await;
+        let fenced = caller.commit(Transaction::default().then(Operation::put("flows/claims/t7", ""))).await;
         let fenced = fenced.committed().unwrap().revision;
         gate.set(1).unwrap();
         sim.clock.sleep(SECOND / 10).await;

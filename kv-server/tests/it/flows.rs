@@ -1,4 +1,4 @@
-//! Flows over the HTTP port of a node, with a worker in this process.
+//! Flows at real nodes and over their HTTP port, with a worker in this process.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
@@ -8,6 +8,7 @@ use bytes::Bytes;
 use kv_client::flows::{Flow, Flows, Kind, StepError};
 use serde_json::{Value, json};
 
+use crate::cluster::on_cluster;
 use crate::http::request;
 use crate::process::{Client, address, free_ports, single};
 
@@ -131,4 +132,29 @@ async fn flows_come_in_pages_and_those_that_are_stuck_continue() {
     let (_, retried) = request(&client, port, "POST", "/flows/s1/retry", "").await;
     assert_eq!(body(&retried), json!({"id": "s1", "state": "waiting"}));
     assert_eq!(body(&get("/flows/s1/result?wait=10s").await.1), 1);
+}
+
+#[test]
+fn a_step_stops_when_its_claim_is_deleted_and_the_flow_goes_on() {
+    on_cluster(1, 3, async |cluster| {
+        let store = cluster.library();
+        let (begun, mut attempts) = tokio::sync::mpsc::unbounded_channel();
+        let flows = Flows::new(&store).serve(ORDER, move |flow: Flow, _| {
+            let begun = begun.clone();
+            let attempt = move |_| {
+                let (answer, answered) = tokio::sync::oneshot::channel();
+                begun.send(answer).unwrap();
+                async { Ok::<u32, StepError<String>>(answered.await.unwrap()) }
+            };
+            async move { flow.step("work", attempt).await }
+        });
+        flows.start(ORDER, "o", 0).await.unwrap();
+        let first = attempts.recv().await.unwrap();
+
+        assert!(store.delete("flows/claims/o").await.committed().unwrap().existed);
+        let second = cluster.runtime(1).timeout(Duration::from_millis(200), attempts.recv()).await;
+        assert!(first.is_closed());
+        second.unwrap().unwrap().send(7).unwrap();
+        flows.ended("o").await.unwrap();
+    });
 }

@@ -9,6 +9,7 @@ from typing import Any, Awaitable, Callable, NamedTuple, Optional
 from ..outcome import is_denial
 from ..transaction import KEPT, Transaction, delete, put
 from . import data
+from .claims import Claim
 from .flow import Flow
 from .journal import Journal
 from .records import Active, End, Result, StepRecord, StuckRecord, is_in_doubt, is_in_effect, pack, stuck
@@ -48,11 +49,12 @@ class Shared(NamedTuple):
 class Run:
     """A flow that this worker has claimed with its lease. `on_left` is called when it is left to other code."""
 
-    def __init__(self, shared: Shared, id: str, lease: int, served: Served, on_left: Callable[[], None]) -> None:
+    def __init__(
+        self, shared: Shared, id: str, lease: int, served: Served, claim: Claim, on_left: Callable[[], None]
+    ) -> None:
         self.store, self.report, self.suspects, self.wait_leases, self.patience = shared
         self.id, self.lease, self.served, self.on_left = id, lease, served, on_left
-        self.has_left = False
-        """It waits for a worker with other code, and no change of its keys comes from an operator."""
+        self.claim = claim
 
     async def until_over(self, token: int) -> None:
         """Runs the flow until it has ended, sleeps, or another worker or an operator has taken it. Raises a denial."""
@@ -80,7 +82,8 @@ class Run:
         if not await self._load(token):
             return
         try:
-            end = await self._conclude()
+            with self.claim.relied_on(token):
+                end = await self._conclude()
         except Halted as halted:
             halt = halted.halt
             if isinstance(halt, Asleep):
@@ -149,16 +152,11 @@ class Run:
         """Leaves the flow to a worker whose function knows its steps. If none takes it in time, it is stuck."""
         step, why = reason["step"] or "", reason["reason"]
         log.warning("flow %s is left to a worker with other code: step %s: %s", self.id, step, why)
-        self.has_left = True
         flow, waiting = self.journal.flow, self.store.keys.waiting(self.id)
         with self.report.place() as place:
             place.show(self.id, step, wall_ms(), False, 1, why)
             then = [delete(self.store.keys.claim(self.id)), put(waiting, flow["kind"].encode())]
-            try:
-                left = await self.store.commit(Transaction([self.journal.fence], then))
-            except FAILURES:
-                self.has_left = False
-                raise
+            left = await self.store.commit(Transaction([self.journal.fence], then))
             self.on_left()
             revision, looks = int(left.revision), 0
             while looks < LOOKS_MAX:

@@ -56,6 +56,7 @@ class ItemChange(NamedTuple):
     item: Optional[Item]
     """`None`: the key was removed."""
     before: Optional[Item]
+    revision: int
 
 
 class Saved(NamedTuple):
@@ -109,7 +110,7 @@ class Store:
         request = {"k": keys, "r": after, "w": WATCH_WAIT_MS, "p": before}
         deadline = self.client._deadline(None) + WATCH_WAIT_MS / 1000
         reply = await self.client._ask("changes", request, deadline)
-        changes = [ItemChange(it["k"], _found(it.get("i")), _found(it.get("p"))) for it in reply["c"]]
+        changes = [ItemChange(it["k"], _found(it.get("i")), _found(it.get("p")), it["r"]) for it in reply["c"]]
         return changes, {"c": reply["u"], "r": reply["r"]}
 
     async def until(self, key: bytes, check: Callable[[Optional[Item]], Optional[T]]) -> T:

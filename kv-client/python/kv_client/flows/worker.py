@@ -19,7 +19,7 @@ from ..lease import AsyncLease
 from ..outcome import is_denial
 from ..rpc import cbor
 from ..transaction import Transaction, put, revoke
-from . import shapes, waits
+from . import claims, shapes, waits
 from .losses import take_over
 from .records import CANCELS, Active, Wait, pack, unpack
 from .report import Report
@@ -35,7 +35,6 @@ CLAIMS_MAX = (
 SEARCH_PAUSE = 0.02  # seconds between two searches for flows without a worker
 SEARCH_SHARE = 20  # The next search without a signal comes after so many times the last one.
 TURN = 0.02  # seconds that each worker waits longer than the one before it
-ABANDONED_PAUSE = 60.0  # seconds between two looks whether an operator has ended a flow that only waits
 DENIED_PAUSE = 60.0  # seconds after which a worker without the rights for its flows looks whether it has them now
 
 log = logging.getLogger("kv_client")
@@ -47,7 +46,6 @@ class Take(Enum):
     NEW = "it waits for a worker"
     OVER = "it has no worker, and may have lost one"
     AGAIN = "this worker has claimed it, and does not run it"
-    CALLED = "it was changed while this worker ran it"
 
 
 class Queued(NamedTuple):
@@ -60,10 +58,17 @@ class Queued(NamedTuple):
 class Running:
     """A flow that this worker runs, or is about to claim."""
 
-    run: Optional[Run] = None
     task: asyncio.Task[None]
     is_called = False
     """It may need a worker again when this run has ended."""
+
+    def __init__(self) -> None:
+        self.claim = claims.Claim(self.recall)
+
+    def recall(self) -> None:
+        """Ends the run at once, and has the flow taken again."""
+        self.is_called = True
+        self.task.cancel()
 
 
 class Worker:
@@ -125,7 +130,8 @@ class Worker:
             kinds = pack([*self._kinds, CANCELS])
             await self._store.commit(Transaction(then=[put(self._store.keys.worker(lease.id), kinds, lease.id)]))
             self._lease = lease.id
-            work = lease.lost(), self._find_flows(lease.id), self._end_abandoned(), waits.wake(self._store, self._kinds)
+            watch_claims = claims.watch(self._store, lease.id, self._running)
+            work = lease.lost(), self._find_flows(lease.id), watch_claims, waits.wake(self._store, self._kinds)
             tasks += map(asyncio.ensure_future, (*work, self._report.publish(self._store, lease.id)))
             done, _ = await asyncio.wait([self._denial, *tasks], return_when=asyncio.FIRST_COMPLETED)
             if self._denial.done():
@@ -145,17 +151,6 @@ class Worker:
             for task in tasks:
                 task.cancel()
             await asyncio.gather(*tasks, return_exceptions=True)
-
-    async def _end_abandoned(self) -> None:
-        """Ends runs of flows that an operator has ended. Steps that only wait would not notice it."""
-        while True:
-            await asyncio.sleep(ABANDONED_PAUSE)
-            for id, running in list(self._running.items()):
-                try:
-                    if await self._store.has_ended(id):
-                        running.task.cancel()
-                except FAILURES:
-                    break
 
     # --- search ------------------------------------------------------------------------------------------------------
 
@@ -214,29 +209,26 @@ class Worker:
                 self._note_other(change.item, lease)
             return change.item is None
         if group == "waiting" and change.item:
-            self._take_or_call(rest, change.item.value.decode(errors="replace"), at_once=True)
+            self._take_or_call(rest, change.item.value.decode(errors="replace"))
         if group == "waiting" and not change.item:
             self._backlog.pop(rest, None)  # Another worker has claimed it, or it has ended.
         if group == "waits" and not change.item and change.before:
             with contextlib.suppress(ValueError):
                 kind = unpack(Wait, change.before.value)["kind"]
-                self._take_or_call(self._store.keys.waiting_flow(change.key), kind, at_once=False)
+                self._take_or_call(self._store.keys.waiting_flow(change.key), kind)
         # Only a timer of a flow without a worker has the kind of the flow.
         if group == "timers" and not change.item and change.before and change.before.value:
             if not rest.endswith("//"):
-                self._take_or_call(rest.split("/")[0], change.before.value.decode(errors="replace"), at_once=False)
+                self._take_or_call(rest.split("/")[0], change.before.value.decode(errors="replace"))
         return False
 
-    def _take_or_call(self, id: str, kind: str, at_once: bool) -> None:
-        """Takes a flow, or takes it again after its present run. That ends `at_once` if an operator has changed the
-        flow. At the end of a sleep, it is about to end by itself."""
+    def _take_or_call(self, id: str, kind: str) -> None:
+        """Takes a flow, or takes it again after its present run. That ends by itself, or with its claim."""
         running = self._running.get(id)
         if not running:
             self._take(id, kind, Take.NEW)
         else:
             running.is_called = True
-            if at_once and not (running.run and running.run.has_left):
-                running.task.cancel()
 
     def _note_other(self, worker: Item, lease: int) -> None:
         if worker.lease not in (None, lease):
@@ -269,7 +261,7 @@ class Worker:
         del self._running[id]
         self._counted.discard(id)
         if running.is_called:
-            self._take(id, kind, Take.CALLED)
+            self._take(id, kind, Take.NEW)
         self._take_backlog()
 
     def _note_left(self, id: str) -> None:
@@ -289,8 +281,8 @@ class Worker:
         try:
             token = await self._claim(id, kind, take, lease)
             if token is not None:
-                running.run = Run(self._shared, id, lease, self._kinds[kind], lambda: self._note_left(id))
-                await running.run.until_over(token)
+                run = Run(self._shared, id, lease, self._kinds[kind], running.claim, lambda: self._note_left(id))
+                await run.until_over(token)
         except FAILURES as error:
             if is_denial(error) and not self._denial.done():
                 self._denial.set_result(error)
@@ -305,11 +297,10 @@ class Worker:
         await asyncio.sleep(TURN * before)
         async with self._claims:
             token, is_free = None, not before or await store.needs_worker(id)
-            if is_free and take in (Take.NEW, Take.CALLED):
+            if is_free and take is Take.NEW:
                 token = await store.claim(id, lease)
-            if take in (Take.AGAIN, Take.CALLED):
-                # A claim whose answer this worker did not wait for may have taken effect.
-                token = token or await store.claim_again(id, lease)
+            if take is Take.AGAIN:
+                token = await store.claim_again(id, lease)
         if is_free and take is Take.OVER:
             return await take_over(store, self._suspects, id, lease, self._ttl, self._claims)
         return token
