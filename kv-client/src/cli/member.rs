@@ -155,7 +155,8 @@ impl Replace {
         let old = named.node(context)?;
         let role = match named {
             Named::Listed(member) if member.learner => "is a learner",
-            _ => "votes",
+            Named::Listed(_) => "votes",
+            _ => "is a member",
         };
         let address = self.address.map(|address| address.to_string());
         let roster = names::look_up(context).await;
@@ -225,6 +226,12 @@ pub(super) async fn change(context: &Context, change: MemberChange, roster: &Ros
     };
     match (changed, seen, again) {
         (Ok(changed), ..) => Ok(changed.id),
+        (Err(error @ CallError::Method(ChangeError::AlreadyMember { id })), ..) => {
+            // `roster` may be missing or outdated.
+            let roster = names::look_up(context).await;
+            refuse_learner(context, &roster, id)?;
+            Err(fail(context, &error, &roster))
+        }
         // The node is already a member, whatever the error is.
         (Err(error), Some(seen), Some(again)) => {
             let (exit, code) = judge(&error);
@@ -233,6 +240,15 @@ pub(super) async fn change(context: &Context, change: MemberChange, roster: &Ros
         }
         (Err(error), ..) => Err(fail(context, &error, roster)),
     }
+}
+
+/// Fails with advice if the node that was to be added is a learner.
+fn refuse_learner(context: &Context, roster: &Roster, node: u64) -> Result<(), Exit> {
+    let Some(learner) = roster.of_node(node).filter(|member| member.learner) else { return Ok(()) };
+    let promote = context.line(&format!("member promote {node}"));
+    let message =
+        format!("not changed: {} is a learner. To give it a vote:\n  {promote}", names::member(learner));
+    Err(context.fail(Exit::ConditionFailed, "already_member", message))
 }
 
 /// Prints the result of a change.

@@ -636,7 +636,7 @@ async fn members_are_added_replaced_removed_and_lead() {
     for (arguments, code, said) in [
         (&["member", "add", "node4:7301"][..], 0, "the node at node4:7301 votes as node 5\n"),
         (&["member", "add", "node4:7301", "--output", "json"], 0, "{\"added\":5}\n"),
-        (&["member", "replace", "3"], 0, "node 3 is replaced: its successor votes as node 4\n"),
+        (&["member", "replace", "3"], 0, "node 3 is replaced: its successor is a member as node 4\n"),
         (&["leader", "move"], 0, "node 2 leads\n"),
         (&["leader", "move", "3", "--output", "json"], 0, "{\"leader\":3}\n"),
         (&["member", "add", "node4"], 2, ""),

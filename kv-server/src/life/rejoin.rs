@@ -132,7 +132,16 @@ impl Rejoiner<'_> {
         if is_taken_in && matches!(changed, Err(CallError::Method(ChangeError::Unfinished { .. }))) {
             return Err(GETTING_DATA.to_owned());
         }
-        let id = changed.map_err(|error| error.to_string())?.id;
+        let id = match changed {
+            Ok(changed) => changed.id,
+            // An operator has registered this node as a learner.
+            Err(CallError::Method(ChangeError::AlreadyMember { id }))
+                if is_taken_in && id == self.server.node().status().id =>
+            {
+                id
+            }
+            Err(error) => return Err(error.to_string()),
+        };
         let roster = self.server.node().roster();
         let member = roster.of_node(id);
         let role = if member.is_some_and(|member| member.learner) { "is a learner" } else { "votes" };

@@ -218,7 +218,12 @@ impl Work {
             }
             MemberChange::Add { address } => {
                 let newcomer = self.meet(None, address, deadline).await?;
-                self.take_in(newcomer, address.clone(), None, deadline, step).await
+                let id = self.take_in(newcomer, address.clone(), None, deadline, step).await?;
+                // Success means that the node votes, and only a promotion gives a registered learner its vote.
+                if self.registration_of(id).is_some_and(|member| member.learner) {
+                    return Err(ChangeError::AlreadyMember { id });
+                }
+                Ok(id)
             }
             MemberChange::Remove { id } => {
                 *step = "removing the member";

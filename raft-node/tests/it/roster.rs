@@ -108,7 +108,7 @@ fn a_learner_stays_one_until_it_is_promoted() {
     start(&mut cluster, 4);
     until_listed(&cluster, leader, id, |member| member.name == "infra4");
     let old_way = MemberChange::Add { address: address(4).to_string() };
-    assert_eq!(cluster.change(leader, old_way, PATIENCE), Ok(id));
+    assert_eq!(cluster.change(leader, old_way, PATIENCE), Err(ChangeError::AlreadyMember { id }));
 
     // It outlasts elections, restarts, the replacement of a voter, and its own.
     cluster.crash_all();

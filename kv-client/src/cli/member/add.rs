@@ -13,7 +13,7 @@ use kv_client::terminal;
 use rpc_core::rpc::CallError;
 use serde::Serialize;
 
-use super::{TIMEOUT_DEFAULT, change, fail_roster, named, peer_url, report};
+use super::{TIMEOUT_DEFAULT, change, fail_roster, named, peer_url, refuse_learner, report};
 use crate::cli::context::Context;
 use crate::cli::output::note;
 use crate::cli::{Exit, Format, learners, names, nodes};
@@ -138,13 +138,8 @@ async fn add_voter(context: &Context, address: &str) -> Result<Exit, Exit> {
     let before = names::look_up(context).await;
     let node = change(context, MemberChange::Add { address: address.to_owned() }, &before).await?;
 
-    // The cluster also agrees if the node was added as a learner, and leaves it without a vote.
-    if let Some(learner) = before.members.iter().find(|member| member.learner && member.node == Some(node)) {
-        let promote = context.line(&format!("member promote {node}"));
-        let message =
-            format!("not changed: {} is a learner. To give it a vote:\n  {promote}", names::member(learner));
-        return Err(context.fail(Exit::ConditionFailed, "already_member", message));
-    }
+    // A leader of version 0.1.2 or earlier also agrees for a learner.
+    refuse_learner(context, &before, node)?;
 
     await_name(context, address, node).await;
     Ok(report(context, &AddedObject { added: node }, &format!("the node at {address} votes as node {node}")))
