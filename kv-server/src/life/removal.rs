@@ -49,10 +49,28 @@ pub(super) async fn notice(life: &Life, server: &Server, before: Option<&Notice>
         return (!awaits_state).then_some(no_quorum);
     }
 
+    if awaits_state && let Some(notice) = replacement_before_seat(life, &leader) {
+        return Some(notice);
+    }
+
     server.tell_removed(true);
     let members = leader.members.into_iter().map(|member| member.address).collect();
     let advice = if life.size.is_some() { Advice::Resize(members) } else { Advice::TakeBack(members) };
     Some(Notice { cause: REMOVED.to_owned(), advice })
+}
+
+/// Returns the notice of a node whose replacement gave it an id, and ended before it became a learner. `member add` finishes
+/// that, but a cluster with a size is advised to `resize`, which does nothing while the lost voter is counted.
+fn replacement_before_seat(life: &Life, leader: &kv_client::api::Status) -> Option<Notice> {
+    life.size.as_ref()?;
+    let node = &life.server.node;
+    let (_, address) = node.members.iter().find(|(id, _)| *id == node.id)?;
+    let voters = leader.members.iter().filter(|member| member.voter);
+    let id = voters.clone().find(|member| member.address == *address)?.id;
+
+    let members = voters.filter(|member| member.id != id).map(|member| member.address.clone()).collect();
+    let cause = format!("this node has no data, and its replacement of node {id} is unfinished");
+    Some(Notice { cause, advice: Advice::FinishReplacing { id, members } })
 }
 
 fn unfinished_replacement(server: &Server, own: &Status) -> Option<Notice> {
