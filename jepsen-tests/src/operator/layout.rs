@@ -31,6 +31,8 @@ pub(super) struct Layout {
     /// Leaders keep so little log that new members need snapshots.
     pub(super) has_short_log: bool,
     pub(super) backups: Option<Schedule>,
+    /// Whether the operator often gives a replacement too little time, so that it ends halfway.
+    pub(super) is_impatient: bool,
 }
 
 impl Layout {
@@ -47,6 +49,7 @@ impl Layout {
             lease_reads,
             has_short_log: random.below(2) == 0,
             backups,
+            is_impatient: seed % 7 == 5,
         }
     }
 

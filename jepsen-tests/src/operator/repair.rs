@@ -83,6 +83,12 @@ async fn follow(operator: &mut Operator, number: u64, advice: Advice) -> Result<
         Advice::Add(members) | Advice::TakeBack(members) => {
             operator.change(&members, MemberChange::Add { address: layout::name(number) }).await;
         }
+        Advice::Replace { id, members, .. }
+            if machines.layout.is_impatient && operator.random.below(4) > 0 =>
+        {
+            let timeout = Duration::from_millis(operator.random.between(5, 100));
+            operator.change_within(timeout, &members, MemberChange::Replace { old: id, address: None }).await;
+        }
         Advice::Replace { id, members, .. } | Advice::FinishReplacing { id, members } => {
             operator.change(&members, MemberChange::Replace { old: id, address: None }).await;
         }

@@ -108,10 +108,15 @@ impl Operator {
 
     /// Sends a change to the members with these names. A node that still needs it says so again.
     pub(super) async fn change(&self, members: &[String], change: MemberChange) {
+        self.change_within(COMMAND_TIMEOUT, members, change).await;
+    }
+
+    /// As [`Self::change`], with a timeout of its own.
+    pub(super) async fn change_within(&self, timeout: Duration, members: &[String], change: MemberChange) {
         let named = (0..MACHINES).filter(|number| members.contains(&layout::name(*number)));
         let endpoints = named.map(|number| self.machines.network.address(number).into());
         let builder = Client::builder(self.machines.clock(), self.machines.peer.clone()).endpoints(endpoints);
-        let answer = builder.timeout(COMMAND_TIMEOUT).build().member_change(change.clone()).await;
+        let answer = builder.timeout(timeout).build().member_change(change.clone()).await;
         self.machines.note("operator", format!("{change:?}: {answer:?}"));
     }
 

@@ -26,7 +26,12 @@ fn images_that_repeat_a_term_are_noticed_by_an_entry_that_was_not_known_to_be_co
 
 #[test]
 fn an_interrupted_replacement_asks_to_be_finished() {
-    passes_with(264, &["has not yet replaced node"]);
+    passes_with(19, &["has not yet replaced node"]);
+}
+
+#[test]
+fn a_replacement_that_ends_right_after_the_new_id_asks_to_be_finished() {
+    passes_with(75, &["style: Sized", "has no data, and its replacement"]);
 }
 
 #[test]
@@ -46,5 +51,5 @@ fn the_retention_keeps_the_snapshot_that_has_replaced_a_damaged_segment() {
 
 #[test]
 fn both_sides_of_a_fork_restore_though_a_snapshot_has_overtaken_the_segments() {
-    passes_with(1115, &["starts a copy of the cluster", "restores Revision"]);
+    passes_with(6, &["starts a copy of the cluster", "restores Revision"]);
 }
