@@ -276,16 +276,14 @@ class Functions(unittest.TestCase):
 class Worker(unittest.TestCase):
     def test_a_flow_that_is_changed_twice_at_once_is_taken_again(self):
         async def change_twice():
-            store = mock.MagicMock(
-                claim=mock.AsyncMock(return_value=None), claim_again=mock.AsyncMock(return_value=None)
-            )
+            store = mock.MagicMock(claim=mock.AsyncMock(return_value=None))
             worker = worker_module.Worker(store, {"trip/1": nothing}, 30, 30)
             worker._lease = 1
             for _ in range(2):
-                worker._take_or_call("order", "trip/1", at_once=True)
+                worker._take_or_call("order", "trip/1")
             while worker._running:
                 await asyncio.sleep(0)
-            store.claim.assert_awaited_once_with("order", 1)
+            self.assertEqual(store.claim.await_args_list, [mock.call("order", 1)] * 2)
 
         asyncio.run(asyncio.wait_for(change_twice(), PATIENCE))
 
