@@ -30,3 +30,17 @@ def test_the_old_key_is_needed_until_each_users_file_has_the_new_one(rig: Rig) -
     as_user("nightly", "key", "update")
     cluster.kill(1)
     cluster.up().kv("key", "wait")
+
+
+def test_the_followers_also_see_the_file_of_a_new_user(rig: Rig) -> None:
+    key = rig.keygen()
+    cluster = Cluster(rig, key_file=key).up()
+    rig.run(rig.kv_server, "keygen", "--add", key)
+    eventually("two keys at each node", lambda: cluster.kv("key", "status", says=" new "))
+    for number in range(30):
+        cluster.kv("user", "add", f"user{number}", "--new-key", f"user{number}.key")
+
+    for node in (1, 2):
+        cluster.kill(node)
+        cluster.up()
+    cluster.kv("key", "wait", "--timeout=5s")

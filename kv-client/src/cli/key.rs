@@ -8,7 +8,7 @@ use std::time::Duration;
 use clap::{Args, Subcommand};
 use futures_util::future::join_all;
 use kv_client::UserKey;
-use kv_client::api::KvKeysClient;
+use kv_client::api::{KeyUse, KvKeysClient};
 use rpc_core::driver::key_file;
 use rpc_core::security::{ClientKeys, KeySet, RingKeys};
 
@@ -129,18 +129,35 @@ pub(super) async fn show(key: UserKey, context: &Context) {
 
 /// Connects with the content of a file that was written. That is the nodes' only proof that the file has the new key.
 async fn show_to(nodes: &[SocketAddr], key: UserKey, context: &Context) {
-    let mut is_shown = false;
-    if let Ok((_, peer)) = context.connect_with(kv_client::Key::User(key).security()) {
-        let call = |node: &SocketAddr| {
-            KvKeysClient::new(peer.remote(*node)).user_keys().timeout(ANSWER_TIME).into_future()
-        };
-        is_shown = join_all(nodes.iter().map(call)).await.iter().any(Result::is_ok);
-        // The nodes drop the connections by themselves if this takes too long.
-        let _ = context.runtime.timeout(ANSWER_TIME, peer.close()).await;
+    // A follower refuses a new user until it has applied the entry, and a single witness forgets when it restarts.
+    let deadline = context.runtime.now() + ANSWER_TIME;
+    let mut unaware = show_once(nodes, &key, context).await;
+    while !unaware.is_empty() && context.runtime.now() < deadline {
+        context.runtime.sleep(SHOW_PAUSE).await;
+        unaware = show_once(&unaware, &key, context).await;
     }
-    if !is_shown {
+    if unaware.len() == nodes.len() {
         note(format_args!("no node has seen the new file yet: `key wait` lists its user until it is used"));
     }
+}
+
+/// Connects to each node, and returns those that have not seen the file with their newest key.
+async fn show_once(nodes: &[SocketAddr], key: &UserKey, context: &Context) -> Vec<SocketAddr> {
+    let Ok((_, peer)) = context.connect_with(kv_client::Key::User(key.clone()).security()) else {
+        return nodes.to_vec();
+    };
+    let call = |node: &SocketAddr| {
+        KvKeysClient::new(peer.remote(*node)).key_use().timeout(ANSWER_TIME).into_future()
+    };
+    let answers = join_all(nodes.iter().map(call)).await;
+    // The nodes drop the connections by themselves if this takes too long.
+    let _ = context.runtime.timeout(ANSWER_TIME, peer.close()).await;
+
+    let public = key.public().to_string();
+    let has_seen =
+        |used: &KeyUse| used.user_files.iter().flatten().all(|file| file.key != public || file.has_new_key);
+    let unaware = nodes.iter().zip(answers).filter(|(_, answer)| !answer.as_ref().is_ok_and(has_seen));
+    unaware.map(|(node, _)| *node).collect()
 }
 
 /// Returns the keys that a user's file should have, given those that it has and those of the nodes.
@@ -157,6 +174,7 @@ const ANSWER_TIME: Duration = Duration::from_secs(2);
 const WAIT_TIME: Duration = Duration::from_secs(300);
 /// Pause between two surveys of `wait`.
 const WAIT_PAUSE: Duration = Duration::from_millis(500);
+const SHOW_PAUSE: Duration = Duration::from_millis(100);
 
 #[cfg(test)]
 mod tests {
