@@ -4,8 +4,10 @@
 //! life then lets one of them serve, and the others join it.
 
 #[cfg(feature = "http")]
-pub(crate) mod import;
+mod import;
 pub(crate) mod record;
+#[cfg(feature = "http")]
+pub(crate) mod source;
 
 use std::io;
 use std::path::Path;

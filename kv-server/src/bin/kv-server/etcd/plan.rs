@@ -25,8 +25,8 @@ use crate::etcd_member::EtcdMember;
 use crate::exit::Exit;
 use crate::output::{self, Stream};
 use crate::run::Launch;
-use crate::takeover::import::Takeover;
 use crate::takeover::record::{Place, Record};
+use crate::takeover::source::Takeover;
 use crate::{data_folder, etcd_folder, force};
 
 /// Node that etcd's flags describe.
