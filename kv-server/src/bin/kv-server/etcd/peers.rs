@@ -170,6 +170,12 @@ impl Peers {
     }
 }
 
+/// Returns the peer URLs of each member in `--initial-cluster`.
+pub(super) fn listed_urls(given: &Given) -> Result<Vec<Vec<String>>, ConfigError> {
+    let listed = given.parsed("initial-cluster", cluster)?.unwrap_or_default();
+    Ok(listed.iter().map(|member| member.urls.iter().map(Url::to_string).collect()).collect())
+}
+
 /// Returns the number of a member that joins. Its position in the list may be the number of a founder, and a command
 /// with that number would then mean either of them.
 fn later_number(name: &str) -> u64 {

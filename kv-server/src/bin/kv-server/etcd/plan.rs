@@ -14,7 +14,7 @@ use raft_node::offline;
 use tracing_subscriber::filter::LevelFilter;
 
 use super::given::{Given, Variables};
-use super::peers::Peers;
+use super::peers::{self, Peers};
 use super::protection::{self, Protection};
 use super::{clients, self_signed, tuning};
 use crate::config::log::LogFormat;
@@ -59,7 +59,8 @@ impl Plan {
             PathBuf::from(given.text("data-dir").map_or_else(|| format!("{name}.etcd"), str::to_owned));
         let wal = given.text("wal-dir").map_or_else(|| data_folder::default_wal(&data), PathBuf::from);
         let step = data_folder::check(&data, &wal, false)?;
-        let takeover = (step == Step::TakeOver).then(|| Takeover::open(&data, &wal)).transpose()?;
+        let listed = peers::listed_urls(given)?;
+        let takeover = (step == Step::TakeOver).then(|| Takeover::open(&data, &wal, &listed)).transpose()?;
         let place = match &takeover {
             Some(takeover) => Some(takeover.place().clone()),
             None => {

@@ -22,7 +22,8 @@ pub(crate) struct Takeover {
 
 impl Takeover {
     /// Reads the members and the write-ahead log in the folder `wal`. Changes nothing.
-    pub(crate) fn open(data: &Path, wal: &Path) -> Result<Self, Exit> {
+    /// `listed` has the peer URLs of each member in `--initial-cluster`.
+    pub(crate) fn open(data: &Path, wal: &Path, _listed: &[Vec<String>]) -> Result<Self, Exit> {
         let database = data.join(MEMBER).join(DATABASE);
         let folder = Folder::open(&database, wal).map_err(|error| refusal(data, &error))?;
         let version = folder::version(&database).map_err(|error| refusal(data, &error))?;
