@@ -667,7 +667,7 @@ fn answer_by(now: Instant, deadline: Instant) -> Instant {
 }
 
 impl Running {
-    /// Holds clients back while the members of a takeover copy the data. Leases run meanwhile, so they can be renewed.
+    /// Holds clients back while the members of a takeover copy the data. Renewals pass, so that holders keep their leases.
     fn check_majority(&self, operation: &Operation<'_>) -> Result<(), KvError> {
         let is_held =
             (operation.is_write() || operation.is_read()) && !matches!(operation, Operation::Renew(_));

@@ -409,6 +409,10 @@ impl Lifecycle {
         }
         let term = running.metrics.borrow_watched().vote.leader_id.term;
         let applied = self.host.applied();
+        if self.lacks_majority() {
+            // Clients are held back, so their leases and sessions must not run down.
+            return Some(applied.time_ms);
+        }
         // No renewal is answered while a bulk removal is being applied, so that time must not count for leases.
         let now = self.runtime.now() - self.host.settling_time();
         Some(self.clock.read(now, term, (applied.term(), applied.time_ms)))

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import shutil
+import time
 
 import pytest
 from rig import Rig, eventually, tools
@@ -104,6 +105,22 @@ def test_a_restored_member_holds_clients_back_until_it_has_a_majority(members: I
     members.start(2)
     members.wait_until_ready()
     assert members.value("key") == "saved"
+
+
+def test_leases_do_not_run_down_while_clients_are_held_back(members: Installation) -> None:
+    lease = members.ctl("lease", "grant", 600).stdout.split()[1]
+    members.ctl("snapshot", "save", "backup")
+    members.stop()
+    for node in members.ids:
+        restore(members, node, *identity(members, node, *members.ids))
+    members.start(1)
+    members.processes[1].wait_for_output("holds clients back")
+    assert members.attempt("get", "key").code != 0
+
+    released = time.monotonic()
+    members.start(2)
+    left = eventually("the lease", lambda: members.ctl("lease", "timetolive", lease, "--write-out=json")).json()["ttl"]
+    assert 600 - left <= time.monotonic() - released + 1
 
 
 def test_a_forced_member_goes_on_alone_and_the_flag_can_stay(members: Installation) -> None:

@@ -15,7 +15,7 @@ pub(crate) async fn keep(life: Arc<Lifecycle>, running: Running, proposals: Arc<
     let mut wait = INTERVAL;
     while life.pause(wait).await {
         wait = INTERVAL;
-        if !running.leads() || life.host.level() == 0 {
+        if !running.leads() || life.host.level() == 0 || life.lacks_majority() {
             continue;
         }
         limit_history(&life, &running, &proposals).await;
