@@ -1,5 +1,6 @@
 //! The decision about a node's life, for the program that runs the node. It is internal, and may change.
 
+pub use crate::consensus::decision::comparison::{Comparison, Newest};
 pub use crate::consensus::decision::facts::LifeSettings;
 pub use crate::consensus::decision::verdict::{Absent, Decision, Join, Obstacle, OtherState, Refusal, Wait};
 pub use crate::storage::ancestry::{Ancestry, Predecessor, Source};

@@ -192,6 +192,10 @@ impl<S: StateMachine> Node<S> {
         if let Some(running) = self.life.running() {
             self.describe(running, &mut status);
         }
+        if self.life.is_upstart() {
+            // Its Raft may have a quorum, but the node must not look ready.
+            status.leader = None;
+        }
         status
     }
 

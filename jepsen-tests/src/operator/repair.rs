@@ -111,7 +111,9 @@ async fn follow(operator: &mut Operator, number: u64, advice: Advice) -> Result<
             }
         }
         Advice::Choose(_) if is_unwanted(&number) && has_wanted_leader => restart_empty(number),
-        Advice::RegainQuorum(_) | Advice::Choose(_) => {
+        Advice::Reconnect(_) => {}
+        Advice::MountData(_) => restart_empty(number),
+        Advice::RegainQuorum(_) | Advice::AwaitNames(_) | Advice::Revive(_) | Advice::Choose(_) => {
             if let Some(survivor) = operator.survivor.take() {
                 machines.note("operator", format!("recovers the folder of {survivor}"));
                 operator.ledger.restore(operator.recover(survivor).await?);

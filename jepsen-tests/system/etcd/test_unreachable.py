@@ -3,7 +3,8 @@
 from __future__ import annotations
 
 import pytest
-from rig import Rig, eventually, flags
+from rig import Process, Rig, eventually, flags
+from rig.namespaces import add_hosts
 
 from .network import NUMBERS, Network
 
@@ -37,3 +38,21 @@ def test_the_log_and_the_status_name_the_cause(rig: Rig, fault: str) -> None:
 
     eventually("a log names the cause", lambda: any(cause in members[it].output() for it in (1, 2)))
     eventually("the status names it", lambda: network.run(1, *status, code=None).says(cause))
+
+
+def test_a_member_that_waits_for_dns_advises_no_new_cluster(rig: Rig) -> None:
+    add_hosts(rig, {"198.18.0.1": "m1", "198.18.0.2": "m2"})
+    command = [rig.kv_server, "run", "--insecure", "--members=1=m1:7301,2=m2:7301"]
+
+    def start(node: int) -> Process:
+        return rig.start(f"m{node}", *command, f"--id={node}", f"--data=m{node}", f"--listen=198.18.0.{node}:7301")
+
+    members = [start(1), start(2)]
+    eventually("a write", lambda: rig.run(rig.kv_client, "--endpoints=m1:7301", "put", "key", "value"))
+    for member in members:
+        member.kill()
+
+    (rig.folder / "hosts").write_text("198.18.0.1 m1\n")
+    member = start(1)
+    member.wait_for_output("waiting for DNS, which has no address for m2:7301")
+    assert "recover" not in member.output()

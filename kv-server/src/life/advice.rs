@@ -7,7 +7,7 @@ use raft_node::life::Absent;
 /// Reason why a node does not serve, and the way out.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Notice {
-    /// Cause, as a sentence.
+    /// Cause, as a sentence. If two histories meet, a second one names the side with the newest writes.
     pub cause: String,
     /// Next step of the operator.
     pub advice: Advice,
@@ -24,6 +24,14 @@ pub enum Advice {
     StartHeirs(Vec<Absent>),
     /// Start the members at these addresses, or recover the cluster from one of their folders.
     RegainQuorum(Vec<String>),
+    /// Wait until the host names in these addresses resolve. Nothing says that their members are lost.
+    AwaitNames(Vec<String>),
+    /// Let the leader at this address reach the node. The cluster has a quorum.
+    Reconnect(String),
+    /// Give the cluster of the member at this address its quorum back. It has all of this node's data.
+    Revive(String),
+    /// Put this member's real folder in place, or set the present one aside. The member at this address has the data.
+    MountData(String),
     /// Start the members at these addresses, or set the folder aside if another cluster has taken over.
     Choose(Vec<String>),
     /// Add this node through the members at these addresses.
@@ -60,14 +68,23 @@ impl Advice {
     /// Returns how long the cause must last before it is reported. Shorter ones are a part of every start.
     pub(super) fn patience(&self) -> Duration {
         match self {
-            Self::StartFounders(_) | Self::Resize(_) | Self::FinishReplacing { .. } => Duration::from_secs(5),
-            Self::StartRestorers(_) | Self::StartHeirs(_) | Self::RegainQuorum(_) | Self::Choose(_) => {
-                Duration::from_secs(3)
-            }
+            Self::StartFounders(_)
+            | Self::AwaitNames(_)
+            | Self::Reconnect(_)
+            | Self::Resize(_)
+            | Self::FinishReplacing { .. } => Duration::from_secs(5),
+            Self::StartRestorers(_)
+            | Self::StartHeirs(_)
+            | Self::RegainQuorum(_)
+            | Self::Choose(_)
+            | Self::Revive(_) => Duration::from_secs(3),
             Self::Add(_) => Duration::from_secs(2),
-            Self::TakeBack(_) | Self::Replace { .. } | Self::SetAside | Self::Salvage | Self::Discard => {
-                Duration::ZERO
-            }
+            Self::MountData(_)
+            | Self::TakeBack(_)
+            | Self::Replace { .. }
+            | Self::SetAside
+            | Self::Salvage
+            | Self::Discard => Duration::ZERO,
         }
     }
 }

@@ -10,14 +10,26 @@ use crate::server::Server;
 pub(super) fn of(life: &Life, server: &Server, decision: &Decision) -> Option<Notice> {
     let (cause, advice) = match decision {
         Decision::Found(_) | Decision::Resume => return None,
-        Decision::Join(join) => return of_join(life, join),
+        Decision::Join(join) => return of_join(life, server, join),
         Decision::Wait(wait) => (wait.to_string(), for_wait(life, server, wait)?),
         Decision::Refuse(refusal @ Refusal::Clone(_)) => (refusal.to_string(), Advice::Discard),
         Decision::Refuse(refusal) => (refusal.to_string(), Advice::SetAside),
         Decision::Leave(departure) if departure.has_writes => (departure.cause.clone(), Advice::Salvage),
         Decision::Leave(_) => return None,
     };
+    let cause = match server.node().comparison(decision) {
+        Some(comparison) => format!("{cause}. {comparison}"),
+        None => cause,
+    };
     Some(Notice { cause, advice })
+}
+
+/// Returns the advice for a node that needs these `members`. One whose name does not resolve was never asked, so its
+/// silence is no reason for a new cluster.
+pub(super) fn for_silence(server: &Server, members: Vec<String>) -> Advice {
+    let unresolved: Vec<String> =
+        members.iter().filter(|it| !server.node().is_resolved(it)).cloned().collect();
+    if unresolved.is_empty() { Advice::RegainQuorum(members) } else { Advice::AwaitNames(unresolved) }
 }
 
 /// Returns the notice of a node that has taken over from etcd, and is no majority yet.
@@ -29,13 +41,15 @@ pub(super) fn gathering(life: &Life) -> Notice {
 fn for_wait(life: &Life, server: &Server, wait: &Wait) -> Option<Advice> {
     Some(match wait {
         Wait::Listening | Wait::Founder => return None,
-        Wait::Cluster if life.size.is_some() => Advice::RegainQuorum(life.others()),
+        Wait::Cluster if life.size.is_some() => for_silence(server, life.others()),
         Wait::Cluster => Advice::Add(life.others()),
         Wait::Founders(absent) => Advice::StartFounders(absent.clone()),
         Wait::Restorers(absent) => Advice::StartRestorers(absent.clone()),
         Wait::Heirs(absent) => Advice::StartHeirs(absent.clone()),
+        Wait::Successor { address, .. } => Advice::Revive(address.clone()),
+        Wait::Upstart { address, .. } => Advice::MountData(address.clone()),
         Wait::OtherState(_) => Advice::SetAside,
-        Wait::Home(home) => Advice::RegainQuorum(home.addresses.clone()),
+        Wait::Home(home) => for_silence(server, home.addresses.clone()),
         Wait::Disputed { address, .. } => {
             let status = server.node().status();
             let others = status.members.iter().filter(|it| it.id != status.id && it.address != *address);
@@ -44,7 +58,7 @@ fn for_wait(life: &Life, server: &Server, wait: &Wait) -> Option<Advice> {
     })
 }
 
-fn of_join(life: &Life, join: &Join) -> Option<Notice> {
+fn of_join(life: &Life, server: &Server, join: &Join) -> Option<Notice> {
     let members = join.home.addresses.clone();
     let cause = join.lost.map_or_else(|| Wait::Cluster.to_string(), lost);
     let replaces_itself = life.replaces_lost() || join.is_rejoin && life.size.is_none();
@@ -57,7 +71,7 @@ fn of_join(life: &Life, join: &Join) -> Option<Notice> {
                 ),
                 advice: Advice::Replace { id, member: join.lost_member, members },
             },
-            _ => Notice { cause, advice: Advice::RegainQuorum(members) },
+            _ => Notice { cause, advice: for_silence(server, members) },
         });
     }
     let advice = match join.lost {

@@ -4,6 +4,7 @@
 use raft_node::status::{Phase, Status};
 
 use super::advice::{Advice, Notice};
+use super::notice::for_silence;
 use super::setup::Life;
 use crate::server::Server;
 
@@ -31,7 +32,7 @@ pub(super) async fn notice(life: &Life, server: &Server, before: Option<&Notice>
         }
         _ => "this node has no leader that a quorum follows".to_owned(),
     };
-    let no_quorum = Notice { cause, advice: Advice::RegainQuorum(members.clone()) };
+    let no_quorum = Notice { cause, advice: for_silence(server, members.clone()) };
     // An election is over by the next look, and a removal lasts until there is a leader again.
     match before {
         None => return Some(no_quorum),
@@ -42,11 +43,15 @@ pub(super) async fn notice(life: &Life, server: &Server, before: Option<&Notice>
     let mut addresses = [members, life.others()].concat();
     addresses.sort_unstable();
     addresses.dedup();
-    let Some((_, leader)) = life.contact(&addresses).ok()?.leader(own.cluster?, &addresses).await else {
+    let Some((socket, leader)) = life.contact(&addresses).ok()?.leader(own.cluster?, &addresses).await else {
         return Some(no_quorum);
     };
     if leader.members.iter().any(|member| (member.id, member.incarnation) == (own.id, own.incarnation)) {
-        return (!awaits_state).then_some(no_quorum);
+        return match own.phase {
+            _ if awaits_state => None,
+            Phase::OldCopy { .. } => Some(no_quorum),
+            _ => Some(Notice { cause: UNREACHED.to_owned(), advice: Advice::Reconnect(socket.to_string()) }),
+        };
     }
 
     if awaits_state && let Some(notice) = replacement_before_seat(life, &leader) {
@@ -87,4 +92,5 @@ fn unfinished_replacement(server: &Server, own: &Status) -> Option<Notice> {
     Some(Notice { cause, advice: Advice::FinishReplacing { id, members } })
 }
 
+const UNREACHED: &str = "the cluster has a quorum, but its leader does not reach this node";
 const REMOVED: &str = "this node was removed from the cluster, and serves nothing";

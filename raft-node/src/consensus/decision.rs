@@ -2,6 +2,7 @@
 //!
 //! [`decide`] has no I/O and no memory. A node calls it again whenever it hears another one, for as long as it runs.
 
+pub(crate) mod comparison;
 mod empty;
 pub(crate) mod facts;
 mod heir;
@@ -10,6 +11,7 @@ pub(crate) mod report;
 mod restored;
 #[cfg(test)]
 mod tests;
+mod upstart;
 pub(crate) mod verdict;
 
 use self::facts::Facts;

@@ -65,6 +65,9 @@ pub(crate) struct Card {
     /// The node takes part in a restore whose cluster has not begun to serve.
     #[serde(rename = "r")]
     pub(crate) is_restoring: bool,
+    /// The node serves a restored state, and not all listed members have joined it yet.
+    #[serde(rename = "g", default, skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) is_growing: bool,
     #[serde(rename = "y")]
     pub(crate) ancestry: Option<Ancestry>,
     /// Applied membership.

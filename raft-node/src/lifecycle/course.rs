@@ -8,6 +8,7 @@ use openraft::ServerState;
 use openraft::async_runtime::watch::WatchReceiver;
 
 use super::{Lifecycle, Running};
+use crate::consensus::decision::comparison::Comparison;
 use crate::consensus::decision::decide;
 use crate::consensus::decision::facts::{Facts, RaftFacts};
 use crate::consensus::decision::report::Report;
@@ -29,6 +30,7 @@ impl Lifecycle {
         look(&Facts {
             own,
             transit: state.identity.transit.as_ref(),
+            rival: state.identity.rival.as_ref(),
             members: &self.config.members,
             is_joining: self.config.joining,
             settings: &self.settings,
@@ -72,7 +74,7 @@ impl Lifecycle {
             state.decision = decision.clone();
         }
         self.runtime.trace(|| format!("decision: {decision:?}"));
-        let is_disputed = matches!(decision, Decision::Wait(Wait::Disputed { .. }));
+        let is_disputed = matches!(decision, Decision::Wait(Wait::Disputed { .. } | Wait::Upstart { .. }));
         self.is_withheld.store(is_disputed || is_final(&decision), Ordering::Relaxed);
         if let Some(home) =
             decision.rival().and_then(|cluster| self.with_facts(|facts| facts.home_in(cluster)))
@@ -97,6 +99,17 @@ impl Lifecycle {
     /// Returns whether the node has decided to stop.
     pub(super) fn is_leaving(&self) -> bool {
         self.is_withheld.load(Ordering::Relaxed) && is_final(&self.lock().decision)
+    }
+
+    /// Returns whether the node holds clients back although it may have a quorum. See [`Wait::Upstart`].
+    pub(crate) fn is_upstart(&self) -> bool {
+        self.is_withheld.load(Ordering::Relaxed)
+            && matches!(self.lock().decision, Decision::Wait(Wait::Upstart { .. }))
+    }
+
+    /// Compares this node's data with that of the cluster that has caused `decision`.
+    pub(crate) fn comparison(&self, decision: &Decision) -> Option<Comparison> {
+        self.with_facts(|facts| Comparison::of(facts, decision))
     }
 
     fn found(self: &Arc<Self>, incarnations: Vec<u128>) {
@@ -177,9 +190,11 @@ fn phase_of(wait: &Wait) -> Phase {
         Wait::Founders(absent) | Wait::Restorers(absent) | Wait::Heirs(absent) => {
             Phase::Forming { missing: absent.iter().map(|member| member.number).collect() }
         }
-        Wait::Listening | Wait::OtherState(_) | Wait::Disputed { .. } => {
-            Phase::Forming { missing: Vec::new() }
-        }
+        Wait::Listening
+        | Wait::OtherState(_)
+        | Wait::Disputed { .. }
+        | Wait::Successor { .. }
+        | Wait::Upstart { .. } => Phase::Forming { missing: Vec::new() },
         Wait::Founder | Wait::Cluster | Wait::Home(_) => Phase::Joining,
     }
 }

@@ -72,6 +72,7 @@ impl Lifecycle {
             token: self.settings.token.clone(),
             listed,
             is_restoring,
+            is_growing: identity.transit == Some(Transit::Growing),
             ancestry: identity.ancestry.clone(),
             seats: head.membership.nodes().filter(|_| !has_departed).map(seat).collect(),
             seats_since: LogPlace::from(*head.membership.log_id()),
@@ -82,7 +83,7 @@ impl Lifecycle {
             is_apart: other.is_some_and(|other| self.is_apart_from(other)),
             revision: head.revision(),
             has_writes: self.has_writes(identity),
-            serves: !has_departed && self.hears_leader(),
+            serves: !has_departed && !self.is_upstart() && self.hears_leader(),
         }
     }
 

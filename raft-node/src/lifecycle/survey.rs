@@ -36,6 +36,7 @@ impl Lifecycle {
                         | Wait::Founders(_)
                         | Wait::Restorers(_)
                         | Wait::Heirs(_)
+                        | Wait::Successor { .. }
                         | Wait::OtherState(_)
                 )
             );
@@ -58,6 +59,11 @@ impl Lifecycle {
             self.meet_at(&address, self.runtime.now() + MEET_TIMEOUT).await;
         }
         self.lock().asking.remove(&address);
+    }
+
+    /// Returns whether the host in `address` has had an IP address since the start.
+    pub(crate) fn is_resolved(&self, address: &str) -> bool {
+        self.network.get().is_some_and(|network| network.address_of(address).is_some())
     }
 
     /// Asks at the further addresses until Raft runs. Most of them do not exist.

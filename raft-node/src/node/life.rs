@@ -1,7 +1,7 @@
 //! Methods for programs that act on the decision about a node's life.
 
 use super::Node;
-use crate::life::{Ancestry, Decision, Home};
+use crate::life::{Ancestry, Comparison, Decision, Home};
 use crate::machine::StateMachine;
 use crate::storage::identity::Transit;
 
@@ -10,6 +10,18 @@ impl<S: StateMachine> Node<S> {
     #[doc(hidden)]
     pub fn decision(&self) -> Decision {
         self.life.decision()
+    }
+
+    /// Compares the node's data with that of the cluster that has caused `decision`; `None` if none was heard.
+    #[doc(hidden)]
+    pub fn comparison(&self, decision: &Decision) -> Option<Comparison> {
+        self.life.comparison(decision)
+    }
+
+    /// Returns whether the node knows an IP address for the host in `address`. Does not wait for a lookup.
+    #[doc(hidden)]
+    pub fn is_resolved(&self, address: &str) -> bool {
+        self.life.is_resolved(address)
     }
 
     /// Returns whether the node has had the data of its cluster, and may answer reads from it. Cheap.

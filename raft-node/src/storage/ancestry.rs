@@ -54,9 +54,32 @@ pub struct Predecessor {
     /// Index of its last entry.
     #[serde(rename = "i")]
     pub index: u64,
-    /// Ids and addresses of the voters that it knew, including itself.
+    /// Ids and addresses of all that may be voters by its files and flags, including itself. The id is
+    /// [`Predecessor::UNKNOWN`] if only the flags name a member, and the address is empty if only its id is known.
     #[serde(rename = "v")]
     pub voters: Vec<(u64, String)>,
+    /// Ids of the members that etcd has removed. Earlier versions have `None`, and ignore all but their `voters`.
+    #[serde(rename = "r", default, skip_serializing_if = "Option::is_none")]
+    pub removed: Option<Vec<u64>>,
+}
+
+impl Predecessor {
+    /// Id that no member of etcd has.
+    pub const UNKNOWN: u64 = 0;
+
+    /// Returns the place of its last entry, in the order of Raft's elections.
+    pub(crate) fn position(&self) -> (u64, u64) {
+        (self.term, self.index)
+    }
+
+    pub(crate) fn has_voter(&self, member: u64) -> bool {
+        self.voters.iter().any(|(voter, _)| *voter == member)
+    }
+
+    /// Returns whether `member` does not count for this one, whatever other members say.
+    pub(crate) fn has_removed(&self, member: u64) -> bool {
+        self.removed.as_ref().map_or_else(|| !self.has_voter(member), |removed| removed.contains(&member))
+    }
 }
 
 impl Ancestry {

@@ -67,18 +67,20 @@ impl Console {
         let next = match (advice, &self.etcd) {
             (Advice::Add(_), Some(etcd)) => format!("Check that it was added with:\n  {}", etcd.adding),
             (Advice::TakeBack(_), Some(etcd)) => format!(
-                "Stop it. To take it back, type this, and start it with --initial-cluster-state existing:\n  {}\n  {}",
+                "Stop it. To take it back, empty its folder and add it with these commands, and then start it with \
+                 --initial-cluster-state existing:\n  {}\n  {}",
                 self.set_aside(),
                 etcd.adding
             ),
             (Advice::Replace { member, .. }, Some(etcd)) => etcd.replacement(*member),
             (Advice::RegainQuorum(members), Some(_)) => format!(
                 "Start the other members ({}). If most are lost for good, start the survivor that is furthest ahead with \
-                 --force-new-cluster",
+                 --force-new-cluster, {GIVES_UP_ABSENT}",
                 members.join(", ")
             ),
             (Advice::StartRestorers(absent), Some(_)) => format!(
-                "Another member could be serving. {}. If one is gone for good, start this node with --force-new-cluster",
+                "Another member could be serving. {}. If one is gone for good, start this node with --force-new-cluster, \
+                 {GIVES_UP_ABSENT}",
                 remedies(absent)
             ),
             _ => self.next_step(advice),
@@ -99,22 +101,44 @@ impl Console {
             ),
             Advice::StartRestorers(absent) => format!(
                 "Another member could be serving. {}. If one is gone for good, stop this node, type this, and restore \
-                 again without that member in --members:\n  {set_aside}",
+                 again without that member in --members, {GIVES_UP_ABSENT}:\n  {set_aside}",
                 remedies(absent)
             ),
             Advice::StartHeirs(absent) => format!(
                 "Another member may have later writes. {}. If one is gone for good, start all the others, and then restart the \
-                 one that still prints this line with --force-new-cluster",
+                 one that still prints this line with --force-new-cluster, {GIVES_UP_ABSENT}",
                 remedies(absent)
             ),
             Advice::RegainQuorum(members) => format!(
                 "Start the other members ({}). If most are lost for good, \
-                 make a new cluster from a surviving folder: see `kv-server recover DIR --dry-run`",
+                 make a new cluster from the surviving folder that is furthest ahead, {GIVES_UP_ABSENT}: see \
+                 `kv-server recover DIR --dry-run`",
                 members.join(", ")
             ),
+            Advice::AwaitNames(members) => format!(
+                "It is waiting for DNS, which has no address for {}. That is normal while pods or containers start. If it \
+                 lasts, check that these members run and that DNS works (docs/guides/troubleshooting.md)",
+                members.join(", ")
+            ),
+            Advice::Reconnect(leader) => format!(
+                "No data is at risk. Check that the leader ({leader}) can resolve {}, and can reach it over UDP",
+                self.address
+            ),
+            Advice::Revive(address) => format!(
+                "Keep the data of {address}: setting it aside gives up all writes since the swap. Start the other members \
+                 of its cluster. If their data is lost, stop all members that print this line, restart {address} with \
+                 --force-new-cluster, and add them again with empty folders"
+            ),
+            Advice::MountData(address) => format!(
+                "Stop this node, check that the right volume is mounted at {}, and start it again. If the cluster here is \
+                 the one that you want, stop {address} and the other members that wait, and restart this node, which \
+                 gives up their data. If this member's volume is lost, give up the writes made here: stop this node, \
+                 run this, and start it again:\n  {set_aside}",
+                self.data.display()
+            ),
             Advice::Choose(members) => format!(
-                "To keep this data, start the other members ({}). If that cluster has taken over on purpose, stop this \
-                 node, type this, and start it again:\n  {set_aside}",
+                "To keep this data, start the other members ({}). If that cluster has taken over on purpose, give up the \
+                 writes that only this node has: stop it, type this, and start it again:\n  {set_aside}",
                 members.join(", ")
             ),
             Advice::Add(members) => format!("Type this:\n  {}", add(members)),
@@ -135,12 +159,13 @@ impl Console {
             }
             // These end the process, and an error is one line.
             Advice::SetAside => format!(
-                "To keep this data, stop the other members, set theirs aside, and make a new cluster from it with \
-                 `kv-server recover`. To take theirs, type this while this node is stopped, and start it again: {set_aside}"
+                "To keep this data, and give up the writes that only the other members have, stop them, set their data aside, \
+                 and make a new cluster from this folder with `kv-server recover`. To take their data, and give up the \
+                 writes that only this node has, type this while it is stopped, and start it again: {set_aside}"
             ),
             Advice::Salvage => format!(
                 "It has stopped, and keeps the writes that only it has (docs/guides/disaster-recovery.md, \"Two histories\", shows how to \
-                 read them). To rejoin, type this, and start it again: {set_aside}"
+                 read them). To rejoin without them, type this, and start it again: {set_aside}"
             ),
             Advice::Discard => format!(
                 "Two copies must not vote. To make this node another member, type this, give it a name or id of its \
@@ -160,13 +185,17 @@ impl Console {
 fn remedies(absent: &[Absent]) -> String {
     let remedy = |member: &Absent| match member.obstacle {
         Obstacle::Silent => "Start every member with this program, and its UDP port open",
-        Obstacle::Empty => "Put the folders of etcd back",
+        Obstacle::Empty => "Mount the volumes of the members without data, or put their folders of etcd back",
         Obstacle::Number(_) | Obstacle::List(_) => {
             "Give all members the same list, and each its own id or name"
         }
-        Obstacle::Token => "Give all members the same token, and empty folders (`kv-server set-aside DIR`)",
+        Obstacle::Token => {
+            "Give all members the same token. A member that has a cluster keeps that cluster's token: use it here to \
+             join, or give up all data of that member with `kv-server set-aside DIR`"
+        }
         Obstacle::Data(_) => {
-            "Stop the members that have other data, type `kv-server set-aside DIR` there, and start them"
+            "Check that each member has the right volume, and choose one side. On each member of the other side, stop \
+             the node, run `kv-server set-aside DIR`, and start it, which gives up the writes that only that side has"
         }
         Obstacle::AwaitsRestore => {
             "Stop the member with the lowest id, type `kv-server set-aside DIR` and the same `restore` there, and start it"
@@ -177,3 +206,5 @@ fn remedies(absent: &[Absent]) -> String {
     remedies.dedup();
     remedies.join(". ")
 }
+
+const GIVES_UP_ABSENT: &str = "which gives up any writes that only the missing members have";

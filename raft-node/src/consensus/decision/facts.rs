@@ -6,6 +6,7 @@ use std::time::Duration;
 use super::report::Report;
 use crate::consensus::introduction::Seat;
 use crate::plant;
+use crate::storage::ancestry::Predecessor;
 use crate::storage::identity::{Home, Restore, Transit};
 
 /// Settings for a node's life, in addition to its [`NodeConfig`](crate::NodeConfig).
@@ -37,6 +38,8 @@ pub(crate) struct Facts<'a> {
     /// This node, as it describes itself now.
     pub(crate) own: Report,
     pub(crate) transit: Option<&'a Transit>,
+    /// Cluster that has kept this folder from serving, in this start or in the last one.
+    pub(crate) rival: Option<&'a Home>,
     /// Members in the settings, including this node.
     pub(crate) members: &'a [(u64, String)],
     pub(crate) is_joining: bool,
@@ -92,6 +95,41 @@ impl Facts<'_> {
         self.members.iter().filter(|(number, _)| *number != self.own.number)
     }
 
+    /// Returns the ids and addresses of the other voters of etcd, as this node and the others that have imported a folder
+    /// of that cluster name them. There are none once the node has served.
+    pub(super) fn other_voters_of_etcd(&self) -> Vec<(u64, &str)> {
+        let Some(own) = self.own.predecessor().filter(|_| self.own.card.is_restoring) else {
+            return Vec::new();
+        };
+        let heirs = self.heard().filter(|peer| peer.card.is_restoring).filter_map(Report::predecessor);
+        let mates = heirs.filter(|other| other.cluster == own.cluster && !own.has_removed(other.member));
+        let mut named: Vec<&(u64, String)> =
+            own.voters.iter().chain(mates.flat_map(|it| &it.voters)).collect();
+        // The first mention of a member counts, so complete ones go first.
+        named.sort_by_key(|(member, address)| (*member == Predecessor::UNKNOWN, address.is_empty()));
+
+        let mut voters: Vec<(u64, &str)> = Vec::new();
+        for (member, address) in named {
+            let is_new = match *member {
+                Predecessor::UNKNOWN => {
+                    !self.is_own(address) && voters.iter().all(|(_, known)| known != address)
+                }
+                member => voters.iter().all(|(known, _)| *known != member),
+            };
+            if is_new {
+                voters.push((*member, address));
+            }
+        }
+        voters.retain(|(member, _)| *member != own.member && !own.has_removed(*member));
+        voters
+    }
+
+    /// Returns whether this node has `address`, or has reached itself there.
+    fn is_own(&self, address: &str) -> bool {
+        let mut echoes = self.reports.iter().filter(|report| report.card.process == self.own.card.process);
+        self.own.is_at(address) || echoes.any(|echo| echo.is_at(address))
+    }
+
     /// Returns the member that the cluster of `peer` has at this node's address.
     pub(super) fn claim_of<'r>(&self, peer: &'r Report) -> Option<&'r Seat> {
         if plant::CALLERS_IGNORED.is_planted() {
@@ -108,6 +146,7 @@ impl Facts<'_> {
     pub(crate) fn concerns(&self, peer: &Report) -> bool {
         self.own.card.listed.iter().any(|address| peer.is_at(address))
             || self.claim_of(peer).is_some()
+            || self.other_voters_of_etcd().iter().any(|(_, address)| peer.is_at(address))
             || peer.source().is_some() && peer.expects(self.own.place())
     }
 
@@ -173,6 +212,10 @@ impl Facts<'_> {
             addresses.retain(|address| !self.heard().any(|peer| is_mate(peer) && peer.is_at(address)));
         } else {
             addresses.extend(seats);
+        }
+        addresses.extend(self.other_voters_of_etcd().into_iter().map(|(_, address)| address));
+        if self.raft.is_none() {
+            addresses.extend(self.rival.iter().flat_map(|rival| &rival.addresses).map(String::as_str));
         }
 
         let is_foreign = |peer: &&Report| peer.cluster.is_some() && peer.cluster != own.cluster;

@@ -5,9 +5,12 @@
 //! others set their imports aside and join it.
 //!
 //! Nodes cast no votes here, so two of them could each hear another majority. Therefore a node waits for *all* voters.
+//! A folder may know only some of them, so a voter is any member that this node or another one names, unless this node
+//! knows of its removal.
 
 use super::facts::Facts;
 use super::report::Report;
+use super::upstart;
 use super::verdict::{Absent, Obstacle, Wait};
 use crate::storage::ancestry::Predecessor;
 
@@ -15,64 +18,72 @@ use crate::storage::ancestry::Predecessor;
 /// log, they must not.
 pub(super) fn are_mates(own: &Report, peer: &Report) -> bool {
     let (Some(own), Some(other)) = (own.predecessor(), peer.predecessor()) else { return false };
-    own.cluster == other.cluster && position(own) != position(other)
+    own.cluster == other.cluster && own.position() != other.position()
 }
 
-/// Returns whether the cluster of `peer` has begun with all that `own` has imported, and expects this node.
+/// Returns whether the cluster of `peer` has begun with all that `own` has imported, and has a place for this node.
 pub(super) fn is_included(own: &Report, peer: &Report) -> bool {
     let (Some(mine), Some(other)) = (own.predecessor(), peer.predecessor()) else { return false };
-    let has_state = own.source() == peer.source() || position(mine) < position(other);
-    mine.cluster == other.cluster && has_voter(other, mine.member) && has_state
+    let has_state = own.source() == peer.source() || mine.position() < other.position();
+    mine.cluster == other.cluster && !other.has_removed(mine.member) && has_state
 }
 
 /// Returns what keeps this node from serving.
 pub(super) fn obstacle(facts: &Facts<'_>, own: &Predecessor, gives_up_absent: bool) -> Option<Wait> {
+    let successors = facts.peers().filter(|peer| !peer.card.is_restoring && is_included(&facts.own, peer));
+    if let Some(peer @ Report { cluster: Some(cluster), .. }) =
+        successors.max_by_key(|peer| peer.card.applied)
+    {
+        return Some(Wait::Successor { address: peer.place().to_owned(), cluster: *cluster });
+    }
+
     let heirs: Vec<(&Report, &Predecessor)> = facts
         .peers()
         .filter_map(|peer| Some((peer, peer.predecessor()?)))
         .filter(|(peer, other)| peer.card.is_restoring && other.cluster == own.cluster)
         .collect();
-    if heirs.iter().any(|(_, other)| has_voter(own, other.member) && rank(other) > rank(own)) {
+    if heirs.iter().any(|(_, other)| yields_to(own, other)) {
         return Some(Wait::Founder);
     }
-    // One that does not know this node must have another reason to hold back.
-    let holds_back = |heir: &Predecessor| {
-        let mut known = heirs.iter().map(|(_, other)| *other).chain([own]);
-        known.any(|other| has_voter(heir, other.member) && rank(other) > rank(heir))
-    };
+    // One that has removed this node must have another reason to hold back.
+    let holds_back =
+        |heir: &Predecessor| yields_to(heir, own) || heirs.iter().any(|(_, other)| yields_to(heir, other));
 
     let mut absent = Vec::new();
     let mut empty = Vec::new();
-    for (member, address) in own.voters.iter().filter(|(member, _)| *member != own.member) {
-        let heir = heirs.iter().find(|(_, other)| other.member == *member);
-        if heir.is_some_and(|(_, other)| holds_back(other)) {
+    for (member, address) in facts.other_voters_of_etcd() {
+        let is_known = member != Predecessor::UNKNOWN;
+        let heir = heirs
+            .iter()
+            .find(|(peer, other)| if is_known { other.member == member } else { peer.is_at(address) });
+        if heir.is_some_and(|(_, other)| holds_back(other) || own.has_removed(other.member)) {
             continue;
         }
         let listed = facts.members.iter().find(|(_, listed)| listed == address);
         let missing =
-            |obstacle| Absent { number: listed.map_or(0, |it| it.0), address: address.clone(), obstacle };
-        match heir.map(|(peer, _)| *peer).or_else(|| facts.peer_at(address)).map(|peer| peer.cluster) {
-            Some(Some(cluster)) => absent.push(missing(Obstacle::Data(cluster))),
+            |obstacle| Absent { number: listed.map_or(0, |it| it.0), address: address.to_owned(), obstacle };
+        match heir.map(|(peer, _)| *peer).or_else(|| facts.peer_at(address)) {
+            Some(peer @ Report { cluster: Some(cluster), .. })
+                if !upstart::counts_as_empty(peer, &facts.own) =>
+            {
+                absent.push(missing(Obstacle::Data(*cluster)));
+            }
             _ if gives_up_absent => {}
-            Some(None) => empty.push(missing(Obstacle::Empty)),
+            Some(_) => empty.push(missing(Obstacle::Empty)),
             None => absent.push(missing(Obstacle::Silent)),
         }
     }
-    // An empty node begins no cluster beside this one, but it does not count for the majority.
-    if 2 * empty.len() >= own.voters.len() {
+
+    // An empty node begins no cluster beside this one, but it does not count for the majority. Members that are only
+    // named by flags or by others must not make that majority easier to reach.
+    let voter_count = own.voters.iter().filter(|(member, _)| *member != Predecessor::UNKNOWN).count();
+    if 2 * empty.len() >= voter_count {
         absent.extend(empty);
     }
     (!absent.is_empty()).then_some(Wait::Heirs(absent))
 }
 
-fn position(predecessor: &Predecessor) -> (u64, u64) {
-    (predecessor.term, predecessor.index)
-}
-
-fn rank(predecessor: &Predecessor) -> ((u64, u64), u64) {
-    (position(predecessor), predecessor.member)
-}
-
-fn has_voter(predecessor: &Predecessor, member: u64) -> bool {
-    predecessor.voters.iter().any(|(voter, _)| *voter == member)
+/// Returns whether `heir` lets `other` serve, once it has heard of it.
+fn yields_to(heir: &Predecessor, other: &Predecessor) -> bool {
+    !heir.has_removed(other.member) && (other.position(), other.member) > (heir.position(), heir.member)
 }

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use super::facts::Facts;
 use super::report::Report;
+use super::upstart::is_upstart;
 use super::verdict::{Decision, Refusal, Wait};
 use crate::plant;
 use crate::storage::identity::Departure;
@@ -14,9 +15,22 @@ pub(super) fn decide(facts: &Facts<'_>, cluster: u128) -> Decision {
         return decision;
     }
 
-    // A restored node that has not served is no cluster yet: it is the one to give way.
+    // A member that has fallen silent still has its data.
+    let overlooked = facts
+        .heard()
+        .filter(|peer| is_upstart(own, peer))
+        .max_by_key(|peer| (peer.card.serves, peer.place()));
+    if let Some(peer) = overlooked {
+        if peer.card.serves && facts.is_fresh(peer) {
+            return leave_for(facts, cluster, peer, own.card.has_writes);
+        }
+        let address = peer.place().to_owned();
+        return Decision::Wait(Wait::Upstart { address, cluster: peer.cluster.unwrap_or_default() });
+    }
+
+    // Any other restored node that has not served is no cluster yet: it is the one to give way.
     let is_foreign = |peer: &&Report| peer.cluster.is_some_and(|it| it != cluster) && !peer.card.is_restoring;
-    let foreign = || facts.peers().filter(is_foreign);
+    let foreign = || facts.peers().filter(is_foreign).filter(|peer| !is_upstart(peer, own));
     if let Some(decision) = foreign().find_map(|peer| beside_foreigner(facts, cluster, peer)) {
         return decision;
     }
@@ -40,6 +54,10 @@ fn has_asked_enough(facts: &Facts<'_>) -> bool {
         return true;
     }
     let has_answered = |address: &String| facts.reports.iter().any(|it| it.answered_at.contains(address));
+    if own.is_sole_voter() && facts.rival.is_some_and(|rival| !rival.addresses.iter().all(has_answered)) {
+        // The node needs no other one to serve, so a restart would otherwise end its wait.
+        return false;
+    }
     if own.has_moved()
         && own.card.seats.len() > 1
         && !own.seat().is_some_and(|seat| has_answered(&seat.address))
@@ -120,11 +138,7 @@ fn beside_foreigner(facts: &Facts<'_>, cluster: u128, peer: &Report) -> Option<D
         if has_writes && facts.raft.is_none() {
             return Some(Decision::Refuse(refusal()));
         }
-        let cause = format!(
-            "this node has served a second cluster, {cluster:032x}, beside cluster {other:032x}, which runs at {}",
-            peer.place()
-        );
-        return Some(Decision::Leave(Departure { home: facts.home_with(peer), cause, has_writes }));
+        return Some(leave_for(facts, cluster, peer, has_writes));
     }
     if is_in_service(facts) && facts.raft.is_some() || succeeds(own, peer) {
         return None;
@@ -149,6 +163,17 @@ fn beside_foreigner(facts: &Facts<'_>, cluster: u128, peer: &Report) -> Option<D
         .then(|| Decision::Refuse(Refusal::Superseded { cluster: other, address: peer.place().to_owned() }))
 }
 
+/// Ends this node's `cluster` in favour of the cluster of `peer`.
+fn leave_for(facts: &Facts<'_>, cluster: u128, peer: &Report, has_writes: bool) -> Decision {
+    let home = facts.home_with(peer);
+    let cause = format!(
+        "this node has served a second cluster, {cluster:032x}, beside cluster {:032x}, which runs at {}",
+        home.cluster,
+        peer.place()
+    );
+    Decision::Leave(Departure { home, cause, has_writes })
+}
+
 /// Returns whether this node's cluster and that of `peer` cannot both go on, and this is the one that ends.
 fn loses_to(facts: &Facts<'_>, peer: &Report) -> bool {
     let own = &facts.own;
@@ -161,8 +186,7 @@ fn loses_to(facts: &Facts<'_>, peer: &Report) -> bool {
     }
 
     // The node would not have founded this cluster if it had heard the other one in time.
-    let is_blank = own.is_sole_voter() && own.source().is_none() && !own.card.has_writes;
-    if is_inside && is_blank {
+    if is_inside && own.is_sole_voter() && own.is_blank() {
         return true;
     }
     // Without a quorum, the other nodes may be the leftovers of a cluster that was given up.
@@ -174,9 +198,9 @@ fn loses_to(facts: &Facts<'_>, peer: &Report) -> bool {
 
 /// Returns whether `own` has begun alone beside a restored cluster that lists it: with the same state, or with none.
 fn is_stray_of(own: &Report, peer: &Report) -> bool {
-    let is_empty = own.source().is_none() && !own.card.has_writes;
-    let is_sibling =
-        peer.source().is_some() && (is_empty || own.source() == peer.source()) && lies_within(own, peer);
+    let is_sibling = peer.source().is_some()
+        && (own.is_blank() || own.source() == peer.source())
+        && lies_within(own, peer);
     let is_weaker = own.is_sole_voter() && (!own.card.has_writes || !peer.is_sole_voter());
     is_sibling && is_weaker && peer.card.serves && peer.expects(own.place())
 }

@@ -117,6 +117,16 @@ impl Report {
         self.card.ancestry.as_ref()?.source
     }
 
+    /// Returns whether the node's cluster is known to have been founded without data.
+    pub(super) fn began_empty(&self) -> bool {
+        self.card.ancestry.as_ref().is_some_and(|ancestry| ancestry.source.is_none())
+    }
+
+    /// Returns whether the node's cluster has never had any data.
+    pub(super) fn is_blank(&self) -> bool {
+        self.began_empty() && !self.card.has_writes
+    }
+
     /// Returns the member of etcd from whose folder the node's cluster was made.
     pub(super) fn predecessor(&self) -> Option<&Predecessor> {
         self.card.ancestry.as_ref()?.predecessor.as_ref()

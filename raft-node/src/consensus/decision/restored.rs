@@ -7,9 +7,9 @@
 use std::time::Duration;
 
 use super::facts::Facts;
-use super::heir;
 use super::report::Report;
 use super::verdict::{Absent, Decision, Obstacle, OtherState, Refusal, Wait};
+use super::{heir, upstart};
 use crate::plant;
 use crate::storage::identity::{Departure, Restore};
 
@@ -26,7 +26,8 @@ pub(super) fn decide(facts: &Facts<'_>, restore: &Restore) -> Decision {
     let expects_answers =
         facts.waited < PATIENCE && listed.any(|(_, address)| facts.peer_at(address).is_none());
 
-    let with_quorum = members.iter().filter(|peer| facts.serves(peer) || facts.has_quorum(peer));
+    let rivals = members.iter().filter(|peer| !upstart::is_outlasted(peer, own));
+    let with_quorum = rivals.filter(|peer| facts.serves(peer) || facts.has_quorum(peer));
     if let Some(peer) = with_quorum.max_by_key(|peer| peer.card.serves) {
         return match give_way(facts, peer) {
             // The refusal names the members of that cluster.
@@ -127,6 +128,7 @@ fn absent(facts: &Facts<'_>, restore: &Restore) -> Vec<Absent> {
             .find(|peer| peer.place() == address || peer.number == *number && facts.concerns(peer));
         let obstacle = match peer {
             None if goes_first || restore.is_contested => Obstacle::Silent,
+            Some(peer) if upstart::counts_as_empty(peer, own) => continue,
             Some(peer @ Report { cluster: Some(cluster), .. })
                 if !peer.card.is_restoring && (restore.is_contested || peer.source() == own.source()) =>
             {

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use rpc_core::runtime::Instant;
 
+use super::comparison::{Comparison, Newest};
 use super::facts::{LifeSettings, RaftFacts};
 use super::report::{Report, Reports, Via};
 use super::verdict::{Obstacle, Refusal, Wait};
@@ -56,6 +57,18 @@ impl Report {
         self.with(|card| card.ancestry = Some(Ancestry { source, ..Ancestry::founded(None) }))
     }
 
+    fn in_etcd(self, change: impl FnOnce(&mut Predecessor)) -> Self {
+        self.with(|card| change(card.ancestry.as_mut().unwrap().predecessor.as_mut().unwrap()))
+    }
+
+    /// Lets a restored node serve.
+    fn growing(mut self) -> Self {
+        self.card.is_restoring = false;
+        self.card.is_growing = true;
+        self.card.serves = true;
+        self
+    }
+
     fn with(mut self, change: impl FnOnce(&mut Card)) -> Self {
         change(&mut self.card);
         self
@@ -86,6 +99,7 @@ fn decision_with(own: &Report, reports: &[Report], change: impl FnOnce(&mut Fact
     let mut facts = Facts {
         own: own.clone(),
         transit: Some(&restored).filter(|_| own.card.is_restoring),
+        rival: None,
         members: &members,
         is_joining: false,
         settings: &LifeSettings { token: own.card.token.clone(), listen_time, ..LifeSettings::default() },
@@ -298,7 +312,8 @@ fn a_member_restored_alone_gives_way_to_the_same_state_if_that_lists_it() {
 /// Returns a node that has imported the folder of an etcd member with the same number.
 fn heir(number: u64, term: u64, index: u64, voters: &[u64]) -> Report {
     let voters = voters.iter().map(|voter| (*voter, address(*voter))).collect();
-    let predecessor = Predecessor { cluster: 5, member: number, term, index, voters };
+    let predecessor =
+        Predecessor { cluster: 5, member: number, term, index, voters, removed: Some(Vec::new()) };
     just_restored(number, index).with(|card| card.ancestry.as_mut().unwrap().predecessor = Some(predecessor))
 }
 
@@ -339,7 +354,7 @@ fn members_of_etcd_that_differ_at_one_place_of_the_log_do_not_serve() {
 
 #[test]
 fn a_member_of_etcd_does_not_serve_beside_one_that_has_left_it_behind() {
-    let forced = heir(2, 2, 50, &[2]);
+    let forced = heir(2, 2, 50, &[2]).in_etcd(|it| it.removed = Some(vec![1]));
     assert!(matches!(
         obstacles_of_heir(decision(&heir(1, 2, 90, &[1, 2]), &[forced]))[..],
         [Obstacle::Data(_)]
@@ -352,4 +367,97 @@ fn a_forced_node_gives_up_silent_members_but_not_newer_ones() {
         |reports: &[Report]| decision_with(&heir(1, 2, 90, ALL), reports, |facts| facts.has_given_up = true);
     assert_eq!(forced(&[]), Decision::Resume);
     assert_eq!(forced(&[heir(2, 2, 91, ALL)]), Decision::Wait(Wait::Founder));
+}
+
+#[test]
+fn a_voter_of_etcd_is_awaited_whoever_names_it_unless_it_was_removed() {
+    let own = heir(1, 2, 90, &[1, 2]);
+    let mate = [heir(2, 2, 80, ALL)];
+    assert_eq!(obstacles_of_heir(decision(&own, &mate)), [Obstacle::Silent]);
+    decision_with(&own.clone().with(|card| card.listed.clear()), &mate, |facts| {
+        assert!(facts.addresses_to_ask().contains("n3"));
+    });
+    assert_eq!(decision(&own.in_etcd(|it| it.removed = Some(vec![3])), &mate), Decision::Resume);
+
+    let flagged = heir(1, 2, 90, &[1]).in_etcd(|it| it.voters.push((Predecessor::UNKNOWN, address(2))));
+    assert_eq!(obstacles_of_heir(decision(&flagged, &[])), [Obstacle::Silent]);
+    assert_eq!(decision(&flagged, &[heir(2, 2, 80, &[1, 2])]), Decision::Resume);
+}
+
+#[test]
+fn a_member_of_etcd_that_knows_only_itself_gives_way_to_a_newer_one() {
+    let heirs = [heir(1, 2, 10, &[1]), heir(2, 3, 80, ALL), heir(3, 3, 70, ALL)];
+    let decisions = heirs.each_ref().map(|own| decision(own, &heirs));
+    assert_eq!(decisions, [Decision::Wait(Wait::Founder), Decision::Resume, Decision::Wait(Wait::Founder)]);
+
+    let [early, newest, third] = heirs;
+    let nodes = [early.growing(), newest, third];
+    assert!(matches!(decision(&nodes[0], &nodes), Decision::Wait(Wait::Upstart { .. })));
+    assert_eq!(decision(&nodes[1], &nodes), Decision::Resume);
+
+    let forced = heir(1, 2, 10, ALL).growing();
+    assert_eq!(decision(&forced, &nodes[1..]), Decision::Resume);
+}
+
+fn founded_alone(revision: u64) -> Report {
+    empty(1, &[1]).of(NEW, &[1]).with(|card| {
+        card.revision = revision;
+        card.has_writes = revision > 1;
+    })
+}
+
+#[test]
+fn a_first_member_without_its_volume_stops_and_the_members_with_data_go_on() {
+    for revision in [1, 5] {
+        let nodes = [founded_alone(revision), heir(2, 3, 80, ALL), heir(3, 3, 70, ALL)];
+        let later = Report { heard: Instant::default() + Duration::from_secs(60), ..nodes[0].clone() };
+        assert!(matches!(decision(&later, &nodes), Decision::Wait(Wait::Upstart { .. })));
+        assert_eq!(decision(&nodes[1], &nodes), Decision::Resume);
+        assert_eq!(decision(&nodes[2], &nodes), Decision::Wait(Wait::Founder));
+
+        let nodes = [founded_alone(revision), heir(2, 3, 80, ALL).growing()];
+        assert_eq!(leaves_with_writes(decision(&nodes[0], &nodes)), revision > 1);
+        assert_eq!(decision(&nodes[1], &nodes), Decision::Resume);
+    }
+
+    let nodes = [founded_alone(1), just_restored(2, 5)];
+    assert!(matches!(decision(&nodes[0], &nodes), Decision::Wait(Wait::Upstart { .. })));
+    assert_eq!(decision(&nodes[1], &nodes), Decision::Resume);
+}
+
+#[test]
+fn forgotten_folders_of_etcd_replace_no_larger_store() {
+    let nodes = [founded_alone(500), heir(2, 3, 80, ALL), heir(3, 3, 70, ALL)];
+    assert_eq!(obstacles_of_heir(decision(&nodes[1], &nodes)), [Obstacle::Data(NEW)]);
+
+    let nodes = [old(1), old(2), heir(3, 3, 70, ALL)];
+    assert_eq!(decision(&nodes[0], &nodes), Decision::Resume);
+    assert_eq!(obstacles_of_heir(decision(&nodes[2], &nodes)), [Obstacle::Data(OLD), Obstacle::Data(OLD)]);
+}
+
+fn newest(own: &Report, other: Report) -> Option<Newest> {
+    let mut compared = None;
+    decision_with(own, &[other], |facts| compared = Comparison::of(facts, &decide(facts)));
+    compared.map(|it| it.newest)
+}
+
+#[test]
+fn the_side_with_the_newest_writes_is_named() {
+    let image = heir(1, 2, 90, ALL);
+    let survivor = leftover(3).with(|card| card.ancestry = heir(2, 2, 90, ALL).card.ancestry);
+    let forced = decision_with(&image, std::slice::from_ref(&survivor), |facts| facts.has_given_up = true);
+    assert!(matches!(forced, Decision::Wait(Wait::Successor { .. })));
+    assert_eq!(newest(&image, survivor), Some(Newest::Other));
+
+    assert_eq!(newest(&just_restored(1, 6), just_restored(2, 5)), Some(Newest::Own));
+    assert_eq!(newest(&founded_alone(1), heir(2, 3, 80, ALL)), Some(Newest::Other));
+    assert_eq!(newest(&founded_alone(5), heir(2, 3, 80, ALL)), Some(Newest::Neither));
+
+    let left_out = |revision| leftover(2).with(|card| card.revision = revision);
+    let restored = || just_restored(1, 5).growing();
+    let written = || restored().with(|card| card.has_writes = true);
+    assert_eq!(newest(&left_out(9), restored()), Some(Newest::Own));
+    assert_eq!(newest(&left_out(5), restored()), Some(Newest::Both));
+    assert_eq!(newest(&left_out(5), written()), Some(Newest::Other));
+    assert_eq!(newest(&left_out(9), written()), Some(Newest::Neither));
 }

@@ -26,7 +26,7 @@ impl Decision {
     /// Returns the other cluster that keeps a folder from serving.
     pub(crate) fn rival(&self) -> Option<u128> {
         match self {
-            Self::Wait(Wait::Disputed { cluster, .. })
+            Self::Wait(Wait::Disputed { cluster, .. } | Wait::Upstart { cluster, .. })
             | Self::Refuse(Refusal::Superseded { cluster, .. } | Refusal::Foreign { other: cluster, .. }) => {
                 Some(*cluster)
             }
@@ -34,6 +34,21 @@ impl Decision {
                 states.cluster
             }
             _ => None,
+        }
+    }
+
+    /// Returns the cluster whose data an operator must weigh against this node's.
+    pub(super) fn other_cluster(&self) -> Option<u128> {
+        match self {
+            Self::Wait(Wait::Founders(absent) | Wait::Restorers(absent) | Wait::Heirs(absent)) => {
+                absent.iter().find_map(|member| match member.obstacle {
+                    Obstacle::Data(cluster) => Some(cluster),
+                    _ => None,
+                })
+            }
+            Self::Wait(Wait::Successor { cluster, .. }) => Some(*cluster),
+            Self::Leave(departure) => Some(departure.home.cluster),
+            _ => self.rival(),
         }
     }
 }
@@ -68,6 +83,20 @@ pub enum Wait {
     Restorers(Vec<Absent>),
     /// The data of etcd cannot be served without these members, which may have later writes.
     Heirs(Vec<Absent>),
+    /// Another cluster has taken over from the same etcd already, and has no quorum.
+    Successor {
+        /// Address of its most advanced member that answers.
+        address: String,
+        /// That cluster.
+        cluster: u128,
+    },
+    /// The node has begun a cluster without the data that another member has imported or restored. Raft keeps running.
+    Upstart {
+        /// Address of that member.
+        address: String,
+        /// Its cluster.
+        cluster: u128,
+    },
     /// Another member was restored from another state, and neither has served.
     OtherState(OtherState),
     /// The cluster to which the node returns does not answer.
@@ -165,6 +194,15 @@ impl fmt::Display for Wait {
             Self::Founders(absent) => write!(f, "no cluster yet: {}", list(absent)),
             Self::Restorers(absent) => write!(f, "the restored data is not served yet: {}", list(absent)),
             Self::Heirs(absent) => write!(f, "the data of etcd is not served yet: {}", list(absent)),
+            Self::Successor { address, cluster } => write!(
+                f,
+                "the data of etcd is not served: {address} already continues the same etcd as cluster {cluster:032x}, \
+                 which has no quorum"
+            ),
+            Self::Upstart { address, .. } => write!(
+                f,
+                "this node does not serve: it has begun a cluster without the data that the member at {address} has"
+            ),
             Self::OtherState(states) => states.fmt(f),
             Self::Home(Home { cluster, addresses, .. }) => write!(
                 f,
@@ -181,7 +219,10 @@ impl fmt::Display for Wait {
 
 impl fmt::Display for Absent {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "node {} at {} ", self.number, self.address)?;
+        match self.address.as_str() {
+            "" => f.write_str("a member whose address is not known ")?,
+            address => write!(f, "node {} at {address} ", self.number)?,
+        }
         match &self.obstacle {
             Obstacle::Silent => f.write_str("does not answer"),
             Obstacle::Number(number) => write!(f, "says that it is node {number}"),

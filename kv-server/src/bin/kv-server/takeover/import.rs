@@ -30,8 +30,14 @@ impl Takeover {
             return record.write(&data).map_err(unusable);
         }
         let Folder { cluster, member, term, index, .. } = folder;
-        let predecessor =
-            (!record.is_restored).then_some(Predecessor { cluster, member, term, index, voters });
+        let predecessor = (!record.is_restored).then_some(Predecessor {
+            cluster,
+            member,
+            term,
+            index,
+            voters,
+            removed: None,
+        });
         let lacking = folder.lacking_count();
         tracing::info!(term, index, entries_only_in_its_log = lacking, "taking over the data of etcd");
 
