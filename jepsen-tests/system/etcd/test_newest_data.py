@@ -96,3 +96,17 @@ def test_the_advice_to_images_from_before_the_swap_keeps_the_later_writes(rig: R
     members.wait_until_ready()
     members.add_again(1, asked=3)
     assert members.value("key") == "later"
+
+
+def test_the_advice_for_a_fenced_etcd_can_be_followed(rig: Rig) -> None:
+    member = Installation(rig, 1).use_etcd().up()
+    member.ctl("put", "key", "etcd's")
+    alarm = '{"action":"ACTIVATE","memberID":"1","alarm":"CORRUPT"}'
+    request(rig, f"{member.url(1)}/v3/maintenance/alarm", "--data", alarm)
+    member.stop()
+    rig.run(*member.use_ours().command(1), code=1, says="etcdctl alarm disarm")
+
+    member.use_etcd().start()
+    eventually("the alarm ends", lambda: member.ctl("alarm", "disarm"))
+    member.stop()
+    assert member.use_ours().up().value("key") == "etcd's"

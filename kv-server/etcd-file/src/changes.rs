@@ -11,4 +11,6 @@ pub(crate) struct Changes {
     pub(crate) leases: BTreeMap<i64, Option<Lease>>,
     /// Revision after them.
     pub(crate) revision: u64,
+    /// Sentences about entries whose effect depends on the release of etcd.
+    pub(crate) assumptions: Vec<String>,
 }

@@ -9,10 +9,12 @@
 
 mod key_set;
 mod log;
+mod member;
 mod members;
 mod replay;
 mod request;
 mod rights;
+mod snap;
 #[cfg(test)]
 mod tests;
 
@@ -21,7 +23,9 @@ use std::io;
 use std::path::Path;
 
 use self::log::Log;
-pub use self::members::Member;
+pub use self::member::Member;
+use self::members::Roster;
+pub use self::replay::CorruptAlarm;
 use crate::reader::invalid;
 use crate::{META, Reader};
 
@@ -30,6 +34,7 @@ use crate::{META, Reader};
 pub struct Folder {
     reader: Reader,
     log: Log,
+    roster: Roster,
     /// Id of etcd's cluster.
     pub cluster: u64,
     /// Id of the folder's member.
@@ -61,11 +66,12 @@ impl Folder {
         let applied = meta_number(&mut reader, b"consistent_index")?.unwrap_or(0);
         let applied_term = meta_number(&mut reader, b"term")?.unwrap_or(0);
         let log = Log::read(wal, applied)?;
-        let members = members::find(&mut reader, &log, applied)?;
+        let roster = Roster::find(&mut reader, &log, &database.with_file_name("."), applied)?;
         Ok(Self {
             cluster: log.cluster,
             member: log.member,
-            members,
+            members: roster.members.values().cloned().collect(),
+            roster,
             // etcd may apply an entry before its own log has it on disk.
             term: if applied > log.last.index { log.last.term.max(applied_term) } else { log.last.term },
             index: log.last.index.max(applied),
@@ -73,6 +79,18 @@ impl Folder {
             reader,
             log,
         })
+    }
+
+    /// Returns the ids of the members that etcd has removed.
+    #[doc(hidden)]
+    pub fn removed(&self) -> Vec<u64> {
+        self.roster.removed.iter().copied().collect()
+    }
+
+    /// Returns those that may be voters beyond [`Folder::members`], given the members that the flags have `listed`.
+    #[doc(hidden)]
+    pub fn unconfirmed<'a>(&'a self, listed: &'a [Member]) -> Vec<&'a Member> {
+        self.roster.unconfirmed(listed)
     }
 
     /// Returns the number of entries that the database lacks.

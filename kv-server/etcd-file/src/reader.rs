@@ -61,6 +61,12 @@ impl<F: Read + Seek> Reader<F> {
         self.has_checksum
     }
 
+    /// Returns sentences about the entries of a folder's log whose effect had to be assumed.
+    #[doc(hidden)]
+    pub fn assumptions(&self) -> &[String] {
+        &self.changes.assumptions
+    }
+
     /// Returns whether users must log in.
     ///
     /// # Errors
@@ -165,6 +171,9 @@ impl<F: Read + Seek> Reader<F> {
         let has_keys = self.database.each(KEY, &mut |change, value| {
             let revision = revision_of(change)?;
             last = last.max(revision);
+            if is_bump(change, value) {
+                return Ok(());
+            }
             let KeyValue { key, mod_revision, .. } = KeyValue::decode(value).map_err(unreadable)?;
             match change.get(REVISION_SIZE..) {
                 Some(b"") if u64::try_from(mod_revision) != Ok(revision) => {
@@ -218,6 +227,12 @@ fn compare_checksum(file: &mut (impl Read + Seek), size: u64) -> io::Result<()> 
 fn revision_of(change: &[u8]) -> io::Result<u64> {
     let revision = change.first_chunk().ok_or_else(|| invalid("a revision is too short"))?;
     Ok(u64::from_be_bytes(*revision))
+}
+
+/// Returns whether an item of the bucket `key` is the one with which `etcdutl snapshot restore --bump-revision` raises the
+/// revision. It is the first change of its revision, has no key, and outlasts compactions.
+fn is_bump(change: &[u8], value: &[u8]) -> bool {
+    value.is_empty() && change.len() == REVISION_SIZE && change.ends_with(&[0; 8])
 }
 
 /// Decodes a message with lists, whose items can take thirty times as much memory as they have bytes.

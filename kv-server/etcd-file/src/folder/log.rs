@@ -13,6 +13,8 @@ use std::path::{Path, PathBuf};
 
 use prost::Message;
 
+use super::member::Configuration;
+use super::snap::Snap;
 use crate::reader::invalid;
 
 /// Parts of a log that a takeover needs.
@@ -27,20 +29,31 @@ pub(super) struct Log {
     pub(super) tail: Vec<Entry>,
     /// All changes of members that the files still have.
     pub(super) member_changes: Vec<Entry>,
-    /// The files have every entry since the cluster began.
-    pub(super) is_whole: bool,
+    /// Index from which the files have every entry.
+    pub(super) first: u64,
+    /// Snapshots whose records name the members.
+    pub(super) snaps: Vec<Snap>,
     /// Newest snapshot.
     snapshot: Position,
     tail_size: usize,
 }
 
-/// Place of an entry. It is also the record of a snapshot.
-#[derive(Clone, Copy, PartialEq, Eq, Message)]
+/// Place of an entry.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct Position {
+    pub(super) index: u64,
+    pub(super) term: u64,
+}
+
+#[derive(Message)]
+pub(super) struct SnapshotRecord {
     #[prost(uint64, tag = "1")]
     pub(super) index: u64,
     #[prost(uint64, tag = "2")]
     pub(super) term: u64,
+    /// Since etcd 3.5.
+    #[prost(message, optional, tag = "3")]
+    pub(super) configuration: Option<Configuration>,
 }
 
 #[derive(Clone, Message)]
@@ -123,10 +136,15 @@ impl Log {
         Ok(log)
     }
 
+    /// Returns whether the files have every entry since the cluster began.
+    pub(super) fn is_whole(&self) -> bool {
+        self.first == 1
+    }
+
     /// Returns whether the log has only the first members, and a snapshot with them.
     pub(super) fn is_restored(&self) -> bool {
         let count = self.member_changes.len() as u64;
-        self.is_whole && self.last == self.snapshot && self.last == Position { index: count, term: 1 }
+        self.is_whole() && self.last == self.snapshot && self.last == Position { index: count, term: 1 }
     }
 
     fn add(&mut self, record: &Record, applied: u64) -> io::Result<()> {
@@ -143,7 +161,14 @@ impl Log {
                 self.committed = State::decode(data).map_err(damaged)?.committed;
                 self.install_snapshot();
             }
-            Record::SNAPSHOT => self.snapshot = Position::decode(data).map_err(damaged)?,
+            Record::SNAPSHOT => {
+                let SnapshotRecord { index, term, configuration } =
+                    SnapshotRecord::decode(data).map_err(damaged)?;
+                self.snapshot = Position { index, term };
+                if let Some(configuration) = configuration.filter(|it| !it.voters.is_empty()) {
+                    self.snaps.push(Snap { index, configuration, ..Snap::default() });
+                }
+            }
             Record::CHECKSUM => {}
             kind => {
                 return Err(invalid(&format!("its write-ahead log has a record of the unknown kind {kind}")));
@@ -153,7 +178,11 @@ impl Log {
     }
 
     fn append(&mut self, entry: Entry, applied: u64) -> io::Result<()> {
-        self.is_whole = entry.index == 1 || self.is_whole && entry.index <= self.last.index.saturating_add(1);
+        let continues =
+            self.first > 0 && (self.first..=self.last.index.saturating_add(1)).contains(&entry.index);
+        if !continues {
+            self.first = entry.index;
+        }
         self.cut_from(entry.index);
         self.last = Position { index: entry.index, term: entry.term };
         if entry.kind != Entry::REQUEST {
@@ -176,7 +205,7 @@ impl Log {
         if is_ahead && self.committed >= self.snapshot.index {
             self.cut_from(0);
             self.last = self.snapshot;
-            self.is_whole = false;
+            self.first = self.snapshot.index.saturating_add(1);
         }
     }
 

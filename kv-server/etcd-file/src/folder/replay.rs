@@ -2,7 +2,7 @@
 
 use std::cmp::Ordering;
 use std::collections::{BTreeMap, BTreeSet};
-use std::io;
+use std::{fmt, io};
 
 use prost::Message;
 
@@ -25,17 +25,77 @@ pub(super) fn replay(reader: &mut Reader, entries: &[Entry]) -> io::Result<Chang
     let touched = Touched::by(requests.iter().filter_map(|(_, request)| request.action.as_ref()));
     let mut state = State::load(reader, &touched)?;
     let rights = Rights::read(reader)?;
+    let nested_puts = NestedPuts::of(reader)?;
+    let mut assumptions = Vec::new();
     for (index, Request { sender, action }) in requests {
         let Some(action) = action else { continue };
+        if state.has_alarm(Alarm::NO_SPACE)
+            && matches!(&action, Action::Txn(txn) if txn.has_only_nested_puts())
+        {
+            match nested_puts {
+                NestedPuts::Performed => {}
+                NestedPuts::Unknown => {
+                    return Err(uncertain(
+                        index,
+                        "only some versions of etcd perform during the alarm NOSPACE",
+                    ));
+                }
+                NestedPuts::Refused => {
+                    assumptions.push(format!(
+                        "entry {index} of etcd's log is left out: it writes in a nested transaction during the alarm \
+                         NOSPACE, which etcd refuses since 3.6.14 and 3.7.1"
+                    ));
+                    continue;
+                }
+            }
+        }
         if state.apply(action, rights.of(sender.as_ref()).as_ref()) == Verdict::Uncertain {
             return Err(uncertain(index, "only some versions of etcd allow its user"));
         }
     }
     if state.has_alarm(Alarm::CORRUPT) {
-        let what = "etcd has raised the alarm CORRUPT, so its members differ, or `kv-client follow` has taken its place";
-        return Err(io::Error::new(io::ErrorKind::Unsupported, what));
+        return Err(io::Error::new(io::ErrorKind::Unsupported, CorruptAlarm));
     }
-    Ok(state.into_changes())
+    Ok(state.into_changes(assumptions))
+}
+
+/// Cause of the error for a folder in which the alarm CORRUPT is raised.
+#[doc(hidden)]
+#[derive(Debug)]
+pub struct CorruptAlarm;
+
+impl fmt::Display for CorruptAlarm {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("etcd has raised the alarm CORRUPT, so its members differ, or `kv-client follow` has taken its place")
+    }
+}
+
+impl std::error::Error for CorruptAlarm {}
+
+/// Effect of a transaction whose puts are all nested, during the alarm NOSPACE. etcd overlooked such puts until 3.5.33,
+/// 3.6.14 and 3.7.1, and its files have only the first two numbers of its version.
+#[derive(Clone, Copy)]
+enum NestedPuts {
+    Performed,
+    Unknown,
+    /// A refused request stays out of the database for as long as nothing is written, and a performed one for a tenth of
+    /// a second. So an entry that the database lacks is taken as refused.
+    Refused,
+}
+
+impl NestedPuts {
+    fn of(reader: &mut Reader) -> io::Result<Self> {
+        let mut found = Self::Unknown;
+        reader.database.each(b"cluster", &mut |key, value| {
+            match (key, value) {
+                (b"clusterVersion", b"3.4.0") => found = Self::Performed,
+                (b"clusterVersion", b"3.6.0" | b"3.7.0") => found = Self::Refused,
+                _ => {}
+            }
+            Ok(())
+        })?;
+        Ok(found)
+    }
 }
 
 /// Keys that some requests may look at or change.
@@ -127,10 +187,10 @@ impl State {
         Ok(state)
     }
 
-    fn into_changes(mut self) -> Changes {
+    fn into_changes(mut self, assumptions: Vec<String>) -> Changes {
         let leases = self.changed_leases.iter().map(|id| (*id, self.leases.remove(id))).collect();
         let keys = self.changed_keys.into_iter().map(|key| (key.clone(), self.keys.remove(&key))).collect();
-        Changes { keys, leases, revision: self.revision.unsigned_abs() }
+        Changes { keys, leases, revision: self.revision.unsigned_abs(), assumptions }
     }
 
     fn has_alarm(&self, kind: i32) -> bool {
@@ -186,8 +246,7 @@ impl State {
     }
 
     fn txn(&mut self, txn: &Txn, allowed: Option<&Allowed>) -> Verdict {
-        // etcd does not look into nested transactions for this.
-        if self.has_alarm(Alarm::NO_SPACE) && txn.ops().any(|op| matches!(op, Op::Put(_))) {
+        if self.has_alarm(Alarm::NO_SPACE) && txn.has_put() {
             return Verdict::Denied;
         }
         let verdict =

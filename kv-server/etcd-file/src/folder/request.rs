@@ -261,6 +261,15 @@ impl Txn {
         self.success.iter().chain(&self.failure).filter_map(|step| step.op.as_ref())
     }
 
+    /// Returns whether a branch has a put outside of nested transactions.
+    pub(super) fn has_put(&self) -> bool {
+        self.ops().any(|op| matches!(op, Op::Put(_)))
+    }
+
+    pub(super) fn has_only_nested_puts(&self) -> bool {
+        !self.has_put() && self.with_nested().into_iter().any(Self::has_put)
+    }
+
     /// Returns this transaction and all nested ones.
     pub(super) fn with_nested(&self) -> Vec<&Self> {
         let nested = self.ops().filter_map(|op| if let Op::Txn(txn) = op { Some(txn) } else { None });

@@ -10,6 +10,7 @@ use std::net::{SocketAddr, UdpSocket};
 use std::ops::Range;
 
 use anyhow::{Context as _, bail};
+use kv_etcd_file::folder::Member;
 use ring::digest::{SHA256, digest};
 
 use super::given::Given;
@@ -170,10 +171,11 @@ impl Peers {
     }
 }
 
-/// Returns the peer URLs of each member in `--initial-cluster`.
-pub(super) fn listed_urls(given: &Given) -> Result<Vec<Vec<String>>, ConfigError> {
+/// Returns the name and the peer URLs of each member in `--initial-cluster`.
+pub(super) fn listed_urls(given: &Given) -> Result<Vec<Member>, ConfigError> {
     let listed = given.parsed("initial-cluster", cluster)?.unwrap_or_default();
-    Ok(listed.iter().map(|member| member.urls.iter().map(Url::to_string).collect()).collect())
+    let member = |Listed { name, urls }| Member::listed(name, urls.iter().map(Url::to_string).collect());
+    Ok(listed.into_iter().map(member).collect())
 }
 
 /// Returns the number of a member that joins. Its position in the list may be the number of a founder, and a command

@@ -132,17 +132,9 @@ impl Snapshot {
             );
             return Err(io::Error::new(io::ErrorKind::InvalidInput, what));
         }
-        Ok(Self {
-            reader,
-            size: 0,
-            revision,
-            key_count,
-            digest,
-            leases,
-            users,
-            notes: losses.lines(),
-            progress,
-        })
+        let mut notes = losses.lines();
+        notes.extend_from_slice(reader.assumptions());
+        Ok(Self { reader, size: 0, revision, key_count, digest, leases, users, notes, progress })
     }
 
     /// Returns the name of this state. The imported rows cannot give it, because each import draws a secret for tokens.

@@ -36,7 +36,7 @@ impl Takeover {
             term,
             index,
             voters,
-            removed: None,
+            removed: Some(folder.removed()),
         });
         let lacking = folder.lacking_count();
         tracing::info!(term, index, entries_only_in_its_log = lacking, "taking over the data of etcd");

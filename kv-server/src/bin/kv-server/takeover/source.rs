@@ -4,8 +4,9 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 use kv_client::api::peer_address;
-use kv_etcd_file::folder::{self, Folder, Member};
+use kv_etcd_file::folder::{self, CorruptAlarm, Folder, Member};
 use raft_node::disk::real::aside::MEMBER;
+use raft_node::life::Predecessor;
 
 use super::record::{Place, Record};
 use crate::exit::Exit;
@@ -16,14 +17,14 @@ pub(crate) struct Takeover {
     pub(super) data: PathBuf,
     pub(super) folder: Folder,
     pub(super) record: Record,
-    /// Ids and addresses of the voters.
+    /// Ids and addresses of all that may be voters, as in [`Predecessor::voters`].
     pub(super) voters: Vec<(u64, String)>,
 }
 
 impl Takeover {
     /// Reads the members and the write-ahead log in the folder `wal`. Changes nothing.
-    /// `listed` has the peer URLs of each member in `--initial-cluster`.
-    pub(crate) fn open(data: &Path, wal: &Path, _listed: &[Vec<String>]) -> Result<Self, Exit> {
+    /// `listed` has the members in `--initial-cluster`.
+    pub(crate) fn open(data: &Path, wal: &Path, listed: &[Member]) -> Result<Self, Exit> {
         let database = data.join(MEMBER).join(DATABASE);
         let folder = Folder::open(&database, wal).map_err(|error| refusal(data, &error))?;
         let version = folder::version(&database).map_err(|error| refusal(data, &error))?;
@@ -34,13 +35,18 @@ impl Takeover {
 
         let mut voters: Vec<&Member> = folder.members.iter().filter(|member| !member.is_learner).collect();
         voters.sort_by_key(|member| (&member.name, member.id));
+        let others = voters.iter().filter(|it| it.id != own.id && !it.peer_urls.is_empty());
         let place = Place {
             number: voters.iter().position(|member| member.id == own.id).map(|position| position as u64 + 1),
             own_urls: own.peer_urls.clone(),
-            other_urls: voters.iter().filter(|it| it.id != own.id).map(|it| it.peer_urls.clone()).collect(),
+            other_urls: others.map(|it| it.peer_urls.clone()).collect(),
         };
+
         let address = |member: &Member| member.peer_urls.first().and_then(|url| peer_address(url).ok());
-        let voters = voters.iter().map(|member| (member.id, address(member).unwrap_or_default())).collect();
+        let mut voters: Vec<_> =
+            voters.iter().map(|member| (member.id, address(member).unwrap_or_default())).collect();
+        let unconfirmed = folder.unconfirmed(listed).into_iter().filter_map(address);
+        voters.extend(unconfirmed.map(|address| (Predecessor::UNKNOWN, address)));
         let record = Record { version, is_restored: folder.is_restored, place };
         Ok(Self { data: data.to_owned(), folder, record, voters })
     }
@@ -51,11 +57,18 @@ impl Takeover {
 }
 
 pub(super) fn refusal(data: &Path, error: &io::Error) -> Exit {
+    let is_fenced = matches!(error.get_ref(), Some(cause) if cause.is::<CorruptAlarm>());
     let advice = match error.kind() {
+        _ if is_fenced => {
+            "After `follow switch`, the cluster that followed has the newest writes: use that one. To give those writes \
+             up, or if there was no switch, start etcd on all members again, replace any member that differs in \
+             `etcdctl endpoint hashkv --cluster`, run `etcdctl alarm disarm`, and stop them with SIGTERM"
+        }
         io::ErrorKind::ResourceBusy => "Stop it first",
         io::ErrorKind::PermissionDenied => "Run this program as the user of etcd",
         io::ErrorKind::Unsupported => {
-            "Start etcd on all members again, write any key, and stop them with SIGTERM"
+            "Start etcd on all members again, write any key (after `etcdctl alarm disarm`, if it has no space), and \
+             stop them with SIGTERM"
         }
         io::ErrorKind::InvalidInput => "Start etcd again, and remove what does not fit",
         _ => {
