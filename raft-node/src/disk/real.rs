@@ -21,6 +21,7 @@
 pub mod aside;
 mod ballast;
 mod cleaning;
+mod copy;
 mod database;
 mod directory;
 mod engine;
@@ -56,6 +57,8 @@ use std::io;
 use std::path::Path;
 use std::sync::Arc;
 
+#[doc(hidden)]
+pub use self::copy::Original;
 use self::directory::Directory;
 use self::engine::Engine;
 pub use self::error::OpenError;

@@ -20,7 +20,7 @@ pub(super) struct Directory {
 }
 
 impl Directory {
-    fn path(&self, name: &str) -> io::Result<PathBuf> {
+    pub(super) fn path(&self, name: &str) -> io::Result<PathBuf> {
         if name.is_empty() || name.contains(['/', '\\']) || name == "." || name == ".." {
             return Err(io::Error::new(io::ErrorKind::InvalidInput, format!("`{name}` is no file name")));
         }

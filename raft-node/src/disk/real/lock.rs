@@ -42,10 +42,26 @@ impl Lock {
     pub(super) fn take(folder: &Path) -> Result<Self, OpenError> {
         let unusable = |error| OpenError::Unusable { folder: folder.to_owned(), error };
         let file = private().open(folder.join(FILE)).map_err(unusable)?;
-        match file.try_lock() {
+        Self::after(file.try_lock(), file, folder)
+    }
+
+    /// Locks `folder` for reading, and writes nothing. Returns `None` if it has no lock file.
+    ///
+    /// # Errors
+    /// As [`Lock::take`].
+    pub(super) fn share(folder: &Path) -> Result<Option<Self>, OpenError> {
+        match File::open(folder.join(FILE)) {
+            Ok(file) => Self::after(file.try_lock_shared(), file, folder).map(Some),
+            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
+            Err(error) => Err(OpenError::Unusable { folder: folder.to_owned(), error }),
+        }
+    }
+
+    fn after(attempt: Result<(), TryLockError>, file: File, folder: &Path) -> Result<Self, OpenError> {
+        match attempt {
             Ok(()) => Ok(Self(Arc::new(Locked { file }))),
             Err(TryLockError::WouldBlock) => Err(OpenError::InUse { folder: folder.to_owned() }),
-            Err(TryLockError::Error(error)) => Err(unusable(error)),
+            Err(TryLockError::Error(error)) => Err(OpenError::Unusable { folder: folder.to_owned(), error }),
         }
     }
 

@@ -80,7 +80,7 @@ fn copy(old: &Engine, new: &Engine) -> io::Result<()> {
 }
 
 /// Makes the kernel drop its cache of a file.
-fn reread(path: &Path) -> io::Result<()> {
+pub(super) fn reread(path: &Path) -> io::Result<()> {
     let file = File::open(path)?;
     // Only blocks that have been written can be dropped.
     file.sync_all()?;

@@ -25,6 +25,8 @@ const CACHE_SIZE: u64 = 16 * 1024 * 1024;
 /// Time between two attempts to take sled's lock. All attempts take 10 s together.
 const LOCK_PAUSE: Duration = Duration::from_millis(10);
 const LOCK_TRIES_MAX: u32 = 1_000;
+/// Description of the damage that makes sled panic.
+const INCONSISTENT: &str = "the database cannot be read: its files are inconsistent";
 
 /// Open database of sled.
 pub(super) struct SledDb {
@@ -186,7 +188,7 @@ pub(super) fn catching<T>(work: impl FnOnce() -> sled::Result<T>) -> io::Result<
         }
         Ok(Err(sled::Error::Io(error))) => Err(error),
         Ok(Err(error)) => Err(damaged(format!("the database cannot be read: {error}"))),
-        Err(_) => Err(damaged("the database cannot be read (sled panicked)")),
+        Err(_) => Err(damaged(INCONSISTENT)),
     }
 }
 
@@ -233,7 +235,7 @@ fn open_sled(sled: &Path) -> io::Result<sled::Db> {
         .use_compression(false)
         // Keeps sled's garbage collection running. Durability does not depend on it.
         .flush_every_ms(Some(500));
-    let opening = std::thread::spawn(move || {
+    let opening = std::thread::Builder::new().name("sled-open".to_owned()).spawn(move || {
         for _ in 0..LOCK_TRIES_MAX {
             match open_synchronous(&config) {
                 // This process holds the lock of the folder. So sled's own lock is held by the threads of a
@@ -244,8 +246,8 @@ fn open_sled(sled: &Path) -> io::Result<sled::Db> {
             std::thread::sleep(LOCK_PAUSE);
         }
         open_synchronous(&config)
-    });
-    opening.join().unwrap_or_else(|_| Err(damaged("the database cannot be read (sled panicked)")))
+    })?;
+    opening.join().unwrap_or_else(|_| Err(damaged(INCONSISTENT)))
 }
 
 /// Opens sled with synchronous writes (rule 5).
