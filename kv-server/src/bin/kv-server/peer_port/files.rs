@@ -54,7 +54,6 @@ impl PeerFiles {
 
     /// Passes changes of the files to `port`, as long as the process lives.
     pub(super) fn follow(self, runtime: &Runtime, port: PeerPort) {
-        let clock = runtime.clone();
         // On a thread, because a file system that hangs must not delay requests.
         runtime.spawn_thread("peer certificates", async move {
             // The files may have changed since they were loaded.
@@ -65,7 +64,11 @@ impl PeerFiles {
                     self.replace(&port, found.clone(), last.is_some());
                     last = Some(found);
                 }
-                clock.sleep(INTERVAL).await;
+                #[expect(
+                    clippy::disallowed_methods,
+                    reason = "a timer panics if its runtime ends before this thread"
+                )]
+                std::thread::sleep(INTERVAL);
             }
         });
     }
