@@ -3,13 +3,16 @@
 use std::fmt;
 use std::fs;
 use std::net::SocketAddr;
+use std::panic;
 use std::path::{Path, PathBuf};
+use std::thread;
 
 use kv_server::server::StartError;
 use raft_node::disk::real::OpenError;
 use rpc_core::driver::key_file::KeyFileError;
 
 use crate::config::settings::ConfigError;
+use crate::owner;
 use crate::signals::Signal;
 
 /// Error that ends the process.
@@ -111,7 +114,13 @@ impl fmt::Display for Exit {
                 instead.as_ref().map_or(Ok(()), |line| write!(f, "; to use others, type: {line}"))
             }
             Self::Folder { folder, error } | Self::Disk(OpenError::Unusable { folder, error }) => {
-                write!(f, "data folder {}: {}", folder.display(), reason(folder, error))
+                write!(
+                    f,
+                    "data folder {}: {}{}",
+                    folder.display(),
+                    reason(folder, error),
+                    remedy(folder, error)
+                )
             }
             Self::File { file, error } => write!(f, "{}: {error}", file.display()),
             Self::Backups(reason) => f.write_str(reason),
@@ -121,6 +130,9 @@ impl fmt::Display for Exit {
             Self::Disk(error) => error.fmt(f),
             Self::Start { folder, error: error @ StartError::Damaged(_) } => {
                 write!(f, "{error} ({})\n{REBUILD}", folder.display())
+            }
+            Self::Start { folder, error: error @ StartError::Disk(cause) } => {
+                write!(f, "{error} ({}){}", folder.display(), remedy(folder, cause))
             }
             Self::Start { folder, error } => write!(f, "{error} ({})", folder.display()),
             Self::Foreign(reason) => write!(f, "refused: {reason}"),
@@ -142,6 +154,31 @@ fn reason(folder: &Path, error: &std::io::Error) -> String {
     };
     let target = fs::read_link(link).unwrap_or_default();
     format!("{} is a link to {}, which does not exist", link.display(), target.display())
+}
+
+/// Returns a further sentence if a permission is missing, because the system's error does not name the file.
+fn remedy(folder: &Path, error: &std::io::Error) -> String {
+    if error.kind() != std::io::ErrorKind::PermissionDenied {
+        return String::new();
+    }
+    // Errors of the database name its subfolder, but the advice must cover all of the data.
+    let data = folder.parent().filter(|_| folder.ends_with("sled")).unwrap_or(folder);
+    owner::explain_denial(data).map(|advice| format!(". {advice}")).unwrap_or_default()
+}
+
+/// Sends the panics of sled to the log. They are its way to report damaged files, and the store turns them into errors.
+/// Every other panic is a bug, and is printed.
+pub(crate) fn hide_panics_of_sled() {
+    let print = panic::take_hook();
+    panic::set_hook(Box::new(move |panic| {
+        let is_in_its_code = panic.location().is_some_and(|place| place.file().contains("sled-0."));
+        let is_on_its_thread = thread::current().name().is_some_and(|name| name.starts_with("sled-"));
+        if is_in_its_code || is_on_its_thread {
+            tracing::error!(cause = panic.payload_as_str(), "the database has failed");
+        } else {
+            print(panic);
+        }
+    }));
 }
 
 /// Advice for a damaged data folder.

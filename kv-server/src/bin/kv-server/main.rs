@@ -34,6 +34,7 @@ mod member_mark;
 mod notify;
 mod offline;
 mod output;
+mod owner;
 #[cfg_attr(not(feature = "http"), path = "peer_port/absent.rs")]
 mod peer_port;
 #[cfg(all(test, feature = "http"))]
@@ -124,6 +125,7 @@ fn main() -> ExitCode {
         kv_client::run_command();
     }
     let _finish = output::Finish;
+    exit::hide_panics_of_sled();
     let done = match verb() {
         Verb::Run { args, check: false } => run::run(*args),
         Verb::Run { args, check: true } => check::check(*args),

@@ -6,9 +6,8 @@ use std::path::{Path, PathBuf};
 
 use clap::Args;
 use kv_server::offline;
-use raft_node::disk::real::{self, NewFolder};
+use raft_node::disk::real::NewFolder;
 use raft_node::offline::{Inspection, SnapshotStream, SnapshotSummary, describe_restore, verify_stream};
-use rpc_core::runtime::Runtime;
 
 use self::from_backups::ChainArgs;
 use self::from_etcd::Snapshot;
@@ -18,12 +17,13 @@ use crate::config::backup::BackupArgs;
 use crate::config::{FounderArgs, FounderConfig};
 use crate::exit::Exit;
 use crate::runtime::run;
-use crate::{data_folder, etcd_folder};
+use crate::{data_folder, etcd_folder, owner};
 
 mod backup_list;
 mod findings;
 mod from_backups;
 pub(crate) mod from_etcd;
+pub(crate) mod read_only;
 mod report;
 mod source;
 mod unpack;
@@ -140,7 +140,7 @@ pub(crate) fn backup(verb: BackupVerb) -> Result<(), Exit> {
 /// Verifies a data folder and prints a summary of its content.
 pub(crate) fn inspect(args: InspectArgs) -> Result<(), Exit> {
     let InspectArgs { data, output } = args;
-    let inspection = run(async |runtime| look(&runtime, &data).await)?;
+    let inspection = look(&data)?;
     report::inspection(&data, &inspection, output)
 }
 
@@ -169,6 +169,7 @@ pub(crate) fn restore(args: RestoreArgs) -> Result<(), Exit> {
     }
     let FounderConfig { founder, members, others, data, key_file, .. } = FounderConfig::load(new)?;
     let source = Source::open(&file, &data)?;
+    owner::act_for(&data)?;
     let name = source.name.clone();
     let is_etcd = source.is_etcd;
     let mut file = source.into_file()?;
@@ -208,22 +209,27 @@ pub(crate) fn restore(args: RestoreArgs) -> Result<(), Exit> {
 pub(crate) fn recover(args: RecoverArgs) -> Result<(), Exit> {
     let RecoverArgs { from, dry_run, new, output } = args;
     if dry_run {
-        let inspection = run(async |runtime| look(&runtime, &from).await)?;
+        let inspection = look(&from)?;
         return report::recovery(&from, &inspection, output);
     }
     let FounderConfig { founder, others, data, key_file, .. } = FounderConfig::load(new)?;
     etcd_folder::refuse(&from)?;
-    let founded = run(async |runtime| {
-        let old = real::open_existing(&from).map_err(Exit::Disk)?;
+    // A new folder takes the place of the old one, so it gets the same owner. Only root may be able to create it.
+    if data.exists() {
+        owner::act_for(&data)?;
+    } else {
+        owner::act_for_with_all_rights(&from)?;
+    }
+    let founded = read_only::with_copy(&from, async |runtime, old| {
         let made = NewFolder::make(&data).map_err(Exit::Disk)?;
-        let recovered = offline::recover(&runtime, &old, made.disk(), &founder).await;
+        let recovered = offline::recover(runtime, old, made.disk(), &founder).await;
         let founded = recovered.map_err(|error| Exit::Start { folder: from.clone(), error })?;
         made.finish().map_err(Exit::Disk)?;
         Ok(founded)
     })?;
 
-    // The old folder is locked until the first runtime has ended. The recovery is complete, even if this look fails.
-    let old = run(async |runtime| look(&runtime, &from).await).ok();
+    // The recovery is complete, even if this look fails.
+    let old = look(&from).ok();
     let notes = Vec::from_iter(old.and_then(|old| report::other_members(&old, &founder.address, &others)));
     report::founded(&data, &NewCluster { founded, founder, others, key_file, notes }, output)
 }
@@ -236,9 +242,10 @@ fn stream(name: &Path, snapshot: impl Read + Send + 'static) -> SnapshotStream {
     SnapshotStream::new(name.display().to_string(), snapshot)
 }
 
-async fn look(runtime: &Runtime, folder: &Path) -> Result<Inspection, Exit> {
+fn look(folder: &Path) -> Result<Inspection, Exit> {
     etcd_folder::refuse(folder)?;
-    let disk = real::open_existing(folder).map_err(Exit::Disk)?;
-    let inspected = offline::inspect(runtime, &disk).await;
-    inspected.map_err(|error| Exit::Start { folder: folder.to_owned(), error })
+    read_only::with_copy(folder, async |runtime, disk| {
+        let inspected = offline::inspect(runtime, disk).await;
+        inspected.map_err(|error| Exit::Start { folder: folder.to_owned(), error })
+    })
 }

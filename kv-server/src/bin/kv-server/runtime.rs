@@ -10,6 +10,7 @@ use rpc_core::runtime::Runtime;
 use tokio::runtime::{self, Builder};
 
 use crate::exit::Exit;
+use crate::owner;
 
 /// Number of tasks after which one from another thread is next: the proposal of a worker, or
 /// what the writer of the log has finished. By default it is 31, and a task that polls a socket counts each
@@ -38,5 +39,6 @@ pub(crate) fn this_command() -> io::Result<Command> {
         command.arg0(name);
     }
     command.args(words);
+    owner::restore_ids(&mut command);
     Ok(command)
 }

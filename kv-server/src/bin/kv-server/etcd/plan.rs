@@ -57,6 +57,7 @@ impl Plan {
         let name = given.text("name").unwrap_or("default");
         let data =
             PathBuf::from(given.text("data-dir").map_or_else(|| format!("{name}.etcd"), str::to_owned));
+        crate::owner::act_for_with_all_rights(&data)?;
         let wal = given.text("wal-dir").map_or_else(|| data_folder::default_wal(&data), PathBuf::from);
         let step = data_folder::check(&data, &wal, false)?;
         let listed = peers::listed_urls(given)?;

@@ -26,6 +26,7 @@ use crate::config::settings::ConfigError;
 use crate::config::{FounderArgs, FounderConfig, backup_place};
 use crate::exit::Exit;
 use crate::output::print;
+use crate::owner;
 use crate::runtime::run;
 
 /// Flags that select a state in the backups.
@@ -87,6 +88,7 @@ pub(super) fn restore(args: ChainArgs, new: FounderArgs, format: Format) -> Resu
     let place = backup_place(args.place.clone(), new.config())?;
     let FounderConfig { founder, members, others, first_id, data, .. } = FounderConfig::load(new)?;
     let is_first = founder.id == first_id;
+    owner::act_for(&data)?;
     NewFolder::check(&data).map_err(Exit::Disk)?;
     let load = async |runtime: &Runtime, archive: Archive| {
         // Verify first: a damaged backup must not leave a new folder behind.
