@@ -124,6 +124,11 @@ class RandomLife(Installation):
             self.own[node] = {"initial-cluster": self._list(), "initial-cluster-state": "existing"}
             # The new member compares its list with that of any other one.
             self.wait_until_ready()
+            if self.has_auth:
+                # After it has received a snapshot, etcd 3.5.1 refuses all tokens until it restarts.
+                self.start(node)
+                self.processes[node].wait_for_output("ready to serve client requests")
+                self.stop(node)
             self.resume()
 
         if self.learners and self.random.random() < 0.8:

@@ -7,14 +7,19 @@ import shutil
 import pytest
 from rig import Rig, eventually
 
+from .authority import Authority
 from .installation import Installation
 from .programs import request
 
 
 @pytest.fixture
 def members(rig: Rig) -> Installation:
-    """Three stopped members of etcd, whose program was swapped."""
-    members = Installation(rig).use_etcd().up()
+    """Three stopped members of etcd with peer certificates, as under kubeadm, whose program was swapped."""
+    members = Installation(rig).use_etcd()
+    authority = Authority(rig)
+    members.with_tls = set(members.ids)
+    members.own = {node: authority.peer_flags(f"peer{node}") for node in members.ids}
+    members.up()
     for value in ("one", "two", "etcd's"):
         members.ctl("put", "key", value)
     members.kill()
