@@ -1,7 +1,7 @@
 //! Reports of `kv-server init`: what was written, and the commands to type next. These work exactly as printed.
 
-use std::env;
-use std::path::{self, Path};
+use std::path::{self, Path, PathBuf};
+use std::{env, fs};
 
 use kv_client::settings_file;
 use kv_client::shell::quote;
@@ -9,6 +9,9 @@ use kv_client::shell::quote;
 use super::authority::Validity;
 use super::folder::{self, ADMIN, CLIENTS, Folder};
 use super::machine::{CLIENT_SETTINGS_FILE, Machine, SETTINGS_FILE};
+
+/// Folders that systems empty at a boot, or after some days.
+const TEMPORARY_FOLDERS: [&str; 4] = ["/tmp", "/var/tmp", "/run", "/dev/shm"];
 
 /// Returns the report about a new cluster.
 pub(super) fn created(folder: &Folder, machines: &[Machine], validity: Validity) -> String {
@@ -124,15 +127,24 @@ fn start(folder: &Folder, machines: &[Machine]) -> String {
         }
         return text;
     }
+    let backups = machines.first().and_then(|machine| backup_folder(folder, machine));
     let mut text =
         "\nOn machines with the package, this installs the files and starts the node:\n\n".to_owned();
     for machine in machines {
-        text += &format!(
-            "  scp -p {}/* {} && ssh root@{} systemctl enable --now kv-server\n",
-            word(&folder.path().join(&machine.folder)),
-            scp_target(machine),
-            machine.address.host
-        );
+        let ssh = format!("ssh root@{}", machine.address.host);
+        text += &format!("  scp -p {}/* {}", word(&folder.path().join(&machine.folder)), scp_target(machine));
+        if let Some(backups) = &backups {
+            // The path passes two shells.
+            text += &format!(" && {ssh} kv-server-allow {}", quote(&word(backups)));
+        }
+        text += &format!(" && {ssh} systemctl enable --now kv-server\n");
+    }
+    if let Some(backups) = &backups {
+        text +=
+            &format!("\nAll machines must share {}: mount it on each of them first.\n", backups.display());
+        if TEMPORARY_FOLDERS.iter().any(|temporary| backups.starts_with(temporary)) {
+            text += "Warning: that is a place for temporary files, so the system may delete the backups.\n";
+        }
     }
     text += &format!(
         "\nWithout the package, copy a machine's folder to any place on it, and type there:\n\n  \
@@ -144,6 +156,14 @@ fn start(folder: &Folder, machines: &[Machine]) -> String {
         text += &format!("\nFirewalls must pass UDP port {}{tcp}.\n", machine.address.port);
     }
     text
+}
+
+/// Returns the folder for backups in the settings of `machine`, which may have inherited it from another one.
+fn backup_folder(folder: &Folder, machine: &Machine) -> Option<PathBuf> {
+    let text = fs::read_to_string(folder.path().join(&machine.folder).join(SETTINGS_FILE)).ok()?;
+    let settings: toml::Table = text.parse().ok()?;
+    let target = PathBuf::from(settings.get("backup_to")?.as_str()?);
+    target.is_absolute().then_some(target)
 }
 
 /// Returns the command after which `kv-client` uses the settings in `admin`.
