@@ -24,6 +24,39 @@ priorityClassName: {{ quote . }}
 {{- end }}
 {{- end }}
 
+{{/* Specification of a pod that runs kv-client once. Takes the context, a name, the arguments and a timeout in seconds. */}}
+{{- define "kv.clientPod" -}}
+{{- $root := index . 0 -}}
+{{- $container := index . 1 -}}
+{{- $arguments := index . 2 -}}
+{{- $seconds := index . 3 -}}
+{{- with $root -}}
+{{ include "kv.pod" . }}
+{{- with .Values.nodeAffinity }}
+affinity:
+  nodeAffinity: {{- toYaml . | nindent 4 }}
+{{- end }}
+restartPolicy: Never
+containers:
+  - name: {{ $container }}
+    {{- include "kv.container" . | nindent 4 }}
+    command: [/kv-client]
+    args: {{ toJson $arguments }}
+    env:
+      - name: KV_ENDPOINTS
+        value: "{{ range $number := until (int .Values.replicas) }}{{ include "kv.members" $root | replace "{}" (toString $number) }},{{ end }}"
+      - {name: KV_KEY_FILE, value: /keys/key}
+      - {name: KV_TIMEOUT, value: {{ $seconds }}s}
+      {{- with .Values.extraEnv }}{{ toYaml . | nindent 6 }}{{ end }}
+    resources:
+      requests: {cpu: 10m, memory: 64Mi}
+      limits: {memory: 64Mi}
+    volumeMounts:
+      - {name: key, mountPath: /keys, readOnly: true}
+volumes: {{- include "kv.keyVolume" . | nindent 2 }}
+{{- end }}
+{{- end }}
+
 {{/* Labels and annotations of a pod that is no member. Takes the context and the pod's component. */}}
 {{- define "kv.helperMetadata" -}}
 {{- $root := first . -}}

@@ -7,29 +7,8 @@
   template:
     metadata: {{- include "kv.helperMetadata" (list . "resize") | nindent 6 }}
     spec:
-      {{- include "kv.pod" . | nindent 6 }}
-      {{- with .Values.nodeAffinity }}
-      affinity:
-        nodeAffinity: {{- toYaml . | nindent 10 }}
-      {{- end }}
-      restartPolicy: Never
-      containers:
-        - name: resize
-          {{- include "kv.container" . | nindent 10 }}
-          command: [/kv-client]
-          args: [member, resize, {{ quote $replicas }}]
-          env:
-            - name: KV_ENDPOINTS
-              value: "{{ range $number := until $replicas }}{{ include "kv.members" $ | replace "{}" (toString $number) }},{{ end }}"
-            - {name: KV_KEY_FILE, value: /keys/key}
-            - {name: KV_TIMEOUT, value: {{ .Values.resize.timeoutSeconds }}s}
-            {{- with .Values.extraEnv }}{{ toYaml . | nindent 12 }}{{ end }}
-          resources:
-            requests: {cpu: 10m, memory: 64Mi}
-            limits: {memory: 64Mi}
-          volumeMounts:
-            - {name: key, mountPath: /keys, readOnly: true}
-      volumes: {{- include "kv.keyVolume" . | nindent 8 }}
+      {{- $arguments := list "member" "resize" (toString $replicas) }}
+      {{- include "kv.clientPod" (list . "resize" $arguments .Values.resize.timeoutSeconds) | nindent 6 }}
 {{- end }}
 
 {{- if .Values.resize.enabled }}

@@ -66,6 +66,7 @@ spec:
         - {name: data, mountPath: /data}
         {{- if $survivor }}
         - {name: survivor, mountPath: /survivor}
+        - {name: scratch, mountPath: /tmp}
         {{- else if $until }}
         {{- with include "kv.backupMounts" . }}{{ trim . | nindent 8 }}{{ end }}
         {{- end }}
@@ -75,6 +76,9 @@ spec:
     {{- with $survivor }}
     - name: survivor
       persistentVolumeClaim: {claimName: {{ quote . }}}
+    # For a copy of the survivor's index, so that its volume is only read.
+    - name: scratch
+      emptyDir: {}
     {{- end }}
     {{- if $until }}
     {{- with include "kv.backupVolumes" . }}{{ trim . | nindent 4 }}{{ end }}
