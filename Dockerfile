@@ -1,7 +1,9 @@
-# Both targets make the same image FROM scratch: one static program that is kv-server and kv-client, and empty folders for data and keys.
+# Two targets make the same image FROM scratch: one static program that is kv-server and kv-client, and empty folders for data and keys.
 #   runtime   (default) builds the programs in a container
 #   prebuilt  takes the programs that `.ci/static` built outside, and needs no registry:
 #             KV_BUILD_TARGET=prebuilt docker-compose up -d --build
+# `kubeadm` and `kubeadm-prebuilt` take the place of etcd's image: the program is also `etcd` in PATH, and runs as root, who owns
+# the certificates and the data on a control plane. docs/guides/kubeadm.md says which tag they need.
 # The classic builder builds every stage up to its target. So `prebuilt` stands first, where it pulls nothing, and its patterns
 # match nothing in a checkout without those programs: a stage without them is no error.
 FROM scratch AS prebuilt
@@ -9,6 +11,11 @@ COPY LICENSE-MIT target/docker/bi[n] /
 COPY --chown=65532:65532 LICENSE-MIT target/docker/volume[s] /
 USER 65532:65532
 ENTRYPOINT ["/kv-server"]
+
+FROM scratch AS kubeadm-prebuilt
+COPY LICENSE-MIT target/docker/bi[n] target/docker/etc[d] /
+ENV PATH=/usr/local/bin:/
+CMD ["etcd"]
 
 FROM rust:1.95-bookworm AS sources
 LABEL stage=kv-build
@@ -32,6 +39,11 @@ COPY --from=sources /skeleton .
 RUN .ci/static
 COPY --from=sources /src .
 RUN .ci/skeleton --replaced && .ci/static
+
+FROM scratch AS kubeadm
+COPY --from=build /src/LICENSE-MIT /src/target/docker/bin /src/target/docker/etcd /
+ENV PATH=/usr/local/bin:/
+CMD ["etcd"]
 
 FROM scratch AS runtime
 COPY --from=build /src/LICENSE-MIT /src/target/docker/bin /

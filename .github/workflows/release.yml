@@ -39,6 +39,10 @@ jobs:
           docker build --target prebuilt --tag "kv:$VERSION" .
           docker run --rm "kv:$VERSION" version
           docker save --output "target/package/kv-$VERSION-image-amd64.tar" "kv:$VERSION"
+          etcd=etcd:$(target/docker/bin/kv-server etcd --version | awk 'NR == 1 {print $3}')-kv.$VERSION
+          docker build --target kubeadm-prebuilt --tag "$etcd" .
+          docker run --rm "$etcd" etcd --version
+          docker save --output "target/package/kv-$VERSION-kubeadm-image-amd64.tar" "$etcd"
           helm package kv-server/chart --destination target/package
       - name: Draft the release
         env:
