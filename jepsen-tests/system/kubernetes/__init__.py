@@ -1,0 +1,1 @@
+"""kubeadm and the Helm chart under real kubelets, with the commands of the guides."""

@@ -1,0 +1,1 @@
+"""The Debian package under real systemd, with the commands of the guides."""
