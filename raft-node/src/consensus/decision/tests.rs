@@ -444,7 +444,10 @@ fn newest(own: &Report, other: Report) -> Option<Newest> {
 #[test]
 fn the_side_with_the_newest_writes_is_named() {
     let image = heir(1, 2, 90, ALL);
-    let survivor = leftover(3).with(|card| card.ancestry = heir(2, 2, 90, ALL).card.ancestry);
+    let survivor = empty(3, ALL).of(NEW, ALL).with(|card| {
+        card.serves = false;
+        card.ancestry = heir(2, 2, 90, ALL).card.ancestry;
+    });
     let forced = decision_with(&image, std::slice::from_ref(&survivor), |facts| facts.has_given_up = true);
     assert!(matches!(forced, Decision::Wait(Wait::Successor { .. })));
     assert_eq!(newest(&image, survivor), Some(Newest::Other));
