@@ -4,7 +4,10 @@
 //! advise (`repair`), until the cluster is healthy. The `machines` run the code of the program, with the settings of a
 //! `layout`. The `clients` use every node all the time, and the `ledger` judges what they were told.
 //!
-//! In three of five seeds, the cluster backs up to a `target`, and the operator also has accidents with `backups` and with a
+//! In a quarter of the seeds, the nodes run as `etcd`. The operator then `swaps` a model of `etcd` for them, and follows its
+//! `runbooks`, while the power fails or the disk fills up at some change of a `volume`.
+//!
+//! In three of five other seeds, the cluster backs up to a `target`, and the operator also has accidents with `backups` and with a
 //! `standby`. A `scribe` then adds users, leases and large transactions, `copies` of the cluster run in its place, and
 //! `restores` are compared with what the cluster really had.
 
@@ -12,6 +15,7 @@ mod acts;
 mod backups;
 mod clients;
 mod copies;
+mod etcd;
 mod layout;
 mod ledger;
 mod machines;
@@ -19,11 +23,14 @@ mod network;
 mod outpost;
 mod repair;
 mod restores;
+mod runbooks;
 mod scribe;
 mod staff;
 mod standby;
 mod state;
+mod swaps;
 mod target;
+mod volume;
 
 use rpc_core::random::SeededRandom;
 use rpc_core::sim::World;
@@ -54,7 +61,12 @@ pub(crate) fn run(
 async fn play(mut operator: Operator) -> Result<Run, String> {
     let clock = operator.machines.clock();
     let started = clock.now();
-    acts::install(&mut operator).await?;
+    let is_etcd = operator.machines.layout.is_etcd;
+    if is_etcd && operator.random.below(4) > 0 {
+        swaps::install(&mut operator).await?;
+    } else {
+        acts::install(&mut operator).await?;
+    }
 
     let mut recovery = None;
     for episode in 0.. {
@@ -68,6 +80,7 @@ async fn play(mut operator: Operator) -> Result<Run, String> {
         match if has_backups { operator.random.below(5) } else { 4 } {
             0 | 1 => backups::accident(&mut operator).await?,
             2 => standby::accident(&mut operator).await?,
+            _ if is_etcd && operator.random.below(5) > 0 => runbooks::any(&mut operator).await?,
             _ => acts::any(&mut operator).await?,
         }
         let healed = clock.now();

@@ -12,9 +12,10 @@
 //! - requests of clients: `service`
 //! - division of a node's memory: [`memory`]
 //! - node on a given runtime, disk and socket: [`server`]
+//! - data of a stopped node: [`offline`]
+//! - its data folder, before that is opened: `folder`
 //! - its way into a cluster and out of it, with advice for the operator: `life`
 //! - that node for its HTTP port: `port`, whose requests come over a `crossing` between two threads
-//! - data of a stopped node: [`offline`]
 //!
 //! The binary `kv-server` adds configuration, signals and the development cluster.
 
@@ -22,6 +23,8 @@ pub mod audit;
 #[doc(hidden)]
 pub mod backup;
 mod etcd_snapshot;
+#[doc(hidden)]
+pub mod folder;
 #[doc(hidden)]
 pub mod follow;
 mod index_limit;

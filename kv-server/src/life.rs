@@ -1,16 +1,16 @@
 //! One process of a node, from its folder to its end. The program and the simulation both run this.
 //!
-//! The decisions are made without I/O: [`folder::decide`] before the folder is opened, and that of [`raft_node::life`]
+//! The decisions are made without I/O: that of [`crate::folder`] before the storage is opened, and that of [`raft_node::life`]
 //! from then on. This module supplies their settings, gets the node its place in the cluster (`rejoin`), and says what
 //! an operator has to do (`notice`), and why a member does not answer (`reach`).
 
 mod advice;
-pub mod folder;
 mod force;
 mod notice;
 mod reach;
 mod rejoin;
 mod removal;
+mod serving;
 mod setup;
 
 use std::sync::Arc;
@@ -25,20 +25,18 @@ use rpc_core::runtime::BoxFuture;
 
 pub use self::advice::{Advice, Notice};
 pub use self::setup::{Life, Surroundings};
-use crate::server::{Server, StartError};
+use crate::server::{Options, Server, StartError};
 
 /// End of a process that no signal has asked for.
 #[derive(Clone, Debug)]
 pub enum End {
     /// The node must start again, which sets its folder aside.
     Restart,
-    /// As `Restart`, for a node whose data [`Life::is_cleared`] has doomed.
-    Wipe,
     /// The node must start again as the only member of a new cluster with its data, as [`LifeSettings::is_forced`] asks.
     Recover,
     /// The folder must not be served here.
     Refused(Notice),
-    /// The node's data is lost, and [`Life::ends_if_lost`] is set.
+    /// The node's data is lost, and it runs as `etcd`.
     Lost(Notice),
     /// The data is damaged.
     Damaged(String),
@@ -52,27 +50,40 @@ impl Life {
     /// # Errors
     /// As [`Server::start`].
     pub async fn start(&self, disk: Disk, socket: Box<dyn DatagramSocket>) -> Result<Server, StartError> {
+        let standing = &self.standing;
+        match self.folder.set_fence(!self.allows_etcd_rollback) {
+            Ok(()) => {}
+            // A member must be able to start on a full disk, also right after an update.
+            Err(error) if standing.has_served => {
+                tracing::warn!(%error, "etcd is not kept out of the data folder")
+            }
+            Err(error) => return Err(StartError::Disk(error)),
+        }
+
         let listen = socket.local_addr();
-        let settings = LifeSettings {
+        let life = LifeSettings {
             listen_time: if listen.ip().is_loopback() {
                 Duration::ZERO
             } else {
-                LISTEN_TIME + self.settings.listen_time
+                LISTEN_TIME + self.options.life.listen_time
             },
-            further: self.size.iter().flat_map(|size| size.further()).collect(),
-            ..self.settings.clone()
+            home: standing.home.clone(),
+            awaits_restore: standing.awaits_restore,
+            is_forced: standing.is_forced,
+            needs_majority: standing.has_taken_over,
+            further: self.options.size.iter().flat_map(|size| size.further()).collect(),
+            ..self.options.life.clone()
         };
         let mut config = self.server.clone();
+        config.node.joining |= standing.keys_in.is_some();
         // Read every row: the damage may be in one that a start does not need.
         config.node.host.verify |= self.rebuild;
 
         let runtime = self.runtime.clone();
         let names = Arc::new(NameCache::with_resolver(runtime.clone(), listen, self.surroundings.names()));
-        let server =
-            Server::start_on(runtime, disk, socket, config, names.clone(), self.level_max, settings).await?;
-        if let Some(size) = &self.size {
-            server.keep_size(size.clone(), self.others(), names);
-        }
+        let options = Options { life, ..self.options.clone() };
+        let server = Server::start_on(runtime, disk, socket, config, names, options).await?;
+        self.mark_folder();
         Ok(server)
     }
 
@@ -90,16 +101,21 @@ impl Life {
         let life = self.clone();
         let server = server.clone();
         Box::pin(async move {
+            let duties = async {
+                join3(
+                    serving::attend(&life, &server),
+                    rejoin::take_place(&life, &server),
+                    reach::keep_explaining(&life, &server),
+                )
+                .await;
+                std::future::pending().await
+            };
             tokio::select! {
                 biased;
                 reason = server.fatal() => life.end_of(&server, reason),
                 end = life.keep_advising(&server) => end,
                 () = force::until_due(&life, &server) => End::Recover,
-                ((), (), end) = join3(
-                    rejoin::take_place(&life, &server),
-                    reach::keep_explaining(&life, &server),
-                    std::future::pending(),
-                ) => end,
+                end = duties => end,
             }
         })
     }
@@ -136,10 +152,16 @@ impl Life {
 
             if let Some(notice) = &current {
                 let lasted = self.runtime.now() - since;
-                if self.is_cleared && matches!(notice.advice, Advice::TakeBack(_)) {
-                    return End::Wipe;
+                if self.standing.is_cleaned_up && matches!(notice.advice, Advice::TakeBack(_)) {
+                    self.surroundings.tell(
+                        "member/ was deleted, and the cluster has removed this node, so it starts empty",
+                    );
+                    return match self.folder.begin_wipe() {
+                        Ok(()) => End::Restart,
+                        Err(error) => End::Failed(error.to_string()),
+                    };
                 }
-                if self.ends_if_lost && matches!(notice.advice, Advice::Replace { .. }) {
+                if self.ends_if_lost() && matches!(notice.advice, Advice::Replace { .. }) {
                     if lasted >= LOST_TIME {
                         return End::Lost(notice.clone());
                     }

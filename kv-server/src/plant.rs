@@ -32,10 +32,25 @@ pub const SWITCH_BUGS: [Bug; 9] = [
     FORCE_SKIPS_NOTHING,
 ];
 
-/// Returns the bugs of backups and standbys that only an operator's accidents reveal.
+/// Returns the bugs of backups, standbys and data folders that only an operator's accidents reveal.
 pub fn accident_bugs() -> Vec<Bug> {
-    [&kv_backup::plant::BUGS[..], &[SOURCE_TRUSTED, FENCE_RAISED_AGAIN, OLD_SITE_UNFENCED]].concat()
+    [&kv_backup::plant::BUGS[..], &[SOURCE_TRUSTED, FENCE_RAISED_AGAIN, OLD_SITE_UNFENCED], &FOLDER_BUGS]
+        .concat()
 }
+
+const FOLDER_BUGS: [Bug; 5] =
+    [FORCE_FIRES_LATER, CLEAN_UP_WIPES, OLD_ASIDE_RECOVERED, OLD_RESTORE_TAKEN, ETCD_UNFENCED];
+
+pub(crate) const FORCE_FIRES_LATER: Bug =
+    Bug::new("force-fires-later", "a forced start that has failed is completed by a start without the flag");
+pub(crate) const CLEAN_UP_WIPES: Bug =
+    Bug::new("clean-up-wipes", "nodes whose member/ was deleted bootstrap an empty cluster");
+pub(crate) const OLD_ASIDE_RECOVERED: Bug =
+    Bug::new("old-aside-recovered", "`recover` takes a set-aside folder that lies beside a newer one");
+pub(crate) const OLD_RESTORE_TAKEN: Bug =
+    Bug::new("old-restore-taken", "a node takes over a member/ that an earlier release has ignored");
+pub(crate) const ETCD_UNFENCED: Bug =
+    Bug::new("etcd-unfenced", "etcd starts in a folder that has newer writes of this store");
 
 pub(crate) const SOURCE_TRUSTED: Bug =
     Bug::new("source-trusted", "a standby replaces its copy with that of a source that has another history");

@@ -9,7 +9,6 @@ use std::time::Duration;
 
 use raft_node::command::{BODY_SIZE_MAX, HUGE_BODY_SIZE_MAX};
 use raft_node::disk::Disk;
-use raft_node::life::LifeSettings;
 use raft_node::machine::HistoryLimits;
 use raft_node::resolver::KnownAddresses;
 use raft_node::status::{Phase, StopReason};
@@ -38,10 +37,13 @@ mod deprecated;
 mod follow;
 #[doc(hidden)]
 pub mod method_class;
+mod options;
 mod size;
 
 pub use raft_node::StartError;
 
+#[doc(hidden)]
+pub use self::options::{BackupOptions, Options};
 #[doc(hidden)]
 pub use crate::service::tokens::TokenLife;
 
@@ -139,8 +141,8 @@ impl Server {
         resolver: Arc<dyn KnownAddresses>,
         level_max: Option<u8>,
     ) -> Result<Self, StartError> {
-        Self::start_on(runtime, disk, Box::new(socket), config, resolver, level_max, LifeSettings::default())
-            .await
+        let options = Options { level_max, ..Options::default() };
+        Self::start_on(runtime, disk, Box::new(socket), config, resolver, options).await
     }
 
     /// As [`Server::start`]. The longer futures of this type are trait objects, so that they are compiled
@@ -151,8 +153,7 @@ impl Server {
         socket: Box<dyn DatagramSocket>,
         config: ServerConfig,
         resolver: Arc<dyn KnownAddresses>,
-        level_max: Option<u8>,
-        settings: LifeSettings,
+        options: Options,
     ) -> BoxFuture<Result<Self, StartError>> {
         Box::pin(async move {
             let ServerConfig { node, enable_faults, requests_max, security, transport } = config;
@@ -162,9 +163,15 @@ impl Server {
             let service = ServiceConfig { node_id: node.id, requests_max, answers_size_max, writes_size_max };
             let faults = enable_faults.then(|| LinkFaults::new(runtime.random_u64()));
             let service = Arc::new(Service::new(service, runtime.clone(), faults.clone()));
+            options.apply_to_service(&service);
+
+            let others = node.members.iter().filter(|(id, _)| *id != node.id);
+            let others = others.map(|(_, address)| address.clone()).collect();
             let files = Arc::clone(&disk.files);
-            let boot = Boot::open_with(runtime.clone(), disk, Arc::new(KvMachine), node, settings).await?;
-            if let Some(level) = level_max {
+            let boot =
+                Boot::open_with(runtime.clone(), disk, Arc::new(KvMachine), node, options.life.clone())
+                    .await?;
+            if let Some(level) = options.level_max {
                 boot.hold_level(level);
             }
             let users = Arc::clone(&service);
@@ -185,18 +192,33 @@ impl Server {
                 None => start_peer(builder, socket),
             }?;
             let node = boot.start(peer.clone(), Arc::clone(&resolver));
+            options.apply_to_node(&node);
             let index_limit = Arc::clone(&service.index_limit);
             let follow = Arc::new(Follow::new(
                 runtime.clone(),
                 node.clone(),
                 peer.clone(),
-                resolver,
+                Arc::clone(&resolver),
                 index_limit,
                 files,
             ));
-            service.start(Running { node: node.clone(), peer: peer.clone(), follow: Arc::clone(&follow) });
-            runtime.spawn("changed users", tell_changes(Arc::clone(&service), node.clone(), peer.clone()));
-            Ok(Self { runtime, node, peer, service, follow, local_caller: None })
+            let server = Self { runtime, node, peer, service, follow, local_caller: None };
+
+            if let Some(sources) = options.sources {
+                server.reach_sources(sources);
+            }
+            if let Some(BackupOptions { target, keys, schedule, keep }) = options.backups {
+                server.back_up(target, keys, schedule, keep);
+            }
+            if let Some(size) = options.size {
+                server.keep_size(size, others, resolver);
+            }
+
+            // Until here, the service refuses every request.
+            let Self { runtime, node, peer, service, .. } = server.clone();
+            service.start(server.running());
+            runtime.spawn("changed users", tell_changes(service, node, peer));
+            Ok(server)
         })
     }
 

@@ -149,56 +149,59 @@ pub async fn inspect<S: StateMachine>(
     })
 }
 
-/// Returns the id in the configuration with which a disk was created, without opening it; `None` if it is empty.
-///
-/// # Errors
-/// Fails if the identity of the node cannot be read.
-#[doc(hidden)]
-pub fn configured_id(files: &dyn Files) -> Result<Option<u64>, StartError> {
-    Ok(Identity::read(files).map_err(crate::storage::damaged)?.map(|identity| identity.configured))
-}
-
 /// Returns how the cluster of a disk began, without opening it; `None` if that is not known.
 #[doc(hidden)]
 pub fn ancestry(files: &dyn Files) -> Option<Ancestry> {
     Identity::read(files).ok()??.ancestry
 }
 
-/// Returns whether a disk was restored and has not served yet, without opening it.
+/// Facts about a disk that its identity alone gives.
 #[doc(hidden)]
-pub fn is_unserved(files: &dyn Files) -> bool {
-    matches!(Identity::read(files), Ok(Some(Identity { transit: Some(Transit::Restored(_)), .. })))
+#[derive(Clone, Debug)]
+pub struct Glance {
+    /// Id in the configuration with which it was created.
+    pub configured: u64,
+    /// `None` if it has never belonged to a cluster.
+    pub cluster: Option<u128>,
+    /// State from which that cluster was restored.
+    pub source: Option<Source>,
+    /// Revision before the cluster's first write, or 0 if that is not known.
+    pub first_revision: u64,
+    /// The cluster has taken over from a running one of etcd.
+    pub continues_etcd: bool,
+    /// It was restored, and has not served yet.
+    pub is_unserved: bool,
+    /// It has its place in a cluster that awaits no member of a restore.
+    pub is_settled: bool,
+    /// Set if it never serves again.
+    pub departure: Option<Departure>,
+    /// Cluster to which it has given way, or because of which it was refused.
+    pub home: Option<Home>,
 }
 
-/// Returns whether a disk has never belonged to a cluster, without opening it.
+/// Looks at a disk without opening it. Returns `None` if it has no identity.
+///
+/// # Errors
+/// Fails if the identity cannot be read.
 #[doc(hidden)]
-pub fn is_empty(files: &dyn Files) -> bool {
-    matches!(Identity::read(files), Ok(Some(Identity { cluster: None, .. })))
-}
-
-/// Returns whether a disk has its place in a cluster that awaits no member of a restore, without opening it.
-#[doc(hidden)]
-pub fn is_settled(files: &dyn Files) -> bool {
-    matches!(Identity::read(files), Ok(Some(Identity { cluster: Some(_), transit: None, .. })))
-}
-
-/// Returns why a disk never serves again, without opening it. A start reports an identity that cannot be read.
-#[doc(hidden)]
-pub fn departure(files: &dyn Files) -> Option<Departure> {
-    match Identity::read(files).ok()??.transit? {
-        Transit::Departed(departure) => Some(departure),
+pub fn glance(files: &dyn Files) -> Result<Option<Glance>, StartError> {
+    let Some(identity) = Identity::read(files).map_err(crate::storage::damaged)? else { return Ok(None) };
+    let Identity { configured, cluster, ancestry, transit, rival, .. } = identity;
+    let departure = match &transit {
+        Some(Transit::Departed(departure)) => Some(departure.clone()),
         _ => None,
-    }
-}
-
-/// Returns the cluster to which a disk has given way, or because of which it was refused, without opening it.
-#[doc(hidden)]
-pub fn home(files: &dyn Files) -> Option<Home> {
-    let identity = Identity::read(files).ok()??;
-    match identity.transit {
-        Some(Transit::Departed(departure)) => Some(departure.home),
-        _ => identity.rival,
-    }
+    };
+    Ok(Some(Glance {
+        configured,
+        cluster,
+        source: ancestry.as_ref().and_then(|ancestry| ancestry.source),
+        first_revision: ancestry.as_ref().map_or(0, |ancestry| ancestry.revision),
+        continues_etcd: ancestry.is_some_and(|ancestry| ancestry.predecessor.is_some()),
+        is_unserved: matches!(transit, Some(Transit::Restored(_))),
+        is_settled: cluster.is_some() && transit.is_none(),
+        home: departure.as_ref().map(|departure| departure.home.clone()).or(rival),
+        departure,
+    }))
 }
 
 /// Completes a restore with what only its caller knows: the `members` on which the same state may be restored, and,

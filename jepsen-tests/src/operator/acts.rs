@@ -82,7 +82,7 @@ async fn roll_back_majority(operator: &mut Operator) -> Result<(), String> {
     let stop_all = || members.iter().for_each(|number| machines.stop(*number));
     stop_all();
     let kept = operator.ledger.writes();
-    let images: Vec<_> = majority.iter().map(|number| machines.get(*number).disk.copy()).collect();
+    let images: Vec<_> = majority.iter().map(|number| machines.get(*number).volume.copy()).collect();
     start_each(operator, &members, 20).await;
     repair::until_healthy(operator).await?;
     operator.dawdle(3_000).await;
@@ -110,7 +110,7 @@ fn clone(operator: &mut Operator, of: u64) {
     operator.does(FaultKind::Members, format!("starts {settings:?}"));
     let machines = &operator.machines;
     machines.stop(of);
-    machines.put_folder(SPARE, machines.get(of).disk.copy());
+    machines.put_folder(SPARE, machines.get(of).volume.copy());
     machines.start(of, Settings::Usual);
     machines.start(SPARE, settings);
 }
@@ -175,7 +175,7 @@ async fn restore_one(operator: &mut Operator, number: u64) -> Result<(), String>
     Ok(())
 }
 
-async fn lose_majority(operator: &mut Operator) {
+pub(super) async fn lose_majority(operator: &mut Operator) {
     let members = operator.shuffled();
     let (lost, left) = members.split_at(members.len() / 2 + 1);
     operator.does(FaultKind::Members, format!("loses the folders of {lost:?}"));
@@ -266,7 +266,7 @@ pub(super) async fn start_each(operator: &mut Operator, numbers: &[u64], gap_ms_
 /// Stops a machine, and keeps a copy of its folder.
 fn take_image(operator: &mut Operator, number: u64) {
     operator.machines.stop(number);
-    operator.images.push((number, operator.machines.get(number).disk.copy()));
+    operator.images.push((number, operator.machines.get(number).volume.copy()));
 }
 
 fn perhaps_isolate(operator: &mut Operator, number: u64) -> bool {

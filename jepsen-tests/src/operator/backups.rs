@@ -13,7 +13,7 @@ use super::machines::Settings;
 use super::network::world_node;
 use super::restores::{self, Restored, await_upload, own_history, require_real, shared};
 use super::scribe::{self, TimedWrite};
-use super::staff::{Operator, founder, source_of};
+use super::staff::{Operator, source_of};
 use super::state::{self, Keys};
 use super::target::{self, Condition};
 use crate::plan::FaultKind;
@@ -224,11 +224,15 @@ async fn lose_mount(operator: &mut Operator) -> Result<(), String> {
     let (leader, _) = operator.await_leader().await?;
     let number = (leader + 1) % operator.count;
     let series = own_history(operator, &shared(operator)).await?.series;
-    operator.does(FaultKind::Disk, format!("{number} loses the mount of the target"));
-    let local = target::archive(&machines.clock(), &machines.bucket.unmount(number), 0);
     let complains = || async {
         machines.get(number).server?.backups()?.status().error.filter(|it| it.contains("not shared"))
     };
+    // An earlier act may have left a warning.
+    let is_content = || async { complains().await.is_none().then_some(()) };
+    operator.eventually("the end of an earlier warning", Duration::from_secs(60), is_content).await?;
+
+    operator.does(FaultKind::Disk, format!("{number} loses the mount of the target"));
+    let local = target::archive(&machines.clock(), &machines.bucket.unmount(number), 0);
     operator.eventually("a warning of the follower", Duration::from_secs(60), complains).await?;
 
     let all = restores::list(&local).await?;
@@ -263,7 +267,7 @@ async fn lose_all(operator: &mut Operator) -> Result<(), String> {
     let disk = operator.new_folder(0);
     let others: Vec<String> = (1..operator.count).map(layout::name).collect();
     let restored = async {
-        offline::restore_backup(&machines.clock(), reader, &disk, &founder(0), &others).await?;
+        offline::restore_backup(&machines.clock(), reader, &disk, &layout::founder(0), &others).await?;
         let describe = |source: &mut raft_node::life::Source| {
             source.cluster = Some(cluster);
             source.revision = revision;

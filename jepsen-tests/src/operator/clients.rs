@@ -59,9 +59,9 @@ async fn use_process(machines: &Machines, ledger: &Ledger, number: u64) {
     }
 }
 
-/// Checks that every member has all writes that are owed, and lets the members race for one key.
-pub(super) async fn audit(operator: &Operator, episode: u64) -> Result<(), String> {
-    let Operator { machines, ledger, recorder, .. } = operator;
+/// Checks that every member has all writes that are owed. Returns a client for each member.
+pub(super) async fn require_writes(operator: &Operator) -> Result<Vec<Client>, String> {
+    let Operator { machines, ledger, .. } = operator;
     let writes = ledger.writes();
     if let Some(write) = writes.iter().find(|it| machines.get(it.machine).abandoned.contains(&it.folder)) {
         return Err(format!(
@@ -80,7 +80,13 @@ pub(super) async fn audit(operator: &Operator, episode: u64) -> Result<(), Strin
             return Err(format!("node {number} lacks an acknowledged write: {write:?}"));
         }
     }
+    Ok(clients)
+}
 
+/// As [`require_writes`], and lets the members race for one key.
+pub(super) async fn audit(operator: &Operator, episode: u64) -> Result<(), String> {
+    let clients = require_writes(operator).await?;
+    let recorder = &operator.recorder;
     let key = format!("owner/{episode}");
     let race = clients.iter().map(async |client| {
         let process = recorder.process();

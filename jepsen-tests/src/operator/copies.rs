@@ -2,16 +2,16 @@
 
 use kv_client::api::{Resolved, WriteOp};
 use kv_client::{Client, Outcome, Token};
-use raft_node::disk::sim::SimDisk;
 
 use super::acts::start_each;
 use super::ledger::Write;
 use super::repair;
 use super::staff::Operator;
+use super::volume::SimVolume;
 
 /// Folders of all members, and the writes that they have.
 pub(super) struct Images {
-    folders: Vec<SimDisk>,
+    folders: Vec<SimVolume>,
     writes: Vec<Write>,
 }
 
@@ -19,7 +19,7 @@ impl Images {
     /// Stops all members, and copies their folders.
     pub(super) fn take(operator: &Operator) -> Self {
         stop_all(operator);
-        let folders = (0..operator.count).map(|number| operator.machines.get(number).disk.copy()).collect();
+        let folders = (0..operator.count).map(|number| operator.machines.get(number).volume.copy()).collect();
         Self { folders, writes: operator.ledger.writes() }
     }
 

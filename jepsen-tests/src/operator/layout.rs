@@ -5,6 +5,7 @@ use std::time::Duration;
 use kv_server::backup::Schedule;
 use kv_server::size::{Pattern, SizeConfig};
 use raft_node::NodeConfig;
+use raft_node::offline::Founder;
 use rpc_core::random::SeededRandom;
 
 /// Number of machines. They are numbered from 0.
@@ -31,14 +32,19 @@ pub(super) struct Layout {
     /// Leaders keep so little log that new members need snapshots.
     pub(super) has_short_log: bool,
     pub(super) backups: Option<Schedule>,
-    /// Whether the operator often gives a replacement too little time, so that it ends halfway.
+    /// The operator often gives a replacement too little time, so that it ends halfway.
     pub(super) is_impatient: bool,
+    /// The nodes run as `etcd`.
+    pub(super) is_etcd: bool,
 }
 
 impl Layout {
     pub(super) fn draw(seed: u64, lease_reads: bool, random: &mut SeededRandom) -> Self {
         let style = [Style::Listed, Style::Grown, Style::Sized(1), Style::Sized(3)][(seed % 4) as usize];
+        // Half of the seeds without a size, which etcd's flags do not have.
+        let is_etcd = matches!(seed % 16, 4 | 5 | 8 | 9);
         let backups = match seed % 5 {
+            _ if is_etcd => None,
             0 | 1 => Some(Schedule { full: Duration::from_secs(6), ..Schedule::default() }),
             2 => Some(Schedule::default()),
             _ => None,
@@ -50,6 +56,7 @@ impl Layout {
             has_short_log: random.below(2) == 0,
             backups,
             is_impatient: seed % 7 == 5,
+            is_etcd,
         }
     }
 
@@ -95,6 +102,10 @@ pub(super) fn peer_url(number: u64) -> String {
 /// Returns the first `count` machines as a list of members.
 pub(super) fn members(count: u64) -> Vec<(u64, String)> {
     (0..count).map(|number| (number, name(number))).collect()
+}
+
+pub(super) fn founder(number: u64) -> Founder {
+    Founder { id: number, address: name(number) }
 }
 
 const PATTERN: &str = "kv-{}.test:7301";

@@ -6,12 +6,11 @@ use std::time::Duration;
 
 use kv_backup::Keep;
 use kv_client::Client;
-use kv_server::life::folder::{self, MemberFolder, Step};
+use kv_server::folder::{FolderError, Force, Orders, Refusal, Standing, Step, Volume};
 use kv_server::life::{End, Life, Notice, Surroundings};
-use kv_server::server::{Server, ServerConfig};
-use raft_node::disk::sim::{SimDisk, SimDiskOptions};
-use raft_node::life::{Home, LifeSettings, Source};
-use raft_node::{Profile, offline};
+use kv_server::server::{BackupOptions, Options, Server, ServerConfig};
+use raft_node::life::{LifeSettings, Source};
+use raft_node::{NodeConfig, Profile, offline};
 use rpc_core::driver::DatagramSocket;
 use rpc_core::driver::names::Resolver;
 use rpc_core::peer::Peer;
@@ -19,9 +18,10 @@ use rpc_core::runtime::Runtime;
 use rpc_core::security::Security;
 use rpc_core::sim::{OBSERVER, World};
 
-use super::layout::{self, Layout, MACHINES};
+use super::layout::{self, Layout, MACHINES, SPARE};
 use super::network::{self, Network, world_node};
 use super::target::{self, Bucket};
+use super::volume::{Mishap, SimVolume, Trap};
 use crate::workload::Recorder;
 
 /// Settings with which a machine starts.
@@ -29,6 +29,10 @@ use crate::workload::Recorder;
 pub(super) enum Settings {
     /// Those of the layout.
     Usual,
+    /// Those with `--force-new-cluster`.
+    Forced,
+    /// Those of a member that is added again: all members, and `--initial-cluster-state existing`.
+    Joining,
     /// Neither members nor an address, as after an installer has dropped the flags of the first start.
     Bare,
     /// Those of another machine, perhaps with this one's own address.
@@ -52,7 +56,7 @@ impl Lineage {
 /// One machine at one moment.
 #[derive(Clone)]
 pub(super) struct Machine {
-    pub(super) disk: SimDisk,
+    pub(super) volume: SimVolume,
     /// Number of folders before the present one.
     pub(super) folder: u64,
     /// Folders that the node has set aside without the operator.
@@ -63,8 +67,9 @@ pub(super) struct Machine {
     pub(super) settings: Option<Settings>,
     pub(super) server: Option<Server>,
     pub(super) notice: Option<Notice>,
+    /// Set if the last start has refused the folder.
+    pub(super) refusal: Option<Refusal>,
     last_lineage: Option<Lineage>,
-    home: Option<Home>,
     failure: Option<String>,
 }
 
@@ -91,7 +96,7 @@ pub(super) struct Machines {
 impl Machines {
     pub(super) fn new(world: &World, layout: Layout, recorder: Recorder) -> Self {
         let machine = |_| Machine {
-            disk: empty_disk(world),
+            volume: SimVolume::new(world),
             folder: 0,
             abandoned: Vec::new(),
             process: 0,
@@ -99,7 +104,7 @@ impl Machines {
             server: None,
             notice: None,
             last_lineage: None,
-            home: None,
+            refusal: None,
             failure: None,
         };
         let socket = world.bind(OBSERVER, network::host(250));
@@ -162,46 +167,68 @@ impl Machines {
             machine.settings = None;
             machine.server = None;
             machine.notice = None;
+            machine.refusal = None;
         });
         self.world.crash(world_node(number));
-        before.disk.crash();
+        before.volume.crash();
     }
 
     /// Stops a machine, and gives it another folder.
-    pub(super) fn put_folder(&self, number: u64, disk: SimDisk) {
+    pub(super) fn put_folder(&self, number: u64, volume: SimVolume) {
         self.stop(number);
         self.change(number, |machine| {
-            machine.disk = disk;
+            machine.volume = volume;
             machine.folder += 1;
             machine.last_lineage = None;
-            machine.home = None;
         });
     }
 
     pub(super) fn wipe(&self, number: u64) {
-        self.put_folder(number, empty_disk(&self.world));
+        self.put_folder(number, SimVolume::new(&self.world));
     }
 
-    /// Does what `kv-server set-aside` does.
-    pub(super) fn set_aside(&self, number: u64) {
-        self.stop(number);
-        let home = offline::home(&*self.get(number).disk.open(&self.clock()).files);
-        self.wipe(number);
-        self.change(number, |machine| machine.home = home);
+    /// Sets a trap in the folder of a machine. Soon after it has sprung, the power or the space is back.
+    pub(super) fn set_trap(&self, number: u64, trap: Trap) {
+        let machines = self.clone();
+        let volume = self.get(number).volume;
+        volume.set_trap(trap);
+        self.clock().spawn("trap", async move {
+            while matches!(volume.trap(), Trap::Set(..)) {
+                machines.clock().sleep(TRAP_INTERVAL).await;
+            }
+            let Trap::Sprung(mishap) = volume.trap() else { return };
+            machines.note(
+                "fault",
+                format!("{mishap:?} at {number}, with {:?}", volume.list("").unwrap_or_default()),
+            );
+            if mishap == Mishap::DiskFull {
+                machines.clock().sleep(FULL_TIME).await;
+            }
+            volume.set_trap(Trap::Off);
+            if let Some(settings) = machines.get(number).settings {
+                machines.start(number, settings);
+            }
+        });
     }
 
     /// Starts a machine, after a power cut if it runs.
     pub(super) fn start(&self, number: u64, settings: Settings) {
+        self.launch(number, settings, if settings == Settings::Forced { Force::Asked } else { Force::Off });
+    }
+
+    fn launch(&self, number: u64, settings: Settings, force: Force) {
         self.stop(number);
-        let departure = offline::departure(&*self.get(number).disk.open(&self.clock()).files);
-        if let Step::SetAside(cause) = folder::decide(MemberFolder::Unchanged, departure, false) {
-            self.note("node", format!("{number} sets its folder aside: {cause}"));
-            self.change(number, |machine| machine.abandoned.push(machine.folder));
-            self.set_aside(number);
-        }
         self.change(number, |machine| machine.settings = Some(settings));
         let runtime = self.world.start(world_node(number));
-        runtime.spawn("process", self.clone().run(runtime.clone(), number, settings));
+        let machines = self.clone();
+        let process = self.get(number).process;
+        runtime.clone().spawn("process", async move {
+            let end = machines.run(runtime, number, settings, force).await;
+            let is_trapped = matches!(machines.get(number).volume.trap(), Trap::Sprung(_));
+            machines
+                .clock()
+                .spawn("supervisor", machines.clone().supervise(number, process, end, is_trapped));
+        });
     }
 
     /// Drops the nodes, which refer to these machines.
@@ -211,59 +238,105 @@ impl Machines {
         }
     }
 
-    async fn run(self, runtime: Runtime, number: u64, settings: Settings) {
-        let life = self.life(runtime.clone(), number, settings);
-        let machine = self.get(number);
+    async fn run(
+        &self,
+        runtime: Runtime,
+        number: u64,
+        settings: Settings,
+        force: Force,
+    ) -> Result<End, FolderError> {
+        let mut node = self.node(number, settings);
+        let standing = self.prepare(&runtime, number, &mut node, force).await?;
+        let life = self.life(runtime.clone(), number, settings, node, standing);
+
         let socket = self.world.bind(world_node(number), self.network.address(number));
-        let end = match life.start(machine.disk.open(&runtime), Box::new(socket)).await {
-            Ok(server) => {
-                if let Some(schedule) = self.layout.backups {
-                    let target = self.bucket.of_machine(runtime.clone(), number);
-                    runtime.spawn(
-                        "backups",
-                        server.back_up(target, target::keys(), schedule, Keep::default()).run(),
-                    );
+        let disk = self.get(number).volume.own_storage()?.open(&runtime);
+        let server = life.start(disk, Box::new(socket)).await?;
+        if let Some(backups) = server.backups() {
+            runtime.spawn("backups", Arc::clone(backups).run());
+        }
+        self.change(number, |machine| machine.server = Some(server.clone()));
+        Ok(life.attend(&server).await)
+    }
+
+    /// Takes the step that the folder needs. During a takeover, etcd's members replace those of `node`.
+    async fn prepare(
+        &self,
+        runtime: &Runtime,
+        number: u64,
+        node: &mut NodeConfig,
+        force: Force,
+    ) -> Result<Standing, FolderError> {
+        let volume = self.get(number).volume;
+        let folder = volume.folder();
+        let tell = |sentence: &str| self.note("node", format!("{number}: {sentence}"));
+        let orders = Orders { is_etcd: self.layout.is_etcd, is_joining: node.joining, rebuild: false, force };
+        let plan = folder.plan(orders, &tell)?;
+
+        if plan.step != Step::Open {
+            let own = volume.files("").and_then(|files| offline::glance(&*files).ok()?);
+            let has_given_way = own.is_some_and(|own| own.departure.is_some());
+            self.change(number, |machine| {
+                if has_given_way {
+                    machine.abandoned.push(machine.folder);
                 }
-                let urls = Some(layout::peer_url(life.server.node.id)).filter(|_| settings != Settings::Bare);
-                server.node().publish(Profile::new(
-                    life.settings.name.clone(),
-                    urls.into_iter().collect(),
-                    Vec::new(),
-                ));
-                self.change(number, |machine| machine.server = Some(server.clone()));
-                life.attend(&server).await
-            }
-            Err(error) => End::Failed(error.to_string()),
-        };
-        self.clock().spawn("supervisor", self.clone().supervise(number, machine.process, end));
+                machine.folder += 1;
+                machine.last_lineage = None;
+            });
+        }
+
+        let mut place = plan.inherited_place().cloned();
+        if plan.step == Step::TakeOver {
+            let etcd = volume.etcd().expect("the decision has seen these files");
+            let import = etcd.import(number);
+            place = Some(import.record.place.clone());
+            folder.take_over(import, |disk| etcd.fill(runtime, number, disk), &tell).await?;
+        }
+        if let Some(place) = place.filter(|_| node.id == number) {
+            node.members = layout::members(place.other_urls.len() as u64 + 1);
+            node.joining = true;
+        }
+        folder.prepare(runtime, plan, &layout::founder(number), &tell).await
     }
 
     /// Ends a process, and starts the next one unless the operator has stepped in.
-    async fn supervise(self, number: u64, process: u64, end: End) {
+    async fn supervise(self, number: u64, process: u64, end: Result<End, FolderError>, is_trapped: bool) {
         let machine = self.get(number);
         let Some(settings) = machine.settings.filter(|_| machine.process == process) else { return };
         self.stop(number);
         self.change(number, |machine| machine.settings = Some(settings));
+        let fail = |reason| {
+            self.change(number, |machine| machine.failure = Some(format!("node {number}: {reason}")))
+        };
         match end {
-            End::Restart | End::Wipe | End::Recover => {}
-            End::Refused(notice) | End::Lost(notice) => {
+            Ok(End::Restart) => {}
+            Ok(End::Recover) => return self.launch(number, settings, Force::Confirmed),
+            Ok(End::Refused(notice) | End::Lost(notice)) => {
                 self.advise(number, Some(&notice));
                 self.clock().sleep(RESTART_PAUSE).await;
             }
-            End::Damaged(reason) | End::Failed(reason) => {
-                return self
-                    .change(number, |machine| machine.failure = Some(format!("node {number}: {reason}")));
+            Ok(End::Failed(_)) | Err(_) if is_trapped => self.clock().sleep(RESTART_PAUSE).await,
+            Err(FolderError::Refused(refusal)) => {
+                self.note("node", format!("{number} refuses its folder: {refusal:?}"));
+                self.change(number, |machine| machine.refusal = Some(refusal));
+                self.clock().sleep(RESTART_PAUSE).await;
             }
+            Ok(End::Damaged(reason) | End::Failed(reason)) => return fail(reason),
+            Err(error) => return fail(format!("{error:?}")),
         }
         if self.get(number).process == process + 1 {
             self.start(number, settings);
         }
     }
 
-    fn life(&self, runtime: Runtime, number: u64, settings: Settings) -> Life {
+    fn node(&self, number: u64, settings: Settings) -> NodeConfig {
         let mut node = self.layout.node(number);
         match settings {
-            Settings::Usual => {}
+            Settings::Usual | Settings::Forced => {}
+            Settings::Joining => {
+                node.members = layout::members(SPARE);
+                node.joining = true;
+            }
             Settings::Bare => {
                 node.members = vec![(number, "127.0.0.1:7301".to_owned())];
                 node.joining = false;
@@ -275,22 +348,43 @@ impl Machines {
                 }
             }
         }
+        node
+    }
+
+    fn life(
+        &self,
+        runtime: Runtime,
+        number: u64,
+        settings: Settings,
+        node: NodeConfig,
+        standing: Standing,
+    ) -> Life {
+        let name = format!("kv-{}", node.id);
+        let is_address_guessed = settings == Settings::Bare;
+        let urls = if is_address_guessed { Vec::new() } else { vec![layout::peer_url(node.id)] };
+        let backups = self.layout.backups.map(|schedule| BackupOptions {
+            target: self.bucket.of_machine(runtime.clone(), number),
+            keys: target::keys(),
+            schedule,
+            keep: Keep::default(),
+        });
         Life {
             runtime,
             surroundings: Arc::new(Console { machines: self.clone(), number }),
-            settings: LifeSettings {
-                name: format!("kv-{}", node.id),
-                is_address_guessed: settings == Settings::Bare,
-                home: self.get(number).home,
-                ..LifeSettings::default()
+            options: Options {
+                profile: Some(Profile::new(name.clone(), urls, Vec::new())),
+                life: LifeSettings { name, is_address_guessed, ..LifeSettings::default() },
+                size: self.layout.size(node.id),
+                backups,
+                ..Options::default()
             },
-            size: self.layout.size(node.id),
             server: ServerConfig::new(node, Security::insecure()),
-            level_max: None,
+            folder: self.get(number).volume.folder(),
+            standing,
             replace_lost: self.layout.replace_lost,
             rebuild: false,
-            ends_if_lost: false,
-            is_cleared: false,
+            is_etcd: self.layout.is_etcd,
+            allows_etcd_rollback: false,
         }
     }
 
@@ -334,13 +428,8 @@ impl Surroundings for Console {
     }
 }
 
-pub(super) fn empty_disk(world: &World) -> SimDisk {
-    // Syncs take long enough for messages and power cuts to fall into them.
-    SimDisk::new(
-        world.fork_random(),
-        SimDiskOptions { sync_time_max: Duration::from_millis(8), ..SimDiskOptions::default() },
-    )
-}
-
+const TRAP_INTERVAL: Duration = Duration::from_millis(20);
+/// Time for which a disk stays full. Another start falls into it.
+const FULL_TIME: Duration = Duration::from_secs(3);
 /// Time after which the supervisor starts a node that has refused.
 const RESTART_PAUSE: Duration = Duration::from_secs(2);

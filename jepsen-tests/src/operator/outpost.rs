@@ -14,8 +14,9 @@ use rpc_core::driver::fault::LinkPolicy;
 use rpc_core::security::Security;
 
 use super::layout::MACHINES;
-use super::machines::{Machines, empty_disk};
+use super::machines::Machines;
 use super::network::{self, world_node};
+use super::volume::empty_disk;
 
 /// The machine. Its power is cut when it is dropped.
 pub(super) struct Outpost {

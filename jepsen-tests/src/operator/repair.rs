@@ -4,6 +4,8 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use kv_client::api::MemberChange;
+use kv_server::folder::Refusal;
+use kv_server::folder::names::{MARK_RECORD, MEMBER};
 use kv_server::life::Advice;
 use raft_node::life::Obstacle;
 use raft_node::status::Role;
@@ -11,6 +13,7 @@ use raft_node::status::Role;
 use super::layout::{self, MACHINES, SPARE};
 use super::machines::{Lineage, Machines, Settings};
 use super::staff::Operator;
+use super::volume::Trap;
 
 /// Heals the network, and follows advice until the members are one healthy cluster with the wanted history.
 pub(super) async fn until_healthy(operator: &mut Operator) -> Result<(), String> {
@@ -45,6 +48,11 @@ pub(super) async fn until_healthy(operator: &mut Operator) -> Result<(), String>
             Some(cluster) if clock.now() - unhealthy_at >= STEADY_TIME => {
                 operator.ledger.settle(cluster);
                 operator.forked.clear();
+                operator.prefers_etcd = false;
+                operator.survivor = None;
+                for number in 0..MACHINES {
+                    machines.get(number).volume.set_trap(Trap::Off);
+                }
                 return Ok(());
             }
             Some(_) => {}
@@ -58,6 +66,8 @@ pub(super) async fn until_healthy(operator: &mut Operator) -> Result<(), String>
                 let number = operator.random.below(MACHINES);
                 if let Some(notice) = machines.get(number).notice {
                     follow(operator, number, notice.advice).await?;
+                } else if let Some(refusal) = machines.get(number).refusal {
+                    choose(operator, number, refusal).await?;
                 }
                 unhealthy_at = clock.now();
             }
@@ -70,11 +80,6 @@ async fn follow(operator: &mut Operator, number: u64, advice: Advice) -> Result<
     let machines = operator.machines.clone();
     let wanted = operator.ledger.wanted();
     let is_unwanted = |number: &u64| machines.get(*number).lineage().is_some_and(|it| !wanted.has(it));
-    let restart_empty = |number: u64| {
-        machines.note("operator", format!("sets the folder of {number} aside"));
-        machines.set_aside(number);
-        machines.start(number, Settings::Usual);
-    };
     let has_wanted_leader = operator.leader().is_some_and(|(leader, _)| !is_unwanted(&leader));
     match advice {
         Advice::Discard if number == SPARE => machines.wipe(number),
@@ -82,6 +87,13 @@ async fn follow(operator: &mut Operator, number: u64, advice: Advice) -> Result<
         _ if number == SPARE => {}
         Advice::Add(members) | Advice::TakeBack(members) => {
             operator.change(&members, MemberChange::Add { address: layout::name(number) }).await;
+        }
+        // Without a quorum, the notice says to recover first.
+        Advice::Replace { .. } if machines.layout.is_etcd && operator.leader().is_none() => {}
+        Advice::Replace { id, members, .. } if machines.layout.is_etcd => {
+            operator.change(&members, MemberChange::Remove { id }).await;
+            machines.wipe(number);
+            machines.start(number, Settings::Joining);
         }
         Advice::Replace { id, members, .. }
             if machines.layout.is_impatient && operator.random.below(4) > 0 =>
@@ -93,34 +105,88 @@ async fn follow(operator: &mut Operator, number: u64, advice: Advice) -> Result<
             operator.change(&members, MemberChange::Replace { old: id, address: None }).await;
         }
         Advice::Resize(_) => _ = operator.resize().await,
-        Advice::SetAside | Advice::Salvage if is_unwanted(&number) => restart_empty(number),
+        Advice::SetAside | Advice::Salvage if is_unwanted(&number) => restart_empty(operator, number).await?,
         Advice::SetAside | Advice::Salvage if operator.forked.contains(&number) => {
             let folder = machines.get(number).folder;
             operator.ledger.give_up(|write| write.machine == number && write.folder == folder);
-            restart_empty(number);
+            restart_empty(operator, number).await?;
         }
         Advice::Salvage => return Err(format!("node {number} has given up the wanted history")),
         Advice::SetAside => {
             for other in (0..operator.count).filter(is_unwanted) {
-                restart_empty(other);
+                restart_empty(operator, other).await?;
             }
         }
         Advice::StartFounders(absent) | Advice::StartRestorers(absent) | Advice::StartHeirs(absent) => {
             for member in absent.iter().filter(|it| matches!(it.obstacle, Obstacle::Data(_))) {
-                restart_empty(if is_unwanted(&number) { number } else { member.number });
+                restart_empty(operator, if is_unwanted(&number) { number } else { member.number }).await?;
             }
         }
-        Advice::Choose(_) if is_unwanted(&number) && has_wanted_leader => restart_empty(number),
+        Advice::Choose(_) if is_unwanted(&number) && has_wanted_leader => {
+            restart_empty(operator, number).await?
+        }
+        Advice::Revive(address) => revive(operator, &address).await?,
         Advice::Reconnect(_) => {}
-        Advice::MountData(_) => restart_empty(number),
-        Advice::RegainQuorum(_) | Advice::AwaitNames(_) | Advice::Revive(_) | Advice::Choose(_) => {
+        Advice::MountData(_) => restart_empty(operator, number).await?,
+        Advice::RegainQuorum(_) | Advice::Reclaim(_) | Advice::AwaitNames(_) | Advice::Choose(_) => {
             if let Some(survivor) = operator.survivor.take() {
                 machines.note("operator", format!("recovers the folder of {survivor}"));
-                operator.ledger.restore(operator.recover(survivor).await?);
+                let source = operator.recover(survivor).await?;
+                operator.ledger.restore(source);
                 machines.start(survivor, Settings::Usual);
             }
         }
     }
+    Ok(())
+}
+
+/// Forces the member at `address`, if the others are lost, and adds them again.
+async fn revive(operator: &mut Operator, address: &str) -> Result<(), String> {
+    let Some(survivor) = operator.survivor.take() else { return Ok(()) };
+    if layout::name(survivor) != address {
+        return Err(format!("the advice names {address}, but {survivor} has the newest writes"));
+    }
+    let machines = operator.machines.clone();
+    machines.note("operator", format!("forces {survivor}"));
+    let others: Vec<u64> = (0..operator.count).filter(|number| *number != survivor).collect();
+    for number in &others {
+        machines.wipe(*number);
+    }
+
+    // The flag acts only once, unless there was a start without it.
+    let former = machines.get(survivor).lineage();
+    machines.start(survivor, Settings::Usual);
+    machines.clock().sleep(STEADY_TIME).await;
+    machines.start(survivor, Settings::Forced);
+    let new_source = || async { machines.get(survivor).lineage().filter(|it| Some(*it) != former)?.source };
+    operator.ledger.restore(operator.eventually("the forced start", 2 * SPLIT_TIME_MAX, new_source).await?);
+    for number in others {
+        machines.start(number, Settings::Joining);
+    }
+    Ok(())
+}
+
+async fn restart_empty(operator: &mut Operator, number: u64) -> Result<(), String> {
+    operator.set_aside(number).await?;
+    operator.machines.start(number, Settings::Usual);
+    Ok(())
+}
+
+/// Runs the command for the wanted side, of those that a node prints when it refuses its folder.
+async fn choose(operator: &mut Operator, number: u64, refusal: Refusal) -> Result<(), String> {
+    match refusal {
+        Refusal::Rival | Refusal::NewerAside(_) if operator.prefers_etcd => {
+            operator.set_aside(number).await?
+        }
+        Refusal::Rival | Refusal::UndatedRestore | Refusal::MemberDeleted => {
+            operator.machines.note("operator", format!("keeps the data of {number}"));
+            let volume = operator.machines.get(number).volume;
+            volume.delete(MEMBER);
+            volume.delete(MARK_RECORD);
+        }
+        _ => return Err(format!("node {number} refuses its folder without a reason: {refusal:?}")),
+    }
+    operator.start_with_trap(number, Settings::Usual);
     Ok(())
 }
 
@@ -158,6 +224,9 @@ fn healthy_cluster(operator: &Operator) -> Option<u128> {
     let members = leader.node().status().members;
     let is_well = |number: u64| {
         let Some(server) = operator.machines.get(number).server else { return false };
+        if matches!(operator.machines.get(number).volume.trap(), Trap::Sprung(_)) {
+            return false;
+        }
         let own = server.node().status();
         let votes = members.iter().any(|it| it.incarnation == own.incarnation && it.voter);
         votes && own.is_ready() && server.node().has_data() && Lineage::of(&server) == Some(lineage)

@@ -5,19 +5,20 @@ use std::time::Duration;
 
 use kv_client::Client;
 use kv_client::api::{KvSizeClient, MemberChange, ResizeRequest};
+use kv_server::folder::{FolderError, Refusal, Volume, names};
 use kv_server::offline;
 use kv_server::server::Server;
 use raft_node::disk::Disk;
-use raft_node::disk::sim::SimDisk;
 use raft_node::life::Source;
-use raft_node::offline::{Founder, SnapshotStream, ancestry, describe_restore};
+use raft_node::offline::{SnapshotStream, ancestry, describe_restore};
 use raft_node::status::Role;
 use rpc_core::random::SeededRandom;
 
-use super::layout::{self, MACHINES};
-use super::ledger::Ledger;
-use super::machines::{Machines, empty_disk};
+use super::layout::{self, MACHINES, founder};
+use super::ledger::{Ledger, Wanted};
+use super::machines::{Machines, Settings};
 use super::network::world_node;
+use super::volume::{Mishap, SimVolume, Trap};
 use crate::plan::FaultKind;
 use crate::runner::Effects;
 use crate::workload::Recorder;
@@ -33,11 +34,13 @@ pub(super) struct Operator {
     /// The machines below this number should be the voters.
     pub(super) count: u64,
     /// Earlier copies of folders, with their machines.
-    pub(super) images: Vec<(u64, SimDisk)>,
+    pub(super) images: Vec<(u64, SimVolume)>,
     /// Machines whose own writes the operator gives up, because such copies were put back in the present act.
     pub(super) forked: Vec<u64>,
     /// Member whose folder is to be recovered once a node advises that, because a majority is lost.
     pub(super) survivor: Option<u64>,
+    /// etcd has served in the present act, and the operator wants its data.
+    pub(super) prefers_etcd: bool,
     pub(super) effects: Effects,
 }
 
@@ -52,6 +55,7 @@ impl Operator {
             images: Vec::new(),
             forked: Vec::new(),
             survivor: None,
+            prefers_etcd: false,
             effects: Effects::default(),
         }
     }
@@ -154,25 +158,90 @@ impl Operator {
         source_of(&disk)
     }
 
-    /// Does what `kv-server recover` does with the folder of a machine.
-    pub(super) async fn recover(&self, number: u64) -> Result<Source, String> {
+    /// Pastes the manual's commands for a lost quorum at a machine, which name `set-aside-1`, and corrects them as they say.
+    pub(super) async fn recover(&mut self, number: u64) -> Result<Source, String> {
         let clock = self.machines.clock();
-        let old = self.machines.get(number).disk;
-        let disk = self.new_folder(number);
-        let recovered = offline::recover(&clock, &old.open(&clock), &disk, &founder(number)).await;
-        recovered.map_err(|error| format!("not recovered: {error}"))?;
-        source_of(&disk)
+        self.set_aside(number).await?;
+        let volume = self.machines.get(number).volume;
+        let name = match volume.folder().check_source(&names::aside(1)) {
+            Err(FolderError::Refused(Refusal::OlderSource(newer))) => newer,
+            _ => names::aside(1),
+        };
+
+        let recover = async |volume: SimVolume| {
+            let disk = volume.folder().begin_restore()?;
+            offline::recover(&clock, &volume.open(&name)?, &disk, &founder(number)).await?;
+            volume.folder().finish_restore()?;
+            Ok(disk)
+        };
+        let disk =
+            self.command(number, recover).await.map_err(|error| format!("not recovered: {error:?}"))?;
+        let source = source_of(&disk)?;
+        if source.cluster.map(Wanted::Cluster) != Some(self.ledger.wanted()) {
+            return Err(format!("node {number} was recovered from {name}, which is not its newest data"));
+        }
+        Ok(source)
+    }
+
+    /// Stops a machine, and runs `kv-server set-aside` there twice.
+    pub(super) async fn set_aside(&mut self, number: u64) -> Result<(), String> {
+        self.machines.note("operator", format!("sets the folder of {number} aside"));
+        self.machines.put_folder(number, self.machines.get(number).volume);
+        for _ in 0..2 {
+            match self.command(number, async |volume| volume.folder().set_aside()).await {
+                Ok(_) | Err(FolderError::Refused(Refusal::NoData)) => {}
+                Err(error) => return Err(format!("not set aside: {error:?}")),
+            }
+        }
+        Ok(())
+    }
+
+    /// Runs a command at a stopped machine, and again if a mishap has interrupted it.
+    pub(super) async fn command<T, F: Future<Output = Result<T, FolderError>>>(
+        &mut self,
+        number: u64,
+        run: impl Fn(SimVolume) -> F,
+    ) -> Result<T, FolderError> {
+        let volume = self.machines.get(number).volume;
+        volume.set_trap(self.draw_trap());
+        let result = run(volume.clone()).await;
+        let trap = volume.trap();
+        volume.set_trap(Trap::Off);
+        let (Trap::Sprung(mishap), Err(_)) = (trap, &result) else { return result };
+        self.machines.note("fault", format!("{mishap:?} in a command at {number}"));
+        volume.crash();
+        run(volume).await
+    }
+
+    /// Returns a mishap at one of the next changes of a folder, or none.
+    pub(super) fn draw_trap(&mut self) -> Trap {
+        let change_count = self.random.below(CHANGE_COUNT_MAX);
+        match self.random.below(3) {
+            0 => Trap::Set(Mishap::PowerCut, change_count),
+            1 => Trap::Set(Mishap::DiskFull, change_count),
+            _ => Trap::Off,
+        }
+    }
+
+    pub(super) fn start_with_trap(&mut self, number: u64, settings: Settings) {
+        let trap = self.draw_trap();
+        self.machines.note("operator", format!("starts {number} as {settings:?}"));
+        self.machines.set_trap(number, trap);
+        self.machines.start(number, settings);
+    }
+
+    pub(super) async fn start_all_with_traps(&mut self) {
+        for number in self.shuffled() {
+            self.start_with_trap(number, Settings::Usual);
+            self.dawdle(3_000).await;
+        }
     }
 
     pub(super) fn new_folder(&self, number: u64) -> Disk {
-        let disk = empty_disk(&self.machines.world);
-        self.machines.put_folder(number, disk.clone());
+        self.machines.wipe(number);
+        let disk = self.machines.get(number).volume.own_storage().expect("a new folder has no trap");
         disk.open(&self.machines.clock())
     }
-}
-
-pub(super) fn founder(number: u64) -> Founder {
-    Founder { id: number, address: layout::name(number) }
 }
 
 pub(super) fn source_of(disk: &Disk) -> Result<Source, String> {
@@ -181,4 +250,6 @@ pub(super) fn source_of(disk: &Disk) -> Result<Source, String> {
         .ok_or_else(|| "a restored folder names no source".to_owned())
 }
 
+/// Number of changes in the longest sequence: a takeover beside former data, whose node then gives way to another member.
+const CHANGE_COUNT_MAX: u64 = 20;
 const COMMAND_TIMEOUT: Duration = Duration::from_secs(5);

@@ -28,10 +28,17 @@ def type_in_shell(rig: Rig, command: str) -> None:
 
 
 @pytest.mark.gate
-def test_a_deleted_member_folder_sets_the_data_aside(rig: Rig, node: Etcd) -> None:
+def test_after_a_deleted_member_folder_the_operator_chooses(rig: Rig, node: Etcd) -> None:
     # Scripts do not always stop the node first.
     shutil.rmtree(node.data(1) / "member")
     node.stop()
+    emptying, keeping = printed_commands(node, "member/ was deleted")
+    type_in_shell(rig, keeping)
+    node.up().ctl("get", "key").expect(says="saved")
+
+    node.stop()
+    shutil.rmtree(node.data(1) / "member")
+    type_in_shell(rig, emptying)
     assert node.up().ctl("get", "key").stdout == ""
     rig.run(rig.kv_server, "inspect", node.data(1) / "set-aside-1", says="revision 2")
 
@@ -46,6 +53,42 @@ def test_a_restored_member_folder_is_taken_over_and_the_former_data_kept(rig: Ri
 
     node.up().ctl("get", "key").expect(says="saved")
     rig.run(rig.kv_server, "inspect", node.data(1) / "set-aside-1", says="revision 3")
+
+
+def test_a_restore_that_an_earlier_version_has_ignored_is_not_served(rig: Rig, node: Etcd) -> None:
+    node.ctl("snapshot", "save", "backup")
+    node.ctl("put", "key", "later")
+    node.stop()
+    rig.run(tools.etcdutl(), "snapshot", "restore", "backup", "--data-dir=restored")
+    shutil.rmtree(node.data(1) / "member")
+    (rig.folder / "restored/member").rename(node.data(1) / "member")
+    # Those versions kept no such record.
+    (node.data(1) / "MEMBER-MARK").unlink()
+
+    _, keeping = printed_commands(node, "the node's own data has the newest writes")
+    type_in_shell(rig, keeping)
+    node.up().ctl("get", "key").expect(says="later")
+
+
+def test_etcd_refuses_a_folder_that_began_here(rig: Rig, node: Etcd) -> None:
+    node.stop()
+    rig.run(rig.kv_server, "hand-back", node.data(1), code=1, says="etcd would start empty")
+    shutil.rmtree(node.data(1) / "member")
+    assert rig.run(tools.etcd(), *node.command(1)[1:], code=None, says="proxy").code != 0
+
+
+@pytest.mark.parametrize("record", ["due", "recovered"])
+def test_a_failed_forced_start_of_level_8_is_undone(rig: Rig, node: Etcd, record: str) -> None:
+    before = node.ctl("get", "key", "--write-out=json").json()["header"]
+    node.stop()
+    data = node.data(1)
+    rig.run(rig.kv_server, "set-aside", data)
+    if record == "recovered":
+        rig.run(rig.kv_server, "recover", data / "set-aside-1", "--id=1", f"--members=1={node.addresses[1]}", "--data", data)
+    (data / "FORCE-NEW-CLUSTER").write_text(f"{record}\n")
+
+    after = node.up().ctl("get", "key", "--write-out=json").json()["header"]
+    assert (after["cluster_id"], after["revision"]) == (before["cluster_id"], before["revision"])
 
 
 def test_an_earlier_copy_of_the_member_folder_is_no_backup(rig: Rig, node: Etcd) -> None:

@@ -144,6 +144,22 @@ def test_a_forced_member_goes_on_alone_and_the_flag_can_stay(members: Installati
     members.up().wait_for_voters(3)
 
 
+def test_a_member_is_not_forced_beside_a_survivor_with_newer_writes(rig: Rig) -> None:
+    members = Installation(rig, 5).up()
+    members.wait_for_voters(5)
+    members.stop(1)
+    eventually("a write", lambda: members.attempt("put", "key", "newer", node=2).code == 0)
+    # A surviving leader would pass the write on.
+    survivor = 3 if members.leader() == 2 else 2
+    assert members.value("key", survivor) == "newer"
+    members.kill(*(node for node in members.processes if node != survivor))
+
+    members.own[1]["force-new-cluster"] = "true"
+    members.start(1)
+    members.processes[1].wait_for_output(f"the member at {members.addresses[survivor]} has newer writes")
+    assert members.attempt("get", "key").code != 0
+
+
 def test_a_forced_member_of_a_cluster_that_serves_removes_nobody(members: Installation) -> None:
     members.stop(1)
     members.own[1]["force-new-cluster"] = "true"

@@ -88,7 +88,12 @@ def test_keys_revisions_leases_and_users_are_there_and_etcd_can_return(rig: Rig)
     members.stop()
     assert files == {node: digests(members.data(node) / "member") for node in members.ids}
 
-    members.use_etcd().start()
+    members.use_etcd()
+    rig.run(rig.kv_server, "hand-back", members.data(1), "--dry-run", says="gives up 1 revision since the swap")
+    for node in members.ids:
+        rig.run(*members.command(node), code=1, says="member and proxy directories exist")
+        rig.run(rig.kv_server, "hand-back", members.data(node), says="etcd can now start")
+    members.start()
     assert eventually("etcd serves", lambda: members.rows(1, ROOT)) == rows
 
 
@@ -184,10 +189,10 @@ def test_removing_the_files_of_etcd_loses_nothing(etcd: Installation) -> None:
     etcd.use_ours().up().wait_for_voters(3)
     etcd.ctl("put", "key", "second")
     etcd.stop()
-    for node in etcd.ids:
-        shutil.rmtree(etcd.data(node) / "member")
 
-    for _ in range(2):
+    for _ in range(3):
+        for node in etcd.ids:
+            shutil.rmtree(etcd.data(node) / "member", ignore_errors=True)
         assert etcd.up().value("key") == "second"
         etcd.stop()
 
@@ -207,11 +212,24 @@ def test_a_folder_in_use_or_with_a_damaged_log_is_refused_unchanged(rig: Rig) ->
     assert digests(member.data(1)) == files
 
 
+def test_a_setting_lets_etcd_return_without_a_command(rig: Rig) -> None:
+    member = Installation(rig, 1).use_etcd().up()
+    member.ctl("put", "key", "etcd's")
+    member.kill()
+    member.use_ours().up().ctl("put", "key", "ours")
+    member.stop()
+    process = rig.start("allowing", *member.command(1), env={"KV_ALLOW_ETCD_ROLLBACK": "true"})
+    process.wait_for_output("ready to serve")
+    process.stop()
+    assert member.use_etcd().up().value("key") == "etcd's"
+
+
 def test_after_the_way_back_neither_side_is_chosen_in_silence(rig: Rig) -> None:
     member = Installation(rig, 1).use_etcd().up()
     member.kill()
     member.use_ours().up().ctl("put", "key", "ours")
     member.stop()
+    rig.run(rig.kv_server, "hand-back", member.data(1))
     member.use_etcd().up().ctl("put", "key", "etcd's")
     member.kill()
 

@@ -45,6 +45,11 @@ fn a_restore_that_waits_for_a_choice_reaches_an_emptied_member_before_that_found
 }
 
 #[test]
+fn an_import_that_is_interrupted_after_its_record_begins_again() {
+    passes_with(164, &["restores member/ everywhere", r#""ETCD-TAKEOVER", "UNFINISHED""#]);
+}
+
+#[test]
 fn the_retention_keeps_the_snapshot_that_has_replaced_a_damaged_segment() {
     passes_with(91, &["the target damages", "restores Revision"]);
 }

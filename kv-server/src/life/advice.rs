@@ -34,6 +34,8 @@ pub enum Advice {
     MountData(String),
     /// Start the members at these addresses, or set the folder aside if another cluster has taken over.
     Choose(Vec<String>),
+    /// Start the other members, or get the keys back from this folder inside the data folder.
+    Reclaim(String),
     /// Add this node through the members at these addresses.
     Add(Vec<String>),
     /// Stop this removed node, or add it again through these members.
@@ -69,6 +71,7 @@ impl Advice {
     pub(super) fn patience(&self) -> Duration {
         match self {
             Self::StartFounders(_)
+            | Self::Reclaim(_)
             | Self::AwaitNames(_)
             | Self::Reconnect(_)
             | Self::Resize(_)

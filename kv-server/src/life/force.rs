@@ -18,12 +18,13 @@ pub(super) async fn until_due(life: &Life, server: &Server) {
     let started = life.runtime.now();
     let mut lacking_count = 0;
     let mut told = String::new();
-    while life.settings.is_forced && !node.status().is_ready() {
+    while life.standing.is_forced && !node.status().is_ready() {
         life.runtime.sleep(INTERVAL).await;
         let own = node.status();
         let decision = node.decision();
         let is_member = decision == Decision::Resume && !own.members.is_empty();
-        lacking_count = if is_member && !has_quorum(life, &own).await { lacking_count + 1 } else { 0 };
+        let minority = if is_member { minority(life, &own).await } else { None };
+        lacking_count = if minority.is_some() { lacking_count + 1 } else { 0 };
         let is_restored =
             matches!(decision, Decision::Wait(Wait::Heirs(_) | Wait::Restorers(_) | Wait::Founder));
         if lacking_count < LOOKS && !(is_restored && life.runtime.now() - started >= PATIENCE) {
@@ -33,7 +34,13 @@ pub(super) async fn until_due(life: &Life, server: &Server) {
         let others = if is_member { other_voters(&own) } else { life.others() };
         let sentence = match reach::out_of_reach(life, &others).await {
             Some(silence) => format!("waits while that member runs, because it could go on too: {silence}"),
-            None if is_member => return,
+            None if is_member => match minority.and_then(|minority| minority.further_ahead) {
+                Some(address) => format!(
+                    "waits, because the member at {address} has newer writes. Set the flag on that member instead, or stop it to \
+                     give them up"
+                ),
+                None => return,
+            },
             None if decision == Decision::Wait(Wait::Founder) => {
                 "has no effect here, because another running member goes first: set it on that one".to_owned()
             }
@@ -44,7 +51,7 @@ pub(super) async fn until_due(life: &Life, server: &Server) {
             }
         };
         if sentence != told {
-            tracing::warn!("--force-new-cluster {sentence}");
+            life.surroundings.tell(&format!("--force-new-cluster {sentence}"));
             told = sentence;
         }
     }
@@ -55,16 +62,37 @@ fn other_voters(own: &Status) -> Vec<String> {
     own.members.iter().filter(|it| it.voter && it.id != own.id).map(|it| it.address.clone()).collect()
 }
 
-/// Returns whether a majority of the voters runs, or another member has a leader.
-async fn has_quorum(life: &Life, own: &Status) -> bool {
+/// Running members that are no quorum.
+struct Minority {
+    /// Address of the one with the newest log, if that has entries that this node lacks.
+    further_ahead: Option<String>,
+}
+
+/// Returns `None` if a majority of the voters runs, or another member has a leader.
+async fn minority(life: &Life, own: &Status) -> Option<Minority> {
     let voter_count = own.members.iter().filter(|member| member.voter).count();
     let others = other_voters(own);
     // In doubt, the cluster is left as it is.
-    let (Ok(contact), Some(cluster)) = (life.contact(&others), own.cluster) else { return true };
+    let contact = life.contact(&others).ok()?;
+    let cluster = own.cluster?;
     let answers = join_all(others.iter().map(|address| contact.member(cluster, address))).await;
-    let running: Vec<_> = answers.into_iter().flatten().collect();
+    let running: Vec<_> =
+        others.iter().zip(answers).filter_map(|(address, answer)| Some((address, answer?.1))).collect();
     let own_vote = voter_count - others.len();
-    running.iter().any(|(_, status)| status.ready) || 2 * (running.len() + own_vote) > voter_count
+    if running.iter().any(|(_, status)| status.ready) || 2 * (running.len() + own_vote) > voter_count {
+        return None;
+    }
+
+    // Without a quorum no term begins, so a member with a later one has followed a leader that this node has missed.
+    let newest = running.iter().max_by_key(|(_, status)| (status.term, status.last_log));
+    let is_ahead = |status: &kv_client::api::Status| {
+        let has_other_log =
+            status.last_log != own.last_log_index || status.committed > own.committed.map(|it| it.index);
+        has_other_log && (status.term, status.last_log) > (own.vote.term, own.last_log_index)
+    };
+    Some(Minority {
+        further_ahead: newest.filter(|(_, status)| is_ahead(status)).map(|(address, _)| (*address).clone()),
+    })
 }
 
 /// Number of looks in a row that must find no quorum, and the pause before each.

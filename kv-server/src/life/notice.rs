@@ -17,6 +17,14 @@ pub(super) fn of(life: &Life, server: &Server, decision: &Decision) -> Option<No
         Decision::Leave(departure) if departure.has_writes => (departure.cause.clone(), Advice::Salvage),
         Decision::Leave(_) => return None,
     };
+    if let Some(folder) = &life.standing.keys_in
+        && matches!(decision, Decision::Wait(Wait::Cluster | Wait::Home(_)))
+        && !matches!(advice, Advice::AwaitNames(_))
+    {
+        let cause =
+            format!("{cause}. It bootstraps no empty cluster, because {folder}/ in its data folder has keys");
+        return Some(Notice { cause, advice: Advice::Reclaim(folder.clone()) });
+    }
     let cause = match server.node().comparison(decision) {
         Some(comparison) => format!("{cause}. {comparison}"),
         None => cause,
@@ -41,7 +49,7 @@ pub(super) fn gathering(life: &Life) -> Notice {
 fn for_wait(life: &Life, server: &Server, wait: &Wait) -> Option<Advice> {
     Some(match wait {
         Wait::Listening | Wait::Founder => return None,
-        Wait::Cluster if life.size.is_some() => for_silence(server, life.others()),
+        Wait::Cluster if life.options.size.is_some() => for_silence(server, life.others()),
         Wait::Cluster => Advice::Add(life.others()),
         Wait::Founders(absent) => Advice::StartFounders(absent.clone()),
         Wait::Restorers(absent) => Advice::StartRestorers(absent.clone()),
@@ -61,11 +69,11 @@ fn for_wait(life: &Life, server: &Server, wait: &Wait) -> Option<Advice> {
 fn of_join(life: &Life, server: &Server, join: &Join) -> Option<Notice> {
     let members = join.home.addresses.clone();
     let cause = join.lost.map_or_else(|| Wait::Cluster.to_string(), lost);
-    let replaces_itself = life.replaces_lost() || join.is_rejoin && life.size.is_none();
+    let replaces_itself = life.replaces_lost() || join.is_rejoin && life.options.size.is_none();
     if !join.serves {
         let cause = format!("{cause}. Cluster {:032x} has no quorum", join.home.cluster);
         return Some(match join.lost {
-            Some(id) if life.ends_if_lost && !replaces_itself => Notice {
+            Some(id) if life.ends_if_lost() && !replaces_itself => Notice {
                 cause: format!(
                     "{cause}: first start the other members, or see `kv-server recover DIR --dry-run`"
                 ),
@@ -77,7 +85,7 @@ fn of_join(life: &Life, server: &Server, join: &Join) -> Option<Notice> {
     let advice = match join.lost {
         Some(_) if replaces_itself => return None,
         Some(id) => Advice::Replace { id, member: join.lost_member, members },
-        None if life.size.is_some() => Advice::Resize(members),
+        None if life.options.size.is_some() => Advice::Resize(members),
         None if join.home.is_newcomer => return None,
         None => Advice::Add(members),
     };

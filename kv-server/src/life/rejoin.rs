@@ -16,7 +16,7 @@ use crate::server::Server;
 
 /// Asks the cluster for this node's place until it has one.
 pub(super) async fn take_place(life: &Life, server: &Server) {
-    if life.size.is_some() {
+    if life.options.size.is_some() {
         return;
     }
     let mut rejoiner = Rejoiner { life, server, members: life.others(), has_moved: false, told: Vec::new() };
@@ -124,7 +124,7 @@ impl Rejoiner<'_> {
         let (leader, _) = contact.leader(cluster, &self.members).await.ok_or(NO_LEADER)?;
         let client = self.life.contact(&[leader.to_string()])?;
         let changed = client.client.with_timeout(CHANGE_TIMEOUT).member_change(change).await;
-        if matches!(changed, Err(CallError::Method(_))) && !self.life.settings.is_address_guessed {
+        if matches!(changed, Err(CallError::Method(_))) && !self.life.options.life.is_address_guessed {
             self.has_moved = !self.has_moved;
         }
 

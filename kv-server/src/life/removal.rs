@@ -19,7 +19,7 @@ pub(super) async fn notice(life: &Life, server: &Server, before: Option<&Notice>
     if own.is_ready() || !matches!(own.phase, Phase::Running | Phase::OldCopy { .. }) {
         server.tell_removed(false);
         // Such a node repeats its request by itself.
-        let is_rejoining = life.size.is_none() && life.replaces_lost();
+        let is_rejoining = life.options.size.is_none() && life.replaces_lost();
         return unfinished_replacement(server, &own).filter(|_| !is_rejoining);
     }
     let others = own.members.iter().filter(|member| member.id != own.id);
@@ -60,14 +60,15 @@ pub(super) async fn notice(life: &Life, server: &Server, before: Option<&Notice>
 
     server.tell_removed(true);
     let members = leader.members.into_iter().map(|member| member.address).collect();
-    let advice = if life.size.is_some() { Advice::Resize(members) } else { Advice::TakeBack(members) };
+    let advice =
+        if life.options.size.is_some() { Advice::Resize(members) } else { Advice::TakeBack(members) };
     Some(Notice { cause: REMOVED.to_owned(), advice })
 }
 
 /// Returns the notice of a node whose replacement gave it an id, and ended before it became a learner. `member add` finishes
 /// that, but a cluster with a size is advised to `resize`, which does nothing while the lost voter is counted.
 fn replacement_before_seat(life: &Life, leader: &kv_client::api::Status) -> Option<Notice> {
-    life.size.as_ref()?;
+    life.options.size.as_ref()?;
     let node = &life.server.node;
     let (_, address) = node.members.iter().find(|(id, _)| *id == node.id)?;
     let voters = leader.members.iter().filter(|member| member.voter);

@@ -7,15 +7,14 @@ use std::time::Duration;
 
 use kv_client::api::{Role, Status};
 use kv_client::{Client, Endpoint};
-use raft_node::life::LifeSettings;
 use rpc_core::driver::DatagramSocket;
 use rpc_core::driver::names::Resolver;
 use rpc_core::peer::Peer;
 use rpc_core::runtime::{BoxFuture, Runtime};
 
 use super::advice::Notice;
-use crate::server::ServerConfig;
-use crate::size::SizeConfig;
+use crate::folder::{DataFolder, Standing};
+use crate::server::{Options, ServerConfig};
 
 /// Network and operator of a node, real or simulated.
 pub trait Surroundings: Send + Sync {
@@ -33,6 +32,9 @@ pub trait Surroundings: Send + Sync {
 
     /// Reports that the node needs an operator, or with `None`, that the last notice no longer holds.
     fn advise(&self, notice: Option<&Notice>);
+
+    /// Reports that the node has begun to serve. It does so at least if it runs as `etcd`.
+    fn serves(&self) {}
 
     /// Returns whether a program answers over TCP at the address of a member.
     fn answers_tcp(&self, _address: SocketAddr) -> BoxFuture<bool> {
@@ -54,23 +56,35 @@ pub struct Life {
     pub surroundings: Arc<dyn Surroundings>,
     /// The node and its listed members.
     pub server: ServerConfig,
-    /// Further inputs of the decision. Those that follow from the socket and the size are filled in at the start.
-    pub settings: LifeSettings,
-    /// Set if the members come from a pattern.
-    pub size: Option<SizeConfig>,
-    /// Format level above which this node does not let the cluster go.
-    pub level_max: Option<u8>,
+    /// Further settings. The inputs of the decision that follow from the socket, the size and the folder are filled in at the start.
+    pub options: Options,
+    /// Data folder.
+    pub folder: DataFolder,
+    /// Result of [`DataFolder::prepare`].
+    pub standing: Standing,
     /// An empty node replaces the member whose data it has lost.
     pub replace_lost: bool,
     /// An operator has asked for that now, and for the check of all data.
     pub rebuild: bool,
-    /// A node that only an operator can replace ends, as etcd does, so that its supervisor shows a failure.
-    pub ends_if_lost: bool,
-    /// A script may have meant to delete the data, so it is set aside if the cluster has removed the node.
-    pub is_cleared: bool,
+    /// The node runs as `etcd`, among scripts that were written for it.
+    pub is_etcd: bool,
+    /// etcd may start in the folder, without this node's writes.
+    pub allows_etcd_rollback: bool,
 }
 
 impl Life {
+    /// Lets the next start see what scripts for etcd do to `member/` from now on. Also call this after a clean stop.
+    pub fn mark_folder(&self) {
+        if self.is_etcd {
+            self.folder.mark(&self.runtime);
+        }
+    }
+
+    /// Returns whether a node that only an operator can replace ends, as etcd does, so that its supervisor shows a failure.
+    pub(super) fn ends_if_lost(&self) -> bool {
+        self.is_etcd && self.options.size.is_none()
+    }
+
     /// Returns the addresses of the other listed members.
     pub(super) fn others(&self) -> Vec<String> {
         let node = &self.server.node;
@@ -79,7 +93,7 @@ impl Life {
 
     /// Returns whether the settings let an empty node replace its lost self.
     pub(super) fn replaces_lost(&self) -> bool {
-        self.size.as_ref().map_or(self.replace_lost || self.rebuild, |size| size.replaces_lost)
+        self.options.size.as_ref().map_or(self.replace_lost || self.rebuild, |size| size.replaces_lost)
     }
 
     /// Opens a client for the nodes at these addresses.

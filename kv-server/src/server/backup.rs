@@ -34,7 +34,7 @@ impl Server {
 
     /// Returns the backups, if they are set up.
     #[doc(hidden)]
-    pub fn backups(&self) -> Option<&Backups> {
-        self.service.backups.get().map(Arc::as_ref)
+    pub fn backups(&self) -> Option<&Arc<Backups>> {
+        self.service.backups.get()
     }
 }

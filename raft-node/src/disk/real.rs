@@ -17,8 +17,6 @@
     reason = "this is the driver of the disk: it has threads, and knows the time"
 )]
 
-#[doc(hidden)]
-pub mod aside;
 mod ballast;
 mod cleaning;
 mod copy;
@@ -35,6 +33,8 @@ mod limits;
 mod lock;
 mod mark;
 mod memory;
+#[doc(hidden)]
+pub mod names;
 mod new_folder;
 mod opening;
 mod os;
@@ -92,10 +92,7 @@ fn open_folder(folder: &Path, journal_size: Option<u64>) -> Result<Disk, OpenErr
     let made = missing_folders(folder);
     fs::create_dir_all(folder).map_err(unusable)?;
     let lock = Lock::take(folder)?;
-    aside::finish(folder).map_err(unusable)?;
-    if new_folder::is_unfinished(folder) {
-        return Err(OpenError::Unfinished { folder: folder.to_owned() });
-    }
+    new_folder::check_complete(folder)?;
     let disk = open_locked(folder, lock, journal_size)?;
     for folder in made {
         sync_new(&[parent(folder)]).map_err(unusable)?;
@@ -123,6 +120,15 @@ pub fn open_existing(folder: &Path) -> Result<Disk, OpenError> {
     }
     let error = io::Error::new(io::ErrorKind::NotFound, "there is no node's data");
     Err(OpenError::Unusable { folder: folder.to_owned(), error })
+}
+
+/// Keeps other processes from opening `folder` until the result is dropped.
+///
+/// # Errors
+/// Fails if one has it open.
+#[doc(hidden)]
+pub fn lock(folder: &Path) -> Result<impl Send + use<>, OpenError> {
+    Lock::take(folder)
 }
 
 /// Returns the files of `folder`, which must exist.

@@ -8,6 +8,7 @@ use std::sync::Arc;
 use futures_util::future::OptionFuture;
 use kv_client::SystemNames;
 use kv_client::shell::{command_line, quote};
+use kv_server::folder::names::MEMBER;
 use kv_server::life::{Advice, Notice, Surroundings};
 use raft_node::life::{Absent, Obstacle};
 use rpc_core::driver::DatagramSocket;
@@ -16,8 +17,8 @@ use rpc_core::driver::udp::UdpSocket;
 use rpc_core::runtime::BoxFuture;
 
 use crate::etcd_member::EtcdMember;
-use crate::output;
 use crate::peer_port::Peers;
+use crate::{data_folder, notify, output};
 
 /// Settings of a node that its commands contain.
 pub(crate) struct Console {
@@ -52,6 +53,14 @@ impl Surroundings for Console {
 
     fn tell(&self, sentence: &str) {
         output::tell(sentence);
+    }
+
+    fn serves(&self) {
+        // Scripts and units for etcd wait for this moment.
+        if self.etcd.is_some() {
+            tracing::info!("ready to serve client requests");
+            notify::ready();
+        }
     }
 
     fn advise(&self, notice: Option<&Notice>) {
@@ -136,6 +145,16 @@ impl Console {
                  run this, and start it again:\n  {set_aside}",
                 self.data.display()
             ),
+            Advice::Reclaim(folder) if folder == MEMBER => format!(
+                "Start the other members. If none of them has data any more, go back to the moment of the swap, which gives up \
+                 all later writes: stop each member, run this, and start it again:\n  {set_aside}"
+            ),
+            Advice::Reclaim(folder) => format!(
+                "Start the other members. If none of them has data any more, stop this node and run `{set_aside}`. Then make a \
+                 new cluster from the member that is furthest ahead (see `kv-server recover {} --dry-run`), or start empty, which \
+                 gives up those keys",
+                data_folder::quoted(&self.data.join(folder))
+            ),
             Advice::Choose(members) => format!(
                 "To keep this data, start the other members ({}). If that cluster has taken over on purpose, give up the \
                  writes that only this node has: stop it, type this, and start it again:\n  {set_aside}",
@@ -175,9 +194,7 @@ impl Console {
     }
 
     fn set_aside(&self) -> String {
-        // The command may be typed in another folder.
-        let data = std::path::absolute(&self.data).unwrap_or_else(|_| self.data.clone());
-        format!("kv-server set-aside {}", quote(&data.display().to_string()))
+        format!("kv-server set-aside {}", data_folder::quoted(&self.data))
     }
 }
 

@@ -1,17 +1,23 @@
 //! Thread of a node's backups. On its own thread, neither compression nor a slow target can delay consensus.
 
-use kv_server::server::Server;
+use std::sync::Arc;
+
+use kv_server::server::{BackupOptions, Server};
 use rpc_core::runtime::Runtime;
 
 use crate::config::backup::{BackupConfig, BackupPlace};
 use crate::exit::Exit;
 
-/// Starts the backups. They end with the node.
-pub(crate) fn start(runtime: &Runtime, server: &Server, config: BackupConfig) -> Result<(), Exit> {
+pub(crate) fn options(runtime: &Runtime, config: BackupConfig) -> BackupOptions {
     let BackupConfig { place, schedule, keep } = config;
     let target = place.target(runtime);
     let BackupPlace { keys, .. } = place;
-    let backups = server.back_up(target, keys, schedule, keep);
+    BackupOptions { target, keys, schedule, keep }
+}
+
+/// Runs the backups, if the node has any. They end with it.
+pub(crate) fn start(runtime: &Runtime, server: &Server) -> Result<(), Exit> {
+    let Some(backups) = server.backups().map(Arc::clone) else { return Ok(()) };
     let failed = |error| Exit::Fatal(format!("no thread for the backups: {error}"));
     let tokio = crate::runtime::single_thread().map_err(failed)?;
     let work = runtime.enter(backups.run());

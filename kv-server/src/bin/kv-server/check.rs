@@ -5,9 +5,9 @@ use std::io;
 use std::path::{self, Path};
 
 use crate::config::{RunArgs, RunConfig};
+use crate::data_folder;
 use crate::exit::Exit;
 use crate::output::print;
-use crate::{data_folder, etcd_folder};
 
 /// Checks the configuration that `kv-server run` would have with these flags, and prints a summary.
 pub(crate) fn check(args: RunArgs) -> Result<(), Exit> {
@@ -43,10 +43,11 @@ fn check_data(config: &RunConfig) -> Result<(), Exit> {
     if existing.is_some_and(|path| !path.is_dir()) {
         return Err(Exit::Folder { folder: data.to_owned(), error: io::ErrorKind::NotADirectory.into() });
     }
-    etcd_folder::refuse(data)?;
+    data_folder::refuse_etcd(data)?;
     // The node's user may be the only one that can look inside.
     if data.read_dir().is_ok() {
-        data_folder::check_own(config)?;
+        let checked = data_folder::at(data).check(data_folder::orders(config));
+        checked.map_err(|error| data_folder::start_failed(config, error))?;
     }
     Ok(())
 }

@@ -246,6 +246,11 @@ pub(crate) struct RunArgs {
     /// It gets a new node id. The setting is safe to leave on.
     #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     pub(crate) replace_lost: Option<String>,
+    /// Let etcd start in the data folder without `kv-server hand-back` [default: false]
+    ///
+    /// etcd then serves its own files, without any write that this store has made.
+    #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
+    pub(crate) allow_etcd_rollback: Option<String>,
     /// If the data is damaged or lost, copy it from the other members; the node gets a new node id
     #[arg(long)]
     pub(crate) rebuild: bool,
@@ -292,6 +297,7 @@ pub(crate) struct RunConfig {
     pub(crate) supervised: bool,
     pub(crate) rebuild: bool,
     pub(crate) replace_lost: bool,
+    pub(crate) allow_etcd_rollback: bool,
 }
 
 /// Filter of the log. An invalid one is replaced by the default, because a typing error must not disable the
@@ -409,6 +415,7 @@ impl RunConfig {
             supervised: settings.supervised,
             rebuild: settings.rebuild,
             replace_lost,
+            allow_etcd_rollback: settings.allow_etcd_rollback.is_on()?,
         })
     }
 }

@@ -24,7 +24,7 @@ use kv_http::ETCD_VERSION;
 use self::given::{Request, Variables};
 use self::plan::Plan;
 use crate::exit::Exit;
-use crate::{data_folder, force, output, run};
+use crate::{output, run};
 
 /// Arguments of `kv-server etcd`. They have the syntax of Go's flags, which clap does not know.
 #[derive(Clone, Debug, clap::Args)]
@@ -44,7 +44,8 @@ pub(crate) fn etcd(args: EtcdArgs) -> Result<(), Exit> {
         Request::Version => return output::print(&version()),
         Request::Run(given) => given,
     };
-    let Plan { config, mut launch, unused, warnings, step, takeover, files } = Plan::new(&given, &variables)?;
+    let Plan { config, mut launch, unused, warnings, folder, takeover, files } =
+        Plan::new(&given, &variables)?;
     output::log_to(plan::log_outputs(&given)?);
     run::prepare(&config);
     if !unused.is_empty() {
@@ -57,15 +58,13 @@ pub(crate) fn etcd(args: EtcdArgs) -> Result<(), Exit> {
         tracing::info!(file = %file.display(), "members and clients with this key reach the peer port");
     }
 
-    match takeover {
-        Some(takeover) => takeover.run(&config)?,
-        None => data_folder::prepare(&config.data, &step)?,
+    if let Some(takeover) = takeover {
+        takeover.run(&config)?;
     }
-    launch.is_forced = force::prepare(&config, launch.is_forced)?;
     let data = config.data.clone();
     launch.after_start = Some(Box::new(move || files.write(&data)));
     let advice = launch.etcd.as_ref().map(|member| member.replacement(None)).unwrap_or_default();
-    run::serve(config, launch).map_err(|exit| {
+    run::serve(config, folder, launch).map_err(|exit| {
         // The advice of `run` names a flag that etcd does not have.
         let damage = if let Exit::Damaged(reason) = &exit { Some(reason.clone()) } else { exit.damage() };
         damage.map_or(exit, |damage| Exit::Fatal(format!("{damage}\n  {advice}")))

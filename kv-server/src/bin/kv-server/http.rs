@@ -293,14 +293,13 @@ impl HttpPort {
         self.url.clone()
     }
 
+    /// Returns whether the port demands a certificate or a token.
+    pub(crate) fn is_guarded(&self) -> bool {
+        self.is_guarded
+    }
+
     /// Passes the requests of the port to the node from now on.
     pub(crate) fn started(&self, server: &Server) {
-        if let Some(url) = &self.url {
-            server.tell_http_url(url.clone());
-        }
-        if self.is_guarded {
-            server.tell_port_guarded();
-        }
         self.node.start(server);
         metrics::sample(&self.runtime, server.clone());
     }

@@ -9,7 +9,6 @@
 
 mod advice;
 mod allocator;
-mod aside;
 mod audit_file;
 mod backups;
 mod check;
@@ -17,20 +16,16 @@ mod cluster_keys;
 mod config;
 mod data_folder;
 mod dev;
-mod durable;
 #[cfg(feature = "http")]
 mod etcd;
-mod etcd_folder;
 mod etcd_member;
 mod exit;
-mod force;
 #[cfg_attr(not(feature = "http"), path = "http/absent.rs")]
 mod http;
 mod init;
 mod json_log;
 mod keygen;
 mod manual;
-mod member_mark;
 mod notify;
 mod offline;
 mod output;
@@ -41,9 +36,9 @@ mod peer_port;
 mod reference;
 mod run;
 mod runtime;
-mod serving;
 mod signals;
 mod sources;
+#[cfg(feature = "http")]
 mod takeover;
 mod temporary;
 mod text_file;
@@ -93,7 +88,9 @@ enum Verb {
     /// Create a data folder from the data of one member, after the loss of a quorum
     Recover(offline::RecoverArgs),
     /// Move the data of a stopped node into a subfolder, so that the node starts empty
-    SetAside(data_folder::SetAsideArgs),
+    SetAside(offline::set_aside::SetAsideArgs),
+    /// Let etcd start in a data folder again, without the writes since the swap
+    HandBack(offline::hand_back::HandBackArgs),
     /// Create or change the key that a cluster and its clients share
     Keygen(keygen::KeygenArgs),
     /// Print completions for a shell
@@ -138,7 +135,8 @@ fn main() -> ExitCode {
         Verb::Verify(args) => offline::verify(args),
         Verb::Restore(args) => offline::restore(args),
         Verb::Recover(args) => offline::recover(args),
-        Verb::SetAside(args) => data_folder::set_aside(&args),
+        Verb::SetAside(args) => offline::set_aside::set_aside(&args),
+        Verb::HandBack(args) => offline::hand_back::hand_back(&args),
         Verb::Keygen(args) => keygen::keygen(args),
         Verb::Completions(args) => manual::completions(&args, Cli::command()),
         Verb::Man(args) => manual::man(&args, Cli::command()),

@@ -6,7 +6,6 @@ use std::path::{Path, PathBuf};
 
 use clap::Args;
 use kv_server::offline;
-use raft_node::disk::real::NewFolder;
 use raft_node::offline::{Inspection, SnapshotStream, SnapshotSummary, describe_restore, verify_stream};
 
 use self::from_backups::ChainArgs;
@@ -17,14 +16,16 @@ use crate::config::backup::BackupArgs;
 use crate::config::{FounderArgs, FounderConfig};
 use crate::exit::Exit;
 use crate::runtime::run;
-use crate::{data_folder, etcd_folder, owner};
+use crate::{data_folder, owner};
 
 mod backup_list;
 mod findings;
 mod from_backups;
 pub(crate) mod from_etcd;
+pub(crate) mod hand_back;
 pub(crate) mod read_only;
 mod report;
+pub(crate) mod set_aside;
 mod source;
 mod unpack;
 
@@ -186,20 +187,21 @@ pub(crate) fn restore(args: RestoreArgs) -> Result<(), Exit> {
             file.rewind().map_err(|error| failed(&name, error))?;
             None
         };
-        let made = NewFolder::make(&data).map_err(Exit::Disk)?;
+        let folder = data_folder::at(&data);
+        let disk = folder.begin_restore().map_err(|error| data_folder::failed(&data, error))?;
         let imported = from_etcd.as_ref().map(Snapshot::source);
         let restored = match from_etcd {
-            Some(snapshot) => snapshot.import(&runtime, made.disk(), &founder).await,
-            None => offline::restore_stream(&runtime, stream(&name, file), made.disk(), &founder).await,
+            Some(snapshot) => snapshot.import(&runtime, &disk, &founder).await,
+            None => offline::restore_stream(&runtime, stream(&name, file), &disk, &founder).await,
         };
         let failed = |error| Exit::Start { folder: data.clone(), error };
         let founded = restored.map_err(failed)?;
-        describe_restore(made.disk(), members, |source| *source = imported.unwrap_or(*source))
+        describe_restore(&disk, members, |source| *source = imported.unwrap_or(*source))
             .await
             .map_err(failed)?;
         // A script that moves only `member/` into place must cause a refusal, and not an empty node.
-        data_folder::mark(&runtime, &data);
-        made.finish().map_err(Exit::Disk)?;
+        folder.mark(&runtime);
+        folder.finish_restore().map_err(|error| data_folder::failed(&data, error))?;
         Ok(founded)
     })?;
     report::founded(&data, &NewCluster { founded, founder, others, key_file, notes }, output)
@@ -210,10 +212,12 @@ pub(crate) fn recover(args: RecoverArgs) -> Result<(), Exit> {
     let RecoverArgs { from, dry_run, new, output } = args;
     if dry_run {
         let inspection = look(&from)?;
+        set_aside::check_source(&from, None)?;
         return report::recovery(&from, &inspection, output);
     }
     let FounderConfig { founder, others, data, key_file, .. } = FounderConfig::load(new)?;
-    etcd_folder::refuse(&from)?;
+    data_folder::refuse_etcd(&from)?;
+    set_aside::check_source(&from, Some(&data))?;
     // A new folder takes the place of the old one, so it gets the same owner. Only root may be able to create it.
     if data.exists() {
         owner::act_for(&data)?;
@@ -221,10 +225,11 @@ pub(crate) fn recover(args: RecoverArgs) -> Result<(), Exit> {
         owner::act_for_with_all_rights(&from)?;
     }
     let founded = read_only::with_copy(&from, async |runtime, old| {
-        let made = NewFolder::make(&data).map_err(Exit::Disk)?;
-        let recovered = offline::recover(runtime, old, made.disk(), &founder).await;
+        let folder = data_folder::at(&data);
+        let disk = folder.begin_restore().map_err(|error| data_folder::failed(&data, error))?;
+        let recovered = offline::recover(runtime, old, &disk, &founder).await;
         let founded = recovered.map_err(|error| Exit::Start { folder: from.clone(), error })?;
-        made.finish().map_err(Exit::Disk)?;
+        folder.finish_restore().map_err(|error| data_folder::failed(&data, error))?;
         Ok(founded)
     })?;
 
@@ -243,7 +248,7 @@ fn stream(name: &Path, snapshot: impl Read + Send + 'static) -> SnapshotStream {
 }
 
 fn look(folder: &Path) -> Result<Inspection, Exit> {
-    etcd_folder::refuse(folder)?;
+    data_folder::refuse_etcd(folder)?;
     read_only::with_copy(folder, async |runtime, disk| {
         let inspected = offline::inspect(runtime, disk).await;
         inspected.map_err(|error| Exit::Start { folder: folder.to_owned(), error })

@@ -7,12 +7,15 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
+use kv_server::folder::real::damaged;
+use kv_server::folder::{Force, Plan, Standing};
 use kv_server::life::{End, Life};
 use kv_server::memory::MEMORY_FULL;
-use kv_server::server::{Server, TokenLife};
+use kv_server::server::{Options, Server, TokenLife};
 use raft_node::disk::real::OpenError;
 use raft_node::disk::{self, Disk};
 use raft_node::life::LifeSettings;
+use raft_node::offline::Founder;
 use rpc_core::driver::system;
 use rpc_core::driver::udp::UdpSocket;
 use rpc_core::driver::usage::Usage;
@@ -27,11 +30,10 @@ use crate::etcd_member::EtcdMember;
 use crate::exit::Exit;
 use crate::http::HttpPort;
 use crate::peer_port::{PeerPort, PeerSettings, Peers};
-use crate::serving::Serving;
 use crate::signals::Signals;
 use crate::sources::Machine;
 use crate::temporary::Temporary;
-use crate::{aside, backups, data_folder, force, notify, output, runtime, workers};
+use crate::{backups, data_folder, notify, output, owner, runtime, workers};
 
 /// Time limit of a graceful stop, in which the node transfers leadership and answers open requests. Container
 /// systems allow ten seconds.
@@ -49,10 +51,11 @@ pub(crate) fn run(args: RunArgs) -> Result<(), Exit> {
     let _removed_at_the_end = temporary.transpose()?;
     let variable = |name: &str| Some(std::env::var_os(name)?.to_string_lossy().into_owned());
     let config = RunConfig::load(args, variable)?;
+    owner::act_for_with_all_rights(&config.data)?;
     prepare(&config);
-    data_folder::prepare(&config.data, &data_folder::check_own(&config)?)?;
-    let is_forced = force::prepare(&config, false)?;
-    serve(config, Launch { is_forced, ..Launch::default() })
+    let plan = data_folder::at(&config.data).plan(data_folder::orders(&config), &output::tell);
+    let plan = plan.map_err(|error| data_folder::start_failed(&config, error))?;
+    serve(config, plan, Launch::default())
 }
 
 /// Differences of a start from that of `kv-server run`.
@@ -64,8 +67,6 @@ pub(crate) struct Launch {
     pub(crate) reserved: Option<std::net::UdpSocket>,
     /// TCP side of the peer port.
     pub(crate) peer_port: Option<PeerSettings>,
-    /// The node may go on without members that do not answer.
-    pub(crate) is_forced: bool,
     pub(crate) token_life: Option<TokenLife>,
     /// Size in bytes of all keys and values above which the alarm NOSPACE is raised.
     pub(crate) quota: Option<u64>,
@@ -81,8 +82,23 @@ pub(crate) fn prepare(config: &RunConfig) {
     output::start_log(&config.log, config.log_format);
 }
 
-/// Runs a node whose process and folder are prepared, until a signal stops it.
-pub(crate) fn serve(mut config: RunConfig, mut launch: Launch) -> Result<(), Exit> {
+/// Takes the planned step in the data folder. It has a runtime of its own, with whose end the storage is closed.
+fn prepare_folder(config: &RunConfig, plan: Plan) -> Result<Standing, Exit> {
+    let folder = data_folder::at(&config.data);
+    let node = &config.server.node;
+    let founder = Founder { id: node.id, address: node.address().to_owned() };
+    let prepared =
+        runtime::run(async |runtime| Ok(folder.prepare(&runtime, plan, &founder, &output::tell).await))?;
+    prepared.map_err(|error| {
+        // This frees the space, and lets other commands read the data. If it fails too, the next start does it.
+        let _ = folder.repair(&output::tell);
+        data_folder::start_failed(config, error)
+    })
+}
+
+/// Runs a node whose process is prepared, until a signal stops it.
+pub(crate) fn serve(mut config: RunConfig, plan: Plan, mut launch: Launch) -> Result<(), Exit> {
+    let standing = prepare_folder(&config, plan)?;
     let no_runtime = |error| Exit::Fatal(format!("no tokio runtime: {error}"));
     let (worker_threads, workers) = workers::start(config.threads).map_err(no_runtime)?;
     let peer_port = launch.peer_port.take().map(|settings| {
@@ -99,8 +115,15 @@ pub(crate) fn serve(mut config: RunConfig, mut launch: Launch) -> Result<(), Exi
 
     let tokio = runtime::single_thread().map_err(no_runtime)?;
     let runtime = system::runtime(tokio.handle().clone());
-    let ended =
-        tokio.block_on(runtime.enter(run_node(runtime.clone(), workers, config, http, peer_port, launch)));
+    let ended = tokio.block_on(runtime.enter(run_node(
+        runtime.clone(),
+        workers,
+        config,
+        standing,
+        http,
+        peer_port,
+        launch,
+    )));
 
     // The workers end first, because their requests use the node's timers.
     worker_threads.shutdown_timeout(WORKERS_END_TIME_MAX);
@@ -112,7 +135,8 @@ pub(crate) fn serve(mut config: RunConfig, mut launch: Launch) -> Result<(), Exi
 async fn run_node(
     runtime: Runtime,
     workers: Runtime,
-    config: RunConfig,
+    mut config: RunConfig,
+    standing: Standing,
     http: Option<HttpPort>,
     peer_port: Option<PeerPort>,
     launch: Launch,
@@ -126,62 +150,50 @@ async fn run_node(
         etcd: launch.etcd.clone(),
         peers: peer_port.as_ref().map(PeerPort::peers),
     });
-    let life = life_of(&runtime, &config, &console, launch.is_forced);
-    let id = config.server.node.id;
-    let RunConfig {
-        mut profile, memory, history, backup, listen, data, keys, members_only, audit_file, ..
-    } = config;
-    if let Some(keys) = keys {
+    if let Some(keys) = config.keys.take() {
         keys.follow(&runtime).map_err(|error| Exit::Fatal(format!("no signal handlers: {error}")))?;
     }
-    let audit_file = audit_file.map(AuditFile::open).transpose()?;
+    let audit_file = config.audit_file.take().map(AuditFile::open).transpose()?;
+    let options = Options {
+        token_life: launch.token_life,
+        quota: launch.quota,
+        audit: audit_file.clone().map(|file| file as _),
+        workers: Some(workers),
+        backups: config.backup.take().map(|backup| backups::options(&runtime, backup)),
+        ..options_of(&runtime, &config, &console, http.as_ref())
+    };
+    let RunConfig { server, listen, data, replace_lost, rebuild, allow_etcd_rollback, .. } = config;
+    let id = server.node.id;
+    let life = Life {
+        runtime: runtime.clone(),
+        surroundings: console.clone(),
+        server,
+        options,
+        folder: data_folder::at(&data),
+        standing,
+        replace_lost,
+        rebuild,
+        is_etcd: launch.etcd.is_some(),
+        allows_etcd_rollback: allow_etcd_rollback,
+    };
     drop(launch.reserved);
     let Some(server) = start(&life, listen, &data, &mut signals).await? else { return Ok(()) };
 
-    server.use_workers(workers);
-    if let Some(token_life) = launch.token_life {
-        server.limit_tokens(token_life);
-    }
-    if let Some(quota) = launch.quota {
-        server.set_quota(quota);
-    }
     if let Some(port) = peer_port {
         port.started(&server);
     }
-    if members_only {
-        server.serve_members_only();
-    }
-    server.reach_sources(Arc::new(Machine { runtime: runtime.clone(), folder: data.clone() }));
-    server.tell_usage(Usage::of_this_process);
-    if let Some(memory) = memory {
-        server.limit_index(kv_server::memory::index_share(memory));
-        server.node().limit_history_memory(kv_server::memory::history_share(memory));
-        server.node().limit_cache(kv_server::memory::cache_share(memory));
-    }
-    history.apply(&server);
-    if let Some(backup) = backup {
-        backups::start(&runtime, &server, backup)?;
-    }
+    backups::start(&runtime, &server)?;
     if let Some(file) = &audit_file {
-        server.audit(Arc::clone(file) as _);
         file.fold_denials(&runtime);
     }
     if let Some(http) = &http {
         http.started(&server);
-        if profile.client_urls.is_empty() {
-            profile.client_urls.extend(http.url());
-        }
     }
-    server.node().publish(profile);
     tracing::info!(node_id = id, %listen, data = %data.display(), "listening");
     if let Some(after_start) = launch.after_start {
         after_start();
     }
-    let serving = Serving { data: data.clone(), is_etcd: launch.etcd.is_some(), life: life.clone() };
-    serving.attend(&server);
-    if launch.etcd.is_some() {
-        data_folder::mark(&runtime, &data);
-    } else {
+    if !life.is_etcd {
         // The node does not wait for a quorum, so that members can be started one after the other.
         notify::ready();
     }
@@ -209,36 +221,38 @@ async fn run_node(
     if let Some(file) = audit_file {
         file.flush(&runtime).await;
     }
-    if launch.etcd.is_some() {
-        data_folder::mark(&runtime, &data);
-    }
+    life.mark_folder();
     tracing::info!(node_id = id, "stopped");
     Ok(())
 }
 
-fn life_of(runtime: &Runtime, config: &RunConfig, console: &Arc<Console>, is_forced: bool) -> Life {
-    Life {
-        runtime: runtime.clone(),
-        surroundings: console.clone(),
-        server: config.server.clone(),
-        settings: LifeSettings {
+fn options_of(runtime: &Runtime, config: &RunConfig, console: &Console, http: Option<&HttpPort>) -> Options {
+    let http_url = http.and_then(HttpPort::url);
+    let mut profile = config.profile.clone();
+    if profile.client_urls.is_empty() {
+        profile.client_urls.extend(http_url.clone());
+    }
+    Options {
+        life: LifeSettings {
             // etcd's default means the same as no token.
             token: config.cluster_token.clone().filter(|token| token != "etcd-cluster"),
             is_address_guessed: config.is_address_guessed,
-            name: config.profile.name.clone(),
-            awaits_restore: data_folder::awaits_restore(&config.data),
-            home: data_folder::home(&config.data),
+            name: profile.name.clone(),
             listen_time: console.peers.as_ref().map(Peers::listen_time).unwrap_or_default(),
-            is_forced,
-            needs_majority: data_folder::has_taken_over(&config.data),
             ..LifeSettings::default()
         },
-        size: config.size.clone(),
         level_max: config.format_level_max,
-        replace_lost: config.replace_lost,
-        rebuild: config.rebuild,
-        ends_if_lost: console.etcd.is_some() && config.size.is_none(),
-        is_cleared: data_folder::is_cleared(&config.data),
+        size: config.size.clone(),
+        profile: Some(profile),
+        members_only: config.members_only,
+        is_port_guarded: http.is_some_and(HttpPort::is_guarded),
+        http_url,
+        memory: config.memory,
+        history_size_max: config.history.size_max,
+        history_age_ms_max: config.history.age_ms_max,
+        sources: Some(Arc::new(Machine { runtime: runtime.clone(), folder: config.data.clone() })),
+        usage: Some(Usage::of_this_process),
+        ..Options::default()
     }
 }
 
@@ -296,7 +310,7 @@ async fn set_damaged_aside(life: &Life, folder: &Path, damage: &str) -> Result<(
         )));
     }
     let aside =
-        aside::set_aside(folder).map_err(|error| Exit::Folder { folder: folder.to_owned(), error })?;
+        damaged::set_aside(folder).map_err(|error| Exit::Folder { folder: folder.to_owned(), error })?;
     output::tell(&format!(
         "the damaged data is now in {}; delete it when you do not need it",
         aside.display()
@@ -305,14 +319,9 @@ async fn set_damaged_aside(life: &Life, folder: &Path, damage: &str) -> Result<(
 }
 
 fn exit_of(end: End, console: &Console) -> Exit {
-    let restart_after = |ordered: std::io::Result<()>| match ordered {
-        Ok(()) => restart(),
-        Err(error) => Exit::Folder { folder: console.data.clone(), error },
-    };
     match end {
-        End::Restart => restart(),
-        End::Wipe => restart_after(data_folder::order_wipe(&console.data)),
-        End::Recover => restart_after(force::order(&console.data)),
+        End::Restart => restart(Force::Off),
+        End::Recover => restart(Force::Confirmed),
         End::Refused(notice) => Exit::Foreign(console.text(&notice)),
         End::Lost(notice) => Exit::Fatal(console.text(&notice)),
         End::Damaged(reason) => Exit::Damaged(reason),
@@ -322,13 +331,31 @@ fn exit_of(end: End, console: &Console) -> Exit {
 
 /// Starts this process again, with the same id. That ends every connection and every thread that has seen the old data.
 /// Returns only if it fails.
-fn restart() -> Exit {
+fn restart(force: Force) -> Exit {
     drop(output::Finish);
-    let error = runtime::this_command().map_or_else(|error| error, |mut command| command.exec());
+    let confirmed = if force == Force::Confirmed { std::process::id().to_string() } else { String::new() };
+    let error = match runtime::this_command() {
+        Ok(mut command) => command.env(FORCE_CONFIRMED, confirmed).exec(),
+        Err(error) => error,
+    };
     Exit::Fatal(format!(
         "start this node again, so that it rejoins its cluster; it cannot do so itself: {error}"
     ))
 }
+
+/// Returns how far `--force-new-cluster` has got in this start.
+#[cfg(feature = "http")]
+pub(crate) fn force(has_flag: bool) -> Force {
+    let is_confirmed = std::env::var(FORCE_CONFIRMED).is_ok_and(|id| id == std::process::id().to_string());
+    match (has_flag, is_confirmed) {
+        (false, _) => Force::Off,
+        (true, false) => Force::Asked,
+        (true, true) => Force::Confirmed,
+    }
+}
+
+/// Variable that carries [`Force::Confirmed`] over a [`restart`], as the id of the process. A file would reach later starts too.
+const FORCE_CONFIRMED: &str = "_KV_FORCE_CONFIRMED";
 
 /// Opens the data folder. Waits while there is too little space to open it safely.
 async fn open_disk(runtime: &Runtime, folder: &Path) -> Result<Disk, Exit> {

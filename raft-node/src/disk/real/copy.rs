@@ -24,7 +24,7 @@ use super::opening::new_size;
 use super::os::{OsFile, OsFolder, OsScheduler};
 use super::seams::{Access, File, Folder};
 use super::store::JournaledStore;
-use super::{aside, journal_files, mark, new_folder, renewal, sizes};
+use super::{journal_files, mark, new_folder, renewal, sizes};
 
 /// Data folder that is only read. No node starts in it while this value or its copy exists.
 pub struct Original {
@@ -43,13 +43,7 @@ impl Original {
     pub fn lock(folder: &Path) -> Result<Self, OpenError> {
         let unusable = |error| OpenError::Unusable { folder: folder.to_owned(), error };
         let lock = Lock::share(folder)?;
-        if new_folder::is_unfinished(folder) {
-            return Err(OpenError::Unfinished { folder: folder.to_owned() });
-        }
-        if aside::is_unfinished(folder) {
-            let reason = "a part of its data is set aside: run `kv-server set-aside DIR` to move the rest";
-            return Err(unusable(io::Error::other(reason)));
-        }
+        new_folder::check_complete(folder)?;
         let sled = folder.join("sled");
         if !sled.is_dir() {
             return Err(unusable(io::Error::new(io::ErrorKind::NotFound, "there is no node's data")));

@@ -4,21 +4,16 @@
 //! After a crash, the folder is therefore empty, complete, or marked as unfinished. An unfinished folder is
 //! never used as a node's data, and the next attempt starts again in it.
 
-use std::ffi::OsStr;
 use std::fs::{self, DirEntry, File};
 use std::io;
 use std::path::{Path, PathBuf};
 
 use super::super::Disk;
-use super::aside::{self, AWAITS_RESTORE};
 use super::error::OpenError;
 use super::folder::{missing_folders, parent, sync_new};
-use super::lock::{self, Lock};
+use super::lock::Lock;
+use super::names::{self, AWAITS_RESTORE, LOCK, LOST_AND_FOUND, MOVING, UNFINISHED};
 use super::opening::open_locked;
-
-const FILE: &str = "UNFINISHED";
-/// Folder that a new file system has at its top. It belongs to `fsck`.
-const LOST_AND_FOUND: &str = "lost+found";
 
 /// Data folder that is being created. [`open`](super::open) refuses it until [`NewFolder::finish`] has
 /// returned.
@@ -55,7 +50,7 @@ impl NewFolder {
                     "it has the data of a node",
                 )));
             }
-            let mark = folder.join(FILE);
+            let mark = folder.join(UNFINISHED);
             File::create(&mark).and_then(|_| sync_new(&[&mark, folder])).map_err(unusable)?;
         }
         for folder in made {
@@ -67,27 +62,13 @@ impl NewFolder {
     }
 
     /// Checks, without changing anything, that [`NewFolder::make`] would overwrite nothing.
-    ///
-    /// # Errors
-    /// As [`NewFolder::make`].
-    #[doc(hidden)]
-    pub fn check(folder: &Path) -> Result<(), OpenError> {
+    fn check(folder: &Path) -> Result<(), OpenError> {
         let unusable = |error| OpenError::Unusable { folder: folder.to_owned(), error };
         if folder.exists() && !is_unfinished(folder) && !is_empty(folder).map_err(unusable)? {
-            let reason = if aside::has_data(folder) {
-                "it is not empty, and nothing is overwritten: stop its node, and type `kv-server set-aside DIR` first"
-            } else {
-                "it is not empty, and nothing is overwritten"
-            };
+            let reason = "it is not empty, and nothing is overwritten";
             return Err(unusable(io::Error::new(io::ErrorKind::AlreadyExists, reason)));
         }
         Ok(())
-    }
-
-    /// Returns whether the creation of `folder` was interrupted.
-    #[doc(hidden)]
-    pub fn is_unfinished(folder: &Path) -> bool {
-        is_unfinished(folder)
     }
 
     /// Returns the disk to fill.
@@ -101,24 +82,38 @@ impl NewFolder {
     /// # Errors
     /// If the disk fails. The folder may then be marked as complete or not.
     pub fn finish(self) -> Result<(), OpenError> {
-        let finished = fs::remove_file(self.folder.join(FILE)).and_then(|()| sync_new(&[&self.folder]));
+        let finished = fs::remove_file(self.folder.join(UNFINISHED)).and_then(|()| sync_new(&[&self.folder]));
         finished.map_err(|error| OpenError::Unusable { folder: self.folder, error })
     }
 }
 
 /// Returns whether the creation of `folder` was interrupted.
 pub(super) fn is_unfinished(folder: &Path) -> bool {
-    folder.join(FILE).exists()
+    folder.join(UNFINISHED).exists()
+}
+
+/// Refuses a folder that has only a part of a storage.
+pub(super) fn check_complete(folder: &Path) -> Result<(), OpenError> {
+    if folder.join(MOVING).exists() {
+        let error = io::Error::other(
+            "a part of its data is set aside: start its node once, or repeat `kv-server set-aside`",
+        );
+        return Err(OpenError::Unusable { folder: folder.to_owned(), error });
+    }
+    if is_unfinished(folder) {
+        return Err(OpenError::Unfinished { folder: folder.to_owned() });
+    }
+    Ok(())
 }
 
 /// Returns whether a name in a folder is no part of a node's data, and is left as it is.
-fn is_bystander(name: &OsStr) -> bool {
-    name == LOST_AND_FOUND || name == lock::FILE || name == AWAITS_RESTORE || aside::number_of(name).is_some()
+fn is_bystander(name: &str) -> bool {
+    [LOST_AND_FOUND, LOCK, AWAITS_RESTORE].contains(&name) || names::aside_number(name).is_some()
 }
 
 fn is_empty(folder: &Path) -> io::Result<bool> {
     for entry in fs::read_dir(folder)? {
-        if !is_bystander(&entry?.file_name()) {
+        if !is_bystander(&entry?.file_name().to_string_lossy()) {
             return Ok(false);
         }
     }
@@ -127,7 +122,7 @@ fn is_empty(folder: &Path) -> io::Result<bool> {
 
 fn storage_in(folder: &Path) -> io::Result<Vec<DirEntry>> {
     let mut entries = fs::read_dir(folder)?.collect::<io::Result<Vec<_>>>()?;
-    entries.retain(|entry| aside::is_storage(&entry.file_name()));
+    entries.retain(|entry| names::is_storage(&entry.file_name().to_string_lossy()));
     Ok(entries)
 }
 

@@ -3,8 +3,6 @@
 use std::time::Duration;
 
 use anyhow::ensure;
-use kv_server::server::Server;
-use raft_node::machine::HistoryLimits;
 
 use super::settings::ConfigError;
 use super::typed::NodeSettings;
@@ -12,8 +10,8 @@ use super::typed::NodeSettings;
 /// Limits of the history that a node sets as the leader.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct HistoryConfig {
-    size_max: Option<u64>,
-    age_ms_max: Option<u64>,
+    pub(crate) size_max: Option<u64>,
+    pub(crate) age_ms_max: Option<u64>,
 }
 
 impl HistoryConfig {
@@ -21,16 +19,6 @@ impl HistoryConfig {
         let size_max = settings.history_size.checked(size_max)?;
         let age_ms_max = settings.history_age.checked(age_max)?;
         Ok(Self { size_max, age_ms_max })
-    }
-
-    /// Passes the limits to a node. A size that is set also applies to the last minutes of the history.
-    pub(crate) fn apply(self, server: &Server) {
-        if let Some(size_max) = self.size_max {
-            let age_ms_max = self.age_ms_max.unwrap_or(HistoryLimits::DEFAULT.age_ms_max);
-            server.limit_history(HistoryLimits { size_max, age_ms_max });
-        } else if let Some(age_ms_max) = self.age_ms_max {
-            server.node().limit_history_age(age_ms_max);
-        }
     }
 }
 

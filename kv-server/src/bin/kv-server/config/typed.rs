@@ -93,6 +93,7 @@ settings! {
     log: String = log::parse,
     log_format: LogFormat = LogFormat::parse,
     replace_lost: bool = boolean,
+    allow_etcd_rollback: bool = boolean,
     memory: u64 = memory::parse,
     threads: NonZeroUsize = threads::parse,
     history_size: u64 = values::size,

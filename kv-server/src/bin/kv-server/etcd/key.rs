@@ -4,14 +4,12 @@ use std::fs::{self, DirBuilder, Permissions};
 use std::os::unix::fs::{DirBuilderExt, MetadataExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 
+use kv_server::folder::names::CLUSTER_KEY;
 use rpc_core::driver::text_file::is_private;
 
 use super::given::Given;
 use crate::exit::Exit;
 use crate::{keygen, runtime};
-
-/// Name of the key file.
-const FILE: &str = "kv-cluster.key";
 
 /// Returns the key file beside `--peer-key-file`, or else the one in the data folder.
 pub(super) fn find(given: &Given, data: &Path) -> Option<PathBuf> {
@@ -30,18 +28,18 @@ pub(super) fn create(given: &Given, data: &Path) -> Result<PathBuf, Exit> {
         }
         let created = DirBuilder::new().recursive(true).mode(0o700).create(data);
         created.map_err(|error| Exit::Folder { folder: data.to_owned(), error })?;
-        keygen::make(&runtime, &data.join(FILE))?;
-        Ok(data.join(FILE))
+        keygen::make(&runtime, &data.join(CLUSTER_KEY))?;
+        Ok(data.join(CLUSTER_KEY))
     })
 }
 
 /// Returns the places of the key file, the preferred one first.
 pub(super) fn places(given: &Given, data: &Path) -> Vec<PathBuf> {
-    beside(given).into_iter().chain([data.join(FILE)]).collect()
+    beside(given).into_iter().chain([data.join(CLUSTER_KEY)]).collect()
 }
 
 fn beside(given: &Given) -> Option<PathBuf> {
-    given.text("peer-key-file").map(|file| Path::new(file).with_file_name(FILE))
+    given.text("peer-key-file").map(|file| Path::new(file).with_file_name(CLUSTER_KEY))
 }
 
 /// Makes a file private again that its group can read and write, as the kubelet leaves all files of a volume with `fsGroup`.

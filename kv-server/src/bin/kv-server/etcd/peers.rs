@@ -11,6 +11,7 @@ use std::ops::Range;
 
 use anyhow::{Context as _, bail};
 use kv_etcd_file::folder::Member;
+use kv_server::folder::Place;
 use ring::digest::{SHA256, digest};
 
 use super::given::Given;
@@ -18,7 +19,6 @@ use super::url::{Listener, Url};
 use crate::config::settings::ConfigError;
 use crate::config::typed::NodeSettings;
 use crate::config::values::MemberList;
-use crate::takeover::record::Place;
 
 const PORT_DEFAULT: u16 = 2380;
 /// Default of `--initial-cluster`. As in etcd, it stands for this member alone, whatever its name is.
@@ -60,9 +60,8 @@ impl Peers {
         stored: Option<u64>,
         place: Option<&Place>,
     ) -> Result<Self, ConfigError> {
-        let is_existing = given.parsed("initial-cluster-state", is_existing)?.unwrap_or(false);
         // Without its import, the node must not found a cluster beside the one that has taken over.
-        let is_joining = is_existing || place.is_some();
+        let is_joining = is_told_to_join(given)? || place.is_some();
         let stored = stored.or_else(|| Some(place?.number.unwrap_or_else(|| later_number(name))));
         let mut listed = given.parsed("initial-cluster", cluster)?.unwrap_or_default();
         if let Some(place) = place {
@@ -169,6 +168,11 @@ impl Peers {
         settings.is_address_guessed = self.advertised.is_empty();
         settings.listen = given.setting("listen-peer-urls", Some(self.listen));
     }
+}
+
+/// Returns whether `--initial-cluster-state` is `existing`.
+pub(super) fn is_told_to_join(given: &Given) -> Result<bool, ConfigError> {
+    Ok(given.parsed("initial-cluster-state", is_existing)?.unwrap_or(false))
 }
 
 /// Returns the name and the peer URLs of each member in `--initial-cluster`.

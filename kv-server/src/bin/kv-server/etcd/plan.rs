@@ -8,9 +8,9 @@ use std::path::{Path, PathBuf};
 use anyhow::bail;
 use kv_client::shell;
 use kv_http::Tls;
-use kv_server::life::folder::Step;
-use raft_node::disk::real::files;
-use raft_node::offline;
+use kv_server::folder::names::WAL;
+use kv_server::folder::real::Directory;
+use kv_server::folder::{self, DataFolder, Orders, Place, Step};
 use tracing_subscriber::filter::LevelFilter;
 
 use super::given::{Given, Variables};
@@ -24,10 +24,9 @@ use crate::config::{RunArgs, RunConfig, log};
 use crate::etcd_member::EtcdMember;
 use crate::exit::Exit;
 use crate::output::{self, Stream};
-use crate::run::Launch;
-use crate::takeover::record::{Place, Record};
+use crate::run::{self, Launch};
 use crate::takeover::source::Takeover;
-use crate::{data_folder, etcd_folder, force};
+use crate::{data_folder, owner};
 
 /// Node that etcd's flags describe.
 pub(super) struct Plan {
@@ -37,8 +36,8 @@ pub(super) struct Plan {
     pub(super) unused: Vec<String>,
     /// Sentences for the log.
     pub(super) warnings: Vec<String>,
-    /// Step that prepares the data folder.
-    pub(super) step: Step,
+    /// Decision about the data folder.
+    pub(super) folder: folder::Plan,
     /// Set for [`Step::TakeOver`].
     pub(super) takeover: Option<Takeover>,
     pub(super) files: FolderFiles,
@@ -57,23 +56,21 @@ impl Plan {
         let name = given.text("name").unwrap_or("default");
         let data =
             PathBuf::from(given.text("data-dir").map_or_else(|| format!("{name}.etcd"), str::to_owned));
-        crate::owner::act_for_with_all_rights(&data)?;
-        let wal = given.text("wal-dir").map_or_else(|| data_folder::default_wal(&data), PathBuf::from);
-        let step = data_folder::check(&data, &wal, false)?;
-        let listed = peers::listed_urls(given)?;
-        let takeover = (step == Step::TakeOver).then(|| Takeover::open(&data, &wal, &listed)).transpose()?;
-        let place = match &takeover {
-            Some(takeover) => Some(takeover.place().clone()),
-            None => {
-                // Between setting its import aside and its next start, a node has only the files of etcd.
-                if !data_folder::has_taken_over(&data) {
-                    etcd_folder::refuse(&data)?;
-                }
-                inherited_place(&data, &step)?
-            }
+        owner::act_for_with_all_rights(&data)?;
+        let wal = given.text("wal-dir").map_or_else(|| data.join(WAL), PathBuf::from);
+        let orders = Orders {
+            is_etcd: true,
+            is_joining: peers::is_told_to_join(given)?,
+            rebuild: false,
+            force: run::force(given.is_on("force-new-cluster")?),
         };
-        let stored = stored_id(&data).filter(|_| step == Step::Open);
-        let peers = Peers::new(given, name, stored, place.as_ref())?;
+        let folder = DataFolder::new(Directory { path: data.clone(), wal: wal.clone() });
+        let folder = folder.plan(orders, &output::tell).map_err(|error| data_folder::failed(&data, error))?;
+        let listed = peers::listed_urls(given)?;
+        let takeover =
+            (folder.step == Step::TakeOver).then(|| Takeover::open(&data, &wal, &listed)).transpose()?;
+        let place = takeover.as_ref().map(Takeover::place).or_else(|| folder.inherited_place()).cloned();
+        let peers = Peers::new(given, name, folder.stored_id(), place.as_ref())?;
 
         // A TOML file would be a fourth source of settings.
         let variable = |name: &str| variables.get(name).filter(|_| name != "KV_CONFIG").cloned();
@@ -87,7 +84,6 @@ impl Plan {
         let rules = clients::translate(given, home, &data, &mut settings, &mut idle)?;
         let token_life = tuning::token_life(given)?;
         let quota = tuning::quota(given)?;
-        let is_forced = given.is_on("force-new-cluster")?;
 
         let mut settings = settings.fill(RunArgs::default(), &variable)?;
         let mut config = RunConfig::new(&settings)?;
@@ -116,12 +112,11 @@ impl Plan {
             etcd: Some(member(name, &peers, &config, place.as_ref())),
             peer_port: Some(protection.into_port(&peers)),
             reserved: peers.reserved,
-            is_forced,
             token_life,
             quota,
             after_start: None,
         };
-        Ok(Self { config, launch, unused: given.unused(&idle), warnings, step, takeover, files })
+        Ok(Self { config, launch, unused: given.unused(&idle), warnings, folder, takeover, files })
     }
 }
 
@@ -171,20 +166,6 @@ fn member(name: &str, peers: &Peers, config: &RunConfig, place: Option<&Place>) 
             shell::quote(&urls)
         ),
     }
-}
-
-/// Returns the node's place among the members of etcd, until it has one in the cluster that has taken over.
-fn inherited_place(data: &Path, step: &Step) -> Result<Option<Place>, Exit> {
-    let record = Record::read(data).map_err(|error| Exit::Folder { folder: data.to_owned(), error })?;
-    let is_settled = *step == Step::Open && offline::is_settled(&*files(&data.join("files")));
-    Ok(record.filter(|_| !is_settled).map(|record| record.place))
-}
-
-/// Returns the number that the node had at its first start, or `None` if the folder is new.
-fn stored_id(data: &Path) -> Option<u64> {
-    let folder = force::former_folder(data).unwrap_or_else(|| data.to_owned());
-    // A folder whose identity cannot be read is not new. Any number will do, because the start fails with the reason.
-    offline::configured_id(&*files(&folder.join("files"))).unwrap_or(Some(1))
 }
 
 fn log_format(text: &str) -> anyhow::Result<LogFormat> {

@@ -10,6 +10,9 @@ use std::path::{Path, PathBuf};
 use kv_client::shell;
 use kv_http::peers::{PeerConfig, PeerTrust, Plain};
 use kv_http::{ClientAuthorities, Restrictions};
+use kv_server::folder::Volume;
+use kv_server::folder::names::PLAIN_PEERS;
+use kv_server::folder::real::Directory;
 
 use super::given::Given;
 use super::peers::Peers;
@@ -22,10 +25,7 @@ use crate::http::certificate::Files;
 use crate::peer_port::PeerSettings;
 use crate::peer_port::files::{Own, PeerFiles, Unusable};
 use crate::text_file::Content;
-use crate::{durable, keygen, runtime};
-
-/// File in the data folder of a node that takes plain traffic.
-const PLAIN_MARK: &str = "PLAIN-PEERS";
+use crate::{keygen, runtime};
 
 pub(super) struct Protection {
     /// Key file that the flags lead to.
@@ -67,7 +67,7 @@ impl Protection {
         let certificates = certificates.filter(|_| authenticates || !has_key);
         let makes_key = is_first && (authenticates || certificates.is_none());
 
-        let was_plain = !has_named_key && data.join(PLAIN_MARK).exists();
+        let was_plain = !has_named_key && data.join(PLAIN_PEERS).exists();
         let plain = match (peers.is_tls, (has_key || makes_key) && !was_plain) {
             (_, true) => Plain::Never,
             (true, false) => Plain::Outgoing,
@@ -137,13 +137,13 @@ impl Protection {
 
 /// Records whether the node takes plain traffic.
 pub(super) fn mark(data: &Path, takes_plain: bool) -> io::Result<()> {
-    let file = data.join(PLAIN_MARK);
-    match (takes_plain, file.exists()) {
+    let folder = Directory::at(data);
+    match (takes_plain, folder.size(PLAIN_PEERS).is_some()) {
         (true, false) => {
-            durable::write(&file, "This member takes plain traffic while its peer URL has http://.\n")
+            folder.write(PLAIN_PEERS, "This member takes plain traffic while its peer URL has http://.\n")
         }
         (true, true) => Ok(()),
-        (false, _) => durable::remove(&file),
+        (false, _) => folder.remove(PLAIN_PEERS),
     }
 }
 

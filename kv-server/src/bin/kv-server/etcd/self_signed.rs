@@ -1,11 +1,13 @@
 //! Certificates of `--auto-tls` and `--peer-auto-tls`. They only encrypt: nobody has a reason to trust them.
 
-use std::path::{Path, PathBuf};
-use std::{fs, io};
+use std::io;
+use std::path::Path;
 
 use kv_http::Tls;
+use kv_server::folder::Volume;
+use kv_server::folder::names::{SELF_SIGNED_CERTIFICATE, SELF_SIGNED_KEY};
+use kv_server::folder::real::Directory;
 
-use crate::durable;
 use crate::http::certificate::Files;
 use crate::text_file::Content;
 
@@ -23,20 +25,18 @@ pub(super) fn kept(data: &Path) -> Option<Tls> {
 
 /// Keeps a certificate where etcd does, unless there is one.
 pub(super) fn keep(data: &Path, tls: &Tls) -> io::Result<()> {
-    let Files { certificate, key, .. } = files(data);
-    if certificate.exists() {
+    let folder = Directory::at(data);
+    if folder.size(SELF_SIGNED_CERTIFICATE).is_some() {
         return Ok(());
     }
-    fs::create_dir_all(folder(data))?;
-    durable::write(&key, &String::from_utf8_lossy(&tls.key))?;
-    durable::write(&certificate, &String::from_utf8_lossy(&tls.certificate))
+    folder.write(SELF_SIGNED_KEY, &String::from_utf8_lossy(&tls.key))?;
+    folder.write(SELF_SIGNED_CERTIFICATE, &String::from_utf8_lossy(&tls.certificate))
 }
 
 fn files(data: &Path) -> Files {
-    let folder = folder(data);
-    Files { certificate: folder.join("cert.pem"), key: folder.join("key.pem"), key_content: Content::Public }
-}
-
-fn folder(data: &Path) -> PathBuf {
-    data.join("fixtures/client")
+    Files {
+        certificate: data.join(SELF_SIGNED_CERTIFICATE),
+        key: data.join(SELF_SIGNED_KEY),
+        key_content: Content::Public,
+    }
 }

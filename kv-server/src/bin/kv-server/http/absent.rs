@@ -51,6 +51,10 @@ impl HttpPort {
         match *self {}
     }
 
+    pub(crate) fn is_guarded(&self) -> bool {
+        match *self {}
+    }
+
     pub(crate) fn started(&self, _: &Server) {
         match *self {}
     }

@@ -4,8 +4,6 @@
 //! addresses of the others. These only check the backup and their folders: they get the data from that member when they
 //! start, so all members have the same state even if their commands have chosen different moments.
 
-use std::fs::{self, File};
-use std::io;
 use std::path::Path;
 
 use kv_backup::{Archive, Catalogue, Proof, Reader, Series, Until, choose, holding, prove_and_report};
@@ -13,8 +11,6 @@ use kv_client::api::Point;
 use kv_client::calendar::rfc3339;
 use kv_client::point;
 use kv_server::offline;
-use raft_node::disk::real::aside::AWAITS_RESTORE;
-use raft_node::disk::real::{NewFolder, OpenError};
 use raft_node::offline::{Founded, describe_restore};
 use rpc_core::runtime::Runtime;
 use serde::Serialize;
@@ -24,6 +20,7 @@ use super::report::{Format, count, print_json};
 use crate::config::backup::BackupArgs;
 use crate::config::settings::ConfigError;
 use crate::config::{FounderArgs, FounderConfig, backup_place};
+use crate::data_folder;
 use crate::exit::Exit;
 use crate::output::print;
 use crate::owner;
@@ -89,27 +86,28 @@ pub(super) fn restore(args: ChainArgs, new: FounderArgs, format: Format) -> Resu
     let FounderConfig { founder, members, others, first_id, data, .. } = FounderConfig::load(new)?;
     let is_first = founder.id == first_id;
     owner::act_for(&data)?;
-    NewFolder::check(&data).map_err(Exit::Disk)?;
+    let folder = data_folder::at(&data);
+    let unusable = |error| data_folder::failed(&data, error);
+    folder.check_vacant().map_err(unusable)?;
     let load = async |runtime: &Runtime, archive: Archive| {
         // Verify first: a damaged backup must not leave a new folder behind.
         let verified = Verified::find(runtime, archive, &args).await?;
         if !is_first {
-            let unusable = |error| Exit::Disk(OpenError::Unusable { folder: data.clone(), error });
-            await_restore(&data).map_err(unusable)?;
+            folder.await_restore().map_err(unusable)?;
             return Ok((verified, None));
         }
         let reader =
             Reader::new(&verified.archive, &verified.proof.chain, verified.until).map_err(unreadable)?;
-        let made = NewFolder::make(&data).map_err(Exit::Disk)?;
-        let restored = offline::restore_backup(runtime, reader, made.disk(), &founder, &others).await;
+        let disk = folder.begin_restore().map_err(unusable)?;
+        let restored = offline::restore_backup(runtime, reader, &disk, &founder, &others).await;
         let failed = |error| Exit::Start { folder: data.clone(), error };
         let founded = restored.map_err(failed)?;
-        let described = describe_restore(made.disk(), members, |source| {
+        let described = describe_restore(&disk, members, |source| {
             source.cluster = Some(verified.series.cluster);
             source.revision = verified.proof.reached.revision;
         });
         described.await.map_err(failed)?;
-        made.finish().map_err(Exit::Disk)?;
+        folder.finish_restore().map_err(unusable)?;
         Ok((verified, Some(founded)))
     };
     let (verified, founded) = run(async |runtime| {
@@ -126,13 +124,6 @@ pub(super) fn restore(args: ChainArgs, new: FounderArgs, format: Format) -> Resu
         }),
         Format::Simple => print(&restored_text(&verified, &data, founded, first_id)),
     }
-}
-
-/// Marks an empty folder, so that its node founds no empty cluster if the first member starts without its restore.
-fn await_restore(data: &Path) -> io::Result<()> {
-    fs::create_dir_all(data)?;
-    File::create(data.join(AWAITS_RESTORE))?.sync_all()?;
-    File::open(data)?.sync_all()
 }
 
 fn restored_text(verified: &Verified, data: &Path, founded: Option<Founded>, first_id: u64) -> String {

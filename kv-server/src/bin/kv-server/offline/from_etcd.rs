@@ -29,6 +29,9 @@ pub(crate) struct Snapshot {
     /// Revision of the state in the file.
     pub(crate) revision: u64,
     pub(crate) key_count: u64,
+    /// Size of the keys and values in bytes.
+    #[cfg_attr(not(feature = "http"), expect(dead_code, reason = "only a takeover needs it"))]
+    pub(crate) content_size: u64,
     /// Hash of the keys, leases, users and roles. Files from different members differ in their other bytes.
     digest: u128,
     /// Number of keys of each lease, by its id.
@@ -98,8 +101,10 @@ impl Snapshot {
         })?;
 
         let mut key_count = 0;
+        let mut content_size = 0;
         let last_change = reader.keys(&mut |key| {
             key_count += 1;
+            content_size += (key.key.len() + key.value.len()) as u64;
             progress.0.checked.store(key_count, Ordering::Relaxed);
             let numbers =
                 [key.key.len() as i64, key.create_revision, key.mod_revision, key.version, key.lease];
@@ -134,7 +139,18 @@ impl Snapshot {
         }
         let mut notes = losses.lines();
         notes.extend_from_slice(reader.assumptions());
-        Ok(Self { reader, size: 0, revision, key_count, digest, leases, users, notes, progress })
+        Ok(Self {
+            reader,
+            size: 0,
+            revision,
+            key_count,
+            content_size,
+            digest,
+            leases,
+            users,
+            notes,
+            progress,
+        })
     }
 
     /// Returns the name of this state. The imported rows cannot give it, because each import draws a secret for tokens.

@@ -1,33 +1,34 @@
 //! Import of `member/` into the data folder around it.
 
-use std::path::Path;
 use std::sync::mpsc::{self, RecvTimeoutError};
 use std::time::Duration;
 
 use kv_etcd_file::folder::Folder;
-use raft_node::disk::real::NewFolder;
-use raft_node::disk::real::aside;
+use kv_server::folder::Import;
+use kv_server::server::StartError;
+use raft_node::disk::Disk;
 use raft_node::life::Predecessor;
 use raft_node::offline::{Founder, describe_predecessor, describe_restore};
 use rpc_core::runtime::Runtime;
 
-use super::record::Record;
 use super::source::{Takeover, refusal};
 use crate::config::RunConfig;
 use crate::exit::Exit;
 use crate::offline::from_etcd::{Progress, Snapshot};
-use crate::{notify, output, runtime};
+use crate::{data_folder, notify, output, runtime};
 
 impl Takeover {
     /// Makes the node's data of etcd's. Data that it had before is set aside.
     pub(crate) fn run(self, config: &RunConfig) -> Result<(), Exit> {
         let Self { data, folder, record, voters } = self;
-        let unusable = |error| Exit::Folder { folder: data.clone(), error };
+        let target = data_folder::at(&data);
+        let failed = |error| data_folder::failed(&data, error);
         if record.place.number.is_none() {
             tracing::warn!("this member was a learner of etcd, so it starts empty, and must be added again");
-            make_room(&data)?;
-            NewFolder::make_among_others(&data).and_then(NewFolder::finish).map_err(Exit::Disk)?;
-            return record.write(&data).map_err(unusable);
+            let import = Import { record, key_count: 0, size: 0 };
+            return runtime::run(async |_| {
+                target.take_over(import, async |_| Ok(()), &output::tell).await.map_err(failed)
+            });
         }
         let Folder { cluster, member, term, index, .. } = folder;
         let predecessor = (!record.is_restored).then_some(Predecessor {
@@ -51,11 +52,9 @@ impl Takeover {
                 tracing::warn!("{note}");
             }
             let (keys, revision) = (snapshot.key_count, snapshot.revision);
-            make_room(&data)?;
-            let made = NewFolder::make_among_others(&data).map_err(Exit::Disk)?;
-            fill(&runtime, &made, snapshot, predecessor, config).await?;
-            record.write(&data).map_err(unusable)?;
-            made.finish().map_err(Exit::Disk)?;
+            let import = Import { record, key_count: keys, size: snapshot.content_size };
+            let write = |disk| fill(&runtime, disk, snapshot, predecessor, config);
+            target.take_over(import, write, &output::tell).await.map_err(failed)?;
             tracing::info!(
                 keys,
                 revision,
@@ -68,33 +67,20 @@ impl Takeover {
 
 async fn fill(
     runtime: &Runtime,
-    made: &NewFolder,
+    disk: Disk,
     snapshot: Snapshot,
     predecessor: Option<Predecessor>,
     config: &RunConfig,
-) -> Result<(), Exit> {
-    let failed = |error| Exit::Start { folder: config.data.clone(), error };
+) -> Result<(), StartError> {
     let node = &config.server.node;
     let founder = Founder { id: node.id, address: node.address().to_owned() };
     let imported = snapshot.source();
-    snapshot.import(runtime, made.disk(), &founder).await.map_err(failed)?;
-    describe_restore(made.disk(), node.members.clone(), |source| *source = imported).await.map_err(failed)?;
+    snapshot.import(runtime, &disk, &founder).await?;
+    describe_restore(&disk, node.members.clone(), |source| *source = imported).await?;
     match predecessor {
-        Some(predecessor) => describe_predecessor(made.disk(), predecessor).await.map_err(failed),
+        Some(predecessor) => describe_predecessor(&disk, predecessor).await,
         None => Ok(()),
     }
-}
-
-fn make_room(data: &Path) -> Result<(), Exit> {
-    Record::begin(data).map_err(|error| Exit::Folder { folder: data.to_owned(), error })?;
-    if aside::has_data(data) && !NewFolder::is_unfinished(data) {
-        let aside = aside::set_aside(data).map_err(Exit::Disk)?;
-        output::tell(&format!(
-            "member/ has other data of etcd. This node's former data is now in {}; delete it when you do not need it",
-            aside.display()
-        ));
-    }
-    Ok(())
 }
 
 /// Logs the progress until the result is dropped.

@@ -5,12 +5,11 @@ use std::path::{Path, PathBuf};
 
 use kv_client::api::peer_address;
 use kv_etcd_file::folder::{self, CorruptAlarm, Folder, Member};
-use raft_node::disk::real::aside::MEMBER;
+use kv_server::folder::names::DATABASE;
+use kv_server::folder::{Place, Record};
 use raft_node::life::Predecessor;
 
-use super::record::{Place, Record};
 use crate::exit::Exit;
-use crate::member_mark::DATABASE;
 
 /// Folder of etcd that is about to be imported. It is locked against etcd.
 pub(crate) struct Takeover {
@@ -25,7 +24,7 @@ impl Takeover {
     /// Reads the members and the write-ahead log in the folder `wal`. Changes nothing.
     /// `listed` has the members in `--initial-cluster`.
     pub(crate) fn open(data: &Path, wal: &Path, listed: &[Member]) -> Result<Self, Exit> {
-        let database = data.join(MEMBER).join(DATABASE);
+        let database = data.join(DATABASE);
         let folder = Folder::open(&database, wal).map_err(|error| refusal(data, &error))?;
         let version = folder::version(&database).map_err(|error| refusal(data, &error))?;
         let Some(own) = folder.members.iter().find(|member| member.id == folder.member) else {
@@ -76,6 +75,10 @@ pub(super) fn refusal(data: &Path, error: &io::Error) -> Exit {
              member again. Otherwise restore a snapshot"
         }
     };
-    let text = format!("the data of etcd cannot be taken over, and is unchanged: {error}. {advice}");
+    let mut text = format!("the data of etcd cannot be taken over, and is unchanged: {error}. {advice}");
+    if is_fenced || matches!(error.kind(), io::ErrorKind::Unsupported | io::ErrorKind::InvalidInput) {
+        text +=
+            ". Members that have imported their data need `kv-server hand-back DIR` before etcd starts there";
+    }
     Exit::Folder { folder: data.to_owned(), error: io::Error::other(text) }
 }

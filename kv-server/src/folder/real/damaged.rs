@@ -7,8 +7,13 @@ use std::fs::{self, File};
 use std::io;
 use std::path::{Path, PathBuf};
 
+use crate::folder::names::{BALLAST, FILES, LOCK, LOST_AND_FOUND};
+
 /// Moves the content of `folder` aside. Returns its new path.
-pub(crate) fn set_aside(folder: &Path) -> io::Result<PathBuf> {
+///
+/// # Errors
+/// Fails if the disk fails.
+pub fn set_aside(folder: &Path) -> io::Result<PathBuf> {
     let beside = free_name(|suffix| {
         let mut name = folder.as_os_str().to_owned();
         name.push(suffix);
@@ -66,10 +71,10 @@ fn sync(folder: &Path) -> io::Result<()> {
 
 const ASIDE: &str = ".damaged";
 /// Folder with the identity of the node.
-const IDENTITY: &str = "files";
+const IDENTITY: &str = FILES;
 /// Names that do not belong to the data: the lock of the folder, the space reserved for a full disk, and the
 /// folder that a file system creates at its root.
-const STAYS: [&str; 3] = ["LOCK", "BALLAST", "lost+found"];
+const STAYS: [&str; 3] = [LOCK, BALLAST, LOST_AND_FOUND];
 
 #[cfg(test)]
 mod tests {

@@ -1,0 +1,82 @@
+//! Model of the files of a member of etcd. The reader of real ones is checked against real etcd, in the system tests.
+
+use bytes::Bytes;
+use kv_server::folder::{Import, Place, Record};
+use kv_server::offline::{self, Imported};
+use kv_server::server::StartError;
+use raft_node::disk::Disk;
+use raft_node::life::{Predecessor, Source};
+use raft_node::offline::{describe_predecessor, describe_restore};
+use rpc_core::runtime::Runtime;
+use serde::{Deserialize, Serialize};
+
+use super::layout;
+
+/// Database and log of one member.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(super) struct EtcdFiles {
+    /// The machines below this number are the voters.
+    pub(super) voter_count: u64,
+    /// Revision of the state, and index of its last entry.
+    pub(super) revision: u64,
+    pub(super) keys: Vec<String>,
+    /// `etcdutl snapshot restore` has made the files.
+    pub(super) is_restored: bool,
+}
+
+impl EtcdFiles {
+    pub(super) fn version(&self) -> String {
+        self.revision.to_string()
+    }
+
+    pub(super) fn source(&self) -> Source {
+        Source { cluster: None, revision: self.revision, digest: self.keys.len() as u128 }
+    }
+
+    /// Describes the import at a machine.
+    pub(super) fn import(&self, number: u64) -> Import {
+        let others = (0..self.voter_count).filter(|other| *other != number);
+        let place = Place {
+            number: Some(number),
+            own_urls: vec![layout::peer_url(number)],
+            other_urls: others.map(|other| vec![layout::peer_url(other)]).collect(),
+        };
+        Import {
+            record: Record { version: self.version(), is_restored: self.is_restored, place },
+            key_count: self.keys.len() as u64,
+            size: self.keys.iter().map(|key| key.len() as u64).sum(),
+        }
+    }
+
+    /// Writes the keys into the new storage of a machine.
+    pub(super) async fn fill(&self, runtime: &Runtime, number: u64, disk: Disk) -> Result<(), StartError> {
+        let mut records = Vec::new();
+        for key in &self.keys {
+            records.push(Ok(Imported::Key {
+                key: key.clone().into(),
+                value: Bytes::new(),
+                created: 1,
+                modified: 1,
+                version: 1,
+                lease: 0,
+            }));
+        }
+        offline::import(runtime, self.revision, records.into_iter(), &disk, &layout::founder(number)).await?;
+        describe_restore(&disk, layout::members(self.voter_count), |source| *source = self.source()).await?;
+        if self.is_restored {
+            return Ok(());
+        }
+
+        // No member of etcd has the id 0.
+        let voters = (0..self.voter_count).map(|voter| (voter + 1, layout::name(voter))).collect();
+        let predecessor = Predecessor {
+            cluster: 1,
+            member: number + 1,
+            term: 2,
+            index: self.revision,
+            voters,
+            removed: Some(Vec::new()),
+        };
+        describe_predecessor(&disk, predecessor).await
+    }
+}

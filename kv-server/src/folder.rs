@@ -1,0 +1,53 @@
+//! The data folder of a node, before its storage is opened. The program and the simulation both run this.
+//!
+//! **A node never serves a state that is older or emptier than one it can see, unless an order for this very start says
+//! so.** A file that an earlier start has left is evidence, never an order.
+//!
+//! `state` reads a [`Volume`] into one [`FolderState`], `decision` turns that and the [`Orders`] into a [`Step`], and
+//! [`DataFolder`] takes the step. Each change is durable before the next one begins, so a power cut or a full disk leaves a
+//! state that the next decision recognizes. [`names`] has all file names. Nothing here knows peers, flags or output.
+
+mod aside;
+mod commands;
+mod decision;
+mod error;
+mod mark;
+pub mod names;
+pub mod real;
+mod records;
+mod start;
+mod state;
+#[cfg(test)]
+mod tests;
+mod volume;
+
+use std::sync::Arc;
+
+pub use self::commands::{SetAside, WayBack};
+pub use self::decision::{Force, Orders, Refusal, Standing, Step};
+pub use self::error::FolderError;
+pub use self::records::{Place, Record};
+pub use self::start::{Import, Plan};
+pub use self::state::FolderState;
+pub use self::volume::{Room, Volume};
+
+/// Data folder of one node. Cheap to clone.
+#[derive(Clone)]
+pub struct DataFolder {
+    volume: Arc<dyn Volume>,
+}
+
+impl DataFolder {
+    /// Creates a handle. The folder need not exist.
+    pub fn new(volume: impl Volume + 'static) -> Self {
+        Self { volume: Arc::new(volume) }
+    }
+
+    /// Reads the folder, and changes nothing.
+    ///
+    /// # Errors
+    /// Fails if a file cannot be read.
+    pub fn state(&self) -> Result<FolderState, FolderError> {
+        Ok(FolderState::read(&*self.volume)?)
+    }
+}

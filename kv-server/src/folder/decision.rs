@@ -1,0 +1,214 @@
+//! The decision about a data folder. It has no I/O.
+
+use raft_node::life::Home;
+
+use super::mark::Marking;
+use super::names::MEMBER;
+use super::records::{Forcing, Takeover};
+use super::state::{Data, EtcdFiles, FolderState};
+use crate::plant;
+
+/// Orders of the operator for this start.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Orders {
+    /// The node runs as `etcd`, so it takes over etcd's files.
+    pub is_etcd: bool,
+    /// An empty node joins a cluster, and never bootstraps one.
+    pub is_joining: bool,
+    /// Data that the cluster has refused is given up.
+    pub rebuild: bool,
+    /// `--force-new-cluster`.
+    pub force: Force,
+}
+
+/// Progress of `--force-new-cluster` within one start.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum Force {
+    /// The flag is not set.
+    #[default]
+    Off,
+    /// The flag is set, and the node has yet to look for the other members.
+    Asked,
+    /// The node has just found that they are no quorum.
+    Confirmed,
+}
+
+/// Step before the storage is opened.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Step {
+    /// Open it as it is.
+    Open,
+    /// Set its data aside for this cause, and start empty.
+    SetAside(String),
+    /// Set its data aside if it has any, and import etcd's.
+    TakeOver,
+    /// Set its data aside, and make a new cluster of it.
+    Recover,
+}
+
+/// Step that clears up after an interrupted one. The decision comes afterwards.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) enum Repair {
+    FinishMove,
+    /// Drop what a forced start has made, and put the data in this folder back.
+    UndoForce(String),
+    /// Remove the record of a forced start that has nothing to undo.
+    ForgetForce,
+}
+
+/// Reason why an operator has to act.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Refusal {
+    /// The folder has only data of etcd, which this command does not read, or which is not in its `member/`.
+    OnlyEtcd,
+    /// `member/` has a restore, but the node does not run as `etcd`.
+    NeedsImport,
+    /// The node and `member/` may each have writes that the other lacks.
+    Rival,
+    /// `member/` has a restore that may be older than the node's last start.
+    UndatedRestore,
+    /// This set-aside folder may have writes that `member/` lacks.
+    NewerAside(String),
+    /// `member/` has the mark of another data folder, or of an earlier time.
+    ForeignMark,
+    /// `member/` was deleted, and an empty node would bootstrap an empty cluster.
+    MemberDeleted,
+    /// The disk is too full for the step.
+    NoSpace {
+        /// Free space in bytes.
+        free: u64,
+        /// Required space in bytes.
+        needed: u64,
+    },
+    /// There is nothing to set aside.
+    NoData,
+    /// A restore would overwrite something.
+    Occupied {
+        /// Setting the data aside makes room.
+        has_data: bool,
+    },
+    /// A recovery would replace the newer data in this set-aside folder.
+    OlderSource(String),
+    /// etcd has no files here, so it would start empty.
+    NoWayBack,
+}
+
+/// Facts about a prepared folder that count while the node runs.
+#[derive(Clone, Debug, Default)]
+pub struct Standing {
+    /// Cluster to which the data that was set aside last has given way.
+    pub(crate) home: Option<Home>,
+    pub(crate) awaits_restore: bool,
+    pub(crate) has_taken_over: bool,
+    /// A script may have meant to delete the data, so it is set aside if the cluster has removed the node.
+    pub(crate) is_cleaned_up: bool,
+    pub(crate) has_served: bool,
+    /// The node is empty, and this folder has keys that nobody has given up. So it must not bootstrap a cluster.
+    pub(crate) keys_in: Option<String>,
+    /// The node may go on without members that are gone.
+    pub(crate) is_forced: bool,
+}
+
+/// Returns what an interrupted start or command has left to do.
+pub(super) fn repair(state: &FolderState) -> Option<Repair> {
+    if state.is_moving {
+        return Some(Repair::FinishMove);
+    }
+    let Forcing::Begun(named) = &state.forcing else { return None };
+
+    // The other members may have gone on since, so even a start with the flag has to ask them again.
+    let former = state.asides.iter().rfind(|aside| named.as_ref().is_none_or(|name| *name == aside.name));
+    let is_undoable = match &state.own {
+        Data::Missing | Data::Unfinished => true,
+        Data::Node(own) => own.is_unserved,
+        Data::Nameless | Data::Unreadable => false,
+    };
+    match former {
+        Some(former) if is_undoable && former.data.has_served() => {
+            Some(Repair::UndoForce(former.name.clone()))
+        }
+        _ => Some(Repair::ForgetForce),
+    }
+}
+
+/// Decides what happens to a folder that needs no [`repair`].
+pub(super) fn decide(state: &FolderState, orders: Orders) -> Result<Step, Refusal> {
+    match state.etcd {
+        Some(etcd) if takes_over(state, etcd)? => {
+            return match (orders.is_etcd, &state.own) {
+                (true, _) => Ok(Step::TakeOver),
+                (false, Data::Missing | Data::Unfinished) => Err(Refusal::OnlyEtcd),
+                (false, _) => Err(Refusal::NeedsImport),
+            };
+        }
+        None if state.is_near_etcd => return Err(Refusal::OnlyEtcd),
+        _ => {}
+    }
+
+    match state.mark {
+        Marking::Foreign => return Err(Refusal::ForeignMark),
+        Marking::Deleted { .. } if !state.is_cleaned_up() => {
+            // This is how scripts for etcd empty a member before they add it again.
+            if orders.is_joining || !state.own.has_keys() || plant::CLEAN_UP_WIPES.is_planted() {
+                return Ok(Step::SetAside("member/ was deleted, so this node starts empty".to_owned()));
+            }
+            return Err(Refusal::MemberDeleted);
+        }
+        _ => {}
+    }
+
+    Ok(match state.own.glance().and_then(|own| own.departure.as_ref()) {
+        Some(departure) if orders.rebuild || !departure.has_writes => Step::SetAside(departure.cause.clone()),
+        None if orders.force == Force::Confirmed && state.own.has_served() => Step::Recover,
+        _ => Step::Open,
+    })
+}
+
+/// Returns whether etcd's files take the place of the node's own data.
+pub(super) fn takes_over(state: &FolderState, etcd: EtcdFiles) -> Result<bool, Refusal> {
+    if etcd == EtcdFiles::Imported && !matches!(state.own, Data::Unfinished) {
+        return Ok(false);
+    }
+
+    // An import that has never served has nothing that etcd did not have.
+    let is_import = !matches!(state.takeover, Takeover::Absent) && !state.own.has_served();
+    if state.own.has_keys() && !is_import {
+        return match etcd {
+            // A restore since the last start is an order for this one.
+            EtcdFiles::Arrived { is_restored: true } => Ok(true),
+            // Releases before level 8 served beside such files.
+            EtcdFiles::Unrecorded { looks_newer: false, .. } => Ok(false),
+            EtcdFiles::Unrecorded { is_restored: true, .. } if plant::OLD_RESTORE_TAKEN.is_planted() => {
+                Ok(true)
+            }
+            EtcdFiles::Unrecorded { is_restored: true, .. } => Err(Refusal::UndatedRestore),
+            _ => Err(Refusal::Rival),
+        };
+    }
+
+    // An import that was interrupted at its very end has its record already.
+    let is_chosen =
+        etcd.is_restored() || etcd == EtcdFiles::Imported || matches!(state.takeover, Takeover::Chosen);
+    match state.served_aside() {
+        Some(aside) if !is_chosen => Err(Refusal::NewerAside(aside.name.clone())),
+        _ => Ok(true),
+    }
+}
+
+/// Returns the standing of a folder after its step.
+pub(super) fn standing(state: &FolderState, orders: Orders) -> Standing {
+    // An operator who sets data aside gives up the earlier folders with it.
+    let mut unasked = state.asides.iter().rev().take_while(|aside| aside.is_unasked);
+    let aside = unasked.find(|aside| aside.data.has_keys()).map(|aside| aside.name.as_str());
+    let keys_in = if state.etcd.is_some() && !state.has_served_aside_last() { Some(MEMBER) } else { aside };
+    let is_empty = !state.own.has_keys() && !plant::CLEAN_UP_WIPES.is_planted();
+    Standing {
+        home: state.asides.last().and_then(|aside| aside.data.glance()?.home.clone()),
+        awaits_restore: state.awaits_restore,
+        has_taken_over: state.takeover.record().is_some(),
+        is_cleaned_up: state.is_cleaned_up(),
+        has_served: state.own.has_served(),
+        keys_in: keys_in.filter(|_| is_empty).map(str::to_owned),
+        is_forced: orders.force != Force::Off && state.forcing != Forcing::Spent,
+    }
+}

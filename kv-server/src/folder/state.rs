@@ -1,0 +1,213 @@
+//! All that a node can see in its data folder.
+
+use std::io;
+
+use raft_node::offline::{self, Glance};
+
+use super::mark::{self, Marking};
+use super::names::{
+    self, AWAITS_RESTORE, IMPORT_TAG, MARK_RECORD, MEMBER, MOVING, UNASKED, UNFINISHED, inside,
+};
+use super::records::{Forcing, Takeover};
+use super::volume::Volume;
+use crate::plant;
+
+/// Contents of a data folder at one moment.
+#[derive(Clone, Debug)]
+pub struct FolderState {
+    pub(super) own: Data,
+    /// Oldest first.
+    pub(super) asides: Vec<Aside>,
+    /// Data is on its way into a set-aside folder, so `own` may be a part of it.
+    pub(super) is_moving: bool,
+    pub(super) etcd: Option<EtcdFiles>,
+    /// There is no storage, and the folder is etcd's `member/` itself, or lies around a data folder of etcd.
+    pub(super) is_near_etcd: bool,
+    pub(super) mark: Marking,
+    pub(super) takeover: Takeover,
+    pub(super) forcing: Forcing,
+    pub(super) awaits_restore: bool,
+}
+
+/// Storage of a node.
+#[derive(Clone, Debug)]
+pub(super) enum Data {
+    Missing,
+    /// An import, a restore or a recovery was interrupted.
+    Unfinished,
+    /// It has no identity, as after a power cut in its first start.
+    Nameless,
+    /// Its identity cannot be read, so it may have anything.
+    Unreadable,
+    Node(Box<Glance>),
+}
+
+/// Folder `set-aside-N`.
+#[derive(Clone, Debug)]
+pub(super) struct Aside {
+    pub(super) name: String,
+    pub(super) data: Data,
+    /// The node has set it aside, and not an operator.
+    pub(super) is_unasked: bool,
+}
+
+/// Data of etcd in `member/`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum EtcdFiles {
+    /// It is as the node has imported it. A part that is gone does not count.
+    Imported,
+    /// It has changed since the node last marked or imported `member/`.
+    Arrived { is_restored: bool },
+    /// The node has no record of `member/`, so only the times of the files hint at which came first.
+    Unrecorded { is_restored: bool, looks_newer: bool },
+}
+
+impl FolderState {
+    pub(super) fn read(volume: &dyn Volume) -> io::Result<Self> {
+        let names = volume.list("")?;
+        let has = |name: &str| names.iter().any(|it| it == name);
+        let own = Data::read(volume, "");
+        let takeover = Takeover::read(volume)?;
+        let etcd = has_etcd(volume, MEMBER).then(|| EtcdFiles::read(volume, &takeover, has(MARK_RECORD)));
+        // There is no mark among the files of etcd, which may belong to another user.
+        let has_mark = etcd.is_none() && takeover.record().is_none();
+
+        let mut numbers: Vec<u32> = names.iter().filter_map(|name| names::aside_number(name)).collect();
+        numbers.sort_unstable();
+        let asides = numbers.into_iter().map(|number| Aside::read(volume, names::aside(number))).collect();
+
+        let mut subfolders =
+            names.iter().filter(|name| names::aside_number(name).is_none() && *name != MOVING);
+        let is_near_etcd = matches!(own, Data::Missing)
+            && (has_etcd(volume, "") || subfolders.any(|name| has_etcd(volume, &inside(name, MEMBER))));
+        Ok(Self {
+            own,
+            asides,
+            is_moving: has(MOVING),
+            etcd,
+            is_near_etcd,
+            mark: if has_mark { mark::look(volume)? } else { Marking::Absent },
+            takeover,
+            forcing: Forcing::read(volume)?,
+            awaits_restore: has(AWAITS_RESTORE),
+        })
+    }
+
+    /// Returns whether the folder has data of etcd, and none of a node.
+    pub fn has_only_etcd(&self) -> bool {
+        matches!(self.own, Data::Missing) && (self.etcd.is_some() || self.is_near_etcd)
+    }
+
+    /// Returns the newest data that has served after that in the set-aside folder `name`. The empty path is the node's own.
+    pub fn newer_than(&self, name: &str) -> Option<&str> {
+        let position = self.asides.iter().position(|aside| aside.name == name)?;
+        if self.own.has_served() {
+            return Some("");
+        }
+        let newer = self.asides[position + 1..].iter().rfind(|aside| aside.data.has_served());
+        newer.map(|aside| aside.name.as_str())
+    }
+
+    /// Returns the newest set-aside folder that may have writes of clients.
+    pub(super) fn served_aside(&self) -> Option<&Aside> {
+        self.asides.iter().rfind(|aside| aside.data.has_served())
+    }
+
+    /// Returns whether the keys that were set aside last may have writes of clients, unlike an import that has given way.
+    pub(super) fn has_served_aside_last(&self) -> bool {
+        self.asides.iter().rfind(|aside| aside.data.has_keys()).is_some_and(|aside| aside.data.has_served())
+    }
+
+    /// Returns whether `member/` was deleted in a cluster that has taken over from etcd. That is how its operator frees the
+    /// space of etcd's files, perhaps with a script that runs every day.
+    pub(super) fn is_cleaned_up(&self) -> bool {
+        match self.mark {
+            Marking::Deleted { .. } if plant::CLEAN_UP_WIPES.is_planted() => false,
+            Marking::Deleted { follows_takeover } => {
+                follows_takeover || self.own.glance().is_some_and(|own| own.continues_etcd)
+            }
+            _ => self.etcd.is_none() && self.takeover.record().is_some(),
+        }
+    }
+}
+
+impl Data {
+    fn read(volume: &dyn Volume, folder: &str) -> Self {
+        let Ok(names) = volume.list(folder) else { return Self::Unreadable };
+        if names.iter().any(|name| name == UNFINISHED) {
+            return Self::Unfinished;
+        }
+        if !names.iter().any(|name| names::is_storage(name)) {
+            return Self::Missing;
+        }
+        match volume.files(folder).map(|files| offline::glance(&*files)) {
+            None | Some(Ok(None)) => Self::Nameless,
+            Some(Ok(Some(glance))) => Self::Node(Box::new(glance)),
+            Some(Err(_)) => Self::Unreadable,
+        }
+    }
+
+    pub(super) fn glance(&self) -> Option<&Glance> {
+        match self {
+            Self::Node(glance) => Some(glance),
+            _ => None,
+        }
+    }
+
+    /// Returns whether the storage may have writes of clients.
+    pub(super) fn has_served(&self) -> bool {
+        match self {
+            Self::Missing | Self::Unfinished | Self::Nameless => false,
+            Self::Unreadable => true,
+            Self::Node(node) => match &node.departure {
+                Some(departure) => departure.has_writes,
+                None => node.cluster.is_some() && !node.is_unserved,
+            },
+        }
+    }
+
+    /// Returns whether the storage may have keys, from clients or from a restore.
+    pub(super) fn has_keys(&self) -> bool {
+        self.has_served() || self.glance().is_some_and(|node| node.source.is_some())
+    }
+}
+
+impl Aside {
+    fn read(volume: &dyn Volume, name: String) -> Self {
+        let is_unasked = volume.size(&inside(&name, UNASKED)).is_some();
+        Self { data: Data::read(volume, &name), is_unasked, name }
+    }
+}
+
+impl EtcdFiles {
+    fn read(volume: &dyn Volume, takeover: &Takeover, was_marked: bool) -> Self {
+        if let Some(record) = takeover.record() {
+            let lacks_tag = record.is_restored && volume.size(IMPORT_TAG).is_none();
+            if volume.etcd_version().is_none_or(|version| version == record.version && !lacks_tag) {
+                return Self::Imported;
+            }
+        }
+        let is_restored = volume.is_etcd_restored();
+        if was_marked || !matches!(takeover, Takeover::Absent) {
+            return Self::Arrived { is_restored };
+        }
+        let looks_newer = volume.modified(MEMBER) > volume.modified(&inside(names::FILES, "identity"));
+        Self::Unrecorded { is_restored, looks_newer }
+    }
+
+    pub(super) fn is_restored(self) -> bool {
+        matches!(self, Self::Arrived { is_restored: true } | Self::Unrecorded { is_restored: true, .. })
+    }
+}
+
+/// Returns whether `member` is a folder with data of etcd.
+pub(super) fn has_etcd(volume: &dyn Volume, member: &str) -> bool {
+    let database = inside(member, "snap/db");
+    let has_database = volume.size(&database).is_some() && !mark::is_stand_in(volume, &database);
+    // The write-ahead log may be elsewhere, and is all that is left if the database was removed.
+    let log = volume.list(&inside(member, "wal")).unwrap_or_default();
+    // etcd lets only its own user look inside.
+    let is_denied = |error: io::Error| error.kind() == io::ErrorKind::PermissionDenied;
+    let is_closed = volume.modified(member).is_some() && volume.list(member).is_err_and(is_denied);
+    has_database || log.iter().any(|name| name.ends_with(".wal")) || is_closed
+}

@@ -1,0 +1,77 @@
+//! Steps on a real file system. The simulated operator covers their order, and the power cuts between them.
+
+use std::fs;
+use std::path::Path;
+
+use raft_node::disk::real::{OpenError, open};
+
+use super::real::Directory;
+use super::{DataFolder, FolderError, Orders, Refusal, Step};
+
+const AS_ETCD: Orders = Orders { is_etcd: true, is_joining: false, rebuild: false, force: super::Force::Off };
+
+fn step(folder: &DataFolder) -> Result<Step, FolderError> {
+    folder.plan(AS_ETCD, &|_| ()).map(|plan| plan.step)
+}
+
+/// Creates files. A storage whose identity is such a file may have any writes.
+fn create(path: &Path, files: &[&str]) -> DataFolder {
+    for file in files {
+        fs::create_dir_all(path.join(file).parent().unwrap()).unwrap();
+        fs::write(path.join(file), "content").unwrap();
+    }
+    DataFolder::new(Directory::at(path))
+}
+
+#[test]
+fn data_is_moved_whole_even_if_that_was_interrupted() {
+    let place = tempfile::tempdir().unwrap();
+    let path = place.path();
+    let disk = open(path).unwrap();
+    let folder = create(path, &["files/identity", "notes.txt"]);
+    assert!(matches!(folder.set_aside(), Err(FolderError::Open(OpenError::InUse { .. }))));
+    drop(disk);
+
+    fs::create_dir(path.join("set-aside.tmp")).unwrap();
+    fs::rename(path.join("sled"), path.join("set-aside.tmp/sled")).unwrap();
+    assert!(open(path).is_err());
+    assert_eq!(step(&folder).unwrap(), Step::Open);
+    assert!(open(path).unwrap().files.list().unwrap().is_empty());
+    assert_eq!(open(&path.join("set-aside-1")).unwrap().files.list().unwrap(), ["identity"]);
+
+    assert_eq!(folder.set_aside().unwrap().name.unwrap(), "set-aside-2");
+    assert!(folder.check_vacant().is_err());
+    fs::remove_file(path.join("notes.txt")).unwrap();
+    folder.check_vacant().unwrap();
+}
+
+#[test]
+fn files_of_etcd_beside_newer_data_that_was_set_aside_need_an_order() {
+    let place = tempfile::tempdir().unwrap();
+    let folder = create(place.path(), &["set-aside-1/files/identity", "member/snap/db"]);
+    assert!(
+        matches!(step(&folder), Err(FolderError::Refused(Refusal::NewerAside(name))) if name == "set-aside-1")
+    );
+    for _ in 0..2 {
+        assert!(folder.set_aside().unwrap().keeps_etcd);
+        assert_eq!(step(&folder).unwrap(), Step::TakeOver);
+    }
+}
+
+#[test]
+fn only_the_newest_folder_is_recovered_in_place() {
+    let place = tempfile::tempdir().unwrap();
+    let files = [
+        "set-aside-9/files/identity",
+        "set-aside-10/files/identity",
+        "proxy",
+        "PLAIN-PEERS",
+        "kv-cluster.key",
+    ];
+    let folder = create(place.path(), &files);
+    let checked = folder.check_source("set-aside-9");
+    assert!(
+        matches!(checked, Err(FolderError::Refused(Refusal::OlderSource(name))) if name == "set-aside-10")
+    );
+    folder.check_source("set-aside-10").unwrap();
+}
