@@ -56,6 +56,19 @@ def test_a_running_cluster_moves_and_is_upgraded(rig: Rig) -> None:
     everywhere(cluster, f"TAG={next_tag}\n{upgrade}")
     check_objects(cluster)
 
+    rig.say("etcd's image comes back by accident, and serves nothing")
+    last = cluster.nodes[-1]
+    # The logs from before the move are also etcd's.
+    last.run(f"{stop}\nrm -rf /var/log/pods/kube-system_etcd-*")
+    # The upgrade has added flags that an older etcd would stop at, before it looks at the data.
+    last.run("cp etcd-before.yaml /etc/kubernetes/etcd.yaml")
+    last.run(f"TAG={etcd_tag}\n{start}")
+    read_log = "cat /var/log/pods/kube-system_etcd-*/etcd/*.log"
+    log = eventually("etcd refuses", lambda: last.run(read_log, matches='"level":"(fatal|panic)"'), 300, pause_max=2)
+    assert log.says("invalid datadir") and not log.says("ready to serve client requests"), log
+    last.run(f"TAG={next_tag}\n{stop}{start}{wait}", seconds=600)
+    check_objects(cluster)
+
 
 def everywhere(cluster: Kubernetes, *steps: str) -> None:
     for step in steps:
