@@ -20,7 +20,7 @@ pub(super) async fn install(operator: &mut Operator) -> Result<(), String> {
     let machines = operator.machines.clone();
     operator.does(FaultKind::Members, format!("swaps etcd in {:?}", machines.layout));
     operator.count = 3;
-    run_etcd(operator, 10);
+    run_etcd(operator);
     operator.images = (0..3).map(|number| (number, machines.get(number).volume.copy())).collect();
 
     match operator.random.below(4) {
@@ -61,9 +61,7 @@ pub(super) async fn go_back(operator: &mut Operator) -> Result<(), String> {
                 .map_err(|error| format!("{error:?}"))?;
         }
         let own_writes = operator.ledger.writes();
-        let known =
-            volumes.iter().filter_map(|volume| volume.etcd()).map(|files| files.keys.len() as u64).max();
-        run_etcd(operator, known.unwrap_or(0) + 10);
+        run_etcd(operator);
 
         operator.prefers_etcd = operator.random.below(2) == 0;
         if operator.prefers_etcd {
@@ -80,7 +78,8 @@ pub(super) async fn go_back(operator: &mut Operator) -> Result<(), String> {
 }
 
 /// Leaves the files of an etcd that has committed its first entries. Only their writes are owed from now on.
-fn run_etcd(operator: &mut Operator, committed: u64) {
+fn run_etcd(operator: &mut Operator) {
+    let committed = 10;
     let key = |index: u64| format!("w/etcd.{index}");
     operator.ledger.give_up(|_| true);
     for revision in 1..=committed {
@@ -93,12 +92,20 @@ fn run_etcd(operator: &mut Operator, committed: u64) {
         });
     }
 
+    // etcd continues the revisions in its files.
+    let files = (0..operator.count).filter_map(|number| operator.machines.get(number).volume.etcd());
+    let first_revision = files.map(|files| files.revision).max().unwrap_or(0);
     for (position, number) in (0..).zip(operator.shuffled()) {
         let distance = operator.random.below(3);
         let is_in_majority = position <= operator.count / 2;
-        let revision = if is_in_majority { committed + distance } else { committed - distance };
-        let keys = (1..=revision).map(key).chain([FIRST_KEY.to_owned()]).collect();
-        let files = EtcdFiles { voter_count: operator.count, revision, keys, is_restored: false };
+        let count = if is_in_majority { committed + distance } else { committed - distance };
+        let keys = (1..=count).map(key).chain([FIRST_KEY.to_owned()]).collect();
+        let files = EtcdFiles {
+            voter_count: operator.count,
+            revision: first_revision + count,
+            keys,
+            is_restored: false,
+        };
         operator.machines.get(number).volume.put_etcd(&files);
     }
 }
