@@ -18,7 +18,7 @@ use std::time::Duration;
 
 use futures_util::future::join3;
 use raft_node::disk::Disk;
-use raft_node::life::{Decision, LifeSettings};
+use raft_node::life::{Decision, LifeSettings, Refusal};
 use raft_node::resolver::NameCache;
 use rpc_core::driver::DatagramSocket;
 use rpc_core::runtime::BoxFuture;
@@ -96,6 +96,20 @@ impl Life {
         contact.client.get("rebuild").await.map(drop).map_err(|refusal| refusal.to_string())
     }
 
+    /// Returns whether data that has turned out to be damaged goes aside, because a script has meant to delete it.
+    pub async fn gives_up_damaged(&self) -> bool {
+        self.standing.is_readded && self.check_quorum_of_others().await.is_ok()
+    }
+
+    /// Lets the next start set the data aside, after `member/` was deleted.
+    pub fn wipe(&self, cause: &str) -> End {
+        self.surroundings.tell(&format!("member/ was deleted, and {cause}, so the node starts empty"));
+        match self.folder.begin_wipe() {
+            Ok(()) => End::Restart,
+            Err(error) => End::Failed(error.to_string()),
+        }
+    }
+
     /// Accompanies the started node until its process must end. Never completes after a shutdown.
     pub fn attend(&self, server: &Server) -> BoxFuture<End> {
         let life = self.clone();
@@ -128,6 +142,12 @@ impl Life {
         if !server.is_foreign() {
             return End::Failed(reason);
         }
+        if self.standing.is_readded
+            && self.folder.lacks_member()
+            && matches!(decision, Decision::Refuse(Refusal::Superseded { .. } | Refusal::Foreign { .. }))
+        {
+            return self.wipe("another cluster has replaced this node's");
+        }
         notice::of(self, server, &decision).map_or(End::Restart, End::Refused)
     }
 
@@ -153,13 +173,7 @@ impl Life {
             if let Some(notice) = &current {
                 let lasted = self.runtime.now() - since;
                 if self.standing.is_cleaned_up && matches!(notice.advice, Advice::TakeBack(_)) {
-                    self.surroundings.tell(
-                        "member/ was deleted, and the cluster has removed this node, so it starts empty",
-                    );
-                    return match self.folder.begin_wipe() {
-                        Ok(()) => End::Restart,
-                        Err(error) => End::Failed(error.to_string()),
-                    };
+                    return self.wipe("the cluster has removed this node");
                 }
                 if self.ends_if_lost() && matches!(notice.advice, Advice::Replace { .. }) {
                     if lasted >= LOST_TIME {

@@ -51,20 +51,11 @@ async fn save_snapshot(operator: &Operator) -> Result<EtcdFiles, String> {
 async fn clean_up(operator: &mut Operator) {
     let machines = operator.machines.clone();
     operator.does(FaultKind::Members, "deletes member/ everywhere".to_owned());
-    let before: Vec<_> = (0..operator.count).map(|number| machines.get(number)).collect();
-    for machine in &before {
-        machine.volume.delete(MEMBER);
+    for number in 0..operator.count {
+        machines.get(number).volume.delete(MEMBER);
     }
     stop_all(operator);
     operator.start_all_with_traps().await;
-
-    // Without a takeover, members with `--initial-cluster-state existing` start empty, as those of etcd do.
-    machines.clock().sleep(Duration::from_secs(6)).await;
-    let emptied =
-        (0..).zip(&before).filter(|(number, machine)| machines.get(*number).folder != machine.folder);
-    if emptied.count() > before.len() / 2 {
-        operator.survivor = Some(0);
-    }
 }
 
 /// Removes a member, deletes its `member/`, and starts it as a new one.

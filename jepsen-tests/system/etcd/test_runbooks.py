@@ -160,6 +160,30 @@ def test_a_member_is_not_forced_beside_a_survivor_with_newer_writes(rig: Rig) ->
     assert members.attempt("get", "key").code != 0
 
 
+def test_members_that_were_added_keep_their_data_without_the_member_folder(members: Installation) -> None:
+    members.stop()
+    for node in members.ids:
+        members.own[node]["initial-cluster-state"] = "existing"
+        shutil.rmtree(members.data(node) / "member")
+    assert members.up().value("key") == "saved"
+
+
+@pytest.mark.parametrize("is_damaged", [False, True])
+def test_members_without_the_member_folder_join_a_forced_one(members: Installation, is_damaged: bool) -> None:
+    members.kill()
+    members.own[1]["force-new-cluster"] = "true"
+    members.start(1)
+    members.wait_until_ready()
+    if is_damaged:
+        for file in members.data(3).glob("JOURNAL.*"):
+            file.unlink()
+    for node in (2, 3):
+        shutil.rmtree(members.data(node) / "member")
+        members.add_again(node, asked=1)
+    members.wait_for_voters(3)
+    members.processes[3].wait_for_output("the data is damaged" if is_damaged else "another cluster has replaced")
+
+
 def test_a_forced_member_of_a_cluster_that_serves_removes_nobody(members: Installation) -> None:
     members.stop(1)
     members.own[1]["force-new-cluster"] = "true"

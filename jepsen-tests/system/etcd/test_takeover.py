@@ -89,7 +89,7 @@ def test_keys_revisions_leases_and_users_are_there_and_etcd_can_return(rig: Rig)
     assert files == {node: digests(members.data(node) / "member") for node in members.ids}
 
     members.use_etcd()
-    rig.run(rig.kv_server, "hand-back", members.data(1), "--dry-run", says="gives up 1 revision since the swap")
+    rig.run(rig.kv_server, "hand-back", members.data(1), "--dry-run", says="gives up 1 revision")
     for node in members.ids:
         rig.run(*members.command(node), code=1, says="member and proxy directories exist")
         rig.run(rig.kv_server, "hand-back", members.data(node), says="etcd can now start")

@@ -25,6 +25,8 @@ pub struct SetAside {
 pub enum WayBack {
     /// None that this node has.
     Unserved,
+    /// Those in the data that was set aside.
+    SetAside,
     /// Those after this revision, at which the node's cluster began with etcd's data.
     SinceSwap(u64),
     /// Those after the snapshot that was restored into `member/`.
@@ -130,10 +132,13 @@ impl DataFolder {
         // A recovery names the cluster that it continues, and an import names none.
         let is_import = own.and_then(|own| own.source).is_some_and(|source| source.cluster.is_none());
         match state.etcd {
-            None if state.own.has_keys() => Err(Refusal::NoWayBack.into()),
+            None if state.own.has_keys() || state.asides.iter().any(|aside| aside.data.has_keys()) => {
+                Err(Refusal::NoWayBack.into())
+            }
             None if self.volume.size(names::FENCE).is_none() && state.asides.is_empty() && own.is_none() => {
                 Err(Refusal::NoData.into())
             }
+            Some(_) if !state.own.has_served() && state.has_served_aside_last() => Ok(WayBack::SetAside),
             _ if !state.own.has_served() => Ok(WayBack::Unserved),
             Some(EtcdFiles::Imported) if is_import => Ok(WayBack::SinceSwap(begin)),
             Some(etcd) if etcd.is_restored() => Ok(WayBack::SinceSnapshot),

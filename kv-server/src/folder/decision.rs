@@ -102,6 +102,8 @@ pub struct Standing {
     pub(crate) has_taken_over: bool,
     /// A script may have meant to delete the data, so it is set aside if the cluster has removed the node.
     pub(crate) is_cleaned_up: bool,
+    /// As `is_cleaned_up`, and the node is told to join. So it also gives up data that is damaged, or that a restore has replaced.
+    pub(crate) is_readded: bool,
     pub(crate) has_served: bool,
     /// The node is empty, and this folder has keys that nobody has given up. So it must not bootstrap a cluster.
     pub(crate) keys_in: Option<String>,
@@ -147,8 +149,7 @@ pub(super) fn decide(state: &FolderState, orders: Orders) -> Result<Step, Refusa
 
     match state.mark {
         Marking::Foreign => return Err(Refusal::ForeignMark),
-        Marking::Deleted { .. } if !state.is_cleaned_up() => {
-            // This is how scripts for etcd empty a member before they add it again.
+        Marking::Deleted { .. } if !is_cleaned_up(state, orders) => {
             if orders.is_joining || !state.own.has_keys() || plant::CLEAN_UP_WIPES.is_planted() {
                 return Ok(Step::SetAside("member/ was deleted, so this node starts empty".to_owned()));
             }
@@ -162,6 +163,21 @@ pub(super) fn decide(state: &FolderState, orders: Orders) -> Result<Step, Refusa
         None if orders.force == Force::Confirmed && state.own.has_served() => Step::Recover,
         _ => Step::Open,
     })
+}
+
+/// Returns whether `member/` was deleted, and the cluster has to tell why. Scripts do that to free the space of etcd's files,
+/// perhaps every day, but also to empty a member before they add it again.
+fn is_cleaned_up(state: &FolderState, orders: Orders) -> bool {
+    match state.mark {
+        Marking::Deleted { .. } if plant::CLEAN_UP_WIPES.is_planted() => false,
+        Marking::Deleted { is_routine } => {
+            let own = state.own.glance();
+            let may_be_member =
+                orders.is_joining && own.is_some_and(|own| own.departure.is_none()) && state.own.has_served();
+            may_be_member || is_routine || own.is_some_and(|own| own.continues_etcd)
+        }
+        _ => state.etcd.is_none() && state.takeover.record().is_some(),
+    }
 }
 
 /// Returns whether etcd's files take the place of the node's own data.
@@ -206,7 +222,8 @@ pub(super) fn standing(state: &FolderState, orders: Orders) -> Standing {
         home: state.asides.last().and_then(|aside| aside.data.glance()?.home.clone()),
         awaits_restore: state.awaits_restore,
         has_taken_over: state.takeover.record().is_some(),
-        is_cleaned_up: state.is_cleaned_up(),
+        is_cleaned_up: is_cleaned_up(state, orders),
+        is_readded: orders.is_joining && is_cleaned_up(state, orders),
         has_served: state.own.has_served(),
         keys_in: keys_in.filter(|_| is_empty).map(str::to_owned),
         is_forced: orders.force != Force::Off && state.forcing != Forcing::Spent,

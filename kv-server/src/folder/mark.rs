@@ -18,8 +18,8 @@ pub(super) enum Marking {
     Absent,
     Intact,
     Deleted {
-        /// An operator has deleted `member/` before, to clean up after a takeover.
-        follows_takeover: bool,
+        /// An operator has deleted `member/` before, and the node has kept its data.
+        is_routine: bool,
     },
     /// It comes from another data folder, or from an earlier time.
     Foreign,
@@ -30,7 +30,7 @@ struct Mark {
     id: u128,
     /// 0 in the record until there is a mark.
     count: u64,
-    follows_takeover: bool,
+    is_routine: bool,
 }
 
 pub(super) fn look(volume: &dyn Volume) -> io::Result<Marking> {
@@ -38,7 +38,7 @@ pub(super) fn look(volume: &dyn Volume) -> io::Result<Marking> {
         (Some(record), Some(mark)) if mark.id == record.id && mark.count >= record.count => Marking::Intact,
         (_, Some(_)) => Marking::Foreign,
         (Some(Mark { count: 0, .. }), None) => Marking::Intact,
-        (Some(Mark { follows_takeover, .. }), None) => Marking::Deleted { follows_takeover },
+        (Some(Mark { is_routine, .. }), None) => Marking::Deleted { is_routine },
         (None, None) => Marking::Absent,
     })
 }
@@ -48,7 +48,7 @@ pub(super) fn renew(runtime: &Runtime, volume: &dyn Volume) -> io::Result<()> {
     if !matches!(look(volume)?, Marking::Absent | Marking::Intact) {
         return Ok(());
     }
-    let first = || Mark { id: runtime.random_u128(), count: 0, follows_takeover: false };
+    let first = || Mark { id: runtime.random_u128(), count: 0, is_routine: false };
     let last = read(volume, MARK_RECORD)?.unwrap_or_else(first);
     if last.count == 0 {
         // After a power cut, a mark without any record would look like that of another folder.
@@ -69,7 +69,7 @@ pub(super) fn renew(runtime: &Runtime, volume: &dyn Volume) -> io::Result<()> {
 /// Accepts that `member/` is gone, and records that its next deletion is a clean-up too.
 pub(super) fn accept_clean_up(runtime: &Runtime, volume: &dyn Volume) -> io::Result<()> {
     volume.remove(MARK)?;
-    write(volume, MARK_RECORD, Mark { id: runtime.random_u128(), count: 0, follows_takeover: true })
+    write(volume, MARK_RECORD, Mark { id: runtime.random_u128(), count: 0, is_routine: true })
 }
 
 /// Returns whether a file is our placeholder, and not a database of etcd.
@@ -80,17 +80,17 @@ pub(super) fn is_stand_in(volume: &dyn Volume, database: &str) -> bool {
 
 fn read(volume: &dyn Volume, file: &str) -> io::Result<Option<Mark>> {
     let Some(text) = volume.read(file)? else { return Ok(None) };
-    let follows_takeover = text.lines().any(|line| line == AFTER_TAKEOVER);
+    let is_routine = text.lines().any(|line| line == ROUTINE);
     let parse = || {
         let (id, count) = text.lines().next()?.split_once(' ')?;
-        Some(Mark { id: u128::from_str_radix(id, 16).ok()?, count: count.parse().ok()?, follows_takeover })
+        Some(Mark { id: u128::from_str_radix(id, 16).ok()?, count: count.parse().ok()?, is_routine })
     };
     let damaged = || format!("{file} is damaged: delete both {MEMBER}/ and {MARK_RECORD}");
     parse().map(Some).ok_or_else(|| io::Error::other(damaged()))
 }
 
-fn write(volume: &dyn Volume, file: &str, Mark { id, count, follows_takeover }: Mark) -> io::Result<()> {
-    let origin = if follows_takeover { AFTER_TAKEOVER } else { "" };
+fn write(volume: &dyn Volume, file: &str, Mark { id, count, is_routine }: Mark) -> io::Result<()> {
+    let origin = if is_routine { ROUTINE } else { "" };
     volume.write(
         file,
         &format!("{id:032x} {count}\n{origin}\nkv-server keeps its data beside member/, not in it.\n"),
@@ -99,4 +99,4 @@ fn write(volume: &dyn Volume, file: &str, Mark { id, count, follows_takeover }: 
 
 const STAND_IN: &str =
     "This is no database of etcd, and a copy of it is no backup. Use `etcdctl snapshot save`.\n";
-const AFTER_TAKEOVER: &str = "after-takeover";
+const ROUTINE: &str = "cleaned-up";

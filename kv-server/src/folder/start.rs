@@ -216,6 +216,8 @@ impl DataFolder {
         let room = self.volume.room()?;
         let needed = room.empty_node + size;
         if room.free < needed {
+            // The reserve grows with the disk, and one enlargement should be enough.
+            let needed = needed + needed / 8;
             return Err(Refusal::NoSpace { free: room.free, needed }.into());
         }
         Ok(())
@@ -254,6 +256,11 @@ impl DataFolder {
             Takeover::Absent.write(volume)?;
         }
         Ok(())
+    }
+
+    /// Returns whether `member/` is still gone. A node renews its mark there once it serves.
+    pub(crate) fn lacks_member(&self) -> bool {
+        !matches!(mark::look(&*self.volume), Ok(mark::Marking::Intact))
     }
 
     /// Begins to set the data of a running node aside. Its next start completes that.

@@ -10,7 +10,6 @@ use super::names::{
 };
 use super::records::{Forcing, Takeover};
 use super::volume::Volume;
-use crate::plant;
 
 /// Contents of a data folder at one moment.
 #[derive(Clone, Debug)]
@@ -116,18 +115,6 @@ impl FolderState {
     /// Returns whether the keys that were set aside last may have writes of clients, unlike an import that has given way.
     pub(super) fn has_served_aside_last(&self) -> bool {
         self.asides.iter().rfind(|aside| aside.data.has_keys()).is_some_and(|aside| aside.data.has_served())
-    }
-
-    /// Returns whether `member/` was deleted in a cluster that has taken over from etcd. That is how its operator frees the
-    /// space of etcd's files, perhaps with a script that runs every day.
-    pub(super) fn is_cleaned_up(&self) -> bool {
-        match self.mark {
-            Marking::Deleted { .. } if plant::CLEAN_UP_WIPES.is_planted() => false,
-            Marking::Deleted { follows_takeover } => {
-                follows_takeover || self.own.glance().is_some_and(|own| own.continues_etcd)
-            }
-            _ => self.etcd.is_none() && self.takeover.record().is_some(),
-        }
     }
 }
 

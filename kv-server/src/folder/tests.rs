@@ -59,6 +59,13 @@ fn files_of_etcd_beside_newer_data_that_was_set_aside_need_an_order() {
 }
 
 #[test]
+fn etcd_is_not_let_in_to_start_empty_beside_data_that_was_set_aside() {
+    let place = tempfile::tempdir().unwrap();
+    let folder = create(place.path(), &["set-aside-1/files/identity", "set-aside-1/member/snap/db", "proxy"]);
+    assert!(matches!(folder.hand_back(), Err(FolderError::Refused(Refusal::NoWayBack))));
+}
+
+#[test]
 fn only_the_newest_folder_is_recovered_in_place() {
     let place = tempfile::tempdir().unwrap();
     let files = [

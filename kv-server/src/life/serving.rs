@@ -26,7 +26,7 @@ pub(super) async fn attend(life: &Life, server: &Server) {
     }
     if standing.is_cleaned_up {
         tracing::warn!(
-            "member/ was deleted after a takeover, so this node keeps its data, which is beside it"
+            "member/ was deleted, but this node is still a member, so it keeps its data, which is beside it"
         );
         life.mark_folder();
     }

@@ -22,6 +22,7 @@ use crate::{data_folder, notify, output};
 
 /// Settings of a node that its commands contain.
 pub(crate) struct Console {
+    pub(crate) id: u64,
     pub(crate) address: String,
     pub(crate) data: PathBuf,
     pub(crate) key_file: Option<PathBuf>,
@@ -150,10 +151,13 @@ impl Console {
                  all later writes: stop each member, run this, and start it again:\n  {set_aside}"
             ),
             Advice::Reclaim(folder) => format!(
-                "Start the other members. If none of them has data any more, stop this node and run `{set_aside}`. Then make a \
-                 new cluster from the member that is furthest ahead (see `kv-server recover {} --dry-run`), or start empty, which \
-                 gives up those keys",
-                data_folder::quoted(&self.data.join(folder))
+                "Start the other members. If none of them has data any more, find the one that is furthest ahead with \
+                 `kv-server recover {source} --dry-run`. Stop that one, run this there, and start it again. The first command \
+                 alone gives up those keys:\n  {set_aside} && kv-server recover {source} --data {data} --id {id} --members {members}",
+                source = data_folder::quoted(&self.data.join(folder)),
+                data = data_folder::quoted(&self.data),
+                id = self.id,
+                members = quote(&format!("{}={}", self.id, self.address)),
             ),
             Advice::Choose(members) => format!(
                 "To keep this data, start the other members ({}). If that cluster has taken over on purpose, give up the \

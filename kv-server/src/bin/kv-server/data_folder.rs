@@ -140,4 +140,5 @@ const ONLY_ETCD: &str = "it has the data of etcd. `kv-server etcd` with etcd's o
                          `kv-server restore FILE --id N --members LIST --data NEW`. If etcd no longer starts, FILE can be \
                          member/snap/db";
 const NO_WAY_BACK: &str = "member/ has no data of etcd, so etcd would start empty. To keep the data, start this cluster, run \
-                           `etcdctl snapshot save`, and restore that file into new folders with `etcdutl snapshot restore`";
+                           `etcdctl snapshot save`, and restore that file into new folders with `etcdutl snapshot restore`. \
+                           If `kv-server set-aside` has moved member/ with the data, you can move it back instead";

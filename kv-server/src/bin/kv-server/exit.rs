@@ -127,6 +127,10 @@ impl fmt::Display for Exit {
             Self::Output(error) => write!(f, "cannot write to stdout: {error}"),
             Self::KeyFile(error) => error.fmt(f),
             Self::Disk(error @ OpenError::Damaged { .. }) => write!(f, "{error}\n{REBUILD}"),
+            Self::Disk(error @ OpenError::Unfinished { .. }) => write!(
+                f,
+                "{error}. If its source is gone, run `kv-server set-aside DIR`, and replace this member"
+            ),
             Self::Disk(error) => error.fmt(f),
             Self::Start { folder, error: error @ StartError::Damaged(_) } => {
                 write!(f, "{error} ({})\n{REBUILD}", folder.display())

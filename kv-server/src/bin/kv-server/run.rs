@@ -144,6 +144,7 @@ async fn run_node(
     let mut signals = Signals::new().map_err(|error| Exit::Fatal(format!("no signal handlers: {error}")))?;
     let orphaned = orphaned(&runtime, config.supervised);
     let console = Arc::new(Console {
+        id: config.server.node.id,
         address: config.server.node.address().to_owned(),
         data: config.data.clone(),
         key_file: config.key_file.clone(),
@@ -177,7 +178,7 @@ async fn run_node(
         allows_etcd_rollback: allow_etcd_rollback,
     };
     drop(launch.reserved);
-    let Some(server) = start(&life, listen, &data, &mut signals).await? else { return Ok(()) };
+    let Some(server) = start(&life, listen, &console, &mut signals).await? else { return Ok(()) };
 
     if let Some(port) = peer_port {
         port.started(&server);
@@ -260,9 +261,10 @@ fn options_of(runtime: &Runtime, config: &RunConfig, console: &Console, http: Op
 async fn start(
     life: &Life,
     listen: SocketAddr,
-    data: &Path,
+    console: &Console,
     signals: &mut Signals,
 ) -> Result<Option<Server>, Exit> {
+    let data = console.data.as_path();
     loop {
         // Bind the socket first: if the port is in use, no folder must be left behind. Nothing is sent before
         // the identity is durable.
@@ -286,6 +288,9 @@ async fn start(
         };
         match started.as_ref().err().and_then(Exit::damage) {
             Some(damage) if life.rebuild => set_damaged_aside(life, data, &damage).await?,
+            Some(_) if life.gives_up_damaged().await => {
+                return Err(exit_of(life.wipe("the data is damaged"), console));
+            }
             _ => return started.map(Some),
         }
     }

@@ -3,6 +3,7 @@
 use std::path::PathBuf;
 
 use kv_server::folder::WayBack;
+use raft_node::offline::Inspection;
 
 use super::look;
 use crate::exit::Exit;
@@ -33,7 +34,7 @@ pub(crate) fn hand_back(HandBackArgs { data, dry_run }: &HandBackArgs) -> Result
 
     // Damage may be the reason for going back, so it only keeps the revisions from being counted.
     let count_since = |first: u64| match look(data) {
-        Ok(inspection) => Ok(revisions(inspection.state.revision.saturating_sub(first))),
+        Ok(inspection) => Ok(revisions_since(first, &inspection)),
         Err(exit) if *dry_run => Err(exit),
         Err(exit) => {
             output::tell(&format!(
@@ -47,6 +48,7 @@ pub(crate) fn hand_back(HandBackArgs { data, dry_run }: &HandBackArgs) -> Result
         WayBack::Unserved => "no revision of this node, whose current data has not served".to_owned(),
         WayBack::SinceSwap(first) => format!("{} since the swap, {UNCOUNTED}", count_since(first)?),
         WayBack::AtLeastSince(first) => format!("at least {}, {UNCOUNTED}", count_since(first)?),
+        WayBack::SetAside => "all writes that only the set-aside folders have".to_owned(),
         WayBack::SinceSnapshot => "all writes after the snapshot that was restored into member/".to_owned(),
     };
     output::print(&format!(
@@ -55,8 +57,16 @@ pub(crate) fn hand_back(HandBackArgs { data, dry_run }: &HandBackArgs) -> Result
     ))
 }
 
-fn revisions(count: u64) -> String {
-    if count == 1 { "1 revision".to_owned() } else { format!("{count} revisions") }
+fn revisions_since(first: u64, inspection: &Inspection) -> String {
+    let count = inspection.state.revision.saturating_sub(first);
+    // After a crash, the last entries may have been answered although this node does not know that they are committed.
+    let last = inspection.last_log.map_or(0, |entry| entry.index);
+    let unapplied = last.saturating_sub(inspection.state.applied.map_or(0, |entry| entry.index));
+    match (count, unapplied) {
+        (1, 0) => "1 revision".to_owned(),
+        (_, 0) => format!("{count} revisions"),
+        _ => format!("{count} revisions and the writes in the last {unapplied} of its log entries"),
+    }
 }
 
 const UNCOUNTED: &str = "and any changes of users, leases and members";
