@@ -114,7 +114,7 @@ impl Sample {
             name: name.as_bytes().to_vec(),
             sizes: items.iter().map(|(key, value)| (key.len() as u32, value.len() as u32)).collect(),
         });
-        let mut items = self.buckets.values().cloned().flatten();
+        let mut items = self.buckets.values().flatten().map(|(key, value)| (key.clone(), value.clone()));
         Layout::new(buckets.collect())
             .write(&mut File::create(self.database())?, &mut || Ok(items.next().unwrap()))?;
         Folder::open(&self.database(), self.folder.path())
