@@ -189,6 +189,12 @@ pub(crate) fn hide_panics_of_sled() {
 const REBUILD: &str =
     "  This node serves nothing. To copy the data from the other members, start it once more with --rebuild";
 
+impl From<OpenError> for Exit {
+    fn from(error: OpenError) -> Self {
+        Self::Disk(error)
+    }
+}
+
 impl From<ConfigError> for Exit {
     fn from(error: ConfigError) -> Self {
         Self::Config(error)

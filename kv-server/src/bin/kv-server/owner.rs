@@ -12,14 +12,13 @@ use std::path::{self, Path, PathBuf};
 use std::process::Command;
 
 use kv_client::shell::quote;
+use raft_node::disk::real::OpenError;
 use rustix::fs::{Access, AtFlags, CWD, accessat};
 use rustix::io::Errno;
 use rustix::process::{
     Gid, Uid, geteuid, getgid, getuid, parent_process_death_signal, set_parent_process_death_signal,
 };
 use rustix::thread::{CapabilitySet, capabilities, set_capabilities, set_thread_res_gid, set_thread_res_uid};
-
-use crate::exit::Exit;
 
 /// Acts as the owner of the data folder from now on, if this process is root's. For a folder that does not exist, that is
 /// the owner of the nearest one above it.
@@ -28,7 +27,7 @@ use crate::exit::Exit;
 ///
 /// # Errors
 /// Fails if the folder has a link through which root would write where the owner is not allowed to.
-pub(crate) fn act_for(folder: &Path) -> Result<(), Exit> {
+pub(crate) fn act_for(folder: &Path) -> Result<(), OpenError> {
     act_for_with_all_rights(folder)?;
 
     let is_roots = |path: &Path| {
@@ -37,18 +36,18 @@ pub(crate) fn act_for(folder: &Path) -> Result<(), Exit> {
     let needs_root = !folder.exists() || find(folder, &is_roots).is_some();
     if has_taken_ids() && !needs_root {
         // The kernel then also stops a write through a link that appears later.
-        write_only_as_owner().map_err(|error| Exit::Folder { folder: folder.to_owned(), error })?;
+        write_only_as_owner().map_err(|error| OpenError::Unusable { folder: folder.to_owned(), error })?;
     }
     Ok(())
 }
 
 /// As [`act_for`], but the process can still write the files of root, such as the log or the backups of a node.
-pub(crate) fn act_for_with_all_rights(folder: &Path) -> Result<(), Exit> {
+pub(crate) fn act_for_with_all_rights(folder: &Path) -> Result<(), OpenError> {
     if !geteuid().is_root() {
         return Ok(());
     }
     let Some(owned) = proof_of_owner(folder) else { return Ok(()) };
-    let refused = |error| Exit::Folder { folder: folder.to_owned(), error };
+    let refused = |error| OpenError::Unusable { folder: folder.to_owned(), error };
 
     if let Some(link) = find(folder, &is_foreign_link) {
         return Err(refused(io::Error::other(format!(
