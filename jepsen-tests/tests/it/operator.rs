@@ -50,6 +50,11 @@ fn an_import_that_is_interrupted_after_its_record_begins_again() {
 }
 
 #[test]
+fn a_set_aside_that_is_interrupted_and_repeated_does_not_choose_the_files_of_etcd() {
+    passes_with(1669, &["swaps etcd", "recovers the folder of 1", "in a command at 1"]);
+}
+
+#[test]
 fn the_retention_keeps_the_snapshot_that_has_replaced_a_damaged_segment() {
     passes_with(91, &["the target damages", "restores Revision"]);
 }

@@ -19,11 +19,16 @@ pub(super) enum By {
     Operator,
 }
 
+/// Begins a move, which the next start or command completes.
+pub(super) fn begin(volume: &dyn Volume) -> io::Result<()> {
+    // This makes room on a full disk.
+    volume.remove(BALLAST)?;
+    volume.create_folder(MOVING)
+}
+
 /// Sets the data aside, or completes that. Returns the name of its folder, which is a data folder too.
 pub(super) fn set_aside(volume: &dyn Volume, by: By) -> io::Result<String> {
-    // This comes first, because it makes room on a full disk.
-    volume.remove(BALLAST)?;
-    volume.create_folder(MOVING)?;
+    begin(volume)?;
     let moved = volume.list(MOVING)?;
     // A script may have made a new `member/` since an interruption.
     for name in movable(volume)?.iter().filter(|name| *name != MEMBER || !moved.contains(name)) {

@@ -52,8 +52,13 @@ impl DataFolder {
 
         let _lock = volume.lock()?;
         let keeps_etcd = keeps_etcd(&state);
-        let takeover = if keeps_etcd { Takeover::Chosen } else { Takeover::Absent };
-        takeover.write(volume)?;
+        if keeps_etcd {
+            Takeover::Chosen.write(volume)?;
+        } else {
+            // Without their record, and before the move has begun, etcd's files would look like new ones.
+            aside::begin(volume)?;
+            Takeover::Absent.write(volume)?;
+        }
         if aside::movable(volume)?.is_empty() && !state.is_moving {
             return Ok(SetAside { name: None, keeps_etcd });
         }
