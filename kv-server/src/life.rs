@@ -71,7 +71,7 @@ impl Life {
             awaits_restore: standing.awaits_restore,
             is_forced: standing.is_forced,
             needs_majority: standing.has_taken_over,
-            further: self.options.size.iter().flat_map(|size| size.further()).collect(),
+            further: self.unlisted(),
             ..self.options.life.clone()
         };
         let mut config = self.server.clone();

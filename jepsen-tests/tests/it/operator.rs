@@ -35,6 +35,11 @@ fn a_replacement_that_ends_right_after_the_new_id_asks_to_be_finished() {
 }
 
 #[test]
+fn a_node_whose_size_is_outdated_finds_the_cluster_that_has_begun_to_replace_it() {
+    passes_with(418, &["style: Sized(1)", "has no data, and its replacement"]);
+}
+
+#[test]
 fn a_superseded_member_that_lists_only_itself_founds_nothing_once_it_is_set_aside() {
     passes_with(449, &["style: Grown", "a restore has replaced", "sets the folder of 0 aside"]);
 }

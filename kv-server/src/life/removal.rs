@@ -43,6 +43,9 @@ pub(super) async fn notice(life: &Life, server: &Server, before: Option<&Notice>
     let mut addresses = [members, life.others()].concat();
     addresses.sort_unstable();
     addresses.dedup();
+    if awaits_state {
+        addresses.extend(life.unlisted());
+    }
     let Some((socket, leader)) = life.contact(&addresses).ok()?.leader(own.cluster?, &addresses).await else {
         return Some(no_quorum);
     };

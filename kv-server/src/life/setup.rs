@@ -91,6 +91,11 @@ impl Life {
         node.members.iter().filter(|(id, _)| *id != node.id).map(|(_, address)| address.clone()).collect()
     }
 
+    /// Returns the addresses at which a cluster with a size has members if it has outgrown this node's setting.
+    pub(super) fn unlisted(&self) -> Vec<String> {
+        self.options.size.iter().flat_map(|size| size.further()).collect()
+    }
+
     /// Returns whether the settings let an empty node replace its lost self.
     pub(super) fn replaces_lost(&self) -> bool {
         self.options.size.as_ref().map_or(self.replace_lost || self.rebuild, |size| size.replaces_lost)
