@@ -11,6 +11,7 @@ mod aside;
 mod commands;
 mod decision;
 mod error;
+mod etcd_members;
 mod mark;
 pub mod names;
 pub mod real;
@@ -23,9 +24,12 @@ mod volume;
 
 use std::sync::Arc;
 
+pub use kv_etcd_file::folder::Member as EtcdMember;
+
 pub use self::commands::{SetAside, WayBack};
 pub use self::decision::{Force, Orders, Refusal, Standing, Step};
 pub use self::error::FolderError;
+pub use self::etcd_members::EtcdMembers;
 pub use self::records::{Place, Record};
 pub use self::start::{Import, Plan};
 pub use self::state::FolderState;

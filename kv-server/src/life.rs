@@ -44,6 +44,19 @@ pub enum End {
     Failed(String),
 }
 
+/// Next step of a start that has found damaged data.
+#[derive(Clone, Debug)]
+pub enum AfterDamage {
+    /// No order gives the data up, so the start fails.
+    Keep,
+    /// An order gives it up, but the other members do not serve without it, for this reason.
+    Needed(String),
+    /// The data goes aside, and the node starts empty.
+    Rebuild,
+    /// A script has meant to delete the data. The process ends, and the next one sets it aside.
+    End(End),
+}
+
 impl Life {
     /// Starts the node.
     ///
@@ -87,22 +100,27 @@ impl Life {
         Ok(server)
     }
 
-    /// Checks that the other members are a quorum without this node, so that its damaged data is not needed.
-    ///
-    /// # Errors
-    /// Returns the reason why a linearizable read has failed.
-    pub async fn check_quorum_of_others(&self) -> Result<(), String> {
+    /// Decides what happens to data that has turned out to be damaged at the start.
+    pub async fn after_damage(&self) -> AfterDamage {
+        if !self.rebuild && !self.standing.is_readded {
+            return AfterDamage::Keep;
+        }
+        match self.check_quorum_of_others().await {
+            Ok(()) if self.rebuild => AfterDamage::Rebuild,
+            Ok(()) => AfterDamage::End(self.wipe("the data is damaged")),
+            Err(refusal) if self.rebuild => AfterDamage::Needed(refusal),
+            Err(_) => AfterDamage::Keep,
+        }
+    }
+
+    /// Checks by a linearizable read that the other members are a quorum without this node.
+    async fn check_quorum_of_others(&self) -> Result<(), String> {
         let contact = self.contact(&self.others())?;
         contact.client.get("rebuild").await.map(drop).map_err(|refusal| refusal.to_string())
     }
 
-    /// Returns whether data that has turned out to be damaged goes aside, because a script has meant to delete it.
-    pub async fn gives_up_damaged(&self) -> bool {
-        self.standing.is_readded && self.check_quorum_of_others().await.is_ok()
-    }
-
     /// Lets the next start set the data aside, after `member/` was deleted.
-    pub fn wipe(&self, cause: &str) -> End {
+    fn wipe(&self, cause: &str) -> End {
         self.surroundings.tell(&format!("member/ was deleted, and {cause}, so the node starts empty"));
         match self.folder.begin_wipe() {
             Ok(()) => End::Restart,
@@ -143,7 +161,7 @@ impl Life {
             return End::Failed(reason);
         }
         if self.standing.is_readded
-            && self.folder.lacks_member()
+            && !self.folder.has_intact_mark()
             && matches!(decision, Decision::Refuse(Refusal::Superseded { .. } | Refusal::Foreign { .. }))
         {
             return self.wipe("another cluster has replaced this node's");

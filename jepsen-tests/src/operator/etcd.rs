@@ -1,7 +1,7 @@
 //! Model of the files of a member of etcd. The reader of real ones is checked against real etcd, in the system tests.
 
 use bytes::Bytes;
-use kv_server::folder::{Import, Place, Record};
+use kv_server::folder::{EtcdMember, EtcdMembers, Import, Record};
 use kv_server::offline::{self, Imported};
 use kv_server::server::StartError;
 use raft_node::disk::Disk;
@@ -33,14 +33,19 @@ impl EtcdFiles {
         Source { cluster: None, revision: self.revision, digest: self.keys.len() as u128 }
     }
 
+    fn members(&self) -> EtcdMembers {
+        let mut confirmed = Vec::new();
+        for number in 0..self.voter_count {
+            let mut member = EtcdMember::listed(layout::name(number), vec![layout::peer_url(number)]);
+            member.id = member_id(number);
+            confirmed.push(member);
+        }
+        EtcdMembers { confirmed, unconfirmed: Vec::new() }
+    }
+
     /// Describes the import at a machine.
     pub(super) fn import(&self, number: u64) -> Import {
-        let others = (0..self.voter_count).filter(|other| *other != number);
-        let place = Place {
-            number: Some(number),
-            own_urls: vec![layout::peer_url(number)],
-            other_urls: others.map(|other| vec![layout::peer_url(other)]).collect(),
-        };
+        let place = self.members().place_of(member_id(number)).expect("only voters have files of etcd");
         Import {
             record: Record { version: self.version(), is_restored: self.is_restored, place },
             key_count: self.keys.len() as u64,
@@ -67,16 +72,19 @@ impl EtcdFiles {
             return Ok(());
         }
 
-        // No member of etcd has the id 0.
-        let voters = (0..self.voter_count).map(|voter| (voter + 1, layout::name(voter))).collect();
         let predecessor = Predecessor {
             cluster: 1,
-            member: number + 1,
+            member: member_id(number),
             term: 2,
             index: self.revision,
-            voters,
+            voters: self.members().possible_voters(),
             removed: Some(Vec::new()),
         };
         describe_predecessor(&disk, predecessor).await
     }
+}
+
+/// Returns the id of the member on a machine. No member of etcd has the id 0.
+fn member_id(number: u64) -> u64 {
+    number + 1
 }

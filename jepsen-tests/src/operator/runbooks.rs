@@ -85,7 +85,8 @@ async fn replace(operator: &mut Operator) -> Result<(), String> {
 async fn force(operator: &mut Operator) -> Result<(), String> {
     let machines = operator.machines.clone();
     let members = operator.shuffled();
-    let (number, others) = (members[0], &members[1..]);
+    let number = members[0];
+    let others = &members[1..];
     operator.does(FaultKind::Members, format!("forces {number}"));
     // The flag acts only once, unless there was a start without it.
     machines.start(number, Settings::Usual);

@@ -120,7 +120,8 @@ fn want_newest_of(operator: &Operator, majority: &[u64]) {
 async fn swap_without_a_member(operator: &mut Operator) -> Result<(), String> {
     let machines = operator.machines.clone();
     let members = operator.shuffled();
-    let (gone, left) = (members[0], &members[1..]);
+    let gone = members[0];
+    let left = &members[1..];
     operator.does(FaultKind::Members, format!("has lost member {gone} of etcd"));
     want_newest_of(operator, left);
     machines.wipe(gone);

@@ -102,7 +102,8 @@ pub struct Standing {
     pub(crate) has_taken_over: bool,
     /// A script may have meant to delete the data, so it is set aside if the cluster has removed the node.
     pub(crate) is_cleaned_up: bool,
-    /// As `is_cleaned_up`, and the node is told to join. So it also gives up data that is damaged, or that a restore has replaced.
+    /// `member/` was deleted and the node is told to join, as by a script that adds a member again. Such a node also gives up
+    /// data that is damaged, or that a restore has replaced.
     pub(crate) is_readded: bool,
     pub(crate) has_served: bool,
     /// The node is empty, and this folder has keys that nobody has given up. So it must not bootstrap a cluster.

@@ -10,7 +10,7 @@ use rpc_core::runtime::Runtime;
 use super::aside::{self, By};
 use super::decision::{self, Force, Orders, Refusal, Repair, Standing, Step};
 use super::error::FolderError;
-use super::names::{FENCE, MEMBER, MOVING, UNFINISHED};
+use super::names::{FENCE, MEMBER, UNFINISHED};
 use super::records::{Forcing, Place, Record, Takeover};
 use super::state::{Data, EtcdFiles, FolderState, has_etcd};
 use super::{DataFolder, mark};
@@ -258,14 +258,14 @@ impl DataFolder {
         Ok(())
     }
 
-    /// Returns whether `member/` is still gone. A node renews its mark there once it serves.
-    pub(crate) fn lacks_member(&self) -> bool {
-        !matches!(mark::look(&*self.volume), Ok(mark::Marking::Intact))
+    /// Returns whether `member/` has this node's mark. After a clean-up, the node renews it once it serves.
+    pub(crate) fn has_intact_mark(&self) -> bool {
+        matches!(mark::look(&*self.volume), Ok(mark::Marking::Intact))
     }
 
     /// Begins to set the data of a running node aside. Its next start completes that.
     pub(crate) fn begin_wipe(&self) -> io::Result<()> {
-        self.volume.create_folder(MOVING)?;
+        aside::begin(&*self.volume)?;
         Takeover::Absent.write(&*self.volume)
     }
 }

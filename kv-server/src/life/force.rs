@@ -78,21 +78,27 @@ async fn minority(life: &Life, own: &Status) -> Option<Minority> {
     let answers = join_all(others.iter().map(|address| contact.member(cluster, address))).await;
     let running: Vec<_> =
         others.iter().zip(answers).filter_map(|(address, answer)| Some((address, answer?.1))).collect();
+
+    // This is 0 for a learner.
     let own_vote = voter_count - others.len();
-    if running.iter().any(|(_, status)| status.ready) || 2 * (running.len() + own_vote) > voter_count {
+    let is_majority = 2 * (running.len() + own_vote) > voter_count;
+    if is_majority || running.iter().any(|(_, status)| status.ready) {
         return None;
     }
 
-    // Without a quorum no term begins, so a member with a later one has followed a leader that this node has missed.
-    let newest = running.iter().max_by_key(|(_, status)| (status.term, status.last_log));
-    let is_ahead = |status: &kv_client::api::Status| {
-        let has_other_log =
-            status.last_log != own.last_log_index || status.committed > own.committed.map(|it| it.index);
-        has_other_log && (status.term, status.last_log) > (own.vote.term, own.last_log_index)
+    let further_ahead = match running.into_iter().max_by_key(|(_, status)| (status.term, status.last_log)) {
+        Some((address, newest)) if is_ahead(&newest, own) => Some(address.clone()),
+        _ => None,
     };
-    Some(Minority {
-        further_ahead: newest.filter(|(_, status)| is_ahead(status)).map(|(address, _)| (*address).clone()),
-    })
+    Some(Minority { further_ahead })
+}
+
+/// Returns whether another member has entries that this node lacks.
+fn is_ahead(other: &kv_client::api::Status, own: &Status) -> bool {
+    let has_other_log =
+        other.last_log != own.last_log_index || other.committed > own.committed.map(|it| it.index);
+    // Without a quorum no term begins, so a member with a later one has followed a leader that this node has missed.
+    has_other_log && (other.term, other.last_log) > (own.vote.term, own.last_log_index)
 }
 
 /// Number of looks in a row that must find no quorum, and the pause before each.

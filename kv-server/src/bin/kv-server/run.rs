@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use kv_server::folder::real::damaged;
 use kv_server::folder::{Force, Plan, Standing};
-use kv_server::life::{End, Life};
+use kv_server::life::{AfterDamage, End, Life};
 use kv_server::memory::MEMORY_FULL;
 use kv_server::server::{Options, Server, TokenLife};
 use raft_node::disk::real::OpenError;
@@ -286,12 +286,18 @@ async fn start(
             },
             Err(exit) => Err(exit),
         };
-        match started.as_ref().err().and_then(Exit::damage) {
-            Some(damage) if life.rebuild => set_damaged_aside(life, data, &damage).await?,
-            Some(_) if life.gives_up_damaged().await => {
-                return Err(exit_of(life.wipe("the data is damaged"), console));
+        let Some(damage) = started.as_ref().err().and_then(Exit::damage) else { return started.map(Some) };
+        match life.after_damage().await {
+            AfterDamage::Keep => return started.map(Some),
+            AfterDamage::Needed(refusal) => {
+                output::tell(&damage);
+                return Err(not_rebuilt(data, &refusal));
             }
-            _ => return started.map(Some),
+            AfterDamage::Rebuild => {
+                output::tell(&damage);
+                set_damaged_aside(data)?;
+            }
+            AfterDamage::End(end) => return Err(exit_of(end, console)),
         }
     }
 }
@@ -304,16 +310,15 @@ async fn attend_long_start(runtime: &Runtime, signals: &mut Signals) {
     tracing::info!(%signal, "stopped while reading the data folder");
 }
 
-/// Moves damaged data aside if the other members are a quorum without this node; fails otherwise.
-async fn set_damaged_aside(life: &Life, folder: &Path, damage: &str) -> Result<(), Exit> {
-    output::tell(damage);
-    if let Err(refusal) = life.check_quorum_of_others().await {
-        return Err(Exit::Fatal(format!(
-            "not rebuilt: the other members do not serve without this node ({refusal}). Its data may be needed, and is \
-             left as it is in {} (see kv-server recover)",
-            folder.display()
-        )));
-    }
+fn not_rebuilt(folder: &Path, refusal: &str) -> Exit {
+    Exit::Fatal(format!(
+        "not rebuilt: the other members do not serve without this node ({refusal}). Its data may be needed, and is \
+         left as it is in {} (see kv-server recover)",
+        folder.display()
+    ))
+}
+
+fn set_damaged_aside(folder: &Path) -> Result<(), Exit> {
     let aside =
         damaged::set_aside(folder).map_err(|error| Exit::Folder { folder: folder.to_owned(), error })?;
     output::tell(&format!(

@@ -3,11 +3,9 @@
 use std::io;
 use std::path::{Path, PathBuf};
 
-use kv_client::api::peer_address;
 use kv_etcd_file::folder::{self, CorruptAlarm, Folder, Member};
 use kv_server::folder::names::DATABASE;
-use kv_server::folder::{Place, Record};
-use raft_node::life::Predecessor;
+use kv_server::folder::{EtcdMembers, Place, Record};
 
 use crate::exit::Exit;
 
@@ -16,7 +14,7 @@ pub(crate) struct Takeover {
     pub(super) data: PathBuf,
     pub(super) folder: Folder,
     pub(super) record: Record,
-    /// Ids and addresses of all that may be voters, as in [`Predecessor::voters`].
+    /// Ids and addresses of all that may be voters.
     pub(super) voters: Vec<(u64, String)>,
 }
 
@@ -27,27 +25,17 @@ impl Takeover {
         let database = data.join(DATABASE);
         let folder = Folder::open(&database, wal).map_err(|error| refusal(data, &error))?;
         let version = folder::version(&database).map_err(|error| refusal(data, &error))?;
-        let Some(own) = folder.members.iter().find(|member| member.id == folder.member) else {
+        let members = EtcdMembers {
+            confirmed: folder.members.clone(),
+            unconfirmed: folder.unconfirmed(listed).into_iter().cloned().collect(),
+        };
+        let Some(place) = members.place_of(folder.member) else {
             let reason = "its member was removed from the cluster, or has never received its data";
             return Err(refusal(data, &io::Error::other(reason)));
         };
 
-        let mut voters: Vec<&Member> = folder.members.iter().filter(|member| !member.is_learner).collect();
-        voters.sort_by_key(|member| (&member.name, member.id));
-        let others = voters.iter().filter(|it| it.id != own.id && !it.peer_urls.is_empty());
-        let place = Place {
-            number: voters.iter().position(|member| member.id == own.id).map(|position| position as u64 + 1),
-            own_urls: own.peer_urls.clone(),
-            other_urls: others.map(|it| it.peer_urls.clone()).collect(),
-        };
-
-        let address = |member: &Member| member.peer_urls.first().and_then(|url| peer_address(url).ok());
-        let mut voters: Vec<_> =
-            voters.iter().map(|member| (member.id, address(member).unwrap_or_default())).collect();
-        let unconfirmed = folder.unconfirmed(listed).into_iter().filter_map(address);
-        voters.extend(unconfirmed.map(|address| (Predecessor::UNKNOWN, address)));
         let record = Record { version, is_restored: folder.is_restored, place };
-        Ok(Self { data: data.to_owned(), folder, record, voters })
+        Ok(Self { data: data.to_owned(), folder, record, voters: members.possible_voters() })
     }
 
     pub(crate) fn place(&self) -> &Place {
