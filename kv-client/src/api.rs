@@ -8,104 +8,91 @@
 //! never will. They say nothing about other attempts of the same write. An outcome belongs to (session,
 //! sequence), and once one attempt may have reached a proposer, only a [`WriteReply`] settles it.
 
-mod admin;
-mod audit;
 mod auth;
-mod candidates;
-mod changes_part;
+mod cluster;
 mod denial;
 mod error;
-mod follow;
-mod history;
-mod http;
 mod keys;
-mod learners;
-mod lease;
-mod lease_keys;
-mod past;
-mod read;
-mod roster;
+mod leases;
 mod service;
 mod session;
-mod size;
 mod store;
-mod terms;
 #[cfg(test)]
 mod tests;
-mod transaction;
-mod unreachable;
-mod watch;
-mod write;
 
-pub use admin::{
+pub use self::cluster::admin::{
     ChangeError, Changed, Connection, Connections, ConnectionsRequest, FaultsReply, FaultsRequest, Health,
     LinkFault, Member, SnapshotBytes, SnapshotOffer, SnapshotPart, Status, TraceRequest, TraceSpan, Traced,
     Version,
 };
-pub use audit::{
+#[doc(hidden)]
+pub use self::cluster::follow::{
+    Finding, FollowOrder, FollowPhase, FollowStatus, Following, InspectRequest, Inspected, KvFollow,
+    KvFollowClient, NextPage, SourceConfig, SourceKind, Standby, Switched, kv_follow_services,
+};
+pub use self::cluster::http::{HttpAddress, KvHttp, KvHttpClient, kv_http_services};
+pub use self::cluster::keys::{
+    KeyUse, KvKeys, KvKeysClient, OLD_CLIENTS_MAX, OldClient, UserFile, kv_keys_services,
+};
+pub use self::cluster::learners::{KvLearners, KvLearnersClient, Learners, kv_learners_services};
+#[doc(hidden)]
+pub use self::cluster::past::{
+    BackupStatus, KvPast, KvPastClient, PastKey, PastPage, PastReply, PastRequest, Point, kv_past_services,
+};
+pub use self::cluster::roster::{KvRoster, KvRosterClient, RosterError, kv_roster_services, peer_address};
+#[doc(hidden)]
+pub use self::cluster::size::{
+    CLUSTER_SIZE_MAX, KvSize, KvSizeClient, Place, PlaceRequest, ResizeRequest, Resized, kv_size_services,
+};
+#[doc(hidden)]
+pub use self::cluster::unreachable::Unreachable;
+pub use self::keys::audit::{
     AuditReply, AuditRequest, AuditedChange, HistoryReply, KvAudit, KvAuditClient, kv_audit_services,
+};
+#[doc(hidden)]
+pub use self::keys::changes_part::{
+    KvChangesPart, KvChangesPartClient, PartReply, PartRequest, kv_changes_part_services,
+};
+pub use self::keys::history::{
+    At, Change, ChangesReply, ChangesRequest, Item, ReadReply, ReadRequest, Version as KeyVersion,
+    VersionsReply, VersionsRequest, Wanted,
+};
+pub use self::keys::read::{Age, Entry, GetReply, GetRequest, KeyRange, RangeReply, RangeRequest, Versioned};
+pub use self::keys::terms::{CommitWithRequest, KvTerms, KvTermsClient, Terms, kv_terms_services};
+pub use self::keys::transaction::{
+    Attach, BOUND_LEASE, Branch, CommitAnswer, CommitReply, CommitRequest, Condition, Operation,
+    OperationResult, Performed, Relation, Test, Transaction,
+};
+pub use self::keys::watch::{KeyChange, WatchReply, WatchRequest};
+pub use self::keys::write::{
+    Expect, ResolveRequest, Resolved, Txn, Unknowable, WriteAnswer, WriteOp, WriteReply, WriteRequest,
+    check_key, check_value,
+};
+pub use self::leases::candidates::{Candidacy, Candidates, Position};
+pub use self::leases::lease::{
+    Lease, LeasesReply, LeasesRequest, RenewRequest, Renewed, check_ttl, no_lease,
+};
+pub use self::leases::lease_keys::{
+    KvLeaseKeys, KvLeaseKeysClient, LeaseKeysReply, LeaseKeysRequest, kv_lease_keys_services,
 };
 pub use auth::{
     ADDRESS, Access, AuthAnswer, AuthChange, AuthChangeRequest, AuthChanged, AuthError, AuthQuestion,
     AuthToken, CALLER, Caller, Credentials, KvAuth, KvAuthClient, LOGIN, Login, NAME_SIZE_MAX,
     PASSWORD_SIZE_MAX, Permission, ROOT, kv_auth_services,
 };
-pub use candidates::{Candidacy, Candidates, Position};
-#[doc(hidden)]
-pub use changes_part::{
-    KvChangesPart, KvChangesPartClient, PartReply, PartRequest, kv_changes_part_services,
-};
 #[doc(hidden)]
 pub use denial::Denial;
 pub use error::{Hint, KvError, Limited};
-#[doc(hidden)]
-pub use follow::{
-    Finding, FollowOrder, FollowPhase, FollowStatus, Following, InspectRequest, Inspected, KvFollow,
-    KvFollowClient, NextPage, SourceConfig, SourceKind, Standby, Switched, kv_follow_services,
-};
-pub use history::{
-    At, Change, ChangesReply, ChangesRequest, Item, ReadReply, ReadRequest, Version as KeyVersion,
-    VersionsReply, VersionsRequest, Wanted,
-};
-pub use http::{HttpAddress, KvHttp, KvHttpClient, kv_http_services};
-pub use keys::{KeyUse, KvKeys, KvKeysClient, OLD_CLIENTS_MAX, OldClient, UserFile, kv_keys_services};
-pub use learners::{KvLearners, KvLearnersClient, Learners, kv_learners_services};
-pub use lease::{Lease, LeasesReply, LeasesRequest, RenewRequest, Renewed, check_ttl, no_lease};
-pub use lease_keys::{
-    KvLeaseKeys, KvLeaseKeysClient, LeaseKeysReply, LeaseKeysRequest, kv_lease_keys_services,
-};
-#[doc(hidden)]
-pub use past::{
-    BackupStatus, KvPast, KvPastClient, PastKey, PastPage, PastReply, PastRequest, Point, kv_past_services,
-};
 pub use raft_types::{
     Consistency, FindError, Learner, ListedSession, MemberChange, Role, Roster, RosterChange, RosterMember,
     SessionTable, SessionsEnded, SnapshotProgress, TraceStep,
 };
-pub use read::{Age, Entry, GetReply, GetRequest, KeyRange, RangeReply, RangeRequest, Versioned};
-pub use roster::{KvRoster, KvRosterClient, RosterError, kv_roster_services, peer_address};
 pub use service::{Kv, KvClient, KvQuorum, KvQuorumClient, kv_quorum_services, kv_services};
 pub use session::{
     CloseRequest, EndSessions, KvSessions, KvSessionsClient, OpenRequest, Opened, SessionsRequest,
     kv_sessions_services,
 };
-#[doc(hidden)]
-pub use size::{
-    CLUSTER_SIZE_MAX, KvSize, KvSizeClient, Place, PlaceRequest, ResizeRequest, Resized, kv_size_services,
-};
 pub use store::{KvStore, KvStoreClient, kv_store_services};
-pub use terms::{CommitWithRequest, KvTerms, KvTermsClient, Terms, kv_terms_services};
-pub use transaction::{
-    Attach, BOUND_LEASE, Branch, CommitAnswer, CommitReply, CommitRequest, Condition, Operation,
-    OperationResult, Performed, Relation, Test, Transaction,
-};
-#[doc(hidden)]
-pub use unreachable::Unreachable;
-pub use watch::{KeyChange, WatchReply, WatchRequest};
-pub use write::{
-    Expect, ResolveRequest, Resolved, Txn, Unknowable, WriteAnswer, WriteOp, WriteReply, WriteRequest,
-    check_key, check_value,
-};
 
 /// Version of this protocol. A server returns it in [`Version`]. Within one version, types are only extended.
 pub const PROTOCOL: u32 = 1;

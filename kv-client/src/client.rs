@@ -1,5 +1,13 @@
 //! Client with three outcomes of a write: committed, not committed, or unknown.
 
+pub(crate) mod audit;
+mod auth;
+pub(crate) mod commit;
+mod large_revision;
+mod results;
+pub(crate) mod store;
+pub(crate) mod watch;
+
 use std::future::Future;
 use std::net::SocketAddr;
 use std::ops::ControlFlow;
@@ -20,13 +28,13 @@ use crate::api::{
     GetRequest, Hint, KvClient, KvError, KvRosterClient, Login, MemberChange, OpenRequest, ResolveRequest,
     Resolved, Roster, RosterChange, RosterError, Version, WriteAnswer, WriteOp, WriteReply, WriteRequest,
 };
+use crate::compat::local::{Attempt, LocalAnswer, LocalCall, LocalNode};
 use crate::endpoint::{Endpoint, NoNames};
-use crate::inner::{Inner, Parts};
-use crate::ledger::{Ledger, Retry};
-use crate::local::{Attempt, LocalAnswer, LocalCall, LocalNode};
 use crate::outcome::{Outcome, Reason, Refusal, WriteError};
-use crate::pursuit::{Kind, pursue};
-use crate::session::{Full, SessionId, WriteEnd};
+use crate::request::inner::{Inner, Parts};
+use crate::request::ledger::{Ledger, Retry};
+use crate::request::pursuit::{Kind, pursue};
+use crate::request::session::{Full, SessionId, WriteEnd};
 use crate::token::Token;
 
 /// Default timeout of a request.
@@ -665,7 +673,7 @@ impl Write {
             if is_stale || is_token_used {
                 self.client.inner.sessions().forget(self.id);
             }
-            // The number went to a write of another copy, so no attempt of this one had an effect (`crate::sequences`).
+            // The number went to a write of another copy, so no attempt of this one had an effect (`crate::request::sequences`).
             // But a token that the application has may have been copied too, and then names that very write.
             if is_token_used || (is_stale && self.token.has_stamp() && !self.is_token_known) {
                 return not_committed(error);

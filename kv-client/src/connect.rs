@@ -3,6 +3,9 @@
 //! Only this module uses the system's clock, tasks and resolver. A simulated program uses
 //! [`Client::builder`].
 
+pub(crate) mod key_source;
+pub(crate) mod user_key;
+
 use std::fmt;
 use std::future::IntoFuture;
 use std::io;
@@ -19,9 +22,9 @@ use rpc_core::peer::Peer;
 use rpc_core::runtime::BoxFuture;
 use rpc_core::security::Security;
 
+use self::key_source::KeySource;
 use crate::client::{Client, TIMEOUT_DEFAULT};
 use crate::endpoint::{BadEndpoint, Endpoint};
-use crate::key_source::KeySource;
 use crate::outcome::Refusal;
 
 /// Options of [`Client::connect`]; `.await` connects.

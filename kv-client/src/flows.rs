@@ -42,50 +42,19 @@
 //! `info`, `find`, `page`, `operate`, `cancel` and `settle` are for operators, and `report` shows them the
 //! steps in trouble.
 
-mod ballot;
-mod cancel;
-mod claims;
-mod commit_error;
-mod cover;
-mod denials;
-mod erased;
-mod find;
-mod fingerprint;
-mod flow;
-mod function;
-mod info;
-mod journal;
 mod kind;
-mod losses;
-mod object;
 mod once;
-mod operate;
+mod operator;
 mod outcome;
-mod page;
-mod participant;
-mod pass;
-mod place;
+mod phased;
 mod receipts;
-mod record;
-mod report;
-mod retention;
-mod run;
-mod saves;
-mod scan;
 mod schedule;
 mod scheduler;
-mod settle;
-mod sleep;
 mod start;
-mod store;
-mod suspects;
+mod state;
+mod steps;
 #[cfg(test)]
 mod tests;
-mod timers;
-mod undo;
-mod vote;
-mod wait_leases;
-mod wake;
 mod worker;
 
 use std::fmt;
@@ -98,38 +67,41 @@ use rpc_core::runtime::Task;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-pub use self::ballot::{Aborted, Ballot, Ballots, BallotsClient, Decision, Vote, ballots_services};
-#[doc(hidden)]
-pub use self::cancel::Cancellation;
-pub use self::commit_error::{CommitError, PartyError};
-pub use self::find::{FlowFilter, FlowSearch};
-pub use self::flow::{Flow, Step};
-pub use self::info::{FlowInfo, FlowState, FlowStatus, FoundFlow, StepInfo, StepState};
 pub use self::kind::Kind;
-#[doc(hidden)]
-pub use self::object::FlowObject;
 pub use self::once::Once;
-pub use self::operate::OperateError;
+#[doc(hidden)]
+pub use self::operator::cancel::Cancellation;
+pub use self::operator::find::{FlowFilter, FlowSearch};
+pub use self::operator::info::{FlowInfo, FlowState, FlowStatus, FoundFlow, StepInfo, StepState};
+#[doc(hidden)]
+pub use self::operator::object::FlowObject;
+pub use self::operator::operate::OperateError;
+pub use self::operator::page::FlowPage;
+pub use self::operator::place::FlowPlace;
+pub use self::operator::settle::Settlement;
+use self::operator::{cancel, find, operate, page, settle};
 pub use self::outcome::{AttemptError, FlowError, FlowOutcome, StepError};
-pub use self::page::FlowPage;
-pub use self::participant::{Resource, serve_ballots};
-pub use self::pass::PATIENCE_DEFAULT;
-pub use self::place::FlowPlace;
+pub use self::phased::ballot::{Aborted, Ballot, Ballots, BallotsClient, Decision, Vote, ballots_services};
+pub use self::phased::commit_error::{CommitError, PartyError};
+pub use self::phased::participant::{Resource, serve_ballots};
+pub use self::phased::vote::Party;
 pub use self::receipts::Receipts;
-pub use self::record::{DATA_SIZE_MAX, NAME_SIZE_MAX, RESULT_SIZE_MAX, STEPS_MAX, Stuck};
-pub use self::retention::KEEP_DEFAULT;
 pub use self::schedule::{BadSchedule, Schedule};
 pub use self::scheduler::ScheduleInfo;
-pub use self::settle::Settlement;
-pub use self::undo::{Compensation, Keep, Undo};
-pub use self::vote::Party;
+use self::state::record;
+pub use self::state::record::{DATA_SIZE_MAX, NAME_SIZE_MAX, RESULT_SIZE_MAX, STEPS_MAX, Stuck};
+pub use self::state::retention::KEEP_DEFAULT;
+pub use self::steps::flow::{Flow, Step};
+use self::steps::function;
+pub use self::steps::pass::PATIENCE_DEFAULT;
+pub use self::steps::undo::{Compensation, Keep, Undo};
 
 use self::start::Started;
-use self::store::{Saved, Store};
+use self::state::store::{Saved, Store};
 use self::worker::Worker;
 use crate::client::Client;
 use crate::outcome::Refusal;
-use crate::queue::TTL_DEFAULT;
+use crate::recipes::queue::TTL_DEFAULT;
 
 /// Settings of [`Flows::with`].
 #[derive(Clone, Debug)]

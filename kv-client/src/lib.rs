@@ -23,78 +23,45 @@
 extern crate self as kv_client;
 
 pub mod api;
-mod audit;
-mod auth;
-#[doc(hidden)]
-pub mod calendar;
 #[cfg(feature = "embedded-cli")]
 mod cli;
 mod client;
-mod commit;
+mod compat;
 mod connect;
-mod deprecated;
-mod election;
+mod console;
 mod endpoint;
 pub mod flows;
-mod inner;
-mod key_source;
-mod large_revision;
-mod lease;
-mod ledger;
-mod local;
-mod lock;
-#[cfg(feature = "cli")]
-#[doc(hidden)]
-pub mod log_fields;
-#[doc(hidden)]
-pub mod memory;
 mod outcome;
-#[doc(hidden)]
-pub mod period;
 pub mod plant;
+mod recipes;
+mod request;
+mod token;
+
+pub use client::audit::Audit;
+pub use client::commit::Commit;
+pub use client::store::{Changes, CommitOutcome};
+pub use client::watch::Watch;
+pub use client::{Builder, Client, TIMEOUT_DEFAULT, Write};
+pub use compat::local::{LocalAnswer, LocalCall, LocalNode};
+#[doc(hidden)]
+pub use connect::key_source::KeySource;
+pub use connect::user_key::{Key, UserKey};
+pub use connect::{CALLS_MAX, Connect, ConnectError};
+#[doc(hidden)]
+pub use console::{calendar, memory, period, settings_file, shell, size, survey, terminal};
 #[cfg(feature = "cli")]
 #[doc(hidden)]
-pub mod point;
-mod pursuit;
-mod queue;
-mod results;
-mod router;
-mod sequences;
-#[doc(hidden)]
-pub mod session;
-#[doc(hidden)]
-pub mod settings_file;
-#[doc(hidden)]
-pub mod shell;
-#[doc(hidden)]
-pub mod size;
-mod store;
-#[doc(hidden)]
-pub mod survey;
-#[doc(hidden)]
-pub mod terminal;
-mod token;
-mod user_key;
-mod watch;
-
-pub use audit::Audit;
-pub use client::{Builder, Client, TIMEOUT_DEFAULT, Write};
-pub use commit::Commit;
-pub use connect::{CALLS_MAX, Connect, ConnectError};
-pub use election::{Election, Lead, Leaders};
+pub use console::{log_fields, point};
 pub use endpoint::{BadEndpoint, Endpoint, NoNames};
-#[doc(hidden)]
-pub use key_source::KeySource;
-pub use lease::KeptLease;
-pub use local::{LocalAnswer, LocalCall, LocalNode};
-pub use lock::{HeldLock, Lock};
 pub use outcome::{Committed, Outcome, Reason, Refusal, WriteError};
-pub use queue::{AcquireError, QueueStore, TTL_DEFAULT, wait_until_first};
+pub use recipes::election::{Election, Lead, Leaders};
+pub use recipes::lease::KeptLease;
+pub use recipes::lock::{HeldLock, Lock};
+pub use recipes::queue::{AcquireError, QueueStore, TTL_DEFAULT, wait_until_first};
+#[doc(hidden)]
+pub use request::session;
 pub use rpc_core::driver::names::{Resolver, SystemNames};
-pub use store::{Changes, CommitOutcome};
 pub use token::{Token, TokenError};
-pub use user_key::{Key, UserKey};
-pub use watch::Watch;
 
 /// Runs the command `kv-client` with the arguments of this process, and ends it.
 #[cfg(feature = "embedded-cli")]

@@ -13,12 +13,12 @@ use rpc_core::runtime::Instant;
 use crate::command::Command;
 use crate::config::{LOG_KEPT_SIZE_MAX, LogRetention};
 use crate::lifecycle::{Lifecycle, Running};
+use crate::observe::status::Phase;
 use crate::requests::membership::{has_last_leader_ended, is_half_changed, settle};
 use crate::requests::proposals::Proposals;
 use crate::requests::sessions;
 use crate::state::entry::Order;
 use crate::state::head::FOUNDING_LEVEL;
-use crate::status::Phase;
 use crate::types::LogId;
 
 pub(crate) mod level;

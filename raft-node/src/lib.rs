@@ -18,30 +18,29 @@ mod background;
 pub mod command;
 pub mod config;
 mod consensus;
-pub mod disk;
 #[doc(hidden)]
 pub mod life;
 mod lifecycle;
-pub mod measure;
 mod network;
 mod node;
+mod observe;
 pub mod offline;
 pub mod outcome;
 pub mod plant;
 pub mod probe;
 mod requests;
 mod service;
-pub mod spans;
 mod state;
-pub mod status;
 mod storage;
-mod thread_pool;
 mod types;
 
 pub use config::NodeConfig;
 pub use network::resolver;
 pub use node::{Boot, Node};
+pub use observe::{measure, spans, status};
 pub use outcome::{ChangeError, RosterError};
+#[doc(inline)]
+pub use raft_node_disk as disk;
 pub use raft_types::{
     FindError, Learner, MemberChange, Profile, Roster, RosterChange, RosterMember, SnapshotProgress,
 };

@@ -34,9 +34,9 @@ use crate::consensus::acks::{Acks, Quorum};
 use crate::consensus::freshness::Freshness;
 use crate::consensus::introduction::Introduction;
 use crate::consensus::old_copy::{LogPlace, MemberRecords};
+use crate::state::thread_pool::ThreadPool;
 use crate::storage::identity::NodeName;
 use crate::storage::log::LogStore;
-use crate::thread_pool::ThreadPool;
 use crate::types::{LogId, Member, TypeConfig};
 
 pub(crate) mod addresses;

@@ -44,8 +44,12 @@ use crate::life::LifeSettings;
 use crate::lifecycle::supervisor::Supervisor;
 use crate::lifecycle::{Lifecycle, Running};
 use crate::machine::{HistoryLimits, RowsRead, StateMachine, VersionsRead};
-use crate::measure::{Events, MemberTraffic};
 use crate::network::{Network, method};
+use crate::observe::measure::{Events, MemberTraffic};
+use crate::observe::spans::Spans;
+use crate::observe::status::{
+    Condition, LogPosition, MemberStatus, Phase, Role, SessionTable, SessionsEnded, Status, StopReason, Vote,
+};
 use crate::outcome::{
     Age, ChangeError, CloseOutcome, Consistency, Hint, NodeRefusal, OpenOutcome, Read, ReadError,
     RosterError, WriteOutcome,
@@ -63,11 +67,7 @@ use crate::requests::sessions;
 use crate::requests::space::full_leader;
 use crate::resolver::KnownAddresses;
 use crate::service;
-use crate::spans::Spans;
 use crate::state::client_command::ClientCommand;
-use crate::status::{
-    Condition, LogPosition, MemberStatus, Phase, Role, SessionTable, SessionsEnded, Status, StopReason, Vote,
-};
 use crate::storage::{StartError, Storage};
 
 /// Node that has read its identity and has not sent anything yet.

@@ -7,7 +7,7 @@ use std::io;
 use openraft::EntryPayload;
 
 pub use self::storage::{StorageProbe, StorageSight};
-use crate::status::{LogPosition, Vote};
+use crate::observe::status::{LogPosition, Vote};
 use crate::storage::log::LogStore;
 use crate::types::Proposal;
 

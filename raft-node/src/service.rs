@@ -36,6 +36,7 @@ use crate::network::messages::{
     VoteRequest, Voted,
 };
 use crate::network::{SERVICE, method};
+use crate::observe::spans::TraceStep;
 use crate::plant;
 use crate::requests::defragment;
 use crate::requests::learners::learners_here;
@@ -45,7 +46,6 @@ use crate::requests::propose_error::word_of;
 use crate::requests::reads;
 use crate::requests::roster;
 use crate::snapshot::SnapshotOffer;
-use crate::spans::TraceStep;
 use crate::types::{LogId, TypeConfig};
 
 /// Returns this crate's methods, below [`SERVICE`]. They hold weak references, so they do not keep the node

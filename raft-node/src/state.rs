@@ -15,3 +15,4 @@ pub(crate) mod registry;
 pub(crate) mod retention;
 pub(crate) mod session;
 pub mod snapshot;
+pub(crate) mod thread_pool;

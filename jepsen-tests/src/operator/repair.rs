@@ -6,7 +6,7 @@ use std::time::Duration;
 use kv_client::api::MemberChange;
 use kv_server::folder::Refusal;
 use kv_server::folder::names::{MARK_RECORD, MEMBER};
-use kv_server::life::Advice;
+use kv_server::startup::Advice;
 use raft_node::life::Obstacle;
 use raft_node::status::Role;
 

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use kv_server::folder::names::FENCE;
 use kv_server::folder::{Volume, WayBack};
-use kv_server::life::Advice;
+use kv_server::startup::Advice;
 
 use super::copies::stop_all;
 use super::etcd::EtcdFiles;

@@ -10,7 +10,7 @@ use crate::source::collect;
 type Module = Vec<String>;
 
 /// Folders with the source of one program or library each.
-const CRATES: [&str; 18] = [
+const CRATES: [&str; 19] = [
     "rpc-core/runtime/src",
     "rpc-core/transport/src",
     "rpc-core/messages/src",
@@ -18,10 +18,11 @@ const CRATES: [&str; 18] = [
     "rpc-core/extras/src",
     "rpc-core/benches/peers/src",
     "raft-node/types/src",
+    "raft-node/disk/src",
     "raft-node/src",
     "kv-client/src",
     "kv-client/benches/peers/src",
-    "kv-server/src",
+    "kv-server/node/src",
     "kv-server/src/bin/kv-server",
     "kv-server/backup/src",
     "kv-server/etcd-file/src",

@@ -13,10 +13,12 @@ fn sources() -> Vec<(PathBuf, String)> {
         "rpc-core/calls",
         "rpc-core/extras",
         "raft-node",
+        "raft-node/disk",
         "kv-client",
         "kv-server",
         "kv-server/backup",
         "kv-server/http",
+        "kv-server/node",
         "kv-server/port",
         "jepsen-tests",
     ] {
@@ -89,7 +91,10 @@ fn byte_strings_are_never_arrays_of_numbers() {
 fn only_the_host_crate_knows_openraft_and_sled() {
     let strangers =
         offences(|lines, index| lines[index].contains("openraft::") || lines[index].contains("sled::"));
-    let strangers: Vec<_> = strangers.iter().filter(|line| !line.contains("raft-node/src")).collect();
+    let strangers: Vec<_> = strangers
+        .iter()
+        .filter(|line| !line.contains("raft-node/src") && !line.contains("raft-node/disk/src"))
+        .collect();
     assert!(strangers.is_empty(), "openraft or sled outside raft-node:\n{strangers:?}");
 }
 
@@ -115,10 +120,12 @@ fn no_manifest_plants_a_bug() {
         "rpc-core/extras",
         "rpc-core/macros",
         "raft-node",
+        "raft-node/disk",
         "kv-client",
         "kv-server",
         "kv-server/backup",
         "kv-server/http",
+        "kv-server/node",
         "kv-server/port",
         "jepsen-tests",
     ];

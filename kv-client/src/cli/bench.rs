@@ -24,9 +24,10 @@ use self::load::{Load, Pace};
 use self::report::{Measured, Report, Settings};
 use self::run::{Run, key};
 use self::telling::Telling;
-use super::context::Context;
-use super::output::{note, print_json, print_line};
-use super::{Exit, Format, input};
+use super::common::context::Context;
+use super::io::input;
+use super::io::output::{note, print_json, print_line};
+use super::{Exit, Format};
 
 /// Measure throughput and latency: a closed loop of puts, gets or both
 ///

@@ -21,9 +21,9 @@ use self::list::List;
 use self::result::Awaited;
 use self::settle::Settle;
 use self::start::Start;
-use super::context::Context;
-use super::output::{print, print_json, print_line};
-use super::trace_id::id_text;
+use super::common::context::Context;
+use super::io::output::{print, print_json, print_line};
+use super::io::trace_id::id_text;
 use super::{Exit, Format};
 
 /// Start and see flows, and help those that are stuck

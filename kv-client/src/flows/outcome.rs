@@ -4,7 +4,7 @@ use std::fmt;
 
 use rpc_core::rpc::{CallError, Never};
 
-use super::record::Stuck;
+use super::state::record::Stuck;
 use crate::outcome::Refusal;
 
 /// Outcome of a flow. It is the same however often it is asked for, except that an operator can continue a

@@ -10,10 +10,10 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use super::outcome::StepError;
-use super::record::{encode_result, pack, unpack};
-use super::retention::KEEP_DEFAULT;
 use super::start::is_beyond_limits;
-use super::store::{DENIED_PAUSE, RETRY_PAUSE, Store};
+use super::state::record::{encode_result, pack, unpack};
+use super::state::retention::KEEP_DEFAULT;
+use super::state::store::{DENIED_PAUSE, RETRY_PAUSE, Store};
 use crate::api::{Condition, Item, Transaction};
 use crate::client::Client;
 use crate::outcome::{Reason, WriteError};

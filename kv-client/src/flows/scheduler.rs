@@ -6,12 +6,12 @@ use std::time::Duration;
 use rpc_core::rpc::codec;
 use serde::{Deserialize, Serialize};
 
-use super::record::{check_name, pack, unpack};
 use super::schedule::Schedule;
 use super::start;
-use super::store::{Store, Trouble, pause_after};
+use super::state::record::{check_name, pack, unpack};
+use super::state::store::{Store, Trouble, pause_after};
 use crate::api::{Condition, Operation, Test, Transaction};
-use crate::calendar::rfc3339;
+use crate::console::calendar::rfc3339;
 use crate::outcome::{Reason, Refusal, WriteError};
 
 /// Schedule, as operators see it.

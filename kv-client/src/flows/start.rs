@@ -4,10 +4,12 @@ use bytes::Bytes;
 use rpc_core::rpc::codec;
 use serde::de::DeserializeOwned;
 
-use super::fingerprint::fingerprint;
 use super::outcome::{FlowError, FlowOutcome};
-use super::record::{Active, DATA_SIZE_MAX, EndedFlow, FlowEnd, NAME_SIZE_MAX, check_name, pack, unpack};
-use super::store::{DENIED_PAUSE, RETRY_PAUSE, Store};
+use super::state::fingerprint::fingerprint;
+use super::state::record::{
+    Active, DATA_SIZE_MAX, EndedFlow, FlowEnd, NAME_SIZE_MAX, check_name, pack, unpack,
+};
+use super::state::store::{DENIED_PAUSE, RETRY_PAUSE, Store};
 use crate::api::{Attach, Condition, Item, KvError, Operation, OperationResult, Performed, Transaction};
 use crate::outcome::{Reason, Refusal, WriteError};
 

@@ -6,11 +6,11 @@ use rpc_core::rpc::codec;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
-use super::fingerprint::fingerprint;
-use super::losses::Losses;
-use super::record::{Active, EndedFlow, Keys, StepRecord, Wait};
-use super::report::Unsettled;
 use super::scheduler::ScheduleRecord;
+use super::state::fingerprint::fingerprint;
+use super::state::record::{Active, EndedFlow, Keys, StepRecord, Wait};
+use super::state::report::Unsettled;
+use super::worker::losses::Losses;
 
 #[derive(Deserialize)]
 struct Examples {

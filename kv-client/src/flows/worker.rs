@@ -6,6 +6,13 @@
 //! All workers see each flow that needs one. To spare the store their claims, they take turns: the id of the
 //! flow determines who tries first, and the others wait a moment longer each.
 
+mod claims;
+mod cover;
+pub(super) mod losses;
+mod run;
+mod suspects;
+pub(super) mod wake;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::convert::Infallible;
 use std::future::Future;
@@ -17,22 +24,20 @@ use rpc_core::runtime::Task;
 use tokio::select;
 use tokio::sync::{Notify, Semaphore};
 
-use super::ballot;
-use super::claims::{self, Runs};
-use super::function::Function;
-use super::losses;
-use super::record::{Active, CANCELS, EndedFlow, Wait, pack, unpack};
-use super::report::Report;
-use super::run::{Recall, Run};
-use super::scan::{ClaimedFlows, Scan};
-use super::store::{DENIED_PAUSE, RETRY_PAUSE, Saved, Store};
-use super::suspects::Suspects;
-use super::wake;
+use self::claims::Runs;
+use self::run::{Recall, Run};
+use self::suspects::Suspects;
+use super::phased::ballot;
+use super::state::record::{Active, CANCELS, EndedFlow, Wait, pack, unpack};
+use super::state::report::Report;
+use super::state::scan::{ClaimedFlows, Scan};
+use super::state::store::{DENIED_PAUSE, RETRY_PAUSE, Saved, Store};
+use super::steps::function::Function;
 use crate::api::{
     At, Attach, CHANGED_KEYS_MAX, Item, Operation, TTL_MS_MAX, TTL_MS_MIN, Transaction, Wanted,
 };
-use crate::lease::KeptLease;
 use crate::outcome::{Refusal, WriteError};
+use crate::recipes::lease::KeptLease;
 
 /// Worker for the flows of some kinds.
 pub(super) struct Worker {

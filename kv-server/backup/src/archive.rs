@@ -9,9 +9,9 @@ use std::time::Duration;
 use rpc_core::runtime::Runtime;
 
 use crate::error::Error;
-use crate::name::Series;
-use crate::origin::Content;
-use crate::seal::{Keys, SALT_SIZE};
+use crate::format::name::Series;
+use crate::format::origin::Content;
+use crate::format::seal::{Keys, SALT_SIZE};
 use crate::target::{Listing, OBJECT_SIZE_MAX, Target};
 
 /// Encrypted objects in a target. Cheap to clone. It is displayed as its target.

@@ -11,45 +11,37 @@
 //! This crate knows neither nodes nor their storage. docs/internals/formats.md describes the format for operators.
 
 mod archive;
-mod catalogue;
-mod choice;
-mod clock;
-mod descent;
+mod chains;
 mod error;
-mod fork;
+mod format;
 mod hold;
-mod name;
 mod notice;
-mod origin;
-mod piece;
 pub mod plant;
 mod proof;
 mod reader;
-mod record;
 mod retention;
 mod scrub;
-mod seal;
 mod target;
 #[cfg(test)]
 mod tests;
 mod writer;
 
 pub use archive::Archive;
-pub use catalogue::{Catalogue, Chain, Until};
-pub use choice::choose;
-pub use descent::{Ancestors, histories};
+pub use chains::catalogue::{Catalogue, Chain, Until};
+pub use chains::choice::choose;
+pub use chains::descent::{Ancestors, histories};
+pub use chains::fork::find_fork;
+pub use chains::piece::Piece;
 pub use error::Error;
-pub use fork::find_fork;
+pub use format::name::{Kind, Position, Series, hour_of};
+pub use format::origin::{Beginning, Origin};
+pub use format::record::{KeyVersion, Record};
+pub use format::seal::Keys;
 pub use hold::holding;
-pub use name::{Kind, Position, Series, hour_of};
 pub use notice::Notice;
-pub use origin::{Beginning, Origin};
-pub use piece::Piece;
 pub use proof::{Proof, prove, prove_and_report};
 pub use reader::{Batch, Reached, Reader};
-pub use record::{KeyVersion, Record};
 pub use retention::{Keep, Pruned, Pruner};
 pub use scrub::{Scrubbed, Scrubber};
-pub use seal::Keys;
 pub use target::{Folder, Listing, Memory, OBJECT_SIZE_MAX, Object, Reply, Target};
 pub use writer::{Heading, PieceWriter};

@@ -9,7 +9,7 @@
 use std::io;
 
 use crate::archive::Archive;
-use crate::name::Series;
+use crate::format::name::Series;
 
 /// Finding of a node that has verified a series.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]

@@ -3,15 +3,15 @@
 use chrono::{DateTime, SecondsFormat};
 
 use crate::archive::Archive;
-use crate::catalogue::{Catalogue, Chain, Shortfall, Until};
-use crate::clock;
+use crate::chains::catalogue::{Catalogue, Chain, Shortfall, Until};
+use crate::chains::clock;
+use crate::chains::fork::find_fork;
+use crate::chains::piece::Piece;
 use crate::error::Error;
-use crate::fork::find_fork;
+use crate::format::record::Record;
 use crate::notice::Notice;
-use crate::piece::Piece;
 use crate::plant;
 use crate::reader::{Reached, Reader};
-use crate::record::Record;
 
 /// Chain that was read without an error.
 #[derive(Clone, Debug)]

@@ -4,12 +4,12 @@ use bytes::Bytes;
 use futures_util::stream::{self, BoxStream, StreamExt};
 
 use crate::archive::Archive;
-use crate::catalogue::{Chain, Until};
-use crate::clock;
+use crate::chains::catalogue::{Chain, Until};
+use crate::chains::clock;
+use crate::chains::piece::Piece;
 use crate::error::Error;
-use crate::name::{Kind, Position};
-use crate::piece::Piece;
-use crate::record::Record;
+use crate::format::name::{Kind, Position};
+use crate::format::record::Record;
 
 /// Records of one part.
 #[derive(Debug)]

@@ -5,12 +5,12 @@ use std::io;
 use std::time::Duration;
 
 use crate::archive::Archive;
-use crate::catalogue::Catalogue;
+use crate::chains::catalogue::Catalogue;
+use crate::chains::piece::Piece;
 use crate::error::Error;
+use crate::format::name::{HOUR_MS, Kind, Position, hour_of};
 use crate::hold::Holds;
-use crate::name::{HOUR_MS, Kind, Position, hour_of};
 use crate::notice::Notice;
-use crate::piece::Piece;
 
 /// Numbers of hours, days and weeks whose first full snapshot is kept. Only periods that have one count, so neither a
 /// pause of the backups nor a wrong clock makes old ones go.

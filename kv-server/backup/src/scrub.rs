@@ -9,13 +9,13 @@ use std::time::Duration;
 use rpc_core::runtime::Instant;
 
 use crate::archive::Archive;
-use crate::catalogue::{Catalogue, Until};
+use crate::chains::catalogue::{Catalogue, Until};
+use crate::chains::piece::Piece;
 use crate::error::Error;
-use crate::name::Kind;
-use crate::piece::Piece;
+use crate::format::name::Kind;
+use crate::format::record::Record;
 use crate::plant;
 use crate::proof::cause;
-use crate::record::Record;
 
 /// Knowledge of one node about the newest chain.
 #[derive(Debug)]

@@ -3,9 +3,9 @@
 use std::io;
 
 use crate::archive::Archive;
-use crate::name::{Kind, Label, Part, Position, Series};
-use crate::origin::Origin;
-use crate::record::Record;
+use crate::format::name::{Kind, Label, Part, Position, Series};
+use crate::format::origin::Origin;
+use crate::format::record::Record;
 
 /// Piece that is being uploaded. It holds one part in memory. Readers ignore the piece until it is finished.
 pub struct PieceWriter<'a> {

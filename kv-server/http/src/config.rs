@@ -9,11 +9,11 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 
-use crate::clients::ClientAuthorities;
-use crate::deprecated::hooks::{Compactions, DataSize, EventClusters, LocalRead, Metrics, Users};
-use crate::limits::{MEMORY_DEFAULT, REQUEST_SIZE_DEFAULT, TXN_OPS_DEFAULT};
+use crate::compat::hooks::{Compactions, DataSize, EventClusters, LocalRead, Metrics, Users};
+use crate::memory::limits::{MEMORY_DEFAULT, REQUEST_SIZE_DEFAULT, TXN_OPS_DEFAULT};
 use crate::tls::Tls;
-use crate::tls_rules::TlsRules;
+use crate::tls::clients::ClientAuthorities;
+use crate::tls::tls_rules::TlsRules;
 
 /// Configuration of the HTTP port. [`Config::new`] sets everything but the address to its default.
 #[derive(Clone)]

@@ -6,40 +6,21 @@
 //! `fault` has the errors. `request` checks requests about keys, and `answer` and `pages` encode their answers. The
 //! other modules serve them.
 
-mod answer;
 mod auth;
-mod boundary;
 pub(crate) mod call;
-mod cluster;
-mod compaction;
-pub(crate) mod convert;
 mod election;
-pub(crate) mod encoding;
-mod exchange;
-pub(crate) mod fault;
 #[cfg(test)]
 mod fuzzing;
-pub(crate) mod grpc;
-mod hash;
-mod health;
-mod inbox;
 mod json;
-mod keep_alive;
-mod kv;
+mod keys;
 mod lease;
-mod maintenance;
-mod member;
+mod operator;
+pub(crate) mod wire;
 #[rustfmt::skip]
 #[allow(missing_docs, clippy::use_self, reason = "the file is made by `kv-server/http/proto`")]
 pub mod message;
 mod method;
-mod pages;
-mod parts;
-mod queue;
-mod request;
-mod snapshot;
 mod watch;
-mod watcher;
 
 use std::sync::Arc;
 
@@ -49,24 +30,28 @@ use kv_client::api::AuthError;
 use kv_port::Error;
 use rpc_core::runtime::BoxFuture;
 
-use self::encoding::Encoding;
-use self::exchange::{Answer, Answers};
-use self::fault::{Code, Fault};
-use self::inbox::Inbox;
+use self::keys::{compaction, hash, kv};
+use self::lease::keep_alive;
 pub(crate) use self::method::Method;
 use self::method::{Body, Callers, Work};
-use self::parts::Shape;
-use crate::body::{Upload, Whole};
-use crate::budget::{Account, Share};
-use crate::gateway::Gateway;
-use crate::grpc_counts::GrpcMethod;
-use crate::guard::Denial;
-use crate::leader;
-use crate::limits::{BODY_SIZE_MAX, PART_COST};
-use crate::reply::HttpReply;
+use self::operator::{cluster, health, maintenance, member, snapshot};
+use self::wire::encoding::Encoding;
+use self::wire::exchange::{Answer, Answers};
+use self::wire::fault::{Code, Fault};
+use self::wire::inbox::Inbox;
+use self::wire::parts::Shape;
+use self::wire::{exchange, grpc};
+use crate::memory::budget::{Account, Share};
+use crate::memory::limits::{BODY_SIZE_MAX, PART_COST};
+use crate::metrics::grpc_counts::GrpcMethod;
+use crate::request::body::{Upload, Whole};
+use crate::request::gateway::Gateway;
+use crate::request::guard::Denial;
+use crate::request::leader;
+use crate::request::reply::HttpReply;
 
-pub use self::cluster::ETCD_VERSION;
-pub(crate) use self::cluster::version;
+pub use self::operator::cluster::ETCD_VERSION;
+pub(crate) use self::operator::cluster::version;
 
 /// Returns all methods for the metrics of gRPC.
 pub(crate) fn grpc_methods() -> impl Iterator<Item = GrpcMethod> {

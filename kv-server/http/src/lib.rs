@@ -16,53 +16,27 @@
 //! below format level 7. Two modules are no part of the port: `source` is the client with which a cluster follows etcd,
 //! and `peers` is TLS between members.
 
-mod authority;
-mod body;
-mod budget;
-mod certificates;
-mod clients;
+mod compat;
 mod config;
-mod deadline;
-mod deprecated;
+mod conn;
 mod etcd;
-mod events;
-mod facts;
-mod gateway;
-mod grpc_counts;
-mod guard;
-mod gzip;
-mod health;
-mod http2;
-mod json_size;
-mod key_counts;
-mod leader;
-mod limits;
-mod link;
-mod load;
-mod members;
-mod meter;
-mod outbox;
-mod pace;
-mod page;
+mod memory;
+mod metrics;
+mod monitor;
 #[doc(hidden)]
 pub mod peers;
 mod plain;
-mod reply;
+mod request;
 mod router;
 mod server;
-mod settling;
 mod source;
-mod stall;
 #[cfg(test)]
 mod tests;
 mod tls;
-mod tls_rules;
-mod traffic;
 
-pub use clients::ClientAuthorities;
-pub use config::{Access, Address, Config, UnixAddress};
 #[allow(deprecated, reason = "released programs use these names")]
-pub use deprecated::{Compactions, DataSize, EventClusters, LocalRead, Metrics, Users, serve};
+pub use compat::{Compactions, DataSize, EventClusters, LocalRead, Metrics, Users, serve};
+pub use config::{Access, Address, Config, UnixAddress};
 #[doc(hidden)]
 pub use etcd::ETCD_VERSION;
 pub use etcd::call::short_id;
@@ -71,8 +45,9 @@ pub use kv_x509::{Restrictions, Revoked};
 pub use server::{Serving, serve_node};
 #[doc(hidden)]
 pub use source::etcd_source;
+pub use tls::clients::ClientAuthorities;
+pub use tls::tls_rules::TlsRules;
 pub use tls::{ServedCertificate, Tls, TlsError};
-pub use tls_rules::TlsRules;
 
 /// Parts for the fault tests. They are not a public API.
 #[doc(hidden)]

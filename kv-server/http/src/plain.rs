@@ -26,11 +26,11 @@ use kv_port::{Commit, Error};
 
 use self::outcome::{KV_REVISION, lease_id, refused, resolved, written};
 use self::query::{Parameters, conditions, decode, is_named};
-use crate::body::{Unread, Upload, Whole};
-use crate::budget::Account;
-use crate::gateway::Gateway;
-use crate::limits::BODY_SIZE_MAX;
-use crate::reply::{self, HttpReply, Type};
+use crate::memory::budget::Account;
+use crate::memory::limits::BODY_SIZE_MAX;
+use crate::request::body::{Unread, Upload, Whole};
+use crate::request::gateway::Gateway;
+use crate::request::reply::{self, HttpReply, Type};
 
 pub(crate) use self::outcome::error;
 

@@ -15,17 +15,20 @@ use kv_port::{Asker, Error};
 use rpc_core::runtime::BoxFuture;
 
 use self::identity::{Identified, Unidentified};
-use crate::body::{Upload, Whole};
-use crate::budget::{Account, Charge, Full, Share};
 use crate::config::Access;
-use crate::deadline::{self, Deadline};
-use crate::gateway::Gateway;
-use crate::grpc_counts::Counted;
-use crate::guard::Denial;
-use crate::limits::{DISCARD_TIME_MAX, HEADER_COST, LONG_REQUEST_COST, OPEN_BODY_SIZE_MAX, REQUEST_COST};
-use crate::link::Link;
-use crate::reply::{self, Body, HttpReply, Type};
-use crate::{etcd, health, page, plain};
+use crate::conn::link::Link;
+use crate::memory::budget::{Account, Charge, Full, Share};
+use crate::memory::limits::{
+    DISCARD_TIME_MAX, HEADER_COST, LONG_REQUEST_COST, OPEN_BODY_SIZE_MAX, REQUEST_COST,
+};
+use crate::metrics::grpc_counts::Counted;
+use crate::monitor::{health, page};
+use crate::request::body::{Upload, Whole};
+use crate::request::deadline::{self, Deadline};
+use crate::request::gateway::Gateway;
+use crate::request::guard::Denial;
+use crate::request::reply::{self, Body, HttpReply, Type};
+use crate::{etcd, plain};
 
 mod caller;
 mod identity;

@@ -1,5 +1,6 @@
 //! Connections: from the listening socket to the requests on it, and the end of all of them.
 
+mod facts;
 mod sockets;
 mod streams;
 mod tasks;
@@ -25,31 +26,31 @@ use tokio::net::TcpStream;
 use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore, SetOnce};
 use tokio_rustls::TlsAcceptor;
 
+use self::facts::Facts;
 use self::sockets::Sockets;
 pub(crate) use self::sockets::tcp_socket;
 pub use self::streams::serve_streams;
 pub use self::tasks::Tasks;
-use crate::authority::Repaired;
-use crate::budget::{Budget, Charge, Full, Share};
-use crate::clients::{ClientAuthorities, ClientCertificate, log_failed_handshake};
 use crate::config::{Access, Address, Config};
+use crate::conn::authority::Repaired;
+use crate::conn::link::Link;
+use crate::conn::meter::Metered;
+use crate::conn::outbox::Outbox;
+use crate::conn::pace::Paced;
 use crate::etcd;
-use crate::facts::Facts;
-use crate::gateway::{Gateway, Site};
-use crate::grpc_counts::GrpcCounts;
-use crate::guard::Guard;
-use crate::limits::{
+use crate::memory::budget::{Budget, Charge, Full, Share};
+use crate::memory::limits::{
     CONNECTION_COST, CONNECTION_REQUESTS_MAX, HANDSHAKE_COST, HEAD_SIZE_MAX, Limits, MEMORY_MIN,
     MONITORING_CONNECTIONS_MAX, MONITORING_MEMORY, TLS_COST, UNSENT_SIZE_MAX, connection_window,
     stream_window,
 };
-use crate::link::Link;
-use crate::meter::Metered;
-use crate::outbox::Outbox;
-use crate::pace::Paced;
+use crate::metrics::grpc_counts::GrpcCounts;
+use crate::metrics::traffic::Traffic;
+use crate::request::gateway::{Gateway, Site};
+use crate::request::guard::Guard;
 use crate::router::{CountedReply, Router};
+use crate::tls::clients::{ClientAuthorities, ClientCertificate, log_failed_handshake};
 use crate::tls::{self, ServedCertificate};
-use crate::traffic::Traffic;
 
 /// Time in which open requests may end after the port is closed.
 const GRACE: Duration = Duration::from_secs(2);

@@ -29,9 +29,9 @@ use tokio::net::TcpStream;
 use tokio::sync::oneshot;
 
 use self::memory::Memory;
+use crate::compat::adapter::Adapter;
 use crate::config::Config;
-use crate::deprecated::adapter::Adapter;
-use crate::limits::Limits;
+use crate::memory::limits::Limits;
 use crate::server::{Serving, Tasks, open};
 
 /// Open port with its store.

@@ -1,5 +1,9 @@
 //! TLS for connections: the certificate of the port, and its replacement while the port serves.
 
+pub(crate) mod certificates;
+pub(crate) mod clients;
+pub(crate) mod tls_rules;
+
 use std::fmt;
 use std::io;
 use std::sync::{Arc, PoisonError, RwLock};
@@ -10,9 +14,9 @@ use tokio_rustls::rustls::ServerConfig;
 use tokio_rustls::rustls::server::{ClientHello, ResolvesServerCert};
 use tokio_rustls::rustls::sign::CertifiedKey;
 
-use crate::certificates::{DAMAGED_CERTIFICATE, certificates, ec_key, private_key};
-use crate::clients::ClientAuthorities;
-use crate::tls_rules::TlsRules;
+use self::certificates::{DAMAGED_CERTIFICATE, certificates, ec_key, private_key};
+use self::clients::ClientAuthorities;
+use self::tls_rules::TlsRules;
 
 /// Certificate chain and private key, as they stand in their files: in PEM format, or one each in DER format.
 #[derive(Clone, PartialEq, Eq)]

@@ -108,7 +108,16 @@ fn each_package_has_its_licences_and_what_its_readme_links_to() {
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).parent().unwrap();
     let layers =
         ["runtime", "transport", "messages", "calls", "extras"].map(|name| format!("rpc-core/{name}"));
-    let names = ["rpc-core", "rpc-core/macros", "raft-node", "raft-node/types", "kv-client", "kv-server"];
+    let names = [
+        "rpc-core",
+        "rpc-core/macros",
+        "raft-node",
+        "raft-node/disk",
+        "raft-node/types",
+        "kv-client",
+        "kv-server",
+        "kv-server/node",
+    ];
     for name in names.into_iter().chain(layers.iter().map(String::as_str)) {
         let folder = root.join(name);
         for licence in ["LICENSE-MIT", "LICENSE-APACHE"] {

@@ -19,7 +19,7 @@ use rpc_core::runtime::{Instant, Runtime};
 use tokio::sync::Notify;
 
 use crate::config::Timers;
-use crate::status::Vote;
+use crate::observe::status::Vote;
 use crate::types::TypeConfig;
 
 /// Guard after a restart, when a member no longer knows its promises. Until every such promise has ended, it

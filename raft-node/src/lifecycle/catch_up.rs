@@ -13,7 +13,7 @@ use super::contacts::OLD_COPY;
 use super::introduction::{MEET_PAUSE, MEET_TIMEOUT, voters};
 use super::{Lifecycle, Running};
 use crate::consensus::old_copy::{LogPlace, Progress, Standing, Voter};
-use crate::status::Phase;
+use crate::observe::status::Phase;
 use crate::storage::log::record::encode_meta;
 use crate::types::TypeConfig;
 

@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use super::{Lifecycle, Running, SILENCE_MAX};
 use crate::disk::locked;
+use crate::observe::status::Condition;
 use crate::plant;
-use crate::status::Condition;
 
 /// Results of the background checks, for the fields of [`Condition`] with the same names.
 #[derive(Default)]

@@ -13,7 +13,7 @@ use super::{Lifecycle, RaftHandle, Running};
 use crate::config::NodeConfig;
 use crate::network::Roles;
 use crate::network::client::{APPEND_COUNT_MAX, Clients};
-use crate::status::Phase;
+use crate::observe::status::Phase;
 use crate::storage::identity::Identity;
 use crate::types::Member;
 

@@ -10,7 +10,7 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use rpc_core::endpoint::ConnId;
 use rpc_core::peer::PeerInfo;
 
-use crate::measure::MemberTraffic;
+use crate::observe::measure::MemberTraffic;
 
 /// Traffic since the start.
 #[derive(Default)]

@@ -19,8 +19,8 @@ use rpc_core::runtime::Runtime;
 use crate::disk::Disk;
 use crate::host::HostConfig;
 use crate::machine::{RowsRead, StateMachine};
+use crate::observe::status::{LogPosition, Vote};
 use crate::snapshot::meta_of;
-use crate::status::{LogPosition, Vote};
 use crate::storage::{StartError, Storage};
 use crate::types::{Proposal, TypeConfig};
 

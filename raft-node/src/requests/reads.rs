@@ -20,10 +20,10 @@ use crate::host::WaitError;
 use crate::lifecycle::{Lifecycle, Running, SILENCE_MAX};
 use crate::network::messages::{Denied, ReadIndex};
 use crate::network::{Network, Target, deposed, method};
+use crate::observe::spans::TraceStep;
 use crate::outcome::{NodeRefusal, ReadError};
 use crate::plant;
 use crate::requests::proposals::{Proposals, ROUTE_BACKOFF, Route, refusal};
-use crate::spans::TraceStep;
 use crate::types::TypeConfig;
 
 /// Returns the index that a node must apply before it serves a linearizable read. Fails unless this node is

@@ -8,34 +8,23 @@
 //! This module knows nothing of networks and leadership, and does not interpret the rows of the state
 //! machine.
 
-mod chain;
 mod core;
 mod cut;
 mod export;
 mod forget;
 mod held_export;
-mod history;
-mod loading;
-mod loads;
 mod marks;
-mod notes;
 mod offline;
-mod opening;
 mod pinned;
-mod pins;
 mod raft;
 mod replica;
-mod row;
+mod rows;
 mod snapshots;
-mod state_lock;
 #[cfg(test)]
 mod tests;
-mod tree;
-mod version_row;
 mod versions;
 mod view;
-mod waiters;
-mod watchers;
+mod waiting;
 mod writer;
 
 use std::cell::RefCell;
@@ -55,22 +44,22 @@ use tokio::sync::oneshot;
 use self::core::Core;
 pub use self::export::ExportedRow;
 pub use self::held_export::Export;
-pub use self::history::{Compacted, RowChange};
-use self::loads::Loads;
 pub(crate) use self::marks::Mark;
-pub use self::notes::Note;
-use self::opening::Opening;
-pub use self::pins::{Pin, PinError};
+pub use self::pinned::pins::{Pin, PinError};
 pub use self::raft::{SnapshotBuilder, SnapshotSource};
+use self::replica::opening::Opening;
+use self::rows::loads::Loads;
+pub use self::rows::notes::Note;
 use self::snapshots::Snapshots;
 #[doc(hidden)]
 pub use self::versions::index_size_of;
 use self::view::View;
-use self::watchers::Place;
-pub use self::watchers::RowRange;
+pub use self::waiting::history::{Compacted, RowChange};
+use self::waiting::watchers::Place;
+pub use self::waiting::watchers::RowRange;
 use crate::disk::{Disk, locked};
 use crate::machine::{HistoryLimits, RowsRead, StateMachine, VersionsRead};
-use crate::measure::Histogram;
+use crate::observe::measure::Histogram;
 use crate::snapshot::{SnapshotOffer, SnapshotReceiver, on_thread};
 use crate::state::cluster_size::ClusterSize;
 use crate::state::head::StateHead;

@@ -32,9 +32,9 @@ use self::stall::StallDetector;
 use self::vote::VoteRecord;
 use crate::disk::real::with_descriptor;
 use crate::disk::{CutPoint, Disk, Store};
-use crate::measure::Events;
+use crate::observe::measure::Events;
+use crate::observe::status::Vote;
 use crate::plant;
-use crate::status::Vote;
 use crate::types::TypeConfig;
 
 /// Maximum size in bytes of the entries kept in memory for replication and apply. Older ones are read from

@@ -11,7 +11,7 @@ use rpc_core::peer::Peer;
 use rpc_core::runtime::Runtime;
 
 use super::run::Run;
-use crate::cli::context::Context;
+use crate::cli::common::context::Context;
 
 /// Connections of a run. The first one is that of the command itself.
 pub(super) struct Connections {

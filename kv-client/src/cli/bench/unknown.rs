@@ -7,8 +7,8 @@ use serde::Serialize;
 
 use super::tally::Unknown;
 use super::telling::Telling;
-use crate::cli::context::Context;
-use crate::cli::output::note;
+use crate::cli::common::context::Context;
+use crate::cli::io::output::note;
 
 /// Number of writes with an initially unknown outcome, by their final outcome.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize)]

@@ -7,8 +7,8 @@ use rpc_core::driver::usage::Usage;
 use rpc_core::runtime::Instant;
 use serde::Serialize;
 
-use crate::cli::context::Context;
-use crate::cli::nodes::{self, NodeAnswer};
+use crate::cli::common::context::Context;
+use crate::cli::common::nodes::{self, NodeAnswer};
 
 /// Counters at one moment.
 pub(super) struct UsageSample {

@@ -7,8 +7,8 @@ use rpc_core::gather::{Reply, scatter};
 use super::changed;
 use super::selection::Selection;
 use crate::cli::Exit;
-use crate::cli::context::Context;
-use crate::cli::output::note;
+use crate::cli::common::context::Context;
+use crate::cli::io::output::note;
 
 /// Undo the steps of flows, as after an error, and end them
 ///

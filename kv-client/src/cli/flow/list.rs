@@ -8,8 +8,8 @@ use serde::Serialize;
 
 use super::selection::Selection;
 use super::{object, trouble};
-use crate::cli::context::Context;
-use crate::cli::output::{json, print_while_read};
+use crate::cli::common::context::Context;
+use crate::cli::io::output::{json, print_while_read};
 use crate::cli::{Exit, Format};
 
 /// Print flows: id, kind, state, start, and its trouble or sleep

@@ -6,9 +6,10 @@ use clap::Args;
 use kv_client::flows::{FlowInfo, FlowState, Flows, FoundFlow};
 
 use super::{decoded, find, object};
-use crate::cli::context::Context;
-use crate::cli::output::{print_json, print_line};
-use crate::cli::{Exit, Format, input};
+use crate::cli::common::context::Context;
+use crate::cli::io::input;
+use crate::cli::io::output::{print_json, print_line};
+use crate::cli::{Exit, Format};
 
 /// Print the result of a flow as JSON
 ///

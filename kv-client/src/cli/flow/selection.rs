@@ -6,7 +6,7 @@ use clap::Args;
 use kv_client::flows::{FlowFilter, FlowStatus};
 use rpc_core::runtime::Runtime;
 
-use crate::cli::input::{any_duration, milliseconds};
+use crate::cli::io::input::{any_duration, milliseconds};
 
 /// Options that select flows. All that are given must hold.
 #[derive(Clone, Debug, Args)]

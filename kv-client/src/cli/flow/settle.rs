@@ -6,8 +6,8 @@ use kv_client::shell::quote;
 
 use super::{changed, encoded, find};
 use crate::cli::Exit;
-use crate::cli::context::Context;
-use crate::cli::output::print;
+use crate::cli::common::context::Context;
+use crate::cli::io::output::print;
 
 /// Settle by hand a step whose service does not tell its outcome
 ///

@@ -8,8 +8,9 @@ use rpc_core::rpc::codec;
 use serde_json::Value;
 
 use super::{changed, encoded};
-use crate::cli::context::Context;
-use crate::cli::{Exit, input};
+use crate::cli::Exit;
+use crate::cli::common::context::Context;
+use crate::cli::io::input;
 
 /// Start a flow, unless its id is in use
 ///

@@ -7,15 +7,15 @@ use kv_client::api::{
 use kv_port::Error;
 
 use super::call::{identity, recent};
-use super::convert::{key_range, known};
-use super::fault::{Code, Fault};
 use super::message::permission::Type;
 use super::message::{
     self, AuthStatusResponse, AuthenticateRequest, AuthenticateResponse, Done, Empty, GrantPermissionRequest,
     GrantRoleRequest, NameRequest, PermissionsResponse, RevokePermissionRequest, RevokeRoleRequest,
     RoleRequest, RolesResponse, UserAddRequest, UserPasswordRequest, UsersResponse,
 };
-use crate::gateway::Gateway;
+use super::wire::convert::{key_range, known};
+use super::wire::fault::{Code, Fault};
+use crate::request::gateway::Gateway;
 
 /// Returns a token to a client with a password. The token of this port is the password of every name, and then also
 /// the token.

@@ -4,10 +4,10 @@ use kv_client::CommitOutcome;
 use kv_client::api::{CommitReply, Performed, Terms, Transaction};
 use kv_port::{Commit, View};
 
-use super::convert::int;
-use super::fault::Fault;
 use super::message::ResponseHeader;
-use crate::gateway::Gateway;
+use super::wire::convert::int;
+use super::wire::fault::Fault;
+use crate::request::gateway::Gateway;
 
 /// Cluster and node, as the headers of answers name them.
 #[derive(Clone, Copy, Debug)]

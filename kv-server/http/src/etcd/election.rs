@@ -1,5 +1,7 @@
 //! Requests about locks and elections.
 
+mod queue;
+
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -7,17 +9,17 @@ use futures_util::stream;
 use kv_client::api::{Attach, Candidacy, Candidates, Item};
 use kv_port::watch::Selection;
 
+use self::queue::{Place, clients, commit_guarded};
 use super::call::identity;
-use super::convert::{int, key_range, or_zero};
-use super::exchange::Answers;
-use super::fault::{Code, Fault};
-use super::inbox::Inbox;
 use super::message::{
     CampaignResponse, Done, LeaderKey, LeaderResponse, LeadershipRequest, LockRequest, LockResponse,
     UnlockRequest,
 };
-use super::queue::{Place, clients, commit_guarded};
-use crate::gateway::{Gateway, RETRY_PAUSE};
+use super::wire::convert::{int, key_range, or_zero};
+use super::wire::exchange::Answers;
+use super::wire::fault::{Code, Fault};
+use super::wire::inbox::Inbox;
+use crate::request::gateway::{Gateway, RETRY_PAUSE};
 
 /// Waits for a lock. The client has it until it unlocks the key, or until the lease ends.
 pub(crate) async fn lock(gateway: &Arc<Gateway>, request: LockRequest) -> Result<LockResponse, Fault> {
@@ -29,7 +31,7 @@ pub(crate) async fn lock(gateway: &Arc<Gateway>, request: LockRequest) -> Result
 
 /// Gives a lock back.
 pub(crate) async fn unlock(gateway: &Gateway, request: UnlockRequest) -> Result<Done, Fault> {
-    Ok(Done { header: super::kv::delete_key(gateway, request.key).await? })
+    Ok(Done { header: super::keys::kv::delete_key(gateway, request.key).await? })
 }
 
 /// Waits until the client is elected.

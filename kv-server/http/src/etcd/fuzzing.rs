@@ -10,24 +10,24 @@ use bytes::Bytes;
 use rpc_core::random::SeededRandom;
 use serde_json::Value;
 
-use super::boundary::ObjectEnd;
-use super::encoding::Encoding;
-use super::exchange::{Boundary, Request};
-use super::fault::Fault;
-use super::grpc;
-use super::inbox::boundary;
 use super::message::{
     AuthenticateRequest, GrantPermissionRequest, LeadershipRequest, LeaseGrantRequest, MemberAddRequest,
     RangeRequest, TxnRequest, UserAddRequest, WatchRequest,
 };
-use super::parts::Shape;
-use super::watcher::Watcher;
-use crate::deprecated::translation::kept::Kept;
-use crate::deprecated::translation::plan::Plan;
-use crate::deprecated::translation::scan::Query;
-use crate::deprecated::translation::swap::Swap;
-use crate::json_size::JsonSize;
-use crate::limits::PARTS_MAX;
+use super::watch::watcher::Watcher;
+use super::wire::boundary::ObjectEnd;
+use super::wire::encoding::Encoding;
+use super::wire::exchange::{Boundary, Request};
+use super::wire::fault::Fault;
+use super::wire::grpc;
+use super::wire::inbox::boundary;
+use super::wire::parts::Shape;
+use crate::compat::translation::kept::Kept;
+use crate::compat::translation::plan::Plan;
+use crate::compat::translation::scan::Query;
+use crate::compat::translation::swap::Swap;
+use crate::memory::json_size::JsonSize;
+use crate::memory::limits::PARTS_MAX;
 
 /// Number of mutations for each message and encoding.
 const MUTATIONS: u64 = 3_000;
@@ -136,7 +136,7 @@ fn elements(request: &TxnRequest) -> usize {
 fn mutated_transactions_are_charged_for_all_their_elements_or_refused() {
     fuzz(Shape::Transaction, &TRANSACTIONS, |request: TxnRequest, charged| {
         assert!(elements(&request) <= charged, "{charged} elements are charged for {request:?}");
-        let _ = super::request::txn(&request, 128);
+        let _ = super::keys::request::txn(&request, 128);
         let _ = Swap::of(&request);
         let _ = Plan::new(request, &Kept::default());
     });
@@ -146,7 +146,7 @@ fn mutated_transactions_are_charged_for_all_their_elements_or_refused() {
 fn other_mutated_requests_are_read_back_or_refused() {
     let range = r#"{"key":"YQ==","rangeEnd":"AA==","limit":"5","sort_target":"VALUE","min_mod_revision":3}"#;
     fuzz(Shape::Flat, &[range], |request: RangeRequest, _| {
-        let _ = super::request::range(&request);
+        let _ = super::keys::request::range(&request);
         let _ = Query::try_from(request);
     });
     fuzz(Shape::Flat, &WATCHES, |request: WatchRequest, _| {

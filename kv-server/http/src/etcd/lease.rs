@@ -1,5 +1,7 @@
 //! Requests about leases.
 
+pub(super) mod keep_alive;
+
 use bytes::Bytes;
 use kv_client::api::{
     Caller, Consistency, Lease, LeaseKeysRequest, LeasesRequest, Operation, OperationResult, PAGE_KEYS_MAX,
@@ -8,12 +10,12 @@ use kv_client::api::{
 use kv_port::Grant;
 
 use super::call::{commit, identity, performed};
-use super::convert::{int, or_zero};
-use super::fault::{Code, Fault};
 use super::message::{
     Done, Empty, LeaseGrantRequest, LeaseRequest, LeaseResponse, LeaseStatus, LeasesResponse,
 };
-use crate::gateway::Gateway;
+use super::wire::convert::{int, or_zero};
+use super::wire::fault::{Code, Fault};
+use crate::request::gateway::Gateway;
 
 /// Maximum time to live in seconds, as in etcd: 285 years.
 const TTL_S_MAX: i64 = 9_000_000_000;

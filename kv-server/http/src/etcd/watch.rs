@@ -2,6 +2,7 @@
 
 mod answers;
 mod requests;
+pub(super) mod watcher;
 
 use std::collections::BTreeMap;
 use std::io;
@@ -18,16 +19,16 @@ use rpc_core::runtime::BoxFuture;
 
 use self::answers::Answers;
 use self::requests::{Request, Requests};
+use self::watcher::Watcher;
 use super::call::identity;
-use super::convert::int;
-use super::encoding::Encoding;
-use super::fault::{Code, Fault};
-use super::inbox::Inbox;
 use super::message::{WatchRequest, WatchResponse};
-use super::watcher::Watcher;
-use crate::events::{lines, pieces};
-use crate::gateway::{Gateway, WatchPlace};
-use crate::reply::{self, HttpReply, Type};
+use super::wire::convert::int;
+use super::wire::encoding::Encoding;
+use super::wire::fault::{Code, Fault};
+use super::wire::inbox::Inbox;
+use crate::request::events::{lines, pieces};
+use crate::request::gateway::{Gateway, WatchPlace};
+use crate::request::reply::{self, HttpReply, Type};
 
 /// Id in answers that belong to no watch.
 const NO_WATCH: i64 = -1;

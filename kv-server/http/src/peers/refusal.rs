@@ -7,7 +7,7 @@ use std::sync::LazyLock;
 use kv_x509::Refusal;
 use tokio_rustls::rustls::pki_types::CertificateDer;
 
-use crate::clients::refusal_log::{RefusalLog, shown_name};
+use crate::tls::clients::refusal_log::{RefusalLog, shown_name};
 
 /// Its text continues a sentence that begins with the certificate.
 pub(super) enum PeerRefusal {

@@ -18,10 +18,10 @@ use super::caller_address::is_at;
 use super::known::Known;
 use super::own_key::PROTOCOL;
 use super::refusal::PeerRefusal;
-use crate::certificates::{authorities, certificates};
-use crate::clients::ClientAuthorities;
+use crate::tls::certificates::{authorities, certificates};
+use crate::tls::clients::ClientAuthorities;
+use crate::tls::tls_rules::TlsRules;
 use crate::tls::{Tls, TlsError};
-use crate::tls_rules::TlsRules;
 
 /// Content of etcd's flags for peer TLS, and of their files.
 #[derive(Clone, Debug, PartialEq, Eq)]

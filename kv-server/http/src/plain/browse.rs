@@ -16,8 +16,8 @@ use super::outcome::{lease_id, refused};
 use super::query::Parameters;
 use super::rights::Rights;
 use super::text::KeyObject;
-use crate::gateway::Gateway;
-use crate::reply::{self, HttpReply};
+use crate::request::gateway::Gateway;
+use crate::request::reply::{self, HttpReply};
 
 /// Returns whether a path belongs to this module.
 pub(super) fn has(path: &str) -> bool {

@@ -23,11 +23,11 @@ use super::browse::{LIMIT_DEFAULT, given_limit};
 use super::outcome::{error, refused};
 use super::query::{Parameters, decode};
 use super::without_body;
-use crate::body::Unread;
-use crate::budget::{Account, Share};
-use crate::gateway::Gateway;
-use crate::json_size::{JsonSize, TooDeep};
-use crate::reply::{self, HttpReply, Type};
+use crate::memory::budget::{Account, Share};
+use crate::memory::json_size::{JsonSize, TooDeep};
+use crate::request::body::Unread;
+use crate::request::gateway::Gateway;
+use crate::request::reply::{self, HttpReply, Type};
 
 /// Flow or flows that a path names, and what is done with them.
 #[derive(Clone, Copy, Debug)]

@@ -5,7 +5,7 @@ use kv_client::api::{KeyRange, ReadReply, ReadRequest};
 use kv_port::Error;
 
 use super::rights::Rights;
-use crate::gateway::Gateway;
+use crate::request::gateway::Gateway;
 
 /// Returns the keys that lie directly in a folder, and the folders there, up to the limit of the request for both
 /// together. Names begin behind `prefix_size` bytes. The keys of a folder are skipped, however many they are.

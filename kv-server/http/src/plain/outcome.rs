@@ -8,7 +8,7 @@ use kv_client::{CommitOutcome, Outcome, Reason, Refusal, Token};
 use kv_port::{Error, WriteError};
 use serde::Serialize;
 
-use crate::reply::{self, HttpReply, Type};
+use crate::request::reply::{self, HttpReply, Type};
 
 /// Header with the outcome of a write: `committed`, `not_committed` or `unknown`.
 pub(super) const KV_OUTCOME: HeaderName = HeaderName::from_static("kv-outcome");

@@ -6,7 +6,7 @@ use kv_client::api::{
 };
 use kv_port::Error;
 
-use crate::gateway::Gateway;
+use crate::request::gateway::Gateway;
 
 /// Keys that a client may read and write. Each list is ascending, and its ranges neither overlap nor touch.
 pub(super) struct Rights {

@@ -18,9 +18,9 @@ use rpc_core::runtime::BoxFuture;
 use super::outcome::{error, refused};
 use super::query::Parameters;
 use super::{event_id, text};
-use crate::events::{Format, Sender, pieces};
-use crate::gateway::{Gateway, WatchPlace};
-use crate::reply::{self, HttpReply, Type};
+use crate::request::events::{Format, Sender, pieces};
+use crate::request::gateway::{Gateway, WatchPlace};
+use crate::request::reply::{self, HttpReply, Type};
 
 /// Time between two comments. They show proxies that the answer is in use, and the port that the client is still there.
 const COMMENT_INTERVAL: Duration = Duration::from_secs(3);

@@ -6,10 +6,10 @@ use kv_port::Credential;
 
 use super::identity::{Identified, Unidentified};
 use super::{Form, Router};
-use crate::clients::{ClientCertificate, log_missing_certificate};
 use crate::config::Access;
-use crate::guard::{Denial, Proof, given_credentials, given_token};
-use crate::link::Link;
+use crate::conn::link::Link;
+use crate::request::guard::{Denial, Proof, given_credentials, given_token};
+use crate::tls::clients::{ClientCertificate, log_missing_certificate};
 
 impl Router {
     /// Returns the client of a request, or the reason why it is refused.

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use kv_client::api::{AuthError, Caller, Login};
 use kv_port::Error;
 
-use crate::guard::Denial;
+use crate::request::guard::Denial;
 
 /// Client that is let in.
 pub(super) struct Identified {

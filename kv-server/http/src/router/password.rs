@@ -8,10 +8,10 @@ use kv_port::{Asker, Credential, Error};
 
 use super::Router;
 use super::identity::{Identified, Unidentified};
-use crate::budget::Share;
-use crate::guard::Denial;
-use crate::limits::LONG_REQUEST_COST;
-use crate::link::Link;
+use crate::conn::link::Link;
+use crate::memory::budget::Share;
+use crate::memory::limits::LONG_REQUEST_COST;
+use crate::request::guard::Denial;
 
 impl Router {
     /// Returns the user with this name and password, or `None` while the store requires no users. The header may then

@@ -16,7 +16,7 @@ use tokio::net::{TcpListener, TcpSocket, TcpStream, UnixListener, UnixStream};
 
 use super::{Accepted, Connections, Listener, PROBE_INTERVAL};
 use crate::config::{Access, Address, UnixAddress};
-use crate::link::Link;
+use crate::conn::link::Link;
 
 /// Any number of listening sockets.
 #[derive(Default)]

@@ -12,7 +12,7 @@ use tokio::sync::mpsc::UnboundedReceiver;
 
 use super::{Accepted, Connections, Listener, Listeners, Serving, limits_of, start};
 use crate::config::{Access, Config};
-use crate::link::Link;
+use crate::conn::link::Link;
 
 /// As [`super::serve_node`], for the `connections` with the addresses of their clients, and without TLS. All work runs in
 /// `runtime`.

@@ -15,10 +15,10 @@ use tokio_rustls::rustls::ClientConfig;
 use tokio_rustls::rustls::sign::SingleCertAndKey;
 
 use super::connection::{Connection, Failure, STATUS};
-use crate::certificates::certificates;
 use crate::etcd::message::{
     AuthenticateRequest, AuthenticateResponse, Empty, ResponseHeader, StatusResponse,
 };
+use crate::tls::certificates::certificates;
 use crate::tls::{Tls, TlsError};
 
 /// Settings for all connections to one etcd.

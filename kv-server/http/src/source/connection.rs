@@ -20,7 +20,7 @@ use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
 use tokio_rustls::rustls::pki_types::ServerName;
 
-use crate::reply::Body;
+use crate::request::reply::Body;
 
 /// Connection. It ends when its last clone and its last call are dropped.
 #[derive(Clone)]

@@ -14,12 +14,12 @@ use super::grpc_client::{GrpcClient, Received, frame};
 use super::http_client::Lines;
 use super::memory::{Memory, STALLED};
 use crate::Compactions;
-use crate::deprecated::store::Store;
+use crate::compat::store::Store;
 use crate::etcd::message::{
     CompactionRequest, Done, Empty, MemberAddRequest, MoveLeaderRequest, PutRequest, RangeRequest,
     WatchCancelRequest, WatchCreateRequest, WatchRequest, WatchResponse,
 };
-use crate::limits::Limits;
+use crate::memory::limits::Limits;
 
 const TIMED_OUT: &str = "etcdserver: request timed out";
 const WATCH: &str = "etcdserverpb.Watch/Watch";

@@ -9,10 +9,10 @@ use super::clients::{AUTHORITY, KEY, SIGNED, UNKNOWN, connector};
 use super::grpc_client::GrpcClient;
 use super::http_client::Client;
 use super::{Port, runtime};
-use crate::clients::ClientAuthorities;
 use crate::config::{Access, Address};
-use crate::limits::Limits;
+use crate::memory::limits::Limits;
 use crate::tls::Tls;
+use crate::tls::clients::ClientAuthorities;
 
 /// Opens a port that asks for client certificates. Returns it with its plain, TLS and monitoring addresses.
 fn open(limits: Limits, token: Option<&str>) -> (Port, [SocketAddr; 3]) {

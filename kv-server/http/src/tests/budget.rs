@@ -14,7 +14,7 @@ use super::http_client::{Body, body_of};
 use crate::etcd::message::{
     AuthenticateRequest, PutRequest, PutResponse, WatchCreateRequest, WatchRequest, WatchResponse,
 };
-use crate::limits::{Limits, OPEN_BODY_SIZE_MAX};
+use crate::memory::limits::{Limits, OPEN_BODY_SIZE_MAX};
 
 /// Budget of which one client gets 2,496 KiB for large bodies, 1,248 for requests, 832 for the backlog, and
 /// 416 as a guest.

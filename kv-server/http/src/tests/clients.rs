@@ -20,13 +20,13 @@ use super::Port;
 use super::grpc_client::GrpcClient;
 use super::http_client::Client;
 use crate::Users;
-use crate::certificates::certificates;
-use crate::clients::{ClientAuthorities, ClientCertificate};
 use crate::etcd::message::{
     HealthCheckRequest, HealthCheckResponse, MemberListResponse, RangeRequest, RangeResponse,
 };
-use crate::limits::Limits;
+use crate::memory::limits::Limits;
 use crate::tls::Tls;
+use crate::tls::certificates::certificates;
+use crate::tls::clients::{ClientAuthorities, ClientCertificate};
 
 pub(super) const AUTHORITY: &str = include_str!("authority.pem");
 pub(super) const SIGNED: &str = include_str!("client.pem");

@@ -6,10 +6,10 @@ use tokio::net::TcpStream;
 
 use super::Port;
 use super::grpc_client::{GrpcClient, Received};
+use crate::conn::http2::{DATA, END_HEADERS, HEADERS, PREFACE};
 use crate::etcd::message::{LeaseRequest, LeaseResponse, PutRequest, PutResponse};
-use crate::gzip::tests::pack;
-use crate::http2::{DATA, END_HEADERS, HEADERS, PREFACE};
-use crate::limits::{BODY_SIZE_MAX, Limits};
+use crate::memory::limits::{BODY_SIZE_MAX, Limits};
+use crate::request::gzip::tests::pack;
 
 /// Types of frames (RFC 9113, section 6).
 const RST_STREAM: u8 = 3;

@@ -19,11 +19,11 @@ use tokio_rustls::rustls::{ClientConfig, RootCertStore};
 
 use super::Port;
 use super::http_client::{Body, Lines};
-use crate::clients::ClientAuthorities;
 use crate::config::Config;
-use crate::limits::{HEAD_SIZE_MAX, Limits};
+use crate::memory::limits::{HEAD_SIZE_MAX, Limits};
 use crate::server::open;
 use crate::tls::Tls;
+use crate::tls::clients::ClientAuthorities;
 
 #[tokio::test]
 async fn headers_that_are_too_large_or_too_many_are_refused() {

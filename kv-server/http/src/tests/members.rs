@@ -5,8 +5,8 @@ use std::time::Duration;
 use rpc_core::sim::World;
 
 use super::memory::Memory;
-use crate::deprecated::store::Store;
-use crate::members::Members;
+use crate::compat::store::Store;
+use crate::metrics::members::Members;
 
 #[test]
 fn members_are_asked_again_and_dead_ones_keep_their_url() {

@@ -19,9 +19,9 @@ use rpc_core::runtime::{Instant, Runtime};
 use tokio::sync::Notify;
 
 use super::keyspace::Keyspace;
+use crate::compat::adapter::Adapter;
+use crate::compat::store::Store;
 use crate::config::Config;
-use crate::deprecated::adapter::Adapter;
-use crate::deprecated::store::Store;
 
 const CLUSTER: u128 = 0x77 << 64 | 0x0c;
 /// Token of the writes whose timeout is shorter than [`State::stall`].

@@ -4,7 +4,7 @@
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 
-use crate::certificates::certificates;
+use crate::tls::certificates::certificates;
 use crate::tls::{ServedCertificate, Tls, TlsError};
 
 const CERTIFICATE: &str = include_str!("localhost.pem");

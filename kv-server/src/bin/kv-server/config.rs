@@ -22,19 +22,21 @@ use rpc_core::security::Security;
 
 use self::backup::{BackupArgs, BackupConfig, BackupPlace};
 use self::history::HistoryConfig;
+use self::http::HttpConfig;
 use self::log::LogFormat;
 use self::members::Members;
 use self::settings::{ConfigError, Settings, variable_name};
 use self::typed::NodeSettings;
 use self::values::{own_id, path_of};
-use crate::cluster_keys::ClusterKeys;
-use crate::http::{self, HttpConfig};
+use crate::credentials::cluster_keys::ClusterKeys;
 
 pub(crate) mod backup;
 #[cfg(feature = "http")]
 pub(crate) mod etcd_port;
 mod file;
 mod history;
+#[cfg_attr(not(feature = "http"), path = "config/http/absent.rs")]
+pub(crate) mod http;
 pub(crate) mod log;
 mod members;
 pub(crate) mod memory;

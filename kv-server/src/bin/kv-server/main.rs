@@ -7,47 +7,24 @@
 
 #![deny(clippy::print_stderr, clippy::print_stdout)] // They panic if the stream is closed; use `output`.
 
-mod advice;
-mod allocator;
-mod audit_file;
-mod backups;
-mod check;
-mod cluster_keys;
-mod config;
-mod data_folder;
-mod dev;
 #[cfg(feature = "http")]
-mod etcd;
-mod etcd_member;
-mod exit;
-#[cfg_attr(not(feature = "http"), path = "http/absent.rs")]
-mod http;
-mod init;
-mod json_log;
-mod keygen;
-mod manual;
-mod notify;
-mod offline;
-mod output;
-mod owner;
-#[cfg_attr(not(feature = "http"), path = "peer_port/absent.rs")]
-mod peer_port;
+mod as_etcd;
+mod commands;
+mod config;
+mod credentials;
+mod node;
+mod process;
 #[cfg(all(test, feature = "http"))]
 mod reference;
-mod run;
-mod runtime;
-mod signals;
-mod sources;
-#[cfg(feature = "http")]
-mod takeover;
-mod temporary;
-mod text_file;
-mod workers;
 
 use std::process::ExitCode;
 
 use clap::{CommandFactory, Parser, Subcommand};
 use rpc_core::plant;
+
+use self::commands::{check, dev, init, keygen, manual, offline};
+use self::node::run;
+use self::process::{exit, output};
 
 /// Replicated key-value store: runs nodes, and checks and repairs their data
 #[derive(Parser)]
@@ -75,7 +52,7 @@ enum Verb {
     /// Run one node with the flags of etcd, as this program does under the name `etcd`
     #[cfg(feature = "http")]
     #[command(disable_help_flag = true)]
-    Etcd(etcd::EtcdArgs),
+    Etcd(as_etcd::EtcdArgs),
     /// Verify a stopped node's data folder and show its contents
     Inspect(offline::InspectArgs),
     /// List or verify the backups that a cluster has made
@@ -111,7 +88,7 @@ fn is_named(name: &str) -> bool {
 fn verb() -> Verb {
     #[cfg(feature = "http")]
     if is_named("etcd") {
-        return Verb::Etcd(etcd::EtcdArgs { flags: std::env::args_os().skip(1).collect() });
+        return Verb::Etcd(as_etcd::EtcdArgs { flags: std::env::args_os().skip(1).collect() });
     }
     Cli::parse().command
 }
@@ -129,7 +106,7 @@ fn main() -> ExitCode {
         Verb::Init(args) => init::init(args),
         Verb::Dev(args) => dev::dev(args),
         #[cfg(feature = "http")]
-        Verb::Etcd(args) => etcd::etcd(args),
+        Verb::Etcd(args) => as_etcd::etcd(args),
         Verb::Inspect(args) => offline::inspect(args),
         Verb::Backup(verb) => offline::backup(verb),
         Verb::Verify(args) => offline::verify(args),

@@ -8,8 +8,8 @@ use clap_markdown::{MarkdownOptions, help_markdown_command_custom};
 use expect_test::{ExpectFile, expect_file};
 
 use crate::Cli;
+use crate::as_etcd::table;
 use crate::config::typed::NAMES;
-use crate::etcd::table;
 
 /// Line of a page below which everything is generated.
 const MARK: &str = "<!-- The rest of this page is generated: see CONTRIBUTING.md. -->\n\n";

@@ -15,24 +15,24 @@ use openraft::type_config::alias::EntryOf;
 use rpc_core::runtime::{Instant, Runtime};
 
 use super::cut::Cuts;
-use super::loads::Loader;
 use super::marks::Marks;
 use super::replica::Replica;
-use super::row::{CLASS_HEAD, CLASS_SESSION, Origin, Row, encode_head, key_of};
-use super::state_lock::{ReadGuard, StateLock, Summary, WriteGuard};
-use super::waiters::Waiters;
-use super::watchers::Watchers;
+use super::replica::state_lock::{ReadGuard, StateLock, Summary, WriteGuard};
+use super::rows::loads::Loader;
+use super::rows::row::{CLASS_HEAD, CLASS_SESSION, Origin, Row, encode_head, key_of};
+use super::waiting::waiters::Waiters;
+use super::waiting::watchers::Watchers;
 use super::writer::Writer;
 use super::{Applied, HostConfig};
 use crate::command::Reply;
 use crate::disk::{Disk, join, locked};
 use crate::machine::StateMachine;
-use crate::measure::Histogram;
+use crate::observe::measure::Histogram;
 use crate::plant;
 use crate::snapshot;
 use crate::state::head::LINEAGE_LEVEL;
 use crate::state::session::Sessions;
-use crate::thread_pool::ThreadPool;
+use crate::state::thread_pool::ThreadPool;
 use crate::types::{LogId, TypeConfig};
 
 /// Number of entries after which a save is due. It limits the entries that are applied again after a start.

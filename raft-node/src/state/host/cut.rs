@@ -10,8 +10,8 @@ use std::mem;
 use bytes::Bytes;
 
 use super::export::ExportCursor;
-use super::row::{CLASS_HEAD, CLASSES_END, Origin, successor};
-use super::tree::Tree;
+use super::rows::row::{CLASS_HEAD, CLASSES_END, Origin, successor};
+use super::rows::tree::Tree;
 use crate::disk::merge;
 use crate::snapshot::SnapshotRow;
 

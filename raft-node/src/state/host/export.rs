@@ -10,9 +10,9 @@ use std::io;
 use bytes::Bytes;
 
 use super::replica::Replica;
-use super::row::{CLASS_USER, CLASS_VERSION, CLASS_VERSION_VALUE, damaged, successor};
-use super::tree::Tree;
-use super::version_row::{VersionRow, parts_of_key, version_key};
+use super::rows::row::{CLASS_USER, CLASS_VERSION, CLASS_VERSION_VALUE, damaged, successor};
+use super::rows::tree::Tree;
+use super::rows::version_row::{VersionRow, parts_of_key, version_key};
 use super::versions::RowKey;
 use crate::machine::Version;
 

@@ -9,8 +9,8 @@
 use std::io;
 
 use super::replica::Replica;
-use super::row::{CLASS_VERSION, CLASS_VERSION_VALUE};
-use super::version_row::{may_be_apart, version_key};
+use super::rows::row::{CLASS_VERSION, CLASS_VERSION_VALUE};
+use super::rows::version_row::{may_be_apart, version_key};
 use super::versions::{ChangedRow, Forgotten};
 use crate::machine::HistoryLimits;
 use crate::state::head::{KEY_WORK_LEVEL, RETENTION_LEVEL, Timeline};

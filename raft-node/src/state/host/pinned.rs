@@ -3,17 +3,18 @@
 //! They are copies: an index in memory, and the values in temporary files. The rows of the state are removed as on
 //! every other node, so hash, snapshots and the folder after a crash are the same with and without pins.
 
+pub(super) mod pins;
 mod values;
 mod view;
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
+use self::pins::Pins;
 use self::values::{ValuePlace, Values};
 pub(super) use self::view::read_pinned;
 use super::HostConfig;
-use super::pins::Pins;
-use super::tree::Tree;
+use super::rows::tree::Tree;
 use super::versions::{Forgotten, RowKey, Versions};
 use crate::disk::Files;
 use crate::machine::Version;

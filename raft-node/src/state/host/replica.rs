@@ -1,18 +1,22 @@
 //! State of one node besides its sessions. Rounds change it in place, and readers see it between them.
 
+mod loading;
+pub(super) mod opening;
+pub(super) mod state_lock;
+
 use std::io;
 use std::mem;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use bytes::Bytes;
 
-use super::history::{History, RowChange};
-use super::loading::Loading;
-use super::notes::Notes;
+use self::loading::Loading;
 use super::pinned::Pinned;
-use super::row::{CLASS_HEAD, CLASS_SESSION, CLASSES_END, Origin, Row, damaged, encode_head, key_of};
-use super::tree::{BATCH_ROWS_MAX, Tree};
+use super::rows::notes::Notes;
+use super::rows::row::{CLASS_HEAD, CLASS_SESSION, CLASSES_END, Origin, Row, damaged, encode_head, key_of};
+use super::rows::tree::{BATCH_ROWS_MAX, Tree};
 use super::versions::Versions;
+use super::waiting::history::{History, RowChange};
 use super::{Applied, HostConfig, SessionsSummary};
 use crate::disk;
 use crate::machine::Memo;
@@ -23,7 +27,7 @@ use crate::state::head::StateHead;
 use crate::state::session::Sessions;
 
 /// Rows, their index, and the state head.
-pub(super) struct Replica {
+pub(crate) struct Replica {
     pub(super) tree: Tree,
     pub(super) versions: Versions,
     /// Versions that have left the history, for the readers of this node only.

@@ -17,7 +17,7 @@ use rpc_core::runtime::Runtime;
 use rpc_core::sim::World;
 
 use self::disk::TestDisk;
-use super::row::VALUE_PIECE_SIZE;
+use super::rows::row::VALUE_PIECE_SIZE;
 use super::{Applied, Host, HostConfig, SessionsSummary};
 use crate::command::{Command, Record, Reply, Verdict};
 use crate::disk::Disk;

@@ -6,6 +6,7 @@
 
 mod bulk;
 mod bulk_loader;
+pub(super) mod chain;
 mod chunked;
 mod copy;
 mod tags;
@@ -25,11 +26,11 @@ use smallvec::SmallVec;
 pub(super) use self::bulk::BulkEnds;
 use self::bulk::Unsettled;
 use self::bulk_loader::BulkLoader;
+use self::chain::{Chain, Kept, Record};
 use self::chunked::Chunked;
 use self::tags::Tags;
-use super::chain::{Chain, Kept, Record};
-use super::row::{Row, damaged};
-use super::version_row::{VersionRow, parts_of_key};
+use super::rows::row::{Row, damaged};
+use super::rows::version_row::{VersionRow, parts_of_key};
 use crate::disk::MapKey;
 use crate::machine::{Version, VersionVisitor};
 use crate::state::head::Timeline;
@@ -517,9 +518,9 @@ const KEY_COPIES_SIZE_MAX: usize = 64 << 20;
 
 #[cfg(test)]
 mod tests {
-    use super::super::row::{CLASS_VERSION, Origin};
-    use super::super::version_row::version_key;
     use super::*;
+    use crate::state::host::rows::row::{CLASS_VERSION, Origin};
+    use crate::state::host::rows::version_row::version_key;
 
     #[test]
     fn a_loaded_index_has_the_newest_values_that_fit_and_each_long_key_once() {

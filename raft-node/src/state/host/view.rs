@@ -13,14 +13,14 @@ use bytes::Bytes;
 
 use self::command::CommandBytes;
 use self::stored::Part;
-use super::chain::Kept;
-use super::history::RowChange;
-use super::loads::Loads;
-use super::notes::Note;
 use super::replica::Replica;
-use super::row::{CLASS_USER, CLASS_VERSION, CLASS_VERSION_VALUE, Origin, key_of};
-use super::tree::Tree;
-use super::version_row::{VersionRow, version_key};
+use super::rows::loads::Loads;
+use super::rows::notes::Note;
+use super::rows::row::{CLASS_USER, CLASS_VERSION, CLASS_VERSION_VALUE, Origin, key_of};
+use super::rows::tree::Tree;
+use super::rows::version_row::{VersionRow, version_key};
+use super::versions::chain::Kept;
+use super::waiting::history::RowChange;
 use crate::command::HUGE_COMMAND_SIZE_MAX;
 use crate::machine::{
     CopiedRows, Memo, Moment, ROW_KEY_SIZE_MAX, ROW_VALUE_SIZE_MAX, Removed, RowSet, RowVisitor, Rows,

@@ -12,14 +12,15 @@ use kv_port::watch::{Page, Subscription};
 use prost::Message;
 use tokio::task::yield_now;
 
+use super::watcher;
 use crate::etcd::call::Identity;
-use crate::etcd::encoding::{Encoding, Streamed};
-use crate::etcd::fault::Fault;
 use crate::etcd::message::WatchResponse;
-use crate::etcd::{grpc, watcher};
-use crate::events::{Format, Sender};
-use crate::gateway::Gateway;
-use crate::reply::line;
+use crate::etcd::wire::encoding::{Encoding, Streamed};
+use crate::etcd::wire::fault::Fault;
+use crate::etcd::wire::grpc;
+use crate::request::events::{Format, Sender};
+use crate::request::gateway::Gateway;
+use crate::request::reply::line;
 
 /// Answers that are not sent yet.
 pub(super) struct Answers {

@@ -11,12 +11,12 @@ use futures_util::future::OptionFuture;
 use kv_port::watch::Subscription;
 use rpc_core::runtime::BoxFuture;
 
-use crate::etcd::encoding::Encoding;
-use crate::etcd::fault::{Code, Fault};
-use crate::etcd::inbox::Inbox;
+use super::watcher::Watcher;
 use crate::etcd::message::WatchRequest;
-use crate::etcd::watcher::Watcher;
-use crate::gateway::{Gateway, WatchPlace};
+use crate::etcd::wire::encoding::Encoding;
+use crate::etcd::wire::fault::{Code, Fault};
+use crate::etcd::wire::inbox::Inbox;
+use crate::request::gateway::{Gateway, WatchPlace};
 
 /// Parsed request.
 pub(super) enum Request {

@@ -10,7 +10,7 @@ use anyhow::{Context as _, anyhow, bail};
 use serde::Deserialize;
 use toml::{Spanned, Value};
 
-use crate::text_file::{self, Content};
+use crate::credentials::text_file::{self, Content};
 
 /// Setting in the file: the text that a flag would have, and its position.
 pub(super) struct Setting {

@@ -15,13 +15,13 @@ use std::sync::Arc;
 
 use bytes::{Buf, BufMut, Bytes};
 
-use super::super::loads::{Loads, Name, Stored};
-use super::super::row::{CLASS_VERSION, CLASS_VERSION_VALUE};
-use super::super::tree::Tree;
-use super::super::version_row::{VersionRow, version_key};
 use super::super::versions::Versions;
 use crate::disk::Files;
 use crate::machine::{Version, Written};
+use crate::state::host::rows::loads::{Loads, Name, Stored};
+use crate::state::host::rows::row::{CLASS_VERSION, CLASS_VERSION_VALUE};
+use crate::state::host::rows::tree::Tree;
+use crate::state::host::rows::version_row::{VersionRow, version_key};
 
 /// Queue of values, divided into numbered segments.
 pub(super) struct Values {

@@ -7,13 +7,13 @@ use std::ops::{Bound, ControlFlow};
 
 use bytes::Bytes;
 
-use super::super::loads::{Loads, Stored};
-use super::super::pins::{Pin, PinError};
 use super::super::versions::RowKey;
+use super::pins::{Pin, PinError};
 use super::{Pinned, PinnedVersion};
 use crate::machine::{
     Memo, RowSet, RowVisitor, RowsRead, Span, Version, VersionVisitor, VersionsRead, Written,
 };
+use crate::state::host::rows::loads::{Loads, Stored};
 
 /// Calls `read` with rows whose history reaches back to `pin`.
 pub(in super::super) fn read_pinned<T>(

@@ -12,12 +12,12 @@ use openraft::storage::RaftStateMachine;
 use rpc_core::random::SeededRandom;
 
 use super::super::Export;
-use super::super::row::{CLASS_VERSION, VALUE_PIECE_SIZE};
 use super::*;
 use crate::machine::{HistoryLimits, Memo, Moment, RowSet, VersionedRows};
 use crate::snapshot::on_thread;
 use crate::state::entry::{EntryContent, Order};
 use crate::state::head::{LARGE_LEVEL, LEVEL, REVISION_STEP, WRITERS_LEVEL};
+use crate::state::host::rows::row::{CLASS_VERSION, VALUE_PIECE_SIZE};
 
 /// State machine whose commands are steps separated by semicolons: `set KEY LENGTH SEED`, `remove KEY`,
 /// `plain KEY` (a plain row, which has no revision), `derive KEY` (sets it to the plain row `p`, as the memo

@@ -17,10 +17,10 @@ use std::ops::Bound;
 use bytes::Bytes;
 use itertools::Either;
 
-use super::super::chain::{Chain, Kept, Record};
-use super::super::row::successor;
+use super::chain::{Chain, Kept, Record};
 use super::{ChangedRow, RowKey, Versions};
 use crate::machine::{RowSet, Version};
+use crate::state::host::rows::row::successor;
 
 /// Bulk removals that are not settled. They all have the same revision.
 #[derive(Debug, Default)]

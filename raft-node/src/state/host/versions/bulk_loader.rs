@@ -7,10 +7,10 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, BinaryHeap};
 use std::mem;
 
-use super::super::chain::Chain;
-use super::super::version_row::Bulk;
+use super::chain::Chain;
 use super::chunked::Chunked;
 use super::{ChangedRow, RowKey, Versions};
+use crate::state::host::rows::version_row::Bulk;
 
 /// Saved bulk removals.
 #[derive(Default)]

@@ -20,7 +20,7 @@ use std::mem;
 use bytes::{Buf, Bytes};
 use itertools::Itertools;
 
-use super::super::chain::{Chain, Record};
+use super::chain::{Chain, Record};
 use super::{ChangedRow, RowKey, Versions};
 use crate::disk::{self, Files};
 use crate::machine::Version;

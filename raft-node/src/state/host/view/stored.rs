@@ -5,13 +5,13 @@ use std::ops::Deref;
 
 use bytes::Bytes;
 
-use super::super::chain::Kept;
-use super::super::loads::{Name, Stored};
 use super::super::replica::Replica;
-use super::super::row::{CLASS_VERSION, CLASS_VERSION_VALUE, damaged};
-use super::super::version_row::{VersionRow, version_key};
 use super::View;
 use crate::machine::{Version, Written};
+use crate::state::host::rows::loads::{Name, Stored};
+use crate::state::host::rows::row::{CLASS_VERSION, CLASS_VERSION_VALUE, damaged};
+use crate::state::host::rows::version_row::{VersionRow, version_key};
+use crate::state::host::versions::chain::Kept;
 
 /// Part of a version that a reader asks for.
 #[derive(Clone, Copy, PartialEq, Eq)]

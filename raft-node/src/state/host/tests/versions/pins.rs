@@ -1,10 +1,10 @@
 //! Pins, and large revisions that leave the history in steps.
 
 use super::super::super::forget::FORGOTTEN_PER_TICK;
-use super::super::super::pins::IDLE_CHECKS_MAX;
 use super::super::super::{Pin, PinError};
 use super::*;
 use crate::machine::VersionsRead;
+use crate::state::host::pinned::pins::IDLE_CHECKS_MAX;
 
 const NONE: HistoryLimits = HistoryLimits { size_max: 0, ..ALL };
 

@@ -1,0 +1,41 @@
+//! Terms of a transaction that [`Transaction`] does not have: conditions on ranges, and the id of its lease.
+
+use bytes::Bytes;
+use rpc_core::rpc::Ctx;
+use serde::{Deserialize, Serialize};
+
+use crate::api::{CommitAnswer, CommitRequest, KeyRange, KvError};
+
+/// Terms of a [`Transaction`](crate::api::Transaction). With them, even empty ones, a key may be removed more than
+/// once: later operations do not find it any more.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Terms {
+    /// Ranges of keys, by names that have the form of keys. A condition on such a name must hold for each key
+    /// in the range. If there is none, it must hold for a key that does not exist.
+    #[serde(rename = "r")]
+    pub ranges: Vec<(Bytes, KeyRange)>,
+    /// Id of the lease that the transaction grants, from 1 to 2^63 - 1. The transaction is refused if the
+    /// lease exists, and, before format level 7, if the id is one of those that the store gives, from 2^62 to
+    /// 2^62 + 2^50. After the end of the lease, the id can be chosen again.
+    #[serde(rename = "l")]
+    pub lease: Option<u64>,
+}
+
+/// Request to commit a transaction with terms.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct CommitWithRequest {
+    /// Request without the terms.
+    #[serde(rename = "r")]
+    pub request: CommitRequest,
+    /// Terms.
+    #[serde(rename = "t")]
+    pub terms: Terms,
+}
+
+/// Service for transactions with terms, below `kv` beside [`crate::api::KvStore`].
+#[rpc_core::service(name = "kv")]
+pub trait KvTerms {
+    /// As [`crate::api::KvStore::commit`]. Fails with [`KvError::Denied`] until every member runs a version that
+    /// supports it.
+    async fn commit_with(&self, ctx: Ctx, request: CommitWithRequest) -> Result<CommitAnswer, KvError>;
+}

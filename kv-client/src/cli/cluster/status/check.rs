@@ -1,0 +1,156 @@
+//! `status --check`: one verdict about the cluster, for scripts and monitors.
+
+use std::time::Duration;
+
+use clap::ValueEnum;
+use kv_client::api::{KvQuorumClient, Role, Roster, Status};
+use kv_client::survey::{Health, Verdict, disk_problem};
+
+use super::backup::Backups;
+use super::{answered, leader, quorum, roster, standby, survey};
+use crate::cli::common::context::Context;
+use crate::cli::common::nodes::{self, NodeAnswer};
+use crate::cli::common::{learners, names};
+use crate::cli::io::output::{print_json, print_line};
+use crate::cli::{Exit, Format};
+
+/// Part of a cluster that is checked only on request, because the cluster serves without it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+pub(super) enum Part {
+    /// All nodes have backup_to, and the backups are current and verified
+    Backups,
+    /// This cluster follows its source, and is at most a minute behind
+    Standby,
+}
+
+/// Checks the cluster, and prints one line.
+pub(super) async fn run(context: &Context, parts: &[Part], timeout: Duration) -> Exit {
+    let mut verdict = check(context, parts, timeout).await;
+    if verdict.health == Health::NoQuorum && context.is_answered() {
+        // An election is no reason for an alarm.
+        context.runtime.sleep(ELECTION_TIME).await;
+        verdict = check(context, parts, timeout).await;
+    }
+    let (word, exit) = match verdict.health {
+        Health::Healthy => ("healthy", Exit::Done),
+        Health::Degraded => ("degraded", Exit::ConditionFailed),
+        Health::NoQuorum => ("no quorum", Exit::NotApplied),
+    };
+    let printed = match context.format {
+        Format::Json => print_json(&verdict),
+        Format::Simple if context.quiet => Ok(()),
+        Format::Simple => print_line(&format!("{word}: {}", verdict.reason)),
+    };
+    // A closed pipe must not turn an alarm into success.
+    printed.err().filter(|_| exit == Exit::Done).unwrap_or(exit)
+}
+
+async fn check(context: &Context, parts: &[Part], timeout: Duration) -> Verdict {
+    let asked = nodes::find(context, timeout).await;
+    if answered(&asked).next().is_none() {
+        return Verdict { health: Health::NoQuorum, reason: context.silence() };
+    }
+    let roster = roster::ask(context, &asked, timeout).await;
+    if let Some(leader) = leader(&asked).filter(|leader| leader.ready) {
+        let address = super::address_of(&asked, leader.id);
+        let learners = learners::learners(context, address, timeout).await.unwrap_or_default();
+        let mut verdict = survey(&asked).judge(leader, &learners, &|id| names::node(&roster, id));
+        if parts.contains(&Part::Backups) {
+            let backups = Backups::ask(context, &asked, timeout).await;
+            verdict.add(backups.check(&roster).map_err(|all| all.join("; ")));
+        }
+        if parts.contains(&Part::Standby) {
+            verdict.add(standby::check(standby::ask(context, address, timeout).await.as_ref()));
+        }
+        return verdict;
+    }
+    if is_led(context, &asked, timeout).await {
+        let reason = "the cluster serves, but its leader does not answer this command".to_owned();
+        return Verdict { health: Health::Degraded, reason };
+    }
+    let mut verdict = Verdict { health: Health::NoQuorum, reason: without_leader(&asked, &roster) };
+    for status in answered(&asked) {
+        if let Some(problem) = disk_problem(status) {
+            verdict.add(Err(format!("{} {problem}", names::node(&roster, status.id))));
+        }
+    }
+    verdict
+}
+
+/// Returns whether a follower reaches a leader that has a quorum.
+async fn is_led(context: &Context, asked: &[NodeAnswer<Status>], timeout: Duration) -> bool {
+    let follows = |status: &Status| status.ready && status.role != Role::Leader;
+    let Some(node) = asked.iter().find(|node| node.answer.as_ref().is_ok_and(follows)) else { return false };
+    let deadline = context.runtime.now() + timeout;
+    let Ok(address) = nodes::address(&context.client, &context.runtime, &node.name, deadline).await else {
+        return false;
+    };
+    KvQuorumClient::new(context.remote(address)).reaches_quorum().deadline(deadline).await.unwrap_or(false)
+}
+
+/// Returns the reason why there is no quorum.
+fn without_leader(asked: &[NodeAnswer<Status>], roster: &Roster) -> String {
+    let waits = |status: &&Status| status.cluster.is_some() && status.members.is_empty();
+    if let Some(status) = answered(asked).find(waits) {
+        return format!("{} is not ready: {}", names::node(roster, status.id), status.phase);
+    }
+    match quorum::shortage(asked, roster) {
+        Some(shortage) => format!("{}; start {}", shortage.count, shortage.missing),
+        None if survey(asked).clusters().is_empty() => "the nodes have not formed a cluster yet".to_owned(),
+        None => "enough voters answer this command, but they have no leader".to_owned(),
+    }
+}
+
+/// Time in which a cluster with a quorum elects a leader.
+const ELECTION_TIME: Duration = Duration::from_secs(1);
+
+#[cfg(test)]
+mod tests {
+    use super::super::tests::asked;
+    use super::*;
+
+    /// Judges three nodes, after `change` has changed the status of the leader.
+    fn judged(change: fn(&mut Status)) -> (Health, String) {
+        let mut nodes: Vec<_> = (1..=3).map(|id| asked(id, Role::Follower, 2, &[1, 2, 3])).collect();
+        let mut leader = nodes.remove(0).answer.unwrap();
+        for member in &mut leader.members[1..] {
+            member.ack_age_ms = Some(40);
+        }
+        change(&mut leader);
+        let Verdict { health, reason } = survey(&nodes).judge(&leader, &[], &|id| format!("node {id}"));
+        (health, reason)
+    }
+
+    #[test]
+    fn a_silent_or_missing_voter_degrades_the_cluster_and_a_learner_does_not() {
+        assert_eq!(judged(|_| {}), (Health::Healthy, "node 1 leads, and 3 of 3 voters are up".to_owned()));
+        let silent = judged(|leader| leader.members[2].ack_age_ms = Some(5_000));
+        assert_eq!(
+            silent,
+            (Health::Degraded, "node 3 (10.0.0.3:7301) does not answer the leader".to_owned())
+        );
+        let small = judged(|leader| leader.counters = vec![("cluster_size".to_owned(), 5)]);
+        assert_eq!(small, (Health::Degraded, "the size is 5, but the number of voters is 3".to_owned()));
+        let learner = judged(|leader| {
+            leader.members[2].voter = false;
+            leader.members[2].ack_age_ms = None;
+        });
+        assert_eq!(learner.0, Health::Healthy);
+    }
+
+    #[test]
+    fn a_voter_that_answers_must_also_store_the_entries() {
+        fn stored(leader: &mut Status, indexes: [u64; 3]) {
+            leader.counters = vec![(kv_client::survey::DUE_INDEX.to_owned(), 100)];
+            leader.last_log = Some(indexes[0]);
+            leader.committed = Some(indexes[1]);
+            for (member, index) in leader.members.iter_mut().zip(indexes) {
+                member.matched = Some(index);
+            }
+        }
+        assert_eq!(judged(|leader| stored(leader, [9_000, 8_000, 100])).0, Health::Healthy);
+        let reason = "node 3 (10.0.0.3:7301) does not keep up: it has stored the log up to 99 of 100";
+        assert_eq!(judged(|leader| stored(leader, [100, 100, 99])), (Health::Degraded, reason.to_owned()));
+        assert_eq!(judged(|leader| stored(leader, [100, 99, 99])).0, Health::NoQuorum);
+    }
+}

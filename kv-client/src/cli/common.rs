@@ -1,0 +1,12 @@
+//! What commands share: settings, the client, and the ways to read, write and ask each node. It knows no single command.
+
+pub(super) mod context;
+pub(super) mod earlier;
+pub(super) mod environment;
+pub(super) mod learners;
+pub(super) mod names;
+pub(super) mod nodes;
+pub(super) mod question;
+pub(super) mod read;
+pub(super) mod settings;
+pub(super) mod write;

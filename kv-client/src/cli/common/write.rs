@@ -1,0 +1,216 @@
+//! Common part of the commands that write: each token is saved before its write is sent, and the outcome is
+//! printed.
+
+use std::io;
+
+use kv_client::api::{KvError, Performed, Transaction, WriteOp};
+use kv_client::{Client, CommitOutcome, Outcome, Reason};
+use serde::Serialize;
+
+use super::context::{Context, Followed};
+use crate::cli::io::output::{WriteObject, print_json, print_line};
+use crate::cli::io::token_file::TokenFile;
+use crate::cli::io::trace_id::TraceFlag;
+use crate::cli::{Exit, Format};
+
+/// Content of a write.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) enum Request {
+    /// Operation that all versions have.
+    Op(WriteOp),
+    Transaction(Transaction),
+    /// Transaction whose new lease belongs to its key.
+    Bound(Transaction),
+}
+
+/// Outcome of a write, with the results of a transaction that was committed.
+#[derive(Clone, Debug)]
+pub(crate) struct WriteResult {
+    pub(crate) outcome: Outcome,
+    pub(crate) performed: Option<Performed>,
+}
+
+/// Reads the request, executes it, and prints the outcome.
+pub(crate) async fn run<R: Into<Request>>(
+    read: impl FnOnce() -> Result<R, Exit>,
+    trace: TraceFlag,
+    context: &Context,
+) -> Exit {
+    match execute(read, trace, context).await {
+        Ok((ended, trace)) => tell(&ended.outcome, trace, context),
+        Err(exit) => exit,
+    }
+}
+
+/// Reads the request and executes it. Returns its outcome and the id of its trace.
+pub(crate) async fn execute<R: Into<Request>>(
+    read: impl FnOnce() -> Result<R, Exit>,
+    trace: TraceFlag,
+    context: &Context,
+) -> Result<(WriteResult, Option<u128>), Exit> {
+    let mut writer = Writer::new(context)?;
+    let request = read()?.into();
+    writer.follow(trace);
+    let ended = writer.send(request).await?;
+    Ok((ended, writer.trace))
+}
+
+/// Sender of the writes of one command.
+pub(crate) struct Writer<'a> {
+    context: &'a Context,
+    client: Client,
+    trace: Option<u128>,
+    token_file: Option<TokenFile>,
+}
+
+impl<'a> Writer<'a> {
+    /// Takes over the token file. This must come before anything else that can fail: from here on, the file
+    /// must not name an older write.
+    pub(crate) fn new(context: &'a Context) -> Result<Self, Exit> {
+        let taken = context.token_file.as_deref().map(TokenFile::take_over).transpose();
+        let taken = taken.map_err(|error| cannot_save(context, &error))?;
+        let token_file = taken.map(|(file, previous)| {
+            context.keep_session(previous);
+            file
+        });
+        Ok(Self { context, client: context.client.clone(), trace: None, token_file })
+    }
+
+    /// Traces the writes if `flag` requests it.
+    pub(crate) fn follow(&mut self, flag: TraceFlag) {
+        let Followed { client, trace } = self.context.followed(flag);
+        (self.client, self.trace) = (client, trace);
+    }
+
+    /// Returns the id of the trace.
+    pub(crate) fn trace(&self) -> Option<u128> {
+        self.trace
+    }
+
+    /// Saves the token of a new write, and sends the write.
+    ///
+    /// # Errors
+    /// Fails if the token cannot be saved. Nothing was sent then.
+    pub(crate) async fn send(&mut self, request: Request) -> Result<WriteResult, Exit> {
+        if let Err(error) = request.check() {
+            return Ok(Outcome::NotCommitted(Reason::Refused(error.into())).into());
+        }
+        let write = match self.client.begin().await {
+            Ok(write) => write,
+            Err(refusal) => return Ok(Outcome::NotCommitted(Reason::Refused(refusal)).into()),
+        };
+        if let Some(file) = &mut self.token_file {
+            let saved = file.save(&write.token(), self.context.runtime.random_u64());
+            saved.map_err(|error| cannot_save(self.context, &error))?;
+        }
+        let ended: WriteResult = match request {
+            Request::Op(op) => self.context.send(write, op).await.into(),
+            Request::Transaction(transaction) => self.context.commit(write, transaction).await.into(),
+            Request::Bound(transaction) => self.context.commit_bound(write, transaction).await.into(),
+        };
+        if let Some(file) = &mut self.token_file
+            && !matches!(ended.outcome, Outcome::Unknown(_))
+        {
+            file.mark_received();
+        }
+        Ok(ended)
+    }
+}
+
+fn cannot_save(context: &Context, error: &io::Error) -> Exit {
+    let path = context.token_file.as_deref().unwrap_or_else(|| "".as_ref()).display();
+    Exit::Failure.because(format_args!("nothing was sent: cannot save the token in `{path}`: {error}"))
+}
+
+impl Request {
+    fn check(&self) -> Result<(), KvError> {
+        match self {
+            Self::Op(op) => op.check(),
+            Self::Transaction(transaction) | Self::Bound(transaction) => transaction.check(),
+        }
+    }
+}
+
+impl From<WriteOp> for Request {
+    fn from(op: WriteOp) -> Self {
+        Self::Op(op)
+    }
+}
+
+impl From<Transaction> for Request {
+    fn from(transaction: Transaction) -> Self {
+        Self::Transaction(transaction)
+    }
+}
+
+impl From<Outcome> for WriteResult {
+    fn from(outcome: Outcome) -> Self {
+        Self { outcome, performed: None }
+    }
+}
+
+impl From<CommitOutcome> for WriteResult {
+    fn from(outcome: CommitOutcome) -> Self {
+        match outcome {
+            CommitOutcome::Committed(performed) => {
+                let (revision, existed) = (performed.revision, performed.branch.existed());
+                Self { outcome: Outcome::Committed { revision, existed }, performed: Some(performed) }
+            }
+            CommitOutcome::NotCommitted(reason) => Outcome::NotCommitted(reason).into(),
+            CommitOutcome::Unknown(token) => Outcome::Unknown(token).into(),
+        }
+    }
+}
+
+/// Prints an outcome, and returns its exit code.
+pub(crate) fn tell(outcome: &Outcome, trace: Option<u128>, context: &Context) -> Exit {
+    tell_as(outcome, &object(outcome, context).traced(trace), &sentence(outcome, context), context)
+}
+
+/// Prints an outcome as `object` in JSON, or else as `sentence`. Returns its exit code. An output error does
+/// not change the exit code, since the outcome is known.
+pub(crate) fn tell_as(outcome: &Outcome, object: &impl Serialize, sentence: &str, context: &Context) -> Exit {
+    let exit = exit_of(outcome);
+    let printed = match (context.format, outcome) {
+        (Format::Json, _) => print_json(object),
+        (Format::Simple, Outcome::Committed { .. }) if context.quiet => Ok(()),
+        (Format::Simple, Outcome::Committed { .. }) => print_line(sentence),
+        (Format::Simple, _) => return exit.because(sentence),
+    };
+    if printed.is_err() {
+        exit.because(sentence);
+    }
+    exit
+}
+
+/// Returns the JSON of an outcome.
+pub(crate) fn object(outcome: &Outcome, context: &Context) -> WriteObject {
+    match outcome {
+        Outcome::NotCommitted(reason) => WriteObject::new(outcome).saying(context.explain_reason(reason)),
+        _ => WriteObject::new(outcome),
+    }
+}
+
+/// Returns an outcome in words.
+pub(crate) fn sentence(outcome: &Outcome, context: &Context) -> String {
+    match outcome {
+        Outcome::Committed { revision, existed } => {
+            let before = if *existed { "" } else { " (nothing was there before)" };
+            format!("committed at revision {revision}{before}")
+        }
+        Outcome::NotCommitted(reason) => format!("not committed: {}", context.explain_reason(reason)),
+        Outcome::Unknown(token) => format!(
+            "outcome unknown: the write may have been applied, or may still be. To settle it:\n  {}",
+            context.resolve_line(token)
+        ),
+    }
+}
+
+/// Returns the exit code of a write with this outcome.
+pub(crate) fn exit_of(outcome: &Outcome) -> Exit {
+    match outcome {
+        Outcome::Committed { .. } => Exit::Done,
+        Outcome::NotCommitted(reason) => Exit::of_reason(reason),
+        Outcome::Unknown(_) => Exit::Unknown,
+    }
+}

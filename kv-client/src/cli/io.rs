@@ -1,0 +1,14 @@
+//! Arguments, output, signals, child processes and exit codes. Nothing here asks a cluster.
+
+pub(super) mod child;
+pub(super) mod exit;
+pub(super) mod input;
+pub(super) mod json;
+pub(super) mod lease_id;
+pub(super) mod log;
+pub(super) mod output;
+pub(super) mod password;
+pub(super) mod reader;
+pub(super) mod signals;
+pub(super) mod token_file;
+pub(super) mod trace_id;

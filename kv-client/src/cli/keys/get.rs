@@ -1,0 +1,247 @@
+//! `get KEY`
+
+use std::ffi::OsString;
+use std::str;
+
+use bytes::Bytes;
+use clap::{Args, ValueEnum};
+use kv_client::api::{Age, Consistency, Item};
+use kv_client::terminal;
+use serde::Serialize;
+
+use crate::cli::common::context::{Context, Followed};
+use crate::cli::common::earlier::Earlier;
+use crate::cli::common::read::{self, Metadata, Page};
+use crate::cli::io::input;
+use crate::cli::io::output::{base64, note, print, print_json, print_raw};
+use crate::cli::io::trace_id::{TraceFlag, id_text};
+use crate::cli::{Exit, Format};
+
+/// Print the value of a key
+#[derive(Debug, Args)]
+pub(crate) struct Get {
+    /// Key, 1 to 4096 bytes
+    #[arg(allow_hyphen_values = true)]
+    key: OsString,
+    /// Print exactly the bytes of the value, without a newline after them
+    #[arg(long)]
+    raw: bool,
+    /// Consistency of the read
+    #[arg(long, value_enum, default_value_t = Freshness::Linearizable)]
+    consistency: Freshness,
+    #[command(flatten)]
+    earlier: Earlier,
+    #[command(flatten)]
+    trace: TraceFlag,
+}
+
+/// [`Consistency`] on the command line.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+pub(crate) enum Freshness {
+    /// Sees every write that was answered before
+    Linearizable,
+    /// Sees what one node has applied, and prints how old that may be
+    Stale,
+}
+
+impl Get {
+    pub(crate) async fn run(self, context: &Context) -> Exit {
+        let Followed { client, trace } = context.followed(self.trace);
+        let (key, at, consistency) = (input::bytes(self.key), self.earlier.at(), self.consistency.into());
+        let page = match (at, context.format) {
+            (None, Format::Simple) => read::key_without_metadata(&client, &key, consistency).await,
+            _ => read::key(&client, &key, at, consistency).await,
+        };
+        let page = match page {
+            Ok(page) => page,
+            Err(refusal) => return read::refused(context, "cannot read", at, &refusal),
+        };
+        let item = page.reply.items.first();
+        let exit = if item.is_some() { Exit::Done } else { Exit::NotFound };
+        let printed = match context.format {
+            Format::Json => print_json(&GetObject::new(&key, &page, item, trace)),
+            Format::Simple => tell(&key, &page, self.raw, context.quiet),
+        };
+        printed.err().unwrap_or(exit)
+    }
+}
+
+impl From<Freshness> for Consistency {
+    fn from(freshness: Freshness) -> Self {
+        match freshness {
+            Freshness::Linearizable => Self::Linearizable,
+            Freshness::Stale => Self::Stale,
+        }
+    }
+}
+
+/// Prints the maximum age of a stale answer to stderr.
+pub(crate) fn tell_age(age: Age) {
+    match age {
+        Age::Linearizable => {}
+        Age::AtMostMs(ms) => note(format_args!("stale read, at most {ms} ms old")),
+        Age::Unbounded => note("stale read, of unknown age"),
+    }
+}
+
+fn tell(key: &Bytes, page: &Page, raw: bool, quiet: bool) -> Result<(), Exit> {
+    if !quiet {
+        tell_age(page.reply.age);
+    }
+    match page.reply.items.first().and_then(|item| item.value.as_ref()) {
+        Some(value) => {
+            if raw {
+                return print_raw(value);
+            }
+            print(value)?;
+            print(b"\n")
+        }
+        None => {
+            Exit::NotFound.because(format_args!("key `{}` not found", terminal::field(key)));
+            Ok(())
+        }
+    }
+}
+
+/// Key and value in JSON. Bytes that are not UTF-8 are in the field whose name ends in `_b64`.
+#[derive(Debug, Serialize)]
+pub(crate) struct PairObject<'a> {
+    #[serde(skip_serializing_if = "Option::is_none")]
+    key: Option<&'a str>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    key_b64: Option<String>,
+    #[serde(flatten)]
+    value: ValueObject<'a>,
+}
+
+/// Value in JSON. Bytes that are not UTF-8 are in `value_b64`.
+#[derive(Debug, Default, Serialize)]
+pub(crate) struct ValueObject<'a> {
+    #[serde(skip_serializing_if = "Option::is_none")]
+    value: Option<&'a str>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    value_b64: Option<String>,
+}
+
+impl<'a> PairObject<'a> {
+    pub(crate) fn new(key: &'a [u8], value: Option<&'a Bytes>) -> Self {
+        let (key, key_b64) = text_or_base64(key);
+        Self { key, key_b64, value: ValueObject::new(value) }
+    }
+}
+
+impl<'a> ValueObject<'a> {
+    pub(crate) fn new(value: Option<&'a Bytes>) -> Self {
+        let (value, value_b64) = value.map(|value| text_or_base64(value)).unwrap_or_default();
+        Self { value, value_b64 }
+    }
+}
+
+/// JSON of a key that was read.
+#[derive(Debug, Serialize)]
+pub(crate) struct GetObject<'a> {
+    found: bool,
+    #[serde(flatten)]
+    pair: PairObject<'a>,
+    rev: u64,
+    mod_rev: Option<u64>,
+    /// `None` if the cluster runs an older version.
+    #[serde(flatten)]
+    metadata: Option<Metadata>,
+    consistency: &'static str,
+    /// Maximum age of the answer; null if it is linearizable or the age is unbounded.
+    age_ms: Option<u64>,
+    /// With `--trace`: the id of the trace.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    trace: Option<String>,
+}
+
+impl<'a> GetObject<'a> {
+    /// Returns the JSON of one key of a page; `item` is `None` if the key does not exist.
+    pub(crate) fn new(key: &'a [u8], page: &Page, item: Option<&'a Item>, trace: Option<u128>) -> Self {
+        Self {
+            found: item.is_some(),
+            pair: PairObject::new(key, item.and_then(|item| item.value.as_ref())),
+            rev: page.reply.revision,
+            mod_rev: item.map(|item| item.modified),
+            metadata: page.has_metadata.then(|| Metadata::new(item)),
+            consistency: if page.reply.age == Age::Linearizable { "linearizable" } else { "stale" },
+            age_ms: match page.reply.age {
+                Age::AtMostMs(ms) => Some(ms),
+                Age::Linearizable | Age::Unbounded => None,
+            },
+            trace: trace.map(id_text),
+        }
+    }
+}
+
+fn text_or_base64(bytes: &[u8]) -> (Option<&str>, Option<String>) {
+    match str::from_utf8(bytes) {
+        Ok(text) => (Some(text), None),
+        Err(_) => (None, Some(base64(bytes))),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use kv_client::api::{Entry, RangeReply, ReadReply};
+
+    use super::*;
+
+    /// Returns the JSON of a read from a cluster of an older version.
+    fn json(key: &'static [u8], value: Option<&'static [u8]>, age: Age) -> String {
+        let entry = value.map(|value| Entry { key: key.into(), value: Some(value.into()), mod_revision: 5 });
+        let entries = entry.into_iter().collect();
+        text(key, &RangeReply { entries, next: None, revision: 9, age, leader: None }.into())
+    }
+
+    fn text(key: &[u8], page: &Page) -> String {
+        serde_json::to_string(&GetObject::new(key, page, page.reply.items.first(), None)).unwrap()
+    }
+
+    #[test]
+    fn the_json_of_a_read_is_fixed() {
+        assert_eq!(
+            json(b"k", Some(b"v"), Age::Linearizable),
+            concat!(
+                r#"{"found":true,"key":"k","value":"v","rev":9,"mod_rev":5,"#,
+                r#""consistency":"linearizable","age_ms":null}"#
+            )
+        );
+        assert_eq!(
+            json(b"\xff", Some(b"\xff\xef"), Age::AtMostMs(30)),
+            concat!(
+                r#"{"found":true,"key_b64":"/w==","value_b64":"/+8=","rev":9,"mod_rev":5,"#,
+                r#""consistency":"stale","age_ms":30}"#
+            )
+        );
+        assert_eq!(
+            json(b"k", None, Age::Unbounded),
+            r#"{"found":false,"key":"k","rev":9,"mod_rev":null,"consistency":"stale","age_ms":null}"#
+        );
+    }
+
+    #[test]
+    fn metadata_is_added_if_the_cluster_has_it() {
+        let (key, value) = (Bytes::from("k"), Some("v".into()));
+        let item = Item { key, value, created: 3, modified: 5, version: 2, lease: Some(0x1f) };
+        let (next, age, leader) = (None, Age::Linearizable, None);
+        let reply = ReadReply { items: vec![item], count: 1, next, revision: 9, cluster: 1, age, leader };
+        let mut page = Page { reply, has_metadata: true };
+        assert_eq!(
+            text(b"k", &page),
+            concat!(
+                r#"{"found":true,"key":"k","value":"v","rev":9,"mod_rev":5,"create_rev":3,"version":2,"#,
+                r#""lease":"1f","consistency":"linearizable","age_ms":null}"#
+            )
+        );
+        page.reply.items.clear();
+        assert_eq!(
+            text(b"k", &page),
+            concat!(
+                r#"{"found":false,"key":"k","rev":9,"mod_rev":null,"create_rev":null,"version":null,"#,
+                r#""lease":null,"consistency":"linearizable","age_ms":null}"#
+            )
+        );
+    }
+}

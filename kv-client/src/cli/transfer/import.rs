@@ -1,0 +1,424 @@
+//! `import [FILE]`
+
+use std::ffi::OsString;
+use std::fs::File;
+use std::io::{self, IsTerminal as _, Read};
+use std::path::PathBuf;
+
+use anyhow::{Context as _, ensure};
+use bytes::Bytes;
+use clap::Args;
+use indicatif::{HumanBytes, HumanCount};
+use kv_client::api::{
+    Consistency, KeyRange, KvError, PAGE_KEYS_MAX, ReadRequest, Wanted, check_key, check_value,
+};
+use kv_client::{Outcome, Reason, Refusal};
+use serde::Serialize;
+
+use super::bulk::{self, Account, AccountObject, Change, KeyLine, counted};
+use super::formats::{
+    self, Budget, Columns, Content, Encoding, FileFormat, Options, Pair, SIZE_MAX, TooLarge, folder, quoted,
+};
+use super::leased::{self, Leased};
+use crate::cli::common::context::Context;
+use crate::cli::common::write;
+use crate::cli::io::input;
+use crate::cli::io::output::{note, print_json, print_line};
+use crate::cli::{Exit, Format};
+
+/// Put the keys of a file or folder: JSON, YAML, TOML, .properties, .env, CSV, or an export of this store, Consul or etcd
+///
+/// The whole file is checked first, so a file with a mistake writes nothing. Keys that have their value already
+/// are not written again, and no key is deleted. If the command ends early, the same command continues.
+#[derive(Debug, Args)]
+pub(crate) struct Import {
+    /// File or folder; `-` reads stdin
+    #[arg(default_value = "-")]
+    file: PathBuf,
+    /// Format of the file [default: detected from its name and content]
+    #[arg(long, value_enum)]
+    format: Option<FileFormat>,
+    /// Put this before each key, as in `app/`
+    #[arg(long, allow_hyphen_values = true)]
+    prefix: Option<OsString>,
+    /// Remove this from the beginning of each key first
+    #[arg(long, value_name = "PREFIX", allow_hyphen_values = true)]
+    strip_prefix: Option<OsString>,
+    /// Print what would change, and write nothing
+    #[arg(long)]
+    dry_run: bool,
+    /// Create only the keys that do not exist
+    #[arg(long)]
+    keep_existing: bool,
+    /// Treatment of keys that had a lease when they were exported [default: refuse the file]
+    #[arg(long, value_enum)]
+    leased: Option<Leased>,
+    /// CSV: names of the columns with the keys and the values [default: key,value]
+    #[arg(long, value_name = "KEY,VALUE", value_parser = columns)]
+    columns: Option<Columns>,
+    /// CSV: the file has no header, and each row is a key and a value
+    #[arg(long, conflicts_with = "columns")]
+    no_header: bool,
+    /// YAML and .properties: numbers of the documents to read, from 1. A later one overrides the keys of earlier ones
+    #[arg(long, value_name = "N,..", value_delimiter = ',')]
+    document: Vec<usize>,
+    /// Encoding of a file that is neither UTF-8 nor UTF-16
+    #[arg(long, value_enum)]
+    encoding: Option<Encoding>,
+}
+
+/// State of a key in the cluster, compared with the file.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Found {
+    Missing,
+    Present {
+        is_same: bool,
+        has_lease: bool,
+    },
+    /// The user may not read it.
+    Unread,
+}
+
+/// Changes that the import makes.
+#[derive(Debug)]
+struct Plan {
+    changes: Vec<Change>,
+    /// Word for each change: `create`, `change` or `put`.
+    actions: Vec<&'static str>,
+    counts: Counts,
+}
+
+/// Numbers of the file's keys, by what is to be done with them.
+#[derive(Clone, Copy, Debug, Default, Serialize)]
+struct Counts {
+    keys: usize,
+    create: usize,
+    change: usize,
+    /// Keys that are written without a comparison.
+    put: usize,
+    unchanged: usize,
+    kept: usize,
+    leased: usize,
+}
+
+#[derive(Serialize)]
+struct ImportedObject {
+    /// `None` in a dry run.
+    #[serde(flatten)]
+    account: Option<AccountObject>,
+    dry_run: bool,
+    format: String,
+    #[serde(flatten)]
+    counts: Counts,
+    message: String,
+}
+
+impl Import {
+    pub(crate) async fn run(self, context: &Context) -> Exit {
+        self.import(context).await.unwrap_or_else(|exit| exit)
+    }
+
+    async fn import(&self, context: &Context) -> Result<Exit, Exit> {
+        bulk::refuse_token_file(context)?;
+        let (format, mut content) = self.load().map_err(|mistake| {
+            let is_limit = mistake.is::<KvError>() || mistake.is::<TooLarge>();
+            let exit = if is_limit { Exit::Limit } else { Exit::Usage };
+            exit.because(format_args!("nothing was written: {}: {mistake:#}", self.name()))
+        })?;
+        if !context.quiet {
+            for sentence in &content.notes {
+                note(sentence);
+            }
+        }
+        let keys = content.pairs.len();
+        if self.leased == Some(Leased::Skip) {
+            content.pairs.retain(|pair| pair.lease.is_none());
+        }
+        let leased = keys - content.pairs.len();
+
+        context.set_unfinished("nothing was written".to_owned());
+        let found = compare(&content.pairs, context).await.map_err(|refusal| {
+            write::tell(&Outcome::NotCommitted(Reason::Refused(refusal)), None, context)
+        })?;
+        let mut plan = self.plan(content.pairs, &found, context)?;
+        plan.counts = Counts { keys, leased, ..plan.counts };
+        if self.dry_run {
+            preview(&plan, format, context)?;
+            return Ok(Exit::Done);
+        }
+        let account = bulk::apply(&plan.changes, ADVICE, context).await;
+        Ok(report(&account, plan.counts, format, context))
+    }
+
+    /// Reads and checks the whole input. Returns its keys as they will be written, in ascending order.
+    fn load(&self) -> anyhow::Result<(FileFormat, Content)> {
+        let mut budget = Budget::of_this_process();
+        let (format, mut content) = if !self.is_stdin() && self.file.is_dir() {
+            ensure!(self.format.is_none_or(|format| format == FileFormat::Folder), "it is a folder");
+            (FileFormat::Folder, folder::read(&self.file, budget)?)
+        } else {
+            let unnamed = self.no_header.then_some(Columns::Unnamed);
+            let columns = self.columns.clone().or(unnamed).unwrap_or(Columns::Usual);
+            let bytes = self.read_bytes(&mut budget)?;
+            let options = Options {
+                format: self.format,
+                encoding: self.encoding,
+                columns,
+                documents: self.document.clone(),
+                budget,
+            };
+            formats::read(&self.file, bytes, &options)?
+        };
+        let prefix = self.prefix.clone().map(input::bytes).unwrap_or_default();
+        let stripped = self.strip_prefix.clone().map(input::bytes).unwrap_or_default();
+        for pair in &mut content.pairs {
+            let about = |pair: &Pair| format!("{}the key {}", pair.place(), quoted(&pair.key));
+            let rest = pair.key.strip_prefix(&stripped[..]);
+            let rest =
+                rest.with_context(|| format!("{} does not begin with {}", about(pair), quoted(&stripped)))?;
+            if !prefix.is_empty() || !stripped.is_empty() {
+                content.budget.charge(prefix.len())?;
+                pair.key = [&prefix[..], rest].concat().into();
+            }
+            check_key(&pair.key).and_then(|()| check_value(&pair.value)).with_context(|| {
+                if pair.key.is_empty() { format!("line {}", pair.line) } else { about(pair) }
+            })?;
+        }
+        content.sort()?;
+        if let Some(question) = leased::question(&content.pairs).filter(|_| self.leased.is_none()) {
+            anyhow::bail!(question);
+        }
+        let is_joined = prefix.last().is_some_and(u8::is_ascii_alphanumeric);
+        if let Some(Pair { key, .. }) = content.pairs.first()
+            && is_joined
+            && key.get(prefix.len()).is_some_and(u8::is_ascii_alphanumeric)
+        {
+            content
+                .notes
+                .push(format!("the prefix does not end with `/`, so the first key is {}", quoted(key)));
+        }
+        Ok((format, content))
+    }
+
+    fn read_bytes(&self, budget: &mut Budget) -> anyhow::Result<Vec<u8>> {
+        // The size of a pipe is 0.
+        let (mut source, size): (Box<dyn Read>, u64) = if self.is_stdin() {
+            ensure!(!io::stdin().is_terminal(), "it is a terminal; name a file or a folder");
+            (Box::new(io::stdin().lock()), 0)
+        } else {
+            let file = File::open(&self.file)?;
+            let size = file.metadata()?.len();
+            (Box::new(file), size)
+        };
+        let too_large = format!("it is larger than {}: split it", HumanBytes(SIZE_MAX));
+        ensure!(size <= SIZE_MAX, too_large);
+
+        // A buffer that grows would need its old and its new size at once. With one byte more than its size, a
+        // file ends in the first part.
+        let mut parts: Vec<Vec<u8>> = Vec::new();
+        let mut part_size = usize::try_from(size + 1)?;
+        let mut total = 0;
+        loop {
+            budget.charge(part_size)?;
+            let mut part = Vec::with_capacity(part_size);
+            let count = source.by_ref().take(part_size as u64).read_to_end(&mut part)?;
+            total += count;
+            ensure!(total as u64 <= SIZE_MAX, too_large);
+            let is_last = count < part_size;
+            if is_last && parts.is_empty() {
+                return Ok(part);
+            }
+            parts.push(part);
+            if is_last {
+                budget.charge(total)?;
+                return Ok(parts.concat());
+            }
+            part_size = PART_SIZE;
+        }
+    }
+
+    fn plan(&self, pairs: Vec<Pair>, found: &[Found], context: &Context) -> Result<Plan, Exit> {
+        let mut plan = Plan {
+            changes: Vec::with_capacity(pairs.len()),
+            actions: Vec::with_capacity(pairs.len()),
+            counts: Counts::default(),
+        };
+
+        let if_modified = self.keep_existing.then_some(0);
+        let mut first_leased = None;
+        for (Pair { key, value, lease, .. }, found) in pairs.into_iter().zip(found) {
+            // A pair with a lease gets here only with `--leased permanent`.
+            let keeps_lease = lease.is_none();
+            let change = Change { key, value: Some(value), keeps_lease, if_modified };
+            let (count, action) = match *found {
+                Found::Present { is_same: true, has_lease } if keeps_lease || !has_lease => {
+                    (&mut plan.counts.unchanged, None)
+                }
+                Found::Present { .. } if self.keep_existing => (&mut plan.counts.kept, None),
+                Found::Present { .. } => (&mut plan.counts.change, Some("change")),
+                Found::Missing => (&mut plan.counts.create, Some("create")),
+                Found::Unread => (&mut plan.counts.put, Some("put")),
+            };
+            *count += 1;
+            let Some(action) = action else { continue };
+            if keeps_lease && matches!(found, Found::Present { has_lease: true, .. }) {
+                if change.is_too_large_for_transaction() {
+                    return Err(Exit::Limit.because(format_args!(
+                        "nothing was written: the value of {} is too large to keep the key's lease; delete \
+                         the key first",
+                        quoted(&change.key)
+                    )));
+                }
+                first_leased.get_or_insert_with(|| quoted(&change.key));
+            }
+            plan.changes.push(change);
+            plan.actions.push(action);
+        }
+        if let Some(key) = first_leased.filter(|_| !context.quiet) {
+            note(format_args!(
+                "changed keys that have a lease in the cluster keep it, and end with it; the first is {key}"
+            ));
+        }
+        Ok(plan)
+    }
+
+    fn is_stdin(&self) -> bool {
+        self.file.as_os_str() == "-"
+    }
+
+    fn name(&self) -> String {
+        if self.is_stdin() { "stdin".to_owned() } else { self.file.display().to_string() }
+    }
+}
+
+/// Returns the state of each key in the cluster. The pairs must be in ascending order.
+async fn compare(pairs: &[Pair], context: &Context) -> Result<Vec<Found>, Refusal> {
+    let bar = bulk::progress_bar("comparing", Some(pairs.len()), context);
+    let mut found = Vec::with_capacity(pairs.len());
+    let end = pairs.last().and_then(|last| KeyRange::of_key(last.key.clone()).to);
+    // Each page begins at a key of the file, so that a small file does not read a large store.
+    while let Some(first) = pairs.get(found.len()) {
+        let request = ReadRequest {
+            keys: KeyRange { from: first.key.clone(), to: end.clone() },
+            at: None,
+            limit: PAGE_KEYS_MAX,
+            what: Wanted::Values,
+            consistency: Consistency::Linearizable,
+        };
+        let page = match context.client.read(request).await {
+            Ok(page) => page,
+            // The user may have the right to write the keys, but not to read everything between them.
+            Err(refusal) if refusal.is_denial() => break,
+            Err(refusal) => return Err(refusal),
+        };
+        let is_covered = |key: &Bytes| page.next.as_ref().is_none_or(|next| key < next);
+        for pair in pairs[found.len()..].iter().take_while(|pair| is_covered(&pair.key)) {
+            let item = page.items.binary_search_by(|item| item.key.cmp(&pair.key)).map(|at| &page.items[at]);
+            found.push(match item {
+                Ok(item) => Found::Present {
+                    is_same: item.value.as_ref() == Some(&pair.value),
+                    has_lease: item.lease.is_some(),
+                },
+                Err(_) => Found::Missing,
+            });
+        }
+        bar.set_position(found.len() as u64);
+    }
+    found.resize(pairs.len(), Found::Unread);
+    Ok(found)
+}
+
+fn preview(plan: &Plan, format: FileFormat, context: &Context) -> Result<(), Exit> {
+    let lines = plan.changes.iter().zip(&plan.actions);
+    let lines =
+        lines.map(|(change, action)| KeyLine { action, key: &change.key, value: change.value.as_ref() });
+    bulk::print_keys(lines, context.format)?;
+    let counts = plan.counts;
+    let message = format!("dry run, nothing was written: {}", counts.sentence(format, &TO_DO));
+    match context.format {
+        Format::Json => print_json(&ImportedObject {
+            account: None,
+            dry_run: true,
+            format: format.to_string(),
+            counts,
+            message,
+        }),
+        Format::Simple => {
+            if !context.quiet {
+                note(message);
+            }
+            Ok(())
+        }
+    }
+}
+
+/// Prints the result. An output error does not change the exit code, since the outcome is known.
+fn report(account: &Account, mut counts: Counts, format: FileFormat, context: &Context) -> Exit {
+    // With `--keep-existing`, these keys were created after the comparison, or could not be compared.
+    let unread = account.conflicts.len().min(counts.put);
+    counts.put -= unread;
+    counts.create -= account.conflicts.len() - unread;
+    counts.kept += account.conflicts.len();
+    let message = match account.revision {
+        _ if account.has_failed() => account.failure_text(ADVICE, context),
+        Some(revision) => format!("{}; committed up to revision {revision}", counts.sentence(format, &DONE)),
+        None => format!("{}; nothing to write", counts.sentence(format, &DONE)),
+    };
+    let _ = match context.format {
+        Format::Json => {
+            let account = Some(account.object(false));
+            print_json(&ImportedObject {
+                account,
+                dry_run: false,
+                format: format.to_string(),
+                counts,
+                message,
+            })
+        }
+        Format::Simple if account.has_failed() => return account.exit().because(message),
+        Format::Simple if context.quiet => Ok(()),
+        Format::Simple => print_line(&message),
+    };
+    account.exit()
+}
+
+impl Counts {
+    fn sentence(self, format: FileFormat, verbs: &Verbs) -> String {
+        if self.keys == 0 {
+            return "the input has no keys".to_owned();
+        }
+        let parts = [
+            (self.create, verbs.create),
+            (self.change, verbs.change),
+            (self.put, verbs.put),
+            (self.unchanged, "unchanged"),
+            (self.kept, "kept with another value"),
+            (self.leased, "left out because of a lease"),
+        ];
+        let parts = parts.into_iter().filter(|(count, _)| *count > 0);
+        let parts: Vec<_> =
+            parts.map(|(count, words)| format!("{} {words}", HumanCount(count as u64))).collect();
+        format!("{} ({format}): {}", counted(self.keys, "key"), parts.join(", "))
+    }
+}
+
+/// Words for the changes, before or after they are made.
+struct Verbs {
+    create: &'static str,
+    change: &'static str,
+    put: &'static str,
+}
+
+fn columns(text: &str) -> anyhow::Result<Columns> {
+    let (key, value) = text.split_once(',').context("must be two names with a comma between them")?;
+    let key = key.trim().to_owned();
+    let value = value.trim().to_owned();
+    ensure!(!key.is_empty() && !value.is_empty() && key != value, "must be two different names");
+    Ok(Columns::Named { key, value })
+}
+
+/// Size of the parts in which an input of unknown size is read.
+const PART_SIZE: usize = 1 << 20;
+const TO_DO: Verbs = Verbs { create: "to create", change: "to change", put: "to put (no right to compare)" };
+const DONE: Verbs = Verbs { create: "created", change: "changed", put: "put" };
+const ADVICE: &str = "It is safe to repeat the command, which writes the keys that are left";

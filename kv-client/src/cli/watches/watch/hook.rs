@@ -1,0 +1,154 @@
+//! Command that `watch` runs for each change. Keys and values reach it in its environment and on its stdin, never in
+//! its arguments, so no shell can take them for code.
+
+use std::ffi::OsStr;
+use std::future::{pending, poll_fn};
+use std::os::unix::ffi::OsStrExt as _;
+use std::pin::{Pin, pin};
+use std::process::Stdio;
+
+use kv_client::api::{Change, Item};
+use kv_client::{Refusal, terminal};
+use tokio::io::AsyncWrite as _;
+use tokio::process::{ChildStdin, Command};
+use tokio::select;
+
+use crate::cli::Exit;
+use crate::cli::common::context::Context;
+use crate::cli::io::child::{self, CommandLine};
+use crate::cli::io::output::{base64, note};
+use crate::cli::io::signals::{self, Signals};
+use crate::cli::watches::follow::{Feed, Following};
+
+/// Runner of a command for each change.
+pub(super) struct Hook<'a> {
+    command: CommandLine<'a>,
+    signals: Signals,
+}
+
+impl<'a> Hook<'a> {
+    /// Checks the command, and catches signals from now on.
+    pub(super) fn new(command: CommandLine<'a>) -> Result<Self, Exit> {
+        command.check()?;
+        Ok(Self { command, signals: Signals::catch_ends()? })
+    }
+
+    /// Returns the output of `work`, unless a signal comes first.
+    pub(super) async fn until_signal<T>(&mut self, work: impl Future<Output = T>) -> Result<T, Exit> {
+        self.signals.until(work).await
+    }
+
+    /// Runs the command for one change after the other, until `--limit` or a signal. The changes follow the
+    /// revision `begin`, and if `has_initial`, the keys at that revision come first. Returns the exit code of the last command that failed, if any did.
+    pub(super) async fn run(
+        mut self,
+        mut changes: Following<impl Feed<Change = Change>>,
+        begin: u64,
+        has_initial: bool,
+        context: &Context,
+    ) -> Result<Exit, Refusal> {
+        let mut exit = Exit::Done;
+        let mut after = (!has_initial).then_some(begin);
+        let ended = 'watch: loop {
+            let next = match self.signals.until(changes.next(context)).await {
+                Ok(Ok(Some(next))) => next,
+                Ok(Ok(None)) => return Ok(exit),
+                Ok(Err(refusal)) => return Err(refusal),
+                Err(ended) => break ended,
+            };
+            // A revision is done only with its last change.
+            for revision in next.chunk_by(|one, other| one.revision == other.revision) {
+                for change in revision {
+                    match self.run_once(change).await {
+                        Ok(ran) if ran.code() == 0 => {}
+                        Ok(failed) => exit = tell_failed(failed, change),
+                        Err(ended) => break 'watch ended,
+                    }
+                }
+                if revision[0].revision > begin {
+                    after = Some(revision[0].revision);
+                }
+            }
+        };
+        if !context.quiet {
+            let option = after.map_or_else(|| "--initial".to_owned(), |after| format!("--after {after}"));
+            note(format_args!("to continue without missing a change, use {option}"));
+        }
+        Ok(ended)
+    }
+
+    /// Runs the command for a change, and returns its exit code.
+    ///
+    /// # Errors
+    /// Fails if the command cannot be started, or after a signal. That is passed on, and the command is awaited.
+    async fn run_once(&mut self, change: &Change) -> Result<Exit, Exit> {
+        self.signals.until(async {}).await?;
+        let (mut child, group) = self.command.start(|command| prepare(command, change))?;
+        let stdin = child.stdin.take();
+        let mut feeding = pin!(async {
+            feed(stdin, value(change.item.as_ref()).unwrap_or_default()).await;
+            pending::<()>().await;
+        });
+        let mut received = None;
+        let status = loop {
+            select! {
+                biased;
+                signal = self.signals.next() => {
+                    group.send(signal);
+                    received = Some(signal);
+                }
+                status = child.wait() => break status,
+                () = &mut feeding => {}
+            }
+        };
+        match received {
+            Some(signal) => Err(signals::interrupted(signal)),
+            None => Ok(child::exit_of(status)),
+        }
+    }
+}
+
+fn prepare(command: &mut Command, change: &Change) {
+    let event = if change.item.is_some() { "put" } else { "delete" };
+    command
+        .stdin(Stdio::piped())
+        .env("KV_WATCH_EVENT", event)
+        .env("KV_WATCH_REV", change.revision.to_string());
+    let key_base64 = base64(&change.key);
+    for (name, bytes) in [
+        ("KV_WATCH_KEY", Some(&change.key[..])),
+        ("KV_WATCH_KEY_B64", Some(key_base64.as_bytes())),
+        ("KV_WATCH_VALUE", value(change.item.as_ref())),
+        ("KV_WATCH_PREVIOUS", value(change.previous.as_ref())),
+    ] {
+        // A variable cannot hold a zero byte. One that is not set must not be inherited from an outer watch.
+        match bytes.filter(|bytes| bytes.len() <= VARIABLE_SIZE_MAX && !bytes.contains(&0)) {
+            Some(bytes) => command.env(name, OsStr::from_bytes(bytes)),
+            None => command.env_remove(name),
+        };
+    }
+}
+
+fn value(item: Option<&Item>) -> Option<&[u8]> {
+    item?.value.as_deref()
+}
+
+/// Writes a value to the stdin of a command, and closes it. The command need not read it.
+async fn feed(stdin: Option<ChildStdin>, mut value: &[u8]) {
+    let Some(mut stdin) = stdin else { return };
+    while !value.is_empty() {
+        match poll_fn(|cx| Pin::new(&mut stdin).poll_write(cx, value)).await {
+            Ok(written @ 1..) => value = &value[written..],
+            Ok(0) | Err(_) => return,
+        }
+    }
+}
+
+fn tell_failed(exit: Exit, Change { key, revision, .. }: &Change) -> Exit {
+    let code = exit.code();
+    let key = terminal::field(key);
+    exit.because(format_args!("the command failed with exit code {code} for {key} at revision {revision}"))
+}
+
+/// Maximum size of a variable in bytes. Linux starts no program with one of 128 KiB.
+const VARIABLE_SIZE_MAX: usize = 64 << 10;

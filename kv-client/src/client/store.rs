@@ -1,0 +1,322 @@
+//! Client for history, transactions and leases ([`KvStore`](crate::api::KvStore)).
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use rpc_core::rpc::Remote;
+
+use super::large_revision::LargeRevision;
+use super::results;
+use super::watch::WAIT_SHORT_MS;
+use crate::api::{
+    At, BOUND_LEASE, Change, ChangesRequest, CommitAnswer, CommitReply, CommitRequest, CommitWithRequest,
+    Consistency, Hint, Item, KeyRange, KvError, KvLeaseKeysClient, KvStoreClient, KvTermsClient,
+    LeaseKeysReply, LeaseKeysRequest, LeasesReply, LeasesRequest, PAGE_KEYS_MAX, Performed, ReadReply,
+    ReadRequest, RenewRequest, Renewed, Terms, Transaction, VersionsReply, VersionsRequest, Wanted,
+};
+use crate::client::{Client, Names, Write};
+use crate::compat::local::{LocalCall, LocalNode};
+use crate::outcome::{Reason, Refusal, WriteError};
+use crate::request::pursuit::Kind;
+use crate::token::Token;
+
+/// Outcome of a transaction.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[must_use = "a transaction may be not committed, or its outcome unknown"]
+pub enum CommitOutcome {
+    /// One of the branches was performed, durably on a majority.
+    Committed(Performed),
+    /// The transaction has no effect and never will. It may be repeated as a new one.
+    NotCommitted(Reason),
+    /// The transaction may have taken effect, or may still do so: [`Client::resolve`] settles it.
+    Unknown(Token),
+}
+
+impl Client {
+    /// Reads a page of keys with their metadata, at the present or an earlier revision.
+    ///
+    /// # Errors
+    /// Fails if the read was not served in time, or if the revision is not kept or not reached yet.
+    pub async fn read(&self, request: ReadRequest) -> Result<ReadReply, Refusal> {
+        request.keys.check()?;
+        let reply = self.ask(Kind::Question, |node: &KvStoreClient| node.read(request.clone())).await?;
+        self.follow_hint(reply.leader.as_ref());
+        Ok(reply)
+    }
+
+    /// Reads all keys of a range at one revision, however many pages they have. Returns that revision too.
+    ///
+    /// # Errors
+    /// Fails if a page was not served in time, or if the revision is no longer kept when a later page is
+    /// read.
+    pub async fn read_all(&self, keys: KeyRange, what: Wanted) -> Result<(Vec<Item>, At), Refusal> {
+        read_pages(|page| self.read(page), keys, what).await
+    }
+
+    /// Returns the kept versions of a key, newest first.
+    ///
+    /// # Errors
+    /// Fails if the read was not served in time.
+    pub async fn versions(&self, request: VersionsRequest) -> Result<VersionsReply, Refusal> {
+        crate::api::check_key(&request.key)?;
+        self.ask(Kind::Question, |node: &KvStoreClient| node.versions(request.clone())).await
+    }
+
+    /// Follows the changes of `keys` after a revision, with their metadata. With the revision of a read, no
+    /// later change is missed. If `previous` is set, each change contains the state before it, with its value.
+    pub fn follow(&self, keys: KeyRange, after: At, previous: bool) -> Changes {
+        Changes { client: self.clone(), keys, after, previous, large: LargeRevision::default() }
+    }
+
+    /// Commits a transaction. Also returns the cluster that answered.
+    pub(crate) async fn commit_in_cluster(
+        &self,
+        transaction: &Transaction,
+        options: &CommitOptions,
+    ) -> Result<(CommitOutcome, u128), WriteError> {
+        options.check(transaction).map_err(Refusal::from)?;
+        self.in_session(|write| write.commit_checked(transaction, options)).await
+    }
+
+    /// Extends a lease to its full time to live.
+    ///
+    /// # Errors
+    /// Fails if the request was not answered in time. The lease may have been extended all the same.
+    pub async fn renew(&self, request: RenewRequest) -> Result<Renewed, Refusal> {
+        self.ask(Kind::Question, |node: &KvStoreClient| node.renew(request)).await
+    }
+
+    /// Returns a page of leases.
+    ///
+    /// # Errors
+    /// Fails if the read was not served in time.
+    pub async fn leases(&self, request: LeasesRequest) -> Result<LeasesReply, Refusal> {
+        self.ask(Kind::Question, |node: &KvStoreClient| node.leases(request)).await
+    }
+
+    /// Returns a page of the keys of a lease.
+    ///
+    /// # Errors
+    /// Fails if the read was not served in time, and with [`KvError::Denied`] at nodes of earlier versions, where
+    /// [`Client::leases`] has all keys.
+    pub async fn lease_keys(&self, request: LeaseKeysRequest) -> Result<LeaseKeysReply, Refusal> {
+        self.ask(Kind::Question, |node: &KvLeaseKeysClient| node.lease_keys(request.clone())).await
+    }
+}
+
+/// Options of a [`Commit`](crate::Commit).
+#[derive(Clone, Debug, Default)]
+pub(crate) struct CommitOptions {
+    pub(crate) terms: Option<Terms>,
+    /// The new lease belongs to its key.
+    pub(crate) is_bound: bool,
+    /// The results are those of one answer.
+    pub(crate) is_paged: bool,
+}
+
+impl CommitOptions {
+    fn check(&self, transaction: &Transaction) -> Result<(), KvError> {
+        match &self.terms {
+            Some(_) if self.is_bound => Err(KvError::Denied {
+                reason: "a transaction with a bound lease cannot have terms".to_owned(),
+            }),
+            Some(terms) => transaction.check_with(terms),
+            None => transaction.check(),
+        }
+    }
+}
+
+impl Write {
+    /// As [`Client::commit_in_cluster`], as this write.
+    pub(crate) async fn commit_in_cluster(
+        self,
+        transaction: &Transaction,
+        options: &CommitOptions,
+    ) -> Result<(CommitOutcome, u128), WriteError> {
+        options.check(transaction).map_err(Refusal::from)?;
+        self.commit_checked(transaction, options).await
+    }
+
+    async fn commit_checked(
+        self,
+        transaction: &Transaction,
+        options: &CommitOptions,
+    ) -> Result<(CommitOutcome, u128), WriteError> {
+        let (client, cluster) = (self.client().clone(), self.token().cluster);
+        let mut outcome = self.send_transaction(transaction, options).await?;
+        if let CommitOutcome::Committed(performed) = &mut outcome
+            && !options.is_paged
+        {
+            results::complete(&client, cluster, transaction, performed).await;
+        }
+        Ok((outcome, cluster))
+    }
+
+    async fn send_transaction(
+        self,
+        transaction: &Transaction,
+        options: &CommitOptions,
+    ) -> Result<CommitOutcome, WriteError> {
+        let request = |Names { cluster, session, sequence, floor }| {
+            let transaction = transaction.clone();
+            CommitRequest { cluster, session, sequence, floor, transaction }
+        };
+        let leader: fn(&CommitAnswer) -> Option<&Hint> = |answer| answer.leader.as_ref();
+        let terms = || options.terms.clone();
+        let is_bound = options.is_bound;
+        let call = |node: &Remote, names| {
+            let (node, request) = (node.clone(), request(names));
+            match terms() {
+                Some(terms) => KvTermsClient::from(node).commit_with(CommitWithRequest { request, terms }),
+                None if is_bound => {
+                    KvStoreClient::from(node).commit(request).extra(BOUND_LEASE, Bytes::new())
+                }
+                None => KvStoreClient::from(node).commit(request),
+            }
+        };
+        let local = |node: &dyn LocalNode, mut call: LocalCall, names| {
+            call.meta.extra.extend(is_bound.then(|| (BOUND_LEASE, Bytes::new())));
+            node.commit(call, request(names), terms())
+        };
+        let answer = self.settle(call, local, leader).await?;
+        Ok(answer.reply.into())
+    }
+}
+
+impl CommitOutcome {
+    /// Converts every outcome except *committed* to an error.
+    ///
+    /// # Errors
+    /// Fails if the transaction is certainly not committed, or its outcome is unknown. [`WriteError`]
+    /// distinguishes the two.
+    pub fn committed(self) -> Result<Performed, WriteError> {
+        match self {
+            Self::Committed(performed) => Ok(performed),
+            Self::NotCommitted(reason) => Err(WriteError::NotCommitted(reason)),
+            Self::Unknown(token) => Err(WriteError::Unknown(token)),
+        }
+    }
+
+    fn refused(refusal: Refusal) -> Self {
+        Self::NotCommitted(Reason::Refused(refusal))
+    }
+}
+
+impl From<WriteError> for CommitOutcome {
+    fn from(error: WriteError) -> Self {
+        match error {
+            WriteError::NotCommitted(reason) => Self::NotCommitted(reason),
+            WriteError::Unknown(token) => Self::Unknown(token),
+        }
+    }
+}
+
+impl From<CommitReply> for CommitOutcome {
+    fn from(settled: CommitReply) -> Self {
+        match settled {
+            CommitReply::Committed(performed) => Self::Committed(performed),
+            CommitReply::ConditionFailed { revision, modified, number } => {
+                let (mod_revision, number) = (modified, Some(number));
+                Self::NotCommitted(Reason::ConditionFailed { revision, mod_revision, number })
+            }
+            CommitReply::RolledBack { revision } => Self::NotCommitted(Reason::RolledBack { revision }),
+            CommitReply::Rejected { reason, .. } => Self::refused(KvError::Denied { reason }.into()),
+        }
+    }
+}
+
+/// Reads all keys of a range at one revision, page by page.
+pub(crate) async fn read_pages<E, F: Future<Output = Result<ReadReply, E>>>(
+    read: impl Fn(ReadRequest) -> F,
+    keys: KeyRange,
+    what: Wanted,
+) -> Result<(Vec<Item>, At), E> {
+    let (limit, consistency) = (PAGE_KEYS_MAX, Consistency::Linearizable);
+    let mut request = ReadRequest { keys, at: None, limit, what, consistency };
+    let mut items = Vec::new();
+    loop {
+        let page = read(request.clone()).await?;
+        let next = request.next(&page);
+        items.extend(page.items);
+        match next {
+            Some(next) => request = next,
+            None => return Ok((items, At { cluster: Some(page.cluster), revision: page.revision })),
+        }
+    }
+}
+
+/// Changes of a range of keys, each returned once and in order, whichever node is asked.
+#[derive(Clone, Debug)]
+pub struct Changes {
+    client: Client,
+    keys: KeyRange,
+    after: At,
+    previous: bool,
+    large: LargeRevision,
+}
+
+impl Changes {
+    /// Waits for the next changes. They belong to one or more revisions, and those of one revision are never
+    /// split. Dropping the future loses nothing.
+    ///
+    /// # Errors
+    /// Fails if no node that hears from a leader showed itself within the client's timeout. No change is
+    /// lost, and the call can be repeated. After [`KvError::Compacted`], changes are missing, and the keys
+    /// must be read again; so they must after [`KvError::ForeignCluster`], if another cluster took the place
+    /// of this one.
+    pub async fn next(&mut self) -> Result<Vec<Change>, Refusal> {
+        loop {
+            let changes = self.ask(self.client.watch_wait_ms()).await?;
+            if !changes.is_empty() {
+                return Ok(changes);
+            }
+        }
+    }
+
+    /// As [`Changes::next`], but returns after a few seconds without changes. [`Changes::at`] has then moved
+    /// on.
+    ///
+    /// # Errors
+    /// As [`Changes::next`].
+    pub async fn poll(&mut self) -> Result<Vec<Change>, Refusal> {
+        self.ask(WAIT_SHORT_MS).await
+    }
+
+    async fn ask(&mut self, wait_ms: u32) -> Result<Vec<Change>, Refusal> {
+        if self.after.cluster.is_none() {
+            // The answer names the cluster. A later one that took its place must not continue this watch,
+            // even if it does so before there is any change.
+            let changes = self.ask_once(0).await?;
+            if !changes.is_empty() {
+                return Ok(changes);
+            }
+        }
+        self.ask_once(wait_ms).await
+    }
+
+    async fn ask_once(&mut self, wait_ms: u32) -> Result<Vec<Change>, Refusal> {
+        let request =
+            ChangesRequest { keys: self.keys.clone(), after: self.after, wait_ms, previous: self.previous };
+        request.keys.check()?;
+        let kind = Kind::Watching(Duration::from_millis(wait_ms.into()));
+        let reply = match self.client.ask(kind, |node: &KvStoreClient| node.changes(request.clone())).await {
+            Ok(reply) => reply,
+            Err(refusal) => self.large.read(&self.client, &request, refusal).await?,
+        };
+        self.large.forget();
+        let (mut changes, revision) = (reply.changes, self.after.revision.max(reply.revision));
+        for change in &mut changes {
+            if let Some(request) = change.previous_request(reply.cluster) {
+                change.previous = self.client.read(request).await?.items.pop();
+            }
+        }
+        // Not before everything was read: the next call repeats a request that failed.
+        self.after = At { cluster: Some(reply.cluster), revision };
+        Ok(changes)
+    }
+
+    /// Returns the revision up to which every change was returned. Another client can continue after it.
+    pub fn at(&self) -> At {
+        self.after
+    }
+}

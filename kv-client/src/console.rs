@@ -1,0 +1,15 @@
+//! What the commands `kv-client` and `kv-server` share: times and sizes as people write them, safe output, and the verdict on
+//! a cluster. It sends no request, and is no public API.
+
+pub mod calendar;
+#[cfg(feature = "cli")]
+pub mod log_fields;
+pub mod memory;
+pub mod period;
+#[cfg(feature = "cli")]
+pub mod point;
+pub mod settings_file;
+pub mod shell;
+pub mod size;
+pub mod survey;
+pub mod terminal;

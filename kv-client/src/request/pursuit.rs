@@ -1,0 +1,206 @@
+//! One request, sent to one node after the other until an answer ends it or its deadline passes.
+//!
+//! All requests of this service may be sent twice: reads change nothing, and writes contain (session,
+//! sequence). But a busy cluster has many waiting clients, and must not do more for them than they need:
+//!
+//! - A node has the request to itself for a while, which [`patience`] decides. Then another one is asked as
+//!   well, and the first answer counts.
+//! - A request that is still waiting for its connection moves to the next node, instead of being copied.
+//! - After a refusal, the request pauses. It ends if there is no time for another attempt.
+//!
+//! The retries of `rpc_core` are off here (`once`), because they repeat a call to one peer, while any node
+//! can serve these requests.
+
+mod patience;
+
+use std::future::{Future, poll_fn};
+use std::net::SocketAddr;
+use std::ops::ControlFlow;
+use std::pin::Pin;
+use std::sync::Arc;
+use std::task::Poll;
+use std::time::Duration;
+
+use rpc_core::rpc::CallError;
+use rpc_core::rpc::retry::{Attempts, Backoff};
+use rpc_core::runtime::{Instant, Runtime};
+
+use super::inner::Inner;
+use super::ledger::Retry;
+pub(crate) use patience::Kind;
+use patience::{Advice, HEARD_MAX, Patience};
+
+/// Maximum number of nodes that are asked at the same time.
+const ATTEMPTS_MAX: usize = 4;
+/// Pauses after refusals. An election takes several times the longest one.
+pub(crate) const BACKOFF: Backoff = Backoff::new(Duration::from_millis(10), Duration::from_millis(160));
+/// Minimum remaining time for another attempt. An attempt that is cut off by the deadline would make the
+/// outcome of a write unknown that is certainly not committed.
+const ATTEMPT_TIME_MIN: Duration = Duration::from_millis(50);
+/// Time for a connection to a node that never answered. It is longer for each further one.
+const CONNECTING: Backoff = Backoff::new(Duration::from_millis(130), Duration::from_secs(2));
+/// Interval at which a pending name lookup is checked.
+const NAMES_PAUSE: Duration = Duration::from_millis(20);
+/// Delay of a timer that shows that this process is busy. Answers may then have arrived that it has not read.
+const LATE: Duration = Duration::from_millis(10);
+
+/// Sends a request until `judge` ends it with a result for an answer. Returns `None` when there are no open
+/// attempts and no further ones are possible: after a [`Retry::Never`], or because there is no time for one.
+/// `judge` has then received every answer.
+///
+/// `call` starts an attempt at an address, which must end by the given time.
+pub(crate) async fn pursue<R, E, O, A: Future<Output = Result<R, CallError<E>>> + Unpin>(
+    inner: &Arc<Inner>,
+    kind: Kind,
+    deadline: Instant,
+    call: impl Fn(SocketAddr, Instant) -> A,
+    mut judge: impl FnMut(Result<R, CallError<E>>) -> ControlFlow<O, Retry>,
+) -> Option<O> {
+    let runtime = inner.runtime();
+    let mut pursuit = Pursuit {
+        inner,
+        kind,
+        timeout: deadline - runtime.now(),
+        deadline,
+        attempts: Attempts::new(deadline, BACKOFF),
+        connecting: CONNECTING,
+        open: Vec::new(),
+    };
+    // No further attempt has another result, or none has enough time.
+    let mut is_last = false;
+    // Start of the next attempt. While there is none, the newest one is checked.
+    let mut next = Some(runtime.now());
+    loop {
+        let now = runtime.now();
+        let may_begin = !is_last && pursuit.attempts.has_time(now) && pursuit.open.len() < ATTEMPTS_MAX;
+        next = next.filter(|_| may_begin);
+        if next.is_some_and(|start| start <= now) {
+            next = pursuit.ask_another(now, &call);
+        }
+        if pursuit.open.is_empty() && next.is_none() {
+            return None;
+        }
+        let newest = pursuit.open.last().filter(|_| may_begin);
+        let check = newest.map(|newest| newest.patience.check_at.max(now));
+        if let Some((asked, answer)) = first_answer(runtime, next.or(check), &mut pursuit.open).await {
+            inner.observe(asked.address, &answer);
+            let start = match judge(answer) {
+                ControlFlow::Break(output) => return Some(output),
+                ControlFlow::Continue(retry) => pursuit.next_start(&asked, retry),
+            };
+            is_last |= start.is_none();
+            next = next.into_iter().chain(start).min();
+        } else if next.is_none() {
+            next = pursuit.check_newest();
+        }
+    }
+}
+
+/// One request and the nodes that may still answer it.
+struct Pursuit<'a, A> {
+    inner: &'a Arc<Inner>,
+    kind: Kind,
+    timeout: Duration,
+    deadline: Instant,
+    attempts: Attempts,
+    connecting: Backoff,
+    open: Vec<Asked<A>>,
+}
+
+/// Node that was asked and has not answered yet.
+struct Asked<A> {
+    address: SocketAddr,
+    answer: A,
+    patience: Patience,
+}
+
+impl<A> Pursuit<'_, A> {
+    /// Starts an attempt at the next node. If no address is known yet and no attempt is open, returns the
+    /// time at which to try again.
+    fn ask_another(&mut self, now: Instant, call: impl Fn(SocketAddr, Instant) -> A) -> Option<Instant> {
+        let Self { inner, kind, deadline, .. } = *self;
+        let busy: Vec<_> = self.open.iter().map(|asked| asked.address).collect();
+        // The router's lock is released at the end of this statement, before the attempt starts.
+        let Some(address) = inner.router().choose(now, &busy) else {
+            return self.open.is_empty().then(|| deadline.min(now + NAMES_PAUSE));
+        };
+        self.open.retain(|asked| match kind {
+            // A write that may have been sent needs every answer.
+            Kind::Write => true,
+            // The silent node would keep this request open for as long as it may hold it.
+            Kind::Watching(_) => !inner.router().is_avoided(asked.address, now),
+            _ => inner.is_connected(asked.address),
+        });
+        let is_new = !inner.router().was_heard(address);
+        let patience = Patience::new(kind, now, is_new.then(|| self.connecting.pause(inner.runtime())));
+        let answer_by = match kind {
+            // Until there is a connection, the deadline ends the attempt.
+            Kind::Watching(wait) if wait > HEARD_MAX && inner.is_connected(address) => deadline + wait,
+            _ => deadline,
+        };
+        // Most requests have one attempt, and the first push would make room for four.
+        self.open.reserve_exact(1);
+        self.open.push(Asked { address, answer: call(address, answer_by), patience });
+        self.attempts.require(ATTEMPT_TIME_MIN);
+        None
+    }
+
+    /// Returns the start of the next attempt after one that failed, or `None` if there is none.
+    fn next_start(&mut self, asked: &Asked<A>, retry: Retry) -> Option<Instant> {
+        let Retry::Again { after, elsewhere } = retry else { return None };
+        let now = self.inner.runtime().now();
+        if after.is_some() {
+            // The request waited for its turn in vain, and with less time it would again.
+            self.attempts.require(now - asked.patience.due);
+        }
+        if elsewhere {
+            self.inner.router().detour(asked.address, now);
+        }
+        let pause = self.attempts.pause(self.inner.runtime());
+        Some(now + after.unwrap_or(pause)).filter(|start| self.attempts.has_time(*start))
+    }
+
+    /// Checks the node that was asked last. Returns the start of the next attempt if another node should be
+    /// asked as well.
+    fn check_newest(&mut self) -> Option<Instant> {
+        let newest = self.open.last_mut()?;
+        let (now, heard) = (self.inner.runtime().now(), self.inner.last_heard(newest.address));
+        let signs = self.inner.router().signs(newest.address, heard, now);
+        match newest.patience.check(now, self.deadline, signs) {
+            Advice::Wait => {}
+            Advice::Prolong => {
+                self.deadline = now + self.timeout;
+                self.attempts.prolong(self.deadline);
+            }
+            Advice::Probe => self.inner.probe(newest.address),
+            Advice::AskAnother => return Some(now),
+        }
+        None
+    }
+}
+
+/// Returns the first answer, or `None` if there is none until `wake`.
+async fn first_answer<A: Future + Unpin>(
+    runtime: &Runtime,
+    wake: Option<Instant>,
+    open: &mut Vec<Asked<A>>,
+) -> Option<(Asked<A>, A::Output)> {
+    let is_expected = !open.is_empty();
+    let mut first = poll_fn(|cx| {
+        for index in 0..open.len() {
+            if let Poll::Ready(answer) = Pin::new(&mut open[index].answer).poll(cx) {
+                return Poll::Ready((open.remove(index), answer));
+            }
+        }
+        Poll::Pending
+    });
+    let Some(wake) = wake else { return Some(first.await) };
+    if let Ok(answer) = runtime.timeout_at(wake, &mut first).await {
+        return Some(answer);
+    }
+    let late = runtime.now() - wake;
+    if late < LATE || !is_expected {
+        return None;
+    }
+    runtime.timeout(late, first).await.ok()
+}

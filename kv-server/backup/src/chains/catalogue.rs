@@ -1,0 +1,311 @@
+//! Pieces of one series as the target lists them, and the chains that they form.
+
+use std::collections::BTreeMap;
+use std::io;
+
+use super::piece::Piece;
+use crate::archive::Archive;
+use crate::error::Error;
+use crate::format::name::{Kind, Label, Position, Series};
+use crate::format::origin::Beginning;
+use crate::format::seal::Keys;
+use crate::notice::Notice;
+
+/// State that is asked for.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Until {
+    /// Newest state in the backups.
+    Latest,
+    /// State right after the change with this revision.
+    Revision(u64),
+    /// State before the first change that is later than this time, in milliseconds since the Unix epoch.
+    TimeMs(u64),
+}
+
+/// Full snapshot, and segments of which each continues the one before.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Chain {
+    /// Full snapshot.
+    pub full: Piece,
+    /// Segments in their order. They may overlap.
+    pub segments: Vec<Piece>,
+}
+
+impl Chain {
+    /// Returns the last piece.
+    pub fn last(&self) -> &Piece {
+        self.segments.last().unwrap_or(&self.full)
+    }
+}
+
+/// Reason why no chain has a state.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) enum Shortfall {
+    /// There is no full snapshot before it.
+    TooEarly,
+    /// The chain ends with the piece `last`, before it. The backups go on at `next`, if at all.
+    Ends { last: Box<Piece>, next: Option<Position> },
+}
+
+/// Pieces of a series.
+#[derive(Clone, Debug)]
+pub struct Catalogue {
+    /// Series.
+    pub series: Series,
+    /// Usable full snapshots, oldest first.
+    pub fulls: Vec<Piece>,
+    /// Usable segments, in the order of their beginnings.
+    pub segments: Vec<Piece>,
+    /// Finished pieces that cannot be used, each with a sentence that says why.
+    pub broken: Vec<(Piece, String)>,
+    /// Pieces whose upload is running or was interrupted.
+    pub(crate) unfinished: Vec<Piece>,
+    /// Findings of the nodes that verify the series, ascending.
+    pub notices: Vec<Notice>,
+    /// Lowest hour in whose folder the next segment may be. The folders then have the order of the log, whatever the
+    /// clocks do.
+    pub hour_min: u64,
+    /// Digest that tells this history from the others in its series, if [`histories`](crate::histories) has found any.
+    pub fork: Option<u64>,
+    /// Way in which the cluster began, if [`histories`](crate::histories) has read it.
+    pub beginning: Option<Beginning>,
+}
+
+impl Catalogue {
+    /// Creates the catalogue of a series without pieces.
+    pub fn empty(series: Series) -> Self {
+        Self {
+            series,
+            fulls: Vec::new(),
+            segments: Vec::new(),
+            broken: Vec::new(),
+            unfinished: Vec::new(),
+            notices: Vec::new(),
+            hour_min: 0,
+            fork: None,
+            beginning: None,
+        }
+    }
+
+    /// Lists all pieces of a series.
+    ///
+    /// # Errors
+    /// Fails if the target does.
+    pub async fn load(archive: &Archive, series: Series) -> io::Result<Self> {
+        Self::load_hours(archive, series, |_| false).await
+    }
+
+    /// Lists the full snapshots, but only the segments back to the newest one, and to the last change of a key.
+    ///
+    /// # Errors
+    /// Fails if the target does.
+    pub async fn load_newest(archive: &Archive, series: Series) -> io::Result<Self> {
+        Self::load_hours(archive, series, |catalogue| {
+            let newest_full = catalogue.fulls.iter().map(|full| full.end).max();
+            let reaches_back = |segment: &Piece| newest_full.is_none_or(|full| segment.begin() <= full);
+            catalogue.segments.iter().any(reaches_back) && catalogue.segments.iter().any(Piece::has_revisions)
+        })
+        .await
+    }
+
+    /// Lists the full snapshots, and one hour of segments after the other until that `is_enough`.
+    async fn load_hours(archive: &Archive, series: Series, is_enough: fn(&Self) -> bool) -> io::Result<Self> {
+        let mut catalogue = Self::empty(series);
+        // The notices come first, so that the pieces are not older than what is said about them.
+        catalogue.notices = Notice::list(archive, series).await?;
+        catalogue.add_folder(archive, &series.fulls_folder()).await?;
+        let mut hours = archive.list(&series.changes_folder()).await?.folders;
+        hours.sort_unstable();
+
+        // The newest hour comes first. Otherwise an upload could add to an hour that was listed and to one that was
+        // not, and leave what looks like a hole.
+        while !is_enough(&catalogue)
+            && let Some(hour) = hours.pop()
+        {
+            let before = catalogue.segments.len();
+            catalogue.add_folder(archive, &format!("{}/{hour}", series.changes_folder())).await?;
+            // After a clock was far ahead, only this begins another folder.
+            let is_full = catalogue.segments.len() - before >= HOUR_SEGMENTS_FULL;
+            let next_hour = hour.parse().map_or(0, |hour: u64| hour.saturating_add(u64::from(is_full)));
+            catalogue.hour_min = catalogue.hour_min.max(next_hour);
+        }
+        catalogue.sort();
+        Ok(catalogue)
+    }
+
+    fn sort(&mut self) {
+        self.fulls.sort_by_key(|piece| (piece.end, piece.time_ms));
+        self.segments.sort_by_key(|piece| (piece.begin(), piece.end));
+    }
+
+    async fn add_folder(&mut self, archive: &Archive, folder: &str) -> io::Result<()> {
+        let listing = archive.list(folder).await?;
+        let mut pieces: BTreeMap<&str, Vec<(String, u64)>> = BTreeMap::new();
+        for object in &listing.objects {
+            if let Some((name, suffix)) = object.name.split_once('.') {
+                pieces.entry(name).or_default().push((suffix.to_owned(), object.size));
+            }
+        }
+        for (name, objects) in pieces {
+            // Other files are not ours, and are left alone.
+            let Some(Label { kind, end, time_ms, key_id, tip }) = Label::parse(name) else { continue };
+            let piece = Piece { path: format!("{folder}/{name}"), kind, end, time_ms, key_id, tip, objects };
+            if piece.last_part().is_none() {
+                self.unfinished.push(piece);
+            } else if let Err(missing) = piece.parts() {
+                self.broken.push((piece, format!("{missing} is missing")));
+            } else if kind == Kind::Full {
+                self.fulls.push(piece);
+            } else {
+                self.segments.push(piece);
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns the finished pieces, usable or not.
+    pub fn pieces(&self) -> impl Iterator<Item = &Piece> {
+        self.fulls.iter().chain(&self.segments).chain(self.broken.iter().map(|(piece, _)| piece))
+    }
+
+    /// Returns the name of its history, as `--cluster` takes it.
+    pub fn name(&self) -> String {
+        match self.fork {
+            Some(digest) => format!("{}-fork-{:08x}", self.series, digest >> 32),
+            None => self.series.to_string(),
+        }
+    }
+
+    /// Forgets the finished pieces that are not `is_kept`.
+    pub fn retain(&mut self, is_kept: impl Fn(&Piece) -> bool) {
+        self.fulls.retain(&is_kept);
+        self.segments.retain(&is_kept);
+        self.broken.retain(|(piece, _)| is_kept(piece));
+    }
+
+    /// Adds the finished pieces of another series of the same history.
+    pub fn merge(&mut self, other: Self) {
+        assert_eq!(self.series.cluster, other.series.cluster, "the pieces of two clusters are never joined");
+        self.fulls.extend(other.fulls);
+        self.segments.extend(other.segments);
+        self.broken.extend(other.broken);
+        self.sort();
+    }
+
+    /// Returns whether a node has reported a piece as damaged.
+    pub fn is_doubted(&self, piece: &Piece) -> bool {
+        self.notices.iter().any(|notice| matches!(notice, Notice::Damaged(name) if name == piece.name()))
+    }
+
+    /// Returns whether a piece is intact: its last part, or all of it if it is doubted.
+    ///
+    /// # Errors
+    /// Fails if the target does, or does not hand out a part.
+    pub async fn is_intact(&self, archive: &Archive, piece: &Piece) -> Result<bool, Error> {
+        if self.is_doubted(piece) {
+            piece.is_sound(archive).await
+        } else {
+            piece.has_sound_end(archive).await
+        }
+    }
+
+    /// Counts the pieces as broken for which `problem` returns a sentence.
+    pub fn exclude(&mut self, problem: impl Fn(&Piece) -> Option<String>) {
+        for pieces in [&mut self.fulls, &mut self.segments] {
+            for piece in std::mem::take(pieces) {
+                match problem(&piece) {
+                    Some(problem) => self.broken.push((piece, problem)),
+                    None => pieces.push(piece),
+                }
+            }
+        }
+    }
+
+    /// Counts the pieces as broken that none of these keys opens.
+    pub(crate) fn exclude_unknown_keys(&mut self, keys: &Keys) {
+        self.exclude(|Piece { path, key_id, .. }| {
+            (!keys.has(key_id))
+                .then(|| format!("{path} needs the backup key {key_id}, but the key file has {}", keys.id()))
+        });
+    }
+
+    /// Returns the longest chain that begins with a full snapshot.
+    pub fn chain_from(&self, full: &Piece) -> Chain {
+        let mut chain = Chain { full: full.clone(), segments: Vec::new() };
+        let mut candidates = self.segments.iter().peekable();
+        loop {
+            let reached = chain.last().end;
+            let mut farthest: Option<&Piece> = None;
+            while let Some(segment) = candidates.next_if(|segment| segment.begin() <= reached) {
+                if segment.end > farthest.map_or(reached, |farthest| farthest.end) {
+                    farthest = Some(segment);
+                }
+            }
+            match farthest {
+                Some(segment) => {
+                    assert!(segment.begin() <= reached && reached < segment.end, "a chain has no hole");
+                    chain.segments.push(segment.clone());
+                }
+                None => return chain,
+            }
+        }
+    }
+
+    /// Returns the longest chains, oldest first. A full snapshot that an earlier chain reaches begins none.
+    pub fn chains(&self) -> Vec<Chain> {
+        let mut chains: Vec<Chain> = Vec::new();
+        for full in &self.fulls {
+            if chains.last().is_none_or(|chain| chain.last().end < full.end) {
+                chains.push(self.chain_from(full));
+            }
+        }
+        chains
+    }
+
+    /// Returns the full snapshot from which to reach a state. An older one has no chain that leads farther.
+    fn full_before(&self, until: Until) -> Option<&Piece> {
+        match until {
+            Until::Latest => self.fulls.last(),
+            Until::TimeMs(time_ms) => self.fulls.iter().rfind(|full| full.time_ms <= time_ms),
+            // A snapshot at the revision itself may have changes of users and leases that came long after it.
+            Until::Revision(revision) => {
+                let earlier = self.fulls.iter().rfind(|full| full.end.revision < revision);
+                let reaching = earlier.filter(|full| self.chain_from(full).last().end.revision >= revision);
+                reaching.or_else(|| self.fulls.iter().find(|full| full.end.revision == revision)).or(earlier)
+            }
+        }
+    }
+
+    /// Returns the shortest chain that has a state.
+    pub(crate) fn chain_until(&self, until: Until) -> Result<Chain, Shortfall> {
+        let is_far_enough = |piece: &Piece| match until {
+            Until::Latest => false,
+            Until::Revision(revision) => piece.end.revision >= revision,
+            Until::TimeMs(time_ms) => piece.time_ms > time_ms,
+        };
+        let mut chain = self.chain_from(self.full_before(until).ok_or(Shortfall::TooEarly)?);
+        let far_enough = [&chain.full].into_iter().chain(&chain.segments).position(is_far_enough);
+        if let Some(segment_count) = far_enough {
+            chain.segments.truncate(segment_count);
+            return Ok(chain);
+        }
+        let end = chain.last().end;
+        let later = || self.pieces().filter(|piece| piece.end > end);
+        let is_reached = match until {
+            Until::Latest => later().next().is_none(),
+            Until::Revision(_) => false,
+            // A quiet cluster uploads nothing, so a chain holds until there is a sign of another change. Each
+            // segment is one, even if it has only changes of users or leases.
+            Until::TimeMs(time_ms) => later().min_by_key(|piece| piece.end).is_none_or(|piece| {
+                piece.kind == Kind::Full && piece.end.revision == end.revision && piece.time_ms > time_ms
+            }),
+        };
+        if is_reached {
+            return Ok(chain);
+        }
+        Err(Shortfall::Ends { next: later().map(Piece::begin).min(), last: Box::new(chain.last().clone()) })
+    }
+}
+
+/// Number of segments at which the folder of an hour is full. An hour has at most 3,600 regular ones.
+const HOUR_SEGMENTS_FULL: usize = 4_000;

@@ -1,0 +1,6 @@
+//! Durable formats of a backup: names, origins, records and encryption. They know nothing of chains.
+
+pub(crate) mod name;
+pub(crate) mod origin;
+pub(crate) mod record;
+pub(crate) mod seal;

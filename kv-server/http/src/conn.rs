@@ -1,0 +1,9 @@
+//! The bytes of one connection, below the HTTP library: their time limits, charges and batched writes. It knows no route.
+
+pub(crate) mod authority;
+pub(crate) mod http2;
+pub(crate) mod link;
+pub(crate) mod meter;
+pub(crate) mod outbox;
+pub(crate) mod pace;
+pub(crate) mod stall;

@@ -1,0 +1,189 @@
+//! Requests about keys. The node performs each as a transaction, unless it asks for a translation.
+
+use std::future::ready;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use futures_util::{FutureExt, stream};
+use kv_client::api::{Item, KeyRange};
+use kv_port::txn::{Done, Listing, Op, Performed, Range, Rest, Txn, TxnError};
+use rpc_core::runtime::BoxFuture;
+
+use super::{answer, request};
+use crate::compat::translation;
+use crate::etcd::call::identity;
+use crate::etcd::message::{
+    DeleteRangeRequest, PutRequest, RangeRequest, RangeResponse, RangeStreamResponse, ResponseHeader,
+    ResponseOp, TxnRequest,
+};
+use crate::etcd::wire::encoding::Encoding;
+use crate::etcd::wire::exchange::Answers;
+use crate::etcd::wire::fault::Fault;
+use crate::etcd::wire::pages::{ReadRest, Writer};
+use crate::request::gateway::Gateway;
+use crate::request::reply::HttpReply;
+
+// The futures of the translation are boxed, so that the frequent requests are small.
+
+/// Returns the keys in a range.
+pub(crate) async fn range(
+    gateway: &Arc<Gateway>,
+    encoding: Encoding,
+    request: RangeRequest,
+) -> Result<HttpReply, Fault> {
+    match perform_one(gateway, Op::Range(request::range(&request)?)).await? {
+        Some(answer) => answer.reply(gateway, encoding),
+        None => Box::pin(translation::range(gateway, encoding, request)).await,
+    }
+}
+
+/// Returns the keys in a range in several messages. The last one has the header and the numbers.
+pub(crate) async fn range_stream(
+    gateway: &Arc<Gateway>,
+    encoding: Encoding,
+    request: RangeRequest,
+) -> Result<HttpReply, Fault> {
+    let answer = perform_one(gateway, Op::Range(request::range(&request)?)).await?;
+    let Some(Answer { done: Done::Range(ranged), header, .. }) = answer else {
+        // Clients then use `Range`.
+        return Err(TxnError::NeedsTranslation.into());
+    };
+    let last = answer::range_without_keys(&ranged, header);
+    let read = rest_reader(gateway);
+    let first: BoxFuture<_> = Box::pin(ready(Ok(ranged.keys)));
+    let messages = stream::try_unfold((Some(first), read, last), |(page, read, last)| async move {
+        let Some(page) = page else { return Ok(None) };
+        let mut page: Listing = page.await.map_err(|error: TxnError| Fault::from(error))?;
+        let others = if page.rest.is_none() { last.clone() } else { RangeResponse::default() };
+        let range_response = Some(RangeResponse { kvs: answer::take_keys(&mut page), ..others });
+        // The future does nothing before the client takes the next message.
+        Ok(Some((RangeStreamResponse { range_response }, (page.rest.map(&read), read, last))))
+    });
+    let messages: Answers<RangeStreamResponse> = Box::pin(messages);
+    let closing = gateway.closing();
+    Ok(encoding.stream(&gateway.runtime, messages, closing.map(|()| Fault::stopped())))
+}
+
+/// Sets a key.
+pub(crate) async fn put(
+    gateway: &Arc<Gateway>,
+    encoding: Encoding,
+    request: PutRequest,
+) -> Result<HttpReply, Fault> {
+    match perform_one(gateway, Op::Put(request::put(&request)?)).await? {
+        Some(answer) => answer.reply(gateway, encoding),
+        None => Ok(encoding.reply(&Box::pin(translation::put(gateway, request)).await?)),
+    }
+}
+
+/// Removes the keys in a range.
+pub(crate) async fn delete_range(
+    gateway: &Arc<Gateway>,
+    encoding: Encoding,
+    request: DeleteRangeRequest,
+) -> Result<HttpReply, Fault> {
+    match perform_one(gateway, Op::Delete(request::delete(&request)?)).await? {
+        Some(answer) => answer.reply(gateway, encoding),
+        None => Ok(encoding.reply(&Box::pin(translation::delete_range(gateway, request)).await?)),
+    }
+}
+
+/// Performs a transaction.
+pub(crate) async fn txn(
+    gateway: &Arc<Gateway>,
+    encoding: Encoding,
+    request: TxnRequest,
+) -> Result<HttpReply, Fault> {
+    match perform(gateway, request::txn(&request, gateway.site.txn_ops_max)?).await? {
+        Some(answer) => {
+            gateway.traffic.keys.add_txn();
+            answer.reply(gateway, encoding)
+        }
+        None => Ok(encoding.reply(&Box::pin(translation::txn(gateway, request)).await?)),
+    }
+}
+
+/// Removes a key, and returns the header for an answer.
+pub(crate) async fn delete_key(gateway: &Gateway, key: Bytes) -> Result<Option<ResponseHeader>, Fault> {
+    let request = DeleteRangeRequest { key, ..DeleteRangeRequest::default() };
+    match perform_one(gateway, Op::Delete(request::delete(&request)?)).await? {
+        Some(answer) => Ok(answer.header),
+        None => Ok(Box::pin(translation::delete_range(gateway, request)).await?.header),
+    }
+}
+
+/// Returns all keys in a range, and the revision at which they were read.
+pub(crate) async fn read_all(gateway: &Gateway, keys: KeyRange) -> Result<(Vec<Item>, u64), Fault> {
+    let answer = perform_one(gateway, Op::Range(Range::of(keys.clone()))).await?;
+    let Some(Answer { done: Done::Range(ranged), revision, .. }) = answer else {
+        return Box::pin(translation::read_all(gateway, keys)).await;
+    };
+    let Listing { mut items, room, mut rest } = ranged.keys;
+    drop(room);
+    while let Some(unread) = rest {
+        let page = gateway.node.read_rest(gateway.asker(), unread).await?;
+        items.extend(page.items);
+        rest = page.rest;
+    }
+    Ok((items, revision))
+}
+
+/// Result of a request.
+struct Answer {
+    done: Done,
+    revision: u64,
+    header: Option<ResponseHeader>,
+}
+
+/// Performs a transaction. Returns `None` if it needs a translation.
+async fn perform(gateway: &Gateway, txn: Txn) -> Result<Option<Answer>, Fault> {
+    let identity = identity(gateway).await?;
+    let performed = if txn.is_read_only() {
+        gateway.node.txn(gateway.asker(), txn).await
+    } else {
+        gateway.settle_with(|writer| gateway.node.txn(writer, txn)).await
+    };
+    let Performed { revision, branch } = match performed {
+        Ok(performed) => performed,
+        Err(TxnError::NeedsTranslation) => return Ok(None),
+        Err(error) => return Err(error.into()),
+    };
+    gateway.traffic.keys.add(&branch);
+    let header = identity.renewed(gateway).await.header(revision);
+    Ok(Some(Answer { done: Done::Txn(branch), revision, header }))
+}
+
+/// As [`perform`], for one operation.
+async fn perform_one(gateway: &Gateway, op: Op) -> Result<Option<Answer>, Fault> {
+    let mut answer = perform(gateway, Txn::of(op)).await?;
+    if let Some(Answer { done, .. }) = &mut answer
+        && let Done::Txn(branch) = done
+    {
+        *done = branch.results.pop().expect("each operation has a result");
+    }
+    Ok(answer)
+}
+
+impl Answer {
+    fn reply(mut self, gateway: &Gateway, encoding: Encoding) -> Result<HttpReply, Fault> {
+        if !answer::is_complete(&self.done) {
+            let writer = Writer(encoding);
+            let has_changed = answer::has_changed(&self.done);
+            let reply = writer.reply(answer::pieces(writer, self.done, self.header), rest_reader(gateway));
+            return reply
+                .map_err(|fault| if has_changed { Fault::committed(self.revision, &fault) } else { fault });
+        }
+        Ok(match answer::message(&mut self.done, self.header) {
+            ResponseOp { response_range: Some(response), .. } => encoding.reply(&response),
+            ResponseOp { response_put: Some(response), .. } => encoding.reply(&response),
+            ResponseOp { response_delete_range: Some(response), .. } => encoding.reply(&response),
+            ResponseOp { response_txn, .. } => encoding.reply(&response_txn.unwrap_or_default()),
+        })
+    }
+}
+
+fn rest_reader(gateway: &Gateway) -> impl ReadRest + use<> {
+    let node = Arc::clone(&gateway.node);
+    let asker = gateway.asker();
+    move |rest: Rest| node.read_rest(asker.clone(), rest)
+}

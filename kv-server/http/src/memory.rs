@@ -1,0 +1,5 @@
+//! Limits of the port, and the budget to which connections and requests are charged. It knows no API.
+
+pub(crate) mod budget;
+pub(crate) mod json_size;
+pub(crate) mod limits;

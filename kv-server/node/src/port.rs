@@ -1,0 +1,386 @@
+//! Node for its HTTP port: the implementation of [`kv_port::Node`]. It is not a public API.
+//!
+//! A request becomes a task on one of the node's workers (`handle`). There it passes the same admission as a request over UDP,
+//! and is repeated while the node cannot serve it (`repeat`). A write has a name in one of the node's sessions (`writer`).
+//! What the node knows without waiting is read at once.
+
+mod handle;
+mod loading;
+mod members;
+mod repeat;
+mod snapshot;
+mod txn;
+mod users;
+mod watch;
+mod writer;
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::future::Either;
+use kv_client::api::{
+    AuthAnswer, AuthChange, AuthChanged, AuthQuestion, AuthToken, BackupStatus, Caller, Changed, CommitReply,
+    Credentials, FollowStatus, Health, HistoryReply, KvError, LeaseKeysReply, LeaseKeysRequest, LeasesReply,
+    LeasesRequest, Login, MemberChange, ReadReply, ReadRequest, Resolved, Roster, RosterChange, RosterError,
+    Status, VersionsRequest, WriteOp, WriteReply,
+};
+use kv_client::{Client, Token};
+use kv_port::alarm::Raised;
+use kv_port::history::{Compaction, KeysHash};
+use kv_port::txn::{Listing, Performed, Rest, Txn, TxnError};
+use kv_port::watch::Subscription;
+use kv_port::{
+    Answer, Asker, Commit, Credential, Error, Grant, MemberError, Node, Snapshot, Soon, View, Written, now,
+};
+use rpc_core::runtime::BoxFuture;
+
+pub use self::handle::{PortNode, Process};
+use self::handle::{Started, Thread, starting};
+use crate::replica::readiness;
+use crate::service::Service;
+use crate::service::cluster::admin;
+
+impl Node for PortNode {
+    fn view(&self) -> Soon<View> {
+        match self.started().map(view) {
+            Some(Ok(view)) => now(Ok(view)),
+            _ => Either::Right(Box::pin(wait_for_view(self.clone()))),
+        }
+    }
+
+    fn revision(&self) -> u64 {
+        self.started().map_or(0, |started| started.running.node.look(|_, applied| applied.revision))
+    }
+
+    fn status(&self) -> Answer<Status> {
+        let node = self.clone();
+        Box::pin(async move {
+            let started = node.wait_for_start(&mut { STATUS_TIME_MAX }).await?;
+            Ok(admin::brief_status(started.server.service(), &started.running))
+        })
+    }
+
+    fn counted_status(&self) -> Answer<Status> {
+        self.ask_node(Asker { timeout: STATUS_TIME_MAX, ..Asker::port() }, |call| async move {
+            let running = call.service().running().ok_or(KvError::Draining)?;
+            Ok(admin::status(call.service(), running))
+        })
+    }
+
+    fn health(&self) -> Answer<Health> {
+        let node = self.clone();
+        Box::pin(async move {
+            if node.started().is_none() {
+                return Ok(Health { healthy: true, reason: None });
+            }
+            let health =
+                node.ask_node(Asker { timeout: STATUS_TIME_MAX, ..Asker::port() }, |call| async move {
+                    let running = call.service().running().ok_or(KvError::Draining)?;
+                    Ok(admin::liveness(running, call.deadline).await)
+                });
+            // The timer runs on this thread, because that of the node may hang.
+            let health = node.0.runtime.timeout(STATUS_TIME_MAX, health).await;
+            health.map_err(|_| {
+                Error::Unreachable(format!("the node did not answer within {STATUS_TIME_MAX:?}"))
+            })?
+        })
+    }
+
+    fn disk_stall(&self) -> Option<String> {
+        readiness::stall(&self.started()?.running.node)
+    }
+
+    fn check_data(&self) -> Result<(), Error> {
+        Ok(readiness::check_data(&self.started().ok_or_else(starting)?.running.node)?)
+    }
+
+    fn alarms(&self) -> Answer<Vec<u64>> {
+        self.ask_node(Asker::port(), |call| async move { Ok(call.service().members_without_space().await) })
+    }
+
+    fn raised_alarms(&self) -> Vec<Raised> {
+        self.service().map(Service::raised_alarms).unwrap_or_default()
+    }
+
+    fn change_alarm(&self, asker: Asker, alarm: Raised, is_raised: bool) -> Answer<bool> {
+        self.ask(asker, move |call| async move {
+            call.repeat(|| call.service().change_alarm(call.origin(), alarm, is_raised)).await
+        })
+    }
+
+    fn unreachable(&self) -> Vec<String> {
+        self.service().map(|service| service.silences.sentences()).unwrap_or_default()
+    }
+
+    fn is_removed(&self) -> bool {
+        self.service().is_some_and(|service| service.removal.is_removed())
+    }
+
+    fn removed(&self) -> BoxFuture<()> {
+        let node = self.clone();
+        Box::pin(async move { node.start_awaited().await.server.service().removal.wait().await })
+    }
+
+    fn metrics(&self) -> String {
+        match (&self.0.process, self.started()) {
+            (Some(process), Some(started)) => process.metrics(&started.server),
+            _ => String::new(),
+        }
+    }
+
+    fn data_size(&self) -> Option<u64> {
+        self.0.process.as_ref()?.data_size()
+    }
+
+    fn member(&self, address: String) -> Answer<(Status, Option<String>)> {
+        self.ask_node(Asker::port(), |call| members::member(call, address))
+    }
+
+    fn backup_status(&self, address: Option<String>) -> Answer<Option<BackupStatus>> {
+        self.ask_node(Asker::port(), |call| members::backup_status(call, address))
+    }
+
+    fn follow_status(&self, asks_leader: bool) -> Answer<FollowStatus> {
+        self.ask_node(
+            Asker::port(),
+            move |call| async move { Ok(call.service().relations(asks_leader).await?) },
+        )
+    }
+
+    fn change_members(&self, asker: Asker, change: MemberChange) -> BoxFuture<Result<Changed, MemberError>> {
+        let changed = self.ask_node(asker, |call| async move { Ok(members::change(call, change).await) });
+        Box::pin(async move {
+            changed.await.unwrap_or_else(|error| match error {
+                // The node has stopped while it had the request.
+                Error::Store(KvError::Draining) => Err(MemberError::Request(KvError::Unknown.into())),
+                error => Err(MemberError::Request(error)),
+            })
+        })
+    }
+
+    fn roster(&self) -> Answer<Roster> {
+        self.ask_node(
+            Asker::port(),
+            |call| async move { Ok(call.service().recent_roster(call.deadline).await?) },
+        )
+    }
+
+    fn member_id(&self, node: u64) -> u64 {
+        self.started().map_or(node, |started| started.running.node.member_id(node))
+    }
+
+    fn change_roster(&self, asker: Asker, change: RosterChange) -> Answer<Result<Changed, RosterError>> {
+        let node = self.clone();
+        Box::pin(async move {
+            let changed =
+                node.perform(Thread::Node, asker, |call| members::change_roster(call, change)).await?;
+            // The node has stopped while it had the request.
+            changed.unwrap_or_else(|| Err(KvError::Unknown.into()))
+        })
+    }
+
+    fn check_operator(&self, asker: Asker) -> Answer<()> {
+        self.ask(asker, |call| async move { call.service().check_operator(call.origin()).await })
+    }
+
+    fn defragment(&self, asker: Asker) -> Answer<()> {
+        let node = self.clone();
+        Box::pin(async move {
+            let done = node.perform(Thread::Node, asker, |call| async move {
+                call.service().defragment(call.origin()).await
+            });
+            done.await?.unwrap_or(Err(Error::Store(KvError::Draining)))
+        })
+    }
+
+    fn snapshot(&self, asker: Asker) -> Answer<Snapshot> {
+        Box::pin(snapshot::write(self.clone(), asker))
+    }
+
+    fn read(&self, asker: Asker, request: ReadRequest) -> Answer<ReadReply> {
+        Box::pin(loading::within_memory(self.clone(), asker, request, |call, request| async move {
+            call.repeat(|| call.service().read_for(call.origin(), request.clone())).await
+        }))
+    }
+
+    fn txn(&self, asker: Asker, txn: Txn) -> BoxFuture<Result<Performed, TxnError>> {
+        txn::perform(self, asker, txn)
+    }
+
+    fn read_rest(&self, asker: Asker, rest: Rest) -> BoxFuture<Result<Listing, TxnError>> {
+        Box::pin(txn::read_rest(self.clone(), asker, rest))
+    }
+
+    fn history(&self, asker: Asker, request: VersionsRequest) -> Answer<HistoryReply> {
+        Box::pin(loading::within_memory(self.clone(), asker, request, |call, request| async move {
+            call.repeat(|| call.service().history_for(call.origin(), request.clone())).await
+        }))
+    }
+
+    fn compact(&self, asker: Asker, revision: u64) -> Written<Compaction> {
+        self.settle(asker, move |call| async move {
+            let service = call.service();
+            if let Some(judged) = call.repeat(|| service.judge_compaction(call.origin(), revision)).await? {
+                return Ok(judged);
+            }
+            let write = call.begin_write();
+            let settled = write.settle(|| service.compact_for(call.origin(), &write, revision)).await?;
+            // Serializable reads at this node should see it too. The outcome stands even if this fails.
+            let _ = service.runtime().timeout_at(call.deadline, service.catch_up()).await;
+            Ok(settled)
+        })
+    }
+
+    fn hash(&self, asker: Asker, revision: Option<u64>) -> Answer<Option<KeysHash>> {
+        self.ask(asker, move |call| async move {
+            call.repeat(|| call.service().hash_for(&call.asker, revision)).await
+        })
+    }
+
+    fn compacted(&self) -> u64 {
+        self.service().map_or(0, Service::compacted)
+    }
+
+    fn subscribe(&self, asker: Asker, token: Option<Arc<str>>) -> Answer<Box<dyn Subscription>> {
+        Box::pin(watch::subscribe(self.clone(), asker, token))
+    }
+
+    fn names_event_clusters(&self) -> bool {
+        self.service().is_some_and(Service::names_event_clusters)
+    }
+
+    fn write(&self, asker: Asker, op: WriteOp) -> Written<WriteReply> {
+        self.settle(asker, |call| async move {
+            let write = call.begin_write();
+            Ok(write.settle(|| call.service().write_for(call.origin(), &write, op.clone())).await?.reply)
+        })
+    }
+
+    fn commit(&self, asker: Asker, commit: Commit) -> Written<CommitReply> {
+        self.settle(asker, |call| async move {
+            let write = call.begin_write();
+            let settled =
+                write.settle(|| call.service().commit_for(call.origin(), &write, commit.clone())).await?;
+            Ok(settled.into_result()?)
+        })
+    }
+
+    fn write_name(&self, caller: &Caller, token: &Token) -> String {
+        self.service().map_or_else(|| token.to_string(), |service| service.write_name(caller, token))
+    }
+
+    fn own_write(&self, asker: Asker, name: String) -> Answer<Token> {
+        self.ask(asker, |call| users::own_write(call, name))
+    }
+
+    fn resolve(&self, token: Token) -> Answer<Resolved> {
+        self.ask(Asker::port(), move |call| async move { call.writer().resolve(token, call.deadline).await })
+    }
+
+    fn renew(&self, asker: Asker, leases: Vec<u64>) -> Answer<Vec<Option<u64>>> {
+        self.ask(asker, move |call| async move {
+            call.repeat(|| call.service().renew_for(call.origin(), None, &leases)).await
+        })
+    }
+
+    fn grant(&self, asker: Asker, grant: Grant) -> Written<CommitReply> {
+        self.settle(asker, move |call| async move {
+            let write = call.begin_write();
+            let settled = write.settle(|| call.service().grant_for(call.origin(), &write, grant)).await?;
+            Ok(settled.into_result()?)
+        })
+    }
+
+    fn lease_keys(&self, asker: Asker, request: LeaseKeysRequest) -> Answer<LeaseKeysReply> {
+        self.ask(asker, |call| async move {
+            call.repeat(|| call.service().lease_keys_for(call.origin(), request.clone())).await
+        })
+    }
+
+    fn leases(&self, asker: Asker, request: LeasesRequest) -> Answer<LeasesReply> {
+        self.ask(asker, move |call| async move {
+            call.repeat(|| call.service().leases_for(call.origin(), request)).await
+        })
+    }
+
+    fn requires_users(&self) -> bool {
+        // A node without data cannot tell, and must not say that a client needs no login.
+        self.check_data().is_err() || self.service().is_some_and(Service::requires_users)
+    }
+
+    fn identify(&self, credential: Credential<'_>) -> Soon<Login> {
+        users::identify(self, credential)
+    }
+
+    fn user_removed(&self, login: Login, token: Option<Arc<str>>) -> BoxFuture<Error> {
+        let node = self.clone();
+        Box::pin(async move {
+            match node.wait_for_start(&mut { STATUS_TIME_MAX }).await {
+                Ok(started) => started.server.service().user_removed(&login, token.as_deref()).await,
+                Err(error) => error,
+            }
+        })
+    }
+
+    fn authenticate(&self, asker: Asker, credentials: Credentials) -> Answer<AuthToken> {
+        self.ask_node(asker, |call| users::authenticate(call, credentials))
+    }
+
+    fn auth(&self, asker: Asker, question: AuthQuestion) -> Answer<AuthAnswer> {
+        self.ask(asker, |call| async move {
+            call.repeat(|| call.service().auth_for(call.origin(), question.clone())).await
+        })
+    }
+
+    fn change_auth(&self, asker: Asker, change: AuthChange) -> Written<AuthChanged> {
+        self.settle(asker, |call| async move {
+            let write = call.begin_write();
+            write.settle(|| call.service().change_auth_for(call.origin(), &write, change.clone())).await
+        })
+    }
+
+    fn audit_refused(&self, asker: Asker, request: String, reason: String) -> BoxFuture<()> {
+        let node = self.clone();
+        Box::pin(async move {
+            if let (Some(service), Some(address)) = (node.service(), asker.address) {
+                let user = asker.login.caller.name().map(str::to_owned);
+                service.audit_refused(address, user, request, reason).await;
+            }
+        })
+    }
+
+    fn client(&self, asker: Asker) -> Option<Client> {
+        let client = self.0.process.as_ref()?.client().acting_as(asker.login);
+        Some(match asker.address {
+            Some(address) => client.acting_from(address),
+            None => client,
+        })
+    }
+}
+
+fn view(started: &Started) -> Result<View, Error> {
+    let cluster = started.running.cluster()?;
+    // A node that has a cluster has an id.
+    let (id, term) = started.running.node.id_and_led_term().unwrap_or_default();
+    Ok(View { cluster, id: started.running.node.member_id(id), term })
+}
+
+/// Waits for a node that is starting, or that has not found its cluster yet. Clients of etcd send their first request as
+/// soon as the port is open, and do not repeat a write.
+async fn wait_for_view(node: PortNode) -> Result<View, Error> {
+    let mut time_left = STATUS_TIME_MAX;
+    let started = node.wait_for_start(&mut time_left).await?;
+    let runtime = &node.0.runtime;
+    let deadline = runtime.now() + time_left;
+    loop {
+        match view(started) {
+            Err(_) if runtime.now() < deadline => runtime.sleep(FORMING_PAUSE).await,
+            view => return view,
+        }
+    }
+}
+
+/// Time between two checks whether a node has found its cluster.
+const FORMING_PAUSE: Duration = Duration::from_millis(10);
+/// Time limit of a question about the node itself.
+const STATUS_TIME_MAX: Duration = Duration::from_secs(2);

@@ -1,0 +1,284 @@
+//! Way from a connection of the port to the task that serves its request, and the wait for a node that is starting.
+
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::Duration;
+
+use kv_client::Client;
+use kv_client::api::KvError;
+use kv_port::{Answer, Asker, Error, WriteError, Written};
+use rpc_core::runtime::{Instant, Runtime, Task};
+use tokio::sync::SetOnce;
+
+use super::writer::{Write, Writer};
+use crate::replica::workers::WhileAwaited;
+use crate::server::Server;
+use crate::service::admit::origin::Origin;
+use crate::service::{Running, Service};
+
+/// Parts of a node's process that the node itself does not know. A simulated node has none.
+pub trait Process: Send + Sync {
+    /// Returns the metrics of the node in the text format of OpenMetrics, without the mark at its end.
+    fn metrics(&self, server: &Server) -> String;
+
+    /// Returns the size of the node's data on its disk in bytes.
+    fn data_size(&self) -> Option<u64>;
+
+    /// Returns a folder with space for snapshots.
+    fn folder(&self) -> PathBuf;
+
+    /// Returns a client of the node with the cluster's key.
+    fn client(&self) -> Client;
+}
+
+/// Node for the tasks of its port. It exists before the node has started. Cheap to clone.
+#[derive(Clone)]
+pub struct PortNode(pub(super) Arc<Shared>);
+
+pub(super) struct Shared {
+    /// Runtime of the port.
+    pub(super) runtime: Runtime,
+    pub(super) process: Option<Box<dyn Process>>,
+    started: SetOnce<Started>,
+    /// Locked while a snapshot is written, because each takes a thread, memory and disk space.
+    pub(super) snapshot_turn: tokio::sync::Mutex<()>,
+}
+
+/// Node that has started.
+pub(super) struct Started {
+    pub(super) server: Server,
+    pub(super) running: Running,
+    inside: Arc<Inside>,
+}
+
+/// Thread on which a request is served.
+#[derive(Clone, Copy)]
+pub(super) enum Thread {
+    /// Any worker. This is for the frequent requests.
+    Worker,
+    /// Thread of consensus. This is for requests about the node and its cluster, whose steps must not overlap with its own.
+    Node,
+}
+
+/// Context of requests.
+struct Inside {
+    service: Arc<Service>,
+    writer: Writer,
+}
+
+/// Request that is being served.
+pub(super) struct Call {
+    inside: Arc<Inside>,
+    pub(super) asker: Asker,
+    /// End of the client's time, on the clock of the node.
+    pub(super) deadline: Instant,
+}
+
+impl PortNode {
+    /// Creates the node of a port whose tasks run in `runtime`. Requests wait for [`PortNode::start`].
+    pub fn new(runtime: Runtime, process: Option<Box<dyn Process>>) -> Self {
+        Self(Arc::new(Shared {
+            runtime,
+            process,
+            started: SetOnce::new(),
+            snapshot_turn: Default::default(),
+        }))
+    }
+
+    /// Returns the node of a port without a process, as in a simulation. `runtime` may be that of `server`.
+    pub fn of(server: &Server, runtime: &Runtime) -> Self {
+        let node = Self::new(runtime.clone(), None);
+        node.start(server);
+        node
+    }
+
+    /// Passes the requests to `server` from now on. Only the first call has an effect.
+    pub fn start(&self, server: &Server) {
+        let service = server.service();
+        let inside = Inside { service: Arc::clone(service), writer: Writer::new(Arc::clone(service)) };
+        let running = server.running();
+        let _ = self.0.started.set(Started { server: server.clone(), running, inside: Arc::new(inside) });
+    }
+
+    /// Closes the sessions of the port within `patience`, except for those with a write of unknown outcome.
+    pub async fn close(&self, patience: Duration) {
+        if self.started().is_some() {
+            let asker = Asker { timeout: patience, ..Asker::port() };
+            let closed = self.ask_node(asker, |call| async move {
+                call.writer().close(call.deadline).await;
+                Ok(())
+            });
+            // A session that is not closed expires.
+            let _ = self.0.runtime.timeout(patience, closed).await;
+        }
+    }
+
+    /// Returns the node if it has started.
+    pub(super) fn started(&self) -> Option<&Started> {
+        self.0.started.get()
+    }
+
+    /// Returns the service of the node if it has started.
+    pub(super) fn service(&self) -> Option<&Service> {
+        Some(self.started()?.server.service())
+    }
+
+    /// Waits for the start of the node, however long that takes.
+    pub(super) async fn start_awaited(&self) -> &Started {
+        self.0.started.wait().await
+    }
+
+    /// Waits for the start of the node, and takes the time for that from `timeout`.
+    pub(super) async fn wait_for_start(&self, timeout: &mut Duration) -> Result<&Started, Error> {
+        if let Some(started) = self.started() {
+            return Ok(started);
+        }
+        let runtime = &self.0.runtime;
+        let deadline = runtime.now() + *timeout;
+        // Boxed because it is large, and few requests need it.
+        let started = Box::pin(runtime.timeout_at(deadline, self.0.started.wait())).await;
+        *timeout = deadline - runtime.now();
+        started.map_err(|_| starting())
+    }
+
+    /// Begins a request that the task of its caller serves.
+    pub(super) async fn call(&self, mut asker: Asker) -> Result<Call, Error> {
+        Ok(self.wait_for_start(&mut asker.timeout).await?.call(asker))
+    }
+
+    /// Performs a request on a worker. It ends if its answer is dropped.
+    pub(super) fn ask<T, F>(
+        &self,
+        asker: Asker,
+        request: impl FnOnce(Call) -> F + Send + 'static,
+    ) -> Answer<T>
+    where
+        T: Send + 'static,
+        F: Future<Output = Result<T, Error>> + Send + 'static,
+    {
+        self.ask_on(Thread::Worker, asker, request)
+    }
+
+    /// As [`PortNode::ask`], on the thread of consensus.
+    pub(super) fn ask_node<T, F>(
+        &self,
+        asker: Asker,
+        request: impl FnOnce(Call) -> F + Send + 'static,
+    ) -> Answer<T>
+    where
+        T: Send + 'static,
+        F: Future<Output = Result<T, Error>> + Send + 'static,
+    {
+        self.ask_on(Thread::Node, asker, request)
+    }
+
+    fn ask_on<T, F>(
+        &self,
+        thread: Thread,
+        mut asker: Asker,
+        request: impl FnOnce(Call) -> F + Send + 'static,
+    ) -> Answer<T>
+    where
+        T: Send + 'static,
+        F: Future<Output = Result<T, Error>> + Send + 'static,
+    {
+        let node = self.clone();
+        Box::pin(async move {
+            let started = node.wait_for_start(&mut asker.timeout).await?;
+            let answer = WhileAwaited::new(started.spawn(thread, asker, request));
+            answer.await.unwrap_or(Err(Error::Store(KvError::Draining)))
+        })
+    }
+
+    /// As [`PortNode::ask`], for a request with an effect. It goes on if its answer is dropped. Returns `None` if the
+    /// node stops while it has the request.
+    pub(super) async fn perform<T, F>(
+        &self,
+        thread: Thread,
+        mut asker: Asker,
+        request: impl FnOnce(Call) -> F + Send + 'static,
+    ) -> Result<Option<T>, Error>
+    where
+        T: Send + 'static,
+        F: Future<Output = T> + Send + 'static,
+    {
+        let started = self.wait_for_start(&mut asker.timeout).await?;
+        Ok(started.spawn(thread, asker, request).await.ok())
+    }
+
+    /// As [`PortNode::perform`], for a write through the [`Writer`].
+    pub(super) fn settle<T, F>(
+        &self,
+        asker: Asker,
+        write: impl FnOnce(Call) -> F + Send + 'static,
+    ) -> Written<T>
+    where
+        T: Send + 'static,
+        F: Future<Output = Result<T, WriteError>> + Send + 'static,
+    {
+        let node = self.clone();
+        Box::pin(async move {
+            node.perform(Thread::Worker, asker, write).await?.unwrap_or(Err(WriteError::Interrupted))
+        })
+    }
+}
+
+/// Returns the refusal of a node that has not started yet.
+pub(super) fn starting() -> Error {
+    KvError::NotMember { phase: "it is starting".to_owned() }.into()
+}
+
+impl Started {
+    /// Starts a request as a task of its own. As a part of its connection, it would keep its turn in the admission while a
+    /// client that takes no answers holds that up.
+    fn spawn<F>(&self, thread: Thread, asker: Asker, request: impl FnOnce(Call) -> F) -> Task<F::Output>
+    where
+        F: Future<Output: Send> + Send + 'static,
+    {
+        let service = self.server.service();
+        let runtime = match thread {
+            Thread::Worker => service.workers.runtime(),
+            Thread::Node => service.runtime(),
+        };
+        runtime.spawn("port request", request(self.call(asker)))
+    }
+
+    fn call(&self, asker: Asker) -> Call {
+        let deadline = self.server.service().runtime().now() + asker.timeout;
+        Call { inside: Arc::clone(&self.inside), asker, deadline }
+    }
+}
+
+impl Call {
+    pub(super) fn service(&self) -> &Service {
+        &self.inside.service
+    }
+
+    pub(super) fn writer(&self) -> &Writer {
+        &self.inside.writer
+    }
+
+    /// Returns a write that may take until the end of the client's time.
+    pub(super) fn begin_write(&self) -> Write<'_> {
+        self.writer().begin(self.deadline)
+    }
+
+    /// Returns the sender of the request, for its admission.
+    pub(super) fn origin(&self) -> Origin<'_> {
+        Origin::Port { asker: &self.asker, deadline: self.deadline }
+    }
+
+    /// Makes attempts of a request that may be served twice, until it is served or its time is over.
+    pub(super) fn repeat<T, F: Future<Output = Result<T, Error>>>(
+        &self,
+        attempt: impl Fn() -> F,
+    ) -> impl Future<Output = Result<T, Error>> {
+        super::repeat::repeat(self.service().runtime(), self.deadline, attempt)
+    }
+}
+
+impl std::fmt::Debug for PortNode {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_tuple("PortNode").field(&self.started().map(|started| &started.server)).finish()
+    }
+}

@@ -1,0 +1,77 @@
+//! Clients of the port: who they are, and which writes are theirs.
+
+use std::time::Duration;
+
+use futures_util::future::Either;
+use kv_client::Token;
+use kv_client::api::{AuthToken, Caller, Credentials, KvError, Login};
+use kv_port::{Asker, Credential, Error, Soon, now};
+
+use super::handle::{Call, PortNode};
+use super::repeat::Pauses;
+use crate::service::admit::origin::Origin;
+
+/// Returns the client that shows a credential. That takes a task only if the node must catch up to tell.
+pub(super) fn identify(node: &PortNode, credential: Credential<'_>) -> Soon<Login> {
+    let token = match credential {
+        Credential::Nothing => "",
+        Credential::Token(token) => token,
+        Credential::Certificate(name) => return identify_by_name(node, name),
+    };
+    if let Some(login) = node.service().and_then(|service| service.known_login(token)) {
+        return now(Ok(login));
+    }
+    let token = token.to_owned();
+    Either::Right(node.ask(Asker::port(), |call| async move { call.service().identify(&token).await }))
+}
+
+/// Returns the login for the name in a certificate. The name is kept even while no user is needed: this node may not know
+/// yet that one is.
+fn identify_by_name(node: &PortNode, name: &str) -> Soon<Login> {
+    let login = Login::from(Caller::User(name.to_owned()));
+    if node.service().is_some_and(|service| service.check_login(&login).is_ok()) {
+        return now(Ok(login));
+    }
+    Either::Right(node.ask(Asker::port(), |call| async move {
+        // The user may have been added just now. If it was not, its requests are refused.
+        if call.service().check_login(&login).is_err() {
+            call.service().catch_up().await?;
+        }
+        Ok(login)
+    }))
+}
+
+/// Returns a token for a user whose password is right.
+pub(super) async fn authenticate(call: Call, credentials: Credentials) -> Result<AuthToken, Error> {
+    let runtime = call.service().runtime();
+    let origin = Origin::Port { asker: &call.asker, deadline: runtime.now() + LOGIN_TIME_MAX };
+    let mut pauses = Pauses::new(runtime, call.deadline);
+    loop {
+        let error = match call.service().authenticate_for(origin, credentials.clone()).await {
+            Ok(token) => return Ok(token),
+            Err(error) => error,
+        };
+        // A host that has too many logins open must not keep them open for longer.
+        if matches!(error, Error::Store(KvError::Busy { .. })) || !pauses.wait_after(&error).await {
+            return Err(error);
+        }
+    }
+}
+
+/// Returns the token in the name of a write, if the client may settle that write.
+pub(super) async fn own_write(call: Call, name: String) -> Result<Token, Error> {
+    let (service, login) = (call.service(), &call.asker.login);
+    if login.caller != Caller::Root {
+        // No later step checks this client, and the node may not know yet that it needs a user, or that it is none.
+        service.catch_up().await?;
+    }
+    let owned = service.check_login(login).and_then(|()| service.own_write(&login.caller, &name));
+    if let Err(error @ Error::Auth { .. }) = &owned {
+        let user = login.caller.name().map(str::to_owned);
+        service.audit_refused(call.origin().address(), user, "resolve".to_owned(), error.to_string()).await;
+    }
+    owned
+}
+
+/// Maximum time of a login. Users with different passwords that log in at once wait for each other's hashes.
+const LOGIN_TIME_MAX: Duration = Duration::from_secs(30);

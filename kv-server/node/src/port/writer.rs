@@ -1,0 +1,244 @@
+//! Writes of the port's clients, each exactly once. The node keeps the sessions that a client over UDP keeps itself.
+
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+use futures_util::future::join_all;
+use kv_client::Token;
+use kv_client::api::{KvError, OpenRequest, ResolveRequest, Resolved, WriteReply};
+use kv_client::session::{Doubt, Full, SessionId, Sessions, WriteEnd};
+use kv_port::{Asker, Error, WriteError};
+use rpc_core::runtime::Instant;
+use tokio::sync::Notify;
+
+use super::repeat::{Pauses, repeat};
+use crate::plant;
+use crate::service::Service;
+use crate::service::admit::origin::{Named, Origin, WriteId};
+
+/// Sessions that all clients of the port share.
+pub(super) struct Writer {
+    service: Arc<Service>,
+    sessions: Mutex<Sessions>,
+    /// Notified when a write ends, because a session may have space again.
+    room: Notify,
+    /// Locked while a session is opened, so that many writes open only one.
+    opening: tokio::sync::Mutex<()>,
+}
+
+impl Writer {
+    pub(super) fn new(service: Arc<Service>) -> Self {
+        Self {
+            service,
+            sessions: Mutex::default(),
+            room: Notify::new(),
+            opening: tokio::sync::Mutex::new(()),
+        }
+    }
+
+    /// Returns a write that has no name yet, and may take until `deadline`.
+    pub(super) fn begin(&self, deadline: Instant) -> Write<'_> {
+        Write { writer: self, deadline, place: Mutex::default() }
+    }
+
+    /// Settles the outcome of a write, whichever port or client has made it.
+    pub(super) async fn resolve(&self, token: Token, deadline: Instant) -> Result<Resolved, Error> {
+        let Token { cluster, session, sequence, .. } = token;
+        let request = ResolveRequest { cluster, session, sequence, floor: 0 };
+        let origin = Origin::Port { asker: &Asker::port(), deadline };
+        let attempt = || self.service.resolve_for(origin, request.clone());
+        let resolved = repeat(self.service.runtime(), deadline, attempt).await?;
+        if let Resolved::Settled(reply) = &resolved {
+            self.sessions().end(session_of(token), sequence, WriteEnd::resolved(reply));
+            self.room.notify_waiters();
+        }
+        Ok(resolved)
+    }
+
+    /// Closes the sessions, except for those with a write of unknown outcome, whose tokens must stay valid.
+    pub(super) async fn close(&self, deadline: Instant) {
+        let Some(running) = self.service.running() else { return };
+        let settled = self.sessions().take_settled();
+        // A session that is not closed expires.
+        join_all(settled.into_iter().map(|id| running.node.close_session(id.session, deadline))).await;
+    }
+
+    fn check_room(&self) -> Result<(), Full> {
+        self.sessions().check_room(self.service.runtime().boot_time())
+    }
+
+    /// Waits until a session has space for a write.
+    async fn make_room(&self, deadline: Instant) -> Result<(), Error> {
+        let runtime = self.service.runtime();
+        loop {
+            // Created before the check, so that no later notification is missed.
+            let room = self.room.notified();
+            match self.check_room() {
+                Ok(()) => return Ok(()),
+                Err(Full::Wait) => {
+                    runtime.timeout_at(deadline, room).await.map_err(|_| KvError::RecordsFull)?
+                }
+                Err(Full::Open) => {
+                    let opening = runtime.timeout_at(deadline, self.opening.lock()).await;
+                    let _opening = opening.map_err(|_| KvError::Deadline)?;
+                    // The write that held the lock before may have opened a session.
+                    if self.check_room() == Err(Full::Open) {
+                        self.open(deadline).await?;
+                    }
+                }
+            }
+        }
+    }
+
+    /// Opens a session, or renews an idle one.
+    async fn open(&self, deadline: Instant) -> Result<(), Error> {
+        let runtime = self.service.runtime();
+        let asked = runtime.boot_time();
+        let nonce = self.sessions().nonce(asked, || runtime.random_u128());
+        let origin = Origin::Port { asker: &Asker::port(), deadline };
+        let opened =
+            repeat(runtime, deadline, || self.service.open_session_for(origin, OpenRequest { nonce })).await;
+        // Only the session can be in doubt. The write that needs it was never proposed.
+        let opened =
+            opened.map_err(|error| if error.is_definite() { error } else { KvError::Deadline.into() })?;
+        self.sessions().add(nonce, &opened, asked);
+        Ok(())
+    }
+
+    fn sessions(&self) -> MutexGuard<'_, Sessions> {
+        self.sessions.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+/// One write. It gets its name when its first attempt is admitted.
+pub(super) struct Write<'a> {
+    writer: &'a Writer,
+    deadline: Instant,
+    /// Only one task uses it, in the attempts and between them.
+    place: Mutex<Option<Place>>,
+}
+
+/// Place of a write in its session. If its outcome is unknown at the end, it holds the floor back until it is resolved.
+#[derive(Clone, Copy)]
+struct Place {
+    token: Token,
+    /// End that the session records when the write is dropped. It is unknown while an attempt is open.
+    end: WriteEnd,
+}
+
+impl Write<'_> {
+    /// Makes attempts until one of them is answered, or until the deadline. Each takes its name from [`Named::id`].
+    ///
+    /// `attempt` returns `Ok` for every outcome that the log has settled, even if the write has no effect. Its errors
+    /// hold only for that attempt.
+    pub(super) async fn settle<T, F: Future<Output = Result<T, Error>>>(
+        &self,
+        attempt: impl Fn() -> F,
+    ) -> Result<T, WriteError> {
+        let Self { writer, deadline, .. } = *self;
+        let runtime = writer.service.runtime();
+        let mut pauses = Pauses::new(runtime, deadline);
+        let mut doubt = Doubt::default();
+        let error = loop {
+            if self.token().is_none() && writer.check_room().is_err() {
+                // Boxed because it is large, and few writes need it.
+                let room = Box::pin(writer.make_room(deadline)).await;
+                room.inspect_err(|error| writer.service.count_failed_write(error))?;
+            }
+            let begun = runtime.boot_time();
+            let error = match attempt().await {
+                Ok(answer) => {
+                    if let Some(token) = self.token() {
+                        writer.sessions().used(session_of(token), begun);
+                    }
+                    self.set_end(WriteEnd::Recorded);
+                    return Ok(answer);
+                }
+                Err(error) => error,
+            };
+            // The other errors are found before a proposal.
+            if let Error::Store(refusal) = &error
+                && !plant::UNKNOWN_CALLED_REFUSED.is_planted()
+            {
+                doubt.note_refusal(refusal);
+            }
+            self.set_end(if doubt.is_unknown() { WriteEnd::Unknown } else { WriteEnd::Unused });
+            // Another write has the number, so no attempt of this one had an effect.
+            let is_taken = matches!(error, Error::Store(KvError::Stale))
+                && self.token().is_some_and(|it| it.has_stamp());
+            if is_taken {
+                doubt = Doubt::default();
+            }
+            let is_gone =
+                matches!(error, Error::Store(KvError::SessionExpired | KvError::ForeignCluster { .. }));
+            if let Some(token) = self.token().filter(|_| is_taken || is_gone) {
+                writer.sessions().forget(session_of(token));
+                if doubt.is_unknown() || runtime.now() >= deadline {
+                    break error;
+                }
+                // No attempt had an effect, so the write may have another name.
+                *self.place() = None;
+            } else if !pauses.wait_after(&error).await {
+                break error;
+            }
+        };
+        writer.service.count_failed_write(&error);
+        let Some(token) = self.token().filter(|_| doubt.is_unknown()) else { return Err(error.into()) };
+        // A refusal holds for the last attempt, and no further one would be admitted to settle the earlier ones.
+        if error.is_definite()
+            && let Ok(Resolved::Settled(WriteReply::RolledBack { .. } | WriteReply::Rejected { .. })) =
+                Box::pin(writer.resolve(token, deadline)).await
+        {
+            return Err(error.into());
+        }
+        Err(WriteError::Unknown(token))
+    }
+
+    fn token(&self) -> Option<Token> {
+        self.place().map(|place| place.token)
+    }
+
+    fn set_end(&self, end: WriteEnd) {
+        if let Some(place) = &mut *self.place() {
+            place.end = end;
+        }
+    }
+
+    fn place(&self) -> MutexGuard<'_, Option<Place>> {
+        self.place.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl Named for Write<'_> {
+    fn id(&self) -> Result<WriteId, Error> {
+        let mut place = self.place();
+        let mut sessions = self.writer.sessions();
+        let token = match place.filter(|_| !plant::ATTEMPT_RENAMED.is_planted()) {
+            Some(place) => place.token,
+            None => {
+                let runtime = self.writer.service.runtime();
+                let now = runtime.boot_time();
+                // Other writes may have taken the space since the check. The next attempt makes more.
+                let (session, sequence) =
+                    sessions.reserve(now, runtime.random_u64()).map_err(|_| KvError::RecordsFull)?;
+                sessions.token(session, sequence, now, runtime.wall_ms())
+            }
+        };
+        *place = Some(Place { token, end: WriteEnd::Unknown });
+        let Token { cluster, session, sequence, .. } = token;
+        // A session that was forgotten has the floor 0.
+        let floor = sessions.floor(session_of(token)).clamp(1, sequence);
+        Ok(WriteId { cluster, session, sequence, floor })
+    }
+}
+
+impl Drop for Write<'_> {
+    fn drop(&mut self) {
+        let Some(Place { token, end }) = *self.place() else { return };
+        self.writer.sessions().end(session_of(token), token.sequence, end);
+        self.writer.room.notify_waiters();
+    }
+}
+
+fn session_of(token: Token) -> SessionId {
+    SessionId { cluster: token.cluster, session: token.session }
+}

@@ -1,0 +1,9 @@
+//! This node's replica, as requests, backups and following use it: proposals, refusals, readiness and threads.
+//! It knows no client and no method.
+
+pub(crate) mod index_limit;
+pub(crate) mod proposal;
+pub(crate) mod readiness;
+pub(crate) mod refusal;
+pub(crate) mod whole;
+pub(crate) mod workers;

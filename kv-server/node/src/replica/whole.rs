@@ -1,0 +1,29 @@
+//! Snapshots of a cluster that may be a follower. While it installs a copy, its keys are a mixture of two states.
+
+use kv_client::api::{KvError, Standby};
+use raft_node::Node;
+use raft_node::outcome::ReadError;
+
+use super::refusal;
+use crate::machine::{KvMachine, follow};
+
+/// Returns the snapshot that `take` makes, if the keys were whole all the time.
+///
+/// # Errors
+/// Fails as `take` does, or with a [`Standby`] error.
+pub(crate) async fn only_whole<T>(
+    node: &Node<KvMachine>,
+    take: impl Future<Output = Result<T, ReadError>>,
+) -> Result<T, KvError> {
+    let whole_copy = || match node.look(|rows, _| follow::whole_copy(rows)) {
+        Ok(Some(number)) => Ok(number),
+        Ok(None) => Err(Standby::Follows.error("a source, and has no whole copy of it yet")),
+        Err(error) => Err(KvError::Disk { reason: error.to_string() }),
+    };
+    let before = whole_copy()?;
+    let taken = take.await.map_err(|error| refusal::of_read(error, node))?;
+    if whole_copy()? != before {
+        return Err(Standby::Follows.error("a source, and has copied it again meanwhile"));
+    }
+    Ok(taken)
+}

@@ -1,0 +1,123 @@
+//! Settings of a node beyond its [`ServerConfig`](super::ServerConfig), which is released and so cannot grow.
+
+use std::sync::Arc;
+
+use kv_backup::{Keep, Keys, Target};
+use raft_node::life::LifeSettings;
+use raft_node::machine::HistoryLimits;
+use raft_node::{Node, Profile};
+use rpc_core::driver::usage::Usage;
+use rpc_core::runtime::Runtime;
+
+use crate::audit::AuditLog;
+use crate::backup::Schedule;
+use crate::follow::Outside;
+use crate::machine::KvMachine;
+use crate::memory;
+use crate::service::Service;
+use crate::service::users::tokens::TokenLife;
+use crate::size::SizeConfig;
+
+/// Options that a node gets with its start, so that no request is served without them.
+#[derive(Clone, Default)]
+pub struct Options {
+    /// Inputs of the decision about the node's life.
+    pub life: LifeSettings,
+    /// Format level above which this node does not let the cluster go.
+    pub level_max: Option<u8>,
+    /// Set if the members come from a pattern.
+    pub size: Option<SizeConfig>,
+    /// Name and URLs that the member publishes.
+    pub profile: Option<Profile>,
+    /// The UDP port refuses clients, except for the state of the node.
+    pub members_only: bool,
+    /// The HTTP port demands a certificate or a token.
+    pub is_port_guarded: bool,
+    /// URL at which clients reach the HTTP port.
+    pub http_url: Option<String>,
+    /// Life of the tokens that this node makes. Default: a day after the last use.
+    pub token_life: Option<TokenLife>,
+    /// Log of changes and denied requests.
+    pub audit: Option<Arc<dyn AuditLog>>,
+    /// Size in bytes of all keys and values above which the alarm NOSPACE is raised.
+    pub quota: Option<u64>,
+    /// Memory of the node in bytes, of which the index, the history and the cache get their shares.
+    pub memory: Option<u64>,
+    /// Maximum size of the history in bytes. It also applies to the last minutes.
+    pub history_size_max: Option<u64>,
+    /// Maximum age of the history.
+    pub history_age_ms_max: Option<u64>,
+    /// Backups, which work once the caller runs [`Server::backups`](super::Server::backups).
+    pub backups: Option<BackupOptions>,
+    /// Runtime that serves requests, apart from consensus. Default: the node's own.
+    pub workers: Option<Runtime>,
+    /// Means to follow etcd, and clusters with another key.
+    pub sources: Option<Arc<dyn Outside>>,
+    /// Processor time and memory of the process, for the status.
+    pub usage: Option<fn() -> Option<Usage>>,
+}
+
+/// Place and rhythm of the backups.
+#[derive(Clone)]
+pub struct BackupOptions {
+    /// Store of the pieces.
+    pub target: Arc<dyn Target>,
+    /// Keys that encrypt them.
+    pub keys: Keys,
+    /// Times between uploads.
+    pub schedule: Schedule,
+    /// Retention.
+    pub keep: Keep,
+}
+
+impl Options {
+    /// Configures the service, which has no socket yet.
+    pub(super) fn apply_to_service(&self, service: &Service) {
+        if self.members_only {
+            service.serve_members_only();
+        }
+        if self.is_port_guarded {
+            service.tell_port_guarded();
+        }
+        if let Some(life) = self.token_life {
+            service.token_life.get_or_init(|| life);
+        }
+        if let Some(log) = &self.audit {
+            service.audit(Arc::clone(log));
+        }
+
+        if let Some(size_max) = self.quota {
+            service.quota.set(size_max);
+        }
+        if let Some(memory) = self.memory {
+            service.index_limit.set(memory::index_share(memory));
+        }
+        if let Some(workers) = &self.workers {
+            service.workers.set(workers.clone());
+        }
+
+        if let Some(url) = &self.http_url {
+            service.tell_http_url(url.clone());
+        }
+        if let Some(usage) = self.usage {
+            service.tell_usage(usage);
+        }
+    }
+
+    /// Configures the Raft node, which the service does not use yet.
+    pub(super) fn apply_to_node(&self, node: &Node<KvMachine>) {
+        if let Some(memory) = self.memory {
+            node.limit_history_memory(memory::history_share(memory));
+            node.limit_cache(memory::cache_share(memory));
+        }
+        if let Some(size_max) = self.history_size_max {
+            let age_ms_max = self.history_age_ms_max.unwrap_or(HistoryLimits::DEFAULT.age_ms_max);
+            node.limit_history(HistoryLimits { size_max, age_ms_max });
+        } else if let Some(age_ms_max) = self.history_age_ms_max {
+            node.limit_history_age(age_ms_max);
+        }
+        if let Some(profile) = &self.profile {
+            node.publish(profile.clone());
+        }
+    }
+}

@@ -1,0 +1,820 @@
+//! Service for clients. Each method decodes a request, admits it, performs it, and converts the outcome to an
+//! answer.
+//!
+//! Admission is in one place for all methods: a draining or busy node refuses before any work, limits are
+//! checked, authorization is decided for the decoded [`Operation`], and it waits for its turn ([`admission`]). The work of each method is in a
+//! separate module per kind. This module knows neither packets nor sockets.
+
+use std::collections::BTreeMap;
+use std::fmt;
+use std::future::Future;
+use std::net::SocketAddr;
+use std::pin::Pin;
+use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
+use std::sync::{Arc, OnceLock};
+use std::time::Duration;
+
+use futures_util::future::{BoxFuture, join};
+use kv_client::api::{
+    Caller, ChangeError, Changed, CloseRequest, Connections, ConnectionsRequest, FaultsReply, FaultsRequest,
+    GetReply, GetRequest, Health, Hint, Kv, KvError, KvQuorum, Login, MemberChange, OpenRequest, Opened,
+    PROTOCOL, RangeReply, RangeRequest, ResolveRequest, Resolved, SnapshotBytes, SnapshotOffer, SnapshotPart,
+    Status, TraceRequest, Traced, Version, WatchReply, WatchRequest, WriteAnswer, WriteRequest,
+};
+use kv_port::Error;
+use raft_node::Node;
+use raft_node::spans::{OpenSpan, TraceStep};
+use rpc_core::driver::fault::LinkFaults;
+use rpc_core::driver::usage::Usage;
+use rpc_core::peer::Peer;
+use rpc_core::rpc::{Ctx, Never};
+use rpc_core::runtime::{Instant, Runtime};
+use tokio::sync::{Notify, Semaphore, SetOnce};
+use tracing::Instrument;
+
+use self::admit::access::Access;
+use self::admit::admission::{Admission, Applicant, Client, Load, Turn};
+use self::admit::audit::Audited;
+use self::admit::operation::Operation;
+use self::admit::origin::{Origin, WriteId};
+use self::admit::requests::{Answer, Requests};
+use self::admit::turns::Turns;
+use self::admit::{access, requests};
+use self::cluster::{admin, alarms, removal, silence, size};
+use self::keys::owners::Owners;
+use self::keys::{catch_ups, read, txn, write};
+use self::leases::renewals;
+use self::users::extensions::Extensions;
+use self::users::passwords::Passwords;
+use self::users::tokens;
+use self::watches::subscriptions;
+use crate::audit::AuditLog;
+use crate::backup::Backups;
+use crate::follow::Follow;
+use crate::machine::KvMachine;
+use crate::measure::{FAILURES, Method, WRITES};
+use crate::replica::index_limit::IndexLimit;
+use crate::replica::workers::{WhileAwaited, Workers};
+use crate::replica::{readiness, refusal};
+
+pub(crate) mod admit;
+pub(crate) mod cluster;
+mod keys;
+mod leases;
+mod store;
+pub(crate) mod users;
+pub(crate) mod watches;
+
+/// Settings of a service.
+#[derive(Clone, Debug)]
+pub(crate) struct ServiceConfig {
+    /// Configured id of the node, for logs.
+    pub(crate) node_id: u64,
+    /// Maximum number of requests that are served at the same time. Further ones are refused as busy before
+    /// any work.
+    pub(crate) requests_max: usize,
+    /// Maximum size in bytes of the answers that callers have not acknowledged.
+    pub(crate) answers_size_max: u64,
+    /// Maximum size in bytes of the writes that the node holds.
+    pub(crate) writes_size_max: usize,
+}
+
+/// Service of one node.
+pub(crate) struct Service {
+    config: ServiceConfig,
+    runtime: Runtime,
+    pub(crate) workers: Workers,
+    started: Instant,
+    /// Set if link faults were enabled at the start.
+    faults: Option<LinkFaults>,
+    /// Set when the node is running. Earlier requests wait for it.
+    running: SetOnce<Running>,
+    /// Set when the node starts to stop.
+    draining: SetOnce<()>,
+    /// Set if the UDP port takes no requests of clients.
+    members_only: OnceLock<()>,
+    /// Set if the HTTP port demands a certificate or a token.
+    guarded_port: OnceLock<()>,
+    in_flight: AtomicUsize,
+    admission: Arc<Admission>,
+    pub(crate) removal: removal::Removal,
+    pub(crate) silences: silence::Silences,
+    pub(crate) quota: alarms::Quota,
+    /// Not set if it is the default.
+    pub(crate) token_life: OnceLock<tokens::TokenLife>,
+    pub(crate) sizing: size::Sizing,
+    /// Permits for opening sessions. The other clients wait in order, so that those that already have a
+    /// session are served first.
+    opens: Semaphore,
+    turns: Turns,
+    readings: Arc<txn::Readings>,
+    catch_ups: Arc<catch_ups::CatchUps>,
+    /// Number of sessions that are still being closed after their client was answered.
+    closing: Arc<AtomicUsize>,
+    counts: Counts,
+    requests: Requests,
+    renewals: renewals::Renewals,
+    passwords: Passwords,
+    extensions: Extensions,
+    owners: Owners,
+    pub(crate) shown_keys: Arc<cluster::keys::ShownKeys>,
+    /// Notified after users or roles have changed, and every few minutes.
+    pub(crate) auth_changed: Arc<Notify>,
+    /// Made for the first watch, when the workers are known.
+    hub: OnceLock<Arc<subscriptions::Hub>>,
+    /// Permits for the watches over UDP that wait.
+    long_polls: Semaphore,
+    /// Reads the resource usage of this process. Not set in a simulation, which must not depend on the
+    /// machine.
+    usage: OnceLock<fn() -> Option<Usage>>,
+    pub(crate) index_limit: Arc<IndexLimit>,
+    /// URL of the node's HTTP port. Not set if it has none.
+    http_url: OnceLock<String>,
+    /// Not set if there is none.
+    audit_log: OnceLock<Arc<dyn AuditLog>>,
+    /// Not set if the node makes none.
+    pub(crate) backups: OnceLock<Arc<Backups>>,
+}
+
+/// Node and peer of a running service.
+#[derive(Clone)]
+pub(crate) struct Running {
+    pub(crate) node: Node<KvMachine>,
+    pub(crate) peer: Peer,
+    /// Reads of keys go through it, because the cluster may be a standby.
+    pub(crate) follow: Arc<Follow>,
+}
+
+/// Number of requests since the start, by outcome.
+#[derive(Debug, Default)]
+struct Counts {
+    answered: AtomicU64,
+    refused: AtomicU64,
+    unknown: AtomicU64,
+    busy: AtomicU64,
+}
+
+impl Service {
+    pub(crate) fn new(config: ServiceConfig, runtime: Runtime, faults: Option<LinkFaults>) -> Self {
+        Self {
+            turns: Turns::new(runtime.clone(), config.answers_size_max),
+            admission: Arc::new(Admission::new(runtime.clone(), config.writes_size_max)),
+            removal: removal::Removal::default(),
+            silences: silence::Silences::default(),
+            quota: alarms::Quota::default(),
+            token_life: OnceLock::new(),
+            sizing: size::Sizing::default(),
+            shown_keys: Arc::default(),
+            config,
+            started: runtime.now(),
+            workers: Workers::new(runtime.clone()),
+            runtime,
+            faults,
+            running: SetOnce::new(),
+            draining: SetOnce::new(),
+            members_only: OnceLock::new(),
+            guarded_port: OnceLock::new(),
+            in_flight: AtomicUsize::new(0),
+            opens: Semaphore::new(write::OPENS_MAX),
+            closing: Arc::default(),
+            readings: Arc::default(),
+            catch_ups: Arc::default(),
+            counts: Counts::default(),
+            requests: Requests::default(),
+            renewals: renewals::Renewals::default(),
+            passwords: Passwords::default(),
+            extensions: Extensions::default(),
+            owners: Owners::default(),
+            auth_changed: Arc::default(),
+            hub: OnceLock::new(),
+            long_polls: Semaphore::new(raft_node::host::WATCHES_MAX),
+            usage: OnceLock::new(),
+            index_limit: Arc::default(),
+            http_url: OnceLock::new(),
+            audit_log: OnceLock::new(),
+            backups: OnceLock::new(),
+        }
+    }
+
+    /// Adds the result of `usage` to the counters in the status from now on.
+    pub(crate) fn tell_usage(&self, usage: fn() -> Option<Usage>) {
+        // Only the first call has an effect.
+        let _ = self.usage.set(usage);
+    }
+
+    /// Adds events to this log from now on.
+    pub(crate) fn audit(&self, log: Arc<dyn AuditLog>) {
+        // Only the first call has an effect.
+        let _ = self.audit_log.set(log);
+    }
+
+    /// Checks the limit for the index of the keys, which every node holds in memory.
+    fn check_index(&self, running: &Running, frees_space: bool) -> Result<(), KvError> {
+        match self.index_limit.exceeded(&running.node) {
+            Some(max) if !frees_space => Err(KvError::Denied {
+                reason: format!(
+                    "the keys take more than the {} MiB of memory that this node has for them: remove some, or \
+                     start the nodes with more --memory",
+                    max >> 20
+                ),
+            }),
+            _ => Ok(()),
+        }
+    }
+
+    /// Tells other nodes the URL of this node's HTTP port from now on.
+    pub(crate) fn tell_http_url(&self, url: String) {
+        // Only the first call has an effect.
+        let _ = self.http_url.set(url);
+    }
+
+    /// Returns the requests since the start, by method.
+    pub(crate) fn requests(&self) -> BTreeMap<&'static str, Method> {
+        self.requests.read()
+    }
+
+    /// Counts a write that has ended with `error`, unless its client is to blame.
+    pub(crate) fn count_failed_write(&self, error: &Error) {
+        if FAILURES.contains(&error.code()) {
+            self.requests.failed_writes.fetch_add(1, Ordering::Relaxed);
+        }
+    }
+
+    /// Returns the number of writes that have failed since the start.
+    pub(crate) fn failed_writes(&self) -> u64 {
+        self.requests.failed_writes.load(Ordering::Relaxed)
+    }
+
+    /// Starts to serve requests.
+    pub(crate) fn start(&self, running: Running) {
+        let node = running.node.clone();
+        self.admission.on_backlog(move |is_full| node.hold_clients(is_full));
+        // There is only one caller. A second call would have no effect.
+        let _ = self.running.set(running);
+    }
+
+    /// Returns the node and its peer, once the service has started.
+    pub(crate) fn running(&self) -> Option<&Running> {
+        self.running.get()
+    }
+
+    /// Returns the runtime of the node.
+    pub(crate) fn runtime(&self) -> &Runtime {
+        &self.runtime
+    }
+
+    /// Performs a read for a call over UDP. Unless it is small, a worker does that, because the call has arrived on the thread
+    /// of consensus.
+    async fn read_aside<T: Send + 'static>(
+        &self,
+        load: Load,
+        read: impl Future<Output = Result<T, KvError>> + Send + 'static,
+    ) -> Result<T, KvError> {
+        if load == Load::Key {
+            return read.await;
+        }
+        self.aside(read).await
+    }
+
+    /// Has a worker do a part of a call over UDP.
+    async fn aside<T: Send + 'static, E: From<KvError> + Send + 'static>(
+        &self,
+        work: impl Future<Output = Result<T, E>> + Send + 'static,
+    ) -> Result<T, E> {
+        let done = WhileAwaited::new(self.workers.runtime().spawn("read", work)).await;
+        done.unwrap_or_else(|_| Err(KvError::Draining.into()))
+    }
+
+    /// Refuses new requests from now on.
+    pub(crate) fn drain(&self) {
+        // This may be called twice.
+        let _ = self.draining.set(());
+    }
+
+    /// Admits a request, or returns the reason for refusing it. Nothing was done for a refused request.
+    async fn admit<'a, 'o>(
+        &'a self,
+        origin: impl Into<Origin<'o>>,
+        operation: Operation<'_>,
+    ) -> Result<Admitted<'a>, Error> {
+        let origin = origin.into();
+        let address = origin.address();
+        let method = operation.method();
+        let mut permit = Permit::new(&self.in_flight);
+        let login = self.login(origin, &operation).await;
+        let audited = self.audited(origin, login.as_ref().ok().map(|login| &login.caller), &operation);
+        let deadline = answer_by(self.runtime.now(), origin.deadline());
+        let decided = if permit.number > self.config.requests_max {
+            Err(KvError::Busy { retry_after_ms: refusal::RETRY_AFTER_MS }.into())
+        } else if self.draining.initialized() && operation.is_client_work() {
+            Err(KvError::Draining.into())
+        } else {
+            match operation.check().and(login) {
+                Ok(login) => self.authorize(login, origin.is_direct(), &operation, deadline).await,
+                Err(error) => Err(error),
+            }
+        };
+        let decided = decided.and_then(|(running, access)| {
+            running.check_standby(&operation)?;
+            running.check_majority(&operation)?;
+            Ok((running, access))
+        });
+        let decided = match (decided, operation.load()) {
+            (Ok((running, access)), Some(load)) => match self.take_turn(origin, &access.login, load).await {
+                Ok(turn) => {
+                    permit.turn = turn;
+                    Ok((running, access))
+                }
+                Err(error) => Err(error.into()),
+            },
+            (decided, _) => decided,
+        };
+        // The port repeats its writes, and counts their failures at the end.
+        let is_remote_write = matches!(origin, Origin::Call(_)) && WRITES.contains(&method);
+        let (running, access) = match decided {
+            Ok(authorized) => authorized,
+            Err(error) => {
+                self.counts.add(&error);
+                self.requests.refused(method, &error);
+                if is_remote_write {
+                    self.count_failed_write(&error);
+                }
+                tracing::debug!(node_id = self.config.node_id, method, client = %address, %error, "refused");
+                if let Some(audited) = audited {
+                    Box::pin(audited.end(self.runtime.wall_ms(), Err(&error))).await;
+                }
+                return Err(error);
+            }
+        };
+        let permit = Some(permit);
+        Ok(Admitted {
+            service: self,
+            running,
+            method,
+            is_remote_write,
+            address,
+            access,
+            deadline,
+            permit,
+            audited,
+        })
+    }
+
+    /// Waits until the node has room for more work of a client. Work of the port itself needs no turn.
+    async fn take_turn(
+        &self,
+        origin: Origin<'_>,
+        login: &Login,
+        load: Load,
+    ) -> Result<Option<Turn>, KvError> {
+        if matches!(origin, Origin::Port { asker, .. } if asker.address.is_none()) {
+            return Ok(None);
+        }
+        let applicant = Applicant {
+            client: self.client(origin, login),
+            load,
+            deadline: answer_by(self.runtime.now(), origin.deadline()),
+            is_remote: matches!(origin, Origin::Call(_)),
+            is_crowded: self.in_flight.load(Ordering::Relaxed) > self.config.requests_max / 8 * 7,
+        };
+        self.admission.enter(applicant).await.map(Some)
+    }
+
+    /// Returns the owner of the share of the node that a request uses.
+    fn client(&self, origin: Origin<'_>, login: &Login) -> Client {
+        match &login.caller {
+            Caller::User(name) if self.requires_users() => Client::user(name),
+            _ => Client::Connection(origin.client_address()),
+        }
+    }
+
+    /// Waits a moment until the node has the cluster's data.
+    ///
+    /// # Errors
+    /// As [`readiness::check_data`].
+    pub(crate) async fn require_data(&self, running: &Running, deadline: Instant) -> Result<(), KvError> {
+        if running.node.has_data() {
+            return Ok(());
+        }
+        // Boxed because it is large, and few requests need it.
+        Box::pin(readiness::wait_for_data(&running.node, deadline.min(self.runtime.now() + DATA_TIME))).await
+    }
+
+    /// Waits a moment until the cluster supports history, transactions and leases.
+    ///
+    /// # Errors
+    /// [`KvError::Denied`], which names the members that run an older version. [`KvError::NotLeader`] if this
+    /// node knows none, for example because it is still receiving the state.
+    async fn require_versions(&self, running: &Running, deadline: Instant) -> Result<(), KvError> {
+        Ok(self.require_level(running, LEVEL_VERSIONS, deadline).await?)
+    }
+
+    /// As [`Service::require_versions`], for what the cluster supports since a format level.
+    async fn require_level(&self, running: &Running, level: u8, deadline: Instant) -> Result<(), Error> {
+        let (node, until) = (&running.node, deadline.min(self.runtime.now() + RAISE_TIME));
+        if node.level() >= level || node.wait_for(|_| node.level() >= level, until).await.is_ok() {
+            return Ok(());
+        }
+        let until = deadline.min(until + RAISE_TIME);
+        let (holding, lagging) = join(node.holding_below(level, until), node.lagging(until)).await;
+        if !holding.is_empty() {
+            let names: Vec<_> = holding.into_iter().map(|it| refusal::hint(it).to_string()).collect();
+            let reason = format!(
+                "this needs format level {level}: start {} without --format-level-max",
+                names.join(", ")
+            );
+            return Err(KvError::Denied { reason }.into());
+        }
+        if lagging.is_empty() {
+            return Err(KvError::NotLeader { leader: running.other_leader() }.into());
+        }
+        Err(Error::NotUpdated(lagging.into_iter().map(refusal::hint).collect()))
+    }
+
+    /// Authorizes an operation, once the node runs. This is the only place that decides it. Clients with the
+    /// cluster's key may do everything, except set link faults on a node that was not started with them.
+    /// `is_direct` is true for a user who is connected with its own key.
+    async fn authorize(
+        &self,
+        login: Login,
+        is_direct: bool,
+        operation: &Operation<'_>,
+        deadline: Instant,
+    ) -> Result<(&Running, Access), Error> {
+        if matches!(operation, Operation::Faults) && self.faults.is_none() {
+            return Err(Error::Unsupported(
+                "link faults are not enabled on this node; start it with --enable-faults",
+            ));
+        }
+        let running = self.running.wait().await;
+        // The rights of any other client are a part of the data.
+        if login.caller != Caller::Root || operation.shows_data() {
+            self.require_data(running, deadline).await?;
+        }
+
+        let access = Access::new(login, is_direct, operation, &running.node);
+        let checked = access.check(&running.node);
+        if access.is_final(&checked, operation) {
+            return checked.map(|()| (running, access));
+        }
+        let deadline = deadline.min(self.runtime.now() + access::CONFIRM_TIME_MAX);
+        // Boxed because it is large, and few requests need it.
+        let access = Box::pin(access.confirm(&running.node, operation, deadline)).await?;
+        Ok((running, access))
+    }
+}
+
+/// Admitted request.
+pub(crate) struct Admitted<'a> {
+    service: &'a Service,
+    running: &'a Running,
+    method: &'static str,
+    /// True for a write of keys that has come over UDP.
+    is_remote_write: bool,
+    address: SocketAddr,
+    access: Access,
+    /// Time at which the answer must be sent.
+    deadline: Instant,
+    /// Held until the request is answered.
+    permit: Option<Permit<'a>>,
+    /// `None` if there is no audit log. It and its end are boxed, because each request is moved with all that it holds.
+    audited: Option<Box<Audited>>,
+}
+
+/// Measurements of a request that is being performed.
+struct Serving<'a> {
+    span: tracing::Span,
+    started: Instant,
+    step: OpenSpan<'a>,
+}
+
+impl<'a> Admitted<'a> {
+    /// Performs the request in its own span, and counts its outcome.
+    fn serve<T, E: From<Error>>(
+        self,
+        work: impl Future<Output = Result<T, impl Into<Error>>>,
+    ) -> impl Future<Output = Result<T, E>> {
+        self.serve_as(work, |_| Answer::OK)
+    }
+
+    /// As [`Admitted::serve`]. `summarize` returns the parts of an answer for the metrics and the audit log.
+    fn serve_as<T, E: From<Error>>(
+        self,
+        work: impl Future<Output = Result<T, impl Into<Error>>>,
+        summarize: for<'t> fn(&'t T) -> Answer<'t>,
+    ) -> impl Future<Output = Result<T, E>> {
+        // Each async function around a future stores it twice. With a pointer, a request copies kilobytes less.
+        self.perform(Box::pin(work), summarize)
+    }
+
+    /// Compiled for each method, so it leaves all that does not depend on `T` to other functions.
+    async fn perform<T, E: From<Error>>(
+        mut self,
+        work: Pin<Box<impl Future<Output = Result<T, impl Into<Error>>>>>,
+        summarize: for<'t> fn(&'t T) -> Answer<'t>,
+    ) -> Result<T, E> {
+        let serving = self.begin();
+        let work = self.access.guard(&self.running.node, &self.service.auth_changed, work);
+        let result = work.instrument(serving.span.clone()).await;
+        if let Some(audit) = self.end(serving, result.as_ref().map(summarize)) {
+            audit.await;
+        }
+        result.map_err(E::from)
+    }
+
+    fn begin(&self) -> Serving<'a> {
+        let step = || TraceStep::Served { method: format!("kv.{}", self.method), caller: self.address };
+        Serving {
+            span: tracing::debug_span!(
+                "request",
+                node_id = self.service.config.node_id,
+                method = self.method
+            ),
+            started: self.service.runtime.now(),
+            step: self.running.node.spans().begin(step),
+        }
+    }
+
+    /// Counts and logs the outcome. Returns the write to the audit log, if there is one.
+    fn end<'r>(
+        &mut self,
+        serving: Serving<'_>,
+        result: Result<Answer<'r>, &'r Error>,
+    ) -> Option<BoxFuture<'r, ()>> {
+        let Service { runtime, counts, requests, .. } = self.service;
+        let Serving { span, started, step } = serving;
+
+        // The audit log may take long, and is not what the turn is for.
+        if let Some(mut turn) = self.permit.as_mut().and_then(|permit| permit.turn.take())
+            && let Ok(answer) = &result
+        {
+            turn.weigh(answer.size);
+        }
+        let outcome = match &result {
+            Ok(_) => {
+                counts.answered.fetch_add(1, Ordering::Relaxed);
+                "answered"
+            }
+            Err(error) => counts.add(error),
+        };
+        step.end(outcome);
+        let latency = runtime.now() - started;
+        let latency_us = latency.as_micros();
+        let code = match &result {
+            Ok(answer) => answer.code,
+            Err(error) => error.code(),
+        };
+        requests.served(self.method, code, latency);
+        if let (true, Err(error)) = (self.is_remote_write, &result) {
+            self.service.count_failed_write(error);
+        }
+        match &result {
+            Ok(_) => tracing::debug!(parent: &span, outcome, latency_us),
+            Err(error) => tracing::debug!(parent: &span, outcome, latency_us, %error),
+        }
+
+        let audited = self.audited.take()?;
+        Some(Box::pin(audited.end(runtime.wall_ms(), result)))
+    }
+}
+
+impl Counts {
+    /// Counts an error. Returns its name in the log.
+    fn add(&self, error: &Error) -> &'static str {
+        let (count, word) = match error {
+            Error::Store(KvError::Unknown) => (&self.unknown, "unknown"),
+            Error::Store(KvError::Busy { .. }) => (&self.busy, "busy"),
+            _ => (&self.refused, "refused"),
+        };
+        count.fetch_add(1, Ordering::Relaxed);
+        word
+    }
+
+    fn list(&self) -> Vec<(String, u64)> {
+        let counts = [
+            ("requests_answered", &self.answered),
+            ("requests_refused", &self.refused),
+            ("requests_unknown", &self.unknown),
+            ("requests_busy", &self.busy),
+        ];
+        counts.map(|(name, count)| (name.to_owned(), count.load(Ordering::Relaxed))).to_vec()
+    }
+}
+
+/// Permit for a request in flight. Dropping it releases the place.
+struct Permit<'a> {
+    in_flight: &'a AtomicUsize,
+    /// Number of requests in flight, including this one.
+    number: usize,
+    turn: Option<Turn>,
+}
+
+impl<'a> Permit<'a> {
+    fn new(in_flight: &'a AtomicUsize) -> Self {
+        let number = in_flight.fetch_add(1, Ordering::Relaxed) + 1;
+        Self { in_flight, number, turn: None }
+    }
+}
+
+impl Drop for Permit<'_> {
+    fn drop(&mut self) {
+        self.in_flight.fetch_sub(1, Ordering::Relaxed);
+    }
+}
+
+/// Format level since which the cluster has history, transactions and leases.
+const LEVEL_VERSIONS: u8 = 1;
+/// Time that a cluster of which all members answer needs at most to support a new format.
+const RAISE_TIME: Duration = Duration::from_secs(1);
+/// Time for which a request waits at a member without data. That is enough for the first election of a cluster.
+const DATA_TIME: Duration = Duration::from_millis(500);
+/// Maximum time reserved for sending the answer.
+const WAY_BACK_MAX: Duration = Duration::from_millis(25);
+
+/// Returns the time at which to answer, so that the answer arrives before the caller's deadline.
+fn answer_by(now: Instant, deadline: Instant) -> Instant {
+    deadline - ((deadline - now) / 4).min(WAY_BACK_MAX)
+}
+
+impl Running {
+    /// Holds clients back while the members of a takeover copy the data. Renewals pass, so that holders keep their leases.
+    fn check_majority(&self, operation: &Operation<'_>) -> Result<(), KvError> {
+        let is_held =
+            (operation.is_write() || operation.is_read()) && !matches!(operation, Operation::Renew(_));
+        if is_held && self.node.lacks_majority() { Err(KvError::NoQuorum) } else { Ok(()) }
+    }
+
+    /// Returns the leader to ask instead of this node, or `None` on the leader.
+    fn other_leader(&self) -> Option<Hint> {
+        self.node.other_leader().map(refusal::hint)
+    }
+
+    /// Checks the cluster in a request. Revisions and ids of different clusters are unrelated.
+    fn check_cluster(&self, named: u128) -> Result<(), KvError> {
+        let cluster = self.cluster()?;
+        if cluster == named { Ok(()) } else { Err(KvError::ForeignCluster { cluster }) }
+    }
+
+    /// Returns the cluster of this node.
+    pub(crate) fn cluster(&self) -> Result<u128, KvError> {
+        self.node.cluster().ok_or_else(|| KvError::NotMember { phase: self.node.status().phase.to_string() })
+    }
+}
+
+impl Kv for Service {
+    async fn open_session(&self, ctx: Ctx, request: OpenRequest) -> Result<Opened, KvError> {
+        Ok(self.open_session_for((&ctx).into(), request).await?)
+    }
+
+    async fn close_session(&self, ctx: Ctx, request: CloseRequest) -> Result<(), KvError> {
+        let admitted = self.admit(&ctx, Operation::CloseSession).await?;
+        let running = admitted.running;
+        let owned = self.check_session(&admitted, request.session).await;
+        let work = async {
+            owned?;
+            Ok::<_, Error>(write::close_session(self, running, request).await?)
+        };
+        admitted.serve(work).await
+    }
+
+    async fn write(&self, ctx: Ctx, request: WriteRequest) -> Result<WriteAnswer, KvError> {
+        let WriteRequest { cluster, session, sequence, floor, op } = request;
+        Ok(self.write_for((&ctx).into(), &WriteId { cluster, session, sequence, floor }, op).await?)
+    }
+
+    async fn resolve(&self, ctx: Ctx, request: ResolveRequest) -> Result<Resolved, KvError> {
+        Ok(self.resolve_for((&ctx).into(), request).await?)
+    }
+
+    async fn get(&self, ctx: Ctx, request: GetRequest) -> Result<GetReply, KvError> {
+        let admitted = self.admit(&ctx, Operation::Get(&request.key)).await?;
+        let (running, deadline) = (admitted.running, admitted.deadline);
+        let read = move || read::get(running, request.clone(), deadline);
+        admitted.serve_as(self.turns.serve(deadline, read), requests::read).await
+    }
+
+    async fn range(&self, ctx: Ctx, request: RangeRequest) -> Result<RangeReply, KvError> {
+        let admitted = self.admit(&ctx, Operation::Range(&request.keys)).await?;
+        let (running, deadline) = (admitted.running, admitted.deadline);
+        let load = Load::of_read(&request.keys);
+        let read = move || self.read_aside(load, read::range(running.clone(), request.clone(), deadline));
+        admitted.serve_as(self.turns.serve(deadline, read), requests::read).await
+    }
+
+    async fn watch(&self, ctx: Ctx, request: WatchRequest) -> Result<WatchReply, KvError> {
+        let admitted = self.admit(&ctx, Operation::Watch(&request.keys)).await?;
+        Ok(self.serve_changes((&ctx).into(), admitted, request.into_changes()).await?.into_watch())
+    }
+
+    async fn status(&self, _ctx: Ctx) -> Result<Status, Never> {
+        Ok(admin::status(self, self.running.wait().await))
+    }
+
+    async fn trace(&self, _ctx: Ctx, request: TraceRequest) -> Result<Traced, Never> {
+        Ok(admin::trace(self, self.running.wait().await, request.trace))
+    }
+
+    async fn health_local(&self, ctx: Ctx) -> Result<Health, Never> {
+        let deadline = answer_by(self.runtime.now(), ctx.deadline);
+        Ok(admin::health_local(self.running.wait().await, deadline).await)
+    }
+
+    async fn member_change(&self, ctx: Ctx, change: MemberChange) -> Result<Changed, ChangeError> {
+        let changed = self.change_members_for((&ctx).into(), change).await;
+        changed.unwrap_or_else(|error| Err(ChangeError::Refused(error.into())))
+    }
+
+    async fn snapshot(&self, ctx: Ctx) -> Result<SnapshotOffer, KvError> {
+        let admitted = self.admit(&ctx, Operation::Snapshot).await?;
+        let (running, deadline) = (admitted.running, admitted.deadline);
+        admitted.serve(admin::snapshot(running, deadline)).await
+    }
+
+    async fn snapshot_part(&self, ctx: Ctx, request: SnapshotPart) -> Result<SnapshotBytes, KvError> {
+        let admitted = self.admit(&ctx, Operation::Snapshot).await?;
+        let running = admitted.running;
+        admitted.serve(admin::snapshot_part(running, request)).await
+    }
+
+    async fn connections(&self, ctx: Ctx, request: ConnectionsRequest) -> Result<Connections, KvError> {
+        let admitted = self.admit(&ctx, Operation::Connections).await?;
+        let (running, now) = (admitted.running, self.runtime.now());
+        admitted.serve(async { Ok::<_, Error>(admin::connections(running, request, now)) }).await
+    }
+
+    async fn faults(&self, ctx: Ctx, request: FaultsRequest) -> Result<FaultsReply, KvError> {
+        let admitted = self.admit(&ctx, Operation::Faults).await?;
+        admitted.serve(admin::faults(self.faults.as_ref(), request)).await
+    }
+
+    async fn version(&self, _ctx: Ctx) -> Result<Version, Never> {
+        Ok(Version { version: version(), protocol: PROTOCOL })
+    }
+}
+
+impl KvQuorum for Service {
+    async fn reaches_quorum(&self, ctx: Ctx) -> Result<bool, Never> {
+        let deadline = answer_by(self.runtime.now(), ctx.deadline);
+        match self.running.get() {
+            Some(running) => Ok(running.node.is_led(deadline).await),
+            None => Ok(false),
+        }
+    }
+}
+
+/// Returns the version of this server.
+fn version() -> String {
+    rpc_core::plant::version(env!("CARGO_PKG_VERSION")).to_owned()
+}
+
+/// Returns the methods of `service` for a peer.
+pub(crate) fn services(service: &Arc<Service>) -> rpc_core::rpc::Services {
+    kv_client::api::kv_services(Arc::clone(service))
+        .merge(kv_client::api::kv_audit_services(Arc::clone(service)))
+        .merge(kv_client::api::kv_auth_services(Arc::clone(service)))
+        .merge(kv_client::api::kv_follow_services(Arc::clone(service)))
+        .merge(kv_client::api::kv_http_services(Arc::clone(service)))
+        .merge(kv_client::api::kv_keys_services(Arc::clone(service)))
+        .merge(kv_client::api::kv_learners_services(Arc::clone(service)))
+        .merge(kv_client::api::kv_changes_part_services(Arc::clone(service)))
+        .merge(kv_client::api::kv_lease_keys_services(Arc::clone(service)))
+        .merge(kv_client::api::kv_past_services(Arc::clone(service)))
+        .merge(kv_client::api::kv_quorum_services(Arc::clone(service)))
+        .merge(kv_client::api::kv_roster_services(Arc::clone(service)))
+        .merge(kv_client::api::kv_sessions_services(Arc::clone(service)))
+        .merge(kv_client::api::kv_size_services(Arc::clone(service)))
+        .merge(kv_client::api::kv_store_services(Arc::clone(service)))
+        .merge(kv_client::api::kv_terms_services(Arc::clone(service)))
+        .merge(crate::follow::cluster::followed_services(Arc::clone(service)))
+        .merge(crate::follow::members::standby_member_services(Arc::clone(service)))
+}
+
+impl fmt::Debug for Service {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Service").field("config", &self.config).finish_non_exhaustive()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_answer_leaves_before_the_caller_stops_waiting() {
+        let at = |ms: u64| Instant::from_nanos(ms * 1_000_000);
+        assert_eq!(answer_by(at(1_000), at(6_000)), at(5_975));
+        assert_eq!(answer_by(at(1_000), at(1_020)), at(1_015));
+        assert_eq!(answer_by(at(1_000), at(900)), at(900));
+    }
+
+    #[test]
+    fn a_permit_is_given_back_when_dropped() {
+        let in_flight = AtomicUsize::new(0);
+        let first = Permit::new(&in_flight);
+        let second = Permit::new(&in_flight);
+        assert_eq!((first.number, second.number), (1, 2));
+        drop(first);
+        drop(second);
+        assert_eq!(in_flight.load(Ordering::Relaxed), 0);
+    }
+}

@@ -1,0 +1,247 @@
+//! Events of requests for the [audit log](crate::audit) of this node.
+
+use std::net::SocketAddr;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use kv_client::api::{
+    AuthChange, AuthError, Branch, Caller, KeyRange, KvError, Operation as Step, OperationResult,
+    Transaction, WriteOp,
+};
+use kv_port::Error;
+use kv_port::txn::{self, Done, Op, Txn};
+
+use super::operation::Operation;
+use super::origin::Origin;
+use super::requests::Answer;
+use crate::audit::{AuditLog, Effect, Event, KeyChange};
+use crate::service::Service;
+
+/// Request whose end may be an event.
+pub(crate) struct Audited {
+    log: Arc<dyn AuditLog>,
+    address: SocketAddr,
+    request: &'static str,
+    user: Option<String>,
+    subject: Subject,
+}
+
+/// Part of a request that an event needs.
+enum Subject {
+    Write(WriteOp),
+    Commit(Transaction),
+    Txn(Txn),
+    Rights(AuthChange),
+    /// All keys are given up for those of a source.
+    Replace,
+    /// The request changes neither keys nor rights.
+    Other,
+}
+
+impl Service {
+    /// Returns whether there is an audit log.
+    pub(crate) fn is_audited(&self) -> bool {
+        self.audit_log.get().is_some()
+    }
+
+    /// Returns what the audit log may need of a request of `caller`, if that is known, or `None` if there is no audit log.
+    pub(crate) fn audited(
+        &self,
+        origin: Origin<'_>,
+        caller: Option<&Caller>,
+        operation: &Operation<'_>,
+    ) -> Option<Box<Audited>> {
+        let log = Arc::clone(self.audit_log.get()?);
+        let subject = match operation {
+            Operation::Write(op) => Subject::Write((*op).clone()),
+            Operation::Commit(transaction, _) => Subject::Commit((*transaction).clone()),
+            Operation::WriteTxn(txn) => Subject::Txn((*txn).clone()),
+            Operation::AuthChange(change) => Subject::Rights((*change).clone()),
+            Operation::Follow { replaces: true } => Subject::Replace,
+            _ => Subject::Other,
+        };
+        let user = match (caller, operation) {
+            // The name is not proven, but it is the one that somebody tries.
+            (_, Operation::Authenticate(name)) => Some((*name).to_owned()),
+            (Some(Caller::Root), _) if !self.requires_users() => None,
+            (caller, _) => caller.and_then(Caller::name).map(str::to_owned),
+        };
+        Some(Box::new(Audited {
+            log,
+            address: origin.client_address(),
+            request: operation.method(),
+            user,
+            subject,
+        }))
+    }
+
+    /// Adds an event for a request that the HTTP port in this process has refused.
+    pub(crate) async fn audit_refused(
+        &self,
+        address: SocketAddr,
+        user: Option<String>,
+        request: String,
+        reason: String,
+    ) {
+        if let Some(log) = self.audit_log.get() {
+            let (time_ms, request) = (self.runtime.wall_ms(), request.into());
+            log.write(Event { time_ms, address, user, request, effect: Effect::Denied { reason } }).await;
+        }
+    }
+}
+
+impl Audited {
+    /// Adds the event of the request, if its end is one. `time_ms` is the wall clock.
+    pub(crate) async fn end(self, time_ms: u64, answer: Result<Answer<'_>, &Error>) {
+        let effect = match answer {
+            Err(Error::Auth { error, details }) if is_denial(*error) => {
+                let reason =
+                    details.as_ref().map_or_else(|| error.to_string(), |it| format!("{error}: {it}"));
+                Some(Effect::Denied { reason })
+            }
+            Err(Error::Store(KvError::Unknown)) => self.subject.effect(&Answer::OK),
+            Err(_) => None,
+            Ok(answer) => answer.revision.and_then(|_| self.subject.effect(&answer)),
+        };
+        if let Some(effect) = effect {
+            let Self { log, address, user, request, .. } = self;
+            log.write(Event { time_ms, address, user, request: request.into(), effect }).await;
+        }
+    }
+}
+
+impl Subject {
+    /// Returns the effect of a request. Its answer has the revision and the results of a transaction, if they are known.
+    fn effect(self, answer: &Answer<'_>) -> Option<Effect> {
+        let Answer { revision, branch, txn_branch, .. } = *answer;
+        let changes = match self {
+            Self::Rights(change) => return Some(Effect::Rights { revision, change }),
+            Self::Write(WriteOp::Put { key, .. } | WriteOp::Cas { key, .. }) => vec![KeyChange::Put(key)],
+            Self::Write(WriteOp::Delete { key }) => vec![KeyChange::Delete(KeyRange::of_key(key))],
+            Self::Write(WriteOp::Txn(txn)) => {
+                let change = |(key, value): (_, Option<_>)| match value {
+                    Some(_) => KeyChange::Put(key),
+                    None => KeyChange::Delete(KeyRange::of_key(key)),
+                };
+                txn.changes.into_iter().map(change).collect()
+            }
+            Self::Commit(transaction) => {
+                let mut changes = Vec::new();
+                collect(transaction, branch, &mut changes);
+                changes
+            }
+            Self::Txn(txn) => {
+                let mut changes = Vec::new();
+                collect_txn(&txn, txn_branch, &mut changes);
+                changes
+            }
+            Self::Replace => vec![KeyChange::Delete(KeyRange::of_prefix(Bytes::new()))],
+            Self::Other => Vec::new(),
+        };
+        (!changes.is_empty()).then_some(Effect::Changed { revision, changes })
+    }
+}
+
+/// Collects the changes of the branch that was performed, or of both if that is not known.
+fn collect(transaction: Transaction, branch: Option<&Branch>, changes: &mut Vec<KeyChange>) {
+    let Transaction { then, otherwise, .. } = transaction;
+    let (then, otherwise) = match branch {
+        Some(Branch { held: true, .. }) => (then, None),
+        Some(Branch { held: false, .. }) => (Vec::new(), otherwise),
+        None => (then, otherwise),
+    };
+    let steps = then.into_iter().chain(otherwise.into_iter().flatten());
+    for (index, step) in steps.enumerate() {
+        match step {
+            Step::Get { .. } => {}
+            Step::Put { key, .. } => changes.push(KeyChange::Put(key)),
+            Step::Delete { keys } => changes.push(KeyChange::Delete(keys)),
+            Step::Revoke { lease } => changes.push(KeyChange::Revoke(lease)),
+            Step::Nested(nested) => {
+                let result = branch.and_then(|branch| branch.results.get(index));
+                let performed = match result {
+                    Some(OperationResult::Nested(performed)) => Some(performed),
+                    _ => None,
+                };
+                collect(nested, performed, changes);
+            }
+        }
+    }
+}
+
+/// As [`collect`], for a transaction with etcd's semantics.
+fn collect_txn(txn: &Txn, branch: Option<&txn::Branch>, changes: &mut Vec<KeyChange>) {
+    let ops: Vec<_> = match branch {
+        Some(branch) => txn.branch(branch.held).iter().collect(),
+        None => txn.ops().collect(),
+    };
+    for (index, op) in ops.into_iter().enumerate() {
+        match (op, branch.and_then(|branch| branch.results.get(index))) {
+            (Op::Range(_), _) => {}
+            (Op::Put(put), _) => changes.push(KeyChange::Put(put.key.clone())),
+            (Op::Delete(delete), _) => changes.push(KeyChange::Delete(delete.keys.clone())),
+            (Op::Txn(nested), Some(Done::Txn(performed))) => collect_txn(nested, Some(performed), changes),
+            (Op::Txn(nested), _) => collect_txn(nested, None, changes),
+        }
+    }
+}
+
+/// Returns whether a request was refused because of who made it.
+fn is_denial(error: AuthError) -> bool {
+    matches!(
+        error,
+        AuthError::PermissionDenied | AuthError::UserEmpty | AuthError::Failed | AuthError::InvalidToken
+    )
+}
+
+#[cfg(test)]
+mod tests {
+    use kv_client::api::Condition;
+
+    use super::*;
+
+    #[test]
+    fn a_transaction_of_etcd_has_the_changes_of_its_branches() {
+        let put = |key: &'static str| Op::Put(txn::Put { key: key.into(), ..txn::Put::default() });
+        let nested = Txn { failure: vec![put("b")], ..Txn::of(put("a")) };
+        let whole = Txn { failure: vec![put("c")], ..Txn::of(Op::Txn(nested)) };
+        let failed = Done::Txn(txn::Branch { held: false, results: Vec::new() });
+        let held = txn::Branch { held: true, results: vec![failed] };
+        for (txn_branch, expected) in [(Some(&held), &["b"][..]), (None, &["a", "b", "c"])] {
+            let effect = Subject::Txn(whole.clone()).effect(&Answer { txn_branch, ..Answer::OK });
+            let Some(Effect::Changed { changes, .. }) = effect else { panic!("{effect:?}") };
+            assert!(changes.into_iter().eq(expected.iter().map(|key| KeyChange::Put((*key).into()))));
+        }
+    }
+
+    #[test]
+    fn a_transaction_has_the_changes_of_its_branches() {
+        let (put, delete) =
+            (|key: &str| Step::put(key.to_owned(), "v"), |key: &str| Step::delete(key.to_owned()));
+        let nested = Transaction::default().when(Condition::absent("x")).then(put("a")).or_else(delete("b"));
+        let whole = Transaction::default()
+            .then(put("c"))
+            .then(Step::Nested(nested))
+            .or_else(Step::Revoke { lease: 7 });
+        let branch = |held, results| Branch { held, results };
+        let nested = OperationResult::Nested(branch(false, vec![OperationResult::Deleted { count: 1 }]));
+        let held = branch(true, vec![OperationResult::Put { existed: false }, nested]);
+        let (a, b) = (KeyChange::Put("a".into()), KeyChange::Delete(KeyRange::of_key("b")));
+        let (c, revoked) = (KeyChange::Put("c".into()), KeyChange::Revoke(7));
+        for (branch, expected) in [
+            (Some(held), vec![c.clone(), b.clone()]),
+            (Some(branch(false, Vec::new())), vec![revoked.clone()]),
+            (None, vec![c, a, b, revoked]),
+        ] {
+            let effect = Subject::Commit(whole.clone()).effect(&Answer {
+                revision: Some(3),
+                branch: branch.as_ref(),
+                ..Answer::OK
+            });
+            let Some(Effect::Changed { revision: Some(3), changes }) = effect else { panic!("{effect:?}") };
+            assert_eq!(changes, expected);
+        }
+        let read = Transaction::default().then(Step::get("a"));
+        assert!(Subject::Commit(read).effect(&Answer { revision: Some(3), ..Answer::OK }).is_none());
+    }
+}

@@ -1,0 +1,82 @@
+//! Way on which a request has come: over UDP, or from the HTTP port in this process. A write also has a name.
+
+use std::net::{Ipv4Addr, SocketAddr};
+
+use kv_client::api::ADDRESS;
+use kv_port::{Asker, Error};
+use rpc_core::rpc::Ctx;
+use rpc_core::runtime::Instant;
+use rpc_core::security::Identity;
+
+/// Sender of a request.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Origin<'a> {
+    /// Call over UDP.
+    Call(&'a Ctx),
+    /// Client of the port, which waits until `deadline`.
+    Port { asker: &'a Asker, deadline: Instant },
+}
+
+impl Origin<'_> {
+    /// Returns the time at which the sender stops waiting.
+    pub(crate) fn deadline(self) -> Instant {
+        match self {
+            Self::Call(ctx) => ctx.deadline,
+            Self::Port { deadline, .. } => deadline,
+        }
+    }
+
+    /// Returns the address of the connection on which the request has come.
+    pub(crate) fn address(self) -> SocketAddr {
+        match self {
+            Self::Call(ctx) => ctx.address,
+            Self::Port { asker, .. } => asker.address.unwrap_or(PORT_ITSELF),
+        }
+    }
+
+    /// Returns the address of the client for which the request is made. A program with the cluster's key may name it.
+    pub(crate) fn client_address(self) -> SocketAddr {
+        let named = match self {
+            Self::Call(ctx) if !self.is_direct() => ctx.extra(ADDRESS),
+            _ => None,
+        };
+        named.and_then(|text| str::from_utf8(text).ok()?.parse().ok()).unwrap_or_else(|| self.address())
+    }
+
+    /// Returns whether the request comes with the key of a user. Such a client cannot speak for others.
+    pub(crate) fn is_direct(self) -> bool {
+        matches!(self, Self::Call(ctx) if matches!(ctx.identity, Identity::Node(_)))
+    }
+}
+
+impl<'a> From<&'a Ctx> for Origin<'a> {
+    fn from(ctx: &'a Ctx) -> Self {
+        Self::Call(ctx)
+    }
+}
+
+/// Name of a write, as each of its attempts carries it.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct WriteId {
+    pub(crate) cluster: u128,
+    pub(crate) session: u64,
+    pub(crate) sequence: u64,
+    /// All writes of the session with a lower sequence are answered.
+    pub(crate) floor: u64,
+}
+
+/// Source of the name of a write. It is asked after the admission, so that the port's writes that wait there hold no
+/// place in a session.
+pub(crate) trait Named: Sync {
+    /// Returns the name for an attempt that begins now.
+    fn id(&self) -> Result<WriteId, Error>;
+}
+
+impl Named for WriteId {
+    fn id(&self) -> Result<WriteId, Error> {
+        Ok(*self)
+    }
+}
+
+/// Address in logs for work of the port itself, which has no connection.
+const PORT_ITSELF: SocketAddr = SocketAddr::new(std::net::IpAddr::V4(Ipv4Addr::LOCALHOST), 0);

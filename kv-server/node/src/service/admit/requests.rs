@@ -1,0 +1,155 @@
+//! Counts of the requests, by method and code, with the time that they took.
+//!
+//! Methods and codes are words of this program, so that their number has a limit.
+
+use std::collections::BTreeMap;
+use std::sync::atomic::AtomicU64;
+use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use kv_client::api::{AuthChanged, Branch, Changed, FollowStatus, WriteReply};
+use kv_port::{Error, txn};
+use raft_node::measure::Histogram;
+
+use super::turns::AnswerSize;
+use crate::measure::{Method, WRITES};
+
+/// Parts of an answer for the metrics and the audit log.
+pub(crate) struct Answer<'a> {
+    pub(crate) code: &'static str,
+    /// Revision of the changes, if the request has made any.
+    pub(crate) revision: Option<u64>,
+    /// Results of a transaction.
+    pub(crate) branch: Option<&'a Branch>,
+    /// Results of a transaction with etcd's semantics.
+    pub(crate) txn_branch: Option<&'a txn::Branch>,
+    /// Number of bytes that were read, for the admission of the client's next reads.
+    pub(crate) size: usize,
+}
+
+impl Answer<'_> {
+    /// Answer that is not the outcome of a write.
+    pub(crate) const OK: Self = Self { code: "ok", revision: None, branch: None, txn_branch: None, size: 0 };
+}
+
+/// Requests since the start.
+#[derive(Default)]
+pub(crate) struct Requests {
+    /// Each attempt of the port is a request here.
+    methods: Mutex<BTreeMap<&'static str, Method>>,
+    /// Writes that have failed. Each counts once, however often the port has repeated it.
+    pub(crate) failed_writes: AtomicU64,
+}
+
+impl Requests {
+    /// Counts a request that was refused before any work.
+    pub(crate) fn refused(&self, method: &'static str, error: &Error) {
+        *self.lock().entry(method).or_default().codes.entry(error.code()).or_default() += 1;
+    }
+
+    /// Counts a request that was served.
+    pub(crate) fn served(&self, method: &'static str, code: &'static str, time: Duration) {
+        let mut methods = self.lock();
+        let method = methods.entry(method).or_default();
+        *method.codes.entry(code).or_default() += 1;
+        method.times.record(time);
+    }
+
+    /// Returns the counts by method.
+    pub(crate) fn read(&self) -> BTreeMap<&'static str, Method> {
+        self.lock().clone()
+    }
+
+    /// Returns the number of served reads and writes, and the distribution of their times, as counters.
+    pub(crate) fn load(&self) -> Vec<(String, u64)> {
+        let methods = self.lock();
+        let mut times = Histogram::default();
+        let mut count = |names: &[&str]| -> u64 {
+            let found = names.iter().filter_map(|name| methods.get(*name));
+            found
+                .map(|method| {
+                    times.merge(&method.times);
+                    method.times.count()
+                })
+                .sum()
+        };
+        let mut counters = vec![("reads".to_owned(), count(&READS)), ("writes".to_owned(), count(&WRITES))];
+        for (limit, count) in times.ranges().filter(|(_, count)| *count > 0) {
+            let limit = limit.map_or_else(|| "max".to_owned(), |limit| limit.as_micros().to_string());
+            counters.push((format!("latency_us_{limit}"), count));
+        }
+        counters
+    }
+
+    fn lock(&self) -> MutexGuard<'_, BTreeMap<&'static str, Method>> {
+        self.methods.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+/// Methods that read keys. Watches are not among them, because they wait.
+const READS: [&str; 4] = ["get", "range", "read", "versions"];
+
+/// Returns the summary of a read.
+pub(crate) fn read<T: AnswerSize>(reply: &T) -> Answer<'_> {
+    Answer { size: reply.size(), ..Answer::OK }
+}
+
+/// Returns the outcome of a write.
+pub(crate) fn written(reply: &WriteReply) -> Answer<'static> {
+    let (code, revision) = match reply {
+        WriteReply::Committed { revision, .. } => ("committed", Some(*revision)),
+        WriteReply::ConditionFailed { .. } => ("condition_failed", None),
+        WriteReply::RolledBack { .. } => ("rolled_back", None),
+        WriteReply::Rejected { .. } => ("rejected", None),
+    };
+    Answer { code, revision, ..Answer::OK }
+}
+
+/// Returns the outcome of a change of users or roles.
+pub(crate) fn changed(changed: &AuthChanged) -> Answer<'static> {
+    let revision = match changed {
+        AuthChanged::Done { revision } => Some(*revision),
+        AuthChanged::Refused(_) => None,
+    };
+    Answer { revision, ..Answer::OK }
+}
+
+/// Returns the outcome of a change of the members.
+pub(crate) fn members_changed<E>(changed: &Result<Changed, E>) -> Answer<'static> {
+    if changed.is_ok() { Answer::OK } else { Answer { code: "refused", ..Answer::OK } }
+}
+
+/// Returns the outcome of an order about following.
+pub(crate) fn ordered(status: &FollowStatus) -> Answer<'static> {
+    Answer { revision: Some(status.revision), ..Answer::OK }
+}
+
+#[cfg(test)]
+mod tests {
+    use kv_client::api::KvError;
+
+    use super::*;
+
+    #[test]
+    fn the_load_has_reads_and_writes_and_their_times() {
+        let requests = Requests::default();
+        requests.served("get", Answer::OK.code, Duration::from_micros(100));
+        requests.served("commit", "committed", Duration::from_micros(3_000));
+        requests.served("write", "committed", Duration::from_secs(60));
+        requests.served("changes", Answer::OK.code, Duration::from_secs(2));
+        requests.refused("write", &KvError::NoQuorum.into());
+        let load = requests.load();
+        let load: Vec<_> = load.iter().map(|(name, count)| (name.as_str(), *count)).collect();
+        assert_eq!(
+            load,
+            [
+                ("reads", 1),
+                ("writes", 2),
+                ("latency_us_128", 1),
+                ("latency_us_4096", 1),
+                ("latency_us_max", 1)
+            ]
+        );
+        assert_eq!(requests.read()["write"].codes, BTreeMap::from([("committed", 1), ("no_quorum", 1)]));
+    }
+}

@@ -1,0 +1,73 @@
+//! Members with their names and URLs, and changes of them.
+
+use std::time::Duration;
+
+use kv_client::api::{
+    ChangeError, Changed, KvError, KvRoster, Roster, RosterChange, RosterError, peer_address,
+};
+use kv_port::Error;
+use raft_node::outcome::Consistency;
+use rpc_core::rpc::Ctx;
+use rpc_core::runtime::Instant;
+
+use crate::replica::refusal;
+use crate::service::admit::operation::Operation;
+use crate::service::admit::origin::Origin;
+use crate::service::admit::requests;
+use crate::service::{Service, answer_by};
+
+impl KvRoster for Service {
+    async fn roster(&self, ctx: Ctx) -> Result<Roster, KvError> {
+        self.recent_roster(answer_by(self.runtime.now(), ctx.deadline)).await
+    }
+
+    async fn roster_change(&self, ctx: Ctx, change: RosterChange) -> Result<Changed, RosterError> {
+        let changed = self.change_roster_for((&ctx).into(), change).await;
+        changed.unwrap_or_else(|error| Err(KvError::from(error).into()))
+    }
+}
+
+impl Service {
+    /// Returns the members after catching up with the leader, if that is possible soon. Operators need the list most
+    /// when there is no quorum.
+    pub(crate) async fn recent_roster(&self, deadline: Instant) -> Result<Roster, KvError> {
+        let running = self.running.wait().await;
+        self.require_data(running, deadline).await?;
+
+        let node = &running.node;
+        if node.status().is_ready() {
+            let deadline = deadline.min(self.runtime.now() + CATCH_UP_TIME_MAX);
+            let _ = node.read(Consistency::Linearizable, deadline, |_| Ok(())).await;
+        }
+        Ok(node.roster())
+    }
+
+    /// Changes the roster, in one attempt. The inner error is the leader's reason against the change.
+    pub(crate) async fn change_roster_for(
+        &self,
+        origin: Origin<'_>,
+        change: RosterChange,
+    ) -> Result<Result<Changed, RosterError>, Error> {
+        let admitted = self.admit(origin, Operation::MemberChange).await?;
+        let (running, deadline) = (admitted.running, admitted.deadline);
+        let work = async {
+            if let RosterChange::Add { peer_urls, .. } | RosterChange::Update { peer_urls, .. } = &change
+                && let Some(reason) = peer_urls.iter().find_map(|url| peer_address(url).err())
+            {
+                return Ok(Err(RosterError::Invalid { reason }));
+            }
+            self.require_level(running, LEVEL_ROSTER, deadline).await?;
+            let changed = running.node.change_roster(change, deadline).await;
+            match changed.map_err(|error| error.with_refusal(|refused| refusal::of(refused, &running.node))) {
+                Err(RosterError::Change(ChangeError::Refused(error))) => Err(Error::from(error)),
+                changed => Ok(changed.map(|id| Changed { id })),
+            }
+        };
+        admitted.serve_as(work, requests::members_changed).await
+    }
+}
+
+/// Format level from which on the roster is in the log.
+const LEVEL_ROSTER: u8 = 7;
+/// Time for which a list of the members waits for the leader.
+const CATCH_UP_TIME_MAX: Duration = Duration::from_millis(500);

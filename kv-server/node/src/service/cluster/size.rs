@@ -1,0 +1,227 @@
+//! Requests about the size of the cluster, on its leader. [`crate::size`] describes the whole.
+
+use std::sync::OnceLock;
+use std::time::Duration;
+
+use kv_client::api::{
+    CLUSTER_SIZE_MAX, ChangeError, KvClient, KvError, KvSize, MemberChange, Place, PlaceRequest,
+    ResizeRequest, Resized,
+};
+use raft_node::SIZE_LEVEL;
+use raft_node::outcome::Consistency;
+use raft_node::status::{MemberStatus, Role};
+use rpc_core::rpc::Ctx;
+use rpc_core::runtime::Instant;
+use tokio::sync::Mutex;
+
+use crate::replica::refusal;
+use crate::service::admit::operation::Operation;
+use crate::service::admit::requests::Answer;
+use crate::service::{Running, Service, answer_by};
+use crate::size::Pattern;
+use crate::size::plan::{self, Admission, Resize, View};
+
+/// State of the service for the size.
+#[derive(Default)]
+pub(crate) struct Sizing {
+    /// Not set if the node's settings list the members.
+    pub(crate) pattern: OnceLock<Pattern>,
+    /// Locked from a decision until its changes are made, so that no node is added behind a resize.
+    turn: Mutex<()>,
+}
+
+impl KvSize for Service {
+    async fn resize(&self, ctx: Ctx, request: ResizeRequest) -> Result<Resized, ChangeError> {
+        let admitted = self.admit(&ctx, Operation::MemberChange).await.map_err(KvError::from)?;
+        let (running, deadline) = (admitted.running, admitted.deadline);
+        let work = async { split(Leader::of(self, running, deadline)?.resize(request.size).await) };
+        admitted.serve_as::<_, KvError>(work, summary).await?
+    }
+
+    async fn take_place(&self, ctx: Ctx, request: PlaceRequest) -> Result<Place, ChangeError> {
+        self.check_sender(&ctx)?;
+        let running = self.running.wait().await;
+        let leader = Leader::of(self, running, answer_by(self.runtime.now(), ctx.deadline))?;
+        // A node beyond the size asks every second. That is no change, for the audit log or the metrics.
+        if let Admission::Answer(place) = plan::admission(&leader.view(), &request) {
+            return Ok(place);
+        }
+        let admitted = self.admit(&ctx, Operation::MemberChange).await.map_err(KvError::from)?;
+        admitted.serve_as::<_, KvError>(async { split(leader.admit(&request).await) }, summary).await?
+    }
+}
+
+/// Separates a refusal from the leader's reasons against a change, as the metrics do.
+fn split<T>(result: Result<T, ChangeError>) -> Result<Result<T, ChangeError>, KvError> {
+    match result {
+        Err(ChangeError::Refused(error)) => Err(error),
+        result => Ok(result),
+    }
+}
+
+fn summary<T>(result: &Result<T, ChangeError>) -> Answer<'_> {
+    if result.is_ok() { Answer::OK } else { Answer { code: "refused", ..Answer::OK } }
+}
+
+/// One request on the leader.
+struct Leader<'a> {
+    service: &'a Service,
+    running: &'a Running,
+    pattern: &'a Pattern,
+    deadline: Instant,
+}
+
+impl<'a> Leader<'a> {
+    fn of(service: &'a Service, running: &'a Running, deadline: Instant) -> Result<Self, KvError> {
+        if running.node.status().role != Role::Leader {
+            return Err(KvError::NotLeader { leader: running.other_leader() });
+        }
+        let pattern = service.sizing.pattern.get().ok_or_else(|| KvError::Denied {
+            reason: "the leader was not started with --size and a pattern in --members".to_owned(),
+        })?;
+        Ok(Self { service, running, pattern, deadline })
+    }
+
+    async fn admit(&self, request: &PlaceRequest) -> Result<Place, ChangeError> {
+        // Nodes do not queue here, so a resize waits for one of them at most.
+        let Ok(_turn) = self.service.sizing.turn.try_lock() else {
+            return Err(KvError::Busy { retry_after_ms: refusal::RETRY_AFTER_MS }.into());
+        };
+        self.catch_up().await?;
+        let address = self.pattern.address(request.number);
+        let change = match plan::admission(&self.view(), request) {
+            Admission::Answer(place) => return Ok(place),
+            Admission::Add => MemberChange::Add { address: address.clone() },
+            Admission::Replace(old) => MemberChange::Replace { old, address: Some(address.clone()) },
+        };
+        // For a while, a name may lead to an IP address that another node has by now.
+        if self.incarnation_at(&address).await != Some(request.incarnation) {
+            return Err(ChangeError::Unreachable { address });
+        }
+        let id = self.change(change).await?;
+        tracing::info!(number = request.number, id, "a node has taken its place");
+        Ok(Place::Member)
+    }
+
+    async fn resize(&self, size: u64) -> Result<Resized, ChangeError> {
+        if !(1..=CLUSTER_SIZE_MAX).contains(&size) {
+            let reason = format!("the size must be from 1 to {CLUSTER_SIZE_MAX}");
+            return Err(KvError::Denied { reason }.into());
+        }
+        let turn = self.service.runtime.timeout_at(self.deadline, self.service.sizing.turn.lock()).await;
+        let _turn = turn.map_err(|_| KvError::Busy { retry_after_ms: refusal::RETRY_AFTER_MS })?;
+        self.catch_up().await?;
+        let surplus = match self.plan(size).await {
+            Resize::Remove(surplus) => surplus,
+            Resize::HandOver(id) => {
+                self.change(MemberChange::Lead { id: Some(id) }).await?;
+                return Err(KvError::NotLeader { leader: self.running.other_leader() }.into());
+            }
+            Resize::QuorumAtRisk { alive, needed } => {
+                return Err(ChangeError::QuorumAtRisk { alive, needed });
+            }
+            Resize::Unnumbered(id) => {
+                let reason = format!("node {id} votes, but its address does not match {}", self.pattern);
+                return Err(KvError::Denied { reason }.into());
+            }
+        };
+        // The size is stored first, so that no removed node can return. An older format cannot store it. There, the
+        // cluster can still grow, by the settings of the new nodes.
+        if self.running.node.level() >= SIZE_LEVEL || !surplus.is_empty() {
+            self.store(size).await?;
+        }
+        let mut removed = Vec::new();
+        for member in surplus {
+            // No error may claim from here on that nothing has changed.
+            self.change(MemberChange::Remove { id: member.id }).await.map_err(|error| {
+                ChangeError::Unfinished { step: format!("removing number {}: {error}", member.number) }
+            })?;
+            tracing::info!(number = member.number, id = member.id, size, "a member is removed");
+            removed.push(member.number);
+        }
+        Ok(Resized { removed, missing: plan::missing(&self.view(), size) })
+    }
+
+    /// Returns the steps to `size`. Waits a moment for silent voters, since a new leader has not heard from all yet.
+    async fn plan(&self, size: u64) -> Resize {
+        let runtime = &self.service.runtime;
+        let patience = self.deadline.min(runtime.now() + SILENCE_MAX);
+        loop {
+            let plan = plan::resize(&self.view(), size);
+            if !matches!(plan, Resize::QuorumAtRisk { .. }) || runtime.now() >= patience {
+                return plan;
+            }
+            runtime.sleep(LOOK_INTERVAL).await;
+        }
+    }
+
+    async fn store(&self, size: u64) -> Result<(), ChangeError> {
+        self.service.require_level(self.running, SIZE_LEVEL, self.deadline).await.map_err(KvError::from)?;
+        if !self.running.node.order_size(size, self.deadline).await {
+            return Err(ChangeError::Unfinished { step: "storing the size".to_owned() });
+        }
+        Ok(())
+    }
+
+    /// Waits until this node has applied all that earlier leaders committed, and checks that it still leads.
+    async fn catch_up(&self) -> Result<(), KvError> {
+        let node = &self.running.node;
+        let read = node.read(Consistency::Linearizable, self.deadline, |_| Ok(())).await;
+        read.map_err(|error| refusal::of_read(error, node))?;
+        Self::of(self.service, self.running, self.deadline).map(drop)
+    }
+
+    async fn change(&self, change: MemberChange) -> Result<u64, ChangeError> {
+        let node = &self.running.node;
+        let changed = node.change_here(change, self.deadline).await;
+        changed.map_err(|error| error.with_refusal(|refused| refusal::of(refused, node)))
+    }
+
+    /// Returns the incarnation of the node that answers at `address`.
+    async fn incarnation_at(&self, address: &str) -> Option<u128> {
+        let runtime = &self.service.runtime;
+        let patience = self.deadline.min(runtime.now() + SILENCE_MAX);
+        while runtime.now() < patience {
+            if let Some(socket) = self.running.node.address_of(address) {
+                let status =
+                    KvClient::new(self.running.peer.remote(socket)).status().deadline(patience).await;
+                return status.ok().map(|status| status.incarnation);
+            }
+            runtime.sleep(LOOK_INTERVAL).await;
+        }
+        None
+    }
+
+    fn view(&self) -> View {
+        let status = self.running.node.status();
+        let roster = self.running.node.roster();
+        let member = |member: &MemberStatus| {
+            let listed = roster.of_node(member.id);
+            // A node that is still replacing a read replica is not that replica yet.
+            let is_replica =
+                !member.voter && listed.is_some_and(|it| it.learner && it.node == Some(member.id));
+            // A member may have joined under another address, before the nodes had the pattern. The number of a read
+            // replica outside the pattern means nothing here.
+            let configured = listed.filter(|it| !it.learner).and_then(|it| it.number);
+            plan::Member {
+                id: member.id,
+                incarnation: member.incarnation,
+                number: self.pattern.number(&member.address).or(configured),
+                is_voter: member.voter,
+                is_replica,
+                answers: member.id == status.id || member.ack_age.is_some_and(|age| age < SILENCE_MAX),
+            }
+        };
+        View {
+            cluster: status.cluster,
+            leader: status.id,
+            size: self.running.node.cluster_size(),
+            members: status.members.iter().map(member).collect(),
+        }
+    }
+}
+
+/// Time without an answer after which a member counts as silent.
+const SILENCE_MAX: Duration = Duration::from_secs(2);
+/// Time between two checks while the leader waits for an answer or a name.
+const LOOK_INTERVAL: Duration = Duration::from_millis(50);

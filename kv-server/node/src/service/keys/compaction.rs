@@ -1,0 +1,102 @@
+//! Compactions for clients of etcd's API: see [`crate::machine::compaction`].
+
+use kv_client::api::KvError;
+use kv_port::Error;
+use kv_port::history::Compaction;
+use raft_node::command::Record;
+use raft_node::machine::VersionsRead;
+use raft_node::outcome::{Consistency, Read};
+
+use crate::machine::LEVEL_LARGE;
+use crate::machine::compaction::{self, LEVEL_DECIDED};
+use crate::machine::transaction::{Rejection, TransactionAnswer, TransactionCommand};
+use crate::replica::{proposal, refusal};
+use crate::service::Service;
+use crate::service::admit::operation::Operation;
+use crate::service::admit::origin::{Named, Origin, WriteId};
+
+impl Service {
+    /// Returns the outcome of a compaction if the cluster's format level keeps the log from deciding it.
+    pub(crate) async fn judge_compaction(
+        &self,
+        origin: Origin<'_>,
+        revision: u64,
+    ) -> Result<Option<Compaction>, Error> {
+        if self.running().is_some_and(|running| running.node.level() >= LEVEL_DECIDED) {
+            return Ok(None);
+        }
+        let admitted = self.admit(origin, Operation::Operate).await?;
+        let node = &admitted.running.node;
+        let last = |rows: &dyn VersionsRead| compaction::last(rows);
+        let read = node.read_versions(Consistency::Linearizable, admitted.deadline, last).await;
+        let Read { value: last, revision: present, .. } =
+            read.map_err(|error| refusal::of_read(error, node))?;
+        Ok(if revision > present {
+            Some(Compaction::Future)
+        } else if last.is_some_and(|last| revision <= last) {
+            Some(Compaction::Passed)
+        } else {
+            // Before, a compaction has no effect.
+            (node.level() < LEVEL_LARGE).then_some(Compaction::Done { present })
+        })
+    }
+
+    /// Compacts the revisions before `revision`, in one attempt.
+    pub(crate) async fn compact_for(
+        &self,
+        origin: Origin<'_>,
+        name: &dyn Named,
+        revision: u64,
+    ) -> Result<Compaction, Error> {
+        let admitted = self.admit(origin, Operation::Operate).await?;
+        let WriteId { cluster, session, sequence, floor } = name.id()?;
+        let (running, deadline) = (admitted.running, admitted.deadline);
+        let sender = admitted.access.login.clone();
+        let work = async {
+            running.check_cluster(cluster)?;
+            let command = TransactionCommand::Compact(revision);
+            let attempt = proposal::Attempt::new(session, sequence, floor, &command)?;
+            let record = proposal::commit(&running.node, attempt, command, &sender, deadline).await?;
+            outcome(&record)
+        };
+        admitted.serve(work).await
+    }
+
+    /// As [`Service::compact_for`], without a session and without an answer. A revision that does not exist yet
+    /// stands for the present one, and repeating a compaction of unknown outcome does no harm.
+    pub(crate) async fn compact(&self, origin: Origin<'_>, revision: u64) -> Result<(), Error> {
+        let admitted = self.admit(origin, Operation::Operate).await?;
+        let (running, deadline) = (admitted.running, admitted.deadline);
+        let node = &running.node;
+        let work = async {
+            self.require_level(running, LEVEL_LARGE, deadline).await?;
+            let read = node.read_versions(Consistency::Linearizable, deadline, |_| Ok(())).await;
+            let present = read.map_err(|error| refusal::of_read(error, node))?.revision;
+            let command = TransactionCommand::Compact(revision.min(present)).encode().map_err(Error::disk)?;
+            proposal::settled(node.submit(command, deadline).await, node)?;
+            Ok::<_, Error>(())
+        };
+        admitted.serve(work).await
+    }
+
+    /// Returns the last revision that is compacted, as far as this node knows.
+    pub(crate) fn compacted(&self) -> u64 {
+        let Some(running) = self.running() else { return 0 };
+        // Damage of the row stops the node when it is read for a write.
+        running.node.look(|rows, _| compaction::compacted(rows)).unwrap_or_default()
+    }
+}
+
+fn outcome(record: &Record) -> Result<Compaction, Error> {
+    match TransactionAnswer::decode(&record.detail) {
+        Some(TransactionAnswer::Compacted) => Ok(Compaction::Done { present: record.revision }),
+        Some(TransactionAnswer::Refused(Rejection::Compacted)) => Ok(Compaction::Passed),
+        Some(TransactionAnswer::Refused(Rejection::FutureRevision)) => Ok(Compaction::Future),
+        Some(TransactionAnswer::Refused(Rejection::Denied(error))) => Err(error.into()),
+        Some(TransactionAnswer::Refused(Rejection::Standby(standby))) => {
+            Err(proposal::too_late(standby).into())
+        }
+        // Only this node has the name of the write, so it was not rolled back. A newer version encoded the result.
+        _ => Err(KvError::Unknown.into()),
+    }
+}

@@ -1,0 +1,268 @@
+//! Reads of keys, at the present and at earlier revisions.
+
+use std::io;
+
+use bytes::Bytes;
+use kv_client::api::{
+    Age, At, Entry, GetReply, GetRequest, HistoryReply, Item, KeyRange, KeyVersion, KvError, PAGE_COUNT_MAX,
+    PAGE_KEYS_MAX, PAGE_SIZE_FULL, RangeReply, RangeRequest, ReadReply, ReadRequest, Versioned,
+    VersionsReply, VersionsRequest, Wanted,
+};
+use raft_node::machine::{VersionsRead, Written};
+use raft_node::outcome::{self, Consistency, Read};
+use rpc_core::runtime::Instant;
+
+use crate::machine::keys::{self, Found, PLAIN_SIZE_FULL};
+use crate::machine::row_key;
+use crate::service::admit::access;
+use crate::service::{Running, Service};
+
+pub(crate) async fn get(
+    running: &Running,
+    request: GetRequest,
+    deadline: Instant,
+) -> Result<GetReply, KvError> {
+    let GetRequest { key, consistency } = request;
+    let find = |rows: &dyn VersionsRead| match keys::find(rows, &key, rows.span().newest)? {
+        Some(found) => {
+            Ok(Some(Versioned { value: found.value(rows)?, mod_revision: found.version.revision }))
+        }
+        None => Ok(None),
+    };
+    let Read { value, revision, age: of } = running.follow.read(consistency.into(), deadline, find).await?;
+    Ok(GetReply { value, revision, age: age(of), leader: running.other_leader() })
+}
+
+pub(crate) async fn range(
+    running: Running,
+    request: RangeRequest,
+    deadline: Instant,
+) -> Result<RangeReply, KvError> {
+    // The next page would begin at the same key, and a caller that continues would never finish. Without
+    // values, it is a valid request: `kv-client watch` uses it to get the revision.
+    if request.limit == 0 && request.values {
+        return Err(no_limit());
+    }
+    let RangeRequest { keys, limit, values, consistency } = request;
+    let page = |rows: &dyn VersionsRead| {
+        let what = if values { Wanted::Values } else { Wanted::Keys };
+        Page::read(rows, &keys, rows.span().newest, limit, what, &mut 0)
+    };
+    let Read { value: Page { items, next, .. }, revision, age: of } =
+        running.follow.read(consistency.into(), deadline, page).await?;
+    let entry = |Item { key, value, modified, .. }| Entry { key, value, mod_revision: modified };
+    let entries = items.into_iter().map(entry).collect();
+    Ok(RangeReply { entries, next, revision, age: age(of), leader: running.other_leader() })
+}
+
+/// Reads a page of keys. A request for an earlier revision needs a cluster that has a history.
+pub(crate) async fn read(
+    running: Running,
+    request: ReadRequest,
+    deadline: Instant,
+) -> Result<ReadReply, KvError> {
+    let ReadRequest { keys, at, limit, what, consistency } = request;
+    if limit == 0 && what != Wanted::Keys {
+        return Err(no_limit());
+    }
+    if let Some(at) = at {
+        reach(&running, at, deadline).await?;
+    }
+    // An earlier state does not change, so it does not matter which node reads it.
+    let consistency = if at.is_some() { Consistency::Stale } else { consistency.into() };
+    let page = |rows: &dyn VersionsRead| {
+        let span = rows.span();
+        let revision = at.map_or(span.newest, |at| at.revision);
+        let kept = rows.next_kept(revision);
+        if revision != kept {
+            return Ok(Err((revision, span.first, kept)));
+        }
+        Page::read(rows, &keys, revision, limit, what, &mut 0).map(|page| Ok((page, revision)))
+    };
+    let Read { value, age: of, .. } = running.follow.read(consistency, deadline, page).await?;
+    let (Page { items, count, next }, revision) = value.map_err(|(revision, first, kept)| {
+        // A listing has the cluster of its first page. If that was read before the cluster kept any history,
+        // the client goes on with the present state.
+        match at.is_some_and(|at| at.cluster.is_some()) && revision < first {
+            true => KvError::Denied { reason: format!("there is no history before revision {first}") },
+            false => KvError::Compacted { after: kept },
+        }
+    })?;
+    let age = if at.is_some() { Age::Linearizable } else { age(of) };
+    let (cluster, leader) = (running.lineage()?, running.other_leader());
+    Ok(ReadReply { items, count, next, revision, cluster, age, leader })
+}
+
+/// Returns the kept versions of a key, with their writers.
+pub(crate) async fn versions(
+    service: &Service,
+    running: &Running,
+    request: VersionsRequest,
+    deadline: Instant,
+) -> Result<HistoryReply, KvError> {
+    let VersionsRequest { key, before, limit } = request;
+    service.require_versions(running, deadline).await?;
+    if let Some(At { cluster: Some(cluster), .. }) = before {
+        running.check_lineage(cluster)?;
+    }
+    let before = before.map_or(u64::MAX, |before| before.revision);
+    let all =
+        |rows: &dyn VersionsRead| versions_before(rows, &key, before, limit.min(PAGE_KEYS_MAX) as usize);
+    let Read { value: (found, more, oldest), revision, .. } =
+        running.follow.read(Consistency::Linearizable, deadline, all).await?;
+    let (versions, writers) = found.into_iter().unzip();
+    let versions = VersionsReply { versions, more, oldest, revision, cluster: running.lineage()? };
+    Ok(HistoryReply { versions, writers })
+}
+
+/// Versions with their writers, whether there are older ones, and the oldest revision.
+type Versions = (Vec<(KeyVersion, Option<String>)>, bool, u64);
+
+fn versions_before(rows: &dyn VersionsRead, key: &Bytes, before: u64, limit: usize) -> io::Result<Versions> {
+    let (mut versions, mut size) = (Vec::new(), 0);
+    let mut kept = rows.versions(&row_key(key));
+    kept.retain(|version| version.revision < before);
+    if kept.is_empty()
+        && let Some(found) = keys::find(rows, key, rows.span().newest)?
+        && found.version.revision < before
+    {
+        // The key is still in the row of an earlier version of the store.
+        let (item, revision) = (item(rows, &found, true)?, found.version.revision);
+        versions.push((KeyVersion { item: Some(item), revision, time_ms: 0 }, None));
+    }
+    let mut more = false;
+    for version in kept {
+        if versions.len() == limit || size >= PAGE_SIZE_FULL {
+            more = true;
+            break;
+        }
+        let written = rows.version_written(&row_key(key), &version)?;
+        size += version.size as usize;
+        let found = Found::versioned(key.clone(), version);
+        let item = if version.is_removal() { None } else { Some(item(rows, &found, true)?) };
+        let found = KeyVersion { item, revision: version.revision, time_ms: written.time_ms };
+        versions.push((found, writer(&written)));
+    }
+    Ok((versions, more, rows.span().oldest))
+}
+
+/// Returns the name of the user who wrote a version, if the store knows it.
+pub(crate) fn writer(written: &Written) -> Option<String> {
+    (!written.writer.is_empty()).then(|| String::from_utf8_lossy(&written.writer).into_owned())
+}
+
+/// Waits until this node has applied a revision. It asks the leader if it has not reached it yet.
+pub(crate) async fn reach(running: &Running, at: At, deadline: Instant) -> Result<(), KvError> {
+    if let Some(cluster) = at.cluster {
+        running.check_lineage(cluster)?;
+    }
+    if running.node.look(|rows, _| rows.span().newest) >= at.revision {
+        return Ok(());
+    }
+    let newest = |rows: &dyn VersionsRead| Ok(rows.span().newest);
+    let newest = running.follow.read(Consistency::Linearizable, deadline, newest).await?.value;
+    if newest >= at.revision {
+        return Ok(());
+    }
+    Err(KvError::Denied {
+        reason: format!("revision {} does not exist yet; the newest is {newest}", at.revision),
+    })
+}
+
+/// Waits until this node has applied a revision that its cluster has committed, even if that is fenced by now.
+pub(crate) async fn reach_own(running: &Running, revision: u64, deadline: Instant) -> Result<(), KvError> {
+    if running.node.look(|rows, _| rows.span().newest) < revision {
+        access::catch_up(&running.node, deadline).await?;
+    }
+    Ok(())
+}
+
+/// Page of keys.
+pub(crate) struct Page {
+    pub(crate) items: Vec<Item>,
+    pub(crate) count: u64,
+    /// First key of the next page.
+    pub(crate) next: Option<Bytes>,
+}
+
+impl Page {
+    /// Reads a page of the state at `revision`. No entry is applied in the meantime, so it is short. `size`
+    /// is the number of bytes read for the same answer so far.
+    pub(crate) fn read(
+        rows: &dyn VersionsRead,
+        KeyRange { from, to }: &KeyRange,
+        revision: u64,
+        limit: u32,
+        what: Wanted,
+        size: &mut usize,
+    ) -> io::Result<Self> {
+        if what == Wanted::Count {
+            let limit = limit.min(PAGE_COUNT_MAX) as usize;
+            let (count, next) = keys::count(rows, from, to.as_deref(), revision, limit)?;
+            return Ok(Self { items: Vec::new(), count: count as u64, next });
+        }
+        let limit = limit.min(PAGE_KEYS_MAX) as usize;
+        let size_max = if what == Wanted::Values { PAGE_SIZE_FULL } else { PLAIN_SIZE_FULL };
+        let (found, mut next) = keys::range(rows, from, to.as_deref(), revision, limit, size_max)?;
+        let mut items = Vec::with_capacity(found.len());
+        for found in found {
+            if *size >= PAGE_SIZE_FULL {
+                next = Some(found.key);
+                break;
+            }
+            *size += found.key.len() + if what == Wanted::Values { found.version.size as usize } else { 0 };
+            items.push(item(rows, &found, what == Wanted::Values)?);
+        }
+        Ok(Self { count: items.len() as u64, items, next })
+    }
+}
+
+/// Converts a key to the protocol's type.
+pub(crate) fn item(rows: &dyn VersionsRead, found: &Found, with_value: bool) -> io::Result<Item> {
+    let value = if with_value { Some(found.value(rows)?) } else { None };
+    Ok(item_of(found, value))
+}
+
+/// Converts a key with its value to the protocol's type.
+pub(crate) fn item_of(found: &Found, value: Option<Bytes>) -> Item {
+    let version = &found.version;
+    Item {
+        key: found.key.clone(),
+        value,
+        created: version.created,
+        modified: version.revision,
+        version: version.number,
+        lease: (version.tag != 0).then_some(version.tag),
+    }
+}
+
+fn no_limit() -> KvError {
+    KvError::Denied { reason: "a range must have a limit of at least 1 key".to_owned() }
+}
+
+fn age(age: outcome::Age) -> Age {
+    match age {
+        outcome::Age::Linearizable => Age::Linearizable,
+        // Rounded up, because the age must never be too low.
+        outcome::Age::AtMost(age) => {
+            Age::AtMostMs(u64::try_from(age.as_nanos().div_ceil(1_000_000)).unwrap_or(u64::MAX))
+        }
+        outcome::Age::Unbounded => Age::Unbounded,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use super::*;
+
+    #[test]
+    fn an_age_is_rounded_up() {
+        let of = |nanos| age(outcome::Age::AtMost(Duration::from_nanos(nanos)));
+        assert_eq!(of(0), Age::AtMostMs(0));
+        assert_eq!(of(1), Age::AtMostMs(1));
+        assert_eq!(of(2_000_000), Age::AtMostMs(2));
+        assert_eq!(of(2_000_001), Age::AtMostMs(3));
+    }
+}

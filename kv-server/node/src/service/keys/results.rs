@@ -1,0 +1,205 @@
+//! Answer to a settled transaction. The record of a write has no values, so they are read from the history at
+//! the revision that the transaction saw.
+
+use std::io;
+
+use kv_client::api::{
+    Branch, CommitReply, Denial, KvError, Operation, OperationResult, Performed, Transaction, Wanted,
+    no_lease,
+};
+use kv_port::Error;
+use kv_port::alarm::Alarm;
+use raft_node::command::{Record, Verdict};
+use raft_node::machine::VersionsRead;
+use rpc_core::runtime::Instant;
+
+use super::read::{Page, reach_own};
+use crate::machine::CHANGED_KEYS_MAX;
+use crate::machine::transaction::{Path, Rejection, TransactionAnswer};
+use crate::replica::proposal;
+use crate::service::Running;
+use crate::service::admit::requests::Answer;
+
+/// Outcome of a transaction that the log has settled.
+pub(crate) enum Settled {
+    Answered(CommitReply),
+    /// The state machine has refused the transaction at this revision.
+    Rejected {
+        revision: u64,
+        rejection: Rejection,
+    },
+}
+
+impl Settled {
+    /// Returns the outcome as the UDP protocol has it, with a sentence for a rejection.
+    pub(crate) fn into_reply(self) -> CommitReply {
+        match self {
+            Self::Answered(reply) => reply,
+            Self::Rejected { revision, rejection } => {
+                CommitReply::Rejected { revision, reason: sentence(rejection) }
+            }
+        }
+    }
+
+    /// Returns the outcome with an error for a rejection.
+    pub(crate) fn into_result(self) -> Result<CommitReply, Error> {
+        match self {
+            Self::Answered(reply) => Ok(reply),
+            Self::Rejected { rejection, .. } => Err(error(rejection)),
+        }
+    }
+}
+
+/// Returns the answer to `transaction`, whose outcome is `record`.
+pub(crate) async fn settled(
+    running: &Running,
+    record: Record,
+    transaction: &Transaction,
+    deadline: Instant,
+) -> Result<Settled, KvError> {
+    let revision = record.revision;
+    if record.verdict == Verdict::RolledBack {
+        return Ok(Settled::Answered(CommitReply::RolledBack { revision }));
+    }
+    match TransactionAnswer::decode(&record.detail) {
+        Some(TransactionAnswer::Performed { seen, lease, path, .. }) => {
+            if reads(transaction) {
+                // The write is settled, but this node may not have applied it yet. A repeated request finds
+                // it.
+                reach_own(running, seen, deadline).await.map_err(|_| KvError::Unknown)?;
+            }
+            let branch = running.node.load(|rows| {
+                let (numbers, size) = (&mut Path::numbers(&path), &mut 0);
+                Results { rows, seen, numbers, size }.branch(transaction)
+            });
+            let branch = branch.await.map_err(|_| KvError::Unknown)?;
+            Ok(Settled::Answered(CommitReply::Committed(Performed { revision, seen, branch, lease })))
+        }
+        Some(TransactionAnswer::ConditionFailed { modified, number }) => {
+            Ok(Settled::Answered(CommitReply::ConditionFailed { revision, modified, number }))
+        }
+        // As an error, it lets the client try the other cluster.
+        Some(TransactionAnswer::Refused(Rejection::Standby(standby))) => Err(proposal::too_late(standby)),
+        Some(TransactionAnswer::Refused(rejection)) => Ok(Settled::Rejected { revision, rejection }),
+        // The write is settled, but a newer version encoded the result, and this version cannot decode it.
+        Some(
+            TransactionAnswer::Renewed(_)
+            | TransactionAnswer::Followed(_)
+            | TransactionAnswer::Compacted
+            | TransactionAnswer::AlarmsChanged(_)
+            | TransactionAnswer::AuthChanged(_),
+        )
+        | None => Err(KvError::Unknown),
+    }
+}
+
+fn reads(transaction: &Transaction) -> bool {
+    let mut operations = transaction.then.iter().chain(transaction.otherwise.iter().flatten());
+    operations.any(|operation| match operation {
+        Operation::Get { .. } => true,
+        Operation::Nested(nested) => reads(nested),
+        _ => false,
+    })
+}
+
+/// Combines the operations of a transaction with the numbers in its record.
+struct Results<'a> {
+    rows: &'a dyn VersionsRead,
+    seen: u64,
+    numbers: &'a mut dyn Iterator<Item = u64>,
+    /// Number of bytes in the answer so far.
+    size: &'a mut usize,
+}
+
+impl Results<'_> {
+    fn branch(&mut self, transaction: &Transaction) -> io::Result<Branch> {
+        let held = self.next()? == 1;
+        let operations = if held { Some(&transaction.then) } else { transaction.otherwise.as_ref() };
+        let results: io::Result<_> =
+            operations.into_iter().flatten().map(|operation| self.result(operation)).collect();
+        Ok(Branch { held, results: results? })
+    }
+
+    fn result(&mut self, operation: &Operation) -> io::Result<OperationResult> {
+        Ok(match operation {
+            Operation::Get { .. } if self.seen < self.rows.span().oldest => OperationResult::Compacted,
+            Operation::Get { keys, limit } => {
+                let page = Page::read(self.rows, keys, self.seen, *limit, Wanted::Values, self.size)?;
+                OperationResult::Got { items: page.items, more: page.next.is_some() }
+            }
+            Operation::Put { .. } => OperationResult::Put { existed: self.next()? == 1 },
+            Operation::Delete { .. } => OperationResult::Deleted { count: self.next()? },
+            Operation::Revoke { .. } => OperationResult::Revoked { count: self.next()?.checked_sub(1) },
+            Operation::Nested(nested) => OperationResult::Nested(self.branch(nested)?),
+        })
+    }
+
+    fn next(&mut self) -> io::Result<u64> {
+        let missing = || io::Error::other("the record belongs to another transaction");
+        self.numbers.next().ok_or_else(missing)
+    }
+}
+
+/// Returns the error for a refusal.
+pub(crate) fn error(rejection: Rejection) -> Error {
+    match rejection {
+        Rejection::NoLease(lease @ 1..) => Error::LeaseNotFound(lease),
+        Rejection::LeaseExists(lease) => Error::LeaseExists(lease),
+        Rejection::Denied(error) => error.into(),
+        Rejection::Standby(standby) => proposal::too_late(standby).into(),
+        other => KvError::Denied { reason: sentence(other) }.into(),
+    }
+}
+
+/// Returns the reason of a refusal.
+pub(crate) fn sentence(refused: Rejection) -> String {
+    match refused {
+        Rejection::Limit => "the transaction exceeds a limit of the store".to_owned(),
+        Rejection::TooManyKeys => {
+            format!(
+                "{} {CHANGED_KEYS_MAX} keys, and a lease has at most as many, before format level 7 (`kv-client status` \
+                 shows what holds the level)",
+                Denial::TOO_MANY_KEYS
+            )
+        }
+        Rejection::Twice => "the transaction changes a key twice".to_owned(),
+        Rejection::PlainKeys => {
+            "the keys of this range are still being moved to a new format; until then, only single keys can be removed \
+             and compared"
+                .to_owned()
+        }
+        Rejection::LeaseExists(lease) => {
+            format!("the id {lease:x} is not free: a lease has it, or the store gives it itself")
+        }
+        Rejection::NoLease(0) => "a key is put with a new lease, but none was granted".to_owned(),
+        Rejection::NoLease(lease) => no_lease(lease),
+        Rejection::Denied(error) => error.to_string(),
+        Rejection::Standby(standby) => proposal::too_late(standby).to_string(),
+        Rejection::Alarm(kind) => Alarm::from(kind).sentence().to_owned(),
+        Rejection::KeyNotFound => "a put keeps the value or the lease of a key that does not exist".to_owned(),
+        Rejection::Compacted => "a range asks for a revision that is no longer kept".to_owned(),
+        Rejection::FutureRevision => "a range asks for a revision that does not exist yet".to_owned(),
+        Rejection::KeepsTooMuch => "the values that the puts keep are too large together".to_owned(),
+        Rejection::TooManyRanges => "too many deletes name a range".to_owned(),
+        Rejection::Outpaced => "the compared keys change faster than they can be compared".to_owned(),
+    }
+}
+
+/// Returns the outcome of a transaction.
+pub(crate) fn committed(settled: &Settled) -> Answer<'_> {
+    let Settled::Answered(reply) = settled else { return Answer { code: "rejected", ..Answer::OK } };
+    let code = match reply {
+        CommitReply::Committed(Performed { revision, branch, .. }) => {
+            return Answer {
+                code: "committed",
+                revision: Some(*revision),
+                branch: Some(branch),
+                ..Answer::OK
+            };
+        }
+        CommitReply::ConditionFailed { .. } => "condition_failed",
+        CommitReply::RolledBack { .. } => "rolled_back",
+        CommitReply::Rejected { .. } => "rejected",
+    };
+    Answer { code, ..Answer::OK }
+}

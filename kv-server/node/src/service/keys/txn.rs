@@ -1,0 +1,260 @@
+//! Ranges and transactions with etcd's semantics.
+//!
+//! A transaction that only reads is answered from the state of this node. Another one goes through the log, whose
+//! record says at which revision it was performed. Its answer is then read from the history in the same way (`answer`).
+//! All reads hold a pin and take turns with the node's other work (`reading`). Long lists of keys are measured first and
+//! loaded page by page (`listing`, `sorting`), so that an answer may be larger than the memory.
+
+use std::time::Duration;
+
+use kv_client::api::{KvError, Login};
+use kv_port::Error;
+use kv_port::answers::{Reader, Room};
+use kv_port::txn::{Compare, Listing, Op, Performed, Rest, Txn, TxnError, is_one_key};
+use raft_node::command::{Record, Verdict};
+use rpc_core::runtime::Instant;
+
+use self::answer::{Answering, Outcome};
+pub(crate) use self::reading::Reading;
+pub(crate) use self::reading::Readings;
+use super::results;
+use crate::machine::transaction::{Path, Rejection, TransactionAnswer};
+use crate::machine::txn::{KEPT_SIZE_MAX, RANGE_DELETES_MAX, compare, encoding};
+use crate::machine::walk::Effort;
+use crate::machine::{LEVEL_HUGE, LEVEL_TXN, VALUE_SIZE_MAX, keys, sender};
+use crate::plant;
+use crate::replica::proposal;
+use crate::service::admit::admission::Load;
+use crate::service::admit::operation::Operation;
+use crate::service::admit::origin::{Named, Origin, WriteId};
+use crate::service::admit::requests::Answer;
+use crate::service::{Running, Service};
+
+mod answer;
+mod counts;
+mod listing;
+mod reading;
+mod selection;
+mod sorting;
+mod view;
+
+/// Time between two checks whether keys were moved.
+const MOVE_PAUSE: Duration = Duration::from_millis(20);
+
+/// Answer to a transaction, or the reason why it has none. Another attempt would have the same result.
+pub(crate) type Settled = Result<Performed, TxnError>;
+
+impl Service {
+    /// Answers a transaction that only reads, in one attempt.
+    pub(crate) async fn read_txn(
+        &self,
+        origin: Origin<'_>,
+        txn: &Txn,
+        reader: &Reader,
+    ) -> Result<Settled, Error> {
+        let admitted = self.admit(origin, Operation::ReadTxn(txn)).await?;
+        let (running, deadline) = (admitted.running, admitted.deadline);
+        let work = async {
+            if txn.is_serializable() || plant::TXN_READ_UNCONFIRMED.is_planted() && !txn.compare.is_empty() {
+                // A node that has no state yet would answer that there are no keys.
+                running.cluster()?;
+            } else {
+                self.catch_up_together(running, deadline).await?;
+            }
+            // A new copy that begins after this ends the pin of the reading.
+            running.follow.check_readable()?;
+            let reading = Reading::begin(&running.node, &self.readings, txn);
+            let revision = reading.newest();
+            let outcome = Outcome { seen: revision, revision, path: None };
+            let branch =
+                Answering::new(running, reading, reader.clone(), outcome, deadline).branch(txn).await;
+            Ok::<_, Error>(branch.map(|branch| Performed { revision, branch }))
+        };
+        admitted.serve_as(work, summary_of_read).await
+    }
+
+    /// Reads the next page of a list into `room`. The request was authorized with its first page.
+    pub(crate) async fn read_page(
+        &self,
+        origin: Origin<'_>,
+        login: &Login,
+        rest: Rest,
+        room: Room,
+    ) -> Result<Listing, TxnError> {
+        // An answer that has begun is not refused. If its turn does not come in time, it goes on without one.
+        let turn = self.take_turn(origin, login, Load::Range).await;
+        let page = rest.pages.read(room).await?;
+        if let Ok(Some(mut turn)) = turn {
+            turn.weigh(page.loaded_size());
+        }
+        Ok(page)
+    }
+
+    /// Prepares a transaction that writes. Returns `None` while the cluster's format has no such transactions.
+    ///
+    /// The result keeps the revisions for the answer. It serves all attempts, because the first one may be the one that is
+    /// applied.
+    pub(crate) fn prepare_txn(&self, txn: &Txn) -> Option<Reading> {
+        let node = &self.running.get()?.node;
+        (node.level() >= LEVEL_TXN).then(|| Reading::begin(node, &self.readings, txn))
+    }
+
+    /// Checks the rights for all keys of a transaction, which its translation for an earlier format may not name.
+    pub(crate) async fn check_txn(&self, origin: Origin<'_>, txn: &Txn) -> Result<(), Error> {
+        self.admit(origin, Operation::WriteTxn(txn)).await.map(drop)
+    }
+
+    /// Performs a transaction that writes, in one attempt. `reading` is the result of [`Service::prepare_txn`].
+    pub(crate) async fn write_txn(
+        &self,
+        origin: Origin<'_>,
+        name: &dyn Named,
+        txn: &Txn,
+        reading: &Reading,
+        reader: &Reader,
+    ) -> Result<Settled, Error> {
+        let admitted = self.admit(origin, Operation::WriteTxn(txn)).await?;
+        let id = name.id()?;
+        let (running, deadline) = (admitted.running, admitted.deadline);
+        let login = admitted.access.login.clone();
+        let work = async {
+            running.check_cluster(id.cluster)?;
+            let size = txn.size();
+            if size > VALUE_SIZE_MAX {
+                Box::pin(self.require_level(running, LEVEL_HUGE, deadline)).await?;
+            }
+            self.check_room(running, Some(size).filter(|_| !txn.frees_space()), deadline).await?;
+            let record = self.propose_txn(running, id, txn, &login, deadline).await?;
+            settled(running, &record, txn, reading, reader, deadline).await
+        };
+        admitted.serve_as(work, summary_of_write).await
+    }
+
+    async fn propose_txn(
+        &self,
+        running: &Running,
+        id: WriteId,
+        txn: &Txn,
+        login: &Login,
+        deadline: Instant,
+    ) -> Result<Record, Error> {
+        let head = sender::head(login);
+        let command = if has_costly_comparison(txn) {
+            // Boxed so that the frequent requests are small.
+            encoding::encode(&head, &Box::pin(self.checked(running, txn.clone())).await)
+        } else {
+            encoding::encode(&head, txn)
+        };
+        while removes_plain(running, txn) && self.runtime.now() + 2 * MOVE_PAUSE < deadline {
+            self.runtime.sleep(MOVE_PAUSE).await;
+        }
+        let outcome = running.node.write(id.session, id.sequence, id.floor, command, deadline).await;
+        Ok(proposal::settled(outcome, &running.node)?)
+    }
+
+    /// Returns a transaction with the present results of its costly comparisons.
+    async fn checked(&self, running: &Running, mut txn: Txn) -> Txn {
+        let mut reading = Reading::begin(&running.node, &self.readings, &Txn::default());
+        let mut costly = Vec::new();
+        collect_costly(&mut txn, &mut costly);
+        // A lost revision costs only the result. The transaction is correct without it.
+        for compare in &mut costly {
+            compare.checked = reading.check(compare).await.ok();
+        }
+        // Meanwhile, more keys may have changed than one entry can visit.
+        for compare in costly {
+            let newest = reading.newest();
+            let updated =
+                reading.load(newest, |rows| compare::check(rows, compare, &mut { Effort::ENTRY })).await;
+            if let Ok(Some(checked)) = updated {
+                compare.checked = Some(checked);
+            }
+            tokio::task::yield_now().await;
+        }
+        txn
+    }
+}
+
+/// Returns the answer to a transaction whose outcome is `record`.
+///
+/// # Errors
+/// [`KvError::Unknown`] if the write is settled, and another attempt may be able to read the answer.
+async fn settled(
+    running: &Running,
+    record: &Record,
+    txn: &Txn,
+    reading: &Reading,
+    reader: &Reader,
+    deadline: Instant,
+) -> Result<Settled, Error> {
+    let revision = record.revision;
+    let (seen, path) = match TransactionAnswer::decode(&record.detail) {
+        // Somebody has resolved the write before it arrived.
+        _ if record.verdict == Verdict::RolledBack => return Ok(Err(KvError::Deadline.into())),
+        Some(TransactionAnswer::Performed { seen, path, .. }) => (seen, path),
+        Some(TransactionAnswer::Refused(rejection)) => return Ok(Err(refused(rejection))),
+        // A newer version has encoded the result.
+        _ => return Err(KvError::Unknown.into()),
+    };
+    let path: Vec<_> = Path::numbers(&path).collect();
+    let outcome = Outcome { seen, revision, path: Some(path.into_iter()) };
+    match Answering::new(running, reading.clone(), reader.clone(), outcome, deadline).branch(txn).await {
+        Ok(branch) => Ok(Ok(Performed { revision, branch })),
+        Err(TxnError::RevisionLost) if revision == seen => Ok(Err(TxnError::RevisionLost)),
+        Err(TxnError::RevisionLost) => Ok(Err(TxnError::Unanswered { revision })),
+        Err(_) => Err(KvError::Unknown.into()),
+    }
+}
+
+/// Returns the error for a transaction that the state machine refuses.
+fn refused(rejection: Rejection) -> TxnError {
+    match rejection {
+        Rejection::KeyNotFound => TxnError::KeyNotFound,
+        Rejection::Compacted => TxnError::Compacted,
+        Rejection::FutureRevision => TxnError::FutureRevision,
+        Rejection::KeepsTooMuch => TxnError::KeepsTooMuch(KEPT_SIZE_MAX),
+        Rejection::TooManyRanges => TxnError::TooManyRanges(RANGE_DELETES_MAX),
+        Rejection::Outpaced => TxnError::Outpaced,
+        other => results::error(other).into(),
+    }
+}
+
+fn has_costly_comparison(txn: &Txn) -> bool {
+    let in_own = |txn: &Txn| !txn.compare.iter().all(compare::is_cheap);
+    in_own(txn) || txn.any(&|op| matches!(op, Op::Txn(nested) if in_own(nested)))
+}
+
+fn collect_costly<'a>(txn: &'a mut Txn, costly: &mut Vec<&'a mut Compare>) {
+    costly.extend(txn.compare.iter_mut().filter(|compare| !compare::is_cheap(compare)));
+    for op in txn.success.iter_mut().chain(&mut txn.failure) {
+        if let Op::Txn(nested) = op {
+            collect_costly(nested, costly);
+        }
+    }
+}
+
+/// Returns whether a transaction may remove a range while keys are still in plain rows. That ends soon after an update.
+fn removes_plain(running: &Running, txn: &Txn) -> bool {
+    let removes_range = txn.any(&|op| matches!(op, Op::Delete(it) if !is_one_key(&it.keys)));
+    removes_range && running.node.look(|rows, _| !keys::are_adopted(rows))
+}
+
+fn summary_of_read(settled: &Settled) -> Answer<'_> {
+    match settled {
+        Ok(performed) => Answer { size: performed.branch.loaded_size(), ..Answer::OK },
+        Err(TxnError::Compacted | TxnError::RevisionLost) => Answer { code: "compacted", ..Answer::OK },
+        Err(_) => Answer { code: "rejected", ..Answer::OK },
+    }
+}
+
+fn summary_of_write(settled: &Settled) -> Answer<'_> {
+    match settled {
+        Ok(Performed { revision, branch }) => {
+            Answer { code: "committed", revision: Some(*revision), txn_branch: Some(branch), ..Answer::OK }
+        }
+        Err(TxnError::Unanswered { revision }) => {
+            Answer { code: "committed", revision: Some(*revision), ..Answer::OK }
+        }
+        Err(_) => Answer { code: "rejected", ..Answer::OK },
+    }
+}

@@ -1,0 +1,284 @@
+//! Sessions and writes.
+
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use bytes::Bytes;
+use kv_client::api::{
+    CloseRequest, CommitRequest, Expect, KvClient, KvError, Login, OpenRequest, Opened, ResolveRequest,
+    Resolved, Terms, Transaction, Unknowable, WriteAnswer, WriteOp, WriteRequest,
+};
+use kv_port::Error;
+use raft_node::outcome::OpenOutcome;
+use rpc_core::rpc::{CallError, CallOutcome};
+use rpc_core::runtime::Instant;
+
+use super::results::Settled;
+use super::{bound_leases, owners, results};
+use crate::machine::transaction::{Rejection, TransactionCommand, frees_space, uses_plain};
+use crate::machine::{LEVEL_LARGE, LEVEL_TERMS, SMALL_VALUE_SIZE_MAX};
+use crate::replica::{proposal, refusal};
+use crate::service::admit::operation::Operation;
+use crate::service::admit::origin::{Named, Origin, WriteId};
+use crate::service::admit::{access, requests};
+use crate::service::{LEVEL_VERSIONS, Running, Service};
+
+/// Number of sessions that are opened at the same time: enough to keep the log busy.
+pub(crate) const OPENS_MAX: usize = 256;
+/// Maximum number of sessions that are being closed. Further ones are left to expire.
+const CLOSES_MAX: usize = 1_024;
+/// Timeout for closing a session.
+const CLOSE_TIME_MAX: Duration = Duration::from_secs(5);
+/// Time between two checks whether keys were moved.
+const MOVE_PAUSE: Duration = Duration::from_millis(20);
+
+impl Service {
+    /// Opens a session, in one attempt.
+    pub(crate) async fn open_session_for(
+        &self,
+        origin: Origin<'_>,
+        request: OpenRequest,
+    ) -> Result<Opened, Error> {
+        let admitted = self.admit(origin, Operation::OpenSession).await?;
+        let (running, deadline) = (admitted.running, admitted.deadline);
+        let user = admitted.access.direct_user().map(str::to_owned);
+        admitted.serve(open_session(self, running, request, user.as_deref(), deadline)).await
+    }
+
+    /// Writes, in one attempt.
+    pub(crate) async fn write_for(
+        &self,
+        origin: Origin<'_>,
+        name: &dyn Named,
+        op: WriteOp,
+    ) -> Result<WriteAnswer, Error> {
+        let admitted = self.admit(origin, Operation::Write(&op)).await?;
+        let WriteId { cluster, session, sequence, floor } = name.id()?;
+        let request = WriteRequest { cluster, session, sequence, floor, op };
+        let (running, deadline) = (admitted.running, admitted.deadline);
+        let (login, put) = (admitted.access.login.clone(), access::put_key(&request.op));
+        let owned = self.check_session(&admitted, request.session).await;
+        let work = async {
+            owned?;
+            let mut answer = write(self, running, request, &login, deadline).await?;
+            access::hide_written(&running.node, &login, put.as_ref(), &mut answer.reply);
+            Ok::<_, Error>(answer)
+        };
+        admitted.serve_as(work, |answer| requests::written(&answer.reply)).await
+    }
+
+    /// Settles the outcome of a write, in one attempt.
+    pub(crate) async fn resolve_for(
+        &self,
+        origin: Origin<'_>,
+        request: ResolveRequest,
+    ) -> Result<Resolved, Error> {
+        let admitted = self.admit(origin, Operation::Resolve).await?;
+        let (running, deadline) = (admitted.running, admitted.deadline);
+        let owned = self.check_session(&admitted, request.session).await;
+        let work = async {
+            match owned {
+                Ok(()) => Ok(resolve(running, request, deadline).await?),
+                Err(Error::Store(KvError::SessionExpired)) => {
+                    Ok(Resolved::Unknowable(Unknowable::SessionExpired))
+                }
+                Err(error) => Err(error),
+            }
+        };
+        admitted.serve(work).await
+    }
+}
+
+/// Opens a session. `user` is connected with its own key, and owns the session.
+async fn open_session(
+    service: &Service,
+    running: &Running,
+    request: OpenRequest,
+    user: Option<&str>,
+    deadline: Instant,
+) -> Result<Opened, KvError> {
+    let cluster = running.cluster()?;
+    let permit = service.runtime.timeout_at(deadline, service.opens.acquire()).await;
+    let busy = KvError::Busy { retry_after_ms: refusal::RETRY_AFTER_MS };
+    let _permit = permit.ok().and_then(Result::ok).ok_or(busy)?;
+    let (opened, lifetime) = match user {
+        None => running.node.open_session_with_lifetime(request.nonce, deadline).await,
+        Some(user) => {
+            let table = running.node.sessions(0);
+            // Their nonce has no room for a shorter lifetime, so that they leave the rest to others.
+            if table.sessions * 2 > table.sessions_max {
+                return Err(KvError::SessionsFull);
+            }
+            let opened = running.node.open_session(owners::nonce(user, request.nonce), deadline).await;
+            (opened, Duration::from_millis(table.lifetime_ms))
+        }
+    };
+    match opened {
+        OpenOutcome::Opened { session } => {
+            let lifetime_ms = u64::try_from(lifetime.as_millis()).unwrap_or(u64::MAX);
+            Ok(Opened { session, cluster, lifetime_ms, leader: running.other_leader() })
+        }
+        OpenOutcome::SessionsFull => Err(KvError::SessionsFull),
+        OpenOutcome::Refused(refused) => Err(refusal::of(refused, &running.node)),
+        OpenOutcome::Unknown => Err(KvError::Unknown),
+    }
+}
+
+/// Answers immediately, and closes the session in the background, even if the caller has disconnected. A
+/// session that cannot be closed expires.
+pub(crate) async fn close_session(
+    service: &Service,
+    running: &Running,
+    request: CloseRequest,
+) -> Result<(), KvError> {
+    running.check_cluster(request.cluster)?;
+    let closing = Arc::clone(&service.closing);
+    if closing.fetch_add(1, Ordering::Relaxed) >= CLOSES_MAX {
+        closing.fetch_sub(1, Ordering::Relaxed);
+        return Ok(());
+    }
+    let (node, deadline) = (running.node.clone(), service.runtime.now() + CLOSE_TIME_MAX);
+    service.runtime.spawn("session close", async move {
+        let outcome = node.close_session(request.session, deadline).await;
+        tracing::debug!(session = request.session, ?outcome, "session closed");
+        closing.fetch_sub(1, Ordering::Relaxed);
+    });
+    Ok(())
+}
+
+async fn write(
+    service: &Service,
+    running: &Running,
+    request: WriteRequest,
+    sender: &Login,
+    deadline: Instant,
+) -> Result<WriteAnswer, Error> {
+    running.check_cluster(request.cluster)?;
+    if is_large(&request.op) {
+        service.require_level(running, LEVEL_LARGE, deadline).await?;
+    }
+    let frees_space = match &request.op {
+        WriteOp::Put { .. } | WriteOp::Cas { .. } => false,
+        WriteOp::Delete { .. } => true,
+        WriteOp::Txn(txn) => txn.changes.iter().all(|(_, value)| value.is_none()),
+    };
+    service.check_room(running, Some(size_of(&request.op)).filter(|_| !frees_space), deadline).await?;
+    if proposal::needs_leader(&running.node, &request.op)
+        && let Some(leader) = running.node.leader_address()
+    {
+        return Ok(ask_leader(running, leader, request, sender, deadline).await?);
+    }
+    let reply = proposal::write(&running.node, request, sender, deadline).await?;
+    Ok(WriteAnswer { reply, leader: running.other_leader() })
+}
+
+/// Returns the size of the keys and values of a write in bytes.
+fn size_of(op: &WriteOp) -> usize {
+    match op {
+        WriteOp::Put { key, value } | WriteOp::Cas { key, value, .. } => key.len() + value.len(),
+        WriteOp::Delete { key } => key.len(),
+        WriteOp::Txn(txn) => txn.size(),
+    }
+}
+
+/// Returns whether a write exceeds the limits before format level 4.
+fn is_large(op: &WriteOp) -> bool {
+    let is_large = |value: &Bytes| value.len() > SMALL_VALUE_SIZE_MAX;
+    match op {
+        WriteOp::Put { value, .. } => is_large(value),
+        WriteOp::Delete { .. } => false,
+        WriteOp::Cas { expect, value, .. } => {
+            is_large(value) || matches!(expect, Expect::Value(expected) if is_large(expected))
+        }
+        WriteOp::Txn(txn) => txn.size() > SMALL_VALUE_SIZE_MAX,
+    }
+}
+
+/// Sends a write to the leader as its client does.
+async fn ask_leader(
+    running: &Running,
+    leader: SocketAddr,
+    request: WriteRequest,
+    sender: &Login,
+    deadline: Instant,
+) -> Result<WriteAnswer, KvError> {
+    let leader = KvClient::new(running.peer.remote(leader));
+    let mut call = leader.write(request).deadline(deadline);
+    for (key, entry) in sender.to_entries() {
+        call = call.extra(key, entry);
+    }
+    match call.once().await {
+        Ok(WriteAnswer { reply, leader }) => {
+            Ok(WriteAnswer { reply, leader: leader.or_else(|| running.other_leader()) })
+        }
+        Err(CallError::Method(error)) => Err(error),
+        Err(CallError::Rpc(error)) if error.outcome == CallOutcome::NotExecuted => {
+            Err(KvError::NotLeader { leader: running.other_leader() })
+        }
+        Err(CallError::Rpc(_)) => Err(KvError::Unknown),
+    }
+}
+
+pub(crate) async fn commit(
+    service: &Service,
+    running: &Running,
+    request: CommitRequest,
+    (terms, is_bound): (Option<Terms>, bool),
+    sender: &Login,
+    deadline: Instant,
+) -> Result<Settled, Error> {
+    running.check_cluster(request.cluster)?;
+    let level = match terms {
+        _ if request.transaction.size() > SMALL_VALUE_SIZE_MAX => LEVEL_LARGE,
+        Some(_) => LEVEL_TERMS,
+        None => LEVEL_VERSIONS,
+    };
+    service.require_level(running, level, deadline).await?;
+    let size = Some(request.transaction.size()).filter(|_| !frees_space(&request.transaction));
+    service.check_room(running, size, deadline).await?;
+    let CommitRequest { session, sequence, floor, transaction, .. } = request;
+    let attempt = proposal::Attempt::new(session, sequence, floor, &(&transaction, &terms, is_bound))?;
+    let terms = match terms {
+        None if is_bound && transaction.grant_ms.is_some() => {
+            bound_leases::terms(&service.runtime, &running.node)?
+        }
+        terms => terms,
+    };
+    wait_until_moved(service, running, &transaction, terms.as_ref(), deadline).await?;
+    let command = match terms {
+        None => TransactionCommand::Transaction(transaction.clone()),
+        Some(terms) => TransactionCommand::With(transaction.clone(), terms),
+    };
+    let settled = proposal::commit(&running.node, attempt, command, sender, deadline).await?;
+    Ok(results::settled(running, settled, &transaction, deadline).await?)
+}
+
+/// Waits until the ranges that a transaction removes or compares have no keys in plain rows, which is a
+/// matter of time once all members are updated.
+async fn wait_until_moved(
+    service: &Service,
+    running: &Running,
+    transaction: &Transaction,
+    terms: Option<&Terms>,
+    deadline: Instant,
+) -> Result<(), KvError> {
+    // Polled, because this happens only after an update, and moved keys are no changes that a watch reports.
+    let is_plain = || running.node.look(|rows, _| uses_plain(rows, transaction, terms));
+    while is_plain().map_err(|error| KvError::Disk { reason: error.to_string() })? {
+        if service.runtime.now() >= deadline {
+            return Err(KvError::Denied { reason: results::sentence(Rejection::PlainKeys) });
+        }
+        service.runtime.sleep(MOVE_PAUSE).await;
+    }
+    Ok(())
+}
+
+async fn resolve(running: &Running, request: ResolveRequest, deadline: Instant) -> Result<Resolved, KvError> {
+    match running.check_cluster(request.cluster) {
+        Ok(()) => proposal::resolve(&running.node, request, deadline).await,
+        Err(KvError::ForeignCluster { .. }) => Ok(Resolved::Unknowable(Unknowable::ForeignCluster)),
+        Err(error) => Err(error),
+    }
+}

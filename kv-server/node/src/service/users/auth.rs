@@ -1,0 +1,277 @@
+//! Users and roles: requests for them, changes, and the passwords and tokens of users.
+
+use std::net::IpAddr;
+use std::time::Duration;
+
+use bytes::Bytes;
+use kv_client::api::{
+    AuthAnswer, AuthChange, AuthChangeRequest, AuthChanged, AuthError, AuthQuestion, AuthToken, Credentials,
+    KeyRange, KvAuth, KvError, NAME_SIZE_MAX, PASSWORD_SIZE_MAX, Permission,
+};
+use kv_port::Error;
+use raft_node::command::{Record, Verdict};
+use raft_node::machine::VersionsRead;
+use raft_node::outcome::{Consistency, Read};
+use rpc_core::rpc::Ctx;
+use rpc_core::runtime::Instant;
+
+use super::passwords;
+use super::passwords::Checked;
+use super::tokens::{Signer, TokenLife};
+use crate::machine::auth::{self, AuthCommand, Settings, User};
+use crate::machine::transaction::{Rejection, TransactionAnswer, TransactionCommand};
+use crate::machine::{LEVEL_KEYS, LEVEL_LOGINS, LEVEL_USERS, follow};
+use crate::replica::{proposal, refusal};
+use crate::service::admit::operation::Operation;
+use crate::service::admit::origin::{Named, Origin, WriteId};
+use crate::service::admit::requests;
+use crate::service::{Running, Service};
+
+impl KvAuth for Service {
+    async fn auth(&self, ctx: Ctx, question: AuthQuestion) -> Result<AuthAnswer, KvError> {
+        Ok(self.auth_for((&ctx).into(), question).await?)
+    }
+
+    async fn auth_change(&self, ctx: Ctx, request: AuthChangeRequest) -> Result<AuthChanged, KvError> {
+        let AuthChangeRequest { cluster, session, sequence, floor, change } = request;
+        let name = WriteId { cluster, session, sequence, floor };
+        Ok(self.change_auth_for((&ctx).into(), &name, change).await?)
+    }
+
+    async fn authenticate(&self, ctx: Ctx, credentials: Credentials) -> Result<AuthToken, KvError> {
+        Ok(self.authenticate_for((&ctx).into(), credentials).await?)
+    }
+}
+
+impl Service {
+    /// Returns users, roles, or whether authentication is on.
+    pub(crate) async fn auth_for(
+        &self,
+        origin: Origin<'_>,
+        question: AuthQuestion,
+    ) -> Result<AuthAnswer, Error> {
+        let admitted = self.admit(origin, Operation::Auth(&question)).await?;
+        let (running, deadline) = (admitted.running, admitted.deadline);
+        admitted.serve(answer(running, &question, deadline)).await
+    }
+
+    /// Changes users or roles, in one attempt.
+    pub(crate) async fn change_auth_for(
+        &self,
+        origin: Origin<'_>,
+        name: &dyn Named,
+        change: AuthChange,
+    ) -> Result<AuthChanged, Error> {
+        let admitted = self.admit(origin, Operation::AuthChange(&change)).await?;
+        let WriteId { cluster, session, sequence, floor } = name.id()?;
+        let (running, deadline) = (admitted.running, admitted.deadline);
+        let sender = admitted.access.login.clone();
+        let owned = self.check_session(&admitted, session).await;
+        let work = async {
+            owned?;
+            running.check_cluster(cluster)?;
+            let has_key = matches!(change, AuthChange::SetKey { .. });
+            self.require_level(running, if has_key { LEVEL_KEYS } else { LEVEL_USERS }, deadline).await?;
+            let attempt = proposal::Attempt::new(session, sequence, floor, &without_password(&change))?;
+            let command = TransactionCommand::Auth(self.command(running, change, deadline).await?);
+            changed(&proposal::commit(&running.node, attempt, command, &sender, deadline).await?)
+        };
+        admitted.serve_as(work, requests::changed).await
+    }
+
+    /// Returns a token for a user with a password.
+    pub(crate) async fn authenticate_for(
+        &self,
+        origin: Origin<'_>,
+        credentials: Credentials,
+    ) -> Result<AuthToken, Error> {
+        let mut admitted = self.admit(origin, Operation::Authenticate(&credentials.name)).await?;
+        // A login mostly waits, and each host may have a limited number of them.
+        drop(admitted.permit.take());
+        let address = origin.client_address().ip();
+        let (running, deadline) = (admitted.running, admitted.deadline);
+        admitted.serve(self.log_in(running, credentials, address, deadline)).await
+    }
+
+    /// Converts a change from the protocol's type to that of the log, which has hashes instead of passwords.
+    async fn command(
+        &self,
+        running: &Running,
+        change: AuthChange,
+        deadline: Instant,
+    ) -> Result<AuthCommand, KvError> {
+        let store = |password| self.passwords.store(&self.runtime, password, deadline);
+        Ok(match change {
+            AuthChange::Enable => {
+                let mut secret = vec![0; SECRET_SIZE];
+                self.runtime.fill_random(&mut secret);
+                AuthCommand::Enable(secret.into())
+            }
+            AuthChange::Disable => AuthCommand::Disable,
+            AuthChange::AddUser { name, password: None } => AuthCommand::AddUser(name, None),
+            AuthChange::AddUser { name, password: Some(password) } => {
+                AuthCommand::AddUser(name, Some(store(password).await?))
+            }
+            AuthChange::DeleteUser(name) => AuthCommand::DeleteUser(name),
+            AuthChange::ChangePassword { name, password } if running.node.level() >= LEVEL_LOGINS => {
+                AuthCommand::NewPassword(name, store(password).await?)
+            }
+            AuthChange::ChangePassword { name, password } => {
+                AuthCommand::ChangePassword(name, store(password).await?)
+            }
+            AuthChange::SetKey { name, key } => AuthCommand::SetKey(name, key),
+            AuthChange::GrantRole { user, role } => AuthCommand::GrantRole(user, role),
+            AuthChange::RevokeRole { user, role } => AuthCommand::RevokeRole(user, role),
+            AuthChange::AddRole(name) => AuthCommand::AddRole(name),
+            AuthChange::DeleteRole(name) => AuthCommand::DeleteRole(name),
+            AuthChange::GrantPermission { role, permission: Permission { keys, access } } => {
+                AuthCommand::GrantPermission(role, Permission { keys: from_first(keys), access })
+            }
+            AuthChange::RevokePermission { role, keys } => {
+                AuthCommand::RevokePermission(role, from_first(keys))
+            }
+        })
+    }
+
+    /// Returns a token for a user whose password is right.
+    pub(crate) async fn log_in(
+        &self,
+        running: &Running,
+        credentials: Credentials,
+        address: IpAddr,
+        deadline: Instant,
+    ) -> Result<AuthToken, Error> {
+        // No user has such a name or password, and they must not stay in memory.
+        if credentials.name.len() > NAME_SIZE_MAX || credentials.password.len() > PASSWORD_SIZE_MAX {
+            return Err(AuthError::Failed.into());
+        }
+        let read_by = deadline.min(self.runtime.now() + READ_TIME_MAX);
+        // Operators need a snapshot and the status most when there is no quorum. A token for an outdated password gives
+        // nothing else, because every node that has the new one refuses it.
+        let is_alone = !running.node.hears_leader() && self.requires_users();
+        let consistency = if is_alone { Consistency::Stale } else { Consistency::Linearizable };
+        let (settings, user) = read_user(running, &credentials.name, consistency, read_by).await?;
+        let signer = Signer::new(&settings, running.cluster()?).ok_or(AuthError::NotEnabled)?;
+        let stored = user.as_ref().and_then(|user| user.password.as_ref());
+        let checked = self.passwords.check(&self.runtime, &credentials, address, stored, deadline).await?;
+        let Credentials { name, password } = credentials;
+        // Of many logins at once, only those that have computed the hash replace it.
+        let needs_rehash = checked == Checked::Right
+            && !is_alone
+            && running.node.look(|rows, _| follow::standby(rows).is_none())
+            && stored.is_some_and(|stored| passwords::needs_rehash(&password, stored));
+        let failure = || if is_alone { Error::from(KvError::NoQuorum) } else { AuthError::Failed.into() };
+        let user = user.filter(|_| checked != Checked::Wrong).ok_or_else(failure)?;
+        let token = signer.token(&name, user.since, self.token_life().end_s(self.runtime.wall_ms()));
+        if needs_rehash && let Err(error) = self.rehash(running, name, user.since, password, deadline).await {
+            // A later login tries again.
+            tracing::debug!(%error, "the imported hash of a password was not replaced");
+        }
+        Ok(AuthToken { token })
+    }
+
+    /// Replaces the imported hash of a password that was right for a user at [`User::since`].
+    async fn rehash(
+        &self,
+        running: &Running,
+        name: String,
+        since: u64,
+        password: String,
+        deadline: Instant,
+    ) -> Result<(), KvError> {
+        self.require_level(running, LEVEL_LOGINS, deadline).await?;
+        let password = self.passwords.store(&self.runtime, password, deadline).await?;
+        let command = TransactionCommand::Auth(AuthCommand::Rehash { name, since, password }).encode();
+        let command = command.map_err(|error| KvError::Disk { reason: error.to_string() })?;
+        proposal::settled(running.node.submit(command, deadline).await, &running.node).map(drop)
+    }
+
+    /// Returns whether requests need a user, as far as this node knows.
+    pub(crate) fn requires_users(&self) -> bool {
+        self.running.get().is_some_and(|running| running.node.look(|rows, _| auth::is_on(rows)))
+    }
+
+    pub(crate) fn token_life(&self) -> TokenLife {
+        self.token_life.get().copied().unwrap_or_default()
+    }
+
+    /// Returns the signer of tokens, or `None` while authentication is off.
+    pub(crate) fn signer(&self) -> Option<Signer> {
+        let running = self.running.get()?;
+        let settings = running.node.look(|rows, _| auth::settings(rows)).ok()?;
+        Signer::new(&settings, running.cluster().ok()?)
+    }
+}
+
+/// Returns a change for its digest, which is stored and would make a password quick to guess.
+fn without_password(change: &AuthChange) -> AuthChange {
+    let mut change = change.clone();
+    if let AuthChange::AddUser { password: Some(password), .. }
+    | AuthChange::ChangePassword { password, .. } = &mut change
+    {
+        password.clear();
+    }
+    change
+}
+
+async fn read_user(
+    running: &Running,
+    name: &str,
+    consistency: Consistency,
+    deadline: Instant,
+) -> Result<(Settings, Option<User>), KvError> {
+    let user = |rows: &dyn VersionsRead| Ok((auth::settings(rows)?, auth::user(rows, name)?));
+    let read = running.node.read_versions(consistency, deadline, user).await;
+    read.map(|read| read.value).map_err(|error| refusal::of_read(error, &running.node))
+}
+
+async fn answer(running: &Running, question: &AuthQuestion, deadline: Instant) -> Result<AuthAnswer, Error> {
+    let find = |rows: &dyn VersionsRead| {
+        Ok(match question {
+            AuthQuestion::Status => {
+                let (enabled, revision) = (auth::is_on(rows), auth::settings(rows)?.revision);
+                Ok(AuthAnswer::Status { enabled, revision })
+            }
+            AuthQuestion::Users => Ok(AuthAnswer::Names(auth::users(rows)?)),
+            AuthQuestion::Roles => Ok(AuthAnswer::Names(auth::roles(rows)?)),
+            AuthQuestion::User(name) => {
+                let user = auth::user(rows, name)?.ok_or(AuthError::UserNotFound);
+                user.map(|user| AuthAnswer::Names(user.roles))
+            }
+            AuthQuestion::Role(name) => {
+                let role = auth::role(rows, name)?.ok_or(AuthError::RoleNotFound);
+                role.map(|role| AuthAnswer::Permissions(role.permissions))
+            }
+        })
+    };
+    let read = running.node.read_versions(Consistency::Linearizable, deadline, find).await;
+    let Read { value, .. } = read.map_err(|error| refusal::of_read(error, &running.node))?;
+    value.map_err(Into::into)
+}
+
+/// Returns a range as clients of etcd write it, who cannot name an empty key: from the least key on.
+fn from_first(KeyRange { from, to }: KeyRange) -> KeyRange {
+    KeyRange { from: from.max(Bytes::from_static(&[0])), to }
+}
+
+fn changed(record: &Record) -> Result<AuthChanged, Error> {
+    match (record.verdict, TransactionAnswer::decode(&record.detail)) {
+        (Verdict::Applied, Some(TransactionAnswer::AuthChanged(None))) => {
+            Ok(AuthChanged::Done { revision: record.revision })
+        }
+        (Verdict::Applied, Some(TransactionAnswer::AuthChanged(Some(error)))) => {
+            Ok(AuthChanged::Refused(error))
+        }
+        (Verdict::Applied, Some(TransactionAnswer::Refused(Rejection::Denied(error)))) => Err(error.into()),
+        (Verdict::Applied, Some(TransactionAnswer::Refused(Rejection::Standby(standby)))) => {
+            Err(proposal::too_late(standby).into())
+        }
+        // Nobody resolves a change while it is sent. Its answer is then the outcome.
+        _ => Err(KvError::Unknown.into()),
+    }
+}
+
+/// Size of the secret that signs tokens, in bytes.
+const SECRET_SIZE: usize = 32;
+/// Maximum time for which a login waits for a quorum. It may wait longer for its hash.
+const READ_TIME_MAX: Duration = Duration::from_secs(5);

@@ -1,0 +1,75 @@
+//! Extension of the tokens that are in use: in the background, and many in one log entry.
+
+use std::collections::BTreeSet;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use kv_client::api::KvError;
+use raft_node::Node;
+use rpc_core::runtime::Runtime;
+
+use super::tokens::TokenLife;
+use crate::machine::auth::AuthCommand;
+use crate::machine::token_ends::{EXTENDED_MAX, Extension, TokenId};
+use crate::machine::transaction::TransactionCommand;
+use crate::machine::{KvMachine, LEVEL_LOGINS};
+use crate::replica::proposal;
+
+/// Tokens that are being extended, or wait for that. One task runs while there are any.
+#[derive(Clone, Default)]
+pub(crate) struct Extensions(Arc<Mutex<BTreeSet<TokenId>>>);
+
+impl Extensions {
+    /// Extends a token soon. If that fails, its next use tries again.
+    pub(crate) fn add(&self, runtime: &Runtime, node: &Node<KvMachine>, token: TokenId, life: TokenLife) {
+        if node.level() < LEVEL_LOGINS {
+            return;
+        }
+        let mut waiting = self.lock();
+        let has_task = !waiting.is_empty();
+        waiting.insert(token);
+        if !has_task {
+            runtime.spawn("token extensions", self.clone().extend_all(runtime.clone(), node.clone(), life));
+        }
+    }
+
+    async fn extend_all(self, runtime: Runtime, node: Node<KvMachine>, life: TokenLife) {
+        loop {
+            let tokens: Vec<_> = self.lock().iter().take(EXTENDED_MAX).cloned().collect();
+            if let Err(error) = propose(&runtime, &node, tokens.clone(), life).await {
+                tracing::debug!(%error, "tokens were not extended");
+            }
+            // Meanwhile this node applies the entry. Until then, each use of these tokens would add them again.
+            runtime.sleep(PAUSE).await;
+            let mut waiting = self.lock();
+            for token in &tokens {
+                waiting.remove(token);
+            }
+            if waiting.is_empty() {
+                return;
+            }
+        }
+    }
+
+    fn lock(&self) -> MutexGuard<'_, BTreeSet<TokenId>> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+async fn propose(
+    runtime: &Runtime,
+    node: &Node<KvMachine>,
+    tokens: Vec<TokenId>,
+    life: TokenLife,
+) -> Result<(), KvError> {
+    let wall_ms = runtime.wall_ms();
+    let extension = Extension { now_s: wall_ms / 1_000, end_s: life.end_s(wall_ms), tokens };
+    let command = TransactionCommand::Auth(AuthCommand::ExtendTokens(extension)).encode();
+    let command = command.map_err(|error| KvError::Disk { reason: error.to_string() })?;
+    proposal::settled(node.submit(command, runtime.now() + TIMEOUT).await, node).map(drop)
+}
+
+/// Pause after a log entry with extensions.
+const PAUSE: Duration = Duration::from_millis(50);
+/// Timeout of such an entry.
+const TIMEOUT: Duration = Duration::from_secs(5);

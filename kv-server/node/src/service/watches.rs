@@ -1,0 +1,5 @@
+//! Changes of keys for the clients that wait for them, on both ports. Nothing here writes.
+
+mod history;
+pub(crate) mod subscriptions;
+mod watch;

@@ -1,0 +1,77 @@
+//! Methods that tell who changed a key.
+
+use std::io;
+
+use kv_client::api::{
+    AuditReply, AuditRequest, AuditedChange, ChangesRequest, HistoryReply, KvAudit, KvError, VersionsRequest,
+};
+use kv_port::Error;
+use raft_node::machine::VersionsRead;
+use rpc_core::rpc::Ctx;
+
+use super::subscriptions::Changed;
+use super::watch::{Found, IfLarge};
+use crate::service::Service;
+use crate::service::admit::operation::Operation;
+use crate::service::admit::origin::Origin;
+use crate::service::admit::requests;
+use crate::service::keys::read::{self, writer};
+
+impl KvAudit for Service {
+    async fn audit(&self, ctx: Ctx, request: AuditRequest) -> Result<AuditReply, KvError> {
+        let mut admitted = self.admit(&ctx, Operation::Changes(&request.keys)).await?;
+        // As a watch, this mostly waits.
+        drop(admitted.permit.take());
+        let (running, deadline) = (admitted.running, admitted.deadline);
+        let AuditRequest { keys, after, wait_ms } = request;
+        let poll = self.long_poll(
+            (&ctx).into(),
+            &admitted,
+            &ChangesRequest { keys, after, wait_ms, previous: false },
+        );
+        let work = async move {
+            self.require_versions(running, deadline).await?;
+            read::reach(running, after, deadline).await?;
+            let Found { changes, next } = poll.answer(IfLarge::Refuse, audited).await?;
+            Ok::<_, Error>(AuditReply {
+                changes,
+                revision: next.revision_before(),
+                cluster: running.cluster()?,
+            })
+        };
+        admitted.serve(work).await
+    }
+
+    async fn history(&self, ctx: Ctx, request: VersionsRequest) -> Result<HistoryReply, KvError> {
+        Ok(self.history_for((&ctx).into(), request).await?)
+    }
+}
+
+impl Service {
+    /// Returns the versions of a key with their writers.
+    pub(crate) async fn history_for(
+        &self,
+        origin: Origin<'_>,
+        request: VersionsRequest,
+    ) -> Result<HistoryReply, Error> {
+        let admitted = self.admit(origin, Operation::Versions(&request.key)).await?;
+        let (running, deadline) = (admitted.running, admitted.deadline);
+        let read = move || read::versions(self, running, request.clone(), deadline);
+        admitted.serve_as(self.turns.serve(deadline, read), requests::read).await
+    }
+}
+
+fn audited(
+    changed: Changed,
+    state: &dyn VersionsRead,
+    _previous_left: &mut usize,
+) -> io::Result<AuditedChange> {
+    let written = state.version_written(&changed.row_key, &changed.version)?;
+    Ok(AuditedChange {
+        key: changed.key(),
+        revision: changed.version.revision,
+        version: changed.version.number,
+        time_ms: written.time_ms,
+        writer: writer(&written),
+    })
+}

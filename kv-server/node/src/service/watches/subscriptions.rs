@@ -1,0 +1,269 @@
+//! Subscriptions: the engine of all watches, at the HTTP port ([`kv_port::watch`]) and over UDP (`watch`).
+//!
+//! One task compares each change with the watched ranges (`hub`), and marks the watches that have something to report
+//! (`registry`). A stream takes them in turn when it is polled, finds their changes in the history (`pages`), and loads
+//! their values (`source`).
+//!
+//! All of this runs on the workers. The node only wakes the hub, once per round of entries, whatever the number of watches.
+//! It applies no entry while the index is read, so each look at it is short.
+
+mod hub;
+mod index;
+mod pages;
+mod registry;
+mod source;
+
+use std::sync::Arc;
+use std::task::{Context, Poll, ready};
+use std::time::Duration;
+
+use kv_client::api::{Caller, KeyRange, KvError, Login, Standby};
+use kv_port::Error;
+use kv_port::watch::{Position, Selection, Update, Watch};
+use raft_node::host::{Compacted, Pin};
+use rpc_core::runtime::BoxFuture;
+
+pub(crate) use self::hub::Hub;
+pub(crate) use self::pages::Changed;
+use self::pages::{Division, Planner};
+use self::registry::{NewWatch, Next, Turn, WatchId};
+pub(crate) use self::source::Source;
+use self::source::{check_kept, compacted};
+use crate::follow::fenced;
+use crate::machine::rights::{self, Needs};
+use crate::machine::{auth, compaction, follow};
+use crate::plant;
+use crate::replica::readiness;
+use crate::service::admit::admission::Client;
+
+/// Watches of one stream.
+pub(crate) struct Subscriber {
+    hub: Arc<Hub>,
+    stream: u64,
+    client: Client,
+    login: Login,
+    /// Turn whose changes were too many for one read.
+    unfinished: Option<(Turn, Planner)>,
+    /// Source of the pages of the last update.
+    reported: Option<Source>,
+    /// Wait before the next look for a leader.
+    pause: Option<BoxFuture<()>>,
+}
+
+impl Subscriber {
+    /// Creates a stream of the port.
+    pub(crate) fn new(hub: Arc<Hub>, client: Client, login: Login) -> Self {
+        Self::open(hub, client, login, Division::Revisions)
+    }
+
+    /// Creates the stream of a call over UDP. The call checks the rights itself.
+    pub(crate) fn of_call(hub: Arc<Hub>, client: Client) -> Self {
+        Self::open(hub, client, Caller::Root.into(), Division::Answers)
+    }
+
+    fn open(hub: Arc<Hub>, client: Client, login: Login, division: Division) -> Self {
+        let stream = hub.registry().open_stream(login.caller != Caller::Root, division);
+        Self { hub, stream, client, login, unfinished: None, reported: None, pause: None }
+    }
+
+    /// Returns the revision that the node has applied.
+    pub(crate) fn revision(&self) -> u64 {
+        self.hub.node.look(|rows, _| rows.span().newest)
+    }
+
+    /// Adds a watch in the state that the node has applied, and returns the revision of that state.
+    pub(crate) fn add(&mut self, id: i64, watch: &Watch) -> Result<u64, Error> {
+        let node = &self.hub.node;
+        readiness::check_data(node)?;
+        if node.level() == 0 {
+            // There is no history yet, as in the first moments of a cluster.
+            return Err(KvError::NotLeader { leader: None }.into());
+        }
+        self.check_fence()?;
+        self.check_rights(&watch.keys)?;
+        let is_excluded = plant::START_EXCLUDED.is_planted();
+        let after = watch.start.map(|start| start.saturating_sub(u64::from(!is_excluded)));
+        let start = match after {
+            Some(after) => Some((Position::after(after), self.pin_start(after)?)),
+            None => None,
+        };
+        Ok(self.register(id, &watch.keys, watch.selection, start))
+    }
+
+    /// Adds a watch from a place on, as long as the history has it, whatever was compacted at the port.
+    pub(crate) fn add_from(
+        &mut self,
+        id: i64,
+        keys: &KeyRange,
+        selection: Selection,
+        from: Position,
+    ) -> Result<(), Error> {
+        let node = &self.hub.node;
+        node.look(|rows, _| check_kept(rows, from))?;
+        let pin = node.pin_at(from.revision_before()).map_err(|Compacted { begin }| compacted(begin))?;
+        self.register(id, keys, selection, Some((from, pin)));
+        Ok(())
+    }
+
+    /// Registers a watch that begins at a pinned place, or else now. Returns the present revision.
+    fn register(
+        &self,
+        id: i64,
+        keys: &KeyRange,
+        selection: Selection,
+        start: Option<(Position, Pin)>,
+    ) -> u64 {
+        // While the registry is locked, the hub gets no further than the revision that is read here.
+        let mut registry = self.hub.registry();
+        let present = self.hub.node.pin();
+        let newest = present.revision();
+        let (from, pin) = start.unzip();
+        let from = from.unwrap_or_else(|| Position::after(newest));
+        let history = pin.filter(|_| from.revision <= newest);
+        if !registry.is_followed() {
+            registry.begin_following(present);
+            self.hub.start();
+        }
+        registry
+            .add(WatchId { stream: self.stream, id }, NewWatch { keys, selection, from, newest, history });
+        newest
+    }
+
+    /// Pins the revision after which a new watch reports changes.
+    fn pin_start(&self, after: u64) -> Result<Pin, Error> {
+        let node = &self.hub.node;
+        // As in etcd, a watch may start at the revision of the compaction.
+        let allowed =
+            node.look(|rows, _| compaction::compacted(rows)).map_err(Error::disk)?.saturating_sub(1);
+        match node.pin_at(after.max(allowed)) {
+            Ok(pin) if after >= allowed => Ok(pin),
+            Ok(_) => Err(compacted(allowed)),
+            Err(Compacted { begin }) => Err(compacted(begin)),
+        }
+    }
+
+    pub(crate) fn remove(&mut self, id: i64) {
+        self.unfinished.take_if(|(turn, _)| turn.id == id);
+        self.hub.registry().remove(WatchId { stream: self.stream, id });
+        self.hub.note_removal();
+    }
+
+    /// As [`kv_port::watch::Subscription::progress_of`].
+    pub(crate) fn progress_of(&self, id: i64) -> Option<u64> {
+        self.hub.registry().progress_of(WatchId { stream: self.stream, id })
+    }
+
+    /// Returns the place before which a watch has reported everything.
+    pub(crate) fn position_of(&self, id: i64) -> Position {
+        self.hub.registry().position_of(WatchId { stream: self.stream, id })
+    }
+
+    /// As [`kv_port::watch::Subscription::request_progress`].
+    pub(crate) fn request_progress(&mut self) -> bool {
+        let revision = self.revision();
+        self.hub.registry().request_progress(self.stream, revision)
+    }
+
+    /// As [`kv_port::watch::Subscription::poll_update`].
+    pub(crate) fn poll_update(&mut self, cx: &mut Context<'_>) -> Poll<Update> {
+        self.reported = None;
+        for _ in 0..READS_PER_POLL {
+            if let Some(pause) = &mut self.pause {
+                ready!(pause.as_mut().poll(cx));
+                self.pause = None;
+            }
+            let (turn, planner) = match self.unfinished.take() {
+                Some(unfinished) => unfinished,
+                None => match self.hub.registry().next(self.stream, cx.waker()) {
+                    Next::Turn(turn) => {
+                        let planner = Planner::new(turn.wanted);
+                        (turn, planner)
+                    }
+                    Next::Progress(revision) => return Poll::Ready(Update::Progress(revision)),
+                    Next::Nothing => return Poll::Pending,
+                },
+            };
+            let id = turn.id;
+            match self.take_turn(turn, planner) {
+                Ok(Some(update)) => return Poll::Ready(update),
+                Ok(None) => {}
+                Err(error) => {
+                    self.remove(id);
+                    return Poll::Ready(Update::Ended { id, error });
+                }
+            }
+        }
+        // The other tasks run first.
+        cx.waker().wake_by_ref();
+        Poll::Pending
+    }
+
+    /// Looks for the next changes of a watch, with one read of the history at most.
+    fn take_turn(&mut self, mut turn: Turn, mut planner: Planner) -> Result<Option<Update>, Error> {
+        readiness::check_data(&self.hub.node)?;
+        self.check_fence()?;
+        let needs_rights = self.check_rights(&turn.feed.keys)?;
+        if needs_rights && !self.hub.node.hears_leader() {
+            // The rights may have changed without this node.
+            self.pause = Some(self.hub.runtime.sleep(LEADER_INTERVAL));
+            self.unfinished = Some((turn, planner));
+            return Ok(None);
+        }
+        let (hub, feed) = (Arc::clone(&self.hub), Arc::clone(&turn.feed));
+        let mut source = Source { hub, client: self.client, feed, pin: Arc::clone(&turn.pin) };
+        let mut plan = turn.feed.shared_plan(turn.wanted);
+        if plan.is_none() {
+            plan = source.look(turn.wanted.from, |rows| planner.step(rows, &turn.feed))?;
+            turn.pin = Arc::clone(&source.pin);
+        }
+        let Some(plan) = plan else {
+            self.unfinished = Some((turn, planner));
+            return Ok(None);
+        };
+        self.hub.registry().advance(WatchId { stream: self.stream, id: turn.id }, plan.next, &turn.pin);
+        if plan.pages.is_empty() {
+            return Ok(None);
+        }
+        self.reported = Some(source);
+        Ok(Some(Update::Changes { id: turn.id, revision: plan.next.revision_before(), pages: plan.pages }))
+    }
+
+    /// Returns the source of the pages of the last update.
+    pub(crate) fn source(&self) -> Source {
+        self.reported.clone().expect("a page belongs to the last update")
+    }
+
+    /// Checks that the changes have not moved to another cluster, where the client must continue.
+    fn check_fence(&self) -> Result<(), Error> {
+        match self.hub.node.look(|rows, _| follow::standby(rows)) {
+            Some(Standby::Fenced) => Err(fenced().into()),
+            Some(Standby::Follows) | None => Ok(()),
+        }
+    }
+
+    /// Checks that the client may read the keys. Returns whether that needs a right.
+    fn check_rights(&self, keys: &KeyRange) -> Result<bool, Error> {
+        if self.login.caller == Caller::Root {
+            return Ok(false);
+        }
+        self.hub.node.look(|rows, _| {
+            if !auth::is_on(rows) {
+                return Ok(false);
+            }
+            rights::check(rows, &self.login, &Needs::read(keys.clone())).map_err(Error::disk)??;
+            Ok(true)
+        })
+    }
+}
+
+impl Drop for Subscriber {
+    fn drop(&mut self) {
+        self.hub.registry().close_stream(self.stream);
+        self.hub.note_removal();
+    }
+}
+
+/// Number of reads of the history without a result after which a stream lets other tasks run.
+const READS_PER_POLL: usize = 8;
+/// Interval at which a stream looks for a leader while the changes for a user wait for one.
+const LEADER_INTERVAL: Duration = Duration::from_millis(100);

@@ -1,0 +1,132 @@
+//! Watches over UDP: calls that return the next changes of keys, or wait for one.
+
+mod plain;
+mod poll;
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use kv_client::api::{
+    At, Change, ChangesReply, ChangesRequest, KeyRange, KvChangesPart, KvError, PartReply, PartRequest,
+};
+use kv_port::watch::Position;
+use kv_port::{Asker, Error};
+use rpc_core::rpc::Ctx;
+
+pub(crate) use self::poll::{Found, IfLarge, LongPoll};
+use super::subscriptions::{Changed, Hub, Subscriber};
+use crate::service::admit::operation::Operation;
+use crate::service::admit::origin::Origin;
+use crate::service::admit::turns::AnswerSize;
+use crate::service::keys::read::reach;
+use crate::service::{Admitted, Running, Service};
+
+impl KvChangesPart for Service {
+    async fn changes_part(&self, ctx: Ctx, request: PartRequest) -> Result<PartReply, KvError> {
+        let PartRequest { keys, after, offset, previous } = request;
+        let admitted = self.admit(&ctx, Operation::Changes(&keys)).await?;
+        let request = ChangesRequest { keys, after, wait_ms: 0, previous };
+        let mut poll = self.long_poll((&ctx).into(), &admitted, &request);
+        poll.from.offset = usize::try_from(offset).unwrap_or(usize::MAX);
+        let work = async move {
+            // Another node has answered with the first part, and this one may not have the revision yet.
+            let revision = after.revision.saturating_add(u64::from(offset > 0));
+            let Found { changes, next } = poll.changes(At { revision, ..after }, IfLarge::Divide).await?;
+            let (revision, offset) = (next.revision_before(), next.offset as u64);
+            Ok::<_, Error>(PartReply { changes, revision, offset, cluster: poll.running.lineage()? })
+        };
+        admitted.serve(work).await
+    }
+}
+
+impl Service {
+    /// Returns the changes after a revision, or waits for one.
+    pub(crate) async fn serve_changes(
+        &self,
+        origin: Origin<'_>,
+        mut admitted: Admitted<'_>,
+        request: ChangesRequest,
+    ) -> Result<ChangesReply, Error> {
+        // A watch mostly waits, and their number has its own limit.
+        drop(admitted.permit.take());
+        let (mut poll, after) = (self.long_poll(origin, &admitted, &request), request.after);
+        drop(request);
+        let work = async move {
+            let Found { changes, next } = poll.changes(after, IfLarge::Refuse).await?;
+            Ok::<_, Error>(ChangesReply {
+                changes,
+                revision: next.revision_before(),
+                cluster: poll.running.lineage()?,
+            })
+        };
+        admitted.serve(work).await
+    }
+
+    pub(crate) fn long_poll<'a>(
+        &'a self,
+        origin: Origin<'_>,
+        admitted: &Admitted<'a>,
+        request: &ChangesRequest,
+    ) -> LongPoll<'a> {
+        let KeyRange { from, to } = &request.keys;
+        let wait = Duration::from_millis(request.wait_ms.into());
+        LongPoll {
+            service: self,
+            running: admitted.running,
+            client: self.client(origin, &admitted.access.login),
+            // The keys of the request keep the memory of the whole received datagram.
+            keys: KeyRange {
+                from: Bytes::copy_from_slice(from),
+                to: to.as_deref().map(Bytes::copy_from_slice),
+            },
+            from: Position::after(request.after.revision),
+            previous: request.previous,
+            end: admitted.deadline.min(self.runtime.now() + wait),
+            deadline: admitted.deadline,
+        }
+    }
+
+    /// Returns a stream without watches for a client of the port.
+    pub(crate) fn subscriber(&self, running: &Running, asker: &Asker) -> Subscriber {
+        let client = self.client(Origin::Port { asker, deadline: self.runtime.now() }, &asker.login);
+        Subscriber::new(Arc::clone(self.hub(running)), client, asker.login.clone())
+    }
+
+    fn hub(&self, running: &Running) -> &Arc<Hub> {
+        self.hub.get_or_init(|| {
+            Arc::new(Hub::new(
+                running.node.clone(),
+                self.workers.runtime().clone(),
+                Arc::clone(&self.admission),
+            ))
+        })
+    }
+}
+
+impl LongPoll<'_> {
+    /// Returns the next changes with their values, once the node has applied `needed`.
+    async fn changes(&mut self, needed: At, if_large: IfLarge) -> Result<Found<Change>, Error> {
+        let Self { service, running, deadline, .. } = *self;
+        if self.previous {
+            // Only the history has the states before the changes.
+            service.require_versions(running, deadline).await?;
+        }
+        reach(running, needed, deadline).await?;
+        if plain::is_next(running, self.from.revision_before()) {
+            // Boxed because it is large, and few requests need it.
+            let found = Box::pin(service.turns.serve(deadline, || plain::changes(self))).await?;
+            if !found.changes.is_empty() || plain::is_next(running, found.next.revision_before()) {
+                return Ok(found);
+            }
+            self.from = found.next;
+        }
+        self.answer(if_large, Changed::read).await
+    }
+}
+
+impl AnswerSize for Found<Change> {
+    fn size(&self) -> usize {
+        self.changes.iter().map(AnswerSize::size).sum()
+    }
+}

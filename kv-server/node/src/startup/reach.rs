@@ -1,0 +1,132 @@
+//! Finds the likely cause when another member does not answer.
+//!
+//! A node stays silent about a packet that it cannot read, so a wrong key looks like a firewall. Two kinds of datagrams
+//! are answered whatever the key is, a small one and one of full size. Which of them come back tells the causes apart.
+
+use std::collections::BTreeMap;
+use std::future::poll_fn;
+use std::net::SocketAddr;
+use std::time::Duration;
+
+use futures_util::future::join_all;
+use kv_client::api::Unreachable;
+use raft_node::status::{Role, Status};
+use rpc_core::endpoint::Transmit;
+use rpc_core::wire::{Ecn, probe};
+
+use super::setup::{Contact, Life};
+use crate::server::Server;
+use crate::service::cluster::silence::Silence;
+
+/// Keeps the causes in the status up to date, and logs each new one. Never completes.
+pub(super) async fn keep_explaining(life: &Life, server: &Server) {
+    let mut suspects_before = Vec::new();
+    let mut logged = BTreeMap::new();
+    loop {
+        life.runtime.sleep(INTERVAL).await;
+        let suspects = suspects(life, &server.node().status());
+        // A start or an election is over by the next look.
+        let lasting: Vec<String> =
+            suspects.iter().filter(|it| suspects_before.contains(*it)).cloned().collect();
+        suspects_before = suspects;
+
+        let silences = examine(life, &lasting).await;
+        logged.retain(|address, _| lasting.contains(address));
+        for silence in &silences {
+            if logged.insert(silence.address.clone(), silence.clone()).as_ref() == Some(silence) {
+                continue;
+            }
+            match silence.cause {
+                Unreachable::Silent => tracing::info!("{silence}"),
+                _ => tracing::warn!("{silence}"),
+            }
+        }
+        server.tell_silences(silences);
+    }
+}
+
+/// Returns one of the members at these addresses that runs, but cannot be reached.
+pub(super) async fn out_of_reach(life: &Life, addresses: &[String]) -> Option<Silence> {
+    examine(life, addresses).await.into_iter().find(Silence::is_running)
+}
+
+/// Returns the addresses of the members that this node needs and does not hear.
+fn suspects(life: &Life, own: &Status) -> Vec<String> {
+    let is_ready = own.is_ready();
+    if own.members.is_empty() && !is_ready {
+        return life.others();
+    }
+    let is_heard = |age: Option<Duration>| own.role != Role::Leader || age.is_some_and(|age| age < INTERVAL);
+    let others = own.members.iter().filter(|member| member.id != own.id);
+    others
+        .filter(|member| !is_ready || !is_heard(member.ack_age))
+        .map(|member| member.address.clone())
+        .collect()
+}
+
+async fn examine(life: &Life, addresses: &[String]) -> Vec<Silence> {
+    if addresses.is_empty() {
+        return Vec::new();
+    }
+    let Ok(contact) = life.contact(addresses) else { return Vec::new() };
+    join_all(addresses.iter().map(|address| silence_of(life, &contact, address)))
+        .await
+        .into_iter()
+        .flatten()
+        .collect()
+}
+
+/// Returns `None` if the member answers.
+async fn silence_of(life: &Life, contact: &Contact, address: &str) -> Option<Silence> {
+    let sockets = contact.client.addresses(address).await.unwrap_or_default();
+    let mut silence = Silence { address: address.to_owned(), cause: Unreachable::Unresolved, details: None };
+    for socket in sockets {
+        if contact.answers(socket).await {
+            return None;
+        }
+        silence.details = life.surroundings.distrust(socket);
+        silence.cause = match cause_at(life, socket).await {
+            Unreachable::OtherKey | Unreachable::UdpBlocked if silence.details.is_some() => {
+                Unreachable::Certificate
+            }
+            cause => cause,
+        };
+        // The member may have started in the meantime.
+        if silence.cause != Unreachable::Silent {
+            return (!contact.answers(socket).await).then_some(silence);
+        }
+    }
+    Some(silence)
+}
+
+async fn cause_at(life: &Life, socket: SocketAddr) -> Unreachable {
+    // In this order, a member that starts between two questions passes the later ones.
+    let has_tcp = life.surroundings.answers_tcp(socket).await;
+    if !is_answered(life, socket, &probe::small()).await {
+        return if has_tcp { Unreachable::UdpBlocked } else { Unreachable::Silent };
+    }
+    if is_answered(life, socket, &probe::large()).await { Unreachable::OtherKey } else { Unreachable::Mtu }
+}
+
+async fn is_answered(life: &Life, destination: SocketAddr, datagram: &[u8]) -> bool {
+    let Ok(socket) = life.surroundings.socket() else { return false };
+    let transmit =
+        Transmit { destination, source: None, size: datagram.len(), segment_size: None, ecn: Ecn::NotEct };
+    let mut received = Vec::new();
+    for _ in 0..PROBES {
+        let exchange = async {
+            poll_fn(|cx| socket.poll_send(cx, &transmit, datagram)).await;
+            poll_fn(|cx| socket.poll_recv(cx, &mut received)).await
+        };
+        if matches!(life.runtime.timeout(PROBE_TIME, exchange).await, Ok(Ok(()))) {
+            return true;
+        }
+    }
+    false
+}
+
+/// Time between two looks.
+const INTERVAL: Duration = Duration::from_secs(2);
+/// Number of datagrams of each kind, so that a loss is not taken for a cause, and the time for each.
+const PROBES: usize = 5;
+const PROBE_TIME: Duration = Duration::from_millis(200);

@@ -1,0 +1,265 @@
+//! `kv-server restore --until` and `kv-server backup verify`.
+//!
+//! The operator types the same `restore` on each machine. The member with the lowest id gets the data, and knows the
+//! addresses of the others. These only check the backup and their folders: they get the data from that member when they
+//! start, so all members have the same state even if their commands have chosen different moments.
+
+use std::path::Path;
+
+use kv_backup::{Archive, Catalogue, Proof, Reader, Series, Until, choose, holding, prove_and_report};
+use kv_client::api::Point;
+use kv_client::calendar::rfc3339;
+use kv_client::point;
+use kv_server::offline;
+use raft_node::offline::{Founded, describe_restore};
+use rpc_core::runtime::Runtime;
+use serde::Serialize;
+
+use super::backup_list::catalogues;
+use super::report::{Format, count, print_json};
+use crate::config::backup::BackupArgs;
+use crate::config::settings::ConfigError;
+use crate::config::{FounderArgs, FounderConfig, backup_place};
+use crate::node::data_folder;
+use crate::process::exit::Exit;
+use crate::process::output::print;
+use crate::process::owner;
+use crate::process::runtime::run;
+
+/// Flags that select a state in the backups.
+#[derive(Clone, Debug, clap::Args)]
+pub(crate) struct ChainArgs {
+    /// State in the backups: `latest`, a revision, or a time such as 14:02, 2026-03-01T13:02:00Z or '10m ago'
+    #[arg(long, value_name = "POINT")]
+    until: Option<String>,
+    /// Id of the cluster whose backups are meant, or its beginning, as `backup list` shows it
+    #[arg(long, value_name = "ID")]
+    cluster: Option<String>,
+    #[command(flatten)]
+    place: BackupArgs,
+}
+
+/// Chain that was read without an error.
+struct Verified {
+    archive: Archive,
+    series: Series,
+    /// Name of the history, as `--cluster` takes it.
+    name: String,
+    until: Until,
+    proof: Proof,
+    warnings: Vec<String>,
+}
+
+#[derive(Serialize)]
+struct VerifiedObject<'a> {
+    cluster: String,
+    rev: u64,
+    time: String,
+    snapshot_rev: u64,
+    snapshot_keys: u64,
+    segments: usize,
+    warnings: &'a [String],
+}
+
+#[derive(Serialize)]
+struct RestoredObject<'a> {
+    data: String,
+    backup: VerifiedObject<'a>,
+    /// These two are `None` for a member that gets its data from the first one.
+    cluster: Option<String>,
+    rev: Option<u64>,
+}
+
+/// Reads all that a restore needs.
+pub(super) fn verify(args: ChainArgs, config: Option<String>, format: Format) -> Result<(), Exit> {
+    let place = backup_place(args.place.clone(), config)?;
+    let verified = run(async |runtime| Verified::find(&runtime, place.archive(&runtime), &args).await)?;
+    match format {
+        Format::Json => print_json(&verified.object()),
+        Format::Simple => print(&verified.text("can be restored")),
+    }
+}
+
+/// Prepares the data folder of one member of a new cluster.
+pub(super) fn restore(args: ChainArgs, new: FounderArgs, format: Format) -> Result<(), Exit> {
+    let place = backup_place(args.place.clone(), new.config())?;
+    let FounderConfig { founder, members, others, first_id, data, .. } = FounderConfig::load(new)?;
+    let is_first = founder.id == first_id;
+    owner::act_for(&data)?;
+    let folder = data_folder::at(&data);
+    let unusable = |error| data_folder::failed(&data, error);
+    folder.check_vacant().map_err(unusable)?;
+    let load = async |runtime: &Runtime, archive: Archive| {
+        // Verify first: a damaged backup must not leave a new folder behind.
+        let verified = Verified::find(runtime, archive, &args).await?;
+        if !is_first {
+            folder.await_restore().map_err(unusable)?;
+            return Ok((verified, None));
+        }
+        let reader =
+            Reader::new(&verified.archive, &verified.proof.chain, verified.until).map_err(unreadable)?;
+        let disk = folder.begin_restore().map_err(unusable)?;
+        let restored = offline::restore_backup(runtime, reader, &disk, &founder, &others).await;
+        let failed = |error| Exit::Start { folder: data.clone(), error };
+        let founded = restored.map_err(failed)?;
+        let described = describe_restore(&disk, members, |source| {
+            source.cluster = Some(verified.series.cluster);
+            source.revision = verified.proof.reached.revision;
+        });
+        described.await.map_err(failed)?;
+        folder.finish_restore().map_err(unusable)?;
+        Ok((verified, Some(founded)))
+    };
+    let (verified, founded) = run(async |runtime| {
+        let archive = place.archive(&runtime);
+        // The cluster may still run, as beside a trial restore.
+        holding(&archive, load(&runtime, archive.clone())).await
+    })?;
+    match format {
+        Format::Json => print_json(&RestoredObject {
+            data: data.display().to_string(),
+            backup: verified.object(),
+            cluster: founded.map(|founded| format!("{:032x}", founded.cluster)),
+            rev: founded.map(|founded| founded.revision),
+        }),
+        Format::Simple => print(&restored_text(&verified, &data, founded, first_id)),
+    }
+}
+
+fn restored_text(verified: &Verified, data: &Path, founded: Option<Founded>, first_id: u64) -> String {
+    let data = data.display();
+    match founded {
+        Some(Founded { cluster, revision, .. }) => format!(
+            "{}{data}: first member of the new cluster {cluster:032x}; revisions continue above {revision}\n\
+             Start all nodes as usual. The others join by themselves, with empty folders\n",
+            verified.text("is restored"),
+        ),
+        None => format!(
+            "{}{data} stays empty: this node gets the data from node {first_id}\n\
+             Run this command on node {first_id} before that one starts, then start all nodes as usual. If it is no \
+             longer a member, correct `members` on all machines, and restore again\n",
+            verified.text("can be restored"),
+        ),
+    }
+}
+
+impl Verified {
+    async fn find(runtime: &Runtime, archive: Archive, args: &ChainArgs) -> Result<Self, Exit> {
+        let until = parse_until(args.until.as_deref(), runtime.wall_ms())?;
+        let all = catalogues(&archive).await?;
+        let has_several = all.len() > 1;
+        let names: Vec<(u128, String)> = all.iter().map(|it| (it.series.cluster, it.name())).collect();
+        let catalogue = select(&archive, all, args.cluster.as_deref(), until)?;
+        let series = catalogue.series;
+        let name = catalogue.name();
+        let end_ms = catalogue.pieces().map(|piece| piece.time_ms).max().unwrap_or_default();
+        let proof = prove_and_report(&archive, catalogue, until).await.map_err(unreadable)?;
+        let mut warnings: Vec<String> =
+            proof.avoided.iter().map(|problem| format!("{problem}; other pieces take its place")).collect();
+        warnings.extend(doubt_about_time(until, &proof, end_ms));
+        let others: Vec<&str> = names
+            .iter()
+            .filter(|it| it.0 == series.cluster && it.1 != name)
+            .map(|it| it.1.as_str())
+            .collect();
+        if !others.is_empty() {
+            warnings.push(format!(
+                "this cluster was copied or rolled back, and also has backups as {}. Any of them may be the original's",
+                others.join(", ")
+            ));
+        }
+        // A revision belongs to one cluster, but a time does not.
+        if has_several && args.cluster.is_none() && !matches!(until, Until::Revision(_)) {
+            warnings.push(format!(
+                "{archive} has backups of several clusters, and this one began last before that moment. If it was \
+                 only a trial, see `kv-server backup list`, and name another with --cluster"
+            ));
+        }
+        Ok(Self { archive, series, name, until, proof, warnings })
+    }
+
+    fn object(&self) -> VerifiedObject<'_> {
+        let Proof { chain, reached, key_count, .. } = &self.proof;
+        VerifiedObject {
+            cluster: self.name.clone(),
+            rev: reached.revision,
+            time: rfc3339(reached.time_ms),
+            snapshot_rev: chain.full.end.revision,
+            snapshot_keys: *key_count,
+            segments: chain.segments.len(),
+            warnings: &self.warnings,
+        }
+    }
+
+    fn text(&self, outcome: &str) -> String {
+        let VerifiedObject { cluster, rev, time, snapshot_rev, snapshot_keys, segments, warnings } =
+            self.object();
+        let mut text = format!(
+            "revision {rev} of cluster {cluster}, of {time}, {outcome}: a full snapshot with {} at revision \
+             {snapshot_rev}, and {} of changes\n",
+            count(snapshot_keys, "key"),
+            count(segments as u64, "segment"),
+        );
+        for warning in warnings {
+            text.push_str(&format!("warning: {warning}\n"));
+        }
+        text
+    }
+}
+
+/// Returns a sentence if a state may be older than the requested time. The last piece was uploaded at `end_ms`.
+fn doubt_about_time(until: Until, proof: &Proof, end_ms: u64) -> Option<String> {
+    let Until::TimeMs(time_ms) = until else { return None };
+    if time_ms > end_ms {
+        return Some(format!(
+            "the backups end at {}, before the requested time. Unless the cluster was quiet since, its later \
+             writes are missing",
+            rfc3339(end_ms)
+        ));
+    }
+    // The next snapshot has the same revision, and no segment says what has changed before it.
+    let full_ms = proof.chain.full.time_ms;
+    (proof.chain.segments.is_empty() && full_ms < time_ms).then(|| {
+        format!(
+            "the keys are those of the requested time, but users and leases are those of {}",
+            rfc3339(full_ms)
+        )
+    })
+}
+
+fn parse_until(text: Option<&str>, now_ms: u64) -> Result<Until, ConfigError> {
+    let Some(text) = text.filter(|text| *text != "latest") else { return Ok(Until::Latest) };
+    match point::parse(text, now_ms) {
+        Ok(Point::Revision(revision)) => Ok(Until::Revision(revision)),
+        Ok(Point::TimeMs(time_ms)) => Ok(Until::TimeMs(time_ms)),
+        Err(problem) => Err(ConfigError::new("until", &format!("= `{text}` cannot be used: {problem}"))),
+    }
+}
+
+/// Returns the catalogue of the cluster that is meant.
+fn select(
+    archive: &Archive,
+    mut all: Vec<Catalogue>,
+    id: Option<&str>,
+    until: Until,
+) -> Result<Catalogue, Exit> {
+    if all.is_empty() {
+        return Err(Exit::Backups(format!("{archive} has no backups")));
+    }
+    let names: Vec<String> = all.iter().map(Catalogue::name).collect();
+    if let Some(id) = id {
+        let is_whole = names.iter().any(|name| name == id);
+        all.retain(|it| if is_whole { it.name() == id } else { it.name().starts_with(id) });
+    }
+    choose(&all, until).cloned().ok_or_else(|| {
+        Exit::Backups(format!(
+            "it is not clear which cluster is meant: {archive} has backups of {}. See `kv-server backup list`, and \
+             name one with --cluster",
+            names.join(", ")
+        ))
+    })
+}
+
+fn unreadable(error: kv_backup::Error) -> Exit {
+    Exit::Backups(format!("cannot be restored: {error}"))
+}

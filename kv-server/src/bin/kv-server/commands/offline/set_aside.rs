@@ -1,0 +1,54 @@
+//! `kv-server set-aside`, and what `recover` says about a folder that it has made.
+
+use std::path::{Path, PathBuf};
+
+use kv_server::folder::SetAside;
+
+use crate::node::data_folder;
+use crate::process::exit::Exit;
+use crate::process::{output, owner};
+
+/// Flags of `kv-server set-aside`.
+#[derive(Clone, Debug, clap::Args)]
+pub(crate) struct SetAsideArgs {
+    /// Data folder of a stopped node. Nothing is deleted: the data moves to DIR/set-aside-N
+    #[arg(value_name = "DIR")]
+    data: PathBuf,
+}
+
+/// Sets the data of a stopped node aside.
+pub(crate) fn set_aside(SetAsideArgs { data }: &SetAsideArgs) -> Result<(), Exit> {
+    owner::act_for(data)?;
+    let SetAside { name, keeps_etcd } =
+        data_folder::at(data).set_aside().map_err(|error| data_folder::failed(data, error))?;
+    let moved = match name {
+        Some(name) => format!("the data is now in {}", data.join(name).display()),
+        None => "the node has no data of its own".to_owned(),
+    };
+    let next =
+        if keeps_etcd { "member/ has stayed, and `etcd` takes it over" } else { "the node starts empty" };
+    output::print(&format!("{moved}; {next}\n"))
+}
+
+/// Checks a folder that is recovered into `target` against the others beside it. Newer data is an error if it would be replaced,
+/// and otherwise a warning.
+pub(super) fn check_source(source: &Path, target: Option<&Path>) -> Result<(), Exit> {
+    // A path that does not exist is reported when it is opened.
+    let Ok(source) = source.canonicalize() else { return Ok(()) };
+    let (Some(around), Some(name)) = (source.parent(), source.file_name()) else { return Ok(()) };
+    let name = name.to_string_lossy();
+    let folder = data_folder::at(around);
+
+    if target.is_some_and(|target| target.canonicalize().is_ok_and(|target| target == around)) {
+        return folder.check_source(&name).map_err(|error| data_folder::failed(around, error));
+    }
+    if let Ok(state) = folder.state()
+        && let Some(newer) = state.newer_than(&name)
+    {
+        output::tell(&format!(
+            "warning: {} has served after {name}, and may have newer writes",
+            around.join(newer).display()
+        ));
+    }
+    Ok(())
+}

@@ -1,0 +1,402 @@
+//! `kv-server run`: one node on a real machine, from its configuration to its exit code.
+
+use std::io::Read;
+use std::net::SocketAddr;
+use std::os::unix::process::CommandExt;
+use std::path::Path;
+use std::sync::Arc;
+use std::time::Duration;
+
+use kv_server::folder::real::damaged;
+use kv_server::folder::{Force, Plan, Standing};
+use kv_server::memory::MEMORY_FULL;
+use kv_server::server::{Options, Server, TokenLife};
+use kv_server::startup::{AfterDamage, End, Life};
+use raft_node::disk::real::OpenError;
+use raft_node::disk::{self, Disk};
+use raft_node::life::LifeSettings;
+use raft_node::offline::Founder;
+use rpc_core::driver::system;
+use rpc_core::driver::udp::UdpSocket;
+use rpc_core::driver::usage::Usage;
+use rpc_core::runtime::Runtime;
+use tokio::sync::oneshot;
+
+use super::advice::Console;
+use super::audit_file::AuditFile;
+use super::etcd_member::EtcdMember;
+use super::http::HttpPort;
+use super::peer_port::{PeerPort, PeerSettings, Peers};
+use super::sources::Machine;
+use super::{backups, data_folder};
+use crate::config::{RunArgs, RunConfig};
+use crate::process::allocator::return_memory_soon;
+use crate::process::exit::Exit;
+use crate::process::signals::Signals;
+use crate::process::temporary::Temporary;
+use crate::process::{notify, output, owner, runtime, workers};
+
+/// Time limit of a graceful stop, in which the node transfers leadership and answers open requests. Container
+/// systems allow ten seconds.
+const GRACE: Duration = Duration::from_secs(5);
+/// Time from which on a start is long.
+const LONG_START_TIME: Duration = Duration::from_secs(2);
+/// Time limit for the workers to end, after the node has stopped.
+const WORKERS_END_TIME_MAX: Duration = Duration::from_millis(200);
+
+/// Runs one node until a signal stops it.
+pub(crate) fn run(args: RunArgs) -> Result<(), Exit> {
+    let temporary = args.temporary.as_deref().map(|folder| {
+        Temporary::join(folder).map_err(|error| Exit::Folder { folder: folder.to_owned(), error })
+    });
+    let _removed_at_the_end = temporary.transpose()?;
+    let variable = |name: &str| Some(std::env::var_os(name)?.to_string_lossy().into_owned());
+    let config = RunConfig::load(args, variable)?;
+    owner::act_for_with_all_rights(&config.data)?;
+    prepare(&config);
+    let plan = data_folder::at(&config.data).plan(data_folder::orders(&config), &output::tell);
+    let plan = plan.map_err(|error| data_folder::start_failed(&config, error))?;
+    serve(config, plan, Launch::default())
+}
+
+/// Differences of a start from that of `kv-server run`.
+#[derive(Default)]
+pub(crate) struct Launch {
+    /// Set if the node runs as `etcd`.
+    pub(crate) etcd: Option<EtcdMember>,
+    /// Socket that keeps the node's port free until the node takes it.
+    pub(crate) reserved: Option<std::net::UdpSocket>,
+    /// TCP side of the peer port.
+    pub(crate) peer_port: Option<PeerSettings>,
+    pub(crate) token_life: Option<TokenLife>,
+    /// Size in bytes of all keys and values above which the alarm NOSPACE is raised.
+    pub(crate) quota: Option<u64>,
+    /// Called once the node has opened its folder.
+    pub(crate) after_start: Option<Box<dyn FnOnce()>>,
+}
+
+/// Sets up the allocator and the log. The process may start again for that.
+pub(crate) fn prepare(config: &RunConfig) {
+    if config.memory.is_some_and(|memory| memory < MEMORY_FULL) {
+        return_memory_soon();
+    }
+    output::start_log(&config.log, config.log_format);
+}
+
+/// Takes the planned step in the data folder. It has a runtime of its own, with whose end the storage is closed.
+fn prepare_folder(config: &RunConfig, plan: Plan) -> Result<Standing, Exit> {
+    let folder = data_folder::at(&config.data);
+    let node = &config.server.node;
+    let founder = Founder { id: node.id, address: node.address().to_owned() };
+    let prepared =
+        runtime::run(async |runtime| Ok(folder.prepare(&runtime, plan, &founder, &output::tell).await))?;
+    prepared.map_err(|error| {
+        // This frees the space, and lets other commands read the data. If it fails too, the next start does it.
+        let _ = folder.repair(&output::tell);
+        data_folder::start_failed(config, error)
+    })
+}
+
+/// Runs a node whose process is prepared, until a signal stops it.
+pub(crate) fn serve(mut config: RunConfig, plan: Plan, mut launch: Launch) -> Result<(), Exit> {
+    let standing = prepare_folder(&config, plan)?;
+    let no_runtime = |error| Exit::Fatal(format!("no tokio runtime: {error}"));
+    let (worker_threads, workers) = workers::start(config.threads).map_err(no_runtime)?;
+    let peer_port = launch.peer_port.take().map(|settings| {
+        let _entered = worker_threads.enter();
+        PeerPort::open(workers.clone(), settings, &mut config.server.security)
+    });
+    let peer_port = peer_port.transpose()?;
+    let open = |http| {
+        let _entered = worker_threads.enter();
+        let security = config.server.security.clone();
+        HttpPort::open(workers.clone(), http, config.data.clone(), config.listen, security, config.memory)
+    };
+    let http = config.http.take().map(open).transpose()?;
+
+    let tokio = runtime::single_thread().map_err(no_runtime)?;
+    let runtime = system::runtime(tokio.handle().clone());
+    let ended = tokio.block_on(runtime.enter(run_node(
+        runtime.clone(),
+        workers,
+        config,
+        standing,
+        http,
+        peer_port,
+        launch,
+    )));
+
+    // The workers end first, because their requests use the node's timers.
+    worker_threads.shutdown_timeout(WORKERS_END_TIME_MAX);
+    // A name lookup may still block one of the threads; its result is no longer needed.
+    tokio.shutdown_background();
+    ended
+}
+
+async fn run_node(
+    runtime: Runtime,
+    workers: Runtime,
+    mut config: RunConfig,
+    standing: Standing,
+    http: Option<HttpPort>,
+    peer_port: Option<PeerPort>,
+    launch: Launch,
+) -> Result<(), Exit> {
+    let mut signals = Signals::new().map_err(|error| Exit::Fatal(format!("no signal handlers: {error}")))?;
+    let orphaned = orphaned(&runtime, config.supervised);
+    let console = Arc::new(Console {
+        id: config.server.node.id,
+        address: config.server.node.address().to_owned(),
+        data: config.data.clone(),
+        key_file: config.key_file.clone(),
+        etcd: launch.etcd.clone(),
+        peers: peer_port.as_ref().map(PeerPort::peers),
+    });
+    if let Some(keys) = config.keys.take() {
+        keys.follow(&runtime).map_err(|error| Exit::Fatal(format!("no signal handlers: {error}")))?;
+    }
+    let audit_file = config.audit_file.take().map(AuditFile::open).transpose()?;
+    let options = Options {
+        token_life: launch.token_life,
+        quota: launch.quota,
+        audit: audit_file.clone().map(|file| file as _),
+        workers: Some(workers),
+        backups: config.backup.take().map(|backup| backups::options(&runtime, backup)),
+        ..options_of(&runtime, &config, &console, http.as_ref())
+    };
+    let RunConfig { server, listen, data, replace_lost, rebuild, allow_etcd_rollback, .. } = config;
+    let id = server.node.id;
+    let life = Life {
+        runtime: runtime.clone(),
+        surroundings: console.clone(),
+        server,
+        options,
+        folder: data_folder::at(&data),
+        standing,
+        replace_lost,
+        rebuild,
+        is_etcd: launch.etcd.is_some(),
+        allows_etcd_rollback: allow_etcd_rollback,
+    };
+    drop(launch.reserved);
+    let Some(server) = start(&life, listen, &console, &mut signals).await? else { return Ok(()) };
+
+    if let Some(port) = peer_port {
+        port.started(&server);
+    }
+    backups::start(&runtime, &server)?;
+    if let Some(file) = &audit_file {
+        file.fold_denials(&runtime);
+    }
+    if let Some(http) = &http {
+        http.started(&server);
+    }
+    tracing::info!(node_id = id, %listen, data = %data.display(), "listening");
+    if let Some(after_start) = launch.after_start {
+        after_start();
+    }
+    if !life.is_etcd {
+        // The node does not wait for a quorum, so that members can be started one after the other.
+        notify::ready();
+    }
+
+    tokio::select! {
+        biased;
+        end = life.attend(&server) => return Err(exit_of(end, &console)),
+        signal = signals.next() => tracing::info!(node_id = id, %signal, "stopping"),
+        () = orphaned => tracing::info!(node_id = id, "stopping: the process that started this node has ended"),
+    }
+    notify::stopping();
+    let stopping = runtime.now();
+    let stopped = async {
+        // While the port closes, the node still serves its open requests.
+        if let Some(http) = http {
+            http.close(&runtime).await;
+        }
+        server.shutdown(GRACE.saturating_sub(runtime.now() - stopping)).await
+    };
+    tokio::select! {
+        biased;
+        stopped = stopped => stopped.map_err(Exit::Fatal)?,
+        signal = signals.second(&runtime) => return Err(Exit::Interrupted(signal)),
+    }
+    if let Some(file) = audit_file {
+        file.flush(&runtime).await;
+    }
+    life.mark_folder();
+    tracing::info!(node_id = id, "stopped");
+    Ok(())
+}
+
+fn options_of(runtime: &Runtime, config: &RunConfig, console: &Console, http: Option<&HttpPort>) -> Options {
+    let http_url = http.and_then(HttpPort::url);
+    let mut profile = config.profile.clone();
+    if profile.client_urls.is_empty() {
+        profile.client_urls.extend(http_url.clone());
+    }
+    Options {
+        life: LifeSettings {
+            // etcd's default means the same as no token.
+            token: config.cluster_token.clone().filter(|token| token != "etcd-cluster"),
+            is_address_guessed: config.is_address_guessed,
+            name: profile.name.clone(),
+            listen_time: console.peers.as_ref().map(Peers::listen_time).unwrap_or_default(),
+            ..LifeSettings::default()
+        },
+        level_max: config.format_level_max,
+        size: config.size.clone(),
+        profile: Some(profile),
+        members_only: config.members_only,
+        is_port_guarded: http.is_some_and(HttpPort::is_guarded),
+        http_url,
+        memory: config.memory,
+        history_size_max: config.history.size_max,
+        history_age_ms_max: config.history.age_ms_max,
+        sources: Some(Arc::new(Machine { runtime: runtime.clone(), folder: config.data.clone() })),
+        usage: Some(Usage::of_this_process),
+        ..Options::default()
+    }
+}
+
+/// Opens the socket and the folder, and starts the node. Returns `None` if a signal comes first.
+async fn start(
+    life: &Life,
+    listen: SocketAddr,
+    console: &Console,
+    signals: &mut Signals,
+) -> Result<Option<Server>, Exit> {
+    let data = console.data.as_path();
+    loop {
+        // Bind the socket first: if the port is in use, no folder must be left behind. Nothing is sent before
+        // the identity is durable.
+        let socket = UdpSocket::bind(listen).map_err(|error| Exit::Listen { address: listen, error })?;
+        let disk = tokio::select! {
+            biased;
+            disk = open_disk(&life.runtime, data) => disk,
+            signal = signals.next() => {
+                tracing::info!(%signal, "stopped while waiting for space");
+                return Ok(None);
+            }
+        };
+        let failed = |error| Exit::Start { folder: data.to_owned(), error };
+        let started = match disk {
+            Ok(disk) => tokio::select! {
+                biased;
+                started = life.start(disk, Box::new(socket)) => started.map_err(failed),
+                () = attend_long_start(&life.runtime, signals) => return Ok(None),
+            },
+            Err(exit) => Err(exit),
+        };
+        let Some(damage) = started.as_ref().err().and_then(Exit::damage) else { return started.map(Some) };
+        match life.after_damage().await {
+            AfterDamage::Keep => return started.map(Some),
+            AfterDamage::Needed(refusal) => {
+                output::tell(&damage);
+                return Err(not_rebuilt(data, &refusal));
+            }
+            AfterDamage::Rebuild => {
+                output::tell(&damage);
+                set_damaged_aside(data)?;
+            }
+            AfterDamage::End(end) => return Err(exit_of(end, console)),
+        }
+    }
+}
+
+/// Says why a start takes long, and completes if a signal ends it. A short start goes on to a clean stop instead.
+async fn attend_long_start(runtime: &Runtime, signals: &mut Signals) {
+    runtime.sleep(LONG_START_TIME).await;
+    tracing::info!("reading the data folder; after a crash, that takes a few seconds per million keys");
+    let signal = signals.next().await;
+    tracing::info!(%signal, "stopped while reading the data folder");
+}
+
+fn not_rebuilt(folder: &Path, refusal: &str) -> Exit {
+    Exit::Fatal(format!(
+        "not rebuilt: the other members do not serve without this node ({refusal}). Its data may be needed, and is \
+         left as it is in {} (see kv-server recover)",
+        folder.display()
+    ))
+}
+
+fn set_damaged_aside(folder: &Path) -> Result<(), Exit> {
+    let aside =
+        damaged::set_aside(folder).map_err(|error| Exit::Folder { folder: folder.to_owned(), error })?;
+    output::tell(&format!(
+        "the damaged data is now in {}; delete it when you do not need it",
+        aside.display()
+    ));
+    Ok(())
+}
+
+fn exit_of(end: End, console: &Console) -> Exit {
+    match end {
+        End::Restart => restart(Force::Off),
+        End::Recover => restart(Force::Confirmed),
+        End::Refused(notice) => Exit::Foreign(console.text(&notice)),
+        End::Lost(notice) => Exit::Fatal(console.text(&notice)),
+        End::Damaged(reason) => Exit::Damaged(reason),
+        End::Failed(reason) => Exit::Fatal(reason),
+    }
+}
+
+/// Starts this process again, with the same id. That ends every connection and every thread that has seen the old data.
+/// Returns only if it fails.
+fn restart(force: Force) -> Exit {
+    drop(output::Finish);
+    let confirmed = if force == Force::Confirmed { std::process::id().to_string() } else { String::new() };
+    let error = match runtime::this_command() {
+        Ok(mut command) => command.env(FORCE_CONFIRMED, confirmed).exec(),
+        Err(error) => error,
+    };
+    Exit::Fatal(format!(
+        "start this node again, so that it rejoins its cluster; it cannot do so itself: {error}"
+    ))
+}
+
+/// Returns how far `--force-new-cluster` has got in this start.
+#[cfg(feature = "http")]
+pub(crate) fn force(has_flag: bool) -> Force {
+    let is_confirmed = std::env::var(FORCE_CONFIRMED).is_ok_and(|id| id == std::process::id().to_string());
+    match (has_flag, is_confirmed) {
+        (false, _) => Force::Off,
+        (true, false) => Force::Asked,
+        (true, true) => Force::Confirmed,
+    }
+}
+
+/// Variable that carries [`Force::Confirmed`] over a [`restart`], as the id of the process. A file would reach later starts too.
+const FORCE_CONFIRMED: &str = "_KV_FORCE_CONFIRMED";
+
+/// Opens the data folder. Waits while there is too little space to open it safely.
+async fn open_disk(runtime: &Runtime, folder: &Path) -> Result<Disk, Exit> {
+    let mut is_logged = false;
+    loop {
+        match disk::real::open(folder) {
+            Err(error @ OpenError::NoSpace { .. }) => {
+                if !std::mem::replace(&mut is_logged, true) {
+                    tracing::error!(%error, "waiting for space");
+                }
+            }
+            opened => return opened.map_err(Exit::Disk),
+        }
+        runtime.sleep(SPACE_PAUSE).await;
+    }
+}
+
+/// Pause between two attempts to open a folder on a full disk.
+const SPACE_PAUSE: Duration = Duration::from_secs(2);
+
+/// Completes when stdin closes, if this node is supervised; otherwise never.
+async fn orphaned(runtime: &Runtime, supervised: bool) {
+    if !supervised {
+        return std::future::pending().await;
+    }
+    let (sender, closed) = oneshot::channel::<()>();
+    runtime.spawn_thread("supervisor pipe", async move {
+        let mut sink = [0; 64];
+        while std::io::stdin().read(&mut sink).is_ok_and(|count| count > 0) {}
+        drop(sender);
+    });
+    let _ = closed.await;
+}

@@ -1,0 +1,119 @@
+//! Keys of maps in memory.
+
+use std::borrow::Borrow;
+use std::cmp::Ordering;
+use std::collections::BTreeMap;
+use std::ops::Deref;
+use std::sync::Arc;
+
+/// Key of a map. A search compares about thirty keys. Short ones are stored inline, so they need not be
+/// fetched from other places in memory. The clones of a longer one share its memory. `SHORT` is their maximum
+/// size, from 16 to 32 bytes. A key takes two bytes more.
+#[derive(Clone, Debug)]
+#[doc(hidden)]
+pub enum MapKey<const SHORT: usize = 30> {
+    /// The bytes after the first `length` ones are zero.
+    Short {
+        length: u8,
+        bytes: [u8; SHORT],
+    },
+    Long(Arc<[u8]>),
+}
+
+impl<const SHORT: usize> MapKey<SHORT> {
+    /// Returns the value of this key in `map`. It finds a short one sooner than a search with a slice.
+    pub fn find<'a, V>(map: &'a BTreeMap<Self, V>, key: &[u8]) -> Option<&'a V> {
+        if key.len() <= SHORT { map.get(&Self::from(key)) } else { map.get(key) }
+    }
+}
+
+impl<const SHORT: usize> From<&[u8]> for MapKey<SHORT> {
+    fn from(key: &[u8]) -> Self {
+        let mut bytes = [0; SHORT];
+        match bytes.get_mut(..key.len()) {
+            Some(place) => {
+                place.copy_from_slice(key);
+                Self::Short { length: key.len() as u8, bytes }
+            }
+            None => Self::Long(key.into()),
+        }
+    }
+}
+
+impl<const SHORT: usize> Deref for MapKey<SHORT> {
+    type Target = [u8];
+
+    fn deref(&self) -> &[u8] {
+        match self {
+            Self::Short { length, bytes } => &bytes[..usize::from(*length)],
+            Self::Long(key) => key,
+        }
+    }
+}
+
+/// Maps are searched with slices, so keys have the order of slices.
+impl<const SHORT: usize> Borrow<[u8]> for MapKey<SHORT> {
+    fn borrow(&self) -> &[u8] {
+        self
+    }
+}
+
+impl<const SHORT: usize> Ord for MapKey<SHORT> {
+    #[inline]
+    fn cmp(&self, other: &Self) -> Ordering {
+        match (self, other) {
+            // Numbers are compared without a call. The length decides only if the longer key is the shorter
+            // one with zeros behind it.
+            (Self::Short { length: one, bytes }, Self::Short { length: two, bytes: others }) => {
+                let start = |bytes: &[u8; SHORT]| bytes.first_chunk().copied().map(u128::from_be_bytes);
+                let end = |bytes: &[u8; SHORT]| bytes.last_chunk().copied().map(u128::from_be_bytes);
+                (start(bytes), end(bytes), one).cmp(&(start(others), end(others), two))
+            }
+            _ => (**self).cmp(&**other),
+        }
+    }
+}
+
+impl<const SHORT: usize> PartialOrd for MapKey<SHORT> {
+    fn partial_cmp(&self, other: &Self) -> Option<Ordering> {
+        Some(self.cmp(other))
+    }
+}
+
+impl<const SHORT: usize> PartialEq for MapKey<SHORT> {
+    fn eq(&self, other: &Self) -> bool {
+        self.cmp(other).is_eq()
+    }
+}
+
+impl<const SHORT: usize> Eq for MapKey<SHORT> {}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const SHORT: usize = 30;
+
+    #[test]
+    fn short_and_long_keys_have_the_order_of_their_bytes() {
+        let mut keys = vec![Vec::new()];
+        for length in [1, 2, 3, 14, 15, 16, 17, SHORT - 1, SHORT, SHORT + 1, 100] {
+            for (first, last) in [(0, 0), (0, 1), (1, 0), (1, 1), (0xff, 0), (0xff, 0xff)] {
+                let mut key = vec![first; length];
+                key[length - 1] = last;
+                keys.push(key);
+            }
+        }
+        let map: BTreeMap<MapKey, &Vec<u8>> = keys.iter().map(|key| (key[..].into(), key)).collect();
+        for one in &keys {
+            let key = <MapKey>::from(&one[..]);
+            assert_eq!(MapKey::find(&map, one), Some(&one));
+            assert_eq!(*key, one[..]);
+            assert_eq!(matches!(key, MapKey::Short { .. }), one.len() <= SHORT);
+            for other in &keys {
+                let other_key = MapKey::from(&other[..]);
+                assert_eq!((key.cmp(&other_key), key == other_key), (one.cmp(other), one == other));
+            }
+        }
+    }
+}

@@ -1,0 +1,261 @@
+//! Database: the saved changes, in sled. They are durable here before the journal overwrites them.
+
+mod cleaning;
+pub(super) mod engine;
+mod reclaiming;
+pub(super) mod renewal;
+pub(super) mod sled_db;
+
+use std::borrow::Cow;
+use std::collections::{BTreeMap, BTreeSet};
+use std::io;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Mutex};
+
+use bytes::Bytes;
+
+use self::engine::Engine;
+use self::reclaiming::Plan;
+use super::super::{ValueSpace, damaged, is_out_of_descriptors, locked, seal, unseal};
+use super::journal::journal_files::{JournalFiles, Kind, Reader};
+use super::rows::memory::Memory;
+use super::rows::pack::Stored;
+use super::rows::references::References;
+use super::rows::table::{self, Format, Packing, Table};
+use super::rows::usage::{self, Usage};
+
+/// Tree and key that contain the number of the newest journal group saved in the database.
+const SAVED_TREE: &str = "syncs";
+const SAVED_KEY: &[u8] = b"last";
+/// Number of journal files that are kept for later although they could be removed, besides one for each that
+/// has values.
+const SPARE_FILES: usize = 4;
+/// Marker for a size that is not known yet.
+const UNKNOWN: u64 = u64::MAX;
+
+/// Database of one node.
+pub(super) struct Database {
+    pub(super) engine: Engine,
+    /// Files of the journal, which have the values of many rows.
+    pub(super) journal: Arc<JournalFiles>,
+    tables: Mutex<BTreeMap<String, Table>>,
+    /// Trees whose new items go into packs.
+    pub(super) packed: Mutex<BTreeMap<String, Packing>>,
+    /// Locked during a save.
+    pub(super) usage: Mutex<Usage>,
+    /// Locked after `usage`.
+    plan: Mutex<Plan>,
+    /// Use of the journal files, as it was last measured. Never locked while the disk is used.
+    pub(super) value_space: Mutex<ValueSpace>,
+    /// Size of all rows in bytes at the last save, or [`UNKNOWN`] until they have been counted.
+    rows_size: AtomicU64,
+}
+
+impl Database {
+    /// Opens the database. The error is `InvalidData` if the journal lacks a value to which a row refers.
+    pub(super) fn new(engine: Engine, journal: JournalFiles) -> io::Result<Self> {
+        let database = Self {
+            engine,
+            journal: Arc::new(journal),
+            tables: Mutex::default(),
+            packed: Mutex::default(),
+            usage: Mutex::default(),
+            plan: Mutex::default(),
+            value_space: Mutex::default(),
+            rows_size: UNKNOWN.into(),
+        };
+        // This comes before any new file, which could get the number of a missing one.
+        let (_, format) = database.saved()?;
+        let references =
+            if format < Format::Values { References::default() } else { database.count_references()? };
+        locked(&database.usage).references = Some(references);
+        database.measure()?;
+        Ok(database)
+    }
+
+    fn count_references(&self) -> io::Result<References> {
+        let tables = self.all_tables()?;
+        self.engine.run(|_| References::of(tables.iter().flat_map(Table::extents), &self.journal))
+    }
+
+    fn all_tables(&self) -> io::Result<Vec<Table>> {
+        self.names()?.iter().map(|name| self.table(name)).collect()
+    }
+
+    /// Returns the number of the newest journal group in the database, and the format of the rows.
+    pub(super) fn saved(&self) -> io::Result<(u64, Format)> {
+        let item = self.engine.run(|db| db.open(SAVED_TREE.as_bytes())?.get(SAVED_KEY))?;
+        let Some(item) = item else { return Ok((0, Format::Rows)) };
+        let read = |format| Some((unseal(&[], &marked(item.to_vec(), format))?, format));
+        let found = [Format::Rows, Format::Packs, Format::Values].into_iter().find_map(read);
+        found.ok_or_else(|| damaged("the number of the last sync that the database holds cannot be read"))
+    }
+
+    fn set_saved(&self, number: u64, format: Format) -> io::Result<()> {
+        let item = marked(seal(&[], number), format);
+        self.engine.run(|db| db.open(SAVED_TREE.as_bytes())?.set(SAVED_KEY, Some(&item)).map(drop))
+    }
+
+    /// Lets items of `tree` share rows, from the next save on.
+    pub(super) fn pack(&self, tree: &str, packing: Packing) {
+        let mut packed = locked(&self.packed);
+        if packed.get(tree).is_none_or(|known| known.format < packing.format) {
+            packed.insert(tree.to_owned(), packing);
+        }
+    }
+
+    /// Saves all of `memory`, which ends with group `number`, and makes it durable. Returns the format of the
+    /// rows. sled preserves a prefix of its operations, so after a crash the number is present only if
+    /// everything before it is.
+    pub(super) fn save(&self, memory: &Memory, number: u64) -> io::Result<Format> {
+        let (usage, packed) = (&mut *locked(&self.usage), locked(&self.packed).clone());
+        let (before, was) = self.saved()?;
+        assert!(before <= number, "group {number} is saved after group {before}");
+        let format = packed.values().map(|packing| packing.format).fold(was, Format::max);
+        if format != was {
+            self.set_saved(before, format)?;
+        }
+        let moved = if format == Format::Values { cleaning::move_few(&self.journal, memory)? } else { None };
+        let memory = moved.map_or(Cow::Borrowed(memory), Cow::Owned);
+        for (name, changes) in &memory.trees {
+            if changes.removed.is_all() {
+                let table = self.table(name)?;
+                locked(&self.tables).remove(name);
+                *locked(&self.plan) = Plan::default();
+                self.engine.run(|db| table.remove(db, usage))?;
+            }
+            if !changes.removed.is_all() || !changes.items.is_empty() {
+                let (table, packing) = (self.table(name)?, packed.get(name).copied());
+                self.engine.run(|_| table.save(changes, memory.are_removals_carried, packing, usage))?;
+            }
+        }
+        let tables = self.all_tables()?;
+        self.engine.run(|_| cleaning::clean(&tables, &self.journal, usage))?;
+        self.rows_size.store(usage.size().unwrap_or(UNKNOWN), Ordering::Relaxed);
+        self.set_saved(number, format)?;
+        self.engine.sync().map(|()| format)
+    }
+
+    /// Plans to empty all journal files with more than a little outdated data. Call it after a save.
+    pub(super) fn plan_reclaiming(&self) -> io::Result<()> {
+        let usage = locked(&self.usage);
+        let references = usage.references.as_ref().expect("a save counts the references");
+        let tables = self.all_tables()?;
+        *locked(&self.plan) = self.engine.run(|_| Plan::new(tables, &self.journal, references))?;
+        Ok(())
+    }
+
+    /// Makes the next step of that plan, and makes it durable. Returns false if there was none.
+    pub(super) fn reclaim_next(&self) -> io::Result<bool> {
+        let mut usage = locked(&self.usage);
+        let mut plan = locked(&self.plan);
+        if plan.is_done() {
+            return Ok(false);
+        }
+        self.engine.run(|_| plan.step(&self.journal, &mut usage))?;
+        self.engine.sync().map(|()| true)
+    }
+
+    /// Measures how the journal files are used.
+    pub(super) fn measure(&self) -> io::Result<()> {
+        let used = locked(&self.usage).references.as_ref().map_or(0, References::length);
+        // The active file and the next one are always there.
+        let needed = used + 2 * self.journal.file_size;
+        let unused = self.journal.sizes()?.values().sum::<u64>().saturating_sub(needed);
+        let is_reclaiming = !locked(&self.plan).is_done();
+        *locked(&self.value_space) = ValueSpace { used, unused, is_reclaiming };
+        Ok(())
+    }
+
+    /// Returns the journal files of this kind to which no row refers, except for those that are `needed`.
+    pub(super) fn unused_files(&self, kind: Kind, needed: &BTreeSet<u32>) -> Vec<u32> {
+        let usage = locked(&self.usage);
+        let is_unused = |file: &u32| usage.references.as_ref().is_some_and(|it| !it.contains(*file));
+        self.journal
+            .numbers(kind)
+            .into_iter()
+            .filter(|file| is_unused(file) && !needed.contains(file))
+            .collect()
+    }
+
+    /// Removes unused journal files, except for those in which groups are written next: several if it
+    /// `keeps_spares`, else one. No reader may know rows from before the last sync.
+    pub(super) fn remove_unused_files(&self, needed: &BTreeSet<u32>, keeps_spares: bool) -> io::Result<()> {
+        let used = locked(&self.usage).references.as_ref().map_or(0, References::count);
+        let groups = self.unused_files(Kind::Groups, needed).into_iter();
+        let mut unused = self.unused_files(Kind::Values, needed);
+        unused.extend(groups.skip(if keeps_spares { SPARE_FILES + used } else { 1 }));
+        unused.into_iter().try_for_each(|number| self.journal.remove(number))
+    }
+
+    /// Counts the next rows. Returns whether there may be more.
+    pub(super) fn count_rows(&self) -> io::Result<bool> {
+        let mut usage = locked(&self.usage);
+        self.engine.run(|db| usage.count(db))?;
+        self.rows_size.store(usage.size().unwrap_or(UNKNOWN), Ordering::Relaxed);
+        Ok(usage.size().is_none())
+    }
+
+    /// Returns the sizes from which the space in sled's file is estimated.
+    pub(super) fn sizes(&self, unsaved: u64) -> usage::Sizes {
+        // Without its size, the file counts as empty, which is the worst case.
+        let file = self.engine.file_size().unwrap_or(0);
+        let rows = Some(self.rows_size.load(Ordering::Relaxed)).filter(|size| *size != UNKNOWN);
+        usage::Sizes { file, rows, unsaved }
+    }
+
+    /// Returns the value of `key` in `tree`.
+    pub(super) fn get(&self, tree: &str, key: &[u8]) -> io::Result<Option<Bytes>> {
+        let table = self.table(tree)?;
+        let stored = self.engine.run(|_| table.get(key))?;
+        stored.map(|stored| self.value(&mut Reader::new(&self.journal), stored)).transpose()
+    }
+
+    /// Returns the items of `tree` with `from <= key` and, if given, `key < to`, in ascending order. They are
+    /// read on demand.
+    pub(super) fn range<'a>(
+        &'a self,
+        tree: &str,
+        from: &[u8],
+        to: Option<&[u8]>,
+    ) -> io::Result<impl Iterator<Item = io::Result<(Bytes, Bytes)>> + use<'a>> {
+        let (table, mut reader) = (self.table(tree)?, Reader::new(&self.journal));
+        let mut items = self.engine.run(|_| table.range(from, to))?;
+        Ok(std::iter::from_fn(move || {
+            let item = self.engine.run(|_| items.next().transpose()).transpose()?;
+            Some(item.and_then(|(key, stored)| Ok((key, self.value(&mut reader, stored)?))))
+        }))
+    }
+
+    fn value(&self, reader: &mut Reader<'_>, stored: Stored) -> io::Result<Bytes> {
+        match stored {
+            Stored::Here(value) => Ok(value),
+            Stored::InJournal(extents) => reader.read(&extents).map_err(|error| {
+                // The next read may get a descriptor.
+                if is_out_of_descriptors(&error) { error } else { self.engine.fail(error) }
+            }),
+        }
+    }
+
+    /// Returns the names of all trees, including empty ones.
+    pub(super) fn names(&self) -> io::Result<BTreeSet<String>> {
+        let names = self.engine.run(|db| Ok(db.names()))?;
+        Ok(names.iter().map(|name| table::name_of(name)).filter(|name| name != SAVED_TREE).collect())
+    }
+
+    fn table(&self, name: &str) -> io::Result<Table> {
+        let mut tables = locked(&self.tables);
+        if let Some(table) = tables.get(name) {
+            return Ok(table.clone());
+        }
+        let table = self.engine.run(|db| Table::open(db, name))?;
+        Ok(tables.entry(name.to_owned()).or_insert(table).clone())
+    }
+}
+
+/// Inverts bits in the checksum of the last save's number, others for each format. So earlier programs refuse
+/// the database before they change anything in it.
+fn marked(mut item: Vec<u8>, format: Format) -> Vec<u8> {
+    item.iter_mut().skip(8).for_each(|byte| *byte ^= [0, 0xff, 0x55][format as usize]);
+    item
+}

@@ -1,0 +1,174 @@
+//! Renewal of a database whose last sync failed: its contents are written to new files.
+//!
+//! The kernel may return blocks of the old file that would be lost in a power failure (see [`crate::real::system::lock`]).
+//! Therefore the kernel is made to read the file from the disk again. The result is the state after a power
+//! failure, and the journal has all later changes. Not every file system drops its cache on request, so the
+//! old file is not used any further.
+
+use std::fs::{self, File};
+use std::io;
+use std::path::Path;
+
+use rustix::fs::{Advice, CWD, RenameFlags, fadvise, renameat_with};
+
+use super::engine::Engine;
+use crate::real::system::ballast;
+use crate::real::system::error::OpenError;
+use crate::real::system::folder::{space, sync_new};
+use crate::real::system::lock::Lock;
+
+/// Folder of the new database until it replaces the old one, and of the old one afterwards.
+pub(crate) const FOLDER: &str = "sled.renewed";
+/// Number of bytes copied between two syncs of the new database.
+const COPIED_SIZE: usize = 16 * 1024 * 1024;
+
+/// Removes the remains of an interrupted renewal in `folder`, and renews the database if its last sync
+/// failed.
+///
+/// # Errors
+/// See [`OpenError`]. The old database is kept until the new one is durable.
+pub(crate) fn renew_if_needed(folder: &Path, lock: &Lock) -> Result<(), OpenError> {
+    let failed = |error| OpenError::of(folder, error);
+    let (old, new) = (folder.join("sled"), folder.join(FOLDER));
+    if new.exists() {
+        fs::remove_dir_all(&new).map_err(failed)?;
+    }
+    if !lock.has_failed_sync().map_err(failed)? || !old.join("db").exists() {
+        return lock.set_failed_sync(false).map_err(failed);
+    }
+    make_space(folder, old.join("db").metadata().map_err(failed)?.len())?;
+    tracing::warn!(folder = %folder.display(), "the last sync of the database failed: it is written again");
+    reread(&old.join("db")).map_err(failed)?;
+    copy(&Engine::open(&old, lock.clone())?, &Engine::open(&new, lock.clone())?).map_err(failed)?;
+    let exchanged = sync_new(&[&new.join("db"), &new.join("conf"), &new])
+        .and_then(|()| Ok(renameat_with(CWD, &old, CWD, &new, RenameFlags::EXCHANGE)?))
+        .and_then(|()| sync_new(&[folder]))
+        .and_then(|()| fs::remove_dir_all(&new));
+    exchanged.and_then(|()| lock.set_failed_sync(false)).map_err(failed)
+}
+
+/// Checks that there is space for a copy of `needed` bytes, and gives up the ballast if that helps. Without the
+/// space, the folder is not opened: a power cut would destroy a database that continues in the old file.
+fn make_space(folder: &Path, needed: u64) -> Result<(), OpenError> {
+    let failed = |error| OpenError::of(folder, error);
+    let free = space(folder).map_err(failed)?.free;
+    if needed <= free {
+        return Ok(());
+    }
+    if needed <= free + ballast::size(folder) {
+        return ballast::drop(folder).map_err(failed);
+    }
+    Err(OpenError::NoSpace { folder: folder.to_owned(), free, needed })
+}
+
+/// Copies all rows of `old` into `new`, which is empty, and makes them durable.
+fn copy(old: &Engine, new: &Engine) -> io::Result<()> {
+    let mut size = 0;
+    for name in old.run(|db| Ok(db.names()))? {
+        let (mut rows, tree) =
+            (old.run(|db| Ok(db.open(&name)?.range(&[], None)))?, new.run(|db| db.open(&name))?);
+        while let Some((key, value)) = old.run(|_| rows.next().transpose())? {
+            size += key.len() + value.len();
+            new.run(|_| tree.set(&key, Some(&value)))?;
+            if size >= COPIED_SIZE {
+                new.sync()?;
+                size = 0;
+            }
+        }
+    }
+    new.sync()
+}
+
+/// Makes the kernel drop its cache of a file.
+pub(crate) fn reread(path: &Path) -> io::Result<()> {
+    let file = File::open(path)?;
+    // Only blocks that have been written can be dropped.
+    file.sync_all()?;
+    Ok(fadvise(&file, 0, None, Advice::DontNeed)?)
+}
+
+#[cfg(test)]
+mod tests {
+    use std::iter;
+    use std::ops::Range;
+    use std::sync::Arc;
+
+    use futures_util::FutureExt;
+
+    use super::super::sled_db::SledDb;
+    use super::*;
+    use crate::Store;
+    use crate::real::open_with;
+    use crate::real::store::JournaledStore;
+
+    /// A journal file of this size is full after about ten syncs.
+    const JOURNAL_SIZE: u64 = 64 * 1024;
+    const BLOCK_SIZE: usize = 4096;
+
+    /// Writes rows until a sync fails. Returns the number of durable rows.
+    fn write(store: &dyn Store, numbers: Range<u32>) -> u32 {
+        for number in numbers.clone() {
+            let written = store.insert("rows", &number.to_be_bytes(), &[number as u8; 1_000]);
+            if written.is_err() || number % 4 == 3 && store.sync().now_or_never().unwrap().is_err() {
+                return number / 4 * 4;
+            }
+        }
+        numbers.end
+    }
+
+    #[test]
+    fn a_database_whose_sync_has_failed_is_not_used_without_space_for_its_copy() {
+        let folder = tempfile::tempdir().unwrap();
+        write(&*open_with(folder.path(), JOURNAL_SIZE).unwrap().store, 0..100);
+        let lock = Lock::take(folder.path()).unwrap();
+        lock.set_failed_sync(true).unwrap();
+        // The file is sparse, and only seems larger than its disk.
+        let file = File::options().write(true).open(folder.path().join("sled/db")).unwrap();
+        let size = file.metadata().unwrap().len();
+        file.set_len(2 * space(folder.path()).unwrap().free + (1 << 30)).unwrap();
+
+        let refused = renew_if_needed(folder.path(), &lock);
+        assert!(matches!(refused, Err(OpenError::NoSpace { .. })), "{refused:?}");
+        assert!(lock.has_failed_sync().unwrap());
+
+        file.set_len(size).unwrap();
+        renew_if_needed(folder.path(), &lock).unwrap();
+        assert!(!lock.has_failed_sync().unwrap());
+    }
+
+    /// The blocks of the failed sync never reach the disk, although the kernel considers them written.
+    #[test]
+    fn a_failed_sync_a_restart_and_a_power_cut_lose_nothing() {
+        let folder = tempfile::tempdir().unwrap();
+        let path = folder.path().join("sled/db");
+        write(&*open_with(folder.path(), JOURNAL_SIZE).unwrap().store, 0..2_000);
+        let before = fs::read(&path).unwrap();
+
+        let mut db = SledDb::open(&folder.path().join("sled"), Lock::take(folder.path()).unwrap()).unwrap();
+        db.file = File::open("/dev/null").unwrap();
+        let engine = Engine::new(Box::new(db));
+        let store = Arc::new(JournaledStore::open(engine, folder.path(), JOURNAL_SIZE).unwrap());
+        let durable = write(&*store, 2_000..4_000);
+        assert!((2_001..4_000).contains(&durable), "{durable}");
+        drop(store);
+        let failed = fs::read(&path).unwrap();
+
+        write(&*open_with(folder.path(), JOURNAL_SIZE).unwrap().store, 5_000..5_400);
+        let mut left = fs::read(&path).unwrap();
+        for (number, block) in left.chunks_mut(BLOCK_SIZE).enumerate() {
+            let old = |content: &[u8]| content.chunks(BLOCK_SIZE).nth(number).map(<[u8]>::to_vec);
+            let (before, failed) = (old(&before), old(&failed));
+            if before != failed && failed.is_some_and(|failed| failed == *block) {
+                let before = before.unwrap_or_default().into_iter().chain(iter::repeat(0));
+                block.iter_mut().zip(before).for_each(|(byte, before)| *byte = before);
+            }
+        }
+        fs::write(&path, left).unwrap();
+
+        let store = open_with(folder.path(), JOURNAL_SIZE).unwrap().store;
+        for number in (0..durable).chain(5_000..5_400) {
+            let value = store.get("rows", &number.to_be_bytes()).unwrap();
+            assert!(value.is_some_and(|value| value[..] == [number as u8; 1_000]), "row {number}");
+        }
+    }
+}

@@ -1,0 +1,299 @@
+//! Files of the journal, and the values in them. A value stays where it was written, and rows of the database
+//! refer to it. So a file can be written again only when no row refers to it any more.
+//!
+//! ```text
+//! file JOURNAL.<number>, big-endian
+//! head, at 0 | magic "raftjnl" | kind u8 | salt u64 | crc32c u32 of all before |
+//! kind 1     groups ([`journal`](crate::real::journal))
+//! kind 2     values alone, from 4,096 on: there were few in their first files
+//! ```
+//!
+//! A number says nothing about the age of a file. Only the files that were read last stay open, so the number of
+//! files is not limited by that of descriptors.
+
+use std::collections::BTreeMap;
+use std::fs;
+use std::io;
+use std::mem;
+use std::path::{Path, PathBuf};
+use std::sync::{Arc, Mutex};
+
+use bytes::Bytes;
+use lru::LruCache;
+use smallvec::SmallVec;
+
+use crate::real::system::seams::{Access, File, Folder};
+use crate::{Space, damaged, locked, seal, unseal};
+
+const HEAD_SIZE: usize = 8 + 8 + 4;
+/// Number of bytes that are read at once if values follow each other.
+const WINDOW_SIZE: u64 = 256 * 1024;
+/// Number of bytes between two values up to which they count as following each other.
+const GAP_SIZE_MAX: u64 = 32 * 1024;
+/// Maximum size in bytes at which a file is full. Positions have 32 bits.
+const FILE_SIZE_MAX: u64 = 1 << 30;
+pub(crate) const PREFIX: &str = "JOURNAL.";
+
+/// Position in the journal.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Position {
+    /// Number of the file.
+    pub(crate) file: u32,
+    pub(crate) offset: u64,
+}
+
+impl Position {
+    /// Returns the place of `length` bytes that begin `distance` bytes later. No file reaches 4 GiB.
+    pub(crate) fn extent(self, distance: usize, length: usize) -> Extent {
+        Extent { file: self.file, offset: (self.offset + distance as u64) as u32, length: length as u32 }
+    }
+}
+
+/// Place of some bytes in the journal.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Extent {
+    /// Number of the file.
+    pub(crate) file: u32,
+    /// Position in the file.
+    pub(crate) offset: u32,
+    /// Number of bytes.
+    pub(crate) length: u32,
+}
+
+/// Places whose bytes together are a value.
+pub(crate) type Extents = SmallVec<[Extent; 2]>;
+
+/// Contents of a journal file.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Kind {
+    Groups = 1,
+    Values = 2,
+}
+
+impl Kind {
+    fn magic(self) -> Vec<u8> {
+        [b"raftjnl", &[self as u8][..]].concat()
+    }
+}
+
+/// Open journal file.
+pub(crate) struct JournalFile {
+    pub(crate) number: u32,
+    pub(crate) file: Box<dyn File>,
+    /// Unpredictable number, without which no value can look like a group.
+    pub(crate) salt: u64,
+    page_size: u64,
+}
+
+impl JournalFile {
+    /// Returns the position of its first group.
+    pub(crate) fn begin(&self) -> Position {
+        Position { file: self.number, offset: self.page_size }
+    }
+}
+
+/// Journal files in one folder.
+pub(crate) struct JournalFiles {
+    folder: Arc<dyn Folder>,
+    /// Alignment of all parts of a file, in bytes.
+    pub(crate) page_size: u64,
+    /// Size in bytes at which a file with groups is full. Its last group may extend beyond it.
+    pub(crate) file_size: u64,
+    /// Kinds of the files, by number.
+    kinds: Mutex<BTreeMap<u32, Kind>>,
+    /// Files that are open for reading, by number.
+    readable: Mutex<LruCache<u32, Arc<dyn File>>>,
+}
+
+impl JournalFiles {
+    /// Finds the journal files in `folder`. The error is `InvalidData` if the head of one cannot be read.
+    pub(crate) fn find(folder: Arc<dyn Folder>, file_size: u64) -> io::Result<Self> {
+        let mut kinds = BTreeMap::new();
+        for name in folder.names()? {
+            // Another ending belongs to a file that was not finished.
+            if let Some(number) = name.strip_prefix(PREFIX).and_then(|number| number.parse().ok()) {
+                kinds.insert(number, read_head(&*folder.open(&name, Access::Read)?, number)?.0);
+            }
+        }
+        Ok(Self {
+            page_size: folder.page_size(),
+            readable: Mutex::new(LruCache::new(folder.open_files_max())),
+            folder,
+            file_size: file_size.min(FILE_SIZE_MAX),
+            kinds: Mutex::new(kinds),
+        })
+    }
+
+    /// Returns the space on their disk.
+    pub(crate) fn space(&self) -> io::Result<Space> {
+        self.folder.space()
+    }
+
+    /// Returns the numbers of all files of this kind, ascending.
+    pub(crate) fn numbers(&self, kind: Kind) -> Vec<u32> {
+        locked(&self.kinds).iter().filter(|(_, found)| **found == kind).map(|(number, _)| *number).collect()
+    }
+
+    /// Returns the sizes of all files in bytes, by number.
+    pub(crate) fn sizes(&self) -> io::Result<BTreeMap<u32, u64>> {
+        let size = |number: &u32| Ok((*number, self.folder.size(&name(*number))?));
+        locked(&self.kinds).keys().map(size).collect()
+    }
+
+    /// Opens a file for writing.
+    pub(crate) fn open(&self, number: u32) -> io::Result<JournalFile> {
+        let file = self.folder.open(&name(number), Access::Write)?;
+        let (_, salt) = read_head(&*file, number)?;
+        Ok(JournalFile { number, file, salt, page_size: self.page_size })
+    }
+
+    /// Returns a file for reading.
+    fn readable(&self, number: u32) -> io::Result<Arc<dyn File>> {
+        if let Some(file) = locked(&self.readable).get(&number) {
+            return Ok(Arc::clone(file));
+        }
+        let file: Arc<dyn File> = self.folder.open(&name(number), Access::Read)?.into();
+        locked(&self.readable).put(number, Arc::clone(&file));
+        Ok(file)
+    }
+
+    /// Creates a file. It gets its name only after its head is durable, because a file without a head counts
+    /// as damaged.
+    pub(crate) fn create(&self, kind: Kind) -> io::Result<JournalFile> {
+        let mut kinds = locked(&self.kinds);
+        let number = (0..).find(|number| !kinds.contains_key(number)).unwrap_or(u32::MAX);
+        let unfinished = format!("{PREFIX}new");
+        let file = self.folder.open(&unfinished, Access::Replace)?;
+        if kind == Kind::Groups {
+            self.allocate(&*file)?;
+        }
+        let salt = self.folder.salt();
+        file.write_all_at(&seal(&kind.magic(), salt), 0)?;
+        file.sync_all()?;
+        self.folder.rename(&unfinished, &name(number))?;
+        self.folder.sync()?;
+        kinds.insert(number, kind);
+        Ok(JournalFile { number, file, salt, page_size: self.page_size })
+    }
+
+    /// Allocates the space of a full file, if possible.
+    pub(crate) fn allocate(&self, file: &dyn File) -> io::Result<()> {
+        file.allocate(self.file_size.max(self.page_size))
+    }
+
+    /// Removes a file to which no row refers.
+    pub(crate) fn remove(&self, number: u32) -> io::Result<()> {
+        // Its space is free only once it is closed, and the next file may get its number.
+        locked(&self.readable).pop(&number);
+        self.folder.remove(&name(number))?;
+        locked(&self.kinds).remove(&number);
+        Ok(())
+    }
+}
+
+/// Returns the name of the file with this number.
+pub(crate) fn name(number: u32) -> String {
+    format!("{PREFIX}{number}")
+}
+
+/// Returns the paths of all journal files in `folder`, finished or not.
+pub(crate) fn paths(folder: &Path) -> io::Result<Vec<PathBuf>> {
+    let mut paths = Vec::new();
+    for entry in fs::read_dir(folder)? {
+        let entry = entry?;
+        if entry.file_name().to_str().is_some_and(|name| name.starts_with(PREFIX)) {
+            paths.push(entry.path());
+        }
+    }
+    Ok(paths)
+}
+
+/// Returns the kind and the salt of a file.
+fn read_head(file: &dyn File, number: u32) -> io::Result<(Kind, u64)> {
+    let mut head = vec![0; file.size()?.min(HEAD_SIZE as u64) as usize];
+    file.read_exact_at(&mut head, 0)?;
+    let read = |kind: Kind| Some((kind, unseal(&kind.magic(), &head)?));
+    let found = read(Kind::Groups).or_else(|| read(Kind::Values));
+    found.ok_or_else(|| damaged(format!("the head of {} cannot be read", name(number))))
+}
+
+/// Reads parts of journal files. Those that follow each other are read together.
+pub(crate) struct Reader<'a> {
+    files: &'a JournalFiles,
+    /// File of the last extent.
+    current: Option<ReadFile>,
+}
+
+/// File that is being read.
+struct ReadFile {
+    number: u32,
+    file: Arc<dyn File>,
+    /// Part of the file in memory, and its offset.
+    window: Vec<u8>,
+    window_offset: u64,
+    /// End of the last extent that was read, if there was one.
+    last_end: Option<u64>,
+}
+
+impl<'a> Reader<'a> {
+    pub(crate) fn new(files: &'a JournalFiles) -> Self {
+        Self { files, current: None }
+    }
+
+    /// Returns the value at `extents`. It does not share memory with others.
+    /// The error is `InvalidData` if a file is missing or too short.
+    pub(crate) fn read(&mut self, extents: &[Extent]) -> io::Result<Bytes> {
+        let mut value = Vec::with_capacity(extents.iter().map(|extent| extent.length as usize).sum());
+        for extent in extents {
+            value.extend_from_slice(self.part(*extent).map_err(|error| match error.kind() {
+                io::ErrorKind::NotFound => missing(extent.file),
+                io::ErrorKind::UnexpectedEof => too_short(extent.file),
+                _ => error,
+            })?);
+        }
+        Ok(value.into())
+    }
+
+    /// Returns the bytes at one extent.
+    pub(crate) fn part(&mut self, extent: Extent) -> io::Result<&[u8]> {
+        let current = match self.current.take().filter(|current| current.number == extent.file) {
+            Some(current) => current,
+            None => ReadFile {
+                number: extent.file,
+                file: self.files.readable(extent.file)?,
+                window: Vec::new(),
+                window_offset: 0,
+                last_end: None,
+            },
+        };
+        self.current.insert(current).part(extent.offset.into(), extent.length.into())
+    }
+}
+
+impl ReadFile {
+    fn part(&mut self, offset: u64, length: u64) -> io::Result<&[u8]> {
+        let window_end = self.window_offset + self.window.len() as u64;
+        if offset < self.window_offset || window_end < offset + length {
+            let follows = self.last_end.is_some_and(|end| (end..=end + GAP_SIZE_MAX).contains(&offset));
+            let ahead = if follows { WINDOW_SIZE.min(self.file.size()?.saturating_sub(offset)) } else { 0 };
+            // After an error, the window is empty.
+            let mut window = mem::take(&mut self.window);
+            window.resize(length.max(ahead) as usize, 0);
+            self.file.read_exact_at(&mut window, offset)?;
+            self.window = window;
+            self.window_offset = offset;
+        }
+        self.last_end = Some(offset + length);
+        Ok(&self.window[(offset - self.window_offset) as usize..][..length as usize])
+    }
+}
+
+/// Returns the error for a file that has values and is not there.
+pub(crate) fn missing(number: u32) -> io::Error {
+    damaged(format!("the file {} is missing, and it has values that are in use", name(number)))
+}
+
+/// Returns the error for a file that ends before one of its values.
+pub(crate) fn too_short(number: u32) -> io::Error {
+    damaged(format!("the file {} is too short for the values that it should have", name(number)))
+}

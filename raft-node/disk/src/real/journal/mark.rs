@@ -1,0 +1,101 @@
+//! Sync mark: distinguishes a torn end of sled's file from damage to acknowledged data.
+//!
+//! sled treats damage near the end of its file as the end left by a crash, and silently drops everything
+//! after it. Therefore every sync is numbered. The number is written to the store before the sync and, after
+//! it completes, to a separate file. Since the store is restored to a prefix of its operations, a store with
+//! a lower number than the file has lost durable data.
+//!
+//! ```text
+//! file SYNCED, two sectors at 0 and 4,096; the numbers take turns
+//! | magic "raftmrk" | version u8 = 1 | number u64 | crc32c u32 of all before |     big-endian
+//! ```
+//!
+//! The file is synced on opening, and then at most every [`SYNC_PAUSE`], after the syncs that it counts were
+//! answered. A power failure can set it back by that time; a killed process loses nothing.
+
+use std::io;
+use std::sync::Arc;
+use std::time::Duration;
+
+use crate::real::system::seams::{Access, File, Folder, Scheduler};
+use crate::{damaged, seal, unseal};
+
+/// Maximum time for which the file stays unsynced while the store is being synced.
+const SYNC_PAUSE: Duration = Duration::from_millis(100);
+/// Name of the file.
+pub(crate) const FILE: &str = "SYNCED";
+const MAGIC: &[u8; 8] = b"raftmrk\x01";
+const RECORD_SIZE: usize = 8 + 8 + 4;
+/// Distance between the two records. They never share a sector or a page.
+const SLOT_SIZE: u64 = 4_096;
+
+/// File with the number of the last sync.
+pub(crate) struct Mark {
+    pub(crate) file: Box<dyn File>,
+    clock: Arc<dyn Scheduler>,
+    /// The file has a record that was not synced.
+    is_behind: bool,
+    synced_at: Option<Duration>,
+}
+
+impl Mark {
+    /// Opens or creates the file in `folder`, for a store that ends with sync `number`. The error is
+    /// `InvalidData` if the store has lost later ones, or the file cannot tell.
+    pub(crate) fn open(folder: &dyn Folder, clock: Arc<dyn Scheduler>, number: u64) -> io::Result<Self> {
+        let problem = if folder.size(FILE).is_ok() { "cannot be read" } else { "is missing" };
+        let file = folder.open(FILE, Access::Create)?;
+        let read = |slot: u64| {
+            let mut record = [0; RECORD_SIZE];
+            file.read_exact_at(&mut record, slot * SLOT_SIZE).ok().and_then(|()| unseal(MAGIC, &record))
+        };
+        match read(0).max(read(1)) {
+            Some(marked) if marked > number => Err(damaged(format!(
+                "the store ends at sync {number}, but sync {marked} was done: what came after is lost"
+            ))),
+            // The file is durable before the first sync is numbered.
+            None if number > 0 => Err(damaged(format!("the file {FILE} {problem}"))),
+            _ => Ok(Self { file, clock, is_behind: false, synced_at: None }),
+        }
+    }
+
+    /// Writes `number` to both records and makes it durable. After the file was created, the folder must be
+    /// synced as well.
+    pub(crate) fn reset(&self, number: u64) -> io::Result<()> {
+        self.write(0, number)?;
+        self.write(1, number)?;
+        self.file.sync_all()
+    }
+
+    /// Records that sync `number` of the store has completed. [`Mark::sync`] makes the record durable.
+    pub(crate) fn advance(&mut self, number: u64) -> io::Result<()> {
+        self.is_behind = true;
+        self.write(number % 2, number)
+    }
+
+    /// Syncs the file if it has a new record, unless that was done within the last [`SYNC_PAUSE`].
+    pub(crate) fn sync(&mut self) -> io::Result<()> {
+        if self.is_behind && self.synced_at.is_none_or(|at| self.clock.now() >= at + SYNC_PAUSE) {
+            self.file.sync_data()?;
+            self.is_behind = false;
+            self.synced_at = Some(self.clock.now());
+        }
+        Ok(())
+    }
+
+    /// Writes the record of the last sync, `number`, again and syncs it. That tests the disk, and lets no file grow.
+    pub(crate) fn probe(&self, number: u64) -> io::Result<()> {
+        match self.write(number % 2, number).and_then(|()| self.file.sync_data()) {
+            // A copy-on-write file system needs space even for this. It has answered, and nothing is lost.
+            Err(error)
+                if matches!(error.kind(), io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded) =>
+            {
+                Ok(())
+            }
+            probed => probed,
+        }
+    }
+
+    fn write(&self, slot: u64, number: u64) -> io::Result<()> {
+        self.file.write_all_at(&seal(MAGIC, number), slot * SLOT_SIZE)
+    }
+}

@@ -1,0 +1,5 @@
+//! What a node reports about itself: measures, traces and its status. These types know neither the storage nor the network.
+
+pub mod measure;
+pub mod spans;
+pub mod status;

@@ -1,0 +1,137 @@
+//! Pins: revisions that the readers of this node still need.
+//!
+//! A pin is only a number in a list. When the history drops a revision after that number, the node copies what
+//! goes with it ([`crate::state::host::pinned`]). Nothing that an entry can read depends on pins.
+
+use std::collections::BTreeMap;
+use std::fmt;
+use std::io;
+use std::sync::{Arc, Mutex};
+
+use crate::disk::locked;
+
+/// Keeps the state at a revision, and all changes after it, readable on this node until it is dropped.
+///
+/// A pin behind the history is lost if it is neither read nor advanced for 30 seconds, if pins need more memory or
+/// disk space than they may have, or if the node installs a snapshot without its revision.
+#[doc(hidden)]
+pub struct Pin {
+    pins: Pins,
+    place: Place,
+}
+
+impl Pin {
+    /// Returns the pinned revision.
+    pub fn revision(&self) -> u64 {
+        self.place.revision
+    }
+
+    /// Releases the states before `revision`. An earlier revision leaves the pin where it is.
+    pub fn advance(&mut self, revision: u64) {
+        let mut list = locked(&self.pins.0);
+        list.idle_checks.remove(&self.place);
+        self.place.revision = self.place.revision.max(revision);
+        list.idle_checks.insert(self.place, 0);
+    }
+
+    /// Notes that the reader is not stalled.
+    pub(crate) fn touch(&self) {
+        if let Some(idle_checks) = locked(&self.pins.0).idle_checks.get_mut(&self.place) {
+            *idle_checks = 0;
+        }
+    }
+}
+
+impl Clone for Pin {
+    fn clone(&self) -> Self {
+        self.pins.add(self.revision())
+    }
+}
+
+impl Drop for Pin {
+    fn drop(&mut self) {
+        locked(&self.pins.0).idle_checks.remove(&self.place);
+    }
+}
+
+impl fmt::Debug for Pin {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_tuple("Pin").field(&self.revision()).finish()
+    }
+}
+
+/// Error of a read with a [`Pin`].
+#[doc(hidden)]
+#[derive(Debug)]
+pub enum PinError {
+    /// The node no longer has what the reader needs.
+    Lost {
+        /// Oldest revision of the history.
+        oldest: u64,
+    },
+    /// The disk failed.
+    Disk(io::Error),
+}
+
+impl fmt::Display for PinError {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Lost { oldest } => write!(f, "the history now begins at revision {oldest}"),
+            Self::Disk(error) => error.fmt(f),
+        }
+    }
+}
+
+impl std::error::Error for PinError {}
+
+/// All pins of a host. Clones share them. No other lock is taken while this one is held.
+#[derive(Clone, Default)]
+pub(crate) struct Pins(Arc<Mutex<List>>);
+
+#[derive(Default)]
+struct List {
+    next_id: u64,
+    /// Pins that are not lost, each with the number of checks that found it behind the history since its last use.
+    idle_checks: BTreeMap<Place, u32>,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+struct Place {
+    revision: u64,
+    id: u64,
+}
+
+impl Pins {
+    /// Adds a pin.
+    pub(crate) fn add(&self, revision: u64) -> Pin {
+        let mut list = locked(&self.0);
+        list.next_id += 1;
+        let place = Place { revision, id: list.next_id };
+        list.idle_checks.insert(place, 0);
+        Pin { pins: self.clone(), place }
+    }
+
+    /// Returns the lowest pinned revision from `revision` on.
+    pub(crate) fn first_from(&self, revision: u64) -> Option<u64> {
+        let list = locked(&self.0);
+        list.idle_checks.range(Place { revision, id: 0 }..).next().map(|(place, _)| place.revision)
+    }
+
+    /// Counts a check for the pins before the revision `oldest`, and removes those whose readers have stalled.
+    pub(crate) fn remove_stalled(&self, oldest: u64) {
+        let mut list = locked(&self.0);
+        let mut stalled = Vec::new();
+        for (place, idle_checks) in list.idle_checks.range_mut(..Place { revision: oldest, id: 0 }) {
+            *idle_checks += 1;
+            if *idle_checks > IDLE_CHECKS_MAX {
+                stalled.push(*place);
+            }
+        }
+        for place in stalled {
+            list.idle_checks.remove(&place);
+        }
+    }
+}
+
+/// Number of checks, one each second, that an unused pin behind the history survives.
+pub(crate) const IDLE_CHECKS_MAX: u32 = 30;

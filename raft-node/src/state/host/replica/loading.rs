@@ -1,0 +1,35 @@
+//! Sessions and index, built from the rows of a saved state or of a snapshot.
+
+use std::io;
+
+use bytes::Bytes;
+
+use crate::state::head::StateHead;
+use crate::state::host::HostConfig;
+use crate::state::host::rows::row::{CLASS_SESSION, CLASS_VERSION, Row, damaged};
+use crate::state::host::versions::Loader;
+use crate::state::session::Sessions;
+
+/// Sessions and index of the rows that were read so far.
+pub(super) struct Loading {
+    pub(super) sessions: Sessions,
+    pub(super) versions: Loader,
+}
+
+impl Loading {
+    pub(super) fn new(head: &StateHead, config: &HostConfig) -> Self {
+        let timeline = head.timeline.unwrap_or_default();
+        Self { sessions: Sessions::default(), versions: Loader::new(&timeline, config.values_size_max()) }
+    }
+
+    /// Adds a row with its `hash`. Rows must be added in the order of their keys.
+    pub(super) fn add(&mut self, key: &[u8], row: &Row, value: &Bytes, hash: u128) -> io::Result<()> {
+        match key {
+            [CLASS_SESSION, name @ ..] => {
+                self.sessions.load_row(name, value).map_err(|what| damaged(key, what))
+            }
+            [CLASS_VERSION, ..] => self.versions.add(key, value, row, hash),
+            _ => Ok(()),
+        }
+    }
+}

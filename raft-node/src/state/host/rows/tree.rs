@@ -1,0 +1,238 @@
+//! Rows of one generation of the state: those in the store, and the changes since the last save on top.
+//!
+//! The log keeps every entry until a save contains its effect. The store may therefore lag behind: after a
+//! start, Raft applies the entries since the last save again. A row that changes often is written only once
+//! per save.
+
+use std::collections::BTreeMap;
+use std::collections::btree_map::Entry;
+use std::io;
+use std::iter;
+use std::ops::Bound;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use itertools::Itertools;
+
+use super::row::{CLASS_HEAD, CLASS_PIECE, CLASS_VERSION, Key, Parts, Row, damaged, source_of, successor};
+use crate::disk::real::with_descriptor;
+use crate::disk::{CutPoint, MapKey, Store, StoreChange, join, merge, seal, unseal};
+use crate::plant;
+use crate::state::head::{LARGE_LEVEL, PACKED_LEVEL};
+
+/// Prefix of the names of all state trees. The generation follows.
+const PREFIX: &str = "sm.";
+/// Tree and key of the valid generation, as a sealed number. It is 0 until a snapshot is installed.
+const GENERATION: (&str, &[u8]) = ("meta", b"sm_generation");
+/// Memory use of a change besides its key and item, in bytes.
+const CHANGE_OVERHEAD: usize = 32;
+/// Maximum number of rows that are read from the store at once.
+pub(crate) const BATCH_ROWS_MAX: usize = 1_024;
+
+/// One generation of the state.
+pub(crate) struct Tree {
+    store: Arc<dyn Store>,
+    generation: u64,
+    /// Names of the store's trees for rows and for pieces.
+    names: Arc<[String; 2]>,
+    unsaved: BTreeMap<MapKey, Change>,
+    /// Approximate size in bytes of the unsaved changes, and of all changes so far.
+    pub(crate) unsaved_size: usize,
+    pub(crate) changed_size: usize,
+    /// Entries are being applied. A client's read can fail, but they have to wait for a file descriptor.
+    pub(crate) is_applying: bool,
+}
+
+/// Combined changes of one item.
+struct Change {
+    /// The store contains the item.
+    is_stored: bool,
+    /// `None` if it was removed.
+    item: Option<Parts>,
+}
+
+impl Change {
+    fn item(&self) -> Option<Bytes> {
+        self.item.as_ref().map(|(head, tail)| join(head, tail))
+    }
+}
+
+impl Tree {
+    /// Opens the valid generation, and removes what a crash has left of others.
+    pub(crate) fn open(store: &Arc<dyn Store>) -> io::Result<Self> {
+        let generation = store.get(GENERATION.0, GENERATION.1)?.map_or(Some(0), |item| unseal(&[], &item));
+        let tree = Self::new(store, generation.ok_or_else(|| damaged(GENERATION.1, "checksum"))?);
+        for other in
+            store.trees()?.iter().filter(|name| name.starts_with(PREFIX) && !tree.names.contains(name))
+        {
+            store.remove_range(other, &[], None)?;
+        }
+        Ok(tree)
+    }
+
+    fn new(store: &Arc<dyn Store>, generation: u64) -> Self {
+        let names = ["", ".pieces"].map(|end| format!("{PREFIX}{generation}{end}"));
+        Self::named(store, generation, Arc::new(names))
+    }
+
+    fn named(store: &Arc<dyn Store>, generation: u64, names: Arc<[String; 2]>) -> Self {
+        Self {
+            store: Arc::clone(store),
+            generation,
+            names,
+            unsaved: BTreeMap::new(),
+            unsaved_size: 0,
+            changed_size: 0,
+            is_applying: false,
+        }
+    }
+
+    /// Returns this generation without its unsaved changes.
+    pub(crate) fn saved(&self) -> Self {
+        Self::named(&self.store, self.generation, Arc::clone(&self.names))
+    }
+
+    /// Returns the next generation, empty. A failed installation may have left a part of it.
+    pub(crate) fn next(&self) -> io::Result<Self> {
+        let next = Self::new(&self.store, self.generation + 1);
+        next.remove_all().map(|()| next)
+    }
+
+    /// Tells the store how it may keep these rows at a format level. It forgets that with its process.
+    pub(crate) fn allow_formats(&self, level: u8) {
+        if level >= LARGE_LEVEL {
+            self.store.keep_values(&self.names[0], CLASS_VERSION);
+            self.store.keep_values(&self.names[1], CLASS_PIECE);
+        } else if level >= PACKED_LEVEL {
+            self.store.pack(&self.names[0], CLASS_VERSION);
+        }
+    }
+
+    /// Makes this generation the valid one.
+    pub(crate) fn switch(&self) -> io::Result<()> {
+        self.store.reach(CutPoint::Switch)?;
+        self.store.insert(GENERATION.0, GENERATION.1, &seal(&[], self.generation))
+    }
+
+    /// Removes this generation from the store.
+    pub(crate) fn remove_all(&self) -> io::Result<()> {
+        self.names.iter().try_for_each(|name| self.store.remove_range(name, &[], None))
+    }
+
+    /// Returns the item with this key.
+    pub(crate) fn get(&self, key: &[u8]) -> io::Result<Option<Bytes>> {
+        match MapKey::find(&self.unsaved, key) {
+            Some(change) => Ok(change.item()),
+            None => self.read(|store| store.get(self.name_of(key), key)),
+        }
+    }
+
+    fn read<T>(&self, read: impl Fn(&dyn Store) -> io::Result<T>) -> io::Result<T> {
+        if self.is_applying { with_descriptor(|| read(&*self.store)) } else { read(&*self.store) }
+    }
+
+    /// Returns the value of a row.
+    pub(crate) fn value(&self, key: &[u8]) -> io::Result<Option<Bytes>> {
+        self.get(key)?.map(|item| Ok(self.decode(key, item)?.1)).transpose()
+    }
+
+    /// As [`Tree::value`], but fails with `WouldBlock` if that might wait for the disk.
+    pub(crate) fn value_from_memory(&self, key: &[u8]) -> io::Result<Option<Bytes>> {
+        let get = |key: &[u8]| match MapKey::find(&self.unsaved, key) {
+            Some(change) => Ok(change.item()),
+            None => self.store.get_from_memory(self.name_of(key), key),
+        };
+        get(key)?.map(|item| Row::decode(key, item)?.value(key, get)).transpose()
+    }
+
+    /// Checks the item of a row. Returns the row and its value.
+    pub(crate) fn decode(&self, key: &[u8], item: Bytes) -> io::Result<(Row, Bytes)> {
+        let row = Row::decode(key, item)?;
+        row.value(key, |piece| self.get(piece)).map(|value| (row, value))
+    }
+
+    /// Returns the first saved items of a range, without pieces.
+    pub(crate) fn stored(&self, from: &[u8], to: &[u8], limit: usize) -> io::Result<Vec<(Bytes, Bytes)>> {
+        self.read(|store| store.range(&self.names[0], from, Some(to), limit))
+    }
+
+    /// Returns the rows of a range without the state head and pieces, ascending: each key with its row and
+    /// value. The store is asked for `count` rows at first, and for twice as many each time.
+    pub(crate) fn rows<'a>(
+        &'a self,
+        from: &[u8],
+        to: &'a [u8],
+        mut count: usize,
+    ) -> impl Iterator<Item = io::Result<(Bytes, (Row, Bytes))>> + use<'a> {
+        let changes = self.unsaved.range::<[u8], _>((Bound::Included(from), Bound::Excluded(to.max(from))));
+        let changes = changes.map(|(key, change)| Ok((Bytes::copy_from_slice(key), change.item())));
+        let mut next = Some(Bytes::copy_from_slice(from));
+        let batches = iter::from_fn(move || {
+            let batch = self.stored(&next.take()?, to, count);
+            next = batch.as_ref().ok().and_then(|batch| batch.get(count - 1)).map(|(key, _)| successor(key));
+            count = BATCH_ROWS_MAX.min(2 * count);
+            Some(batch)
+        });
+        let items = merge(changes, batches.flatten_ok());
+        let rows = items.filter_ok(|(key, _)| !matches!(key[..], [CLASS_HEAD | CLASS_PIECE, ..]));
+        rows.map(|row| row.and_then(|(key, item)| self.decode(&key, item).map(|decoded| (key, decoded))))
+    }
+
+    /// Sets a row, with the pieces of its `value` if it has any. `existed` tells whether the key had a row.
+    pub(crate) fn insert(&mut self, key: &[u8], existed: bool, row: Row, value: &Bytes) {
+        row.piece_items(value).for_each(|(key, item)| self.change(&key, false, Some(item)));
+        self.change(key, existed, Some((row.0, row.1)));
+    }
+
+    /// Sets or removes an item. `existed` tells whether the key had one.
+    pub(crate) fn change(&mut self, key: &[u8], existed: bool, item: Option<Parts>) {
+        let size = |item: &Option<Parts>| {
+            item.iter().fold(key.len() + CHANGE_OVERHEAD, |sum, it| sum + it.0.len() + it.1.len())
+        };
+        self.changed_size += size(&item);
+        let (place, mut is_stored) = (self.unsaved.entry(key.into()), existed);
+        if let Entry::Occupied(known) = &place {
+            self.unsaved_size -= size(&known.get().item);
+            is_stored = known.get().is_stored;
+        }
+        if is_stored || item.is_some() {
+            self.unsaved_size += size(&item);
+            place.insert_entry(Change { is_stored, item });
+        } else if let Entry::Occupied(known) = place {
+            known.remove();
+        }
+    }
+
+    /// Returns the keys of the rows that the next save changes.
+    pub(crate) fn unsaved_keys(&self) -> impl Iterator<Item = &[u8]> + Clone {
+        self.unsaved.keys().map(|key| &key[..]).filter(|key| key[0] != CLASS_PIECE)
+    }
+
+    /// Writes the unsaved changes and then `others` atomically, in the format of `level`.
+    pub(crate) fn write(&self, others: &[(Key, Option<Bytes>)], level: u8) -> io::Result<()> {
+        self.allow_formats(level);
+        let source = |(key, it): (&MapKey, &Change)| {
+            it.item.as_ref().map(|item| source_of(key, item)).unwrap_or_default()
+        };
+        let sources = self.unsaved.iter().map(source).collect_vec();
+        let heads =
+            self.unsaved.iter().map(|(key, change)| (&key[..], change.item.as_ref().map(|(head, _)| head)));
+        let items = heads.chain(others.iter().map(|(key, item)| (&key[..], item.as_ref())));
+        let change = |(key, item): (_, Option<_>)| {
+            (self.name_of(key), item.map_or(StoreChange::Remove(key), |item| StoreChange::Insert(key, item)))
+        };
+        let changes = items.map(change).collect_vec();
+        self.store.reach(CutPoint::Apply)?;
+        if plant::APPLIED_AGAIN_AFTER_CRASH.is_planted() {
+            let one = |at: usize| {
+                self.store.write_from_log(&changes[at..=at], sources.get(at..=at).unwrap_or_default())
+            };
+            return (0..changes.len()).try_for_each(one);
+        }
+        self.store.write_from_log(&changes, &sources)
+    }
+
+    fn name_of(&self, key: &[u8]) -> &str {
+        &self.names[usize::from(key.starts_with(&[CLASS_PIECE]))]
+    }
+}

@@ -1,0 +1,5 @@
+//! Callers that wait for an entry or for a change. Nothing here is replicated or saved.
+
+pub(super) mod history;
+pub(super) mod waiters;
+pub(super) mod watchers;

@@ -1,0 +1,253 @@
+//! Index of the waiting watches by the rows that they watch.
+//!
+//! All keys of a range begin with the same bytes, the *home* of its watch: the whole key for a single row, or
+//! the prefix for all rows with that prefix. The watches for a changed key are therefore found under the
+//! prefixes of that key, with one lookup for each existing length of a home. Watches with different bounds
+//! may share a home and are compared one by one.
+
+use std::collections::BTreeMap;
+use std::ops::ControlFlow;
+
+use bytes::Bytes;
+use tokio::sync::oneshot;
+
+use super::history::History;
+
+/// Rows of the machine with `from <= key` and, if given, `key < to`.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct RowRange {
+    /// First key.
+    pub from: Bytes,
+    /// First key after the range; `None` if it is unbounded.
+    pub to: Option<Bytes>,
+}
+
+impl RowRange {
+    /// Returns whether the range contains `key`.
+    pub fn contains(&self, key: &[u8]) -> bool {
+        self.from.as_ref() <= key && self.to.as_ref().is_none_or(|to| key < to.as_ref())
+    }
+
+    /// Returns the common prefix of all keys in the range.
+    #[doc(hidden)]
+    pub fn home(&self) -> Bytes {
+        let Some(to) = &self.to else { return Bytes::new() };
+        let common = self.from.iter().zip(to).take_while(|(from, to)| from == to).count();
+        // If `to` is the next prefix after that of `from`, all keys between them have one more byte in
+        // common.
+        let is_prefix = match (self.from.get(common), &to[common..]) {
+            (Some(from), [to]) => from.checked_add(1) == Some(*to),
+            _ => false,
+        };
+        self.from.slice(..common + usize::from(is_prefix))
+    }
+}
+
+/// Place of a waiting watch in the index: its home and its number.
+pub(crate) type Place = (Bytes, u64);
+
+/// Waiting watches. Each one is woken once, or removed.
+#[derive(Default)]
+pub(crate) struct Watchers {
+    next_id: u64,
+    waiting: BTreeMap<Place, Watcher>,
+    /// Number of waiting watches by the length of their homes.
+    lengths: BTreeMap<usize, usize>,
+    /// Last revision whose changes were compared with the watches that were waiting at the time.
+    compared: u64,
+}
+
+struct Watcher {
+    rows: RowRange,
+    /// Only changes after this revision wake the watch.
+    after: u64,
+    /// Receives the revision up to which none of the rows have changed.
+    woken: oneshot::Sender<u64>,
+}
+
+impl Watchers {
+    /// Adds a watch that waits for a change of `rows` after a revision. Returns `None` if `count_max` watches
+    /// are already waiting.
+    pub(crate) fn add(
+        &mut self,
+        rows: RowRange,
+        after: u64,
+        count_max: usize,
+    ) -> Option<(Place, oneshot::Receiver<u64>)> {
+        if self.waiting.len() >= count_max {
+            return None;
+        }
+        let (woken, receiver) = oneshot::channel();
+        self.next_id += 1;
+        let place = (rows.home(), self.next_id);
+        *self.lengths.entry(place.0.len()).or_default() += 1;
+        self.waiting.insert(place.clone(), Watcher { rows, after, woken });
+        Some((place, receiver))
+    }
+
+    /// Removes a watch. Returns the revision up to which none of its rows have changed, or `None` if it was
+    /// already woken.
+    pub(crate) fn remove(&mut self, place: &Place) -> Option<u64> {
+        self.take(place).map(|_| self.compared)
+    }
+
+    /// Wakes the watches whose rows have changed since the last call.
+    pub(crate) fn wake(&mut self, history: &History) {
+        let begin = if self.waiting.is_empty() { history.end() } else { self.compared };
+        let compared = history.after(begin, |change| {
+            self.wake_for(change.revision, &change.key);
+            ControlFlow::Continue(())
+        });
+        if compared.is_err() {
+            // Changes are missing, as after a snapshot, so each watch must check whether it missed one.
+            self.wake_all();
+        }
+        self.compared = history.end();
+    }
+
+    /// Wakes every watch, so that it checks whether it can continue.
+    pub(crate) fn wake_all(&mut self) {
+        self.lengths.clear();
+        for Watcher { after, woken, .. } in std::mem::take(&mut self.waiting).into_values() {
+            // The receiver of a dropped watch is gone.
+            let _ = woken.send(after.max(self.compared));
+        }
+    }
+
+    /// Returns whether no watch is waiting.
+    pub(crate) fn is_empty(&self) -> bool {
+        self.waiting.is_empty()
+    }
+
+    /// Wakes the watches of a row that a write changed.
+    pub(crate) fn wake_for(&mut self, revision: u64, key: &Bytes) {
+        let mut places = Vec::new();
+        for length in self.lengths.keys().take_while(|length| **length <= key.len()) {
+            let home = key.slice(..*length);
+            let watchers = self.waiting.range((home.clone(), 0)..=(home, u64::MAX));
+            let concerned = watchers.filter(|(_, it)| it.after < revision && it.rows.contains(key));
+            places.extend(concerned.map(|(place, _)| place.clone()));
+        }
+        for place in places {
+            if let Some(Watcher { woken, .. }) = self.take(&place) {
+                // The receiver of a dropped watch is gone.
+                let _ = woken.send(revision - 1);
+            }
+        }
+    }
+
+    fn take(&mut self, place: &Place) -> Option<Watcher> {
+        let watcher = self.waiting.remove(place)?;
+        let length = place.0.len();
+        if let Some(count) = self.lengths.get_mut(&length) {
+            *count -= 1;
+            if *count == 0 {
+                self.lengths.remove(&length);
+            }
+        }
+        Some(watcher)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use rpc_core::sim::World;
+
+    use super::*;
+    use crate::host::RowChange;
+
+    fn range(from: &str, to: Option<&str>) -> RowRange {
+        RowRange { from: from.to_owned().into(), to: to.map(|to| to.to_owned().into()) }
+    }
+
+    fn change(revision: u64, key: &str) -> RowChange {
+        RowChange { revision, key: key.to_owned().into(), value: None }
+    }
+
+    #[test]
+    fn a_home_is_what_all_keys_of_the_range_begin_with() {
+        let home = |from, to| String::from_utf8(range(from, to).home().to_vec()).unwrap();
+        assert_eq!(home("key", Some("key\0")), "key", "one key");
+        assert_eq!(home("user/", Some("user0")), "user/", "a prefix");
+        assert_eq!(home("user/b", Some("user/d")), "user/");
+        assert_eq!(home("user/bx", Some("user/c")), "user/b");
+        assert_eq!(home("user/b", Some("user/ca")), "user/");
+        assert_eq!(home("b", None), "");
+    }
+
+    #[test]
+    fn a_change_wakes_the_watches_of_its_key_and_no_others() {
+        let (mut watchers, mut history) = (Watchers::default(), History::new(10));
+        let rows = [
+            range("a", Some("a\0")),
+            range("ab", Some("ab\0")),
+            range("a", Some("b")),
+            range("", None),
+            range("aa", Some("ab")),
+            range("b", Some("a")),
+        ];
+        watchers.wake(&history);
+        let mut waiting: Vec<_> = rows.map(|rows| watchers.add(rows, 10, 6).unwrap()).into();
+        assert!(watchers.add(range("", None), 10, 6).is_none(), "the index is bounded");
+        history.add(vec![change(12, "ab"), change(13, "c")], 14);
+        watchers.wake(&history);
+        let woken: Vec<_> = waiting.iter_mut().map(|(_, woken)| woken.try_recv().ok()).collect();
+        assert_eq!(woken, [None, Some(11), Some(11), Some(11), None, None]);
+        assert_eq!(watchers.remove(&waiting[0].0), Some(14), "its key did not change up to there");
+        assert_eq!(watchers.remove(&waiting[1].0), None);
+        assert_eq!((watchers.waiting.len(), watchers.lengths.len()), (2, 2));
+    }
+
+    #[test]
+    fn a_change_that_was_told_wakes_nothing_and_missing_ones_wake_all() {
+        let (mut watchers, mut history) = (Watchers::default(), History::new(10));
+        watchers.wake(&history);
+        let (_, mut up_to_date) = watchers.add(range("a", None), 12, 9).unwrap();
+        history.add(vec![change(12, "a")], 12);
+        watchers.wake(&history);
+        assert!(up_to_date.try_recv().is_err());
+        watchers.wake(&History::new(20));
+        assert_eq!(up_to_date.try_recv(), Ok(12), "it has to look whether it missed a change");
+        assert_eq!(watchers.compared, 20);
+    }
+
+    /// Compares the index with a plain list, for random ranges and changes with few short keys.
+    #[test]
+    fn the_index_wakes_as_a_plain_list_does() {
+        let runtime = World::new(7).start(1);
+        let below = |limit: u64| runtime.random_u64() % limit;
+        let key = || (0..below(4)).map(|_| [0, 1, 2, 0xfe, 0xff][below(5) as usize]).collect::<Vec<u8>>();
+        let (mut watchers, mut history) = (Watchers::default(), History::new(0));
+        let mut list = Vec::new();
+        let mut woken_count = 0;
+        for revision in 1..5_000 {
+            for _ in 0..below(4) {
+                let from = key();
+                let to = match below(4) {
+                    0 => Some([from.as_slice(), &[0]].concat()),
+                    1 => from.split_last().map(|(last, first)| [first, &[last.saturating_add(1)]].concat()),
+                    2 => Some(key()),
+                    _ => None,
+                };
+                let rows = RowRange { from: from.into(), to: to.map(Bytes::from) };
+                let (place, woken) = watchers.add(rows.clone(), revision - 1, usize::MAX).unwrap();
+                list.push((rows, place, woken));
+            }
+            let changed: Vec<Bytes> = (0..below(3)).map(|_| key().into()).collect();
+            let changes = changed.iter().map(|key| RowChange { revision, key: key.clone(), value: None });
+            history.add(changes.collect(), revision);
+            watchers.wake(&history);
+            list.retain_mut(|(rows, place, woken)| {
+                let is_woken = woken.try_recv() == Ok(revision - 1);
+                assert_eq!(is_woken, changed.iter().any(|key| rows.contains(key)), "{rows:?} {changed:?}");
+                woken_count += usize::from(is_woken);
+                let is_given_up = !is_woken && below(50) == 0;
+                assert!(!is_given_up || watchers.remove(place) == Some(revision));
+                !is_woken && !is_given_up
+            });
+            assert_eq!(watchers.waiting.len(), list.len());
+            assert_eq!(watchers.lengths.values().sum::<usize>(), list.len());
+        }
+        assert!(woken_count > 1_000, "only {woken_count} were woken");
+    }
+}
