@@ -18,7 +18,7 @@ use crate::requests::membership::{has_last_leader_ended, is_half_changed, settle
 use crate::requests::proposals::Proposals;
 use crate::requests::sessions;
 use crate::state::entry::Order;
-use crate::state::head::FOUNDING_LEVEL;
+use crate::state::levels::FOUNDING_LEVEL;
 use crate::types::LogId;
 
 pub(crate) mod level;

@@ -46,7 +46,9 @@ pub use raft_types::{
 };
 pub use requests::backup;
 #[doc(hidden)]
-pub use state::cluster_size::{ClusterSize, SIZE_LEVEL};
+pub use state::cluster_size::ClusterSize;
+#[doc(hidden)]
+pub use state::levels::SIZE_LEVEL;
 pub use state::{host, machine, snapshot};
 pub use storage::StartError;
 

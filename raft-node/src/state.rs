@@ -10,6 +10,7 @@ pub(crate) mod hash;
 pub(crate) mod head;
 pub(crate) mod history_limits;
 pub mod host;
+pub(crate) mod levels;
 pub mod machine;
 pub(crate) mod registry;
 pub(crate) mod retention;

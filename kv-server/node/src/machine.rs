@@ -4,16 +4,11 @@
 //! machine does not know sessions: the host decides which write is applied, and applies it once. The types
 //! here are durable formats, in the log and in the rows. Any change to them needs a new format number.
 //!
-//! Since format level 1 of the cluster, keys are versioned rows (`keys`), and there are transactions with two
-//! branches (`transaction`) and leases (`lease`). Until then, only the commands and rows in this file are
-//! used. Since level 2, transactions may have terms. Since level 4, values may be larger, changes keep the order
-//! of their operations, and clients of etcd's API can compact revisions (`compaction`). Since level 5, there are
-//! users and roles (`auth`), and a command names the client for which it was proposed (`sender`), whose rights are
-//! checked once more when it is applied (`rights`). Since level 6, versions have the name of that client, and users
-//! may have keys. Since level 7, a command names the login of its client, tokens in use are extended (`token_ends`),
-//! a password may have the hash of etcd, the machine performs etcd's transactions (`txn`), and a cluster can follow
-//! another one (`follow`). Since level 8, an alarm stops writes (`alarms`). Since level 9, an answer names its
-//! request (`digest`).
+//! This file has the commands and rows of format level 0, and `levels` says when each other part applies:
+//! - rows: `keys` with their versions, `lease`, `auth` with `token_ends`, `alarms`, and the state of a standby (`follow`)
+//! - commands: the store's own `transaction`, etcd's (`txn`), and `compaction`
+//! - around a command: its `sender`, whose `rights` are checked again when it is applied, and the `digest` of its request
+//! - whole states: `export`, `import` and `replay`
 
 use std::io;
 
@@ -27,6 +22,9 @@ use serde::{Deserialize, Serialize};
 
 use self::digest::Digest;
 use self::transaction::{Rejection, TransactionAnswer, TransactionCommand};
+use crate::machine::levels::{
+    LEVEL_ALARMS, LEVEL_DIGESTS, LEVEL_FOLLOW, LEVEL_LARGE, LEVEL_TERMS, LEVEL_TXN,
+};
 use crate::plant;
 
 pub(crate) mod alarms;
@@ -38,6 +36,7 @@ pub(crate) mod follow;
 pub(crate) mod import;
 pub(crate) mod keys;
 pub(crate) mod lease;
+pub(crate) mod levels;
 pub(crate) mod replay;
 pub(crate) mod rights;
 pub(crate) mod sender;
@@ -56,7 +55,7 @@ pub const VALUE_SIZE_MAX: usize = 2 * 1024 * 1024;
 pub const HUGE_VALUE_SIZE_MAX: usize = 10 * 1024 * 1024;
 /// Maximum size of a value in bytes before format level 4.
 pub(crate) const SMALL_VALUE_SIZE_MAX: usize = 1024 * 1024;
-/// Maximum number of keys that a transaction changes, and that a lease has, before [`LEVEL_BULK`]. Part of the log
+/// Maximum number of keys that a transaction changes, and that a lease has, before `LEVEL_BULK`. Part of the log
 /// format.
 pub(crate) const CHANGED_KEYS_MAX: usize = 4_096;
 
@@ -183,32 +182,6 @@ const CLASS_FOLLOW: u8 = 14;
 const CLASS_ALARMS: u8 = 15;
 /// Format number of commands and answers since format level 1.
 const FORMAT_TRANSACTION: u8 = 2;
-/// Format level since which transactions may have terms.
-pub(crate) const LEVEL_TERMS: u8 = 2;
-/// Format level since which values have up to [`VALUE_SIZE_MAX`] bytes, a transaction makes its changes in the
-/// order of its operations, revisions can be compacted, and the lease of one key ends with it.
-pub(crate) const LEVEL_LARGE: u8 = 4;
-/// Format level since which there are users and roles.
-pub(crate) const LEVEL_USERS: u8 = 5;
-/// Format level since which users have keys.
-pub(crate) const LEVEL_KEYS: u8 = 6;
-/// Format level since which commands name logins, tokens are extended, and a password may have a hash by bcrypt.
-pub(crate) const LEVEL_LOGINS: u8 = 7;
-/// Format level since which a delete removes any number of keys, a lease has any number, and a client may choose any
-/// id for it.
-pub(crate) const LEVEL_BULK: u8 = 7;
-/// Format level since which there are transactions with etcd's semantics.
-pub(crate) const LEVEL_TXN: u8 = 7;
-/// Format level since which a cluster can follow another one, and be followed.
-pub(crate) const LEVEL_FOLLOW: u8 = 7;
-/// Format level since which the log has a lineage, which backups and followers compare.
-pub(crate) const LEVEL_LINEAGE: u8 = 8;
-/// Format level since which values may have [`HUGE_VALUE_SIZE_MAX`] bytes.
-pub(crate) const LEVEL_HUGE: u8 = 8;
-/// Format level since which there are alarms.
-pub(crate) const LEVEL_ALARMS: u8 = 8;
-/// Format level since which a command and its answer may have the digest of their request.
-pub(crate) const LEVEL_DIGESTS: u8 = 9;
 /// Encoded answer to a put that created its key.
 const CREATED: &[u8] = b"\x01\xa1\x67Written\xa1\x67existed\xf4";
 /// Encoded answer to a put that replaced a value.

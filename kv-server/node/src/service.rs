@@ -52,6 +52,7 @@ use crate::audit::AuditLog;
 use crate::backup::Backups;
 use crate::follow::Follow;
 use crate::machine::KvMachine;
+use crate::machine::levels::LEVEL_VERSIONS;
 use crate::measure::{FAILURES, Method, WRITES};
 use crate::replica::index_limit::IndexLimit;
 use crate::replica::workers::{WhileAwaited, Workers};
@@ -622,8 +623,6 @@ impl Drop for Permit<'_> {
     }
 }
 
-/// Format level since which the cluster has history, transactions and leases.
-const LEVEL_VERSIONS: u8 = 1;
 /// Time that a cluster of which all members answer needs at most to support a new format.
 const RAISE_TIME: Duration = Duration::from_secs(1);
 /// Time for which a request waits at a member without data. That is enough for the first election of a cluster.

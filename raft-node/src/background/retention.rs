@@ -13,7 +13,7 @@ use crate::machine::HistoryLimits;
 use crate::network::method;
 use crate::requests::proposals::Proposals;
 use crate::state::entry::Order;
-use crate::state::head::RETENTION_LEVEL;
+use crate::state::levels::RETENTION_LEVEL;
 use crate::state::retention::{HistoryBudget, RETAINED_AGE_MS, Retention};
 
 /// Adjusts the retention while this node is the leader, until the node stops.

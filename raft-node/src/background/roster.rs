@@ -16,7 +16,7 @@ use crate::network::method;
 use crate::outcome::{ChangeError, RosterError};
 use crate::requests::membership::{Work, acknowledging};
 use crate::requests::roster::{is_published, own_profile, publish_here};
-use crate::state::head::REGISTRY_LEVEL;
+use crate::state::levels::REGISTRY_LEVEL;
 use crate::state::registry::{Registration, address_in};
 use crate::types::StoredMembership;
 

@@ -7,7 +7,7 @@ use crate::command::Reply;
 use crate::lifecycle::{Lifecycle, Running};
 use crate::requests::proposals::Proposals;
 use crate::state::entry::Order;
-use crate::state::head::LARGE_LEVEL;
+use crate::state::levels::LARGE_LEVEL;
 
 /// Proposes a tick at least once per second while this node is the leader and anything can expire, and as
 /// soon as the machine has work.

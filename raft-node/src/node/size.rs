@@ -7,8 +7,9 @@ use super::Node;
 use crate::machine::StateMachine;
 use crate::outcome::ChangeError;
 use crate::requests::membership;
-use crate::state::cluster_size::{ClusterSize, SIZE_LEVEL};
+use crate::state::cluster_size::ClusterSize;
 use crate::state::entry::Order;
+use crate::state::levels::SIZE_LEVEL;
 
 impl<S: StateMachine> Node<S> {
     /// Returns the size in the applied state; `None` if none was ever ordered.

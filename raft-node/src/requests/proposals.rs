@@ -34,7 +34,7 @@ use crate::plant;
 use crate::requests::propose_error::{ProposeError, word_of};
 use crate::state::client_command::ClientCommand;
 use crate::state::entry::{EntryContent, Order};
-use crate::state::head::{HUGE_LEVEL, LARGE_LEVEL};
+use crate::state::levels::{HUGE_LEVEL, LARGE_LEVEL};
 use crate::types::TypeConfig;
 
 mod alone;

@@ -11,7 +11,7 @@ use crate::command::{Record, Reply, Verdict};
 use crate::lifecycle::{Lifecycle, Running};
 use crate::outcome::{ChangeError, RosterError};
 use crate::state::entry::{EntryContent, Order};
-use crate::state::head::REGISTRY_LEVEL;
+use crate::state::levels::REGISTRY_LEVEL;
 use crate::state::registry::{self, REGISTRY_SIZE_MAX, Registration};
 use crate::types::{Proposal, StoredMembership};
 

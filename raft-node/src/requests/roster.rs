@@ -16,7 +16,7 @@ use crate::plant;
 use crate::requests::membership::{self, Work, unless_deposed};
 use crate::requests::proposals::{Proposals, ROUTE_BACKOFF, Route, answer_by};
 use crate::requests::registration::{Draft, edit};
-use crate::state::head::REGISTRY_LEVEL;
+use crate::state::levels::REGISTRY_LEVEL;
 use crate::state::registry::{self, Registration, address_in};
 
 /// Returns the members as far as this node has applied the log.

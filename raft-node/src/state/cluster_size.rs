@@ -12,6 +12,3 @@ pub struct ClusterSize {
     #[serde(rename = "i")]
     pub index: u64,
 }
-
-/// Format level from which on the state has the size.
-pub const SIZE_LEVEL: u8 = 7;

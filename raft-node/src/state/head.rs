@@ -11,6 +11,7 @@ use crate::command::SESSION_LIFETIME_MS_DEFAULT;
 use crate::state::cluster_size::ClusterSize;
 use crate::state::hash::hash_all;
 use crate::state::history_limits::HistoryLimits;
+use crate::state::levels::LINEAGE_LEVEL;
 use crate::state::registry::{Registration, Registry};
 use crate::state::retention::Retention;
 use crate::types::{LogId, StoredMembership};
@@ -98,48 +99,6 @@ pub(crate) struct Timeline {
 fn is_zero(number: &u64) -> bool {
     *number == 0
 }
-
-/// Highest format level that this program supports.
-///
-/// - Level 1: cluster clock, revisions without gaps, versioned rows.
-/// - Level 2: nothing new in this crate. It tells the machine that all members know its later commands.
-/// - Level 3: versions share rows of the database.
-/// - Level 4: larger entries, limits of the history for each cluster, and a history that keeps its last
-///   seconds while the disk is full.
-/// - Level 5: nothing new in this crate, as level 2.
-/// - Level 6: versions may have the name of their writer.
-/// - Level 7: one row removes any number of versioned rows, and a large revision leaves the history in steps. The
-///   last minutes of the history are retained, and a new cluster begins at revision 1. Members have registrations.
-/// - Level 8: ids of sessions are drawn, the state head has the lineage of the log, and notes are saved. Long
-///   keys leave the history in smaller steps.
-/// - Level 9: sequences may have stamps.
-pub(crate) const LEVEL: u8 = 9;
-/// Format level from which on new sessions take sequences with stamps.
-pub(crate) const STAMPS_LEVEL: u8 = 9;
-/// Format level from which on the id of a session is not the index of its entry.
-pub(crate) const DRAWN_IDS_LEVEL: u8 = 8;
-/// Format level from which on the state head has a lineage, and a node saves its notes.
-pub(crate) const LINEAGE_LEVEL: u8 = 8;
-/// Format level from which on long keys leave the history in smaller steps.
-pub(crate) const KEY_WORK_LEVEL: u8 = 8;
-/// Level from which on every leader takes several forwarded writes in one call.
-pub(crate) const SHARED_ASKS_LEVEL: u8 = 8;
-/// Format level from which on the last minutes of the history are retained, and a large revision leaves it in steps.
-pub(crate) const RETENTION_LEVEL: u8 = 7;
-/// Format level from which on members have registrations.
-pub(crate) const REGISTRY_LEVEL: u8 = 7;
-/// Lowest format level with which a cluster can begin.
-pub(crate) const FOUNDING_LEVEL: u8 = 7;
-/// Format level from which on versions share rows of the database.
-pub(crate) const PACKED_LEVEL: u8 = 3;
-/// Format level from which on versions may have the name of their writer.
-pub(crate) const WRITERS_LEVEL: u8 = 6;
-/// Format level from which on one row can remove many versioned rows.
-pub(crate) const BULK_LEVEL: u8 = 7;
-/// Format level from which on entries may have [`crate::command::HUGE_BODY_SIZE_MAX`] bytes.
-pub(crate) const HUGE_LEVEL: u8 = 8;
-/// Format level from which on entries may have [`crate::command::BODY_SIZE_MAX`] bytes.
-pub(crate) const LARGE_LEVEL: u8 = 4;
 
 impl Default for StateHead {
     fn default() -> Self {

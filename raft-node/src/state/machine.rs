@@ -13,7 +13,7 @@ pub use self::versioned::{
     Written,
 };
 use crate::command::{COMMAND_SIZE_MAX, SESSIONS_MAX};
-use crate::state::head::LEVEL;
+use crate::state::levels::LEVEL;
 
 mod copied;
 mod memo;

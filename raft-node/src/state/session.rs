@@ -22,7 +22,7 @@ use smallvec::SmallVec;
 use crate::command::{EXPIRE_ROWS_MAX, RESOLVES_AHEAD_MAX, Record, Reply, SEQUENCE_WINDOW, Verdict};
 use crate::plant;
 use crate::state::hash::hash_all;
-use crate::state::head::STAMPS_LEVEL;
+use crate::state::levels::STAMPS_LEVEL;
 
 pub(crate) mod lifetime;
 

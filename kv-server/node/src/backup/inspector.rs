@@ -12,7 +12,8 @@ use raft_types::Descent;
 use rpc_core::runtime::Runtime;
 
 use super::changes::{contradicts, position_of};
-use crate::machine::{KvMachine, LEVEL_LINEAGE};
+use crate::machine::KvMachine;
+use crate::machine::levels::LEVEL_LINEAGE;
 
 /// Node with its target. Cheap to clone.
 #[derive(Clone)]

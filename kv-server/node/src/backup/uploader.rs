@@ -21,7 +21,7 @@ use super::changes::Cursor;
 use super::inspector::{Inspector, LIST_PAUSE_MIN, OwnSeries, QUIET_INTERVAL, Scrutiny, pause_after};
 use super::progress::{Progress, Work};
 use super::schedule::Schedule;
-use crate::machine::LEVEL_BULK;
+use crate::machine::levels::LEVEL_BULK;
 
 pub(super) struct Uploader<'a> {
     pub(super) inspector: &'a Inspector,

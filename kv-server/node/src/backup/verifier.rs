@@ -16,7 +16,7 @@ use rpc_core::runtime::Instant;
 use super::changes::EMPTY_REVISION;
 use super::inspector::{Inspector, LIST_PAUSE_MIN, OwnSeries, QUIET_INTERVAL, Scrutiny, pause_after};
 use super::progress::Progress;
-use crate::machine::LEVEL_BULK;
+use crate::machine::levels::LEVEL_BULK;
 
 pub(super) struct Verifier<'a> {
     inspector: &'a Inspector,

@@ -13,8 +13,8 @@ use super::inspect::{denied, require_other};
 use super::members::MemberQuestion;
 use super::runner::start_if_due;
 use super::standby::Follow;
-use crate::machine::LEVEL_LINEAGE;
 use crate::machine::follow::{Command, Objection, Order, Outcome};
+use crate::machine::levels::LEVEL_LINEAGE;
 use crate::replica::proposal;
 
 /// Commits an order, and returns the state after it.

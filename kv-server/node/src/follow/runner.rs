@@ -19,8 +19,8 @@ use super::leader::stream::stream;
 use super::leader::switch::beside_stream;
 use super::leader::work::{Stop, Work};
 use super::standby::Follow;
-use crate::machine::LEVEL_LINEAGE;
 use crate::machine::follow::{self, Fence, Step};
+use crate::machine::levels::LEVEL_LINEAGE;
 
 /// Starts the task if the cluster follows a source or has one to fence, and there is none. It ends with that duty.
 pub(crate) fn start_if_due(follow: &Arc<Follow>) {

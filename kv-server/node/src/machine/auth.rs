@@ -23,10 +23,8 @@ use serde::{Deserialize, Serialize};
 
 pub(crate) use self::copy::AccessRows;
 use super::token_ends::{self, Extension};
-use super::{
-    CLASS_AUTH, CLASS_ROLE, CLASS_USER, CLASS_USER_KEY, FORMAT, LEVEL_KEYS, LEVEL_LOGINS, LEVEL_USERS,
-    decode, encode_as, note,
-};
+use super::{CLASS_AUTH, CLASS_ROLE, CLASS_USER, CLASS_USER_KEY, FORMAT, decode, encode_as, note};
+use crate::machine::levels::{LEVEL_KEYS, LEVEL_LOGINS, LEVEL_USERS};
 
 /// Command that changes users or roles. Part of the log format.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

@@ -13,9 +13,7 @@ use raft_node::machine::{RowsRead, VersionedRows};
 
 use super::CLASS_COMPACTED;
 use super::transaction::{Rejection, TransactionAnswer};
-
-/// Format level since which the log decides whether a compaction fails.
-pub(crate) const LEVEL_DECIDED: u8 = 7;
+use crate::machine::levels::LEVEL_DECIDED;
 
 /// Returns the revision of the last compaction, which can still be read; 0 if there is none.
 ///

@@ -26,10 +26,8 @@ use kv_backup::Record;
 use kv_port::source::SourceLease;
 use raft_node::machine::{Moment, RowSet, RowsRead, VersionedRows, VersionsRead};
 
-use super::{
-    CHANGED_KEYS_MAX, CLASS_ATTACHED, CLASS_END, CLASS_LEASE, CLASS_LEASES, FORMAT, LEVEL_BULK, LEVEL_LARGE,
-    LEVEL_TERMS, note, row_key,
-};
+use super::{CHANGED_KEYS_MAX, CLASS_ATTACHED, CLASS_END, CLASS_LEASE, CLASS_LEASES, FORMAT, note, row_key};
+use crate::machine::levels::{LEVEL_BULK, LEVEL_LARGE, LEVEL_TERMS};
 use crate::plant;
 
 /// Row of a lease.

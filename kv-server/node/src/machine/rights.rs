@@ -16,7 +16,8 @@ use raft_node::machine::{Memo, VersionsRead};
 
 use super::transaction::TransactionCommand;
 use super::txn::encoding;
-use super::{KeyCommand, LEVEL_TXN, auth, decode_transaction, lease};
+use super::{KeyCommand, auth, decode_transaction, lease};
+use crate::machine::levels::LEVEL_TXN;
 
 /// Rights that a request needs.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -11,7 +11,7 @@
 use bytes::Bytes;
 use kv_client::api::{Caller, Login, NAME_SIZE_MAX};
 
-use super::{LEVEL_LOGINS, LEVEL_USERS};
+use crate::machine::levels::{LEVEL_LOGINS, LEVEL_USERS};
 
 // The length of a name has one byte.
 const _: () = assert!(NAME_SIZE_MAX <= u8::MAX as usize);

@@ -4,6 +4,7 @@ use raft_node::command::DETAIL_SIZE_MAX;
 use raft_node::machine::RowVisitor;
 use rpc_core::random::SeededRandom;
 
+use super::levels::*;
 use super::*;
 
 mod bulk;

@@ -20,9 +20,8 @@ use serde::{Deserialize, Serialize};
 
 use self::ranges::RemovedRange;
 use super::auth::AuthCommand;
-use super::{
-    CHANGED_KEYS_MAX, KEY_SIZE_MAX, LEVEL_BULK, LEVEL_LARGE, follow, keys, lease, row_key, value_size_max,
-};
+use super::{CHANGED_KEYS_MAX, KEY_SIZE_MAX, follow, keys, lease, row_key, value_size_max};
+use crate::machine::levels::{LEVEL_BULK, LEVEL_LARGE};
 
 /// Command of format 2.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

@@ -20,7 +20,8 @@ use raft_node::machine::{Moment, VersionedRows, VersionsRead};
 
 use super::transaction::{PATH_SIZE_MAX, Path, Rejection, TransactionAnswer};
 use super::walk::Effort;
-use super::{HUGE_VALUE_SIZE_MAX, KEY_SIZE_MAX, LEVEL_HUGE, VALUE_SIZE_MAX, compaction, keys, lease};
+use super::{HUGE_VALUE_SIZE_MAX, KEY_SIZE_MAX, VALUE_SIZE_MAX, compaction, keys, lease};
+use crate::machine::levels::LEVEL_HUGE;
 use crate::plant;
 
 pub(crate) mod compare;

@@ -10,7 +10,7 @@ use super::{Work, refused, settle};
 use crate::network::Target;
 use crate::outcome::{ChangeError, RosterError};
 use crate::requests::registration::{Draft, edit};
-use crate::state::head::REGISTRY_LEVEL;
+use crate::state::levels::REGISTRY_LEVEL;
 use crate::state::registry::Registration;
 
 impl Work {

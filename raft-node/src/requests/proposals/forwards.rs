@@ -22,7 +22,7 @@ use crate::network::{Target, deposed, method};
 use crate::outcome::NodeRefusal;
 use crate::requests::propose_error::ProposeError;
 use crate::state::client_command::ClientCommand;
-use crate::state::head::SHARED_ASKS_LEVEL;
+use crate::state::levels::SHARED_ASKS_LEVEL;
 
 /// Time that a write must have left to share a call, which ends at the earliest deadline of its writes.
 const SHARED_TIME_MIN: Duration = Duration::from_millis(500);

@@ -30,7 +30,7 @@ use crate::machine::StateMachine;
 use crate::observe::measure::Histogram;
 use crate::plant;
 use crate::snapshot;
-use crate::state::head::LINEAGE_LEVEL;
+use crate::state::levels::LINEAGE_LEVEL;
 use crate::state::session::Sessions;
 use crate::state::thread_pool::ThreadPool;
 use crate::types::{LogId, TypeConfig};

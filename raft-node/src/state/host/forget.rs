@@ -13,7 +13,8 @@ use super::rows::row::{CLASS_VERSION, CLASS_VERSION_VALUE};
 use super::rows::version_row::{may_be_apart, version_key};
 use super::versions::{ChangedRow, Forgotten};
 use crate::machine::HistoryLimits;
-use crate::state::head::{KEY_WORK_LEVEL, RETENTION_LEVEL, Timeline};
+use crate::state::head::Timeline;
+use crate::state::levels::{KEY_WORK_LEVEL, RETENTION_LEVEL};
 use crate::state::retention::{HistoryBudget, HistoryUse, Retention};
 
 impl Replica {

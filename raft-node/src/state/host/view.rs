@@ -27,7 +27,8 @@ use crate::machine::{
     RowsRead, Span, Version, VersionVisitor, VersionedRows, VersionsRead, WRITER_SIZE_MAX, Written,
 };
 use crate::plant;
-use crate::state::head::{HUGE_LEVEL, LARGE_LEVEL, RETENTION_LEVEL, Timeline, WRITERS_LEVEL};
+use crate::state::head::Timeline;
+use crate::state::levels::{HUGE_LEVEL, LARGE_LEVEL, RETENTION_LEVEL, WRITERS_LEVEL};
 
 /// Maximum size of a row value in bytes before [`LARGE_LEVEL`].
 const SMALL_ROW_VALUE_SIZE_MAX: usize = ROW_VALUE_SIZE_MAX - 1024 * 1024;

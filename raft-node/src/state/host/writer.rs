@@ -17,7 +17,8 @@ use crate::machine::{ApplyContext, HistoryLimits, Moment, StateMachine};
 use crate::plant;
 use crate::state::cluster_size::ClusterSize;
 use crate::state::entry::{Action, EntryContent, Order};
-use crate::state::head::{DRAWN_IDS_LEVEL, LARGE_LEVEL, StateHead};
+use crate::state::head::StateHead;
+use crate::state::levels::{DRAWN_IDS_LEVEL, LARGE_LEVEL};
 use crate::state::session::{Admission, Sessions};
 use crate::types::{Proposal, StoredMembership, TypeConfig};
 

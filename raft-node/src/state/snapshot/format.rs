@@ -24,7 +24,8 @@ use super::{
 use crate::command::HUGE_COMMAND_SIZE_MAX;
 use crate::disk::Files;
 use crate::machine::ROW_KEY_SIZE_MAX;
-use crate::state::head::{LEVEL, StateHead};
+use crate::state::head::StateHead;
+use crate::state::levels::LEVEL;
 
 /// One row of a snapshot, with its whole value.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -17,7 +17,8 @@ use crate::backup::changes::{Place, read_keys};
 use crate::machine::auth::{self, AccessRows};
 use crate::machine::export::key_record;
 use crate::machine::follow::{self, Command, Objection, Outcome, Relations, Step};
-use crate::machine::{KvMachine, LEVEL_FOLLOW, keys, lease, rows_of};
+use crate::machine::levels::LEVEL_FOLLOW;
+use crate::machine::{KvMachine, keys, lease, rows_of};
 use crate::replica::{proposal, refusal};
 
 /// Answers a follower.

@@ -10,8 +10,8 @@ use super::upkeep::copy_access;
 use super::work::{Chunk, Stop, Work, size_of};
 use crate::follow::difference::compare;
 use crate::follow::room::lack_of_memory;
-use crate::machine::LEVEL_LINEAGE;
 use crate::machine::follow::{KeyTotals, NewCopy, Relations, Step};
+use crate::machine::levels::LEVEL_LINEAGE;
 use crate::plant;
 
 /// Makes a copy, or resumes an interrupted one, and waits until it is installed.

@@ -10,8 +10,8 @@ use rpc_core::runtime::Instant;
 use super::upkeep::{Asked, copy_access, copy_leases, copy_members};
 use super::work::{Stop, Work};
 use crate::follow::inspect::verify_page;
-use crate::machine::LEVEL_LINEAGE;
 use crate::machine::follow::{Fence, Step};
+use crate::machine::levels::LEVEL_LINEAGE;
 use crate::plant;
 
 /// Works according to the phase, until something fails.

@@ -11,8 +11,8 @@ use raft_types::{Descent, Lineage, Tip};
 
 use crate::follow::difference::misfit;
 use crate::follow::standby::Follow;
-use crate::machine::LEVEL_LINEAGE;
 use crate::machine::follow::{Command, Follower, Order, Outcome, Step};
+use crate::machine::levels::LEVEL_LINEAGE;
 use crate::plant;
 use crate::replica::proposal;
 

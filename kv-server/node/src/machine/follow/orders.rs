@@ -8,7 +8,8 @@ use raft_node::offline::REVISION_STEP;
 
 use super::command::{Objection, Order, Outcome};
 use super::{Fence, Follower, OldSite, Relations, SOURCE_KEY, copied, forget_source, set_secrets, write};
-use crate::machine::{LEVEL_LINEAGE, auth, keys, lease};
+use crate::machine::levels::LEVEL_LINEAGE;
+use crate::machine::{auth, keys, lease};
 use crate::plant;
 
 /// Performs an order. A refused one changes nothing.

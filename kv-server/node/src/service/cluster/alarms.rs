@@ -10,8 +10,8 @@ use kv_port::Error;
 use kv_port::alarm::{Alarm, Raised};
 use rpc_core::runtime::Instant;
 
-use crate::machine::LEVEL_ALARMS;
 use crate::machine::alarms::{self, Change, Kind};
+use crate::machine::levels::LEVEL_ALARMS;
 use crate::machine::transaction::{Rejection, TransactionAnswer, TransactionCommand};
 use crate::replica::proposal;
 use crate::service::admit::access;

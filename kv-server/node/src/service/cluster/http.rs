@@ -8,7 +8,7 @@ use raft_node::host::Export;
 use raft_node::status::Status;
 use rpc_core::rpc::{Ctx, Never};
 
-use crate::machine::LEVEL_LARGE;
+use crate::machine::levels::LEVEL_LARGE;
 use crate::replica::whole;
 use crate::service::Service;
 use crate::service::admit::operation::Operation;

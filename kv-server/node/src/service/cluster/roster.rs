@@ -10,6 +10,7 @@ use raft_node::outcome::Consistency;
 use rpc_core::rpc::Ctx;
 use rpc_core::runtime::Instant;
 
+use crate::machine::levels::LEVEL_ROSTER;
 use crate::replica::refusal;
 use crate::service::admit::operation::Operation;
 use crate::service::admit::origin::Origin;
@@ -67,7 +68,5 @@ impl Service {
     }
 }
 
-/// Format level from which on the roster is in the log.
-const LEVEL_ROSTER: u8 = 7;
 /// Time for which a list of the members waits for the leader.
 const CATCH_UP_TIME_MAX: Duration = Duration::from_millis(500);

@@ -6,7 +6,8 @@ use kv_client::api::{KvError, Terms};
 use raft_node::Node;
 use rpc_core::runtime::Runtime;
 
-use crate::machine::{KvMachine, LEVEL_LARGE, lease};
+use crate::machine::levels::LEVEL_LARGE;
+use crate::machine::{KvMachine, lease};
 
 /// Returns the terms of a transaction whose new lease belongs to one key. Returns `None` while some member
 /// does not know such leases: the lease then lives for its whole time.

@@ -7,8 +7,9 @@ use raft_node::command::Record;
 use raft_node::machine::VersionsRead;
 use raft_node::outcome::{Consistency, Read};
 
-use crate::machine::LEVEL_LARGE;
-use crate::machine::compaction::{self, LEVEL_DECIDED};
+use crate::machine::compaction;
+use crate::machine::levels::LEVEL_DECIDED;
+use crate::machine::levels::LEVEL_LARGE;
 use crate::machine::transaction::{Rejection, TransactionAnswer, TransactionCommand};
 use crate::replica::{proposal, refusal};
 use crate::service::Service;

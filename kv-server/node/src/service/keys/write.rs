@@ -17,13 +17,15 @@ use rpc_core::runtime::Instant;
 
 use super::results::Settled;
 use super::{bound_leases, owners, results};
+use crate::machine::SMALL_VALUE_SIZE_MAX;
+use crate::machine::levels::LEVEL_VERSIONS;
+use crate::machine::levels::{LEVEL_LARGE, LEVEL_TERMS};
 use crate::machine::transaction::{Rejection, TransactionCommand, frees_space, uses_plain};
-use crate::machine::{LEVEL_LARGE, LEVEL_TERMS, SMALL_VALUE_SIZE_MAX};
 use crate::replica::{proposal, refusal};
 use crate::service::admit::operation::Operation;
 use crate::service::admit::origin::{Named, Origin, WriteId};
 use crate::service::admit::{access, requests};
-use crate::service::{LEVEL_VERSIONS, Running, Service};
+use crate::service::{Running, Service};
 
 /// Number of sessions that are opened at the same time: enough to keep the log busy.
 pub(crate) const OPENS_MAX: usize = 256;

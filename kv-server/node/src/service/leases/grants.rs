@@ -4,7 +4,7 @@
 use kv_client::api::{CommitRequest, TTL_MS_MAX, Transaction};
 use kv_port::{Commit, Error, Grant};
 
-use crate::machine::LEVEL_BULK;
+use crate::machine::levels::LEVEL_BULK;
 use crate::service::Service;
 use crate::service::admit::operation::Operation;
 use crate::service::admit::origin::{Named, Origin, WriteId};

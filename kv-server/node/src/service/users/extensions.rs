@@ -9,10 +9,11 @@ use raft_node::Node;
 use rpc_core::runtime::Runtime;
 
 use super::tokens::TokenLife;
+use crate::machine::KvMachine;
 use crate::machine::auth::AuthCommand;
+use crate::machine::levels::LEVEL_LOGINS;
 use crate::machine::token_ends::{EXTENDED_MAX, Extension, TokenId};
 use crate::machine::transaction::TransactionCommand;
-use crate::machine::{KvMachine, LEVEL_LOGINS};
 use crate::replica::proposal;
 
 /// Tokens that are being extended, or wait for that. One task runs while there are any.

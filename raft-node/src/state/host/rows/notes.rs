@@ -181,7 +181,7 @@ mod tests {
 
     use super::*;
     use crate::disk::sim::{SimDisk, SimDiskOptions};
-    use crate::state::head::LEVEL;
+    use crate::state::levels::LEVEL;
 
     #[test]
     fn a_reader_gets_all_notes_after_its_entry_or_none() {

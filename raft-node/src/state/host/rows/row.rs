@@ -32,7 +32,8 @@ use crate::command::HUGE_COMMAND_SIZE_MAX;
 use crate::disk::{self, KEY_SIZE_MAX, LogSource, PIECE_SIZE_MAX, TAIL_SIZE_MIN, join};
 use crate::machine::ROW_KEY_SIZE_MAX;
 use crate::state::hash;
-use crate::state::head::{LEVEL, StateHead};
+use crate::state::head::StateHead;
+use crate::state::levels::LEVEL;
 
 /// Rows of the state machine.
 pub(crate) const CLASS_USER: u8 = 0x00;

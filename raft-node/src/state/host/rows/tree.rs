@@ -18,7 +18,7 @@ use super::row::{CLASS_HEAD, CLASS_PIECE, CLASS_VERSION, Key, Parts, Row, damage
 use crate::disk::real::with_descriptor;
 use crate::disk::{CutPoint, MapKey, Store, StoreChange, join, merge, seal, unseal};
 use crate::plant;
-use crate::state::head::{LARGE_LEVEL, PACKED_LEVEL};
+use crate::state::levels::{LARGE_LEVEL, PACKED_LEVEL};
 
 /// Prefix of the names of all state trees. The generation follows.
 const PREFIX: &str = "sm.";

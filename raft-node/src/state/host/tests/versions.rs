@@ -16,8 +16,9 @@ use super::*;
 use crate::machine::{HistoryLimits, Memo, Moment, RowSet, VersionedRows};
 use crate::snapshot::on_thread;
 use crate::state::entry::{EntryContent, Order};
-use crate::state::head::{LARGE_LEVEL, LEVEL, REVISION_STEP, WRITERS_LEVEL};
+use crate::state::head::REVISION_STEP;
 use crate::state::host::rows::row::{CLASS_VERSION, VALUE_PIECE_SIZE};
+use crate::state::levels::{LARGE_LEVEL, LEVEL, WRITERS_LEVEL};
 
 /// State machine whose commands are steps separated by semicolons: `set KEY LENGTH SEED`, `remove KEY`,
 /// `plain KEY` (a plain row, which has no revision), `derive KEY` (sets it to the plain row `p`, as the memo

@@ -8,10 +8,10 @@ use super::super::replica::Replica;
 use super::super::versions::{BulkEnds, RowKey};
 use super::View;
 use crate::machine::{Removed, RowSet, Version, VersionedRows};
-use crate::state::head::BULK_LEVEL;
 use crate::state::host::rows::row::{CLASS_VERSION, Origin};
 use crate::state::host::rows::version_row::{Bulk, VersionRow, version_key};
 use crate::state::host::versions::chain::Kept;
+use crate::state::levels::BULK_LEVEL;
 
 /// Maximum number of rows that are removed one by one, each with a row on the disk. Part of the log format.
 const SINGLE_COUNT_MAX: usize = 64;

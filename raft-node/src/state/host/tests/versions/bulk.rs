@@ -2,7 +2,7 @@
 
 use super::*;
 use crate::machine::{Version, VersionsRead};
-use crate::state::head::BULK_LEVEL;
+use crate::state::levels::BULK_LEVEL;
 
 /// Number of different keys.
 const KEY_COUNT: u64 = 700;
