@@ -62,7 +62,7 @@ pub struct Client {
 
 /// Builder for [`Client`].
 pub struct Builder {
-    parts: Parts,
+    pub(crate) parts: Parts,
     timeout: Duration,
 }
 
@@ -776,15 +776,6 @@ impl Builder {
     #[must_use]
     pub fn follow_leader(mut self, follow_leader: bool) -> Self {
         self.parts.follow_leader = follow_leader;
-        self
-    }
-
-    /// Gives writes and [`Client::next_changes`] for the first endpoint to its node directly, which runs in this
-    /// process. That endpoint must be an IP address.
-    #[deprecated(note = "the port is a part of the node: run `kv-server` with `--http`")]
-    #[must_use]
-    pub fn local(mut self, node: Arc<dyn LocalNode>) -> Self {
-        self.parts.local = Some(node);
         self
     }
 

@@ -16,6 +16,7 @@
 
 mod background;
 pub mod command;
+mod compat;
 pub mod config;
 mod consensus;
 #[doc(hidden)]
@@ -34,6 +35,7 @@ mod state;
 mod storage;
 mod types;
 
+pub use compat::Change;
 pub use config::NodeConfig;
 pub use network::resolver;
 pub use node::{Boot, Node};
@@ -51,9 +53,6 @@ pub use state::cluster_size::ClusterSize;
 pub use state::levels::SIZE_LEVEL;
 pub use state::{host, machine, snapshot};
 pub use storage::StartError;
-
-/// Name of [`MemberChange`] in version 0.1.0.
-pub use raft_types::MemberChange as Change;
 
 /// The examples of the README are tests.
 #[cfg(doctest)]

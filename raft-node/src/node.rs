@@ -160,7 +160,7 @@ impl<S: StateMachine> Boot<S> {
 
 /// Running node. Cheap to clone.
 pub struct Node<S: StateMachine> {
-    life: Arc<Lifecycle>,
+    pub(crate) life: Arc<Lifecycle>,
     proposals: Arc<Proposals>,
     machine: PhantomData<fn() -> S>,
 }
@@ -740,21 +740,6 @@ impl<S: StateMachine> Node<S> {
     #[doc(hidden)]
     pub async fn wait_applied(&self, index: u64) -> Result<(), WaitError> {
         self.life.host.wait_applied(index).await
-    }
-
-    /// Waits until an entry after `revision` is applied, until `deadline` at most. Since format level 1, it
-    /// may return earlier: not every entry has a revision.
-    ///
-    /// # Errors
-    /// Fails if too many callers are waiting, or if the node has stopped.
-    #[deprecated(note = "every entry ends it; `Node::watch` waits for changes of its rows only")]
-    pub async fn applied_after(&self, revision: u64, deadline: Instant) -> Result<(), WaitError> {
-        let applied = self.life.host.applied();
-        if applied.revision > revision {
-            return Ok(());
-        }
-        let next = applied.index().map_or(0, |index| index.saturating_add(1));
-        self.life.runtime.timeout_at(deadline, self.life.host.wait_applied(next)).await.unwrap_or(Ok(()))
     }
 
     /// Changes the membership or the leader. Waits for a leader if there is none. Returns the id of the new

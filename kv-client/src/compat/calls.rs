@@ -2,15 +2,17 @@
 //!
 //! `range`, `watch`, `changes` and `txn` send the requests of the first protocol, which every version of the server has.
 
+use std::sync::Arc;
 use std::time::Duration;
 
+use super::local::LocalNode;
 use crate::api::{
     ChangesReply, ChangesRequest, KeyRange, KvClient, KvStoreClient, RangeReply, RangeRequest, Terms,
     Transaction, Txn, WatchReply, WatchRequest, WriteOp,
 };
 use crate::client::store::CommitOutcome;
 use crate::client::watch::Watch;
-use crate::client::{Client, Write};
+use crate::client::{Builder, Client, Write};
 use crate::outcome::{Outcome, Refusal};
 use crate::request::pursuit::Kind;
 
@@ -92,5 +94,16 @@ impl Write {
     #[deprecated(note = "use `commit(transaction).with_bound_lease()`")]
     pub async fn commit_bound(self, transaction: Transaction) -> CommitOutcome {
         self.commit(transaction).with_bound_lease().await
+    }
+}
+
+impl Builder {
+    /// Gives writes and [`Client::next_changes`] for the first endpoint to its node directly, which runs in this
+    /// process. That endpoint must be an IP address.
+    #[deprecated(note = "the port is a part of the node: run `kv-server` with `--http`")]
+    #[must_use]
+    pub fn local(mut self, node: Arc<dyn LocalNode>) -> Self {
+        self.parts.local = Some(node);
+        self
     }
 }

@@ -12,7 +12,7 @@ mod election;
 #[cfg(test)]
 mod fuzzing;
 mod json;
-mod keys;
+pub(crate) mod keys;
 mod lease;
 mod operator;
 pub(crate) mod wire;

@@ -22,6 +22,7 @@
 pub mod audit;
 #[doc(hidden)]
 pub mod backup;
+mod compat;
 mod etcd_snapshot;
 #[doc(hidden)]
 pub mod folder;

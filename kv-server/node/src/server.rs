@@ -33,7 +33,6 @@ use crate::service::cluster::silence::Silence;
 use crate::service::{Running, Service, ServiceConfig, services};
 
 mod backup;
-mod deprecated;
 mod follow;
 #[doc(hidden)]
 pub mod method_class;
@@ -100,13 +99,13 @@ impl ServerConfig {
 /// Running node of the store. Cheap to clone.
 #[derive(Clone)]
 pub struct Server {
-    runtime: Runtime,
-    node: Node<KvMachine>,
-    peer: Peer,
-    service: Arc<Service>,
-    follow: Arc<Follow>,
+    pub(crate) runtime: Runtime,
+    pub(crate) node: Node<KvMachine>,
+    pub(crate) peer: Peer,
+    pub(crate) service: Arc<Service>,
+    pub(crate) follow: Arc<Follow>,
     /// Set by the deprecated `called_from`.
-    local_caller: Option<Arc<context::Caller>>,
+    pub(crate) local_caller: Option<Arc<context::Caller>>,
 }
 
 impl Server {

@@ -60,7 +60,7 @@ use crate::replica::{readiness, refusal};
 
 pub(crate) mod admit;
 pub(crate) mod cluster;
-mod keys;
+pub(crate) mod keys;
 mod leases;
 mod store;
 pub(crate) mod users;
@@ -83,7 +83,7 @@ pub(crate) struct ServiceConfig {
 /// Service of one node.
 pub(crate) struct Service {
     config: ServiceConfig,
-    runtime: Runtime,
+    pub(crate) runtime: Runtime,
     pub(crate) workers: Workers,
     started: Instant,
     /// Set if link faults were enabled at the start.
@@ -91,7 +91,7 @@ pub(crate) struct Service {
     /// Set when the node is running. Earlier requests wait for it.
     running: SetOnce<Running>,
     /// Set when the node starts to stop.
-    draining: SetOnce<()>,
+    pub(crate) draining: SetOnce<()>,
     /// Set if the UDP port takes no requests of clients.
     members_only: OnceLock<()>,
     /// Set if the HTTP port demands a certificate or a token.

@@ -6,7 +6,7 @@
 //! with [`Runtime::current`]. Libraries with static runtime traits (openraft) rely on that.
 
 mod boot_time;
-mod clocks;
+mod compat;
 pub mod driver;
 pub mod random;
 pub mod sim;
@@ -28,7 +28,7 @@ use self::timeout::{Limit, Timeout};
 
 pub use boot_time::BootTime;
 #[expect(deprecated, reason = "the type is kept for programs that use it")]
-pub use clocks::Clocks;
+pub use compat::Clocks;
 
 /// A boxed future that may move between threads.
 pub type BoxFuture<T> = Pin<Box<dyn Future<Output = T> + Send>>;

@@ -16,6 +16,7 @@ use self::plan::Plan;
 use self::scan::{Query, Scan};
 use self::swap::Swap;
 use crate::etcd::call::{identity, present_after};
+use crate::etcd::keys::fallback::{Fallback, Translated};
 use crate::etcd::message::{
     DeleteRangeRequest, DeleteRangeResponse, PutRequest, PutResponse, RangeRequest, RequestOp, TxnRequest,
     TxnResponse,
@@ -38,8 +39,30 @@ mod touched;
 /// Maximum number of attempts to change a key that other clients change at the same time.
 const ATTEMPTS_MAX: usize = 8;
 
+impl Fallback for Gateway {
+    fn range(gateway: &Arc<Self>, encoding: Encoding, request: RangeRequest) -> Translated<'_, HttpReply> {
+        Box::pin(range(gateway, encoding, request))
+    }
+
+    fn read_all(gateway: &Self, keys: KeyRange) -> Translated<'_, (Vec<Item>, u64)> {
+        Box::pin(read_all(gateway, keys))
+    }
+
+    fn put(gateway: &Self, request: PutRequest) -> Translated<'_, PutResponse> {
+        Box::pin(put(gateway, request))
+    }
+
+    fn delete_range(gateway: &Self, request: DeleteRangeRequest) -> Translated<'_, DeleteRangeResponse> {
+        Box::pin(delete_range(gateway, request))
+    }
+
+    fn txn(gateway: &Self, request: TxnRequest) -> Translated<'_, TxnResponse> {
+        Box::pin(txn(gateway, request))
+    }
+}
+
 /// Returns the keys in a range. Large answers are sent while they are being read.
-pub(crate) async fn range(
+async fn range(
     gateway: &Arc<Gateway>,
     encoding: Encoding,
     request: RangeRequest,
@@ -70,14 +93,14 @@ pub(crate) async fn range(
 }
 
 /// Returns all keys in a range, and the revision at which they were read.
-pub(crate) async fn read_all(gateway: &Gateway, keys: KeyRange) -> Result<(Vec<Item>, u64), Fault> {
+async fn read_all(gateway: &Gateway, keys: KeyRange) -> Result<(Vec<Item>, u64), Fault> {
     let mut scan = Scan::new(Query::all(keys));
     finish(gateway, &mut scan).await?;
     Ok((scan.drain(), scan.revision()))
 }
 
 /// Performs a transaction.
-pub(crate) async fn txn(gateway: &Gateway, request: TxnRequest) -> Result<TxnResponse, Fault> {
+async fn txn(gateway: &Gateway, request: TxnRequest) -> Result<TxnResponse, Fault> {
     match Swap::of(&request) {
         Some(swap) => swap.perform(gateway).await,
         // Boxed so that the frequent requests are small.
@@ -156,7 +179,7 @@ async fn perform(gateway: &Gateway, mut plan: Plan) -> Result<TxnResponse, Fault
 }
 
 /// Sets a key.
-pub(crate) async fn put(gateway: &Gateway, request: PutRequest) -> Result<PutResponse, Fault> {
+async fn put(gateway: &Gateway, request: PutRequest) -> Result<PutResponse, Fault> {
     if let PutRequest { key, value, lease: 0, prev_kv: false, ignore_value: false, ignore_lease: false } =
         request
     {
@@ -183,10 +206,7 @@ async fn put_only(gateway: &Gateway, key: Bytes, value: Bytes) -> Result<PutResp
 }
 
 /// Removes the keys in a range.
-pub(crate) async fn delete_range(
-    gateway: &Gateway,
-    request: DeleteRangeRequest,
-) -> Result<DeleteRangeResponse, Fault> {
+async fn delete_range(gateway: &Gateway, request: DeleteRangeRequest) -> Result<DeleteRangeResponse, Fault> {
     let delete = RequestOp { request_delete_range: Some(request), ..RequestOp::default() };
     let response = txn(gateway, TxnRequest { success: vec![delete], ..TxnRequest::default() }).await?;
     let deleted = response.responses.into_iter().next().and_then(|operation| operation.response_delete_range);

@@ -6,7 +6,7 @@ mod compaction;
 mod hash;
 pub(super) mod owners;
 mod past;
-pub(super) mod read;
+pub(crate) mod read;
 pub(super) mod results;
 mod sessions;
 pub(super) mod txn;

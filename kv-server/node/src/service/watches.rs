@@ -2,4 +2,4 @@
 
 mod history;
 pub(crate) mod subscriptions;
-mod watch;
+pub(crate) mod watch;

@@ -9,8 +9,8 @@ use kv_client::api::{Item, KeyRange};
 use kv_port::txn::{Done, Listing, Op, Performed, Range, Rest, Txn, TxnError};
 use rpc_core::runtime::BoxFuture;
 
+use super::fallback::Fallback;
 use super::{answer, request};
-use crate::compat::translation;
 use crate::etcd::call::identity;
 use crate::etcd::message::{
     DeleteRangeRequest, PutRequest, RangeRequest, RangeResponse, RangeStreamResponse, ResponseHeader,
@@ -23,8 +23,6 @@ use crate::etcd::wire::pages::{ReadRest, Writer};
 use crate::request::gateway::Gateway;
 use crate::request::reply::HttpReply;
 
-// The futures of the translation are boxed, so that the frequent requests are small.
-
 /// Returns the keys in a range.
 pub(crate) async fn range(
     gateway: &Arc<Gateway>,
@@ -33,7 +31,7 @@ pub(crate) async fn range(
 ) -> Result<HttpReply, Fault> {
     match perform_one(gateway, Op::Range(request::range(&request)?)).await? {
         Some(answer) => answer.reply(gateway, encoding),
-        None => Box::pin(translation::range(gateway, encoding, request)).await,
+        None => Fallback::range(gateway, encoding, request).await,
     }
 }
 
@@ -72,7 +70,7 @@ pub(crate) async fn put(
 ) -> Result<HttpReply, Fault> {
     match perform_one(gateway, Op::Put(request::put(&request)?)).await? {
         Some(answer) => answer.reply(gateway, encoding),
-        None => Ok(encoding.reply(&Box::pin(translation::put(gateway, request)).await?)),
+        None => Ok(encoding.reply(&Fallback::put(gateway.as_ref(), request).await?)),
     }
 }
 
@@ -84,7 +82,7 @@ pub(crate) async fn delete_range(
 ) -> Result<HttpReply, Fault> {
     match perform_one(gateway, Op::Delete(request::delete(&request)?)).await? {
         Some(answer) => answer.reply(gateway, encoding),
-        None => Ok(encoding.reply(&Box::pin(translation::delete_range(gateway, request)).await?)),
+        None => Ok(encoding.reply(&Fallback::delete_range(gateway.as_ref(), request).await?)),
     }
 }
 
@@ -99,7 +97,7 @@ pub(crate) async fn txn(
             gateway.traffic.keys.add_txn();
             answer.reply(gateway, encoding)
         }
-        None => Ok(encoding.reply(&Box::pin(translation::txn(gateway, request)).await?)),
+        None => Ok(encoding.reply(&Fallback::txn(gateway.as_ref(), request).await?)),
     }
 }
 
@@ -108,7 +106,7 @@ pub(crate) async fn delete_key(gateway: &Gateway, key: Bytes) -> Result<Option<R
     let request = DeleteRangeRequest { key, ..DeleteRangeRequest::default() };
     match perform_one(gateway, Op::Delete(request::delete(&request)?)).await? {
         Some(answer) => Ok(answer.header),
-        None => Ok(Box::pin(translation::delete_range(gateway, request)).await?.header),
+        None => Ok(Fallback::delete_range(gateway, request).await?.header),
     }
 }
 
@@ -116,7 +114,7 @@ pub(crate) async fn delete_key(gateway: &Gateway, key: Bytes) -> Result<Option<R
 pub(crate) async fn read_all(gateway: &Gateway, keys: KeyRange) -> Result<(Vec<Item>, u64), Fault> {
     let answer = perform_one(gateway, Op::Range(Range::of(keys.clone()))).await?;
     let Some(Answer { done: Done::Range(ranged), revision, .. }) = answer else {
-        return Box::pin(translation::read_all(gateway, keys)).await;
+        return Fallback::read_all(gateway, keys).await;
     };
     let Listing { mut items, room, mut rest } = ranged.keys;
     drop(room);

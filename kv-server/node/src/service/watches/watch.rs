@@ -1,7 +1,6 @@
 //! Watches over UDP: calls that return the next changes of keys, or wait for one.
 
-mod plain;
-mod poll;
+pub(crate) mod poll;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -21,6 +20,15 @@ use crate::service::admit::origin::Origin;
 use crate::service::admit::turns::AnswerSize;
 use crate::service::keys::read::reach;
 use crate::service::{Admitted, Running, Service};
+
+/// Changes from before format level 1, which are in no history. `compat` implements this for [`LongPoll`].
+pub(crate) trait PlainChanges {
+    /// Returns whether the changes after a revision are of this kind.
+    fn is_plain_after(&self, revision: u64) -> bool;
+
+    /// Returns the next of these changes, or waits for one as long as there can be further ones.
+    fn plain_changes(&self) -> impl Future<Output = Result<Found<Change>, KvError>> + Send;
+}
 
 impl KvChangesPart for Service {
     async fn changes_part(&self, ctx: Ctx, request: PartRequest) -> Result<PartReply, KvError> {
@@ -113,10 +121,10 @@ impl LongPoll<'_> {
             service.require_versions(running, deadline).await?;
         }
         reach(running, needed, deadline).await?;
-        if plain::is_next(running, self.from.revision_before()) {
+        if self.is_plain_after(self.from.revision_before()) {
             // Boxed because it is large, and few requests need it.
-            let found = Box::pin(service.turns.serve(deadline, || plain::changes(self))).await?;
-            if !found.changes.is_empty() || plain::is_next(running, found.next.revision_before()) {
+            let found = Box::pin(service.turns.serve(deadline, || self.plain_changes())).await?;
+            if !found.changes.is_empty() || self.is_plain_after(found.next.revision_before()) {
                 return Ok(found);
             }
             self.from = found.next;

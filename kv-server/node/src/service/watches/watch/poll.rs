@@ -16,14 +16,14 @@ use crate::service::{Running, Service};
 
 /// Call that waits for changes.
 pub(crate) struct LongPoll<'a> {
-    pub(super) service: &'a Service,
-    pub(super) running: &'a Running,
+    pub(crate) service: &'a Service,
+    pub(crate) running: &'a Running,
     pub(super) client: Client,
-    pub(super) keys: KeyRange,
-    pub(super) from: Position,
-    pub(super) previous: bool,
+    pub(crate) keys: KeyRange,
+    pub(crate) from: Position,
+    pub(crate) previous: bool,
     /// Time at which it stops waiting for new changes.
-    pub(super) end: Instant,
+    pub(crate) end: Instant,
     pub(super) deadline: Instant,
 }
 
@@ -139,6 +139,6 @@ async fn load<T: Send>(mut source: Source, pages: Arc<[Page]>, read: Read<T>) ->
 /// Id of the only watch.
 const ID: i64 = 0;
 /// Refusal when there are too many watches. A place becomes free only when another watch ends.
-pub(super) const FULL: KvError = KvError::Busy { retry_after_ms: 1_000 };
+pub(crate) const FULL: KvError = KvError::Busy { retry_after_ms: 1_000 };
 /// Maximum size in bytes of the previous values in an answer. One revision can remove thousands of large values.
 const PREVIOUS_SIZE_MAX: usize = 4 << 20;

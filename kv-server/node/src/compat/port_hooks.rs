@@ -18,8 +18,8 @@ use rpc_core::rpc::{Ctx, context};
 use rpc_core::runtime::{BoxFuture, Runtime};
 use rpc_core::security::Identity;
 
-use super::Server;
 use crate::replica::workers::WhileAwaited;
+use crate::server::Server;
 use crate::service::Service;
 use crate::service::admit::origin::Origin;
 

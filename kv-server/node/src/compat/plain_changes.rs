@@ -8,21 +8,30 @@ use kv_client::api::{Change, KvError, PAGE_SIZE_FULL};
 use kv_port::watch::Position;
 use raft_node::host::{Compacted, RowRange};
 
-use super::poll::{FULL, Found, LongPoll};
 use crate::machine::{self, rows_of};
 use crate::service::Running;
 use crate::service::keys::read::item_of;
+use crate::service::watches::watch::PlainChanges;
+use crate::service::watches::watch::poll::{FULL, Found, LongPoll};
 
-/// Returns whether the changes after a revision are of this kind.
-pub(super) fn is_next(running: &Running, after: u64) -> bool {
+impl PlainChanges for LongPoll<'_> {
+    fn is_plain_after(&self, revision: u64) -> bool {
+        is_next(self.running, revision)
+    }
+
+    fn plain_changes(&self) -> impl Future<Output = Result<Found<Change>, KvError>> + Send {
+        changes(self)
+    }
+}
+
+fn is_next(running: &Running, after: u64) -> bool {
     // The level is read first. It may be raised in between, but not lowered.
     let is_plain = running.node.level() == 0;
     let span = running.node.look(|state, _| state.span());
     is_plain || after < span.oldest && span.oldest == span.first
 }
 
-/// Returns the next of these changes, or waits for one as long as there can be further ones.
-pub(super) async fn changes(poll: &LongPoll<'_>) -> Result<Found<Change>, KvError> {
+async fn changes(poll: &LongPoll<'_>) -> Result<Found<Change>, KvError> {
     let LongPoll { service, running, .. } = poll;
     let node = &running.node;
     let rows = rows_of(&poll.keys.from, poll.keys.to.as_deref());
