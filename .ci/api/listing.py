@@ -99,7 +99,7 @@ def described(path: str, item: Item) -> Iterator[str]:
             text = f"enum{generics(content['generics'])}" + ("" if item.is_open else f" of {len(members)}")
         case "trait":
             members = item.parts(content["items"])
-            text = trait(item, content, members)
+            text = trait(content, members)
         case _:
             raise ValueError(f"{path} is an unknown kind of item: {kind}")
 
@@ -120,12 +120,10 @@ def field_ids(shape: Json | str) -> list[int | None]:
     return [*content["fields"], None] if content["has_stripped_fields"] else list(content["fields"])
 
 
-def trait(item: Item, content: Json, members: list[Item]) -> str:
+def trait(content: Json, members: list[Item]) -> str:
     text = f"trait{generics(content['generics'])}"
     if content["bounds"]:
         text += f": {bounds(content['bounds'])}"
-    if "**Open to additions.**" in (item.json["docs"] or ""):
-        return text
     required = [member for member in members if not variant(member.json["inner"])[1].get("has_body")]
     return f"{text} that requires {len(required)}"
 

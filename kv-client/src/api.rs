@@ -12,6 +12,7 @@ mod auth;
 mod cluster;
 mod denial;
 mod error;
+mod extensions;
 mod keys;
 mod leases;
 mod service;
@@ -46,13 +47,13 @@ pub use self::cluster::size::{
 };
 #[doc(hidden)]
 pub use self::cluster::unreachable::Unreachable;
+#[doc(hidden)]
+pub use self::extensions::{KvExtensions, KvExtensionsClient, kv_extensions_services};
 pub use self::keys::audit::{
     AuditReply, AuditRequest, AuditedChange, HistoryReply, KvAudit, KvAuditClient, kv_audit_services,
 };
 #[doc(hidden)]
-pub use self::keys::changes_part::{
-    KvChangesPart, KvChangesPartClient, PartReply, PartRequest, kv_changes_part_services,
-};
+pub use self::keys::changes_part::{PartReply, PartRequest};
 pub use self::keys::history::{
     At, Change, ChangesReply, ChangesRequest, Item, ReadReply, ReadRequest, Version as KeyVersion,
     VersionsReply, VersionsRequest, Wanted,

@@ -6,7 +6,7 @@
 use std::mem;
 
 use crate::api::{
-    At, Change, ChangesReply, ChangesRequest, Denial, KvChangesPartClient, KvError, PartRequest,
+    At, Change, ChangesReply, ChangesRequest, Denial, KvError, KvExtensionsClient, PartRequest,
 };
 use crate::client::Client;
 use crate::outcome::Refusal;
@@ -33,7 +33,7 @@ impl LargeRevision {
         let ChangesRequest { keys, after, previous, .. } = request.clone();
         let next = self.next.get_or_insert(PartRequest { keys, after, offset: 0, previous });
         loop {
-            let ask = |node: &KvChangesPartClient| node.changes_part(next.clone());
+            let ask = |node: &KvExtensionsClient| node.changes_part(next.clone());
             let part = match client.ask(Kind::Question, ask).await {
                 Err(error) if error.denial() == Some(Denial::OlderNode) => return Err(refusal),
                 part => part?,

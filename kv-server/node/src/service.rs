@@ -60,6 +60,7 @@ use crate::replica::{readiness, refusal};
 
 pub(crate) mod admit;
 pub(crate) mod cluster;
+mod extensions;
 pub(crate) mod keys;
 mod leases;
 mod store;
@@ -775,7 +776,7 @@ pub(crate) fn services(service: &Arc<Service>) -> rpc_core::rpc::Services {
         .merge(kv_client::api::kv_http_services(Arc::clone(service)))
         .merge(kv_client::api::kv_keys_services(Arc::clone(service)))
         .merge(kv_client::api::kv_learners_services(Arc::clone(service)))
-        .merge(kv_client::api::kv_changes_part_services(Arc::clone(service)))
+        .merge(kv_client::api::kv_extensions_services(Arc::clone(service)))
         .merge(kv_client::api::kv_lease_keys_services(Arc::clone(service)))
         .merge(kv_client::api::kv_past_services(Arc::clone(service)))
         .merge(kv_client::api::kv_quorum_services(Arc::clone(service)))

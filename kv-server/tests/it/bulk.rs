@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use kv_client::api::{
-    At, Attach, CHANGED_KEYS_MAX, ChangesRequest, Consistency, KeyRange, KvChangesPartClient, KvError,
+    At, Attach, CHANGED_KEYS_MAX, ChangesRequest, Consistency, KeyRange, KvError, KvExtensionsClient,
     KvStoreClient, LeaseKeysRequest, LeasesRequest, Operation, OperationResult, PAGE_COUNT_MAX, PartRequest,
     Performed, ReadRequest, Transaction, Wanted,
 };
@@ -108,7 +108,7 @@ fn a_watch_continues_within_a_large_revision_at_another_node() {
             let mut request = PartRequest { keys, after, offset: 0, previous: false };
             let mut reported = Vec::new();
             for node in ALL.into_iter().cycle() {
-                let node = KvChangesPartClient::new(cluster.client.remote(address(node)));
+                let node = KvExtensionsClient::new(cluster.client.remote(address(node)));
                 let part = node.changes_part(request.clone()).timeout(CALL).await.unwrap();
                 assert!(part.changes.len() <= CHANGED_KEYS_MAX);
                 reported.extend(part.changes.into_iter().map(|change| change.key));

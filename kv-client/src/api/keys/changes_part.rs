@@ -1,18 +1,8 @@
-//! Changes of a revision that are too many for one answer. It is a separate service, because other programs implement
-//! [`KvStore`](crate::api::KvStore) as it is.
+//! Changes of a revision that are too many for one answer.
 
-use rpc_core::rpc::Ctx;
 use serde::{Deserialize, Serialize};
 
-use crate::api::{At, Change, KeyRange, KvError};
-
-/// Service for large revisions, below `kv`. Nodes of earlier versions do not have it.
-#[rpc_core::service(name = "kv")]
-pub trait KvChangesPart {
-    /// As [`KvStore::changes`](crate::api::KvStore::changes), but it does not wait, and may end within a revision.
-    #[rpc(idempotent)]
-    async fn changes_part(&self, ctx: Ctx, request: PartRequest) -> Result<PartReply, KvError>;
-}
+use crate::api::{At, Change, KeyRange};
 
 /// Request for the next changes of keys.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

@@ -6,9 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use kv_client::api::{
-    At, Change, ChangesReply, ChangesRequest, KeyRange, KvChangesPart, KvError, PartReply, PartRequest,
-};
+use kv_client::api::{At, Change, ChangesReply, ChangesRequest, KeyRange, KvError, PartReply, PartRequest};
 use kv_port::watch::Position;
 use kv_port::{Asker, Error};
 use rpc_core::rpc::Ctx;
@@ -30,8 +28,13 @@ pub(crate) trait PlainChanges {
     fn plain_changes(&self) -> impl Future<Output = Result<Found<Change>, KvError>> + Send;
 }
 
-impl KvChangesPart for Service {
-    async fn changes_part(&self, ctx: Ctx, request: PartRequest) -> Result<PartReply, KvError> {
+impl Service {
+    /// Returns the next changes without waiting. They may end within a revision.
+    pub(crate) async fn serve_changes_part(
+        &self,
+        ctx: Ctx,
+        request: PartRequest,
+    ) -> Result<PartReply, KvError> {
         let PartRequest { keys, after, offset, previous } = request;
         let admitted = self.admit(&ctx, Operation::Changes(&keys)).await?;
         let request = ChangesRequest { keys, after, wait_ms: 0, previous };
@@ -46,9 +49,7 @@ impl KvChangesPart for Service {
         };
         admitted.serve(work).await
     }
-}
 
-impl Service {
     /// Returns the changes after a revision, or waits for one.
     pub(crate) async fn serve_changes(
         &self,

@@ -1,0 +1,16 @@
+//! The service that takes every new method.
+
+use rpc_core::rpc::Ctx;
+
+use super::{KvError, PartReply, PartRequest};
+
+/// Further methods below `kv`. A node of an earlier version answers `MethodNotFound` to those that it lacks.
+///
+/// **This trait is open to additions**, so only `kv-server` may implement it. The other traits are closed, because other
+/// programs implement them.
+#[rpc_core::service(name = "kv")]
+pub trait KvExtensions {
+    /// As [`KvStore::changes`](crate::api::KvStore::changes), but it does not wait, and may end within a revision.
+    #[rpc(idempotent)]
+    async fn changes_part(&self, ctx: Ctx, request: PartRequest) -> Result<PartReply, KvError>;
+}
