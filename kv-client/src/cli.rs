@@ -1,4 +1,12 @@
 //! Command line: global flags, and one module per command, each with its arguments and `run`.
+//!
+//! Rooms, each of which uses only earlier ones:
+//! - `io`, `common`: arguments and output, and what commands share
+//! - `keys`, `watches`, `locks`, `transfer`, `flow`: commands for applications
+//! - `cluster`, `users`, `bench`: commands for operators
+//! - `about`: version, manual pages and completions
+//!
+//! The command uses only what the library offers to other programs.
 
 mod about;
 mod bench;

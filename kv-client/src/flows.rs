@@ -32,15 +32,13 @@
 //! # }
 //! ```
 //!
-//! `ballot`, `participant` and `vote` change several services together.
-//!
-//! `record` and `store` hold the state of flows. `pass` runs a function once, `run` a flow from its claim to
-//! its end, and `worker` all flows of a process. A flow that only sleeps has no worker (`sleep`, `timers`),
-//! nor has one that waits for a key (`wait_leases`, `wake`, `cover`).
-//! `schedule` knows at which times flows start, and `scheduler` starts them.
-//!
-//! `info`, `find`, `page`, `operate`, `cancel` and `settle` are for operators, and `report` shows them the
-//! steps in trouble.
+//! Rooms, each of which uses only earlier ones:
+//! - `kind`, `once`, `schedule`: kinds of flows, tokens of steps, and times at which flows start
+//! - `state`: the records in the store
+//! - `outcome`, `start`, `scheduler`, `receipts`: starting flows, their outcomes, and effects that happen once
+//! - `steps`, `phased`: one run of a function, and changes of several services together
+//! - `worker`: all flows of a process
+//! - `operator`: lists and repairs
 
 mod kind;
 mod once;

@@ -2,18 +2,16 @@
 //! has one of three outcomes: *committed*, *not committed (with the reason)*, or *unknown (with a token that
 //! settles it)*.
 //!
-//! `connect` creates a client from addresses, and a key from a file (`user_key`). `client` is the public interface. `pursuit` sends one request
-//! to different nodes, selected by `router`. `ledger` combines the results of all attempts of one write.
-//! `session` and `sequences` number the writes, and `local` gives them to a node in the same process.
-//! `watch` uses a client for repeated requests.
-//!
-//! `store` adds history, transactions (with the options in `commit`) and leases. On them build `lease`, which renews a lease in the
-//! background, and `queue`, in which the candidates for a `lock` or an `election` take turns. [`flows`] runs
-//! functions whose steps survive a crash. `auth` manages users and roles, and `audit` tells who changed a key.
-//! `deprecated` has the earlier ways to read, watch and commit.
-//!
-//! `calendar`, `log_fields`, `period`, `shell`, `size`, `survey` and `terminal` are parts of the commands `kv-client` and
-//! `kv-server`.
+//! Rooms, each of which uses only earlier ones:
+//! - `plant`, `endpoint`: planted bugs, and addresses of nodes
+//! - `api`: the contract with the server
+//! - `token`, `outcome`: the name of a write, and its outcomes
+//! - `console`: text for people, which the commands `kv-client` and `kv-server` share
+//! - `request`: sessions, the choice of a node, and attempts
+//! - `client`, `connect`: the public interface, and its creation from addresses and a key file
+//! - `recipes`, `flows`: leases, locks and elections, and functions whose steps survive a crash
+//! - `cli`: the command
+//! - `compat`: earlier ways to read, watch and commit
 //!
 //! This crate knows neither consensus nor storage. Only `connect` uses the system's clock, tasks and
 //! resolver. All other modules receive a runtime, and run unchanged in a simulation.

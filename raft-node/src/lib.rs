@@ -1,18 +1,19 @@
 //! Host for any replicated state machine: openraft over [`rpc_core`], with log and state in a journal and sled.
 //!
-//! The layers, each of which depends only on earlier ones:
-//! - [`disk`]: real and simulated disks
-//! - `types`: type configuration of openraft. [`command`]: log format
+//! Rooms, each of which uses only earlier ones:
+//! - `plant`, `command`, `config`, `outcome`: planted bugs, the log format, settings, and outcomes of requests
+//! - `types`, `observe`: type configuration of openraft, and what a node reports
 //! - `state`: the interface that users implement ([`machine`]), its [`host`], sessions and [`snapshot`]s
-//! - `storage`: log, identity, and all data of a node. [`offline`]: operations on the disk of a stopped node
-//! - `consensus`: rules that this crate adds to those of openraft
+//! - `storage`, `offline`, `probe`: log, identity, and all data of a node; the same for a stopped node, and for tests
+//! - `consensus`, `life`: rules that this crate adds to those of openraft, and the decision at a start
 //! - `network`: calls to other nodes
 //! - `lifecycle`: from an empty folder to a running Raft
 //! - `requests`: writes, reads, [`backup`]s, and changes of the members
 //! - `service`, `background`: methods for other nodes, and tasks of a running node
-//! - [`Node`]: public API
+//! - `node`: the public type [`Node`]
+//! - `compat`: what only earlier releases need
 //!
-//! Nothing in this crate knows keys, command lines or HTTP.
+//! Below them all is [`disk`], a crate of its own. Nothing here knows keys, command lines or HTTP.
 
 mod background;
 pub mod command;

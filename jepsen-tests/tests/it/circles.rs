@@ -1,5 +1,8 @@
-//! No two files of a crate need each other, directly or through others. A module and the files below it are one
-//! exception: the upper one declares what they share.
+//! The direction between modules.
+//!
+//! No two files of a crate need each other, directly or through others. A module and the files below it
+//! are one exception: the upper one declares what they share. A module that lists its rooms in its first lines is held to that
+//! order.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
@@ -35,27 +38,71 @@ const CRATES: [&str; 19] = [
 /// The attributes of the generated messages name functions for their fields, some of which name messages.
 const EXCEPTIONS: [(&str, &str); 1] = [("etcd::message", "etcd::json")];
 
-/// Returns the modules of a crate with the modules that each one uses.
-fn uses_in(folder: &Path) -> BTreeMap<Module, BTreeSet<Module>> {
+/// Uses of `compat` that cannot be avoided, as prefixes of the two modules.
+const COMPAT_USES: [(&str, &str, &str); 4] = [
+    // `Config` has released fields of these types.
+    ("kv-server/http/src", "config", "compat::hooks"),
+    // Only tests have this module.
+    ("kv-server/http/src", "etcd::fuzzing", "compat::translation"),
+    // A released client may give any attempt to a `LocalNode`.
+    ("kv-client/src", "client", "compat::local"),
+    ("kv-client/src", "request::inner", "compat::local"),
+];
+
+/// First line of a list of rooms.
+const ROOMS: &str = "//! Rooms, each of which uses only earlier ones:\n";
+/// Number of modules side by side above which a folder must be sorted into rooms. About 15 is a good size.
+const MODULES_MAX: usize = 20;
+
+/// Returns the modules of a crate with their source, without those of tests.
+fn modules_in(folder: &str) -> BTreeMap<Module, String> {
+    let folder = &Path::new(env!("CARGO_MANIFEST_DIR")).join("..").join(folder);
     let mut files = Vec::new();
     collect(folder, &mut files);
-    let is_program = |path: &Path| path.starts_with("bin") && !folder.ends_with("bin/kv-server");
-    let modules: BTreeMap<Module, String> = files
+    // The program of a crate with a library only calls one of its modules.
+    let root = if folder.join("lib.rs").exists() { "lib" } else { "main" };
+    files
         .into_iter()
         .filter_map(|(path, text)| {
             let path = path.strip_prefix(folder).ok()?.with_extension("");
             let names: Module = path.iter().map(|name| name.to_string_lossy().into_owned()).collect();
             let is_test = names.iter().any(|name| name == "tests");
-            let is_root = matches!(names.join("/").as_str(), "lib" | "main");
-            (!is_test && !is_program(&path)).then(|| (if is_root { Vec::new() } else { names }, text))
+            let is_root = names == [root];
+            let is_program = path.starts_with("bin") || !is_root && names == ["main"];
+            (!is_test && !is_program).then(|| (if is_root { Vec::new() } else { names }, text))
         })
-        .collect();
+        .collect()
+}
+
+/// Returns the modules of a crate with the modules that each one uses.
+fn uses_in(folder: &str) -> BTreeMap<Module, BTreeSet<Module>> {
+    let modules = modules_in(folder);
     let uses_of = |(module, text): (&Module, &String)| {
         let paths = text.split("#[cfg(test)]\nmod tests").next().map(paths_in).unwrap_or_default();
         let used = paths.into_iter().map(|path| named(&modules, module, path));
-        (module.clone(), used.filter(|used| !module.starts_with(used)).collect())
+        let used = used.filter(|used| !module.starts_with(used) && !is_excepted(folder, module, used));
+        (module.clone(), used.collect())
     };
     modules.iter().map(uses_of).collect()
+}
+
+fn is_excepted(folder: &str, user: &Module, used: &Module) -> bool {
+    let is_between =
+        |from: &str, to: &str| user.join("::").starts_with(from) && used.join("::").starts_with(to);
+    EXCEPTIONS.iter().any(|(from, to)| is_between(from, to))
+        || COMPAT_USES.iter().any(|(within, from, to)| *within == folder && is_between(from, to))
+}
+
+/// Returns the name of the room of `parent` in which a module lies.
+fn room_of<'a>(module: &'a Module, parent: &Module) -> Option<&'a str> {
+    module.strip_prefix(parent.as_slice())?.first().map(String::as_str)
+}
+
+/// Returns the rooms that a module lists, in their order: the names before the colon of each item.
+fn listed_rooms(text: &str) -> Option<Vec<&str>> {
+    let (_, list) = text.split_once(ROOMS)?;
+    let items = list.lines().map_while(|line| line.strip_prefix("//! - ")?.split_once(": "));
+    Some(items.flat_map(|(names, _)| names.split(", ")).map(|name| name.trim_matches('`')).collect())
 }
 
 /// Returns the module of an item by its path, as it stands in `from`.
@@ -125,16 +172,9 @@ fn take_path<'a>(mut text: &'a str, before: &mut Vec<String>, paths: &mut Vec<Ve
 
 #[test]
 fn no_two_files_need_each_other() {
-    let root = Path::new(env!("CARGO_MANIFEST_DIR")).parent().expect("the crate lies in the workspace");
     for folder in CRATES {
-        let mut uses = uses_in(&root.join(folder));
+        let mut uses = uses_in(folder);
         assert!(!uses.is_empty(), "{folder} has no source files");
-        for (from, to) in EXCEPTIONS {
-            let module = |path: &str| -> Module { path.split("::").map(str::to_owned).collect() };
-            if let Some(used) = uses.get_mut(&module(from)) {
-                used.remove(&module(to));
-            }
-        }
         // Removes the files that use no others that are left, and those that no others use.
         while let Some(outer) = uses
             .keys()
@@ -148,6 +188,53 @@ fn no_two_files_need_each_other() {
         }
         let files: Vec<String> = uses.keys().map(|file| file.join("::")).collect();
         assert!(files.is_empty(), "{folder}: these files need each other: {}", files.join(", "));
+    }
+}
+
+#[test]
+fn rooms_use_only_those_that_are_listed_before_them() {
+    let mut list_count = 0;
+    for folder in CRATES {
+        let uses = uses_in(folder);
+        for (parent, text) in &modules_in(folder) {
+            let Some(listed) = listed_rooms(text) else { continue };
+            list_count += 1;
+            let present: BTreeSet<&str> = uses.keys().filter_map(|module| room_of(module, parent)).collect();
+            assert_eq!(
+                present,
+                listed.iter().copied().collect(),
+                "{folder} {parent:?}: its rooms, and its list"
+            );
+
+            let position = |module| listed.iter().position(|room| Some(*room) == room_of(module, parent));
+            for (user, used) in uses.iter().filter(|(user, _)| position(user).is_some()) {
+                let later = used.iter().find(|used| position(used) > position(user));
+                assert_eq!(later, None, "{folder}: {user:?} uses a later room");
+            }
+        }
+    }
+    assert!(list_count >= 11, "only {list_count} lists of rooms were found");
+}
+
+#[test]
+fn only_the_root_of_a_crate_uses_compat() {
+    let is_compat = |module: &Module| module.first().is_some_and(|name| name == "compat");
+    for folder in CRATES {
+        for (user, used) in uses_in(folder).iter().filter(|(user, _)| !user.is_empty() && !is_compat(user)) {
+            assert_eq!(used.iter().find(|used| is_compat(used)), None, "{folder}: used by {user:?}");
+        }
+    }
+}
+
+#[test]
+fn no_folder_of_the_store_is_a_long_list() {
+    // The rooms of rpc-core are its crates.
+    for folder in CRATES.into_iter().filter(|folder| !folder.starts_with("rpc-core")) {
+        let modules = modules_in(folder);
+        for parent in modules.keys() {
+            let rooms: BTreeSet<&str> = modules.keys().filter_map(|module| room_of(module, parent)).collect();
+            assert!(rooms.len() <= MODULES_MAX, "{folder} {parent:?} has {} modules", rooms.len());
+        }
     }
 }
 

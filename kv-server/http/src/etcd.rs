@@ -1,10 +1,13 @@
 //! etcd's API: JSON below `/v3`, and gRPC.
 //!
-//! `method` is the table of the methods. `encoding` has the difference between the two forms: how bytes become the
-//! messages of `message`, and messages bytes. `json` and `grpc` are its parts, with `inbox` for requests of many
-//! messages, and `parts` for the limits that hold before decoding. Everything after that is the same for both.
-//! `fault` has the errors. `request` checks requests about keys, and `answer` and `pages` encode their answers. The
-//! other modules serve them.
+//! Rooms, each of which uses only earlier ones:
+//! - `message`, `json`, `method`: the generated messages, their fields as JSON, and the table of the methods
+//! - `wire`: how bytes become messages, and messages and errors bytes
+//! - `call`: calls of the node, with errors in etcd's form
+//! - `keys`, `watch`, `lease`, `election`, `auth`, `operator`: the methods, which are the same for both encodings
+//! - `fuzzing`: tests of the decoders
+//!
+//! This room knows neither sockets nor the plain API.
 
 mod auth;
 pub(crate) mod call;

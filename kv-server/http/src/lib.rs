@@ -1,20 +1,16 @@
 //! HTTP port of a node. It serves etcd's API for tools that know it, as JSON and as gRPC, and plain requests
 //! for people with `curl` (docs/reference/http.md).
 //!
-//! The layers, each of which depends only on earlier ones:
-//! - what is observed: `load`, `members`, `grpc_counts`, `key_counts`, `traffic`, `leader`
-//! - the memory budget: `budget`, and the state of a connection: `link`
-//! - what all requests share: `gateway`, with `deadline`, `events`, `settling` and `limits`
-//! - bodies of requests and answers: `body`, `gzip`, `json_size`, `reply`, `stall`
-//! - requests: `etcd`, `plain`, `health` and `page`. Their translation to the store's types has no I/O
-//! - choice of the request by its path: `router`, after the check in `guard`
-//! - connections: `server`, with `authority`, `http2`, `meter`, `outbox`, `pace`, `tls`, `clients`, `certificates`
-//!   and `facts`
+//! Rooms, each of which uses only earlier ones:
+//! - `memory`, `metrics`, `tls`, `config`: limits and the budget, counts, certificates, and settings
+//! - `conn`: the bytes of one connection
+//! - `request`: what all requests share, with the gateway to the node
+//! - `monitor`, `plain`, `etcd`: health, metrics and the page; the API for `curl`; etcd's API
+//! - `router`, `server`: the choice of a request by its path, and the sockets
+//! - `source`, `peers`: no part of the port: the client with which a cluster follows etcd, and TLS between members
+//! - `compat`: a port that is served with a client, and etcd's transactions below format level 7
 //!
-//! The port has one way to its node, `kv_port::Node`, and knows neither consensus nor storage. `deprecated` has the
-//! adapter for programs that [`serve`] a port with a client, and the translation of etcd's transactions for clusters
-//! below format level 7. Two modules are no part of the port: `source` is the client with which a cluster follows etcd,
-//! and `peers` is TLS between members.
+//! The port has one way to its node, `kv_port::Node`, and knows neither consensus nor storage.
 
 mod compat;
 mod config;

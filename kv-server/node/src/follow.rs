@@ -1,15 +1,15 @@
 //! Following a source, which is etcd or another cluster of this store, and being one.
 //!
-//! The state is replicated (`machine::follow`), so any leader continues where the last one has stopped. The
-//! parts, each of which uses only earlier ones:
-//! - the source: `cluster` is the client for a cluster of this store and its other end, and `link` chooses a client
-//! - the other `members` of this cluster, and the `vault` that shares the key of the source's secrets with them
-//! - what this node knows of the source (`gauge`, `vigil`), its `permit` to fence, and the `Follow` of a node with its reads
-//!   (`standby`)
-//! - comparison of keys (`difference`), and an operator's checks (`inspect`)
-//! - the leader's `work`: a `copy` and its `continuity`, the `stream` of revisions, `upkeep` of leases and users, the `switch`,
-//!   and the fence of an `old_site`
-//! - the task that runs it (`runner`), and an operator's `orders`
+//! The state is replicated (`machine::follow`), so any leader continues where the last one has stopped.
+//!
+//! Rooms, each of which uses only earlier ones:
+//! - `cluster`, `link`: the client for a cluster of this store and its other end, and the choice of a client
+//! - `members`, `vault`: the other members of this cluster, with which it shares the key of the source's secrets
+//! - `gauge`, `vigil`, `permit`: what this node knows of the source, and its right to fence it
+//! - `standby`: the `Follow` of a node, with its reads
+//! - `difference`, `room`, `inspect`: comparison of keys, the memory for a copy, and an operator's checks
+//! - `leader`: the copy, the stream of revisions and the switch
+//! - `runner`, `orders`: the task that runs these, and an operator's orders
 
 pub(crate) mod cluster;
 mod difference;

@@ -1,23 +1,19 @@
-//! One node of the replicated key-value store.
+//! One node of the replicated key-value store. Programs use it through the crate `kv-server`.
 //!
-//! The layers, each of which depends only on earlier ones:
-//! - replicated state machine: [`machine`]
-//! - its state in snapshot files of etcd: `etcd_snapshot`
-//! - limit of the memory for its keys: `index_limit`
-//! - one write from admission to its outcome: `proposal`
-//! - state and work of a node for operators: [`measure`], and requests for auditors: [`audit`]
-//! - rules for a cluster whose members follow a size: `size`
-//! - upload of backups, and reads from them: `backup`
-//! - following another cluster, and being followed: `follow`
-//! - requests of clients: `service`
-//! - division of a node's memory: [`memory`]
-//! - node on a given runtime, disk and socket: [`server`]
-//! - data of a stopped node: [`offline`]
-//! - its data folder, before that is opened: `folder`
-//! - its way into a cluster and out of it, with advice for the operator: `life`
-//! - that node for its HTTP port: `port`, whose requests come over a `crossing` between two threads
+//! Rooms, each of which uses only earlier ones:
+//! - `plant`, `memory`, `audit`: planted bugs, the division of a node's memory, and events for auditors
+//! - `machine`: the replicated state machine, with the table of format levels
+//! - `etcd_snapshot`: its state in snapshot files of etcd
+//! - `replica`, `measure`: proposals to the local replica, its readiness, and its state for operators
+//! - `size`, `backup`, `follow`: the leader's long work: resizing, backups, and following another cluster
+//! - `service`: the requests of clients. Its traits are the door for UDP
+//! - `server`: a node on a given runtime, disk and socket
+//! - `port`: the door for HTTP and gRPC
+//! - `offline`, `folder`: the data of a stopped node, and its folder before that is opened
+//! - `startup`: its way into a cluster and out of it, with advice for the operator
+//! - `compat`: what only earlier releases need
 //!
-//! The binary `kv-server` adds configuration, signals and the development cluster.
+//! This crate knows neither HTTP, S3 nor a command line, and runs unchanged in the simulation.
 
 pub mod audit;
 #[doc(hidden)]

@@ -1,9 +1,12 @@
 //! Service for clients. Each method decodes a request, admits it, performs it, and converts the outcome to an
 //! answer.
 //!
-//! Admission is in one place for all methods: a draining or busy node refuses before any work, limits are
-//! checked, authorization is decided for the decoded [`Operation`], and it waits for its turn ([`admission`]). The work of each method is in a
-//! separate module per kind. This module knows neither packets nor sockets.
+//! Rooms, each of which uses only earlier ones:
+//! - `admit`: limits, rights and the turn of a request, for all methods
+//! - `keys`, `leases`, `watches`, `users`, `cluster`: the work of the methods
+//! - `store`, `extensions`: traits whose methods belong to several rooms
+//!
+//! A draining or busy node refuses before any work. This module knows neither packets nor sockets.
 
 use std::collections::BTreeMap;
 use std::fmt;

@@ -103,6 +103,20 @@ async fn the_library_comes_without_the_crates_of_the_command() {
     assert_eq!(crates.iter().find(of_command), None);
 }
 
+#[tokio::test]
+async fn the_node_comes_without_http_s3_and_the_commands() {
+    let output = Command::new(env!("CARGO"))
+        .args(["tree", "--offline", "--package", "kv-server-node", "--edges", "normal", "--prefix", "none"])
+        .output()
+        .await
+        .unwrap();
+    let crates = String::from_utf8(output.stdout).unwrap();
+    assert!(crates.contains("\nraft-node "), "{}", String::from_utf8_lossy(&output.stderr));
+    for name in ["hyper", "object_store", "clap"] {
+        assert!(!crates.contains(&format!("\n{name} ")), "the node depends on {name}");
+    }
+}
+
 #[test]
 fn each_package_has_its_licences_and_what_its_readme_links_to() {
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).parent().unwrap();

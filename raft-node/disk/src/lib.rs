@@ -8,6 +8,8 @@
 //! the position of each value in the journal. A commit therefore costs one append and one sync, and a value is
 //! written once. sled alone could not do that: its flush is not durable, and it rewrites values with the tree
 //! nodes that contain them.
+//!
+//! It knows neither openraft nor the meaning of a row.
 
 mod cut_point;
 mod map_key;

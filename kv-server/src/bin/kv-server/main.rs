@@ -4,6 +4,15 @@
 //! Exit codes: 0 done, 1 failure (taken port, unwritable or damaged data folder, failed disk, key file), 2
 //! usage or configuration, 7 the data folder belongs to another node or cluster, 130 and 143 stopped at once
 //! by a second signal.
+//!
+//! Rooms, each of which uses only earlier ones:
+//! - `credentials`: files with keys, tokens and certificates
+//! - `config`: flags, variables and TOML become one value
+//! - `process`: threads, signals, the log and exit codes
+//! - `node`: `run`, with its ports and its advice
+//! - `commands`: `dev`, `init`, `keygen`, and the commands for stopped nodes
+//! - `as_etcd`: etcd's flags, and the takeover of its folder
+//! - `reference`: generates pages of the manual, in tests
 
 #![deny(clippy::print_stderr, clippy::print_stdout)] // They panic if the stream is closed; use `output`.
 
