@@ -4,6 +4,15 @@
 //! Nothing here is on the way of a write. The uploader is a reader like a watch: it takes the changes of keys from the
 //! history, and those of leases and users from the node's notes. Both are bounded. If it falls behind them, there is a
 //! *gap*, and it begins again with a full snapshot.
+//!
+//! Both become records that do not depend on the storage (`changes`). A restore, or an import from etcd,
+//! applies them with a state machine of its own (`machine::replay`).
+//!
+//! - Pieces belong together if the lineage (raft-node/STORAGE.md) of one has the other. Names and times only
+//!   find them.
+//! - The nodes talk about backups through the target. A verifier leaves notices there for the leader and for
+//!   a later restore, and a reader leaves a hold for the retention. So each of them knows exactly what is
+//!   true of the place that it reads.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -10,6 +10,15 @@
 //! - `difference`, `room`, `inspect`: comparison of keys, the memory for a copy, and an operator's checks
 //! - `leader`: the copy, the stream of revisions and the switch
 //! - `runner`, `orders`: the task that runs these, and an operator's orders
+//!
+//! Both kinds of source are a `kv_port::source::Source`: pages of keys, a feed of the records that backups
+//! have, and a fence. The source keeps nothing for its follower, and its history is the only queue.
+//!
+//! Each attempt of a leader claims an epoch, and steps of an earlier one have no effect. So any failure is
+//! handled by beginning another attempt. Two things stay outside the state, and members ask each other for
+//! them: the key to the source's credentials, and whether a node has watched etcd stop behind its fence.
+//!
+//! Every read of keys passes `Follow::read`. On other clusters, that costs one test of a bit.
 
 pub(crate) mod cluster;
 mod difference;

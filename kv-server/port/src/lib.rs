@@ -1,6 +1,10 @@
 //! Interface between a node and its HTTP port: typed requests, answers and errors (docs/internals/architecture.md).
 //!
 //! This crate is internal to `kv-server` and `kv-http`, and may change in any release. Programs use `kv-client`.
+//!
+//! Errors are values, and become text only at a wire. The port has no queue of requests, only its memory
+//! budget: code that loads values holds a `Room` (`answers`), and the port charges the encoded bytes until
+//! they have left. A request never waits for a room while it holds its turn at the node.
 
 #![doc(hidden)]
 

@@ -2,6 +2,11 @@
 //!
 //! A registration counts for no quorum. It may exist before its node does, and it passes to the node that replaces
 //! that one. A node without a registration is a member too, with its id and address alone.
+//!
+//! Raft's membership has only nodes, whose ids are never used twice. Operators see the *roster*, which adds
+//! the registrations. The leader adds learners and promotes them by the applied state alone
+//! (`background::roster`), so the next leader continues where it stopped. A member is removed only on
+//! request, never for being unreachable.
 
 use raft_types::{Profile, Roster, RosterMember};
 use serde::{Deserialize, Serialize};

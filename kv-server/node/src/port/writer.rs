@@ -1,4 +1,8 @@
 //! Writes of the port's clients, each exactly once. The node keeps the sessions that a client over UDP keeps itself.
+//!
+//! Each write is settled by the rule of the client library (`kv_client::session`). It takes its place in a
+//! session after its admission, and is settled even if its client leaves. It is repeated during an election,
+//! because etcd's clients expect that.
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 

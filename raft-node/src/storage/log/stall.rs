@@ -5,6 +5,11 @@
 //!
 //! The disk is *blocked* while one wait is overdue. It is *stalled* from then until a sync completes in time. Consensus
 //! acts on the first, so that a very slow disk still contributes. Operators see the second, which does not flap.
+//!
+//! While a sync is overdue, the node refuses all Raft messages. So everything that counts acknowledgements
+//! also counts working disks: the leader's quorum, the choice of a successor, and the safety of a removal.
+//! Such a node cannot save a new leader's vote, so `network::roles` remembers that leader for forwarded
+//! requests.
 
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, Ordering};

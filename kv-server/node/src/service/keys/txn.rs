@@ -4,6 +4,9 @@
 //! record says at which revision it was performed. Its answer is then read from the history in the same way (`answer`).
 //! All reads hold a pin and take turns with the node's other work (`reading`). Long lists of keys are measured first and
 //! loaded page by page (`listing`, `sorting`), so that an answer may be larger than the memory.
+//!
+//! Large ranges are compared before the transaction is proposed, and its entry then visits only the keys that
+//! have changed since.
 
 use std::time::Duration;
 

@@ -6,6 +6,10 @@
 //!
 //! All of this runs on the workers. The node only wakes the hub, once per round of entries, whatever the number of watches.
 //! It applies no entry while the index is read, so each look at it is short.
+//!
+//! The history is the only queue: a stream reads its changes when it can send them, and takes a turn of the
+//! admission for each page. Locks and elections wait in the same way. A follower with watches tells its
+//! leader, which then reports each commit to it at once.
 
 mod hub;
 mod index;

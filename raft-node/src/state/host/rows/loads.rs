@@ -3,6 +3,9 @@
 //! Such a read has several passes. In a pass, a value that is not in memory is noted, and the reader gets an empty one in its
 //! place. The result of that pass is dropped, the values are loaded, and the next pass finds them. A version never
 //! changes, so what was loaded for it stays valid.
+//!
+//! Two kinds of reads still hold the lock while they may wait for sled: those of an entry that is being
+//! applied, and those of the small rows of leases and users.
 
 use std::collections::BTreeMap;
 use std::io;
