@@ -6,7 +6,7 @@
 //! - `cluster`, `users`, `bench`: commands for operators
 //! - `about`: version, manual pages and completions
 //!
-//! The command uses only what the library offers to other programs.
+//! The command is compiled as a program of its own, so it sees none of the library's private parts.
 
 mod about;
 mod bench;

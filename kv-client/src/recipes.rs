@@ -1,4 +1,4 @@
-//! Leases that renew themselves, locks and elections. They are made of ordinary keys, and know neither nodes nor sessions.
+//! Leases that renew themselves, locks and elections. They use the public requests, and know neither nodes nor sessions.
 
 pub(crate) mod election;
 pub(crate) mod lease;

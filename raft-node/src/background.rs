@@ -1,6 +1,8 @@
 //! Background tasks of a running node: they start elections, establish the cluster in the log, expire
 //! sessions, purge the log, complete changes of an earlier leader, compare the state with that of the other
 //! members, log events, and detect the end of the node.
+//!
+//! This room serves no request.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;

@@ -6,6 +6,8 @@
 //! Each change of the node's identity happens in a separate task, and is durable before it is visible.
 //! Only one change is made at a time. Raft does not exist before the node knows its cluster, so a node that
 //! must not vote cannot vote.
+//!
+//! This room serves no request, and leaves its decisions to `consensus`.
 
 mod admission;
 mod catch_up;

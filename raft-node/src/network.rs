@@ -1,5 +1,7 @@
 //! Calls from this node to other members: addresses, headers, deadlines and lanes. The messages are in
 //! [`messages`].
+//!
+//! This room does not know why a call is made.
 
 use std::fmt;
 use std::net::SocketAddr;

@@ -4,7 +4,7 @@
 //! - `message`, `json`, `method`: the generated messages, their fields as JSON, and the table of the methods
 //! - `wire`: how bytes become messages, and messages and errors bytes
 //! - `call`: calls of the node, with errors in etcd's form
-//! - `keys`, `watch`, `lease`, `election`, `auth`, `operator`: the methods, which are the same for both encodings
+//! - `keys`, `watch`, `lease`, `election`, `auth`, `operator`: the methods, each for both encodings
 //! - `fuzzing`: tests of the decoders
 //!
 //! This room knows neither sockets nor the plain API.

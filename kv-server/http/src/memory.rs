@@ -1,4 +1,4 @@
-//! Limits of the port, and the budget to which connections and requests are charged. It knows no API.
+//! Limits of the port, and the budget to which connections and requests are charged. It serves no request.
 
 pub(crate) mod budget;
 pub(crate) mod json_size;

@@ -1,4 +1,4 @@
-//! Routes for probes, Prometheus and browsers. They know neither etcd's API nor the plain one.
+//! Routes for probes, Prometheus and browsers. They read no keys: for that, the page calls the APIs as any client does.
 
 pub(crate) mod health;
 pub(crate) mod page;

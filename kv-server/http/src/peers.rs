@@ -10,6 +10,8 @@
 //! ```text
 //! key <64 hex digits>     or once, before it closes:     refused <reason>
 //! ```
+//!
+//! This room serves no client, and does not know the node.
 
 mod caller_address;
 mod door;

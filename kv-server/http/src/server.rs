@@ -1,4 +1,6 @@
 //! Connections: from the listening socket to the requests on it, and the end of all of them.
+//!
+//! This room leaves the meaning of a request to the router.
 
 mod facts;
 mod sockets;

@@ -1,4 +1,4 @@
-//! etcd as the source of a cluster that follows. This is a client: it shares only the messages with the port.
+//! etcd as the source of a cluster that follows. This is a client: it serves no request, and does not know the node.
 //!
 //! The fence is etcd's alarm CORRUPT, under which all members refuse every change of keys and end no lease. It is raised
 //! in the name of the follower, so lifting it leaves a real alarm in place.

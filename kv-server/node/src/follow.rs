@@ -19,6 +19,8 @@
 //! them: the key to the source's credentials, and whether a node has watched etcd stop behind its fence.
 //!
 //! Every read of keys passes `Follow::read`. On other clusters, that costs one test of a bit.
+//!
+//! This room knows no HTTP: the program supplies the client for etcd.
 
 pub(crate) mod cluster;
 mod difference;

@@ -3,6 +3,8 @@
 //! A request becomes a task on one of the node's workers (`handle`). There it passes the same admission as a request over UDP,
 //! and is repeated while the node cannot serve it (`repeat`). A write has a name in one of the node's sessions (`writer`).
 //! What the node knows without waiting is read at once.
+//!
+//! This room knows neither HTTP nor the encodings of its APIs.
 
 mod handle;
 mod loading;

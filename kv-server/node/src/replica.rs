@@ -1,5 +1,5 @@
 //! This node's replica, as requests, backups and following use it: proposals, refusals, readiness and threads.
-//! It knows no client and no method.
+//! It admits no request, and knows no door.
 
 pub(crate) mod index_limit;
 pub(crate) mod proposal;

@@ -7,9 +7,11 @@
 //! - A node without a vote asks the leader for its place (`applicant`). The leader adds it, lets it replace its lost
 //!   self, or tells it why not.
 //! - The leader decides both kinds of request by the pure functions of `plan`, one request at a time
-//!   (`service::size`).
+//!   (`service::cluster::size`).
 //!
 //! A new cluster forms as any other: when all numbers below the setting have answered that they are empty.
+//!
+//! This room knows neither keys nor the rights of clients.
 
 pub(crate) mod applicant;
 mod pattern;

@@ -3,6 +3,8 @@
 //! The decisions are made without I/O: that of [`crate::folder`] before the storage is opened, and that of [`raft_node::life`]
 //! from then on. This module supplies their settings, gets the node its place in the cluster (`rejoin`), and says what
 //! an operator has to do (`notice`), and why a member does not answer (`reach`).
+//!
+//! This room parses no flags, and prints nothing itself.
 
 mod advice;
 mod force;

@@ -1,4 +1,4 @@
-//! Messages and errors as gRPC or JSON. Nothing here calls the node, and nothing above depends on the encoding.
+//! Messages and errors as gRPC or JSON. Nothing here calls the node.
 
 pub(super) mod boundary;
 pub(crate) mod convert;

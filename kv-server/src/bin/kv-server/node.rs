@@ -1,5 +1,5 @@
 //! One node on a real machine: gives the library its ports, files and console. It decides nothing that the simulation should see,
-//! and knows neither etcd's flags nor the other commands.
+//! parses no flag of etcd, and calls no other command.
 
 mod advice;
 mod audit_file;

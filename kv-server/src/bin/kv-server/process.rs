@@ -1,4 +1,4 @@
-//! The process itself: its threads, signals, user, log and exit code. It knows no command.
+//! The process itself: its threads, signals, user, log and exit code. It calls no command.
 
 pub(crate) mod allocator;
 pub(crate) mod exit;
