@@ -65,6 +65,11 @@ fn the_retention_keeps_the_snapshot_that_has_replaced_a_damaged_segment() {
 }
 
 #[test]
+fn a_restore_notices_a_clock_that_went_back_right_after_a_snapshot() {
+    passes_with(1631, &["is -86400000 ms off"]);
+}
+
+#[test]
 fn both_sides_of_a_fork_restore_though_a_snapshot_has_overtaken_the_segments() {
     passes_with(6, &["starts a copy of the cluster", "restores Revision"]);
 }

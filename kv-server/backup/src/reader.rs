@@ -36,7 +36,7 @@ pub struct Reader {
     /// End of the last piece that was read whole. A segment may repeat changes up to it.
     known: Position,
     reached: Reached,
-    /// State after the change with the latest time so far.
+    /// State with the latest time so far. The full snapshot counts, because a clock may go back right after it.
     latest: Reached,
     /// The present revision or step was read before.
     is_repeated: bool,
@@ -79,12 +79,13 @@ impl Reader {
                 Ok(Downloaded { part, content })
             }
         };
+        let snapshot = Reached { revision: chain.full.end.revision, time_ms: chain.full.time_ms };
         Ok(Self {
             parts: stream::iter(wanted).map(download).buffered(DOWNLOADS_MAX).boxed(),
             until,
             known: chain.full.end,
-            reached: Reached { revision: chain.full.end.revision, time_ms: chain.full.time_ms },
-            latest: Reached::default(),
+            reached: snapshot,
+            latest: snapshot,
             is_repeated: false,
             is_done: false,
         })

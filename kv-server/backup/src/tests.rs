@@ -513,3 +513,16 @@ fn a_snapshot_with_an_old_date_does_not_pass_for_an_early_one() {
         assert_eq!(at_time(site.archive.runtime.wall_ms()).await.unwrap().reached.revision, 4);
     });
 }
+
+#[test]
+fn a_clock_that_goes_back_right_after_a_full_snapshot_makes_the_time_ambiguous() {
+    on_site(|site| async move {
+        site.full(1).await;
+        let now_ms = site.archive.runtime.wall_ms();
+        site.times.lock().unwrap().insert(2, now_ms - 30_000);
+        site.segment(1, 3).await;
+
+        let refusal = site.prove(Until::TimeMs(now_ms + 500)).await.map(drop).unwrap_err();
+        assert!(refusal.contains("The candidates are 1 to 2"), "{refusal}");
+    });
+}
