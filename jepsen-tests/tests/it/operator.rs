@@ -70,6 +70,11 @@ fn a_restore_notices_a_clock_that_went_back_right_after_a_snapshot() {
 }
 
 #[test]
+fn followers_verify_the_series_of_the_leader_though_an_old_copy_has_begun_a_newer_one() {
+    passes_with(1970, &["an older copy that has served apart", "the target "]);
+}
+
+#[test]
 fn both_sides_of_a_fork_restore_though_a_snapshot_has_overtaken_the_segments() {
     passes_with(6, &["starts a copy of the cluster", "restores Revision"]);
 }

@@ -33,7 +33,8 @@ pub struct Series {
 }
 
 impl Series {
-    pub(crate) fn parse(folder: &str) -> Option<Self> {
+    /// Returns the series that has this folder.
+    pub fn parse(folder: &str) -> Option<Self> {
         let (cluster, rollbacks) = folder.split_once('-').unwrap_or((folder, "0"));
         let series =
             Self { cluster: u128::from_str_radix(cluster, 16).ok()?, rollbacks: rollbacks.parse().ok()? };

@@ -7,7 +7,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use kv_backup::{Catalogue, Error, Notice, Piece, Scrubbed, Scrubber};
+use kv_backup::{Catalogue, Error, Notice, Piece, Scrubbed, Scrubber, Series};
 use kv_client::api::{BackupStatus, KvPastClient};
 use raft_node::status::Role;
 use rpc_core::peer::Peer;
@@ -120,13 +120,36 @@ impl<'a> Verifier<'a> {
         if is_after_fork {
             return Ok(Finding::Problem(format!("{archive} has changes that this cluster has not made")));
         }
+        let newest = catalogue.series;
+        let finding = self.verify(catalogue, uploads.as_ref()).await?;
+
+        // An old copy of a member may have begun a newer series before it had changes of its own. That one looks like this
+        // cluster's, but the leader goes on in the earlier one. The notice that it lacks revisions stays, for a restore.
+        if matches!(finding, Finding::Problem(_))
+            && let Some(series) = uploads.as_ref().and_then(|uploads| earlier_series(uploads, newest))
+        {
+            let catalogue = Catalogue::load_newest(archive, series).await?;
+            if !self.inspector.is_foreign(&catalogue, Scrutiny::Names).await? {
+                return self.verify(catalogue, uploads.as_ref()).await;
+            }
+        }
+        Ok(finding)
+    }
+
+    /// Verifies one series. `uploads` is the leader's status from before the listing.
+    async fn verify(
+        &mut self,
+        catalogue: Catalogue,
+        uploads: Option<&BackupStatus>,
+    ) -> Result<Finding, Error> {
+        let archive = &self.inspector.archive;
         self.pause = pause_after(&catalogue);
 
         let listed = catalogue.pieces().map(|piece| piece.end.revision).max().unwrap_or(EMPTY_REVISION);
         let lacking = self.expected.filter(|expected| *expected > listed);
         // Whatever the cause is, a restore from here would lack that revision.
         self.report_lack(&catalogue, listed, lacking).await;
-        let is_beginning = uploads.as_ref().is_some_and(|it| it.revision.is_none() && it.error.is_none());
+        let is_beginning = uploads.is_some_and(|it| it.revision.is_none() && it.error.is_none());
         if is_beginning && catalogue.fulls.is_empty() {
             return Ok(Finding::FirstUpload);
         }
@@ -193,6 +216,16 @@ impl<'a> Verifier<'a> {
             }
         }
     }
+}
+
+/// Returns the series in which the leader has restorable backups, if that is an earlier one than `newest`.
+fn earlier_series(uploads: &BackupStatus, newest: Series) -> Option<Series> {
+    uploads.revision?;
+    let series = match &uploads.moved_to {
+        Some(name) => Series::parse(name)?,
+        None => Series { rollbacks: 0, ..newest },
+    };
+    (series.rollbacks < newest.rollbacks).then_some(series)
 }
 
 /// Returns whether the node should verify: it follows, or it is the only member.
