@@ -8,16 +8,16 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, bail};
 use clap::ValueEnum;
+use peers::connection::{Connection, Members};
+use peers::message::{Done, PutRequest, StatusRequest, StatusResponse};
 use peers::processes::Process;
 use peers::servers;
 use peers::usage::resident_mb;
 use serde::Serialize;
 use tokio::time::{Instant, sleep};
 
-use crate::connection::{Connection, Members};
 use crate::handshakes::{Certificate, Handshaker};
 use crate::load::Client;
-use crate::message::{Done, PutRequest, StatusRequest, StatusResponse};
 
 /// Server that speaks etcd's gRPC API.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, ValueEnum)]

@@ -1,12 +1,12 @@
 //! One key with many watchers.
 
 use anyhow::{Context, Result, ensure};
+use peers::connection::Members;
+use peers::message::{Done, PutRequest, WatchCreate, WatchResponse};
 
 use crate::cluster::Cluster;
-use crate::connection::Members;
 use crate::keys::value;
 use crate::load::Client;
-use crate::message::{Done, PutRequest, WatchCreate, WatchResponse};
 use crate::requests::OBJECT_SIZE;
 use crate::watches::Watches;
 

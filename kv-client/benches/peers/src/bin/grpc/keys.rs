@@ -4,11 +4,11 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use anyhow::{Result, ensure};
+use peers::message::{Done, Operation, PutRequest, RangeRequest, TxnRequest, TxnResponse};
 use prost::bytes::Bytes;
 use tokio::task::JoinSet;
 
 use crate::cluster::Cluster;
-use crate::message::{Done, Operation, PutRequest, RangeRequest, TxnRequest, TxnResponse};
 
 /// Returns the key of an object below `prefix`.
 pub fn key(prefix: &str, index: u64) -> Bytes {

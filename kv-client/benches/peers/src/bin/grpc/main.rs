@@ -5,12 +5,10 @@
 //! method.
 
 mod cluster;
-mod connection;
 mod fan_out;
 mod handshakes;
 mod keys;
 mod load;
-mod message;
 mod report;
 mod requests;
 mod rows;

@@ -2,15 +2,15 @@
 
 use anyhow::{Context, Result, ensure};
 use clap::ValueEnum;
-use prost::bytes::Bytes;
-
-use crate::connection::Members;
-use crate::keys::{key, value};
-use crate::load::Client;
-use crate::message::{
+use peers::connection::Members;
+use peers::message::{
     Compare, GrantRequest, LeaseResponse, Operation, PutRequest, PutResponse, RangeRequest, RangeResponse,
     RenewalRequest, TxnRequest, TxnResponse,
 };
+use prost::bytes::Bytes;
+
+use crate::keys::{key, value};
+use crate::load::Client;
 
 /// Prefix of the objects that are put and read.
 pub const OBJECTS: &str = "/registry/things/";

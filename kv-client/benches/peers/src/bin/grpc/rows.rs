@@ -4,6 +4,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
 use clap::ValueEnum;
+use peers::message::{RangeRequest, RangeResponse};
 use peers::usage::Mark;
 use tokio::time::sleep;
 
@@ -12,7 +13,6 @@ use crate::fan_out::FanOut;
 use crate::handshakes::Handshaker;
 use crate::keys::{end_of, fill};
 use crate::load::{self, Measured};
-use crate::message::{RangeRequest, RangeResponse};
 use crate::report::{Bar, Figure};
 use crate::requests::{Caller, Heart, OBJECT_COUNT, OBJECT_SIZE, OBJECTS, Request};
 use crate::watches::{Watches, own_prefix, watch};

@@ -7,16 +7,16 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result, ensure};
 use h2::SendStream;
 use hdrhistogram::Histogram;
+use peers::connection::{Answers, frame};
+use peers::message::{Done, PutRequest, WatchCreate, WatchRequest, WatchResponse};
 use peers::usage::Mark;
 use prost::bytes::Bytes;
 use tokio::task::JoinSet;
 use tokio::time::{MissedTickBehavior, interval, sleep, timeout};
 
 use crate::cluster::Cluster;
-use crate::connection::{Answers, frame};
 use crate::keys::{end_of, key, value};
 use crate::load::latencies;
-use crate::message::{Done, PutRequest, WatchCreate, WatchRequest, WatchResponse};
 use crate::requests::OBJECT_SIZE;
 
 /// Open watches.
