@@ -22,15 +22,15 @@ impl Panics {
     }
 
     /// Runs `task`. A panic is reported and then passed to the underlying runtime.
-    fn watch(&self, name: &'static str, task: BoxFuture<()>) -> BoxFuture<()> {
+    fn watch(&self, name: &'static str, task: BoxFuture<()>) -> impl Future<Output = ()> + use<> {
         let panics = self.clone();
-        Box::pin(AssertUnwindSafe(task).catch_unwind().map(move |ended| {
+        AssertUnwindSafe(task).catch_unwind().map(move |ended| {
             let Err(panic) = ended else { return };
             if let Some(report) = panics.0.get() {
                 report(format!("the task `{name}` panicked: {}", panic_message(&*panic)));
             }
             resume_unwind(panic);
-        }))
+        })
     }
 }
 
@@ -66,8 +66,7 @@ impl Backend for Supervisor {
     }
 
     fn spawn(&self, name: &'static str, task: BoxFuture<()>) -> Abort {
-        let task = self.below.spawn(name, self.panics.watch(name, task));
-        Box::new(move || task.abort())
+        self.below.spawn_detached(name, self.panics.watch(name, task))
     }
 
     fn spawn_thread(&self, name: &'static str, task: BoxFuture<()>) {

@@ -7,13 +7,13 @@
 
 mod boot_time;
 mod compat;
+mod current;
 pub mod driver;
 pub mod random;
 pub mod sim;
 mod timeout;
 
 use std::any::Any;
-use std::cell::RefCell;
 use std::fmt;
 use std::ops::{Add, AddAssign, Sub, SubAssign};
 use std::pin::Pin;
@@ -24,6 +24,7 @@ use std::time::Duration;
 use futures_util::FutureExt;
 use tokio::sync::oneshot;
 
+use self::current::Within;
 use self::timeout::{Limit, Timeout};
 
 pub use boot_time::BootTime;
@@ -151,7 +152,7 @@ impl Runtime {
 
     /// Returns the runtime through which the current task of this thread was spawned or entered, if any.
     pub fn current() -> Option<Self> {
-        CURRENT.with(|current| current.borrow().clone())
+        current::get()
     }
 
     /// Returns the time of the node's monotonic clock.
@@ -221,8 +222,18 @@ impl Runtime {
     /// Compiled once for each type of output, instead of once for each task.
     fn spawn_boxed<T: Send + 'static>(&self, name: &'static str, future: BoxFuture<T>) -> Task<T> {
         let (sender, result) = oneshot::channel();
-        let task = self.enter(future.map(move |output| drop(sender.send(output))));
+        let task = Within::new(self, future.map(move |output| drop(sender.send(output))));
         Task { result, abort: self.backend.spawn(name, Box::pin(task)) }
+    }
+
+    /// As [`Runtime::spawn`], for a frequent task whose end nobody awaits. It saves two allocations and a channel.
+    #[doc(hidden)]
+    pub fn spawn_detached(
+        &self,
+        name: &'static str,
+        future: impl Future<Output = ()> + Send + 'static,
+    ) -> Abort {
+        self.backend.spawn(name, Box::pin(Within::new(self, future)))
     }
 
     /// Starts a task that may block on a disk: on a thread of its own, in simulation as an ordinary task.
@@ -235,7 +246,7 @@ impl Runtime {
 
     /// Makes this runtime the current one whenever `future` is polled.
     pub fn enter<F: Future>(&self, future: F) -> Entered<F> {
-        Entered { runtime: self.clone(), future: Some(Box::pin(future)) }
+        Entered { within: Within::new(self, Box::pin(future)) }
     }
 
     /// Fills `bytes` with random bytes.
@@ -329,45 +340,19 @@ pub fn panic_message(panic: &(dyn Any + Send)) -> &str {
 /// A future that is polled with its runtime as the current one.
 #[derive(Debug)]
 pub struct Entered<F> {
-    runtime: Runtime,
-    future: Option<Pin<Box<F>>>,
+    within: Within<Pin<Box<F>>>,
 }
 
 impl<F: Future> Future for Entered<F> {
     type Output = F::Output;
 
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<F::Output> {
-        let _restore = Restore::after_entering(&self.runtime);
-        let Some(future) = self.future.as_mut() else { return Poll::Pending };
-        future.as_mut().poll(cx)
+        Pin::new(&mut self.within).poll(cx)
     }
 }
 
 impl<F> Drop for Entered<F> {
     fn drop(&mut self) {
-        // A dropped future runs destructors, which may ask for the runtime too (openraft's do).
-        let _restore = Restore::after_entering(&self.runtime);
-        self.future = None;
+        Pin::new(&mut self.within).end();
     }
-}
-
-/// Restores the previous runtime, even if a poll panics.
-struct Restore(Option<Runtime>);
-
-impl Restore {
-    /// Makes `runtime` the current one, unless the thread is ending and has lost its local variables.
-    fn after_entering(runtime: &Runtime) -> Self {
-        Self(CURRENT.try_with(|current| current.replace(Some(runtime.clone()))).ok().flatten())
-    }
-}
-
-impl Drop for Restore {
-    fn drop(&mut self) {
-        let previous = self.0.take();
-        let _ = CURRENT.try_with(|current| *current.borrow_mut() = previous);
-    }
-}
-
-thread_local! {
-    static CURRENT: RefCell<Option<Runtime>> = const { RefCell::new(None) };
 }

@@ -17,7 +17,7 @@ use crate::{Abort, Backend, BootTime, BoxFuture, Instant, Runtime};
 
 /// Returns the runtime of this process. Tasks are spawned on the tokio runtime of `handle`.
 pub fn runtime(handle: tokio::runtime::Handle) -> Runtime {
-    Runtime::new(Arc::new(System { origin: std::time::Instant::now(), handle, _kept: None }))
+    Runtime::new(Arc::new(System::new(handle, None)))
 }
 
 /// As [`runtime()`], but also returns a channel that closes when the last clone of the runtime is dropped.
@@ -25,20 +25,32 @@ pub fn runtime(handle: tokio::runtime::Handle) -> Runtime {
 #[doc(hidden)]
 pub fn kept_runtime(handle: tokio::runtime::Handle) -> (Runtime, oneshot::Receiver<()>) {
     let (kept, dropped) = oneshot::channel();
-    let system = System { origin: std::time::Instant::now(), handle, _kept: Some(kept) };
+    let system = System::new(handle, Some(kept));
     (Runtime::new(Arc::new(system)), dropped)
 }
 
 struct System {
     origin: std::time::Instant,
+    /// [`monotonic_ns`] just before `origin`, so that no sleep ends before its deadline.
+    origin_ns: Option<u64>,
     handle: tokio::runtime::Handle,
     /// Closes the channel when this value is dropped.
     _kept: Option<oneshot::Sender<()>>,
 }
 
+impl System {
+    fn new(handle: tokio::runtime::Handle, kept: Option<oneshot::Sender<()>>) -> Self {
+        let origin_ns = monotonic_ns();
+        Self { origin: std::time::Instant::now(), origin_ns, handle, _kept: kept }
+    }
+}
+
 impl Backend for System {
     fn now(&self) -> Instant {
-        Instant::from_nanos(u64::try_from(self.origin.elapsed().as_nanos()).unwrap_or(u64::MAX))
+        Instant::from_nanos(match (monotonic_ns(), self.origin_ns) {
+            (Some(now), Some(origin)) => now.saturating_sub(origin),
+            _ => u64::try_from(self.origin.elapsed().as_nanos()).unwrap_or(u64::MAX),
+        })
     }
 
     fn boot_time(&self) -> BootTime {
@@ -73,6 +85,16 @@ impl Backend for System {
     fn fill_random(&self, bytes: &mut [u8]) {
         getrandom::fill(bytes).expect("the system's random generator works");
     }
+}
+
+/// Returns the clock of [`std::time::Instant`] as a number, if it can be read directly. That takes half as many instructions.
+fn monotonic_ns() -> Option<u64> {
+    #[cfg(any(target_os = "linux", target_os = "android"))]
+    return nix::time::clock_gettime(nix::time::ClockId::CLOCK_MONOTONIC)
+        .ok()
+        .map(|now| now.tv_sec() as u64 * 1_000_000_000 + now.tv_nsec() as u64);
+    #[cfg(not(any(target_os = "linux", target_os = "android")))]
+    None
 }
 
 /// Returns the time of the system's boot clock, if it has one.
