@@ -4,6 +4,7 @@ pub(crate) mod authority;
 pub(crate) mod http2;
 pub(crate) mod link;
 pub(crate) mod meter;
+pub(crate) mod order;
 pub(crate) mod outbox;
 pub(crate) mod pace;
 pub(crate) mod stall;

@@ -28,6 +28,8 @@ mod watch;
 use std::sync::Arc;
 
 use futures_util::future::OptionFuture;
+use hyper::header::HeaderName;
+use hyper::http::request::Parts;
 use hyper::{Request, StatusCode};
 use kv_client::api::AuthError;
 use kv_port::Error;
@@ -56,6 +58,9 @@ use crate::request::reply::HttpReply;
 pub use self::operator::cluster::ETCD_VERSION;
 pub(crate) use self::operator::cluster::version;
 
+/// Header with which a client asks for an error while there is no leader.
+const HAS_LEADER: HeaderName = HeaderName::from_static("hasleader");
+
 /// Returns all methods for the metrics of gRPC.
 pub(crate) fn grpc_methods() -> impl Iterator<Item = GrpcMethod> {
     Method::ALL.iter().map(|&(path, method)| {
@@ -71,34 +76,23 @@ pub(crate) fn grpc_methods() -> impl Iterator<Item = GrpcMethod> {
 
 /// Method of etcd's API, and the encoding of the request for it.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Target<'a> {
+pub(crate) struct Target {
     encoding: Encoding,
     /// `None` if the method is not served.
     method: Option<Method>,
-    /// Path of gRPC, or that of JSON without `/v3/`.
-    path: &'a str,
-    /// False if the request has no token. Only known for gRPC.
-    has_token: bool,
 }
 
-impl<'a> Target<'a> {
+impl Target {
     /// Request for the version, which has the errors of the API.
-    pub(crate) const VERSION: Self =
-        Self { encoding: Encoding::Json, method: None, path: "version", has_token: true };
+    pub(crate) const VERSION: Self = Self { encoding: Encoding::Json, method: None };
 
-    /// Returns what a request for `path` asks for, or `None` if it is none for this API.
-    pub(crate) fn of<B>(request: &Request<B>, path: &'a str) -> Option<Self> {
+    /// Returns what a request asks for, or `None` if it is none for this API.
+    pub(crate) fn of<B>(request: &Request<B>) -> Option<Self> {
+        let path = request.uri().path();
         if grpc::is_grpc(request) {
-            let has_token =
-                ["token", "authorization"].iter().any(|name| request.headers().contains_key(*name));
-            return Some(Self { encoding: Encoding::Grpc, method: Method::of_grpc(path), path, has_token });
+            return Some(Self { encoding: Encoding::Grpc, method: Method::of_grpc(path) });
         }
-        // The API had other names in earlier versions of etcd.
-        let prefixes = ["/v3/", "/v3beta/", "/v3alpha/"];
-        let path = prefixes.iter().find_map(|prefix| path.strip_prefix(prefix))?.trim_end_matches('/');
-        // Leases were below the keys once.
-        let path = if path.starts_with("kv/lease/") { &path["kv/".len()..] } else { path };
-        Some(Self { encoding: Encoding::Json, method: Method::of_json(path), path, has_token: true })
+        Some(Self { encoding: Encoding::Json, method: Method::of_json(json_path(path)?) })
     }
 
     pub(crate) fn is_grpc(self) -> bool {
@@ -180,12 +174,11 @@ impl<'a> Target<'a> {
     }
 
     /// Returns the answer to a request that was denied.
-    pub(crate) fn denied(self, denial: &Denial) -> HttpReply {
+    pub(crate) fn denied(self, denial: &Denial, request: &Parts) -> HttpReply {
+        let has_token = ["token", "authorization"].iter().any(|name| request.headers.contains_key(*name));
         let fault = match denial {
             // etcd's client for Go crashes without a user if it is told that its token is wrong.
-            Denial::Token if self.is_grpc() && !self.has_token => {
-                Fault::invalid("etcdserver: user name is empty")
-            }
+            Denial::Token if self.is_grpc() && !has_token => Fault::invalid("etcdserver: user name is empty"),
             Denial::User => AuthError::UserEmpty.into(),
             Denial::Token => Fault::new(Code::Unauthenticated, "etcdserver: invalid auth token"),
             Denial::Password | Denial::Certificate(_) => {
@@ -222,86 +215,98 @@ impl<'a> Target<'a> {
 /// Serves a request of etcd's API. A [whole body](Target::whole_body) must have been received.
 pub(crate) async fn serve(
     gateway: &Arc<Gateway>,
-    Target { encoding, method, path, .. }: Target<'_>,
-    mut request: Request<Box<Upload>>,
+    Target { encoding, method }: Target,
+    request: &Parts,
+    mut body: Box<Upload>,
     account: &Arc<Account>,
 ) -> HttpReply {
-    let Some(method) = method.filter(|_| request.method() == hyper::Method::POST) else {
-        request.body_mut().discard().await;
-        return encoding.refuse(&absent(encoding, path));
+    let Some(method) = method.filter(|_| request.method == hyper::Method::POST) else {
+        body.discard().await;
+        return encoding.refuse(&absent(encoding, request.uri.path()));
     };
     let needs_leader =
-        encoding == Encoding::Grpc && request.headers().get("hasleader").is_some_and(|value| value == "true");
+        encoding == Encoding::Grpc && request.headers.get(HAS_LEADER).is_some_and(|value| value == "true");
     if needs_leader
-        && !request.body_mut().during(leader::is_found(&gateway.runtime, || gateway.has_leader())).await
+        && !Box::pin(body.during(leader::is_found(&gateway.runtime, || gateway.has_leader()))).await
     {
         return encoding.refuse(&Fault::no_leader());
     }
     let g = gateway;
     let shape = if method == Method::Txn { Shape::Transaction } else { Shape::Flat };
-    let call = Call { gateway, encoding, shape, needs_leader, body: request.into_body(), account };
+    let call = Call { gateway, encoding, shape, needs_leader, body, account };
     let served = match method {
-        Method::Range => call.replying(|request| kv::range(g, encoding, request)).await,
-        Method::RangeStream => call.replying(|request| kv::range_stream(g, encoding, request)).await,
-        Method::Put => call.replying(|request| kv::put(g, encoding, request)).await,
-        Method::DeleteRange => call.replying(|request| kv::delete_range(g, encoding, request)).await,
-        Method::Txn => call.replying(|request| kv::txn(g, encoding, request)).await,
-        Method::Compact => call.unary(|request| compaction::compaction(g, request)).await,
-        Method::Watch => call.watch().await,
-        Method::LeaseGrant => call.unary(|request| lease::grant(g, request)).await,
-        Method::LeaseRevoke => call.unary(|request| lease::revoke(g, request)).await,
-        Method::LeaseKeepAlive => call.stream(|requests| keep_alive::keep_alive(g, requests)).await,
-        Method::LeaseTimeToLive => call.unary(|request| lease::time_to_live(g, request)).await,
-        Method::LeaseLeases => call.unary(|request| lease::leases(g, request)).await,
-        Method::Lock => call.unary(|request| election::lock(g, request)).await,
-        Method::Unlock => call.unary(|request| election::unlock(g, request)).await,
-        Method::Campaign => call.unary(|request| election::campaign(g, request)).await,
-        Method::Proclaim => call.unary(|request| election::proclaim(g, request)).await,
-        Method::ElectionLeader => call.unary(|request| election::leader(g, request)).await,
-        Method::Resign => call.unary(|request| election::resign(g, request)).await,
-        Method::Observe => call.stream(|requests| election::observe(g, requests)).await,
-        Method::Status => call.unary(|request| maintenance::status(g, request)).await,
-        Method::Alarm => call.unary(|request| maintenance::alarm(g, request)).await,
-        Method::Defragment => call.unary(|request| maintenance::defragment(g, request)).await,
-        Method::Hash => call.unary(|request| hash::hash(g, request)).await,
-        Method::HashKv => call.unary(|request| hash::hash_kv(g, request)).await,
-        Method::Snapshot => call.stream(|requests| snapshot::snapshot(g, requests)).await,
-        Method::MoveLeader => call.unary(|request| maintenance::move_leader(g, request)).await,
-        Method::HealthCheck => call.unary(|request| health::check(g, request)).await,
-        Method::HealthWatch => call.stream(|requests| health::watch(g, requests)).await,
-        Method::MemberList => call.unary(|request| cluster::members(g, request)).await,
-        Method::MemberAdd => call.unary(|request| member::add(g, request)).await,
-        Method::MemberRemove => call.unary(|request| member::remove(g, request)).await,
-        Method::MemberUpdate => call.unary(|request| member::update(g, request)).await,
-        Method::MemberPromote => call.unary(|request| member::promote(g, request)).await,
-        Method::Authenticate => call.unary(|request| auth::authenticate(g, request)).await,
-        Method::AuthStatus => call.unary(|request| auth::status(g, request)).await,
-        Method::AuthEnable => call.unary(|request| auth::enable(g, request)).await,
-        Method::AuthDisable => call.unary(|request| auth::disable(g, request)).await,
-        Method::UserAdd => call.unary(|request| auth::add_user(g, request)).await,
-        Method::UserGet => call.unary(|request| auth::user(g, request)).await,
-        Method::UserList => call.unary(|request| auth::users(g, request)).await,
-        Method::UserDelete => call.unary(|request| auth::delete_user(g, request)).await,
-        Method::UserChangePassword => call.unary(|request| auth::change_password(g, request)).await,
-        Method::UserGrantRole => call.unary(|request| auth::grant_role(g, request)).await,
-        Method::UserRevokeRole => call.unary(|request| auth::revoke_role(g, request)).await,
-        Method::RoleAdd => call.unary(|request| auth::add_role(g, request)).await,
-        Method::RoleGet => call.unary(|request| auth::role(g, request)).await,
-        Method::RoleList => call.unary(|request| auth::roles(g, request)).await,
-        Method::RoleDelete => call.unary(|request| auth::delete_role(g, request)).await,
-        Method::RoleGrantPermission => call.unary(|request| auth::grant_permission(g, request)).await,
-        Method::RoleRevokePermission => call.unary(|request| auth::revoke_permission(g, request)).await,
+        Method::Range => call.replying(|request| kv::range(g, encoding, request)),
+        Method::RangeStream => call.replying(|request| kv::range_stream(g, encoding, request)),
+        Method::Put => call.replying(|request| kv::put(g, encoding, request)),
+        Method::DeleteRange => call.replying(|request| kv::delete_range(g, encoding, request)),
+        Method::Txn => call.replying(|request| kv::txn(g, encoding, request)),
+        Method::Compact => call.unary(|request| compaction::compaction(g, request)),
+        Method::Watch => call.watch(),
+        Method::LeaseGrant => call.unary(|request| lease::grant(g, request)),
+        Method::LeaseRevoke => call.unary(|request| lease::revoke(g, request)),
+        Method::LeaseKeepAlive => call.stream(|requests| keep_alive::keep_alive(g, requests)),
+        Method::LeaseTimeToLive => call.unary(|request| lease::time_to_live(g, request)),
+        Method::LeaseLeases => call.unary(|request| lease::leases(g, request)),
+        Method::Lock => call.unary(|request| election::lock(g, request)),
+        Method::Unlock => call.unary(|request| election::unlock(g, request)),
+        Method::Campaign => call.unary(|request| election::campaign(g, request)),
+        Method::Proclaim => call.unary(|request| election::proclaim(g, request)),
+        Method::ElectionLeader => call.unary(|request| election::leader(g, request)),
+        Method::Resign => call.unary(|request| election::resign(g, request)),
+        Method::Observe => call.stream(|requests| election::observe(g, requests)),
+        Method::Status => call.unary(|request| maintenance::status(g, request)),
+        Method::Alarm => call.unary(|request| maintenance::alarm(g, request)),
+        Method::Defragment => call.unary(|request| maintenance::defragment(g, request)),
+        Method::Hash => call.unary(|request| hash::hash(g, request)),
+        Method::HashKv => call.unary(|request| hash::hash_kv(g, request)),
+        Method::Snapshot => call.stream(|requests| snapshot::snapshot(g, requests)),
+        Method::MoveLeader => call.unary(|request| maintenance::move_leader(g, request)),
+        Method::HealthCheck => call.unary(|request| health::check(g, request)),
+        Method::HealthWatch => call.stream(|requests| health::watch(g, requests)),
+        Method::MemberList => call.unary(|request| cluster::members(g, request)),
+        Method::MemberAdd => call.unary(|request| member::add(g, request)),
+        Method::MemberRemove => call.unary(|request| member::remove(g, request)),
+        Method::MemberUpdate => call.unary(|request| member::update(g, request)),
+        Method::MemberPromote => call.unary(|request| member::promote(g, request)),
+        Method::Authenticate => call.unary(|request| auth::authenticate(g, request)),
+        Method::AuthStatus => call.unary(|request| auth::status(g, request)),
+        Method::AuthEnable => call.unary(|request| auth::enable(g, request)),
+        Method::AuthDisable => call.unary(|request| auth::disable(g, request)),
+        Method::UserAdd => call.unary(|request| auth::add_user(g, request)),
+        Method::UserGet => call.unary(|request| auth::user(g, request)),
+        Method::UserList => call.unary(|request| auth::users(g, request)),
+        Method::UserDelete => call.unary(|request| auth::delete_user(g, request)),
+        Method::UserChangePassword => call.unary(|request| auth::change_password(g, request)),
+        Method::UserGrantRole => call.unary(|request| auth::grant_role(g, request)),
+        Method::UserRevokeRole => call.unary(|request| auth::revoke_role(g, request)),
+        Method::RoleAdd => call.unary(|request| auth::add_role(g, request)),
+        Method::RoleGet => call.unary(|request| auth::role(g, request)),
+        Method::RoleList => call.unary(|request| auth::roles(g, request)),
+        Method::RoleDelete => call.unary(|request| auth::delete_role(g, request)),
+        Method::RoleGrantPermission => call.unary(|request| auth::grant_permission(g, request)),
+        Method::RoleRevokePermission => call.unary(|request| auth::revoke_permission(g, request)),
     };
-    served.unwrap_or_else(|fault| encoding.refuse(&fault.named(|token| gateway.write_token(token))))
+    served.await.unwrap_or_else(|fault| encoding.refuse(&fault.named(|token| gateway.write_token(token))))
+}
+
+/// Returns the name of a method of JSON in a path below `/v3/`.
+fn json_path(path: &str) -> Option<&str> {
+    // The API had other names in earlier versions of etcd.
+    let prefixes = ["/v3/", "/v3beta/", "/v3alpha/"];
+    let path = prefixes.iter().find_map(|prefix| path.strip_prefix(prefix))?.trim_end_matches('/');
+    // Leases were below the keys once.
+    Some(if path.starts_with("kv/lease/") { &path["kv/".len()..] } else { path })
 }
 
 /// Returns the answer to a request for a method that is not served.
-fn absent(encoding: Encoding, method: &str) -> Fault {
-    let path = if encoding == Encoding::Json { "/v3/" } else { "" };
-    let why = format!("this port does not serve {path}{method}");
+fn absent(encoding: Encoding, path: &str) -> Fault {
+    let why = "this port does not serve";
     match encoding {
-        Encoding::Json => Fault::new(Code::NotFound, format!("Not Found: {why}")),
-        Encoding::Grpc => Fault::new(Code::Unimplemented, why),
+        Encoding::Json => Fault::new(
+            Code::NotFound,
+            format!("Not Found: {why} /v3/{}", json_path(path).unwrap_or_default()),
+        ),
+        Encoding::Grpc => Fault::new(Code::Unimplemented, format!("{why} {path}")),
     }
 }
 

@@ -19,7 +19,7 @@ use bytes::Bytes;
 use futures_util::{StreamExt, stream};
 use hyper::header::{ETAG, HeaderName, HeaderValue, IF_MATCH, IF_NONE_MATCH};
 use hyper::http::request::Parts;
-use hyper::{Method, Request, StatusCode};
+use hyper::{Method, StatusCode};
 use kv_client::api::{
     Age, At, Attach, Consistency, KeyRange, Operation, PAGE_KEYS_MAX, ReadReply, ReadRequest, Transaction,
     Wanted, WriteOp, check_key,
@@ -62,10 +62,10 @@ pub(crate) fn whole_body(method: &Method) -> Option<Whole> {
 /// Serves a plain request, whose method is one of [`methods`]. A [`whole_body`] must have been received.
 pub(crate) async fn serve(
     gateway: &Arc<Gateway>,
-    request: Request<Box<Upload>>,
+    parts: &Parts,
+    mut upload: Box<Upload>,
     account: &Account,
 ) -> HttpReply {
-    let (parts, mut upload) = request.into_parts();
     let body = match whole_body(&parts.method) {
         Some(_) => upload.into_bytes(account),
         None => {
@@ -80,17 +80,17 @@ pub(crate) async fn serve(
     let served = if let Some(key) = path.strip_prefix("/kv/") {
         let key = decode(key);
         match parts.method {
-            Method::PUT => put(gateway, key, &parts, parameters, body).await,
-            Method::DELETE => delete(gateway, key, &parts, parameters).await,
+            Method::PUT => put(gateway, key, parts, parameters, body).await,
+            Method::DELETE => delete(gateway, key, parts, parameters).await,
             _ if key.is_empty() => list(gateway, parameters).await,
-            _ => get(gateway, key, &parts, parameters).await,
+            _ => get(gateway, key, parts, parameters).await,
         }
     } else if let Some(prefix) = path.strip_prefix("/watch/") {
-        watch::watch(gateway, decode(prefix), &parts, parameters).await
+        watch::watch(gateway, decode(prefix), parts, parameters).await
     } else if let Some(token) = path.strip_prefix("/resolve/") {
         resolve(gateway, token).await
     } else if flows::methods(path).is_some() {
-        flows::serve(gateway, &parts, parameters, body, account).await
+        flows::serve(gateway, parts, parameters, body, account).await
     } else if browse::has(path) {
         browse::serve(gateway, path, parameters).await
     } else {

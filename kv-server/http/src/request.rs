@@ -1,4 +1,4 @@
-//! What the requests of all APIs share: the client, its deadline, bodies, answers, and the `gateway` to the node.
+//! Shared parts of all requests: the client, its deadline, bodies, answers, and the `gateway` to the node.
 //! It knows the messages of no API.
 
 pub(crate) mod body;

@@ -4,6 +4,7 @@
 
 use std::future::ready;
 use std::ops::ControlFlow::{self, Break, Continue};
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
@@ -46,9 +47,9 @@ pub(crate) type CountedReply = Response<Counted<Body>>;
 
 /// Form of a request, which is also that of its errors.
 #[derive(Clone, Copy)]
-enum Form<'a> {
+enum Form {
     /// Request of etcd's API.
-    Etcd(etcd::Target<'a>),
+    Etcd(etcd::Target),
     Version,
     Health,
     /// Page for a browser.
@@ -58,9 +59,10 @@ enum Form<'a> {
     Misdirected,
 }
 
-impl<'a> Form<'a> {
-    fn of<B>(request: &Request<B>, path: &'a str, access: Access) -> Self {
-        let form = match etcd::Target::of(request, path) {
+impl Form {
+    fn of<B>(request: &Request<B>, access: Access) -> Self {
+        let path = request.uri().path();
+        let form = match etcd::Target::of(request) {
             Some(target) => Self::Etcd(target),
             None if path == "/version" => Self::Version,
             None if health::has(path) => Self::Health,
@@ -188,10 +190,10 @@ impl<'a> Form<'a> {
         }
     }
 
-    fn denied(self, denial: &Denial) -> HttpReply {
+    fn denied(self, denial: &Denial, request: &Parts) -> HttpReply {
         let mut reply = match (self, denial) {
-            (Self::Etcd(target), _) => target.denied(denial),
-            (Self::Version, _) => etcd::Target::VERSION.denied(denial),
+            (Self::Etcd(target), _) => target.denied(denial, request),
+            (Self::Version, _) => etcd::Target::VERSION.denied(denial, request),
             (_, Denial::Token | Denial::Password | Denial::User) => {
                 plain::error(StatusCode::UNAUTHORIZED, "denied", &denial.to_string())
             }
@@ -232,9 +234,11 @@ impl Router {
         link: &Arc<Link>,
     ) -> BoxFuture<Result<CountedReply, Full>> {
         let path = request.uri().path();
-        let form = Form::of(&request, path, link.access);
+        let form = Form::of(&request, link.access);
         let grpc = &self.gateway.traffic.grpc;
-        let call = form.grpc_method().map(|method| grpc.start(method, deadline::patience(request.headers())));
+        let begun = self.gateway.runtime.now();
+        let patience = deadline::patience(request.headers());
+        let call = form.grpc_method().map(|method| grpc.start(method, begun, patience));
         let is_guest = !link.has_logged_in() && !form.needs_user(path);
         let is_long = form.is_long(path);
         let body_share = if is_guest { Share::Guests } else { Share::Requests };
@@ -250,35 +254,27 @@ impl Router {
             return Box::pin(ready(Counted::reply(reply, call)));
         }
         let grpc = call.is_some().then(|| Arc::clone(grpc));
+        let (parts, body) = request.into_parts();
         // Boxed because each step of the request stores it again.
-        let request =
-            request.map(|body| Box::new(Upload::new(Arc::clone(link), version, body, body_share, grpc)));
+        let upload = Box::new(Upload::new(Arc::clone(link), version, body, body_share, grpc));
+        let deadline = form.is_grpc().then(|| Deadline::of(patience, begun));
+        let unanswered = (!is_long).then(|| link.unanswered.enter());
         let router = Arc::clone(self);
         let link = Arc::clone(link);
-        // Boxed because hyper and tokio would copy these kilobytes several times.
-        Box::pin(async move { Counted::reply(router.answer(request, &link, charge).await, call) })
-    }
-
-    async fn answer(
-        &self,
-        request: Request<Box<Upload>>,
-        link: &Link,
-        charge: Option<Charge>,
-    ) -> Result<HttpReply, Full> {
-        let begun = self.gateway.runtime.now();
-        let version = request.version();
-        let path = request.uri().path().to_owned();
-        let form = Form::of(&request, &path, link.access);
-        let mut reply = self.serve(request, (form, &path), link, charge.is_some()).await;
-        if link.has_large_buffer() {
-            reply.headers_mut().insert(CONNECTION, HeaderValue::from_static("close"));
-        }
-        let time = (!form.is_long(&path)).then(|| self.gateway.runtime.now() - begun);
-        charge_reply(self.finish(reply, form, time), charge, link, version)
+        // Boxed because hyper and tokio would copy it several times.
+        Box::pin(async move {
+            let mut reply = router.serve((&parts, upload), form, deadline, &link, charge.is_some()).await;
+            drop(unanswered);
+            if link.has_large_buffer() {
+                reply.headers_mut().insert(CONNECTION, HeaderValue::from_static("close"));
+            }
+            let time = (!is_long).then(|| router.gateway.runtime.now() - begun);
+            Counted::reply(charge_reply(router.finish(reply, form, time), charge, &link, version), call)
+        })
     }
 
     /// Adds the date to an answer, and counts it with the `time` that it took.
-    fn finish(&self, mut reply: HttpReply, form: Form<'_>, time: Option<Duration>) -> HttpReply {
+    fn finish(&self, mut reply: HttpReply, form: Form, time: Option<Duration>) -> HttpReply {
         // No client of gRPC reads the date, and each header takes time on both sides.
         if !form.is_grpc() {
             let now = SystemTime::UNIX_EPOCH + Duration::from_millis(self.gateway.runtime.wall_ms());
@@ -296,14 +292,14 @@ impl Router {
     async fn screen(
         &self,
         (parts, upload): (&Parts, &mut Upload),
-        (form, path): (Form<'_>, &str),
+        (form, path): (Form, &str),
         link: &Link,
         is_charged: bool,
     ) -> ControlFlow<HttpReply, Identified> {
         if matches!(form, Form::Etcd(_) | Form::Plain) && self.gateway.node.is_removed() {
             return Break(form.removed());
         }
-        let identified = match upload.during(self.caller(parts, form, path, link)).await {
+        let identified = match upload.during(pin!(self.caller(parts, form, path, link))).await {
             Ok(identified) => identified,
             Err(Unidentified::Unavailable(error)) => return Break(form.unavailable(error)),
             Err(Unidentified::Busy) => return Break(form.busy("too many logins; try again later")),
@@ -312,10 +308,11 @@ impl Router {
                 let request = format!("{} {path}", parts.method);
                 let audit = self.gateway.node.audit_refused(stranger, request, denial.to_string());
                 tokio::join!(biased; audit, upload.discard());
-                return Break(form.denied(&denial));
+                return Break(form.denied(&denial, parts));
             }
         };
         if let Some(allowed) = form.methods(path)
+            && allowed != parts.method.as_str()
             && !allowed.split(", ").any(|method| method == parts.method.as_str())
         {
             return Break(form.not_allowed(&parts.method, allowed));
@@ -340,15 +337,15 @@ impl Router {
 
     async fn serve(
         &self,
-        request: Request<Box<Upload>>,
-        (form, path): (Form<'_>, &str),
+        (parts, mut upload): (&Parts, Box<Upload>),
+        form: Form,
+        deadline: Option<Deadline>,
         link: &Link,
         is_charged: bool,
     ) -> HttpReply {
-        let (parts, mut upload) = request.into_parts();
-        let deadline = form.is_grpc().then(|| Deadline::of(&parts.headers, self.gateway.runtime.now()));
+        let path = parts.uri.path();
         let address = Some(link.address);
-        let screened = self.screen((&parts, &mut upload), (form, path), link, is_charged).await;
+        let screened = self.screen((parts, &mut upload), (form, path), link, is_charged).await;
         let Identified { login, token } = match screened {
             Continue(identified) => identified,
             Break(reply) => {
@@ -383,21 +380,20 @@ impl Router {
             tokio::select! {
                 biased;
                 () = upload.receive(whole) => {}
-                () = unwanted => return form.denied(&Denial::Token),
+                () = unwanted => return form.denied(&Denial::Token, parts),
             }
             if is_long && upload.charge_to(Share::Connections).is_err() {
                 return form.busy(NO_MEMORY);
             }
         }
         let _serving = (is_guest && !is_long && upload.has_arrived()).then(|| link.serve_guest());
-        let request = Request::from_parts(parts, upload);
-        let serve = async {
+        let serve = pin!(async {
             match form {
-                Form::Etcd(target) => etcd::serve(&gateway, target, request, &account).await,
+                Form::Etcd(target) => etcd::serve(&gateway, target, parts, upload, &account).await,
                 // Each request takes the memory of its largest step, and is moved several times.
-                _ => Box::pin(plain::serve(&gateway, request, &account)).await,
+                _ => Box::pin(plain::serve(&gateway, parts, upload, &account)).await,
             }
-        };
+        });
         let reply = if is_long {
             tokio::select! {
                 biased;
@@ -461,9 +457,11 @@ mod tests {
         fn size_of_result<A, F>(_: impl Fn(A) -> F) -> usize {
             size_of::<F>()
         }
-        let size = size_of_result(|(router, request, link): (&'static Router, _, &'static Link)| {
-            router.answer(request, link, None)
-        });
-        assert!(size <= 4_096, "{size} bytes");
+        let size = size_of_result(
+            |(router, parts, upload, link): (&'static Router, &'static Parts, _, &'static Link)| {
+                router.serve((parts, upload), Form::Plain, None, link, true)
+            },
+        );
+        assert!(size <= 2_048, "{size} bytes");
     }
 }

@@ -37,6 +37,7 @@ use crate::config::{Access, Address, Config};
 use crate::conn::authority::Repaired;
 use crate::conn::link::Link;
 use crate::conn::meter::Metered;
+use crate::conn::order::after_streams;
 use crate::conn::outbox::Outbox;
 use crate::conn::pace::Paced;
 use crate::etcd;
@@ -321,7 +322,6 @@ impl Connections {
             }
             if let Some(admission) = admission {
                 let connection = Arc::clone(&connections).connection::<L>(accepted, admission);
-                // The workers of kv-server know this task by its name.
                 connections.runtime.spawn("http connection", connection);
             }
         }
@@ -451,7 +451,7 @@ impl Connections {
         let mut connection = pin!(builder.serve_connection(TokioIo::new(outbox.clone()), service));
         let ended = tokio::select! {
             biased;
-            ended = outbox.run(connection.as_mut()) => ended,
+            ended = after_streams(link, outbox.run(connection.as_mut())) => ended,
             () = self.closing.wait() => {
                 connection.as_mut().graceful_shutdown();
                 outbox.run(connection.as_mut()).await

@@ -29,6 +29,8 @@ pub(crate) struct Link {
     pub(crate) head_size: AtomicUsize,
     /// Number of DATA frames of HTTP/2 that have arrived and were not read, since a body was paused.
     pub(crate) unread_frames: AtomicUsize,
+    /// Requests without an answer so far, except for those that may take for ever.
+    pub(crate) unanswered: Count,
     /// Requests whose bodies may still be read.
     pub(crate) uploads: Count,
     /// Bodies of HTTP/2 that are not read although they may continue.
@@ -51,6 +53,7 @@ impl Link {
             has_large_buffer: AtomicBool::new(false),
             head_size: AtomicUsize::new(0),
             unread_frames: AtomicUsize::new(0),
+            unanswered: Count::default(),
             uploads: Count::default(),
             paused: Count::default(),
             serving: Count::default(),
@@ -122,7 +125,11 @@ impl Count {
         Counted { _count: Arc::clone(&self.0) }
     }
 
+    pub(crate) fn get(&self) -> usize {
+        Arc::strong_count(&self.0) - 1
+    }
+
     pub(crate) fn is_zero(&self) -> bool {
-        Arc::strong_count(&self.0) == 1
+        self.get() == 0
     }
 }

@@ -269,7 +269,9 @@ impl Account {
 
     /// Charges `size` bytes until the end of the request.
     pub(crate) fn charge(&self, share: Share, size: usize) -> Result<(), Full> {
-        self.keep(self.budget.take(share, self.client, size)?);
+        if size > 0 {
+            self.keep(self.budget.take(share, self.client, size)?);
+        }
         Ok(())
     }
 }
@@ -434,12 +436,11 @@ impl<K: Copy + Ord> Tally<K> {
     }
 
     fn remove(&mut self, holder: K, size: usize) {
-        let held = self.of(holder);
-        assert!(size <= held, "a client gives back more than it holds");
-        if held == size {
+        let held = self.0.get_mut(&holder).filter(|held| size <= **held);
+        let held = held.expect("a client gives back no more than it holds");
+        *held -= size;
+        if *held == 0 {
             self.0.remove(&holder);
-        } else {
-            self.0.insert(holder, held - size);
         }
     }
 }

@@ -14,7 +14,6 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use hyper::body::{Body, Frame, SizeHint};
-use hyper::header::HeaderName;
 use hyper::{HeaderMap, Response};
 use prometheus_client::collector::Collector;
 use prometheus_client::encoding::{DescriptorEncoder, NoLabelSet};
@@ -64,8 +63,6 @@ const LIMITS_US: [u64; 14] = [
     5_000_000, 10_000_000,
 ];
 
-const GRPC_STATUS: HeaderName = HeaderName::from_static("grpc-status");
-
 /// Calls since the start of the port.
 #[derive(Debug)]
 pub(crate) struct GrpcCounts {
@@ -97,9 +94,14 @@ impl GrpcCounts {
 
     /// Counts the start of a call. `method` is its position among those given to [`GrpcCounts::new`]. A client that
     /// leaves after its `patience` has reached its deadline.
-    pub(crate) fn start(self: &Arc<Self>, method: usize, patience: Option<Duration>) -> OpenCall {
+    pub(crate) fn start(
+        self: &Arc<Self>,
+        method: usize,
+        begun: Instant,
+        patience: Option<Duration>,
+    ) -> OpenCall {
         self.methods[method].1.started.fetch_add(1, Relaxed);
-        OpenCall { counts: Arc::clone(self), method, begun: self.runtime.now(), patience, code: None }
+        OpenCall { counts: Arc::clone(self), method, begun, patience, code: None }
     }
 
     /// Counts bytes in the body of a call.
@@ -139,7 +141,7 @@ pub(crate) struct Counted<B> {
     call: Option<OpenCall>,
 }
 
-impl<B> Counted<B> {
+impl<B: Body> Counted<B> {
     /// Wraps the body of the answer to a request, which may be a `call`. An error means that there was no memory even
     /// for a refusal.
     pub(crate) fn reply<E>(
@@ -152,13 +154,16 @@ impl<B> Counted<B> {
         let (head, body) = reply?.into_parts();
         let mut counted = Self { body, call };
         // A refusal has its status in the headers.
-        counted.end_at_status(&head.headers);
+        if counted.body.is_end_stream() {
+            counted.end_at_status(&head.headers);
+        }
         Ok(Response::from_parts(head, counted))
     }
 
     fn end_at_status(&mut self, headers: &HeaderMap) {
+        // Most answers have one header and one trailer, and a search is faster than hashing the name.
         if self.call.is_some()
-            && let Some(status) = headers.get(GRPC_STATUS)
+            && let Some((_, status)) = headers.iter().find(|(name, _)| name.as_str() == "grpc-status")
         {
             let code = status.to_str().ok().and_then(|code| code.parse().ok());
             self.end(code.filter(|code| *code < CODES.len()).unwrap_or(UNKNOWN));

@@ -1,7 +1,7 @@
 //! Counts of the requests at this port, and the text of `/metrics`: those counts after the metrics of the
 //! node.
 
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use hyper::StatusCode;
@@ -24,6 +24,8 @@ pub(crate) struct Traffic {
     registry: Registry,
     requests: Family<Answered, Counter>,
     times: Family<Api, Histogram>,
+    /// Their series for a successful call of gRPC, which would take long to look up each time.
+    usual: OnceLock<(Counter, Histogram)>,
     watches: Gauge,
     memory: Gauge,
 }
@@ -71,12 +73,23 @@ impl Traffic {
         let grpc = Arc::new(grpc);
         registry.register_collector(Box::new(Arc::clone(&grpc)));
         registry.register_collector(others);
-        Self { grpc, keys, registry, requests, times, watches, memory }
+        Self { grpc, keys, registry, requests, times, usual: OnceLock::new(), watches, memory }
     }
 
     /// Counts an answer. `time` is `None` for a request that may wait for long.
     pub(crate) fn count(&self, api: &'static str, status: StatusCode, time: Option<Duration>) {
-        self.requests.get_or_create(&Answered { api, status: status.as_u16() }).inc();
+        let answered = Answered { api, status: status.as_u16() };
+        if let ("grpc", StatusCode::OK, Some(time)) = (api, status, time) {
+            let (requests, times) = self.usual.get_or_init(|| {
+                (
+                    self.requests.get_or_create(&answered).clone(),
+                    self.times.get_or_create(&Api { api }).clone(),
+                )
+            });
+            requests.inc();
+            return times.observe(time.as_secs_f64());
+        }
+        self.requests.get_or_create(&answered).inc();
         if let Some(time) = time {
             self.times.get_or_create(&Api { api }).observe(time.as_secs_f64());
         }

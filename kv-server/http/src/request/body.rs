@@ -12,6 +12,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 
 use bytes::Bytes;
+use futures_util::FutureExt;
 use hyper::Version;
 use hyper::body::{Body, Incoming};
 
@@ -192,6 +193,9 @@ impl Upload {
 
     /// Receives the whole body. [`Upload::into_bytes`] has the result.
     pub(crate) async fn receive(&mut self, whole: Whole) {
+        if let Some(prefix) = whole.prefix {
+            self.take_ready_frame(prefix);
+        }
         let received = match self.body {
             // Boxed because it is large, and a request is moved several times.
             Some(_) => Box::pin(self.receive_rest(whole)).await,
@@ -213,6 +217,14 @@ impl Upload {
             && let Err(unread) = Box::pin(self.unpack(size, whole.size_max)).await
         {
             self.fail(unread);
+        }
+    }
+
+    /// Reads a frame of gRPC that has arrived in one piece, as most do. That needs none of the limits for waiting.
+    fn take_ready_frame(&mut self, prefix: Prefix) {
+        self.read_until(prefix.size).now_or_never();
+        if (prefix.body_size)(&self.buffer) == Some(self.len()) {
+            self.read_until(self.len() + 1).now_or_never();
         }
     }
 

@@ -6,6 +6,7 @@
 use std::time::Duration;
 
 use hyper::HeaderMap;
+use hyper::header::HeaderName;
 use rpc_core::runtime::Instant;
 
 /// Time at which a gRPC call is answered, even if the outcome of its write is still unknown.
@@ -13,9 +14,9 @@ use rpc_core::runtime::Instant;
 pub(crate) struct Deadline(Instant);
 
 impl Deadline {
-    /// Returns the deadline of a call with these headers that has arrived at `now`.
-    pub(crate) fn of(headers: &HeaderMap, now: Instant) -> Self {
-        let time = patience(headers).unwrap_or(SETTLE_TIME_MAX);
+    /// Returns the deadline of a call with this [`patience`] that has arrived at `now`.
+    pub(crate) fn of(patience: Option<Duration>, now: Instant) -> Self {
+        let time = patience.unwrap_or(SETTLE_TIME_MAX);
         Self(now + time.min(SETTLE_TIME_MAX))
     }
 
@@ -28,7 +29,7 @@ impl Deadline {
 /// Returns the time in which a call must be answered if it has a deadline. An answer may have the token of a write, and
 /// must arrive before the caller gives up.
 pub(crate) fn patience(headers: &HeaderMap) -> Option<Duration> {
-    let timeout = parse(headers.get("grpc-timeout")?.to_str().ok()?)?;
+    let timeout = parse(headers.get(GRPC_TIMEOUT)?.to_str().ok()?)?;
     Some(timeout - (timeout / 10).min(WAY_BACK_MAX))
 }
 
@@ -47,6 +48,7 @@ fn parse(text: &str) -> Option<Duration> {
     unit.checked_mul(number.parse().ok()?)
 }
 
+const GRPC_TIMEOUT: HeaderName = HeaderName::from_static("grpc-timeout");
 /// Maximum time for which a write is settled. It holds one of the places for writes meanwhile.
 const SETTLE_TIME_MAX: Duration = Duration::from_secs(30);
 /// Minimum timeout of a write. One that is given up keeps its session from being reused, and a hasty caller would
@@ -78,7 +80,7 @@ mod tests {
             let mut headers = HeaderMap::new();
             headers.insert("grpc-timeout", timeout.parse().unwrap());
             let now = Instant::from_nanos(7);
-            let left = Deadline::of(&headers, now).time_left(now);
+            let left = Deadline::of(patience(&headers), now).time_left(now);
             assert_eq!(left, expected_ms.map(Duration::from_millis), "{timeout}");
         }
     }

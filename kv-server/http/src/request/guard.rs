@@ -137,7 +137,7 @@ impl Guard {
         }
         if self.token.is_none() && !self.has_certificates {
             return match host {
-                Some(host) if !self.is_own(host) && !is_grpc(request) => Err(Denial::Host(host.to_owned())),
+                Some(host) if !is_grpc(request) && !self.is_own(host) => Err(Denial::Host(host.to_owned())),
                 _ => Ok(Proof::None),
             };
         }

@@ -16,7 +16,7 @@ impl Router {
     pub(super) async fn caller(
         &self,
         parts: &Parts,
-        form: Form<'_>,
+        form: Form,
         path: &str,
         link: &Link,
     ) -> Result<Identified, Unidentified> {
@@ -49,7 +49,9 @@ impl Router {
         }
         // As in etcd, a token or a password counts more than a certificate.
         let token = given_token(parts);
-        if let Some(credentials) = given_credentials(parts) {
+        if !token.is_empty()
+            && let Some(credentials) = given_credentials(parts)
+        {
             // A password is checked only where a login is: without a token, the port first needs its certificate.
             guard.check(parts, guard.has_token()).inspect_err(log)?;
             // Boxed because each request would have its memory.

@@ -5,6 +5,7 @@ use std::sync::{Mutex, PoisonError};
 use std::task::{Context, Poll};
 use std::time::{self, Duration};
 
+use futures_util::FutureExt;
 use hyper::rt::{Executor, Sleep, Timer};
 use rpc_core::runtime::{BoxFuture, Instant, Runtime};
 
@@ -29,7 +30,7 @@ impl Tasks {
 
 impl<F: Future<Output: Send> + Send + 'static> Executor<F> for Tasks {
     fn execute(&self, task: F) {
-        self.runtime.spawn("http stream", task);
+        drop(self.runtime.spawn_detached("http stream", task.map(drop)));
     }
 }
 

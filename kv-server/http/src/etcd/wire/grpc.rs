@@ -33,12 +33,13 @@ pub(crate) fn is_grpc<B>(request: &hyper::Request<B>) -> bool {
 /// Returns the frame of a message.
 pub(crate) fn frame(message: &impl prost::Message) -> Bytes {
     let size = message.encoded_len();
-    let mut frame = BytesMut::with_capacity(HEAD_SIZE + size);
+    // prost writes single bytes, which a `Vec` takes much faster than a `BytesMut`.
+    let mut frame = Vec::with_capacity(HEAD_SIZE + size);
     // An answer of 4 GiB cannot be collected.
     put_head(&mut frame, size as u32);
-    // Fails only without space, and a `BytesMut` grows.
+    // Fails only without space, and a `Vec` grows.
     let _ = message.encode(&mut frame);
-    frame.freeze()
+    frame.into()
 }
 
 /// Returns the beginning of a frame whose message follows.
@@ -53,7 +54,7 @@ pub(crate) fn head(size: usize) -> Result<Bytes, Fault> {
     Ok(head.freeze())
 }
 
-fn put_head(buffer: &mut BytesMut, size: u32) {
+fn put_head(buffer: &mut impl BufMut, size: u32) {
     buffer.put_u8(0);
     buffer.put_u32(size);
 }
