@@ -20,6 +20,7 @@ use raft_node::machine::{ApplyContext, Moment, Rows, RowsRead, StateMachine, Ver
 use rpc_core::rpc::codec::{self, CodecError};
 use serde::{Deserialize, Serialize};
 
+use self::command::Decoded;
 use self::digest::Digest;
 use self::transaction::{Rejection, TransactionAnswer, TransactionCommand};
 use crate::machine::levels::{
@@ -29,6 +30,7 @@ use crate::plant;
 
 pub(crate) mod alarms;
 pub(crate) mod auth;
+mod command;
 pub(crate) mod compaction;
 pub(crate) mod digest;
 pub(crate) mod export;
@@ -277,6 +279,12 @@ impl TransactionCommand {
 }
 
 impl TransactionAnswer {
+    /// Returns whether `detail` is a [`TransactionAnswer::Performed`], without decoding its fields.
+    pub(crate) fn is_performed(detail: &[u8]) -> bool {
+        // A map with the one key `t`.
+        detail.starts_with(&[FORMAT_TRANSACTION, 0xa1, 0x61, b't'])
+    }
+
     /// Decodes the detail of a settled write. Returns `None` if it does not have this format.
     pub(crate) fn decode(detail: &[u8]) -> Option<Self> {
         decode_as(FORMAT_TRANSACTION, detail)
@@ -346,10 +354,10 @@ pub fn rows_of(from: &[u8], to: Option<&[u8]>) -> RowRange {
 
 /// Returns the key of the row of a user key.
 pub fn row_key(key: &[u8]) -> Bytes {
-    let mut row_key = BytesMut::with_capacity(1 + key.len());
-    row_key.put_u8(CLASS_KEY);
-    row_key.put_slice(key);
-    row_key.freeze()
+    let mut row_key = Vec::with_capacity(1 + key.len());
+    row_key.push(CLASS_KEY);
+    row_key.extend_from_slice(key);
+    row_key.into()
 }
 
 impl StateMachine for KvMachine {
@@ -402,24 +410,7 @@ impl StateMachine for KvMachine {
         let (_, command) = Digest::split(command);
         let sent = sender::split(&command);
         let command = sent.as_ref().map_or(&command, |(_, command)| command);
-        if let Some(txn) = txn::encoding::decode(command) {
-            return txn.frees_space();
-        }
-        match decode_transaction(command) {
-            Some(TransactionCommand::Transaction(transaction) | TransactionCommand::With(transaction, _)) => {
-                return transaction::frees_space(&transaction);
-            }
-            Some(TransactionCommand::Auth(command)) => return auth::frees_space(&command),
-            Some(TransactionCommand::Compact(_) | TransactionCommand::Alarms(_)) => return true,
-            Some(TransactionCommand::Renew(_)) | None => {}
-        }
-        match KeyCommand::decode(command) {
-            Some(KeyCommand::Delete { .. }) => true,
-            Some(KeyCommand::Txn { changes, .. }) => {
-                !changes.is_empty() && changes.iter().all(|(_, value)| value.is_none())
-            }
-            _ => false,
-        }
+        Decoded::decode(command, LEVEL_TXN).frees_space()
     }
 }
 
@@ -436,58 +427,44 @@ impl KvMachine {
         }
         // Before, a command with a sender is refused, as by a program that does not know it.
         let sent = sender::split(command).filter(|(sender, _)| moment.level >= sender::level(sender));
-        let command = match &sent {
-            None => command,
-            Some((sender, command)) => match rights::check_command(rows, moment.level, sender, command)? {
-                Ok(()) => command,
-                Err(error) => return answer(&TransactionAnswer::Refused(Rejection::Denied(error))),
-            },
-        };
-        if let Some(alarm) = alarms::against(rows, || writes_keys(command).then(|| self.frees_space(command)))
+        let command = Decoded::decode(sent.as_ref().map_or(command, |(_, command)| command), moment.level);
+        if let Some((sender, _)) = &sent
+            && let Err(error) = rights::check_command(rows, moment.level, sender, &command)?
         {
+            return answer(&TransactionAnswer::Refused(Rejection::Denied(error)));
+        }
+        if let Some(alarm) = alarms::against(rows, || command.writes_keys().then(|| command.frees_space())) {
             return answer(&TransactionAnswer::Refused(Rejection::Alarm(alarm)));
         }
         rows.set_writer(writer(rows, sent.as_ref().map_or(&Caller::Root, |(sender, _)| &sender.caller)));
-        if moment.level >= LEVEL_TXN
-            && let Some(txn) = txn::encoding::decode(command)
-        {
-            return answer(&txn::perform(rows, moment, &txn)?);
-        }
-        let result = match decode_transaction(command) {
-            Some(TransactionCommand::Transaction(transaction)) => {
+        let result = match command {
+            Decoded::Etcd(txn) => txn::perform(rows, moment, &txn)?,
+            Decoded::Native(TransactionCommand::Transaction(transaction)) => {
                 transaction::perform(rows, moment, &transaction, None)?
             }
-            Some(TransactionCommand::With(transaction, terms)) if moment.level >= LEVEL_TERMS => {
+            Decoded::Native(TransactionCommand::With(transaction, terms)) if moment.level >= LEVEL_TERMS => {
                 transaction::perform(rows, moment, &transaction, Some(&terms))?
             }
-            Some(TransactionCommand::Renew(leases)) => transaction::renew(rows, moment, &leases)?,
-            Some(TransactionCommand::Compact(revision)) if moment.level >= LEVEL_LARGE => {
+            Decoded::Native(TransactionCommand::Renew(leases)) => transaction::renew(rows, moment, &leases)?,
+            Decoded::Native(TransactionCommand::Compact(revision)) if moment.level >= LEVEL_LARGE => {
                 compaction::compact(rows, moment.level, revision)?
             }
-            Some(TransactionCommand::Auth(command)) if moment.level >= command.level() => {
+            Decoded::Native(TransactionCommand::Auth(command)) if moment.level >= command.level() => {
                 TransactionAnswer::AuthChanged(auth::change(rows, command)?.err())
             }
-            Some(TransactionCommand::Alarms(change)) if moment.level >= LEVEL_ALARMS => {
+            Decoded::Native(TransactionCommand::Alarms(change)) if moment.level >= LEVEL_ALARMS => {
                 TransactionAnswer::AlarmsChanged(alarms::change(rows, change)?)
             }
+            Decoded::Keys(command)
+                if command.is_within_limits(moment.level) && command.count() <= transaction::STEPS_MAX =>
+            {
+                return change(&mut VersionedKeys(moment.level, rows), command)?
+                    .encode()
+                    .map_err(io::Error::other);
+            }
             // A command of a later level is refused, as by a program that does not know it.
-            Some(
-                TransactionCommand::With(..)
-                | TransactionCommand::Compact(_)
-                | TransactionCommand::Auth(_)
-                | TransactionCommand::Alarms(_),
-            )
-            | None => {
-                let answer = match KeyCommand::decode(command) {
-                    Some(command)
-                        if command.is_within_limits(moment.level)
-                            && command.count() <= transaction::STEPS_MAX =>
-                    {
-                        change(&mut VersionedKeys(moment.level, rows), command)?
-                    }
-                    _ => CommandAnswer::Refused,
-                };
-                return answer.encode().map_err(io::Error::other);
+            Decoded::Native(_) | Decoded::Keys(_) | Decoded::Unknown => {
+                return CommandAnswer::Refused.encode().map_err(io::Error::other);
             }
         };
         answer(&result)
@@ -498,14 +475,6 @@ impl KvMachine {
 /// cluster that an alarm has frozen.
 fn ends_leases(rows: &dyn VersionsRead) -> bool {
     !alarms::is_frozen(rows) && (follow::standby(rows).is_none() || plant::STANDBY_ENDS_LEASES.is_planted())
-}
-
-/// Returns whether a command may change keys, or grant or revoke a lease.
-fn writes_keys(command: &Bytes) -> bool {
-    matches!(
-        decode_transaction(command),
-        Some(TransactionCommand::Transaction(_) | TransactionCommand::With(..)) | None
-    )
 }
 
 /// Returns the name that versions of a command have: that of its user. It is empty while authentication is off,
@@ -648,10 +617,6 @@ fn decode_as<T: for<'de> Deserialize<'de>>(format: u8, bytes: &[u8]) -> Option<T
         Some((found, body)) if *found == format => codec::decode(body).ok(),
         _ => None,
     }
-}
-
-fn decode_transaction(command: &Bytes) -> Option<TransactionCommand> {
-    decode_as(FORMAT_TRANSACTION, command)
 }
 
 #[cfg(test)]

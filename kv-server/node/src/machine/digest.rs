@@ -20,7 +20,9 @@ pub(crate) struct Digest([u8; 8]);
 impl Digest {
     pub(crate) fn of(request: &impl Serialize) -> Result<Self, CodecError> {
         let mut hasher = SipHasher13::new();
-        hasher.write(&codec::encode(request)?);
+        let mut encoded = Vec::with_capacity(USUAL_SIZE);
+        codec::encode_onto(request, &mut encoded)?;
+        hasher.write(&encoded);
         Ok(Self(hasher.finish().to_be_bytes()))
     }
 
@@ -39,3 +41,5 @@ impl Digest {
 }
 
 const FORMAT: u8 = 9;
+/// Size in bytes that holds most encoded requests.
+const USUAL_SIZE: usize = 512;

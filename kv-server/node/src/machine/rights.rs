@@ -14,9 +14,9 @@ use kv_port::Error;
 use kv_port::txn::{Op, Txn};
 use raft_node::machine::{Memo, VersionsRead};
 
+use super::command::Decoded;
 use super::transaction::TransactionCommand;
-use super::txn::encoding;
-use super::{KeyCommand, auth, decode_transaction, lease};
+use super::{KeyCommand, auth, lease};
 use crate::machine::levels::LEVEL_TXN;
 
 /// Rights that a request needs.
@@ -99,29 +99,25 @@ impl Needs {
     }
 
     /// Returns the rights that a command in the log needs. One that cannot be decoded is refused anyway.
-    fn of_command(command: &Bytes, level: u8) -> Self {
-        if level >= LEVEL_TXN
-            && let Some(txn) = encoding::decode(command)
-        {
-            return Self::of_txn(&txn);
-        }
-        match decode_transaction(command) {
-            Some(TransactionCommand::Transaction(transaction)) => {
-                Self::of_transaction(&transaction, None, level)
+    fn of_command(command: &Decoded, level: u8) -> Self {
+        match command {
+            Decoded::Etcd(txn) => Self::of_txn(txn),
+            Decoded::Native(TransactionCommand::Transaction(transaction)) => {
+                Self::of_transaction(transaction, None, level)
             }
-            Some(TransactionCommand::With(transaction, terms)) => {
-                Self::of_transaction(&transaction, Some(&terms), level)
+            Decoded::Native(TransactionCommand::With(transaction, terms)) => {
+                Self::of_transaction(transaction, Some(terms), level)
             }
-            Some(TransactionCommand::Renew(leases)) => Self::renew(&leases),
-            Some(
+            Decoded::Native(TransactionCommand::Renew(leases)) => Self::renew(leases),
+            Decoded::Native(
                 TransactionCommand::Compact(_) | TransactionCommand::Auth(_) | TransactionCommand::Alarms(_),
             ) => Self::Root,
-            None => Self::Keys(match KeyCommand::decode(command) {
-                Some(KeyCommand::Put { key, .. } | KeyCommand::Delete { key }) => vec![writes_key(&key)],
-                Some(KeyCommand::Cas { key, .. }) => vec![reads_key(&key), writes_key(&key)],
-                Some(KeyCommand::Txn { conditions, changes }) => of_txn(&conditions, &changes),
-                None => Vec::new(),
+            Decoded::Keys(command) => Self::Keys(match command {
+                KeyCommand::Put { key, .. } | KeyCommand::Delete { key } => vec![writes_key(key)],
+                KeyCommand::Cas { key, .. } => vec![reads_key(key), writes_key(key)],
+                KeyCommand::Txn { conditions, changes } => of_txn(conditions, changes),
             }),
+            Decoded::Unknown => Self::Keys(Vec::new()),
         }
     }
 }
@@ -190,7 +186,7 @@ pub(super) fn check_command(
     rows: &dyn VersionsRead,
     level: u8,
     sender: &Login,
-    command: &Bytes,
+    command: &Decoded,
 ) -> io::Result<Result<(), AuthError>> {
     if !auth::is_on(rows) {
         return Ok(Ok(()));
