@@ -1,4 +1,4 @@
-//! What only programs for earlier releases need.
+//! Support for programs written against earlier releases.
 
 /// Name of [`MemberChange`](crate::MemberChange) in version 0.1.0.
 pub use raft_types::MemberChange as Change;

@@ -326,6 +326,21 @@ impl Lifecycle {
         self.runtime.timeout(time, stopped).await.is_err()
     }
 
+    /// As [`Lifecycle::pause`], for a timer that then locks the state. It also waits for a round in progress, which would otherwise block
+    /// the thread of consensus.
+    pub(crate) async fn pause_for_state(&self, time: Duration) -> bool {
+        let mut phase = self.phase();
+        let paused = async {
+            self.runtime.sleep(time).await;
+            self.host.between_rounds().await;
+        };
+        tokio::select! {
+            biased;
+            _ = phase.wait_until(|phase| matches!(phase, Phase::Stopped(_))) => false,
+            () = paused => true,
+        }
+    }
+
     /// Changes the phase. A node that has begun to stop does not return.
     pub(crate) fn set_phase(&self, next: Phase) {
         let changed = self.phase.send_if_modified(|phase| {

@@ -18,16 +18,13 @@ use rpc_core::rpc::{CallError, CallOutcome, Code, Remote, RpcError};
 use rpc_core::runtime::{Instant, Runtime};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
-use tokio::sync::oneshot;
 
 use self::addresses::Addresses;
-use self::batch::Batch;
 use self::distance::Distance;
-use self::messages::{Denied, Envelope, Header, KnownCommit, ReadIndex, Supported, VERSION};
+use self::messages::{Denied, Envelope, Header, KnownCommit, Supported, VERSION};
 use self::pace::Pace;
 use self::resolver::KnownAddresses;
 pub(crate) use self::roles::{RoleView, Roles, deposed};
-use self::rounds::Rounds;
 use self::traffic::Traffic;
 use self::transfers::Transfers;
 use self::watch_notice::WatchNotice;
@@ -42,7 +39,6 @@ use crate::storage::log::LogStore;
 use crate::types::{LogId, Member, TypeConfig};
 
 pub(crate) mod addresses;
-pub(crate) mod batch;
 pub(crate) mod client;
 mod distance;
 pub(crate) mod messages;
@@ -50,7 +46,6 @@ mod pace;
 pub(crate) mod part_window;
 pub mod resolver;
 mod roles;
-mod rounds;
 mod traffic;
 pub(crate) mod transfers;
 pub(crate) mod watch_notice;
@@ -86,6 +81,7 @@ pub(crate) mod method {
     pub(crate) const ASK: &str = "ask";
     pub(crate) const ASK_ALL: &str = "ask_all";
     pub(crate) const READ_INDEX: &str = "read_index";
+    pub(crate) const WITNESS: &str = "witness";
     pub(crate) const CHANGE: &str = "change";
     pub(crate) const ROSTER: &str = "roster";
     pub(crate) const PUBLISH: &str = "publish";
@@ -99,7 +95,7 @@ pub(crate) mod method {
     /// Ids of [`ASK`] and [`ASK_ALL`].
     pub(crate) const PROPOSALS: [MethodId; 2] = [MethodId::of("raft.ask"), MethodId::of("raft.ask_all")];
     /// Ids of all other methods. They carry no proposals of clients.
-    pub(crate) const BESIDE_PROPOSALS: [MethodId; 20] = [
+    pub(crate) const BESIDE_PROPOSALS: [MethodId; 21] = [
         MethodId::of("raft.hello"),
         MethodId::of("raft.assign"),
         MethodId::of("raft.append"),
@@ -111,6 +107,7 @@ pub(crate) mod method {
         MethodId::of("raft.snapshot.part"),
         MethodId::of("raft.snapshot.finish"),
         MethodId::of("raft.read_index"),
+        MethodId::of("raft.witness"),
         MethodId::of("raft.change"),
         MethodId::of("raft.roster"),
         MethodId::of("raft.publish"),
@@ -151,10 +148,6 @@ pub(crate) struct Network {
     /// Paces of appends and of heartbeats. A follower with a slow disk is slow for the first ones only.
     appends: Pace,
     heartbeats: Pace,
-    /// Read index requests to the leader.
-    pub(crate) rounds: Rounds,
-    /// Reads on this leader that wait until a quorum confirms it.
-    pub(crate) unconfirmed: Batch<oneshot::Sender<ReadIndex>>,
     /// Members that answer at another address than the one in the membership.
     pub(crate) addresses: Addresses,
     /// Snapshots that this node sends.
@@ -192,8 +185,7 @@ impl Network {
         lease: Option<Duration>,
     ) -> Self {
         let (own, metrics, streams) = (OnceLock::new(), OnceLock::new(), AtomicU64::new(0));
-        let (acks, rounds, addresses) = (Acks::default(), Rounds::default(), Addresses::default());
-        let (transfers, unconfirmed) = (Transfers::default(), Batch::default());
+        let (acks, addresses, transfers) = (Acks::default(), Addresses::default(), Transfers::default());
         let [appends, heartbeats] = [timers.heartbeat / PAUSES_PER_HEARTBEAT; 2].map(Pace::new);
         Self {
             snapshot_reader: ThreadPool::new(runtime.clone(), "snapshot-send", 1),
@@ -211,8 +203,6 @@ impl Network {
             successor_due: Mutex::default(),
             appends,
             heartbeats,
-            rounds,
-            unconfirmed,
             addresses,
             transfers,
             watch_notice: WatchNotice::default(),
@@ -438,6 +428,11 @@ impl Network {
         if let Some(end) = pace.pause(member, self.runtime.now(), (own.id, own_time), voters) {
             let _ = self.runtime.timeout_at(end, pace.resumed.notified()).await;
         }
+    }
+
+    /// Returns the followers that answer heartbeats, the fastest first. Before each is the time at which its answer to a call would be late.
+    pub(crate) fn fastest_followers(&self) -> Vec<(Instant, u64)> {
+        self.heartbeats.fastest(self.runtime.now())
     }
 
     /// Records that a follower serves a linearizable read, which waits for the entries up to `index` and their commit.

@@ -508,14 +508,18 @@ impl<S: StateMachine> Node<S> {
         self.settle(ClientCommand::Resolve { session, sequence, floor: 0 }, deadline).await.into()
     }
 
-    async fn settle(&self, command: ClientCommand, deadline: Instant) -> Result<Reply, ProposeError> {
-        self.enter(self.proposals.settle(command, deadline)).await
+    fn settle(
+        &self,
+        command: ClientCommand,
+        deadline: Instant,
+    ) -> impl Future<Output = Result<Reply, ProposeError>> {
+        self.proposals.settle(command, deadline)
     }
 
     /// Returns whether this node reaches a leader that a quorum follows, so that writes waiting here can be
     /// settled. Answers by `deadline`.
     pub async fn is_led(&self, deadline: Instant) -> bool {
-        self.enter(reads::is_led(&self.life, &self.proposals, deadline)).await
+        reads::is_led(&self.life, &self.proposals, deadline).await
     }
 
     /// Returns the approximate memory use in bytes of the index of versioned rows. It is about the same on
@@ -641,7 +645,7 @@ impl<S: StateMachine> Node<S> {
         deadline: Instant,
     ) -> Result<Option<Applied>, ReadError> {
         if consistency == Consistency::Linearizable {
-            self.enter(reads::catch_up(&self.life, &self.proposals, deadline)).await?;
+            reads::catch_up(&self.life, &self.proposals, deadline).await?;
         }
         if !plant::READ_TORN.is_planted() {
             return Ok(None);

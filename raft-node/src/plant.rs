@@ -53,6 +53,17 @@ pub const LIFE_BUGS: &[Bug] = &[
 pub const HEALTH_BUGS: &[Bug] =
     &[STALL_UNNOTICED, IDLE_DISK_UNPROBED, STALLED_LEADER_STAYS, LED_WITHOUT_QUORUM, VOTERS_UNCHECKED];
 
+/// Bugs in the confirmation of reads by witnesses.
+#[doc(hidden)]
+pub const WITNESS_BUGS: &[Bug] = &[WITNESS_OF_ANY_TERM, TWO_ARE_A_QUORUM, READ_BEFORE_OWN_COMMIT];
+
+pub(crate) const WITNESS_OF_ANY_TERM: Bug =
+    Bug::new("witness-of-any-term", "a member confirms a read although it has voted for a later leader");
+pub(crate) const TWO_ARE_A_QUORUM: Bug =
+    Bug::new("two-are-a-quorum", "any one member confirms a read, even a learner or one of five voters");
+pub(crate) const READ_BEFORE_OWN_COMMIT: Bug =
+    Bug::new("read-before-own-commit", "a new leader serves reads before it knows all that is committed");
+
 pub(crate) const STALL_UNNOTICED: Bug =
     Bug::new("stall-unnoticed", "a node is healthy although its sync does not return");
 pub(crate) const IDLE_DISK_UNPROBED: Bug =

@@ -4,11 +4,14 @@
 //! This room does not interpret the commands of the state machine.
 
 pub mod backup;
+mod batcher;
 pub(crate) mod defragment;
+mod leader;
 pub(crate) mod learners;
 pub(crate) mod membership;
 pub(crate) mod proposals;
 pub(crate) mod propose_error;
+pub(crate) mod read_index;
 pub(crate) mod reads;
 pub(crate) mod registration;
 pub(crate) mod roster;

@@ -35,7 +35,7 @@ use crate::machine::StateMachine;
 use crate::network::messages::{
     Append, Appended, Ask, AskAnswer, Ballot, Denied, Envelope, Header, KnownCommit, LogEntry, Publish,
     Shortage, SnapshotFinish, SnapshotPart, Stamped, StreamAppend, Supported, Transfer, Transferred,
-    VoteRequest, Voted,
+    VoteRequest, Voted, Witness,
 };
 use crate::network::{SERVICE, method};
 use crate::observe::spans::TraceStep;
@@ -45,7 +45,7 @@ use crate::requests::learners::learners_here;
 use crate::requests::membership::change_here;
 use crate::requests::proposals::Proposals;
 use crate::requests::propose_error::word_of;
-use crate::requests::reads;
+use crate::requests::read_index;
 use crate::requests::roster;
 use crate::snapshot::SnapshotOffer;
 use crate::types::{LogId, TypeConfig};
@@ -106,12 +106,18 @@ pub(crate) fn services(life: &Arc<Lifecycle>, proposals: &Arc<Proposals>) -> Ser
             Ok(AskAnswer::from(answer))
         }
     });
-    let methods = served.serve(methods, method::READ_INDEX, |ctx, called, ()| async move {
-        let span = called.life.spans.begin(|| served_for(method::READ_INDEX, &ctx));
-        called.running.network.reads_at(called.header.from.id, called.life.host.applied().index());
-        let answer = reads::read_index(&called.life, &called.running, ctx.deadline).await;
-        span.end(answer.word());
-        Ok(answer)
+    let methods =
+        served.serve(methods, method::READ_INDEX, |ctx, called, witness: Option<Witness>| async move {
+            let span = called.life.spans.begin(|| served_for(method::READ_INDEX, &ctx));
+            let Called { life, running, header } = &called;
+            let answer = read_index::answer(life, running, header.from.id, witness, ctx.deadline).await;
+            span.end(answer.word());
+            Ok(answer)
+        });
+    let methods = served.serve(methods, method::WITNESS, |_, called, ()| async move {
+        called.check_disk()?;
+        // The log has each vote before openraft tells anyone of it.
+        called.life.log.bounds().vote.map(Ballot::from).ok_or(Denied::NotRunning)
     });
     let methods = served.serve(methods, method::CHANGE, |ctx, called, change: MemberChange| async move {
         Ok(change_here(&called.life, change, ctx.deadline).await)

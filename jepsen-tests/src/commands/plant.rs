@@ -37,6 +37,7 @@ fn bugs() -> Vec<Bug> {
         raft_node::plant::JOURNAL_BUGS,
         raft_node::plant::LIFE_BUGS,
         raft_node::plant::HEALTH_BUGS,
+        raft_node::plant::WITNESS_BUGS,
     ]
     .concat();
     let of_server =

@@ -67,7 +67,7 @@ impl<const SHORT: usize> Ord for MapKey<SHORT> {
             (Self::Short { length: one, bytes }, Self::Short { length: two, bytes: others }) => {
                 let start = |bytes: &[u8; SHORT]| bytes.first_chunk().copied().map(u128::from_be_bytes);
                 let end = |bytes: &[u8; SHORT]| bytes.last_chunk().copied().map(u128::from_be_bytes);
-                (start(bytes), end(bytes), one).cmp(&(start(others), end(others), two))
+                start(bytes).cmp(&start(others)).then_with(|| (end(bytes), one).cmp(&(end(others), two)))
             }
             _ => (**self).cmp(&**other),
         }

@@ -23,7 +23,7 @@ use crate::types::Member;
 /// Keeps the records up to date until the node stops.
 pub(crate) async fn keep(life: Arc<Lifecycle>, running: Running) {
     let mut sent = MemberRecords::default();
-    while life.pause(INTERVAL).await {
+    while life.pause_for_state(INTERVAL).await {
         let (members, leads) = {
             let metrics = running.metrics.borrow_watched();
             let members = metrics.membership_config.nodes().map(|(id, member)| (*id, member.clone()));

@@ -8,7 +8,7 @@ use crate::snapshot::breathe;
 
 /// Checks the pins until the node stops.
 pub(super) async fn watch(life: Arc<Lifecycle>) {
-    while life.pause(INTERVAL).await {
+    while life.pause_for_state(INTERVAL).await {
         life.host.check_pins();
         while life.host.remove_unpinned() {
             breathe().await;

@@ -28,7 +28,7 @@ pub(super) async fn keep(life: Arc<Lifecycle>, running: Running, proposals: Arc<
         if running.leads() {
             adjust(&life, &running, &proposals, &mut budgets).await;
         }
-        if !life.pause(INTERVAL).await {
+        if !life.pause_for_state(INTERVAL).await {
             return;
         }
     }

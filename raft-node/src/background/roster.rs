@@ -24,7 +24,7 @@ use crate::types::StoredMembership;
 pub(super) async fn publish(life: Arc<Lifecycle>, running: Running) {
     let mut pauses = Backoff::new(PUBLISH_PAUSE_MIN, INTERVAL);
     let mut pause = pauses.exact();
-    while life.pause(pause).await {
+    while life.pause_for_state(pause).await {
         pause = pauses.exact();
         let Some(profile) = own_profile(&life, &running) else {
             // A program sets the profile right after the start, or never.
@@ -68,7 +68,7 @@ pub(super) async fn publish(life: Arc<Lifecycle>, running: Running) {
 pub(super) async fn pursue(life: Arc<Lifecycle>) {
     // Each problem is logged once, although it is found again in every round.
     let mut logged = Vec::new();
-    while life.pause(INTERVAL).await {
+    while life.pause_for_state(INTERVAL).await {
         let Ok(work) = Work::of_leader(&life) else { continue };
         let (_, membership, registry) = life.host.members();
         let steps = registry.members.iter().map(|member| async {
@@ -104,7 +104,7 @@ async fn step(work: &Work, member: &Registration, membership: &StoredMembership)
     {
         tracing::info!(member = member.id, "a member has caught up, and votes now");
     }
-    if member.peer_urls.iter().any(|url| address_in(url) == listed.address) {
+    if member.peer_urls.is_empty() || member.peer_urls.iter().any(|url| address_in(url) == listed.address) {
         return Ok(());
     }
     // An operator has updated the URLs. The address changes only to one that works, so a mistake costs no quorum.

@@ -13,7 +13,7 @@ use crate::state::levels::LARGE_LEVEL;
 /// soon as the machine has work.
 pub(crate) async fn keep(life: Arc<Lifecycle>, running: Running, proposals: Arc<Proposals>) {
     let mut wait = INTERVAL;
-    while life.pause(wait).await {
+    while life.pause_for_state(wait).await {
         wait = INTERVAL;
         if !running.leads() || life.host.level() == 0 || life.lacks_majority() {
             continue;
@@ -27,6 +27,7 @@ pub(crate) async fn keep(life: Arc<Lifecycle>, running: Running, proposals: Arc<
             continue;
         }
         let has_more = tick(&life, &running, &proposals, false).await;
+        life.host.between_rounds().await;
         let due_ms = life.host.due_ms().ok().flatten();
         let until_due = due_ms.map(|due_ms| due_ms.saturating_sub(life.host.applied().time_ms));
         wait = match until_due {

@@ -12,7 +12,7 @@ use crate::requests::defragment;
 /// Gives unused space back whenever there is much of it and the node is quiet, until the node stops.
 pub(super) async fn watch(life: Arc<Lifecycle>) {
     let mut appended = life.log.size_appended();
-    while life.pause(INTERVAL).await {
+    while life.pause_for_state(INTERVAL).await {
         if life.log.size_appended() - appended < QUIET_SIZE_MAX
             && let Err(error) = give_back(&life).await
         {

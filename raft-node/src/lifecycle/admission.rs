@@ -66,12 +66,16 @@ impl Lifecycle {
             })
     }
 
+    /// Returns whether this member takes part in consensus. It does not while its data may be an old copy.
+    pub(crate) fn takes_part(&self) -> bool {
+        !self.has_stopped()
+            && !self.is_leaving()
+            && !matches!(self.contacts.lock().standing, Standing::Asking(_))
+    }
+
     /// Checks the header of a message to a running member.
     pub(super) fn check(&self, running: &Running, header: &Header) -> Result<(), Denied> {
-        if self.has_stopped()
-            || self.is_leaving()
-            || matches!(self.contacts.lock().standing, Standing::Asking(_))
-        {
+        if !self.takes_part() {
             return Err(Denied::NotRunning);
         }
         if header.cluster != running.cluster {

@@ -44,6 +44,17 @@ impl Lifecycle {
         if self.contacts.lock().met.get(&from) == Some(&process) {
             return Ok(());
         }
+        // Boxed because it is large, and every message would carry it.
+        Box::pin(self.meet_caller(running, header, ctx)).await
+    }
+
+    async fn meet_caller(
+        self: &Arc<Self>,
+        running: &Running,
+        header: &Header,
+        ctx: &Ctx,
+    ) -> Result<(), Denied> {
+        let (from, process) = (header.from.incarnation, ctx.client_id);
         let own = self.introduction(None);
         let deadline = ctx.deadline.min(self.runtime.now() + MEET_TIMEOUT);
         let answer = running.network.hello_back(&ctx.caller, &own, deadline).await;

@@ -450,6 +450,16 @@ pub(crate) struct Shortage {
     pub(crate) reserve: u64,
 }
 
+/// State of a member when it asks for a read index.
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+pub(crate) struct Witness {
+    #[serde(rename = "v")]
+    pub(crate) vote: Ballot,
+    /// Index of the last entry that it knows to be committed.
+    #[serde(rename = "c")]
+    pub(crate) committed: Option<u64>,
+}
+
 /// Answer to a request for a read index.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum ReadIndex {

@@ -100,6 +100,17 @@ impl Pace {
         self.lock().get(&member).is_some_and(|follower| now < follower.watched_until)
     }
 
+    /// Returns when the answer of each follower to a message sent now would be late, ascending. Those that are late already are left out.
+    pub(crate) fn fastest(&self, now: Instant) -> Vec<(Instant, u64)> {
+        let due = |(member, follower): (&u64, &Follower)| {
+            let patience = follower.usual? * 2 + self.pause;
+            (follower.answer_time(now)? < patience).then(|| (now + patience, *member))
+        };
+        let mut followers: Vec<_> = self.lock().iter().filter_map(due).collect();
+        followers.sort_unstable();
+        followers
+    }
+
     /// Begins a pause if `member` is spare, and returns its end. The leader `own` needs `own_time` to accept a message
     /// itself. A quorum needs a majority of each set of `voters`.
     pub(crate) fn pause(

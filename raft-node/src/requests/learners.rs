@@ -13,7 +13,8 @@ use rpc_core::runtime::Instant;
 use crate::lifecycle::{Lifecycle, Running};
 use crate::network::{Target, method};
 use crate::outcome::NodeRefusal;
-use crate::requests::proposals::{Proposals, Route};
+use crate::requests::leader::Route;
+use crate::requests::proposals::Proposals;
 
 /// Returns the progress of all members that receive the state. The leader, which may be another node,
 /// provides it.
@@ -23,18 +24,15 @@ pub(crate) async fn learners(
     deadline: Instant,
 ) -> Result<Vec<Learner>, NodeRefusal> {
     let learners = match proposals.route()? {
-        Route::Here => match life.running() {
-            Some(running) => learners_here(life, running).await,
-            None => None,
-        },
+        Route::Here(running) => learners_here(life, running).await,
         Route::There(running, leader) => {
             let call = running.network.call(&leader, method::LEARNERS, Lane::Control, deadline, ());
             // A leader of an earlier version does not support this method.
             call.await.ok().flatten()
         }
-        Route::Nowhere => None,
+        Route::Nowhere(refusal) => return Err(refusal),
     };
-    learners.ok_or_else(|| proposals.nobody())
+    learners.ok_or(NodeRefusal::NotLeader { leader: None })
 }
 
 /// As [`learners`], if this node is the leader; otherwise returns `None`. Calls each of the members.

@@ -22,8 +22,9 @@ use crate::network::messages::{ReadIndex, Shortage};
 use crate::network::transfers::STALL_MAX;
 use crate::network::{Target, deposed, method};
 use crate::outcome::{ChangeError, NodeRefusal};
+use crate::requests::leader::{ROUTE_BACKOFF, Route, await_leader, refusal};
 use crate::requests::learners::learners_here;
-use crate::requests::proposals::{Proposals, ROUTE_BACKOFF, Route, answer_by, refusal};
+use crate::requests::proposals::{Proposals, answer_by};
 use crate::requests::space::{MemberDisk, disks_of};
 use crate::state::registry::Registration;
 use crate::storage::identity::NodeName;
@@ -48,12 +49,12 @@ pub(crate) async fn change(
     loop {
         let asked = life.running().and_then(|running| running.roles.current().current_leader);
         let answer = match proposals.route().map_err(ChangeError::Refused)? {
-            Route::Here => change_here(life, change.clone(), deadline).await,
+            Route::Here(_) => change_here(life, change.clone(), deadline).await,
             Route::There(running, leader) => {
                 let call = running.network.call(&leader, method::CHANGE, Lane::Normal, deadline, &change);
-                unless_deposed(life, &running, &leader, call).await.unwrap_or_else(Err)
+                unless_deposed(life, running, &leader, call).await.unwrap_or_else(Err)
             }
-            Route::Nowhere => Err(ChangeError::Refused(proposals.nobody())),
+            Route::Nowhere(refusal) => Err(ChangeError::Refused(refusal)),
         };
         let error = match answer {
             Err(error @ ChangeError::Unfinished { .. }) => {
@@ -80,7 +81,7 @@ pub(crate) async fn change(
             return Err(unfinished.unwrap_or(error));
         }
         is_repeated = true;
-        proposals.await_leader(&mut attempts, deadline).await;
+        await_leader(life, &mut attempts, deadline).await;
     }
 }
 

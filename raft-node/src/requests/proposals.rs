@@ -14,31 +14,32 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use openraft::async_runtime::watch::WatchReceiver;
-use openraft::errors::{ClientWriteError, ForwardReason, ForwardToLeader};
-use rpc_core::rpc::retry::{Attempts, Backoff};
+use openraft::errors::ClientWriteError;
+use rpc_core::rpc::retry::Attempts;
 use rpc_core::runtime::{Instant, Runtime};
 use tokio::sync::{Semaphore, SemaphorePermit};
 
-use self::batches::Batches;
-use self::forwards::Forwards;
+use self::entries::Entry;
+use self::forwards::Forward;
 use self::repeats::Repeats;
 pub(crate) use self::room::Waiting;
 use self::room::{Admitted, Room};
+use super::batcher::Batcher;
+use super::leader::{ROUTE_BACKOFF, ROUTE_PAUSE, Route, await_leader, refusal, route};
+use super::read_index;
 use crate::command::{BODY_SIZE_MAX, Reply, SMALL_BODY_SIZE_MAX};
 use crate::lifecycle::{Lifecycle, Running};
 use crate::machine::StateMachine;
-use crate::network::Target;
 use crate::observe::spans::TraceStep;
-use crate::outcome::{Hint, NodeRefusal};
+use crate::outcome::NodeRefusal;
 use crate::plant;
 use crate::requests::propose_error::{ProposeError, word_of};
 use crate::state::client_command::ClientCommand;
 use crate::state::entry::{EntryContent, Order};
 use crate::state::levels::{HUGE_LEVEL, LARGE_LEVEL};
-use crate::types::TypeConfig;
 
 mod alone;
-mod batches;
+mod entries;
 mod forwards;
 mod repeats;
 mod room;
@@ -48,8 +49,9 @@ pub(crate) struct Proposals {
     life: Arc<Lifecycle>,
     pub(crate) room: Room,
     repeats: Repeats,
-    batches: Batches,
-    forwards: Forwards,
+    entries: Batcher<Entry>,
+    forwards: Batcher<Forward>,
+    pub(super) reads: Batcher<read_index::Reader>,
     closed: AtomicBool,
     /// Permits for commands that are forwarded to another node.
     places: Semaphore,
@@ -59,10 +61,11 @@ impl Proposals {
     pub(crate) fn new(life: Arc<Lifecycle>) -> Self {
         Self {
             room: Room::new(life.runtime.clone(), life.config.limits.clone()),
-            life,
             repeats: Repeats::default(),
-            batches: Batches::default(),
-            forwards: Forwards::default(),
+            entries: entries::batcher(&life),
+            forwards: forwards::batcher(&life),
+            reads: read_index::batcher(&life),
+            life,
             closed: AtomicBool::new(false),
             places: Semaphore::new(FORWARDS_MAX),
         }
@@ -114,7 +117,7 @@ impl Proposals {
             let until =
                 if lost && matches!(command, ClientCommand::Write { .. }) { resolve_at } else { deadline };
             let answer = match self.route() {
-                Ok(Route::Here) => self.attempt(&command, deadline).await,
+                Ok(Route::Here(_)) => self.attempt(&command, deadline).await,
                 // Commands without a session renew leases, and must not wait behind a flood of writes.
                 Ok(Route::There(..))
                     if place.is_none() && !matches!(command, ClientCommand::Submit { .. }) =>
@@ -128,20 +131,21 @@ impl Proposals {
                 }
                 Ok(Route::There(running, leader)) => {
                     let span = self.life.spans.begin(|| TraceStep::Forwarded { to: leader.name.id });
-                    let level = self.life.host.level();
-                    let answer = self.forwards.forward(&running, leader, level, &command, until).await;
+                    let answer =
+                        forwards::forward(&self.forwards, &self.life, running, leader, &command, until).await;
                     span.end(word_of(&answer));
                     answer
                 }
-                Ok(Route::Nowhere) => Err(self.nobody().into()),
+                Ok(Route::Nowhere(refusal)) => Err(refusal.into()),
                 Err(_) if lost => return Err(ProposeError::Lost),
                 Err(refusal) => return Err(refusal.into()),
             };
-            let is_late = !attempts.has_time(runtime.now());
+            let is_late = answer.is_err() && !attempts.has_time(runtime.now());
             if let Some(settled) = conclude(answer, &command, &mut lost, is_late) {
                 return settled;
             }
-            self.await_leader(&mut attempts, until).await;
+            // Boxed because it is large, and few commands need it.
+            Box::pin(await_leader(&self.life, &mut attempts, until)).await;
         }
     }
 
@@ -252,7 +256,7 @@ impl Proposals {
         deadline: Instant,
     ) -> Result<Reply, ProposeError> {
         let runtime = &self.life.runtime;
-        let mut written = pin!(async { self.batches.propose(&self.life, running, bytes).await.await });
+        let mut written = pin!(async { entries::propose(&self.entries, running, bytes).await.await });
         let written = loop {
             let look = deadline.min(runtime.now() + self.life.config.timers.election_max / 2);
             let written = runtime.timeout_at(look, written.as_mut()).await;
@@ -286,53 +290,23 @@ impl Proposals {
         })
     }
 
-    /// Returns the current destination of commands.
-    ///
-    /// # Errors
-    /// Fails if waiting for a leader would not help.
-    pub(crate) fn route(&self) -> Result<Route, NodeRefusal> {
+    /// Checks that waiting for a leader can help.
+    pub(super) fn check_open(&self) -> Result<(), NodeRefusal> {
         if self.is_closed() {
             return Err(NodeRefusal::Draining);
         }
         if self.life.has_left() {
             return Err(NodeRefusal::NotMember);
         }
-        let Some(running) = self.life.running() else { return Ok(Route::Nowhere) };
-        if running.leads() {
-            return Ok(Route::Here);
-        }
-        Ok(match running.leader() {
-            Some(leader) if leader.name.id != running.name.id => Route::There(running.clone(), leader),
-            _ => Route::Nowhere,
-        })
+        Ok(())
     }
 
-    /// Returns the refusal for a command while no leader is known.
-    pub(crate) fn nobody(&self) -> NodeRefusal {
-        match self.life.running() {
-            Some(_) => NodeRefusal::NotLeader { leader: None },
-            None => NodeRefusal::NotMember,
-        }
-    }
-
-    /// Waits for a leader, for at least the next pause of `attempts`, and until `deadline` at most.
-    pub(crate) async fn await_leader(&self, attempts: &mut Attempts, deadline: Instant) {
-        let runtime = &self.life.runtime;
-        runtime.sleep_until((runtime.now() + attempts.pause(runtime)).min(deadline)).await;
-        let led = async {
-            let mut phase = self.life.phase();
-            while self.life.running().is_none() {
-                phase.changed().await?;
-            }
-            match self.life.running() {
-                Some(running) => {
-                    running.roles.clone().wait_until(|it| it.current_leader.is_some()).await.map(drop)
-                }
-                None => Ok(()),
-            }
-        };
-        // The caller checks again, whether there is a leader or not.
-        let _ = runtime.timeout_at((runtime.now() + ROUTE_PAUSE_MAX).min(deadline), led).await;
+    /// Returns the current destination of requests.
+    ///
+    /// # Errors
+    /// As [`Proposals::check_open`].
+    pub(super) fn route(&self) -> Result<Route<'_>, NodeRefusal> {
+        self.check_open().map(|()| route(&self.life))
     }
 
     fn admit(&self, command: &ClientCommand) -> Result<Admitted<'_>, NodeRefusal> {
@@ -355,20 +329,6 @@ impl fmt::Debug for Proposals {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("Proposals")
     }
-}
-
-/// Destination of a command.
-#[expect(
-    clippy::large_enum_variant,
-    reason = "never stored, and a box would cost each request an allocation"
-)]
-pub(crate) enum Route {
-    /// This node, which is the leader.
-    Here,
-    /// Another node, which is the leader.
-    There(Running, Target),
-    /// No leader is known.
-    Nowhere,
 }
 
 /// Returns the final answer to a command whose last attempt returned `answer`, or `None` if it must be tried
@@ -403,25 +363,8 @@ pub(crate) fn answer_by(runtime: &Runtime, deadline: Instant) -> Instant {
     deadline - ((deadline - runtime.now()) / 10).min(ANSWER_RESERVE)
 }
 
-/// Returns the reason why openraft did not append a proposal.
-pub(crate) fn refusal(forward: ForwardToLeader<TypeConfig>) -> NodeRefusal {
-    match forward.reason {
-        ForwardReason::LeaseExpired => NodeRefusal::LeaseExpired,
-        ForwardReason::NotLeader | ForwardReason::LeadershipTransfer => {
-            let hint = |(id, member): (u64, crate::types::Member)| Hint { id, address: member.address };
-            NodeRefusal::NotLeader { leader: forward.leader_id.zip(forward.leader_node).map(hint) }
-        }
-    }
-}
-
 /// Maximum time reserved for sending the answer to the caller.
 const ANSWER_RESERVE: Duration = Duration::from_millis(50);
-/// First pause before a command is tried again.
-const ROUTE_PAUSE: Duration = Duration::from_millis(5);
-/// Longest pause, and the maximum time to wait for a leader before everything else is checked again.
-const ROUTE_PAUSE_MAX: Duration = Duration::from_millis(100);
-/// Pauses between the attempts of a command or read.
-pub(crate) const ROUTE_BACKOFF: Backoff = Backoff::new(ROUTE_PAUSE, ROUTE_PAUSE_MAX);
 /// Maximum number of commands that are forwarded at the same time. The others wait here in order. Together
 /// with the reads, this is less than the calls that a connection may carry, and enough to keep the leader
 /// busy.

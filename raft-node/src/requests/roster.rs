@@ -13,8 +13,9 @@ use crate::lifecycle::{Lifecycle, Running};
 use crate::network::method;
 use crate::outcome::{ChangeError, NodeRefusal, RosterError};
 use crate::plant;
+use crate::requests::leader::{ROUTE_BACKOFF, Route, await_leader};
 use crate::requests::membership::{self, Work, unless_deposed};
-use crate::requests::proposals::{Proposals, ROUTE_BACKOFF, Route, answer_by};
+use crate::requests::proposals::{Proposals, answer_by};
 use crate::requests::registration::{Draft, edit};
 use crate::state::levels::REGISTRY_LEVEL;
 use crate::state::registry::{self, Registration, address_in};
@@ -52,12 +53,12 @@ pub(crate) async fn change(
     let (mut unfinished, mut is_repeated) = (None, false);
     loop {
         let answer = match proposals.route().map_err(ChangeError::Refused)? {
-            Route::Here => change_here(life, change.clone(), deadline).await,
+            Route::Here(_) => change_here(life, change.clone(), deadline).await,
             Route::There(running, leader) => {
                 let call = running.network.call(&leader, method::ROSTER, Lane::Normal, deadline, &change);
-                unless_deposed(life, &running, &leader, call).await.unwrap_or_else(|error| Err(error.into()))
+                unless_deposed(life, running, &leader, call).await.unwrap_or_else(|error| Err(error.into()))
             }
-            Route::Nowhere => Err(ChangeError::Refused(proposals.nobody()).into()),
+            Route::Nowhere(refusal) => Err(ChangeError::Refused(refusal).into()),
         };
         let error = match answer {
             Err(error @ RosterError::Change(ChangeError::Unfinished { .. })) => {
@@ -76,7 +77,7 @@ pub(crate) async fn change(
             return Err(unfinished.unwrap_or(error));
         }
         is_repeated = true;
-        proposals.await_leader(&mut attempts, deadline).await;
+        await_leader(life, &mut attempts, deadline).await;
     }
 }
 

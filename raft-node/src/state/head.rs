@@ -194,7 +194,10 @@ impl StateHead {
 
     /// Returns the bytes that the state hash covers. They are equal for equal heads.
     pub(crate) fn to_bytes(&self) -> io::Result<Bytes> {
-        codec::encode(self).map_err(io::Error::other)
+        // Each round encodes the head for its hash, and this holds that of five members.
+        let mut bytes = Vec::with_capacity(1 << 10);
+        codec::encode_onto(self, &mut bytes).map_err(io::Error::other)?;
+        Ok(bytes.into())
     }
 
     /// Decodes the output of [`StateHead::to_bytes`].

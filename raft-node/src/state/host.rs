@@ -55,8 +55,8 @@ use self::snapshots::Snapshots;
 pub use self::versions::index_size_of;
 use self::view::View;
 pub use self::waiting::history::{Compacted, RowChange};
+pub use self::waiting::ranges::{RangeIndex, RowRange};
 use self::waiting::watchers::Place;
-pub use self::waiting::watchers::RowRange;
 use crate::disk::{Disk, locked};
 use crate::machine::{HistoryLimits, RowsRead, StateMachine, VersionsRead};
 use crate::observe::measure::Histogram;
@@ -484,6 +484,17 @@ impl<S: StateMachine> Host<S> {
     /// Returns the id of the cluster, once [`crate::command::Command::Found`] has been applied.
     pub fn cluster(&self) -> Option<u128> {
         self.core.summary().cluster
+    }
+
+    /// Waits for the end of a large round. Only the thread of consensus starts rounds, so a caller on it can then lock the state
+    /// without waiting for one, until its next await.
+    pub(crate) async fn between_rounds(&self) {
+        drop(self.core.large_round.lock().await);
+    }
+
+    /// Returns whether the applied membership has a single node.
+    pub(crate) fn is_solitary(&self) -> bool {
+        self.core.summary().member_count == 1
     }
 
     /// Returns a summary of the session table.

@@ -14,7 +14,7 @@
 ///   last minutes of the history are retained, and a new cluster begins at revision 1. Members have registrations.
 /// - Level 8: ids of sessions are drawn, the state head has the lineage of the log, and notes are saved. Long
 ///   keys leave the history in smaller steps.
-/// - Level 9: sequences may have stamps.
+/// - Level 9: sequences may have stamps. Witnesses confirm the leader for reads.
 pub(crate) const LEVEL: u8 = 9;
 
 /// Format level from which on versions share rows of the database.
@@ -50,3 +50,5 @@ pub(crate) const HUGE_LEVEL: u8 = 8;
 
 /// Format level from which on new sessions take sequences with stamps.
 pub(crate) const STAMPS_LEVEL: u8 = 9;
+/// Level from which on every member can be a witness for reads.
+pub(crate) const WITNESS_LEVEL: u8 = 9;

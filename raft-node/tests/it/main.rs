@@ -30,3 +30,4 @@ mod sessions;
 mod slow_disks;
 mod snapshots;
 mod spare;
+mod witnesses;

@@ -2,9 +2,9 @@
 //! writes share calls.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
+use futures_util::future::join_all;
 use rpc_core::endpoint::Lane;
 use rpc_core::rpc::{CallError, CallOutcome, Code, scope};
 use rpc_core::runtime::Instant;
@@ -12,14 +12,13 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use tokio::sync::oneshot;
 
-use super::batches::{FILLING_TIME_MAX, LOADED_COUNT};
 use super::room::LARGE_SIZE_MIN;
 use crate::command::Reply;
-use crate::lifecycle::Running;
-use crate::network::batch::Batch;
+use crate::lifecycle::{Lifecycle, Running};
 use crate::network::messages::{Ask, AskAnswer, Denied};
 use crate::network::{Target, deposed, method};
 use crate::outcome::NodeRefusal;
+use crate::requests::batcher::Batcher;
 use crate::requests::propose_error::ProposeError;
 use crate::state::client_command::ClientCommand;
 use crate::state::levels::SHARED_ASKS_LEVEL;
@@ -31,78 +30,57 @@ const CALL_SIZE_FULL: usize = 128 << 10;
 
 type Answer = Result<Reply, ProposeError>;
 
-/// Commands that one node is forwarding.
-#[derive(Default)]
-pub(super) struct Forwards {
-    /// Number of them, whether they share a call or not.
-    count: AtomicUsize,
-    waiting: Arc<Batch<Waiting>>,
-}
-
 /// Write that waits for a shared call.
-struct Waiting {
+pub(super) struct Forward {
     leader: Target,
     command: ClientCommand,
     deadline: Instant,
     answer: oneshot::Sender<Answer>,
 }
 
-impl Forwards {
-    /// Sends a command to `leader` once, and waits for the answer. If this node learns of another leader first, the outcome
-    /// is unknown. `level` is the cluster's format level.
-    pub(super) async fn forward(
-        &self,
-        running: &Running,
-        leader: Target,
-        level: u8,
-        command: &ClientCommand,
-        deadline: Instant,
-    ) -> Answer {
-        let runtime = &running.network.runtime;
-        let (_counted, other_count) = Counted::new(&self.count);
-        // A traced write needs a call of its own, which carries its trace.
-        let may_share = level >= SHARED_ASKS_LEVEL
-            && other_count >= LOADED_COUNT
-            && matches!(command, ClientCommand::Write { .. })
-            && command.size() < LARGE_SIZE_MIN
-            && deadline - runtime.now() >= SHARED_TIME_MIN
-            && scope::trace().is_none();
-        if !may_share {
-            // Boxed because the future is large, and neither the leader nor a busy node needs it.
-            let answer = Box::pin(call(running, &leader, method::ASK, deadline, Ask(command.clone()))).await;
-            return answer.and_then(reply_in);
-        }
-
-        let (answer, answered) = oneshot::channel();
-        if self.waiting.add(Waiting { leader, command: command.clone(), deadline, answer }) {
-            runtime.spawn("forward batch", send_all(Arc::clone(&self.waiting), running.clone()));
-        }
-        // Without an answer, the node has stopped, perhaps after it has sent the write.
-        answered.await.unwrap_or(Err(ProposeError::Lost))
-    }
+pub(super) fn batcher(life: &Arc<Lifecycle>) -> Batcher<Forward> {
+    let weak = Arc::downgrade(life);
+    // The permits for forwarded commands limit the rounds.
+    Batcher::start(&life.runtime, "forwards", usize::MAX, move |writes| {
+        let running = weak.upgrade().and_then(|life| life.running().cloned());
+        Box::pin(async move {
+            if let Some(running) = &running {
+                join_all(into_calls(writes).into_iter().map(|writes| send(running, writes))).await;
+            }
+        })
+    })
 }
 
-/// Sends the waiting writes, until none is left. The next batch fills while the last one is being answered.
-async fn send_all(waiting: Arc<Batch<Waiting>>, running: Running) {
-    let runtime = &running.network.runtime;
-    tokio::task::yield_now().await;
-    while !waiting.is_done() {
-        let batch = waiting.take();
-        let is_loaded = batch.len() >= LOADED_COUNT;
-        let mut last_call = None;
-        for writes in into_calls(batch) {
-            last_call = Some(runtime.spawn("forward", send(running.clone(), writes)));
-        }
-        if is_loaded && let Some(last_call) = last_call {
-            // The call goes on if it takes longer.
-            let _ = runtime.timeout(FILLING_TIME_MAX, last_call).await;
-        }
+/// Sends a command to `leader` once, and waits for the answer. If this node learns of another leader first, the outcome is unknown.
+pub(super) async fn forward(
+    batcher: &Batcher<Forward>,
+    life: &Lifecycle,
+    running: &Running,
+    leader: Target,
+    command: &ClientCommand,
+    deadline: Instant,
+) -> Answer {
+    // A traced write needs a call of its own, which carries its trace.
+    let may_share = life.host.level() >= SHARED_ASKS_LEVEL
+        && matches!(command, ClientCommand::Write { .. })
+        && command.size() < LARGE_SIZE_MIN
+        && deadline - life.runtime.now() >= SHARED_TIME_MIN
+        && scope::trace().is_none();
+    if !may_share {
+        // Boxed because it is large, and few commands need it.
+        let answer = Box::pin(call(running, &leader, method::ASK, deadline, Ask(command.clone()))).await;
+        return answer.and_then(reply_in);
     }
+
+    let (answer, answered) = oneshot::channel();
+    batcher.add(Forward { leader, command: command.clone(), deadline, answer });
+    // Without an answer, the node has stopped, perhaps after it has sent the write.
+    answered.await.unwrap_or(Err(ProposeError::Lost))
 }
 
 /// Divides writes into those of single calls, in their order. Those whose callers have left are not sent.
-fn into_calls(batch: Vec<Waiting>) -> Vec<Vec<Waiting>> {
-    let mut calls: Vec<Vec<Waiting>> = Vec::new();
+fn into_calls(batch: Vec<Forward>) -> Vec<Vec<Forward>> {
+    let mut calls: Vec<Vec<Forward>> = Vec::new();
     let mut last_size = 0;
     for write in batch.into_iter().filter(|write| !write.answer.is_closed()) {
         let size = write.command.size();
@@ -121,11 +99,11 @@ fn into_calls(batch: Vec<Waiting>) -> Vec<Vec<Waiting>> {
 }
 
 /// Sends writes for the same leader in one call, and answers each of them.
-async fn send(running: Running, writes: Vec<Waiting>) {
+async fn send(running: &Running, writes: Vec<Forward>) {
     let deadline = writes.iter().map(|write| write.deadline).min().expect("a call has a write");
     let asks: Vec<_> = writes.iter().map(|write| Ask(write.command.clone())).collect();
     let answers: Result<Vec<AskAnswer>, _> =
-        call(&running, &writes[0].leader, method::ASK_ALL, deadline, asks).await;
+        call(running, &writes[0].leader, method::ASK_ALL, deadline, asks).await;
     let answers: Vec<Answer> = match answers {
         Ok(answers) if answers.len() == writes.len() => answers.into_iter().map(reply_in).collect(),
         Ok(_) => vec![Err(ProposeError::Lost); writes.len()],
@@ -182,20 +160,4 @@ fn reply_in(answer: AskAnswer) -> Answer {
 /// Returns the refusal after which a command looks for the leader again.
 fn ask_again() -> ProposeError {
     NodeRefusal::NotLeader { leader: None }.into()
-}
-
-/// Command that counts until this is dropped.
-struct Counted<'a>(&'a AtomicUsize);
-
-impl<'a> Counted<'a> {
-    /// Also returns the number of the others.
-    fn new(count: &'a AtomicUsize) -> (Self, usize) {
-        (Self(count), count.fetch_add(1, Ordering::Relaxed))
-    }
-}
-
-impl Drop for Counted<'_> {
-    fn drop(&mut self) {
-        self.0.fetch_sub(1, Ordering::Relaxed);
-    }
 }

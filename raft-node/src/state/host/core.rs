@@ -57,6 +57,8 @@ pub(super) struct Core {
     replica: StateLock,
     /// Thread for large rounds and for saves.
     pub(super) applier: ThreadPool,
+    /// Locked while that thread has a round.
+    pub(super) large_round: tokio::sync::Mutex<()>,
     /// Hashes of recent states.
     pub(super) marks: Mutex<Marks>,
     /// Number of entries, from the first one on, whose effects are saved.
@@ -87,6 +89,7 @@ impl Core {
         Ok(Self {
             disk,
             applier: ThreadPool::new(runtime.clone(), "apply", 1),
+            large_round: tokio::sync::Mutex::new(()),
             loader: Arc::new(Loader::new(runtime.clone())),
             runtime,
             config,

@@ -15,6 +15,7 @@ use self::values::{ValuePlace, Values};
 pub(super) use self::view::read_pinned;
 use super::HostConfig;
 use super::rows::tree::Tree;
+use super::versions::chunked::Chunked;
 use super::versions::{Forgotten, RowKey, Versions};
 use crate::disk::Files;
 use crate::machine::Version;
@@ -30,7 +31,7 @@ pub(super) struct Pinned {
     /// Versions of each row, ascending.
     rows: BTreeMap<RowKey, VecDeque<PinnedVersion>>,
     /// Revisions and keys of the changes, in the order in which they were made.
-    changes: VecDeque<(u64, RowKey)>,
+    changes: Chunked<(u64, RowKey)>,
     values: Values,
     /// Approximate memory use of `rows` and `changes` in bytes.
     memory_size: usize,
@@ -63,7 +64,7 @@ impl Pinned {
             pins,
             begin: None,
             rows: BTreeMap::new(),
-            changes: VecDeque::new(),
+            changes: Chunked::default(),
             values,
             memory_size: 0,
             memory_size_max,
@@ -146,9 +147,10 @@ impl Pinned {
         let begin = self.begin.unwrap_or(u64::MAX);
         self.values.release(begin);
         for _ in 0..count {
-            let Some((revision, key)) = self.changes.pop_front_if(|(revision, _)| *revision <= begin) else {
+            if !self.has_leftovers() {
                 break;
-            };
+            }
+            let (revision, key) = self.changes.pop_front().expect("a leftover is a change");
             self.memory_size -= CHANGE_MEMORY;
             let Some(row) = self.rows.get_mut(&key) else { continue };
             while row.pop_front_if(|pinned| pinned.end <= revision).is_some() {
@@ -164,7 +166,7 @@ impl Pinned {
                 self.rows.is_empty() && self.memory_size == 0,
                 "each pinned version goes with its change"
             );
-            self.changes = VecDeque::new();
+            self.changes = Chunked::default();
         }
     }
 }

@@ -53,6 +53,7 @@ impl<S: StateMachine> RaftStateMachine<TypeConfig> for Host<S> {
                 if self.core.is_quick(batch.entries.len(), size) {
                     batch.apply_round(self)?;
                 } else {
+                    let _round = self.core.large_round.lock().await;
                     let host = self.clone();
                     batch = self.core.applier.run(move || batch.apply_round(&host).map(|()| batch)).await?;
                 }

@@ -7,7 +7,7 @@
 mod bulk;
 mod bulk_loader;
 pub(super) mod chain;
-mod chunked;
+pub(super) mod chunked;
 mod copy;
 mod tags;
 

@@ -224,7 +224,7 @@ fn write_head(
     kind: u8,
     payload: &[u8],
 ) -> io::Result<Bytes> {
-    let mut record = BytesMut::with_capacity(HEADER_SIZE + payload.len());
+    let mut record = Vec::with_capacity(HEADER_SIZE + payload.len());
     record.put_u32(0);
     record.put_u8(VERSION);
     record.put_u8(kind);
@@ -233,7 +233,7 @@ fn write_head(
     record.put_slice(payload);
     let crc = checksum(log_id.index, &record[4..]);
     record[..4].copy_from_slice(&crc.to_be_bytes());
-    let record = record.freeze();
+    let record = Bytes::from(record);
     store.reach(CutPoint::Append)?;
     store.write(&[(HEAD_KEYS, StoreChange::Insert(&log_id.index.to_be_bytes(), &record))])?;
     Ok(record)

@@ -12,7 +12,6 @@
 //! leader, which then reports each commit to it at once.
 
 mod hub;
-mod index;
 mod pages;
 mod registry;
 mod source;

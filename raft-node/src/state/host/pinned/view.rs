@@ -187,7 +187,8 @@ impl VersionsRead for PinnedView<'_> {
         let changes = &self.pinned.changes;
         let first = changes.partition_point(|(changed, _)| *changed < revision);
         let skipped = skip.min(changes.len() - first);
-        if changes.range(first + skipped..).try_for_each(|(changed, key)| each(key, *changed)).is_continue() {
+        if changes.iter_from(first + skipped).try_for_each(|(changed, key)| each(key, *changed)).is_continue()
+        {
             self.history.each_changed_key_from(revision, skip - skipped, each);
         }
     }

@@ -23,11 +23,17 @@ pub(crate) struct Summary {
     pub(crate) applied: Applied,
     pub(crate) level: u8,
     pub(crate) cluster: Option<u128>,
+    pub(crate) member_count: usize,
 }
 
 impl Summary {
     fn of(replica: &Replica) -> Self {
-        Self { applied: replica.applied, level: replica.head.level(), cluster: replica.head.cluster }
+        Self {
+            applied: replica.applied,
+            level: replica.head.level(),
+            cluster: replica.head.cluster,
+            member_count: replica.head.membership.nodes().count(),
+        }
     }
 }
 

@@ -9,7 +9,7 @@ const CHUNK_COUNT_MAX: usize = if cfg!(test) { 4 } else { 4_096 };
 
 /// Items in chunks. No chunk is empty, and all but the first and the last one are full.
 #[derive(Debug)]
-pub(super) struct Chunked<T> {
+pub(crate) struct Chunked<T> {
     chunks: VecDeque<VecDeque<T>>,
     count: usize,
 }
@@ -21,39 +21,39 @@ impl<T> Default for Chunked<T> {
 }
 
 impl<T> Chunked<T> {
-    pub(super) fn len(&self) -> usize {
+    pub(crate) fn len(&self) -> usize {
         self.count
     }
 
-    pub(super) fn is_empty(&self) -> bool {
+    pub(crate) fn is_empty(&self) -> bool {
         self.count == 0
     }
 
-    pub(super) fn front(&self) -> Option<&T> {
+    pub(crate) fn front(&self) -> Option<&T> {
         self.chunks.front()?.front()
     }
 
-    pub(super) fn get(&self, index: usize) -> Option<&T> {
+    pub(crate) fn get(&self, index: usize) -> Option<&T> {
         let (chunk, offset) = self.place_of(index);
         self.chunks.get(chunk)?.get(offset)
     }
 
-    pub(super) fn iter(&self) -> impl DoubleEndedIterator<Item = &T> {
+    pub(crate) fn iter(&self) -> impl DoubleEndedIterator<Item = &T> {
         self.chunks.iter().flatten()
     }
 
-    pub(super) fn iter_mut(&mut self) -> impl Iterator<Item = &mut T> {
+    pub(crate) fn iter_mut(&mut self) -> impl Iterator<Item = &mut T> {
         self.chunks.iter_mut().flatten()
     }
 
     /// Returns the items from `index` on, which may be behind the end.
-    pub(super) fn iter_from(&self, index: usize) -> impl Iterator<Item = &T> {
+    pub(crate) fn iter_from(&self, index: usize) -> impl Iterator<Item = &T> {
         let (chunk, offset) = self.place_of(index.min(self.count));
         self.chunks.range(chunk.min(self.chunks.len())..).flatten().skip(offset)
     }
 
     /// Returns the number of items at the front for which `is_before` holds. It must hold for no later one.
-    pub(super) fn partition_point(&self, is_before: impl Fn(&T) -> bool) -> usize {
+    pub(crate) fn partition_point(&self, is_before: impl Fn(&T) -> bool) -> usize {
         let whole_count = self.chunks.partition_point(|chunk| chunk.back().is_some_and(&is_before));
         let Some(chunk) = self.chunks.get(whole_count) else { return self.count };
         let begin = match whole_count {
@@ -63,7 +63,7 @@ impl<T> Chunked<T> {
         begin + chunk.partition_point(is_before)
     }
 
-    pub(super) fn push_back(&mut self, item: T) {
+    pub(crate) fn push_back(&mut self, item: T) {
         match self.chunks.back_mut() {
             Some(last) if last.len() < CHUNK_COUNT_MAX => last.push_back(item),
             _ => self.chunks.push_back(VecDeque::from([item])),
@@ -71,7 +71,7 @@ impl<T> Chunked<T> {
         self.count += 1;
     }
 
-    pub(super) fn pop_front(&mut self) -> Option<T> {
+    pub(crate) fn pop_front(&mut self) -> Option<T> {
         let item = self.chunks.front_mut()?.pop_front();
         self.chunks.pop_front_if(|first| first.is_empty());
         self.count -= 1;
@@ -86,7 +86,7 @@ impl<T> Chunked<T> {
     }
 
     /// Removes and returns the items from `index` on.
-    pub(super) fn split_off(&mut self, index: usize) -> VecDeque<T> {
+    pub(crate) fn split_off(&mut self, index: usize) -> VecDeque<T> {
         let mut later = VecDeque::with_capacity(self.count - index);
         while self.count > index
             && let Some(item) = self.pop_back()
@@ -97,7 +97,7 @@ impl<T> Chunked<T> {
     }
 
     /// Removes an item. That moves all later ones.
-    pub(super) fn remove(&mut self, index: usize) {
+    pub(crate) fn remove(&mut self, index: usize) {
         let later = self.split_off(index);
         self.extend(later.into_iter().skip(1));
     }

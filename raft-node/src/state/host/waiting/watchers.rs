@@ -1,9 +1,4 @@
-//! Index of the waiting watches by the rows that they watch.
-//!
-//! All keys of a range begin with the same bytes, the *home* of its watch: the whole key for a single row, or
-//! the prefix for all rows with that prefix. The watches for a changed key are therefore found under the
-//! prefixes of that key, with one lookup for each existing length of a home. Watches with different bounds
-//! may share a home and are compared one by one.
+//! Watches that wait for the next change of their rows.
 
 use std::collections::BTreeMap;
 use std::ops::ControlFlow;
@@ -12,47 +7,17 @@ use bytes::Bytes;
 use tokio::sync::oneshot;
 
 use super::history::History;
+use super::ranges::{RangeIndex, RowRange};
 
-/// Rows of the machine with `from <= key` and, if given, `key < to`.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct RowRange {
-    /// First key.
-    pub from: Bytes,
-    /// First key after the range; `None` if it is unbounded.
-    pub to: Option<Bytes>,
-}
-
-impl RowRange {
-    /// Returns whether the range contains `key`.
-    pub fn contains(&self, key: &[u8]) -> bool {
-        self.from.as_ref() <= key && self.to.as_ref().is_none_or(|to| key < to.as_ref())
-    }
-
-    /// Returns the common prefix of all keys in the range.
-    #[doc(hidden)]
-    pub fn home(&self) -> Bytes {
-        let Some(to) = &self.to else { return Bytes::new() };
-        let common = self.from.iter().zip(to).take_while(|(from, to)| from == to).count();
-        // If `to` is the next prefix after that of `from`, all keys between them have one more byte in
-        // common.
-        let is_prefix = match (self.from.get(common), &to[common..]) {
-            (Some(from), [to]) => from.checked_add(1) == Some(*to),
-            _ => false,
-        };
-        self.from.slice(..common + usize::from(is_prefix))
-    }
-}
-
-/// Place of a waiting watch in the index: its home and its number.
-pub(crate) type Place = (Bytes, u64);
+/// Number of a waiting watch.
+pub(crate) type Place = u64;
 
 /// Waiting watches. Each one is woken once, or removed.
 #[derive(Default)]
 pub(crate) struct Watchers {
     next_id: u64,
     waiting: BTreeMap<Place, Watcher>,
-    /// Number of waiting watches by the length of their homes.
-    lengths: BTreeMap<usize, usize>,
+    index: RangeIndex,
     /// Last revision whose changes were compared with the watches that were waiting at the time.
     compared: u64,
 }
@@ -79,9 +44,9 @@ impl Watchers {
         }
         let (woken, receiver) = oneshot::channel();
         self.next_id += 1;
-        let place = (rows.home(), self.next_id);
-        *self.lengths.entry(place.0.len()).or_default() += 1;
-        self.waiting.insert(place.clone(), Watcher { rows, after, woken });
+        let place = self.next_id;
+        self.index.add(&rows, place);
+        self.waiting.insert(place, Watcher { rows, after, woken });
         Some((place, receiver))
     }
 
@@ -107,7 +72,7 @@ impl Watchers {
 
     /// Wakes every watch, so that it checks whether it can continue.
     pub(crate) fn wake_all(&mut self) {
-        self.lengths.clear();
+        self.index = RangeIndex::default();
         for Watcher { after, woken, .. } in std::mem::take(&mut self.waiting).into_values() {
             // The receiver of a dropped watch is gone.
             let _ = woken.send(after.max(self.compared));
@@ -122,12 +87,8 @@ impl Watchers {
     /// Wakes the watches of a row that a write changed.
     pub(crate) fn wake_for(&mut self, revision: u64, key: &Bytes) {
         let mut places = Vec::new();
-        for length in self.lengths.keys().take_while(|length| **length <= key.len()) {
-            let home = key.slice(..*length);
-            let watchers = self.waiting.range((home.clone(), 0)..=(home, u64::MAX));
-            let concerned = watchers.filter(|(_, it)| it.after < revision && it.rows.contains(key));
-            places.extend(concerned.map(|(place, _)| place.clone()));
-        }
+        self.index.each_with(key, |place| places.push(place));
+        places.retain(|place| self.waiting[place].after < revision);
         for place in places {
             if let Some(Watcher { woken, .. }) = self.take(&place) {
                 // The receiver of a dropped watch is gone.
@@ -138,13 +99,7 @@ impl Watchers {
 
     fn take(&mut self, place: &Place) -> Option<Watcher> {
         let watcher = self.waiting.remove(place)?;
-        let length = place.0.len();
-        if let Some(count) = self.lengths.get_mut(&length) {
-            *count -= 1;
-            if *count == 0 {
-                self.lengths.remove(&length);
-            }
-        }
+        self.index.remove(&watcher.rows, *place);
         Some(watcher)
     }
 }
@@ -195,7 +150,7 @@ mod tests {
         assert_eq!(woken, [None, Some(11), Some(11), Some(11), None, None]);
         assert_eq!(watchers.remove(&waiting[0].0), Some(14), "its key did not change up to there");
         assert_eq!(watchers.remove(&waiting[1].0), None);
-        assert_eq!((watchers.waiting.len(), watchers.lengths.len()), (2, 2));
+        assert_eq!((watchers.waiting.len(), watchers.index.lengths.len()), (2, 2));
     }
 
     #[test]
@@ -246,7 +201,7 @@ mod tests {
                 !is_woken && !is_given_up
             });
             assert_eq!(watchers.waiting.len(), list.len());
-            assert_eq!(watchers.lengths.values().sum::<usize>(), list.len());
+            assert_eq!(watchers.index.lengths.values().sum::<usize>(), list.len());
         }
         assert!(woken_count > 1_000, "only {woken_count} were woken");
     }

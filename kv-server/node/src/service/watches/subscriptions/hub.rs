@@ -142,7 +142,7 @@ impl Hub {
             if compared >= RANGES_COMPARED_MAX {
                 return Ok(position);
             }
-            compared += registry.index().each_feed_of(&key, |feed| {
+            compared += registry.index().each_with(&key, |feed| {
                 let places = changed.entry(feed).or_insert_with(|| position..position.next());
                 if !plant::REVISION_DIVIDED.is_planted() {
                     places.end = position.next();

@@ -11,9 +11,8 @@ use std::task::Waker;
 
 use kv_client::api::KeyRange;
 use kv_port::watch::{Position, Selection};
-use raft_node::host::Pin;
+use raft_node::host::{Pin, RangeIndex};
 
-use super::index::Index;
 use super::pages::{Division, Feed, Wanted};
 use crate::machine::rows_of;
 use crate::plant;
@@ -26,7 +25,7 @@ use crate::plant;
 pub(super) struct Registry {
     /// Last revision whose changes were compared with the groups; `None` while the hub has no task.
     seen: Option<Arc<Pin>>,
-    index: Index,
+    index: RangeIndex,
     /// Groups by the numbers of their feeds.
     groups: BTreeMap<u64, Group>,
     streams: BTreeMap<u64, Stream>,
@@ -120,7 +119,7 @@ enum State {
 }
 
 impl Registry {
-    pub(super) fn index(&self) -> &Index {
+    pub(super) fn index(&self) -> &RangeIndex {
         &self.index
     }
 
@@ -215,7 +214,7 @@ impl Registry {
         group.idle.remove(&watch_id);
         group.watch_count -= 1;
         if group.watch_count == 0 {
-            self.index.remove(&group.feed.rows);
+            self.index.remove(&group.feed.rows, watch.group);
             self.groups.remove(&watch.group);
         }
     }

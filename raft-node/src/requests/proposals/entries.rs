@@ -1,0 +1,80 @@
+//! Entries on their way to openraft. Each append costs the nodes a sync and some messages, however few entries it has, so
+//! concurrent entries are handed over together.
+
+use std::sync::{Arc, Weak};
+
+use bytes::Bytes;
+use openraft::alias::{OneshotReceiverOf, WriteResponderOf};
+use openraft::errors::Fatal;
+use openraft::impls::ProgressResponder;
+use openraft::raft::ClientWriteResult;
+use tokio::sync::oneshot;
+
+use super::room::LARGE_SIZE_MIN;
+use crate::lifecycle::{Lifecycle, Running};
+use crate::requests::batcher::{Batcher, FILLING_TIME_MAX, LOADED_COUNT};
+use crate::types::{Proposal, TypeConfig};
+
+/// Maximum number of entries that wait for the task. They outlast their callers, and would pile up while openraft
+/// takes none.
+const WAITING_MAX: usize = 1_024;
+
+/// Encoded entry, and the channel for its result.
+pub(super) struct Entry {
+    bytes: Bytes,
+    responder: WriteResponderOf<TypeConfig>,
+}
+
+pub(super) fn batcher(life: &Arc<Lifecycle>) -> Batcher<Entry> {
+    let weak = Arc::downgrade(life);
+    Batcher::start(&life.runtime, "entries", 1, move |entries| Box::pin(round(weak.clone(), entries)))
+}
+
+/// Proposes an entry. Returns the channel for its result, which closes if openraft ends.
+pub(super) async fn propose(
+    batcher: &Batcher<Entry>,
+    running: &Running,
+    bytes: Bytes,
+) -> OneshotReceiverOf<TypeConfig, ClientWriteResult<TypeConfig>> {
+    let (responder, result) = ProgressResponder::complete_only();
+    let entry = Entry { bytes, responder };
+    if entry.bytes.len() >= LARGE_SIZE_MIN || batcher.count() >= WAITING_MAX {
+        // Here the entry is dropped with its caller: a large write must not be logged after its turn has ended.
+        running.network.runtime.enter(hand_over(running, vec![entry])).await;
+    } else {
+        batcher.add(entry);
+    }
+    result
+}
+
+async fn round(life: Weak<Lifecycle>, entries: Vec<Entry>) {
+    let Some(life) = life.upgrade() else { return };
+    let Some(running) = life.running() else { return };
+    let is_loaded = entries.len() >= LOADED_COUNT;
+    hand_over(running, entries).await;
+    // Only a batch that fills needs to know the end of this one, which takes another request to openraft.
+    if is_loaded {
+        let _ = life.runtime.timeout(FILLING_TIME_MAX, await_applied(&life, running)).await;
+    }
+}
+
+/// Waits until the entries that were handed over are applied. Returns `None` if the node has stopped.
+async fn await_applied(life: &Lifecycle, running: &Running) -> Option<()> {
+    // openraft processes its requests in order, so this one sees these entries.
+    let (sender, last) = oneshot::channel();
+    let request = running.raft.external_request(move |state| _ = sender.send(state.log_ids.last().copied()));
+    running.call(request).await.ok()?;
+    let last = last.await.ok()??;
+    life.host.wait_applied(last.index).await.ok()
+}
+
+async fn hand_over(running: &Running, entries: Vec<Entry>) {
+    let all = async {
+        for Entry { bytes, responder } in entries {
+            running.raft.client_write_ff(Proposal(bytes), Some(responder)).await?;
+        }
+        Ok::<_, Fatal<TypeConfig>>(())
+    };
+    // An error drops the responders, which tells the callers.
+    let _ = running.call(all).await;
+}
