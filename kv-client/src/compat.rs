@@ -1,4 +1,4 @@
-//! What only programs for earlier releases need. Nothing new belongs here.
+//! Support for programs written against earlier releases. Nothing new belongs here.
 
 mod calls;
 pub(crate) mod local;

@@ -1,4 +1,4 @@
-//! What the commands `kv-client` and `kv-server` share: times and sizes as people write them, safe output, and the verdict on
+//! Shared parts of `kv-client` and `kv-server`: times and sizes as people write them, safe output, and the verdict on
 //! a cluster. It sends no request, and is no public API.
 
 pub mod calendar;

@@ -1,4 +1,4 @@
-//! What commands share: settings, the client, and the ways to read, write and ask each node. It knows no single command.
+//! Shared parts of the commands: settings, the client, and the ways to read, write and ask each node. It knows no single command.
 
 pub(super) mod context;
 pub(super) mod earlier;

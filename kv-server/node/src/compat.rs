@@ -1,4 +1,4 @@
-//! What only earlier releases need: methods for their programs, and watches in their clusters.
+//! Support for earlier releases: methods for their programs, and watches in their clusters.
 
 mod plain_changes;
 mod port_hooks;

@@ -1,6 +1,6 @@
 //! Node for its HTTP port: the implementation of [`kv_port::Node`]. It is not a public API.
 //!
-//! A request becomes a task on one of the node's workers (`handle`). There it passes the same admission as a request over UDP,
+//! A request runs on one of the node's workers (`handle`). There it passes the same admission as a request over UDP,
 //! and is repeated while the node cannot serve it (`repeat`). A write has a name in one of the node's sessions (`writer`).
 //! What the node knows without waiting is read at once.
 //!

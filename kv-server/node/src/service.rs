@@ -45,7 +45,7 @@ use self::admit::turns::Turns;
 use self::admit::{access, requests};
 use self::cluster::{admin, alarms, removal, silence, size};
 use self::keys::owners::Owners;
-use self::keys::{catch_ups, read, txn, write};
+use self::keys::{read, txn, write};
 use self::leases::renewals;
 use self::users::extensions::Extensions;
 use self::users::passwords::Passwords;
@@ -113,7 +113,6 @@ pub(crate) struct Service {
     opens: Semaphore,
     turns: Turns,
     readings: Arc<txn::Readings>,
-    catch_ups: Arc<catch_ups::CatchUps>,
     /// Number of sessions that are still being closed after their client was answered.
     closing: Arc<AtomicUsize>,
     counts: Counts,
@@ -183,7 +182,6 @@ impl Service {
             opens: Semaphore::new(write::OPENS_MAX),
             closing: Arc::default(),
             readings: Arc::default(),
-            catch_ups: Arc::default(),
             counts: Counts::default(),
             requests: Requests::default(),
             renewals: renewals::Renewals::default(),
@@ -416,8 +414,16 @@ impl Service {
 
     /// As [`Service::require_versions`], for what the cluster supports since a format level.
     async fn require_level(&self, running: &Running, level: u8, deadline: Instant) -> Result<(), Error> {
+        if running.node.level() >= level {
+            return Ok(());
+        }
+        // Boxed because it is large, and few requests need it.
+        Box::pin(self.wait_for_level(running, level, deadline)).await
+    }
+
+    async fn wait_for_level(&self, running: &Running, level: u8, deadline: Instant) -> Result<(), Error> {
         let (node, until) = (&running.node, deadline.min(self.runtime.now() + RAISE_TIME));
-        if node.level() >= level || node.wait_for(|_| node.level() >= level, until).await.is_ok() {
+        if node.wait_for(|_| node.level() >= level, until).await.is_ok() {
             return Ok(());
         }
         let until = deadline.min(until + RAISE_TIME);

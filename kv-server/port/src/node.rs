@@ -239,7 +239,8 @@ pub struct Asker {
     pub reader: Option<Reader>,
     /// Time from the start of the request until it is answered, at the latest.
     pub timeout: Duration,
-    /// The answer is awaited by a task of the workers that no slow client can hold up, so a read needs none of its own.
+    /// The answer is awaited by a task of the workers that no slow client can hold up, so [`Node::txn`] needs none of its own. That
+    /// task must poll a write to its end, even if the client has left.
     pub has_task: bool,
 }
 

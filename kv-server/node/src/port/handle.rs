@@ -141,11 +141,6 @@ impl PortNode {
         started.map_err(|_| starting())
     }
 
-    /// Begins a request that the task of its caller serves.
-    pub(super) async fn call(&self, mut asker: Asker) -> Result<Call, Error> {
-        Ok(self.wait_for_start(&mut asker.timeout).await?.call(asker))
-    }
-
     /// Performs a request on a worker. It ends if its answer is dropped.
     pub(super) fn ask<T, F>(
         &self,
@@ -243,7 +238,8 @@ impl Started {
         runtime.spawn("port request", request(self.call(asker)))
     }
 
-    fn call(&self, asker: Asker) -> Call {
+    /// Begins a request.
+    pub(super) fn call(&self, asker: Asker) -> Call {
         let deadline = self.server.service().runtime().now() + asker.timeout;
         Call { inside: Arc::clone(&self.inside), asker, deadline }
     }

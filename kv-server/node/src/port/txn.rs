@@ -1,31 +1,33 @@
 //! Ranges and transactions of the port's clients.
 
+use futures_util::FutureExt;
 use kv_client::api::KvError;
 use kv_port::answers::Reader;
 use kv_port::txn::{Listing, Performed, Rest, Txn, TxnError};
-use kv_port::{Asker, Error, WriteError};
+use kv_port::{Asker, WriteError};
 use rpc_core::runtime::{BoxFuture, Runtime};
 
 use super::handle::{Call, PortNode, Thread};
 
-/// Performs a transaction. Only one that writes goes on if its answer is dropped.
+/// Performs a transaction, in the task of its caller if that has one.
 pub(super) fn perform(node: &PortNode, asker: Asker, txn: Txn) -> BoxFuture<Result<Performed, TxnError>> {
-    let node = node.clone();
-    if txn.is_read_only() {
-        if !asker.has_task {
-            return Box::pin(async move { node.ask(asker, |call| read(call, txn)).await? });
-        }
-        return Box::pin(async move { read(node.call(asker).await?, txn).await? });
+    if let Some(started) = node.started().filter(|_| asker.has_task) {
+        let call = started.call(asker);
+        return if txn.is_read_only() { Box::pin(read(call, txn)) } else { Box::pin(write(call, txn)) };
     }
+    let node = node.clone();
     Box::pin(async move {
+        if txn.is_read_only() {
+            return node.ask(asker, |call| read(call, txn).map(Ok)).await?;
+        }
         let answer = node.perform(Thread::Worker, asker, |call| write(call, txn)).await?;
         answer.unwrap_or(Err(TxnError::Node(WriteError::Interrupted)))
     })
 }
 
-async fn read(call: Call, txn: Txn) -> Result<Result<Performed, TxnError>, Error> {
+async fn read(call: Call, txn: Txn) -> Result<Performed, TxnError> {
     let reader = reader(call.service().runtime(), &call.asker);
-    call.repeat(|| call.service().read_txn(call.origin(), &txn, &reader)).await
+    call.repeat(|| call.service().read_txn(call.origin(), &txn, &reader)).await?
 }
 
 async fn write(call: Call, txn: Txn) -> Result<Performed, TxnError> {
@@ -33,15 +35,17 @@ async fn write(call: Call, txn: Txn) -> Result<Performed, TxnError> {
     let reader = reader(service.runtime(), &call.asker);
     let mut attempts_left = OUTPACED_ATTEMPTS_MAX;
     loop {
-        let Some(reading) = service.prepare_txn(&txn) else {
+        if !service.writes_txns() {
             // Boxed so that the frequent requests are small.
             Box::pin(call.repeat(|| service.check_txn(call.origin(), &txn))).await?;
             return Err(TxnError::NeedsTranslation);
-        };
+        }
+        let reading = service.prepare_txn(&txn);
         attempts_left -= 1;
         let write = call.begin_write();
-        let settled =
-            write.settle(|| service.write_txn(call.origin(), &write, &txn, &reading, &reader)).await?;
+        let settled = write
+            .settle(|| service.write_txn(call.origin(), &write, &txn, reading.as_ref(), &reader))
+            .await?;
         drop(write);
         match settled {
             // The log has refused this write. The next one has newer results of its comparisons.

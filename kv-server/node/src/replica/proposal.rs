@@ -33,7 +33,7 @@ use std::io;
 use bytes::Bytes;
 use kv_client::api::{
     Caller, Denial, Expect, KEY_SIZE_MAX, KvError, Login, NAME_SIZE_MAX, ResolveRequest, Resolved, Standby,
-    Txn, Unknowable, VALUE_SIZE_MAX, WriteOp, WriteReply, WriteRequest,
+    Txn, Unknowable, VALUE_SIZE_MAX, WriteOp, WriteReply,
 };
 use kv_port::Error;
 use kv_port::alarm::Alarm;
@@ -58,25 +58,28 @@ const _: () = assert!(kv_client::api::SEQUENCE_WINDOW <= raft_node::command::SEQ
 // can set it, which `Node::write_alone` lets pass.
 const _: () = assert!(ENTRY_OVERHEAD_MAX - KEY_SIZE_MAX - COMMAND_OVERHEAD > 16 << 10);
 
+/// Name of a write, as each of its attempts carries it.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct WriteId {
+    pub(crate) cluster: u128,
+    pub(crate) session: u64,
+    pub(crate) sequence: u64,
+    /// All writes of the session with a lower sequence are answered.
+    pub(crate) floor: u64,
+}
+
 /// Attempt of a write: its name, and the digest of what the client has asked for under that name.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Attempt {
-    session: u64,
-    sequence: u64,
-    floor: u64,
+    id: WriteId,
     digest: Digest,
 }
 
 impl Attempt {
     /// Returns an attempt of `request`, which must be the same for all attempts of the write, on nodes of all versions.
-    pub(crate) fn new(
-        session: u64,
-        sequence: u64,
-        floor: u64,
-        request: &impl Serialize,
-    ) -> Result<Self, KvError> {
+    pub(crate) fn new(id: WriteId, request: &impl Serialize) -> Result<Self, KvError> {
         let digest = Digest::of(request).map_err(|error| KvError::Disk { reason: error.to_string() })?;
-        Ok(Self { session, sequence, floor, digest })
+        Ok(Self { id, digest })
     }
 
     /// Returns the bytes before the command.
@@ -101,7 +104,7 @@ impl Attempt {
         };
         if is_own || kv_client::plant::RECORD_REPLAYED.is_planted() {
             Ok(record)
-        } else if Numbering::of(self.session).has_stamp(self.sequence) {
+        } else if Numbering::of(self.id.session).has_stamp(self.id.sequence) {
             Err(KvError::Denied { reason: Denial::TOKEN_USED.to_owned() })
         } else {
             // Without a stamp, this is most likely a copy of a client. All versions open a new session after this error.
@@ -110,19 +113,20 @@ impl Attempt {
     }
 
     fn is_session_stamped(&self) -> bool {
-        Numbering::of(self.session) == Numbering::Stamped
+        Numbering::of(self.id.session) == Numbering::Stamped
     }
 }
 
 /// Proposes a write for a client, and returns its outcome.
 pub(crate) async fn write(
     node: &Node<KvMachine>,
-    request: WriteRequest,
+    id: WriteId,
+    op: WriteOp,
     sender: &Login,
     deadline: Instant,
 ) -> Result<WriteReply, Error> {
-    let WriteRequest { session, sequence, floor, op, .. } = request;
-    let attempt = Attempt::new(session, sequence, floor, &op)?;
+    let WriteId { session, sequence, floor, .. } = id;
+    let attempt = Attempt::new(id, &op)?;
     let head = &attempt.head(sender, node);
     let outcome = match op {
         WriteOp::Cas { key, expect: Expect::Value(expected), value }
@@ -224,7 +228,7 @@ pub(crate) async fn commit(
 ) -> Result<Record, KvError> {
     let command = command.encode_after(&attempt.head(sender, node));
     let command = command.map_err(|error| KvError::Disk { reason: error.to_string() })?;
-    let Attempt { session, sequence, floor, .. } = attempt;
+    let WriteId { session, sequence, floor, .. } = attempt.id;
     attempt.own_record(node.write(session, sequence, floor, command, deadline).await, node)
 }
 

@@ -1,4 +1,4 @@
-//! What every request passes: limits, rights, its turn, its count and the audit log. It does not know how a request is performed.
+//! Admission of a request: limits, rights, its turn, its count and the audit log. It does not know how a request is performed.
 
 pub(crate) mod access;
 pub(super) mod admission;

@@ -1,7 +1,6 @@
 //! Reads, writes and transactions, and the sessions that apply each write once. They know nothing of watches or members.
 
 mod bound_leases;
-pub(super) mod catch_ups;
 mod compaction;
 mod hash;
 pub(super) mod owners;

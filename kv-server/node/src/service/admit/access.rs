@@ -63,7 +63,12 @@ impl Access {
         // While authentication is off, only requests that wait may see that it is turned on. Writes are checked
         // when they are applied.
         let is_checked = is_kept || !is_root && node.look(|rows, _| auth::is_on(rows));
-        let needs = if is_checked { operation.needs(is_direct, node.level()) } else { Needs::Nothing };
+        let needs = match operation {
+            _ if !is_checked => Needs::Nothing,
+            // A client without a login may read all keys or none, so the most frequent request need not list them.
+            Operation::ReadTxn(_) if login.caller == Caller::Anyone => Needs::Root,
+            _ => operation.needs(is_direct, node.level()),
+        };
         let needs_leader = needs != Needs::Nothing && !matches!(operation, Operation::OwnSnapshot);
         Self { needs, login, is_kept, is_read: operation.is_read(), is_direct, needs_leader }
     }
@@ -144,10 +149,10 @@ impl Access {
         mut work: impl Future<Output = Result<T, impl Into<Error>>> + Unpin,
     ) -> impl Future<Output = Result<T, Error>> {
         // This is compiled for each method, and `select!` makes several times as much code.
-        let mut lost = self.is_kept.then(|| Box::pin(self.lost(node, changed)));
-        poll_fn(move |cx| match (Pin::new(&mut work).poll(cx), &mut lost) {
-            (Poll::Ready(Err(error)), _) => Poll::Ready(Err(error.into())),
-            (Poll::Ready(Ok(answer)), _) => {
+        let mut lost = None;
+        poll_fn(move |cx| match Pin::new(&mut work).poll(cx) {
+            Poll::Ready(Err(error)) => Poll::Ready(Err(error.into())),
+            Poll::Ready(Ok(answer)) => {
                 // The node may have failed while the request waited.
                 if self.is_read {
                     readiness::check_data(node)?;
@@ -157,8 +162,10 @@ impl Access {
                 }
                 Poll::Ready(Ok(answer))
             }
-            (Poll::Pending, Some(lost)) => lost.as_mut().poll(cx).map(Err),
-            (Poll::Pending, None) => Poll::Pending,
+            Poll::Pending if self.is_kept => {
+                lost.get_or_insert_with(|| Box::pin(self.lost(node, changed))).as_mut().poll(cx).map(Err)
+            }
+            Poll::Pending => Poll::Pending,
         })
     }
 

@@ -10,6 +10,7 @@ use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::Duration;
 
 use kv_client::api::{Expect, KeyRange, KvError, WriteOp};
+use kv_port::txn::is_one_key;
 use rpc_core::runtime::{Instant, Runtime};
 use tokio::sync::oneshot;
 
@@ -30,9 +31,8 @@ pub(crate) enum Load {
 }
 
 impl Load {
-    pub(crate) fn of_read(KeyRange { from, to }: &KeyRange) -> Self {
-        let is_one_key = to.as_ref().is_some_and(|to| to.strip_suffix(&[0]) == Some(from));
-        if is_one_key { Self::Key } else { Self::Range }
+    pub(crate) fn of_read(keys: &KeyRange) -> Self {
+        if is_one_key(keys) { Self::Key } else { Self::Range }
     }
 
     pub(crate) fn of_write(op: &WriteOp) -> Self {

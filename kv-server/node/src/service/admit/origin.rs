@@ -8,6 +8,8 @@ use rpc_core::rpc::Ctx;
 use rpc_core::runtime::Instant;
 use rpc_core::security::Identity;
 
+pub(crate) use crate::replica::proposal::WriteId;
+
 /// Sender of a request.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Origin<'a> {
@@ -53,16 +55,6 @@ impl<'a> From<&'a Ctx> for Origin<'a> {
     fn from(ctx: &'a Ctx) -> Self {
         Self::Call(ctx)
     }
-}
-
-/// Name of a write, as each of its attempts carries it.
-#[derive(Clone, Copy, Debug)]
-pub(crate) struct WriteId {
-    pub(crate) cluster: u128,
-    pub(crate) session: u64,
-    pub(crate) sequence: u64,
-    /// All writes of the session with a lower sequence are answered.
-    pub(crate) floor: u64,
 }
 
 /// Source of the name of a write. It is asked after the admission, so that the port's writes that wait there hold no

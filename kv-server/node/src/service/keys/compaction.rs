@@ -14,7 +14,7 @@ use crate::machine::transaction::{Rejection, TransactionAnswer, TransactionComma
 use crate::replica::{proposal, refusal};
 use crate::service::Service;
 use crate::service::admit::operation::Operation;
-use crate::service::admit::origin::{Named, Origin, WriteId};
+use crate::service::admit::origin::{Named, Origin};
 
 impl Service {
     /// Returns the outcome of a compaction if the cluster's format level keeps the log from deciding it.
@@ -50,13 +50,13 @@ impl Service {
         revision: u64,
     ) -> Result<Compaction, Error> {
         let admitted = self.admit(origin, Operation::Operate).await?;
-        let WriteId { cluster, session, sequence, floor } = name.id()?;
+        let id = name.id()?;
         let (running, deadline) = (admitted.running, admitted.deadline);
         let sender = admitted.access.login.clone();
         let work = async {
-            running.check_cluster(cluster)?;
+            running.check_cluster(id.cluster)?;
             let command = TransactionCommand::Compact(revision);
-            let attempt = proposal::Attempt::new(session, sequence, floor, &command)?;
+            let attempt = proposal::Attempt::new(id, &command)?;
             let record = proposal::commit(&running.node, attempt, command, &sender, deadline).await?;
             outcome(&record)
         };

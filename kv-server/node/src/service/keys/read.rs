@@ -8,6 +8,7 @@ use kv_client::api::{
     PAGE_KEYS_MAX, PAGE_SIZE_FULL, RangeReply, RangeRequest, ReadReply, ReadRequest, Versioned,
     VersionsReply, VersionsRequest, Wanted,
 };
+use kv_port::txn::is_one_key;
 use raft_node::machine::{VersionsRead, Written};
 use raft_node::outcome::{self, Consistency, Read};
 use rpc_core::runtime::Instant;
@@ -17,19 +18,30 @@ use crate::machine::row_key;
 use crate::service::admit::access;
 use crate::service::{Running, Service};
 
+/// Reads the present state of one key, for all doors. The item lacks a value of more than `size_max` bytes.
+pub(super) fn one_key(
+    running: &Running,
+    key: &[u8],
+    size_max: usize,
+    consistency: Consistency,
+    deadline: Instant,
+) -> impl Future<Output = Result<Read<Option<Item>>, KvError>> {
+    running.follow.read(consistency, deadline, move |rows| {
+        let Some(found) = keys::find(rows, key, rows.span().newest)? else { return Ok(None) };
+        let value = (found.version.size as usize <= size_max).then(|| found.value(rows)).transpose()?;
+        Ok(Some(into_item(found, value)))
+    })
+}
+
 pub(crate) async fn get(
     running: &Running,
     request: GetRequest,
     deadline: Instant,
 ) -> Result<GetReply, KvError> {
     let GetRequest { key, consistency } = request;
-    let find = |rows: &dyn VersionsRead| match keys::find(rows, &key, rows.span().newest)? {
-        Some(found) => {
-            Ok(Some(Versioned { value: found.value(rows)?, mod_revision: found.version.revision }))
-        }
-        None => Ok(None),
-    };
-    let Read { value, revision, age: of } = running.follow.read(consistency.into(), deadline, find).await?;
+    let Read { value, revision, age: of } =
+        one_key(running, &key, usize::MAX, consistency.into(), deadline).await?;
+    let value = value.and_then(|item| Some(Versioned { value: item.value?, mod_revision: item.modified }));
     Ok(GetReply { value, revision, age: age(of), leader: running.other_leader() })
 }
 
@@ -66,7 +78,14 @@ pub(crate) async fn read(
         return Err(no_limit());
     }
     if let Some(at) = at {
-        reach(&running, at, deadline).await?;
+        // Boxed so that the frequent requests are small.
+        Box::pin(reach(&running, at, deadline)).await?;
+    } else if what == Wanted::Values && is_one_key(&keys) {
+        let Read { value, revision, age: of } =
+            one_key(&running, &keys.from, usize::MAX, consistency.into(), deadline).await?;
+        let (count, items) = (value.is_some().into(), Vec::from_iter(value));
+        let (cluster, leader) = (running.lineage()?, running.other_leader());
+        return Ok(ReadReply { items, count, next: None, revision, cluster, age: age(of), leader });
     }
     // An earlier state does not change, so it does not matter which node reads it.
     let consistency = if at.is_some() { Consistency::Stale } else { consistency.into() };
@@ -225,9 +244,12 @@ pub(crate) fn item(rows: &dyn VersionsRead, found: &Found, with_value: bool) -> 
 
 /// Converts a key with its value to the protocol's type.
 pub(crate) fn item_of(found: &Found, value: Option<Bytes>) -> Item {
-    let version = &found.version;
+    into_item(Found::versioned(found.key.clone(), found.version), value)
+}
+
+fn into_item(Found { key, version, .. }: Found, value: Option<Bytes>) -> Item {
     Item {
-        key: found.key.clone(),
+        key,
         value,
         created: version.created,
         modified: version.revision,

@@ -2,7 +2,7 @@
 //!
 //! A transaction that only reads is answered from the state of this node. Another one goes through the log, whose
 //! record says at which revision it was performed. Its answer is then read from the history in the same way (`answer`).
-//! All reads hold a pin and take turns with the node's other work (`reading`). Long lists of keys are measured first and
+//! Except for a small `get`, all reads hold a pin and take turns with the node's other work (`reading`). Long lists of keys are measured first and
 //! loaded page by page (`listing`, `sorting`), so that an answer may be larger than the memory.
 //!
 //! Large ranges are compared before the transaction is proposed, and its entry then visits only the keys that
@@ -13,8 +13,9 @@ use std::time::Duration;
 use kv_client::api::{KvError, Login};
 use kv_port::Error;
 use kv_port::answers::{Reader, Room};
-use kv_port::txn::{Compare, Listing, Op, Performed, Rest, Txn, TxnError, is_one_key};
+use kv_port::txn::{Branch, Compare, Done, Listing, Op, Performed, Rest, Txn, TxnError, is_one_key};
 use raft_node::command::{Record, Verdict};
+use raft_node::outcome::Consistency;
 use rpc_core::runtime::Instant;
 
 use self::answer::{Answering, Outcome};
@@ -36,6 +37,7 @@ use crate::service::{Running, Service};
 
 mod answer;
 mod counts;
+mod get;
 mod listing;
 mod reading;
 mod selection;
@@ -59,22 +61,40 @@ impl Service {
         let admitted = self.admit(origin, Operation::ReadTxn(txn)).await?;
         let (running, deadline) = (admitted.running, admitted.deadline);
         let work = async {
+            let mut consistency = Consistency::Linearizable;
             if txn.is_serializable() || plant::TXN_READ_UNCONFIRMED.is_planted() && !txn.compare.is_empty() {
                 // A node that has no state yet would answer that there are no keys.
                 running.cluster()?;
-            } else {
-                self.catch_up_together(running, deadline).await?;
+                consistency = Consistency::Stale;
             }
-            // A new copy that begins after this ends the pin of the reading.
-            running.follow.check_readable()?;
-            let reading = Reading::begin(&running.node, &self.readings, txn);
-            let revision = reading.newest();
-            let outcome = Outcome { seen: revision, revision, path: None };
-            let branch =
-                Answering::new(running, reading, reader.clone(), outcome, deadline).branch(txn).await;
-            Ok::<_, Error>(branch.map(|branch| Performed { revision, branch }))
+            if let Some(key) = get::key_of(txn) {
+                if let Some(performed) = get::answer(running, key, consistency, deadline).await? {
+                    return Ok(Ok(performed));
+                }
+            } else if consistency == Consistency::Linearizable {
+                running.follow.catch_up(deadline).await?;
+            }
+            // Boxed so that a get is small.
+            Box::pin(self.read_applied(running, txn, reader, deadline)).await
         };
         admitted.serve_as(work, summary_of_read).await
+    }
+
+    /// Answers a transaction that only reads from the state that this node has applied.
+    async fn read_applied(
+        &self,
+        running: &Running,
+        txn: &Txn,
+        reader: &Reader,
+        deadline: Instant,
+    ) -> Result<Settled, Error> {
+        // A new copy that begins after this ends the pin of the reading.
+        running.follow.check_readable()?;
+        let reading = Reading::begin(&running.node, &self.readings, txn);
+        let revision = reading.newest();
+        let outcome = Outcome { seen: revision, revision, path: None };
+        let branch = Answering::new(running, reading, reader.clone(), outcome, deadline).branch(txn).await;
+        Ok(branch.map(|branch| Performed { revision, branch }))
     }
 
     /// Reads the next page of a list into `room`. The request was authorized with its first page.
@@ -94,13 +114,18 @@ impl Service {
         Ok(page)
     }
 
-    /// Prepares a transaction that writes. Returns `None` while the cluster's format has no such transactions.
-    ///
-    /// The result keeps the revisions for the answer. It serves all attempts, because the first one may be the one that is
-    /// applied.
+    /// Returns whether the cluster's format has such transactions that write.
+    pub(crate) fn writes_txns(&self) -> bool {
+        self.running.get().is_some_and(|running| running.node.level() >= LEVEL_TXN)
+    }
+
+    /// Keeps the revisions for the answer to a transaction that writes, unless it is a put whose record says everything. The result
+    /// serves all attempts, because the first one may be the one that is applied.
     pub(crate) fn prepare_txn(&self, txn: &Txn) -> Option<Reading> {
-        let node = &self.running.get()?.node;
-        (node.level() >= LEVEL_TXN).then(|| Reading::begin(node, &self.readings, txn))
+        if txn.compare.is_empty() && matches!(&txn.success[..], [Op::Put(put)] if !put.previous) {
+            return None;
+        }
+        Some(Reading::begin(&self.running.get()?.node, &self.readings, txn))
     }
 
     /// Checks the rights for all keys of a transaction, which its translation for an earlier format may not name.
@@ -114,7 +139,7 @@ impl Service {
         origin: Origin<'_>,
         name: &dyn Named,
         txn: &Txn,
-        reading: &Reading,
+        reading: Option<&Reading>,
         reader: &Reader,
     ) -> Result<Settled, Error> {
         let admitted = self.admit(origin, Operation::WriteTxn(txn)).await?;
@@ -125,7 +150,7 @@ impl Service {
             running.check_cluster(id.cluster)?;
             let size = txn.size();
             if size > VALUE_SIZE_MAX {
-                Box::pin(self.require_level(running, LEVEL_HUGE, deadline)).await?;
+                self.require_level(running, LEVEL_HUGE, deadline).await?;
             }
             self.check_room(running, Some(size).filter(|_| !txn.frees_space()), deadline).await?;
             let record = self.propose_txn(running, id, txn, &login, deadline).await?;
@@ -187,22 +212,30 @@ async fn settled(
     running: &Running,
     record: &Record,
     txn: &Txn,
-    reading: &Reading,
+    reading: Option<&Reading>,
     reader: &Reader,
     deadline: Instant,
 ) -> Result<Settled, Error> {
     let revision = record.revision;
-    let (seen, path) = match TransactionAnswer::decode(&record.detail) {
+    if record.verdict == Verdict::RolledBack {
         // Somebody has resolved the write before it arrived.
-        _ if record.verdict == Verdict::RolledBack => return Ok(Err(KvError::Deadline.into())),
-        Some(TransactionAnswer::Performed { seen, path, .. }) => (seen, path),
-        Some(TransactionAnswer::Refused(rejection)) => return Ok(Err(refused(rejection))),
+        return Ok(Err(KvError::Deadline.into()));
+    }
+    if reading.is_none() && TransactionAnswer::is_performed(&record.detail) {
+        let results = vec![Done::Put { revision, previous: Listing::default() }];
+        return Ok(Ok(Performed { revision, branch: Branch { held: true, results } }));
+    }
+    let (seen, path, reading) = match (TransactionAnswer::decode(&record.detail), reading) {
+        (Some(TransactionAnswer::Performed { seen, path, .. }), Some(reading)) => (seen, path, reading),
+        (Some(TransactionAnswer::Refused(rejection)), _) => return Ok(Err(refused(rejection))),
         // A newer version has encoded the result.
         _ => return Err(KvError::Unknown.into()),
     };
     let path: Vec<_> = Path::numbers(&path).collect();
     let outcome = Outcome { seen, revision, path: Some(path.into_iter()) };
-    match Answering::new(running, reading.clone(), reader.clone(), outcome, deadline).branch(txn).await {
+    let mut answering = Answering::new(running, reading.clone(), reader.clone(), outcome, deadline);
+    // Boxed so that a put is small.
+    match Box::pin(answering.branch(txn)).await {
         Ok(branch) => Ok(Ok(Performed { revision, branch })),
         Err(TxnError::RevisionLost) if revision == seen => Ok(Err(TxnError::RevisionLost)),
         Err(TxnError::RevisionLost) => Ok(Err(TxnError::Unanswered { revision })),

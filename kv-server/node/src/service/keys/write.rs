@@ -57,14 +57,13 @@ impl Service {
         op: WriteOp,
     ) -> Result<WriteAnswer, Error> {
         let admitted = self.admit(origin, Operation::Write(&op)).await?;
-        let WriteId { cluster, session, sequence, floor } = name.id()?;
-        let request = WriteRequest { cluster, session, sequence, floor, op };
+        let id = name.id()?;
         let (running, deadline) = (admitted.running, admitted.deadline);
-        let (login, put) = (admitted.access.login.clone(), access::put_key(&request.op));
-        let owned = self.check_session(&admitted, request.session).await;
+        let (login, put) = (admitted.access.login.clone(), access::put_key(&op));
+        let owned = self.check_session(&admitted, id.session).await;
         let work = async {
             owned?;
-            let mut answer = write(self, running, request, &login, deadline).await?;
+            let mut answer = write(self, running, id, op, &login, deadline).await?;
             access::hide_written(&running.node, &login, put.as_ref(), &mut answer.reply);
             Ok::<_, Error>(answer)
         };
@@ -153,26 +152,30 @@ pub(crate) async fn close_session(
 async fn write(
     service: &Service,
     running: &Running,
-    request: WriteRequest,
+    id: WriteId,
+    op: WriteOp,
     sender: &Login,
     deadline: Instant,
 ) -> Result<WriteAnswer, Error> {
-    running.check_cluster(request.cluster)?;
-    if is_large(&request.op) {
+    running.check_cluster(id.cluster)?;
+    if is_large(&op) {
         service.require_level(running, LEVEL_LARGE, deadline).await?;
     }
-    let frees_space = match &request.op {
+    let frees_space = match &op {
         WriteOp::Put { .. } | WriteOp::Cas { .. } => false,
         WriteOp::Delete { .. } => true,
         WriteOp::Txn(txn) => txn.changes.iter().all(|(_, value)| value.is_none()),
     };
-    service.check_room(running, Some(size_of(&request.op)).filter(|_| !frees_space), deadline).await?;
-    if proposal::needs_leader(&running.node, &request.op)
+    service.check_room(running, Some(size_of(&op)).filter(|_| !frees_space), deadline).await?;
+    if proposal::needs_leader(&running.node, &op)
         && let Some(leader) = running.node.leader_address()
     {
-        return Ok(ask_leader(running, leader, request, sender, deadline).await?);
+        let WriteId { cluster, session, sequence, floor } = id;
+        let request = WriteRequest { cluster, session, sequence, floor, op };
+        // Boxed because it is large, and few writes need it.
+        return Ok(Box::pin(ask_leader(running, leader, request, sender, deadline)).await?);
     }
-    let reply = proposal::write(&running.node, request, sender, deadline).await?;
+    let reply = proposal::write(&running.node, id, op, sender, deadline).await?;
     Ok(WriteAnswer { reply, leader: running.other_leader() })
 }
 
@@ -240,8 +243,11 @@ pub(crate) async fn commit(
     service.require_level(running, level, deadline).await?;
     let size = Some(request.transaction.size()).filter(|_| !frees_space(&request.transaction));
     service.check_room(running, size, deadline).await?;
-    let CommitRequest { session, sequence, floor, transaction, .. } = request;
-    let attempt = proposal::Attempt::new(session, sequence, floor, &(&transaction, &terms, is_bound))?;
+    let CommitRequest { cluster, session, sequence, floor, transaction } = request;
+    let attempt = proposal::Attempt::new(
+        WriteId { cluster, session, sequence, floor },
+        &(&transaction, &terms, is_bound),
+    )?;
     let terms = match terms {
         None if is_bound && transaction.grant_ms.is_some() => {
             bound_leases::terms(&service.runtime, &running.node)?

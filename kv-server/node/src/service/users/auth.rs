@@ -64,16 +64,16 @@ impl Service {
         change: AuthChange,
     ) -> Result<AuthChanged, Error> {
         let admitted = self.admit(origin, Operation::AuthChange(&change)).await?;
-        let WriteId { cluster, session, sequence, floor } = name.id()?;
+        let id = name.id()?;
         let (running, deadline) = (admitted.running, admitted.deadline);
         let sender = admitted.access.login.clone();
-        let owned = self.check_session(&admitted, session).await;
+        let owned = self.check_session(&admitted, id.session).await;
         let work = async {
             owned?;
-            running.check_cluster(cluster)?;
+            running.check_cluster(id.cluster)?;
             let has_key = matches!(change, AuthChange::SetKey { .. });
             self.require_level(running, if has_key { LEVEL_KEYS } else { LEVEL_USERS }, deadline).await?;
-            let attempt = proposal::Attempt::new(session, sequence, floor, &without_password(&change))?;
+            let attempt = proposal::Attempt::new(id, &without_password(&change))?;
             let command = TransactionCommand::Auth(self.command(running, change, deadline).await?);
             changed(&proposal::commit(&running.node, attempt, command, &sender, deadline).await?)
         };

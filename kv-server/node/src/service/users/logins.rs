@@ -48,7 +48,11 @@ impl Service {
     /// As [`Service::identify`], without waiting. Returns `None` if the node must catch up to tell: it may not know the
     /// token yet, or that authentication was turned on or off.
     pub(crate) fn known_login(&self, token: &str) -> Option<Login> {
-        let login = self.identify_locally(self.running.get()?, token).ok()?;
+        let running = self.running.get()?;
+        if token.is_empty() && !running.node.look(|rows, _| auth::is_on(rows)) {
+            return Some(Caller::Anyone.into());
+        }
+        let login = self.identify_locally(running, token).ok()?;
         (login.caller != Caller::Anyone || !tokens::is_well_formed(token)).then_some(login)
     }
 

@@ -153,6 +153,9 @@ impl<C: Copy + Ord, W> FairQueue<C, W> {
         self.in_flight += flow.in_flight;
         if let Some((&ticket, _)) = flow.waiting.first_key_value() {
             self.order.insert((flow.next, ticket, client));
+        } else if flow.in_flight == 0 && self.order.is_empty() {
+            // Nobody waits, so there is no turn to remember.
+            self.flows.remove(&client);
         } else if flow.in_flight == 0 {
             self.idle.insert((flow.next, client));
         }

@@ -8,7 +8,7 @@ use super::reading::{Noted, PAGE_SIZE, Reading};
 use crate::machine::walk::Visited;
 
 /// Size in bytes of the keys of an answer that the charge for its request covers.
-const FREE_SIZE: usize = 4 << 10;
+pub(super) const FREE_SIZE: usize = 4 << 10;
 /// Least number of bytes by which the room of a page grows.
 const GROWTH_MIN: usize = 16 << 10;
 /// Memory of a key in a page besides its size on the wire, in bytes.
