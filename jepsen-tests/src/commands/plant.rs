@@ -115,6 +115,10 @@ fn start(bug: &Bug, args: &Args) -> io::Result<Child> {
         // A seed has only a few of these long faults, and most kinds change no claim.
         command.args(["--faults", "stalled-disk,partition,bridge"]);
     }
+    if bug.name == "two-are-a-quorum" {
+        // It takes a leader that is cut off together with one follower.
+        command.args(["--nodes", "5", "--faults", "partition"]);
+    }
     command.env(plant::VARIABLE, bug.name).env("KV_LOG", "off");
     command.stdout(Stdio::piped()).stderr(Stdio::null()).spawn()
 }

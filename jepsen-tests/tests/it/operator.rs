@@ -51,7 +51,7 @@ fn a_restore_that_waits_for_a_choice_reaches_an_emptied_member_before_that_found
 
 #[test]
 fn an_import_that_is_interrupted_after_its_record_begins_again() {
-    passes_with(164, &["restores member/ everywhere", r#""ETCD-TAKEOVER", "UNFINISHED""#]);
+    passes_with(53, &["restores member/ everywhere", r#""ETCD-TAKEOVER", "UNFINISHED""#]);
 }
 
 #[test]
