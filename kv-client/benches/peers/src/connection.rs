@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use anyhow::{Context, Result, bail, ensure};
 use h2::client::{self, ResponseFuture, SendRequest};
 use h2::{RecvStream, SendStream};
-use http::header::{CONTENT_TYPE, TE};
+use http::header::{CONTENT_TYPE, TE, USER_AGENT};
 use http::uri::{Authority, PathAndQuery, Scheme};
 use http::{HeaderMap, HeaderValue, Request, Uri};
 use prost::Message;
@@ -70,6 +70,7 @@ impl Connection {
         let request = Request::post(uri.path_and_query(PathAndQuery::from_static(path)).build()?)
             .header(CONTENT_TYPE, HeaderValue::from_static("application/grpc"))
             .header(TE, HeaderValue::from_static("trailers"))
+            .header(USER_AGENT, HeaderValue::from_static("grpc-benchmark"))
             .body(())?;
         let (answer, sending) = self.requests.clone().ready().await?.send_request(request, false)?;
         Ok((sending, Answers { head: Some(answer), body: None, buffer: BytesMut::new() }))

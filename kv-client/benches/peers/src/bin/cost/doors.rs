@@ -1,0 +1,164 @@
+//! Callers of each protocol.
+
+use anyhow::{Result, ensure};
+use bytes::Bytes;
+use clap::ValueEnum;
+use futures_util::future::try_join_all;
+use http::Method;
+use http_body_util::{BodyExt, Full};
+use hyper::client::conn::http1::{self, SendRequest};
+use hyper_util::rt::TokioIo;
+use kv_client::{Client, Outcome};
+use peers::connection::Connection;
+use peers::message::{Done, PutRequest, RangeRequest, RangeResponse};
+use tokio::net::TcpStream;
+
+/// Value of all keys.
+pub const VALUE: &[u8] = &[b'v'; 256];
+/// Number of requests in a measurement with many callers. Their puts fill several saves of the state.
+const REQUEST_COUNT: u32 = 6_400;
+/// Maximum number of requests of one caller.
+const WAVE_COUNT_MAX: u32 = 300;
+/// Number of requests of each caller before a measurement.
+const WARM_UP_COUNT: u32 = 8;
+
+/// Addresses of one node.
+#[derive(Clone, PartialEq, Eq)]
+pub struct Addresses {
+    pub udp: String,
+    pub http: String,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+pub enum Door {
+    /// etcd's API, on one connection.
+    Grpc,
+    /// Plain HTTP/1.1, with a connection for each caller.
+    Plain,
+    /// The store's own protocol, with one client.
+    Udp,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+pub enum Request {
+    Get,
+    Put,
+}
+
+/// Callers that send their requests in waves: all at once, when all have their last answers. The nodes' batches then depend
+/// little on the speed of the machine.
+pub struct Callers {
+    request: Request,
+    callers: Vec<Caller>,
+}
+
+impl Callers {
+    /// Connects the callers, creates their keys, and sends the first requests.
+    pub async fn warm_up(door: Door, request: Request, count: u32, node: &Addresses) -> Result<Self> {
+        let mut callers: Vec<Caller> = Vec::new();
+        for number in 0..count {
+            let link = match callers.first().map(|first| &first.link) {
+                Some(Link::Grpc(shared)) => Link::Grpc(shared.clone()),
+                Some(Link::Udp(shared)) => Link::Udp(shared.clone()),
+                Some(Link::Plain(_)) | None => Link::open(door, node).await?,
+            };
+            callers.push(Caller { key: format!("cost/{number}"), link });
+        }
+        let mut callers = Self { request, callers };
+        callers.send(Request::Put, 1).await?;
+        callers.send(request, WARM_UP_COUNT).await?;
+        Ok(callers)
+    }
+
+    /// Sends the requests of a measurement, and returns their number.
+    pub async fn run(&mut self) -> Result<f64> {
+        let caller_count = u32::try_from(self.callers.len())?;
+        let wave_count = (REQUEST_COUNT / caller_count).min(WAVE_COUNT_MAX);
+        self.send(self.request, wave_count).await?;
+        Ok(f64::from(wave_count * caller_count))
+    }
+
+    async fn send(&mut self, request: Request, wave_count: u32) -> Result<()> {
+        for _ in 0..wave_count {
+            match request {
+                Request::Get => try_join_all(self.callers.iter_mut().map(Caller::get)).await?,
+                Request::Put => try_join_all(self.callers.iter_mut().map(Caller::put)).await?,
+            };
+        }
+        Ok(())
+    }
+}
+
+struct Caller {
+    key: String,
+    link: Link,
+}
+
+enum Link {
+    Grpc(Connection),
+    Plain(SendRequest<Full<Bytes>>),
+    Udp(Client),
+}
+
+impl Link {
+    async fn open(door: Door, node: &Addresses) -> Result<Self> {
+        Ok(match door {
+            Door::Grpc => Self::Grpc(Connection::open(&node.http).await?),
+            Door::Plain => {
+                let stream = TcpStream::connect(&node.http).await?;
+                stream.set_nodelay(true)?;
+                let (sender, connection) = http1::handshake(TokioIo::new(stream)).await?;
+                tokio::spawn(connection);
+                Self::Plain(sender)
+            }
+            Door::Udp => Self::Udp(Client::connect([node.udp.as_str()]).await?),
+        })
+    }
+}
+
+impl Caller {
+    async fn get(&mut self) -> Result<()> {
+        let key = self.key.clone();
+        let value = match &mut self.link {
+            Link::Grpc(connection) => {
+                let request = RangeRequest { key: key.into(), ..RangeRequest::default() };
+                let mut answer: RangeResponse = connection.ask("/etcdserverpb.KV/Range", &request).await?;
+                answer.kvs.pop().map(|found| found.value)
+            }
+            Link::Plain(sender) => Some(ask_plain(sender, Method::GET, &key, Bytes::new()).await?),
+            Link::Udp(client) => client.get(key).await?.value.map(|found| found.value),
+        };
+        ensure!(value.as_deref() == Some(VALUE), "a get returned another value");
+        Ok(())
+    }
+
+    async fn put(&mut self) -> Result<()> {
+        let (key, value) = (self.key.clone(), Bytes::from_static(VALUE));
+        match &mut self.link {
+            Link::Grpc(connection) => {
+                let request = PutRequest { key: key.into(), value, prev_kv: false };
+                connection.ask::<Done>("/etcdserverpb.KV/Put", &request).await?;
+            }
+            Link::Plain(sender) => drop(ask_plain(sender, Method::PUT, &key, value).await?),
+            Link::Udp(client) => {
+                let outcome = client.put(key, value).await;
+                ensure!(matches!(outcome, Outcome::Committed { .. }), "a put ended as {outcome:?}");
+            }
+        }
+        Ok(())
+    }
+}
+
+async fn ask_plain(
+    sender: &mut SendRequest<Full<Bytes>>,
+    method: Method,
+    key: &str,
+    body: Bytes,
+) -> Result<Bytes> {
+    let request =
+        http::Request::builder().method(method).uri(format!("/kv/{key}")).header("host", "127.0.0.1");
+    sender.ready().await?;
+    let answer = sender.send_request(request.body(Full::new(body))?).await?;
+    ensure!(answer.status().is_success(), "the node answered {}", answer.status());
+    Ok(answer.into_body().collect().await?.to_bytes())
+}

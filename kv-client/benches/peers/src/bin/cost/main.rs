@@ -1,0 +1,164 @@
+//! Counts what one request costs the nodes. Unlike rates, these counts repeat closely enough to show a small change.
+//!
+//! README.md describes the method.
+
+mod callgrind;
+mod doors;
+mod floor;
+mod nodes;
+mod table;
+
+use std::path::{Path, PathBuf};
+use std::time::{Duration, Instant};
+use std::{env, fs};
+
+use anyhow::{Result, ensure};
+use clap::{Parser, ValueEnum};
+use peers::processes;
+use tokio::time::sleep;
+
+use crate::doors::{Callers, Door, Request};
+use crate::nodes::{Nodes, Receiver, Tool};
+use crate::table::{Cost, Load};
+
+/// Time in which the nodes' work without requests is measured.
+const IDLE_TIME: Duration = Duration::from_secs(3);
+
+/// Counts the instructions, allocations, system calls and wake-ups of a request
+#[derive(Debug, Parser)]
+struct Options {
+    /// Nodes that receive the requests.
+    #[arg(long, value_enum, value_delimiter = ',', default_values_t = Receiver::value_variants().to_vec())]
+    at: Vec<Receiver>,
+    /// Protocols.
+    #[arg(long, value_enum, value_delimiter = ',', default_values_t = Door::value_variants().to_vec())]
+    doors: Vec<Door>,
+    /// Kinds of requests.
+    #[arg(long, value_enum, value_delimiter = ',', default_values_t = Request::value_variants().to_vec())]
+    requests: Vec<Request>,
+    /// Numbers of callers.
+    #[arg(long, value_delimiter = ',', default_values_t = [1, 64], value_parser = clap::value_parser!(u32).range(1..=1_000))]
+    callers: Vec<u32>,
+    /// Our server, with its symbols; the default is the release build of this checkout.
+    #[arg(long, value_name = "PROGRAM", default_value = "../../../target/release/kv-server")]
+    kv_server: PathBuf,
+    /// Fail if a row has over 5 % more instructions than in this earlier output.
+    #[arg(long, value_name = "FILE")]
+    check: Option<PathBuf>,
+    /// Keep the profile of each row and node in this folder, for callgrind_annotate.
+    #[arg(long, value_name = "FOLDER")]
+    profiles: Option<PathBuf>,
+    /// Folder on a disk. The data of all nodes is in a temporary folder below it.
+    #[arg(long, default_value_os_t = env::temp_dir())]
+    folder: PathBuf,
+    /// First of six ports on 127.0.0.1.
+    #[arg(long, default_value_t = 22_100)]
+    port: u16,
+    /// Be the server of the floor at this address.
+    #[arg(long, hide = true)]
+    serve_floor: Option<String>,
+}
+
+impl Options {
+    fn loads(&self, receiver: Receiver) -> Vec<Load> {
+        let mut loads = Vec::new();
+        for &door in &self.doors {
+            for &request in &self.requests {
+                let is_possible = match receiver {
+                    Receiver::Floor => (door, request) == (Door::Grpc, Request::Get),
+                    // Our client moves to the leader.
+                    Receiver::Follower => door != Door::Udp,
+                    Receiver::Single | Receiver::Leader => true,
+                };
+                if is_possible {
+                    loads.extend(self.callers.iter().map(|&callers| Load {
+                        receiver,
+                        door,
+                        request,
+                        callers,
+                    }));
+                }
+            }
+        }
+        loads
+    }
+}
+
+fn main() -> Result<()> {
+    let options = Options::parse();
+    // The processes die with the thread that started them, which must be this one.
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
+    match &options.serve_floor {
+        Some(address) => runtime.block_on(floor::serve(address)),
+        None => runtime.block_on(measure(options)),
+    }
+}
+
+async fn measure(options: Options) -> Result<()> {
+    let record = options.check.as_ref().map(fs::read_to_string).transpose()?;
+    processes::end_on_signals()?;
+    let folder = processes::folder(&options.folder)?;
+
+    println!("{}", table::HEAD);
+    let mut complaints = Vec::new();
+    for &receiver in &options.at {
+        let wake_ups = count_wake_ups(&options, receiver, folder.path()).await?;
+        let work = count_work(&options, receiver, folder.path()).await?;
+        for ((load, work), wake_ups) in options.loads(receiver).into_iter().zip(work).zip(wake_ups) {
+            let cost = Cost { load, work, wake_ups };
+            println!("{cost}");
+            complaints.extend(record.as_ref().and_then(|record| cost.check(record).err()));
+        }
+    }
+    ensure!(complaints.is_empty(), "{}", complaints.join("\n"));
+    Ok(())
+}
+
+/// Returns the wake-ups per request of each load. valgrind runs one thread at a time, so these nodes run without it.
+async fn count_wake_ups(options: &Options, receiver: Receiver, folder: &Path) -> Result<Vec<f64>> {
+    let nodes = Nodes::start(receiver, Tool::None, &options.kv_server, folder, options.port).await?;
+    let mut counts = Vec::new();
+    for load in options.loads(receiver) {
+        let mut callers =
+            Callers::warm_up(load.door, load.request, load.callers, &nodes.target().await?).await?;
+        let before = nodes.wake_ups()?;
+        let request_count = callers.run().await?;
+        counts.push(nodes.wake_ups()?.saturating_sub(before) as f64 / request_count);
+    }
+    Ok(counts)
+}
+
+/// Returns the work per request of each load, without what idle nodes do in the same time.
+async fn count_work(options: &Options, receiver: Receiver, folder: &Path) -> Result<Vec<callgrind::Work>> {
+    let mut nodes = Nodes::start(receiver, Tool::Callgrind, &options.kv_server, folder, options.port).await?;
+    let mut measured = Vec::new();
+    for load in options.loads(receiver) {
+        let target = nodes.target().await?;
+        let mut callers = Callers::warm_up(load.door, load.request, load.callers, &target).await?;
+        nodes.take_profiles()?;
+        let begun = Instant::now();
+        let request_count = callers.run().await?;
+        let profiles = nodes.take_profiles()?;
+        let time = begun.elapsed();
+        ensure!(nodes.target().await? == target, "the leader has changed, so the machine is too busy");
+
+        if let Some(kept) = &options.profiles {
+            fs::create_dir_all(kept)?;
+            for (node, profile) in profiles.iter().enumerate() {
+                fs::copy(profile, kept.join(format!("{}.{node}", load.words().join("-"))))?;
+            }
+        }
+        measured.push((callgrind::read(&profiles)?, time, request_count));
+    }
+
+    nodes.take_profiles()?;
+    let begun = Instant::now();
+    sleep(IDLE_TIME).await;
+    let profiles = nodes.take_profiles()?;
+    let idle_time = begun.elapsed();
+    let idle = callgrind::read(&profiles)?;
+    let per_request = measured.into_iter().map(|(work, time, request_count)| {
+        work.combine(idle, |work, idle| (work - idle * time.div_duration_f64(idle_time)) / request_count)
+    });
+    Ok(per_request.collect())
+}
