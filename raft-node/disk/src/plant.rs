@@ -1,6 +1,6 @@
 //! Bugs of the real disk that can be planted ([`rpc_core::plant`]). Simulated nodes find [`SIMULATED`]. The seeds
-//! of the store alone (`sim::journaled::tests`) also find [`FILE_REUSED_EARLY`], [`VALUES_NOT_SYNCED`] and
-//! [`GROUP_FORGOTTEN`]. Only real power cuts find the others.
+//! of the store alone (`sim::journaled::tests`) also find `FILE_REUSED_EARLY`, `VALUES_NOT_SYNCED` and
+//! `GROUP_FORGOTTEN`. Only real power cuts find the others.
 
 use rpc_core::plant::Bug;
 

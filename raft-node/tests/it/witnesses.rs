@@ -35,7 +35,7 @@ fn started(seed: u64, count: u64, level: u8) -> (Cluster, u64, Session) {
 /// Returns the counter at a node, and the number of whole round trips that the read took.
 fn timed_read(cluster: &Cluster, number: u64) -> (u64, u128) {
     let began = cluster.world.now();
-    let value = read(cluster, number, Consistency::Linearizable, PATIENCE).unwrap().value;
+    let value = read(cluster, number, Consistency::Linearizable, PATIENCE).expect("the read is served").value;
     (value, (cluster.world.now() - began).as_micros() / (2 * WAY.as_micros()))
 }
 
