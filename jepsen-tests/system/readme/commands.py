@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import re
+import shlex
 from dataclasses import dataclass
 
 from rig import TOP
@@ -30,3 +31,13 @@ def commands(heading: str) -> list[Command]:
             found.append(Command(text.strip(), int(code[1]) if code else 0))
     assert found, f"the section {heading!r} has no commands"
     return found
+
+
+def checked(line: str) -> str:
+    """Returns a line that ends the shell unless it does what its comment says."""
+    command, _, comment = line.partition(" # ")
+    if code := re.match(r"exit code (\d+)", comment):
+        return f'code=0; {command} || code=$?; [ "$code" = {code[1]} ]'
+    if comment.startswith("prints "):
+        return f'[ "$({command})" = {shlex.quote(comment.removeprefix("prints "))} ]'
+    return command

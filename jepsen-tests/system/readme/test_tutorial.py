@@ -2,22 +2,13 @@
 
 import os
 import re
-import shlex
 
 import pytest
 from rig import TOP, Rig
 
+from .commands import checked
+
 pytestmark = [pytest.mark.gate, pytest.mark.namespaces]
-
-
-def checked(line: str) -> str:
-    """Returns a line that ends the shell unless it does what its comment says."""
-    command, _, comment = line.partition(" # ")
-    if code := re.match(r"exit code (\d+)", comment):
-        return f'code=0; {command} || code=$?; [ "$code" = {code[1]} ]'
-    if comment.startswith("prints "):
-        return f'[ "$({command})" = {shlex.quote(comment.removeprefix("prints "))} ]'
-    return command
 
 
 def test_the_tutorial(rig: Rig) -> None:
