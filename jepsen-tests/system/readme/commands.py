@@ -20,16 +20,21 @@ class Command:
     code: int
 
 
+def lines(heading: str) -> list[str]:
+    """Returns the lines for the shell in the section with this heading."""
+    section = (TOP / "README.md").read_text().split(f"\n## {heading}\n")[1].split("\n## ")[0]
+    blocks = re.findall(r"^```sh\n(.*?)^```", section, re.MULTILINE | re.DOTALL)
+    assert blocks, f"the section {heading!r} has no commands"
+    return "".join(blocks).splitlines()
+
+
 def commands(heading: str) -> list[Command]:
     """Returns the commands in the section with this heading."""
-    section = (TOP / "README.md").read_text().split(f"\n## {heading}\n")[1].split("\n## ")[0]
     found = []
-    for block in re.findall(r"^```sh\n(.*?)^```", section, re.MULTILINE | re.DOTALL):
-        for line in block.splitlines():
-            text, _, comment = line.partition(" #")
-            code = re.search(r"exit code (\d+)", comment)
-            found.append(Command(text.strip(), int(code[1]) if code else 0))
-    assert found, f"the section {heading!r} has no commands"
+    for line in lines(heading):
+        text, _, comment = line.partition(" #")
+        code = re.search(r"exit code (\d+)", comment)
+        found.append(Command(text.strip(), int(code[1]) if code else 0))
     return found
 
 

@@ -1,9 +1,11 @@
-"""The sections "Start" and "Test it". deploy/test_compose.py types "Three containers"."""
+"""The sections "Start", "Test it" and "See a rollback". deploy/test_compose.py types "Three containers"."""
+
+import os
 
 import pytest
 from rig import TOP, Rig
 
-from .commands import BUILD_SECONDS, Command, commands
+from .commands import BUILD_SECONDS, Command, checked, commands, lines
 
 pytestmark = [pytest.mark.gate, pytest.mark.namespaces, pytest.mark.timeout(BUILD_SECONDS)]
 
@@ -24,6 +26,18 @@ def test_the_first_steps(rig: Rig) -> None:
     nodes.wait_for_output("^ready: ", BUILD_SECONDS)
     for command in others:
         type_line(rig, command)
+    nodes.stop()
+
+
+def test_the_rollback(rig: Rig) -> None:
+    nodes = rig.start("dev", rig.kv_server, "dev", "--data", rig.folder)
+    nodes.wait_for_output("^ready: ")
+    pid = nodes.wait_for_output(r"^node 1 +pid (\d+)")[1]
+
+    script = "\n".join(checked(line) for line in lines("See a rollback")).replace("=PID", f"={pid}")
+    env = {"PATH": f"{rig.programs}:{os.environ['PATH']}"}
+    ended = rig.run("bash", "-exc", script, env=env, cwd=TOP, seconds=300)
+    ended.expect(matches="^unknown$", says="not committed: rolled back at revision")
     nodes.stop()
 
 
