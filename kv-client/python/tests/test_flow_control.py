@@ -327,9 +327,12 @@ class Operations(unittest.TestCase):
             await asleep(client, "a")
         await kv.delete("gone/claims/a")
 
+        reasons = ["no car"]
+
         async def cancel_and_claim(records: store.Store, *arguments: Any) -> Any:
-            if logs.output:
-                await client.cancel("a", "no car")
+            # Only once: the worker tries another claim after the flow is stuck, and a second cancel would resume it.
+            if logs.output and reasons:
+                await client.cancel("a", reasons.pop())
             return await claim(records, *arguments)
 
         at_once = mock.patch.object(run, "LOOKS_MAX", 0)
