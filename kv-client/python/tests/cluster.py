@@ -84,6 +84,9 @@ class Cluster:
         """No node answers, and none notices."""
         for id in self.nodes:
             self.signal(id, signal.SIGSTOP)
+        # On a busy machine, a node may answer for a while after the signal was sent.
+        for node in self.nodes.values():
+            os.waitid(os.P_PID, node.pid, os.WSTOPPED | os.WEXITED | os.WNOWAIT)
         try:
             yield
         finally:
