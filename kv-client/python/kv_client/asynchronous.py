@@ -5,20 +5,25 @@ from __future__ import annotations
 import asyncio
 import logging
 import os
-from typing import Any, Callable, Iterable, Mapping, Optional, Tuple, TypeVar, Union
+import weakref
+from typing import Any, Callable, Iterable, Mapping, Optional, Sequence, Tuple, TypeVar, Union
 
-from . import contract, settings
+from . import contract, increments, settings
+from .boot_timer import BootTimer
 from .candidates import Holder, Leaders, Queue
 from .contract import Bytes, Change, Condition, Conditions, Entry, Found, Values
 from .history import PastPages, Version, Versions
+from .increments import Counted, Increments
 from .items import AsyncItems, Changes, Pages, Source
 from .lease import AsyncLease, lease_id
+from .local_queue import LocalQueue
 from .lock import TTL, AsyncLead, AsyncLock, acquire, this_process
 from .nodes import Nodes
 from .outcome import (
     Committed,
     Compacted,
     CreateRevision,
+    Incremented,
     NoSuchMethod,
     NotCommitted,
     OutcomeLost,
@@ -27,7 +32,6 @@ from .outcome import (
 )
 from .pausing import never_paused
 from .pursuit import Pursuit, Tally, Unanswered
-from .rpc.errors import Code
 from .session import Session, boot_ms
 from .timeouts import to_timeout
 from .token import Token
@@ -44,11 +48,13 @@ from .transaction import (
     to_transaction,
     to_ttl_ms,
 )
+from .turns import Gate, Lanes
+from .waiting import Cursor, Waiters
 
-ROOM_PAUSE = 0.005  # seconds between looks at whether the session has room: only with 960 writes in flight
+ROOM_PAUSE = 0.005  # seconds between looks at whether the session has room: only if 960 writes have overtaken one
 BACKGROUND_MAX = 64  # requests of flows at the same time: with thousands, none would be answered in its time
-LOCK_WATCHES_MAX = 64  # held locks whose keys are watched: with thousands, their renewals would come too late
 GOODBYE = 0.1  # seconds that it may take to close the session: what the nodes do not hear, they let expire
+WIND_DOWN = 1.0  # seconds for which `close` waits until the writes of other tasks have raised their errors
 SESSION_GONE = ("session_expired", "foreign_cluster")
 
 T = TypeVar("T")
@@ -95,7 +101,11 @@ class AsyncClient:
         self._unsent: set[Token] = set()
         self._token_uses = TokenUses()
         self._background: asyncio.Semaphore  # for requests that wait for their turn before their time begins
-        self._lock_watches: asyncio.Semaphore
+        self._lanes: Lanes
+        self._candidacies: Gate
+        self._waiters: Waiters
+        self._local_queues: weakref.WeakValueDictionary[bytes, LocalQueue]  # by the name of the lock
+        self._timer = BootTimer()
         self._is_closed = False
 
     async def __aenter__(self: AnyClient) -> AnyClient:
@@ -109,8 +119,9 @@ class AsyncClient:
 
         Writes of other tasks that have no answer yet end with OutcomeUnknown, reads with RuntimeError.
         """
-        if not self._is_closed:
-            self._settle_down()
+        if self._is_closed:
+            return self._nodes.close()
+        self._settle_down()
         self._is_closed = True
         session, self._session = self._session, None
         try:
@@ -120,6 +131,8 @@ class AsyncClient:
             pass
         finally:
             self._nodes.close()
+        # They end at once. If `asyncio.run` had to cancel them, it would print a traceback for each.
+        await self._lanes.end_writes(_now() + WIND_DOWN)
 
     # --- writes -------------------------------------------------------------------------------------------------------
 
@@ -174,20 +187,37 @@ class AsyncClient:
             raise TypeError("the guard of a lock is a condition for `txn`, not for `cas`")
         return await self._write(contract.cas(key, condition, value), token, timeout)
 
+    async def increment(
+        self, key: Bytes, by: int = 1, *, token: Optional[str] = None, timeout: Optional[float] = None
+    ) -> Incremented:
+        """Adds to the decimal number in a key, exactly once. A missing key counts as 0, and a key keeps its lease.
+
+        Raises NotCommitted if the key holds other text, or if the sum does not fit into a signed 64-bit integer.
+        """
+        done = await self._increment(Transaction(), [increments.to_step(key, by)], token, timeout)
+        return Incremented(done.values[0], done.performed.revision)
+
     async def txn(
         self,
         *,
         when: Conditions = {},
         put: Values = {},
         delete: Iterable[Bytes] = (),
+        increment: Increments = {},
         lease: Optional[AsyncLease] = None,
         token: Optional[str] = None,
         timeout: Optional[float] = None,
     ) -> Committed:
         """Changes several keys at one revision if all conditions hold, else raises ConditionFailed. With a `lease`, the
-        keys that were put are removed when that ends."""
+        keys that were put are removed when that ends. `increment` adds to up to 16 keys; their new values are in
+        `incremented` of the result."""
+        attach = None if lease is None else lease_id(lease)
+        if steps := increments.to_steps(increment):
+            keys: Sequence[Bytes] = [*increment]
+            transaction = to_transaction(when, put, delete, attach, len(steps))
+            done, values = await self._increment(transaction, steps, token, timeout)
+            return Committed(done.revision, done.existed(), dict(zip(keys, values)))
         if lease is not None or contract.has_guard(when):
-            attach = None if lease is None else lease_id(lease)
             return await self._write_transaction(to_transaction(when, put, delete, attach), token, timeout)
         return await self._write(contract.txn(when, put, delete), token, timeout)
 
@@ -214,7 +244,7 @@ class AsyncClient:
         return _raised(outcome)
 
     async def _write(self, operation: Any, token: Optional[str], timeout: Optional[float]) -> Committed:
-        return await self._settle("write", {"o": operation}, contract.settled, token, timeout)
+        return await self._settle("write", {"o": operation}, lambda it: contract.settled(it["r"]), token, timeout)
 
     async def _write_transaction(
         self, transaction: Transaction, token: Optional[str], timeout: Optional[float]
@@ -230,7 +260,14 @@ class AsyncClient:
         meta: Optional[Mapping[int, Any]] = None,
     ) -> Performed:
         """Commits what `txn` cannot say. `meta`: the metadata of the call."""
-        return await self._settle("commit", {"t": transaction.to_body()}, performed, token, timeout, meta)
+        body = {"t": transaction.to_body()}
+        return await self._settle("commit", body, lambda it: performed(it["r"]), token, timeout, meta)
+
+    async def _increment(
+        self, transaction: Transaction, steps: Sequence[Any], token: Optional[str], timeout: Optional[float]
+    ) -> Counted:
+        body = {"t": transaction.to_body(), "a": steps}
+        return await self._settle("increment", body, increments.counted, token, timeout)
 
     @never_paused
     async def _settle(
@@ -246,6 +283,28 @@ class AsyncClient:
         named, deadline = None if token is None else Token.parse(token), self._deadline(timeout)
         if named and self._token_uses.is_of_another(named, body):
             raise _token_used()
+
+        lane = self._lanes.writes
+        try:
+            await lane.enter(deadline)
+        except Unavailable as error:
+            if named and named not in self._unsent:
+                raise _unknown(named) from None  # An earlier call may have sent it.
+            raise NotCommitted(error.reason, f"not committed: {error}") from None
+        try:
+            return await self._settle_in_turn(method, body, read, named, deadline, meta)
+        finally:
+            lane.give_back()
+
+    async def _settle_in_turn(
+        self,
+        method: str,
+        body: Mapping[str, Any],
+        read: Callable[[Any], Union[T, NotCommitted]],
+        named: Optional[Token],
+        deadline: float,
+        meta: Optional[Mapping[int, Any]],
+    ) -> T:
         while True:
             try:
                 write = named or await self._reserve(deadline)
@@ -256,7 +315,7 @@ class AsyncClient:
             self._unsent.discard(write)
             try:
                 session = self._session if self._session and self._session.owns(write) else None
-                request = _request(write, session, body)
+                request = _request(method, write, session, body)
                 pursuit = Pursuit(self._nodes, method, request, deadline, tally, meta)
                 outcome = await self._send(write, session, pursuit, read, is_named=named is not None)
                 if named:
@@ -282,6 +341,8 @@ class AsyncClient:
                     raise contract.lost(reason)
                 self._token_uses.note(write, body)
                 raise _unknown(write)
+            if method == "increment" and tally.lacks_method():
+                raise NotCommitted("denied", "not committed: the node runs a release without increments; upgrade it")
             # A write that only lacked a session is tried again in another one, unless its token was handed out.
             if named or not (is_taken or reason in SESSION_GONE) or _now() >= deadline:
                 raise NotCommitted(reason, f"not committed: {self._why(tally)}")
@@ -297,7 +358,7 @@ class AsyncClient:
         end = Session.give_up
         asked_ms = boot_ms()
         try:
-            outcome = await pursuit.run(lambda answer: read(answer["r"]))
+            outcome = await pursuit.run(read)
             end = Session.settle
             if session:
                 session.used_ms = asked_ms
@@ -430,10 +491,9 @@ class AsyncClient:
         if after is None:
             request = {"k": keys, "n": 1, "v": False, "c": "l"}
             after = int((await self._ask("range", request, self._deadline(None)))["r"])
-        # The time for which a node holds the question does not count as time that it takes to answer.
-        ask = self._asker("watch", None, contract.WATCH_WAIT_MS / 1000)
+        after = contract.to_revision("after", after)
         ask_part = self._asker("changes_part", None)
-        return AsyncItems(Changes(ask, ask_part, keys, contract.to_revision("after", after)))
+        return AsyncItems(Changes(lambda cursor: self._changes(cursor, "watch"), ask_part, keys, after))
 
     # --- leases -------------------------------------------------------------------------------------------------------
 
@@ -499,29 +559,44 @@ class AsyncClient:
         return AsyncItems(Leaders(self._queue(name)))
 
     def _queue(self, name: Bytes, timeout: Optional[float] = None) -> Queue:
+        return Queue(name, self._asker("read", timeout), self._changes)
+
+    def _local_queue(self, name: bytes) -> LocalQueue:
         self._settle_down()
-        changes = self._asker("changes", None, contract.WATCH_WAIT_MS / 1000)
-        return Queue(name, self._asker("read", timeout), changes, self._lock_watches)
+        return self._local_queues.setdefault(name, LocalQueue())
 
     # --- requests -----------------------------------------------------------------------------------------------------
 
-    def _asker(self, method: str, timeout: Optional[float], wait: float = 0) -> Callable[[Any], Any]:
-        return lambda argument: self._ask(method, argument, self._deadline(timeout) + wait)
+    def _asker(self, method: str, timeout: Optional[float]) -> Callable[[Any], Any]:
+        return lambda argument: self._ask(method, argument, self._deadline(timeout))
+
+    @never_paused
+    async def _changes(self, cursor: Cursor, method: str = "changes", before: bool = False) -> Mapping[str, Any]:
+        """Waits for the next changes after a cursor. Every wait of this client goes through here."""
+        self._settle_down()
+        return await self._waiters.changes(method, cursor, before)
+
+    async def _poll(self, method: str, request: Mapping[str, Any]) -> Any:
+        # The time for which a node holds the question does not count as time that it takes to answer.
+        return await self._ask(method, request, self._deadline(None) + request["w"] / 1000)
 
     @never_paused
     async def _ask(self, method: str, argument: Any, deadline: float) -> Any:
         """Asks what may be asked any number of times. Raises Unavailable or Compacted."""
         tally = Tally()
+        lane = self._lanes.of(method)
+        await lane.enter(deadline)
         try:
             return await Pursuit(self._nodes, method, lambda: argument, deadline, tally).run(lambda answer: answer)
         except Unanswered:
             refused = tally.refusal
+        finally:
+            lane.give_back()
         if self._nodes.is_closed:
             raise RuntimeError("the client was closed")
         if refused and refused.reason == "compacted":
             raise Compacted(refused.message, refused.fields["r"])
-        is_missing = tally.failure is not None and tally.failure.code == Code.METHOD_NOT_FOUND
-        kind = NoSuchMethod if is_missing else Unavailable
+        kind = NoSuchMethod if tally.lacks_method() else Unavailable
         raise kind(refused.reason if refused else "unreachable", self._why(tally))
 
     def _why(self, tally: Tally) -> str:
@@ -539,7 +614,7 @@ class AsyncClient:
         return f"no node answered (tried {tried}): are the nodes running, {key}?{self._settings_hint}"
 
     def _background_turn(self) -> asyncio.Semaphore:
-        """Limits the requests of flows, so that others, such as renewals of leases, are answered soon."""
+        """Limits the requests of flows, so that they do not time out in the queue of a lane."""
         self._settle_down()
         return self._background
 
@@ -556,7 +631,11 @@ class AsyncClient:
                 raise RuntimeError("the client belongs to another event loop: make one for each")
             self._nodes, self._opening = Nodes(self._endpoints, self._key), None
         self._home, self._background = home, asyncio.Semaphore(BACKGROUND_MAX)
-        self._lock_watches = asyncio.Semaphore(LOCK_WATCHES_MAX)
+        self._lanes = Lanes()
+        self._candidacies = Gate()
+        self._waiters = Waiters(self._nodes, self._poll)
+        self._local_queues = weakref.WeakValueDictionary()
+        self._timer = BootTimer()
 
     def _deadline(self, timeout: Optional[float]) -> float:
         if self._is_closed:
@@ -568,12 +647,13 @@ class AsyncClient:
 AnyClient = TypeVar("AnyClient", bound=AsyncClient)
 
 
-def _request(write: Token, session: Optional[Session], body: Mapping[str, Any]) -> Callable[[], Any]:
+def _request(method: str, write: Token, session: Optional[Session], body: Mapping[str, Any]) -> Callable[[], Any]:
     """Makes the request for each attempt anew: the floor rises."""
 
     def request() -> Any:
         floor = min(session.floor(), write.sequence) if session else 1
-        return {"c": write.cluster, "s": write.session, "q": write.sequence, "f": floor, **body}
+        write_id = {"c": write.cluster, "s": write.session, "q": write.sequence, "f": floor}
+        return increments.request(write_id, body) if method == "increment" else {**write_id, **body}
 
     return request
 

@@ -10,16 +10,14 @@ import re
 from collections.abc import Mapping
 from typing import Any, NamedTuple
 
-from .contract import KEY_SIZE_MAX, WATCH_WAIT_MS, Bytes, key_range, to_key
-from .items import PAGE_KEYS, Ask, Source
+from .contract import KEY_SIZE_MAX, Bytes, key_range, to_key
+from .items import PAGE_KEYS, Ask, Source, Wait
 from .outcome import Compacted, Failure, Revision, Unavailable, is_denial
 from .transaction import of_key
+from .waiting import At, Cursor
 
 NAME_SIZE_MAX = KEY_SIZE_MAX - len("/0123456789abcdef")
 RETRY_PAUSE = 0.2  # seconds after a read that failed
-
-At = Mapping[str, int]
-"""A revision of a cluster."""
 
 
 class Holder(NamedTuple):
@@ -56,17 +54,15 @@ class Blocked(NotAcquired):
 
 
 class Queue:
-    """The candidates for one name. `read` and `changes` call the methods of these names. `watches` has a permit
-    for each held lock of the client whose key may be watched."""
+    """The candidates for one name. `read` calls `kv.read`."""
 
-    def __init__(self, name: Bytes, read: Ask, changes: Ask, watches: asyncio.Semaphore) -> None:
+    def __init__(self, name: Bytes, read: Ask, wait: Wait) -> None:
         self.name = to_key(name, "name")
         if len(self.name) > NAME_SIZE_MAX:
             raise ValueError(f"name has {len(self.name)} bytes, more than the limit of {NAME_SIZE_MAX}")
         self.keys = key_range(self.name + b"/", None, None)
         self.read = read
-        self._changes = changes
-        self._watches = watches
+        self._wait = wait
 
     def key(self, lease: int) -> bytes:
         return b"%b/%x" % (self.name, lease)
@@ -124,30 +120,19 @@ class Queue:
                 pass
             await asyncio.sleep(RETRY_PAUSE)
 
-    async def until_gone(self, key: bytes, created: int, read_interval: float) -> None:
-        """Waits until the key of a holder is removed. Continues while no node answers.
-
-        A client with very many locks watches only some, and reads the keys of the others at this interval.
-        """
+    async def until_gone(self, key: bytes, created: int) -> None:
+        """Waits until the key of a holder is removed. Continues while no node answers."""
         while True:
             try:
                 page = await self.read({"k": of_key(key), "r": None, "n": 1, "w": "k", "c": "l"})
                 if [item["c"] for item in page["k"]] != [created]:
                     return
-                if self._watches.locked():
-                    await asyncio.sleep(read_interval)
-                else:
-                    async with self._watches:
-                        await self.until_changed(of_key(key), {"c": page["c"], "r": page["r"]})
+                await self.until_changed(of_key(key), {"c": page["c"], "r": page["r"]})
             except (Unavailable, Compacted):
                 await asyncio.sleep(RETRY_PAUSE)
 
     async def until_changed(self, keys: Mapping[str, Any], after: At) -> None:
-        while True:
-            reply = await self._changes({"k": keys, "r": after, "w": WATCH_WAIT_MS, "p": False})
-            if reply["c"]:
-                return
-            after = {"c": reply["u"], "r": reply["r"]}
+        await self._wait(Cursor(keys, after))
 
 
 def lease_lost() -> Unavailable:

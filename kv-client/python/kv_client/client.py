@@ -2,26 +2,27 @@
 
 from __future__ import annotations
 
-import asyncio
-import concurrent.futures
+import functools
 import os
-import threading
-from typing import Any, Coroutine, Iterable, Optional, TypeVar, Union
+import sys
+from typing import Any, Callable, Coroutine, Iterable, Optional, TypeVar, Union
 
 from .asynchronous import AsyncClient
 from .candidates import Holder
 from .contract import Bytes, Change, Condition, Conditions, Entry, Found, Values
 from .history import Version
+from .increments import Increments
 from .items import Items
-from .lease import Lease
-from .lock import TTL, Lead, Lock
-from .outcome import Committed
+from .lease import AsyncLease, Lease
+from .lock import TTL, AsyncLock, Lead, Lock
+from .loop_thread import LoopThread
+from .outcome import Committed, Incremented
 
 T = TypeVar("T")
 
 
 class Client:
-    """A client of one cluster. Many threads may share it; each process needs its own.
+    """A client of one cluster. Threads and greenlets may share it, and it keeps working after a fork.
 
     `endpoints`: nodes as `host:port`, asked in this order; one that can be reached suffices. The default is the nodes
     of `kv-server dev`.
@@ -43,13 +44,11 @@ class Client:
         config: Union[str, os.PathLike[str], None] = None,
     ) -> None:
         self._client = AsyncClient(endpoints, key_file=key_file, timeout=timeout, config=config)
-        self._process = os.getpid()
-        # What is sent to the loop is sent before it ends. A signal handler may close the client while the lock is held.
-        self._lock, self._is_open = threading.RLock(), True
-        self._loop = asyncio.new_event_loop()
-        # A daemon: a program that forgets to close the client ends all the same.
-        self._thread = threading.Thread(target=_serve, args=(self._loop, self._client), name="kv_client", daemon=True)
-        self._thread.start()
+        self._is_closed = False
+        # By process id. A fork keeps the entry of its parent: cleaning that up would use the parent's sockets.
+        self._threads: dict[int, LoopThread] = {}
+        # Now, because the first call may come from an atexit handler, where Python 3.12 starts no thread.
+        self._thread().start()
 
     def __enter__(self: AnyClient) -> AnyClient:
         return self
@@ -58,18 +57,14 @@ class Client:
         self.close()
 
     def __del__(self) -> None:
-        if getattr(self, "_is_open", False) and os.getpid() == self._process:
-            self._loop.call_soon_threadsafe(self._loop.stop)
+        if not sys.is_finalizing() and hasattr(self, "_threads"):
+            self._thread().stop()
 
     def close(self) -> None:
         """Ends the connections. Writes of other threads that have no answer yet end with OutcomeUnknown."""
-        if os.getpid() != self._process:
-            return
-        with self._lock:
-            if self._is_open:
-                self._is_open = False
-                self._loop.call_soon_threadsafe(self._loop.stop)
-        self._thread.join()
+        self._is_closed = True
+        self._thread().stop()
+        self._thread().join()
 
     # --- writes -------------------------------------------------------------------------------------------------------
 
@@ -110,21 +105,33 @@ class Client:
         """
         return self._run(self._client.cas(key, condition, value, token=token, timeout=timeout))
 
+    def increment(
+        self, key: Bytes, by: int = 1, *, token: Optional[str] = None, timeout: Optional[float] = None
+    ) -> Incremented:
+        """Adds to the decimal number in a key, exactly once. A missing key counts as 0, and a key keeps its lease.
+
+        Raises NotCommitted if the key holds other text, or if the sum does not fit into a signed 64-bit integer.
+        """
+        return self._run(self._client.increment(key, by, token=token, timeout=timeout))
+
     def txn(
         self,
         *,
         when: Conditions = {},
         put: Values = {},
         delete: Iterable[Bytes] = (),
+        increment: Increments = {},
         lease: Optional[Lease] = None,
         token: Optional[str] = None,
         timeout: Optional[float] = None,
     ) -> Committed:
         """Changes several keys at one revision if all conditions hold, else raises ConditionFailed. With a `lease`, the
-        keys that were put are removed when that ends."""
-        return self._run(
-            self._client.txn(when=when, put=put, delete=delete, lease=_source(lease), token=token, timeout=timeout)
+        keys that were put are removed when that ends. `increment` adds to up to 16 keys; their new values are in
+        `incremented` of the result."""
+        write = self._client.txn(
+            when=when, put=put, delete=delete, increment=increment, lease=_source(lease), token=token, timeout=timeout
         )
+        return self._run(write)
 
     def new_token(self, *, timeout: Optional[float] = None) -> str:
         """Names a write before it is sent: `put(key, value, token=token)`. Saved first, the token tells what became of
@@ -193,12 +200,13 @@ class Client:
     def grant(self, ttl: float, *, timeout: Optional[float] = None) -> Lease:
         """Grants a lease that lives for `ttl` seconds, and renews it in the background. Keys that are put with it are
         removed when it ends."""
-        return Lease(self._run(self._client.grant(ttl, timeout=timeout)), self._run)
+        lease = self._thread().run(self._client.grant(ttl, timeout=timeout), undo=AsyncLease.revoke)
+        return Lease(lease, self._in_this_process())
 
     def keep(self, lease: int, *, timeout: Optional[float] = None) -> Optional[Lease]:
         """Renews the lease with this id now, and then in the background; `None` if it has ended."""
         kept = self._run(self._client.keep(lease, timeout=timeout))
-        return Lease(kept, self._run) if kept else None
+        return Lease(kept, self._in_this_process()) if kept else None
 
     # --- locks and elections ------------------------------------------------------------------------------------------
 
@@ -212,7 +220,8 @@ class Client:
         `value`: tells others about the holder. The default names this process and its machine.
         Raises Unavailable if a request is refused, or if no node answers for two thirds of `ttl`.
         """
-        return Lock(self._run(self._client.lock(name, wait=wait, ttl=ttl, value=value)), self._run)
+        lock = self._thread().run(self._client.lock(name, wait=wait, ttl=ttl, value=value), undo=AsyncLock.release)
+        return Lock(lock, self._in_this_process())
 
     def holder(self, name: Bytes, *, timeout: Optional[float] = None) -> Optional[Holder]:
         """The present holder of a lock; `None` if it is free."""
@@ -220,7 +229,8 @@ class Client:
 
     def campaign(self, name: Bytes, value: Bytes, *, wait: Optional[float] = None, ttl: float = TTL) -> Lead:
         """Waits until this client leads an election, with a `value` that all can read. The rest is as in `lock`."""
-        return Lead(self._run(self._client.campaign(name, value, wait=wait, ttl=ttl)), self._run)
+        lead = self._thread().run(self._client.campaign(name, value, wait=wait, ttl=ttl), undo=AsyncLock.release)
+        return Lead(lead, self._in_this_process())
 
     def leader(self, name: Bytes, *, timeout: Optional[float] = None) -> Optional[Holder]:
         """The present leader of an election; `None` if there is none."""
@@ -233,29 +243,19 @@ class Client:
 
     # --- the thread ---------------------------------------------------------------------------------------------------
 
-    def _run(self, work: Coroutine[Any, Any, T]) -> T:
-        if os.getpid() != self._process:
-            work.close()
-            raise RuntimeError("a client serves one process: make a new one after a fork")
-        tasks: list[Optional[asyncio.Task[Any]]] = []
+    def _thread(self) -> LoopThread:
+        process = os.getpid()
+        thread = self._threads.get(process) or self._threads.setdefault(process, LoopThread(self._client.close))
+        if self._is_closed:
+            thread.stop()  # The client may have been closed before a fork.
+        return thread
 
-        async def run() -> T:
-            tasks.append(asyncio.current_task())
-            return await work
+    def _run(self, work: Coroutine[Any, Any, T], thread: Optional[LoopThread] = None) -> T:
+        return (thread or self._thread()).run(work)
 
-        with self._lock:
-            if not self._is_open:
-                work.close()
-                raise RuntimeError("the client is closed")
-            future = asyncio.run_coroutine_threadsafe(run(), self._loop)
-        try:
-            return future.result()
-        except concurrent.futures.CancelledError:
-            raise RuntimeError("the client was closed") from None
-        finally:
-            if not future.done():  # KeyboardInterrupt: a write still logs its token.
-                asyncio.run_coroutine_threadsafe(_cancel(tasks), self._loop)
-                concurrent.futures.wait([future], timeout=1)
+    def _in_this_process(self) -> Callable[[Coroutine[Any, Any, Any]], Any]:
+        """Returns `_run` for a lease or a lock. It keeps the client alive, and refuses the calls of a fork."""
+        return functools.partial(self._run, thread=self._thread())
 
 
 AnyClient = TypeVar("AnyClient", bound=Client)
@@ -264,23 +264,3 @@ AnyClient = TypeVar("AnyClient", bound=Client)
 def _source(lease: Optional[Lease]) -> Any:
     """The lease for the client in the thread, which refuses what is none."""
     return lease.source if isinstance(lease, Lease) else lease
-
-
-def _serve(loop: asyncio.AbstractEventLoop, client: AsyncClient) -> None:
-    """Runs the loop until it is stopped, then ends the client and what still runs."""
-    loop.run_forever()
-    loop.run_until_complete(_end(client))
-    loop.close()
-
-
-async def _end(client: AsyncClient) -> None:
-    await client.close()
-    while tasks := asyncio.all_tasks() - {asyncio.current_task()}:
-        await _cancel(tasks)
-        await asyncio.wait(tasks)  # Also hands their ends over to the threads that wait.
-
-
-async def _cancel(tasks: Iterable[Optional[asyncio.Task[Any]]]) -> None:
-    for task in tasks:
-        if task:
-            task.cancel()

@@ -12,7 +12,7 @@ VALUE_SIZE_MAX = 2 << 20
 TXN_KEYS_MAX = 128
 TXN_SIZE_MAX = 2 << 20
 SEQUENCE_WINDOW = 960
-WATCH_WAIT_MS = 750
+WATCH_WAIT_MS = 750  # of a poll with retries: after a second, another node would be asked beside the first
 
 Bytes = Union[str, bytes]
 """A text is sent as UTF-8."""
@@ -85,7 +85,7 @@ def cas(key: Bytes, condition: Condition, value: Bytes) -> Any:
     return {"c": {"k": to_key(key), "e": to_condition(condition), "v": written}}
 
 
-def txn(when: Conditions, puts: Values, deletes: Iterable[Bytes]) -> Any:
+def txn(when: Conditions, puts: Values, deletes: Iterable[Bytes], increment_count: int = 0) -> Any:
     for name, mapping in (("when", when), ("put", puts)):
         if not isinstance(mapping, Mapping):
             raise TypeError(f"{name} must be a dict with keys, not {type(mapping).__name__}")
@@ -96,7 +96,7 @@ def txn(when: Conditions, puts: Values, deletes: Iterable[Bytes]) -> Any:
         (to_key(key), to_bytes("value", value, VALUE_SIZE_MAX)) for key, value in puts.items()
     ]
     changes += [(to_key(key), None) for key in deletes]
-    count = len(conditions) + len(changes)
+    count = len(conditions) + len(changes) + increment_count
     if not 0 < count <= TXN_KEYS_MAX:
         raise ValueError(f"the transaction names {count} keys; it must name 1 to {TXN_KEYS_MAX}")
     for name, keys in (("when", [key for key, _ in conditions]), ("put and delete", [key for key, _ in changes])):

@@ -5,13 +5,16 @@ from __future__ import annotations
 from collections import deque
 from typing import Any, Callable, Coroutine, Deque, Generic, Mapping, TypeVar
 
-from .contract import WATCH_WAIT_MS, Change, Entry
+from .contract import Change, Entry
 from .outcome import Compacted, NoSuchMethod, Revision
+from .waiting import Cursor
 
 PAGE_KEYS = 1000
 
 Item = TypeVar("Item")
 Ask = Callable[[Any], Coroutine[Any, Any, Mapping[str, Any]]]
+Wait = Callable[[Cursor], Coroutine[Any, Any, Mapping[str, Any]]]
+"""Returns the next reply that has changes after a cursor."""
 
 
 class Source(Generic[Item]):
@@ -49,9 +52,10 @@ class Pages(Source[Entry]):
 class Changes(Source[Change]):
     """The changes of a range after a revision, in the order of revisions. There is always a next one."""
 
-    def __init__(self, ask: Ask, ask_part: Ask, keys: Mapping[str, Any], revision: int) -> None:
-        super().__init__(ask, keys, revision)
-        self.ask_part = ask_part
+    def __init__(self, wait: Wait, ask_part: Ask, keys: Mapping[str, Any], revision: int) -> None:
+        super().__init__(ask_part, keys, revision)
+        self._wait = wait
+        self._cursor = Cursor(keys, {"c": None, "r": revision})
         self.offset = 0
         """The place within the next revision, if a part of it was fetched."""
 
@@ -65,7 +69,7 @@ class Changes(Source[Change]):
 
     async def _fetch_whole(self) -> None:
         try:
-            news = await self.ask({"k": self.keys, "r": self.revision, "w": WATCH_WAIT_MS})
+            news = await self._wait(self._cursor)
         except Compacted as compacted:
             # A node also says so if the next revision is too large for one answer.
             try:
@@ -74,18 +78,19 @@ class Changes(Source[Change]):
                 raise compacted from None
             return
         self.waiting.extend(Change(change["k"], change.get("v"), Revision(change["r"])) for change in news["c"])
-        self.revision = max(self.revision, news["r"])
+        self._cursor.advance(news["r"])
 
     async def _fetch_part(self) -> None:
-        part = await self.ask_part({"k": self.keys, "r": {"c": None, "r": self.revision}, "o": self.offset, "p": False})
+        part = await self.ask({"k": self.keys, "r": self._cursor.at, "o": self.offset, "p": False})
         for change in part["c"]:
             item = change.get("i")
             self.waiting.append(Change(change["k"], item["v"] if item else None, Revision(change["r"])))
-        self.revision, self.offset = part["r"], part["o"]
+        self._cursor.advance(part["r"])
+        self.offset = part["o"]
 
     def seen(self) -> int:
         # What waits was not given yet, and may be the rest of a transaction.
-        return self.waiting[0].revision - 1 if self.waiting else self.revision
+        return self.waiting[0].revision - 1 if self.waiting else self._cursor.revision
 
 
 class AsyncItems(Generic[Item]):

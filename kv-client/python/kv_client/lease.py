@@ -11,10 +11,12 @@ import contextlib
 import logging
 from typing import Any, Callable, Coroutine, Iterator, Optional, Protocol, TypeVar
 
+from .boot_timer import BootTimer
 from .outcome import Failure, Unavailable, is_denial
 from .session import boot_ms
+from .timeouts import TIMEOUT_MAX
 
-PAUSE_MIN, PAUSE_MAX = 0.01, 1.0  # seconds between looks at the clock: a timer may stop while the machine is suspended
+PAUSE_MIN, PAUSE_MAX = 0.01, 1.0  # seconds after a renewal that failed
 
 T = TypeVar("T")
 log = logging.getLogger("kv_client")
@@ -22,6 +24,8 @@ log = logging.getLogger("kv_client")
 
 class LeaseClient(Protocol):
     """The requests that a lease needs from its client."""
+
+    _timer: BootTimer
 
     async def _renew(self, cluster: int, lease: int, timeout: Optional[float]) -> Optional[int]: ...
 
@@ -48,7 +52,7 @@ class AsyncLease:
         self._client, self._cluster, self._ttl_ms, self._renewed_ms = client, cluster, ttl_ms, begun_ms
         self.id = id
         self._is_lost = False
-        self._answered = asyncio.Event()  # set after each answer to a renewal
+        self._ended: asyncio.Future[None] = asyncio.get_running_loop().create_future()  # before its time
         self._renewals = asyncio.ensure_future(self._renew())
 
     async def __aenter__(self) -> AsyncLease:
@@ -73,11 +77,7 @@ class AsyncLease:
         """Waits until the holder must stop relying on the lease: it has ended, or no renewal has succeeded for two
         thirds of its time to live."""
         while not self.is_lost:
-            self._answered.clear()
-            try:
-                await asyncio.wait_for(self._answered.wait(), self._pause())
-            except asyncio.TimeoutError:
-                pass
+            await self._sleep_until(self._trusted_ms())
 
     async def revoke(self) -> None:
         """Ends the lease, and removes its keys. It is no error if it has ended before."""
@@ -87,7 +87,16 @@ class AsyncLease:
     def forget(self) -> None:
         """Stops the renewals, so that the lease ends by time."""
         self._renewals.cancel()
+        self._end()
+
+    def _end(self) -> None:
         self._is_lost = True
+        if not self._ended.done():
+            self._ended.set_result(None)
+
+    def _after_renewals(self, call: Callable[[], object]) -> None:
+        """Calls a function when the lease is no longer renewed, for whatever reason."""
+        self._renewals.add_done_callback(lambda _: call())
 
     def _lose_when(self, gone: asyncio.Task[None]) -> None:
         """Makes the lease count as ended when this task has succeeded. The task ends with the renewals."""
@@ -97,32 +106,38 @@ class AsyncLease:
                 self._take(boot_ms(), None)
 
         gone.add_done_callback(on_end)
-        self._renewals.add_done_callback(lambda _: gone.cancel())
+        self._after_renewals(gone.cancel)
 
     async def _renew(self) -> None:
         while not self.is_lost:
             begun_ms = boot_ms()
             age_ms = begun_ms - self._renewed_ms
-            if age_ms >= self._ttl_ms / 3:
-                left = (self._trusted_ms() - age_ms) / 1000
-                try:
-                    ttl_ms = await self._client._renew(self._cluster, self.id, left)
-                except Unavailable as error:
-                    if is_denial(error):
-                        return log.warning("lease %x is no longer renewed: %s", self.id, error)
-                except RuntimeError:  # The client was closed.
-                    return
-                else:
-                    self._take(begun_ms, ttl_ms)
-            await asyncio.sleep(self._pause())
+            if age_ms < self._ttl_ms / 3:
+                await self._sleep_until(self._ttl_ms / 3)
+                continue
+
+            left = min(max(PAUSE_MIN, (self._trusted_ms() - age_ms) / 1000), TIMEOUT_MAX)
+            try:
+                self._take(begun_ms, await self._client._renew(self._cluster, self.id, left))
+            except Unavailable as error:
+                if is_denial(error):
+                    return log.warning("lease %x is no longer renewed: %s", self.id, error)
+                await asyncio.sleep(self._pause())
+            except RuntimeError:  # The client was closed.
+                return
+
+    async def _sleep_until(self, age_ms: float) -> None:
+        """Sleeps until the last renewal has this age, at most."""
+        left_ms = self._renewed_ms + age_ms - boot_ms()
+        await self._client._timer.sleep(max(1, left_ms) / 1000, unless=self._ended)
 
     def _take(self, begun_ms: int, ttl_ms: Optional[int]) -> None:
         """Notes the answer to a renewal that began then. One that comes too late changes nothing."""
         if ttl_ms is None:
-            self._ttl_ms, self._is_lost = 0, True
+            self._ttl_ms = 0
+            self._end()
         elif not self.is_lost:
             self._ttl_ms, self._renewed_ms = ttl_ms, begun_ms
-        self._answered.set()
 
     def _trusted_ms(self) -> float:
         return self._ttl_ms * 2 / 3

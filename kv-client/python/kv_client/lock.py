@@ -13,9 +13,11 @@ from typing import TYPE_CHECKING, Any, Callable, Protocol, TypeVar
 from .candidates import NotAcquired, Queue, lease_lost
 from .contract import VALUE_SIZE_MAX, Bytes, Condition, to_bytes
 from .lease import AsyncLease, Lease, leaving
+from .local_queue import LocalQueue
 from .nodes import shared
 from .outcome import Committed, CreateRevision, NotCommitted, OutcomeLost, OutcomeUnknown, Unavailable
 from .transaction import KEPT, Performed, Transaction, absent, put, to_transaction, to_ttl_ms
+from .turns import Gate
 
 if TYPE_CHECKING:
     from typing_extensions import Self
@@ -30,9 +32,13 @@ Held = TypeVar("Held", bound="AsyncLock")
 class LockClient(Protocol):
     """The requests that a lock needs from its client."""
 
+    _candidacies: Gate
+
     async def grant(self, ttl: float) -> AsyncLease: ...
 
     async def _commit(self, transaction: Transaction) -> Performed: ...
+
+    def _local_queue(self, name: bytes) -> LocalQueue: ...
 
 
 class AsyncLock:
@@ -107,22 +113,35 @@ async def acquire(
         candidates, _ = await queue.candidates(values=True, waits_behind=math.inf)
         if candidates:
             raise NotAcquired(queue.name, candidates[0])
-    lease = await _written(client.grant(ttl))
+
+    local = client._local_queue(queue.name)
+    if not await local.take(wait):
+        raise await _not_acquired(queue)
+    with local.entering(begun, patience=ttl * 2 / 3):
+        # The further requests of a candidate use the same lanes, so this paces them too.
+        async with client._candidacies.passing():
+            lease = await _written(client.grant(ttl))
+    lease._after_renewals(local.give_back)
+
     try:
         key = queue.key(lease.id)
         entered = await _written(client._commit(Transaction([absent(key)], [put(key, written, lease.id)])))
         left = None if wait is None else max(0.0, begun + wait - loop.time())
         if await _becomes_first(queue, lease, key, entered.revision, left):
-            lease._lose_when(shared(queue.until_gone(key, entered.revision, ttl / 3)))
+            lease._lose_when(shared(queue.until_gone(key, entered.revision)))
             return kind(client, lease, key, int(entered.revision))
     except (Exception, asyncio.CancelledError):
         await asyncio.wait([_leave(lease)], timeout=LEAVE_PATIENCE)
         raise
     await asyncio.wait([_leave(lease)], timeout=LEAVE_PATIENCE)
+    raise await _not_acquired(queue)
+
+
+async def _not_acquired(queue: Queue) -> NotAcquired:
     holder = None
     with contextlib.suppress(Unavailable, asyncio.TimeoutError):
         holder = await asyncio.wait_for(queue.first(), LEAVE_PATIENCE)
-    raise NotAcquired(queue.name, holder)
+    return NotAcquired(queue.name, holder)
 
 
 def _check_wait(wait: float | None) -> None:

@@ -6,6 +6,7 @@ import asyncio
 import socket
 from typing import Any, Awaitable, Callable, Iterable, Optional, Tuple, TypeVar, Union
 
+from . import native
 from .key_file import READ_INTERVAL, KeyFile, Keys, UserKey
 from .rpc.connection import Address, Connection
 from .rpc.errors import RpcError
@@ -39,21 +40,28 @@ class Endpoint:
         self.host, self.port = host, int(port)
         self.lookup: Optional[asyncio.Task[None]] = None
         self.looked_up = float("-inf")
-        try:
-            found = socket.getaddrinfo(host, self.port, type=socket.SOCK_DGRAM, flags=socket.AI_NUMERICHOST)
-        except (OSError, UnicodeError):
-            found = []
-        self.is_name = not found
-        self.addresses: list[Address] = [address for *_, address in found]
+        self.addresses = self._find(socket.AI_NUMERICHOST)
+        self.is_name = not self.addresses
 
     async def look_up(self) -> None:
-        loop = asyncio.get_running_loop()
         try:
-            found = await loop.getaddrinfo(self.host, self.port, type=socket.SOCK_DGRAM)
-            self.addresses = [address for *_, address in found]
+            await native.in_thread(self._refresh)
+        except RuntimeError:
+            # Python 3.12 starts no thread in an atexit handler. Blocking is then the only way to a first address.
+            if not self.addresses:
+                self._refresh()
+        self.looked_up = asyncio.get_running_loop().time()
+
+    def _refresh(self) -> None:
+        # After a failure, the known addresses may still be right.
+        self.addresses = self._find() or self.addresses
+
+    def _find(self, flags: int = 0) -> list[Address]:
+        try:
+            found = native.original(socket, "getaddrinfo")(self.host, self.port, type=socket.SOCK_DGRAM, flags=flags)
         except (OSError, UnicodeError):
-            pass  # What was known may still be right; it is tried again.
-        self.looked_up = loop.time()
+            return []
+        return [address for *_, address in found]
 
 
 def to_endpoints(endpoints: Union[str, Iterable[str]]) -> list[Endpoint]:

@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
-from dataclasses import dataclass
-from typing import Any, Mapping, Optional, Tuple, Type
+from dataclasses import dataclass, field
+from typing import Any, Mapping, Optional, Tuple, Type, Union
 
 
 class Revision(int):
@@ -25,6 +25,17 @@ class Committed:
     """The revision of the write. As a condition: the key was not written since."""
     existed: bool
     """Whether the key was there before; of a transaction, whether any was that it changed."""
+    incremented: Mapping[Union[str, bytes], int] = field(default_factory=dict, compare=False, repr=False)
+    """The new values after `txn(increment=..)`, by the keys as they were given."""
+
+
+@dataclass(frozen=True)
+class Incremented:
+    """An increment took effect, exactly once."""
+
+    value: int
+    """The new value."""
+    revision: Revision
 
 
 class Failure(Exception):
@@ -104,6 +115,11 @@ class Compacted(Failure):
         super().__init__(message)
         self.after = after
         """The asked node remembers all changes after this revision."""
+
+
+def is_outage(error: Unavailable) -> bool:
+    """Returns whether a request failed because the cluster does not serve, whatever its keys are."""
+    return error.reason in ("unreachable", "no_quorum", "not_leader")
 
 
 def is_denial(error: BaseException) -> bool:

@@ -28,7 +28,8 @@ NEW_KEY_TIME = 1.0  # seconds in which a node may not know the new key of a user
 FOLLOWERS_ASKED_MAX = 7  # attempts in a row that a standby may refuse: more than it has nodes
 NEVER = float("inf")
 
-ENTERS_LOG = {"open_session", "write", "commit", "resolve"}  # no other node can do more for them than one that reaches a quorum
+# No other node can do more for these than one that reaches a quorum.
+ENTERS_LOG = {"open_session", "write", "commit", "increment", "resolve"}
 
 FINAL = {
     Code.BAD_REQUEST,
@@ -54,6 +55,9 @@ class Tally:
         self.maybe_executed = maybe_executed
         self.refusal: Optional[Refusal] = None  # of a node, the last one
         self.failure: Optional[RpcError] = None  # the last one that is neither silence nor a refusal
+
+    def lacks_method(self) -> bool:
+        return self.failure is not None and self.failure.code == Code.METHOD_NOT_FOUND
 
 
 class Attempt:
@@ -103,7 +107,8 @@ class Pursuit:
                     try:
                         answer = unwrap(ended.answer.result())
                         self.nodes.heard(ended.address)
-                        self.nodes.follow(answer.get("l") if isinstance(answer, dict) else None)
+                        hinted = answer["a"] if self.method == "increment" else answer
+                        self.nodes.follow(hinted.get("l") if isinstance(hinted, dict) else None)
                         return read(answer)
                     except (MethodError, RpcError) as error:
                         self._take(ended, error)

@@ -84,9 +84,11 @@ def of_key(key: bytes) -> Any:
 # --- what users write ------------------------------------------------------------------------------------------------
 
 
-def to_transaction(when: Conditions, puts: Values, deletes: Iterable[Bytes], attach: Attach) -> Transaction:
+def to_transaction(
+    when: Conditions, puts: Values, deletes: Iterable[Bytes], attach: Attach, increment_count: int = 0
+) -> Transaction:
     """The transaction of `txn` for `kv.commit`. Its puts get the lease `attach`."""
-    body = contract.txn(when, puts, deletes)["t"]
+    body = contract.txn(when, puts, deletes, increment_count)["t"]
     conditions = [to_condition(key, expected) for key, expected in body["i"]]
     changes = [delete(key) if value is None else put(key, value, attach) for key, value in body["c"]]
     return Transaction(conditions, changes)

@@ -5,6 +5,7 @@ from unittest import mock
 
 from kv_client.contract import SEQUENCE_WINDOW
 from kv_client.rpc.errors import Code, MethodError, Outcome, RpcError
+from kv_client.rpc.params import Params
 
 
 class Nodes:
@@ -71,6 +72,7 @@ class Nodes:
 
 class Connection:
     ended, peer_drains, large, incoming = None, False, (), ()
+    theirs = Params(0, 0, calls_max=8192)
 
     def __init__(self, nodes):
         self.nodes = nodes

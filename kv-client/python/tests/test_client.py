@@ -364,22 +364,6 @@ class Misuse(unittest.TestCase):
             self.assertEqual(len(ended), len(asks))
             self.assertRegex(" ".join(ended), "the client (is|was) closed")
 
-    def test_a_forked_process_makes_its_own_client(self):
-        kv = cluster.client()
-        self.addCleanup(kv.close)
-        reader, writer = os.pipe()
-        child = os.fork()
-        if child == 0:
-            try:
-                kv.get("a")
-            except RuntimeError as error:
-                os.write(writer, str(error).encode())
-            os._exit(0)
-        os.waitpid(child, 0)
-        os.close(writer)
-        with open(reader, "rb") as said:
-            self.assertIn(b"make a new one", said.read())
-
     def test_forked_processes_do_not_share_the_session_of_an_asyncio_client(self):
         kv, keys = kv_client.AsyncClient(cluster.endpoints, timeout=20), [b"fork/0", b"fork/1", b"fork/2"]
         for key in keys:
@@ -440,11 +424,23 @@ class Alone(unittest.TestCase):
 
 
 class Readme(unittest.TestCase):
-    def test_each_example_works_as_pasted(self):
+    def setUp(self):
         with open(os.environ["README"]) as file:
-            examples = re.findall(r"```python\n(.*?)```", file.read(), re.S)
-        self.assertGreaterEqual(len(examples), 3)
-        for example in examples:
+            self.examples = re.findall(r"```python\n(.*?)```", file.read(), re.S)
+        (self.fixture,) = (example for example in self.examples if "pytest" in example)
+        self.examples.remove(self.fixture)
+
+    def test_the_fixture_works_as_pasted(self):
+        with open(f"{cluster.folder}/test_pasted.py", "w") as file:
+            file.write(self.fixture)
+        settings = {**os.environ, "PATH": PROGRAMS, "KV_TIMEOUT": "20s", "PYTEST_DISABLE_PLUGIN_AUTOLOAD": "1"}
+        command = [sys.executable, "-m", "pytest", "-W", "error", "test_pasted.py"]
+        done = subprocess.run(command, cwd=cluster.folder, env=settings, capture_output=True, text=True, timeout=120)
+        self.assertEqual(done.returncode, 0, done.stdout + done.stderr)
+
+    def test_each_example_works_as_pasted(self):
+        self.assertGreaterEqual(len(self.examples), 3)
+        for example in self.examples:
             with self.subTest(example):
                 code = re.sub(r"(Client)\(", rf"\1('{cluster.endpoints}'", example)
                 command, patient = [sys.executable, "-c", code], {**os.environ, "KV_TIMEOUT": "20s"}

@@ -285,14 +285,14 @@ class Threads(unittest.TestCase):
 
     def test_a_signal_handler_may_close_the_client_at_any_time(self):
         def handle_within_a_request():
-            with self.kv._lock:
+            with self.kv._thread()._lock:
                 self.kv.close()
 
         thread = threading.Thread(target=handle_within_a_request, daemon=True)
         thread.start()
         thread.join(20)
         if thread.is_alive():
-            self.kv._lock.release()
+            self.kv._thread()._lock.release()
             self.fail("the client waits for itself")
 
     def test_the_name_of_a_leader_that_is_not_known_here_is_looked_up_once(self):

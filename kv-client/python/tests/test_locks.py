@@ -110,9 +110,9 @@ class Locks(WithClient):
                 self.kv.delete(held.key)
                 self.pool.submit(held.lost).result(20)
 
-    @mock.patch("kv_client.asynchronous.LOCK_WATCHES_MAX", 0)
-    def test_a_holder_without_a_watch_learns_it_too(self) -> None:
-        with self.kv.lock("unwatched", ttl=6) as lock:
+    @mock.patch("kv_client.waiting.waiters.LONG_POLLS_MAX", 0)
+    def test_a_holder_without_a_long_poll_learns_it_too(self) -> None:
+        with self.kv.lock("unwatched", ttl=600) as lock:
             self.kv.delete(lock.key)
             self.pool.submit(lock.lost).result(20)
 

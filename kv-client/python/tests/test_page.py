@@ -72,7 +72,7 @@ class Page(unittest.TestCase):
         needed = reachable(node, [name for name in node if name.startswith("kv.")])
         for name in sorted(page.keys() | needed.keys()):
             # The table of errors has its own test; numbers are described in words.
-            if not re.match(r"kv\.|kv-error|limited|u\d+", name):
+            if not re.match(r"kv\.|kv-error|limited|[iu]\d+", name):
                 with self.subTest(name):
                     self.assertEqual(page.get(name), needed.get(name))
 

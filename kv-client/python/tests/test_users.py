@@ -9,7 +9,7 @@ import unittest
 from unittest import mock
 
 from kv_client import AsyncClient, AsyncLease, Client, NotCommitted, Unavailable
-from kv_client.flows import Done, FlowError, Flows, cover, waits
+from kv_client.flows import Done, FlowError, Flows, cover
 from kv_client.rpc.peer import Peer
 from kv_client.rpc.wire import SETUP_SIZE
 from kv_client.session import boot_ms
@@ -112,7 +112,7 @@ class Keys(unittest.TestCase):
     async def test_flows_wait_for_keys_whose_common_prefix_is_denied(self, kv: AsyncClient) -> None:
         as_root("role", "grant-permission", "app", "readwrite", "apt")
         flows = Flows(kv, prefix="app/waits")
-        with mock.patch.object(cover, "SPANS_MAX", 1), mock.patch.object(waits, "POLL_PAUSE_MIN", 0.05):
+        with mock.patch.object(cover, "SPANS_MAX", 1):
             async with flows.serve({"wait/1": lambda flow, name: flow.wait_for("key", name)}):
                 for id, name in ("one", "app/awaited"), ("two", "apt"):
                     await flows.start("wait/1", id, name)

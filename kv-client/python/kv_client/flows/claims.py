@@ -9,6 +9,7 @@ from collections.abc import Iterator, Mapping
 from typing import Callable, Protocol
 
 from ..outcome import is_denial
+from ..waiting import Cursor
 from .store import FAILURES, RETRY_PAUSE, Store
 
 BATCH_PAUSE = 0.02  # seconds after each answer, so that the changes of many flows come together
@@ -67,9 +68,9 @@ async def _follow(store: Store, lease: int, running: Mapping[str, Claimant]) -> 
     for id in running.keys() - claimed:
         running[id].claim.note_absent(after["r"])
 
+    cursor = Cursor(claims, after)
     while True:
-        changes, after = await store.changes(claims, after, before=False)
-        for change in changes:
+        for change in await store.changes(cursor, before=False):
             id = store.keys.split(change.key)[1]
             if change.item is None and id in running:
                 running[id].claim.note_absent(change.revision)

@@ -8,7 +8,7 @@ from typing import Any, Callable, Generic, NamedTuple, TypeVar
 from ..contract import key_range
 from ..transaction import of_key
 
-SPANS_MAX = 16  # Each costs an open request. With fewer, they contain more keys of no interest.
+SPANS_MAX = 16  # Each costs a watch. With fewer, they contain more keys of no interest.
 
 T = TypeVar("T")
 

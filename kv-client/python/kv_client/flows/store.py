@@ -9,7 +9,6 @@ import time
 from typing import Any, AsyncIterator, Callable, Dict, List, Mapping, NamedTuple, Optional, Tuple, TypeVar
 
 from ..asynchronous import AsyncClient
-from ..contract import WATCH_WAIT_MS
 from ..nodes import as_value, shared, unwrap
 from ..outcome import Compacted, NotCommitted, OutcomeLost, OutcomeUnknown, Unavailable, is_denial
 from ..pausing import never_paused
@@ -27,6 +26,7 @@ from ..transaction import (
     put,
     unchanged,
 )
+from ..waiting import Cursor
 from .records import CANCELS, Active, End, EndedFlow, Keys, StepRecord, pack, unpack
 from .retention import Retention
 
@@ -105,13 +105,11 @@ class Store:
     async def item(self, key: bytes) -> Optional[Item]:
         return next(iter(await self.items(of_key(key))), None)
 
-    async def changes(self, keys: Any, after: At, before: bool = True) -> Tuple[List[ItemChange], At]:
-        """The next changes, or none after a moment. `before`: with the states before them."""
-        request = {"k": keys, "r": after, "w": WATCH_WAIT_MS, "p": before}
-        deadline = self.client._deadline(None) + WATCH_WAIT_MS / 1000
-        reply = await self.client._ask("changes", request, deadline)
-        changes = [ItemChange(it["k"], _found(it.get("i")), _found(it.get("p")), it["r"]) for it in reply["c"]]
-        return changes, {"c": reply["u"], "r": reply["r"]}
+    async def changes(self, cursor: Cursor, before: bool = True) -> List[ItemChange]:
+        """Waits for the next changes, and moves the cursor past them. `before`: with the states before them."""
+        reply = await self.client._changes(cursor, before=before)
+        cursor.advance(reply["r"])
+        return [ItemChange(it["k"], _found(it.get("i")), _found(it.get("p")), it["r"]) for it in reply["c"]]
 
     async def until(self, key: bytes, check: Callable[[Optional[Item]], Optional[T]]) -> T:
         """Waits until `check` returns a value for the state of a key. Continues while no node answers, and raises
@@ -122,9 +120,7 @@ class Store:
                 value = check(items[0] if items else None)
                 if value is not None:
                     return value
-                changes: List[ItemChange] = []
-                while not changes:
-                    changes, at = await self.changes(of_key(key), at)
+                await self.changes(Cursor(of_key(key), at), before=False)
             except FAILURES as error:
                 if is_denial(error):
                     raise

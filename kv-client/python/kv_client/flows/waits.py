@@ -17,6 +17,7 @@ from ..contract import TXN_KEYS_MAX
 from ..nodes import shared
 from ..outcome import NotCommitted, Unavailable, is_denial
 from ..transaction import Attach, Transaction, absent, delete, nested, of_key, put, unchanged
+from ..waiting import Cursor
 from .cover import Cover, Span
 from .journal import Journal
 from .records import Wait, pack, unpack
@@ -26,8 +27,6 @@ from .store import FAILURES, RETRY_PAUSE, At, Item, ItemChange, Store
 PARKED = 3_600.0  # seconds after which the lease of a wait ends, and its function runs again
 TIMER_NEAR_MS = 2 * 3_600_000  # A timer that ends within this time may end before that lease.
 PERIOD = 600.0  # seconds after which all waits are read again, so that the watches shrink to the present ones
-POLL_PAUSE_MIN = 1.0  # seconds between two reads of keys that this user may read, but whose common prefix it may not
-POLL_PAUSE_EACH = 0.005  # seconds of that pause for each such key
 READS_MAX = 32  # at the same time
 REMOVED_MAX = TXN_KEYS_MAX // 3  # keys in one transaction: each is a nested one with a condition and an operation
 
@@ -93,9 +92,8 @@ class _Follower:
 
     task: asyncio.Task[None]
 
-    def __init__(self, after: At) -> None:
-        self.after = after
-        """Revision up to which it has seen the changes."""
+    def __init__(self, cursor: Cursor) -> None:
+        self.cursor = cursor
 
 
 class _Period:
@@ -109,6 +107,8 @@ class _Period:
         self._has_due = asyncio.Event()
         self._denied: set[bytes] = set()  # awaited keys that this user may not read
         self._cover: Cover[_Follower] = Cover()
+        self._denied_spans: set[Span] = set()  # This user may not watch them as a whole.
+        self._singles: dict[bytes, asyncio.Task[None]] = {}  # the watches of the awaited keys in those spans
         self._tasks: set[asyncio.Task[None]] = set()
         self._failure: asyncio.Future[BaseException] = asyncio.get_running_loop().create_future()
 
@@ -141,10 +141,10 @@ class _Period:
     # --- waits -------------------------------------------------------------------------------------------------------
 
     async def _follow_waits(self, after: At) -> None:
+        cursor = Cursor(self._store.keys.group("waits"), after)
         while True:
-            changes, after = await self._store.changes(self._store.keys.group("waits"), after)
-            for change in changes:
-                self._note(change, after)
+            for change in await self._store.changes(cursor):
+                self._note(change, cursor.at)
 
     def _note(self, change: ItemChange, at: At) -> None:
         if change.item:
@@ -159,10 +159,14 @@ class _Period:
             return
         self._waits.setdefault(key, {})[wait.key] = wait.modified
         self._mark_due(key)
+        if any(span.contains(key) for span in self._denied_spans):
+            self._follow_single(key, at)
+            return
 
         def follow(span: Span, replaced: list[_Follower]) -> _Follower:
-            follower = _Follower(min([at, *(old.after for old in replaced)], key=lambda after: after["r"]))
-            follower.task = self._start(self._follow_keys(span, follower))
+            oldest = min([at, *(old.cursor.at for old in replaced)], key=lambda after: after["r"])
+            follower = _Follower(Cursor(span.range(), oldest))
+            follower.task = self._start(self._follow_span(span, follower.cursor))
             for old in replaced:
                 old.task.cancel()
             return follower
@@ -176,6 +180,8 @@ class _Period:
         self._waits[key].pop(wait.key, None)
         if not self._waits[key]:
             del self._waits[key]
+            if key in self._singles:
+                self._singles.pop(key).cancel()
             follower = self._cover.remove(key)
             if follower:
                 follower.task.cancel()
@@ -190,22 +196,25 @@ class _Period:
 
     # --- awaited keys ------------------------------------------------------------------------------------------------
 
-    async def _follow_keys(self, span: Span, follower: _Follower) -> None:
+    async def _follow_span(self, span: Span, cursor: Cursor) -> None:
+        await self._follow_until_denied(cursor)
+        self._denied_spans.add(span)
+        for key in filter(span.contains, self._waits):
+            self._follow_single(key, cursor.at)
+
+    def _follow_single(self, key: bytes, after: At) -> None:
+        if key not in self._singles:
+            self._singles[key] = self._start(self._follow_until_denied(Cursor(of_key(key), after)))
+
+    async def _follow_until_denied(self, cursor: Cursor) -> None:
         try:
             while True:
-                changes, follower.after = await self._store.changes(span.range(), follower.after, before=False)
-                for change in changes:
+                for change in await self._store.changes(cursor, before=False):
                     if change.item and change.key in self._waits:
                         self._mark_due(change.key)
         except Unavailable as error:
             if not is_denial(error):
                 raise
-        # This user may not watch the whole prefix, so its awaited keys are read again and again.
-        while True:
-            keys = [key for key in self._waits if span.contains(key)]
-            for key in keys:
-                self._mark_due(key)
-            await asyncio.sleep(max(POLL_PAUSE_MIN, POLL_PAUSE_EACH * len(keys)))
 
     def _mark_due(self, key: bytes) -> None:
         if key not in self._denied:

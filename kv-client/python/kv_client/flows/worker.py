@@ -16,9 +16,11 @@ from enum import Enum
 from typing import Any, Dict, List, Mapping, NamedTuple, Optional, Set
 
 from ..lease import AsyncLease
+from ..nodes import shared
 from ..outcome import is_denial
 from ..rpc import cbor
 from ..transaction import Transaction, put, revoke
+from ..waiting import Cursor
 from . import claims, shapes, waits
 from .losses import take_over
 from .records import CANCELS, Active, Wait, pack, unpack
@@ -33,6 +35,7 @@ CLAIMS_MAX = (
     64  # flows that are claimed at the same time: with thousands, the renewals of the lease would come too late
 )
 SEARCH_PAUSE = 0.02  # seconds between two searches for flows without a worker
+SEARCH_DELAY = 0.5  # seconds before a search that was asked for: a claim that has failed may fail again at once
 SEARCH_SHARE = 20  # The next search without a signal comes after so many times the last one.
 TURN = 0.02  # seconds that each worker waits longer than the one before it
 DENIED_PAUSE = 60.0  # seconds after which a worker without the rights for its flows looks whether it has them now
@@ -161,8 +164,7 @@ class Worker:
             self._search.clear()
             try:
                 after = await self._take_all(lease)
-                now = loop.time()
-                await self._take_new(after, lease, now + max(self._ttl, SEARCH_SHARE * (now - begun)))
+                await self._take_new(after, lease, max(self._ttl, SEARCH_SHARE * (loop.time() - begun)))
             except FAILURES as error:
                 if is_denial(error):
                     raise
@@ -192,12 +194,24 @@ class Worker:
                         pass  # A later version wrote it.
         return at
 
-    async def _take_new(self, after: At, lease: int, end: float) -> None:
+    async def _take_new(self, after: At, lease: int, seconds: float) -> None:
         """Takes new flows that have no worker, and those that have slept. Returns when others may have lost their
-        worker, and at `end`, so that no error leaves a flow behind."""
-        while not self._search.is_set() and asyncio.get_running_loop().time() < end:
-            changes, after = await self._store.changes(self._store.keys.signals(), after)
-            for change in changes:
+        worker, and after `seconds`, so that no error leaves a flow behind."""
+        following = shared(self._follow_signals(Cursor(self._store.keys.signals(), after), lease))
+        asked = shared(self._search.wait())
+        try:
+            await asyncio.wait([following, asked], timeout=seconds, return_when=asyncio.FIRST_COMPLETED)
+            if asked.done():
+                await asyncio.wait([following], timeout=SEARCH_DELAY)
+            if following.done():
+                following.result()
+        finally:
+            following.cancel()
+            asked.cancel()
+
+    async def _follow_signals(self, cursor: Cursor, lease: int) -> None:
+        while True:
+            for change in await self._store.changes(cursor):
                 if self._is_lost_worker(change, lease):
                     return
 

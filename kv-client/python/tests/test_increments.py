@@ -1,0 +1,73 @@
+"""Increments, alone and in transactions."""
+
+from __future__ import annotations
+
+import unittest
+from concurrent.futures import ThreadPoolExecutor
+from typing import Any
+from unittest import mock
+
+from kv_client import AsyncClient, ConditionFailed, NotCommitted, OutcomeUnknown
+from kv_client.rpc.errors import Code, Outcome, RpcError
+
+from .cluster import Cluster
+from .fake import Nodes
+from .virtual_time import in_virtual_time
+
+cluster: Cluster
+
+
+def setUpModule() -> None:
+    global cluster
+    cluster = Cluster(1)
+    unittest.addModuleCleanup(cluster.close)
+    cluster.command("wait", "--ready")
+
+
+class Increments(unittest.TestCase):
+    def setUp(self) -> None:
+        self.kv = cluster.client()
+        self.addCleanup(self.kv.close)
+
+    def test_each_caller_gets_its_own_number(self) -> None:
+        with ThreadPoolExecutor(8) as pool:
+            numbers = sorted(done.value for done in pool.map(self.kv.increment, ["tickets"] * 40))
+        self.assertEqual(numbers, list(range(1, 41)))
+        done = self.kv.increment("tickets", -50)
+        self.assertEqual((done.value, self.kv.get("tickets")[:2]), (-10, (b"-10", done.revision)))
+
+    def test_a_transaction_is_all_or_nothing(self) -> None:
+        self.assertEqual(self.kv.txn(increment={"stock": 5}).incremented, {"stock": 5})
+        order: Any = {"when": {"order": None}, "put": {"order": "text"}, "increment": {"stock": -1, b"sold": 1}}
+        self.assertEqual(self.kv.txn(**order).incremented, {"stock": 4, b"sold": 1})
+        self.assertRaises(ConditionFailed, self.kv.txn, **order)
+        for refused in {"order": 1}, {"sold": 2**63 - 1}:
+            with self.assertRaises(NotCommitted) as raised:
+                self.kv.txn(put={"never": ""}, increment={"stock": 1, **refused})
+            self.assertEqual(raised.exception.reason, "rejected")
+        self.assertEqual([self.kv.get(key).value for key in ("stock", "sold", "never")], [b"4", b"1", None])
+
+    def test_a_token_counts_once(self) -> None:
+        token = self.kv.new_token()
+        first = self.kv.increment("once", token=token)
+        self.kv.increment("once")
+        with cluster.standing_still(), self.assertRaises(OutcomeUnknown):
+            self.kv.increment("once", token=token, timeout=0.2)
+        self.assertEqual(self.kv.increment("once", token=token), first)
+        self.assertEqual(self.kv.resolve(token).revision, first.revision)
+        self.assertRaisesRegex(NotCommitted, "a different write", self.kv.increment, "once", 2, token=token)
+        self.assertEqual(self.kv.get("once").value, b"2")
+
+    def test_bad_input_is_one_sentence(self) -> None:
+        self.assertRaisesRegex(TypeError, "must be an int, not float", self.kv.increment, "k", 1.5)
+        self.assertRaisesRegex(ValueError, "must be from", self.kv.increment, "k", 2**63)
+        self.assertRaisesRegex(TypeError, "must be a dict", self.kv.txn, increment=["k"])
+        self.assertRaisesRegex(ValueError, "limit of 16", self.kv.txn, increment={str(n): 1 for n in range(17)})
+
+
+class OlderNodes(unittest.TestCase):
+    @in_virtual_time
+    async def test_an_increment_is_not_committed(self) -> None:
+        Nodes(self).increment = mock.Mock(side_effect=RpcError(Code.METHOD_NOT_FOUND, Outcome.NOT_EXECUTED))
+        with self.assertRaisesRegex(NotCommitted, "a release without increments"):
+            await AsyncClient("127.0.0.1:1").increment("k")
