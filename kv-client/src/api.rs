@@ -58,6 +58,8 @@ pub use self::keys::history::{
     At, Change, ChangesReply, ChangesRequest, Item, ReadReply, ReadRequest, Version as KeyVersion,
     VersionsReply, VersionsRequest, Wanted,
 };
+#[doc(hidden)]
+pub use self::keys::increment::{IncrementAnswer, IncrementRequest, Increments};
 pub use self::keys::read::{Age, Entry, GetReply, GetRequest, KeyRange, RangeReply, RangeRequest, Versioned};
 pub use self::keys::terms::{CommitWithRequest, KvTerms, KvTermsClient, Terms, kv_terms_services};
 pub use self::keys::transaction::{

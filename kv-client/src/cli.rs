@@ -37,7 +37,7 @@ use self::common::{environment, settings};
 pub(crate) use self::io::exit::Exit;
 use self::io::input::{Endpoints, Trimmed};
 use self::io::{input, log, output};
-use self::keys::{batch, cas, delete, get, history, list, put, resolve, txn};
+use self::keys::{batch, cas, delete, get, history, incr, list, put, resolve, txn};
 use self::locks::{elect, lease, lock};
 use self::transfer::{export, import, revert};
 use self::users::{auth, role, user};
@@ -164,6 +164,7 @@ enum Remote {
     #[command(alias = "del")]
     Delete(delete::Delete),
     Cas(cas::Cas),
+    Incr(incr::Incr),
     Txn(txn::Txn),
     Batch(batch::Batch),
     Import(import::Import),
@@ -311,6 +312,7 @@ async fn dispatch(command: Remote, context: &Context) -> Exit {
         Remote::Watch(watch) => watch.run(context).await,
         Remote::Delete(delete) => delete.run(context).await,
         Remote::Cas(cas) => cas.run(context).await,
+        Remote::Incr(incr) => incr.run(context).await,
         Remote::Txn(txn) => txn.run(context).await,
         Remote::Batch(batch) => batch.run(context).await,
         Remote::Import(import) => import.run(context).await,

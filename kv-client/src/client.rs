@@ -5,6 +5,7 @@
 pub(crate) mod audit;
 mod auth;
 pub(crate) mod commit;
+pub(crate) mod increment;
 mod large_revision;
 mod results;
 pub(crate) mod store;

@@ -37,6 +37,7 @@ mod token;
 
 pub use client::audit::Audit;
 pub use client::commit::Commit;
+pub use client::increment::{Counted, Counting, Incremented};
 pub use client::store::{Changes, CommitOutcome};
 pub use client::watch::Watch;
 pub use client::{Builder, Client, TIMEOUT_DEFAULT, Write};

@@ -2,7 +2,7 @@
 
 use rpc_core::rpc::Ctx;
 
-use super::{KvError, PartReply, PartRequest};
+use super::{IncrementAnswer, IncrementRequest, KvError, PartReply, PartRequest};
 
 /// Further methods below `kv`. A node of an earlier version answers `MethodNotFound` to those that it lacks.
 ///
@@ -13,4 +13,8 @@ pub trait KvExtensions {
     /// As [`KvStore::changes`](crate::api::KvStore::changes), but it does not wait, and may end within a revision.
     #[rpc(idempotent)]
     async fn changes_part(&self, ctx: Ctx, request: PartRequest) -> Result<PartReply, KvError>;
+
+    /// As [`KvStore::commit`](crate::api::KvStore::commit), with increments. Needs format level 9.
+    #[rpc(idempotent)]
+    async fn increment(&self, ctx: Ctx, request: IncrementRequest) -> Result<IncrementAnswer, KvError>;
 }

@@ -3,6 +3,7 @@
 pub(super) mod audit;
 pub(super) mod changes_part;
 pub(super) mod history;
+pub(super) mod increment;
 pub(super) mod read;
 pub(super) mod terms;
 pub(super) mod transaction;

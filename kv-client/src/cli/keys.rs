@@ -7,6 +7,7 @@ pub(super) mod delete;
 mod delete_range;
 pub(super) mod get;
 pub(super) mod history;
+pub(super) mod incr;
 pub(super) mod list;
 pub(super) mod put;
 pub(super) mod resolve;

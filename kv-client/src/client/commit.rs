@@ -4,9 +4,10 @@ use std::fmt;
 use std::pin::Pin;
 use std::task::{Context, Poll};
 
-use super::store::{CommitOptions, CommitOutcome};
+use super::store::{CommitOptions, CommitOutcome, Settled};
 use crate::api::{Terms, Transaction};
 use crate::client::{Client, Write};
+use crate::outcome::WriteError;
 
 impl Client {
     /// Commits a transaction exactly once, however often the request has to be sent. Await the result, or set one of
@@ -30,9 +31,11 @@ impl Write {
 pub struct Commit<'a> {
     /// Taken by the first poll.
     unsent: Option<(Sender<'a>, Transaction)>,
-    options: CommitOptions,
-    sent: Option<Pin<Box<dyn Future<Output = CommitOutcome> + Send + 'a>>>,
+    pub(super) options: CommitOptions,
+    sent: Option<Sent<'a>>,
 }
+
+type Sent<'a> = Pin<Box<dyn Future<Output = Result<Settled, WriteError>> + Send + 'a>>;
 
 /// Source of the name of the write.
 enum Sender<'a> {
@@ -65,12 +68,8 @@ impl<'a> Commit<'a> {
         self.options.is_paged = true;
         self
     }
-}
 
-impl Future for Commit<'_> {
-    type Output = CommitOutcome;
-
-    fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<CommitOutcome> {
+    pub(super) fn poll_settled(&mut self, cx: &mut Context<'_>) -> Poll<Result<Settled, WriteError>> {
         if let Some((sender, transaction)) = self.unsent.take() {
             let options = std::mem::take(&mut self.options);
             self.sent = Some(Box::pin(send(sender, transaction, options)));
@@ -79,12 +78,23 @@ impl Future for Commit<'_> {
     }
 }
 
-async fn send(sender: Sender<'_>, transaction: Transaction, options: CommitOptions) -> CommitOutcome {
-    let sent = match sender {
+impl Future for Commit<'_> {
+    type Output = CommitOutcome;
+
+    fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<CommitOutcome> {
+        self.poll_settled(cx).map(|sent| sent.map_or_else(CommitOutcome::from, |settled| settled.outcome))
+    }
+}
+
+async fn send(
+    sender: Sender<'_>,
+    transaction: Transaction,
+    options: CommitOptions,
+) -> Result<Settled, WriteError> {
+    match sender {
         Sender::Client(client) => client.commit_in_cluster(&transaction, &options).await,
         Sender::Write(write) => write.commit_in_cluster(&transaction, &options).await,
-    };
-    sent.map_or_else(CommitOutcome::from, |(outcome, _)| outcome)
+    }
 }
 
 impl fmt::Debug for Commit<'_> {

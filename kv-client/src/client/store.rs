@@ -10,9 +10,10 @@ use super::results;
 use super::watch::WAIT_SHORT_MS;
 use crate::api::{
     At, BOUND_LEASE, Change, ChangesRequest, CommitAnswer, CommitReply, CommitRequest, CommitWithRequest,
-    Consistency, Hint, Item, KeyRange, KvError, KvLeaseKeysClient, KvStoreClient, KvTermsClient,
-    LeaseKeysReply, LeaseKeysRequest, LeasesReply, LeasesRequest, PAGE_KEYS_MAX, Performed, ReadReply,
-    ReadRequest, RenewRequest, Renewed, Terms, Transaction, VersionsReply, VersionsRequest, Wanted,
+    Consistency, Hint, IncrementAnswer, IncrementRequest, Increments, Item, KeyRange, KvError,
+    KvExtensionsClient, KvLeaseKeysClient, KvStoreClient, KvTermsClient, LeaseKeysReply, LeaseKeysRequest,
+    LeasesReply, LeasesRequest, PAGE_KEYS_MAX, Performed, ReadReply, ReadRequest, RenewRequest, Renewed,
+    Terms, Transaction, VersionsReply, VersionsRequest, Wanted,
 };
 use crate::client::{Client, Names, Write};
 use crate::compat::local::{LocalCall, LocalNode};
@@ -68,12 +69,12 @@ impl Client {
         Changes { client: self.clone(), keys, after, previous, large: LargeRevision::default() }
     }
 
-    /// Commits a transaction. Also returns the cluster that answered.
+    /// Commits a transaction.
     pub(crate) async fn commit_in_cluster(
         &self,
         transaction: &Transaction,
         options: &CommitOptions,
-    ) -> Result<(CommitOutcome, u128), WriteError> {
+    ) -> Result<Settled, WriteError> {
         options.check(transaction).map_err(Refusal::from)?;
         self.in_session(|write| write.commit_checked(transaction, options)).await
     }
@@ -112,10 +113,22 @@ pub(crate) struct CommitOptions {
     pub(crate) is_bound: bool,
     /// The results are those of one answer.
     pub(crate) is_paged: bool,
+    pub(crate) increments: Increments,
+}
+
+/// Transaction that a node has answered.
+pub(crate) struct Settled {
+    pub(crate) outcome: CommitOutcome,
+    /// Cluster that answered.
+    pub(crate) cluster: u128,
+    /// New values of its increments.
+    pub(crate) values: Vec<i64>,
 }
 
 impl CommitOptions {
     fn check(&self, transaction: &Transaction) -> Result<(), KvError> {
+        self.increments.check()?;
+        let transaction = self.increments.spelled_out(transaction);
         match &self.terms {
             Some(_) if self.is_bound => Err(KvError::Denied {
                 reason: "a transaction with a bound lease cannot have terms".to_owned(),
@@ -132,7 +145,7 @@ impl Write {
         self,
         transaction: &Transaction,
         options: &CommitOptions,
-    ) -> Result<(CommitOutcome, u128), WriteError> {
+    ) -> Result<Settled, WriteError> {
         options.check(transaction).map_err(Refusal::from)?;
         self.commit_checked(transaction, options).await
     }
@@ -141,26 +154,28 @@ impl Write {
         self,
         transaction: &Transaction,
         options: &CommitOptions,
-    ) -> Result<(CommitOutcome, u128), WriteError> {
+    ) -> Result<Settled, WriteError> {
         let (client, cluster) = (self.client().clone(), self.token().cluster);
-        let mut outcome = self.send_transaction(transaction, options).await?;
+        let IncrementAnswer { answer, values } = if options.increments.is_empty() {
+            IncrementAnswer { answer: self.send_transaction(transaction, options).await?, values: Vec::new() }
+        } else {
+            self.send_increments(transaction, options).await?
+        };
+        let mut outcome = answer.reply.into();
         if let CommitOutcome::Committed(performed) = &mut outcome
             && !options.is_paged
         {
             results::complete(&client, cluster, transaction, performed).await;
         }
-        Ok((outcome, cluster))
+        Ok(Settled { outcome, cluster, values })
     }
 
     async fn send_transaction(
         self,
         transaction: &Transaction,
         options: &CommitOptions,
-    ) -> Result<CommitOutcome, WriteError> {
-        let request = |Names { cluster, session, sequence, floor }| {
-            let transaction = transaction.clone();
-            CommitRequest { cluster, session, sequence, floor, transaction }
-        };
+    ) -> Result<CommitAnswer, WriteError> {
+        let request = |names| commit_request(names, transaction);
         let leader: fn(&CommitAnswer) -> Option<&Hint> = |answer| answer.leader.as_ref();
         let terms = || options.terms.clone();
         let is_bound = options.is_bound;
@@ -178,9 +193,29 @@ impl Write {
             call.meta.extra.extend(is_bound.then(|| (BOUND_LEASE, Bytes::new())));
             node.commit(call, request(names), terms())
         };
-        let answer = self.settle(call, local, leader).await?;
-        Ok(answer.reply.into())
+        self.settle(call, local, leader).await
     }
+
+    async fn send_increments(
+        self,
+        transaction: &Transaction,
+        options: &CommitOptions,
+    ) -> Result<IncrementAnswer, WriteError> {
+        let call = |node: &KvExtensionsClient, names| {
+            let call = node.increment(IncrementRequest {
+                request: commit_request(names, transaction),
+                terms: options.terms.clone(),
+                increments: options.increments.clone(),
+            });
+            if options.is_bound { call.extra(BOUND_LEASE, Bytes::new()) } else { call }
+        };
+        self.settle(call, |_, _, _| None, |it: &IncrementAnswer| it.answer.leader.as_ref()).await
+    }
+}
+
+fn commit_request(names: Names, transaction: &Transaction) -> CommitRequest {
+    let Names { cluster, session, sequence, floor } = names;
+    CommitRequest { cluster, session, sequence, floor, transaction: transaction.clone() }
 }
 
 impl CommitOutcome {

@@ -15,7 +15,7 @@ use tokio::sync::Notify;
 
 use crate::api::{Consistency, KvError, LeasesRequest, Operation, RenewRequest, Transaction};
 use crate::client::Client;
-use crate::client::store::CommitOptions;
+use crate::client::store::{CommitOptions, Settled};
 use crate::outcome::{Reason, Refusal, WriteError};
 
 /// Lease that is renewed in the background every third of its time to live.
@@ -56,7 +56,8 @@ impl Client {
         let begun = self.runtime().boot_time();
         let grant_ms = Some(u64::try_from(ttl.as_millis()).unwrap_or(u64::MAX));
         let grant = Transaction { grant_ms, ..Transaction::default() };
-        let (outcome, cluster) = self.commit_in_cluster(&grant, &CommitOptions::default()).await?;
+        let Settled { outcome, cluster, .. } =
+            self.commit_in_cluster(&grant, &CommitOptions::default()).await?;
         let lease = outcome.committed()?.lease.ok_or_else(|| {
             let reason = "the answer names no lease".to_owned();
             WriteError::NotCommitted(Reason::Refused(KvError::Denied { reason }.into()))

@@ -17,12 +17,12 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use futures_util::{StreamExt, stream};
-use hyper::header::{ETAG, HeaderName, HeaderValue, IF_MATCH, IF_NONE_MATCH};
+use hyper::header::{ALLOW, ETAG, HeaderName, HeaderValue, IF_MATCH, IF_NONE_MATCH};
 use hyper::http::request::Parts;
 use hyper::{Method, StatusCode};
 use kv_client::api::{
-    Age, At, Attach, Consistency, KeyRange, Operation, PAGE_KEYS_MAX, ReadReply, ReadRequest, Transaction,
-    Wanted, WriteOp, check_key,
+    Age, At, Attach, Consistency, Increments, KeyRange, Operation, PAGE_KEYS_MAX, ReadReply, ReadRequest,
+    Transaction, Wanted, WriteOp, check_key,
 };
 use kv_port::{Commit, Error};
 
@@ -39,7 +39,7 @@ pub(crate) use self::outcome::error;
 /// Returns the methods of a path, or `None` if this module does not serve it.
 pub(crate) fn methods(path: &str) -> Option<&'static str> {
     if path.starts_with("/kv/") {
-        Some("GET, HEAD, PUT, DELETE")
+        Some("GET, HEAD, PUT, POST, DELETE")
     } else if path.starts_with("/resolve/") {
         Some("POST")
     } else if let Some(methods) = flows::methods(path) {
@@ -81,6 +81,7 @@ pub(crate) async fn serve(
         let key = decode(key);
         match parts.method {
             Method::PUT => put(gateway, key, parts, parameters, body).await,
+            Method::POST => increment(gateway, key, parts, parameters).await,
             Method::DELETE => delete(gateway, key, parts, parameters).await,
             _ if key.is_empty() => list(gateway, parameters).await,
             _ => get(gateway, key, parts, parameters).await,
@@ -242,7 +243,34 @@ async fn put(
     let grant_ms = Some(u64::try_from(ttl.as_millis()).unwrap_or(u64::MAX));
     let then = vec![Operation::put_with(key, value, Attach::New)];
     let transaction = Transaction { when, then, otherwise: None, grant_ms };
-    Ok(written(gateway.commit(Commit { transaction, terms: None, is_bound: true }).await, name))
+    Ok(written(gateway.commit(Commit { transaction, is_bound: true, ..Commit::default() }).await, name))
+}
+
+/// Adds to the number in a key.
+async fn increment(
+    gateway: &Gateway,
+    key: Bytes,
+    parts: &Parts,
+    mut parameters: Parameters,
+) -> Result<HttpReply, String> {
+    let Some(by) = parameters.take("increment") else {
+        // Most likely this is `curl -d VALUE` without a method.
+        let message = "use PUT to set a key; POST needs the parameter `increment`";
+        let mut reply = error(StatusCode::METHOD_NOT_ALLOWED, "bad_method", message);
+        reply.headers_mut().insert(ALLOW, HeaderValue::from_static("GET, HEAD, PUT, DELETE"));
+        return Ok(reply);
+    };
+    let by = String::from_utf8_lossy(&by);
+    // In a query, the sign of `+1` arrives as a space.
+    let by = by
+        .trim_start()
+        .parse()
+        .map_err(|_| format!("`increment={by}`: give a whole number, such as 1 or -5"))?;
+    parameters.finish()?;
+
+    let transaction = Transaction { when: conditions(&parts.headers, &key)?, ..Transaction::default() };
+    let commit = Commit { transaction, increments: Increments(vec![(key, by)]), ..Commit::default() };
+    Ok(outcome::incremented(gateway.increment(commit).await, |token| gateway.write_token(token)))
 }
 
 /// Returns the answer to a request whose body was not read.

@@ -24,7 +24,7 @@ use self::command::Decoded;
 use self::digest::Digest;
 use self::transaction::{Rejection, TransactionAnswer, TransactionCommand};
 use crate::machine::levels::{
-    LEVEL_ALARMS, LEVEL_DIGESTS, LEVEL_FOLLOW, LEVEL_LARGE, LEVEL_TERMS, LEVEL_TXN,
+    LEVEL_ALARMS, LEVEL_DIGESTS, LEVEL_FOLLOW, LEVEL_INCREMENTS, LEVEL_LARGE, LEVEL_TERMS, LEVEL_TXN,
 };
 use crate::plant;
 
@@ -440,10 +440,15 @@ impl KvMachine {
         let result = match command {
             Decoded::Etcd(txn) => txn::perform(rows, moment, &txn)?,
             Decoded::Native(TransactionCommand::Transaction(transaction)) => {
-                transaction::perform(rows, moment, &transaction, None)?
+                transaction::perform(rows, moment, &transaction, None, &[])?
             }
             Decoded::Native(TransactionCommand::With(transaction, terms)) if moment.level >= LEVEL_TERMS => {
-                transaction::perform(rows, moment, &transaction, Some(&terms))?
+                transaction::perform(rows, moment, &transaction, Some(&terms), &[])?
+            }
+            Decoded::Native(TransactionCommand::Increment(transaction, terms, increments))
+                if moment.level >= LEVEL_INCREMENTS =>
+            {
+                transaction::perform(rows, moment, &transaction, terms.as_ref(), &increments.0)?
             }
             Decoded::Native(TransactionCommand::Renew(leases)) => transaction::renew(rows, moment, &leases)?,
             Decoded::Native(TransactionCommand::Compact(revision)) if moment.level >= LEVEL_LARGE => {

@@ -267,6 +267,16 @@ impl Node for PortNode {
         })
     }
 
+    fn increment(&self, asker: Asker, commit: Commit) -> Written<(CommitReply, Vec<i64>)> {
+        self.settle(asker, |call| async move {
+            let write = call.begin_write();
+            let mut settled =
+                write.settle(|| call.service().commit_for(call.origin(), &write, commit.clone())).await?;
+            let values = settled.take_values();
+            Ok((settled.into_result()?, values))
+        })
+    }
+
     fn write_name(&self, caller: &Caller, token: &Token) -> String {
         self.service().map_or_else(|| token.to_string(), |service| service.write_name(caller, token))
     }

@@ -9,9 +9,9 @@ use std::time::Duration;
 use futures_util::future::Either;
 use kv_client::api::{
     AuthAnswer, AuthChange, AuthChanged, AuthQuestion, AuthToken, BackupStatus, Caller, Changed, CommitReply,
-    Credentials, FollowStatus, Health, HistoryReply, LeaseKeysReply, LeaseKeysRequest, LeasesReply,
-    LeasesRequest, Login, MemberChange, ReadReply, ReadRequest, Resolved, Roster, RosterChange, RosterError,
-    Status, Terms, Transaction, VersionsRequest, WriteOp, WriteReply,
+    Credentials, FollowStatus, Health, HistoryReply, Increments, LeaseKeysReply, LeaseKeysRequest,
+    LeasesReply, LeasesRequest, Login, MemberChange, ReadReply, ReadRequest, Resolved, Roster, RosterChange,
+    RosterError, Status, Terms, Transaction, VersionsRequest, WriteOp, WriteReply,
 };
 use kv_client::{Client, TIMEOUT_DEFAULT, Token};
 use rpc_core::runtime::BoxFuture;
@@ -162,6 +162,10 @@ pub trait Node: Send + Sync {
     /// rejection by the state machine is a [`WriteError::Refused`].
     fn commit(&self, asker: Asker, commit: Commit) -> Written<CommitReply>;
 
+    /// As [`Node::commit`], with the new values of the increments. A value that cannot be incremented gives
+    /// [`CommitReply::Rejected`].
+    fn increment(&self, asker: Asker, commit: Commit) -> Written<(CommitReply, Vec<i64>)>;
+
     /// Returns the name of a write of unknown outcome as its client gets it.
     fn write_name(&self, caller: &Caller, token: &Token) -> String;
 
@@ -288,11 +292,13 @@ pub struct Commit {
     pub terms: Option<Terms>,
     /// The transaction puts one key with a new lease, which belongs to the key.
     pub is_bound: bool,
+    /// Increments after the operations.
+    pub increments: Increments,
 }
 
 impl From<Transaction> for Commit {
     fn from(transaction: Transaction) -> Self {
-        Self { transaction, terms: None, is_bound: false }
+        Self { transaction, ..Self::default() }
     }
 }
 
@@ -310,7 +316,7 @@ impl From<Grant> for Commit {
         let transaction =
             Transaction { grant_ms: Some(ttl_ms), otherwise: Some(Vec::new()), ..Transaction::default() };
         let terms = (id != 0).then(|| Terms { lease: Some(id.cast_unsigned()), ..Terms::default() });
-        Self { transaction, terms, is_bound: false }
+        Self { transaction, terms, ..Self::default() }
     }
 }
 

@@ -21,6 +21,7 @@ mod history;
 mod http;
 #[cfg(feature = "http")]
 mod http_users;
+mod increments;
 #[cfg(feature = "http")]
 mod init;
 mod key_change;

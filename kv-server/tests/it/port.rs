@@ -272,7 +272,7 @@ fn reasons_are_values() {
         let grant = Commit {
             transaction: Transaction { grant_ms: Some(60_000), ..Transaction::default() },
             terms: Some(Terms { lease: Some(7), ..Terms::default() }),
-            is_bound: false,
+            ..Commit::default()
         };
         port.commit(anyone(), grant.clone()).await.unwrap();
         assert_eq!(port.commit(anyone(), grant).await, Err(Error::LeaseExists(7).into()));

@@ -140,7 +140,8 @@ impl Context {
         self.doubting(write.token(), write.commit(transaction).with_bound_lease()).await
     }
 
-    async fn doubting<O>(&self, token: Token, sent: impl Future<Output = O>) -> O {
+    /// Awaits a write. If a signal ends the command meanwhile, it prints the token.
+    pub(crate) async fn doubting<O>(&self, token: Token, sent: impl Future<Output = O>) -> O {
         self.in_doubt().push(token);
         let outcome = sent.await;
         self.in_doubt().retain(|other| *other != token);

@@ -3,8 +3,9 @@
 
 use std::io;
 
-use kv_client::api::{KvError, Performed, Transaction, WriteOp};
-use kv_client::{Client, CommitOutcome, Outcome, Reason};
+use bytes::Bytes;
+use kv_client::api::{Increments, KvError, Performed, Transaction, WriteOp};
+use kv_client::{Client, CommitOutcome, Counted, Outcome, Reason};
 use serde::Serialize;
 
 use super::context::{Context, Followed};
@@ -21,6 +22,8 @@ pub(crate) enum Request {
     Transaction(Transaction),
     /// Transaction whose new lease belongs to its key.
     Bound(Transaction),
+    /// Transaction, which may be empty, with increments.
+    Increment(Transaction, Increments),
 }
 
 /// Outcome of a write, with the results of a transaction that was committed.
@@ -28,6 +31,8 @@ pub(crate) enum Request {
 pub(crate) struct WriteResult {
     pub(crate) outcome: Outcome,
     pub(crate) performed: Option<Performed>,
+    /// Keys that were incremented, with their new values.
+    pub(crate) incremented: Vec<(Bytes, i64)>,
 }
 
 /// Reads the request, executes it, and prints the outcome.
@@ -107,6 +112,17 @@ impl<'a> Writer<'a> {
             Request::Op(op) => self.context.send(write, op).await.into(),
             Request::Transaction(transaction) => self.context.commit(write, transaction).await.into(),
             Request::Bound(transaction) => self.context.commit_bound(write, transaction).await.into(),
+            Request::Increment(transaction, increments) => {
+                let token = write.token();
+                let sent = write.commit(transaction).with_increments(increments.clone());
+                match self.context.doubting(token, sent).await {
+                    Ok(Counted { performed, values, .. }) => WriteResult {
+                        incremented: increments.0.into_iter().map(|(key, _)| key).zip(values).collect(),
+                        ..CommitOutcome::Committed(performed).into()
+                    },
+                    Err(error) => Outcome::from(error).into(),
+                }
+            }
         };
         if let Some(file) = &mut self.token_file
             && !matches!(ended.outcome, Outcome::Unknown(_))
@@ -127,6 +143,10 @@ impl Request {
         match self {
             Self::Op(op) => op.check(),
             Self::Transaction(transaction) | Self::Bound(transaction) => transaction.check(),
+            Self::Increment(transaction, increments) => {
+                increments.check()?;
+                increments.spelled_out(transaction).check()
+            }
         }
     }
 }
@@ -145,7 +165,7 @@ impl From<Transaction> for Request {
 
 impl From<Outcome> for WriteResult {
     fn from(outcome: Outcome) -> Self {
-        Self { outcome, performed: None }
+        Self { outcome, performed: None, incremented: Vec::new() }
     }
 }
 
@@ -154,7 +174,7 @@ impl From<CommitOutcome> for WriteResult {
         match outcome {
             CommitOutcome::Committed(performed) => {
                 let (revision, existed) = (performed.revision, performed.branch.existed());
-                Self { outcome: Outcome::Committed { revision, existed }, performed: Some(performed) }
+                Self { performed: Some(performed), ..Outcome::Committed { revision, existed }.into() }
             }
             CommitOutcome::NotCommitted(reason) => Outcome::NotCommitted(reason).into(),
             CommitOutcome::Unknown(token) => Outcome::Unknown(token).into(),

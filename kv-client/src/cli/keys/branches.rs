@@ -16,6 +16,7 @@ pub(crate) struct TxnFile {
     pub(crate) r#if: Vec<Object<Condition>>,
     pub(crate) put: Pairs,
     pub(crate) delete: Vec<String>,
+    pub(crate) increment: Pairs<i64>,
     pub(crate) then: Option<Vec<Object<OperationObject>>>,
     pub(crate) r#else: Option<Vec<Object<OperationObject>>>,
 }
@@ -74,9 +75,9 @@ pub(crate) struct OperationObject {
     lease: Option<LeaseId>,
 }
 
-/// Returns the transaction. `put` and `delete` are short for operations in `then`.
+/// Returns the transaction without its increments. `put` and `delete` are short for operations in `then`.
 pub(crate) fn transaction(content: TxnFile) -> anyhow::Result<Transaction> {
-    let TxnFile { r#if: conditions, put: Pairs(put), delete, then, r#else: otherwise } = content;
+    let TxnFile { r#if: conditions, put: Pairs(put), delete, increment, then, r#else: otherwise } = content;
     let then = match then {
         Some(_) if !put.is_empty() || !delete.is_empty() => {
             bail!("give `then`, or `put` and `delete`, not both");
@@ -92,7 +93,7 @@ pub(crate) fn transaction(content: TxnFile) -> anyhow::Result<Transaction> {
     if conditions.is_empty() && otherwise.is_some() {
         bail!("`else` needs a condition in `if`");
     }
-    if conditions.is_empty() && then.is_empty() {
+    if conditions.is_empty() && then.is_empty() && increment.0.is_empty() {
         bail!("the transaction is empty: it needs `if` or `then`");
     }
     let when = conditions.into_iter().map(|Object(condition)| condition.try_into());

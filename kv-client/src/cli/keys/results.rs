@@ -1,7 +1,10 @@
 //! Results of a transaction, as `txn` prints them.
 
-use kv_client::Outcome;
+use std::borrow::Cow;
+use std::collections::BTreeMap;
+
 use kv_client::api::{Branch, Item, OperationResult, PAGE_KEYS_MAX};
+use kv_client::{Outcome, terminal};
 use serde::Serialize;
 
 use super::get::PairObject;
@@ -19,6 +22,8 @@ struct PerformedObject<'a> {
     /// `then` or `else`.
     branch: &'static str,
     results: Vec<ResultObject<'a>>,
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    incremented: BTreeMap<Cow<'a, str>, i64>,
 }
 
 /// JSON of the result of one operation.
@@ -60,8 +65,19 @@ pub(crate) fn tell(ended: &WriteResult, trace: Option<u128>, context: &Context) 
         write: write::object(outcome, context).traced(trace),
         branch: if *held { "then" } else { "else" },
         results: results.iter().map(object).collect(),
+        incremented: ended
+            .incremented
+            .iter()
+            .map(|(key, value)| (String::from_utf8_lossy(key), *value))
+            .collect(),
     };
-    let why = if *held { "" } else { "; a condition did not hold, so `else` was performed" };
+    let why = if *held {
+        let values =
+            ended.incremented.iter().map(|(key, value)| format!("; {} is {value}", terminal::field(key)));
+        values.collect::<Vec<_>>().concat()
+    } else {
+        "; a condition did not hold, so `else` was performed".to_owned()
+    };
     let exit = write::tell_as(outcome, &object, &format!("committed at revision {revision}{why}"), context);
     if context.format == Format::Simple {
         // The outcome is known, so an output error does not change the exit code.

@@ -5,7 +5,7 @@ use std::path::PathBuf;
 
 use anyhow::{anyhow, bail};
 use clap::Args;
-use kv_client::api::{self, Expect, WriteOp};
+use kv_client::api::{self, Expect, Increments, WriteOp};
 
 use super::branches::{Condition, TxnFile};
 use super::cas::written_at;
@@ -23,7 +23,7 @@ use crate::cli::io::trace_id::TraceFlag;
 /// describes all conditions and operations.
 #[derive(Debug, Args)]
 pub(crate) struct Txn {
-    /// File with JSON like {"if":[{"key":"a","value":"1"}],"put":{"a":"2"},"delete":["b"]}; `-` reads it from
+    /// File with JSON like {"if":[{"key":"a","value":"1"}],"put":{"a":"2"},"delete":["b"],"increment":{"n":1}}; `-` reads it from
     /// stdin, as in: echo '{"put":{"a":"1"}}' | kv-client txn
     #[arg(default_value = "-")]
     file: PathBuf,
@@ -49,6 +49,10 @@ impl Txn {
 fn parse(text: &str) -> anyhow::Result<Request> {
     let text = if text.trim().is_empty() { "{}" } else { text };
     let Object(content) = json::parse::<Object<TxnFile>>(text).map_err(|mistake| anyhow!("{mistake}"))?;
+    if !content.increment.0.is_empty() {
+        let increments = content.increment.0.iter().map(|(key, by)| (key.clone().into(), *by)).collect();
+        return Ok(Request::Increment(branches::transaction(content)?, Increments(increments)));
+    }
     if content.has_branches() {
         return branches::transaction(content).map(Request::Transaction);
     }

@@ -385,7 +385,7 @@ impl<S: Store> Node for Adapter<S> {
     fn commit(&self, asker: Asker, commit: Commit) -> Written<CommitReply> {
         let store = self.store_for(&asker);
         Box::pin(async move {
-            let Commit { transaction, terms, is_bound } = commit;
+            let Commit { transaction, terms, is_bound, .. } = commit;
             let chosen = terms.as_ref().and_then(|terms| terms.lease);
             let committed = wire::committed(match terms {
                 Some(terms) => store.commit_with(transaction, terms).await,
@@ -401,6 +401,11 @@ impl<S: Store> Node for Adapter<S> {
             }
             committed
         })
+    }
+
+    fn increment(&self, _asker: Asker, _commit: Commit) -> Written<(CommitReply, Vec<i64>)> {
+        // Other programs implement the released trait of the store, so it cannot get a method.
+        Box::pin(async { Err(Error::Unsupported("this store has no increments").into()) })
     }
 
     fn write_name(&self, caller: &Caller, token: &Token) -> String {

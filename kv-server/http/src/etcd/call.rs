@@ -78,7 +78,7 @@ pub(crate) async fn commit_with(
     transaction: Transaction,
     terms: Option<Terms>,
 ) -> Result<Performed, Fault> {
-    performed(gateway.commit(Commit { transaction, terms, is_bound: false }).await?)
+    performed(gateway.commit(Commit { transaction, terms, ..Commit::default() }).await?)
 }
 
 /// Returns the results of a transaction that has both branches.

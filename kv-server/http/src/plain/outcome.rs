@@ -26,6 +26,9 @@ struct Written {
     token: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
     existed: Option<bool>,
+    /// New value after an increment.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    value: Option<i64>,
     /// Lease that was granted to the key.
     #[serde(skip_serializing_if = "Option::is_none")]
     lease: Option<String>,
@@ -60,6 +63,32 @@ pub(super) fn written(
         Ok(CommitOutcome::NotCommitted(reason)) => not_committed(&reason),
         Ok(CommitOutcome::Unknown(token)) => unknown(token, name(token)),
         Err(error) => unanswered(error, name),
+    }
+}
+
+/// Returns the answer to an increment. `name` returns a token as the client gets it.
+pub(super) fn incremented(
+    outcome: Result<(CommitReply, Vec<i64>), WriteError>,
+    name: impl FnOnce(Token) -> String,
+) -> HttpReply {
+    match outcome {
+        Ok((CommitReply::Committed(performed), values)) => {
+            let written = Written {
+                outcome: "committed",
+                rev: Some(performed.revision),
+                existed: Some(performed.branch.existed()),
+                value: values.first().copied(),
+                ..Written::default()
+            };
+            settled(StatusCode::OK, &written)
+        }
+        Ok((rejected @ CommitReply::Rejected { .. }, _)) => {
+            // The value is in the way, and no right is missing.
+            let mut reply = written(Ok(rejected), name);
+            *reply.status_mut() = StatusCode::CONFLICT;
+            reply
+        }
+        other => written(other.map(|(reply, _)| reply), name),
     }
 }
 

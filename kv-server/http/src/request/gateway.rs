@@ -247,6 +247,11 @@ impl Gateway {
         self.settle_with(|writer| self.node.commit(writer, commit.into())).await
     }
 
+    /// As [`Gateway::commit`], with the new values of the increments.
+    pub(crate) async fn increment(&self, commit: Commit) -> Result<(CommitReply, Vec<i64>), WriteError> {
+        self.settle_with(|writer| self.node.increment(writer, commit)).await
+    }
+
     /// Returns the token of a write of unknown outcome as the client gets it.
     pub(crate) fn write_token(&self, token: Token) -> String {
         self.node.write_name(&self.login.caller, &token)

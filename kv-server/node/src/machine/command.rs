@@ -35,7 +35,12 @@ impl Decoded {
     pub(super) fn writes_keys(&self) -> bool {
         match self {
             Self::Native(command) => {
-                matches!(command, TransactionCommand::Transaction(_) | TransactionCommand::With(..))
+                matches!(
+                    command,
+                    TransactionCommand::Transaction(_)
+                        | TransactionCommand::With(..)
+                        | TransactionCommand::Increment(..)
+                )
             }
             Self::Keys(_) | Self::Etcd(_) | Self::Unknown => true,
         }
@@ -54,7 +59,9 @@ impl Decoded {
             Self::Keys(KeyCommand::Txn { changes, .. }) => {
                 !changes.is_empty() && changes.iter().all(|(_, value)| value.is_none())
             }
-            Self::Native(TransactionCommand::Renew(_)) | Self::Keys(_) | Self::Unknown => false,
+            Self::Native(TransactionCommand::Renew(_) | TransactionCommand::Increment(..))
+            | Self::Keys(_)
+            | Self::Unknown => false,
         }
     }
 }

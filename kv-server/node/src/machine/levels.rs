@@ -40,3 +40,5 @@ pub(crate) const LEVEL_ALARMS: u8 = 8;
 
 /// Format level since which a command and its answer may have the digest of their request.
 pub(crate) const LEVEL_DIGESTS: u8 = 9;
+/// Format level since which a transaction may have increments.
+pub(crate) const LEVEL_INCREMENTS: u8 = 9;

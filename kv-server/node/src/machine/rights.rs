@@ -108,6 +108,9 @@ impl Needs {
             Decoded::Native(TransactionCommand::With(transaction, terms)) => {
                 Self::of_transaction(transaction, Some(terms), level)
             }
+            Decoded::Native(TransactionCommand::Increment(transaction, terms, increments)) => {
+                Self::of_transaction(&increments.spelled_out(transaction), terms.as_ref(), level)
+            }
             Decoded::Native(TransactionCommand::Renew(leases)) => Self::renew(leases),
             Decoded::Native(
                 TransactionCommand::Compact(_) | TransactionCommand::Auth(_) | TransactionCommand::Alarms(_),

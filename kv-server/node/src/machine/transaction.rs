@@ -4,6 +4,7 @@
 //! change of either needs a new format number. A transaction is first planned against the state before it,
 //! and changes nothing if it is refused.
 
+mod increments;
 mod ranges;
 
 use std::cmp::Ordering;
@@ -12,8 +13,10 @@ use std::{io, mem};
 
 use bytes::Bytes;
 use kv_client::api::{
-    Attach, AuthError, Condition, KeyRange, Operation, Relation, Standby, Terms, Test, Transaction,
+    Attach, AuthError, Condition, Increments, KeyRange, Operation, Relation, Standby, Terms, Test,
+    Transaction,
 };
+use kv_port::txn::is_one_key;
 use raft_node::machine::{Moment, RowSet, Version, VersionedRows, VersionsRead};
 use raft_node::plant;
 use serde::{Deserialize, Serialize};
@@ -45,6 +48,9 @@ pub(crate) enum TransactionCommand {
     /// Changes the alarms. Since format level 8.
     #[serde(rename = "l")]
     Alarms(super::alarms::Change),
+    /// Performs a transaction with increments. Since format level 9.
+    #[serde(rename = "i")]
+    Increment(Transaction, Option<Terms>, Increments),
 }
 
 /// Result of a command of format 2. It is kept in the session table, so it has no values: they are read from
@@ -145,6 +151,12 @@ pub(crate) enum Rejection {
     /// This alarm is raised. Since format level 8.
     #[serde(rename = "a")]
     Alarm(super::alarms::Kind),
+    /// An increment has found a value that is not a number. Since format level 9.
+    #[serde(rename = "u")]
+    NotANumber,
+    /// The sum of an increment needs more than 64 bits. Since format level 9.
+    #[serde(rename = "w")]
+    Overflow,
 }
 
 /// Performs a transaction. It has terms only since format level 2.
@@ -153,6 +165,7 @@ pub(super) fn perform(
     moment: &Moment,
     transaction: &Transaction,
     terms: Option<&Terms>,
+    increments: &[(Bytes, i64)],
 ) -> io::Result<TransactionAnswer> {
     let seen = rows.span().newest;
     let chosen = terms.and_then(|terms| terms.lease);
@@ -162,7 +175,7 @@ pub(super) fn perform(
         None => 0,
     };
     let mut plan = Plan::new(rows, moment.level, terms, lease);
-    match plan.branch(transaction, 0).and_then(|()| plan.check_leases()) {
+    match plan.whole(transaction, increments) {
         Ok(()) => {}
         Err(Halt::Disk(error)) => return Err(error),
         Err(Halt::Answer(answer)) => return Ok(answer),
@@ -259,13 +272,11 @@ fn has_plain(rows: &dyn VersionsRead, range: &KeyRange) -> io::Result<bool> {
     Ok(!is_one_key(range) && keys::has_plain(rows, &range.from, range.to.as_deref())?)
 }
 
-fn is_one_key(KeyRange { from, to }: &KeyRange) -> bool {
-    to.as_ref().and_then(|to| to.strip_suffix(&[0])) == Some(from)
-}
-
 /// Results of a transaction in the order in which it is performed: for a branch 1 if its conditions held, for
 /// a put 1 if the key existed, for a range the number of removed keys, for a lease that number plus 1, or 0
-/// if there was none. Each number has seven bits per byte, the lowest first; the highest bit says that more
+/// if there was none. An increment has its new value, and then the result of a put.
+///
+/// Each number has seven bits per byte, the lowest first; the highest bit says that more
 /// follow.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Path(Vec<u8>);
@@ -389,7 +400,18 @@ impl<'a> Plan<'a> {
         }
     }
 
-    fn branch(&mut self, transaction: &Transaction, depth: usize) -> Result<(), Halt> {
+    fn whole(&mut self, transaction: &Transaction, increments: &[(Bytes, i64)]) -> Result<(), Halt> {
+        let held = self.branch(transaction, 0)?;
+        if held {
+            for (key, by) in increments {
+                self.increment(key, *by)?;
+            }
+        }
+        self.check_leases()
+    }
+
+    /// Plans the operations of one branch. Returns whether all conditions hold.
+    fn branch(&mut self, transaction: &Transaction, depth: usize) -> Result<bool, Halt> {
         if depth > DEPTH_MAX {
             return Err(Rejection::Limit.into());
         }
@@ -406,7 +428,8 @@ impl<'a> Plan<'a> {
         self.count(operations.len())?;
         self.grants |= depth == 0 && failed.is_none() && transaction.grant_ms.is_some();
         self.path.push(u64::from(failed.is_none()));
-        operations.iter().try_for_each(|operation| self.operation(operation, depth))
+        operations.iter().try_for_each(|operation| self.operation(operation, depth))?;
+        Ok(failed.is_none())
     }
 
     fn count(&mut self, steps: usize) -> Result<(), Rejection> {
@@ -552,7 +575,9 @@ impl<'a> Plan<'a> {
                 self.check_count()?;
                 self.path.push(found.map_or(0, |_| lease::key_count(self.rows, *lease) + 1));
             }
-            Operation::Nested(nested) => self.branch(nested, depth + 1)?,
+            Operation::Nested(nested) => {
+                self.branch(nested, depth + 1)?;
+            }
         }
         if self.path.0.len() > PATH_SIZE_MAX { Err(Rejection::Limit.into()) } else { Ok(()) }
     }

@@ -1,6 +1,6 @@
 //! The service that takes every new method. Each one only calls the room that does its work.
 
-use kv_client::api::{KvError, KvExtensions, PartReply, PartRequest};
+use kv_client::api::{IncrementAnswer, IncrementRequest, KvError, KvExtensions, PartReply, PartRequest};
 use rpc_core::rpc::Ctx;
 
 use super::Service;
@@ -8,5 +8,9 @@ use super::Service;
 impl KvExtensions for Service {
     async fn changes_part(&self, ctx: Ctx, request: PartRequest) -> Result<PartReply, KvError> {
         self.serve_changes_part(ctx, request).await
+    }
+
+    async fn increment(&self, ctx: Ctx, request: IncrementRequest) -> Result<IncrementAnswer, KvError> {
+        self.increment_on(&ctx, request).await
     }
 }

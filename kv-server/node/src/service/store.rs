@@ -2,8 +2,8 @@
 
 use kv_client::api::{
     BOUND_LEASE, Caller, ChangesReply, ChangesRequest, CommitAnswer, CommitRequest, CommitWithRequest,
-    KvError, KvStore, KvTerms, LeasesReply, LeasesRequest, ReadReply, ReadRequest, RenewRequest, Renewed,
-    Terms, VersionsReply, VersionsRequest,
+    IncrementAnswer, IncrementRequest, Increments, KvError, KvStore, KvTerms, LeasesReply, LeasesRequest,
+    ReadReply, ReadRequest, RenewRequest, Renewed, Terms, VersionsReply, VersionsRequest,
 };
 use kv_port::{Commit, Error};
 use rpc_core::rpc::Ctx;
@@ -108,12 +108,25 @@ impl Service {
         request: CommitRequest,
         terms: Option<Terms>,
     ) -> Result<CommitAnswer, KvError> {
+        let request = IncrementRequest { request, terms, increments: Increments::default() };
+        Ok(self.increment_on(ctx, request).await?.answer)
+    }
+
+    /// Commits the transaction of a call with any number of increments.
+    pub(super) async fn increment_on(
+        &self,
+        ctx: &Ctx,
+        request: IncrementRequest,
+    ) -> Result<IncrementAnswer, KvError> {
+        let IncrementRequest { request, terms, increments } = request;
         let is_bound = ctx.meta.as_ref().is_some_and(|meta| meta.extra.contains_key(&BOUND_LEASE));
         let CommitRequest { cluster, session, sequence, floor, transaction } = request;
         let name = WriteId { cluster, session, sequence, floor };
-        let settled = self.commit_for(ctx.into(), &name, Commit { transaction, terms, is_bound }).await?;
+        let commit = Commit { transaction, terms, is_bound, increments };
+        let mut settled = self.commit_for(ctx.into(), &name, commit).await?;
+        let values = settled.take_values();
         let leader = self.running.get().and_then(Running::other_leader);
-        Ok(CommitAnswer { reply: settled.into_reply(), leader })
+        Ok(IncrementAnswer { answer: CommitAnswer { reply: settled.into_reply(), leader }, values })
     }
 
     /// Commits a transaction, in one attempt.
@@ -123,20 +136,19 @@ impl Service {
         name: &dyn Named,
         commit: Commit,
     ) -> Result<Settled, Error> {
-        let Commit { transaction, terms, is_bound } = commit;
-        let admitted = self.admit(origin, Operation::Commit(&transaction, terms.as_ref())).await?;
-        let WriteId { cluster, session, sequence, floor } = name.id()?;
-        let request = CommitRequest { cluster, session, sequence, floor, transaction };
+        commit.increments.check()?;
+        let spelled = commit.increments.spelled_out(&commit.transaction);
+        let admitted = self.admit(origin, Operation::Commit(&spelled, commit.terms.as_ref())).await?;
+        let id = name.id()?;
         let (running, deadline) = (admitted.running, admitted.deadline);
         let login = admitted.access.login.clone();
-        let owned = self.check_session(&admitted, request.session).await;
+        let owned = self.check_session(&admitted, id.session).await;
         let work = async {
             owned?;
             // Only a user may not be allowed to learn all results.
-            let written = matches!(login.caller, Caller::User(_)).then(|| request.transaction.clone());
-            let terms = (terms, is_bound);
-            let mut settled = write::commit(self, running, request, terms, &login, deadline).await?;
-            if let (Some(written), Settled::Answered(reply)) = (written, &mut settled) {
+            let written = matches!(login.caller, Caller::User(_)).then(|| commit.transaction.clone());
+            let mut settled = write::commit(self, running, id, commit, &login, deadline).await?;
+            if let (Some(written), Settled::Answered(reply, _)) = (written, &mut settled) {
                 access::hide_committed(&running.node, &login, &written, reply);
             }
             Ok::<_, Error>(settled)

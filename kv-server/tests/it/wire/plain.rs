@@ -197,7 +197,7 @@ fn bad_requests_get_one_sentence_and_have_no_effect() {
 fn a_method_that_a_path_does_not_have_is_refused_with_those_that_it_has() {
     on_leader_of_three(async |port: Port| {
         for (method, path, allowed) in [
-            ("POST", "/kv/a", "GET, HEAD, PUT, DELETE"),
+            ("PATCH", "/kv/a", "GET, HEAD, PUT, POST, DELETE"),
             ("PUT", "/watch/a", "GET, HEAD"),
             ("GET", "/resolve/x", "POST"),
             ("DELETE", "/keys", "GET, HEAD"),
@@ -244,5 +244,28 @@ fn bodies_that_are_too_large_are_refused() {
                 "{path}: {size} bytes"
             );
         }
+    });
+}
+
+#[test]
+fn a_post_increments_a_number() {
+    on_port(async |port: Port| {
+        assert_eq!(port.plain("POST", "/kv/n", "value").await.status, 405);
+        if port.level < 9 {
+            let refused = port.plain("POST", "/kv/n?increment=1", "").await;
+            return assert_eq!(refused.header("kv-outcome"), "not_committed");
+        }
+        for (by, value) in [("5", 5), ("+1", 6), ("-8", -2)] {
+            let answer = port.plain("POST", &format!("/kv/n?increment={by}"), "").await;
+            assert_eq!((answer.header("kv-outcome"), &answer.json()["value"]), ("committed", &json!(value)));
+        }
+        assert_eq!(port.plain("POST", "/kv/n?increment=1.5", "").await.status, 400);
+        let absent = [("if-none-match", "*")];
+        assert_eq!(port.client().await.send("POST", "/kv/n?increment=1", &absent, "").await.status, 412);
+        assert_eq!(port.plain("GET", "/kv/n", "").await.text(), "-2");
+
+        port.plain("PUT", "/kv/n", "text").await;
+        let refused = port.plain("POST", "/kv/n?increment=1", "").await;
+        assert_eq!((refused.status.as_u16(), refused.header("kv-outcome")), (409, "not_committed"));
     });
 }

@@ -53,7 +53,7 @@ pub(super) async fn commit_with(
     transaction: Transaction,
     terms: Option<Terms>,
 ) -> Result<Performed, Fault> {
-    match gateway.commit(Commit { transaction, terms, is_bound: false }).await {
+    match gateway.commit(Commit { transaction, terms, ..Commit::default() }).await {
         Ok(reply) => performed(reply),
         Err(WriteError::Refused(Error::LeaseNotFound(KEY_MISSING))) => Err(Fault::key_not_found()),
         Err(WriteError::Refused(Error::LeaseNotFound(KEY_CHANGED))) => Err(Fault::changed()),

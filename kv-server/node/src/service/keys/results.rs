@@ -1,7 +1,7 @@
 //! Answer to a settled transaction. The record of a write has no values, so they are read from the history at
 //! the revision that the transaction saw.
 
-use std::io;
+use std::{io, mem};
 
 use kv_client::api::{
     Branch, CommitReply, Denial, KvError, Operation, OperationResult, Performed, Transaction, Wanted,
@@ -22,29 +22,38 @@ use crate::service::admit::requests::Answer;
 
 /// Outcome of a transaction that the log has settled.
 pub(crate) enum Settled {
-    Answered(CommitReply),
+    /// The reply, and the new values of increments.
+    Answered(CommitReply, Vec<i64>),
     /// The state machine has refused the transaction at this revision.
-    Rejected {
-        revision: u64,
-        rejection: Rejection,
-    },
+    Rejected { revision: u64, rejection: Rejection },
 }
 
 impl Settled {
+    /// Removes the new values of increments, and returns them.
+    pub(crate) fn take_values(&mut self) -> Vec<i64> {
+        match self {
+            Self::Answered(_, values) => mem::take(values),
+            Self::Rejected { .. } => Vec::new(),
+        }
+    }
+
     /// Returns the outcome as the UDP protocol has it, with a sentence for a rejection.
     pub(crate) fn into_reply(self) -> CommitReply {
         match self {
-            Self::Answered(reply) => reply,
+            Self::Answered(reply, _) => reply,
             Self::Rejected { revision, rejection } => {
                 CommitReply::Rejected { revision, reason: sentence(rejection) }
             }
         }
     }
 
-    /// Returns the outcome with an error for a rejection.
+    /// Returns the outcome with an error for a rejection, unless that is due to the value of a key.
     pub(crate) fn into_result(self) -> Result<CommitReply, Error> {
         match self {
-            Self::Answered(reply) => Ok(reply),
+            Self::Answered(reply, _) => Ok(reply),
+            Self::Rejected { rejection: Rejection::NotANumber | Rejection::Overflow, .. } => {
+                Ok(self.into_reply())
+            }
             Self::Rejected { rejection, .. } => Err(error(rejection)),
         }
     }
@@ -59,7 +68,7 @@ pub(crate) async fn settled(
 ) -> Result<Settled, KvError> {
     let revision = record.revision;
     if record.verdict == Verdict::RolledBack {
-        return Ok(Settled::Answered(CommitReply::RolledBack { revision }));
+        return Ok(Settled::Answered(CommitReply::RolledBack { revision }, Vec::new()));
     }
     match TransactionAnswer::decode(&record.detail) {
         Some(TransactionAnswer::Performed { seen, lease, path, .. }) => {
@@ -70,13 +79,13 @@ pub(crate) async fn settled(
             }
             let branch = running.node.load(|rows| {
                 let (numbers, size) = (&mut Path::numbers(&path), &mut 0);
-                Results { rows, seen, numbers, size }.branch(transaction)
+                Results { rows, seen, numbers, size }.whole(transaction)
             });
-            let branch = branch.await.map_err(|_| KvError::Unknown)?;
-            Ok(Settled::Answered(CommitReply::Committed(Performed { revision, seen, branch, lease })))
+            let (branch, values) = branch.await.map_err(|_| KvError::Unknown)?;
+            Ok(Settled::Answered(CommitReply::Committed(Performed { revision, seen, branch, lease }), values))
         }
         Some(TransactionAnswer::ConditionFailed { modified, number }) => {
-            Ok(Settled::Answered(CommitReply::ConditionFailed { revision, modified, number }))
+            Ok(Settled::Answered(CommitReply::ConditionFailed { revision, modified, number }, Vec::new()))
         }
         // As an error, it lets the client try the other cluster.
         Some(TransactionAnswer::Refused(Rejection::Standby(standby))) => Err(proposal::too_late(standby)),
@@ -112,6 +121,17 @@ struct Results<'a> {
 }
 
 impl Results<'_> {
+    /// Returns the outermost branch, and the new values of increments, whose numbers are the last ones in the record.
+    fn whole(&mut self, transaction: &Transaction) -> io::Result<(Branch, Vec<i64>)> {
+        let mut branch = self.branch(transaction)?;
+        let mut values = Vec::new();
+        while let Some(value) = self.numbers.next() {
+            values.push(Path::signed(value));
+            branch.results.push(OperationResult::Put { existed: self.next()? == 1 });
+        }
+        Ok((branch, values))
+    }
+
     fn branch(&mut self, transaction: &Transaction) -> io::Result<Branch> {
         let held = self.next()? == 1;
         let operations = if held { Some(&transaction.then) } else { transaction.otherwise.as_ref() };
@@ -181,13 +201,15 @@ pub(crate) fn sentence(refused: Rejection) -> String {
         Rejection::FutureRevision => "a range asks for a revision that does not exist yet".to_owned(),
         Rejection::KeepsTooMuch => "the values that the puts keep are too large together".to_owned(),
         Rejection::TooManyRanges => "too many deletes name a range".to_owned(),
+        Rejection::NotANumber => "the value to increment is not a decimal 64-bit integer (without spaces or a line break)".to_owned(),
+        Rejection::Overflow => "the increment would overflow a signed 64-bit integer".to_owned(),
         Rejection::Outpaced => "the compared keys change faster than they can be compared".to_owned(),
     }
 }
 
 /// Returns the outcome of a transaction.
 pub(crate) fn committed(settled: &Settled) -> Answer<'_> {
-    let Settled::Answered(reply) = settled else { return Answer { code: "rejected", ..Answer::OK } };
+    let Settled::Answered(reply, _) = settled else { return Answer { code: "rejected", ..Answer::OK } };
     let code = match reply {
         CommitReply::Committed(Performed { revision, branch, .. }) => {
             return Answer {

@@ -7,10 +7,10 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use kv_client::api::{
-    CloseRequest, CommitRequest, Expect, KvClient, KvError, Login, OpenRequest, Opened, ResolveRequest,
-    Resolved, Terms, Transaction, Unknowable, WriteAnswer, WriteOp, WriteRequest,
+    CloseRequest, Expect, KvClient, KvError, Login, OpenRequest, Opened, ResolveRequest, Resolved, Terms,
+    Transaction, Unknowable, WriteAnswer, WriteOp, WriteRequest,
 };
-use kv_port::Error;
+use kv_port::{Commit, Error};
 use raft_node::outcome::OpenOutcome;
 use rpc_core::rpc::{CallError, CallOutcome};
 use rpc_core::runtime::Instant;
@@ -19,7 +19,7 @@ use super::results::Settled;
 use super::{bound_leases, owners, results};
 use crate::machine::SMALL_VALUE_SIZE_MAX;
 use crate::machine::levels::LEVEL_VERSIONS;
-use crate::machine::levels::{LEVEL_LARGE, LEVEL_TERMS};
+use crate::machine::levels::{LEVEL_INCREMENTS, LEVEL_LARGE, LEVEL_TERMS};
 use crate::machine::transaction::{Rejection, TransactionCommand, frees_space, uses_plain};
 use crate::replica::{proposal, refusal};
 use crate::service::admit::operation::Operation;
@@ -229,25 +229,25 @@ async fn ask_leader(
 pub(crate) async fn commit(
     service: &Service,
     running: &Running,
-    request: CommitRequest,
-    (terms, is_bound): (Option<Terms>, bool),
+    id: WriteId,
+    commit: Commit,
     sender: &Login,
     deadline: Instant,
 ) -> Result<Settled, Error> {
-    running.check_cluster(request.cluster)?;
+    running.check_cluster(id.cluster)?;
+    let Commit { transaction, terms, is_bound, increments } = commit;
     let level = match terms {
-        _ if request.transaction.size() > SMALL_VALUE_SIZE_MAX => LEVEL_LARGE,
+        _ if !increments.is_empty() => LEVEL_INCREMENTS,
+        _ if transaction.size() > SMALL_VALUE_SIZE_MAX => LEVEL_LARGE,
         Some(_) => LEVEL_TERMS,
         None => LEVEL_VERSIONS,
     };
     service.require_level(running, level, deadline).await?;
-    let size = Some(request.transaction.size()).filter(|_| !frees_space(&request.transaction));
+    let spelled = increments.spelled_out(&transaction);
+    let size = Some(spelled.size()).filter(|_| !frees_space(&spelled));
     service.check_room(running, size, deadline).await?;
-    let CommitRequest { cluster, session, sequence, floor, transaction } = request;
-    let attempt = proposal::Attempt::new(
-        WriteId { cluster, session, sequence, floor },
-        &(&transaction, &terms, is_bound),
-    )?;
+
+    let attempt = proposal::Attempt::new(id, &(&transaction, &terms, is_bound, &increments))?;
     let terms = match terms {
         None if is_bound && transaction.grant_ms.is_some() => {
             bound_leases::terms(&service.runtime, &running.node)?
@@ -256,6 +256,9 @@ pub(crate) async fn commit(
     };
     wait_until_moved(service, running, &transaction, terms.as_ref(), deadline).await?;
     let command = match terms {
+        terms if !increments.is_empty() => {
+            TransactionCommand::Increment(transaction.clone(), terms, increments)
+        }
         None => TransactionCommand::Transaction(transaction.clone()),
         Some(terms) => TransactionCommand::With(transaction.clone(), terms),
     };
