@@ -8,6 +8,7 @@ mod clone;
 mod count;
 mod grpc;
 mod history;
+mod increment;
 mod lease;
 mod lock;
 mod pair;
@@ -80,11 +81,13 @@ pub enum Workload {
     Operator,
     /// Clones a client process again and again, with its session and its connections. Only a simulation does that.
     Clone,
+    /// Increments counters atomically, and watches each. The sums must be exact. It runs only if it is selected.
+    Increment,
 }
 
 impl Workload {
     /// All workloads, with their names.
-    pub const ALL: [(Self, &'static str); 20] = [
+    pub const ALL: [(Self, &'static str); 21] = [
         (Self::Register, "register"),
         (Self::Large, "large"),
         (Self::Recreate, "recreate"),
@@ -105,6 +108,7 @@ impl Workload {
         (Self::Switch, "switch"),
         (Self::Operator, "operator"),
         (Self::Clone, "clone"),
+        (Self::Increment, "increment"),
     ];
 
     /// Returns whether the workload has checkers of its own, so that most of its operations are not in the
@@ -132,7 +136,8 @@ impl Workload {
 
     /// Returns whether a seed may choose the workload.
     fn is_drawn(self) -> bool {
-        !self.needs_ports() && !self.needs_simulation()
+        // Increments need format level 9, which a cluster under test may not have.
+        !self.needs_ports() && !self.needs_simulation() && self != Self::Increment
     }
 
     /// Draws the workloads of `clients` clients. Of six, three are `Register`, and one has checkers of its
@@ -251,6 +256,7 @@ impl Worker {
             }
             Workload::Switch => switch::run(self).await,
             Workload::Clone => clone::run(self).await,
+            Workload::Increment => increment::run(self).await,
             Workload::Operator => self.recorder.contradiction("only a simulation has an operator".to_owned()),
         }
     }

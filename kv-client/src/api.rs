@@ -66,6 +66,8 @@ pub use self::keys::transaction::{
     Attach, BOUND_LEASE, Branch, CommitAnswer, CommitReply, CommitRequest, Condition, Operation,
     OperationResult, Performed, Relation, Test, Transaction,
 };
+#[doc(hidden)]
+pub use self::keys::wait::{Awaited, WaitReply, WaitRequest};
 pub use self::keys::watch::{KeyChange, WatchReply, WatchRequest};
 pub use self::keys::write::{
     Expect, ResolveRequest, Resolved, Txn, Unknowable, WriteAnswer, WriteOp, WriteReply, WriteRequest,

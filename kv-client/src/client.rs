@@ -7,8 +7,10 @@ mod auth;
 pub(crate) mod commit;
 pub(crate) mod increment;
 mod large_revision;
+mod lobbies;
 mod results;
 pub(crate) mod store;
+mod waiting;
 pub(crate) mod watch;
 
 use std::future::Future;
@@ -26,6 +28,8 @@ use rpc_core::rpc::{Call, CallError, CallOutcome, Calling, Code, Never, Remote, 
 use rpc_core::runtime::{Instant, Runtime};
 use serde::de::DeserializeOwned;
 
+use self::lobbies::Lobbies;
+use self::waiting::Waiting;
 use crate::api::{
     self, ADDRESS, Caller, ChangeError, Changed, CloseRequest, Consistency, Denial, Expect, GetReply,
     GetRequest, Hint, KvClient, KvError, KvRosterClient, Login, MemberChange, OpenRequest, ResolveRequest,
@@ -55,6 +59,8 @@ const NEW_KEY_TIME: Duration = Duration::from_secs(1);
 #[derive(Clone, Debug)]
 pub struct Client {
     inner: Arc<Inner>,
+    waiting: Arc<Waiting>,
+    lobbies: Arc<Lobbies>,
     timeout: Duration,
     trace: Option<u128>,
     /// Client for which the requests are made.
@@ -365,8 +371,8 @@ impl Client {
         self.inner.runtime()
     }
 
-    pub(crate) fn lock_watches(&self) -> &tokio::sync::Semaphore {
-        &self.inner.lock_watches
+    pub(crate) fn lobbies(&self) -> &Lobbies {
+        &self.lobbies
     }
 
     /// Uses the leader named in an answer from now on.
@@ -791,7 +797,15 @@ impl Builder {
     /// Creates the client. It connects when it is first used.
     pub fn build(self) -> Client {
         let inner = Inner::start(self.parts);
-        Client { inner, timeout: self.timeout, trace: None, login: Caller::Root.into(), address: None }
+        Client {
+            inner,
+            waiting: Arc::default(),
+            lobbies: Arc::default(),
+            timeout: self.timeout,
+            trace: None,
+            login: Caller::Root.into(),
+            address: None,
+        }
     }
 }
 

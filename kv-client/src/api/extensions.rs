@@ -2,7 +2,7 @@
 
 use rpc_core::rpc::Ctx;
 
-use super::{IncrementAnswer, IncrementRequest, KvError, PartReply, PartRequest};
+use super::{IncrementAnswer, IncrementRequest, KvError, PartReply, PartRequest, WaitReply, WaitRequest};
 
 /// Further methods below `kv`. A node of an earlier version answers `MethodNotFound` to those that it lacks.
 ///
@@ -17,4 +17,8 @@ pub trait KvExtensions {
     /// As [`KvStore::commit`](crate::api::KvStore::commit), with increments. Needs format level 9.
     #[rpc(idempotent)]
     async fn increment(&self, ctx: Ctx, request: IncrementRequest) -> Result<IncrementAnswer, KvError>;
+
+    /// Changes a wait set, or waits for it. Returns `None` if the node does not have the set at that version.
+    #[rpc(idempotent)]
+    async fn wait(&self, ctx: Ctx, request: WaitRequest) -> Result<Option<WaitReply>, KvError>;
 }

@@ -7,5 +7,6 @@ pub(super) mod increment;
 pub(super) mod read;
 pub(super) mod terms;
 pub(super) mod transaction;
+pub(super) mod wait;
 pub(super) mod watch;
 pub(super) mod write;

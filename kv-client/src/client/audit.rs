@@ -50,8 +50,9 @@ impl Audit {
     /// As [`Changes::next`](crate::Changes::next).
     pub async fn next(&mut self) -> Result<Vec<AuditedChange>, Refusal> {
         loop {
+            let turn = self.client.poll_turn(&self.keys, &mut self.after).await?;
             // The first answer names the cluster. A later one that took its place must not continue this.
-            let wait_ms = if self.after.cluster.is_none() { 0 } else { self.client.watch_wait_ms() };
+            let wait_ms = if self.after.cluster.is_none() { 0 } else { turn.wait_ms };
             let changes = self.ask(wait_ms).await?;
             if !changes.is_empty() {
                 return Ok(changes);

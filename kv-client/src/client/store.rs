@@ -301,7 +301,8 @@ impl Changes {
     /// of this one.
     pub async fn next(&mut self) -> Result<Vec<Change>, Refusal> {
         loop {
-            let changes = self.ask(self.client.watch_wait_ms()).await?;
+            let turn = self.client.poll_turn(&self.keys, &mut self.after).await?;
+            let changes = self.ask(turn.wait_ms).await?;
             if !changes.is_empty() {
                 return Ok(changes);
             }

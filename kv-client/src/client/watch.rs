@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use super::large_revision::LargeRevision;
-use crate::api::{KeyChange, KeyRange, KvClient, WatchRequest};
+use crate::api::{At, KeyChange, KeyRange, KvClient, WatchRequest};
 use crate::client::{Client, TIMEOUT_DEFAULT};
 use crate::outcome::Refusal;
 use crate::request::pursuit::Kind;
@@ -13,7 +13,7 @@ use crate::request::pursuit::Kind;
 pub struct Watch {
     client: Client,
     keys: KeyRange,
-    revision: u64,
+    after: At,
     large: LargeRevision,
 }
 
@@ -29,7 +29,7 @@ impl Client {
 
 impl Watch {
     pub(crate) fn new(client: Client, keys: KeyRange, revision: u64) -> Self {
-        Self { client, keys, revision, large: LargeRevision::default() }
+        Self { client, keys, after: At { cluster: None, revision }, large: LargeRevision::default() }
     }
 
     /// Waits for the next changes. They belong to one or more revisions, and a transaction is never split.
@@ -41,8 +41,9 @@ impl Watch {
     /// changes are missing, and the keys must be read again.
     pub async fn next(&mut self) -> Result<Vec<KeyChange>, Refusal> {
         loop {
-            let wait_ms = self.client.watch_wait_ms();
-            let request = WatchRequest { keys: self.keys.clone(), after: self.revision, wait_ms };
+            let turn = self.client.poll_turn(&self.keys, &mut self.after).await?;
+            let wait_ms = turn.wait_ms;
+            let request = WatchRequest { keys: self.keys.clone(), after: self.after.revision, wait_ms };
             request.keys.check()?;
             let kind = Kind::Watching(Duration::from_millis(wait_ms.into()));
             let reply = match self.client.ask(kind, |node: &KvClient| node.watch(request.clone())).await {
@@ -52,7 +53,8 @@ impl Watch {
                 }
             };
             self.large.forget();
-            self.revision = self.revision.max(reply.revision);
+            // This request names no cluster.
+            self.after = At { cluster: None, revision: self.after.revision.max(reply.revision) };
             if !reply.changes.is_empty() {
                 return Ok(reply.changes);
             }
@@ -61,7 +63,7 @@ impl Watch {
 
     /// Returns the revision up to which every change was returned. A new watch can start after it.
     pub fn revision(&self) -> u64 {
-        self.revision
+        self.after.revision
     }
 }
 

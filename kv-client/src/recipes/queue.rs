@@ -119,6 +119,7 @@ impl Queue {
 
     /// Adds a candidate and waits until it is the first one.
     pub(crate) async fn take(&self, value: Bytes) -> Result<Candidate, AcquireError> {
+        let _ticket = self.client.lobbies().pass(&self.name).await;
         let candidate = self.enter(value).await?;
         let first = candidate.wait().await;
         candidate.hold_or_leave(first).await
@@ -152,7 +153,13 @@ impl Queue {
         stop: impl Future<Output = ()>,
     ) -> Result<Option<Candidate>, AcquireError> {
         let runtime = self.client.runtime();
-        let (mut stop, mut entering) = (pin!(stop), pin!(self.enter(value)));
+        let mut stop = pin!(stop);
+        let _ticket = select! {
+            biased;
+            ticket = self.client.lobbies().pass(&self.name) => ticket,
+            () = &mut stop => return Ok(None),
+        };
+        let mut entering = pin!(self.enter(value));
         let candidate = select! {
             biased;
             candidate = &mut entering => candidate?,
@@ -179,13 +186,10 @@ impl Queue {
     async fn until_gone(self, holder: Candidacy, mut seen: At) {
         let runtime = self.client.runtime();
         loop {
-            // A client with very many locks reads the keys of the others as often as it renews their leases.
-            if let Ok(_permit) = runtime.timeout(self.ttl / 3, self.client.lock_watches().acquire()).await {
-                if wait::removed_or(&self, holder.key.clone(), seen, |_| false).await.is_ok() {
-                    return;
-                }
-                runtime.sleep(WATCH_RETRY_PAUSE).await;
+            if wait::removed_or(&self, holder.key.clone(), seen, |_| false).await.is_ok() {
+                return;
             }
+            runtime.sleep(WATCH_RETRY_PAUSE).await;
             // The removal may have left the history.
             match self.client.read_all(KeyRange::of_key(holder.key.clone()), Wanted::Keys).await {
                 Ok((items, _)) if holder.position(&items) == Position::Gone => return,

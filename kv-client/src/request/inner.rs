@@ -10,7 +10,7 @@ use rpc_core::driver::names::Resolver;
 use rpc_core::peer::Peer;
 use rpc_core::rpc::{CallError, CallOutcome, Code, Remote};
 use rpc_core::runtime::{Instant, Runtime};
-use tokio::sync::{Notify, Semaphore};
+use tokio::sync::Notify;
 
 use super::router::{Router, SUSPICION};
 use super::session::Sessions;
@@ -29,9 +29,6 @@ const NAMES_LOOK: Duration = Duration::from_secs(1);
 const NAMES_AGE_MAX: Duration = Duration::from_secs(30);
 /// Maximum number of probes at the same time.
 const PROBES_MAX: usize = 8;
-/// Maximum number of held locks whose keys are watched. Each takes one of the calls of a connection, which has 1,024 by
-/// default, and renewals need the others.
-const LOCK_WATCHES_MAX: usize = 512;
 
 pub(crate) struct Inner {
     parts: Parts,
@@ -43,8 +40,6 @@ pub(crate) struct Inner {
     pub(crate) room: Notify,
     /// Locked while a session is opened, so that many writers open only one.
     pub(crate) opening: tokio::sync::Mutex<()>,
-    /// One permit for each held lock whose key is watched.
-    pub(crate) lock_watches: Semaphore,
 }
 
 /// Reason for a probe.
@@ -92,7 +87,6 @@ impl Inner {
             probes: Mutex::default(),
             room: Notify::new(),
             opening: tokio::sync::Mutex::new(()),
-            lock_watches: Semaphore::new(LOCK_WATCHES_MAX),
         });
         for (index, name) in names {
             runtime.spawn("client name", keep_resolved(Arc::downgrade(&inner), runtime.clone(), index, name));

@@ -51,6 +51,7 @@ use self::users::extensions::Extensions;
 use self::users::passwords::Passwords;
 use self::users::tokens;
 use self::watches::subscriptions;
+use self::watches::wait_sets::WaitSets;
 use crate::audit::AuditLog;
 use crate::backup::Backups;
 use crate::follow::Follow;
@@ -128,6 +129,7 @@ pub(crate) struct Service {
     hub: OnceLock<Arc<subscriptions::Hub>>,
     /// Permits for the watches over UDP that wait.
     long_polls: Semaphore,
+    wait_sets: Arc<WaitSets>,
     /// Reads the resource usage of this process. Not set in a simulation, which must not depend on the
     /// machine.
     usage: OnceLock<fn() -> Option<Usage>>,
@@ -191,6 +193,7 @@ impl Service {
             auth_changed: Arc::default(),
             hub: OnceLock::new(),
             long_polls: Semaphore::new(raft_node::host::WATCHES_MAX),
+            wait_sets: Arc::default(),
             usage: OnceLock::new(),
             index_limit: Arc::default(),
             http_url: OnceLock::new(),

@@ -52,6 +52,7 @@ mod subscriptions;
 mod txn;
 mod user_keys;
 mod users;
+mod waiting;
 mod watches;
 #[cfg(feature = "http")]
 mod wire;

@@ -1,6 +1,8 @@
 //! The service that takes every new method. Each one only calls the room that does its work.
 
-use kv_client::api::{IncrementAnswer, IncrementRequest, KvError, KvExtensions, PartReply, PartRequest};
+use kv_client::api::{
+    IncrementAnswer, IncrementRequest, KvError, KvExtensions, PartReply, PartRequest, WaitReply, WaitRequest,
+};
 use rpc_core::rpc::Ctx;
 
 use super::Service;
@@ -12,5 +14,9 @@ impl KvExtensions for Service {
 
     async fn increment(&self, ctx: Ctx, request: IncrementRequest) -> Result<IncrementAnswer, KvError> {
         self.increment_on(&ctx, request).await
+    }
+
+    async fn wait(&self, ctx: Ctx, request: WaitRequest) -> Result<Option<WaitReply>, KvError> {
+        self.serve_wait(ctx, request).await
     }
 }

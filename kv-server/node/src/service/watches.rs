@@ -2,4 +2,5 @@
 
 mod history;
 pub(crate) mod subscriptions;
+pub(crate) mod wait_sets;
 pub(crate) mod watch;

@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use kv_client::api::{
     AuthChange, AuthError, AuthQuestion, KeyRange, KvError, LeasesRequest, PAGE_KEYS_MAX, Terms, Transaction,
-    WriteOp, check_key,
+    WaitRequest, WriteOp, check_key,
 };
 use kv_port::Error;
 use kv_port::txn::{Op, Put, Txn};
@@ -29,6 +29,8 @@ pub(crate) enum Operation<'a> {
     Read(&'a KeyRange),
     Versions(&'a [u8]),
     Changes(&'a KeyRange),
+    /// Call of a wait set, which checks the rights for each range itself.
+    Wait(&'a WaitRequest),
     Commit(&'a Transaction, Option<&'a Terms>),
     /// Transaction with etcd's semantics that only reads.
     ReadTxn(&'a Txn),
@@ -91,6 +93,7 @@ impl Operation<'_> {
             | Self::Read(_)
             | Self::Versions(_)
             | Self::Changes(_)
+            | Self::Wait(_)
             | Self::Commit(..)
             | Self::ReadTxn(_)
             | Self::WriteTxn(_)
@@ -121,6 +124,7 @@ impl Operation<'_> {
             | Self::Resolve
             | Self::Watch(_)
             | Self::Changes(_)
+            | Self::Wait(_)
             | Self::Renew(_)
             | Self::Auth(_)
             | Self::AuthChange(_)
@@ -150,7 +154,7 @@ impl Operation<'_> {
             Self::Watch(_) => "watch",
             Self::Read(_) | Self::ReadTxn(_) => "read",
             Self::Versions(_) => "versions",
-            Self::Changes(_) => "changes",
+            Self::Changes(_) | Self::Wait(_) => "changes",
             Self::WriteTxn(txn) if is_plain_put(txn) => "write",
             Self::Commit(..) | Self::WriteTxn(_) => "commit",
             Self::Renew(_) => "renew",
@@ -204,6 +208,7 @@ impl Operation<'_> {
             | Self::Read(_)
             | Self::Versions(_)
             | Self::Changes(_)
+            | Self::Wait(_)
             | Self::Leases(_)
             | Self::ReadTxn(_)
             | Self::Auth(_) => true,
@@ -243,7 +248,7 @@ impl Operation<'_> {
                 Needs::read((*keys).clone())
             }
             Self::Renew(leases) => Needs::renew(leases),
-            Self::Leases(LeasesRequest { keys: false, .. }) => Needs::Keys(Vec::new()),
+            Self::Leases(LeasesRequest { keys: false, .. }) | Self::Wait(_) => Needs::Keys(Vec::new()),
             Self::Leases(LeasesRequest { from, limit, .. }) => {
                 Needs::leases(*from, (*limit).min(PAGE_KEYS_MAX) as usize)
             }
@@ -272,6 +277,7 @@ impl Operation<'_> {
     pub(crate) fn check(&self) -> Result<(), Error> {
         let checked = match self {
             Self::Write(op) => op.check(),
+            Self::Wait(request) => request.check(),
             Self::Commit(transaction, None) => transaction.check(),
             Self::Commit(transaction, Some(terms)) => transaction.check_with(terms),
             Self::Get(key) | Self::Versions(key) => check_key(key),

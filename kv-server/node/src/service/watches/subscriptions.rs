@@ -54,7 +54,7 @@ pub(crate) struct Subscriber {
 }
 
 impl Subscriber {
-    /// Creates a stream of the port.
+    /// Creates a stream that checks the rights of its client.
     pub(crate) fn new(hub: Arc<Hub>, client: Client, login: Login) -> Self {
         Self::open(hub, client, login, Division::Revisions)
     }
@@ -245,7 +245,7 @@ impl Subscriber {
     }
 
     /// Checks that the client may read the keys. Returns whether that needs a right.
-    fn check_rights(&self, keys: &KeyRange) -> Result<bool, Error> {
+    pub(super) fn check_rights(&self, keys: &KeyRange) -> Result<bool, Error> {
         if self.login.caller == Caller::Root {
             return Ok(false);
         }

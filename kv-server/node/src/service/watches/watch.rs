@@ -102,7 +102,7 @@ impl Service {
         Subscriber::new(Arc::clone(self.hub(running)), client, asker.login.clone())
     }
 
-    fn hub(&self, running: &Running) -> &Arc<Hub> {
+    pub(super) fn hub(&self, running: &Running) -> &Arc<Hub> {
         self.hub.get_or_init(|| {
             Arc::new(Hub::new(
                 running.node.clone(),

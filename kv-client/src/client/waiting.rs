@@ -1,0 +1,165 @@
+//! Waiting for changes, at a cost that does not grow with the number of watches.
+//!
+//! A few watches hold a long poll each, which delivers a change in one trip. All others are parked in a wait set, for which
+//! one task holds one call. The set only says when to poll, so all changes and errors still come from the long poll.
+
+mod set;
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore, oneshot};
+
+use self::set::{WaitSet, Woken};
+use crate::api::{At, KeyRange, KvError, KvExtensionsClient, Login, WaitReply, WaitRequest};
+use crate::client::Client;
+use crate::outcome::Refusal;
+use crate::request::pursuit::{BACKOFF, Kind};
+
+/// Number of watches that hold a long poll without being parked first.
+const DIRECT_MAX: usize = 16;
+/// Maximum number of further long polls. A connection has 1,024 calls by default, and renewals must always find one.
+const WOKEN_MAX: usize = 512;
+/// Time after which a watch that gets no long poll asks without waiting. That happens at nodes without wait sets.
+const TURN_TIME_MAX: Duration = Duration::from_secs(2);
+
+/// Watches of all handles of a client.
+#[derive(Debug)]
+pub(super) struct Waiting {
+    direct: Arc<Semaphore>,
+    woken: Arc<Semaphore>,
+    /// A set has the rights and the timeout of its watches. Each has a task. Locked before a set.
+    sets: Mutex<BTreeMap<(Login, Duration), Arc<Shared>>>,
+}
+
+impl Default for Waiting {
+    fn default() -> Self {
+        Self {
+            direct: Arc::new(Semaphore::new(DIRECT_MAX)),
+            woken: Arc::new(Semaphore::new(WOKEN_MAX)),
+            sets: Mutex::default(),
+        }
+    }
+}
+
+#[derive(Debug, Default)]
+struct Shared {
+    set: Mutex<WaitSet>,
+    changed: Notify,
+}
+
+/// Turn of a watch to poll.
+pub(super) struct PollTurn {
+    /// Time for which the node may hold the request.
+    pub(super) wait_ms: u32,
+    _permit: Option<OwnedSemaphorePermit>,
+}
+
+/// Watch in a set. It takes its progress along, even if its future is dropped.
+struct Parked<'a> {
+    shared: Arc<Shared>,
+    id: u64,
+    after: &'a mut At,
+}
+
+impl Drop for Parked<'_> {
+    fn drop(&mut self) {
+        *self.after = lock(&self.shared.set).leave(self.id);
+        self.shared.changed.notify_one();
+    }
+}
+
+impl Client {
+    /// Waits until a watch should poll. Meanwhile, `after` moves past revisions that do not change its keys.
+    pub(super) async fn poll_turn(&self, keys: &KeyRange, after: &mut At) -> Result<PollTurn, Refusal> {
+        let mut permit = Arc::clone(&self.waiting.direct).try_acquire_owned().ok();
+        if permit.is_none() {
+            keys.check()?;
+            self.park(keys, after).await?;
+            let turn = Arc::clone(&self.waiting.woken).acquire_owned();
+            permit = self.runtime().timeout(TURN_TIME_MAX, turn).await.ok().and_then(Result::ok);
+        }
+        Ok(PollTurn { wait_ms: if permit.is_some() { self.watch_wait_ms() } else { 0 }, _permit: permit })
+    }
+
+    async fn park(&self, keys: &KeyRange, after: &mut At) -> Woken {
+        let (wake, woken) = oneshot::channel();
+        let parked = {
+            let mut sets = lock(&self.waiting.sets);
+            let shared = sets.entry(self.set_key()).or_insert_with(|| {
+                let shared = Arc::default();
+                self.runtime().spawn("wait set", self.clone().serve_set(Arc::clone(&shared)));
+                shared
+            });
+            let id = lock(&shared.set).enter(keys.clone(), *after, wake);
+            Parked { shared: Arc::clone(shared), id, after }
+        };
+        parked.shared.changed.notify_one();
+        woken.await.expect("a waiter is removed only by waking it")
+    }
+
+    fn set_key(&self) -> (Login, Duration) {
+        (self.login.clone(), self.timeout)
+    }
+
+    /// Keeps a set at some node until it is empty.
+    async fn serve_set(self, shared: Arc<Shared>) {
+        let runtime = self.runtime();
+        let mut pauses = BACKOFF;
+        lock(&shared.set).reopen(runtime.random_u64());
+        while let Some(request) = self.next_request(&shared) {
+            let reply = tokio::select! {
+                biased;
+                reply = self.ask_set(&request) => reply,
+                () = shared.has_changes(), if !request.is_change() => continue,
+            };
+            match reply {
+                Ok(Some(reply)) => {
+                    lock(&shared.set).note_reply(&request, &reply);
+                    continue;
+                }
+                // The request went to another node, or this one has restarted.
+                Ok(None) => {}
+                Err(refusal) if lacks_sets(&refusal) => lock(&shared.set).wake_all(&Ok(())),
+                Err(refusal) => lock(&shared.set).wake_all(&Err(refusal)),
+            }
+            lock(&shared.set).reopen(runtime.random_u64());
+            runtime.sleep(pauses.pause(runtime)).await;
+        }
+    }
+
+    /// Returns the next request of a set. If there is none, the next watch starts a new set.
+    fn next_request(&self, shared: &Shared) -> Option<WaitRequest> {
+        let mut sets = lock(&self.waiting.sets);
+        let request = lock(&shared.set).next_request(self.watch_wait_ms());
+        if request.is_none() {
+            sets.remove(&self.set_key());
+        }
+        request
+    }
+
+    async fn ask_set(&self, request: &WaitRequest) -> Result<Option<WaitReply>, Refusal> {
+        let wait = Duration::from_millis(request.wait_ms.into());
+        let kind = if request.is_change() { Kind::Question } else { Kind::Watching(wait) };
+        self.ask(kind, |node: &KvExtensionsClient| node.wait(request.clone())).await
+    }
+}
+
+impl Shared {
+    async fn has_changes(&self) {
+        while !lock(&self.set).has_changes() {
+            self.changed.notified().await;
+        }
+    }
+}
+
+/// Returns whether long polls may work although the set was refused.
+fn lacks_sets(refusal: &Refusal) -> bool {
+    // An earlier release lacks the method, and denies unknown ones to users.
+    matches!(refusal, Refusal::Node(KvError::Denied { .. } | KvError::Busy { .. }))
+}
+
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}

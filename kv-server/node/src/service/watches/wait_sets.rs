@@ -1,0 +1,276 @@
+//! Wait sets: ranges that the node watches for a client between its calls, so that idle watches cost neither of them
+//! anything. A set says only which ranges are ready. The client then gets the changes, or the error, by a long poll.
+//!
+//! Each set is a task on a worker, which answers its calls in order. It ends when it is empty, or no longer called.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::future::poll_fn;
+use std::net::SocketAddr;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use bytes::Bytes;
+use kv_client::api::{At, Awaited, KeyRange, KvError, Login, WaitReply, WaitRequest};
+use kv_port::Error;
+use kv_port::watch::{Position, Selection, Update};
+use rpc_core::rpc::Ctx;
+use rpc_core::runtime::{Instant, Runtime};
+use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot};
+
+use super::subscriptions::Subscriber;
+use super::watch::poll::FULL;
+use crate::machine::levels::LEVEL_VERSIONS;
+use crate::service::admit::operation::Operation;
+use crate::service::keys::read::reach;
+use crate::service::{Running, Service};
+
+/// Time without a call after which a set ends.
+const IDLE_MAX: Duration = Duration::from_secs(30);
+/// Maximum number of calls that wait for the task of a set. A client needs one.
+const CALLS_MAX: usize = 4;
+/// Size in bytes of the bounds of a range for which it takes a further place.
+const PLACE_SIZE: usize = 256;
+
+/// All sets of a node.
+pub(crate) struct WaitSets {
+    calls: Mutex<BTreeMap<SetName, mpsc::Sender<Call>>>,
+    /// Places for the ranges of all sets.
+    places: Arc<Semaphore>,
+}
+
+impl Default for WaitSets {
+    fn default() -> Self {
+        Self { calls: Mutex::default(), places: Arc::new(Semaphore::new(raft_node::host::WATCHES_MAX)) }
+    }
+}
+
+impl WaitSets {
+    fn calls(&self) -> MutexGuard<'_, BTreeMap<SetName, mpsc::Sender<Call>>> {
+        self.calls.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+/// Name of a set, which no other client can give.
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
+struct SetName {
+    id: u64,
+    address: SocketAddr,
+    login: Login,
+}
+
+struct Call {
+    request: WaitRequest,
+    /// Time at which it stops waiting for a ready range.
+    end: Instant,
+    /// Dropped if the set does not have the version of the request.
+    reply: oneshot::Sender<Result<WaitReply, KvError>>,
+}
+
+impl Service {
+    /// Changes a set, or waits for it.
+    pub(crate) async fn serve_wait(
+        &self,
+        ctx: Ctx,
+        request: WaitRequest,
+    ) -> Result<Option<WaitReply>, KvError> {
+        let mut admitted = self.admit(&ctx, Operation::Wait(&request)).await?;
+        // A set has only a few calls, and the sets have their own limit.
+        drop(admitted.permit.take());
+        let name = SetName { id: request.set, address: ctx.address, login: admitted.access.login.clone() };
+        let work = self.call_set(&ctx, admitted.running, name, request, admitted.deadline);
+        admitted.serve(work).await
+    }
+
+    async fn call_set(
+        &self,
+        ctx: &Ctx,
+        running: &Running,
+        name: SetName,
+        request: WaitRequest,
+        deadline: Instant,
+    ) -> Result<Option<WaitReply>, KvError> {
+        if let Some(revision) = request.added.iter().map(|range| range.after.revision).max() {
+            // A range whose revision is not reached is ready, and its long poll gives the reason.
+            let _ = reach(running, At { cluster: None, revision }, deadline).await;
+        }
+        let known = self.wait_sets.calls().get(&name).cloned();
+        let calls = match known {
+            Some(calls) => calls,
+            None if request.version == 0 => self.open_set(ctx, running, name)?,
+            None => return Ok(None),
+        };
+
+        let wait_ms = if request.is_change() { 0 } else { request.wait_ms };
+        let end = deadline.min(self.runtime.now() + Duration::from_millis(wait_ms.into()));
+        let (reply, replied) = oneshot::channel();
+        // A call that the set cannot take is dropped, like one with another version.
+        let _ = calls.try_send(Call { request, end, reply });
+        let reply = tokio::select! {
+            biased;
+            reply = self.runtime.timeout_at(ctx.deadline, replied) => reply.map_err(|_| KvError::Deadline)?,
+            _ = self.draining.wait() => return Err(KvError::Draining),
+            () = self.hub(running).leaderless.notified() => return Err(KvError::NoQuorum),
+        };
+
+        running.follow.check_readable()?;
+        // A node that is cut off must not report forever that there are no changes.
+        if !running.node.hears_leader() {
+            return Err(KvError::NoQuorum);
+        }
+        reply.ok().transpose()
+    }
+
+    fn open_set(&self, ctx: &Ctx, running: &Running, name: SetName) -> Result<mpsc::Sender<Call>, KvError> {
+        let client = self.client(ctx.into(), &name.login);
+        let (sender, calls) = mpsc::channel(CALLS_MAX);
+        let set = WaitSet {
+            running: running.clone(),
+            places: Arc::clone(&self.wait_sets.places),
+            cluster: running.lineage()?,
+            version: 0,
+            subscriber: Subscriber::new(Arc::clone(self.hub(running)), client, name.login.clone()),
+            ranges: BTreeMap::new(),
+            ready: BTreeSet::new(),
+        };
+
+        let sets = Arc::clone(&self.wait_sets);
+        sets.calls().insert(name.clone(), sender.clone());
+        let runtime = self.workers.runtime().clone();
+        self.workers.runtime().spawn("wait set", async move {
+            set.serve(calls, &runtime).await;
+            sets.calls().remove(&name);
+        });
+        Ok(sender)
+    }
+}
+
+/// One set. Each of its `ranges` is either `ready` or a watch of the `subscriber`.
+struct WaitSet {
+    running: Running,
+    places: Arc<Semaphore>,
+    cluster: u128,
+    version: u64,
+    subscriber: Subscriber,
+    ranges: BTreeMap<u64, OwnedSemaphorePermit>,
+    ready: BTreeSet<u64>,
+}
+
+impl WaitSet {
+    async fn serve(mut self, mut calls: mpsc::Receiver<Call>, runtime: &Runtime) {
+        let mut next = None;
+        loop {
+            if next.is_none() {
+                next = runtime.timeout(IDLE_MAX, calls.recv()).await.ok().flatten();
+            }
+            let Some(Call { request, end, mut reply }) = next.take() else { return };
+            if request.version != self.version {
+                continue;
+            }
+            if let Err(full) = self.change(request) {
+                let _ = reply.send(Err(full));
+                return;
+            }
+
+            if !self.ranges.is_empty() {
+                tokio::select! {
+                    biased;
+                    _ = runtime.timeout_at(end, self.until_ready()) => {}
+                    newer = calls.recv() => next = newer,
+                    () = reply.closed() => {}
+                }
+            }
+            let revision = tokio::select! {
+                biased;
+                revision = self.catch_up() => revision,
+                () = reply.closed() => continue,
+            };
+            // The revisions of the ranges belong to the history in which they were added.
+            if self.running.lineage() != Ok(self.cluster) {
+                return;
+            }
+            let ready = self.ready.iter().copied().collect();
+            let _ = reply.send(Ok(WaitReply { ready, revision, cluster: self.cluster }));
+            if self.ranges.is_empty() {
+                return;
+            }
+        }
+    }
+
+    fn change(&mut self, request: WaitRequest) -> Result<(), KvError> {
+        self.version += u64::from(request.is_change());
+        for range in request.added {
+            // A faulty client could give an id twice.
+            self.remove(range.id);
+            let size = range.keys.from.len() + range.keys.to.as_ref().map_or(0, Bytes::len);
+            let places = Arc::clone(&self.places).try_acquire_many_owned((1 + size / PLACE_SIZE) as u32);
+            self.ranges.insert(range.id, places.map_err(|_| FULL)?);
+            if self.watch(&range).is_err() {
+                self.ready.insert(range.id);
+            }
+        }
+        for id in request.dropped {
+            self.remove(id);
+        }
+        Ok(())
+    }
+
+    fn watch(&mut self, Awaited { id, keys, after }: &Awaited) -> Result<(), Error> {
+        // Even the time of a change is only for those who may read it.
+        self.subscriber.check_rights(keys)?;
+        if let Some(cluster) = after.cluster {
+            self.running.check_lineage(cluster)?;
+        }
+        if self.running.node.level() < LEVEL_VERSIONS || after.revision > self.subscriber.revision() {
+            return Err(Error::Unsupported("the revision is not in the history"));
+        }
+        // The keys of the request keep the memory of the whole message.
+        let keys = KeyRange {
+            from: Bytes::copy_from_slice(&keys.from),
+            to: keys.to.as_deref().map(Bytes::copy_from_slice),
+        };
+        self.subscriber.add_from(
+            id.cast_signed(),
+            &keys,
+            Selection::default(),
+            Position::after(after.revision),
+        )
+    }
+
+    fn remove(&mut self, id: u64) {
+        if self.ranges.remove(&id).is_some() && !self.ready.remove(&id) {
+            self.subscriber.remove(id.cast_signed());
+        }
+    }
+
+    async fn until_ready(&mut self) {
+        while self.ready.is_empty() {
+            self.next_update().await;
+        }
+    }
+
+    /// Finds all ranges that are ready at the present revision, and returns that revision.
+    async fn catch_up(&mut self) -> u64 {
+        if self.ranges.len() == self.ready.len() {
+            return self.subscriber.revision();
+        }
+        let is_requested = self.subscriber.request_progress();
+        assert!(is_requested, "there is a watch, and none starts in the future");
+        loop {
+            if let Some(revision) = self.next_update().await {
+                return revision;
+            }
+        }
+    }
+
+    /// Notes the next range that is ready, or returns the revision that all others have reached.
+    async fn next_update(&mut self) -> Option<u64> {
+        match poll_fn(|cx| self.subscriber.poll_update(cx)).await {
+            Update::Changes { id, .. } | Update::Ended { id, .. } => {
+                self.subscriber.remove(id);
+                self.ready.insert(id.cast_unsigned());
+                None
+            }
+            Update::Progress(revision) => Some(revision),
+        }
+    }
+}

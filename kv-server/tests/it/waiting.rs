@@ -1,0 +1,133 @@
+//! Many watches and many waiters for a lock in one client.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::time::Duration;
+
+use futures_util::future::join_all;
+use kv_client::api::{Access, At, AuthChange, AuthError, Caller, KeyRange, Wanted};
+use kv_client::{Changes, Client, Lock};
+use rpc_core::security::Security;
+
+use crate::cluster::{ALL, Cluster, on_cluster};
+use crate::users;
+
+const PORT: u16 = 9_001;
+
+/// Returns the number of datagrams to and from the client at `PORT` in a minute.
+async fn datagrams_per_minute(cluster: &Cluster) -> u64 {
+    let datagrams = Arc::new(AtomicU64::new(0));
+    let counted = Arc::clone(&datagrams);
+    cluster.world.print_trace(move |line| {
+        let is_its_own = line.contains(" sent ") && line.contains(&format!(":{PORT}"));
+        counted.fetch_add(u64::from(is_its_own), Ordering::Relaxed);
+    });
+    cluster.clock.sleep(Duration::from_secs(60)).await;
+    datagrams.load(Ordering::Relaxed)
+}
+
+async fn present(client: &Client) -> At {
+    client.read_all(KeyRange::of_key("a/"), Wanted::Keys).await.unwrap().1
+}
+
+fn watches(client: &Client, count: usize, after: At) -> Vec<Changes> {
+    (0..count).map(|n| client.follow(KeyRange::of_key(format!("a/{n}")), after, false)).collect()
+}
+
+#[test]
+fn idle_watches_cost_no_datagrams_and_outlive_their_node() {
+    on_cluster(1, 3, async |cluster: Cluster| {
+        let leader = cluster.leader(&ALL).await;
+        let (client, _peer) = cluster.connect(PORT, Security::insecure());
+        client.put("start", "").await.committed().unwrap();
+        // More than a connection has calls.
+        let mut watches = watches(&client, 1_500, present(&client).await);
+        let writes = async {
+            cluster.clock.sleep(Duration::from_secs(1)).await;
+            let datagrams = datagrams_per_minute(&cluster).await;
+            assert!((1..700).contains(&datagrams), "{datagrams}");
+            let mut revisions = Vec::new();
+            for first in (0..1_500).step_by(100) {
+                if first == 700 {
+                    cluster.crash(leader);
+                }
+                let puts = join_all((first..first + 100).map(|n| client.put(format!("a/{n}"), ""))).await;
+                revisions.extend(puts.into_iter().map(|put| put.committed().unwrap().revision));
+            }
+            revisions
+        };
+        let (seen, written) = tokio::join!(join_all(watches.iter_mut().map(Changes::next)), writes);
+        assert_eq!(Vec::from_iter(seen.into_iter().map(|changes| changes.unwrap()[0].revision)), written);
+    });
+}
+
+#[test]
+fn a_parked_watch_moves_on_and_notices_an_outage() {
+    on_cluster(2, 3, async |cluster: Cluster| {
+        cluster.leader(&ALL).await;
+        let client = cluster.library();
+        let mut watches = watches(&client, 40, present(&client).await);
+        let other = client.put("other", "").await.committed().unwrap().revision;
+        let waiting = join_all(watches.iter_mut().map(Changes::next));
+        cluster.clock.timeout(Duration::from_secs(25), waiting).await.unwrap_err();
+        assert!(watches.iter().all(|watch| watch.at().revision == other));
+
+        for node in ALL {
+            cluster.crash(node);
+        }
+        let waiting = join_all(watches.iter_mut().map(Changes::next));
+        let ended = cluster.clock.timeout(Duration::from_secs(30), waiting).await.unwrap();
+        assert!(ended.iter().all(Result::is_err));
+    });
+}
+
+#[test]
+fn a_parked_watch_needs_its_right_as_long_as_it_waits() {
+    on_cluster(3, 3, async |cluster: Cluster| {
+        cluster.leader(&ALL).await;
+        let root = cluster.library();
+        users::add(&root, "app", "a/", Access::Read).await;
+        users::enable(&root).await;
+        let app = root.acting_for(Caller::User("app".to_owned()));
+        let after = present(&app).await;
+        let mut watches = watches(&app, 40, after);
+        let revoke = async {
+            cluster.clock.sleep(Duration::from_secs(1)).await;
+            let foreign = app.follow(KeyRange::of_key("b"), after, false).next().await;
+            assert_eq!(users::reason(&foreign.unwrap_err()), Some(AuthError::PermissionDenied));
+            users::change(&root, AuthChange::RevokeRole { user: "app".to_owned(), role: "app".to_owned() })
+                .await;
+        };
+        let both = async { tokio::join!(join_all(watches.iter_mut().map(Changes::next)), revoke) };
+        let (ended, ()) = cluster.clock.timeout(Duration::from_secs(5), both).await.unwrap();
+        for ended in ended {
+            assert_eq!(users::reason(&ended.unwrap_err()), Some(AuthError::PermissionDenied));
+        }
+    });
+}
+
+#[test]
+fn a_thousand_waiters_cost_as_much_as_a_few_and_get_the_lock_in_turn() {
+    on_cluster(4, 3, async |cluster: Cluster| {
+        cluster.leader(&ALL).await;
+        let (client, _peer) = cluster.connect(PORT, Security::insecure());
+        let lock = Lock::new(&client, "job");
+        let first = lock.acquire().await.unwrap();
+        let is_held = AtomicBool::new(true);
+        let waiters = join_all((0..1_000).map(|_| async {
+            let held = lock.acquire().await.unwrap();
+            assert!(!is_held.swap(true, Ordering::Relaxed));
+            cluster.clock.sleep(Duration::from_millis(1)).await;
+            is_held.store(false, Ordering::Relaxed);
+            held.release().await.unwrap();
+        }));
+        let holder = async {
+            cluster.clock.sleep(Duration::from_secs(1)).await;
+            let datagrams = datagrams_per_minute(&cluster).await;
+            assert!((1..700).contains(&datagrams), "{datagrams}");
+            is_held.store(false, Ordering::Relaxed);
+            first.release().await.unwrap();
+        };
+        tokio::join!(waiters, holder);
+    });
+}
