@@ -7,3 +7,8 @@
 pub use kv_server_node::{audit, machine, measure, memory, offline, server};
 #[doc(hidden)]
 pub use kv_server_node::{backup, folder, follow, plant, port, size, startup};
+
+/// The examples of the README are tests.
+#[cfg(doctest)]
+#[doc = include_str!("../README.md")]
+struct Readme;
