@@ -12,6 +12,7 @@ mod bulk;
 mod cluster;
 mod copies;
 mod dev;
+mod dev_fixture;
 #[cfg(feature = "http")]
 mod flows;
 mod follow;

@@ -7,6 +7,7 @@
 
 use std::io;
 use std::net::{Ipv4Addr, SocketAddr, UdpSocket};
+use std::os::unix::process::parent_id;
 use std::path::{self, Path, PathBuf};
 use std::pin::pin;
 use std::process::ExitStatus;
@@ -19,6 +20,7 @@ use rpc_core::runtime::Runtime;
 use rpc_core::security::Security;
 use tokio::sync::mpsc;
 
+use self::audience::Audience;
 use self::folder::Folder;
 use self::http_ports::HttpPorts;
 use self::node::{Node, NodePlan};
@@ -31,6 +33,8 @@ use crate::process::output::say;
 use crate::process::runtime;
 use crate::process::signals::{Signal, Signals};
 
+mod audience;
+mod fixture;
 mod folder;
 mod http_ports;
 mod node;
@@ -60,6 +64,10 @@ pub(crate) struct DevArgs {
     /// Let clients disturb the links of the nodes, for tests
     #[arg(long)]
     enable_faults: bool,
+    /// For your own tests: use free ports, print them as one line of JSON once the cluster serves, and end with the
+    /// parent process
+    #[arg(long, conflicts_with_all = ["port", "http_port", "data", "key"])]
+    fixture: bool,
 }
 
 /// Default of `--port`. By default, `kv-client` uses this port and the next two.
@@ -70,24 +78,21 @@ const STOP: Duration = Duration::from_secs(8);
 /// Time without a successful write after which the user is referred to the logs.
 const PATIENCE: Duration = Duration::from_secs(10);
 
-/// Runs the cluster until a signal stops it.
+/// Runs the cluster until a signal stops it. A fixture also ends with its parent.
 pub(crate) fn dev(args: DevArgs) -> Result<(), Exit> {
     runtime::run(async |runtime| run_cluster(runtime, args).await)
 }
 
 async fn run_cluster(runtime: Runtime, args: DevArgs) -> Result<(), Exit> {
+    let parent = parent_id();
+    let audience = if args.fixture { Audience::Program } else { Audience::Person };
     let mut signals =
         Signals::of_terminal().map_err(|error| Exit::Fatal(format!("no signal handlers: {error}")))?;
     let started = runtime.now();
     let program =
         std::env::current_exe().map_err(|error| Exit::Fatal(format!("own path unknown: {error}")))?;
-    let addresses = addresses("port", args.port, args.nodes)?;
-    let taken = taken_ports(&addresses)?;
-    if !taken.is_empty() {
-        let instead = free_port(args.port, args.nodes).map(|port| args.line(&program, port, args.nodes));
-        return Err(Exit::Taken { protocol: "UDP", ports: taken, instead });
-    }
-    let http_ports = args.http_ports(&program, &addresses)?;
+    let (addresses, http_ports) = args.ports(&runtime, &program)?;
+    let http_addresses = if args.has_http() { &http_ports.addresses[..] } else { &[] };
     let folder = Folder::new(args.data.as_deref())?;
     folder.check_space(args.nodes)?;
     let key_file = args.key_file(&runtime, &folder)?;
@@ -120,45 +125,60 @@ async fn run_cluster(runtime: Runtime, args: DevArgs) -> Result<(), Exit> {
     for (index, address) in addresses.iter().enumerate() {
         let id = index as u64 + 1;
         let mut options = options.clone();
-        if let Some(http) = http_ports.as_ref().and_then(|ports| ports.addresses.get(index)) {
+        if let Some(http) = http_addresses.get(index) {
             options.extend(["--http".to_owned(), http.to_string()]);
         }
-        let mut node = Node::new(NodePlan::new(&program, &folder, (id, *address), &addresses, &options));
+        let plan = NodePlan::new(&program, &folder, (id, *address), &addresses, &options);
+        let mut node = Node::new(plan, audience);
         node.start(&runtime, &deaths)?;
         nodes.push(node);
     }
-    let urls =
-        http_ports.iter().flat_map(|ports| &ports.addresses).map(|address| format!("http://{address}"));
-    let urls: Vec<String> = urls.collect();
+    let urls: Vec<String> = http_addresses.iter().map(|address| format!("http://{address}")).collect();
     if !urls.is_empty() {
-        say(&format!("HTTP  {}", urls.join("  ")));
+        audience.progress(&format!("HTTP  {}", urls.join("  ")));
     }
     if cfg!(debug_assertions) {
-        say("this build is not optimized; for full speed, use `cargo run --release --bin kv-server -- dev`");
+        audience.progress(
+            "this build is not optimized; for full speed, use `cargo run --release --bin kv-server -- dev`",
+        );
     }
 
-    let ready = readiness::first_write(&runtime, &addresses, security);
+    let ready = async {
+        if args.fixture {
+            return fixture::announce(&runtime, &addresses, &urls, security).await;
+        }
+        readiness::first_write(&runtime, &addresses, security).await?;
+        let client = client(&program, &addresses, key_file.as_deref());
+        let url = urls.first().map(String::as_str);
+        announce(&client, url, runtime.now() - started, folder.is_temporary());
+        Ok(())
+    };
     tokio::pin!(ready);
     let patience = runtime.sleep_until(started + PATIENCE);
     tokio::pin!(patience);
     let (mut is_ready, mut is_late) = (false, false);
-    loop {
+    let ended = loop {
         let due = nodes.iter().filter_map(Node::due).min();
         tokio::select! {
             biased;
             signal = signals.next() => {
-                say(&format!("{signal}: stopping"));
-                break;
+                audience.progress(&format!("{signal}: stopping"));
+                break Ok(());
             }
+            () = fixture::orphaned(&runtime, parent), if args.fixture => break Ok(()),
             Some((id, status)) = died.recv() => {
                 let Some(node) = nodes.iter_mut().find(|node| node.plan.id == id) else { continue };
+                if args.fixture && !is_ready {
+                    let why = node.plan.last_words().unwrap_or_else(|| status.to_string());
+                    break Err(Exit::Fatal(format!("node {id} did not start: {why}")));
+                }
                 node.ended(runtime.now(), status);
                 let none_lives = nodes.iter().all(|node| node.process.is_none());
                 if none_lives && !is_ready {
                     return Err(Exit::Fatal("no node started".to_owned()));
                 }
                 if none_lives && nodes.iter().all(|node| node.due().is_none()) {
-                    say("no node is running; press Ctrl-C to end");
+                    audience.progress("no node is running; press Ctrl-C to end");
                 }
             }
             () = runtime.sleep_until(due.unwrap_or(started)), if due.is_some() => {
@@ -170,22 +190,25 @@ async fn run_cluster(runtime: Runtime, args: DevArgs) -> Result<(), Exit> {
             ready = &mut ready, if !is_ready => {
                 is_ready = true;
                 match ready {
-                    Ok(()) => {
-                        let client = client(&program, &addresses, key_file.as_deref());
-                        let url = urls.first().map(String::as_str);
-                        announce(&client, url, runtime.now() - started, folder.is_temporary());
-                    }
+                    Ok(()) => {}
+                    Err(problem) if args.fixture => break Err(Exit::Fatal(format!("{problem:#}"))),
                     Err(problem) => say(&format!("cannot check whether the cluster serves: {problem:#}")),
                 }
             }
             () = &mut patience, if !is_ready && !is_late => {
                 is_late = true;
-                say("no write was possible yet; the log files named above say why. Still waiting.");
+                audience.progress("no write was possible yet; the log files named above say why. Still waiting.");
             }
         }
-    }
+    };
     drop(deaths);
-    stop(&runtime, &mut signals, nodes, died).await
+    if args.fixture {
+        // The data is discarded, so a test need not wait for a clean stop.
+        kill(nodes, died).await;
+    } else {
+        stop(&runtime, &mut signals, nodes, died).await?;
+    }
+    ended
     // `folder` is dropped after all nodes have stopped: a temporary folder is removed with its content.
 }
 
@@ -223,11 +246,16 @@ async fn stop(
             }
         }
     }
+    kill(nodes, died).await;
+    interrupted.map_or(Ok(()), |signal| Err(Exit::Interrupted(signal)))
+}
+
+/// Kills the nodes that still run, and waits for their end.
+async fn kill(mut nodes: Vec<Node>, mut died: mpsc::Receiver<(u64, ExitStatus)>) {
     for process in nodes.iter_mut().filter_map(|node| node.process.as_mut()) {
         process.kill.take();
     }
     while died.recv().await.is_some() {}
-    interrupted.map_or(Ok(()), |signal| Err(Exit::Interrupted(signal)))
 }
 
 /// Returns the `kv-client` command line for this cluster, without a subcommand.
@@ -285,17 +313,38 @@ impl DevArgs {
         Ok(self.key_file.as_ref().map(|file| path::absolute(file).unwrap_or_else(|_| file.clone())))
     }
 
-    /// Returns the HTTP ports of the nodes at the UDP addresses `nodes`, or `None` if they have none.
-    fn http_ports(&self, program: &Path, nodes: &[SocketAddr]) -> Result<Option<HttpPorts>, Exit> {
+    /// Returns the UDP addresses and the HTTP ports of the nodes.
+    fn ports(&self, runtime: &Runtime, program: &Path) -> Result<(Vec<SocketAddr>, HttpPorts), Exit> {
+        // This also checks the number of nodes.
+        let addresses = addresses("port", self.port, self.nodes)?;
+        if self.fixture {
+            return fixture::ports(runtime, self.nodes);
+        }
+
+        let taken = taken_ports(&addresses)?;
+        if !taken.is_empty() {
+            let instead = free_port(self.port, self.nodes).map(|port| self.line(program, port, self.nodes));
+            return Err(Exit::Taken { protocol: "UDP", ports: taken, instead });
+        }
+        let http_ports = self.http_ports(program, &addresses)?;
+        Ok((addresses, http_ports))
+    }
+
+    /// Returns whether the nodes serve HTTP.
+    fn has_http(&self) -> bool {
+        // Programs on this machine need no key for HTTP. A cluster with a key has it only on request.
+        self.http_port.is_some() || (http::IS_BUILT && !self.key && self.key_file.is_none())
+    }
+
+    /// Returns the HTTP ports of the nodes at the UDP addresses `nodes`, if they have any.
+    fn http_ports(&self, program: &Path, nodes: &[SocketAddr]) -> Result<HttpPorts, Exit> {
         let Some(first) = self.http_port else {
-            // Programs on this machine need no key for HTTP. A cluster with a key has it only on request.
-            let is_open = http::IS_BUILT && !self.key && self.key_file.is_none();
-            return Ok(HttpPorts::select(nodes).filter(|_| is_open));
+            return Ok(HttpPorts::select(nodes).filter(|_| self.has_http()).unwrap_or_default());
         };
         let addresses = addresses("http_port", first, self.nodes)?;
         let taken = http_ports::taken(&addresses);
         if taken.is_empty() {
-            return Ok(Some(HttpPorts::given(addresses)));
+            return Ok(HttpPorts::given(addresses));
         }
         let instead = HttpPorts::select(nodes).map(|free| {
             let http_port = free.addresses.first().map(SocketAddr::port);

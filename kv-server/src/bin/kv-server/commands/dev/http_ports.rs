@@ -6,18 +6,25 @@ use std::net::{Ipv4Addr, SocketAddr, TcpListener, UdpSocket};
 const PORT_DEFAULT: u16 = 7380;
 
 /// Addresses of the HTTP ports.
+#[derive(Default)]
 pub(super) struct HttpPorts {
     /// One address for each node.
     pub(super) addresses: Vec<SocketAddr>,
     /// UDP sockets with the same port numbers. While they are open, no other `dev` selects these ports: its
     /// nodes may not have opened theirs yet, or may be down.
-    _reserved: Vec<UdpSocket>,
+    reserved: Vec<UdpSocket>,
 }
 
 impl HttpPorts {
     /// Uses the ports that the user asked for.
     pub(super) fn given(addresses: Vec<SocketAddr>) -> Self {
-        Self { addresses, _reserved: Vec::new() }
+        Self { addresses, reserved: Vec::new() }
+    }
+
+    /// Adds the port of the next node, with the UDP socket that reserves it.
+    pub(super) fn add(&mut self, address: SocketAddr, reservation: UdpSocket) {
+        self.addresses.push(address);
+        self.reserved.push(reservation);
     }
 
     /// Selects consecutive free ports for the nodes at the UDP addresses `nodes`. Returns `None` if there are
@@ -33,7 +40,7 @@ impl HttpPorts {
             let reserved: Option<Vec<UdpSocket>> =
                 addresses.iter().map(|address| UdpSocket::bind(address).ok()).collect();
             let is_free = addresses.len() == count && taken(&addresses).is_empty();
-            reserved.filter(|_| is_free).map(|_reserved| Self { addresses, _reserved })
+            reserved.filter(|_| is_free).map(|reserved| Self { addresses, reserved })
         })
     }
 }

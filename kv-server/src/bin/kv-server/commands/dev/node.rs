@@ -13,16 +13,17 @@ use rpc_core::runtime::{Instant, Runtime};
 use tokio::process::{Child, ChildStdin, Command};
 use tokio::sync::mpsc;
 
+use super::audience::Audience;
 use super::folder::Folder;
 use crate::config::{RunConfig, memory};
 use crate::process::exit::Exit;
-use crate::process::output::say;
 
 /// Node of the cluster, running or not.
 pub(super) struct Node {
     pub(super) plan: NodePlan,
     /// `None` if the process has ended.
     pub(super) process: Option<Process>,
+    audience: Audience,
     started: Option<Instant>,
     /// Pause before the next restart.
     pause: Duration,
@@ -30,8 +31,8 @@ pub(super) struct Node {
 }
 
 impl Node {
-    pub(super) fn new(plan: NodePlan) -> Self {
-        Self { plan, process: None, started: None, pause: PAUSE_MIN, again: None }
+    pub(super) fn new(plan: NodePlan, audience: Audience) -> Self {
+        Self { plan, process: None, audience, started: None, pause: PAUSE_MIN, again: None }
     }
 
     pub(super) fn start(
@@ -43,7 +44,7 @@ impl Node {
         self.started = Some(runtime.now());
         let process = self.plan.start(runtime, deaths.clone())?;
         let NodePlan { id, address, data, log, .. } = &self.plan;
-        say(&format!(
+        self.audience.progress(&format!(
             "node {id}  pid {:<7} {address}  {}  (log: {})",
             process.pid,
             data.display(),
@@ -65,7 +66,7 @@ impl Node {
         self.process = None;
         let id = self.plan.id;
         if STAYS_DOWN.contains(&status.code()) {
-            say(&format!(
+            self.audience.problem(&format!(
                 "node {id} ended ({status}); the line that starts it again:\n  {}",
                 self.plan.command_line()
             ));
@@ -73,12 +74,13 @@ impl Node {
             if self.started.is_some_and(|started| now - started >= LONG_LIFE) {
                 self.pause = PAUSE_MIN;
             }
-            say(&format!("node {id} died ({status}) and is started again in {:?}", self.pause));
+            self.audience
+                .problem(&format!("node {id} died ({status}) and is started again in {:?}", self.pause));
             self.again = Some(now + self.pause);
             self.pause = (self.pause * 2).min(PAUSE_MAX);
         }
         if let Some(words) = self.plan.last_words() {
-            say(&format!("  last log line: {words}"));
+            self.audience.problem(&format!("  last log line: {words}"));
         }
     }
 
@@ -87,12 +89,12 @@ impl Node {
         let (id, address) = (self.plan.id, self.plan.address);
         if UdpSocket::bind(address).is_err() {
             self.again = None;
-            say(&format!(
+            self.audience.problem(&format!(
                 "node {id} is not started again: {address} is in use, perhaps by a node started by hand"
             ));
         } else if let Err(error) = self.start(runtime, deaths) {
             self.again = Some(runtime.now() + self.pause);
-            say(&error.to_string());
+            self.audience.problem(&error.to_string());
         }
     }
 }
@@ -201,7 +203,7 @@ impl NodePlan {
     }
 
     /// Returns the last message in the log of the latest process, which usually says why it ended.
-    fn last_words(&self) -> Option<String> {
+    pub(super) fn last_words(&self) -> Option<String> {
         let mut log = File::open(&self.log).ok()?;
         let end = log.seek(SeekFrom::End(0)).ok()?;
         let begin = self.log_begin.max(end.saturating_sub(LAST_WORDS_SIZE_MAX));
