@@ -12,6 +12,7 @@
 //! - `node`: `run`, with its ports and its advice
 //! - `commands`: `dev`, `init`, `keygen`, and the commands for stopped nodes
 //! - `as_etcd`: etcd's flags, and the takeover of its folder
+//! - `guesses`: tips for commands that do not exist
 //! - `reference`: generates pages of the manual, in tests
 
 #![deny(clippy::print_stderr, clippy::print_stdout)] // They panic if the stream is closed; use `output`.
@@ -21,6 +22,7 @@ mod as_etcd;
 mod commands;
 mod config;
 mod credentials;
+mod guesses;
 mod node;
 mod process;
 #[cfg(all(test, feature = "http"))]
@@ -37,14 +39,19 @@ use self::process::{exit, output};
 
 /// Replicated key-value store: runs nodes, and checks and repairs their data
 #[derive(Parser)]
-#[command(name = "kv-server", version = plant::version(env!("CARGO_PKG_VERSION")))]
+#[command(name = "kv-server", version = plant::version(env!("CARGO_PKG_VERSION")), after_help = EXAMPLE)]
 struct Cli {
     #[command(subcommand)]
     command: Verb,
 }
 
+const EXAMPLE: &str =
+    "To try it, run `kv-server dev`, and in another terminal `kv-client put greeting hello`.";
+
 #[derive(Subcommand)]
 enum Verb {
+    /// Run a cluster on this machine, without configuration
+    Dev(dev::DevArgs),
     /// Run one node
     #[command(after_help = config::SOURCES)]
     Run {
@@ -56,8 +63,6 @@ enum Verb {
     },
     /// Write the settings, keys and certificates of a secure cluster, in a folder for each machine
     Init(init::InitArgs),
-    /// Run a cluster on this machine, without configuration
-    Dev(dev::DevArgs),
     /// Run one node with the flags of etcd, as this program does under the name `etcd`
     #[cfg(feature = "http")]
     #[command(disable_help_flag = true)]
@@ -99,7 +104,7 @@ fn verb() -> Verb {
     if is_named("etcd") {
         return Verb::Etcd(as_etcd::EtcdArgs { flags: std::env::args_os().skip(1).collect() });
     }
-    Cli::parse().command
+    Cli::try_parse().unwrap_or_else(|error| guesses::advise(error).exit()).command
 }
 
 fn main() -> ExitCode {

@@ -22,7 +22,7 @@ pub(crate) struct KeygenArgs {
     /// Add a new key to this key file, beside the old one; `-` reads stdin and writes stdout
     #[arg(long, value_name = "FILE")]
     add: Option<PathBuf>,
-    /// Remove the old key from this key file, once `kv-client key wait` has ended well; `-` as for --add
+    /// Remove the old key from this key file, once `kv-client key wait` has succeeded; `-` as for --add
     #[arg(long, value_name = "FILE")]
     drop_old: Option<PathBuf>,
     /// Check this key file, and print the public names of its keys; `-` reads stdin
