@@ -23,6 +23,7 @@ use self::settle::Settle;
 use self::start::Start;
 use super::common::context::Context;
 use super::io::output::{print, print_json, print_line};
+use super::io::pasted;
 use super::io::trace_id::id_text;
 use super::{Exit, Format};
 
@@ -199,7 +200,10 @@ fn encoded(name: &str, json: &str, context: &Context) -> Result<Bytes, Exit> {
         context.fail(
             Exit::Usage,
             "usage",
-            format!("{name} is not JSON: {error}; a text needs quotes: '\"text\"'"),
+            format!(
+                "{name} is not JSON: {error}; a text needs quotes: '\"text\"'{}",
+                pasted::explanation(json)
+            ),
         )
     })?;
     codec::encode(&value).map_err(|error| Exit::Failure.because(error))

@@ -8,6 +8,7 @@ pub(super) mod lease_id;
 pub(super) mod log;
 pub(super) mod output;
 pub(super) mod password;
+pub(super) mod pasted;
 pub(super) mod reader;
 pub(super) mod signals;
 pub(super) mod token_file;

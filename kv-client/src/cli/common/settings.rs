@@ -14,6 +14,7 @@ use kv_client::{Endpoint, settings_file};
 use toml::{Table, Value};
 
 use crate::cli::io::input::{self, Endpoints};
+use crate::cli::io::pasted;
 use crate::cli::{Exit, Format, Global};
 
 /// Part that a settings file has in a command.
@@ -99,7 +100,11 @@ impl Settings {
         let table: Table = toml::from_str(text).map_err(|error| {
             let before = text.bytes().take(error.span().map_or(0, |span| span.start));
             let line = 1 + before.filter(|byte| *byte == b'\n').count();
-            anyhow!("is not TOML: line {line}: {}", error.message().replace('\n', ", "))
+            anyhow!(
+                "is not TOML: line {line}: {}{}",
+                error.message().replace('\n', ", "),
+                pasted::explanation(text)
+            )
         })?;
         let mut settings = Self::default();
         for (key, value) in &table {

@@ -8,6 +8,8 @@ use serde::de::value::MapAccessDeserializer;
 use serde::de::{DeserializeOwned, Error as _, MapAccess, Visitor};
 use serde::{Deserialize, Deserializer};
 
+use super::pasted::Artifact;
+
 /// Error in JSON text.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Mistake {
@@ -42,16 +44,22 @@ pub(crate) fn parse<T: DeserializeOwned>(text: &str) -> Result<T, Mistake> {
         let path = error.path().to_string();
         // The error concerns the whole text, or has no location.
         let key = if path == "." || path == "?" { String::new() } else { path };
-        mistake(key, error.inner())
+        mistake(text, key, error.inner())
     })?;
-    deserializer.end().map_err(|error| mistake(String::new(), &error))?;
+    deserializer.end().map_err(|error| mistake(text, String::new(), &error))?;
     Ok(parsed)
 }
 
-fn mistake(key: String, error: &serde_json::Error) -> Mistake {
+fn mistake(text: &str, key: String, error: &serde_json::Error) -> Mistake {
     let (line, column) = (error.line(), error.column());
     let what = error.to_string();
-    let what = what.trim_end_matches(&format!(" at line {line} column {column}")).to_owned();
+    let mut what = what.trim_end_matches(&format!(" at line {line} column {column}")).to_owned();
+    let source = text.lines().nth(line.saturating_sub(1)).unwrap_or_default();
+    if let Some(artifact) = Artifact::in_syntax(source) {
+        what += &format!("; the line has {artifact}");
+    } else if source.get(column.saturating_sub(1)..).is_some_and(|rest| rest.starts_with(['/', '#'])) {
+        what += "; comments are not allowed here";
+    }
     // serde_json reports column 0 for a mistake in the first character.
     Mistake { line, column: column.max(1), key, what }
 }
@@ -140,6 +148,9 @@ mod tests {
             ("{\"all\":[[\"x\"]]}", "`all[0]`: invalid type: sequence, expected an object {..}"),
             ("[]", "line 1, column 1: invalid type: sequence, expected an object {..}"),
             ("{\"put\":{}", "column 9: EOF while parsing"),
+            ("```json\n{}\n```", "the line has a Markdown code fence"),
+            ("{\n\u{a0}\"put\":{}}", "the line has a no-break space (U+00A0)"),
+            ("{ // why\n}", "comments are not allowed"),
             ("{} {}", "line 1, column 4: trailing characters"),
         ];
         for (text, expected) in table {

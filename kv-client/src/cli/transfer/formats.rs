@@ -25,13 +25,14 @@ mod yaml;
 
 use std::path::Path;
 
-use anyhow::{bail, ensure};
+use anyhow::{anyhow, bail, ensure};
 
 pub(crate) use self::budget::{Budget, TooLarge};
 pub(crate) use self::content::{Content, Pair, SIZE_MAX, quoted};
 pub(crate) use self::csv::Columns;
 pub(crate) use self::detect::FileFormat;
 pub(crate) use self::text::Encoding;
+use crate::cli::io::pasted::{self, Artifact};
 
 /// Options with which a file is read.
 #[derive(Clone, Debug, Default)]
@@ -48,14 +49,46 @@ pub(crate) struct Options {
 
 /// Reads the bytes of a file. Errors name the line.
 pub(crate) fn read(path: &Path, bytes: Vec<u8>, options: &Options) -> anyhow::Result<(FileFormat, Content)> {
-    let Options { format, encoding, columns, documents, budget } = options;
-    let mut budget = *budget;
-    let text = text::decode(bytes, *encoding, &mut budget)?;
+    let mut budget = options.budget;
+    let text = text::decode(bytes, options.encoding, &mut budget)?;
+    let (format, mut content) = match parse(path, &text, options, budget) {
+        Ok(parsed) => parsed,
+        Err(error) if error.is::<TooLarge>() => return Err(error),
+        Err(error) => return Err(anyhow!("{error:#}{}", pasted::explanation(&text))),
+    };
+
+    let is_export = matches!(format, FileFormat::Jsonl | FileFormat::Consul | FileFormat::Etcd);
+    if !is_export {
+        content.notes.extend(content.pairs.iter().filter_map(artifact_note).take(ARTIFACT_NOTES_MAX));
+    }
+    Ok((format, content))
+}
+
+const ARTIFACT_NOTES_MAX: usize = 3;
+
+/// Returns a note if a key or value is valid, but probably not what its author sees.
+fn artifact_note(pair: &Pair) -> Option<String> {
+    let key = str::from_utf8(&pair.key).ok()?;
+    let blank = key.chars().filter_map(Artifact::of).find(|artifact| artifact.is_blank());
+    let (part, artifact) = match blank.or_else(|| key.split('/').find_map(Artifact::around)) {
+        Some(artifact) => ("the key", artifact),
+        None => ("the value of", Artifact::around(str::from_utf8(&pair.value).ok()?)?),
+    };
+    Some(format!("{}{part} {} has {artifact}, which is imported as part of it", pair.place(), quoted(key)))
+}
+
+fn parse(
+    path: &Path,
+    text: &str,
+    options: &Options,
+    budget: Budget,
+) -> anyhow::Result<(FileFormat, Content)> {
+    let Options { format, columns, documents, .. } = options;
     let is_named = format.is_some();
     let format = match *format {
         Some(format) => format,
         None if *columns != Columns::Usual => FileFormat::Csv,
-        None => detect::of_file(path, &text)?,
+        None => detect::of_file(path, text)?,
     };
     if format != FileFormat::Csv && *columns != Columns::Usual {
         bail!("--columns and --no-header are for CSV only");
@@ -70,15 +103,15 @@ pub(crate) fn read(path: &Path, bytes: Vec<u8>, options: &Options) -> anyhow::Re
         return Ok((format, content));
     }
     match format {
-        FileFormat::Jsonl => lines::read(&text, &mut content)?,
-        FileFormat::Json => json_object::read(&text, &mut content)?,
-        FileFormat::Yaml => yaml::read(&text, documents, &mut content)?,
-        FileFormat::Toml => toml::read(&text, &mut content)?,
-        FileFormat::Properties => properties::read(&text, documents, &mut content)?,
-        FileFormat::Env => dotenv::read(&text, &mut content)?,
-        FileFormat::Csv => csv::read(&text, columns, &mut content)?,
-        FileFormat::Consul => consul::read(&text, &mut content)?,
-        FileFormat::Etcd => etcd::read(&text, is_named, &mut content)?,
+        FileFormat::Jsonl => lines::read(text, &mut content)?,
+        FileFormat::Json => json_object::read(text, &mut content)?,
+        FileFormat::Yaml => yaml::read(text, documents, &mut content)?,
+        FileFormat::Toml => toml::read(text, &mut content)?,
+        FileFormat::Properties => properties::read(text, documents, &mut content)?,
+        FileFormat::Env => dotenv::read(text, &mut content)?,
+        FileFormat::Csv => csv::read(text, columns, &mut content)?,
+        FileFormat::Consul => consul::read(text, &mut content)?,
+        FileFormat::Etcd => etcd::read(text, is_named, &mut content)?,
         FileFormat::Folder => bail!("it is not a folder"),
     }
     Ok((format, content))

@@ -47,7 +47,7 @@ impl FileFormat {
         let name = path.file_name().and_then(OsStr::to_str)?.to_ascii_lowercase();
         match name.rsplit_once('.')?.1 {
             "jsonl" | "ndjson" => Some(Self::Jsonl),
-            "json" => Some(Self::Json),
+            "json" | "jsonc" => Some(Self::Json),
             "yaml" | "yml" => Some(Self::Yaml),
             "toml" => Some(Self::Toml),
             "properties" => Some(Self::Properties),
@@ -84,6 +84,8 @@ pub(super) fn of_file(path: &Path, text: &str) -> anyhow::Result<FileFormat> {
         Some(FileFormat::Json) => of_json(text, true),
         Some(format) => Ok(format),
         None if first.trim_start().starts_with(['{', '[']) => of_json(text, false),
+        // Comments may come first.
+        None if matches!(Parser::new(text).peek(), Some(b'{' | b'[')) => of_json(text, false),
         None => of_lines(text, first),
     }
 }

@@ -1,4 +1,5 @@
-//! Parser for large JSON files (RFC 8259), which reads one member or element at a time.
+//! Parser for large JSON files (RFC 8259), which reads one member or element at a time. It also accepts comments
+//! and trailing commas, as .NET and VS Code do in their settings.
 //!
 //! serde_json decodes the strings. It cannot read the whole file, because it changes the spelling of numbers, rounds
 //! long ones, and does not tell the line of a value.
@@ -24,16 +25,32 @@ impl<'a> Parser<'a> {
         Self { rest: text, line: 1, depth: 0 }
     }
 
-    /// Skips white space, and returns the next byte.
+    /// Skips white space and comments, and returns the next byte.
     pub(super) fn peek(&mut self) -> Option<u8> {
         loop {
             match *self.rest.as_bytes().first()? {
                 b'\n' => self.line += 1,
                 b' ' | b'\t' | b'\r' => {}
+                b'/' if self.skip_comment() => continue,
                 byte => return Some(byte),
             }
             self.rest = &self.rest[1..];
         }
+    }
+
+    /// Skips a comment, and returns whether a complete one was next.
+    fn skip_comment(&mut self) -> bool {
+        if self.rest.starts_with("//") {
+            self.rest = self.rest.trim_start_matches(|character| character != '\n');
+            return true;
+        }
+        let Some((comment, rest)) = self.rest.strip_prefix("/*").and_then(|rest| rest.split_once("*/"))
+        else {
+            return false;
+        };
+        self.line += comment.matches('\n').count();
+        self.rest = rest;
+        true
     }
 
     /// Returns the number of the current line, from 1.
@@ -132,24 +149,15 @@ impl<'a> Parser<'a> {
         if self.depth == DEPTH_MAX {
             return Err(anyhow!("line {}: more than {DEPTH_MAX} levels are nested", self.line));
         }
-        if self.take(close) {
-            return Ok(());
-        }
         self.depth += 1;
-        loop {
+        while !self.take(close) {
             each(self)?;
-            if self.take(close) {
-                self.depth -= 1;
-                return Ok(());
-            }
-            if !self.take(b',') {
+            if !self.take(b',') && self.peek() != Some(close) {
                 return Err(self.expected(&format!("`,` or `{}`", char::from(close))));
             }
-            let line = self.line;
-            if self.peek() == Some(close) {
-                return Err(anyhow!("line {line}: JSON allows no comma before `{}`", char::from(close)));
-            }
         }
+        self.depth -= 1;
+        Ok(())
     }
 
     /// Reads a string, whose quote is the next byte.
@@ -201,8 +209,11 @@ impl<'a> Parser<'a> {
 
     fn expected(&self, what: &str) -> anyhow::Error {
         let line = self.line;
-        if self.rest.starts_with(['/', '#']) {
-            return anyhow!("line {line}: JSON allows no comments");
+        if self.rest.starts_with("/*") {
+            return anyhow!("line {line}: a comment is not closed with `*/`");
+        }
+        if self.rest.starts_with('#') {
+            return anyhow!("line {line}: a comment in JSON begins with `//`, not with `#`");
         }
         match self.rest.lines().next() {
             None => anyhow!("line {line}: expected {what}, but the file ends; is it complete?"),

@@ -6,6 +6,7 @@ use anyhow::{Context as _, ensure};
 
 use super::content::{Content, Pair};
 use super::documents::{self, Document};
+use crate::cli::io::pasted::is_fence;
 
 const BLANKS: [char; 3] = [' ', '\t', '\u{c}'];
 
@@ -21,19 +22,32 @@ fn documents_of(text: &str) -> Vec<Document<&str>> {
     let mut start = 0;
     let mut end = 0;
     let mut is_continued = false;
+    let mut previous = "";
     for (number, line) in (1..).zip(text.split_inclusive('\n')) {
         end += line.len();
         let line = line.trim_end_matches('\n');
-        if !is_continued && matches!(line.trim_end_matches(BLANKS), "#---" | "!---") {
+        let next = text[end..].lines().next().unwrap_or_default();
+        if !is_continued && separates(line, [previous, next]) {
             documents.push(Document { first_line, body: &text[start..end] });
             first_line = number + 1;
             start = end;
         }
+        // The rest of a value is no comment, whatever it begins with.
+        previous = if is_continued { "" } else { line };
         is_continued = (is_continued || has_property(line)) && continues(line);
     }
     documents.push(Document { first_line, body: &text[start..] });
     documents.retain(|document| document.body.lines().any(has_property));
     documents
+}
+
+/// Returns whether a line separates documents. As in Spring, it is part of a banner instead if a comment with the
+/// same first character is beside it.
+fn separates(line: &str, neighbours: [&str; 2]) -> bool {
+    let is_mark = |line: &str| matches!(line.trim_end_matches(BLANKS), "#---" | "!---");
+    let is_comment =
+        |other: &str| !is_mark(other) && other.trim_start_matches(BLANKS).starts_with(&line[..1]);
+    is_mark(line) && !neighbours.into_iter().any(is_comment)
 }
 
 /// Returns whether a line is neither empty nor a comment.
@@ -49,6 +63,8 @@ fn read_document(document: &Document<&str>, content: &mut Content) -> anyhow::Re
         if !has_property(first) {
             continue;
         }
+        // Java would read it as a key without a value.
+        ensure!(!is_fence(first), "line {number}: expected name=value");
         let mut line = first.to_owned();
         let mut last = first;
         while continues(last) {

@@ -134,7 +134,9 @@ fn a_mistake_names_its_line_and_cause() {
         ("-", r#"[{"key":"a","value":"abcd"}]"#.into(), "--format consul"),
         ("-", r#"{"header":{"revision":1},"kvs":[{"key":"YQ=="}]}"#.into(), "--keys-only"),
         ("-", "{\"a/b\":1,\n\"a\":{\"b\":2}}".into(), "line 2: the key `a/b` has another value"),
-        ("-", "{\"a\":1,\n}".into(), "line 1: JSON allows no comma"),
+        ("-", "{/*\n*/\"a\":1, //\n,}".into(), "line 3: expected a name"),
+        ("-", "{\"a\":[,]}".into(), "line 1: expected a value"),
+        ("-", "{\"a\":1}\n/*/".into(), "line 2: a comment is not closed"),
         ("-", "{\"a\":01}".into(), "line 1: expected a value"),
         ("-", "{\"a\":\"\\é\"}".into(), "invalid escape"),
         ("-", "{\"a\":".repeat(1_000), "more than 100 levels"),
@@ -190,6 +192,61 @@ fn the_profiles_of_a_properties_file_are_documents() {
     assert_eq!(chosen(&[1, 2]).unwrap(), ["a=1", "b=2", "c=x#---"]);
     assert!(chosen(&[]).unwrap_err().starts_with("line 5: a second document begins; choose among the 2"));
     assert!(pairs("a.yml", "a: @b@\n").unwrap_err().ends_with("put the value in quotes"));
+}
+
+#[test]
+fn a_banner_in_a_properties_file_is_a_comment() {
+    for banner in ["#---\n# Database\n#---", "# Database\n#---", "!---\n  ! Database"] {
+        assert_eq!(pairs("a.properties", format!("a=1\n{banner}\nb=2")).unwrap(), ["a=1", "b=2"]);
+    }
+    for separator in ["# Database\n!---", "#---\n#---", "c=\\\n#x\n#---"] {
+        let error = pairs("a.properties", format!("a=1\n{separator}\nb=2")).unwrap_err();
+        assert!(error.contains("a second document"), "{error}");
+    }
+}
+
+#[test]
+fn json_may_have_comments_and_trailing_commas() {
+    let file = "// note: x\n/* \"b\": 1 */{\"a\" /**/: {\"url\": \"http://x/*y*/\", // old\n}, \"l\": [1/**/,],} // end";
+    for name in ["-", "appsettings.json", "a.jsonc"] {
+        assert_eq!(pairs(name, file).unwrap(), ["a/url=http://x/*y*/", "l=[1]"]);
+    }
+}
+
+#[test]
+fn traces_of_pasting_are_named_in_every_format() {
+    let said = |name: &str, file: String| match read(Path::new(name), file.into(), &Options::default()) {
+        Ok((_, content)) => content.notes.concat(),
+        Err(error) => format!("{error:#}"),
+    };
+    for (name, file) in [
+        ("a.json", "{\"a\": \"x\"}"),
+        ("a.jsonl", "{\"key\": \"a\",\"value\":\"x\"}"),
+        ("a.yaml", "a: \"x\""),
+        ("a.toml", "a = \"x\""),
+        ("a.properties", "a = \"x\""),
+        ("a.env", "A= \"x\""),
+        ("a.csv", "key,value\na b,\"x\""),
+    ] {
+        assert_eq!(said(name, file.to_owned()), "");
+        for (pasted, expected) in [
+            (file.replace(' ', "\u{a0}"), "a no-break space (U+00A0)"),
+            (format!("\u{200b}{file}"), "zero-width space (U+200B)"),
+            (file.replace("\"x\"", "“x”"), "a typographic quote (U+201C)"),
+        ] {
+            let said = said(name, pasted);
+            assert!(said.contains(expected), "{name}: {expected}: {said}");
+        }
+        for name in [name, "-"] {
+            let error = pairs(name, format!("```text\n{file}\n```\n")).unwrap_err();
+            assert!(error.contains("line 1 has a Markdown code fence"), "{name}: {error}");
+        }
+    }
+    assert!(pairs("a.yaml", "a:\n\u{a0} b: 1").unwrap_err().contains("line 2 has a no-break space"));
+
+    // Inside a value, all of them are data.
+    assert_eq!(said("a.yaml", "a: |\n  ```\n  “5\u{a0}km”\n  ```\n".to_owned()), "");
+    assert!(!said("a.json", "{\"a\":\"“5\u{a0}km”\" 1}".to_owned()).contains("U+"));
 }
 
 #[test]
@@ -270,7 +327,7 @@ fn aliases_cannot_fill_the_memory() {
 /// Returns up to `parts_max` pieces that mean something in one of the formats.
 fn tricky(random: &mut SeededRandom, parts_max: u64) -> Vec<u8> {
     let texts = "a,b,A_1,a,b,/,/,/,key,value,KEY,null,no,1.0,-,=,+,@,',\",\\,#, ,\t,\n,\r,;,|,$a,`,:,<<,~,.,..,{,[,é,\0,\
-                 \u{85},\u{feff},\u{2028},---,!,&,*,%,?";
+                 \u{85},\u{a0},```,\u{feff},\u{2028},---,!,&,*,%,?";
     let mut pieces: Vec<&[u8]> = texts.split(',').map(str::as_bytes).collect();
     pieces.extend([&b","[..], b"\xff", b"\xf8"]);
     let count = random.below(parts_max + 1);

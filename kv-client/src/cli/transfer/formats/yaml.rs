@@ -18,6 +18,7 @@ use super::nesting::{Entry, Level};
 use super::text::is_fragile;
 use super::tree::{self, DEPTH_MAX, Kind, Member, Node};
 use crate::cli::io::output::{base64, from_base64};
+use crate::cli::io::pasted::Artifact;
 
 /// Reads the documents with these numbers.
 pub(super) fn read(text: &str, chosen: &[usize], content: &mut Content) -> anyhow::Result<()> {
@@ -165,6 +166,12 @@ impl<'a> Loader<'a, '_> {
                 break;
             }
             let line = self.line;
+            // YAML reads such an indentation as part of the name, which moves the key out of its mapping.
+            if let Event::Scalar(name, ScalarStyle::Plain, ..) = &event
+                && let Some(Artifact::Space(_)) = name.chars().next().and_then(Artifact::of)
+            {
+                bail!("line {line}: indent with plain spaces, or put the name in quotes");
+            }
             let is_merge = matches!(&event, Event::Scalar(name, ScalarStyle::Plain, ..) if name == "<<");
             // As a name, `null` is a word like any other.
             let word = if let Event::Scalar(word, ..) = &event { Some(word.clone()) } else { None };
