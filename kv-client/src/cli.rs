@@ -1,7 +1,7 @@
 //! Command line: global flags, and one module per command, each with its arguments and `run`.
 //!
 //! Rooms, each of which uses only earlier ones:
-//! - `io`, `common`: arguments and output, and what commands share
+//! - `io`, `usage`, `common`: arguments and output, help and tips, and what commands share
 //! - `keys`, `watches`, `locks`, `transfer`, `flow`: commands for applications
 //! - `cluster`, `users`, `bench`: commands for operators
 //! - `about`: version, manual pages and completions
@@ -17,6 +17,7 @@ mod io;
 mod keys;
 mod locks;
 mod transfer;
+mod usage;
 mod users;
 mod watches;
 
@@ -33,7 +34,7 @@ use tokio::signal::unix::{SignalKind, signal};
 use self::about::{completions, man, version};
 use self::cluster::{admin, health, key, leader, member, snapshot, standby, status, trace, wait};
 use self::common::context::Context;
-use self::common::{environment, settings};
+use self::common::{environment, settings, tcp_port};
 pub(crate) use self::io::exit::Exit;
 use self::io::input::{Endpoints, Trimmed};
 use self::io::{input, log, output};
@@ -81,8 +82,9 @@ struct Global {
         value_name = "FILE"
     )]
     key_file: Option<PathBuf>,
-    /// Time for the whole command, as in 500ms, 5s or 1h30m [default: 5s; snapshot 10m, follow switch 2m, member and
-    /// leader 60s, wait 30s, health and admin 2s, status and trace 1s; lock and elect wait without a limit]
+    /// Time for the whole command, as in 500ms, 5s or 1h30m [default: 5s; snapshot 10m, key wait 5m, follow switch 2m,
+    /// member and leader 60s, wait 30s, each write of import and revert 15s, health, admin, key status and key update
+    /// 2s, status and trace 1s; lock and elect wait without a limit]
     #[arg(
         long,
         global = true,
@@ -231,6 +233,9 @@ fn connect(global: Global, command: Remote) -> Exit {
         match Context::new(global, keys) {
             Ok(context) => {
                 let exit = run(command, &context).await;
+                if exit == Exit::NotApplied && !context.is_answered() {
+                    tcp_port::tell_if_open(&context).await;
+                }
                 context.leave().await;
                 exit
             }

@@ -9,4 +9,5 @@ pub(super) mod nodes;
 pub(super) mod question;
 pub(super) mod read;
 pub(super) mod settings;
+pub(super) mod tcp_port;
 pub(super) mod write;

@@ -775,7 +775,7 @@ async fn without_a_server_nothing_is_applied_and_the_time_is_kept() {
 async fn wrong_usage_is_2_and_a_limit_is_8_before_anything_is_sent() {
     let long_key = "k".repeat(4_097);
     let table: [(&[&str], i32, &str); 22] = [
-        (&[], 2, "Usage"),
+        (&[], 2, "Commands:\nKeys\n  get "),
         (&["frobnicate"], 2, "frobnicate"),
         (&["put", "k"], 2, "Usage: kv-client put <KEY> <VALUE>\n"),
         (&["list", "b/", "--prefix", "a/"], 2, "cannot be used with '--prefix <PREFIX>'"),
@@ -817,7 +817,33 @@ async fn text_that_looks_like_an_option_is_stored_and_named() {
     assert_eq!(real.run(&["get", "flag"]).await.text(), "--tll=5s\n");
     let unknown = real.run(&["get", "--prefix"]).await;
     assert_eq!(unknown.code, Some(3));
-    assert!(unknown.stderr.contains("`--prefix` is read as text: `get` has no such option"), "{unknown:?}");
+    assert!(unknown.stderr.contains("`--prefix` is read as text; `kv-client list PREFIX"), "{unknown:?}");
+}
+
+#[tokio::test]
+async fn a_pattern_that_finds_nothing_is_explained() {
+    let real = Real::start_with_history();
+    real.run(&["put", "app/a", "1"]).await;
+    real.run(&["list", "app/*"]).await.says(0, "use `kv-client list app/`");
+    real.run(&["get", "app/*"]).await.says(3, "use `kv-client list --values app/`");
+    real.run(&["delete", "app/*.tmp"]).await.says(0, "use `kv-client list app/`");
+    real.run(&["watch", "app/*", "--limit", "0"]).await.says(0, "use `kv-client watch app/`");
+
+    real.run(&["put", "app/*", "1"]).await;
+    let literal = real.run(&["list", "app/*"]).await;
+    assert_eq!((literal.text(), &*literal.stderr), ("app/*\n", ""));
+}
+
+#[tokio::test]
+async fn an_http_port_as_the_endpoint_is_named() {
+    // The silent socket keeps the nodes of other tests from the UDP port with the same number.
+    let both = |_| {
+        let tcp = std::net::TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).unwrap();
+        Some((std::net::UdpSocket::bind(tcp.local_addr().unwrap()).ok()?, tcp))
+    };
+    let (_silent, tcp) = (0..100).find_map(both).unwrap();
+    let mut get = command(&tcp.local_addr().unwrap().to_string(), &["get", "k", "--timeout", "100ms"]);
+    ended(get.output().await.unwrap()).says(5, "may be an HTTP port");
 }
 
 #[tokio::test]

@@ -97,3 +97,17 @@ async fn a_command_that_waits_ends_with_its_reader() {
     real.until_asked("leases").await;
     assert_eq!(code_without_reader(&real, wait).await, Some(141));
 }
+
+#[tokio::test]
+async fn at_a_terminal_an_unknown_option_does_not_replace_a_value() {
+    let real = Real::start();
+    real.run(&["put", "cfg", "old"]).await;
+    for line in ["put cfg --file=app.json", "put cfg --stdin </dev/null", "cas cfg old --stdin"] {
+        let shown = on_terminal(&real, &format!("{line}; echo $?")).await;
+        assert!(shown.contains("@FILE") && shown.ends_with("\n2\n"), "{shown}");
+    }
+    assert_eq!(real.run(&["get", "cfg"]).await.text(), "old\n");
+
+    on_terminal(&real, "put cfg -- --stdin").await;
+    assert_eq!(real.run(&["get", "cfg"]).await.text(), "--stdin\n");
+}

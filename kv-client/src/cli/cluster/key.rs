@@ -29,6 +29,8 @@ enum Verb {
     /// Print the keys of each node, and the clients that still use the old one. Exits 1 if a node is silent or differs
     Status,
     /// Wait until the old key can be dropped: every node and the key file of every user have the new one, and no client uses the old one
+    ///
+    /// It gives up after 5 minutes, or after --timeout.
     Wait,
     /// Rewrite the key file of a user (--key-file) for the keys that the nodes have now
     Update,

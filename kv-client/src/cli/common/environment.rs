@@ -2,14 +2,17 @@
 
 use std::env;
 use std::ffi::OsString;
+use std::io::{self, IsTerminal as _};
 use std::process;
 
 use clap::builder::Resettable;
 use clap::error::{ContextKind, ContextValue, ErrorKind};
-use clap::{ArgMatches, CommandFactory as _, FromArgMatches as _};
+use clap::{CommandFactory as _, FromArgMatches as _};
 
 use super::settings;
 use crate::cli::io::{input, output};
+use crate::cli::usage::mistakes::{self, Lookalike};
+use crate::cli::usage::overview::with_overview;
 use crate::cli::{Arguments, Command, Exit};
 
 /// Parses the command line, and the environment and the settings file for missing flags. An empty variable counts
@@ -34,23 +37,20 @@ pub(crate) fn parse() -> Arguments {
         }
     }
     let typed = || Arguments::command().mut_args(|flag| flag.env(Resettable::Reset));
-    let parsed = match command.try_get_matches_from_mut(env::args_os()) {
-        Ok(matches) if has_hyphens(&matches) => {
-            // It may be the user's text, so the command runs.
-            if let Some(sentence) =
-                misspelt_flag(typed(), env::args_os()).and_then(|error| doubt(&error, &matches, &command))
-            {
-                output::note(sentence);
-            }
-            Ok(matches)
+    let words: Vec<String> = env::args_os().skip(1).map(|word| word.to_string_lossy().into_owned()).collect();
+    let parsed = command.try_get_matches_from_mut(env::args_os()).map_err(|error| match error.kind() {
+        // Only a command that prints the overview pays for its layout.
+        ErrorKind::DisplayHelp | ErrorKind::DisplayHelpOnMissingArgumentOrSubcommand => {
+            with_overview(command.clone()).try_get_matches().err().unwrap_or(error)
         }
-        Err(error) if error.use_stderr() => {
+        // clap counts a variable as an argument, and would list the commands without their groups.
+        ErrorKind::MissingSubcommand => with_overview(typed()).try_get_matches().err().unwrap_or(error),
+        kind => {
             // The usage in an error must not have flags that only the environment sets.
-            let same = || typed().try_get_matches().err().filter(|typed| typed.kind() == error.kind());
-            Err(misspelt_flag(typed(), env::args_os()).or_else(same).unwrap_or(error))
+            let same = typed().try_get_matches().err().filter(|typed| typed.kind() == kind);
+            mistakes::advise(same.unwrap_or(error), typed(), &words)
         }
-        parsed => parsed,
-    };
+    });
     let parsed = parsed.and_then(|matches| Ok((Arguments::from_arg_matches(&matches)?, matches)));
     let (mut arguments, matches) = parsed.unwrap_or_else(|error| {
         // A closed stdout or stderr does not change the exit code.
@@ -60,54 +60,19 @@ pub(crate) fn parse() -> Arguments {
         }
         process::exit(error.exit_code())
     });
+    if let Some(lookalike) = Lookalike::find(&command, &matches, &words) {
+        // Scripts may rely on passing any text. Stdin does not tell them from people, who also pipe values in.
+        if io::stderr().is_terminal() {
+            process::exit(Exit::Usage.because(lookalike.refusal()).code());
+        }
+        output::note(lookalike.warning());
+    }
     if matches!(arguments.command, Command::Remote(_))
         && let Err(exit) = settings::apply(&mut arguments.global, &matches)
     {
         process::exit(exit.code());
     }
     arguments
-}
-
-/// Returns a note about a word that looks like an option and was read as text: it is similar to an option, or
-/// stands in the place of the key. Values may be any text.
-fn doubt(error: &clap::Error, matches: &ArgMatches, command: &clap::Command) -> Option<String> {
-    let Some(ContextValue::String(word)) = error.get(ContextKind::InvalidArg) else { return None };
-    let advice = "Write `--` before text that looks like an option";
-    if let Some(flag) = error.get(ContextKind::SuggestedArg) {
-        return Some(format!("`{word}` is read as text; the option is `{flag}`. {advice}"));
-    }
-    let (name, matches) = matches.subcommand()?;
-    let key = command.find_subcommand(name)?.get_positionals().next()?;
-    let mut first = matches.try_get_raw(key.get_id().as_str()).ok()??;
-    let is_key = first.next()?.as_encoded_bytes().starts_with(word.as_bytes());
-    let meant = match (name, word.as_str()) {
-        ("delete", "--all") => "; all keys are `--from \"\"`",
-        ("get", "--all" | "--prefix") => "; several keys are `kv-client list`",
-        _ => "",
-    };
-    is_key.then(|| format!("`{word}` is read as text: `{name}` has no such option here{meant}. {advice}"))
-}
-
-/// Returns whether an argument of the command begins with two hyphens.
-fn has_hyphens(matches: &ArgMatches) -> bool {
-    let Some((_, matches)) = matches.subcommand() else { return false };
-    let values = matches.ids().filter_map(|id| matches.try_get_raw(id.as_str()).ok().flatten());
-    values.flatten().any(|value| value.as_encoded_bytes().starts_with(b"--"))
-}
-
-/// Returns the error for a word like `--valeus`, which would be taken for a key or a value, because these may
-/// begin with a hyphen.
-fn misspelt_flag(command: clap::Command, words: impl Iterator<Item = OsString>) -> Option<clap::Error> {
-    let strict = |argument: clap::Arg| match argument.is_positional() {
-        true => argument.allow_hyphen_values(false),
-        false => argument,
-    };
-    let error = command.mut_subcommands(|it| it.mut_args(strict)).try_get_matches_from(words).err()?;
-    let Some(ContextValue::String(word)) = error.get(ContextKind::InvalidArg) else { return None };
-    let name = word.strip_prefix("--")?.split('=').next()?;
-    let is_flag = name.starts_with(|first: char| first.is_ascii_lowercase())
-        && name.bytes().all(|byte| byte.is_ascii_lowercase() || byte == b'-');
-    (error.kind() == ErrorKind::UnknownArgument && is_flag).then_some(error)
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -138,58 +103,6 @@ fn variable_of(error: &clap::Error, command: &clap::Command) -> Option<String> {
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn a_misspelt_flag_is_not_taken_for_a_key_or_a_value() {
-        let suggested = |line: &str| {
-            let words = line.split(' ').map(OsString::from);
-            let error = misspelt_flag(Arguments::command(), words)?;
-            Some(error.get(ContextKind::SuggestedArg).map(ToString::to_string).unwrap_or_default())
-        };
-        for (line, expected) in [
-            ("kv-client list --value", Some("--values")),
-            ("kv-client watch --previos", Some("--previous")),
-            ("kv-client cas counter --absnt 1", Some("--absent")),
-            ("kv-client put --tll=5s key", Some("--ttl")),
-            ("kv-client list --values", None),
-            ("kv-client list -- --value", None),
-            ("kv-client list --from --value", None),
-            ("kv-client put temperature -5", None),
-            ("kv-client put certificate -----BEGIN", None),
-            ("kv-client lock name -- command --tll", None),
-        ] {
-            assert_eq!(suggested(line).as_deref(), expected, "{line}");
-        }
-    }
-
-    #[test]
-    fn an_unknown_option_in_the_place_of_a_key_is_named() {
-        let reported = |line: &str| {
-            let words = || line.split(' ').map(OsString::from);
-            let mut command = Arguments::command();
-            let matches = command.try_get_matches_from_mut(words()).unwrap();
-            doubt(&misspelt_flag(Arguments::command(), words())?, &matches, &command)
-        };
-        for (line, sentence) in [
-            (
-                "kv-client get --prefix",
-                "`--prefix` is read as text: `get` has no such option here; several keys are `kv-client list`.",
-            ),
-            (
-                "kv-client delete --all",
-                "`--all` is read as text: `delete` has no such option here; all keys are `--from \"\"`.",
-            ),
-            ("kv-client put --tll 5", "`--tll` is read as text; the option is `--ttl`."),
-            ("kv-client put key --all", ""),
-            ("kv-client delete -- --all", ""),
-        ] {
-            let reported = reported(line).unwrap_or_default();
-            assert!(
-                reported.starts_with(sentence) && reported.is_empty() == sentence.is_empty(),
-                "{line}: {reported}"
-            );
-        }
-    }
 
     #[test]
     fn empty_and_quoted_values_are_told_apart() {

@@ -12,6 +12,7 @@ use crate::cli::common::context::Context;
 use crate::cli::common::write;
 use crate::cli::io::input;
 use crate::cli::io::trace_id::TraceFlag;
+use crate::cli::usage::patterns;
 
 /// Remove a key, or all keys in a range; missing keys are not an error
 #[derive(Debug, Args)]
@@ -39,9 +40,10 @@ impl Delete {
     pub(crate) async fn run(self, context: &Context) -> Exit {
         let keys = match (self.key, self.prefix) {
             (Some(key), _) => {
-                let read = || Ok(WriteOp::Delete { key: input::bytes(key) });
+                let key = input::bytes(key);
+                let read = || Ok(WriteOp::Delete { key: key.clone() });
                 return match write::execute(read, self.trace, context).await {
-                    Ok((ended, trace)) => tell(&ended.outcome, trace, context),
+                    Ok((ended, trace)) => tell(&key, &ended.outcome, trace, context),
                     Err(exit) => exit,
                 };
             }
@@ -60,9 +62,12 @@ impl Delete {
 }
 
 /// Prints the outcome. That there was no such key comes first: it may be misspelt.
-fn tell(outcome: &Outcome, trace: Option<u128>, context: &Context) -> Exit {
+fn tell(key: &[u8], outcome: &Outcome, trace: Option<u128>, context: &Context) -> Exit {
     let sentence = match outcome {
         Outcome::Committed { revision, existed: false } => {
+            if !context.quiet {
+                patterns::tell_literal(key, "delete --prefix");
+            }
             format!("nothing to delete: there is no such key at revision {revision}")
         }
         _ => write::sentence(outcome, context),

@@ -15,6 +15,7 @@ use crate::cli::common::context::Context;
 use crate::cli::common::write::{self, WriteResult, Writer};
 use crate::cli::io::output::{WriteObject, note};
 use crate::cli::io::trace_id::TraceFlag;
+use crate::cli::usage::patterns;
 
 /// JSON of the command: its last write, and the sum of all.
 #[derive(Debug, Serialize)]
@@ -48,6 +49,9 @@ pub(crate) async fn run(mut keys: KeyRange, trace: TraceFlag, context: &Context)
     };
     if !is_too_large(&whole.outcome) {
         progress.add(&whole);
+        if progress.deleted == 0 && !context.quiet {
+            patterns::tell_literal(&keys.from, "list");
+        }
         return tell(&whole.outcome, progress, writer.trace(), context);
     }
     loop {

@@ -15,6 +15,7 @@ use crate::cli::common::read::{self, Metadata, Page};
 use crate::cli::io::input;
 use crate::cli::io::output::{base64, note, print, print_json, print_raw};
 use crate::cli::io::trace_id::{TraceFlag, id_text};
+use crate::cli::usage::patterns;
 use crate::cli::{Exit, Format};
 
 /// Print the value of a key
@@ -98,6 +99,9 @@ fn tell(key: &Bytes, page: &Page, raw: bool, quiet: bool) -> Result<(), Exit> {
         }
         None => {
             Exit::NotFound.because(format_args!("key `{}` not found", terminal::field(key)));
+            if !quiet {
+                patterns::tell_literal(key, "list --values");
+            }
             Ok(())
         }
     }

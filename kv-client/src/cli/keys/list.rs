@@ -12,6 +12,7 @@ use crate::cli::common::earlier::Earlier;
 use crate::cli::common::read::{self, Page, Pages};
 use crate::cli::io::input;
 use crate::cli::io::output::{Fields, json, print_json, print_line, print_while_read};
+use crate::cli::usage::patterns;
 use crate::cli::{Exit, Format};
 
 /// List keys, in the order of their bytes
@@ -58,6 +59,11 @@ pub(crate) struct Keys {
 }
 
 impl Keys {
+    /// Returns the prefix, which is empty if none is given.
+    fn prefix(&self) -> &[u8] {
+        self.prefix.as_ref().or(self.prefix_option.as_ref()).map_or(&[], |prefix| prefix.as_encoded_bytes())
+    }
+
     /// Returns whether any argument selects keys.
     pub(crate) fn is_given(&self) -> bool {
         [&self.prefix, &self.prefix_option, &self.from, &self.to].into_iter().any(Option::is_some)
@@ -106,6 +112,9 @@ impl List {
         }
         if context.format == Format::Simple && !context.quiet {
             tell_age(age);
+        }
+        if count == 0 && !context.quiet {
+            patterns::tell_literal(self.keys.prefix(), "list");
         }
         match (self.count, context.format) {
             (false, _) => Ok(()),

@@ -22,6 +22,7 @@ use super::leased::{self, Leased};
 use crate::cli::common::context::Context;
 use crate::cli::io::input;
 use crate::cli::io::output::{json, note, print_line, print_while_read};
+use crate::cli::usage::patterns;
 use crate::cli::{Exit, Format};
 
 /// Write keys and values to a file or folder: JSON, YAML, TOML, .properties, .env, CSV, or as Consul and etcd do
@@ -242,6 +243,9 @@ impl Export {
         }
         let prefix = self.prefix();
         if *keys + *skipped == 0 && !prefix.is_empty() {
+            if context.format == Format::Simple && !context.quiet {
+                patterns::tell_literal(&prefix, "export");
+            }
             let advice = if self.path().is_none() { " (--file names the file to write)" } else { "" };
             line.push_str(&format!("; no key begins with {}{advice}", quoted(prefix)));
         }

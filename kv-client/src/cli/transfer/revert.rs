@@ -19,6 +19,7 @@ use crate::cli::common::context::Context;
 use crate::cli::common::question;
 use crate::cli::io::input;
 use crate::cli::io::output::{note, print_json, print_line};
+use crate::cli::usage::patterns;
 use crate::cli::{Exit, Format};
 
 /// Put keys back as they were at an earlier time, from the history or a backup
@@ -83,6 +84,9 @@ impl Revert {
         context.set_unfinished(NOTHING.to_owned());
         let plan = Plan::make(self.prefix(), point, self.previewed, context).await;
         let plan = plan.map_err(|error| unread(error, context))?;
+        if plan.changes.is_empty() && plan.unchanged == 0 && !context.quiet {
+            patterns::tell_literal(&self.prefix(), "list");
+        }
 
         self.preview(&plan, context)?;
         // The revision stays the same, while `10m ago` moves on.
