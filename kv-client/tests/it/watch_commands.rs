@@ -1,5 +1,9 @@
 //! `watch` with a command for each change, over real UDP on loopback.
 
+use std::time::Duration;
+
+use kv_client::Client;
+
 use crate::command::{Real, interrupted};
 use crate::lock_commands::started;
 
@@ -112,4 +116,44 @@ async fn a_prefix_is_written_in_the_same_ways_everywhere() {
     real.run(&["watch", "--limit", "0", "--", "./hook"]).await.says(0, "`./hook` is read as the prefix");
     let all = real.run(&["watch", "", "--after", &after, "--limit", "1", "--", "cat"]).await;
     assert_eq!(all.text(), "v");
+}
+
+#[tokio::test]
+async fn a_burst_runs_the_command_once_with_its_last_change() {
+    let real = Real::start_with_history();
+    let after = revision(&real).await.to_string();
+    let watch = real.begin(&["watch", "--after", &after, "--limit", "3", "--debounce", "1h", "--", "cat"]);
+    for value in ["1", "2", "3"] {
+        real.run(&["put", "k", value]).await;
+    }
+    assert_eq!(watch.wait_with_output().await.unwrap().stdout, b"3");
+    real.run(&["watch", "--debounce", "1s"]).await.says(2, "<COMMAND>");
+}
+
+#[tokio::test]
+async fn a_change_during_a_debounced_run_leads_to_another_run() {
+    let real = Real::start_with_history();
+    real.run(&["put", "k", "before"]).await;
+    let script = r#"echo $KV_WATCH_VALUE; "$0" put k during >/dev/null"#;
+    let watch = ["watch", "k", "--initial", "--limit", "2", "--debounce", "20ms", "--", "sh", "-c", script];
+    let ran = real.run(&[&watch[..], &[env!("CARGO_BIN_EXE_kv-client")]].concat()).await;
+    assert_eq!(ran.text(), "before\nduring\n");
+}
+
+#[tokio::test]
+async fn a_steady_stream_does_not_postpone_the_command_for_ever() {
+    let real = Real::start_with_history();
+    let client = Client::connect([&real.endpoint]).await.unwrap();
+    let stream = async {
+        loop {
+            client.put("k", "v").await.committed().unwrap();
+        }
+    };
+    tokio::select! {
+        biased;
+        (_watch, line) = started(&real, &["watch", "k", "--debounce", "200ms", "--", "echo", "ran"]) => {
+            assert_eq!(line, "ran");
+        }
+        _ = real.runtime.timeout(Duration::from_secs(30), stream) => panic!("the command never ran"),
+    }
 }

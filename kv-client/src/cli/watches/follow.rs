@@ -32,7 +32,8 @@ pub(crate) struct Follow {
 pub(crate) trait Feed {
     type Change;
 
-    /// Returns the next changes, or `None` at the end. After a refusal, it continues at the same place.
+    /// Returns the next changes, or `None` at the end. After a refusal or a dropped call, it continues at the same
+    /// place.
     async fn next(&mut self) -> Result<Option<Vec<Self::Change>>, Refusal>;
 
     /// Returns the lines of changes, one for each.

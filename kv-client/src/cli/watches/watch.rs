@@ -1,8 +1,10 @@
 //! `watch [PREFIX] [-- COMMAND ARGS..]`
 
+mod burst;
 mod hook;
 
 use std::ffi::OsString;
+use std::time::Duration;
 
 use clap::Args;
 use kv_client::api::{
@@ -19,6 +21,7 @@ use crate::cli::io::child::CommandLine;
 use crate::cli::io::input;
 use crate::cli::io::output::{Fields, json, note};
 use crate::cli::keys::get::{PairObject, ValueObject};
+use crate::cli::usage::patterns;
 use crate::cli::{Exit, Format};
 
 /// Print the changes of keys as they happen, or run a command for each change
@@ -27,7 +30,7 @@ use crate::cli::{Exit, Format};
 /// KV_WATCH_EVENT (put or delete), KV_WATCH_KEY, KV_WATCH_VALUE and KV_WATCH_REV in its environment. If it fails, the
 /// watch says so and continues.
 ///
-///   kv-client watch config/ -- systemctl reload app
+///   kv-client watch config/ --debounce 1s -- systemctl reload app
 #[derive(Debug, Args)]
 pub(crate) struct Watch {
     #[command(flatten)]
@@ -41,6 +44,10 @@ pub(crate) struct Watch {
     /// Print the value before each change too, in JSON with its metadata. A command gets it in KV_WATCH_PREVIOUS
     #[arg(long)]
     previous: bool,
+    /// Run the command once for a burst, with its last change: when nothing has changed for TIME, as in 500ms, but
+    /// at most four times TIME after the first change. Changes during a run lead to another run
+    #[arg(long, value_name = "TIME", requires = "command", value_parser = input::duration)]
+    debounce: Option<Duration>,
     /// Command to run for each change, after `--`. To run a single word for all keys, give "" as PREFIX
     #[arg(last = true, value_name = "COMMAND")]
     command: Vec<OsString>,
@@ -113,7 +120,9 @@ impl Watch {
     /// Returns the prefix in `watch -- PREFIX`, which is how all commands take a key that looks like an option.
     fn escaped_prefix(&self) -> Option<&OsString> {
         match &self.command[..] {
-            [prefix] if !self.follow.has_keys() && self.key.is_none() => Some(prefix),
+            [prefix] if !self.follow.has_keys() && self.key.is_none() && self.debounce.is_none() => {
+                Some(prefix)
+            }
             _ => None,
         }
     }
@@ -132,7 +141,7 @@ impl Watch {
     }
 
     async fn run_for_each(&self, command: CommandLine<'_>, context: &Context) -> Result<Exit, Refusal> {
-        let mut hook = match Hook::new(command) {
+        let mut hook = match Hook::new(command, self.debounce) {
             Ok(hook) => hook,
             Err(exit) => return Ok(exit),
         };
@@ -156,6 +165,7 @@ impl Watch {
             None => At { cluster: None, revision: Follow::now(keys.clone(), context).await? },
         };
         if !context.quiet {
+            patterns::tell_literal(&keys.from, "watch");
             note(format_args!("watching changes after revision {}", at.revision));
         }
         let client = &context.client;

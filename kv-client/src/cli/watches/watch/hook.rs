@@ -6,6 +6,7 @@ use std::future::{pending, poll_fn};
 use std::os::unix::ffi::OsStrExt as _;
 use std::pin::{Pin, pin};
 use std::process::Stdio;
+use std::time::Duration;
 
 use kv_client::api::{Change, Item};
 use kv_client::{Refusal, terminal};
@@ -13,6 +14,7 @@ use tokio::io::AsyncWrite as _;
 use tokio::process::{ChildStdin, Command};
 use tokio::select;
 
+use super::burst;
 use crate::cli::Exit;
 use crate::cli::common::context::Context;
 use crate::cli::io::child::{self, CommandLine};
@@ -23,14 +25,16 @@ use crate::cli::watches::follow::{Feed, Following};
 /// Runner of a command for each change.
 pub(super) struct Hook<'a> {
     command: CommandLine<'a>,
+    /// Pause that ends a burst, if the command runs only for the last change of each.
+    debounce: Option<Duration>,
     signals: Signals,
 }
 
 impl<'a> Hook<'a> {
     /// Checks the command, and catches signals from now on.
-    pub(super) fn new(command: CommandLine<'a>) -> Result<Self, Exit> {
+    pub(super) fn new(command: CommandLine<'a>, debounce: Option<Duration>) -> Result<Self, Exit> {
         command.check()?;
-        Ok(Self { command, signals: Signals::catch_ends()? })
+        Ok(Self { command, debounce, signals: Signals::catch_ends()? })
     }
 
     /// Returns the output of `work`, unless a signal comes first.
@@ -50,7 +54,11 @@ impl<'a> Hook<'a> {
         let mut exit = Exit::Done;
         let mut after = (!has_initial).then_some(begin);
         let ended = 'watch: loop {
-            let next = match self.signals.until(changes.next(context)).await {
+            let next = match self.debounce {
+                Some(pause) => self.signals.until(burst::last_of_next(&mut changes, pause, context)).await,
+                None => self.signals.until(changes.next(context)).await,
+            };
+            let next = match next {
                 Ok(Ok(Some(next))) => next,
                 Ok(Ok(None)) => return Ok(exit),
                 Ok(Err(refusal)) => return Err(refusal),
