@@ -11,6 +11,7 @@ mod life;
 mod loading;
 mod notes;
 mod size;
+mod space;
 mod watched;
 
 use std::collections::{BTreeMap, BTreeSet};

@@ -53,6 +53,8 @@ pub use self::rows::notes::Note;
 use self::snapshots::Snapshots;
 #[doc(hidden)]
 pub use self::versions::index_size_of;
+#[doc(hidden)]
+pub use self::versions::space::{Amount, RowSpace};
 use self::view::View;
 pub use self::waiting::history::{Compacted, RowChange};
 pub use self::waiting::ranges::{RangeIndex, RowRange};
@@ -345,6 +347,37 @@ impl<S: StateMachine> Host<S> {
     /// Returns the size in bytes of the keys and values of the versioned rows that exist.
     pub(crate) fn content_size(&self) -> u64 {
         self.core.replica().versions.current_size()
+    }
+
+    /// Returns the total of the rows with a prefix, if it is counted completely.
+    pub(crate) fn total(&self, prefix: &[u8]) -> Option<Amount> {
+        self.core.replica().versions.total(prefix)
+    }
+
+    /// Begins or continues the count of a prefix.
+    pub(crate) fn count_total(&self, prefix: &Bytes) {
+        self.core.replica_mut().versions.count_total(prefix);
+    }
+
+    /// Forgets the totals of all other prefixes.
+    pub(crate) fn retain_totals(&self, prefixes: &[Bytes]) {
+        self.core.replica_mut().versions.retain_totals(prefixes);
+    }
+
+    /// Visits some rows with a prefix, ascending from `from`. Returns the key at which to continue.
+    pub(crate) fn walk_space(
+        &self,
+        prefix: &[u8],
+        from: &[u8],
+        revision: u64,
+        each: &mut dyn FnMut(&[u8], RowSpace),
+    ) -> Result<Option<Bytes>, Compacted> {
+        let replica = self.core.replica();
+        let begin = View::of(&replica).next_kept(revision);
+        if begin != revision {
+            return Err(Compacted { begin });
+        }
+        Ok(replica.versions.walk_space(prefix, from, revision, each))
     }
 
     /// Returns the number of the last applied entry.

@@ -211,6 +211,11 @@ impl Sessions {
         Reply::Expired { count }
     }
 
+    /// Returns whether the outcome of a write is recorded.
+    pub(crate) fn has_record(&self, session: u64, sequence: u64) -> bool {
+        self.table.get(&session).is_some_and(|session| session.records.contains_key(&sequence))
+    }
+
     /// Returns the number of sessions.
     pub(crate) fn session_count(&self) -> usize {
         self.table.len()

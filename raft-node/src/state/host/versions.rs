@@ -9,6 +9,7 @@ mod bulk_loader;
 pub(super) mod chain;
 pub(super) mod chunked;
 mod copy;
+pub(super) mod space;
 mod tags;
 
 use std::collections::btree_map::Entry;
@@ -28,6 +29,7 @@ use self::bulk::Unsettled;
 use self::bulk_loader::BulkLoader;
 use self::chain::{Chain, Kept, Record};
 use self::chunked::Chunked;
+use self::space::Totals;
 use self::tags::Tags;
 use super::rows::row::{Row, damaged};
 use super::rows::version_row::{VersionRow, parts_of_key};
@@ -63,6 +65,7 @@ pub(super) struct Versions {
     /// Number of versions besides the newest ones.
     older_count: usize,
     tags: Tags,
+    totals: Totals,
     unsettled: Unsettled,
 }
 
@@ -293,6 +296,7 @@ impl Versions {
             self.last_removal = self.last_removal.max(version.revision);
         }
         self.current_size += content_size(key, version);
+        self.totals.add(key, version);
         version.is_removal()
     }
 
@@ -301,6 +305,7 @@ impl Versions {
         let (Kept { version, hash }, value_size) = replaced;
         self.values_size -= value_size;
         self.current_size -= content_size(key, &version);
+        self.totals.subtract(key, &version);
         if version.revision == revision {
             if version.is_removal() {
                 self.old_size -= size_of(key, &version);
@@ -352,6 +357,7 @@ impl Versions {
         self.keys_size -= key.len();
         self.values_size -= chain.value_size();
         self.current_size -= content_size(&key, &kept.version);
+        self.totals.subtract(&key, &kept.version);
         Some(Forgotten { revision: kept.version.revision, key, versions: SmallVec::from_slice(&[kept]) })
     }
 
