@@ -38,7 +38,7 @@ use self::common::{environment, settings, tcp_port};
 pub(crate) use self::io::exit::Exit;
 use self::io::input::{Endpoints, Trimmed};
 use self::io::{input, log, output};
-use self::keys::{batch, cas, delete, get, history, incr, list, put, resolve, txn};
+use self::keys::{batch, cas, delete, du, get, history, incr, list, put, resolve, txn};
 use self::locks::{elect, lease, lock};
 use self::transfer::{export, import, revert};
 use self::users::{auth, role, user};
@@ -160,6 +160,7 @@ enum Remote {
     Get(get::Get),
     #[command(alias = "ls")]
     List(list::List),
+    Du(du::Du),
     History(history::History),
     Audit(audit::Audit),
     Watch(Box<watch::Watch>),
@@ -312,6 +313,7 @@ async fn dispatch(command: Remote, context: &Context) -> Exit {
         Remote::Put(put) => put.run(context).await,
         Remote::Get(get) => get.run(context).await,
         Remote::List(list) => list.run(context).await,
+        Remote::Du(du) => du.run(context).await,
         Remote::History(history) => history.run(context).await,
         Remote::Audit(audit) => audit.run(context).await,
         Remote::Watch(watch) => watch.run(context).await,

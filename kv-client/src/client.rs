@@ -9,6 +9,7 @@ pub(crate) mod increment;
 mod large_revision;
 mod lobbies;
 mod results;
+mod space;
 pub(crate) mod store;
 mod waiting;
 pub(crate) mod watch;

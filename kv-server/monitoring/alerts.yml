@@ -123,6 +123,14 @@ groups:
           summary: "The disk of {{ $labels.instance }} is full."
           description: The node refuses writes that need space. Enlarge the volume or delete keys.
 
+      - alert: KvQuotaAlmostFull
+        expr: max by (job, namespace, prefix, resource) (kv_quota_used_ratio{job=~".*kv-etcd.*"}) > 0.8
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: "The prefix '{{ $labels.prefix }}' uses more than 80% of its quota of {{ $labels.resource }}."
+          description: Run `kv-client du` on the prefix. Delete keys or raise the quota before writes are refused.
+
       # `for` is longer than the range, so a single election does not fire it.
       - alert: KvUnknownOutcomes
         expr: sum by (job, namespace) (rate(kv_requests_total{job=~".*kv-etcd.*", outcome="unknown"}[5m])) > 0

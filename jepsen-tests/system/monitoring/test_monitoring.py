@@ -51,8 +51,9 @@ PUT = b"\x00\x00\x00\x00\x06\x0a\x01a\x12\x011"
 
 @pytest.fixture
 def cluster(rig: Rig) -> Cluster:
-    """Three nodes with a key, TLS, client certificates, users, backups, and one key."""
-    options = {"backup-to": "backups", "backup-key-file": rig.keygen("backup.key")}
+    """Three nodes with a key, TLS, client certificates, users, backups, a quota, and one key."""
+    (rig.folder / "quotas.toml").write_text('"a" = { keys = 10 }')
+    options = {"backup-to": "backups", "backup-key-file": rig.keygen("backup.key"), "quota-file": "quotas.toml"}
     certificates = Certificates(rig, "root", "prometheus")
     cluster = Cluster(rig, options=options, certificates=certificates, key_file=rig.keygen())
     for node in cluster.ids:

@@ -613,6 +613,18 @@ class TestPage:
         self.assert_fits(page)
         self.picture(page, "backup-narrow")
 
+    def test_folders_show_their_space(self) -> None:
+        port = self.start_alone({})
+        port.put([(b"a/1", b"x" * 1021), (b"a/b/2", b"x" * 1019), (b"c/1", b"x")])
+        page = self.open("keys", url=port.url)
+        expect(page.locator(".list .space")).to_have_text(["2 keys, 2.0 KiB", "1 key, 4 B"])
+        port.put([(b"c/1", b"xyz")])
+        expect(page.locator(".list .space").last).to_have_text("1 key, 6 B, history 4 B")
+        page.get_by_role("link", name="a/", exact=True).click()
+        expect(page.locator(".list .space")).to_have_text(["1 key, 1.0 KiB"])
+        page.set_viewport_size({"width": 390, "height": 844})
+        self.assert_fits(page)
+
     def test_backups(self) -> None:
         key = self.rig.keygen("backup.key")
         port = self.start_alone({"backup-to": self.rig.folder / "backups", "backup-key-file": key, "backup-every": "1s"})

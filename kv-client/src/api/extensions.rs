@@ -2,7 +2,10 @@
 
 use rpc_core::rpc::Ctx;
 
-use super::{IncrementAnswer, IncrementRequest, KvError, PartReply, PartRequest, WaitReply, WaitRequest};
+use super::{
+    IncrementAnswer, IncrementRequest, KvError, PartReply, PartRequest, SpaceReply, SpaceRequest, WaitReply,
+    WaitRequest,
+};
 
 /// Further methods below `kv`. A node of an earlier version answers `MethodNotFound` to those that it lacks.
 ///
@@ -17,6 +20,10 @@ pub trait KvExtensions {
     /// As [`KvStore::commit`](crate::api::KvStore::commit), with increments. Needs format level 9.
     #[rpc(idempotent)]
     async fn increment(&self, ctx: Ctx, request: IncrementRequest) -> Result<IncrementAnswer, KvError>;
+
+    /// Returns the space that the keys below a prefix take.
+    #[rpc(idempotent)]
+    async fn space(&self, ctx: Ctx, request: SpaceRequest) -> Result<SpaceReply, KvError>;
 
     /// Changes a wait set, or waits for it. Returns `None` if the node does not have the set at that version.
     #[rpc(idempotent)]

@@ -5,6 +5,7 @@ pub(super) mod changes_part;
 pub(super) mod history;
 pub(super) mod increment;
 pub(super) mod read;
+pub(super) mod space;
 pub(super) mod terms;
 pub(super) mod transaction;
 pub(super) mod wait;

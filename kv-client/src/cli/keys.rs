@@ -5,6 +5,7 @@ mod branches;
 pub(super) mod cas;
 pub(super) mod delete;
 mod delete_range;
+pub(super) mod du;
 pub(super) mod get;
 pub(super) mod history;
 pub(super) mod incr;

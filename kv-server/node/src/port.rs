@@ -24,7 +24,7 @@ use kv_client::api::{
     AuthAnswer, AuthChange, AuthChanged, AuthQuestion, AuthToken, BackupStatus, Caller, Changed, CommitReply,
     Credentials, FollowStatus, Health, HistoryReply, KvError, LeaseKeysReply, LeaseKeysRequest, LeasesReply,
     LeasesRequest, Login, MemberChange, ReadReply, ReadRequest, Resolved, Roster, RosterChange, RosterError,
-    Status, VersionsRequest, WriteOp, WriteReply,
+    SpaceReply, SpaceRequest, Status, VersionsRequest, WriteOp, WriteReply,
 };
 use kv_client::{Client, Token};
 use kv_port::alarm::Raised;
@@ -217,6 +217,12 @@ impl Node for PortNode {
         Box::pin(loading::within_memory(self.clone(), asker, request, |call, request| async move {
             call.repeat(|| call.service().history_for(call.origin(), request.clone())).await
         }))
+    }
+
+    fn space(&self, asker: Asker, request: SpaceRequest) -> Answer<SpaceReply> {
+        self.ask(asker, move |call| async move {
+            call.repeat(|| call.service().space_for(call.origin(), request.clone())).await
+        })
     }
 
     fn compact(&self, asker: Asker, revision: u64) -> Written<Compaction> {

@@ -3,6 +3,7 @@
 
 pub(crate) mod index_limit;
 pub(crate) mod proposal;
+pub(crate) mod quotas;
 pub(crate) mod readiness;
 pub(crate) mod refusal;
 pub(crate) mod whole;

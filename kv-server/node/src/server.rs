@@ -37,12 +37,15 @@ mod follow;
 #[doc(hidden)]
 pub mod method_class;
 mod options;
+mod quotas;
 mod size;
 
 pub use raft_node::StartError;
 
 #[doc(hidden)]
 pub use self::options::{BackupOptions, Options};
+#[doc(hidden)]
+pub use crate::replica::quotas::{PrefixQuota, QuotaUse};
 #[doc(hidden)]
 pub use crate::service::users::tokens::TokenLife;
 
@@ -203,6 +206,7 @@ impl Server {
             ));
             let server = Self { runtime, node, peer, service, follow, local_caller: None };
 
+            server.set_prefix_quotas(options.prefix_quotas);
             if let Some(sources) = options.sources {
                 server.reach_sources(sources);
             }
@@ -250,7 +254,7 @@ impl Server {
     }
 
     /// Limits the memory for the index of the keys, which grows with their number and size. While it is
-    /// larger than `size_max` bytes, only writes that remove keys are accepted, and a standby pauses. Default:
+    /// larger than `size_max` bytes, new keys are refused except for a few locks, and a standby pauses. Default:
     /// unlimited.
     pub fn limit_index(&self, size_max: usize) {
         self.service.index_limit.set(size_max);

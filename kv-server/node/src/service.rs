@@ -59,6 +59,7 @@ use crate::machine::KvMachine;
 use crate::machine::levels::LEVEL_VERSIONS;
 use crate::measure::{FAILURES, Method, WRITES};
 use crate::replica::index_limit::IndexLimit;
+use crate::replica::quotas::PrefixQuotas;
 use crate::replica::workers::{WhileAwaited, Workers};
 use crate::replica::{readiness, refusal};
 
@@ -134,6 +135,8 @@ pub(crate) struct Service {
     /// machine.
     usage: OnceLock<fn() -> Option<Usage>>,
     pub(crate) index_limit: Arc<IndexLimit>,
+    lock_reserve: keys::limits::LockReserve,
+    pub(crate) prefix_quotas: PrefixQuotas,
     /// URL of the node's HTTP port. Not set if it has none.
     http_url: OnceLock<String>,
     /// Not set if there is none.
@@ -196,6 +199,8 @@ impl Service {
             wait_sets: Arc::default(),
             usage: OnceLock::new(),
             index_limit: Arc::default(),
+            lock_reserve: keys::limits::LockReserve::default(),
+            prefix_quotas: PrefixQuotas::default(),
             http_url: OnceLock::new(),
             audit_log: OnceLock::new(),
             backups: OnceLock::new(),
@@ -212,20 +217,6 @@ impl Service {
     pub(crate) fn audit(&self, log: Arc<dyn AuditLog>) {
         // Only the first call has an effect.
         let _ = self.audit_log.set(log);
-    }
-
-    /// Checks the limit for the index of the keys, which every node holds in memory.
-    fn check_index(&self, running: &Running, frees_space: bool) -> Result<(), KvError> {
-        match self.index_limit.exceeded(&running.node) {
-            Some(max) if !frees_space => Err(KvError::Denied {
-                reason: format!(
-                    "the keys take more than the {} MiB of memory that this node has for them: remove some, or \
-                     start the nodes with more --memory",
-                    max >> 20
-                ),
-            }),
-            _ => Ok(()),
-        }
     }
 
     /// Tells other nodes the URL of this node's HTTP port from now on.

@@ -11,7 +11,7 @@ use kv_client::api::{
     AuthAnswer, AuthChange, AuthChanged, AuthQuestion, AuthToken, BackupStatus, Caller, Changed, CommitReply,
     Credentials, FollowStatus, Health, HistoryReply, Increments, LeaseKeysReply, LeaseKeysRequest,
     LeasesReply, LeasesRequest, Login, MemberChange, ReadReply, ReadRequest, Resolved, Roster, RosterChange,
-    RosterError, Status, Terms, Transaction, VersionsRequest, WriteOp, WriteReply,
+    RosterError, SpaceReply, SpaceRequest, Status, Terms, Transaction, VersionsRequest, WriteOp, WriteReply,
 };
 use kv_client::{Client, TIMEOUT_DEFAULT, Token};
 use rpc_core::runtime::BoxFuture;
@@ -138,6 +138,9 @@ pub trait Node: Send + Sync {
 
     /// Returns the versions of a key with their writers.
     fn history(&self, asker: Asker, request: VersionsRequest) -> Answer<HistoryReply>;
+
+    /// Returns the space that the keys below a prefix take.
+    fn space(&self, asker: Asker, request: SpaceRequest) -> Answer<SpaceReply>;
 
     /// Compacts the revisions before `revision`, exactly once.
     fn compact(&self, asker: Asker, revision: u64) -> Written<Compaction>;

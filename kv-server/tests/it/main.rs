@@ -47,6 +47,7 @@ mod reads;
 mod run;
 mod simulation;
 mod size;
+mod space;
 mod state;
 mod strace;
 mod subscriptions;

@@ -10,8 +10,8 @@ use kv_client::api::{
     AuthAnswer, AuthChange, AuthChanged, AuthError, AuthQuestion, AuthToken, BackupStatus, Caller,
     ChangeError, Changed, CommitReply, Consistency, Credentials, FollowStatus, Health, HistoryReply,
     KeyRange, KvError, LeaseKeysReply, LeaseKeysRequest, LeasesReply, LeasesRequest, Login, MemberChange,
-    ReadReply, ReadRequest, RenewRequest, Resolved, Roster, RosterChange, RosterError, Status,
-    VersionsRequest, Wanted, WriteOp, WriteReply,
+    ReadReply, ReadRequest, RenewRequest, Resolved, Roster, RosterChange, RosterError, SpaceReply,
+    SpaceRequest, Status, VersionsRequest, Wanted, WriteOp, WriteReply,
 };
 use kv_client::{Client, Refusal, Token};
 use kv_port::history::{Compaction, KeysHash};
@@ -337,6 +337,10 @@ impl<S: Store> Node for Adapter<S> {
 
     fn history(&self, asker: Asker, request: VersionsRequest) -> Answer<HistoryReply> {
         self.ask(&asker, |store| async move { store.history(request).await })
+    }
+
+    fn space(&self, _: Asker, _: SpaceRequest) -> Answer<SpaceReply> {
+        Box::pin(ready(Err(Error::Unsupported("this port cannot count the space: run `kv-client du`"))))
     }
 
     fn compact(&self, asker: Asker, revision: u64) -> Written<Compaction> {

@@ -5,8 +5,8 @@ use bytes::Bytes;
 use hyper::StatusCode;
 use kv_client::api::{
     At, Caller, Consistency, HistoryReply, Item, KeyRange, KeyVersion, Lease, LeasesReply, LeasesRequest,
-    PAGE_COUNT_MAX, PAGE_KEYS_MAX, PAGE_SIZE_FULL, ReadReply, ReadRequest, VersionsRequest, Wanted,
-    check_key,
+    PAGE_COUNT_MAX, PAGE_KEYS_MAX, PAGE_SIZE_FULL, ReadReply, ReadRequest, SpaceRequest, VersionsRequest,
+    Wanted, check_key,
 };
 use kv_port::{Asker, Error};
 use serde::Serialize;
@@ -21,7 +21,7 @@ use crate::request::reply::{self, HttpReply};
 
 /// Returns whether a path belongs to this module.
 pub(super) fn has(path: &str) -> bool {
-    ["/cluster", "/whoami", "/keys", "/history", "/leases"].contains(&path)
+    ["/cluster", "/whoami", "/keys", "/du", "/history", "/leases"].contains(&path)
 }
 
 /// Serves a request.
@@ -34,6 +34,7 @@ pub(super) async fn serve(
         "/cluster" => cluster(gateway, parameters).await,
         "/whoami" => whoami(gateway, parameters).await,
         "/keys" => keys(gateway, parameters).await,
+        "/du" => du(gateway, parameters).await,
         "/history" => history(gateway, parameters).await,
         _ => leases(gateway, parameters).await,
     };
@@ -177,6 +178,15 @@ struct Keys<'a> {
     folders: Option<Vec<KeyObject<'a>>>,
     /// First key of the next page; null if there is none.
     next: Option<KeyObject<'a>>,
+}
+
+/// Returns the space below a prefix.
+async fn du(gateway: &Gateway, mut parameters: Parameters) -> Result<HttpReply, Problem> {
+    let prefix = parameters.take("prefix").unwrap_or_default();
+    let limit = limit(&mut parameters)?;
+    parameters.finish()?;
+    let space = gateway.node.space(gateway.asker(), SpaceRequest { prefix, limit }).await?;
+    Ok(reply::json(StatusCode::OK, &folders::SpaceObject::new(&space)))
 }
 
 /// Returns a page of the keys with a prefix.

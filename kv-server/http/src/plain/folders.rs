@@ -1,10 +1,12 @@
 //! Keys as files in folders: all keys that go on with the same name up to a `/` count as one entry.
 
 use bytes::Bytes;
-use kv_client::api::{KeyRange, ReadReply, ReadRequest};
+use kv_client::api::{KeyRange, ReadReply, ReadRequest, SpaceReply, SpaceUse};
 use kv_port::Error;
+use serde::Serialize;
 
 use super::rights::Rights;
+use super::text::KeyObject;
 use crate::request::gateway::Gateway;
 
 /// Returns the keys that lie directly in a folder, and the folders there, up to the limit of the request for both
@@ -50,4 +52,29 @@ pub(super) async fn read(
 fn folder_of(key: &Bytes, prefix_size: usize) -> Option<Bytes> {
     let length = key.get(prefix_size..)?.iter().position(|byte| *byte == b'/')?;
     Some(key.slice(..=prefix_size + length))
+}
+
+/// Space of a folder and of its largest children, as `kv-client du` prints it.
+#[derive(Serialize)]
+pub(super) struct SpaceObject<'a> {
+    rev: u64,
+    total: SpaceUse,
+    children: Vec<ChildObject<'a>>,
+    omitted: u64,
+}
+
+#[derive(Serialize)]
+struct ChildObject<'a> {
+    #[serde(flatten)]
+    key: KeyObject<'a>,
+    #[serde(flatten)]
+    used: SpaceUse,
+}
+
+impl<'a> SpaceObject<'a> {
+    pub(super) fn new(space: &'a SpaceReply) -> Self {
+        let children =
+            space.children.iter().map(|it| ChildObject { key: KeyObject::new(&it.key, None), used: it.used });
+        Self { rev: space.revision, total: space.total, children: children.collect(), omitted: space.omitted }
+    }
 }

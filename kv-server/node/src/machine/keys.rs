@@ -8,7 +8,7 @@ use std::io;
 use std::ops::ControlFlow;
 
 use bytes::Bytes;
-use raft_node::host::RowChange;
+use raft_node::host::{Amount, RowChange};
 use raft_node::machine::{RowSet, RowsRead, Version, VersionedRows, VersionsRead};
 
 use super::{CLASS_FIRST_PLAIN, CLASS_KEY, KEY_SIZE_MAX, Row, lease, row_key, rows_of};
@@ -212,6 +212,11 @@ pub(super) fn remove_set(
         None => lease::note_emptied(rows)?,
     }
     Ok(removed.count)
+}
+
+/// Returns the size in bytes of the keys and values in some rows, without the class byte that each row's key begins with.
+pub(crate) fn size_of_rows(rows: Amount) -> u64 {
+    rows.size - rows.count
 }
 
 /// Returns whether there are no keys in plain rows.

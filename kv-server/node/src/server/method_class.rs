@@ -31,8 +31,8 @@ impl MethodClass {
             "kv.audit" | "kv.authenticate" | "kv.changes" | "kv.changes_part" | "kv.close_session"
             | "kv.commit" | "kv.commit_with" | "kv.get" | "kv.history" | "kv.increment" | "kv.lease_keys"
             | "kv.leases" | "kv.open_session" | "kv.past_keys" | "kv.range" | "kv.read" | "kv.renew"
-            | "kv.resolve" | "kv.user_keys" | "kv.versions" | "kv.wait" | "kv.watch" | "kv.write"
-            | "rpc.cddl" | "rpc.describe" | "rpc.method" => Some(Self::Client),
+            | "kv.resolve" | "kv.space" | "kv.user_keys" | "kv.versions" | "kv.wait" | "kv.watch"
+            | "kv.write" | "rpc.cddl" | "rpc.describe" | "rpc.method" => Some(Self::Client),
 
             _ => None,
         }

@@ -14,6 +14,7 @@ use crate::backup::Schedule;
 use crate::follow::Outside;
 use crate::machine::KvMachine;
 use crate::memory;
+use crate::replica::quotas::PrefixQuota;
 use crate::service::Service;
 use crate::service::users::tokens::TokenLife;
 use crate::size::SizeConfig;
@@ -41,6 +42,8 @@ pub struct Options {
     pub audit: Option<Arc<dyn AuditLog>>,
     /// Size in bytes of all keys and values above which the alarm NOSPACE is raised.
     pub quota: Option<u64>,
+    /// Limits of the keys below prefixes.
+    pub prefix_quotas: Vec<PrefixQuota>,
     /// Memory of the node in bytes, of which the index, the history and the cache get their shares.
     pub memory: Option<u64>,
     /// Maximum size of the history in bytes. It also applies to the last minutes.

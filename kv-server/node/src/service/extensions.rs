@@ -1,7 +1,8 @@
 //! The service that takes every new method. Each one only calls the room that does its work.
 
 use kv_client::api::{
-    IncrementAnswer, IncrementRequest, KvError, KvExtensions, PartReply, PartRequest, WaitReply, WaitRequest,
+    IncrementAnswer, IncrementRequest, KvError, KvExtensions, PartReply, PartRequest, SpaceReply,
+    SpaceRequest, WaitReply, WaitRequest,
 };
 use rpc_core::rpc::Ctx;
 
@@ -14,6 +15,10 @@ impl KvExtensions for Service {
 
     async fn increment(&self, ctx: Ctx, request: IncrementRequest) -> Result<IncrementAnswer, KvError> {
         self.increment_on(&ctx, request).await
+    }
+
+    async fn space(&self, ctx: Ctx, request: SpaceRequest) -> Result<SpaceReply, KvError> {
+        Ok(self.space_for((&ctx).into(), request).await?)
     }
 
     async fn wait(&self, ctx: Ctx, request: WaitRequest) -> Result<Option<WaitReply>, KvError> {

@@ -2,11 +2,14 @@
 
 mod bound_leases;
 mod compaction;
+mod growth;
 mod hash;
+pub(super) mod limits;
 pub(super) mod owners;
 mod past;
 pub(crate) mod read;
 pub(super) mod results;
 mod sessions;
+mod space;
 pub(super) mod txn;
 pub(super) mod write;

@@ -27,6 +27,7 @@ use self::history::HistoryConfig;
 use self::http::HttpConfig;
 use self::log::LogFormat;
 use self::members::Members;
+use self::quotas::QuotaFile;
 use self::settings::{ConfigError, Settings, variable_name};
 use self::typed::NodeSettings;
 use self::values::{own_id, path_of};
@@ -43,6 +44,7 @@ pub(crate) mod log;
 mod members;
 pub(crate) mod memory;
 mod profile;
+mod quotas;
 pub(crate) mod settings;
 mod threads;
 pub(crate) mod typed;
@@ -212,6 +214,12 @@ pub(crate) struct RunArgs {
     /// Set it on all members, like --history-size.
     #[arg(long, value_name = "TIME")]
     pub(crate) history_age: Option<String>,
+    /// TOML file that limits the keys and bytes below prefixes
+    ///
+    /// A line looks like `"app/" = { keys = 10000, bytes = "100MiB" }`. Give all members the same file. It is read
+    /// again at SIGHUP.
+    #[arg(long, value_name = "FILE")]
+    pub(crate) quota_file: Option<String>,
     /// Hold the cluster at this format level, so that an upgrade can be rolled back
     #[arg(long, value_name = "N", allow_negative_numbers = true)]
     pub(crate) format_level_max: Option<String>,
@@ -290,6 +298,7 @@ pub(crate) struct RunConfig {
     pub(crate) http: Option<HttpConfig>,
     /// File for the audit log, if there is one.
     pub(crate) audit_file: Option<PathBuf>,
+    pub(crate) quota_file: Option<QuotaFile>,
     pub(crate) data: PathBuf,
     /// File with the cluster's key, for commands that are shown to the user.
     pub(crate) key_file: Option<PathBuf>,
@@ -410,6 +419,7 @@ impl RunConfig {
             listen,
             http,
             audit_file,
+            quota_file: settings.quota_file.checked(QuotaFile::open)?,
             data,
             key_file,
             keys,

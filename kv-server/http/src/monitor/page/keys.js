@@ -3,6 +3,8 @@
 const PAGE_KEYS = 100;
 /** Up to this number, the keys are counted again with every page. A larger count rests between two runs. */
 const CHEAP_COUNT_MAX = 1000;
+/** Number of the largest folders and keys whose space is asked for. */
+const SPACE_CHILDREN = 500;
 
 function keyLink(item, query, selected) {
   const key = bytesOf(item, 'key');
@@ -13,9 +15,21 @@ function keyLink(item, query, selected) {
     h('span', { className: 'value' }, value === null ? h('em', {}, 'large value') : value.length === 0 ? h('em', {}, 'empty') : shown(value))));
 }
 
+function spaceSize(bytes) {
+  const unit = [[2 ** 30, 'GiB'], [2 ** 20, 'MiB'], [2 ** 10, 'KiB']].find(([size]) => bytes >= size);
+  return unit ? `${(bytes / unit[0]).toFixed(1)} ${unit[1]}` : `${bytes} B`;
+}
+
+function spaceText({ keys, bytes, history_bytes }) {
+  const present = `${plural(keys, 'key')}, ${spaceSize(bytes)}`;
+  return history_bytes > 0 ? `${present}, history ${spaceSize(history_bytes)}` : present;
+}
+
 function folderLink(folder, prefix) {
   const name = bytesOf(folder, 'key');
-  return h('li', {}, h('a', { className: 'folder', href: address('keys', { find: toAddress(name) }) }, shown(name.slice(prefix))));
+  return h('li', { className: 'measured' },
+    h('a', { className: 'folder', href: address('keys', { find: toAddress(name) }) }, shown(name.slice(prefix))),
+    h('span', { className: 'space' }));
 }
 
 /** Returns the folder around a folder. */
@@ -40,6 +54,8 @@ function keysView(root) {
   root.append(h('div', { className: 'panes' }, browser, detail));
 
   const before = new Map();
+  // Figures of the folders that were measured last, by their addresses.
+  let spaces = new Map(), measured = null;
   // `page` is what was found last, and `counted` the last number of keys with a prefix.
   let query = {}, page = null, counted = { find: null, text: '' }, pane = null, opened = '', turn = 0, is_stale = false, rest_until = 0;
 
@@ -64,6 +80,7 @@ function keysView(root) {
       // A number that is not needed now is not kept up to date.
       if (is_search || isWhole(page)) counted = { find: null, text: '' };
       else if (counted.find !== find || counted.is_cheap) count.run();
+      if (measured !== find) measure.run();
       show();
     } catch (error) {
       if (mine !== turn) return;
@@ -87,10 +104,24 @@ function keysView(root) {
     } catch { /* `load` reports the error. */ }
   });
 
+  // The node measures only a prefix that the user may read completely.
+  const measure = repeated(async () => {
+    if (!page?.folders?.length) return;
+    const { find } = page;
+    measured = find;
+    try {
+      const is_readable = covers(account.read, rangeOfPrefix(fromAddress(find)));
+      const children = is_readable ? (await read(`/du?prefix=${find}&limit=${SPACE_CHILDREN}`)).children : [];
+      spaces = new Map(children.map(child => [toAddress(bytesOf(child, 'key')), spaceText(child)]));
+      show();
+    } catch { /* The list is of use without the figures. */ }
+  });
+
   /** Reads the list again at once, because the editor shows something newer. */
   const changed = async () => {
     await load();
     count.run();
+    measure.run();
   };
 
   const summary = () => {
@@ -119,6 +150,11 @@ function keysView(root) {
       (page.folders ?? []).map(folder => folderLink(folder, prefix)),
       page.keys.map(item => keyLink(item, { find, any, from }, query.key)),
     ].flat());
+    // The figures change often, and must not replace a link under the pointer.
+    for (const [index, figures] of list.querySelectorAll('.space').entries()) {
+      const text = spaces.get(toAddress(bytesOf(page.folders[index], 'key'))) ?? '';
+      if (figures.textContent !== text) figures.textContent = text;
+    }
     const next = page.next && toAddress(bytesOf(page.next, 'key'));
     if (next) before.set(`${find} ${next}`, from);
     update(pages, [find, any, from, next], () => [
@@ -171,6 +207,7 @@ function keysView(root) {
       if (is_stale && Date.now() > rest_until) load();
       if (is_changed) pane?.refresh();
       count.follow(is_changed);
+      measure.follow(is_changed);
       show();
     },
   };

@@ -45,7 +45,7 @@ impl Service {
         let Some(running) = self.running() else { return Vec::new() };
         let mut members =
             Vec::from_iter(running.node.full_leader(self.runtime.now() + ANSWER_TIME_MAX).await);
-        if self.check_index(running, false).is_err() {
+        if self.index_limit.exceeded(&running.node).is_some() {
             members.extend(running.node.id_and_led_term().map(|(id, _)| id));
         }
         members.dedup();
@@ -83,14 +83,13 @@ impl Service {
         admitted.serve(work).await
     }
 
-    /// Checks that there is room for a write of `size` bytes, unless it only removes keys.
+    /// Checks that etcd's quota has room for a write of `size` bytes, unless it only removes keys.
     pub(crate) async fn check_room(
         &self,
         running: &Running,
         size: Option<usize>,
         deadline: Instant,
     ) -> Result<(), KvError> {
-        self.check_index(running, size.is_none())?;
         let (Some(&size_max), Some(size)) = (self.quota.size_max.get(), size) else { return Ok(()) };
         let fits = running.node.content_size() + size as u64 <= size_max;
         if fits && self.quota.has_fitted.load(Ordering::Relaxed) || running.node.level() < LEVEL_ALARMS {

@@ -21,6 +21,7 @@ use rpc_core::runtime::Instant;
 use self::answer::{Answering, Outcome};
 pub(crate) use self::reading::Reading;
 pub(crate) use self::reading::Readings;
+use super::growth::Proposed;
 use super::results;
 use crate::machine::levels::{LEVEL_HUGE, LEVEL_TXN};
 use crate::machine::transaction::{Path, Rejection, TransactionAnswer};
@@ -152,6 +153,7 @@ impl Service {
             if size > VALUE_SIZE_MAX {
                 self.require_level(running, LEVEL_HUGE, deadline).await?;
             }
+            self.check_growth(running, id, Proposed::Etcd(txn), deadline).await?;
             self.check_room(running, Some(size).filter(|_| !txn.frees_space()), deadline).await?;
             let record = self.propose_txn(running, id, txn, &login, deadline).await?;
             settled(running, &record, txn, reading, reader, deadline).await

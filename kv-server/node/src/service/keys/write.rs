@@ -15,6 +15,7 @@ use raft_node::outcome::OpenOutcome;
 use rpc_core::rpc::{CallError, CallOutcome};
 use rpc_core::runtime::Instant;
 
+use super::growth::Proposed;
 use super::results::Settled;
 use super::{bound_leases, owners, results};
 use crate::machine::SMALL_VALUE_SIZE_MAX;
@@ -166,6 +167,7 @@ async fn write(
         WriteOp::Delete { .. } => true,
         WriteOp::Txn(txn) => txn.changes.iter().all(|(_, value)| value.is_none()),
     };
+    service.check_growth(running, id, Proposed::Keys(&op), deadline).await?;
     service.check_room(running, Some(size_of(&op)).filter(|_| !frees_space), deadline).await?;
     if proposal::needs_leader(&running.node, &op)
         && let Some(leader) = running.node.leader_address()
@@ -245,6 +247,7 @@ pub(crate) async fn commit(
     service.require_level(running, level, deadline).await?;
     let spelled = increments.spelled_out(&transaction);
     let size = Some(spelled.size()).filter(|_| !frees_space(&spelled));
+    service.check_growth(running, id, Proposed::Native(&transaction, &increments), deadline).await?;
     service.check_room(running, size, deadline).await?;
 
     let attempt = proposal::Attempt::new(id, &(&transaction, &terms, is_bound, &increments))?;

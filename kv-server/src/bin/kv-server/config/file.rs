@@ -97,14 +97,14 @@ fn beside(file: &Path, relative: &str) -> String {
 /// Key with which a file makes its relative paths start at its own folder. It is not a setting of the node.
 const RELATIVE_TO_FILE: &str = "relative_to_file";
 
-fn decode(bytes: &[u8]) -> anyhow::Result<&str> {
+pub(super) fn decode(bytes: &[u8]) -> anyhow::Result<&str> {
     std::str::from_utf8(bytes).map_err(|error| {
         let line = 1 + bytes[..error.valid_up_to()].iter().filter(|byte| **byte == b'\n').count();
         anyhow!("is not UTF-8 text: line {line} has another encoding")
     })
 }
 
-fn syntax_error(text: &str, error: &toml::de::Error) -> String {
+pub(super) fn syntax_error(text: &str, error: &toml::de::Error) -> String {
     let message = error.message().replace('\n', ", ");
     let Some(span) = error.span() else { return format!("is not TOML: {message}") };
     let line = text[..span.start].rsplit('\n').next().unwrap_or_default().len();

@@ -164,7 +164,8 @@ async fn run_node(
         backups: config.backup.take().map(|backup| backups::options(&runtime, backup)),
         ..options_of(&runtime, &config, &console, http.as_ref())
     };
-    let RunConfig { server, listen, data, replace_lost, rebuild, allow_etcd_rollback, .. } = config;
+    let RunConfig { server, listen, data, replace_lost, rebuild, allow_etcd_rollback, quota_file, .. } =
+        config;
     let id = server.node.id;
     let life = Life {
         runtime: runtime.clone(),
@@ -185,6 +186,10 @@ async fn run_node(
         port.started(&server);
     }
     backups::start(&runtime, &server)?;
+    if let Some(file) = quota_file {
+        file.follow(&runtime, server.clone())
+            .map_err(|error| Exit::Fatal(format!("no signal handlers: {error}")))?;
+    }
     if let Some(file) = &audit_file {
         file.fold_denials(&runtime);
     }
@@ -250,6 +255,7 @@ fn options_of(runtime: &Runtime, config: &RunConfig, console: &Console, http: Op
         is_port_guarded: http.is_some_and(HttpPort::is_guarded),
         http_url,
         memory: config.memory,
+        prefix_quotas: config.quota_file.as_ref().map(|file| file.quotas.clone()).unwrap_or_default(),
         history_size_max: config.history.size_max,
         history_age_ms_max: config.history.age_ms_max,
         sources: Some(Arc::new(Machine { runtime: runtime.clone(), folder: config.data.clone() })),

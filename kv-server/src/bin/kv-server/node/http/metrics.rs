@@ -1,6 +1,6 @@
 //! Metrics of a node as text for Prometheus. docs/reference/metrics.md is generated from their help texts.
 //!
-//! Labels have few values: words of this program, and the ids of members.
+//! Labels have few values: words of this program, the ids of members, and the prefixes that have quotas.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -12,7 +12,7 @@ use std::time::Duration;
 
 use kv_client::api::{BackupStatus, FollowPhase, FollowStatus};
 use kv_server::measure::{FAILURES, Measures, Method, WRITES};
-use kv_server::server::Server;
+use kv_server::server::{QuotaUse, Server};
 use prometheus_client::collector::Collector;
 use prometheus_client::encoding::text::encode_registry;
 use prometheus_client::encoding::{DescriptorEncoder, EncodeGaugeValue, NoLabelSet};
@@ -47,6 +47,7 @@ pub(super) fn text(server: &Server, folder: &Path) -> String {
         peers,
         backups,
         relations,
+        quotas: server.quota_uses(),
         usage: Usage::of_this_process(),
     };
     registry.register_collector(Box::new(sheet));
@@ -112,6 +113,7 @@ struct Sheet {
     peers: BTreeMap<String, MemberTraffic>,
     backups: Option<BackupMeasures>,
     relations: FollowStatus,
+    quotas: Vec<QuotaUse>,
     data_size: Option<u64>,
     usage: Option<Usage>,
 }
@@ -130,6 +132,7 @@ impl Collector for Sheet {
         self.requests(&mut writer)?;
         self.sizes(&mut writer)?;
         self.history(&mut writer)?;
+        self.quotas(&mut writer)?;
         self.backups(&mut writer)?;
         self.following(&mut writer)?;
         self.packets(&mut writer)?;
@@ -140,6 +143,22 @@ impl Collector for Sheet {
 }
 
 impl Sheet {
+    fn quotas(&self, writer: &mut Writer<'_>) -> fmt::Result {
+        let help =
+            "Used share of a quota, by `prefix` and `resource` (keys or bytes). At 1, the prefix cannot grow";
+        let mut family = writer.0.encode_descriptor("kv_quota_used_ratio", help, None, MetricType::Gauge)?;
+        for QuotaUse { quota, keys, bytes } in &self.quotas {
+            let prefix = String::from_utf8_lossy(&quota.prefix);
+            for (resource, used, max) in [("keys", *keys, quota.keys_max), ("bytes", *bytes, quota.bytes_max)]
+            {
+                let Some(max) = max else { continue };
+                let labels = [("prefix", &*prefix), ("resource", resource)];
+                family.encode_family(&labels)?.encode_gauge(&(used as f64 / max.max(1) as f64))?;
+            }
+        }
+        Ok(())
+    }
+
     fn raft(&self, writer: &mut Writer<'_>) -> fmt::Result {
         let Measures { status, events, .. } = &self.node;
         let index = |position: Option<raft_node::status::LogPosition>| position.map_or(0, |it| it.index);

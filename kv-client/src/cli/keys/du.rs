@@ -1,0 +1,108 @@
+//! `du [PREFIX]`
+
+use std::ffi::OsString;
+
+use clap::Args;
+use kv_client::api::{SpaceChild, SpaceReply, SpaceRequest, SpaceUse};
+use kv_client::terminal;
+use serde::Serialize;
+
+use crate::cli::common::context::Context;
+use crate::cli::io::input;
+use crate::cli::io::output::{base64, print_json, print_line};
+use crate::cli::{Exit, Format};
+
+/// Show which prefixes take the space, largest first
+#[derive(Debug, Args)]
+pub(crate) struct Du {
+    /// Only keys that begin with PREFIX, grouped up to the next /; all keys if omitted
+    #[arg(allow_hyphen_values = true)]
+    prefix: Option<OsString>,
+    /// Show the N largest, up to 500
+    #[arg(long, value_name = "N", default_value_t = 20, value_parser = input::number(1..=u64::from(SpaceRequest::LIMIT_MAX)))]
+    limit: u64,
+}
+
+#[derive(Serialize)]
+struct SpaceObject<'a> {
+    rev: u64,
+    total: SpaceUse,
+    children: Vec<ChildObject<'a>>,
+    omitted: u64,
+}
+
+#[derive(Serialize)]
+struct ChildObject<'a> {
+    #[serde(skip_serializing_if = "Option::is_none")]
+    key: Option<&'a str>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    key_b64: Option<String>,
+    #[serde(flatten)]
+    used: SpaceUse,
+}
+
+impl Du {
+    pub(crate) async fn run(self, context: &Context) -> Exit {
+        let prefix = self.prefix.map(input::bytes).unwrap_or_default();
+        let reply = match context.client.space(SpaceRequest { prefix, limit: self.limit as u32 }).await {
+            Ok(reply) => reply,
+            Err(refusal) => return context.refused("cannot count", &refusal),
+        };
+        let printed = match context.format {
+            Format::Simple => print_line(&table(&reply)),
+            Format::Json => print_json(&SpaceObject {
+                rev: reply.revision,
+                total: reply.total,
+                children: reply.children.iter().map(child_object).collect(),
+                omitted: reply.omitted,
+            }),
+        };
+        printed.err().unwrap_or(Exit::Done)
+    }
+}
+
+fn child_object(child: &SpaceChild) -> ChildObject<'_> {
+    let key = std::str::from_utf8(&child.key).ok();
+    ChildObject { key, key_b64: key.is_none().then(|| base64(&child.key)), used: child.used }
+}
+
+fn table(reply: &SpaceReply) -> String {
+    let mut lines = vec!["      KEYS       SIZE   VERSIONS    HISTORY  PREFIX".to_owned()];
+    for child in &reply.children {
+        lines.push(row(child.used, &terminal::field(&child.key)));
+    }
+    let mut total = format!("total at revision {}", reply.revision);
+    if reply.omitted > 0 {
+        total += &format!(", including {} not shown", reply.omitted);
+    }
+    lines.push(row(reply.total, &total));
+    lines.join("\n")
+}
+
+fn row(used: SpaceUse, name: &str) -> String {
+    let SpaceUse { keys, bytes, history_versions, history_bytes } = used;
+    format!("{keys:>10} {:>10} {history_versions:>10} {:>10}  {name}", size(bytes), size(history_bytes))
+}
+
+fn size(bytes: u64) -> String {
+    for (unit, name) in [(1_u64 << 30, "GiB"), (1 << 20, "MiB"), (1 << 10, "KiB")] {
+        if bytes >= unit {
+            return format!("{:.1} {name}", bytes as f64 / unit as f64);
+        }
+    }
+    format!("{bytes} B")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_key_cannot_add_lines_or_terminal_codes() {
+        let used = SpaceUse { keys: 2, bytes: 1_536, ..SpaceUse::default() };
+        let children = vec![SpaceChild { key: "a\n\x1b[2J/".into(), used }];
+        let text = table(&SpaceReply { revision: 7, total: used, children, omitted: 0 });
+        assert_eq!(text.lines().count(), 3);
+        assert!(text.contains("1.5 KiB") && !text.contains('\x1b'), "{text}");
+    }
+}

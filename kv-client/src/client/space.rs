@@ -1,0 +1,17 @@
+//! Space that the keys below a prefix take.
+
+use crate::api::{KvExtensionsClient, SpaceReply, SpaceRequest};
+use crate::client::Client;
+use crate::outcome::Refusal;
+use crate::request::pursuit::Kind;
+
+impl Client {
+    /// Returns the space below a prefix, with its largest children.
+    ///
+    /// # Errors
+    /// Fails if no node answers in time, or the client is not allowed to read the whole prefix.
+    #[doc(hidden)]
+    pub async fn space(&self, request: SpaceRequest) -> Result<SpaceReply, Refusal> {
+        self.ask(Kind::Question, |node: &KvExtensionsClient| node.space(request.clone())).await
+    }
+}

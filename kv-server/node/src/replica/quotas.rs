@@ -1,0 +1,87 @@
+//! Quotas by prefix, and their use at this replica. They are settings of the node, not a part of the state.
+
+use std::sync::{Arc, Mutex, OnceLock, PoisonError};
+
+use bytes::Bytes;
+use raft_node::Node;
+
+use crate::machine::{KvMachine, keys, row_key};
+
+/// Limits of the existing keys that begin with a prefix.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct PrefixQuota {
+    /// Prefix; empty for all keys.
+    pub prefix: Bytes,
+    /// Maximum number of keys.
+    pub keys_max: Option<u64>,
+    /// Maximum size of the keys and values.
+    pub bytes_max: Option<u64>,
+}
+
+/// Quota with its present use.
+#[derive(Clone, Debug)]
+pub struct QuotaUse {
+    /// Prefix and limits.
+    pub quota: PrefixQuota,
+    /// Number of keys.
+    pub keys: u64,
+    /// Size of the keys and values.
+    pub bytes: u64,
+}
+
+impl QuotaUse {
+    /// Returns the use of a quota, or `None` while its prefix is not counted.
+    pub(crate) fn of(node: &Node<KvMachine>, quota: &PrefixQuota) -> Option<Self> {
+        let total = node.total(&row_key(&quota.prefix))?;
+        Some(Self { quota: quota.clone(), keys: total.count, bytes: keys::size_of_rows(total) })
+    }
+}
+
+/// Quotas of one node.
+#[derive(Default)]
+pub(crate) struct PrefixQuotas {
+    all: Mutex<Arc<[PrefixQuota]>>,
+    /// Set with the first quota. Until then, a write takes no lock here.
+    used: OnceLock<()>,
+    /// Lets one step of counting run between two rounds of the other tasks, however many writes wait.
+    turnstile: tokio::sync::Mutex<()>,
+}
+
+impl PrefixQuotas {
+    /// Replaces the quotas. Returns true if these are the first since the start.
+    pub(crate) fn replace(&self, quotas: Vec<PrefixQuota>) -> bool {
+        let has_any = !quotas.is_empty();
+        *self.all.lock().unwrap_or_else(PoisonError::into_inner) = quotas.into();
+        has_any && self.used.set(()).is_ok()
+    }
+
+    pub(crate) fn is_used(&self) -> bool {
+        self.used.get().is_some()
+    }
+
+    pub(crate) fn all(&self) -> Arc<[PrefixQuota]> {
+        self.all.lock().unwrap_or_else(PoisonError::into_inner).clone()
+    }
+
+    /// Returns the use of a quota. It walks the keys only for a new prefix, and after a start or a snapshot.
+    pub(crate) async fn count(&self, node: &Node<KvMachine>, quota: &PrefixQuota) -> QuotaUse {
+        loop {
+            if let Some(used) = QuotaUse::of(node, quota) {
+                return used;
+            }
+            let _first = self.turnstile.lock().await;
+            node.count_total(&row_key(&quota.prefix));
+            tokio::task::yield_now().await;
+        }
+    }
+
+    /// Makes the node keep the totals of exactly the present prefixes.
+    pub(crate) async fn count_all(&self, node: &Node<KvMachine>) {
+        let quotas = self.all();
+        let prefixes: Vec<Bytes> = quotas.iter().map(|quota| row_key(&quota.prefix)).collect();
+        node.retain_totals(&prefixes);
+        for quota in quotas.iter() {
+            self.count(node, quota).await;
+        }
+    }
+}

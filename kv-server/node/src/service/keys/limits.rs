@@ -1,0 +1,182 @@
+//! Refuses writes that would grow a full index or a prefix beyond its quota.
+//!
+//! The node that admits a write decides by its applied state, so writes in flight can exceed a limit.
+
+use std::collections::BTreeMap;
+use std::sync::{Mutex, PoisonError};
+use std::time::Duration;
+
+use bytes::Bytes;
+use kv_client::api::KvError;
+use kv_client::terminal;
+use rpc_core::runtime::Instant;
+
+use super::growth::{Effect, Effects, Proposed};
+use crate::machine::row_key;
+use crate::replica::quotas::QuotaUse;
+use crate::service::admit::access;
+use crate::service::admit::origin::WriteId;
+use crate::service::{Running, Service};
+
+/// Number of candidates of locks and elections that a node admits into a full index.
+const RESERVE_COUNT: usize = 4_096;
+/// Maximum size in bytes of the key and the value of such a candidate.
+const CANDIDATE_SIZE_MAX: u64 = 1_024;
+/// Time for which a candidate keeps its place without a key, because its write may be in flight.
+const FLIGHT_TIME: Duration = Duration::from_secs(5);
+/// Minimum time between two searches for free places.
+const SWEEP_PAUSE: Duration = Duration::from_secs(1);
+
+/// Reserve of a full index. It counts keys, not the size of the index, which overwrites and writes in flight also raise.
+#[derive(Default)]
+pub(crate) struct LockReserve(Mutex<Reserved>);
+
+#[derive(Default)]
+struct Reserved {
+    /// Times of admission, by the key of the row.
+    rows: BTreeMap<Bytes, Instant>,
+    swept: Option<Instant>,
+}
+
+impl LockReserve {
+    /// Gives a place to each new key of a write, if all of them are candidates and fit.
+    fn admit(&self, running: &Running, branches: &[Effects], now: Instant) -> bool {
+        let mut new = Vec::new();
+        for (key, effect) in branches.iter().flatten().filter(|(_, effect)| effect.before.is_none()) {
+            if !is_candidate(key, effect) {
+                return false;
+            }
+            new.push((row_key(key), now));
+        }
+
+        let mut reserved = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let is_full = reserved.rows.len() + new.len() > RESERVE_COUNT;
+        if is_full && reserved.swept.is_none_or(|swept| now >= swept + SWEEP_PAUSE) {
+            reserved.swept = Some(now);
+            running.node.look(|rows, _| {
+                let newest = rows.span().newest;
+                reserved
+                    .rows
+                    .retain(|row, since| now < *since + FLIGHT_TIME || rows.version(row, newest).is_some());
+            });
+        }
+        if reserved.rows.len() + new.len() > RESERVE_COUNT {
+            return false;
+        }
+        reserved.rows.extend(new);
+        true
+    }
+}
+
+/// Returns whether a key is small and named after its own lease, as in [`kv_client::api::Candidates`].
+fn is_candidate(key: &[u8], effect: &Effect) -> bool {
+    effect.lease != 0
+        && effect.after.is_some_and(|size| size <= CANDIDATE_SIZE_MAX)
+        && key.ends_with(format!("/{:x}", effect.lease).as_bytes())
+}
+
+impl Service {
+    /// Checks a write against the limit of the index and the quotas of prefixes.
+    pub(super) async fn check_growth(
+        &self,
+        running: &Running,
+        id: WriteId,
+        write: Proposed<'_>,
+        deadline: Instant,
+    ) -> Result<(), KvError> {
+        if !self.prefix_quotas.is_used() && self.index_limit.exceeded(&running.node).is_none() {
+            return Ok(());
+        }
+        // Boxed so that the frequent requests are small.
+        Box::pin(self.enforce_limits(running, id, write, deadline)).await
+    }
+
+    async fn enforce_limits(
+        &self,
+        running: &Running,
+        id: WriteId,
+        write: Proposed<'_>,
+        deadline: Instant,
+    ) -> Result<(), KvError> {
+        if self.check_limits(running, write).await.is_ok() {
+            return Ok(());
+        }
+        // This node may not have applied the deletes that have made room, or an earlier attempt of this write.
+        access::catch_up(&running.node, deadline).await?;
+        let checked = self.check_limits(running, write).await;
+
+        // The log answers a retry with the recorded outcome. If an earlier attempt is still in flight, the refusal holds
+        // only for this one, and the sender's `Doubt` keeps the outcome open.
+        if checked.is_err() && running.node.has_outcome(id.session, id.sequence) {
+            return Ok(());
+        }
+        checked
+    }
+
+    async fn check_limits(&self, running: &Running, write: Proposed<'_>) -> Result<(), KvError> {
+        let node = &running.node;
+        let branches = node
+            .look(|rows, _| write.effects(rows))
+            .map_err(|error| KvError::Disk { reason: error.to_string() })?;
+
+        let quotas = self.prefix_quotas.all();
+        for quota in quotas.iter() {
+            for effects in &branches {
+                let growth = Growth::below(&quota.prefix, effects);
+                if growth.keys > 0 || growth.bytes > 0 {
+                    growth.check(&self.prefix_quotas.count(node, quota).await)?;
+                }
+            }
+        }
+
+        if let Some(max) = self.index_limit.exceeded(node)
+            && !self.lock_reserve.admit(running, &branches, self.runtime.now())
+        {
+            let reason = format!(
+                "the keys take more than the {} MiB of memory that this node has for them: remove some \
+                 (see `kv-client du`), or start the nodes with more --memory",
+                max >> 20
+            );
+            return Err(KvError::Denied { reason });
+        }
+        Ok(())
+    }
+}
+
+/// Net growth of a prefix; 0 for a measure that shrinks.
+struct Growth {
+    keys: u64,
+    bytes: u64,
+}
+
+impl Growth {
+    fn below(prefix: &Bytes, effects: &Effects) -> Self {
+        let mut keys = 0_i64;
+        let mut bytes = 0_i64;
+        for (_, effect) in effects.range::<Bytes, _>(prefix..).take_while(|(key, _)| key.starts_with(prefix))
+        {
+            keys += i64::from(effect.after.is_some()) - i64::from(effect.before.is_some());
+            bytes += effect.after.unwrap_or(0) as i64 - effect.before.unwrap_or(0) as i64;
+        }
+        Self { keys: keys.max(0) as u64, bytes: bytes.max(0) as u64 }
+    }
+
+    /// Checks that the growth fits. The error omits the present use, because the client may not be allowed to read the prefix.
+    fn check(&self, QuotaUse { quota, keys, bytes }: &QuotaUse) -> Result<(), KvError> {
+        for (unit, added, used, max) in
+            [("keys", self.keys, *keys, quota.keys_max), ("bytes", self.bytes, *bytes, quota.bytes_max)]
+        {
+            if let Some(max) = max
+                && added > 0
+                && used + added > max
+            {
+                let prefix = terminal::line(&quota.prefix);
+                let reason = format!(
+                    "the prefix \"{prefix}\" would exceed its quota of {max} {unit}: delete keys, or raise the quota"
+                );
+                return Err(KvError::Denied { reason });
+            }
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,108 @@
+//! Space below a prefix, for `du`. A worker walks the index in short steps, between which entries are applied.
+
+use std::cmp::Reverse;
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+use kv_client::api::{KeyRange, KvError, SpaceChild, SpaceReply, SpaceRequest, SpaceUse};
+use kv_port::Error;
+use raft_node::host::RowSpace;
+use raft_node::machine::VersionsRead;
+use raft_node::outcome::Consistency;
+use rpc_core::runtime::Instant;
+
+use crate::machine::{keys, row_key};
+use crate::service::admit::operation::Operation;
+use crate::service::admit::origin::Origin;
+use crate::service::{Running, Service};
+
+impl Service {
+    /// Returns the space below a prefix, in one attempt.
+    pub(crate) async fn space_for(
+        &self,
+        origin: Origin<'_>,
+        request: SpaceRequest,
+    ) -> Result<SpaceReply, Error> {
+        let range = KeyRange::of_prefix(request.prefix.clone());
+        let admitted = self.admit(origin, Operation::Range(&range)).await?;
+        let work = self.aside(count(admitted.running.clone(), request, admitted.deadline));
+        admitted.serve(work).await
+    }
+}
+
+async fn count(running: Running, request: SpaceRequest, deadline: Instant) -> Result<SpaceReply, KvError> {
+    let present =
+        |rows: &dyn VersionsRead| keys::has_plain(rows, b"", None).map(|has| (rows.span().newest, has));
+    let (revision, has_plain) =
+        running.follow.read(Consistency::Linearizable, deadline, present).await?.value;
+    if has_plain {
+        let reason = "some keys still have the format of an earlier version: finish the upgrade first";
+        return Err(KvError::Denied { reason: reason.to_owned() });
+    }
+
+    let mut ranking = Ranking {
+        prefix_size: request.prefix.len(),
+        limit: request.limit.min(SpaceRequest::LIMIT_MAX) as usize,
+        ..Ranking::default()
+    };
+    let prefix = row_key(&request.prefix);
+    let mut next = Some(prefix.clone());
+    while let Some(from) = next {
+        let walked =
+            running.node.walk_space(&prefix, &from, revision, &mut |row, space| ranking.add(row, space));
+        next = walked.map_err(|gone| KvError::Compacted { after: gone.begin })?;
+        // A standby may have begun to replace its keys.
+        running.follow.check_readable()?;
+        tokio::task::yield_now().await;
+    }
+    Ok(ranking.finish(revision))
+}
+
+/// Largest children so far. Keys arrive in order, so only the last child is incomplete, and small ones can be dropped.
+#[derive(Default)]
+struct Ranking {
+    prefix_size: usize,
+    limit: usize,
+    open: Option<SpaceChild>,
+    largest: BTreeMap<(Reverse<u64>, Bytes), SpaceUse>,
+    total: SpaceUse,
+    omitted: u64,
+}
+
+impl Ranking {
+    fn add(&mut self, row: &[u8], RowSpace { current, history }: RowSpace) {
+        let used = SpaceUse {
+            keys: current.count,
+            bytes: keys::size_of_rows(current),
+            history_versions: history.count,
+            history_bytes: keys::size_of_rows(history),
+        };
+        self.total += used;
+
+        let key = &row[1..];
+        let slash = key[self.prefix_size..].iter().position(|byte| *byte == b'/');
+        let name = slash.map_or(key, |slash| &key[..=self.prefix_size + slash]);
+        match &mut self.open {
+            Some(child) if child.key == name => child.used += used,
+            _ => {
+                self.close();
+                self.open = Some(SpaceChild { key: Bytes::copy_from_slice(name), used });
+            }
+        }
+    }
+
+    fn close(&mut self) {
+        let Some(SpaceChild { key, used }) = self.open.take() else { return };
+        self.largest.insert((Reverse(used.bytes + used.history_bytes), key), used);
+        if self.largest.len() > self.limit {
+            self.largest.pop_last();
+            self.omitted += 1;
+        }
+    }
+
+    fn finish(mut self, revision: u64) -> SpaceReply {
+        self.close();
+        let children = self.largest.into_iter().map(|((_, key), used)| SpaceChild { key, used }).collect();
+        SpaceReply { revision, total: self.total, children, omitted: self.omitted }
+    }
+}

@@ -1,0 +1,168 @@
+//! `du`, quotas by prefix and a full index, on three nodes in a simulated world.
+
+use std::time::Duration;
+
+use kv_client::api::{
+    Access, Attach, Caller, Condition, KeyRange, Operation, SpaceRequest, SpaceUse, Transaction,
+};
+use kv_client::{Client, Lock, Outcome};
+use kv_port::txn::{Op, Put, Txn};
+use kv_port::{Asker, Node};
+use kv_server::server::PrefixQuota;
+
+use crate::cluster::{ALL, Cluster, key, on_cluster, put};
+use crate::users;
+
+/// More keys than a node counts in one step.
+const MANY: u64 = 4_200;
+
+/// Creates [`MANY`] keys below `big/`, each of 10 bytes with its value.
+async fn fill(client: &Client) {
+    for first in (0..MANY).step_by(50) {
+        let then = (first..first + 50).map(|n| Operation::put(format!("big/{n:05}"), "v")).collect();
+        client.commit(Transaction { then, ..Transaction::default() }).await.committed().unwrap();
+    }
+}
+
+fn set_quota(cluster: &Cluster, prefix: &str, keys_max: Option<u64>, bytes_max: Option<u64>) {
+    for node in ALL {
+        cluster.server(node).set_prefix_quotas(vec![PrefixQuota {
+            prefix: key(prefix),
+            keys_max,
+            bytes_max,
+        }]);
+    }
+}
+
+async fn expect_use(cluster: &Cluster, keys: u64, bytes: u64) {
+    let agrees =
+        |node| cluster.server(node).quota_uses().iter().any(|it| it.keys == keys && it.bytes == bytes);
+    cluster
+        .eventually("the use of the quota", || std::future::ready(ALL.into_iter().all(agrees).then_some(())))
+        .await;
+}
+
+#[track_caller]
+fn assert_refused(outcome: Outcome, reason: &str) {
+    assert!(
+        matches!(&outcome, Outcome::NotCommitted(why) if why.to_string().contains(reason)),
+        "{outcome:?}"
+    );
+}
+
+#[test]
+fn du_names_the_large_prefix_and_respects_rights() {
+    on_cluster(1, 3, async |cluster: Cluster| {
+        cluster.leader(&ALL).await;
+        let client = cluster.library();
+        fill(&client).await;
+        for name in ["a", "gone/1", "z/1"] {
+            client.put(name, "1234").await.committed().unwrap();
+        }
+        client.delete("gone/1").await.committed().unwrap();
+
+        let request = |prefix| SpaceRequest { prefix: key(prefix), limit: 2 };
+        let all = client.space(request("")).await.unwrap();
+        let children: Vec<_> = all.children.into_iter().map(|child| (child.key, child.used)).collect();
+        let big = SpaceUse { keys: MANY, bytes: 10 * MANY, ..SpaceUse::default() };
+        let gone = SpaceUse { history_versions: 2, history_bytes: 16, ..SpaceUse::default() };
+        assert_eq!(children, [(key("big/"), big), (key("gone/"), gone)]);
+        assert_eq!((all.total.keys, all.omitted), (MANY + 2, 2));
+
+        users::add(&client, "ann", "big/", Access::Read).await;
+        users::enable(&client).await;
+        let ann = client.acting_for(Caller::User("ann".to_owned()));
+        let own = ann.space(request("big/")).await.unwrap();
+        assert_eq!((own.total, own.omitted), (big, MANY - 2));
+        assert!(ann.space(request("")).await.unwrap_err().to_string().contains("permission denied"));
+    });
+}
+
+#[test]
+fn a_quota_refuses_only_growth_in_every_form_of_write() {
+    on_cluster(2, 3, async |cluster: Cluster| {
+        let leader = cluster.leader(&ALL).await;
+        let client = cluster.library();
+        client.put("a/1", "10").await.committed().unwrap();
+        client.put("a/2", "10").await.committed().unwrap();
+        set_quota(&cluster, "a/", Some(1), Some(8));
+        expect_use(&cluster, 2, 10).await;
+
+        assert_refused(client.put("a/3", "").await, "\"a/\" would exceed its quota of 1 keys");
+        assert_refused(client.put("a/1", "100").await, "quota of 8 bytes");
+        assert!(client.increment("a/3", 1).await.unwrap_err().to_string().contains("quota"));
+        let new = Put { key: key("a/3"), value: Some(key("")), lease: Some(0), previous: false };
+        let refused = cluster.port(leader).txn(Asker::port(), Txn::of(Op::Put(new))).await.err();
+        assert!(format!("{refused:?}").contains("quota"), "{refused:?}");
+        let never = Transaction::default().when(Condition::absent("a/1")).then(Operation::delete("a/2"));
+        let adding = Transaction::default().then(Operation::put("a/3", "10"));
+        assert!(client.commit(adding.clone().then(Operation::Nested(never))).await.committed().is_err());
+
+        client.commit(adding.then(Operation::delete("a/2"))).await.committed().unwrap();
+        client.increment("a/1", 1).await.unwrap();
+        client.put("a/1", "1").await.committed().unwrap();
+        client.put("b/1", "elsewhere").await.committed().unwrap();
+        client.delete("a/1").await.committed().unwrap();
+        set_quota(&cluster, "a/", Some(2), None);
+        client.put("a/4", "after a reload").await.committed().unwrap();
+    });
+}
+
+#[test]
+fn a_retry_gets_its_outcome_although_the_quota_is_full() {
+    on_cluster(3, 3, async |cluster: Cluster| {
+        let (leader, session) = cluster.session_of_leader().await;
+        let first = session.write(leader, 1, put("a", "1")).await;
+        cluster.library().delete("a").await.committed().unwrap();
+        set_quota(&cluster, "", Some(0), None);
+        expect_use(&cluster, 0, 0).await;
+        for node in ALL {
+            assert_eq!(session.write(node, 1, put("a", "1")).await, first);
+        }
+        assert!(session.attempt(leader, 2, put("a", "1")).await.is_err());
+    });
+}
+
+#[test]
+fn the_use_follows_restarts_expiry_and_range_deletes() {
+    on_cluster(4, 3, async |cluster: Cluster| {
+        cluster.leader(&ALL).await;
+        let client = cluster.library();
+        set_quota(&cluster, "big/", Some(2 * MANY), None);
+        fill(&client).await;
+        cluster.crash(3);
+        cluster.start(3).await;
+        cluster.leader(&ALL).await;
+        set_quota(&cluster, "big/", Some(2 * MANY), None);
+
+        let leased = Transaction::default().then(Operation::put_with("big/x", "", Attach::New));
+        client.commit(Transaction { grant_ms: Some(5_000), ..leased }).await.committed().unwrap();
+        expect_use(&cluster, MANY + 1, 10 * MANY + 5).await;
+        expect_use(&cluster, MANY, 10 * MANY).await;
+
+        let delete = Operation::Delete { keys: KeyRange::of_prefix("big/") };
+        client.commit(Transaction::default().then(delete)).await.committed().unwrap();
+        expect_use(&cluster, 0, 0).await;
+    });
+}
+
+#[test]
+fn a_full_index_takes_overwrites_and_locks_but_no_other_keys() {
+    on_cluster(5, 3, async |cluster: Cluster| {
+        cluster.leader(&ALL).await;
+        let client = cluster.library();
+        client.put("state", "1").await.committed().unwrap();
+        fill(&client).await;
+        for node in ALL {
+            cluster.server(node).limit_index(1 << 10);
+        }
+
+        assert_refused(client.put("new", "").await, "of memory");
+        let lease = client.grant(Duration::from_secs(60)).await.unwrap();
+        let leased = Operation::put_with("job/x", "", Attach::To(lease.id()));
+        assert!(client.commit(Transaction::default().then(leased)).await.committed().is_err());
+
+        client.put("state", "22").await.committed().unwrap();
+        Lock::new(&client, "job").acquire().await.unwrap().release().await.unwrap();
+    });
+}
