@@ -18,7 +18,7 @@ impl Server {
         }
         // The metrics need the totals even if no write asks for them.
         let Self { runtime, node, service, .. } = self.clone();
-        self.runtime.spawn("quotas", async move {
+        self.service.workers.runtime().spawn("quotas", async move {
             while !service.draining.initialized() {
                 service.prefix_quotas.count_all(&node).await;
                 let _ = runtime.timeout(COUNT_PAUSE, service.draining.wait()).await;
