@@ -41,6 +41,8 @@ pub use config::NodeConfig;
 pub use network::resolver;
 pub use node::{Boot, Node};
 pub use observe::{measure, spans, status};
+#[doc(hidden)]
+pub use observe::{minute, timings};
 pub use outcome::{ChangeError, RosterError};
 #[doc(inline)]
 pub use raft_node_disk as disk;

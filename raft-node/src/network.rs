@@ -3,6 +3,7 @@
 //!
 //! This room does not know why a call is made.
 
+use std::collections::BTreeMap;
 use std::fmt;
 use std::net::SocketAddr;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -33,6 +34,7 @@ use crate::consensus::acks::{Acks, Quorum};
 use crate::consensus::freshness::Freshness;
 use crate::consensus::introduction::Introduction;
 use crate::consensus::old_copy::{LogPlace, MemberRecords};
+use crate::observe::timings::Timings;
 use crate::state::thread_pool::ThreadPool;
 use crate::storage::identity::NodeName;
 use crate::storage::log::LogStore;
@@ -251,12 +253,35 @@ impl Network {
 
     /// Adds the present counters and round trip times of the members' connections to [`Network::traffic`].
     pub(crate) fn sample_traffic(&self) {
-        let (Some(metrics), Some((_, own))) = (self.metrics.get(), self.own.get()) else { return };
+        self.traffic.sample(&self.other_addresses(), &self.peer.peers());
+    }
+
+    /// Returns the smoothed round trip time to each member that is connected.
+    pub(crate) fn member_round_trips(&self) -> BTreeMap<u64, Duration> {
+        let connections = self.peer.peers();
+        let times = self.other_addresses().into_iter().filter_map(|(id, address)| {
+            let its_own = connections.iter().filter(|it| it.established && Some(it.address) == address);
+            // Heartbeats keep the estimate of the outbound connection current.
+            Some((id, its_own.min_by_key(|it| it.inbound)?.rtt))
+        });
+        times.collect()
+    }
+
+    /// Returns the recent times of this node.
+    pub(crate) fn timings(&self) -> &Timings {
+        self.log.timings()
+    }
+
+    /// Returns the other members, with their addresses if these are known.
+    fn other_addresses(&self) -> BTreeMap<u64, Option<SocketAddr>> {
+        let (Some(metrics), Some((_, own))) = (self.metrics.get(), self.own.get()) else {
+            return BTreeMap::new();
+        };
         let membership = metrics.borrow_watched().membership_config.clone();
         let others = membership.nodes().filter(|(id, _)| **id != own.id).map(|(id, member)| {
             (*id, self.address_of(&self.addresses.of(member.incarnation, &member.address)))
         });
-        self.traffic.sample(&others.collect(), &self.peer.peers());
+        others.collect()
     }
 
     /// Introduces this node to the node at `address`.

@@ -51,6 +51,7 @@ use crate::observe::spans::Spans;
 use crate::observe::status::{
     Condition, LogPosition, MemberStatus, Phase, Role, SessionTable, SessionsEnded, Status, StopReason, Vote,
 };
+use crate::observe::timings::Timings;
 use crate::outcome::{
     Age, ChangeError, CloseOutcome, Consistency, Hint, NodeRefusal, OpenOutcome, Read, ReadError,
     RosterError, WriteOutcome,
@@ -295,6 +296,18 @@ impl<S: StateMachine> Node<S> {
     #[doc(hidden)]
     pub fn member_traffic(&self) -> BTreeMap<u64, MemberTraffic> {
         self.life.running().map(|running| running.network.traffic.read()).unwrap_or_default()
+    }
+
+    /// Returns the smoothed round trip times to the connected members, by their ids. Only a leader's are all current.
+    #[doc(hidden)]
+    pub fn member_round_trips(&self) -> BTreeMap<u64, Duration> {
+        self.life.running().map(|running| running.network.member_round_trips()).unwrap_or_default()
+    }
+
+    /// Returns the recent times of syncs, rounds and writes.
+    #[doc(hidden)]
+    pub fn timings(&self) -> &Timings {
+        self.life.log.timings()
     }
 
     /// Returns the number of versioned rows that exist, in constant time.

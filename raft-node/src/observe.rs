@@ -1,5 +1,9 @@
 //! A node's reports about itself: measures, traces and its status. These types know neither the storage nor the network.
 
 pub mod measure;
+#[doc(hidden)]
+pub mod minute;
 pub mod spans;
 pub mod status;
+#[doc(hidden)]
+pub mod timings;

@@ -91,6 +91,7 @@ impl Storage {
 
     fn of(identity: Identity, log: LogStore, host: AnyHost) -> Result<Self, StartError> {
         log.follow(host.follow(log.committed()));
+        host.time_rounds(Arc::clone(log.timings()));
         if host.cluster().is_some_and(|cluster| Some(cluster) != identity.cluster) {
             return Err(StartError::Damaged("state and identity belong to different clusters".to_owned()));
         }

@@ -8,6 +8,7 @@ use rpc_core::runtime::Task;
 
 use crate::config::SYNC_TIME_MAX;
 use crate::lifecycle::{Lifecycle, Running};
+use crate::observe::timings::Stage;
 use crate::plant;
 use crate::requests::membership::{transfer_deadline, transfer_leadership};
 use crate::storage::log::stall::CHECK_INTERVAL;
@@ -19,7 +20,14 @@ const PROBE_PAUSE: Duration = Duration::from_secs(1);
 pub(super) async fn watch(life: Arc<Lifecycle>) {
     let mut stalled_before = None;
     let mut handover: Option<Task<()>> = None;
-    while life.pause(CHECK_INTERVAL).await {
+    loop {
+        let due = life.runtime.now() + CHECK_INTERVAL;
+        if !life.pause(CHECK_INTERVAL).await {
+            return;
+        }
+        // This timer waits for nothing but a processor, so its lateness shows the lack of one.
+        life.log.timings().record(Stage::Lateness, due);
+
         life.log.check_disk(idle_time_max(&life));
         let stalled_for = life.log.stall().stalled_for();
         match (stalled_before, stalled_for) {

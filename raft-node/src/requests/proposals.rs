@@ -257,8 +257,10 @@ impl Proposals {
     ) -> Result<Reply, ProposeError> {
         let runtime = &self.life.runtime;
         let mut written = pin!(async { entries::propose(&self.entries, running, bytes).await.await });
+        let begun = runtime.now();
+        let mut now = begun;
         let written = loop {
-            let look = deadline.min(runtime.now() + self.life.config.timers.election_max / 2);
+            let look = deadline.min(now + self.life.config.timers.election_max / 2);
             let written = runtime.timeout_at(look, written.as_mut()).await;
             if written.is_ok() || look == deadline {
                 break written;
@@ -268,9 +270,13 @@ impl Proposals {
             if running.network.is_cut_off() || running.roles.announced_leader().is_some() {
                 return Err(ProposeError::Lost);
             }
+            now = runtime.now();
         };
         Err(match written {
-            Ok(Ok(Ok(response))) => return Ok(response.data),
+            Ok(Ok(Ok(response))) => {
+                self.life.log.timings().answered(response.log_id.index, begun);
+                return Ok(response.data);
+            }
             Ok(Ok(Err(ClientWriteError::ForwardToLeader(forward)))) => {
                 let elected_just_now = running.metrics.borrow_watched().last_quorum_acked.is_none();
                 ProposeError::Refused(match refusal(forward) {

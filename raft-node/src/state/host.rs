@@ -62,6 +62,7 @@ use self::waiting::watchers::Place;
 use crate::disk::{Disk, locked};
 use crate::machine::{HistoryLimits, RowsRead, StateMachine, VersionsRead};
 use crate::observe::measure::Histogram;
+use crate::observe::timings::Timings;
 use crate::snapshot::{SnapshotOffer, SnapshotReceiver, on_thread};
 use crate::state::cluster_size::ClusterSize;
 use crate::state::head::StateHead;
@@ -559,6 +560,12 @@ impl<S: StateMachine> Host<S> {
     /// Returns the id of the member to which a node belongs.
     pub(crate) fn member_id(&self, node: u64) -> u64 {
         self.core.replica().head.registry.of_node(node).map_or(node, |member| member.id)
+    }
+
+    /// Records the time of each round of entries from now on.
+    pub(crate) fn time_rounds(&self, timings: Arc<Timings>) {
+        // Only the first call has an effect.
+        let _ = self.core.timings.set(timings);
     }
 
     /// Refuses to apply entries from `committed` on, which is the number of entries known to be committed.

@@ -34,6 +34,7 @@ use crate::disk::real::with_descriptor;
 use crate::disk::{CutPoint, Disk, Store};
 use crate::observe::measure::Events;
 use crate::observe::status::Vote;
+use crate::observe::timings::Timings;
 use crate::plant;
 use crate::types::TypeConfig;
 
@@ -72,6 +73,7 @@ struct Shared {
     /// Notified after every sync.
     synced: Notify,
     stall: StallDetector,
+    timings: Arc<Timings>,
 }
 
 /// State of the log that every call needs, cached in memory.
@@ -164,8 +166,16 @@ impl LogStore {
         let (writer, work) = mpsc::channel(QUEUE_COUNT_MAX);
         let committed = Arc::new(AtomicU64::new(count(log.committed)));
         let (log, saved, synced) = (Mutex::new(log), OnceLock::new(), Notify::new());
-        let shared =
-            Arc::new(Shared { disk, log, saved, committed, synced, stall: StallDetector::default() });
+        let timings = Arc::new(Timings::new(runtime.clone()));
+        let shared = Arc::new(Shared {
+            disk,
+            log,
+            saved,
+            committed,
+            synced,
+            stall: StallDetector::default(),
+            timings,
+        });
         runtime.spawn_thread("log writer", write(Arc::clone(&shared), runtime.clone(), work));
         Ok(Self { shared, writer })
     }
@@ -259,6 +269,11 @@ impl LogStore {
     pub(crate) fn sync_time(&self, now: Instant) -> Duration {
         let log = self.log();
         log.sync_time.max(now - log.syncing_since.unwrap_or(now))
+    }
+
+    /// Returns the recent times of this node, to which the other stages add theirs.
+    pub(crate) fn timings(&self) -> &Arc<Timings> {
+        &self.shared.timings
     }
 
     /// Returns the detector that tells whether the disk completes its syncs.
@@ -436,7 +451,11 @@ async fn write(shared: Arc<Shared>, runtime: Runtime, mut work: mpsc::Receiver<W
         let is_synced =
             !plant::ACK_BEFORE_SYNC.is_planted() || group.iter().any(|work| matches!(work, Work::Durable(_)));
         let begun = runtime.now();
-        shared.log().syncing_since = Some(begun);
+        let end = {
+            let mut log = shared.log();
+            log.syncing_since = Some(begun);
+            count(log.last)
+        };
         let synced = if is_synced {
             shared.log().vote_record.begin_sync();
             let synced = shared.disk.store.sync().await;
@@ -448,8 +467,10 @@ async fn write(shared: Arc<Shared>, runtime: Runtime, mut work: mpsc::Receiver<W
             Ok(())
         };
         shared.stall.synced();
+        let ended = runtime.now();
+        shared.timings.synced(end, begun, ended);
         {
-            let (mut log, time) = (shared.log(), runtime.now() - begun);
+            let (mut log, time) = (shared.log(), ended - begun);
             (log.sync_time, log.syncing_since) = (time, None);
             log.events.syncs.record(time);
         }
@@ -594,6 +615,7 @@ impl RaftLogStorage<TypeConfig> for LogStore {
         debug_assert!(log.committed <= committed, "a committed entry stays committed");
         log.committed = committed;
         self.shared.committed.store(count(committed), Ordering::Relaxed);
+        self.shared.timings.committed(count(committed));
         Ok(())
     }
 

@@ -17,6 +17,7 @@ use crate::command::Reply;
 use crate::lifecycle::{Lifecycle, Running};
 use crate::network::messages::{Ask, AskAnswer, Denied};
 use crate::network::{Target, deposed, method};
+use crate::observe::timings::Stage;
 use crate::outcome::NodeRefusal;
 use crate::requests::batcher::Batcher;
 use crate::requests::propose_error::ProposeError;
@@ -130,11 +131,13 @@ async fn call<R: DeserializeOwned + Send + 'static>(
     deadline: Instant,
     commands: impl Serialize,
 ) -> Result<R, ProposeError> {
+    let begun = running.network.runtime.now();
     let answer: Result<R, CallError<Denied>> = tokio::select! {
         biased;
         answer = running.network.call(leader, method, Lane::Normal, deadline, commands) => answer,
         () = deposed(running.roles.clone(), leader.name.id) => return Err(ProposeError::Lost),
     };
+    running.network.timings().record(Stage::Forward, begun);
     answer.map_err(|error| match error {
         CallError::Method(_) => ask_again(),
         CallError::Rpc(error) if error.outcome != CallOutcome::NotExecuted => ProposeError::Lost,

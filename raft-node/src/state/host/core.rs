@@ -28,6 +28,7 @@ use crate::command::Reply;
 use crate::disk::{Disk, join, locked};
 use crate::machine::StateMachine;
 use crate::observe::measure::Histogram;
+use crate::observe::timings::Timings;
 use crate::plant;
 use crate::snapshot;
 use crate::state::levels::LINEAGE_LEVEL;
@@ -69,6 +70,8 @@ pub(super) struct Core {
     pub(super) settling_time: Mutex<Duration>,
     /// Times that the saves took.
     pub(super) save_times: Mutex<Histogram>,
+    /// Not set for a state without a log.
+    pub(super) timings: OnceLock<Arc<Timings>>,
 }
 
 impl Core {
@@ -103,6 +106,7 @@ impl Core {
             committed,
             settling_time: Mutex::default(),
             save_times: Mutex::default(),
+            timings: OnceLock::new(),
         })
     }
 

@@ -16,6 +16,7 @@ use super::Host;
 use super::snapshots::{HeldCut, Snapshots};
 use crate::command::Reply;
 use crate::machine::StateMachine;
+use crate::observe::timings::Stage;
 use crate::snapshot::{SnapshotFile, breathe, meta_of, on_thread};
 use crate::types::{LogId, SnapshotMeta, StoredMembership, TypeConfig, command_size};
 
@@ -50,6 +51,7 @@ impl<S: StateMachine> RaftStateMachine<TypeConfig> for Host<S> {
             let committed = self.core.committed.get().map_or(u64::MAX, |it| it.load(Ordering::Relaxed));
             assert!(last < committed, "entry {last} is applied, but only {committed} entries are committed");
             while !batch.entries.is_empty() {
+                let begun = self.core.runtime.now();
                 if self.core.is_quick(batch.entries.len(), size) {
                     batch.apply_round(self)?;
                 } else {
@@ -61,6 +63,9 @@ impl<S: StateMachine> RaftStateMachine<TypeConfig> for Host<S> {
                 self.core.settle().await?;
                 self.core.runtime.trace(|| format!("applied {}", self.applied().index().unwrap_or(0)));
                 batch.answer();
+                if let Some(timings) = self.core.timings.get() {
+                    timings.record(Stage::Apply, begun);
+                }
                 breathe().await;
             }
         }
