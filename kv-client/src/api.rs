@@ -37,6 +37,10 @@ pub use self::cluster::keys::{
 };
 pub use self::cluster::learners::{KvLearners, KvLearnersClient, Learners, kv_learners_services};
 #[doc(hidden)]
+pub use self::cluster::load::{
+    ClientLoad, LoadCounts, MemberLoad, MemberTimes, PrefixLoad, RoundTrip, Timing, TraceSplit, TraceSplits,
+};
+#[doc(hidden)]
 pub use self::cluster::past::{
     BackupStatus, KvPast, KvPastClient, PastKey, PastPage, PastReply, PastRequest, Point, kv_past_services,
 };

@@ -32,7 +32,7 @@ use rpc_core::plant;
 use tokio::signal::unix::{SignalKind, signal};
 
 use self::about::{completions, man, version};
-use self::cluster::{admin, health, key, leader, member, snapshot, standby, status, trace, wait};
+use self::cluster::{admin, health, key, leader, load, member, snapshot, standby, status, trace, wait};
 use self::common::context::Context;
 use self::common::{environment, settings, tcp_port};
 pub(crate) use self::io::exit::Exit;
@@ -83,8 +83,8 @@ struct Global {
     )]
     key_file: Option<PathBuf>,
     /// Time for the whole command, as in 500ms, 5s or 1h30m [default: 5s; snapshot 10m, key wait 5m, follow switch 2m,
-    /// member and leader 60s, wait 30s, each write of import and revert 15s, health, admin, key status and key update
-    /// 2s, status and trace 1s; lock and elect wait without a limit]
+    /// member and leader 60s, wait 30s, each write of import and revert 15s, health, admin, top, slow, key status
+    /// and key update 2s, status and trace 1s; lock and elect wait without a limit]
     #[arg(
         long,
         global = true,
@@ -179,6 +179,8 @@ enum Remote {
     Elect(elect::Elect),
     Flow(flow::Flow),
     Status(status::Status),
+    Top(load::Top),
+    Slow(load::Slow),
     Trace(trace::Trace),
     Member(member::Member),
     Leader(leader::Leader),
@@ -285,8 +287,15 @@ async fn run(command: Remote, context: &Context) -> Exit {
         }
     };
     // These commands ask each node once, and report the nodes that do not answer.
-    let is_brief =
-        matches!(command, Remote::Status(_) | Remote::Trace(_) | Remote::Health(_) | Remote::Admin(_));
+    let is_brief = matches!(
+        command,
+        Remote::Status(_)
+            | Remote::Top(_)
+            | Remote::Slow(_)
+            | Remote::Trace(_)
+            | Remote::Health(_)
+            | Remote::Admin(_)
+    );
     tokio::select! {
         biased;
         exit = dispatch(command, context) => exit,
@@ -331,6 +340,8 @@ async fn dispatch(command: Remote, context: &Context) -> Exit {
         Remote::Elect(elect) => elect.run(context).await,
         Remote::Flow(flow) => flow.run(context).await,
         Remote::Status(status) => status.run(context).await,
+        Remote::Top(top) => top.run(context).await,
+        Remote::Slow(slow) => slow.run(context).await,
         Remote::Trace(trace) => trace.run(context).await,
         Remote::Member(member) => member.run(context).await,
         Remote::Leader(leader) => leader.run(context).await,

@@ -47,7 +47,7 @@ pub use connect::key_source::KeySource;
 pub use connect::user_key::{Key, UserKey};
 pub use connect::{CALLS_MAX, Connect, ConnectError};
 #[doc(hidden)]
-pub use console::{calendar, memory, period, settings_file, shell, size, survey, terminal};
+pub use console::{calendar, load, memory, period, settings_file, shell, size, survey, terminal};
 #[cfg(feature = "cli")]
 #[doc(hidden)]
 pub use console::{log_fields, point};

@@ -201,6 +201,23 @@ class TestPage:
                 self.assert_fits(page)
                 self.picture(page, f"cluster-{size}-{scheme}")
 
+    def test_the_load_view_and_the_commands_show_the_busiest_prefix_as_text(self) -> None:
+        port = self.connect(self.cluster)
+        for number in range(20):
+            port.put([(b"<img src=x>\x1b/%d" % number, b"v")])
+        shown = '"<img src=x>\\u001b/"'
+        self.cluster.kv("top", says=shown)
+        self.cluster.kv("slow", says="round trip")
+        for size in SIZES:
+            page = self.open("load", size, url=port.url)
+            times, clients, prefixes = (page.locator("main section").nth(place) for place in range(3))
+            expect(times.locator("tbody tr")).to_have_count(3)
+            expect(clients.locator("tbody th").first).to_contain_text("127.0.0.1")
+            expect(prefixes.locator("tbody th").first).to_have_text(shown)
+            assert page.locator("main img").count() == 0
+            self.assert_fits(page)
+            self.picture(page, f"load-{size}")
+
     def test_strange_keys_are_text(self):
         page = self.open("keys")
         # The folder of the users, and that of the key with a slash.

@@ -5,6 +5,7 @@ pub(super) mod follow;
 pub(super) mod http;
 pub(super) mod keys;
 pub(super) mod learners;
+pub(super) mod load;
 pub(super) mod past;
 pub(super) mod roster;
 pub(super) mod size;

@@ -1,10 +1,10 @@
 //! The service that takes every new method.
 
-use rpc_core::rpc::Ctx;
+use rpc_core::rpc::{Ctx, Never};
 
 use super::{
-    IncrementAnswer, IncrementRequest, KvError, PartReply, PartRequest, SpaceReply, SpaceRequest, WaitReply,
-    WaitRequest,
+    IncrementAnswer, IncrementRequest, KvError, MemberLoad, PartReply, PartRequest, SpaceReply, SpaceRequest,
+    TraceRequest, TraceSplits, WaitReply, WaitRequest,
 };
 
 /// Further methods below `kv`. A node of an earlier version answers `MethodNotFound` to those that it lacks.
@@ -24,6 +24,14 @@ pub trait KvExtensions {
     /// Returns the space that the keys below a prefix take.
     #[rpc(idempotent)]
     async fn space(&self, ctx: Ctx, request: SpaceRequest) -> Result<SpaceReply, KvError>;
+
+    /// Returns the clients, prefixes and times of this node in the last minute. Only for operators.
+    #[rpc(idempotent)]
+    async fn last_minute(&self, ctx: Ctx) -> Result<MemberLoad, KvError>;
+
+    /// Returns the parts of the proposals in a trace.
+    #[rpc(idempotent)]
+    async fn trace_splits(&self, ctx: Ctx, request: TraceRequest) -> Result<TraceSplits, Never>;
 
     /// Changes a wait set, or waits for it. Returns `None` if the node does not have the set at that version.
     #[rpc(idempotent)]

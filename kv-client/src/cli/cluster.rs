@@ -4,6 +4,7 @@ pub(super) mod admin;
 pub(super) mod health;
 pub(super) mod key;
 pub(super) mod leader;
+pub(super) mod load;
 pub(super) mod member;
 pub(super) mod snapshot;
 pub(super) mod standby;

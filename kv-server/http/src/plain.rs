@@ -6,6 +6,7 @@ mod browse;
 mod event_id;
 mod flows;
 mod folders;
+mod load;
 mod outcome;
 mod query;
 mod rights;
@@ -45,7 +46,7 @@ pub(crate) fn methods(path: &str) -> Option<&'static str> {
     } else if let Some(methods) = flows::methods(path) {
         Some(methods)
     } else {
-        (path.starts_with("/watch/") || browse::has(path)).then_some("GET, HEAD")
+        (path.starts_with("/watch/") || browse::has(path) || load::has(path)).then_some("GET, HEAD")
     }
 }
 
@@ -92,6 +93,8 @@ pub(crate) async fn serve(
         resolve(gateway, token).await
     } else if flows::methods(path).is_some() {
         flows::serve(gateway, parts, parameters, body, account).await
+    } else if load::has(path) {
+        load::serve(gateway, path, parameters).await
     } else if browse::has(path) {
         browse::serve(gateway, path, parameters).await
     } else {

@@ -95,6 +95,7 @@ impl Measures {
     pub(crate) fn of(
         node: &Node<KvMachine>,
         peer: &Peer,
+        awaited_count: u64,
         requests: BTreeMap<&'static str, Method>,
         failed_writes: u64,
         quota: Option<u64>,
@@ -126,7 +127,7 @@ impl Measures {
             proposals_pending: node.proposals_pending(),
             requests,
             failed_writes,
-            watches: open("kv.watch") + open("kv.changes"),
+            watches: open("kv.watch") + open("kv.changes") + awaited_count,
             leases: leases(node),
             revision: applied.revision,
             revision_oldest: span.oldest,

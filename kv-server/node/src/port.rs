@@ -26,6 +26,7 @@ use kv_client::api::{
     LeasesRequest, Login, MemberChange, ReadReply, ReadRequest, Resolved, Roster, RosterChange, RosterError,
     SpaceReply, SpaceRequest, Status, VersionsRequest, WriteOp, WriteReply,
 };
+use kv_client::load::ClusterLoad;
 use kv_client::{Client, Token};
 use kv_port::alarm::Raised;
 use kv_port::history::{Compaction, KeysHash};
@@ -136,6 +137,10 @@ impl Node for PortNode {
 
     fn member(&self, address: String) -> Answer<(Status, Option<String>)> {
         self.ask_node(Asker::port(), |call| members::member(call, address))
+    }
+
+    fn cluster_load(&self, asker: Asker) -> Answer<ClusterLoad> {
+        self.ask_node(asker, members::load)
     }
 
     fn backup_status(&self, address: Option<String>) -> Answer<Option<BackupStatus>> {

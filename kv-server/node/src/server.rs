@@ -235,6 +235,7 @@ impl Server {
         Measures::of(
             &self.node,
             &self.peer,
+            self.service.awaited_count(),
             self.service.requests(),
             self.service.failed_writes(),
             self.service.quota.size_max(),

@@ -40,7 +40,9 @@ use self::admit::admission::{Admission, Applicant, Client, Load, Turn};
 use self::admit::audit::Audited;
 use self::admit::operation::Operation;
 use self::admit::origin::{Origin, WriteId};
+use self::admit::recent::{Arrival, Ended};
 use self::admit::requests::{Answer, Requests};
+use self::admit::slow_log::SlowLog;
 use self::admit::turns::Turns;
 use self::admit::{access, requests};
 use self::cluster::{admin, alarms, removal, silence, size};
@@ -119,6 +121,7 @@ pub(crate) struct Service {
     closing: Arc<AtomicUsize>,
     counts: Counts,
     requests: Requests,
+    pub(crate) slow_log: SlowLog,
     renewals: renewals::Renewals,
     passwords: Passwords,
     extensions: Extensions,
@@ -189,6 +192,7 @@ impl Service {
             readings: Arc::default(),
             counts: Counts::default(),
             requests: Requests::default(),
+            slow_log: SlowLog::default(),
             renewals: renewals::Renewals::default(),
             passwords: Passwords::default(),
             extensions: Extensions::default(),
@@ -300,7 +304,9 @@ impl Service {
         let mut permit = Permit::new(&self.in_flight);
         let login = self.login(origin, &operation).await;
         let audited = self.audited(origin, login.as_ref().ok().map(|login| &login.caller), &operation);
-        let deadline = answer_by(self.runtime.now(), origin.deadline());
+        let arrival =
+            Arrival::new(self.runtime.now(), origin.client_address(), login.as_ref().ok(), &operation);
+        let deadline = answer_by(arrival.at, origin.deadline());
         let decided = if permit.number > self.config.requests_max {
             Err(KvError::Busy { retry_after_ms: refusal::RETRY_AFTER_MS }.into())
         } else if self.draining.initialized() && operation.is_client_work() {
@@ -316,7 +322,7 @@ impl Service {
             running.check_majority(&operation)?;
             Ok((running, access))
         });
-        let decided = match (decided, operation.load()) {
+        let decided = match (decided, arrival.load) {
             (Ok((running, access)), Some(load)) => match self.take_turn(origin, &access.login, load).await {
                 Ok(turn) => {
                     permit.turn = turn;
@@ -332,7 +338,10 @@ impl Service {
             Ok(authorized) => authorized,
             Err(error) => {
                 self.counts.add(&error);
-                self.requests.refused(method, &error);
+                let at = self.runtime.now();
+                let ended = Ended { arrival: &arrival, started: at, at, is_refused: true, read_size: 0 };
+                self.requests.refused(method, &error, &ended);
+                self.slow_log.note(method, error.code(), &ended, None);
                 if is_remote_write {
                     self.count_failed_write(&error);
                 }
@@ -349,6 +358,7 @@ impl Service {
             running,
             method,
             is_remote_write,
+            arrival,
             address,
             access,
             deadline,
@@ -476,6 +486,7 @@ pub(crate) struct Admitted<'a> {
     method: &'static str,
     /// True for a write of keys that has come over UDP.
     is_remote_write: bool,
+    arrival: Arrival,
     address: SocketAddr,
     access: Access,
     /// Time at which the answer must be sent.
@@ -563,13 +574,20 @@ impl<'a> Admitted<'a> {
             Err(error) => counts.add(error),
         };
         step.end(outcome);
-        let latency = runtime.now() - started;
-        let latency_us = latency.as_micros();
+        let ended = Ended {
+            arrival: &self.arrival,
+            started,
+            at: runtime.now(),
+            is_refused: result.as_ref().is_err_and(|error| error.is_definite()),
+            read_size: result.as_ref().map_or(0, |answer| answer.size + answer.rest_size),
+        };
+        let latency_us = (ended.at - started).as_micros();
         let code = match &result {
             Ok(answer) => answer.code,
             Err(error) => error.code(),
         };
-        requests.served(self.method, code, latency);
+        requests.served(self.method, code, &ended);
+        self.service.slow_log.note(self.method, code, &ended, result.is_ok().then_some(&self.running.node));
         if let (true, Err(error)) = (self.is_remote_write, &result) {
             self.service.count_failed_write(error);
         }

@@ -13,6 +13,7 @@ use kv_client::api::{
     LeasesReply, LeasesRequest, Login, MemberChange, ReadReply, ReadRequest, Resolved, Roster, RosterChange,
     RosterError, SpaceReply, SpaceRequest, Status, Terms, Transaction, VersionsRequest, WriteOp, WriteReply,
 };
+use kv_client::load::ClusterLoad;
 use kv_client::{Client, TIMEOUT_DEFAULT, Token};
 use rpc_core::runtime::BoxFuture;
 
@@ -96,6 +97,12 @@ pub trait Node: Send + Sync {
 
     /// Returns the status of the member at `address` (`host:port`), and the URL of its port if it has one.
     fn member(&self, address: String) -> Answer<(Status, Option<String>)>;
+
+    /// Returns the last minute of all members. Only for operators.
+    #[doc(hidden)]
+    fn cluster_load(&self, _asker: Asker) -> Answer<ClusterLoad> {
+        Box::pin(ready(Err(Error::Unsupported("this port cannot report the load: use kv-client"))))
+    }
 
     /// Returns the state of the backups as the member at `address` knows it, or this node without an address; `None` if
     /// it makes none.

@@ -192,6 +192,11 @@ impl Cluster {
         }
     }
 
+    /// Sets the duration of the syncs that begin from now on, on a node's disk.
+    pub(crate) fn set_sync_time(&self, node: u64, time: Duration) {
+        self.disks[&node].set_options(SimDiskOptions { sync_time_min: time, sync_time_max: time });
+    }
+
     /// Sets the free space on a node's disk.
     pub(crate) fn set_free(&self, node: u64, bytes: u64) {
         self.disks[&node].set_free(bytes);

@@ -26,6 +26,7 @@ mod increments;
 #[cfg(feature = "http")]
 mod init;
 mod key_change;
+mod last_minute;
 mod library;
 #[cfg(feature = "http")]
 mod load;

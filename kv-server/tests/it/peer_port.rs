@@ -18,7 +18,7 @@ use crate::cluster::{Cluster, DEADLINE, address, key, on_cluster};
 use crate::users::{add, change, enable};
 
 /// Methods that anyone may call. They change nothing, and show no stored key, value or user.
-const OPEN: [&str; 12] = [
+const OPEN: [&str; 13] = [
     "kv.backup_status",
     "kv.follow_status",
     "kv.health_local",
@@ -29,6 +29,7 @@ const OPEN: [&str; 12] = [
     "kv.roster",
     "kv.status",
     "kv.trace",
+    "kv.trace_splits",
     "kv.user_keys",
     "kv.version",
 ];
@@ -101,6 +102,8 @@ fn each_method_refuses_a_stranger_unless_it_is_listed_as_open() {
             "kv.snapshot",
             format!("{:?}", api::KvClient::new(remote.clone()).snapshot().await.err()),
         );
+        let asked = api::KvExtensionsClient::new(remote.clone()).last_minute().await;
+        errors.insert("kv.last_minute", format!("{:?}", asked.err()));
         let asked = remote.call::<_, (), SourceError>("source.ask", &(sample::<Pair>(), "Head")).await;
         errors.insert("source.ask", format!("{asked:?}"));
         let question = (1_u128, BTreeMap::from([("Key", 1_u128)]));

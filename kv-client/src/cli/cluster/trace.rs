@@ -5,7 +5,7 @@ use std::time::Duration;
 use clap::Args;
 use comfy_table::presets::NOTHING;
 use comfy_table::{CellAlignment, Table};
-use kv_client::api::{TraceRequest, TraceSpan, TraceStep, Traced};
+use kv_client::api::{KvExtensionsClient, TraceRequest, TraceSpan, TraceSplit, TraceStep, Traced};
 use serde::Serialize;
 
 use crate::cli::common::context::Context;
@@ -39,10 +39,13 @@ impl Trace {
         if asked.iter().all(|node| node.answer.is_err()) {
             return context.fail(Exit::NotApplied, "unreachable", context.silence());
         }
-        let rows = rows(&asked);
+        let mut rows = rows(&asked);
         if rows.is_empty() {
             let what = format!("no node remembers trace {:032x}", self.id);
             return context.fail(Exit::NotFound, "not_found", what);
+        }
+        for node in &asked {
+            add_splits(context, timeout, node, request, &mut rows).await;
         }
         let printed = match context.format {
             Format::Json => print_json(&TraceObject::new(self.id, &asked, &rows)),
@@ -50,6 +53,36 @@ impl Trace {
         };
         printed.err().unwrap_or(Exit::Done)
     }
+}
+
+/// Adds the times of append, majority and apply to the proposals that a node has answered. An earlier version has none.
+async fn add_splits(
+    context: &Context,
+    timeout: Duration,
+    node: &NodeAnswer<Traced>,
+    request: TraceRequest,
+    rows: &mut [Row<'_>],
+) {
+    let Ok(traced) = &node.answer else { return };
+    if !traced.spans.iter().any(is_answered_proposal) {
+        return;
+    }
+
+    let deadline = context.runtime.now() + timeout;
+    let Ok(address) = nodes::address(&context.client, &context.runtime, &node.name, deadline).await else {
+        return;
+    };
+    let leader: KvExtensionsClient = context.client.service(address);
+    let Ok(answer) = leader.trace_splits(request).deadline(deadline).await else { return };
+    for row in rows {
+        if row.node == traced.node && is_answered_proposal(row.span) {
+            row.split = answer.splits.iter().find(|split| split.call == row.span.call).copied();
+        }
+    }
+}
+
+fn is_answered_proposal(span: &TraceSpan) -> bool {
+    span.step == TraceStep::Proposed && span.outcome == "answered"
 }
 
 /// One step, with the depth at which it is printed.
@@ -62,6 +95,7 @@ struct Row<'a> {
     /// the request.
     begun_us: i64,
     depth: usize,
+    split: Option<TraceSplit>,
 }
 
 /// Returns all steps in order: each served call with its steps below it, and each forwarded request with the
@@ -73,7 +107,7 @@ fn rows(asked: &[NodeAnswer<Traced>]) -> Vec<Row<'_>> {
         let at_us = i64::try_from(at.as_nanos() / 1_000).unwrap_or(i64::MAX);
         left.extend(spans.iter().map(|span| {
             let begun_us = at_us.saturating_sub_unsigned(span.age_us);
-            Row { node: *node, span, begun_us, depth: depth(span) }
+            Row { node: *node, span, begun_us, depth: depth(span), split: None }
         }));
     }
     left.sort_by_key(|row| (row.begun_us, row.depth));
@@ -140,7 +174,15 @@ fn table(asked: &[NodeAnswer<Traced>], rows: &[Row<'_>]) -> String {
             TraceStep::Served { method, caller } if *depth == 0 => format!("{method} for client {caller}"),
             TraceStep::Served { method, caller } => format!("{method} for {caller}"),
             TraceStep::Forwarded { to } => format!("asked the leader, node {to}"),
-            TraceStep::Proposed => "proposed: append, majority, apply".to_owned(),
+            TraceStep::Proposed => match row.split {
+                Some(split) => format!(
+                    "proposed: append {}, majority {}, apply {}",
+                    milliseconds(split.append_us),
+                    milliseconds(split.majority_us),
+                    milliseconds(split.apply_us)
+                ),
+                None => "proposed: append, majority, apply".to_owned(),
+            },
             TraceStep::Confirmed => "asked a quorum whether it leads".to_owned(),
         };
         table.add_row([
@@ -192,6 +234,9 @@ struct StepObject<'a> {
     at_us: u64,
     time_us: u64,
     outcome: &'a str,
+    append_us: Option<u64>,
+    majority_us: Option<u64>,
+    apply_us: Option<u64>,
 }
 
 impl<'a> TraceObject<'a> {
@@ -223,6 +268,9 @@ impl<'a> StepObject<'a> {
             at_us: row.at_us(first_us),
             time_us: row.span.time_us,
             outcome: &row.span.outcome,
+            append_us: row.split.map(|split| split.append_us),
+            majority_us: row.split.map(|split| split.majority_us),
+            apply_us: row.split.map(|split| split.apply_us),
         }
     }
 }

@@ -7,7 +7,7 @@ const GROUPS: &[(&str, &[&str])] = &[
     ("Keys", &["get", "put", "cas", "incr", "delete", "list", "watch", "txn", "resolve"]),
     ("Many keys, and their past", &["import", "export", "batch", "history", "audit", "revert"]),
     ("Coordination", &["lock", "elect", "lease", "flow"]),
-    ("Monitoring", &["status", "health", "wait", "trace", "bench"]),
+    ("Monitoring", &["status", "health", "wait", "du", "top", "slow", "trace", "bench"]),
     ("Cluster", &["member", "leader", "snapshot", "follow", "admin"]),
     ("Access", &["user", "role", "auth", "key"]),
     ("This program", &["help", "man", "completions", "version"]),

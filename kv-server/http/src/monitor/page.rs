@@ -25,6 +25,7 @@ const PROGRAM: &str = concat!(
     include_str!("page/keys.js"),
     include_str!("page/leases.js"),
     include_str!("page/flows.js"),
+    include_str!("page/load.js"),
     include_str!("page/main.js"),
 );
 

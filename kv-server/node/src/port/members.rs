@@ -2,10 +2,12 @@
 
 use std::time::Duration;
 
+use futures_util::future::join_all;
 use kv_client::api::{
-    BackupStatus, Changed, KvClient, KvHttpClient, KvPastClient, MemberChange, RosterChange, RosterError,
-    Status,
+    BackupStatus, Changed, KvClient, KvError, KvExtensionsClient, KvHttpClient, KvPastClient, MemberChange,
+    RosterChange, RosterError, Status,
 };
+use kv_client::load::{ClusterLoad, Missing};
 use kv_port::{Error, MemberError};
 use rpc_core::rpc::{CallError, Code, Remote};
 
@@ -65,6 +67,33 @@ pub(super) async fn backup_status(
     }
 }
 
+/// Returns the last minute of all members. This node checks the client's rights, and asks the others as a member.
+pub(super) async fn load(call: Call) -> Result<ClusterLoad, Error> {
+    let call = &call;
+    let own = call.service().last_minute_for(call.origin()).await?;
+    let mut others = call.service().running().ok_or(KvError::Draining)?.node.status().members;
+    others.retain(|member| member.id != own.times.id);
+
+    let mut calls = Vec::new();
+    for member in &others {
+        calls.push(async move {
+            let asked = KvExtensionsClient::new(remote(call, &member.address).await?);
+            Ok::<_, Error>(asked.last_minute().timeout(LOAD_TIME_MAX).once().await)
+        });
+    }
+    let answers = join_all(calls).await;
+
+    let mut load = ClusterLoad { members: vec![own], missing: Vec::new() };
+    for (member, answer) in others.iter().zip(answers) {
+        let address = member.address.clone();
+        match answer {
+            Ok(answer) => load.add_answer(address, answer),
+            Err(error) => load.missing.push(Missing { address, reason: error.to_string() }),
+        }
+    }
+    Ok(load)
+}
+
 /// Changes the membership or the leader.
 pub(super) async fn change(call: Call, change: MemberChange) -> Result<Changed, MemberError> {
     let mut pauses = Pauses::new(call.service().runtime(), call.deadline);
@@ -98,3 +127,5 @@ pub(super) async fn change_roster(
 const ANSWER_TIME_MAX: Duration = Duration::from_secs(2);
 /// Time between two looks at a name that is being resolved.
 const LOOKUP_PAUSE: Duration = Duration::from_millis(10);
+/// Time for which a member is asked for its load. The slow ones matter most.
+const LOAD_TIME_MAX: Duration = Duration::from_secs(2);

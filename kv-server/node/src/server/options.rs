@@ -1,6 +1,7 @@
 //! Settings of a node beyond its [`ServerConfig`](super::ServerConfig), which is released and so cannot grow.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use kv_backup::{Keep, Keys, Target};
 use raft_node::life::LifeSettings;
@@ -38,6 +39,8 @@ pub struct Options {
     pub http_url: Option<String>,
     /// Life of the tokens that this node makes. Default: a day after the last use.
     pub token_life: Option<TokenLife>,
+    /// Time above which a read or write is logged. Default: 500 ms.
+    pub slow_request: Option<Duration>,
     /// Log of changes and denied requests.
     pub audit: Option<Arc<dyn AuditLog>>,
     /// Size in bytes of all keys and values above which the alarm NOSPACE is raised.
@@ -84,6 +87,9 @@ impl Options {
         }
         if let Some(life) = self.token_life {
             service.token_life.get_or_init(|| life);
+        }
+        if let Some(threshold) = self.slow_request {
+            service.slow_log.threshold.get_or_init(|| threshold);
         }
         if let Some(log) = &self.audit {
             service.audit(Arc::clone(log));

@@ -3,8 +3,12 @@
 pub(crate) mod access;
 pub(super) mod admission;
 pub(super) mod audit;
+mod busiest;
+pub(super) mod labels;
 mod members_only;
 pub(super) mod operation;
 pub(crate) mod origin;
+pub(super) mod recent;
 pub(super) mod requests;
+pub(super) mod slow_log;
 pub(crate) mod turns;

@@ -6,6 +6,7 @@ mod follow;
 mod http;
 pub(super) mod keys;
 mod learners;
+mod load;
 pub(super) mod removal;
 mod roster;
 pub(crate) mod silence;

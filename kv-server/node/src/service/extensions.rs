@@ -1,10 +1,10 @@
 //! The service that takes every new method. Each one only calls the room that does its work.
 
 use kv_client::api::{
-    IncrementAnswer, IncrementRequest, KvError, KvExtensions, PartReply, PartRequest, SpaceReply,
-    SpaceRequest, WaitReply, WaitRequest,
+    IncrementAnswer, IncrementRequest, KvError, KvExtensions, MemberLoad, PartReply, PartRequest, SpaceReply,
+    SpaceRequest, TraceRequest, TraceSplits, WaitReply, WaitRequest,
 };
-use rpc_core::rpc::Ctx;
+use rpc_core::rpc::{Ctx, Never};
 
 use super::Service;
 
@@ -19,6 +19,14 @@ impl KvExtensions for Service {
 
     async fn space(&self, ctx: Ctx, request: SpaceRequest) -> Result<SpaceReply, KvError> {
         Ok(self.space_for((&ctx).into(), request).await?)
+    }
+
+    async fn last_minute(&self, ctx: Ctx) -> Result<MemberLoad, KvError> {
+        Ok(self.last_minute_for((&ctx).into()).await?)
+    }
+
+    async fn trace_splits(&self, _ctx: Ctx, request: TraceRequest) -> Result<TraceSplits, Never> {
+        Ok(self.splits_of(request.trace).await)
     }
 
     async fn wait(&self, ctx: Ctx, request: WaitRequest) -> Result<Option<WaitReply>, KvError> {

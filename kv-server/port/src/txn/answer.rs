@@ -112,6 +112,17 @@ impl Listing {
 }
 
 impl Branch {
+    /// Returns the size in bytes of the keys that its ranges have yet to read.
+    #[doc(hidden)]
+    pub fn rest_size(&self) -> usize {
+        let size = |done: &Done| match done {
+            Done::Range(ranged) => ranged.keys.rest.as_ref().map_or(0, |rest| rest.size as usize),
+            Done::Put { .. } | Done::Delete { .. } => 0,
+            Done::Txn(nested) => nested.rest_size(),
+        };
+        self.results.iter().map(size).sum()
+    }
+
     /// Returns the sum of [`Listing::loaded_size`] for all lists.
     pub fn loaded_size(&self) -> usize {
         let size = |done: &Done| match done {

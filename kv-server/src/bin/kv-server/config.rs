@@ -14,6 +14,7 @@
 use std::net::SocketAddr;
 use std::num::NonZeroUsize;
 use std::path::PathBuf;
+use std::time::Duration;
 
 use kv_server::server::ServerConfig;
 use kv_server::size::SizeConfig;
@@ -220,6 +221,9 @@ pub(crate) struct RunArgs {
     /// again at SIGHUP.
     #[arg(long, value_name = "FILE")]
     pub(crate) quota_file: Option<String>,
+    /// Log reads and writes that take longer than this, at most one per second [default: 500ms]
+    #[arg(long, value_name = "TIME")]
+    pub(crate) slow_request: Option<String>,
     /// Hold the cluster at this format level, so that an upgrade can be rolled back
     #[arg(long, value_name = "N", allow_negative_numbers = true)]
     pub(crate) format_level_max: Option<String>,
@@ -289,6 +293,7 @@ pub(crate) struct RunConfig {
     /// Number of workers.
     pub(crate) threads: NonZeroUsize,
     pub(crate) history: HistoryConfig,
+    pub(crate) slow_request: Option<Duration>,
     pub(crate) backup: Option<BackupConfig>,
     /// Set if the members come from a pattern.
     pub(crate) size: Option<SizeConfig>,
@@ -413,6 +418,7 @@ impl RunConfig {
             memory,
             threads: settings.threads.get()?.unwrap_or_else(|| threads::available(memory)),
             history,
+            slow_request: settings.slow_request.get()?,
             backup,
             size,
             format_level_max,

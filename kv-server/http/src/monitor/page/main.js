@@ -2,7 +2,7 @@
 
 const POLL_MS = 2000;
 const ACCOUNT_POLL_MS = 10000;
-const views = { cluster: clusterView, keys: keysView, leases: leasesView, flows: flowsView };
+const views = { cluster: clusterView, keys: keysView, leases: leasesView, flows: flowsView, load: loadView };
 const place = { view: document.getElementById('view'), link: document.getElementById('link'), alarm: document.getElementById('alarm') };
 const known = { cluster: null, ready: 'ok', lost_at: null, is_changed: false };
 const keys_link = document.querySelector('nav a[href="#/keys"]');

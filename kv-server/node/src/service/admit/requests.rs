@@ -5,12 +5,13 @@
 use std::collections::BTreeMap;
 use std::sync::atomic::AtomicU64;
 use std::sync::{Mutex, MutexGuard, PoisonError};
-use std::time::Duration;
 
 use kv_client::api::{AuthChanged, Branch, Changed, FollowStatus, WriteReply};
 use kv_port::{Error, txn};
 use raft_node::measure::Histogram;
+use rpc_core::runtime::Instant;
 
+use super::recent::{Ended, LastMinute, Recent};
 use super::turns::AnswerSize;
 use crate::measure::{Method, WRITES};
 
@@ -25,44 +26,62 @@ pub(crate) struct Answer<'a> {
     pub(crate) txn_branch: Option<&'a txn::Branch>,
     /// Number of bytes that were read, for the admission of the client's next reads.
     pub(crate) size: usize,
+    /// Number of bytes that follow in further pages, which are no requests of their own.
+    pub(crate) rest_size: usize,
 }
 
 impl Answer<'_> {
     /// Answer that is not the outcome of a write.
-    pub(crate) const OK: Self = Self { code: "ok", revision: None, branch: None, txn_branch: None, size: 0 };
+    pub(crate) const OK: Self =
+        Self { code: "ok", revision: None, branch: None, txn_branch: None, size: 0, rest_size: 0 };
 }
 
 /// Requests since the start.
 #[derive(Default)]
 pub(crate) struct Requests {
     /// Each attempt of the port is a request here.
-    methods: Mutex<BTreeMap<&'static str, Method>>,
+    counted: Mutex<Counted>,
     /// Writes that have failed. Each counts once, however often the port has repeated it.
     pub(crate) failed_writes: AtomicU64,
 }
 
+/// Counts under one lock, so that a request takes no second one.
+#[derive(Default)]
+struct Counted {
+    methods: BTreeMap<&'static str, Method>,
+    recent: Recent,
+}
+
 impl Requests {
     /// Counts a request that was refused before any work.
-    pub(crate) fn refused(&self, method: &'static str, error: &Error) {
-        *self.lock().entry(method).or_default().codes.entry(error.code()).or_default() += 1;
+    pub(crate) fn refused(&self, method: &'static str, error: &Error, ended: &Ended<'_>) {
+        let mut counted = self.lock();
+        counted.recent.count(ended);
+        *counted.methods.entry(method).or_default().codes.entry(error.code()).or_default() += 1;
     }
 
     /// Counts a request that was served.
-    pub(crate) fn served(&self, method: &'static str, code: &'static str, time: Duration) {
-        let mut methods = self.lock();
-        let method = methods.entry(method).or_default();
+    pub(crate) fn served(&self, method: &'static str, code: &'static str, ended: &Ended<'_>) {
+        let mut counted = self.lock();
+        counted.recent.count(ended);
+        let method = counted.methods.entry(method).or_default();
         *method.codes.entry(code).or_default() += 1;
-        method.times.record(time);
+        method.times.record(ended.at - ended.started);
     }
 
     /// Returns the counts by method.
     pub(crate) fn read(&self) -> BTreeMap<&'static str, Method> {
-        self.lock().clone()
+        self.lock().methods.clone()
+    }
+
+    /// Returns the requests of the minute before `now`.
+    pub(crate) fn last_minute(&self, now: Instant) -> LastMinute {
+        self.lock().recent.read(now)
     }
 
     /// Returns the number of served reads and writes, and the distribution of their times, as counters.
     pub(crate) fn load(&self) -> Vec<(String, u64)> {
-        let methods = self.lock();
+        let methods = &self.lock().methods;
         let mut times = Histogram::default();
         let mut count = |names: &[&str]| -> u64 {
             let found = names.iter().filter_map(|name| methods.get(*name));
@@ -81,8 +100,8 @@ impl Requests {
         counters
     }
 
-    fn lock(&self) -> MutexGuard<'_, BTreeMap<&'static str, Method>> {
-        self.methods.lock().unwrap_or_else(PoisonError::into_inner)
+    fn lock(&self) -> MutexGuard<'_, Counted> {
+        self.counted.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -126,18 +145,31 @@ pub(crate) fn ordered(status: &FollowStatus) -> Answer<'static> {
 
 #[cfg(test)]
 mod tests {
+    use std::time::Duration;
+
     use kv_client::api::KvError;
 
     use super::*;
+    use crate::service::admit::operation::Operation;
+    use crate::service::admit::recent::Arrival;
 
     #[test]
     fn the_load_has_reads_and_writes_and_their_times() {
         let requests = Requests::default();
-        requests.served("get", Answer::OK.code, Duration::from_micros(100));
-        requests.served("commit", "committed", Duration::from_micros(3_000));
-        requests.served("write", "committed", Duration::from_secs(60));
-        requests.served("changes", Answer::OK.code, Duration::from_secs(2));
-        requests.refused("write", &KvError::NoQuorum.into());
+        let started = Instant::default();
+        let arrival = Arrival::new(started, ([127, 0, 0, 1], 9).into(), None, &Operation::Operate);
+        let after = |time: Duration| Ended {
+            arrival: &arrival,
+            started,
+            at: started + time,
+            is_refused: false,
+            read_size: 0,
+        };
+        requests.served("get", Answer::OK.code, &after(Duration::from_micros(100)));
+        requests.served("commit", "committed", &after(Duration::from_micros(3_000)));
+        requests.served("write", "committed", &after(Duration::from_secs(60)));
+        requests.served("changes", Answer::OK.code, &after(Duration::from_secs(2)));
+        requests.refused("write", &KvError::NoQuorum.into(), &after(Duration::ZERO));
         let load = requests.load();
         let load: Vec<_> = load.iter().map(|(name, count)| (name.as_str(), *count)).collect();
         assert_eq!(

@@ -232,7 +232,7 @@ fn member(member: MemberStatus) -> Member {
     }
 }
 
-fn microseconds(duration: std::time::Duration) -> u64 {
+pub(super) fn microseconds(duration: std::time::Duration) -> u64 {
     u64::try_from(duration.as_micros()).unwrap_or(u64::MAX)
 }
 

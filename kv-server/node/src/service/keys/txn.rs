@@ -280,7 +280,11 @@ fn removes_plain(running: &Running, txn: &Txn) -> bool {
 
 fn summary_of_read(settled: &Settled) -> Answer<'_> {
     match settled {
-        Ok(performed) => Answer { size: performed.branch.loaded_size(), ..Answer::OK },
+        Ok(performed) => Answer {
+            size: performed.branch.loaded_size(),
+            rest_size: performed.branch.rest_size(),
+            ..Answer::OK
+        },
         Err(TxnError::Compacted | TxnError::RevisionLost) => Answer { code: "compacted", ..Answer::OK },
         Err(_) => Answer { code: "rejected", ..Answer::OK },
     }

@@ -38,6 +38,7 @@ use crate::machine::{auth, compaction, follow};
 use crate::plant;
 use crate::replica::readiness;
 use crate::service::admit::admission::Client;
+use crate::service::admit::labels::Sender;
 
 /// Watches of one stream.
 pub(crate) struct Subscriber {
@@ -55,17 +56,17 @@ pub(crate) struct Subscriber {
 
 impl Subscriber {
     /// Creates a stream that checks the rights of its client.
-    pub(crate) fn new(hub: Arc<Hub>, client: Client, login: Login) -> Self {
-        Self::open(hub, client, login, Division::Revisions)
+    pub(crate) fn new(hub: Arc<Hub>, client: Client, sender: Sender, login: Login) -> Self {
+        Self::open(hub, client, sender, login, Division::Revisions)
     }
 
     /// Creates the stream of a call over UDP. The call checks the rights itself.
-    pub(crate) fn of_call(hub: Arc<Hub>, client: Client) -> Self {
-        Self::open(hub, client, Caller::Root.into(), Division::Answers)
+    pub(crate) fn of_call(hub: Arc<Hub>, client: Client, sender: Sender) -> Self {
+        Self::open(hub, client, sender, Caller::Root.into(), Division::Answers)
     }
 
-    fn open(hub: Arc<Hub>, client: Client, login: Login, division: Division) -> Self {
-        let stream = hub.registry().open_stream(login.caller != Caller::Root, division);
+    fn open(hub: Arc<Hub>, client: Client, sender: Sender, login: Login, division: Division) -> Self {
+        let stream = hub.registry().open_stream(sender, login.caller != Caller::Root, division);
         Self { hub, stream, client, login, unfinished: None, reported: None, pause: None }
     }
 

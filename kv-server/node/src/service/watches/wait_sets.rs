@@ -6,6 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::future::poll_fn;
 use std::net::SocketAddr;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
@@ -20,7 +21,9 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot};
 use super::subscriptions::Subscriber;
 use super::watch::poll::FULL;
 use crate::machine::levels::LEVEL_VERSIONS;
+use crate::service::admit::labels::Sender;
 use crate::service::admit::operation::Operation;
+use crate::service::admit::origin::Origin;
 use crate::service::keys::read::reach;
 use crate::service::{Running, Service};
 
@@ -36,11 +39,17 @@ pub(crate) struct WaitSets {
     calls: Mutex<BTreeMap<SetName, mpsc::Sender<Call>>>,
     /// Places for the ranges of all sets.
     places: Arc<Semaphore>,
+    /// Number of ranges in all sets. A long one takes several places.
+    range_count: AtomicU64,
 }
 
 impl Default for WaitSets {
     fn default() -> Self {
-        Self { calls: Mutex::default(), places: Arc::new(Semaphore::new(raft_node::host::WATCHES_MAX)) }
+        Self {
+            calls: Mutex::default(),
+            places: Arc::new(Semaphore::new(raft_node::host::WATCHES_MAX)),
+            range_count: AtomicU64::new(0),
+        }
     }
 }
 
@@ -67,6 +76,11 @@ struct Call {
 }
 
 impl Service {
+    /// Returns the number of ranges in all wait sets.
+    pub(crate) fn awaited_count(&self) -> u64 {
+        self.wait_sets.range_count.load(Ordering::Relaxed)
+    }
+
     /// Changes a set, or waits for it.
     pub(crate) async fn serve_wait(
         &self,
@@ -122,13 +136,14 @@ impl Service {
 
     fn open_set(&self, ctx: &Ctx, running: &Running, name: SetName) -> Result<mpsc::Sender<Call>, KvError> {
         let client = self.client(ctx.into(), &name.login);
+        let owner = Sender::new(Some(&name.login), Origin::Call(ctx).client_address());
         let (sender, calls) = mpsc::channel(CALLS_MAX);
         let set = WaitSet {
             running: running.clone(),
-            places: Arc::clone(&self.wait_sets.places),
+            sets: Arc::clone(&self.wait_sets),
             cluster: running.lineage()?,
             version: 0,
-            subscriber: Subscriber::new(Arc::clone(self.hub(running)), client, name.login.clone()),
+            subscriber: Subscriber::new(Arc::clone(self.hub(running)), client, owner, name.login.clone()),
             ranges: BTreeMap::new(),
             ready: BTreeSet::new(),
         };
@@ -147,12 +162,18 @@ impl Service {
 /// One set. Each of its `ranges` is either `ready` or a watch of the `subscriber`.
 struct WaitSet {
     running: Running,
-    places: Arc<Semaphore>,
+    sets: Arc<WaitSets>,
     cluster: u128,
     version: u64,
     subscriber: Subscriber,
     ranges: BTreeMap<u64, OwnedSemaphorePermit>,
     ready: BTreeSet<u64>,
+}
+
+impl Drop for WaitSet {
+    fn drop(&mut self) {
+        self.sets.range_count.fetch_sub(self.ranges.len() as u64, Ordering::Relaxed);
+    }
 }
 
 impl WaitSet {
@@ -202,8 +223,9 @@ impl WaitSet {
             // A faulty client could give an id twice.
             self.remove(range.id);
             let size = range.keys.from.len() + range.keys.to.as_ref().map_or(0, Bytes::len);
-            let places = Arc::clone(&self.places).try_acquire_many_owned((1 + size / PLACE_SIZE) as u32);
+            let places = Arc::clone(&self.sets.places).try_acquire_many_owned((1 + size / PLACE_SIZE) as u32);
             self.ranges.insert(range.id, places.map_err(|_| FULL)?);
+            self.sets.range_count.fetch_add(1, Ordering::Relaxed);
             if self.watch(&range).is_err() {
                 self.ready.insert(range.id);
             }
@@ -237,7 +259,11 @@ impl WaitSet {
     }
 
     fn remove(&mut self, id: u64) {
-        if self.ranges.remove(&id).is_some() && !self.ready.remove(&id) {
+        if self.ranges.remove(&id).is_none() {
+            return;
+        }
+        self.sets.range_count.fetch_sub(1, Ordering::Relaxed);
+        if !self.ready.remove(&id) {
             self.subscriber.remove(id.cast_signed());
         }
     }

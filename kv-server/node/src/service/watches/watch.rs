@@ -13,6 +13,7 @@ use rpc_core::rpc::Ctx;
 
 pub(crate) use self::poll::{Found, IfLarge, LongPoll};
 use super::subscriptions::{Changed, Hub, Subscriber};
+use crate::service::admit::labels::Sender;
 use crate::service::admit::operation::Operation;
 use crate::service::admit::origin::Origin;
 use crate::service::admit::turns::AnswerSize;
@@ -84,6 +85,7 @@ impl Service {
             service: self,
             running: admitted.running,
             client: self.client(origin, &admitted.access.login),
+            sender: admitted.arrival.sender,
             // The keys of the request keep the memory of the whole received datagram.
             keys: KeyRange {
                 from: Bytes::copy_from_slice(from),
@@ -98,8 +100,10 @@ impl Service {
 
     /// Returns a stream without watches for a client of the port.
     pub(crate) fn subscriber(&self, running: &Running, asker: &Asker) -> Subscriber {
-        let client = self.client(Origin::Port { asker, deadline: self.runtime.now() }, &asker.login);
-        Subscriber::new(Arc::clone(self.hub(running)), client, asker.login.clone())
+        let origin = Origin::Port { asker, deadline: self.runtime.now() };
+        let client = self.client(origin, &asker.login);
+        let sender = Sender::new(Some(&asker.login), origin.client_address());
+        Subscriber::new(Arc::clone(self.hub(running)), client, sender, asker.login.clone())
     }
 
     pub(super) fn hub(&self, running: &Running) -> &Arc<Hub> {

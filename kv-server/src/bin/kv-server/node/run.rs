@@ -256,6 +256,7 @@ fn options_of(runtime: &Runtime, config: &RunConfig, console: &Console, http: Op
         http_url,
         memory: config.memory,
         prefix_quotas: config.quota_file.as_ref().map(|file| file.quotas.clone()).unwrap_or_default(),
+        slow_request: config.slow_request,
         history_size_max: config.history.size_max,
         history_age_ms_max: config.history.age_ms_max,
         sources: Some(Arc::new(Machine { runtime: runtime.clone(), folder: config.data.clone() })),

@@ -20,6 +20,7 @@ use super::registry::Registry;
 use crate::machine::{KvMachine, auth, follow};
 use crate::plant;
 use crate::service::admit::admission::Admission;
+use crate::service::admit::labels::Sender;
 
 /// Shared state of all subscriptions of a node.
 pub(crate) struct Hub {
@@ -47,6 +48,11 @@ impl Hub {
 
     pub(super) fn registry(&self) -> MutexGuard<'_, Registry> {
         self.registry.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Returns the number of watches of each client: long polls, ranges of wait sets, and those of the port's streams.
+    pub(crate) fn watch_counts(&self) -> BTreeMap<Sender, u64> {
+        self.registry().watch_counts()
     }
 
     /// Starts the task.

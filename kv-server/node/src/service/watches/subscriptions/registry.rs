@@ -16,6 +16,7 @@ use raft_node::host::{Pin, RangeIndex};
 use super::pages::{Division, Feed, Wanted};
 use crate::machine::rows_of;
 use crate::plant;
+use crate::service::admit::labels::Sender;
 
 /// Watches of all streams.
 ///
@@ -83,6 +84,8 @@ struct Group {
 
 #[derive(Default)]
 struct Stream {
+    /// Client under which its watches are counted.
+    sender: Option<Sender>,
     /// The client's rights can change.
     has_rights: bool,
     division: Division,
@@ -151,10 +154,26 @@ impl Registry {
     }
 
     /// Adds a stream, and returns its number.
-    pub(super) fn open_stream(&mut self, has_rights: bool, division: Division) -> u64 {
+    pub(super) fn open_stream(&mut self, sender: Sender, has_rights: bool, division: Division) -> u64 {
         self.last_number += 1;
-        self.streams.insert(self.last_number, Stream { has_rights, division, ..Stream::default() });
+        self.streams.insert(
+            self.last_number,
+            Stream { sender: Some(sender), has_rights, division, ..Stream::default() },
+        );
         self.last_number
+    }
+
+    /// Returns the number of watches of each client that has any.
+    pub(super) fn watch_counts(&self) -> BTreeMap<Sender, u64> {
+        let mut counts: BTreeMap<Sender, u64> = BTreeMap::new();
+        for stream in self.streams.values() {
+            if let Some(sender) = stream.sender
+                && !stream.watches.is_empty()
+            {
+                *counts.entry(sender).or_default() += stream.watches.len() as u64;
+            }
+        }
+        counts
     }
 
     /// Removes a stream with its watches.

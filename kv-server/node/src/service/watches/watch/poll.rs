@@ -11,6 +11,7 @@ use raft_node::machine::VersionsRead;
 use rpc_core::runtime::{Instant, Runtime};
 
 use crate::service::admit::admission::Client;
+use crate::service::admit::labels::Sender;
 use crate::service::watches::subscriptions::{Changed, Source, Subscriber};
 use crate::service::{Running, Service};
 
@@ -19,6 +20,7 @@ pub(crate) struct LongPoll<'a> {
     pub(crate) service: &'a Service,
     pub(crate) running: &'a Running,
     pub(super) client: Client,
+    pub(super) sender: Sender,
     pub(crate) keys: KeyRange,
     pub(crate) from: Position,
     pub(crate) previous: bool,
@@ -83,7 +85,7 @@ impl LongPoll<'_> {
         let Self { service, running, .. } = *self;
         let _place = service.long_polls.try_acquire().map_err(|_| FULL)?;
         let hub = service.hub(running);
-        let mut subscriber = Subscriber::of_call(Arc::clone(hub), self.client);
+        let mut subscriber = Subscriber::of_call(Arc::clone(hub), self.client, self.sender);
         let selection = Selection { previous: self.previous, ..Selection::default() };
         subscriber.add_from(ID, &self.keys, selection, self.from)?;
         tokio::select! {

@@ -1,0 +1,27 @@
+//! `/top` and `/slow`: the reports of the commands with these names.
+
+use hyper::StatusCode;
+
+use super::outcome::refused;
+use super::query::Parameters;
+use crate::request::gateway::Gateway;
+use crate::request::reply::{self, HttpReply};
+
+/// Returns whether a path belongs to this module.
+pub(super) fn has(path: &str) -> bool {
+    matches!(path, "/top" | "/slow")
+}
+
+/// Serves a request.
+pub(super) async fn serve(
+    gateway: &Gateway,
+    path: &str,
+    parameters: Parameters,
+) -> Result<HttpReply, String> {
+    parameters.finish()?;
+    Ok(match gateway.node.cluster_load(gateway.asker()).await {
+        Ok(load) if path == "/top" => reply::json(StatusCode::OK, &load.top()),
+        Ok(load) => reply::json(StatusCode::OK, &load.slow()),
+        Err(refusal) => refused(&refusal),
+    })
+}

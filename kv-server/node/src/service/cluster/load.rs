@@ -1,0 +1,81 @@
+//! Answers about this node's load and times, for `top`, `slow` and `trace`.
+
+use kv_client::api::{ClientLoad, MemberLoad, MemberTimes, RoundTrip, Timing, TraceSplit, TraceSplits};
+use kv_client::load::{busiest_clients, busiest_prefixes};
+use kv_port::Error;
+use raft_node::Node;
+use raft_node::minute::Summary;
+use raft_node::timings::Stage;
+
+use super::admin::microseconds;
+use crate::machine::KvMachine;
+use crate::service::Service;
+use crate::service::admit::origin::Origin;
+use crate::service::admit::recent::LastMinute;
+
+/// Maximum number of clients, and of prefixes, in an answer. A report shows fewer, so its sums rarely lack a member's part.
+const ROWS_MAX: usize = 100;
+
+impl Service {
+    /// Returns the last minute of this node to an operator.
+    pub(crate) async fn last_minute_for(&self, origin: Origin<'_>) -> Result<MemberLoad, Error> {
+        // The question is not counted, so that watching the load adds none.
+        self.check_operator(origin).await?;
+        let node = &self.running.wait().await.node;
+        let minute = self.requests.last_minute(self.runtime.now());
+        let times = times(node, &minute);
+        let hub = self.hub.get().cloned();
+
+        let report = async move {
+            let watches = hub.map(|hub| hub.watch_counts()).unwrap_or_default();
+            let watchers = watches.into_iter().map(|(sender, watches)| ClientLoad {
+                client: sender.to_string(),
+                watches,
+                ..ClientLoad::default()
+            });
+            let clients = busiest_clients(minute.clients().chain(watchers), ROWS_MAX);
+            let prefixes = busiest_prefixes(minute.prefixes(), ROWS_MAX);
+            Ok(MemberLoad { clients, prefixes, total: minute.total(), times })
+        };
+        self.aside(report).await
+    }
+
+    /// Returns the parts of the proposals in a trace.
+    pub(crate) async fn splits_of(&self, trace: u128) -> TraceSplits {
+        let traced = self.running.wait().await.node.timings().of_trace(trace);
+        let splits = traced.into_iter().map(|traced| TraceSplit {
+            call: traced.call,
+            append_us: microseconds(traced.split.append),
+            majority_us: microseconds(traced.split.majority),
+            apply_us: microseconds(traced.split.apply),
+        });
+        TraceSplits { splits: splits.collect() }
+    }
+}
+
+fn times(node: &Node<KvMachine>, minute: &LastMinute) -> MemberTimes {
+    let status = node.status();
+    let own = status.members.iter().find(|member| member.id == status.id);
+    let leader = status.leader.as_ref().is_some_and(|leader| leader.id == status.id);
+    // Followers rarely call each other, so their estimates are old.
+    let trips = leader.then(|| node.member_round_trips()).into_iter().flatten();
+    let stage = |stage| timing(node.timings().summary(stage));
+    MemberTimes {
+        id: status.id,
+        address: own.map(|member| member.address.clone()).unwrap_or_default(),
+        leader,
+        read: timing(minute.reads),
+        write: timing(minute.writes),
+        admission: timing(minute.admissions),
+        forward: stage(Stage::Forward),
+        sync: stage(Stage::Sync),
+        apply: stage(Stage::Apply),
+        processor: stage(Stage::Lateness),
+        stalled_us: node.condition().stalled_for.map_or(0, microseconds),
+        round_trips: trips.map(|(to, time)| RoundTrip { to, time_us: microseconds(time) }).collect(),
+    }
+}
+
+fn timing(summary: Summary) -> Timing {
+    Timing { count: summary.count, mean_us: microseconds(summary.mean), max_us: microseconds(summary.max) }
+}
