@@ -208,6 +208,7 @@ impl Refusal {
     pub fn code(&self) -> &'static str {
         match self {
             Self::Unreachable { .. } => "unreachable",
+            Self::Node(error) if Denial::of(error) == Some(Denial::Increment) => "rejected",
             Self::Node(error) => match error {
                 KvError::NotLeader { .. } => "not_leader",
                 KvError::NoQuorum => "no_quorum",

@@ -15,5 +15,5 @@ def test_an_increment_prints_its_value_or_changes_nothing(rig: Rig) -> None:
     once = '{"if": [{"key": "text", "absent": true}], "put": {"text": "x"}, "increment": {"n": 10, "m": 1}}'
     assert cluster.kv("txn", "--output=json", stdin=once).json()["incremented"] == {"m": 1, "n": 8}
     cluster.kv("txn", stdin=once, code=4)
-    cluster.kv("txn", stdin='{"increment": {"n": 1, "text": 1}}', code=7, says="not committed")
+    cluster.kv("txn", stdin='{"increment": {"n": 1, "text": 1}}', code=1, says="not committed")
     cluster.kv("get", "n", matches="^8$")

@@ -29,6 +29,8 @@ pub enum Denial<'a> {
     SilentSource,
     /// The token of the write was used for a different write, so that no attempt of this one has an effect.
     TokenUsed,
+    /// An increment has found no number, or would overflow. Programs see this as `rejected`, because no right is missing.
+    Increment,
     /// The reason is only for people.
     Other,
 }
@@ -44,6 +46,8 @@ impl<'a> Denial<'a> {
     pub const OLDER_NODE: &'static str = "the node runs an older version, which does not have this request";
     /// Sentence of [`Denial::TokenUsed`].
     pub const TOKEN_USED: &'static str = "the token belongs to a different write";
+    /// Beginning of [`Denial::Increment`].
+    pub const INCREMENT: &'static str = "cannot increment";
     /// Words within the sentence of [`Denial::SilentSource`].
     pub const SILENT_SOURCE: &'static str = "no answer over UDP";
 
@@ -78,6 +82,7 @@ impl<'a> Denial<'a> {
             Self::TOKEN_USED => Self::TokenUsed,
             Self::OLDER_NODE => Self::OlderNode,
             _ if reason.starts_with(Self::TOO_MANY_KEYS) => Self::TooManyKeys,
+            _ if reason.starts_with(Self::INCREMENT) => Self::Increment,
             _ if reason.contains(Self::SILENT_SOURCE) => Self::SilentSource,
             _ => Self::Other,
         }

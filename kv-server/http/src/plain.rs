@@ -268,7 +268,7 @@ async fn increment(
     let by = by
         .trim_start()
         .parse()
-        .map_err(|_| format!("`increment={by}`: give a whole number, such as 1 or -5"))?;
+        .map_err(|_| format!("`increment={by}`: give a 64-bit integer, such as 1 or -5"))?;
     parameters.finish()?;
 
     let transaction = Transaction { when: conditions(&parts.headers, &key)?, ..Transaction::default() };

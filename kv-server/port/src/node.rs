@@ -172,8 +172,7 @@ pub trait Node: Send + Sync {
     /// rejection by the state machine is a [`WriteError::Refused`].
     fn commit(&self, asker: Asker, commit: Commit) -> Written<CommitReply>;
 
-    /// As [`Node::commit`], with the new values of the increments. A value that cannot be incremented gives
-    /// [`CommitReply::Rejected`].
+    /// As [`Node::commit`], with the new values of the increments.
     fn increment(&self, asker: Asker, commit: Commit) -> Written<(CommitReply, Vec<i64>)>;
 
     /// Returns the name of a write of unknown outcome as its client gets it.

@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-use kv_client::api::KvError;
+use kv_client::api::{Denial, KvError};
 use kv_client::{Reason, Refusal};
 
 use super::output;
@@ -90,6 +90,7 @@ impl Exit {
                 | KvError::EmptyKey
                 | KvError::DiskFull { .. },
             ) => Self::Limit,
+            Refusal::Node(error) if Denial::of(error) == Some(Denial::Increment) => Self::Failure,
             Refusal::Node(KvError::Denied { .. }) => Self::Denied,
             Refusal::Node(KvError::Disk { .. }) => Self::Failure,
             Refusal::Node(_) | Refusal::Unreachable { .. } => Self::NotApplied,

@@ -58,7 +58,7 @@ fn parse(text: &str) -> anyhow::Result<Request> {
     }
     let TxnFile { r#if: conditions, put: Pairs(put), delete, .. } = content;
     if conditions.is_empty() && put.is_empty() && delete.is_empty() {
-        bail!("the transaction is empty: it needs `if`, `put` or `delete`");
+        bail!("the transaction is empty: it needs `if`, `put`, `delete`, `increment` or `then`");
     }
     let mut txn = api::Txn::default();
     for Object(Condition { key, value, rev, absent, .. }) in conditions {
@@ -110,7 +110,7 @@ mod tests {
     #[test]
     fn a_transaction_that_makes_no_sense_is_refused() {
         let table = [
-            ("", "the transaction is empty: it needs `if`, `put` or `delete`"),
+            ("", "the transaction is empty: it needs `if`, `put`, `delete`, `increment` or `then`"),
             ("{}", "the transaction is empty"),
             (r#"{"put":{}}"#, "the transaction is empty"),
             ("[]", "expected an object"),

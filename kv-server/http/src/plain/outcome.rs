@@ -3,7 +3,7 @@
 
 use hyper::StatusCode;
 use hyper::header::{HeaderName, HeaderValue, RETRY_AFTER};
-use kv_client::api::{CommitReply, KvError, Resolved, Unknowable, WriteReply};
+use kv_client::api::{CommitReply, Denial, KvError, Resolved, Unknowable, WriteReply};
 use kv_client::{CommitOutcome, Outcome, Reason, Refusal, Token};
 use kv_port::{Error, WriteError};
 use serde::Serialize;
@@ -81,12 +81,6 @@ pub(super) fn incremented(
                 ..Written::default()
             };
             settled(StatusCode::OK, &written)
-        }
-        Ok((rejected @ CommitReply::Rejected { .. }, _)) => {
-            // The value is in the way, and no right is missing.
-            let mut reply = written(Ok(rejected), name);
-            *reply.status_mut() = StatusCode::CONFLICT;
-            reply
         }
         other => written(other.map(|(reply, _)| reply), name),
     }
@@ -222,6 +216,7 @@ fn status_of(refusal: &Refusal) -> StatusCode {
     match refusal {
         Refusal::Node(KvError::TooLarge { .. }) => StatusCode::PAYLOAD_TOO_LARGE,
         Refusal::Node(KvError::EmptyKey | KvError::TooManyKeys { .. }) => StatusCode::BAD_REQUEST,
+        Refusal::Node(error) if Denial::of(error) == Some(Denial::Increment) => StatusCode::BAD_REQUEST,
         Refusal::Node(KvError::Denied { .. }) => StatusCode::FORBIDDEN,
         Refusal::Node(KvError::Compacted { .. }) => StatusCode::GONE,
         Refusal::Node(KvError::DiskFull { .. }) => StatusCode::INSUFFICIENT_STORAGE,

@@ -266,6 +266,7 @@ fn a_post_increments_a_number() {
 
         port.plain("PUT", "/kv/n", "text").await;
         let refused = port.plain("POST", "/kv/n?increment=1", "").await;
-        assert_eq!((refused.status.as_u16(), refused.header("kv-outcome")), (409, "not_committed"));
+        assert_eq!((refused.status.as_u16(), refused.header("kv-outcome")), (400, "not_committed"));
+        assert_eq!(refused.json()["reason"], "rejected");
     });
 }

@@ -47,13 +47,10 @@ impl Settled {
         }
     }
 
-    /// Returns the outcome with an error for a rejection, unless that is due to the value of a key.
+    /// Returns the outcome with an error for a rejection.
     pub(crate) fn into_result(self) -> Result<CommitReply, Error> {
         match self {
             Self::Answered(reply, _) => Ok(reply),
-            Self::Rejected { rejection: Rejection::NotANumber | Rejection::Overflow, .. } => {
-                Ok(self.into_reply())
-            }
             Self::Rejected { rejection, .. } => Err(error(rejection)),
         }
     }
@@ -201,8 +198,10 @@ pub(crate) fn sentence(refused: Rejection) -> String {
         Rejection::FutureRevision => "a range asks for a revision that does not exist yet".to_owned(),
         Rejection::KeepsTooMuch => "the values that the puts keep are too large together".to_owned(),
         Rejection::TooManyRanges => "too many deletes name a range".to_owned(),
-        Rejection::NotANumber => "the value to increment is not a decimal 64-bit integer (without spaces or a line break)".to_owned(),
-        Rejection::Overflow => "the increment would overflow a signed 64-bit integer".to_owned(),
+        Rejection::NotANumber => {
+            format!("{}: the value is not a decimal 64-bit integer without spaces or a line break", Denial::INCREMENT)
+        }
+        Rejection::Overflow => format!("{}: the sum would overflow a signed 64-bit integer", Denial::INCREMENT),
         Rejection::Outpaced => "the compared keys change faster than they can be compared".to_owned(),
     }
 }
