@@ -637,6 +637,7 @@ class TestPage:
         expect(page.locator(".list .space")).to_have_text(["2 keys, 2.0 KiB", "1 key, 4 B"])
         port.put([(b"c/1", b"xyz")])
         expect(page.locator(".list .space").last).to_have_text("1 key, 6 B, history 4 B")
+        page.screenshot(path=self.rig.folder / "folders.png")
         page.get_by_role("link", name="a/", exact=True).click()
         expect(page.locator(".list .space")).to_have_text(["1 key, 1.0 KiB"])
         page.set_viewport_size({"width": 390, "height": 844})

@@ -55,6 +55,8 @@ fn a_slow_disk_is_named_at_the_leader_and_at_a_follower() {
         on_cluster(2, 3, move |cluster: Cluster| async move {
             let leader = cluster.leader(&ALL).await;
             let slow = if at_leader { leader } else { others(leader)[0] };
+            // The fault is new, so the mean of the minute hardly shows it.
+            cluster.clock.sleep(Duration::from_secs(50)).await;
             cluster.set_sync_time(slow, SLOW_SYNC);
             assert_blamed(&cluster, Some((slow, Cause::Disk))).await;
         });

@@ -41,7 +41,11 @@ impl<T: Default> Minute<T> {
 
 /// Durations of one kind in the last minute.
 #[derive(Debug, Default)]
-pub struct Durations(Minute<Sum>);
+pub struct Durations {
+    sums: Minute<Sum>,
+    /// Latest durations, the newest last.
+    latest: [Duration; 3],
+}
 
 #[derive(Debug, Default)]
 struct Sum {
@@ -59,28 +63,34 @@ pub struct Summary {
     pub mean: Duration,
     /// Longest duration.
     pub max: Duration,
+    /// Shortest of the last three durations, or zero. It shows a new fault before the mean does, and no single outlier.
+    pub latest: Duration,
 }
 
 impl Durations {
     /// Adds the duration of something that has ended at `now`.
     pub fn record(&mut self, now: Instant, time: Duration) {
-        let sum = self.0.at(now);
+        let sum = self.sums.at(now);
         sum.count += 1;
         sum.total += time;
         sum.max = sum.max.max(time);
+        self.latest = [self.latest[1], self.latest[2], time];
     }
 
     /// Returns the summary of the minute before `now`.
     pub fn summary(&self, now: Instant) -> Summary {
         let mut summary = Summary::default();
         let mut windows = 0_u32;
-        for sum in self.0.windows(now).filter(|sum| sum.count > 0) {
+        for sum in self.sums.windows(now).filter(|sum| sum.count > 0) {
             windows += 1;
             summary.count += u64::from(sum.count);
             summary.mean += sum.total / sum.count;
             summary.max = summary.max.max(sum.max);
         }
         summary.mean /= windows.max(1);
+        if summary.count >= self.latest.len() as u64 {
+            summary.latest = self.latest.into_iter().min().unwrap_or_default();
+        }
         summary
     }
 }
@@ -98,9 +108,9 @@ mod tests {
             times.record(at(5), ms(2));
         }
         times.record(at(15), ms(100));
-        assert_eq!(times.summary(at(59)), Summary { count: 100, mean: ms(51), max: ms(100) });
+        assert_eq!(times.summary(at(59)), Summary { count: 100, mean: ms(51), max: ms(100), latest: ms(2) });
 
         times.record(at(65), ms(4));
-        assert_eq!(times.summary(at(70)), Summary { count: 1, mean: ms(4), max: ms(4) });
+        assert_eq!(times.summary(at(70)), Summary { count: 1, mean: ms(4), max: ms(4), latest: ms(0) });
     }
 }

@@ -105,6 +105,8 @@ pub struct Timing {
     pub mean_us: u64,
     /// Longest duration.
     pub max_us: u64,
+    /// Shortest of the last three times, or 0.
+    pub latest_us: u64,
 }
 
 /// Round trip from the leader to a member.

@@ -50,7 +50,7 @@ pub(super) fn diagnose(members: &[MemberTimes], missing: &[&str]) -> Diagnosis {
     let mut suspects = Vec::new();
     for member in members {
         let stages = [
-            (Cause::Disk, member.sync.mean_us.max(member.stalled_us)),
+            (Cause::Disk, member.sync.mean_us.max(member.sync.latest_us).max(member.stalled_us)),
             (Cause::Processor, member.processor.mean_us),
             (Cause::Apply, member.apply.mean_us),
             (Cause::Load, member.admission.mean_us),
@@ -59,9 +59,19 @@ pub(super) fn diagnose(members: &[MemberTimes], missing: &[&str]) -> Diagnosis {
         suspects.extend(slowest_link(member, members));
     }
 
-    let worst = suspects.into_iter().filter(Suspect::is_slow).max_by_key(Suspect::rank);
+    suspects.retain(Suspect::is_slow);
+    let worst = suspects.iter().max_by_key(|suspect| suspect.rank());
     let message = match &worst {
-        Some(suspect) => suspect.sentence(),
+        Some(worst) => {
+            let is_alike =
+                |other: &&Suspect<'_>| other.cause == worst.cause && other.time_us >= worst.time_us / 2;
+            match suspects.iter().filter(is_alike).count() {
+                1 => format!("{}.", worst.finding()),
+                count => {
+                    format!("{}; {count} of {} members have this problem.", worst.finding(), members.len())
+                }
+            }
+        }
         None if missing.is_empty() => "No member is slow.".to_owned(),
         None => {
             format!("No member that answered is slow, but the times of {} are unknown.", missing.join(", "))
@@ -104,7 +114,7 @@ impl Suspect<'_> {
         }
     }
 
-    fn sentence(&self) -> String {
+    fn finding(&self) -> String {
         let MemberTimes { id, address, leader, .. } = self.member;
         let role = if *leader { ", the leader," } else { "" };
         let finding = match self.cause {
@@ -114,7 +124,7 @@ impl Suspect<'_> {
             Cause::Apply => "applies writes slowly: a round takes",
             Cause::Load => "is overloaded: the wait for admission takes",
         };
-        format!("Node {id} at {address}{role} {finding} {} ms.", self.time_us / 1_000)
+        format!("Node {id} at {address}{role} {finding} {} ms", self.time_us / 1_000)
     }
 }
 
@@ -133,6 +143,12 @@ mod tests {
         assert_eq!(
             diagnose(&members, &[]).message,
             "Node 2 at kv2:7301 has a slow disk: a sync takes 80 ms."
+        );
+
+        members[0].sync.latest_us = 90_000;
+        assert_eq!(
+            diagnose(&members, &[]).message,
+            "Node 1 at kv1:7301 has a slow disk: a sync takes 90 ms; 2 of 2 members have this problem."
         );
     }
 }

@@ -77,5 +77,10 @@ fn times(node: &Node<KvMachine>, minute: &LastMinute) -> MemberTimes {
 }
 
 fn timing(summary: Summary) -> Timing {
-    Timing { count: summary.count, mean_us: microseconds(summary.mean), max_us: microseconds(summary.max) }
+    Timing {
+        count: summary.count,
+        mean_us: microseconds(summary.mean),
+        max_us: microseconds(summary.max),
+        latest_us: microseconds(summary.latest),
+    }
 }
