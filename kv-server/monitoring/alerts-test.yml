@@ -378,11 +378,12 @@ tests:
           - { labels: '{alertname="KvCertificateExpiring", job="kv-etcd", instance="a", file="http_tls_cert"}', value: 1 }
           - { labels: '{alertname="KvCertificateExpired", job="kv-etcd", instance="a", file="http_tls_cert"}', value: 1 }
 
-  - name: a prefix approaches its quota
+  - name: a prefix and the index approach their limits
     interval: 1m
     input_series:
       - { series: 'up{job="kv-etcd", instance="a"}', values: '1x60' }
       - { series: 'kv_ready{job="kv-etcd", instance="a"}', values: '1x60' }
+      - { series: 'kv_index_used_ratio{job="kv-etcd", instance="a"}', values: '0.7x20 0.9x40' }
       - { series: 'kv_quota_used_ratio{job="kv-etcd", instance="a", prefix="app/", resource="keys"}', values: '0.7x20 0.9x40' }
       - { series: 'kv_quota_used_ratio{job="kv-etcd", instance="a", prefix="app/", resource="bytes"}', values: '0.1x60' }
     promql_expr_test:
@@ -392,6 +393,7 @@ tests:
       - expr: *firing
         eval_time: 30m
         exp_samples:
+          - { labels: '{alertname="KvIndexAlmostFull", job="kv-etcd", instance="a"}', value: 1 }
           - { labels: '{alertname="KvQuotaAlmostFull", job="kv-etcd", prefix="app/", resource="keys"}', value: 1 }
 
   - name: a stuck flow, and an update that is not finished

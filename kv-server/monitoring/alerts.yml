@@ -123,6 +123,14 @@ groups:
           summary: "The disk of {{ $labels.instance }} is full."
           description: The node refuses writes that need space. Enlarge the volume or delete keys.
 
+      - alert: KvIndexAlmostFull
+        expr: kv_index_used_ratio{job=~".*kv-etcd.*"} > 0.8
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: "The index of {{ $labels.instance }} uses more than 80% of its memory."
+          description: Run `kv-client du`. Delete keys or give the nodes more memory before new keys are refused.
+
       - alert: KvQuotaAlmostFull
         expr: max by (job, namespace, prefix, resource) (kv_quota_used_ratio{job=~".*kv-etcd.*"}) > 0.8
         for: 5m

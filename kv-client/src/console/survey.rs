@@ -32,6 +32,11 @@ impl<'a> Survey<'a> {
         clusters
     }
 
+    /// Returns the used share of the fullest index. Above 100, that node refuses new keys.
+    pub fn index_percent(&self) -> u64 {
+        self.statuses().filter_map(|status| counter(status, INDEX_PERCENT)).max().unwrap_or(0)
+    }
+
     /// Judges a cluster whose leader has a quorum. Members without a vote do not count.
     pub fn judge(&self, leader: &Status, learners: &[Learner], names: Names<'_>) -> Verdict {
         let voters: Vec<&Member> = leader.members.iter().filter(|member| member.voter).collect();
@@ -57,6 +62,9 @@ impl<'a> Survey<'a> {
         }
         if counter(leader, "alarms").is_some() {
             problems.push("an alarm stops writes: see `etcdctl alarm list`".to_owned());
+        }
+        if self.index_percent() > 100 {
+            problems.push("a full index refuses new keys: see `kv-client du`".to_owned());
         }
         if self.clusters().len() > 1 {
             problems.push("nodes of different clusters answered".to_owned());
@@ -217,6 +225,8 @@ pub fn unreached_voter(id: u64) -> String {
 pub const DISK_STALLED_MS: &str = "disk_stalled_ms";
 /// Counter that a node has while its disk is full.
 pub const DISK_FULL: &str = "disk_full";
+/// Counter with the used share of the memory for the index.
+pub const INDEX_PERCENT: &str = "index_used_percent";
 /// Counter with the log index that every member should have stored by now.
 pub const DUE_INDEX: &str = "log_due_index";
 

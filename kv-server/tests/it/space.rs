@@ -5,6 +5,7 @@ use std::time::Duration;
 use kv_client::api::{
     Access, Attach, Caller, Condition, KeyRange, Operation, SpaceRequest, SpaceUse, Transaction,
 };
+use kv_client::survey::Survey;
 use kv_client::{Client, Lock, Outcome};
 use kv_port::txn::{Op, Put, Txn};
 use kv_port::{Asker, Node};
@@ -158,6 +159,9 @@ fn a_full_index_takes_overwrites_and_locks_but_no_other_keys() {
         }
 
         assert_refused(client.put("new", "").await, "of memory");
+        let status = cluster.status(cluster.leader(&ALL).await).await.unwrap();
+        let verdict = Survey::new([&status]).judge(&status, &[], &|id| id.to_string());
+        assert!(verdict.reason.contains("a full index"), "{verdict:?}");
         let lease = client.grant(Duration::from_secs(60)).await.unwrap();
         let leased = Operation::put_with("job/x", "", Attach::To(lease.id()));
         assert!(client.commit(Transaction::default().then(leased)).await.committed().is_err());

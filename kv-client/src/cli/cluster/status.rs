@@ -167,6 +167,7 @@ fn text(
     notes.extend(quorum::loss(asked, roster));
     notes.extend(survey(asked).unfinished_restore());
     notes.extend(format_level(asked).iter().flat_map(|level| level.lines(roster)));
+    notes.extend(full_index(asked));
     notes.extend(history(asked));
     notes.extend(short_history(asked));
     notes.extend(roster::without_vote(roster, learners));
@@ -188,6 +189,14 @@ fn old_site(asked: &[NodeAnswer<api::Status>]) -> Option<String> {
     let warning = "WARNING: the old site of the forced switch is not fenced yet, so keep clients\n \
                    away from it. If it is gone for good, `follow unfence` here ends the attempts";
     counter(reference(asked)?, "old_site_unfenced").map(|_| warning.to_owned())
+}
+
+/// Returns a warning if the index of a node is nearly full.
+fn full_index(asked: &[NodeAnswer<api::Status>]) -> Option<String> {
+    let percent = survey(asked).index_percent();
+    (percent > 80).then(|| {
+        format!("WARNING: the index is {percent}% full; above 100%, new keys are refused (see `du`)")
+    })
 }
 
 /// Returns how far back the cluster's keys can be read, if a node tells it.

@@ -22,12 +22,19 @@ impl IndexLimit {
 
     /// Returns the limit in bytes if the index of `node` is above it.
     pub(crate) fn exceeded(&self, node: &Node<KvMachine>) -> Option<usize> {
-        // The last minutes of the history have a budget of their own.
-        let retained = || {
-            let history = node.history_use();
-            history.budget.map_or(0, |budget| budget.memory_max.min(history.memory_size)) as usize
-        };
-        let size = node.index_size();
-        self.size_max().filter(|&max| size > max && size - max > retained())
+        // Most writes need only the first comparison.
+        self.size_max().filter(|&max| node.index_size() > max && used(node) > max)
     }
+
+    /// Returns the share of the limit that is used, if there is one.
+    pub(crate) fn used_ratio(&self, node: &Node<KvMachine>) -> Option<f64> {
+        Some(used(node) as f64 / self.size_max()?.max(1) as f64)
+    }
+}
+
+/// Returns the size in bytes that counts against the limit. The last minutes of the history have a budget of their own.
+fn used(node: &Node<KvMachine>) -> usize {
+    let history = node.history_use();
+    let retained = history.budget.map_or(0, |budget| budget.memory_max.min(history.memory_size));
+    node.index_size().saturating_sub(retained as usize)
 }

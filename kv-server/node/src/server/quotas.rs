@@ -1,4 +1,4 @@
-//! Quotas by prefix of a running node.
+//! Quotas by prefix of a running node, and the use of its index.
 
 use std::time::Duration;
 
@@ -24,6 +24,12 @@ impl Server {
                 let _ = runtime.timeout(COUNT_PAUSE, service.draining.wait()).await;
             }
         });
+    }
+
+    /// Returns the used share of the memory for the index, if that is limited.
+    #[doc(hidden)]
+    pub fn index_use(&self) -> Option<f64> {
+        self.service.index_limit.used_ratio(&self.node)
     }
 
     /// Returns the quotas with their use, except for those that are still being counted.

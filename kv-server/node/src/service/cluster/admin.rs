@@ -59,6 +59,10 @@ pub(crate) fn status(service: &Service, running: &Running) -> Status {
         counters.extend(running.node.space().ok().map(|space| ("disk_free_bytes".to_owned(), space.free)));
     }
     counters.extend(retention_counters(running));
+    // Rounded up, so that it is above 100 whenever new keys are refused.
+    let index_percent =
+        service.index_limit.used_ratio(&running.node).map(|ratio| (ratio * 100.0).ceil() as u64);
+    counters.extend(index_percent.map(|percent| (survey::INDEX_PERCENT.to_owned(), percent)));
     counters.extend(level_counters(running));
     counters.extend(condition_counters(running));
     counters.extend(running.node.cluster_size().map(|size| ("cluster_size".to_owned(), size.voters)));

@@ -48,6 +48,7 @@ pub(super) fn text(server: &Server, folder: &Path) -> String {
         backups,
         relations,
         quotas: server.quota_uses(),
+        index_use: server.index_use(),
         usage: Usage::of_this_process(),
     };
     registry.register_collector(Box::new(sheet));
@@ -114,6 +115,7 @@ struct Sheet {
     backups: Option<BackupMeasures>,
     relations: FollowStatus,
     quotas: Vec<QuotaUse>,
+    index_use: Option<f64>,
     data_size: Option<u64>,
     usage: Option<Usage>,
 }
@@ -144,6 +146,9 @@ impl Collector for Sheet {
 
 impl Sheet {
     fn quotas(&self, writer: &mut Writer<'_>) -> fmt::Result {
+        let help = "Used share of the memory for the index. Above 1, new keys are refused";
+        writer.gauge_if("kv_index_used_ratio", help, self.index_use)?;
+
         let help =
             "Used share of a quota, by `prefix` and `resource` (keys or bytes). At 1, the prefix cannot grow";
         let mut family = writer.0.encode_descriptor("kv_quota_used_ratio", help, None, MetricType::Gauge)?;
