@@ -21,6 +21,7 @@ FROM rust:1.95-bookworm AS sources
 LABEL stage=kv-build
 WORKDIR /src
 COPY Cargo.toml Cargo.lock LICENSE-MIT ./
+COPY .cargo .cargo
 COPY .ci .ci
 COPY rpc-core rpc-core
 COPY raft-node raft-node
