@@ -19,6 +19,7 @@ mod writer;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures_util::TryFutureExt;
 use futures_util::future::Either;
 use kv_client::api::{
     AuthAnswer, AuthChange, AuthChanged, AuthQuestion, AuthToken, BackupStatus, Caller, Changed, CommitReply,
@@ -270,12 +271,7 @@ impl Node for PortNode {
     }
 
     fn commit(&self, asker: Asker, commit: Commit) -> Written<CommitReply> {
-        self.settle(asker, |call| async move {
-            let write = call.begin_write();
-            let settled =
-                write.settle(|| call.service().commit_for(call.origin(), &write, commit.clone())).await?;
-            Ok(settled.into_result()?)
-        })
+        Box::pin(self.increment(asker, commit).map_ok(|(reply, _no_values)| reply))
     }
 
     fn increment(&self, asker: Asker, commit: Commit) -> Written<(CommitReply, Vec<i64>)> {

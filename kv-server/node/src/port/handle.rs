@@ -10,6 +10,7 @@ use kv_port::{Answer, Asker, Error, WriteError, Written};
 use rpc_core::runtime::{Instant, Runtime, Task};
 use tokio::sync::SetOnce;
 
+use super::repeat::{Failure, repeat};
 use super::writer::{Write, Writer};
 use crate::replica::workers::WhileAwaited;
 use crate::server::Server;
@@ -265,11 +266,11 @@ impl Call {
     }
 
     /// Makes attempts of a request that may be served twice, until it is served or its time is over.
-    pub(super) fn repeat<T, F: Future<Output = Result<T, Error>>>(
+    pub(super) fn repeat<T, E: Into<Failure>, F: Future<Output = Result<T, E>>>(
         &self,
         attempt: impl Fn() -> F,
     ) -> impl Future<Output = Result<T, Error>> {
-        super::repeat::repeat(self.service().runtime(), self.deadline, attempt)
+        repeat(self.service().runtime(), self.deadline, attempt)
     }
 }
 

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use futures_util::TryFutureExt;
 use futures_util::future::join_all;
 use kv_client::api::{
     BackupStatus, Changed, KvClient, KvError, KvExtensionsClient, KvHttpClient, KvPastClient, MemberChange,
@@ -12,7 +13,7 @@ use kv_port::{Error, MemberError};
 use rpc_core::rpc::{CallError, Code, Remote};
 
 use super::handle::Call;
-use super::repeat::Pauses;
+use super::repeat::Failure;
 
 /// Returns the member at `address` for calls.
 async fn remote(call: &Call, address: &str) -> Result<Remote, Error> {
@@ -96,17 +97,9 @@ pub(super) async fn load(call: Call) -> Result<ClusterLoad, Error> {
 
 /// Changes the membership or the leader.
 pub(super) async fn change(call: Call, change: MemberChange) -> Result<Changed, MemberError> {
-    let mut pauses = Pauses::new(call.service().runtime(), call.deadline);
-    loop {
-        let error = match call.service().change_members_for(call.origin(), change.clone()).await {
-            Ok(changed) => return changed.map_err(MemberError::Change),
-            Err(error) => error,
-        };
-        // If the change may have been made, no later refusal may hide that.
-        if !error.is_definite() || !pauses.wait_after(&error).await {
-            return Err(MemberError::Request(error));
-        }
-    }
+    let attempt =
+        || call.service().change_members_for(call.origin(), change.clone()).map_err(failure_of_change);
+    call.repeat(attempt).await.map_err(MemberError::Request)?.map_err(MemberError::Change)
 }
 
 /// Changes the roster.
@@ -114,13 +107,13 @@ pub(super) async fn change_roster(
     call: Call,
     change: RosterChange,
 ) -> Result<Result<Changed, RosterError>, Error> {
-    let mut pauses = Pauses::new(call.service().runtime(), call.deadline);
-    loop {
-        match call.service().change_roster_for(call.origin(), change.clone()).await {
-            Err(error) if error.is_definite() && pauses.wait_after(&error).await => {}
-            answer => return answer,
-        }
-    }
+    call.repeat(|| call.service().change_roster_for(call.origin(), change.clone()).map_err(failure_of_change))
+        .await
+}
+
+/// Ends the attempts of a change that may have been made, so that no later refusal can hide that.
+fn failure_of_change(error: Error) -> Failure {
+    if error.is_definite() { Failure::Usual(error) } else { Failure::Final(error) }
 }
 
 /// Time limit of one call to another member.

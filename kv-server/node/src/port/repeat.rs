@@ -1,5 +1,5 @@
-//! Further attempts of a request that the node cannot serve at the moment, for example during an election. A client over
-//! UDP makes them itself, and a client of the port expects the node to wait.
+//! The port's one loop of attempts, for reads and writes. The node may be unable to serve a request at the moment, for example
+//! during an election. A client over UDP then tries again itself, but a client of the port expects the node to wait.
 
 use std::time::Duration;
 
@@ -8,49 +8,70 @@ use kv_port::Error;
 use rpc_core::rpc::retry::{Attempts, Backoff};
 use rpc_core::runtime::{Instant, Runtime};
 
+/// Attempt that was not served.
+pub(super) enum Failure {
+    /// The error decides whether another attempt follows, and after which pause.
+    Usual(Error),
+    /// The cause is removed, so another attempt follows at once if there is time.
+    Mended(Error),
+    /// No other attempt may follow.
+    Final(Error),
+}
+
+impl From<Error> for Failure {
+    fn from(error: Error) -> Self {
+        Self::Usual(error)
+    }
+}
+
 /// Repeats a request that may be served twice, until it is served or its time is over. Returns the last answer.
-pub(super) async fn repeat<T, F: Future<Output = Result<T, Error>>>(
+pub(super) async fn repeat<T, E: Into<Failure>, F: Future<Output = Result<T, E>>>(
     runtime: &Runtime,
     deadline: Instant,
     attempt: impl Fn() -> F,
 ) -> Result<T, Error> {
     let mut pauses = Pauses::new(runtime, deadline);
     loop {
-        let error = match attempt().await {
+        let failure = match attempt().await {
             Ok(answer) => return Ok(answer),
-            Err(error) => error,
+            Err(failure) => failure.into(),
         };
-        if !pauses.wait_after(&error).await {
-            return Err(error);
-        }
+        pauses.wait_after(failure).await?;
     }
 }
 
 /// Pauses between the attempts of one request.
-pub(super) struct Pauses<'a> {
+struct Pauses<'a> {
     runtime: &'a Runtime,
+    deadline: Instant,
     attempts: Attempts,
     /// Time until which a member whose disk has space may take the lead.
     handed_over_by: Option<Instant>,
 }
 
 impl<'a> Pauses<'a> {
-    pub(super) fn new(runtime: &'a Runtime, deadline: Instant) -> Self {
+    fn new(runtime: &'a Runtime, deadline: Instant) -> Self {
         let mut attempts = Attempts::new(deadline, BACKOFF);
         attempts.require(ATTEMPT_TIME_MIN);
-        Self { runtime, attempts, handed_over_by: None }
+        Self { runtime, deadline, attempts, handed_over_by: None }
     }
 
-    /// Waits for the next attempt after one that failed. Returns false at once if another one would fail as well, or
-    /// would not have enough time.
-    pub(super) async fn wait_after(&mut self, error: &Error) -> bool {
+    /// Waits for the next attempt. Returns the error at once if another one would fail as well, or would not have enough time.
+    async fn wait_after(&mut self, failure: Failure) -> Result<(), Error> {
         let now = self.runtime.now();
-        let Some(pause) = self.pause_after(error, now) else { return false };
-        if !self.attempts.has_time(now + pause) {
-            return false;
+        let error = match failure {
+            Failure::Usual(error) => error,
+            Failure::Mended(_) if now < self.deadline => return Ok(()),
+            Failure::Mended(error) | Failure::Final(error) => return Err(error),
+        };
+
+        match self.pause_after(&error, now) {
+            Some(pause) if self.attempts.has_time(now + pause) => {
+                self.runtime.sleep(pause).await;
+                Ok(())
+            }
+            _ => Err(error),
         }
-        self.runtime.sleep(pause).await;
-        true
     }
 
     fn pause_after(&mut self, error: &Error, now: Instant) -> Option<Duration> {

@@ -32,29 +32,42 @@ async fn read(call: Call, txn: Txn) -> Result<Performed, TxnError> {
 
 async fn write(call: Call, txn: Txn) -> Result<Performed, TxnError> {
     let service = call.service();
+    if !service.writes_txns() {
+        // Boxed so that the frequent requests are small.
+        Box::pin(call.repeat(|| service.check_txn(call.origin(), &txn))).await?;
+        return Err(TxnError::NeedsTranslation);
+    }
+
+    match write_once(&call, &txn).await {
+        Err(TxnError::Outpaced) => Box::pin(write_again(&call, &txn)).await,
+        settled => settled,
+    }
+}
+
+/// Performs a transaction as one write, which the log applies at most once.
+async fn write_once(call: &Call, txn: &Txn) -> Result<Performed, TxnError> {
+    let service = call.service();
     let reader = reader(service.runtime(), &call.asker);
-    let mut attempts_left = OUTPACED_ATTEMPTS_MAX;
-    loop {
-        if !service.writes_txns() {
-            // Boxed so that the frequent requests are small.
-            Box::pin(call.repeat(|| service.check_txn(call.origin(), &txn))).await?;
-            return Err(TxnError::NeedsTranslation);
+    let reading = service.prepare_txn(txn);
+    let write = call.begin_write();
+    write.settle(|| service.write_txn(call.origin(), &write, txn, reading.as_ref(), &reader)).await?
+}
+
+/// Performs a transaction that the log has refused because its compared ranges have changed too much. Each new write has
+/// newer results of the comparisons.
+async fn write_again(call: &Call, txn: &Txn) -> Result<Performed, TxnError> {
+    let service = call.service();
+    for _ in 1..OUTPACED_WRITES_MAX {
+        if service.runtime().now() >= call.deadline {
+            break;
         }
-        let reading = service.prepare_txn(&txn);
-        attempts_left -= 1;
-        let write = call.begin_write();
-        let settled = write
-            .settle(|| service.write_txn(call.origin(), &write, &txn, reading.as_ref(), &reader))
-            .await?;
-        drop(write);
-        match settled {
-            // The log has refused this write. The next one has newer results of its comparisons.
-            Err(TxnError::Outpaced) if attempts_left > 0 && service.runtime().now() < call.deadline => {
-                Box::pin(service.catch_up()).await?;
-            }
+        service.catch_up().await?;
+        match write_once(call, txn).await {
+            Err(TxnError::Outpaced) => {}
             settled => return settled,
         }
     }
+    Err(TxnError::Outpaced)
 }
 
 /// Reads the next page of a list. It waits for memory before its turn at the node, where it would hold up others.
@@ -80,4 +93,4 @@ fn reader(runtime: &Runtime, asker: &Asker) -> Reader {
 }
 
 /// Maximum number of log entries for a transaction whose compared keys change faster than they are compared.
-const OUTPACED_ATTEMPTS_MAX: usize = 8;
+const OUTPACED_WRITES_MAX: usize = 8;

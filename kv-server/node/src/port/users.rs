@@ -2,13 +2,14 @@
 
 use std::time::Duration;
 
+use futures_util::TryFutureExt;
 use futures_util::future::Either;
 use kv_client::Token;
 use kv_client::api::{AuthToken, Caller, Credentials, KvError, Login};
 use kv_port::{Asker, Credential, Error, Soon, now};
 
 use super::handle::{Call, PortNode};
-use super::repeat::Pauses;
+use super::repeat::Failure;
 use crate::service::admit::origin::Origin;
 
 /// Returns the client that shows a credential. That takes a task only if the node must catch up to tell.
@@ -45,17 +46,12 @@ fn identify_by_name(node: &PortNode, name: &str) -> Soon<Login> {
 pub(super) async fn authenticate(call: Call, credentials: Credentials) -> Result<AuthToken, Error> {
     let runtime = call.service().runtime();
     let origin = Origin::Port { asker: &call.asker, deadline: runtime.now() + LOGIN_TIME_MAX };
-    let mut pauses = Pauses::new(runtime, call.deadline);
-    loop {
-        let error = match call.service().authenticate_for(origin, credentials.clone()).await {
-            Ok(token) => return Ok(token),
-            Err(error) => error,
-        };
+    let failure = |error| match error {
         // A host that has too many logins open must not keep them open for longer.
-        if matches!(error, Error::Store(KvError::Busy { .. })) || !pauses.wait_after(&error).await {
-            return Err(error);
-        }
-    }
+        Error::Store(KvError::Busy { .. }) => Failure::Final(error),
+        _ => Failure::Usual(error),
+    };
+    call.repeat(|| call.service().authenticate_for(origin, credentials.clone()).map_err(failure)).await
 }
 
 /// Returns the token in the name of a write, if the client may settle that write.

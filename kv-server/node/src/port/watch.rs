@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::task::{Context, Poll};
 
+use futures_util::TryFutureExt;
 use futures_util::future::BoxFuture;
 use kv_client::api::{Change, KvError};
 use kv_port::watch::{Page, Subscription, Update, Watch};
@@ -23,7 +24,7 @@ pub(super) async fn subscribe(
     if node.check_data().is_err() {
         node.ask(asker.clone(), |call| async move {
             let running = call.service().running().ok_or(KvError::Draining)?;
-            call.repeat(|| async { Ok(call.service().require_data(running, call.deadline).await?) }).await
+            call.repeat(|| call.service().require_data(running, call.deadline).map_err(Error::from)).await
         })
         .await?;
     }

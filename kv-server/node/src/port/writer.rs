@@ -14,7 +14,7 @@ use kv_port::{Asker, Error, WriteError};
 use rpc_core::runtime::Instant;
 use tokio::sync::Notify;
 
-use super::repeat::{Pauses, repeat};
+use super::repeat::{Failure, repeat};
 use crate::plant;
 use crate::service::Service;
 use crate::service::admit::origin::{Named, Origin, WriteId};
@@ -127,6 +127,8 @@ struct Place {
     token: Token,
     /// End that the session records when the write is dropped. It is unknown while an attempt is open.
     end: WriteEnd,
+    /// Knowledge from the failed attempts under this name.
+    doubt: Doubt,
 }
 
 impl Write<'_> {
@@ -138,73 +140,79 @@ impl Write<'_> {
         &self,
         attempt: impl Fn() -> F,
     ) -> Result<T, WriteError> {
-        let Self { writer, deadline, .. } = *self;
-        let runtime = writer.service.runtime();
-        let mut pauses = Pauses::new(runtime, deadline);
-        let mut doubt = Doubt::default();
-        let error = loop {
-            if self.token().is_none() && writer.check_room().is_err() {
-                // Boxed because it is large, and few writes need it.
-                let room = Box::pin(writer.make_room(deadline)).await;
-                room.inspect_err(|error| writer.service.count_failed_write(error))?;
-            }
-            let begun = runtime.boot_time();
-            let error = match attempt().await {
-                Ok(answer) => {
-                    if let Some(token) = self.token() {
-                        writer.sessions().used(session_of(token), begun);
-                    }
-                    self.set_end(WriteEnd::Recorded);
-                    return Ok(answer);
-                }
-                Err(error) => error,
-            };
-            // The other errors are found before a proposal.
-            if let Error::Store(refusal) = &error
-                && !plant::UNKNOWN_CALLED_REFUSED.is_planted()
-            {
-                doubt.note_refusal(refusal);
-            }
-            self.set_end(if doubt.is_unknown() { WriteEnd::Unknown } else { WriteEnd::Unused });
+        let runtime = self.writer.service.runtime();
+        match repeat(runtime, self.deadline, || self.attempt(&attempt)).await {
+            Ok(answer) => Ok(answer),
+            // Boxed because it is large, and few writes need it.
+            Err(error) => Err(Box::pin(self.conclude(error)).await),
+        }
+    }
+
+    /// Makes one attempt, and records what it proves.
+    async fn attempt<T, F: Future<Output = Result<T, Error>>>(
+        &self,
+        attempt: &impl Fn() -> F,
+    ) -> Result<T, Failure> {
+        let writer = self.writer;
+        let now = || writer.service.runtime().boot_time();
+        let mut begun = now();
+        if self.place().is_none() && writer.sessions().check_room(begun).is_err() {
+            // Boxed because it is large, and few writes need it.
+            Box::pin(writer.make_room(self.deadline)).await.map_err(Failure::Final)?;
+            begun = now();
+        }
+
+        let answer = attempt().await.map_err(|error| self.note_failure(error))?;
+        if let Some(place) = &mut *self.place() {
+            writer.sessions().used(session_of(place.token), begun);
+            place.end = WriteEnd::Recorded;
+        }
+        Ok(answer)
+    }
+
+    /// Records what a failed attempt proves, and decides whether the write keeps its name.
+    fn note_failure(&self, error: Error) -> Failure {
+        let mut slot = self.place();
+        // Without a name, nothing was proposed.
+        let Some(place) = &mut *slot else { return Failure::Usual(error) };
+        // The other errors are found before a proposal.
+        if let Error::Store(refusal) = &error
+            && !plant::UNKNOWN_CALLED_REFUSED.is_planted()
+        {
+            place.doubt.note_refusal(refusal);
+        }
+        place.end = if place.doubt.is_unknown() { WriteEnd::Unknown } else { WriteEnd::Unused };
+
+        match error {
             // Another write has the number, so no attempt of this one had an effect.
-            let is_taken = matches!(error, Error::Store(KvError::Stale))
-                && self.token().is_some_and(|it| it.has_stamp());
-            if is_taken {
-                doubt = Doubt::default();
-            }
-            let is_gone =
-                matches!(error, Error::Store(KvError::SessionExpired | KvError::ForeignCluster { .. }));
-            if let Some(token) = self.token().filter(|_| is_taken || is_gone) {
-                writer.sessions().forget(session_of(token));
-                if doubt.is_unknown() || runtime.now() >= deadline {
-                    break error;
-                }
-                // No attempt had an effect, so the write may have another name.
-                *self.place() = None;
-            } else if !pauses.wait_after(&error).await {
-                break error;
-            }
-        };
-        writer.service.count_failed_write(&error);
-        let Some(token) = self.token().filter(|_| doubt.is_unknown()) else { return Err(error.into()) };
+            Error::Store(KvError::Stale) if place.token.has_stamp() => place.doubt = Doubt::default(),
+            Error::Store(KvError::SessionExpired | KvError::ForeignCluster { .. }) => {}
+            _ => return Failure::Usual(error),
+        }
+        self.writer.sessions().forget(session_of(place.token));
+        if place.doubt.is_unknown() {
+            return Failure::Final(error);
+        }
+
+        // No attempt had an effect, so the write may have another name.
+        *slot = None;
+        Failure::Mended(error)
+    }
+
+    /// Returns the outcome of a write whose last attempt has failed with `error`.
+    async fn conclude(&self, error: Error) -> WriteError {
+        self.writer.service.count_failed_write(&error);
+        let in_doubt = self.place().filter(|place| place.doubt.is_unknown());
+        let Some(Place { token, .. }) = in_doubt else { return error.into() };
+
         // A refusal holds for the last attempt, and no further one would be admitted to settle the earlier ones.
         if error.is_definite()
             && let Ok(Resolved::Settled(WriteReply::RolledBack { .. } | WriteReply::Rejected { .. })) =
-                Box::pin(writer.resolve(token, deadline)).await
+                self.writer.resolve(token, self.deadline).await
         {
-            return Err(error.into());
+            return error.into();
         }
-        Err(WriteError::Unknown(token))
-    }
-
-    fn token(&self) -> Option<Token> {
-        self.place().map(|place| place.token)
-    }
-
-    fn set_end(&self, end: WriteEnd) {
-        if let Some(place) = &mut *self.place() {
-            place.end = end;
-        }
+        WriteError::Unknown(token)
     }
 
     fn place(&self) -> MutexGuard<'_, Option<Place>> {
@@ -227,7 +235,8 @@ impl Named for Write<'_> {
                 sessions.token(session, sequence, now, runtime.wall_ms())
             }
         };
-        *place = Some(Place { token, end: WriteEnd::Unknown });
+        let doubt = place.map(|place| place.doubt).unwrap_or_default();
+        *place = Some(Place { token, end: WriteEnd::Unknown, doubt });
         let Token { cluster, session, sequence, .. } = token;
         // A session that was forgotten has the floor 0.
         let floor = sessions.floor(session_of(token)).clamp(1, sequence);
@@ -237,7 +246,7 @@ impl Named for Write<'_> {
 
 impl Drop for Write<'_> {
     fn drop(&mut self) {
-        let Some(Place { token, end }) = *self.place() else { return };
+        let Some(Place { token, end, .. }) = *self.place() else { return };
         self.writer.sessions().end(session_of(token), token.sequence, end);
         self.writer.room.notify_waiters();
     }
