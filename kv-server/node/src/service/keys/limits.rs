@@ -3,7 +3,7 @@
 //! The node that admits a write decides by its applied state, so writes in flight can exceed a limit.
 
 use std::collections::BTreeMap;
-use std::sync::{Mutex, PoisonError};
+use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -13,7 +13,7 @@ use rpc_core::runtime::Instant;
 
 use super::growth::{Effect, Effects, Proposed};
 use crate::machine::row_key;
-use crate::replica::quotas::QuotaUse;
+use crate::replica::quotas::{PrefixQuota, QuotaUse};
 use crate::service::admit::access;
 use crate::service::admit::origin::WriteId;
 use crate::service::{Running, Service};
@@ -124,7 +124,7 @@ impl Service {
             for effects in &branches {
                 let growth = Growth::below(&quota.prefix, effects);
                 if growth.keys > 0 || growth.bytes > 0 {
-                    growth.check(&self.prefix_quotas.count(node, quota).await)?;
+                    growth.check(&self.quota_use(running, quota).await?)?;
                 }
             }
         }
@@ -140,6 +140,18 @@ impl Service {
             return Err(KvError::Denied { reason });
         }
         Ok(())
+    }
+
+    /// Returns the use of a quota. A worker counts a new prefix, because this may be the thread of consensus.
+    async fn quota_use(&self, running: &Running, quota: &PrefixQuota) -> Result<QuotaUse, KvError> {
+        if let Some(used) = QuotaUse::of(&running.node, quota) {
+            return Ok(used);
+        }
+
+        let quotas = Arc::clone(&self.prefix_quotas);
+        let node = running.node.clone();
+        let quota = quota.clone();
+        self.aside(async move { Ok(quotas.count(&node, &quota).await) }).await
     }
 }
 
