@@ -148,6 +148,34 @@ fn the_use_follows_restarts_expiry_and_range_deletes() {
 }
 
 #[test]
+fn a_few_deletes_reopen_a_full_index_although_the_history_has_no_room() {
+    on_cluster(6, 3, async |cluster: Cluster| {
+        for node in ALL {
+            cluster.server(node).node().limit_history_memory(1);
+        }
+        let leader = cluster.leader(&ALL).await;
+        let has_no_room = || {
+            let budget = cluster.server(leader).node().history_use().budget;
+            std::future::ready(budget.filter(|budget| budget.memory_max == 1))
+        };
+        cluster.eventually("the budget of the history", has_no_room).await;
+        let client = cluster.library();
+        fill(&client).await;
+        let few = (0..100).map(|n| Operation::put(format!("few/{n}"), ""));
+        client.commit(few.fold(Transaction::default(), Transaction::then)).await.committed().unwrap();
+        let size = cluster.server(leader).node().index_size();
+        for node in ALL {
+            cluster.server(node).limit_index(size - 1_000);
+        }
+        assert_refused(client.put("new", "").await, "of memory");
+
+        let delete = Operation::Delete { keys: KeyRange::of_prefix("few/") };
+        client.commit(Transaction::default().then(delete)).await.committed().unwrap();
+        client.put("new", "").await.committed().unwrap();
+    });
+}
+
+#[test]
 fn a_full_index_takes_overwrites_and_locks_but_no_other_keys() {
     on_cluster(5, 3, async |cluster: Cluster| {
         cluster.leader(&ALL).await;

@@ -23,18 +23,26 @@ impl IndexLimit {
     /// Returns the limit in bytes if the index of `node` is above it.
     pub(crate) fn exceeded(&self, node: &Node<KvMachine>) -> Option<usize> {
         // Most writes need only the first comparison.
-        self.size_max().filter(|&max| node.index_size() > max && used(node) > max)
+        self.size_max().filter(|&max| node.index_size() > max && used(node, max) > max)
     }
 
     /// Returns the share of the limit that is used, if there is one.
     pub(crate) fn used_ratio(&self, node: &Node<KvMachine>) -> Option<f64> {
-        Some(used(node) as f64 / self.size_max()?.max(1) as f64)
+        let max = self.size_max()?;
+        Some(used(node, max) as f64 / max.max(1) as f64)
     }
 }
 
-/// Returns the size in bytes that counts against the limit. The last minutes of the history have a budget of their own.
-fn used(node: &Node<KvMachine>) -> usize {
+/// Returns the size in bytes that counts against the limit `max`. The last minutes of the history have a budget of their own.
+fn used(node: &Node<KvMachine>, max: usize) -> usize {
     let history = node.history_use();
-    let retained = history.budget.map_or(0, |budget| budget.memory_max.min(history.memory_size));
-    node.index_size().saturating_sub(retained as usize)
+    let budget = history.budget.map_or(0, |budget| budget.memory_max);
+    // Deleted keys stay in the index as history, and the writes that filled the index may have used up its budget. Without
+    // room of their own, deletes would then make the index fuller.
+    let deleted = history.removals_memory_size.min((max / LIMIT_PER_DELETED) as u64);
+    let exempt = history.memory_size.min(budget + deleted);
+    node.index_size().saturating_sub(exempt as usize)
 }
+
+/// Bytes of the limit for each byte of room that deleted keys have beyond it.
+const LIMIT_PER_DELETED: usize = 16;

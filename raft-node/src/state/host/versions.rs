@@ -326,8 +326,17 @@ impl Versions {
     /// Returns the approximate memory use of the history in bytes, as its budget counts it. This decides what
     /// entries remove, so the numbers are a part of the format.
     pub(super) fn history_memory_size(&self) -> u64 {
-        let changes = 40 * self.changes.len() as u64;
-        let versions = 100 * self.older_count as u64;
+        self.history_memory_of(self.changes.len(), self.older_count)
+    }
+
+    /// Returns the part of that memory which removed rows have added: each has a change and an earlier version.
+    pub(super) fn removals_memory_size(&self) -> u64 {
+        self.history_memory_of(self.removed.len(), self.removed.len())
+    }
+
+    fn history_memory_of(&self, change_count: usize, older_count: usize) -> u64 {
+        let changes = 40 * change_count as u64;
+        let versions = 100 * older_count as u64;
         let removed_rows = 50 * self.removed.len() as u64 + self.removal_keys_size;
         changes + versions + removed_rows
     }

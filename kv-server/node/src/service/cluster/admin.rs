@@ -261,7 +261,7 @@ fn history_counters(running: &Running) -> [(String, u64); 2] {
 
 /// Returns the size of the history, its budget if it has one, and how far back it reaches if that has cut it short.
 fn retention_counters(running: &Running) -> impl Iterator<Item = (String, u64)> {
-    let HistoryUse { size, memory_size, budget, cut_to_ms } = running.node.history_use();
+    let HistoryUse { size, memory_size, budget, cut_to_ms, .. } = running.node.history_use();
     present([
         ("history_bytes", Some(size)),
         ("history_memory_bytes", Some(memory_size)),
