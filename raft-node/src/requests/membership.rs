@@ -40,7 +40,7 @@ pub(crate) async fn change(
     change: MemberChange,
     deadline: Instant,
 ) -> Result<u64, ChangeError> {
-    let deadline = answer_by(&life.runtime, deadline);
+    let deadline = answer_by(life.runtime.now(), deadline);
     let before = address_before(life, &change);
     let mut attempts = Attempts::new(deadline, ROUTE_BACKOFF);
     let (mut unfinished, mut is_repeated) = (None, false);
@@ -151,7 +151,7 @@ pub(crate) async fn change_here(
     deadline: Instant,
 ) -> Result<u64, ChangeError> {
     let Some(running) = life.running() else { return Err(ChangeError::Refused(NodeRefusal::NotMember)) };
-    let deadline = answer_by(&life.runtime, deadline);
+    let deadline = answer_by(life.runtime.now(), deadline);
     let waiting = life.runtime.timeout_at(deadline, life.changed.lock());
     let Ok(mut changed) = waiting.await else {
         return Err(ChangeError::Unfinished { step: "waiting for another change".to_owned() });

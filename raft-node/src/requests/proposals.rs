@@ -16,7 +16,7 @@ use bytes::Bytes;
 use openraft::async_runtime::watch::WatchReceiver;
 use openraft::errors::ClientWriteError;
 use rpc_core::rpc::retry::Attempts;
-use rpc_core::runtime::{Instant, Runtime};
+use rpc_core::runtime::Instant;
 use tokio::sync::{Semaphore, SemaphorePermit};
 
 use self::entries::Entry;
@@ -97,10 +97,11 @@ impl Proposals {
     ) -> Result<Reply, ProposeError> {
         let runtime = &self.life.runtime;
         let _admitted = self.admit(&command)?;
-        let time_left = deadline - runtime.now();
+        let now = runtime.now();
+        let time_left = deadline - now;
         // Leaves time for the answer to reach the caller, and for a last resolve to reach the log, before the
         // deadline.
-        let deadline = answer_by(runtime, deadline);
+        let deadline = answer_by(now, deadline);
         let resolve_at = deadline - (time_left / 4).min(self.life.config.timers.heartbeat * 2);
         let mut lost = false;
         // Permit for forwarded commands. Once acquired, it is kept until the command is settled.
@@ -365,8 +366,8 @@ fn conclude(
 }
 
 /// Returns the time at which to answer a caller that waits until `deadline`.
-pub(crate) fn answer_by(runtime: &Runtime, deadline: Instant) -> Instant {
-    deadline - ((deadline - runtime.now()) / 10).min(ANSWER_RESERVE)
+pub(crate) fn answer_by(now: Instant, deadline: Instant) -> Instant {
+    deadline - ((deadline - now) / 10).min(ANSWER_RESERVE)
 }
 
 /// Maximum time reserved for sending the answer to the caller.

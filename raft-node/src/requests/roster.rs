@@ -47,7 +47,7 @@ pub(crate) async fn change(
     change: RosterChange,
     deadline: Instant,
 ) -> Result<u64, RosterError> {
-    let deadline = answer_by(&life.runtime, deadline);
+    let deadline = answer_by(life.runtime.now(), deadline);
     let before = roster(life);
     let mut attempts = Attempts::new(deadline, ROUTE_BACKOFF);
     let (mut unfinished, mut is_repeated) = (None, false);
@@ -104,7 +104,7 @@ pub(crate) async fn change_here(
     deadline: Instant,
 ) -> Result<u64, RosterError> {
     let work = Work::of_leader(life)?;
-    let deadline = answer_by(&life.runtime, deadline);
+    let deadline = answer_by(life.runtime.now(), deadline);
     let changed = async {
         // After this entry, the state has every change that was answered before.
         let index = work.commit_blank().await?;

@@ -57,8 +57,17 @@ struct Session {
     floor: u64,
     /// Log time of the session's last command in milliseconds.
     last_use_ms: u64,
+    /// Part of the state hash for the row of this session. Nearly every write replaces it.
+    hash: u128,
     /// Records by sequence, all at or above the floor.
-    records: BTreeMap<u64, Record>,
+    records: BTreeMap<u64, HashedRecord>,
+}
+
+/// Record with its part of the state hash, which its removal subtracts again.
+#[derive(Debug, PartialEq, Eq)]
+struct HashedRecord {
+    record: Record,
+    hash: u128,
 }
 
 /// Identification of a row: a session, or one of its records.
@@ -114,7 +123,7 @@ impl Sessions {
         if self.table.len() >= sessions_max {
             return Reply::SessionsFull;
         }
-        self.insert(id, Session { nonce, floor: 0, last_use_ms: time_ms, records: BTreeMap::new() });
+        self.insert(id, Session::new(id, nonce, 0, time_ms));
         self.changed.push(RowName { session: id, sequence: None });
         Reply::Opened { session: id }
     }
@@ -143,10 +152,11 @@ impl Sessions {
     pub(crate) fn settle(&mut self, session: u64, sequence: u64, record: Record) {
         let Some(found) = self.table.get_mut(&session) else { return };
         let name = RowName { session, sequence: Some(sequence) };
-        self.hash = self.hash.wrapping_add(record.hash(session, sequence));
-        match found.records.insert(sequence, record) {
+        let hash = record.hash(session, sequence);
+        self.hash = self.hash.wrapping_add(hash);
+        match found.records.insert(sequence, HashedRecord { record, hash }) {
             Some(replaced) => {
-                self.hash = self.hash.wrapping_sub(replaced.hash(session, sequence));
+                self.hash = self.hash.wrapping_sub(replaced.hash);
                 self.removed.push(name);
             }
             None => self.record_count += 1,
@@ -286,17 +296,19 @@ impl Sessions {
     pub(crate) fn load_row(&mut self, key: &[u8], value: &[u8]) -> Result<(), &'static str> {
         let name = RowName::from_key(key).ok_or("a session key is 8 or 16 bytes long")?;
         let Some(sequence) = name.sequence else {
-            self.insert(name.session, Session::from_row(value).ok_or("a session row is 32 bytes long")?);
+            let session = Session::from_row(name.session, value).ok_or("a session row is 32 bytes long")?;
+            self.insert(name.session, session);
             return Ok(());
         };
         let record = Record::from_row(value).ok_or("a record begins with 0 or 1 and a revision")?;
-        self.hash = self.hash.wrapping_add(record.hash(name.session, sequence));
+        let hash = record.hash(name.session, sequence);
+        self.hash = self.hash.wrapping_add(hash);
         self.saved_revision = self.saved_revision.max(record.revision);
         let session = self.table.get_mut(&name.session).ok_or("a record stands behind its session")?;
         if record.verdict == Verdict::RolledBack && plant::SNAPSHOT_WITHOUT_TOMBSTONES.is_planted() {
             return Ok(());
         }
-        session.records.insert(sequence, record);
+        session.records.insert(sequence, HashedRecord { record, hash });
         self.record_count += 1;
         Ok(())
     }
@@ -307,13 +319,14 @@ impl Sessions {
         self.changed.push(RowName { session, sequence: None });
         // Writes that are sent together mostly have the same floor and time.
         if time_ms > found.last_use_ms || floor > found.floor {
-            let before = found.hash(session);
+            let before = found.hash;
             if time_ms > found.last_use_ms {
                 self.by_use.remove(&(found.last_use_ms, session));
                 self.by_use.insert((time_ms, session));
             }
             (found.last_use_ms, found.floor) = (found.last_use_ms.max(time_ms), found.floor.max(floor));
-            self.hash = self.hash.wrapping_sub(before).wrapping_add(found.hash(session));
+            found.rehash(session);
+            self.hash = self.hash.wrapping_sub(before).wrapping_add(found.hash);
             let passed: SmallVec<[_; 2]> = found.records.extract_if(..floor, |_, _| true).collect();
             self.forget(session, passed);
         }
@@ -321,10 +334,10 @@ impl Sessions {
     }
 
     /// Counts records of a session as removed.
-    fn forget(&mut self, session: u64, records: impl IntoIterator<Item = (u64, Record)>) {
-        for (sequence, record) in records {
+    fn forget(&mut self, session: u64, records: impl IntoIterator<Item = (u64, HashedRecord)>) {
+        for (sequence, HashedRecord { record, hash }) in records {
             self.record_count -= 1;
-            self.hash = self.hash.wrapping_sub(record.hash(session, sequence));
+            self.hash = self.hash.wrapping_sub(hash);
             if record.revision <= self.saved_revision {
                 self.removed.push(RowName { session, sequence: Some(sequence) });
             }
@@ -332,7 +345,7 @@ impl Sessions {
     }
 
     fn insert(&mut self, id: u64, session: Session) {
-        self.hash = self.hash.wrapping_add(session.hash(id));
+        self.hash = self.hash.wrapping_add(session.hash);
         self.by_nonce.insert(session.nonce, id);
         self.by_use.insert((session.last_use_ms, id));
         self.table.insert(id, session);
@@ -344,7 +357,7 @@ impl Sessions {
         self.by_nonce.remove(&removed.nonce);
         self.by_use.remove(&(removed.last_use_ms, session));
         self.removed.push(RowName { session, sequence: None });
-        self.hash = self.hash.wrapping_sub(removed.hash(session));
+        self.hash = self.hash.wrapping_sub(removed.hash);
         let count = 1 + removed.records.len();
         self.forget(session, removed.records);
         count
@@ -352,12 +365,20 @@ impl Sessions {
 
     fn row(&self, name: RowName) -> Option<Bytes> {
         let session = self.table.get(&name.session)?;
-        name.sequence
-            .map_or_else(|| Some(session.to_row()), |it| session.records.get(&it).map(Record::to_row))
+        match name.sequence {
+            None => Some(session.to_row()),
+            Some(sequence) => Some(session.records.get(&sequence)?.record.to_row()),
+        }
     }
 }
 
 impl Session {
+    fn new(id: u64, nonce: u128, floor: u64, last_use_ms: u64) -> Self {
+        let mut session = Self { nonce, floor, last_use_ms, hash: 0, records: BTreeMap::new() };
+        session.rehash(id);
+        session
+    }
+
     fn to_use(&self, session: u64) -> SessionUse {
         let Self { nonce, last_use_ms, ref records, .. } = *self;
         SessionUse { session, nonce, last_use_ms, records: records.len() }
@@ -369,21 +390,22 @@ impl Session {
         if sequence < self.floor {
             return Some(Reply::Stale);
         }
-        self.records.get(&sequence).cloned().map(Reply::Settled)
+        self.records.get(&sequence).map(|found| Reply::Settled(found.record.clone()))
     }
 
     /// Returns the record of another write with the same number. While there is one, `sequence` is not applied, and
     /// afterwards it is below the floor.
     fn rival(&self, numbering: Numbering, sequence: u64) -> Option<&Record> {
         let mut records = self.records.range(numbering.with_same_number(sequence));
-        records.find(|(other, _)| **other != sequence).map(|(_, record)| record)
+        records.find(|(other, _)| **other != sequence).map(|(_, found)| &found.record)
     }
 
-    /// Returns the part of the state hash for the row of this session.
-    fn hash(&self, id: u64) -> u128 {
-        let [id, floor, last_use] = [id, self.floor, self.last_use_ms].map(u64::to_be_bytes);
+    /// Brings the hash up to date.
+    fn rehash(&mut self, id: u64) {
+        let id = id.to_be_bytes();
+        let times = [self.floor, self.last_use_ms].map(u64::to_be_bytes);
         // No hashed record ends with this byte.
-        hash_all([&id, &self.nonce.to_be_bytes(), &floor, &last_use, &[2]])
+        self.hash = hash_all([&id, &self.nonce.to_be_bytes(), times.as_flattened(), &[2]]);
     }
 
     fn to_row(&self) -> Bytes {
@@ -392,10 +414,10 @@ impl Session {
             .into()
     }
 
-    fn from_row(mut row: &[u8]) -> Option<Self> {
+    fn from_row(id: u64, mut row: &[u8]) -> Option<Self> {
         let (nonce, floor, last_use_ms) =
             (row.len() == 32).then(|| (row.get_u128(), row.get_u64(), row.get_u64()))?;
-        Some(Self { nonce, floor, last_use_ms, records: BTreeMap::new() })
+        Some(Self::new(id, nonce, floor, last_use_ms))
     }
 }
 
@@ -412,9 +434,9 @@ impl RowName {
 impl Record {
     /// Returns the part of the state hash for the row of this record.
     fn hash(&self, session: u64, sequence: u64) -> u128 {
-        let [session, sequence, revision] = [session, sequence, self.revision].map(u64::to_be_bytes);
+        let numbers = [session, sequence, self.revision].map(u64::to_be_bytes);
         let verdict = [u8::from(self.verdict == Verdict::Applied)];
-        hash_all([&session, &sequence, &revision, &self.detail, &verdict])
+        hash_all([numbers.as_flattened(), &self.detail, &verdict])
     }
 
     fn to_row(&self) -> Bytes {
