@@ -35,18 +35,18 @@ async fn an_idle_node_needs_little_memory() {
     assert!(size_kib < 20 << 10, "{size_kib} KiB");
 }
 
-/// The allocator has read the variable that `/proc` shows.
+/// The log shows what the allocator reports as its setting.
 #[tokio::test]
 async fn a_node_with_little_memory_returns_what_is_free_to_the_system_soon() {
     let client = Client::start();
-    for (memory, is_soon) in [("512MiB", true), ("1GiB", false)] {
+    for (memory, delay_ms) in [("512MiB", "10"), ("1GiB", "1000")] {
         let (port, folder) = (free_ports(1), tempfile::tempdir().unwrap());
         let mut command = single(port, folder.path());
-        let node = command.args(["--memory", memory]).env_remove("MIMALLOC_PURGE_DELAY").spawn().unwrap();
-        client.put(port, "k", "v").await;
-        let environment = std::fs::read(format!("/proc/{}/environ", node.id().unwrap())).unwrap();
-        let found = environment.split(|byte| *byte == 0).any(|it| it == b"MIMALLOC_PURGE_DELAY=10");
-        assert_eq!(found, is_soon, "{memory}");
+        command.args(["--memory", memory]).env_remove("MIMALLOC_PURGE_DELAY");
+        let mut node =
+            command.env("KV_LOG", "kv_server::process=debug").stderr(Stdio::piped()).spawn().unwrap();
+        let line = client.line_with(&mut lines(node.stderr.take()), "purge_delay_ms").await;
+        assert!(line.ends_with(&format!("purge_delay_ms={delay_ms}")), "{memory}: {line}");
     }
 }
 

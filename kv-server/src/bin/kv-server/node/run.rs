@@ -9,7 +9,6 @@ use std::time::Duration;
 
 use kv_server::folder::real::damaged;
 use kv_server::folder::{Force, Plan, Standing};
-use kv_server::memory::MEMORY_FULL;
 use kv_server::server::{Options, Server, TokenLife};
 use kv_server::startup::{AfterDamage, End, Life};
 use raft_node::disk::real::OpenError;
@@ -30,11 +29,10 @@ use super::peer_port::{PeerPort, PeerSettings, Peers};
 use super::sources::Machine;
 use super::{backups, data_folder};
 use crate::config::{RunArgs, RunConfig};
-use crate::process::allocator::return_memory_soon;
 use crate::process::exit::Exit;
 use crate::process::signals::Signals;
 use crate::process::temporary::Temporary;
-use crate::process::{notify, output, owner, runtime, workers};
+use crate::process::{allocator, notify, output, owner, runtime, workers};
 
 /// Time limit of a graceful stop, in which the node transfers leadership and answers open requests. Container
 /// systems allow ten seconds.
@@ -75,12 +73,10 @@ pub(crate) struct Launch {
     pub(crate) after_start: Option<Box<dyn FnOnce()>>,
 }
 
-/// Sets up the allocator and the log. The process may start again for that.
+/// Sets up the allocator and the log.
 pub(crate) fn prepare(config: &RunConfig) {
-    if config.memory.is_some_and(|memory| memory < MEMORY_FULL) {
-        return_memory_soon();
-    }
     output::start_log(&config.log, config.log_format);
+    allocator::configure(config.memory);
 }
 
 /// Takes the planned step in the data folder. It has a runtime of its own, with whose end the storage is closed.

@@ -1,29 +1,26 @@
 //! Allocator, and the time after which it returns free memory to the system.
 
 use std::env;
-use std::os::unix::process::CommandExt;
 
-use super::runtime::this_command;
+use kv_server::memory::MEMORY_FULL;
+use mimalloc::sys::{mi_option_arena_purge_mult, mi_option_purge_delay};
 
 /// sled allocates and frees a tree node with every insert. With this allocator, a put takes about an eighth
 /// less processor time than with that of glibc.
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
-/// Variable with that time in milliseconds. The allocator reads it before `main`.
+/// Variable with that time in milliseconds, which the allocator reads itself.
 const VARIABLE: &str = "MIMALLOC_PURGE_DELAY";
-const DELAY: &str = "10";
 
-/// Makes the allocator return free memory after [`DELAY`] instead of a second, unless the user has set a
-/// time.
+/// Makes a node with little `memory` return what it frees after 10 ms instead of a second, unless the user has set a time.
 ///
-/// Without it, a node that receives large values needs over half as much memory again, and the system ends it
-/// if it has little. The process starts again for this, with the same id.
-pub(crate) fn return_memory_soon() {
-    if env::var_os(VARIABLE).is_none()
-        && let Ok(mut command) = this_command()
-    {
-        // This only returns if it fails, and then the node runs as it is.
-        let _ = command.env(VARIABLE, DELAY).exec();
+/// Without this, a node that receives large values needs over half as much memory again, and the system ends it.
+pub(crate) fn configure(memory: Option<u64>) {
+    // By default, whole pages of the allocator would wait four times as long.
+    mimalloc::option_set(mi_option_arena_purge_mult, 1);
+    if memory.is_some_and(|memory| memory < MEMORY_FULL) && env::var_os(VARIABLE).is_none() {
+        mimalloc::option_set(mi_option_purge_delay, 10);
     }
+    tracing::debug!(purge_delay_ms = mimalloc::option_get(mi_option_purge_delay), "allocator");
 }

@@ -32,7 +32,7 @@ pub fn command(program: &Path) -> Command {
     let mut command = processes::command(Path::new("valgrind"));
     command.args(["--tool=callgrind", "--callgrind-out-file=profile", "--compress-strings=no"]);
     command.args(["--collect-systime=yes", "--fair-sched=yes"]).arg(program);
-    // Without this variable, a node starts itself again to set it, and so leaves valgrind.
+    // Without this variable, a node of version 0.1.2 starts itself again to set it, and so leaves valgrind.
     command.env("MIMALLOC_PURGE_DELAY", "10");
     command
 }
@@ -84,7 +84,7 @@ fn parse(profile: &str) -> Result<Work> {
 }
 
 fn is_allocation(function: &str) -> bool {
-    ["mi_malloc", "mi_zalloc", "mi_realloc"].iter().any(|name| function.starts_with(name))
+    ["mi_malloc", "mi_wmalloc", "mi_zalloc", "mi_wzalloc", "mi_realloc"].iter().any(|name| function.starts_with(name))
 }
 
 /// Returns a number of a line. callgrind leaves out zeros at its end.
