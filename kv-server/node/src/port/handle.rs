@@ -265,7 +265,7 @@ impl Call {
         Origin::Port { asker: &self.asker, deadline: self.deadline }
     }
 
-    /// Makes attempts of a request that may be served twice, until it is served or its time is over.
+    /// As [`repeat`], until the end of the client's time.
     pub(super) fn repeat<T, E: Into<Failure>, F: Future<Output = Result<T, E>>>(
         &self,
         attempt: impl Fn() -> F,

@@ -24,7 +24,10 @@ impl From<Error> for Failure {
     }
 }
 
-/// Repeats a request that may be served twice, until it is served or its time is over. Returns the last answer.
+/// Repeats a request until it is served or its time is over. Returns the last answer.
+///
+/// A plain [`Error`] is repeated even if its attempt may have had an effect. A request that must not be served twice
+/// needs a name, or has to report such an error as [`Failure::Final`].
 pub(super) async fn repeat<T, E: Into<Failure>, F: Future<Output = Result<T, E>>>(
     runtime: &Runtime,
     deadline: Instant,

@@ -190,6 +190,8 @@ impl Write<'_> {
             _ => return Failure::Usual(error),
         }
         self.writer.sessions().forget(session_of(place.token));
+        // Writes that wait for room in that session can now open another one.
+        self.writer.room.notify_waiters();
         if place.doubt.is_unknown() {
             return Failure::Final(error);
         }
