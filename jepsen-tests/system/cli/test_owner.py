@@ -112,8 +112,7 @@ def test_root_recovers_for_the_owner_of_the_old_folder(rig: Rig, service: Servic
 def test_root_runs_etcd_once_and_is_killed(rig: Rig, service: Service) -> None:
     data = service.data(1)
     make_folder(data)
-    # With little memory, the process starts itself again.
-    node = rig.start("root", rig.kv_server, "etcd", "--data-dir", data, env={"KV_MEMORY": "256MiB"})
+    node = rig.start("root", rig.kv_server, "etcd", "--data-dir", data)
     node.wait_for_output("ready to serve client requests")
     node.kill()
     assert {path.lstat().st_uid for path in data.rglob("*")} == {USER}

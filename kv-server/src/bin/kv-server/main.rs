@@ -35,7 +35,7 @@ use rpc_core::plant;
 
 use self::commands::{check, dev, init, keygen, manual, offline};
 use self::node::run;
-use self::process::{exit, output};
+use self::process::{allocator, exit, output};
 
 /// Replicated key-value store: runs nodes, and checks and repairs their data
 #[derive(Parser)]
@@ -113,6 +113,7 @@ fn main() -> ExitCode {
         kv_client::run_command();
     }
     let _finish = output::Finish;
+    allocator::use_one_delay();
     exit::hide_panics_of_sled();
     let done = match verb() {
         Verb::Run { args, check: false } => run::run(*args),

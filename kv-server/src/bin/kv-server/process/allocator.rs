@@ -13,12 +13,17 @@ static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 /// Variable with that time in milliseconds, which the allocator reads itself.
 const VARIABLE: &str = "MIMALLOC_PURGE_DELAY";
 
+/// Makes that time hold for whole pages of the allocator too, which by default wait four times as long.
+pub(crate) fn use_one_delay() {
+    if env::var_os("MIMALLOC_ARENA_PURGE_MULT").is_none() {
+        mimalloc::option_set(mi_option_arena_purge_mult, 1);
+    }
+}
+
 /// Makes a node with little `memory` return what it frees after 10 ms instead of a second, unless the user has set a time.
 ///
 /// Without this, a node that receives large values needs over half as much memory again, and the system ends it.
 pub(crate) fn configure(memory: Option<u64>) {
-    // By default, whole pages of the allocator would wait four times as long.
-    mimalloc::option_set(mi_option_arena_purge_mult, 1);
     if memory.is_some_and(|memory| memory < MEMORY_FULL) && env::var_os(VARIABLE).is_none() {
         mimalloc::option_set(mi_option_purge_delay, 10);
     }

@@ -84,7 +84,8 @@ fn parse(profile: &str) -> Result<Work> {
 }
 
 fn is_allocation(function: &str) -> bool {
-    ["mi_malloc", "mi_wmalloc", "mi_zalloc", "mi_wzalloc", "mi_realloc"].iter().any(|name| function.starts_with(name))
+    let names = ["mi_malloc", "mi_wmalloc", "mi_zalloc", "mi_wzalloc", "mi_realloc"];
+    names.iter().any(|name| function.starts_with(name))
 }
 
 /// Returns a number of a line. callgrind leaves out zeros at its end.
