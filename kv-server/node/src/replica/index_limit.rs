@@ -33,7 +33,8 @@ impl IndexLimit {
     }
 }
 
-/// Returns the size in bytes that counts against the limit `max`. The last minutes of the history have a budget of their own.
+/// Returns the size in bytes that counts against the limit `max`. The last minutes of the history and deleted keys are exempt,
+/// each up to a size.
 fn used(node: &Node<KvMachine>, max: usize) -> usize {
     let history = node.history_use();
     let budget = history.budget.map_or(0, |budget| budget.memory_max);
