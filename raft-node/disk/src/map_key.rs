@@ -61,16 +61,25 @@ impl<const SHORT: usize> Borrow<[u8]> for MapKey<SHORT> {
 impl<const SHORT: usize> Ord for MapKey<SHORT> {
     #[inline]
     fn cmp(&self, other: &Self) -> Ordering {
-        match (self, other) {
-            // Numbers are compared without a call. The length decides only if the longer key is the shorter
-            // one with zeros behind it.
-            (Self::Short { length: one, bytes }, Self::Short { length: two, bytes: others }) => {
-                let start = |bytes: &[u8; SHORT]| bytes.first_chunk().copied().map(u128::from_be_bytes);
-                let end = |bytes: &[u8; SHORT]| bytes.last_chunk().copied().map(u128::from_be_bytes);
-                start(bytes).cmp(&start(others)).then_with(|| (end(bytes), one).cmp(&(end(others), two)))
+        let (Self::Short { length, bytes }, Self::Short { length: other_length, bytes: others }) =
+            (self, other)
+        else {
+            return (**self).cmp(&**other);
+        };
+
+        // Words are compared without a call. These four cover all bytes, and may overlap.
+        for at in [0, 8, SHORT - 16, SHORT - 8] {
+            let word = |bytes: &[u8; SHORT]| bytes[at..].first_chunk().copied().map(u64::from_be_bytes);
+            // A search passes the smaller keys of a node one by one, so this is the usual result.
+            if word(bytes) > word(others) {
+                return Ordering::Greater;
             }
-            _ => (**self).cmp(&**other),
+            if word(bytes) < word(others) {
+                return Ordering::Less;
+            }
         }
+        // The longer key is the shorter one with zeros behind it.
+        length.cmp(other_length)
     }
 }
 
@@ -97,7 +106,7 @@ mod tests {
     #[test]
     fn short_and_long_keys_have_the_order_of_their_bytes() {
         let mut keys = vec![Vec::new()];
-        for length in [1, 2, 3, 14, 15, 16, 17, SHORT - 1, SHORT, SHORT + 1, 100] {
+        for length in (1..=SHORT + 1).chain([100]) {
             for (first, last) in [(0, 0), (0, 1), (1, 0), (1, 1), (0xff, 0), (0xff, 0xff)] {
                 let mut key = vec![first; length];
                 key[length - 1] = last;

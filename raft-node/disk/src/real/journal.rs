@@ -38,8 +38,8 @@ pub(super) const GROUP_HEAD_SIZE: usize = 4 + 4 + 8;
 /// Size in bytes up to which a group is followed by zeros. Above it, writing its pages twice would cost more
 /// than the changes of the file system.
 const SMALL_GROUP_SIZE_MAX: u64 = 32 * 1024;
-/// Number of these zeros.
-const ZEROS_SIZE: u64 = 256 * 1024;
+/// These zeros.
+static ZEROS: [u8; 256 * 1024] = [0; _];
 /// Number of files that can have groups that are not saved: the active one, the one before, and one that was
 /// about to become active.
 const UNSAVED_FILES_MAX: usize = 3;
@@ -133,8 +133,8 @@ impl Journal {
         file.write_all_at(group, self.position)?;
         if end > self.blank.start {
             let zeros = if size <= SMALL_GROUP_SIZE_MAX { self.blank.end.saturating_sub(end) } else { 0 };
-            let zeros = vec![0; zeros.min(ZEROS_SIZE) as usize];
-            file.write_all_at(&zeros, end)?;
+            let zeros = &ZEROS[..ZEROS.len().min(zeros as usize)];
+            file.write_all_at(zeros, end)?;
             self.blank.start = end + zeros.len() as u64;
         }
         if !plant::NO_FDATASYNC.is_planted() {

@@ -82,28 +82,29 @@ impl Memory {
         if value.head.len() < SHARED_SIZE_MIN && !is_queue(name) {
             value.head = Bytes::copy_from_slice(&value.head);
         }
-        self.tree(name).items.insert(key.into(), Some(Box::new(value)));
+        self.set(name, key, Some(Box::new(value)));
     }
 
     /// Removes a key from the tree `name`.
     pub(crate) fn remove(&mut self, name: &str, key: &[u8]) {
-        self.tree(name).items.insert(key.into(), None);
+        self.set(name, key, None);
     }
 
     /// Removes the keys with `from <= key` and, if given, `key < to` from the tree `name`.
     pub(crate) fn remove_range(&mut self, name: &str, from: &[u8], to: Option<&[u8]>) {
-        let tree = self.tree(name);
+        let tree = self.trees.entry(name.to_owned()).or_default();
         // Items that are inserted and removed between two saves never reach the database.
         take_range(&mut tree.items, from, to);
         tree.removed.add(from, to);
     }
 
-    fn tree(&mut self, name: &str) -> &mut Tree {
-        // `entry` would copy the name each time.
-        if !self.trees.contains_key(name) {
-            self.trees.insert(name.to_owned(), Tree::default());
-        }
-        self.trees.get_mut(name).expect("the tree is there or was just added")
+    fn set(&mut self, name: &str, key: &[u8], value: Option<Box<Value>>) {
+        // `entry` alone would copy the name each time.
+        let tree = match self.trees.get_mut(name) {
+            Some(tree) => tree,
+            None => self.trees.entry(name.to_owned()).or_default(),
+        };
+        tree.items.insert(key.into(), value);
     }
 
     /// Returns the removals of single items, as changes of their own. Trees without any are left out, because
