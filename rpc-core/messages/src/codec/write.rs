@@ -50,7 +50,16 @@ impl Writer<'_> {
         self.put_head(major, value);
     }
 
+    /// Writes the name of a field or a variant. In frequent messages it is one letter, for which a call of `memcpy` is too slow.
     #[inline]
+    fn name(&mut self, name: &str) {
+        match name.as_bytes() {
+            &[letter] => self.0.extend_from_slice(&[TEXT << 5 | 1, letter]),
+            name => self.string(TEXT, name),
+        }
+    }
+
+    #[inline(always)]
     fn put_head(&mut self, major: u8, value: u64) {
         let major = major << 5;
         match value {
@@ -90,7 +99,7 @@ impl Writer<'_> {
 
     fn variant(&mut self, name: &str) {
         self.head(MAP, 1);
-        self.string(TEXT, name.as_bytes());
+        self.name(name);
     }
 }
 
@@ -363,7 +372,7 @@ macro_rules! fields {
                 name: &'static str,
                 value: &T,
             ) -> Result<(), CodecError> {
-                self.writer.string(TEXT, name.as_bytes());
+                self.writer.name(name);
                 self.element(value)
             }
 
