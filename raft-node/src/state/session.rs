@@ -13,6 +13,7 @@
 //! ```
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::mem;
 use std::ops::Range;
 
 use bytes::{Buf, Bytes};
@@ -40,8 +41,8 @@ pub(crate) struct Sessions {
     /// (last use, id) of every session. The first one is the next to expire.
     by_use: BTreeSet<(u64, u64)>,
     record_count: usize,
-    /// Rows that were set since the last save. Some occur more than once, and some are gone again.
-    changed: Vec<RowName>,
+    /// Sessions that were used since the last save. Some are gone again.
+    changed: BTreeSet<u64>,
     /// Rows that were removed since the last save, except for records that were never saved.
     removed: Vec<RowName>,
     /// Revision of the last save. Later records are not in any row yet.
@@ -68,10 +69,12 @@ struct Session {
 struct HashedRecord {
     record: Record,
     hash: u128,
+    /// If this is unset, its session is among the changed ones.
+    is_saved: bool,
 }
 
 /// Identification of a row: a session, or one of its records.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Copy, Debug)]
 struct RowName {
     session: u64,
     sequence: Option<u64>,
@@ -124,7 +127,7 @@ impl Sessions {
             return Reply::SessionsFull;
         }
         self.insert(id, Session::new(id, nonce, 0, time_ms));
-        self.changed.push(RowName { session: id, sequence: None });
+        self.changed.insert(id);
         Reply::Opened { session: id }
     }
 
@@ -151,17 +154,16 @@ impl Sessions {
     /// Records the outcome of a write that was just admitted.
     pub(crate) fn settle(&mut self, session: u64, sequence: u64, record: Record) {
         let Some(found) = self.table.get_mut(&session) else { return };
-        let name = RowName { session, sequence: Some(sequence) };
+        debug_assert!(self.changed.contains(&session), "no save comes between admission and outcome");
         let hash = record.hash(session, sequence);
         self.hash = self.hash.wrapping_add(hash);
-        match found.records.insert(sequence, HashedRecord { record, hash }) {
+        match found.records.insert(sequence, HashedRecord { record, hash, is_saved: false }) {
             Some(replaced) => {
                 self.hash = self.hash.wrapping_sub(replaced.hash);
-                self.removed.push(name);
+                self.removed.push(RowName { session, sequence: Some(sequence) });
             }
             None => self.record_count += 1,
         }
-        self.changed.push(name);
     }
 
     /// Returns the outcome of a write. If it has none, it is rolled back permanently.
@@ -263,19 +265,31 @@ impl Sessions {
 
     /// Returns the keys of the rows that have changed since the last save, each with the new value, or `None`
     /// if the row is removed. They stay unsaved until [`Sessions::set_saved`] is called.
-    pub(crate) fn unsaved_rows(&mut self) -> Vec<(Bytes, Option<Bytes>)> {
-        self.changed.sort_unstable();
-        self.changed.dedup();
-        let changed = self.changed.iter();
-        let changed = changed.filter_map(|name| self.row(*name).map(|row| (name.key(), Some(row))));
-        // A row that is both was replaced, so its new value comes last.
-        self.removed.iter().map(|name| (name.key(), None)).chain(changed).collect()
+    pub(crate) fn unsaved_rows(&self) -> Vec<(Bytes, Option<Bytes>)> {
+        // A row that was removed and set again has its new value last.
+        let mut rows: Vec<_> = self.removed.iter().map(|name| (name.key(), None)).collect();
+        for &session in &self.changed {
+            let Some(found) = self.table.get(&session) else { continue };
+            rows.push((RowName { session, sequence: None }.key(), Some(found.to_row())));
+            for (&sequence, unsaved) in found.records.iter().filter(|(_, record)| !record.is_saved) {
+                rows.push((
+                    RowName { session, sequence: Some(sequence) }.key(),
+                    Some(unsaved.record.to_row()),
+                ));
+            }
+        }
+        rows
     }
 
     /// Records that the unsaved rows were saved, together with all changes up to `revision`.
     pub(crate) fn set_saved(&mut self, revision: u64) {
         self.check();
-        self.changed.clear();
+        for id in mem::take(&mut self.changed) {
+            let Some(session) = self.table.get_mut(&id) else { continue };
+            for record in session.records.values_mut() {
+                record.is_saved = true;
+            }
+        }
         self.removed.clear();
         self.saved_revision = revision;
     }
@@ -308,7 +322,7 @@ impl Sessions {
         if record.verdict == Verdict::RolledBack && plant::SNAPSHOT_WITHOUT_TOMBSTONES.is_planted() {
             return Ok(());
         }
-        session.records.insert(sequence, HashedRecord { record, hash });
+        session.records.insert(sequence, HashedRecord { record, hash, is_saved: true });
         self.record_count += 1;
         Ok(())
     }
@@ -316,7 +330,7 @@ impl Sessions {
     /// Updates the last use and the floor of a session, and returns it. Each of its commands starts here.
     fn touch(&mut self, session: u64, floor: u64, time_ms: u64) -> Option<&Session> {
         let found = self.table.get_mut(&session)?;
-        self.changed.push(RowName { session, sequence: None });
+        self.changed.insert(session);
         // Writes that are sent together mostly have the same floor and time.
         if time_ms > found.last_use_ms || floor > found.floor {
             let before = found.hash;
@@ -327,7 +341,11 @@ impl Sessions {
             (found.last_use_ms, found.floor) = (found.last_use_ms.max(time_ms), found.floor.max(floor));
             found.rehash(session);
             self.hash = self.hash.wrapping_sub(before).wrapping_add(found.hash);
-            let passed: SmallVec<[_; 2]> = found.records.extract_if(..floor, |_, _| true).collect();
+
+            let mut passed = SmallVec::<[_; 2]>::new();
+            while let Some(oldest) = found.records.first_entry().filter(|oldest| *oldest.key() < floor) {
+                passed.push(oldest.remove_entry());
+            }
             self.forget(session, passed);
         }
         self.table.get(&session)
@@ -335,7 +353,7 @@ impl Sessions {
 
     /// Counts records of a session as removed.
     fn forget(&mut self, session: u64, records: impl IntoIterator<Item = (u64, HashedRecord)>) {
-        for (sequence, HashedRecord { record, hash }) in records {
+        for (sequence, HashedRecord { record, hash, .. }) in records {
             self.record_count -= 1;
             self.hash = self.hash.wrapping_sub(hash);
             if record.revision <= self.saved_revision {
@@ -361,14 +379,6 @@ impl Sessions {
         let count = 1 + removed.records.len();
         self.forget(session, removed.records);
         count
-    }
-
-    fn row(&self, name: RowName) -> Option<Bytes> {
-        let session = self.table.get(&name.session)?;
-        match name.sequence {
-            None => Some(session.to_row()),
-            Some(sequence) => Some(session.records.get(&sequence)?.record.to_row()),
-        }
     }
 }
 
@@ -396,7 +406,12 @@ impl Session {
     /// Returns the record of another write with the same number. While there is one, `sequence` is not applied, and
     /// afterwards it is below the floor.
     fn rival(&self, numbering: Numbering, sequence: u64) -> Option<&Record> {
-        let mut records = self.records.range(numbering.with_same_number(sequence));
+        let same_number = numbering.with_same_number(sequence);
+        // Most writes come in order, and need no search.
+        if self.records.last_key_value()?.0 < same_number.start() {
+            return None;
+        }
+        let mut records = self.records.range(same_number);
         records.find(|(other, _)| **other != sequence).map(|(_, found)| &found.record)
     }
 
