@@ -3,7 +3,6 @@
 //! tokio's `watch` distributes receivers over several lists at random, so two runs with the same seed would
 //! differ.
 
-use std::collections::BTreeMap;
 use std::fmt;
 use std::future::poll_fn;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
@@ -13,6 +12,7 @@ use std::task::{Context, Poll, Waker};
 use openraft::rt::watch::{RecvError, SendError, Watch, WatchReceiver, WatchSender};
 use openraft::rt::{OptionalSend, OptionalSync};
 use parking_lot::{RwLock, RwLockReadGuard};
+use smallvec::SmallVec;
 
 /// Type of the channel for openraft's runtime trait.
 pub(crate) struct Channel;
@@ -46,8 +46,16 @@ struct Shared<T> {
 /// Receivers waiting for a change, in the order in which they started to wait.
 #[derive(Default)]
 struct Waiting {
-    wakers: BTreeMap<u64, Waker>,
+    /// Sorted by the numbers of their tickets. Most channels have one or two, which come and go with each message.
+    wakers: SmallVec<[(u64, Waker); 2]>,
     next: u64,
+}
+
+impl Waiting {
+    /// Returns the position of a ticket, or else the position at which it belongs.
+    fn find(&self, ticket: u64) -> Result<usize, usize> {
+        self.wakers.binary_search_by_key(&ticket, |(number, _)| *number)
+    }
 }
 
 impl<T> Shared<T> {
@@ -66,7 +74,7 @@ impl<T> Shared<T> {
 
     fn wake_all(&self) {
         let wakers = std::mem::take(&mut self.waiting().wakers);
-        for waker in wakers.into_values() {
+        for (_, waker) in wakers {
             waker.wake();
         }
     }
@@ -210,14 +218,19 @@ impl<T> Ticket<'_, T> {
             waiting.next += 1;
             waiting.next
         });
-        waiting.wakers.insert(number, cx.waker().clone());
+        match waiting.find(number) {
+            Ok(position) => waiting.wakers[position].1.clone_from(cx.waker()),
+            Err(position) => waiting.wakers.insert(position, (number, cx.waker().clone())),
+        }
     }
 }
 
 impl<T> Drop for Ticket<'_, T> {
     fn drop(&mut self) {
-        if let Some(number) = self.number {
-            self.shared.waiting().wakers.remove(&number);
+        let Some(number) = self.number else { return };
+        let mut waiting = self.shared.waiting();
+        if let Ok(position) = waiting.find(number) {
+            waiting.wakers.remove(position);
         }
     }
 }
