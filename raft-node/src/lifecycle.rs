@@ -393,11 +393,15 @@ impl Lifecycle {
 
     /// Returns the greatest possible age of a state that holds everything up to `applied`.
     pub(crate) fn age(&self, applied: Option<u64>) -> Age {
+        self.updated_freshness().age(self.runtime.boot_time(), applied)
+    }
+
+    fn updated_freshness(&self) -> &Freshness {
         if let Some(running) = self.running() {
             // As the leader, this node records what it would send to the others.
             running.network.known();
         }
-        self.freshness.age(self.runtime.boot_time(), applied)
+        &self.freshness
     }
 
     /// Returns whether a leader has sent a message to this node within the last [`SILENCE_MAX`].
@@ -408,9 +412,12 @@ impl Lifecycle {
     /// Returns whether the applied state is at most [`SILENCE_MAX`] old, plus a round trip if members are far
     /// apart. The state of a working follower is already two round trips old.
     pub(crate) fn hears_leader(&self) -> bool {
-        let Age::AtMost(age) = self.age(self.host.applied().index()) else { return false };
+        let applied = self.host.applied().index();
+        let freshness = self.updated_freshness();
+        let is_within = |limit| freshness.is_within(limit, self.runtime.boot_time(), applied);
         // Most requests of clients ask this, so the usual case does not look at the distance.
-        age <= SILENCE_MAX || self.running().is_some_and(|it| age <= SILENCE_MAX + it.network.round_trips(1))
+        is_within(SILENCE_MAX)
+            || self.running().is_some_and(|it| is_within(SILENCE_MAX + it.network.round_trips(1)))
     }
 
     /// Returns the highest format level to which this node agrees. A hold cannot undo what the cluster has reached.

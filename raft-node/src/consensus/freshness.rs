@@ -48,6 +48,12 @@ struct Heard {
     quorum_ack_age: Duration,
 }
 
+impl Heard {
+    fn age(&self, now: BootTime) -> Duration {
+        now.since(self.at) + self.quorum_ack_age
+    }
+}
+
 impl Freshness {
     /// Creates an empty record. `life` is a random number of this process.
     pub(crate) fn new(life: u64) -> Self {
@@ -114,13 +120,17 @@ impl Freshness {
 
     /// Returns the maximum age of a state that contains everything up to `applied`.
     pub(crate) fn age(&self, now: BootTime, applied: Option<u64>) -> Age {
-        let heard = self.heard();
-        let known = heard.iter().filter(|it| it.commit <= applied);
-        let ages = known.map(|it| now.since(it.at) + it.quorum_ack_age);
         if plant::STALE_READ_AGELESS.is_planted() {
             return Age::AtMost(Duration::ZERO);
         }
-        ages.min().map_or(Age::Unbounded, Age::AtMost)
+        let heard = self.heard();
+        let known = heard.iter().filter(|it| it.commit <= applied);
+        known.map(|it| it.age(now)).min().map_or(Age::Unbounded, Age::AtMost)
+    }
+
+    /// Returns whether that age is at most `limit`. The newest report usually proves it, so this is much faster.
+    pub(crate) fn is_within(&self, limit: Duration, now: BootTime, applied: Option<u64>) -> bool {
+        self.heard().iter().rev().any(|it| it.commit <= applied && it.age(now) <= limit)
     }
 
     /// Records that a leader is new to this node. Its election stands for a quorum until it can report one.
@@ -130,7 +140,7 @@ impl Freshness {
 
     /// Returns the time since a leader last had a quorum and heard this node. It serves the status, and no read.
     pub(crate) fn quorum_age(&self, now: BootTime) -> Option<Duration> {
-        let reported = self.heard().back().map(|it| now.since(it.at) + it.quorum_ack_age);
+        let reported = self.heard().back().map(|it| it.age(now));
         let elected = locked(&self.elected_at).map(|at| now.since(at));
         reported.into_iter().chain(elected).min()
     }
@@ -175,6 +185,19 @@ mod tests {
         assert_eq!(freshness.age(at(150), Some(7)), Age::AtMost(ms(80)));
         freshness.hear(at(120), Some(7), ms(30));
         assert_eq!(freshness.age(at(150), Some(9)), Age::AtMost(ms(60)));
+    }
+
+    #[test]
+    fn a_state_is_within_its_age_and_no_less() {
+        let freshness = Freshness::default();
+        freshness.hear(at(100), Some(7), ms(30));
+        // The later report has an older quorum, and the last one is not applied.
+        freshness.hear(at(200), Some(8), ms(180));
+        freshness.hear(at(300), Some(9), ms(0));
+        assert_eq!(freshness.age(at(300), Some(8)), Age::AtMost(ms(230)));
+        assert!(freshness.is_within(ms(230), at(300), Some(8)));
+        assert!(!freshness.is_within(ms(229), at(300), Some(8)));
+        assert!(!freshness.is_within(Duration::MAX, at(300), Some(6)));
     }
 
     #[test]
