@@ -323,13 +323,15 @@ impl Service {
             Ok((running, access))
         });
         let decided = match (decided, arrival.load) {
-            (Ok((running, access)), Some(load)) => match self.take_turn(origin, &access.login, load).await {
-                Ok(turn) => {
-                    permit.turn = turn;
-                    Ok((running, access))
+            (Ok((running, access)), Some(load)) => {
+                match self.take_turn(origin, &access.login, load, deadline).await {
+                    Ok(turn) => {
+                        permit.turn = turn;
+                        Ok((running, access))
+                    }
+                    Err(error) => Err(error.into()),
                 }
-                Err(error) => Err(error.into()),
-            },
+            }
             (decided, _) => decided,
         };
         // The port repeats its writes, and counts their failures at the end.
@@ -373,6 +375,7 @@ impl Service {
         origin: Origin<'_>,
         login: &Login,
         load: Load,
+        deadline: Instant,
     ) -> Result<Option<Turn>, KvError> {
         if matches!(origin, Origin::Port { asker, .. } if asker.address.is_none()) {
             return Ok(None);
@@ -380,7 +383,7 @@ impl Service {
         let applicant = Applicant {
             client: self.client(origin, login),
             load,
-            deadline: answer_by(self.runtime.now(), origin.deadline()),
+            deadline,
             is_remote: matches!(origin, Origin::Call(_)),
             is_crowded: self.in_flight.load(Ordering::Relaxed) > self.config.requests_max / 8 * 7,
         };

@@ -14,11 +14,11 @@ use raft_node::machine::{Version, VersionsRead};
 
 use crate::machine::compaction;
 use crate::machine::keys::{self, Found};
-use crate::service::Service;
 use crate::service::admit::access;
 use crate::service::admit::admission::Load;
 use crate::service::admit::operation::Operation;
 use crate::service::admit::origin::Origin;
+use crate::service::{Service, answer_by};
 
 impl Service {
     /// Returns the hash of the keys at `revision`, or at the one that this node has applied. Returns `None` if the
@@ -56,7 +56,9 @@ impl Service {
             crc.update(b"keys");
             let mut next = Some(Bytes::new());
             while let Some(from) = next {
-                let mut turn = self.take_turn(origin(), &asker.login, Load::Range).await?;
+                let origin = origin();
+                let deadline = answer_by(self.runtime.now(), origin.deadline());
+                let mut turn = self.take_turn(origin, &asker.login, Load::Range, deadline).await?;
                 let page =
                     node.load_pinned(&pin, |rows| read_page(rows, revision, &from)).await.map_err(lost)?;
                 page.add_to(&mut crc);

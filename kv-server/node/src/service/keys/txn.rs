@@ -34,7 +34,7 @@ use crate::service::admit::admission::Load;
 use crate::service::admit::operation::Operation;
 use crate::service::admit::origin::{Named, Origin, WriteId};
 use crate::service::admit::requests::Answer;
-use crate::service::{Running, Service};
+use crate::service::{Running, Service, answer_by};
 
 mod answer;
 mod counts;
@@ -107,7 +107,8 @@ impl Service {
         room: Room,
     ) -> Result<Listing, TxnError> {
         // An answer that has begun is not refused. If its turn does not come in time, it goes on without one.
-        let turn = self.take_turn(origin, login, Load::Range).await;
+        let deadline = answer_by(self.runtime.now(), origin.deadline());
+        let turn = self.take_turn(origin, login, Load::Range, deadline).await;
         let page = rest.pages.read(room).await?;
         if let Ok(Some(mut turn)) = turn {
             turn.weigh(page.loaded_size());
