@@ -8,6 +8,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::task::{Context, Poll, ready};
 
+use bytes::Buf;
 use rpc_core::runtime::BoxFuture;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, ReadBuf};
 
@@ -182,10 +183,10 @@ impl Frames {
                     };
                 }
                 Position::Header { seen } => {
-                    bytes = rest;
-                    self.header[seen] = byte;
-                    self.position = Position::Header { seen: seen + 1 };
-                    if seen + 1 == FRAME_HEADER_SIZE {
+                    let end = FRAME_HEADER_SIZE.min(seen + bytes.len());
+                    bytes.copy_to_slice(&mut self.header[seen..end]);
+                    self.position = Position::Header { seen: end };
+                    if end == FRAME_HEADER_SIZE {
                         let [high, middle, low, kind, flags, ..] = self.header;
                         let size = u32::from_be_bytes([0, high, middle, low]) as usize;
                         data_frames += usize::from(kind == DATA && size > 0);

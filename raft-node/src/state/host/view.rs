@@ -56,7 +56,8 @@ pub(super) struct View<R> {
 }
 
 impl<'a> View<&'a Replica> {
-    /// Creates the view of a reader.
+    /// Creates the view of a reader. Each request makes several, and needs one field of most.
+    #[inline]
     pub(super) fn of(replica: &'a Replica) -> Self {
         let moment = Moment { clock_ms: replica.head.time_ms, ..Moment::default() };
         let mut view = Self::new(replica, replica.applied.revision, moment);
@@ -156,6 +157,7 @@ impl<'a> View<&'a mut Replica> {
 }
 
 impl<R: Deref<Target = Replica>> View<R> {
+    #[inline]
     fn new(replica: R, revision: u64, moment: Moment) -> Self {
         let plain = || Timeline { revision, first: revision, oldest: revision, ..Timeline::default() };
         let (timeline, (origin, writer)) = (replica.head.timeline.unwrap_or_else(plain), Default::default());

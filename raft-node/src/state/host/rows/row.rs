@@ -136,8 +136,12 @@ impl Row {
     fn new(key: &[u8], kind: u8, Origin { index, n }: Origin, head: &[u8], tail: Bytes) -> Self {
         let (small, tail) =
             if tail.len() < TAIL_SIZE_MIN { (tail, Bytes::new()) } else { (Bytes::new(), tail) };
-        let mut item =
-            [&[VERSION, kind, 0, 0, 0, 0], &index.to_be_bytes()[..], &n.to_be_bytes(), head, &small].concat();
+        let mut item = Vec::with_capacity(HEADER_SIZE + head.len() + small.len());
+        item.extend_from_slice(&[VERSION, kind, 0, 0, 0, 0]);
+        item.extend_from_slice(&index.to_be_bytes());
+        item.extend_from_slice(&n.to_be_bytes());
+        item.extend_from_slice(head);
+        item.extend_from_slice(&small);
         let crc = crc32c::crc32c_append(item_crc(key, &item), &tail);
         item[2..ORIGIN_AT].copy_from_slice(&crc.to_be_bytes());
         Self(item.into(), tail)
