@@ -45,8 +45,6 @@ pub(crate) struct Sessions {
     changed: BTreeSet<u64>,
     /// Rows that were removed since the last save, except for records that were never saved.
     removed: Vec<RowName>,
-    /// Revision of the last save. Later records are not in any row yet.
-    saved_revision: u64,
     /// Sum of the hashes of all rows, modulo 2^128.
     hash: u128,
 }
@@ -281,8 +279,8 @@ impl Sessions {
         rows
     }
 
-    /// Records that the unsaved rows were saved, together with all changes up to `revision`.
-    pub(crate) fn set_saved(&mut self, revision: u64) {
+    /// Records that the unsaved rows were saved.
+    pub(crate) fn set_saved(&mut self) {
         self.check();
         for id in mem::take(&mut self.changed) {
             let Some(session) = self.table.get_mut(&id) else { continue };
@@ -291,7 +289,6 @@ impl Sessions {
             }
         }
         self.removed.clear();
-        self.saved_revision = revision;
     }
 
     /// Checks that the orders and the count are those of the table.
@@ -317,7 +314,6 @@ impl Sessions {
         let record = Record::from_row(value).ok_or("a record begins with 0 or 1 and a revision")?;
         let hash = record.hash(name.session, sequence);
         self.hash = self.hash.wrapping_add(hash);
-        self.saved_revision = self.saved_revision.max(record.revision);
         let session = self.table.get_mut(&name.session).ok_or("a record stands behind its session")?;
         if record.verdict == Verdict::RolledBack && plant::SNAPSHOT_WITHOUT_TOMBSTONES.is_planted() {
             return Ok(());
@@ -353,10 +349,10 @@ impl Sessions {
 
     /// Counts records of a session as removed.
     fn forget(&mut self, session: u64, records: impl IntoIterator<Item = (u64, HashedRecord)>) {
-        for (sequence, HashedRecord { record, hash, .. }) in records {
+        for (sequence, HashedRecord { hash, is_saved, .. }) in records {
             self.record_count -= 1;
             self.hash = self.hash.wrapping_sub(hash);
-            if record.revision <= self.saved_revision {
+            if is_saved {
                 self.removed.push(RowName { session, sequence: Some(sequence) });
             }
         }

@@ -216,7 +216,7 @@ impl Core {
         }
         items.push((key_of(CLASS_HEAD, &[]), Some(encode_head(&replica.head)?)));
         replica.tree.write(&items, replica.head.level())?;
-        sessions.set_saved(replica.head.revision());
+        sessions.set_saved();
         self.saved.store(entry_count(&replica), Ordering::Relaxed);
         drop(replica);
         let mut replica = self.replica_mut();

@@ -60,15 +60,15 @@ fn reloaded(rows: &BTreeMap<Bytes, Bytes>) -> Sessions {
     sessions
 }
 
-/// Saves the changed rows at `revision`.
-fn save(rows: &mut BTreeMap<Bytes, Bytes>, sessions: &mut Sessions, revision: u64) {
+/// Saves the changed rows.
+fn save(rows: &mut BTreeMap<Bytes, Bytes>, sessions: &mut Sessions) {
     for (key, value) in sessions.unsaved_rows() {
         match value {
             Some(value) => rows.insert(key, value),
             None => rows.remove(&key),
         };
     }
-    sessions.set_saved(revision);
+    sessions.set_saved();
 }
 
 #[test]
@@ -246,19 +246,19 @@ fn a_resolve_always_finds_room_for_what_a_write_could_do() {
 fn a_record_that_was_never_saved_needs_no_removal() {
     let mut sessions = table();
     write(&mut sessions, 1, 1, 20);
-    let changes = |sessions: &mut Sessions, revision| {
+    let changes = |sessions: &mut Sessions| {
         let rows = sessions.unsaved_rows().into_iter();
-        sessions.set_saved(revision);
+        sessions.set_saved();
         rows.map(|(key, value)| (key.get(15).copied(), value.is_some())).collect::<Vec<_>>()
     };
-    assert_eq!(changes(&mut sessions, 20), [(None, true), (Some(1), true)]);
+    assert_eq!(changes(&mut sessions), [(None, true), (Some(1), true)]);
     for sequence in 2..=9 {
         write(&mut sessions, sequence, sequence, 20 + sequence);
     }
-    assert_eq!(changes(&mut sessions, 30), [(Some(1), false), (None, true), (Some(9), true)]);
+    assert_eq!(changes(&mut sessions), [(Some(1), false), (None, true), (Some(9), true)]);
     write(&mut sessions, 10, 9, 31);
     sessions.close(SESSION);
-    assert_eq!(changes(&mut sessions, 31), [(None, false), (Some(9), false)]);
+    assert_eq!(changes(&mut sessions), [(None, false), (Some(9), false)]);
 }
 
 #[test]
@@ -364,7 +364,7 @@ fn any_order_of_any_copies_of_commands_keeps_the_guarantees() {
             if below(9) != 0 {
                 continue;
             }
-            save(&mut rows, &mut sessions, index);
+            save(&mut rows, &mut sessions);
             let again = reloaded(&rows);
             assert_eq!(again.table, sessions.table, "{context}");
             assert_eq!(again.by_use, sessions.by_use);
