@@ -14,9 +14,9 @@ pub fn text(bytes: &[u8]) -> Cow<'_, str> {
     shown(bytes, |c| matches!(c, '\n' | '\t') || !c.is_control())
 }
 
-/// Returns text for a part of a line, without any control characters.
+/// Returns text for a part of a line, without any control characters, also of the writing direction.
 pub fn line(bytes: &[u8]) -> Cow<'_, str> {
-    shown(bytes, |c| !c.is_control())
+    shown(bytes, is_safe_in_line)
 }
 
 /// Returns a key, a value or a name as a part of a line. It remains as it is if it has no control characters.
@@ -25,10 +25,16 @@ pub fn field(bytes: &[u8]) -> Cow<'_, str> {
     match line(bytes) {
         Cow::Borrowed(text) if !(text.starts_with('"') && text.contains('\\')) => Cow::Borrowed(text),
         _ => {
-            let escaped = shown(bytes, |c| !c.is_control() && !matches!(c, '"' | '\\'));
+            let escaped = shown(bytes, |c| is_safe_in_line(c) && !matches!(c, '"' | '\\'));
             Cow::Owned(format!("\"{escaped}\""))
         }
     }
+}
+
+/// Returns whether a character leaves the rest of its line alone. Embeddings, overrides and isolates of Unicode's
+/// bidirectional algorithm hold until the end of the line, and could reverse the figures beside a key.
+fn is_safe_in_line(c: char) -> bool {
+    !c.is_control() && !matches!(c, '\u{202a}'..='\u{202e}' | '\u{2066}'..='\u{2069}')
 }
 
 /// Replaces invalid bytes, and the characters that are not `plain`, by escapes.
@@ -47,7 +53,7 @@ fn shown(bytes: &[u8], plain: impl Fn(char) -> bool) -> Cow<'_, str> {
                 '\t' => shown.push_str("\\t"),
                 '\r' => shown.push_str("\\r"),
                 '"' | '\\' => shown.extend(['\\', c]),
-                // Valid JSON, because all control characters are below 0x100.
+                // Valid JSON, because all these characters have four digits at most.
                 c => shown += &format!("\\u{:04x}", u32::from(c)),
             }
         }
@@ -94,6 +100,12 @@ mod tests {
         for (bytes, as_text, as_field) in table {
             assert_eq!((&*text(bytes), &*field(bytes)), (as_text, as_field), "{bytes:?}");
         }
+    }
+
+    #[test]
+    fn a_key_cannot_reverse_the_rest_of_its_row() {
+        assert_eq!(field("a\u{202e}b\u{2067}".as_bytes()), r#""a\u202eb\u2067""#);
+        assert_eq!(field("שלום".as_bytes()), "שלום");
     }
 
     #[test]
