@@ -491,7 +491,7 @@ impl<S: StateMachine> Node<S> {
 
     /// Writes `body` exactly once, however often (session, sequence) is requested. `floor` means that the
     /// client has received all answers with a lower sequence. A node that is not the leader forwards the
-    /// write.
+    /// write. Like a read, it may take until `deadline`, so a server subtracts the time that its own answer needs.
     pub async fn write(
         &self,
         session: u64,

@@ -653,9 +653,10 @@ const RAISE_TIME: Duration = Duration::from_secs(1);
 /// Time for which a request waits at a member without data. That is enough for the first election of a cluster.
 const DATA_TIME: Duration = Duration::from_millis(500);
 /// Maximum time reserved for sending the answer.
-const WAY_BACK_MAX: Duration = Duration::from_millis(25);
+const WAY_BACK_MAX: Duration = Duration::from_millis(75);
 
-/// Returns the time at which to answer, so that the answer arrives before the caller's deadline.
+/// Returns the time at which to answer, so that the answer arrives before the caller's deadline. Reads and proposals
+/// take that time as it is.
 fn answer_by(now: Instant, deadline: Instant) -> Instant {
     deadline - ((deadline - now) / 4).min(WAY_BACK_MAX)
 }
@@ -826,7 +827,7 @@ mod tests {
     #[test]
     fn an_answer_leaves_before_the_caller_stops_waiting() {
         let at = |ms: u64| Instant::from_nanos(ms * 1_000_000);
-        assert_eq!(answer_by(at(1_000), at(6_000)), at(5_975));
+        assert_eq!(answer_by(at(1_000), at(6_000)), at(5_925));
         assert_eq!(answer_by(at(1_000), at(1_020)), at(1_015));
         assert_eq!(answer_by(at(1_000), at(900)), at(900));
     }

@@ -19,6 +19,8 @@ pub(super) const ROUTE_PAUSE: Duration = Duration::from_millis(5);
 const ROUTE_PAUSE_MAX: Duration = Duration::from_millis(100);
 /// Pauses between the attempts of a request.
 pub(super) const ROUTE_BACKOFF: Backoff = Backoff::new(ROUTE_PAUSE, ROUTE_PAUSE_MAX);
+/// Maximum time reserved for the answer to a change of the members.
+const ANSWER_RESERVE: Duration = Duration::from_millis(50);
 
 /// Destination of a request.
 pub(super) enum Route<'a> {
@@ -60,6 +62,11 @@ pub(super) async fn await_leader(life: &Lifecycle, attempts: &mut Attempts, dead
     };
     // The caller checks again, whether there is a leader or not.
     let _ = runtime.timeout_at((runtime.now() + ROUTE_PAUSE_MAX).min(deadline), led).await;
+}
+
+/// Returns the time at which to end a change of the members, so that a caller that waits until `deadline` learns how far it got.
+pub(super) fn answer_by(now: Instant, deadline: Instant) -> Instant {
+    deadline - ((deadline - now) / 10).min(ANSWER_RESERVE)
 }
 
 /// Returns the reason why openraft did not append a proposal.

@@ -10,7 +10,6 @@ use std::fmt;
 use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::time::Duration;
 
 use bytes::Bytes;
 use openraft::async_runtime::watch::WatchReceiver;
@@ -89,7 +88,7 @@ impl Proposals {
         }
     }
 
-    /// Gets an answer to `command` from the leader before `deadline`, however often the leader changes.
+    /// Gets an answer to `command` from the leader by `deadline`, however often the leader changes.
     pub(crate) async fn settle(
         &self,
         mut command: ClientCommand,
@@ -97,11 +96,8 @@ impl Proposals {
     ) -> Result<Reply, ProposeError> {
         let runtime = &self.life.runtime;
         let _admitted = self.admit(&command)?;
-        let now = runtime.now();
-        let time_left = deadline - now;
-        // Leaves time for the answer to reach the caller, and for a last resolve to reach the log, before the
-        // deadline.
-        let deadline = answer_by(now, deadline);
+        // Leaves time for a last resolve to reach the log before the deadline.
+        let time_left = deadline - runtime.now();
         let resolve_at = deadline - (time_left / 4).min(self.life.config.timers.heartbeat * 2);
         let mut lost = false;
         // Permit for forwarded commands. Once acquired, it is kept until the command is settled.
@@ -365,13 +361,6 @@ fn conclude(
     }
 }
 
-/// Returns the time at which to answer a caller that waits until `deadline`.
-pub(crate) fn answer_by(now: Instant, deadline: Instant) -> Instant {
-    deadline - ((deadline - now) / 10).min(ANSWER_RESERVE)
-}
-
-/// Maximum time reserved for sending the answer to the caller.
-const ANSWER_RESERVE: Duration = Duration::from_millis(50);
 /// Maximum number of commands that are forwarded at the same time. The others wait here in order. Together
 /// with the reads, this is less than the calls that a connection may carry, and enough to keep the leader
 /// busy.
