@@ -31,6 +31,9 @@ tls:
 # Further settings of `kv-server run`, as in `history_size: 256MiB`. A new installation has `strict_auth: true`.
 settings: {}
 
+# Limits below prefixes, as in `app/: {keys: 100000, bytes: 500MiB}`. The prefix "" is the whole store.
+quotas: {}
+
 # Further variables of all containers, as in a pod's `env`.
 extraEnv: []
 

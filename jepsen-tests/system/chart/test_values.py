@@ -33,6 +33,7 @@ ACCEPTED = [
     ("replicas=3", '{name: KV_STRICT_AUTH, value: "true"}'),
     ("networkPolicy.enabled=true", "{port: 7301, protocol: UDP}"),
     ("networkPolicy.enabled=true,networkPolicy.clientsFrom[0].podSelector.matchLabels.app=mine", "app: mine"),
+    ("quotas.app/.keys=5000000,podAnnotations.mesh=none", "keys = 5000000"),
     # As after `helm upgrade --reuse-values` of a release that is older than these values.
     ("backup=null,serviceAccountName=null,restore.until=null,networkPolicy=null,extraEnv=null", "kind: StatefulSet"),
 ]
@@ -57,6 +58,9 @@ REFUSED = [
     ("restore.until=latest", "restore.until needs backup.to"),
     ("settings.backup_keep=7d", "settings.backup_keep needs backup.to"),
     ("extraEnv[0].name=KV_DATA", "extraEnv cannot have KV_DATA"),
+    ("settings.quota_file=/quotas", "the value `quotas`"),
+    ("quotas.app/.key=5", "key"),
+    ("quotas.app/.bytes=much", "bytes"),
     ("settings.members=x", "settings.members cannot be set"),
     ("settings.histroy_size=1GiB", "settings.histroy_size is not a setting"),
 ]
@@ -83,6 +87,11 @@ def test_each_pod_has_the_users_labels_annotations_and_variables(rig: Rig, templ
     values = "restore.enabled=true,podLabels.team=db,podAnnotations.mesh=none,extraEnv[0].name=TZ"
     manifests = helm(rig, f"template kv --show-only templates/{template}.yaml", values)
     manifests.expect(says="team: db").expect(says="mesh: none").expect(says="- name: TZ")
+
+
+def test_new_quotas_restart_the_members(rig: Rig) -> None:
+    command = "template kv --show-only templates/statefulset.yaml"
+    assert helm(rig, command, "quotas.app/.keys=5").stdout != helm(rig, command, "quotas.app/.keys=6").stdout
 
 
 def test_only_a_new_installation_is_strict(rig: Rig) -> None:

@@ -17,6 +17,7 @@ def test_the_life_of_a_release(rig: Rig) -> None:
         release.connect,
         release.scale,
         release.upgrade,
+        release.limit_a_prefix,
         release.lose_a_volume,
         release.restore_a_snapshot,
         release.lose_a_node,
@@ -87,6 +88,13 @@ class Release:
         self.run(command)
         self.run("kubectl rollout status statefulset/kv", seconds=600)
         self.run("kubectl get pod kv-0 -o jsonpath={.spec.containers[0].image}", says="kv:NEW")
+
+    def limit_a_prefix(self) -> None:
+        [command] = blocks("Limit a prefix")
+        self.run(command.replace("keys=100000", "keys=1"))
+        self.run("kubectl rollout status statefulset/kv", seconds=600)
+        self.write("app/first")
+        self.run("kubectl exec kv-0 -- /kv-client --timeout 60s put app/second refused", code=7, says="app/")
 
     def lose_a_volume(self) -> None:
         self.run(blocks("A lost volume")[0])

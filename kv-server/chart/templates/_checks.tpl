@@ -64,7 +64,7 @@
 
 {{- $own := list "id" "name" "members" "size" "join" "listen" "data" "key_file" "replace_lost" "config" "endpoints"
   "http" "http_advertise" "http_metrics" "http_tls_cert" "http_tls_key" "http_client_ca" "http_insecure"
-  "backup_to" "backup_key_file" "backup_credentials_file" -}}
+  "backup_to" "backup_key_file" "backup_credentials_file" "allow_etcd_rollback" -}}
 {{/* The server ignores a variable that it does not know, so a misspelt setting would have no effect. */}}
 {{- $others := list "peer_advertise" "lease_reads" "round_trip" "enable_faults" "insecure" "members_only" "memory" "threads"
   "cluster_token" "history_size" "history_age" "slow_request" "format_level_max" "http_token_file" "http_progress_interval" "max_txn_ops"
@@ -72,6 +72,8 @@
 {{- range $setting, $_ := .Values.settings -}}
   {{- if has $setting $own -}}
     {{- fail (printf "settings.%s cannot be set, because the chart manages it" $setting) -}}
+  {{- else if eq $setting "quota_file" -}}
+    {{- fail "settings.quota_file cannot be set: put the limits into the value `quotas`" -}}
   {{- else if not (has $setting $others) -}}
     {{- fail (printf "settings.%s is not a setting of kv-server: see docs/reference/settings.md" $setting) -}}
   {{- else if and (hasPrefix "backup_" $setting) (not $hasBackups) -}}

@@ -37,8 +37,13 @@ spec:
         {{- with .Values.podLabels }}
         {{- toYaml . | nindent 8 }}
         {{- end }}
-      {{- with .Values.podAnnotations }}
-      annotations: {{- toYaml . | nindent 8 }}
+      {{- if or .Values.podAnnotations .Values.quotas }}
+      annotations:
+        {{- with .Values.podAnnotations }}{{ toYaml . | nindent 8 }}{{ end }}
+        {{- with .Values.quotas }}
+        # Kubernetes sends no SIGHUP, so new quotas restart the members, one after another.
+        kv/quotas-checksum: {{ toJson . | sha256sum | quote }}
+        {{- end }}
       {{- end }}
     spec:
       {{- include "kv.pod" . | nindent 6 }}
@@ -96,6 +101,9 @@ spec:
             {{- else }}
             - {name: KV_HTTP_INSECURE, value: "true"}
             {{- end }}
+            {{- if .Values.quotas }}
+            - {name: KV_QUOTA_FILE, value: /quotas/quotas.toml}
+            {{- end }}
             # For `kubectl exec POD -- /kv-client`.
             - {name: KV_ENDPOINTS, value: "127.0.0.1:7301"}
             {{- range $setting, $value := include "kv.backupSettings" . | fromJson }}
@@ -133,6 +141,9 @@ spec:
             {{- if $hasTls }}
             - {name: tls, mountPath: /tls, readOnly: true}
             {{- end }}
+            {{- if .Values.quotas }}
+            - {name: quotas, mountPath: /quotas, readOnly: true}
+            {{- end }}
             {{- with include "kv.backupMounts" . }}{{ trim . | nindent 12 }}{{ end }}
       volumes:
         {{- include "kv.keyVolume" . | nindent 8 }}
@@ -141,6 +152,10 @@ spec:
           secret:
             secretName: {{ include "kv.tlsSecret" . | quote }}
             defaultMode: 288
+        {{- end }}
+        {{- if .Values.quotas }}
+        - name: quotas
+          configMap: {name: {{ $name }}-quotas}
         {{- end }}
         {{- with include "kv.backupVolumes" . }}{{ trim . | nindent 8 }}{{ end }}
   volumeClaimTemplates:
