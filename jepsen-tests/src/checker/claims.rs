@@ -123,6 +123,10 @@ impl ClaimChecker {
         if has_woken || recent.iter().any(|(_, truth)| truth.holds(fact) == is_affirmed) {
             return Ok(());
         }
+        // One fault may end just after another one has begun. The fact is then false throughout, but only for a new reason.
+        if is_affirmed && fact == Fact::SurvivesLosses && lasting(recent).holds(fact) {
+            return Ok(());
+        }
         let depends_on_others = !matches!(fact, Fact::Runs(_) | Fact::Stores(_));
         if !is_affirmed && depends_on_others && (oldest.is_doubtful || recent.len() > 1) {
             return Ok(());
@@ -134,5 +138,63 @@ impl ClaimChecker {
             !is_affirmed,
             asked - *since
         ))
+    }
+}
+
+/// Returns a truth with only those faults that are in effect in all of `truths`, which must not be empty.
+fn lasting(truths: &[(Instant, Truth)]) -> Truth {
+    let mut lasting = truths[0].1.clone();
+    for (_, truth) in truths {
+        lasting.running.extend(&truth.running);
+        lasting.voters.extend(&truth.voters);
+        lasting.stalled.retain(|node| truth.stalled.contains(node));
+        lasting.full.retain(|node| truth.full.contains(node));
+        lasting.cut.retain(|link| truth.cut.contains(link));
+    }
+    lasting
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn at(seconds: u64) -> Instant {
+        Instant::from_nanos(seconds * 1_000_000_000)
+    }
+
+    /// Returns five voters, of which the `isolated` ones reach no other.
+    fn five(isolated: &[u64], stopped: &[u64]) -> Truth {
+        let running: BTreeSet<u64> = (1..=5).filter(|node| !stopped.contains(node)).collect();
+        let links = isolated.iter().flat_map(|from| (1..=5).map(|to| (*from, to)));
+        Truth {
+            running: running.iter().map(|node| (*node, 1)).collect(),
+            members: running.clone(),
+            voters: running,
+            voter_count: 5,
+            cut: links.filter(|(from, to)| from != to).collect(),
+            ..Truth::default()
+        }
+    }
+
+    fn may_claim_health(truths: &[(u64, Truth)], asked: u64) -> bool {
+        let mut checker = ClaimChecker::default();
+        for (since, truth) in truths {
+            checker.record(at(*since), truth.clone());
+        }
+        let claim = Claim { signal: "test", fact: Fact::SurvivesLosses, is_affirmed: true };
+        checker.check(at(asked), &claim).is_ok()
+    }
+
+    #[test]
+    fn a_fault_that_begins_just_before_another_one_ends_has_its_own_grace() {
+        let truths = [(0, five(&[1], &[])), (20, five(&[1], &[4])), (21, five(&[], &[4]))];
+        assert!(may_claim_health(&truths, 22));
+        assert!(!may_claim_health(&truths, 28));
+    }
+
+    #[test]
+    fn a_lasting_fault_gets_no_grace_from_other_changes() {
+        assert!(!may_claim_health(&[(0, five(&[1], &[])), (20, five(&[1], &[4]))], 22));
+        assert!(!may_claim_health(&[(0, five(&[1], &[4])), (20, five(&[], &[4]))], 22));
     }
 }
