@@ -1,17 +1,22 @@
 //! Callers of each protocol.
 
+use std::time::Duration;
+
 use anyhow::{Result, ensure};
 use bytes::Bytes;
 use clap::ValueEnum;
-use futures_util::future::try_join_all;
+use futures_util::future::{try_join, try_join_all};
 use http::Method;
 use http_body_util::{BodyExt, Full};
 use hyper::client::conn::http1::{self, SendRequest};
 use hyper_util::rt::TokioIo;
 use kv_client::{Client, Outcome};
+use nix::sys::signal::Signal;
 use peers::connection::Connection;
 use peers::message::{Done, PutRequest, RangeRequest, RangeResponse};
+use peers::processes::Process;
 use tokio::net::TcpStream;
+use tokio::time::{interval, sleep};
 
 /// Value of all keys.
 pub const VALUE: &[u8] = &[b'v'; 256];
@@ -21,6 +26,10 @@ const REQUEST_COUNT: u32 = 6_400;
 const WAVE_COUNT_MAX: u32 = 300;
 /// Number of requests of each caller before a measurement.
 const WARM_UP_COUNT: u32 = 8;
+/// Time in which the callers hand a wave to the kernel.
+const SENDING_TIME: Duration = Duration::from_millis(3);
+/// Interval of [`Timing::Even`]. A put to three nodes under valgrind takes less.
+const EVEN_INTERVAL: Duration = Duration::from_millis(15);
 
 /// Addresses of one node.
 #[derive(Clone, PartialEq, Eq)]
@@ -45,8 +54,19 @@ pub enum Request {
     Put,
 }
 
-/// Callers that send their requests in waves: all at once, when all have their last answers. The nodes' batches then depend
-/// little on the speed of the machine.
+/// Way to keep the speed of the machine from changing the nodes' work.
+#[derive(Clone, Copy)]
+pub enum Timing<'a> {
+    /// Each wave follows the last one at once.
+    Free,
+    /// This node is stopped while a wave is sent. Otherwise the scheduler decides how many requests it reads before it begins a batch.
+    Together(&'a Process),
+    /// Waves begin at a fixed interval. A follower that the quorum does not need gets messages by the clock, so their
+    /// number per request depends on the rate.
+    Even,
+}
+
+/// Callers that send their requests in waves: all at once, when all have their last answers.
 pub struct Callers {
     request: Request,
     callers: Vec<Caller>,
@@ -65,28 +85,47 @@ impl Callers {
             callers.push(Caller { key: format!("cost/{number}"), link });
         }
         let mut callers = Self { request, callers };
-        callers.send(Request::Put, 1).await?;
-        callers.send(request, WARM_UP_COUNT).await?;
+        callers.send_wave(Request::Put).await?;
+        for _ in 0..WARM_UP_COUNT {
+            callers.send_wave(request).await?;
+        }
         Ok(callers)
     }
 
     /// Sends the requests of a measurement, and returns their number.
-    pub async fn run(&mut self) -> Result<f64> {
+    pub async fn run(&mut self, timing: Timing<'_>) -> Result<f64> {
         let caller_count = u32::try_from(self.callers.len())?;
         let wave_count = (REQUEST_COUNT / caller_count).min(WAVE_COUNT_MAX);
-        self.send(self.request, wave_count).await?;
+        let mut ticks = interval(EVEN_INTERVAL);
+        for _ in 0..wave_count {
+            let wave = self.send_wave(self.request);
+            match timing {
+                Timing::Free => wave.await?,
+                Timing::Together(receiver) => {
+                    receiver.signal(Signal::SIGSTOP)?;
+                    try_join(wave, resume_when_sent(receiver)).await?;
+                }
+                Timing::Even => {
+                    ticks.tick().await;
+                    wave.await?;
+                }
+            }
+        }
         Ok(f64::from(wave_count * caller_count))
     }
 
-    async fn send(&mut self, request: Request, wave_count: u32) -> Result<()> {
-        for _ in 0..wave_count {
-            match request {
-                Request::Get => try_join_all(self.callers.iter_mut().map(Caller::get)).await?,
-                Request::Put => try_join_all(self.callers.iter_mut().map(Caller::put)).await?,
-            };
-        }
+    async fn send_wave(&mut self, request: Request) -> Result<()> {
+        match request {
+            Request::Get => try_join_all(self.callers.iter_mut().map(Caller::get)).await?,
+            Request::Put => try_join_all(self.callers.iter_mut().map(Caller::put)).await?,
+        };
         Ok(())
     }
+}
+
+async fn resume_when_sent(receiver: &Process) -> Result<()> {
+    sleep(SENDING_TIME).await;
+    receiver.signal(Signal::SIGCONT)
 }
 
 struct Caller {

@@ -17,7 +17,7 @@ use clap::{Parser, ValueEnum};
 use peers::processes;
 use tokio::time::sleep;
 
-use crate::doors::{Callers, Door, Request};
+use crate::doors::{Callers, Door, Request, Timing};
 use crate::nodes::{Nodes, Receiver, Tool};
 use crate::table::{Cost, Load};
 
@@ -60,27 +60,26 @@ struct Options {
 }
 
 impl Options {
-    fn loads(&self, receiver: Receiver) -> Vec<Load> {
+    /// Returns the loads of one cluster. Each door has its own, whose journal therefore never fills: a checkpoint would
+    /// count for the row in which it happens to begin.
+    fn loads(&self, receiver: Receiver, door: Door) -> Vec<Load> {
         let mut loads = Vec::new();
-        for &door in &self.doors {
-            for &request in &self.requests {
-                let is_possible = match receiver {
-                    Receiver::Floor => (door, request) == (Door::Grpc, Request::Get),
-                    // Our client moves to the leader.
-                    Receiver::Follower => door != Door::Udp,
-                    Receiver::Single | Receiver::Leader => true,
-                };
-                if is_possible {
-                    loads.extend(self.callers.iter().map(|&callers| Load {
-                        receiver,
-                        door,
-                        request,
-                        callers,
-                    }));
-                }
+        for &request in &self.requests {
+            let is_possible = match receiver {
+                Receiver::Floor => (door, request) == (Door::Grpc, Request::Get),
+                // Our client moves to the leader.
+                Receiver::Follower => door != Door::Udp,
+                Receiver::Single | Receiver::Leader => true,
+            };
+            if is_possible {
+                loads.extend(self.callers.iter().map(|&callers| Load { receiver, door, request, callers }));
             }
         }
         loads
+    }
+
+    async fn start(&self, receiver: Receiver, tool: Tool, folder: &Path) -> Result<Nodes> {
+        Nodes::start(receiver, tool, &self.kv_server, folder, self.port).await
     }
 }
 
@@ -102,12 +101,21 @@ async fn measure(options: Options) -> Result<()> {
     println!("{}", table::HEAD);
     let mut complaints = Vec::new();
     for &receiver in &options.at {
-        let wake_ups = count_wake_ups(&options, receiver, folder.path()).await?;
-        let work = count_work(&options, receiver, folder.path()).await?;
-        for ((load, work), wake_ups) in options.loads(receiver).into_iter().zip(work).zip(wake_ups) {
-            let cost = Cost { load, work, wake_ups };
-            println!("{cost}");
-            complaints.extend(record.as_ref().and_then(|record| cost.check(record).err()));
+        for &door in &options.doors {
+            let loads = options.loads(receiver, door);
+            if loads.is_empty() {
+                continue;
+            }
+            let wake_ups =
+                count_wake_ups(options.start(receiver, Tool::None, folder.path()).await?, &loads).await?;
+            let nodes = options.start(receiver, Tool::Callgrind, folder.path()).await?;
+            let work = count_work(nodes, &loads, options.profiles.as_deref()).await?;
+
+            for ((load, work), wake_ups) in loads.into_iter().zip(work).zip(wake_ups) {
+                let cost = Cost { load, work, wake_ups };
+                println!("{cost}");
+                complaints.extend(record.as_ref().and_then(|record| cost.check(record).err()));
+            }
         }
     }
     ensure!(complaints.is_empty(), "{}", complaints.join("\n"));
@@ -115,34 +123,38 @@ async fn measure(options: Options) -> Result<()> {
 }
 
 /// Returns the wake-ups per request of each load. valgrind runs one thread at a time, so these nodes run without it.
-async fn count_wake_ups(options: &Options, receiver: Receiver, folder: &Path) -> Result<Vec<f64>> {
-    let nodes = Nodes::start(receiver, Tool::None, &options.kv_server, folder, options.port).await?;
+async fn count_wake_ups(nodes: Nodes, loads: &[Load]) -> Result<Vec<f64>> {
     let mut counts = Vec::new();
-    for load in options.loads(receiver) {
-        let mut callers =
-            Callers::warm_up(load.door, load.request, load.callers, &nodes.target().await?).await?;
+    for load in loads {
+        let target = nodes.target().await?;
+        let mut callers = Callers::warm_up(load.door, load.request, load.callers, &target).await?;
         let before = nodes.wake_ups()?;
-        let request_count = callers.run().await?;
+        // To stop a node for a wave would wake all its threads.
+        let request_count = callers.run(Timing::Free).await?;
         counts.push(nodes.wake_ups()?.saturating_sub(before) as f64 / request_count);
     }
     Ok(counts)
 }
 
 /// Returns the work per request of each load, without what idle nodes do in the same time.
-async fn count_work(options: &Options, receiver: Receiver, folder: &Path) -> Result<Vec<callgrind::Work>> {
-    let mut nodes = Nodes::start(receiver, Tool::Callgrind, &options.kv_server, folder, options.port).await?;
+async fn count_work(mut nodes: Nodes, loads: &[Load], kept: Option<&Path>) -> Result<Vec<callgrind::Work>> {
     let mut measured = Vec::new();
-    for load in options.loads(receiver) {
+    for load in loads {
         let target = nodes.target().await?;
         let mut callers = Callers::warm_up(load.door, load.request, load.callers, &target).await?;
         nodes.take_profiles()?;
+        let timing = match (load.callers, load.receiver) {
+            (1, Receiver::Floor | Receiver::Single) => Timing::Free,
+            (1, Receiver::Leader | Receiver::Follower) => Timing::Even,
+            _ => Timing::Together(nodes.process(&target)?),
+        };
         let begun = Instant::now();
-        let request_count = callers.run().await?;
+        let request_count = callers.run(timing).await?;
         let profiles = nodes.take_profiles()?;
         let time = begun.elapsed();
         ensure!(nodes.target().await? == target, "the leader has changed, so the machine is too busy");
 
-        if let Some(kept) = &options.profiles {
+        if let Some(kept) = kept {
             fs::create_dir_all(kept)?;
             for (node, profile) in profiles.iter().enumerate() {
                 fs::copy(profile, kept.join(format!("{}.{node}", load.words().join("-"))))?;

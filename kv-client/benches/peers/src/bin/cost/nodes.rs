@@ -119,6 +119,12 @@ impl Nodes {
         bail!("no node leads")
     }
 
+    /// Returns the process of the node with these addresses.
+    pub fn process(&self, addresses: &Addresses) -> Result<&Process> {
+        let node = self.nodes.iter().find(|node| node.addresses == *addresses);
+        Ok(&node.context("no such node")?.process)
+    }
+
     /// Returns the files with each node's work since the last call.
     pub fn take_profiles(&mut self) -> Result<Vec<PathBuf>> {
         callgrind::dump(self.nodes.iter().map(|node| node.process.id()))?;
