@@ -151,6 +151,14 @@ impl Cluster {
         Ok(sizes.into_iter().fold(0.0, f64::max))
     }
 
+    /// Asks the nodes to stop, and waits for their ends.
+    pub fn stop(mut self) -> Result<()> {
+        for node in self.nodes.drain(..) {
+            node.stop(STOP_TIME_MAX)?;
+        }
+        Ok(())
+    }
+
     /// Fails if a node has ended.
     pub fn check(&self) -> Result<()> {
         for (node, process) in self.nodes.iter().enumerate() {
@@ -188,4 +196,5 @@ fn demand_tls(command: &mut Command, server: Server, files: &Certificate, addres
 const NODES: u16 = 3;
 /// Time limit for the first write.
 const START_TIME_MAX: Duration = Duration::from_secs(20);
+const STOP_TIME_MAX: Duration = Duration::from_secs(30);
 const START_PAUSE: Duration = Duration::from_millis(100);

@@ -70,6 +70,9 @@ struct Options {
     /// First of six ports on 127.0.0.1, below the range from which the kernel assigns ports.
     #[arg(long, default_value_t = 22_000)]
     port: u16,
+    /// Stop the nodes with SIGTERM instead of killing them, so that an instrumented program writes its profile.
+    #[arg(long)]
+    graceful: bool,
     /// File for all measurements.
     #[arg(long, default_value = "target/grpc.json")]
     json: PathBuf,
@@ -152,6 +155,9 @@ fn measure(
         let cluster = Cluster::start(server, program, folder, setup).await?;
         let figures = row.measure(&cluster, loads).await;
         cluster.check()?;
+        if options.graceful {
+            cluster.stop()?;
+        }
         figures
     })
 }
