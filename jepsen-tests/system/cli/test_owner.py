@@ -90,11 +90,13 @@ def test_reading_a_folder_changes_nothing(rig: Rig, service: Service) -> None:
 def test_an_interrupted_reader_leaves_no_copy(rig: Rig, service: Service) -> None:
     # Opening a pipe holds the command up, after it has made its copy.
     os.mkfifo(service.data(1) / "JOURNAL.99")
-    reader = rig.start("inspect", rig.kv_server, "inspect", service.data(1), env={"TMPDIR": rig.folder})
-    eventually("a copy", lambda: any(rig.folder.glob("kv-server-copy-*/LOCK")), 30)
-    reader.signal(signal.SIGINT)
-    reader.wait(130)
-    assert not any(rig.folder.glob("kv-server-copy-*"))
+    # The signal should also come while the command still opens its copy. It must not report damage then.
+    for number in range(50):
+        reader = rig.start(f"inspect{number}", rig.kv_server, "inspect", service.data(1), env={"TMPDIR": rig.folder})
+        eventually("a copy", lambda: any(rig.folder.glob("kv-server-copy-*/LOCK")), 30, pause_max=0.001)
+        reader.signal(signal.SIGINT)
+        reader.wait(130)
+        assert not any(rig.folder.glob("kv-server-copy-*"))
 
 
 def test_root_restores_for_the_owner(rig: Rig, service: Service) -> None:

@@ -3,7 +3,7 @@
 use std::fs::{self, Permissions};
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
-use std::sync::{Mutex, PoisonError};
+use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::{env, io, process, thread};
 
 use raft_node::disk::Disk;
@@ -27,10 +27,13 @@ pub(crate) fn with_copy<T>(
     let scratch = make_scratch(&original, folder).map_err(unusable)?;
     remove_at_signal(scratch.path()).map_err(unusable)?;
 
-    runtime::run(async |runtime| {
+    let done = runtime::run(async |runtime| {
         let disk = original.open_copy(scratch.path()).map_err(Exit::Disk)?;
         work(&runtime, &disk).await
-    })
+    });
+    // If a signal has removed the copy under the work, the data seemed damaged. This then waits for the end of the process.
+    drop(current_scratch());
+    done
 }
 
 /// Creates a private folder in the first place that has room.
@@ -61,9 +64,7 @@ fn make_scratch(original: &Original, folder: &Path) -> io::Result<TempDir> {
 /// Has `scratch`, which holds data of clients, removed if a signal ends the process. A thread waits for the signal,
 /// because the command blocks its own.
 fn remove_at_signal(scratch: &Path) -> io::Result<()> {
-    static CURRENT: Mutex<Option<PathBuf>> = Mutex::new(None);
-    let current = || CURRENT.lock().unwrap_or_else(PoisonError::into_inner);
-    let has_thread = current().replace(scratch.to_owned()).is_some();
+    let has_thread = current_scratch().replace(scratch.to_owned()).is_some();
     if has_thread {
         return Ok(());
     }
@@ -72,7 +73,8 @@ fn remove_at_signal(scratch: &Path) -> io::Result<()> {
     let mut signals = tokio.block_on(async { Signals::of_terminal() })?;
     thread::Builder::new().name("signals".to_owned()).spawn(move || {
         let signal = tokio.block_on(signals.next());
-        if let Some(scratch) = &*current() {
+        let current = current_scratch();
+        if let Some(scratch) = &*current {
             // The command may create a file meanwhile.
             while fs::remove_dir_all(scratch)
                 .is_err_and(|error| error.kind() == io::ErrorKind::DirectoryNotEmpty)
@@ -81,4 +83,10 @@ fn remove_at_signal(scratch: &Path) -> io::Result<()> {
         process::exit(signal.exit_code().into());
     })?;
     Ok(())
+}
+
+/// Returns the folder that a signal removes. After a signal, it stays locked until the process has ended.
+fn current_scratch() -> MutexGuard<'static, Option<PathBuf>> {
+    static CURRENT: Mutex<Option<PathBuf>> = Mutex::new(None);
+    CURRENT.lock().unwrap_or_else(PoisonError::into_inner)
 }
