@@ -1,6 +1,7 @@
 //! Reads a data folder without changing it. The writes that open a store go to a temporary folder.
 
-use std::fs::{self, Permissions};
+use std::fs::{self, File, Permissions};
+use std::os::fd::AsRawFd;
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -25,10 +26,12 @@ pub(crate) fn with_copy<T>(
     let unusable = |error| Exit::Folder { folder: folder.to_owned(), error };
     let original = Original::lock(folder).map_err(Exit::Disk)?;
     let scratch = make_scratch(&original, folder).map_err(unusable)?;
+    let opened = File::open(scratch.path()).map_err(unusable)?;
+    let path = path_until_removed(&opened).unwrap_or_else(|| scratch.path().to_owned());
     remove_at_signal(scratch.path()).map_err(unusable)?;
 
     let done = runtime::run(async |runtime| {
-        let disk = original.open_copy(scratch.path()).map_err(Exit::Disk)?;
+        let disk = original.open_copy(&path).map_err(Exit::Disk)?;
         work(&runtime, &disk).await
     });
     // If a signal has removed the copy under the work, the data seemed damaged. This then waits for the end of the process.
@@ -59,6 +62,13 @@ fn make_scratch(original: &Original, folder: &Path) -> io::Result<TempDir> {
             preferred.display()
         ))
     })
+}
+
+/// Returns a path of an open folder through which nothing can be created once the folder is removed; `None` without
+/// `/proc`. Under its own name, sled would create the folder again after a signal has removed it.
+fn path_until_removed(folder: &File) -> Option<PathBuf> {
+    let path = PathBuf::from(format!("/proc/self/fd/{}", folder.as_raw_fd()));
+    path.is_dir().then_some(path)
 }
 
 /// Has `scratch`, which holds data of clients, removed if a signal ends the process. A thread waits for the signal,
