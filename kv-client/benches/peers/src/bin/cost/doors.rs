@@ -5,31 +5,29 @@ use std::time::Duration;
 use anyhow::{Result, ensure};
 use bytes::Bytes;
 use clap::ValueEnum;
-use futures_util::future::{try_join, try_join_all};
+use futures_util::future::try_join_all;
 use http::Method;
 use http_body_util::{BodyExt, Full};
 use hyper::client::conn::http1::{self, SendRequest};
 use hyper_util::rt::TokioIo;
 use kv_client::{Client, Outcome};
-use nix::sys::signal::Signal;
 use peers::connection::Connection;
 use peers::message::{Done, PutRequest, RangeRequest, RangeResponse};
-use peers::processes::Process;
 use tokio::net::TcpStream;
-use tokio::time::{interval, sleep};
+use tokio::time::{MissedTickBehavior, interval};
 
 /// Value of all keys.
 pub const VALUE: &[u8] = &[b'v'; 256];
 /// Number of requests in a measurement with many callers. Their puts fill several saves of the state.
 const REQUEST_COUNT: u32 = 6_400;
-/// Maximum number of requests of one caller.
-const WAVE_COUNT_MAX: u32 = 300;
+/// Maximum number of puts of one caller.
+const PUT_COUNT_MAX: u32 = 300;
+/// The same for gets. They are cheaper, so it takes more of them to outweigh a regular task that runs once more or less.
+const GET_COUNT_MAX: u32 = 1_200;
 /// Number of requests of each caller before a measurement.
 const WARM_UP_COUNT: u32 = 8;
-/// Time in which the callers hand a wave to the kernel.
-const SENDING_TIME: Duration = Duration::from_millis(3);
-/// Interval of [`Timing::Even`]. A put to three nodes under valgrind takes less.
-const EVEN_INTERVAL: Duration = Duration::from_millis(15);
+/// Interval of [`Timing::Even`]. It is above the pause of a spare follower, which is 27 ms with the timers of these nodes.
+const EVEN_INTERVAL: Duration = Duration::from_millis(35);
 
 /// Addresses of one node.
 #[derive(Clone, PartialEq, Eq)]
@@ -54,15 +52,13 @@ pub enum Request {
     Put,
 }
 
-/// Way to keep the speed of the machine from changing the nodes' work.
+/// Time at which a wave begins.
 #[derive(Clone, Copy)]
-pub enum Timing<'a> {
+pub enum Timing {
     /// Each wave follows the last one at once.
     Free,
-    /// This node is stopped while a wave is sent. Otherwise the scheduler decides how many requests it reads before it begins a batch.
-    Together(&'a Process),
-    /// Waves begin at a fixed interval. A follower that the quorum does not need gets messages by the clock, so their
-    /// number per request depends on the rate.
+    /// Waves begin no sooner than at a fixed interval. At a higher rate, a follower that the quorum does not need would get
+    /// several puts in one message, and their number would depend on the machine.
     Even,
 }
 
@@ -93,23 +89,20 @@ impl Callers {
     }
 
     /// Sends the requests of a measurement, and returns their number.
-    pub async fn run(&mut self, timing: Timing<'_>) -> Result<f64> {
+    pub async fn run(&mut self, timing: Timing) -> Result<f64> {
         let caller_count = u32::try_from(self.callers.len())?;
-        let wave_count = (REQUEST_COUNT / caller_count).min(WAVE_COUNT_MAX);
+        let wave_count_max = match self.request {
+            Request::Get => GET_COUNT_MAX,
+            Request::Put => PUT_COUNT_MAX,
+        };
+        let wave_count = (REQUEST_COUNT / caller_count).min(wave_count_max);
         let mut ticks = interval(EVEN_INTERVAL);
+        ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         for _ in 0..wave_count {
-            let wave = self.send_wave(self.request);
-            match timing {
-                Timing::Free => wave.await?,
-                Timing::Together(receiver) => {
-                    receiver.signal(Signal::SIGSTOP)?;
-                    try_join(wave, resume_when_sent(receiver)).await?;
-                }
-                Timing::Even => {
-                    ticks.tick().await;
-                    wave.await?;
-                }
+            if matches!(timing, Timing::Even) {
+                ticks.tick().await;
             }
+            self.send_wave(self.request).await?;
         }
         Ok(f64::from(wave_count * caller_count))
     }
@@ -121,11 +114,6 @@ impl Callers {
         };
         Ok(())
     }
-}
-
-async fn resume_when_sent(receiver: &Process) -> Result<()> {
-    sleep(SENDING_TIME).await;
-    receiver.signal(Signal::SIGCONT)
 }
 
 struct Caller {

@@ -7,6 +7,7 @@ mod doors;
 mod floor;
 mod nodes;
 mod table;
+mod turns;
 
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
@@ -20,9 +21,10 @@ use tokio::time::sleep;
 use crate::doors::{Callers, Door, Request, Timing};
 use crate::nodes::{Nodes, Receiver, Tool};
 use crate::table::{Cost, Load};
+use crate::turns::Turns;
 
-/// Time in which the nodes' work without requests is measured.
-const IDLE_TIME: Duration = Duration::from_secs(3);
+/// Time in which the nodes' work without requests is measured. Their regular tasks repeat every 1, 5 or 10 seconds.
+const IDLE_TIME: Duration = Duration::from_secs(10);
 
 /// Counts the instructions, allocations, system calls and wake-ups of a request
 #[derive(Debug, Parser)]
@@ -78,8 +80,8 @@ impl Options {
         loads
     }
 
-    async fn start(&self, receiver: Receiver, tool: Tool, folder: &Path) -> Result<Nodes> {
-        Nodes::start(receiver, tool, &self.kv_server, folder, self.port).await
+    fn start(&self, receiver: Receiver, tool: Tool, folder: &Path) -> Result<Nodes> {
+        Nodes::start(receiver, tool, &self.kv_server, folder, self.port)
     }
 }
 
@@ -107,8 +109,8 @@ async fn measure(options: Options) -> Result<()> {
                 continue;
             }
             let wake_ups =
-                count_wake_ups(options.start(receiver, Tool::None, folder.path()).await?, &loads).await?;
-            let nodes = options.start(receiver, Tool::Callgrind, folder.path()).await?;
+                count_wake_ups(options.start(receiver, Tool::None, folder.path())?, &loads).await?;
+            let nodes = options.start(receiver, Tool::Callgrind, folder.path())?;
             let work = count_work(nodes, &loads, options.profiles.as_deref()).await?;
 
             for ((load, work), wake_ups) in loads.into_iter().zip(work).zip(wake_ups) {
@@ -126,10 +128,9 @@ async fn measure(options: Options) -> Result<()> {
 async fn count_wake_ups(nodes: Nodes, loads: &[Load]) -> Result<Vec<f64>> {
     let mut counts = Vec::new();
     for load in loads {
-        let target = nodes.target().await?;
+        let target = nodes.wait_for_target().await?;
         let mut callers = Callers::warm_up(load.door, load.request, load.callers, &target).await?;
         let before = nodes.wake_ups()?;
-        // To stop a node for a wave would wake all its threads.
         let request_count = callers.run(Timing::Free).await?;
         counts.push(nodes.wake_ups()?.saturating_sub(before) as f64 / request_count);
     }
@@ -138,18 +139,24 @@ async fn count_wake_ups(nodes: Nodes, loads: &[Load]) -> Result<Vec<f64>> {
 
 /// Returns the work per request of each load, without what idle nodes do in the same time.
 async fn count_work(mut nodes: Nodes, loads: &[Load], kept: Option<&Path>) -> Result<Vec<callgrind::Work>> {
+    // valgrind translates code when it first runs, which can cause an election. That must be over before a row begins.
+    if let Some(first) = loads.first() {
+        Callers::warm_up(first.door, first.request, 1, &nodes.wait_for_target().await?).await?;
+    }
+
     let mut measured = Vec::new();
     for load in loads {
-        let target = nodes.target().await?;
+        let target = nodes.wait_for_target().await?;
         let mut callers = Callers::warm_up(load.door, load.request, load.callers, &target).await?;
         nodes.take_profiles()?;
-        let timing = match (load.callers, load.receiver) {
-            (1, Receiver::Floor | Receiver::Single) => Timing::Free,
-            (1, Receiver::Leader | Receiver::Follower) => Timing::Even,
-            _ => Timing::Together(nodes.process(&target)?),
+        let timing = match (load.callers, load.request, load.receiver) {
+            (1, Request::Put, Receiver::Leader | Receiver::Follower) => Timing::Even,
+            _ => Timing::Free,
         };
         let begun = Instant::now();
+        let turns = Turns::begin(nodes.process_ids())?;
         let request_count = callers.run(timing).await?;
+        turns.end()?;
         let profiles = nodes.take_profiles()?;
         let time = begun.elapsed();
         ensure!(nodes.target().await? == target, "the leader has changed, so the machine is too busy");
@@ -165,7 +172,9 @@ async fn count_work(mut nodes: Nodes, loads: &[Load], kept: Option<&Path>) -> Re
 
     nodes.take_profiles()?;
     let begun = Instant::now();
+    let turns = Turns::begin(nodes.process_ids())?;
     sleep(IDLE_TIME).await;
+    turns.end()?;
     let profiles = nodes.take_profiles()?;
     let idle_time = begun.elapsed();
     let idle = callgrind::read(&profiles)?;

@@ -53,14 +53,8 @@ struct Node {
 }
 
 impl Nodes {
-    /// Starts empty nodes below `parent`, and waits for their leader.
-    pub async fn start(
-        receiver: Receiver,
-        tool: Tool,
-        server: &Path,
-        parent: &Path,
-        port: u16,
-    ) -> Result<Self> {
+    /// Starts empty nodes below `parent`.
+    pub fn start(receiver: Receiver, tool: Tool, server: &Path, parent: &Path, port: u16) -> Result<Self> {
         let count = if matches!(receiver, Receiver::Floor | Receiver::Single) { 1 } else { NODE_COUNT_MAX };
         let address = |offset: u16| format!("127.0.0.1:{}", port + offset);
         let members: Vec<_> = (0..count).map(|id| format!("{id}={}", address(id))).collect();
@@ -86,14 +80,17 @@ impl Nodes {
             let process = Process::start(command, folder.path(), &folder.path().join("log"))?;
             nodes.push(Node { process, addresses, folder });
         }
-        let nodes = Self { receiver, nodes, profile_count: 0 };
-        nodes.wait_for_leader().await?;
-        Ok(nodes)
+        Ok(Self { receiver, nodes, profile_count: 0 })
     }
 
-    async fn wait_for_leader(&self) -> Result<()> {
+    /// As [`Self::target`], but waits for a start or an election.
+    pub async fn wait_for_target(&self) -> Result<Addresses> {
         let deadline = Instant::now() + START_TIME_MAX;
-        while let Err(error) = self.target().await {
+        loop {
+            let error = match self.target().await {
+                Ok(target) => return Ok(target),
+                Err(error) => error,
+            };
             for node in &self.nodes {
                 if let Some(status) = node.process.ended()? {
                     bail!("a node ended ({status}): {}", fs::read_to_string(node.folder.path().join("log"))?);
@@ -104,7 +101,6 @@ impl Nodes {
             }
             sleep(START_PAUSE).await;
         }
-        Ok(())
     }
 
     /// Returns the node that should receive the requests now.
@@ -119,15 +115,13 @@ impl Nodes {
         bail!("no node leads")
     }
 
-    /// Returns the process of the node with these addresses.
-    pub fn process(&self, addresses: &Addresses) -> Result<&Process> {
-        let node = self.nodes.iter().find(|node| node.addresses == *addresses);
-        Ok(&node.context("no such node")?.process)
+    pub fn process_ids(&self) -> impl Iterator<Item = u32> {
+        self.nodes.iter().map(|node| node.process.id())
     }
 
     /// Returns the files with each node's work since the last call.
     pub fn take_profiles(&mut self) -> Result<Vec<PathBuf>> {
-        callgrind::dump(self.nodes.iter().map(|node| node.process.id()))?;
+        callgrind::dump(self.process_ids())?;
         self.profile_count += 1;
         let name = format!("profile.{}", self.profile_count);
         Ok(self.nodes.iter().map(|node| node.folder.path().join(&name)).collect())
