@@ -70,7 +70,7 @@ use self::recovery::{Fired, Recovery};
 use self::sent::{Key, SentFrame};
 use crate::security::{Handshake, Identity, KeyId, KeySet, Pending, Security};
 use crate::wire::packet::SHORT_OVERHEAD;
-use crate::wire::seal::Keys;
+use crate::wire::seal::{Keys, TAG_SIZE};
 use crate::wire::setup::{Init, Params};
 use crate::wire::{SETUP_DATAGRAM_SIZE, close, status};
 
@@ -118,6 +118,8 @@ pub(crate) struct Conn {
     new_path: Option<NewPath>,
     /// Addresses at which copies of the peer run. The connection does not move there.
     copies: Vec<SocketAddr>,
+    /// Tag of the received packet with the largest number.
+    newest_tag: Option<[u8; TAG_SIZE]>,
     /// PATH_RESPONSE to send: destination and data.
     path_response: Option<(SocketAddr, u64)>,
     recovery: Recovery,
@@ -308,6 +310,7 @@ impl Conn {
             mtu: Mtu::new(SETUP_DATAGRAM_SIZE),
             new_path: None,
             copies: Vec::new(),
+            newest_tag: None,
             path_response: None,
             recovery: Recovery::new(now, config, SETUP_DATAGRAM_SIZE as u64),
             received: Received::default(),

@@ -17,7 +17,7 @@ use crate::plant;
 use crate::security::Security;
 use crate::wire::frame::{Ack, Frame, Marks, Part, PartHead, RequestHead};
 use crate::wire::packet::{self, SHORT_HEADER_SIZE};
-use crate::wire::seal::Keys;
+use crate::wire::seal::{Keys, tag_of};
 use crate::wire::setup::{Message, Params};
 use crate::wire::varint::Reader;
 use crate::wire::{Ecn, Form, Lane, Malformed, VERSION, close, status};
@@ -191,14 +191,12 @@ impl Conn {
         let pn = packet::expand_packet_number(self.received.largest(), pn_low);
         if self.received.is_duplicate(pn) {
             cx.counters.dropped_duplicate += 1;
-            // The peer may have been restored from a snapshot. An acknowledgement of packets that it has not sent ends
-            // its connection at once.
-            if from == self.remote && !self.initiator && Some(pn) < self.received.largest() {
-                self.received.repeat();
+            if from == self.remote && !self.initiator {
+                self.on_repeated_number(cx, pn, datagram);
             }
             return;
         }
-        let (keep, size) = (self.recovery.pto() * 3, datagram.len());
+        let (keep, size, tag) = (self.recovery.pto() * 3, datagram.len(), tag_of(&datagram));
         let Some(payload) = self.keys.open(cx.now, keep, pn, datagram, SHORT_HEADER_SIZE) else {
             match self.keys {
                 Keys::Sealed(_) => cx.counters.dropped_bad_seal += 1,
@@ -227,12 +225,33 @@ impl Conn {
             Ok(wish) => {
                 cx.counters.marks_received += u64::from(ecn == Ecn::Ce);
                 self.received.on_packet(cx.now, pn, ecn, wish, cx.config.ack_delay_max);
+                if newest {
+                    self.newest_tag = tag;
+                }
                 self.on_address(cx, from, newest, size);
             }
             Err(Malformed(what)) => {
                 cx.counters.dropped_bad_frame += 1;
                 self.end(cx, LostReason::Violation(what), Some((close::VIOLATION, what)));
             }
+        }
+    }
+
+    /// Handles a packet whose number was received before. Either the network has duplicated it, or it comes from a copy
+    /// of the peer, which must not go on waiting for an answer.
+    fn on_repeated_number(&mut self, cx: &mut Cx<'_>, pn: u64, datagram: Bytes) {
+        if Some(pn) < self.received.largest() {
+            // An acknowledgement of packets that a copy has not sent ends its connection at once.
+            self.received.repeat();
+            return;
+        }
+
+        // A copy that has caught up would take the acknowledgement of the other one's packets for its own.
+        let is_other_packet = tag_of(&datagram) != self.newest_tag;
+        let keep = self.recovery.pto() * 3;
+        if is_other_packet && self.keys.open(cx.now, keep, pn, datagram, SHORT_HEADER_SIZE).is_some() {
+            let what = "two copies of a process use the connection";
+            self.end(cx, LostReason::Violation(what), Some((close::VIOLATION, what)));
         }
     }
 

@@ -37,6 +37,11 @@ pub fn checked(packet: &Bytes, header_size: usize) -> Option<Bytes> {
     (fits || plant::CHECKSUM_IGNORED.is_planted()).then(|| packet.slice(header_size..end))
 }
 
+/// Returns the tag at the end of a packet. Valid packets with the same tag are the same packet.
+pub(crate) fn tag_of(packet: &[u8]) -> Option<[u8; TAG_SIZE]> {
+    packet.last_chunk().copied()
+}
+
 /// Limits after which a sender changes its key.
 #[derive(Clone, Copy, Debug)]
 pub struct Rotation {

@@ -7,7 +7,7 @@ use bytes::Bytes;
 
 use super::outcomes::forged;
 use super::pair::{Client, Link, Pair, Server, pattern};
-use crate::endpoint::{Config, Event};
+use crate::endpoint::{Config, Event, LostReason};
 use crate::wire::frame::{put_path_response, put_ping};
 
 fn elsewhere(port: u16) -> SocketAddr {
@@ -219,6 +219,37 @@ fn a_repeated_or_older_packet_from_elsewhere_starts_nothing() {
     assert_eq!(answers, pair.at(Server).counters().resets_sent);
     assert_eq!(pair.at(Server).counters().paths_failed, 0);
     pair.exchange(Client, client, 100);
+}
+
+#[test]
+fn another_packet_with_the_newest_number_ends_the_connection() {
+    let (mut pair, client, server) = Pair::joined();
+    pair.exchange(Client, client, 100);
+
+    let of_a_copy = forged(&pair, Server, 0, put_ping);
+    pair.inject(Client, of_a_copy);
+    pair.run_for(Duration::from_millis(100));
+
+    assert!(matches!(pair.lost(Server, server), Some((LostReason::Violation(_), _))));
+    assert!(matches!(pair.lost(Client, client), Some((LostReason::Closed { .. }, _))));
+}
+
+#[test]
+fn a_repeated_or_damaged_packet_with_the_newest_number_ends_nothing() {
+    let (mut pair, client, server) = Pair::joined();
+    pair.exchange(Client, client, 100);
+    let to_server: Vec<_> = pair.sent.iter().filter(|flight| flight.to == Server).cloned().collect();
+    let [.., older, newest] = &to_server[..] else { panic!("too few packets") };
+    let mut damaged = newest.datagram.to_vec();
+    *damaged.last_mut().unwrap() ^= 1;
+
+    for datagram in [older.datagram.clone(), newest.datagram.clone(), damaged.into()] {
+        pair.inject(Client, datagram);
+    }
+
+    assert_eq!(pair.at(Server).counters().dropped_duplicate, 3);
+    pair.exchange(Client, client, 100);
+    assert!(pair.lost(Server, server).is_none());
 }
 
 #[test]
