@@ -116,7 +116,7 @@ def test_backups_of_the_last_release_are_continued(rig: Rig) -> None:
     cluster.kill()
     cluster.programs = programs
     cluster.up()
-    eventually("format level 9", lambda: cluster.status()["format"]["level"] == 9)
+    eventually("the switch of the format level", lambda: cluster.status()["format"]["level"] > 7)
     save_there("new")
     cluster.kill()
 

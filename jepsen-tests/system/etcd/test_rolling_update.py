@@ -13,8 +13,8 @@ from .load import KEYS, Renewer, Watcher, Worker, Writer
 from .messages import Message
 
 # The commits that an update starts from, each with its last format level.
-RELEASES = {"6982806": 6, "904a698": 7, "a610a71": 8}
-NEW_LEVEL = 9
+RELEASES = {"6982806": 6, "904a698": 7, "a610a71": 8, "679ab68": 9}
+NEW_LEVEL = 10
 # Number of steps that each client must make after each restart.
 PROGRESS = 10
 

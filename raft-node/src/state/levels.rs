@@ -15,7 +15,8 @@
 /// - Level 8: ids of sessions are drawn, the state head has the lineage of the log, and notes are saved. Long
 ///   keys leave the history in smaller steps.
 /// - Level 9: sequences may have stamps. Witnesses confirm the leader for reads.
-pub(crate) const LEVEL: u8 = 9;
+/// - Level 10: nothing new in this crate, as level 2.
+pub(crate) const LEVEL: u8 = 10;
 
 /// Format level from which on versions share rows of the database.
 pub(crate) const PACKED_LEVEL: u8 = 3;
