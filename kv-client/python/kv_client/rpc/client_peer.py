@@ -97,7 +97,7 @@ class ClientPeer(Peer):
     def _send_third(self, connection: ClientConnection, third: bytes, pause: float, deadline: float) -> None:
         """Repeats the third message until a data packet shows that the acceptor has it."""
         loop = asyncio.get_running_loop()
-        if connection.ended or connection.is_accepted:
+        if connection.end_if_restored() or connection.ended or connection.is_accepted:
             return
         if loop.time() >= deadline:
             # The acceptor has forgotten the exchange.

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import asyncio
 import os
-import time
 from collections import deque
 from typing import Any, Callable, Deque, Iterable, Mapping, NamedTuple, Optional, Protocol, Tuple, cast
 
@@ -13,6 +12,7 @@ from .errors import Code, Outcome, RpcError, read_answer
 from .messages import Incoming, Outgoing
 from .packets import Packets
 from .params import Params
+from .restores import RestoreWatch
 from .wire import (
     ACKNOWLEDGED_SIZE,
     IDEMPOTENT,
@@ -51,7 +51,6 @@ ROOM_OF_A_PART = 1150
 HEAD_MAX = 36  # bytes of REQ and RESP before the body
 MAX_DATA = 16 << 20
 KEEP_ALIVE = 3.0
-JUMP_MAX = 1.0  # seconds by which the wall clock may jump without being taken for a restore
 WINDOW_MAX = 128.0  # packets on the way: what the buffer of a socket holds by default
 
 
@@ -157,7 +156,7 @@ class Connection:
         self.expiries, self.probes, self.last_sent = 0, 0, 0.0
         self.phase_started, self.phase_acked = 0, False
         self.heard = self.expecting_since = self.pinged = self.loop.time()
-        self.wall_offset = _wall_offset()
+        self.restores = RestoreWatch(packets.encrypted)
         self.challenge: Optional[Tuple[Address, int]] = None
         # Frames to send.
         self.control: Deque[Frame] = deque()
@@ -271,10 +270,9 @@ class Connection:
 
     def flush(self) -> None:
         """Sends what may be sent now."""
-        self._end_if_restored()
-        if self.ended or not self.connected:
+        if self.end_if_restored() or self.ended or not self.connected:
             return
-        while self.probes or len(self.sent) < self.window:
+        while not self.ended and (self.probes or len(self.sent) < self.window):
             frames, data = self._next_frames()
             if not frames and self.probes:
                 frames, data = [Ping()], write_frame(Ping())
@@ -339,6 +337,8 @@ class Connection:
 
     def send_packet(self, frames: list[Frame], data: bytes) -> None:
         """Sends `frames`, which are `data`, and an acknowledgement if there is room for it."""
+        if self.end_if_restored():
+            return
         now = self.loop.time()
         for frame in frames:
             if isinstance(frame, (Req, Part)) and frame.call in self.open:
@@ -560,7 +560,7 @@ class Connection:
     def _arm(self) -> None:
         if self.timer:
             self.timer.cancel()
-        times = [self._silence_at()]
+        times = [self._silence_at(), self.restores.next_look()]
         if self.ack_at is not None:
             times.append(self.ack_at)
         if self.sent:
@@ -619,19 +619,17 @@ class Connection:
         self.flush()
 
     def close(self, code: int = 0, reason: str = "") -> None:
-        self._end_if_restored()
         if not self.ended:
             self.last_word = Close(code, reason.encode())
             self.send_packet([self.last_word], write_frame(self.last_word))
             self.end(f"closed: {reason}")
 
-    def _end_if_restored(self) -> None:
-        """Ends without a packet if this process was restored from a snapshot. Other copies may have used the
-        connection since, and with it the nonces of the encryption."""
-        before = self.wall_offset
-        self.wall_offset = _wall_offset()
-        if abs(self.wall_offset - before) > JUMP_MAX:
-            self.end("the wall clock has jumped")
+    def end_if_restored(self) -> bool:
+        """Ends the connection if this process may be a copy. Returns whether it must send nothing, not even CLOSE."""
+        is_restored = self.restores.is_restored()
+        if is_restored:
+            self.end("this process was paused or copied")
+        return is_restored
 
     def _close_again(self) -> None:
         if self.last_word and self.last_words:
@@ -667,10 +665,6 @@ class Connection:
                 call.answer.set_exception(RpcError(Code.CONNECTION_LOST, outcome, why))
         self.open.clear()
         self.loop.call_later(min(3.0, 3 * self.probe_timeout()), self.peer.forget, self)
-
-
-def _wall_offset() -> float:
-    return time.time() - time.monotonic()
 
 
 def wants_acknowledgement(frames: list[Frame]) -> bool:

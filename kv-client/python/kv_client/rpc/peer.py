@@ -12,6 +12,7 @@ from .connection import Address, Connection
 from .errors import Code, Outcome, RpcError
 from .packets import INSECURE, SHARED_KEY, Clear, Handshake
 from .params import Params
+from .restores import RestoreWatch
 from .wire import INIT, REPLY, RETRY, VERSIONS, Long, Malformed, Reader, setup_packet, u
 
 SETUP_TIMEOUT = 5.0
@@ -40,8 +41,10 @@ def reply_body(mode: int, message: bytes) -> bytes:
 class Attempt:
     """The initiator's side of a setup."""
 
-    def __init__(self, address: Address, handshake: Handshake, message: bytes) -> None:
+    def __init__(self, address: Address, handshake: Handshake, message: bytes, is_encrypted: bool) -> None:
         self.address, self.handshake, self.message = address, handshake, message
+        self.restores = RestoreWatch(is_encrypted)
+        """Two copies that complete one handshake would get the same keys."""
         self.connection: asyncio.Future[Connection] = asyncio.get_running_loop().create_future()
         self.cookie, self.retries = b"", 0
         self.old: Optional[tuple[Handshake, bytes]] = None
@@ -130,7 +133,7 @@ class Peer(asyncio.DatagramProtocol):
     def on_setup(self, datagram: bytes, address: Address) -> None:
         packet = wire.read_long(datagram)
         attempt = self.attempts.get(packet.dcid)
-        if not attempt or attempt.address != address or attempt.connection.done():
+        if not attempt or attempt.address != address or attempt.connection.done() or attempt.restores.is_restored():
             return
         if packet.version != wire.VERSION or wire.untagged(datagram) is None:
             return
@@ -150,12 +153,13 @@ class Peer(asyncio.DatagramProtocol):
         """Raises RpcError, CONNECTION_LOST, when no answer came within 5 s."""
         scid = int.from_bytes(os.urandom(8), "big") | 1
         handshake = self.handshake(True, scid, [wire.VERSION])
-        attempt = self.attempts[scid] = Attempt(address, handshake, handshake.write(self.first_payload()))
+        message = handshake.write(self.first_payload())
+        attempt = self.attempts[scid] = Attempt(address, handshake, message, is_encrypted=bool(self.key))
         loop, pause = asyncio.get_running_loop(), 0.020
         deadline = loop.time() + SETUP_TIMEOUT
         try:
             while not attempt.connection.done():
-                if loop.time() >= deadline:
+                if loop.time() >= deadline or attempt.restores.is_restored():
                     raise RpcError(Code.CONNECTION_LOST, Outcome.NOT_EXECUTED, "no answer")
                 self._send_init(scid, attempt)
                 await asyncio.wait([attempt.connection], timeout=min(pause, deadline - loop.time()))
