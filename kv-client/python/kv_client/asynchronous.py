@@ -6,7 +6,7 @@ import asyncio
 import logging
 import os
 import weakref
-from typing import Any, Callable, Iterable, Mapping, Optional, Sequence, Tuple, TypeVar, Union
+from typing import Any, Awaitable, Callable, Iterable, Mapping, Optional, Sequence, Tuple, TypeVar, Union
 
 from . import contract, increments, settings
 from .boot_timer import BootTimer
@@ -19,23 +19,26 @@ from .lease import AsyncLease, lease_id
 from .local_queue import LocalQueue
 from .lock import TTL, AsyncLead, AsyncLock, acquire, this_process
 from .nodes import Nodes
+from .orders import Order, Orders
 from .outcome import (
     Committed,
     Compacted,
+    ConditionFailed,
     CreateRevision,
     Incremented,
     NoSuchMethod,
     NotCommitted,
     OutcomeLost,
     OutcomeUnknown,
+    TokenUsed,
     Unavailable,
 )
 from .pausing import never_paused
 from .pursuit import Pursuit, Tally, Unanswered
 from .session import Session, boot_ms
-from .timeouts import to_timeout
+from .timeouts import TIMEOUT_MAX, to_timeout
 from .token import Token
-from .token_uses import TokenUses
+from .token_uses import TokenUses, token_used
 from .transaction import (
     BOUND_LEASE,
     NEW_LEASE,
@@ -98,7 +101,6 @@ class AsyncClient:
         self._session: Optional[Session] = None
         self._opening: Optional[asyncio.Task[Session]] = None
         self._nonce: Optional[int] = None  # of the next session: an open that is repeated with it opens no second one
-        self._unsent: set[Token] = set()
         self._token_uses = TokenUses()
         self._background: asyncio.Semaphore  # for requests that wait for their turn before their time begins
         self._lanes: Lanes
@@ -212,12 +214,34 @@ class AsyncClient:
         keys that were put are removed when that ends. `increment` adds to up to 16 keys; their new values are in
         `incremented` of the result."""
         attach = None if lease is None else lease_id(lease)
+        orders = Orders(when, put, delete, increment)
+
+        def send(order: Order, timeout: Optional[float]) -> Awaitable[Committed]:
+            conditions = {key: when[key] for key in order.when}
+            values = {key: put[key] for key in order.put}
+            steps = {key: increment[key] for key in order.increment}
+            return self._txn(conditions, values, order.delete, steps, attach, token, timeout)
+
+        if token is None:
+            return await send(orders.without_token, timeout)
+        return await _in_any_order(orders, send, Token.parse(token), self._deadline(timeout))
+
+    async def _txn(
+        self,
+        when: Conditions,
+        put: Values,
+        delete: Iterable[Bytes],
+        increment: Increments,
+        attach: Optional[int],
+        token: Optional[str],
+        timeout: Optional[float],
+    ) -> Committed:
         if steps := increments.to_steps(increment):
             keys: Sequence[Bytes] = [*increment]
             transaction = to_transaction(when, put, delete, attach, len(steps))
             done, values = await self._increment(transaction, steps, token, timeout)
             return Committed(done.revision, done.existed(), dict(zip(keys, values)))
-        if lease is not None or contract.has_guard(when):
+        if attach is not None or contract.has_guard(when):
             return await self._write_transaction(to_transaction(when, put, delete, attach), token, timeout)
         return await self._write(contract.txn(when, put, delete), token, timeout)
 
@@ -225,7 +249,6 @@ class AsyncClient:
         """Names a write before it is sent: `put(key, value, token=token)`. Saved first, the token tells what became of
         the write even if this process dies. Raises Unavailable."""
         token = await self._reserve(self._deadline(timeout))
-        self._unsent.add(token)
         if self._session:
             self._session.give_up(token.sequence)  # It may never be sent, and must not keep others waiting.
         return str(token)
@@ -234,9 +257,8 @@ class AsyncClient:
         """Settles a write of unknown outcome, and ends as the write would have. One that has not taken effect is rolled
         back for ever."""
         write = Token.parse(token)
-        argument = {"c": write.cluster, "s": write.session, "q": write.sequence, "f": 0}
         try:
-            outcome = contract.resolved(await self._ask("resolve", argument, self._deadline(timeout)))
+            outcome = await self._resolve(write, self._deadline(timeout))
         except Unavailable as error:
             raise OutcomeUnknown(token, f"still unknown: {error}") from None
         if isinstance(outcome, OutcomeLost):
@@ -281,15 +303,15 @@ class AsyncClient:
     ) -> T:
         """Sends a write until its outcome is known, or its time is over. `read` makes the outcome of the answer."""
         named, deadline = None if token is None else Token.parse(token), self._deadline(timeout)
-        if named and self._token_uses.is_of_another(named, body):
-            raise _token_used()
+        if named:
+            self._token_uses.check(named, body)
 
         lane = self._lanes.writes
         try:
             await lane.enter(deadline)
         except Unavailable as error:
-            if named and named not in self._unsent:
-                raise _unknown(named) from None  # An earlier call may have sent it.
+            if named:
+                raise _unknown(named) from None  # An earlier call or another process may have sent it.
             raise NotCommitted(error.reason, f"not committed: {error}") from None
         try:
             return await self._settle_in_turn(method, body, read, named, deadline, meta)
@@ -310,42 +332,53 @@ class AsyncClient:
                 write = named or await self._reserve(deadline)
             except Unavailable as error:
                 raise NotCommitted(error.reason, f"not committed: {error}") from None
-            # A token that was given may name a write that was sent before.
-            tally = Tally(maybe_executed=named is not None and write not in self._unsent)
-            self._unsent.discard(write)
+            # Any process may have sent the write with a token that the application has, even with a new one.
+            tally = Tally(maybe_executed=named is not None)
             try:
                 session = self._session if self._session and self._session.owns(write) else None
                 request = _request(method, write, session, body)
                 pursuit = Pursuit(self._nodes, method, request, deadline, tally, meta)
                 outcome = await self._send(write, session, pursuit, read, is_named=named is not None)
                 if named:
-                    self._token_uses.note(write, body)
+                    self._token_uses.note(write, body, is_settled=True)
                 return _raised(outcome)
             except Unanswered:
                 reason = tally.refusal.reason if tally.refusal else "unreachable"
             self._forget(write, reason)
             if tally.refusal and tally.refusal.is_token_used():
-                raise _token_used()
+                self._token_uses.forget(write)
+                raise token_used()
             # The number went to a write of another copy of this process, so no attempt of this one had an effect. But
             # a token that the application has may have been copied too, and then names that very write.
             is_taken = reason == "stale" and write._has_stamp()
             if is_taken and not named:
                 tally.maybe_executed = False
-            elif is_taken and tally.maybe_executed and _now() < deadline:
-                await self.resolve(str(write), timeout=max(deadline - _now(), ROOM_PAUSE))  # raises what is known
+            elif named and tally.is_final() and await self._roll_back(write, deadline):
+                tally.maybe_executed = False
             if self._nodes.is_closed and not tally.maybe_executed:
                 raise RuntimeError("the client was closed")
             if tally.maybe_executed:
                 reason = "answer_received" if reason == "stale" else reason
                 if reason in contract.LOST:
                     raise contract.lost(reason)
-                self._token_uses.note(write, body)
+                self._token_uses.note(write, body, is_settled=False)
                 raise _unknown(write)
             if method == "increment" and tally.lacks_method():
                 raise NotCommitted("denied", "not committed: the node runs a release without increments; upgrade it")
             # A write that only lacked a session is tried again in another one, unless its token was handed out.
             if named or not (is_taken or reason in SESSION_GONE) or _now() >= deadline:
                 raise NotCommitted(reason, f"not committed: {self._why(tally)}")
+
+    async def _roll_back(self, write: Token, deadline: float) -> bool:
+        """Resolves a refused write. Returns whether the log proves that it has no effect, whoever else has sent it."""
+        try:
+            return isinstance(await self._resolve(write, deadline), NotCommitted)
+        except (Unavailable, RuntimeError):  # The client may have been closed.
+            return False
+
+    async def _resolve(self, write: Token, deadline: float) -> Union[Committed, NotCommitted, OutcomeLost]:
+        argument = {"c": write.cluster, "s": write.session, "q": write.sequence, "f": 0}
+        return contract.resolved(await self._ask("resolve", argument, deadline))
 
     async def _send(
         self,
@@ -626,7 +659,7 @@ class AsyncClient:
         if self._home:
             if self._home[0] != process:
                 # Two processes would give the same name to different writes, and one of them would be lost.
-                self._session, self._nonce, self._unsent = None, None, set()
+                self._session, self._nonce = None, None
             elif not self._home[1].is_closed():
                 raise RuntimeError("the client belongs to another event loop: make one for each")
             self._nodes, self._opening = Nodes(self._endpoints, self._key), None
@@ -645,6 +678,33 @@ class AsyncClient:
 
 
 AnyClient = TypeVar("AnyClient", bound=AsyncClient)
+
+
+async def _in_any_order(
+    orders: Orders, send: Callable[[Order, float], Awaitable[Committed]], token: Token, deadline: float
+) -> Committed:
+    """Sends a transaction with a token, in one order after the other until the nodes recognize it."""
+    is_different = orders.are_all_tried()
+    for order in orders.with_token():
+        left = deadline - _now()
+        if left <= 0:
+            raise _unknown(token)
+        try:
+            return await send(order, min(left, TIMEOUT_MAX))
+        except TokenUsed:
+            pass
+        except OutcomeLost as lost:
+            if lost.reason != "token_used":
+                raise
+            is_different = False
+        except ConditionFailed as failed:
+            if failed.number is None or failed.revision is None:
+                raise
+            number = orders.given_number(order, failed.number)
+            if number == failed.number:
+                raise
+            raise contract.condition_failed(failed.revision, failed.mod_revision, number) from None
+    raise token_used() if is_different else contract.lost("token_used")
 
 
 def _request(method: str, write: Token, session: Optional[Session], body: Mapping[str, Any]) -> Callable[[], Any]:
@@ -666,10 +726,6 @@ def _raised(outcome: Union[T, NotCommitted, OutcomeLost]) -> T:
 
 def _unknown(write: Token) -> OutcomeUnknown:
     return OutcomeUnknown(str(write), f"it is unknown whether the write takes effect; its token is {write}")
-
-
-def _token_used() -> NotCommitted:
-    return NotCommitted("denied", f"not committed: denied: {contract.TOKEN_USED}")
 
 
 def _now() -> float:

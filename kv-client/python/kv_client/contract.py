@@ -85,12 +85,17 @@ def cas(key: Bytes, condition: Condition, value: Bytes) -> Any:
     return {"c": {"k": to_key(key), "e": to_condition(condition), "v": written}}
 
 
-def txn(when: Conditions, puts: Values, deletes: Iterable[Bytes], increment_count: int = 0) -> Any:
-    for name, mapping in (("when", when), ("put", puts)):
+def check_parts(deletes: object, **mappings: object) -> None:
+    """Checks the types of the arguments of a transaction."""
+    for name, mapping in mappings.items():
         if not isinstance(mapping, Mapping):
             raise TypeError(f"{name} must be a dict with keys, not {type(mapping).__name__}")
     if isinstance(deletes, (str, bytes)) or not isinstance(deletes, Iterable):
         raise TypeError(f"delete must be a list of keys, not {type(deletes).__name__}")
+
+
+def txn(when: Conditions, puts: Values, deletes: Iterable[Bytes], increment_count: int = 0) -> Any:
+    check_parts(deletes, when=when, put=puts)
     conditions = [(to_key(key), to_condition(condition)) for key, condition in when.items()]
     changes: list[Tuple[bytes, Optional[bytes]]] = [
         (to_key(key), to_bytes("value", value, VALUE_SIZE_MAX)) for key, value in puts.items()
@@ -112,7 +117,7 @@ def txn(when: Conditions, puts: Values, deletes: Iterable[Bytes], increment_coun
 
 def has_guard(when: Conditions) -> bool:
     """Returns whether a condition is one that `kv.write` does not have."""
-    return isinstance(when, Mapping) and any(isinstance(condition, CreateRevision) for condition in when.values())
+    return any(isinstance(condition, CreateRevision) for condition in when.values())
 
 
 def settled(reply: Mapping[str, Any]) -> Union[Committed, NotCommitted]:
@@ -122,11 +127,8 @@ def settled(reply: Mapping[str, Any]) -> Union[Committed, NotCommitted]:
     if how == "c":
         return Committed(Revision(revision), fields["x"])
     if how == "f":
-        number, written = fields.get("n"), fields.get("m")
-        found = None if written is None else Revision(written)
-        name = f"condition {number}" if number else "the condition"
-        state = f"the key was last written at {found}" if found is not None else "the key is not there"
-        return ConditionFailed(f"{name} failed at revision {revision}: {state}", revision, found, number)
+        written = fields.get("m")
+        return condition_failed(revision, None if written is None else Revision(written), fields.get("n"))
     if how == "b":
         return NotCommitted("rolled_back", f"rolled back at revision {revision}", revision)
     if how == "j":
@@ -134,10 +136,17 @@ def settled(reply: Mapping[str, Any]) -> Union[Committed, NotCommitted]:
     raise ValueError(f"an outcome of a newer version: {how}")
 
 
+def condition_failed(revision: int, found: Optional[Revision], number: Optional[int]) -> ConditionFailed:
+    name = f"condition {number}" if number else "the condition"
+    state = f"the key was last written at {found}" if found is not None else "the key is not there"
+    return ConditionFailed(f"{name} failed at revision {revision}: {state}", revision, found, number)
+
+
 LOST = {
     "session_expired": "its session has expired or was closed",
     "answer_received": "its answer was received before, and dropped after that",
     "foreign_cluster": "it belongs to another cluster",
+    "token_used": "its token was used before, either for this write or for a different one",
 }
 
 

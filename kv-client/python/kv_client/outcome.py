@@ -73,6 +73,10 @@ class ConditionFailed(NotCommitted):
         """Which condition of a transaction it is, counted from 1: the first that did not hold."""
 
 
+class TokenUsed(NotCommitted):
+    """The log has a different request under the token of a write."""
+
+
 class OutcomeUnknown(Failure):
     """A write may have taken effect, may do so later, or never.
 
@@ -91,7 +95,7 @@ class OutcomeLost(Failure):
     def __init__(self, reason: str, message: str) -> None:
         super().__init__(message)
         self.reason = reason
-        """`session_expired`, `answer_received` or `foreign_cluster`."""
+        """`session_expired`, `answer_received`, `foreign_cluster` or `token_used`."""
 
 
 class Unavailable(Failure):

@@ -56,6 +56,10 @@ class Tally:
         self.refusal: Optional[Refusal] = None  # of a node, the last one
         self.failure: Optional[RpcError] = None  # the last one that is neither silence nor a refusal
 
+    def is_final(self) -> bool:
+        """Whether the same request would be refused again."""
+        return bool(self.refusal and self.refusal.next == Next.STOP or self.failure and self.failure.code in FINAL)
+
     def lacks_method(self) -> bool:
         return self.failure is not None and self.failure.code == Code.METHOD_NOT_FOUND
 

@@ -7,27 +7,46 @@ of the first write. So a client does not send the second one.
 from __future__ import annotations
 
 import hashlib
-from typing import Any
+from typing import Any, NamedTuple
 
+from . import contract
+from .outcome import TokenUsed
 from .rpc import cbor
 from .token import Token
 
 KEPT_MAX = 10_000  # tokens
 
 
+class Use(NamedTuple):
+    digest: bytes
+    is_settled: bool
+
+
 class TokenUses:
-    """Digests of the last writes that may have reached the log, by token."""
+    """The last writes that may have reached the log, by token."""
 
     def __init__(self) -> None:
-        self._digests: dict[Token, bytes] = {}
+        self._uses: dict[Token, Use] = {}
 
-    def note(self, token: Token, write: Any) -> None:
-        self._digests.setdefault(token, _digest(write))
-        if len(self._digests) > KEPT_MAX:
-            del self._digests[next(iter(self._digests))]
+    def note(self, token: Token, write: Any, *, is_settled: bool) -> None:
+        if is_settled or token not in self._uses:
+            self._uses[token] = Use(_digest(write), is_settled)
+        if len(self._uses) > KEPT_MAX:
+            del self._uses[next(iter(self._uses))]
 
-    def is_of_another(self, token: Token, write: Any) -> bool:
-        return token in self._digests and self._digests[token] != _digest(write)
+    def forget(self, token: Token) -> None:
+        self._uses.pop(token, None)
+
+    def check(self, token: Token, write: Any) -> None:
+        """Raises TokenUsed or OutcomeLost if this client has sent a different write with the token."""
+        use = self._uses.get(token)
+        if use and use.digest != _digest(write):
+            # Until the log has answered for the other write, another process may have committed this one.
+            raise token_used() if use.is_settled else contract.lost("token_used")
+
+
+def token_used() -> TokenUsed:
+    return TokenUsed("denied", f"not committed: denied: {contract.TOKEN_USED}")
 
 
 def _digest(write: Any) -> bytes:

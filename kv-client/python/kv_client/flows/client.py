@@ -91,6 +91,7 @@ class Flows:
             "cancelled": None,
         }
         found: Optional[Active] = None
+        state = "was not started"
         while True:
             try:
                 done = await self._store.commit(self._begin(id, flow, encoded))
@@ -102,9 +103,9 @@ class Flows:
                     break
             except NotCommitted as error:
                 if error.reason in FINAL:
-                    raise FlowError(f"flow {id} was not started: {error}") from None
+                    raise FlowError(f"flow {id} {state}: {error}") from None
             except FAILURES:
-                pass
+                state = "may have been started, but a later attempt failed"
             await asyncio.sleep(RETRY_PAUSE)
         if found["kind"] != kind:
             raise FlowError(f"flow {id} exists already, with the kind {found['kind']}")
