@@ -11,6 +11,7 @@ mod matrix;
 mod notify;
 mod peers;
 mod reflect;
+mod restores;
 mod service;
 mod simulated;
 mod turns;

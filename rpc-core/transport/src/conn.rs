@@ -518,6 +518,9 @@ impl Conn {
 
     pub(crate) fn abandon(&mut self, cx: &mut Cx<'_>) {
         self.end(cx, LostReason::LocalClose, None);
+        if let Phase::Closing { until, .. } = self.phase {
+            self.phase = Phase::Ended { until };
+        }
     }
 
     pub(crate) const fn keep(&mut self, keep: bool) {

@@ -417,6 +417,18 @@ impl Endpoint {
         self.with(now, conn, Conn::abandon);
     }
 
+    /// Returns whether a connection is still in memory, as it is for a moment after its end.
+    #[doc(hidden)]
+    pub fn knows(&self, conn: ConnId) -> bool {
+        self.conns.contains_key(&conn.0)
+    }
+
+    /// Returns whether new connections are encrypted.
+    #[doc(hidden)]
+    pub fn is_encrypted(&self) -> bool {
+        self.keys.securities.newest().is_encrypted()
+    }
+
     /// Closes every connection, see [`Endpoint::close`].
     pub fn close_all(&mut self, now: Instant, code: u64, reason: &str) {
         for id in self.ids() {

@@ -161,9 +161,13 @@ impl Link {
         };
 
         let mut state = inner.lock();
+        if self.is_copy_safe && state.end_if_restored(&inner.runtime, inner.runtime.now()) {
+            inner.doorbell.ring();
+        }
         let conn = state.connection_to(self.target, now)?;
         if self.is_copy_safe {
-            state.restores.watch(conn, &inner.runtime, now);
+            let State { restores, endpoint, .. } = &mut *state;
+            restores.watch(conn, endpoint, &inner.runtime, now);
         }
         let request_out = Request { method: method.0, lane, deadline, idempotent, form, body };
         let call = state.endpoint.request(now, conn, request_out).map_err(|error| refused(&error))?;

@@ -260,11 +260,6 @@ fn round(inner: &Arc<Inner>, arrived: &mut Drain<'_, Datagram>, events_max: usiz
         let mut state = inner.lock();
         methods = Arc::clone(&state.methods);
         round = Round::new(inner, &methods, now);
-        if let Some(outdated) = state.restores.take_outdated(&inner.runtime, now) {
-            for conn in outdated {
-                state.endpoint.abandon(now, conn);
-            }
-        }
         while state.endpoint.events_len() < events_max
             && let Some(datagram) = arrived.next()
         {
@@ -384,7 +379,6 @@ impl<'a> Round<'a> {
             Event::Lost { conn, reason, calls } => {
                 state.lose_session(conn, &reason);
                 state.roster.on_lost(conn, &reason);
-                state.restores.on_lost(conn);
                 state.outgoing.retain(|_, other| *other != conn);
                 for (call, sent) in calls {
                     let ended = Ended::Lost { reason: reason.clone(), sent };
@@ -470,7 +464,11 @@ impl State {
     /// Returns when a round has something to do even if nothing arrives.
     fn timeout(&self) -> Option<Instant> {
         let (protocol, callers) = (self.endpoint.poll_timeout(), self.waiting.deadline());
-        protocol.min(callers).or(protocol).or(callers)
+        let next = protocol.min(callers).or(protocol).or(callers);
+        match self.restores.timeout() {
+            Some(look) => Some(next.map_or(look, |next| next.min(look))),
+            None => next,
+        }
     }
 
     /// Ends all calls. Returns the handlers to abort and the callers to wake, both without the lock.
@@ -484,8 +482,15 @@ impl State {
 /// Sends all packets of the endpoint.
 async fn flush(inner: &Inner, socket: &dyn DatagramSocket, buffer: &mut Vec<u8>) {
     loop {
-        let transmit =
-            inner.lock().endpoint.poll_transmit(inner.runtime.now(), socket.segments_max(), buffer);
+        let transmit = {
+            let mut state = inner.lock();
+            let now = inner.runtime.now();
+            // Checked for each packet, because the process may have been copied at any await.
+            if state.end_if_restored(&inner.runtime, now) {
+                inner.doorbell.ring();
+            }
+            state.endpoint.poll_transmit(now, socket.segments_max(), buffer)
+        };
         let Some(transmit) = transmit else { return };
         let contents = &buffer[..transmit.size];
         poll_fn(|cx| socket.poll_send(cx, &transmit, contents)).await;

@@ -1,41 +1,64 @@
-//! Notices that this process was restored from a snapshot: its wall clock has moved, and its monotonic clock has not.
+//! Notices that this process may have been restored from a snapshot: its wall clock has jumped against its monotonic
+//! clock, or both show a pause.
 //!
-//! Other copies may have used its connections since. A request on one of those would have an unknown outcome, and its
+//! Other copies may have used its connections since. A request on one of those would have an unknown outcome, and any
 //! packet would repeat a nonce of the encryption. So they end before anything is sent. Correct answers do not depend on
 //! this, but on the tags of the calls.
 
 use std::collections::BTreeSet;
+use std::time::Duration;
 
 use rpc_core_runtime::{Instant, Runtime};
-use rpc_core_transport::endpoint::ConnId;
+use rpc_core_transport::endpoint::{ConnId, Endpoint};
 
-/// Connections that must not outlive a restore.
+/// Connections that must not outlive a restore. The other fields are up to date only while there are any.
 #[derive(Debug, Default)]
 pub(super) struct Restores {
+    /// Includes those that have ended, because they may still repeat their CLOSE.
     conns: BTreeSet<ConnId>,
-    /// Wall clock minus monotonic clock at the last look. It is kept only while there are connections.
+    /// Wall clock minus monotonic clock at the last look.
     offset_ms: i128,
+    /// Time of the next regular look. Without these, a pause would resemble idle time.
+    due: Instant,
+    /// Without encryption, a pause does no harm.
+    is_encrypted: bool,
 }
 
 impl Restores {
-    pub(super) fn watch(&mut self, conn: ConnId, runtime: &Runtime, now: Instant) {
+    pub(super) fn watch(&mut self, conn: ConnId, endpoint: &Endpoint, runtime: &Runtime, now: Instant) {
         if self.conns.is_empty() {
             self.offset_ms = offset_ms(runtime, now);
+            self.due = now + LOOK_INTERVAL;
         }
+        self.is_encrypted |= endpoint.is_encrypted();
         self.conns.insert(conn);
     }
 
-    pub(super) fn on_lost(&mut self, conn: ConnId) {
-        self.conns.remove(&conn);
+    pub(super) fn is_watching(&self) -> bool {
+        !self.conns.is_empty()
     }
 
-    /// Returns the connections to abandon, if the process was restored since the last call.
-    pub(super) fn take_outdated(&mut self, runtime: &Runtime, now: Instant) -> Option<BTreeSet<ConnId>> {
-        if self.conns.is_empty() {
-            return None;
-        }
+    /// Returns when [`Restores::take_outdated`] must be called again.
+    pub(super) fn timeout(&self) -> Option<Instant> {
+        (self.is_encrypted && self.is_watching()).then_some(self.due)
+    }
+
+    /// Returns the connections to abandon, if the process may have been restored since the last call.
+    pub(super) fn take_outdated(
+        &mut self,
+        endpoint: &Endpoint,
+        runtime: &Runtime,
+        now: Instant,
+    ) -> Option<BTreeSet<ConnId>> {
         let before_ms = std::mem::replace(&mut self.offset_ms, offset_ms(runtime, now));
-        (self.offset_ms.abs_diff(before_ms) > JUMP_MS_MAX).then(|| std::mem::take(&mut self.conns))
+        let has_jumped = self.offset_ms.abs_diff(before_ms) > JUMP_MS_MAX;
+        let has_paused = self.is_encrypted && now > self.due + DELAY_MAX;
+
+        if now >= self.due {
+            self.due = now + LOOK_INTERVAL;
+            self.conns.retain(|conn| endpoint.knows(*conn));
+        }
+        (has_jumped || has_paused).then(|| std::mem::take(&mut self.conns))
     }
 }
 
@@ -45,3 +68,7 @@ fn offset_ms(runtime: &Runtime, now: Instant) -> i128 {
 
 /// Largest jump of the wall clock that is taken for a correction. A mistake costs one handshake.
 const JUMP_MS_MAX: u128 = 1_000;
+/// Time between two regular looks at the clocks.
+const LOOK_INTERVAL: Duration = Duration::from_secs(1);
+/// Largest delay of a regular look that is taken for a busy machine.
+const DELAY_MAX: Duration = Duration::from_secs(1);

@@ -5,7 +5,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use rpc_core_runtime::Task;
+use rpc_core_runtime::{Instant, Runtime, Task};
 use rpc_core_transport::endpoint::{CallId, ConnId, Endpoint};
 
 use super::restores::Restores;
@@ -93,5 +93,19 @@ impl State {
         let served = || self.serving.keys().all(|(conn, _)| is_silent(conn));
         let notified = || self.sessions.iter().all(|(conn, session)| session.is_quiet() || is_silent(conn));
         self.ended || (self.waiting.is_empty() && served() && self.endpoint.is_idle() && notified())
+    }
+
+    /// Abandons the connections that a copy of this process may have used. Returns true if the driver has to report them.
+    #[inline]
+    pub(super) fn end_if_restored(&mut self, runtime: &Runtime, now: Instant) -> bool {
+        if !self.restores.is_watching() {
+            return false;
+        }
+        let Some(outdated) = self.restores.take_outdated(&self.endpoint, runtime, now) else { return false };
+        self.outgoing.retain(|_, conn| !outdated.contains(conn));
+        for conn in outdated {
+            self.endpoint.abandon(now, conn);
+        }
+        true
     }
 }

@@ -1,0 +1,72 @@
+//! A process that wakes after a pause may be a copy, and must send nothing under its old keys.
+
+use std::time::Duration;
+
+use rpc_core::peer::Peer;
+use rpc_core::rpc::{Code, Never};
+use rpc_core::security::{Security, SharedKey};
+use rpc_core::sim::World;
+
+use crate::simulated::{address, rpc_error};
+
+const SERVER: u64 = 1;
+const CLIENT: u64 = 2;
+
+/// Returns a server, and a client that has just used an encrypted connection to it.
+fn connected(world: &World) -> [Peer; 2] {
+    let peers = [SERVER, CLIENT].map(|node| {
+        let builder =
+            Peer::builder(world.start(node)).security(Security::shared_key(SharedKey::new([7; 32])));
+        builder.start(world.bind(node, address(node))).expect("it has no services")
+    });
+    call(world, &peers[1]);
+    peers
+}
+
+fn call(world: &World, client: &Peer) {
+    let server = client.copy_safe_remote(address(SERVER));
+    let answer = world.run(async move { server.call::<_, (), Never>("missing", &()).once().await });
+    assert_eq!(rpc_error(answer).code, Code::MethodNotFound);
+}
+
+fn pass(world: &World, seconds: u64) {
+    world.run(world.observer().sleep(Duration::from_secs(seconds)));
+}
+
+#[test]
+fn nothing_is_sent_after_a_pause() {
+    // At first an acknowledgement is due, and later only the CLOSE of an idle connection.
+    for (idle, pause) in [(0, 3), (2, 3), (0, 600), (2, 600)] {
+        let world = World::new(1);
+        let [_server, client] = connected(&world);
+        pass(&world, idle);
+        world.pause(CLIENT);
+        let sent = client.counters().datagrams_sent;
+        pass(&world, pause);
+        world.resume(CLIENT);
+        pass(&world, 20);
+
+        // A reset answers a packet for an unknown connection, and needs no nonce.
+        let counters = client.counters();
+        assert_eq!(
+            counters.datagrams_sent - counters.resets_sent,
+            sent,
+            "idle for {idle} s, paused for {pause} s"
+        );
+    }
+}
+
+#[test]
+fn a_call_gets_a_new_connection_after_a_pause_but_not_after_idle_time() {
+    let world = World::new(2);
+    let [_server, client] = connected(&world);
+    pass(&world, 5);
+    call(&world, &client);
+    assert_eq!(client.counters().connections_established, 1);
+
+    world.pause(CLIENT);
+    pass(&world, 5);
+    world.resume(CLIENT);
+    call(&world, &client);
+    assert_eq!(client.counters().connections_established, 2);
+}
