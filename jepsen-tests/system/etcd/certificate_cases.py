@@ -55,6 +55,7 @@ FOR_CLIENTS = x509.ExtendedKeyUsage([ExtendedKeyUsageOID.CLIENT_AUTH])
 FOR_SERVERS = x509.ExtendedKeyUsage([ExtendedKeyUsageOID.SERVER_AUTH])
 FOR_ANY = x509.ExtendedKeyUsage([ExtendedKeyUsageOID.ANY_EXTENDED_KEY_USAGE])
 PRIVATE = x509.UnrecognizedExtension(x509.ObjectIdentifier("1.3.6.1.4.1.32473.1"), b"\5\0")
+UNUSUAL = tuple(x509.UnrecognizedExtension(x509.ObjectIdentifier(it), b"") for it in ("2.999.1", "1.2" + ".300" * 25))
 ROOT = Issued("root", None, CA)
 
 
@@ -87,6 +88,7 @@ def leaves() -> Iterator[Case]:
         yield signed(f"{kind}, critical extension", leaf(issuer, PRIVATE), "critical extension")
         yield signed(f"{kind}, version 1", Issued(HOST, issuer).as_version_1(), "not made for", Role.CALLED_PEER)
     yield signed("optional extension", Issued("leaf", ROOT, HOSTS, optional=(PRIVATE,)))
+    yield signed("unusual identifiers", Issued("leaf", ROOT, HOSTS, optional=UNUSUAL))
     yield signed("not for signatures", Issued("leaf", ROOT, HOSTS, key_usage(enciphers=True), key=_rsa(2048)))
     holder = leaf(ROOT)
     yield Case("listed without its issuer", [holder], [holder])
@@ -118,6 +120,7 @@ def _issuers(above: Issued | None) -> Iterator[Case]:
     yield signed("for servers", below(CA, FOR_SERVERS), "issuer whose extendedKeyUsage", Role.CALLERS)
     yield signed("for any use", below(CA, FOR_ANY))
     yield signed("critical extension", below(CA, PRIVATE), "issuer with an unsupported critical")
+    yield signed("unusual identifiers", leaf(Issued("issuer", above, CA, optional=UNUSUAL)))
     yield signed("constrained", below(CA, permit("DNS:other")), "nameConstraints")
     yield signed("expired", leaf(Issued("issuer", above, CA, dates=PAST)), "issuer that has expired")
     yield signed("early", leaf(Issued("issuer", above, CA, dates=FUTURE)), "issuer that is not valid yet")

@@ -1,7 +1,7 @@
 //! One decoded certificate (RFC 5280, 4.1).
 //!
 //! The structure is declared here because signatures and names are compared as they were received, and because
-//! `x509_cert::Certificate` refuses forms that etcd accepts: dates before 1970, and long serial numbers.
+//! `x509_cert::Certificate` refuses forms that etcd accepts: dates before 1970, long serial numbers, and unusual identifiers.
 
 use std::net::IpAddr;
 
@@ -10,11 +10,10 @@ use der::oid::db::rfc4519;
 use der::{AnyRef, Decode, Encode, Reader, Sequence, SliceReader, Tag, Tagged};
 use tokio_rustls::rustls::pki_types::{SubjectPublicKeyInfoDer, TrustAnchor};
 use x509_cert::Version;
-use x509_cert::ext::Extension;
 use x509_cert::time::Time;
 
 use crate::constraints::NameConstraints;
-use crate::extensions::Extensions;
+use crate::extensions::{Extension, Extensions};
 use crate::names;
 use crate::refusal::Refusal;
 use crate::signature::Signature;
@@ -168,7 +167,7 @@ struct SignedFields<'a> {
     #[asn1(context_specific = "2", tag_mode = "IMPLICIT", optional = "true")]
     subject_id: Option<BitStringRef<'a>>,
     #[asn1(context_specific = "3", optional = "true")]
-    extensions: Option<Vec<Extension>>,
+    extensions: Option<Vec<Extension<'a>>>,
 }
 
 #[derive(Sequence)]

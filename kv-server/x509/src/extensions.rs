@@ -3,9 +3,9 @@
 use std::collections::BTreeSet;
 
 use der::asn1::BitStringRef;
+use der::oid::ObjectIdentifier;
 use der::oid::db::rfc5280;
 use der::{AnyRef, Decode, Sequence, Tag, Tagged};
-use x509_cert::ext::Extension;
 use x509_cert::ext::pkix::PolicyConstraints;
 
 use crate::constraints::NameConstraints;
@@ -33,6 +33,15 @@ pub(crate) struct Extensions {
     pub(crate) has_unsupported_critical: bool,
 }
 
+/// One extension. Its identifier stays encoded, because `ObjectIdentifier` cannot hold every valid one.
+#[derive(Sequence)]
+pub(crate) struct Extension<'a> {
+    id: AnyRef<'a>,
+    /// Some issuers write `FALSE`, although DER omits a default.
+    is_critical: Option<bool>,
+    value: AnyRef<'a>,
+}
+
 /// Encoded object identifier. Private ones can be too long for `der::oid::ObjectIdentifier`.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Oid(Vec<u8>);
@@ -44,23 +53,25 @@ pub(crate) struct PolicyMapping {
 }
 
 impl Extensions {
-    pub(crate) fn decode(list: &[Extension]) -> Result<Self, Refusal> {
+    pub(crate) fn decode(list: &[Extension<'_>]) -> Result<Self, Refusal> {
         let mut extensions = Self::default();
         let mut seen = BTreeSet::new();
         for extension in list {
-            if !seen.insert(extension.extn_id) {
+            if !seen.insert(Oid::decode(extension.id)?) {
                 return Err(Refusal::Malformed);
             }
             let is_supported = extensions.add(extension)?;
-            extensions.has_unsupported_critical |= extension.critical && !is_supported;
+            extensions.has_unsupported_critical |= extension.is_critical == Some(true) && !is_supported;
         }
         Ok(extensions)
     }
 
     /// Records an extension, and returns whether it is supported.
-    fn add(&mut self, extension: &Extension) -> Result<bool, Refusal> {
-        let value = extension.extn_value.as_bytes();
-        match extension.extn_id {
+    fn add(&mut self, extension: &Extension<'_>) -> Result<bool, Refusal> {
+        extension.value.tag().assert_eq(Tag::OctetString)?;
+        let value = extension.value.value();
+        let Ok(id) = ObjectIdentifier::from_bytes(extension.id.value()) else { return Ok(false) };
+        match id {
             rfc5280::ID_CE_BASIC_CONSTRAINTS => {
                 let constraints = BasicConstraints::from_der(value)?;
                 self.is_authority = constraints.is_authority;
@@ -114,7 +125,7 @@ impl Extensions {
 }
 
 impl Oid {
-    pub(crate) fn new(known: der::oid::ObjectIdentifier) -> Self {
+    pub(crate) fn new(known: ObjectIdentifier) -> Self {
         Self(known.as_bytes().to_vec())
     }
 

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, DnType, IsCa, KeyPair};
+use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, CustomExtension, DnType, IsCa, KeyPair};
 use tokio_rustls::rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use tokio_rustls::rustls::sign::{CertifiedKey, SingleCertAndKey};
 use tokio_rustls::rustls::{
@@ -39,6 +39,25 @@ fn a_certificate_with_any_byte_changed_is_refused() {
             let mut changed = intact.to_vec();
             changed[index] ^= 1 << (index % 8);
             assert!(verify(&root, &[changed.into()]).is_err(), "byte {index}");
+        }
+    }
+}
+
+#[test]
+fn an_unknown_extension_matters_only_if_it_is_critical() {
+    let root = issue("root", None);
+    let long: Vec<u64> = (1..60).collect();
+    for id in [&long[..], &[2, 999, 1], &[2, 25, u64::MAX], &[1, 2], &[0, 0]] {
+        for is_critical in [false, true] {
+            let mut extension = CustomExtension::from_oid_content(id, b"not DER".to_vec());
+            extension.set_criticality(is_critical);
+            let mut fields = CertificateParams::new(["leaf".to_owned()]).unwrap();
+            fields.custom_extensions.push(extension);
+            let leaf = fields.signed_by(&KeyPair::generate().unwrap(), &root).unwrap();
+
+            let verdict = verify(&root, std::slice::from_ref(leaf.der()));
+            assert_ne!(verdict, Err(Refusal::Malformed), "{id:?}");
+            assert_eq!(verdict.is_err(), is_critical, "{id:?}");
         }
     }
 }

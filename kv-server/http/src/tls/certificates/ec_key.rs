@@ -1,9 +1,9 @@
 //! EC keys without their public part, as Java writes them. The TLS library needs that part, and checks that it
 //! belongs to the private one. So it can be taken from the certificate.
 
+use der::{AnyRef, Decode, Encode, Tag};
+use kv_x509::Certificate;
 use tokio_rustls::rustls::pki_types::{CertificateDer, PrivateKeyDer};
-use x509_cert::Certificate;
-use x509_cert::der::{AnyRef, Decode, Encode, Tag};
 
 /// Returns an EC key with the public key of a certificate, or `None` if one of them is of another kind.
 pub(crate) fn with_public_part(
@@ -20,8 +20,9 @@ pub(crate) fn with_public_part(
     };
     // Version and private key; the curve and the public key are optional (RFC 5915, section 3).
     let [version, private, ..] = Vec::<AnyRef<'_>>::from_der(sec1).ok()?[..] else { return None };
-    let certificate = Certificate::from_der(certificate).ok()?;
-    let public = &certificate.tbs_certificate().subject_public_key_info().subject_public_key;
+    let certificate = Certificate::decode(certificate).ok()?;
+    // Algorithm and public key (RFC 5280, section 4.1).
+    let [_, public] = Vec::<AnyRef<'_>>::from_der(certificate.key()).ok()?[..] else { return None };
     let public = public.to_der().ok()?;
     // The tag `[1]`. The points of P-256 and P-384 are short enough for a length of one byte.
     let public = [&[0xa1, u8::try_from(public.len()).ok()?][..], &public].concat();
