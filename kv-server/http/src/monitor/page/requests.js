@@ -120,7 +120,10 @@ async function write(key, revision, value, has_lease) {
 /** Sends a write. A proxy that reports a failure of the node cannot know whether the write was applied. */
 async function sendWrite(path, body, conditions) {
   const answer = await send(path, body, conditions);
-  if (answer.status >= 500 && typeof answer.body === 'string') throw new Silence('The node does not answer.');
+  const { outcome, code } = answer.body ?? {};
+  // The node names an outcome, or one of gRPC's codes. A proxy may answer in JSON too.
+  const is_from_node = outcome !== undefined || (Number.isInteger(code) && code <= 16);
+  if (answer.status >= 500 && !is_from_node) throw new Silence('The node does not answer.');
   return answer;
 }
 
