@@ -18,7 +18,7 @@ use std::future::Future;
 use std::net::SocketAddr;
 use std::ops::ControlFlow;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -482,7 +482,16 @@ impl Client {
         let (id, sequence) = sessions.reserve(now, runtime.random_u64())?;
         let token = sessions.token(id, sequence, now, runtime.wall_ms());
         drop(sessions);
-        Ok(Write { client: self.clone(), deadline, id, token, is_token_known: false, end: WriteEnd::Unused })
+        Ok(Write {
+            client: self.clone(),
+            deadline,
+            id,
+            token,
+            is_token_known: false,
+            is_token_shared: AtomicBool::new(false),
+            has_other_orders: false,
+            end: WriteEnd::Unused,
+        })
     }
 
     async fn open(&self, deadline: Instant) -> Result<(), Refusal> {
@@ -602,13 +611,27 @@ pub struct Write {
     token: Token,
     /// The application may have the token before the write has ended.
     is_token_known: bool,
+    /// The token has left this client, so another process may have sent the write.
+    is_token_shared: AtomicBool,
+    /// The write has several conditions or changes. In another order, the nodes take them for a different write.
+    has_other_orders: bool,
     /// End that the session records when this is dropped.
     end: WriteEnd,
 }
 
 impl Write {
     /// Returns the token that identifies the write permanently.
+    ///
+    /// Another process may send the write with it. So after this call, a refused write is *not committed* only if it can
+    /// be rolled back, and otherwise *unknown*.
     pub fn token(&self) -> Token {
+        self.is_token_shared.store(true, Ordering::Relaxed);
+        self.token
+    }
+
+    /// As [`Write::token`], for a caller that keeps the token to itself until the write has ended.
+    #[doc(hidden)]
+    pub fn name(&self) -> Token {
         self.token
     }
 
@@ -624,7 +647,9 @@ impl Write {
         self.send_checked(&op).await.map_or_else(Outcome::from, Outcome::from)
     }
 
-    async fn send_checked(self, op: &WriteOp) -> Result<WriteReply, WriteError> {
+    async fn send_checked(mut self, op: &WriteOp) -> Result<WriteReply, WriteError> {
+        self.has_other_orders =
+            matches!(op, WriteOp::Txn(txn) if txn.conditions.len() > 1 || txn.changes.len() > 1);
         let request = |Names { cluster, session, sequence, floor }| WriteRequest {
             cluster,
             session,
@@ -675,49 +700,58 @@ impl Write {
     }
 
     /// Returns the outcome of a write that no attempt has settled.
-    async fn conclude(&mut self, ledger: Ledger) -> WriteError {
+    async fn conclude(&mut self, mut ledger: Ledger) -> WriteError {
         let not_committed = |error: &KvError| WriteError::from(Refusal::Node(error.clone()));
+        let is_shared = *self.is_token_shared.get_mut();
+        if is_shared {
+            // The attempts of another process count like those whose answers were lost.
+            ledger.note_abandoned();
+        }
+
         if let Some(error) = ledger.last_refusal() {
             let is_stale = *error == KvError::Stale;
             let is_token_used = Denial::of(error) == Some(Denial::TokenUsed);
-            if is_stale || is_token_used {
+            if is_stale || is_token_used || not_committed(error).needs_another_session(&self.token) {
                 self.client.inner.sessions().forget(self.id);
+            }
+            if is_token_used && !(is_shared && self.has_other_orders) {
+                return not_committed(error);
             }
             // The number went to a write of another copy, so no attempt of this one had an effect (`crate::request::sequences`).
             // But a token that the application has may have been copied too, and then names that very write.
-            if is_token_used || (is_stale && self.token.has_stamp() && !self.is_token_known) {
+            if is_stale && self.token.has_stamp() && !self.is_token_known {
                 return not_committed(error);
             }
         }
 
-        // A denial holds for one attempt, and no further one would be admitted to settle the others. So the write is
+        // A refusal holds for one attempt, and no further one would be admitted to settle the others. So the write is
         // rolled back, unless it was applied.
-        if let Some(denial) = ledger.doubtful_denial()
-            && self.roll_back().await
+        let unproven = if is_shared { ledger.last_refusal() } else { ledger.doubtful_denial() };
+        if let Some(refusal) = unproven
+            && let Some(end) = self.roll_back().await
         {
-            self.end = WriteEnd::RolledBack;
-            return not_committed(denial);
+            self.end = end;
+            return not_committed(refusal);
         }
 
         let error = ledger.conclude(self.token, self.client.endpoints());
         if matches!(error, WriteError::NotCommitted(_)) {
             self.end = WriteEnd::Unused;
         }
-        if error.needs_another_session(&self.token) {
-            self.client.inner.sessions().forget(self.id);
-        }
         error
     }
 
-    /// Resolves the write. Returns whether it is known to be rolled back.
-    async fn roll_back(&self) -> bool {
+    /// Resolves the write. Returns its end if the log has rolled it back or rejected it.
+    async fn roll_back(&self) -> Option<WriteEnd> {
         let Token { cluster, session, sequence, .. } = self.token;
         let floor = self.client.inner.sessions().floor(self.id);
         let call = |node: &KvClient| node.resolve(ResolveRequest { cluster, session, sequence, floor });
         // All callers share the sessions of this client.
         let owner = self.client.acting_for(Caller::Root);
         let resolved = owner.request(Kind::Proposal, self.deadline, owner.remotely(call)).await;
-        matches!(resolved, Ok(Resolved::Settled(WriteReply::RolledBack { .. })))
+        let Ok(Resolved::Settled(reply)) = resolved else { return None };
+        matches!(reply, WriteReply::RolledBack { .. } | WriteReply::Rejected { .. })
+            .then(|| WriteEnd::resolved(&reply))
     }
 }
 

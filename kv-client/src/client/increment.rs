@@ -44,7 +44,7 @@ impl Client {
             &CommitOptions { increments: Increments(vec![(key.into(), by)]), ..CommitOptions::default() };
         let empty = &Transaction::default();
         let send = |write: Write| async move {
-            let token = write.token();
+            let token = write.name();
             let Settled { outcome, values, .. } = write.commit_in_cluster(empty, options).await?;
             let revision = outcome.committed()?.revision;
             // An answer without the value is malformed, and so proves nothing.

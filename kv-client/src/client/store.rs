@@ -119,8 +119,8 @@ pub(crate) struct CommitOptions {
 /// Transaction that a node has answered.
 pub(crate) struct Settled {
     pub(crate) outcome: CommitOutcome,
-    /// Cluster that answered.
-    pub(crate) cluster: u128,
+    /// Name of the write, with the cluster that answered.
+    pub(crate) token: Token,
     /// New values of its increments.
     pub(crate) values: Vec<i64>,
 }
@@ -151,11 +151,14 @@ impl Write {
     }
 
     async fn commit_checked(
-        self,
+        mut self,
         transaction: &Transaction,
         options: &CommitOptions,
     ) -> Result<Settled, WriteError> {
-        let (client, cluster) = (self.client().clone(), self.token().cluster);
+        let client = self.client().clone();
+        let token = self.token;
+        self.has_other_orders =
+            transaction.when.len() > 1 || transaction.then.len() > 1 || options.increments.0.len() > 1;
         let IncrementAnswer { answer, values } = if options.increments.is_empty() {
             IncrementAnswer { answer: self.send_transaction(transaction, options).await?, values: Vec::new() }
         } else {
@@ -165,9 +168,9 @@ impl Write {
         if let CommitOutcome::Committed(performed) = &mut outcome
             && !options.is_paged
         {
-            results::complete(&client, cluster, transaction, performed).await;
+            results::complete(&client, token.cluster, transaction, performed).await;
         }
-        Ok(Settled { outcome, cluster, values })
+        Ok(Settled { outcome, token, values })
     }
 
     async fn send_transaction(

@@ -13,10 +13,10 @@ use rpc_core::runtime::{BootTime, Runtime, Task};
 use tokio::select;
 use tokio::sync::Notify;
 
-use crate::api::{Consistency, KvError, LeasesRequest, Operation, RenewRequest, Transaction};
+use crate::api::{Consistency, LeasesRequest, Operation, RenewRequest, Transaction};
 use crate::client::Client;
 use crate::client::store::{CommitOptions, Settled};
-use crate::outcome::{Reason, Refusal, WriteError};
+use crate::outcome::{Refusal, WriteError};
 
 /// Lease that is renewed in the background every third of its time to live.
 ///
@@ -56,13 +56,11 @@ impl Client {
         let begun = self.runtime().boot_time();
         let grant_ms = Some(u64::try_from(ttl.as_millis()).unwrap_or(u64::MAX));
         let grant = Transaction { grant_ms, ..Transaction::default() };
-        let Settled { outcome, cluster, .. } =
+        let Settled { outcome, token, .. } =
             self.commit_in_cluster(&grant, &CommitOptions::default()).await?;
-        let lease = outcome.committed()?.lease.ok_or_else(|| {
-            let reason = "the answer names no lease".to_owned();
-            WriteError::NotCommitted(Reason::Refused(KvError::Denied { reason }.into()))
-        })?;
-        Ok(KeptLease::start(self, RenewRequest { cluster, lease }, ttl, begun))
+        // An answer without the lease is malformed, and so proves nothing.
+        let lease = outcome.committed()?.lease.ok_or(WriteError::Unknown(token))?;
+        Ok(KeptLease::start(self, RenewRequest { cluster: token.cluster, lease }, ttl, begun))
     }
 
     /// Renews an existing lease now, and then in the background. Returns `None` if the lease has ended.

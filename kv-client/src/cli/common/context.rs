@@ -127,17 +127,17 @@ impl Context {
 
     /// Sends a write. If a signal ends the command before the outcome is known, its token is printed.
     pub(crate) async fn send(&self, write: Write, op: WriteOp) -> Outcome {
-        self.doubting(write.token(), write.send(op)).await
+        self.doubting(write.name(), write.send(op)).await
     }
 
     /// As [`Context::send`], for a transaction.
     pub(crate) async fn commit(&self, write: Write, transaction: Transaction) -> CommitOutcome {
-        self.doubting(write.token(), write.commit(transaction)).await
+        self.doubting(write.name(), write.commit(transaction)).await
     }
 
     /// As [`Context::commit`], for a transaction whose new lease belongs to its key.
     pub(crate) async fn commit_bound(&self, write: Write, transaction: Transaction) -> CommitOutcome {
-        self.doubting(write.token(), write.commit(transaction).with_bound_lease()).await
+        self.doubting(write.name(), write.commit(transaction).with_bound_lease()).await
     }
 
     /// Awaits a write. If a signal ends the command meanwhile, it prints the token.

@@ -113,7 +113,7 @@ impl<'a> Writer<'a> {
             Request::Transaction(transaction) => self.context.commit(write, transaction).await.into(),
             Request::Bound(transaction) => self.context.commit_bound(write, transaction).await.into(),
             Request::Increment(transaction, increments) => {
-                let token = write.token();
+                let token = write.name();
                 let sent = write.commit(transaction).with_increments(increments.clone());
                 match self.context.doubting(token, sent).await {
                     Ok(Counted { performed, values, .. }) => WriteResult {
