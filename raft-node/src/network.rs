@@ -38,7 +38,7 @@ use crate::observe::timings::Timings;
 use crate::state::thread_pool::ThreadPool;
 use crate::storage::identity::NodeName;
 use crate::storage::log::LogStore;
-use crate::types::{LogId, Member, TypeConfig};
+use crate::types::{Member, TypeConfig};
 
 pub(crate) mod addresses;
 pub(crate) mod client;
@@ -538,27 +538,12 @@ impl Network {
         self.lease.is_some()
     }
 
-    /// Returns whether this node still holds the lease for the term of `read`. It must have committed an
-    /// entry of that term, and a quorum must have answered a message of that term that was sent within the
-    /// lease time ([`crate::consensus::lease`]).
-    pub(crate) fn has_lease(&self, read: &LogId) -> bool {
+    /// Returns whether a quorum has answered a message of `term` that was sent within the lease time
+    /// ([`crate::consensus::lease`]). That is only one of the conditions in `requests::read_alone`.
+    pub(crate) fn has_lease(&self, term: u64) -> bool {
         let Some(lease) = self.lease else { return false };
-        if !self.is_settled(read) {
-            return false;
-        }
         let Quorum::Answered(sent) = self.quorum() else { return false };
-        sent.term == read.leader_id.term && self.runtime.boot_time().since(sent.at) < lease
-    }
-
-    /// Returns whether an entry of the leader of `read` is committed, this node is a voter, and no change of
-    /// the voters is in progress. (The last voter of a cluster elects itself immediately, whatever it
-    /// promised to a leader that removed itself.)
-    fn is_settled(&self, read: &LogId) -> bool {
-        let (Some(metrics), Some((_, name))) = (self.metrics.get(), self.own.get()) else { return false };
-        let metrics = metrics.borrow_watched();
-        let has_committed = metrics.cluster_committed.is_some_and(|last| last.leader_id == read.leader_id);
-        let voters = metrics.membership_config.membership().get_joint_config();
-        has_committed && voters.len() == 1 && voters[0].contains(&name.id)
+        sent.term == term && self.runtime.boot_time().since(sent.at) < lease
     }
 
     /// Returns the log positions that the members have acknowledged to this leader. Includes committed

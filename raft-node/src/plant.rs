@@ -53,10 +53,13 @@ pub const LIFE_BUGS: &[Bug] = &[
 pub const HEALTH_BUGS: &[Bug] =
     &[STALL_UNNOTICED, IDLE_DISK_UNPROBED, STALLED_LEADER_STAYS, LED_WITHOUT_QUORUM, VOTERS_UNCHECKED];
 
-/// Bugs in the confirmation of reads by witnesses.
+/// Bugs in the confirmation of reads.
 #[doc(hidden)]
-pub const WITNESS_BUGS: &[Bug] = &[WITNESS_OF_ANY_TERM, TWO_ARE_A_QUORUM, READ_BEFORE_OWN_COMMIT];
+pub const WITNESS_BUGS: &[Bug] =
+    &[WITNESS_OF_ANY_TERM, TWO_ARE_A_QUORUM, READ_BEFORE_OWN_COMMIT, REMOVED_LEADER_READS];
 
+pub(crate) const REMOVED_LEADER_READS: Bug =
+    Bug::new("removed-leader-reads", "a leader that has removed itself reads alone if one member is left");
 pub(crate) const WITNESS_OF_ANY_TERM: Bug =
     Bug::new("witness-of-any-term", "a member confirms a read although it has voted for a later leader");
 pub(crate) const TWO_ARE_A_QUORUM: Bug =

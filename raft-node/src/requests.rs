@@ -11,6 +11,7 @@ pub(crate) mod learners;
 pub(crate) mod membership;
 pub(crate) mod proposals;
 pub(crate) mod propose_error;
+mod read_alone;
 pub(crate) mod read_index;
 pub(crate) mod reads;
 pub(crate) mod registration;

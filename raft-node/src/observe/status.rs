@@ -62,7 +62,7 @@ impl Status {
     /// Returns whether a quorum follows this leader.
     fn has_quorum(&self) -> bool {
         // The only voter is a quorum by itself, and no other node acknowledges it.
-        self.members.iter().filter(|member| member.voter).count() == 1
+        self.members.iter().filter(|member| member.voter).map(|member| member.id).eq([self.id])
             || self.quorum_ack_age.is_some_and(|age| age < QUORUM_ACK_AGE_MAX)
     }
 }

@@ -19,8 +19,7 @@
 //! - **An old copy of a data folder** has an old vote. Its node is a witness only once it would also answer a heartbeat.
 //!
 //! In all other cases openraft confirms the leader by heartbeats, and names the reason if it cannot: a follower is late or has another
-//! vote, the leader is new, or the cluster is below [`WITNESS_LEVEL`]. A leader may also use its lease, if that is enabled
-//! ([`crate::consensus::lease`]).
+//! vote, the leader is new, or the cluster is below [`WITNESS_LEVEL`]. [`read_alone`] decides when a node needs no confirmation.
 
 use std::collections::BTreeSet;
 use std::sync::{Arc, Weak};
@@ -37,6 +36,7 @@ use tokio::sync::oneshot;
 
 use super::batcher::Batcher;
 use super::leader::{Route, refusal, route};
+use super::read_alone::{self, Shortcut};
 use crate::lifecycle::{Lifecycle, Running};
 use crate::network::messages::{Ballot, ReadIndex, Witness};
 use crate::network::{Target, deposed, method};
@@ -123,7 +123,7 @@ pub(crate) async fn answer(
     witness: Option<Witness>,
     deadline: Instant,
 ) -> ReadIndex {
-    if life.host.is_solitary() {
+    if read_alone::is_only_member(life, running) {
         // This node still reads without an index, so the new member must not get ahead of it.
         return ASK_AGAIN;
     }
@@ -137,23 +137,6 @@ pub(crate) async fn answer(
         let _ = running.call(running.raft.trigger().heartbeat()).await;
     }
     answer
-}
-
-/// Returns whether a read needs no index: this node has no other members, and has applied an entry of the term in which it leads. Nobody
-/// can then have seen a later state than its own.
-pub(super) fn is_needless(life: &Lifecycle) -> bool {
-    let Some(running) = life.running().filter(|_| life.host.is_solitary()) else { return false };
-    let metrics = running.metrics.borrow_watched();
-    let (state, vote) = (metrics.state, metrics.vote);
-    drop(metrics);
-    let (bounds, applied) = (life.log.bounds(), life.host.applied().log_id);
-    state == ServerState::Leader
-        && applied.is_some_and(|last| last.leader_id == vote.leader_id)
-        // A member that was just removed may have applied more.
-        && applied >= bounds.committed
-        // The metrics may lag behind a vote for a member that was just added.
-        && bounds.vote == Some(vote)
-        && !life.log.stall().is_blocked()
 }
 
 /// Returns the index if this node is the leader. `asker` is the member that wants to read, with its vote.
@@ -171,7 +154,7 @@ async fn confirm(
         let applied = running.metrics.borrow_watched().last_applied;
         return ReadIndex::At(applied.map_or(0, |id| id.index));
     }
-    if let Some(linearizer) = read_by_lease(running).await {
+    if let Some(linearizer) = read_by_lease(life, running).await {
         return ReadIndex::At(linearizer.read_log_id().index());
     }
     if life.host.level() >= WITNESS_LEVEL
@@ -270,7 +253,7 @@ async fn confirm_by_heartbeats(running: &Running) -> ReadIndex {
 }
 
 /// Returns the index that a read must wait for, if lease reads are enabled and this node holds its lease.
-async fn read_by_lease(running: &Running) -> Option<Linearizer<TypeConfig>> {
+async fn read_by_lease(life: &Lifecycle, running: &Running) -> Option<Linearizer<TypeConfig>> {
     if !running.network.has_lease_reads() {
         return None;
     }
@@ -280,7 +263,8 @@ async fn read_by_lease(running: &Running) -> Option<Linearizer<TypeConfig>> {
     let linearizer = running.call(running.raft.get_read_linearizer(ReadPolicy::LeaseRead)).await.ok()?;
     // The order matters: if no other node can be the leader now, none had committed anything when openraft
     // answered.
-    running.network.has_lease(linearizer.read_log_id().log_id()).then_some(linearizer)
+    read_alone::is_allowed(life, running, Shortcut::Lease(*linearizer.read_log_id().log_id()))
+        .then_some(linearizer)
 }
 
 impl ReadIndex {

@@ -10,6 +10,7 @@ use tokio::sync::oneshot;
 
 use super::leader::{ROUTE_BACKOFF, Route, await_leader};
 use super::proposals::Proposals;
+use super::read_alone::{self, Shortcut};
 use super::read_index::{self, Reader};
 use crate::host::WaitError;
 use crate::lifecycle::{Lifecycle, Running, SILENCE_MAX};
@@ -36,7 +37,7 @@ pub(crate) async fn catch_up(
     let mut attempts = Attempts::new(deadline, ROUTE_BACKOFF);
     let index = loop {
         proposals.check_open().map_err(ReadError::Refused)?;
-        if read_index::is_needless(life) {
+        if life.running().is_some_and(|running| read_alone::is_allowed(life, running, Shortcut::OnlyMember)) {
             return Ok(());
         }
         match attempt(life, proposals, deadline).await {

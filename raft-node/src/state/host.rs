@@ -526,9 +526,9 @@ impl<S: StateMachine> Host<S> {
         drop(self.core.large_round.lock().await);
     }
 
-    /// Returns whether the applied membership has a single node.
-    pub(crate) fn is_solitary(&self) -> bool {
-        self.core.summary().member_count == 1
+    /// Returns the id of the node in the applied membership, if it has exactly one.
+    pub(crate) fn only_member(&self) -> Option<u64> {
+        self.core.summary().only_member
     }
 
     /// Returns a summary of the session table.

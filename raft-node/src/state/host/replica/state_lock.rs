@@ -23,16 +23,17 @@ pub(crate) struct Summary {
     pub(crate) applied: Applied,
     pub(crate) level: u8,
     pub(crate) cluster: Option<u128>,
-    pub(crate) member_count: usize,
+    pub(crate) only_member: Option<u64>,
 }
 
 impl Summary {
     fn of(replica: &Replica) -> Self {
+        let mut members = replica.head.membership.nodes();
         Self {
             applied: replica.applied,
             level: replica.head.level(),
             cluster: replica.head.cluster,
-            member_count: replica.head.membership.nodes().count(),
+            only_member: members.next().filter(|_| members.next().is_none()).map(|(id, _)| *id),
         }
     }
 }
