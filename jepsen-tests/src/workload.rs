@@ -136,7 +136,7 @@ impl Workload {
 
     /// Returns whether a seed may choose the workload.
     fn is_drawn(self) -> bool {
-        // Increments need format level 9, which a cluster under test may not have.
+        // Bounded increments need format level 10, which a cluster under test may not have.
         !self.needs_ports() && !self.needs_simulation() && self != Self::Increment
     }
 

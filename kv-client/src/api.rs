@@ -62,8 +62,9 @@ pub use self::keys::history::{
     At, Change, ChangesReply, ChangesRequest, Item, ReadReply, ReadRequest, Version as KeyVersion,
     VersionsReply, VersionsRequest, Wanted,
 };
+pub use self::keys::increment::Increment;
 #[doc(hidden)]
-pub use self::keys::increment::{IncrementAnswer, IncrementRequest, Increments};
+pub use self::keys::increment::{IncrementAnswer, IncrementRequest, IncrementWithRequest, Increments};
 pub use self::keys::read::{Age, Entry, GetReply, GetRequest, KeyRange, RangeReply, RangeRequest, Versioned};
 #[doc(hidden)]
 pub use self::keys::space::{SpaceChild, SpaceReply, SpaceRequest, SpaceUse};

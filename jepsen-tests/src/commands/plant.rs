@@ -40,9 +40,13 @@ fn bugs() -> Vec<Bug> {
         raft_node::plant::WITNESS_BUGS,
     ]
     .concat();
-    let of_server =
-        [&kv_server::plant::BUGS[..], &kv_server::plant::SWITCH_BUGS, &kv_server::plant::accident_bugs()]
-            .concat();
+    let of_server = [
+        &kv_server::plant::BUGS[..],
+        &kv_server::plant::SWITCH_BUGS,
+        kv_server::plant::COUNTER_BUGS,
+        &kv_server::plant::accident_bugs(),
+    ]
+    .concat();
     [&plant::BUGS[..], &of_node, &kv_client::plant::BUGS, &of_server, kv_client::plant::CLONE_BUGS].concat()
 }
 
@@ -134,6 +138,7 @@ fn workload_for(bug: &Bug) -> Option<&'static str> {
         }
         _ if kv_client::plant::CLONE_BUGS.contains(bug) => Some("clone"),
         _ if kv_server::plant::BUGS.contains(bug) => Some("grpc"),
+        _ if kv_server::plant::COUNTER_BUGS.contains(bug) => Some("increment"),
         _ if kv_server::plant::SWITCH_BUGS.contains(bug) => Some("switch"),
         _ if kv_server::plant::accident_bugs().contains(bug) => Some("operator"),
         _ if raft_node::plant::LIFE_BUGS.contains(bug) => Some("operator"),

@@ -1,13 +1,15 @@
 //! Increments counters from several clients, and watches each counter. Every write of unknown outcome is resolved, so the
 //! sums must be exact. One client has all watches, and parks most of them in a wait set.
 
+mod bounds;
+
 use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicI64, Ordering};
 use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
 use bytes::Bytes;
-use futures_util::future::join_all;
+use futures_util::future::{join, join_all};
 use kv_client::api::{At, KeyRange, KvError, Resolved, Transaction, Wanted, WriteReply};
 use kv_client::{Refusal, Token, WriteError};
 
@@ -37,8 +39,10 @@ pub(super) async fn run(mut worker: Worker) {
         |number| Counter { key: worker.recorder.key(&format!("sum{number}")), ..Counter::default() };
     let counters: Vec<Counter> = (0..COUNTERS).map(counter).collect();
     let writers = [worker.client.clone(), worker.other.clone()].map(|client| worker.with_client(client));
+    let bounded = [worker.client.clone(), worker.other.clone()].map(|client| worker.with_client(client));
     let work = async {
-        join_all(writers.map(|writer| write(writer, &counters))).await;
+        let writing = join_all(writers.map(|writer| write(writer, &counters)));
+        join(writing, bounds::run(&worker, bounded)).await;
         conclude(&worker, &counters).await;
     };
     tokio::select! {
@@ -89,7 +93,7 @@ async fn watch(worker: &Worker, counter: &Counter) {
     let clock = worker.recorder.clock();
     loop {
         clock.sleep(RETRY_PAUSE).await;
-        let Ok((value, at)) = read(worker, counter).await else { continue };
+        let Ok((value, at)) = read(worker, &counter.key).await else { continue };
         counter.watched.store(value, Ordering::Relaxed);
         let mut changes = worker.client.follow(KeyRange::of_key(counter.key.clone()), at, false);
         loop {
@@ -117,7 +121,7 @@ async fn conclude(worker: &Worker, counters: &[Counter]) {
     let clock = worker.recorder.clock();
     for counter in counters {
         let key = &counter.key;
-        let value = match read(worker, counter).await {
+        let value = match read(worker, &counter.key).await {
             Ok((value, _)) => value,
             Err(refusal) => return worker.recorder.contradiction(format!("{key} cannot be read: {refusal}")),
         };
@@ -140,9 +144,9 @@ async fn conclude(worker: &Worker, counters: &[Counter]) {
     }
 }
 
-async fn read(worker: &Worker, counter: &Counter) -> Result<(i64, At), Refusal> {
+async fn read(worker: &Worker, key: &str) -> Result<(i64, At), Refusal> {
     let client = worker.client.with_timeout(LAST_WAIT);
-    let (mut items, at) = client.read_all(KeyRange::of_key(counter.key.clone()), Wanted::Values).await?;
+    let (mut items, at) = client.read_all(KeyRange::of_key(key.to_owned()), Wanted::Values).await?;
     Ok((number(items.pop().and_then(|item| item.value)), at))
 }
 

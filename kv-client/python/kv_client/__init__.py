@@ -5,6 +5,7 @@ from .candidates import Holder, NotAcquired
 from .client import Client
 from .contract import Change, Entry, Found
 from .history import Version
+from .increments import Increment
 from .items import AsyncItems, Items
 from .lease import AsyncLease, Lease
 from .lock import AsyncLead, AsyncLock, Lead, Lock
@@ -34,6 +35,7 @@ __all__ = [
     "Entry",
     "Found",
     "Holder",
+    "Increment",
     "Incremented",
     "Items",
     "Lead",

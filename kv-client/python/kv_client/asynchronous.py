@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import functools
 import logging
 import os
 import weakref
@@ -13,7 +14,7 @@ from .boot_timer import BootTimer
 from .candidates import Holder, Leaders, Queue
 from .contract import Bytes, Change, Condition, Conditions, Entry, Found, Values
 from .history import PastPages, Version, Versions
-from .increments import Counted, Increments
+from .increments import Counted, Increment, Increments, Step
 from .items import AsyncItems, Changes, Pages, Source
 from .lease import AsyncLease, lease_id
 from .local_queue import LocalQueue
@@ -190,13 +191,25 @@ class AsyncClient:
         return await self._write(contract.cas(key, condition, value), token, timeout)
 
     async def increment(
-        self, key: Bytes, by: int = 1, *, token: Optional[str] = None, timeout: Optional[float] = None
+        self,
+        key: Bytes,
+        by: int = 1,
+        *,
+        min: Optional[int] = None,
+        max: Optional[int] = None,
+        ttl: Optional[float] = None,
+        token: Optional[str] = None,
+        timeout: Optional[float] = None,
     ) -> Incremented:
         """Adds to the decimal number in a key, exactly once. A missing key counts as 0, and a key keeps its lease.
 
+        With `ttl`, a key that this call creates is removed after that many seconds.
+
+        Raises ConditionFailed if the sum would be below `min` or above `max`.
         Raises NotCommitted if the key holds other text, or if the sum does not fit into a signed 64-bit integer.
         """
-        done = await self._increment(Transaction(), [increments.to_step(key, by)], token, timeout)
+        step = increments.to_step(key, Increment(by, min, max), ttl)
+        done = await self._increment(Transaction(), [step], token, timeout)
         return Incremented(done.values[0], done.performed.revision)
 
     async def txn(
@@ -212,7 +225,7 @@ class AsyncClient:
     ) -> Committed:
         """Changes several keys at one revision if all conditions hold, else raises ConditionFailed. With a `lease`, the
         keys that were put are removed when that ends. `increment` adds to up to 16 keys; their new values are in
-        `incremented` of the result."""
+        `incremented` of the result. An `Increment` in place of a number has bounds."""
         attach = None if lease is None else lease_id(lease)
         orders = Orders(when, put, delete, increment)
 
@@ -286,10 +299,11 @@ class AsyncClient:
         return await self._settle("commit", body, lambda it: performed(it["r"]), token, timeout, meta)
 
     async def _increment(
-        self, transaction: Transaction, steps: Sequence[Any], token: Optional[str], timeout: Optional[float]
+        self, transaction: Transaction, steps: Sequence[Step], token: Optional[str], timeout: Optional[float]
     ) -> Counted:
-        body = {"t": transaction.to_body(), "a": steps}
-        return await self._settle("increment", body, increments.counted, token, timeout)
+        method, encoded = increments.encode(steps)
+        read = functools.partial(increments.counted, steps, len(transaction.when))
+        return await self._settle(method, {"t": transaction.to_body(), "a": encoded}, read, token, timeout)
 
     @never_paused
     async def _settle(
@@ -363,8 +377,9 @@ class AsyncClient:
                     raise contract.lost(reason)
                 self._token_uses.note(write, body, is_settled=False)
                 raise _unknown(write)
-            if method == "increment" and tally.lacks_method():
-                raise NotCommitted("denied", "not committed: the node runs a release without increments; upgrade it")
+            if method in increments.METHODS and tally.lacks_method():
+                feature = "increments" if method == "increment" else "bounds or a ttl for increments"
+                raise NotCommitted("denied", f"not committed: the node runs a release without {feature}; upgrade it")
             # A write that only lacked a session is tried again in another one, unless its token was handed out.
             if named or not (is_taken or reason in SESSION_GONE) or _now() >= deadline:
                 raise NotCommitted(reason, f"not committed: {self._why(tally)}")
@@ -713,7 +728,7 @@ def _request(method: str, write: Token, session: Optional[Session], body: Mappin
     def request() -> Any:
         floor = min(session.floor(), write.sequence) if session else 1
         write_id = {"c": write.cluster, "s": write.session, "q": write.sequence, "f": floor}
-        return increments.request(write_id, body) if method == "increment" else {**write_id, **body}
+        return increments.request(write_id, body) if method in increments.METHODS else {**write_id, **body}
 
     return request
 

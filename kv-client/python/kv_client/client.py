@@ -106,13 +106,24 @@ class Client:
         return self._run(self._client.cas(key, condition, value, token=token, timeout=timeout))
 
     def increment(
-        self, key: Bytes, by: int = 1, *, token: Optional[str] = None, timeout: Optional[float] = None
+        self,
+        key: Bytes,
+        by: int = 1,
+        *,
+        min: Optional[int] = None,
+        max: Optional[int] = None,
+        ttl: Optional[float] = None,
+        token: Optional[str] = None,
+        timeout: Optional[float] = None,
     ) -> Incremented:
         """Adds to the decimal number in a key, exactly once. A missing key counts as 0, and a key keeps its lease.
 
+        With `ttl`, a key that this call creates is removed after that many seconds.
+
+        Raises ConditionFailed if the sum would be below `min` or above `max`.
         Raises NotCommitted if the key holds other text, or if the sum does not fit into a signed 64-bit integer.
         """
-        return self._run(self._client.increment(key, by, token=token, timeout=timeout))
+        return self._run(self._client.increment(key, by, min=min, max=max, ttl=ttl, token=token, timeout=timeout))
 
     def txn(
         self,
@@ -127,7 +138,7 @@ class Client:
     ) -> Committed:
         """Changes several keys at one revision if all conditions hold, else raises ConditionFailed. With a `lease`, the
         keys that were put are removed when that ends. `increment` adds to up to 16 keys; their new values are in
-        `incremented` of the result."""
+        `incremented` of the result. An `Increment` in place of a number has bounds."""
         write = self._client.txn(
             when=when, put=put, delete=delete, increment=increment, lease=_source(lease), token=token, timeout=timeout
         )

@@ -11,6 +11,7 @@ import asyncio
 import random
 from typing import Any, Callable, Mapping, Optional, TypeVar, Union
 
+from . import increments
 from .contract import UNKNOWN_KEY, Next, Refusal, refusal
 from .nodes import DETOUR, Nodes, as_value, result_of, shared, unwrap
 from .rpc.connection import Address
@@ -29,7 +30,7 @@ FOLLOWERS_ASKED_MAX = 7  # attempts in a row that a standby may refuse: more tha
 NEVER = float("inf")
 
 # No other node can do more for these than one that reaches a quorum.
-ENTERS_LOG = {"open_session", "write", "commit", "increment", "resolve"}
+ENTERS_LOG = {"open_session", "write", "commit", *increments.METHODS, "resolve"}
 
 FINAL = {
     Code.BAD_REQUEST,
@@ -111,7 +112,7 @@ class Pursuit:
                     try:
                         answer = unwrap(ended.answer.result())
                         self.nodes.heard(ended.address)
-                        hinted = answer["a"] if self.method == "increment" else answer
+                        hinted = answer["a"] if self.method in increments.METHODS else answer
                         self.nodes.follow(hinted.get("l") if isinstance(hinted, dict) else None)
                         return read(answer)
                     except (MethodError, RpcError) as error:

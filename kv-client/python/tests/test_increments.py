@@ -7,7 +7,7 @@ from concurrent.futures import ThreadPoolExecutor
 from typing import Any
 from unittest import mock
 
-from kv_client import AsyncClient, ConditionFailed, NotCommitted, OutcomeUnknown
+from kv_client import AsyncClient, ConditionFailed, Increment, NotCommitted, OutcomeUnknown
 from kv_client.rpc.errors import Code, Outcome, RpcError
 
 from .cluster import Cluster
@@ -58,7 +58,25 @@ class Increments(unittest.TestCase):
         self.assertRaisesRegex(NotCommitted, "a different write", self.kv.increment, "once", 2, token=token)
         self.assertEqual(self.kv.get("once").value, b"2")
 
+    def test_bounds_are_conditions(self) -> None:
+        self.assertEqual(self.kv.increment("balance", 7, max=7).value, 7)
+        self.assertRaisesRegex(ConditionFailed, "outside its bounds", self.kv.increment, "balance", -50, min=0)
+        with self.assertRaisesRegex(ConditionFailed, "balance") as raised:
+            self.kv.txn(when={"paid": None}, increment={"shop": 8, "balance": Increment(-8, min=0)})
+        self.assertEqual(raised.exception.number, 3)
+        paid = self.kv.txn(increment={"shop": 7, "balance": Increment(-7, min=0)})
+        self.assertEqual(paid.incremented, {"shop": 7, "balance": 0})
+
+    def test_a_counter_expires_and_its_token_does_not_revive_it(self) -> None:
+        token = self.kv.new_token()
+        first = self.kv.increment("window", max=1, ttl=1, token=token)
+        self.assertIsNone(next(self.kv.watch("window", after=first.revision)).value)
+        self.assertEqual(self.kv.increment("window", max=1, ttl=1, token=token), first)
+        self.assertIsNone(self.kv.get("window").value)
+
     def test_bad_input_is_one_sentence(self) -> None:
+        self.assertRaisesRegex(TypeError, "min must be an int", self.kv.increment, "k", min="0")
+        self.assertRaisesRegex(ValueError, "is above max", self.kv.increment, "k", min=1, max=0)
         self.assertRaisesRegex(TypeError, "must be an int, not float", self.kv.increment, "k", 1.5)
         self.assertRaisesRegex(ValueError, "must be from", self.kv.increment, "k", 2**63)
         self.assertRaisesRegex(TypeError, "must be a dict", self.kv.txn, increment=["k"])

@@ -3,8 +3,8 @@
 use rpc_core::rpc::{Ctx, Never};
 
 use super::{
-    IncrementAnswer, IncrementRequest, KvError, MemberLoad, PartReply, PartRequest, SpaceReply, SpaceRequest,
-    TraceRequest, TraceSplits, WaitReply, WaitRequest,
+    IncrementAnswer, IncrementRequest, IncrementWithRequest, KvError, MemberLoad, PartReply, PartRequest,
+    SpaceReply, SpaceRequest, TraceRequest, TraceSplits, WaitReply, WaitRequest,
 };
 
 /// Further methods below `kv`. A node of an earlier version answers `MethodNotFound` to those that it lacks.
@@ -20,6 +20,14 @@ pub trait KvExtensions {
     /// As [`KvStore::commit`](crate::api::KvStore::commit), with increments. Needs format level 9.
     #[rpc(idempotent)]
     async fn increment(&self, ctx: Ctx, request: IncrementRequest) -> Result<IncrementAnswer, KvError>;
+
+    /// As [`KvExtensions::increment`], with bounds or a time to live. These need format level 10.
+    #[rpc(idempotent)]
+    async fn increment_with(
+        &self,
+        ctx: Ctx,
+        request: IncrementWithRequest,
+    ) -> Result<IncrementAnswer, KvError>;
 
     /// Returns the space that the keys below a prefix take.
     #[rpc(idempotent)]

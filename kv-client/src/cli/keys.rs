@@ -1,5 +1,6 @@
 //! Commands that read and write keys. They know no file format, and do not wait for changes.
 
+mod addend;
 pub(super) mod batch;
 mod branches;
 pub(super) mod cas;

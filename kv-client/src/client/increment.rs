@@ -7,7 +7,7 @@ use bytes::Bytes;
 
 use super::commit::Commit;
 use super::store::{CommitOptions, Settled};
-use crate::api::{Increments, Performed, Transaction};
+use crate::api::{Increment, Increments, Performed, Transaction};
 use crate::client::{Client, Write};
 use crate::outcome::WriteError;
 
@@ -27,7 +27,8 @@ pub struct Incremented {
 pub struct Counted {
     /// Results of the operations, and after them that of a put for each increment.
     pub performed: Performed,
-    /// New values in the order of the increments. Empty if a condition did not hold.
+    /// New values in the order of the increments. Empty if a condition did not hold, or if their results are
+    /// [`Compacted`](crate::api::OperationResult::Compacted), which needs a late retry of a very large transaction.
     pub values: Vec<i64>,
 }
 
@@ -40,8 +41,15 @@ impl Client {
     /// [`WriteError::NotCommitted`] for the reasons of any write, or if the value or the sum is not an `i64`. After
     /// [`WriteError::Unknown`], [resolve](Client::resolve) the token: a second increment could count twice.
     pub async fn increment(&self, key: impl Into<Bytes>, by: i64) -> Result<Incremented, WriteError> {
-        let options =
-            &CommitOptions { increments: Increments(vec![(key.into(), by)]), ..CommitOptions::default() };
+        self.increment_with(Increment::new(key, by)).await
+    }
+
+    /// As [`Client::increment`], with bounds or a time to live.
+    ///
+    /// # Errors
+    /// Also [`Reason::ConditionFailed`](crate::Reason::ConditionFailed) if the sum would be outside the bounds.
+    pub async fn increment_with(&self, increment: Increment) -> Result<Incremented, WriteError> {
+        let options = &CommitOptions { increments: Increments(vec![increment]), ..CommitOptions::default() };
         let empty = &Transaction::default();
         let send = |write: Write| async move {
             let token = write.name();
@@ -58,8 +66,13 @@ impl Client {
 impl<'a> Commit<'a> {
     /// Adds an [increment](Client::increment) after the operations in `then`. A transaction can have 16, and each counts
     /// as two operations. If one is refused, the whole transaction is not committed.
-    pub fn increment(mut self, key: impl Into<Bytes>, by: i64) -> Counting<'a> {
-        self.options.increments.0.push((key.into(), by));
+    pub fn increment(self, key: impl Into<Bytes>, by: i64) -> Counting<'a> {
+        self.increment_with(Increment::new(key, by))
+    }
+
+    /// As [`Commit::increment`], with bounds or a time to live. The bounds are a further condition of the transaction.
+    pub fn increment_with(mut self, increment: Increment) -> Counting<'a> {
+        self.options.increments.0.push(increment);
         Counting(self)
     }
 
@@ -80,6 +93,11 @@ impl Counting<'_> {
     /// Adds an increment of another key.
     pub fn increment(self, key: impl Into<Bytes>, by: i64) -> Self {
         self.0.increment(key, by)
+    }
+
+    /// Adds an increment of another key, with bounds or a time to live.
+    pub fn increment_with(self, increment: Increment) -> Self {
+        self.0.increment_with(increment)
     }
 }
 

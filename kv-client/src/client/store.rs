@@ -10,10 +10,10 @@ use super::results;
 use super::watch::WAIT_SHORT_MS;
 use crate::api::{
     At, BOUND_LEASE, Change, ChangesRequest, CommitAnswer, CommitReply, CommitRequest, CommitWithRequest,
-    Consistency, Hint, IncrementAnswer, IncrementRequest, Increments, Item, KeyRange, KvError,
-    KvExtensionsClient, KvLeaseKeysClient, KvStoreClient, KvTermsClient, LeaseKeysReply, LeaseKeysRequest,
-    LeasesReply, LeasesRequest, PAGE_KEYS_MAX, Performed, ReadReply, ReadRequest, RenewRequest, Renewed,
-    Terms, Transaction, VersionsReply, VersionsRequest, Wanted,
+    Consistency, Hint, IncrementAnswer, IncrementRequest, IncrementWithRequest, Increments, Item, KeyRange,
+    KvError, KvExtensionsClient, KvLeaseKeysClient, KvStoreClient, KvTermsClient, LeaseKeysReply,
+    LeaseKeysRequest, LeasesReply, LeasesRequest, PAGE_KEYS_MAX, Performed, ReadReply, ReadRequest,
+    RenewRequest, Renewed, Terms, Transaction, VersionsReply, VersionsRequest, Wanted,
 };
 use crate::client::{Client, Names, Write};
 use crate::compat::local::{LocalCall, LocalNode};
@@ -127,7 +127,7 @@ pub(crate) struct Settled {
 
 impl CommitOptions {
     fn check(&self, transaction: &Transaction) -> Result<(), KvError> {
-        self.increments.check()?;
+        self.increments.check(transaction, self.terms.as_ref())?;
         let transaction = self.increments.spelled_out(transaction);
         match &self.terms {
             Some(_) if self.is_bound => Err(KvError::Denied {
@@ -205,11 +205,14 @@ impl Write {
         options: &CommitOptions,
     ) -> Result<IncrementAnswer, WriteError> {
         let call = |node: &KvExtensionsClient, names| {
-            let call = node.increment(IncrementRequest {
-                request: commit_request(names, transaction),
-                terms: options.terms.clone(),
-                increments: options.increments.clone(),
-            });
+            let request = commit_request(names, transaction);
+            let terms = options.terms.clone();
+            let increments = &options.increments;
+            let call = if increments.are_plain() {
+                node.increment(IncrementRequest { request, terms, increments: increments.pairs() })
+            } else {
+                node.increment_with(IncrementWithRequest { request, terms, increments: increments.0.clone() })
+            };
             if options.is_bound { call.extra(BOUND_LEASE, Bytes::new()) } else { call }
         };
         self.settle(call, |_, _, _| None, |it: &IncrementAnswer| it.answer.leader.as_ref()).await

@@ -22,8 +22,8 @@ use hyper::header::{ALLOW, ETAG, HeaderName, HeaderValue, IF_MATCH, IF_NONE_MATC
 use hyper::http::request::Parts;
 use hyper::{Method, StatusCode};
 use kv_client::api::{
-    Age, At, Attach, Consistency, Increments, KeyRange, Operation, PAGE_KEYS_MAX, ReadReply, ReadRequest,
-    Transaction, Wanted, WriteOp, check_key,
+    Age, At, Attach, Consistency, Increment, Increments, KeyRange, Operation, PAGE_KEYS_MAX, ReadReply,
+    ReadRequest, Transaction, Wanted, WriteOp, check_key,
 };
 use kv_port::{Commit, Error};
 
@@ -256,24 +256,24 @@ async fn increment(
     parts: &Parts,
     mut parameters: Parameters,
 ) -> Result<HttpReply, String> {
-    let Some(by) = parameters.take("increment") else {
+    let Some(by) = parameters.take_integer("increment")? else {
         // Most likely this is `curl -d VALUE` without a method.
         let message = "use PUT to set a key; POST needs the parameter `increment`";
         let mut reply = error(StatusCode::METHOD_NOT_ALLOWED, "bad_method", message);
         reply.headers_mut().insert(ALLOW, HeaderValue::from_static("GET, HEAD, PUT, DELETE"));
         return Ok(reply);
     };
-    let by = String::from_utf8_lossy(&by);
-    // In a query, the sign of `+1` arrives as a space.
-    let by = by
-        .trim_start()
-        .parse()
-        .map_err(|_| format!("`increment={by}`: give a 64-bit integer, such as 1 or -5"))?;
+    let increment = Increment::new(key.clone(), by)
+        .min(parameters.take_integer("min")?)
+        .max(parameters.take_integer("max")?)
+        .ttl(parameters.take_time("ttl")?);
     parameters.finish()?;
 
     let transaction = Transaction { when: conditions(&parts.headers, &key)?, ..Transaction::default() };
-    let commit = Commit { transaction, increments: Increments(vec![(key, by)]), ..Commit::default() };
-    Ok(outcome::incremented(gateway.increment(commit).await, |token| gateway.write_token(token)))
+    let commit = Commit { transaction, increments: Increments(vec![increment]), ..Commit::default() };
+    Ok(outcome::incremented(gateway.increment(commit.clone()).await, &commit, |token| {
+        gateway.write_token(token)
+    }))
 }
 
 /// Returns the answer to a request whose body was not read.

@@ -24,7 +24,7 @@ use self::command::Decoded;
 use self::digest::Digest;
 use self::transaction::{Rejection, TransactionAnswer, TransactionCommand};
 use crate::machine::levels::{
-    LEVEL_ALARMS, LEVEL_DIGESTS, LEVEL_FOLLOW, LEVEL_INCREMENTS, LEVEL_LARGE, LEVEL_TERMS, LEVEL_TXN,
+    LEVEL_ALARMS, LEVEL_DIGESTS, LEVEL_FOLLOW, LEVEL_LARGE, LEVEL_TERMS, LEVEL_TXN,
 };
 use crate::plant;
 
@@ -446,7 +446,7 @@ impl KvMachine {
                 transaction::perform(rows, moment, &transaction, Some(&terms), &[])?
             }
             Decoded::Native(TransactionCommand::Increment(transaction, terms, increments))
-                if moment.level >= LEVEL_INCREMENTS =>
+                if moment.level >= levels::of_increments(&increments) =>
             {
                 transaction::perform(rows, moment, &transaction, terms.as_ref(), &increments.0)?
             }

@@ -32,6 +32,12 @@ pub const SWITCH_BUGS: [Bug; 9] = [
     FORCE_SKIPS_NOTHING,
 ];
 
+/// Bugs of increments.
+pub const COUNTER_BUGS: &[Bug] = &[BOUND_BEFORE_SUM];
+
+pub(crate) const BOUND_BEFORE_SUM: Bug =
+    Bug::new("bound-before-sum", "the bounds of an increment are checked against the old value");
+
 /// Returns the bugs of backups, standbys and data folders that only an operator's accidents reveal.
 pub fn accident_bugs() -> Vec<Bug> {
     [&kv_backup::plant::BUGS[..], &[SOURCE_TRUSTED, FENCE_RAISED_AGAIN, OLD_SITE_UNFENCED], &FOLDER_BUGS]

@@ -3,15 +3,38 @@
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use kv_client::WriteError;
 use kv_client::api::{
-    Access, Attach, Caller, CommitRequest, Condition, IncrementRequest, Increments, KeyRange,
-    KvExtensionsClient, Operation, Transaction, Wanted,
+    Access, Attach, Caller, CommitRequest, Condition, Consistency, Increment, IncrementRequest,
+    IncrementWithRequest, Increments, KeyRange, KvExtensionsClient, LeasesRequest, Operation,
+    OperationResult, Transaction, Wanted,
 };
+use kv_client::{Client, CommitOutcome, Reason, WriteError};
 use rpc_core::security::Security;
 
 use crate::cluster::{ALL, Cluster, address, key, on_cluster};
 use crate::users;
+
+const WINDOW: Duration = Duration::from_secs(10);
+const LARGE: i64 = 1 << 61;
+
+fn largest_transaction() -> (Transaction, Increments) {
+    let then = (0..96).map(|n| Operation::put(format!("record/{n}"), "")).collect();
+    let increments = (0..16).map(|n| Increment::new(format!("sum/{n}"), LARGE + n)).collect();
+    (Transaction { then, ..Transaction::default() }, Increments(increments))
+}
+
+/// Returns the number of the condition that has failed.
+fn failed<T>(result: Result<T, WriteError>) -> Option<u32> {
+    match result {
+        Err(WriteError::NotCommitted(Reason::ConditionFailed { number, .. })) => number,
+        _ => None,
+    }
+}
+
+async fn lease_count(client: &Client) -> usize {
+    let all = LeasesRequest { from: 0, limit: 100, keys: false, consistency: Consistency::Linearizable };
+    client.leases(all).await.unwrap().leases.len()
+}
 
 #[track_caller]
 fn assert_refused<T: std::fmt::Debug>(result: Result<T, WriteError>, reason: &str) {
@@ -50,7 +73,7 @@ fn a_retry_at_any_node_gets_the_first_answer() {
                 transaction: Transaction::default(),
             },
             terms: None,
-            increments: Increments(vec![(key("n"), 7)]),
+            increments: vec![(key("n"), 7)],
         };
         for node in ALL {
             let node = KvExtensionsClient::new(peer.remote(address(node)));
@@ -100,7 +123,8 @@ fn increments_are_steps_of_the_first_branch() {
 
         let empty = || client.commit(Transaction::default());
         assert_refused(empty().increment("c", 1).increment("c", 1).await, "twice");
-        let many = |count| Increments((0..count).map(|n| (key(&format!("many/{n}")), i64::MIN)).collect());
+        let many =
+            |count| Increments((0..count).map(|n| Increment::new(format!("many/{n}"), i64::MIN)).collect());
         assert_refused(empty().with_increments(many(17)).await, "16");
         assert_eq!(empty().with_increments(many(16)).await.unwrap().values, [i64::MIN; 16]);
     });
@@ -141,6 +165,117 @@ fn an_increment_is_refused_below_its_format_level() {
             cluster.start_holding(node, Some(8)).await;
         }
         cluster.leader(&ALL).await;
-        assert_refused(cluster.library().increment("n", 1).await, "format level 9");
+        let client = cluster.library();
+        assert_refused(client.increment("n", 1).await, "format level 9");
+
+        for node in ALL {
+            cluster.crash(node);
+            cluster.start_holding(node, Some(9)).await;
+        }
+        cluster.eventually("level 9", async || (cluster.server(1).node().level() == 9).then_some(())).await;
+        let one = || Increment::new("n", 1);
+        assert_eq!(client.increment_with(one()).await.unwrap().value, 1);
+        for increment in [one().min(0), one().max(9), one().ttl(WINDOW)] {
+            assert_refused(client.increment_with(increment).await, "format level 10");
+        }
+        // Members of the earlier version refuse this entry, so all must.
+        let (puts, increments) = largest_transaction();
+        assert_refused(client.commit(puts).with_increments(increments).await, "limit");
+    });
+}
+
+#[test]
+fn bounds_hold_among_concurrent_increments() {
+    on_cluster(7, 3, async |cluster: Cluster| {
+        cluster.leader(&ALL).await;
+        let client = cluster.library();
+        let seats = |by| client.increment_with(Increment::new("seats", by).min(0).max(20));
+        assert_eq!(failed(seats(-1).await), Some(1));
+        assert_eq!(cluster.get(1, "seats").await, None);
+
+        let answers = join_all((0..50).map(|_| seats(1))).await;
+        assert_eq!(answers.into_iter().filter_map(failed).count(), 30);
+        assert_eq!(failed(seats(i64::MAX).await), Some(1));
+        assert_eq!(seats(-20).await.unwrap().value, 0);
+        assert_refused(client.increment_with(Increment::new("n", 1).min(2).max(1)).await, "minimum");
+    });
+}
+
+#[test]
+fn a_bound_is_a_condition_of_its_transaction() {
+    on_cluster(8, 3, async |cluster: Cluster| {
+        cluster.leader(&ALL).await;
+        let client = cluster.library();
+        client.increment("from", 7).await.unwrap();
+        let order = Transaction::default().when(Condition::absent("paid")).then(Operation::put("paid", ""));
+        let pay = |order, amount: i64| {
+            client
+                .commit(order)
+                .increment("to", amount)
+                .increment_with(Increment::new("from", -amount).min(0))
+        };
+        assert_eq!(failed(pay(order.clone(), 50).await), Some(3));
+
+        let declined = pay(order.clone().or_else(Operation::put("declined", "yes")), 50).await.unwrap();
+        assert!(!declined.performed.branch.held && declined.values.is_empty());
+        assert_eq!(cluster.get(1, "declined").await.unwrap(), "yes");
+        assert_eq!(pay(order, 7).await.unwrap().values, [7, 0]);
+    });
+}
+
+#[test]
+fn only_the_increment_that_creates_a_key_grants_a_lease() {
+    on_cluster(9, 3, async |cluster: Cluster| {
+        cluster.leader(&ALL).await;
+        let client = cluster.library();
+        let count = |key: &'static str, by| client.increment_with(Increment::new(key, by).max(5).ttl(WINDOW));
+        client.increment("permanent", 1).await.unwrap();
+        count("permanent", 1).await.unwrap();
+        assert_eq!(failed(count("window", 6).await), Some(1));
+        assert_eq!(lease_count(&client).await, 0);
+
+        for expected in [1, 2, 1] {
+            assert_eq!(count("window", 1).await.unwrap().value, expected);
+            assert_eq!(lease_count(&client).await, 1);
+            cluster.clock.sleep(WINDOW * 2 / 3).await;
+        }
+        client.delete("window").await.committed().unwrap();
+        assert_eq!(lease_count(&client).await, 0);
+        assert_eq!(cluster.get(1, "permanent").await.unwrap(), "2");
+
+        let first = client.commit(Transaction::default()).increment_with(Increment::new("a", 1).ttl(WINDOW));
+        assert_refused(first.increment_with(Increment::new("b", 1).ttl(WINDOW * 2)).await, "only one");
+    });
+}
+
+#[test]
+fn the_largest_transaction_takes_large_sums_and_applies_once() {
+    on_cluster(10, 3, async |cluster: Cluster| {
+        cluster.leader(&ALL).await;
+        let (client, peer) = cluster.connect(9_001, Security::insecure());
+        client.increment("sum/0", 0).await.unwrap();
+        let write = client.begin().await.unwrap();
+        let token = write.token();
+        let (transaction, Increments(increments)) = largest_transaction();
+        let request = IncrementWithRequest {
+            request: CommitRequest {
+                cluster: token.cluster,
+                session: token.session,
+                sequence: token.sequence,
+                floor: 1,
+                transaction,
+            },
+            terms: None,
+            increments: increments.into_iter().map(|it| it.max(LARGE + 15).ttl(WINDOW)).collect(),
+        };
+        for node in ALL {
+            let node = KvExtensionsClient::new(peer.remote(address(node)));
+            let answer = node.increment_with(request.clone()).await.unwrap();
+            assert_eq!(answer.values, Vec::from_iter(LARGE..LARGE + 16));
+            let results = CommitOutcome::from(answer.answer.reply).committed().unwrap().branch.results;
+            assert_eq!(results[96..98], [true, false].map(|existed| OperationResult::Put { existed }));
+            client.increment("sum/0", 100).await.unwrap();
+        }
+        assert_eq!(lease_count(&client).await, 1);
     });
 }

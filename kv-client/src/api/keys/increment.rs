@@ -2,16 +2,101 @@
 //! of [`Operation`].
 
 use std::borrow::Cow;
+use std::time::Duration;
 
 use bytes::Bytes;
-use serde::{Deserialize, Serialize};
+use serde::{Deserialize, Serialize, Serializer};
 
-use crate::api::{Attach, CommitAnswer, CommitRequest, KvError, Operation, Terms, Transaction};
+use crate::api::leases::lease::check_ttl;
+use crate::api::{Attach, CommitAnswer, CommitRequest, Denial, KvError, Operation, Terms, Transaction};
 
-/// Keys, and the numbers to add to them. They follow the operations in `then`, if all conditions hold.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(transparent)]
-pub struct Increments(pub Vec<(Bytes, i64)>);
+/// Addition to the number in a key, with optional bounds and a time to live.
+///
+/// The bounds are a condition on the sum. In a transaction, its number is the count of the other conditions plus the
+/// position of the increment, from 1.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct Increment {
+    /// Key.
+    #[serde(rename = "k")]
+    pub key: Bytes,
+    /// Number to add.
+    #[serde(rename = "b")]
+    pub by: i64,
+    /// Lowest sum that is allowed.
+    #[serde(rename = "l")]
+    pub min: Option<i64>,
+    /// Highest sum that is allowed.
+    #[serde(rename = "h")]
+    pub max: Option<i64>,
+    /// Time to live of the key in milliseconds, if the increment creates it.
+    #[serde(rename = "t")]
+    pub ttl_ms: Option<u64>,
+}
+
+impl Increment {
+    /// Creates an increment without bounds. A negative `by` subtracts.
+    pub fn new(key: impl Into<Bytes>, by: i64) -> Self {
+        Self { key: key.into(), by, min: None, max: None, ttl_ms: None }
+    }
+
+    /// Requires that the sum is at least `min`.
+    #[must_use]
+    pub fn min(self, min: impl Into<Option<i64>>) -> Self {
+        Self { min: min.into(), ..self }
+    }
+
+    /// Requires that the sum is at most `max`.
+    #[must_use]
+    pub fn max(self, max: impl Into<Option<i64>>) -> Self {
+        Self { max: max.into(), ..self }
+    }
+
+    /// Makes the key expire after `ttl`, if the increment creates it. An existing key keeps its lease, or stays without one.
+    ///
+    /// A transaction grants only one lease, so its increments cannot have different times.
+    #[must_use]
+    pub fn ttl(self, ttl: impl Into<Option<Duration>>) -> Self {
+        Self { ttl_ms: ttl.into().map(|ttl| u64::try_from(ttl.as_millis()).unwrap_or(u64::MAX)), ..self }
+    }
+
+    /// Returns whether it has a minimum or a maximum.
+    #[doc(hidden)]
+    pub fn has_bounds(&self) -> bool {
+        self.min.is_some() || self.max.is_some()
+    }
+}
+
+/// Increments of a transaction. They follow the operations in `then`, if all conditions and bounds hold.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize)]
+#[serde(from = "Stored")]
+pub struct Increments(pub Vec<Increment>);
+
+/// Encoding of [`Increments`] in the log and in the digest of a request.
+#[derive(Deserialize)]
+#[serde(untagged)]
+enum Stored {
+    /// The form of format level 9. It is used whenever it suffices, so that all versions compute the same digest.
+    Plain(Vec<(Bytes, i64)>),
+    Full(Vec<Increment>),
+}
+
+impl From<Stored> for Increments {
+    fn from(stored: Stored) -> Self {
+        match stored {
+            Stored::Plain(pairs) => {
+                Self(pairs.into_iter().map(|(key, by)| Increment::new(key, by)).collect())
+            }
+            Stored::Full(increments) => Self(increments),
+        }
+    }
+}
+
+impl Serialize for Increments {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        if self.are_plain() { self.pairs().serialize(serializer) } else { self.0.serialize(serializer) }
+    }
+}
 
 /// Request to commit a transaction with increments exactly once.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -22,9 +107,30 @@ pub struct IncrementRequest {
     /// Terms of the transaction.
     #[serde(rename = "t")]
     pub terms: Option<Terms>,
+    /// Keys, and the numbers to add to them.
+    #[serde(rename = "a")]
+    pub increments: Vec<(Bytes, i64)>,
+}
+
+/// As [`IncrementRequest`], with bounds or a time to live. It has its own method, because earlier versions would ignore
+/// new fields.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct IncrementWithRequest {
+    /// Name of the write, and its transaction, which may be empty.
+    #[serde(rename = "r")]
+    pub request: CommitRequest,
+    /// Terms of the transaction.
+    #[serde(rename = "t")]
+    pub terms: Option<Terms>,
     /// Increments.
     #[serde(rename = "a")]
-    pub increments: Increments,
+    pub increments: Vec<Increment>,
+}
+
+impl From<IncrementRequest> for IncrementWithRequest {
+    fn from(IncrementRequest { request, terms, increments }: IncrementRequest) -> Self {
+        Self { request, terms, increments: Increments::from(Stored::Plain(increments)).0 }
+    }
 }
 
 /// Answer to an [`IncrementRequest`].
@@ -39,7 +145,7 @@ pub struct IncrementAnswer {
 }
 
 impl Increments {
-    /// Maximum number in a transaction. The new values must fit into the record from which a retry is answered.
+    /// Maximum number in a transaction.
     pub const COUNT_MAX: usize = 16;
     /// Size in bytes of the longest number, which has a sign and 19 digits.
     pub const TEXT_SIZE_MAX: usize = 20;
@@ -49,24 +155,87 @@ impl Increments {
         self.0.is_empty()
     }
 
-    /// Checks their number.
+    /// Returns whether none has a bound or a time to live.
+    pub fn are_plain(&self) -> bool {
+        self.0.iter().all(|increment| !increment.has_bounds() && increment.ttl_ms.is_none())
+    }
+
+    /// Returns the keys, and the numbers to add to them.
+    pub fn pairs(&self) -> Vec<(Bytes, i64)> {
+        self.0.iter().map(|increment| (increment.key.clone(), increment.by)).collect()
+    }
+
+    /// Returns the time to live of the lease for the keys that they create.
+    pub fn ttl_ms(&self) -> Option<u64> {
+        self.0.iter().find_map(|increment| increment.ttl_ms)
+    }
+
+    /// Checks their number, their bounds and their times to live.
     ///
     /// # Errors
-    /// [`KvError::TooManyKeys`].
-    pub fn check(&self) -> Result<(), KvError> {
+    /// [`KvError::TooManyKeys`], or [`KvError::Denied`] if they contradict themselves or their transaction.
+    pub fn check(&self, transaction: &Transaction, terms: Option<&Terms>) -> Result<(), KvError> {
+        let invalid = |reason: &str| KvError::Denied { reason: format!("{}: {reason}", Denial::INCREMENT) };
         if self.0.len() > Self::COUNT_MAX {
             return Err(KvError::TooManyKeys { count: self.0.len() as u64, max: Self::COUNT_MAX as u64 });
         }
-        Ok(())
+        if self.0.iter().filter_map(|it| it.min.zip(it.max)).any(|(min, max)| min > max) {
+            return Err(invalid("the minimum is above the maximum"));
+        }
+
+        let Some(ttl_ms) = self.ttl_ms() else { return Ok(()) };
+        let times_differ = self.0.iter().filter_map(|it| it.ttl_ms).any(|other| other != ttl_ms);
+        if times_differ || transaction.grant_ms.is_some() {
+            return Err(invalid("a transaction can have only one time to live"));
+        }
+        if terms.is_some() {
+            return Err(invalid("a time to live cannot be combined with terms"));
+        }
+        check_ttl(ttl_ms)
+    }
+
+    /// Describes the failure of condition `number`, if that is a bound and not one of the `condition_count` others.
+    pub fn explain_failure(&self, number: u32, condition_count: usize) -> Option<String> {
+        let Increment { key, by, min, max, .. } =
+            self.0.get((number as usize).checked_sub(condition_count + 1)?)?;
+        let outside = match (min, max) {
+            (Some(min), Some(max)) => format!("outside the bounds {min} to {max}"),
+            (Some(min), None) => format!("below the minimum of {min}"),
+            (None, Some(max)) => format!("above the maximum of {max}"),
+            (None, None) => return None,
+        };
+        Some(format!("adding {by} would leave `{}` {outside}", String::from_utf8_lossy(key).escape_debug()))
     }
 
     /// Returns the transaction as limits, rights and the audit log see it: each increment is a get and a put.
     pub fn spelled_out<'a>(&self, transaction: &'a Transaction) -> Cow<'a, Transaction> {
         let mut spelled = Cow::Borrowed(transaction);
-        for (key, by) in &self.0 {
+        for Increment { key, by, .. } in &self.0 {
             let put = Operation::put_with(key.clone(), by.to_string(), Attach::Keep);
             spelled.to_mut().then.extend([Operation::get(key.clone()), put]);
         }
         spelled
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use rpc_core::rpc::codec;
+
+    use super::*;
+
+    #[test]
+    fn the_encodings_for_the_log_and_the_digest_are_fixed() {
+        let plain = Increment::new("n", 7);
+        let full = b"\x81\xa5\x61k\x41n\x61b\x07\x61l\x00\x61h\xf6\x61t\xf6";
+        for (increments, expected) in
+            [(vec![], &b"\x80"[..]), (vec![plain.clone()], b"\x81\x82\x41n\x07"), (vec![plain.min(0)], full)]
+        {
+            let increments = Increments(increments);
+            let mut encoded = Vec::new();
+            codec::encode_onto(&increments, &mut encoded).unwrap();
+            assert_eq!(encoded, expected);
+            assert_eq!(codec::decode::<Increments>(expected).unwrap(), increments);
+        }
     }
 }

@@ -66,7 +66,7 @@ pub enum Relation {
 /// Property of a key. For a key that does not exist, all numbers are 0, and no comparison of its value holds.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Test {
-    /// Value, compared byte by byte.
+    /// Value, compared byte by byte, so "7" is greater than "49". Counters have [bounds](crate::api::Increment).
     #[serde(rename = "v")]
     Value(Bytes),
     /// Revision of the write that created the key.

@@ -5,7 +5,7 @@ use std::io;
 
 use bytes::Bytes;
 use kv_client::api::{Increments, KvError, Performed, Transaction, WriteOp};
-use kv_client::{Client, CommitOutcome, Counted, Outcome, Reason};
+use kv_client::{Client, CommitOutcome, Counted, Outcome, Reason, WriteError};
 use serde::Serialize;
 
 use super::context::{Context, Followed};
@@ -33,6 +33,17 @@ pub(crate) struct WriteResult {
     pub(crate) performed: Option<Performed>,
     /// Keys that were incremented, with their new values.
     pub(crate) incremented: Vec<(Bytes, i64)>,
+    /// Description of the failed condition, if it is the bound of an increment.
+    failed_bound: Option<String>,
+}
+
+impl WriteResult {
+    /// Prints the outcome without any results, and returns its exit code.
+    pub(crate) fn tell(&self, trace: Option<u128>, context: &Context) -> Exit {
+        let Some(reason) = &self.failed_bound else { return tell(&self.outcome, trace, context) };
+        let object = WriteObject::new(&self.outcome).saying(reason.clone()).traced(trace);
+        tell_as(&self.outcome, &object, &format!("not committed: {reason}"), context)
+    }
 }
 
 /// Reads the request, executes it, and prints the outcome.
@@ -114,11 +125,18 @@ impl<'a> Writer<'a> {
             Request::Bound(transaction) => self.context.commit_bound(write, transaction).await.into(),
             Request::Increment(transaction, increments) => {
                 let token = write.name();
+                let condition_count = transaction.when.len();
                 let sent = write.commit(transaction).with_increments(increments.clone());
                 match self.context.doubting(token, sent).await {
                     Ok(Counted { performed, values, .. }) => WriteResult {
-                        incremented: increments.0.into_iter().map(|(key, _)| key).zip(values).collect(),
+                        incremented: increments.0.into_iter().map(|it| it.key).zip(values).collect(),
                         ..CommitOutcome::Committed(performed).into()
+                    },
+                    Err(WriteError::NotCommitted(
+                        reason @ Reason::ConditionFailed { number: Some(number), .. },
+                    )) => WriteResult {
+                        failed_bound: increments.explain_failure(number, condition_count),
+                        ..Outcome::NotCommitted(reason).into()
                     },
                     Err(error) => Outcome::from(error).into(),
                 }
@@ -144,7 +162,7 @@ impl Request {
             Self::Op(op) => op.check(),
             Self::Transaction(transaction) | Self::Bound(transaction) => transaction.check(),
             Self::Increment(transaction, increments) => {
-                increments.check()?;
+                increments.check(transaction, None)?;
                 increments.spelled_out(transaction).check()
             }
         }
@@ -165,7 +183,7 @@ impl From<Transaction> for Request {
 
 impl From<Outcome> for WriteResult {
     fn from(outcome: Outcome) -> Self {
-        Self { outcome, performed: None, incremented: Vec::new() }
+        Self { outcome, performed: None, incremented: Vec::new(), failed_bound: None }
     }
 }
 

@@ -6,6 +6,7 @@ use anyhow::{anyhow, bail};
 use kv_client::api::{self, Attach, KeyRange, PAGE_KEYS_MAX, Relation, Test, Transaction};
 use serde::Deserialize;
 
+use super::addend::Addend;
 use crate::cli::io::json::{Object, Pairs};
 use crate::cli::io::lease_id::LeaseId;
 
@@ -16,7 +17,7 @@ pub(crate) struct TxnFile {
     pub(crate) r#if: Vec<Object<Condition>>,
     pub(crate) put: Pairs,
     pub(crate) delete: Vec<String>,
-    pub(crate) increment: Pairs<i64>,
+    pub(crate) increment: Pairs<Addend>,
     pub(crate) then: Option<Vec<Object<OperationObject>>>,
     pub(crate) r#else: Option<Vec<Object<OperationObject>>>,
 }
@@ -43,6 +44,19 @@ impl TxnFile {
 }
 
 impl Condition {
+    /// Returns a warning if the condition orders a number as text.
+    pub(crate) fn warning(&self) -> Option<String> {
+        let value = self.value.as_deref()?;
+        let is_number = value.trim().parse().is_ok_and(f64::is_finite);
+        (is_number && matches!(self.is, Some(Is::Less | Is::Greater))).then(|| {
+            format!(
+                "warning: the condition on `{}` compares text, not numbers, so \"7\" is greater than \"49\"; to limit a \
+                 counter, give its increment a `min` or `max`",
+                self.key.escape_debug()
+            )
+        })
+    }
+
     fn is_new(&self) -> bool {
         let Self { create_rev, version, lease, is, .. } = self;
         create_rev.is_some() || version.is_some() || lease.is_some() || is.is_some()
@@ -90,7 +104,7 @@ pub(crate) fn transaction(content: TxnFile) -> anyhow::Result<Transaction> {
         }
     };
     let otherwise = otherwise.map(|otherwise| operations("else", otherwise)).transpose()?;
-    if conditions.is_empty() && otherwise.is_some() {
+    if conditions.is_empty() && otherwise.is_some() && !increment.0.values().any(Addend::has_bounds) {
         bail!("`else` needs a condition in `if`");
     }
     if conditions.is_empty() && then.is_empty() && increment.0.is_empty() {

@@ -1,9 +1,10 @@
 //! `incr KEY [BY]`
 
 use std::ffi::OsString;
+use std::time::Duration;
 
 use clap::Args;
-use kv_client::api::{Increments, Transaction};
+use kv_client::api::{Increment, Increments, Transaction};
 use serde::Serialize;
 
 use crate::cli::Exit;
@@ -24,6 +25,15 @@ pub(crate) struct Incr {
     /// Number to add; a negative one subtracts
     #[arg(default_value_t = 1, allow_negative_numbers = true)]
     by: i64,
+    /// Change nothing, and exit with 4, if the new value would be below this
+    #[arg(long, value_name = "NUMBER", allow_negative_numbers = true)]
+    min: Option<i64>,
+    /// Change nothing, and exit with 4, if the new value would be above this
+    #[arg(long, value_name = "NUMBER", allow_negative_numbers = true)]
+    max: Option<i64>,
+    /// If this creates the key, remove it after this time, as in 30s or 2h. Later increments do not extend the time
+    #[arg(long, value_name = "TIME", value_parser = input::ttl)]
+    ttl: Option<Duration>,
     #[command(flatten)]
     trace: TraceFlag,
 }
@@ -38,8 +48,14 @@ struct IncrementedObject {
 
 impl Incr {
     pub(crate) async fn run(self, context: &Context) -> Exit {
-        let increments = Increments(vec![(input::bytes(self.key), self.by)]);
-        let read = || Ok(Request::Increment(Transaction::default(), increments));
+        let increment =
+            Increment::new(input::bytes(self.key), self.by).min(self.min).max(self.max).ttl(self.ttl);
+        let read = || match (self.min, self.max) {
+            (Some(min), Some(max)) if min > max => {
+                Err(Exit::Usage.because(format_args!("--min {min} is above --max {max}")))
+            }
+            _ => Ok(Request::Increment(Transaction::default(), Increments(vec![increment]))),
+        };
         let (ended, trace) = match write::execute(read, self.trace, context).await {
             Ok(ended) => ended,
             Err(exit) => return exit,
@@ -47,7 +63,7 @@ impl Incr {
 
         let outcome = &ended.outcome;
         let Some(&(_, value)) = ended.incremented.first() else {
-            return write::tell(outcome, trace, context);
+            return ended.tell(trace, context);
         };
         let object = IncrementedObject { write: write::object(outcome, context).traced(trace), value };
         write::tell_as(outcome, &object, &value.to_string(), context)

@@ -58,7 +58,7 @@ struct KeyObject<'a> {
 pub(crate) fn tell(ended: &WriteResult, trace: Option<u128>, context: &Context) -> Exit {
     let outcome = &ended.outcome;
     let (Some(performed), Outcome::Committed { revision, .. }) = (&ended.performed, outcome) else {
-        return write::tell(outcome, trace, context);
+        return ended.tell(trace, context);
     };
     let Branch { held, results } = &performed.branch;
     let object = PerformedObject {

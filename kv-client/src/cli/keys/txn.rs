@@ -15,12 +15,16 @@ use crate::cli::common::context::Context;
 use crate::cli::common::write::{self, Request};
 use crate::cli::io::input;
 use crate::cli::io::json::{self, Object, Pairs};
+use crate::cli::io::output::note;
 use crate::cli::io::trace_id::TraceFlag;
 
 /// Change several keys if all conditions hold: all of them at one revision, or none
 ///
 /// With `then` and `else`, it performs one of two lists of operations, which can also read keys. docs/reference/json.md
 /// describes all conditions and operations.
+///
+/// `<` and `>` compare a value as text, byte by byte, so "7" is greater than "49". To limit a number, give its increment
+/// bounds: {"increment":{"balance":{"by":-50,"min":0}}}
 #[derive(Debug, Args)]
 pub(crate) struct Txn {
     /// File with JSON like {"if":[{"key":"a","value":"1"}],"put":{"a":"2"},"delete":["b"],"increment":{"n":1}}; `-` reads it from
@@ -49,8 +53,11 @@ impl Txn {
 fn parse(text: &str) -> anyhow::Result<Request> {
     let text = if text.trim().is_empty() { "{}" } else { text };
     let Object(content) = json::parse::<Object<TxnFile>>(text).map_err(|mistake| anyhow!("{mistake}"))?;
+    if let Some(warning) = content.r#if.iter().find_map(|Object(condition)| condition.warning()) {
+        note(warning);
+    }
     if !content.increment.0.is_empty() {
-        let increments = content.increment.0.iter().map(|(key, by)| (key.clone().into(), *by)).collect();
+        let increments = content.increment.0.iter().map(|(key, addend)| addend.to_increment(key)).collect();
         return Ok(Request::Increment(branches::transaction(content)?, Increments(increments)));
     }
     if content.has_branches() {
@@ -122,6 +129,9 @@ mod tests {
             (r#"{"put":{"a":"1"},"delete":["a"]}"#, "`a` is in both"),
             (r#"{"put":{"a":"1","a":"2"}}"#, "`a` is given twice"),
             (r#"{"put":{"a":"1"},"put":{"b":"2"}}"#, "duplicate field `put`"),
+            (r#"{"increment":{"a":{"by":1,"mni":0}}}"#, "unknown field `mni`"),
+            (r#"{"increment":{"a":{"min":0}}}"#, "missing field `by`"),
+            (r#"{"increment":{"a":9223372036854775808}}"#, "expected a signed 64-bit integer"),
             (r#"{"delete":["a","b","a"]}"#, "`a` is given twice"),
         ];
         for (text, what) in table {

@@ -5,7 +5,7 @@ use hyper::StatusCode;
 use hyper::header::{HeaderName, HeaderValue, RETRY_AFTER};
 use kv_client::api::{CommitReply, Denial, KvError, Resolved, Unknowable, WriteReply};
 use kv_client::{CommitOutcome, Outcome, Reason, Refusal, Token};
-use kv_port::{Error, WriteError};
+use kv_port::{Commit, Error, WriteError};
 use serde::Serialize;
 
 use crate::request::reply::{self, HttpReply, Type};
@@ -69,6 +69,7 @@ pub(super) fn written(
 /// Returns the answer to an increment. `name` returns a token as the client gets it.
 pub(super) fn incremented(
     outcome: Result<(CommitReply, Vec<i64>), WriteError>,
+    commit: &Commit,
     name: impl FnOnce(Token) -> String,
 ) -> HttpReply {
     match outcome {
@@ -78,9 +79,15 @@ pub(super) fn incremented(
                 rev: Some(performed.revision),
                 existed: Some(performed.branch.existed()),
                 value: values.first().copied(),
+                lease: performed.lease.map(lease_id),
                 ..Written::default()
             };
             settled(StatusCode::OK, &written)
+        }
+        Ok((CommitReply::ConditionFailed { revision, modified, number }, _)) => {
+            let reason = Reason::ConditionFailed { revision, mod_revision: modified, number: Some(number) };
+            let failed_bound = commit.increments.explain_failure(number, commit.transaction.when.len());
+            not_committed_with(&reason, failed_bound.unwrap_or_else(|| reason.to_string()))
         }
         other => written(other.map(|(reply, _)| reply), name),
     }
@@ -129,6 +136,10 @@ fn committed(revision: u64, existed: bool, lease: Option<u64>) -> HttpReply {
 }
 
 fn not_committed(reason: &Reason) -> HttpReply {
+    not_committed_with(reason, reason.to_string())
+}
+
+fn not_committed_with(reason: &Reason, message: String) -> HttpReply {
     let status = match reason {
         Reason::ConditionFailed { .. } => StatusCode::PRECONDITION_FAILED,
         Reason::RolledBack { .. } => StatusCode::CONFLICT,
@@ -144,7 +155,7 @@ fn not_committed(reason: &Reason) -> HttpReply {
         } else {
             None
         },
-        message: Some(reason.to_string()),
+        message: Some(message),
         ..Written::default()
     };
     settled(status, &written)

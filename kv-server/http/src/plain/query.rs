@@ -47,6 +47,15 @@ impl Parameters {
         text.parse().map(Some).map_err(|_| format!("`{name}={text}`: a revision is a whole number"))
     }
 
+    /// As [`Parameters::take`], for a signed integer.
+    pub(super) fn take_integer(&mut self, name: &str) -> Result<Option<i64>, String> {
+        let Some(value) = self.take(name) else { return Ok(None) };
+        let text = String::from_utf8_lossy(&value);
+        // In a query, the sign of `+1` arrives as a space.
+        let number = text.trim_start().parse();
+        number.map(Some).map_err(|_| format!("`{name}={text}`: give a 64-bit integer, such as 1 or -5"))
+    }
+
     /// As [`Parameters::take`], for a time such as `30s`.
     pub(super) fn take_time(&mut self, name: &str) -> Result<Option<Duration>, String> {
         let Some(value) = self.take(name) else { return Ok(None) };

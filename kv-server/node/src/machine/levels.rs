@@ -1,6 +1,8 @@
 //! The format level at which each feature of the store begins (docs/internals/formats.md). Old entries must replay as they were
 //! applied, so these numbers never change.
 
+use kv_client::api::Increments;
+
 /// Format level since which the cluster has history, transactions and leases.
 pub(crate) const LEVEL_VERSIONS: u8 = 1;
 
@@ -41,4 +43,12 @@ pub(crate) const LEVEL_ALARMS: u8 = 8;
 /// Format level since which a command and its answer may have the digest of their request.
 pub(crate) const LEVEL_DIGESTS: u8 = 9;
 /// Format level since which a transaction may have increments.
-pub(crate) const LEVEL_INCREMENTS: u8 = 9;
+const LEVEL_INCREMENTS: u8 = 9;
+
+/// Format level since which increments may have bounds and a time to live, and their sums need not fit into the record.
+pub(crate) const LEVEL_BOUNDS: u8 = 10;
+
+/// Returns the format level that a transaction with these increments needs.
+pub(crate) fn of_increments(increments: &Increments) -> u8 {
+    if increments.are_plain() { LEVEL_INCREMENTS } else { LEVEL_BOUNDS }
+}

@@ -13,7 +13,7 @@ use std::{io, mem};
 
 use bytes::Bytes;
 use kv_client::api::{
-    Attach, AuthError, Condition, Increments, KeyRange, Operation, Relation, Standby, Terms, Test,
+    Attach, AuthError, Condition, Increment, Increments, KeyRange, Operation, Relation, Standby, Terms, Test,
     Transaction,
 };
 use kv_port::txn::is_one_key;
@@ -48,7 +48,7 @@ pub(crate) enum TransactionCommand {
     /// Changes the alarms. Since format level 8.
     #[serde(rename = "l")]
     Alarms(super::alarms::Change),
-    /// Performs a transaction with increments. Since format level 9.
+    /// Performs a transaction with increments. Since format level 9, and with bounds or a time to live since level 10.
     #[serde(rename = "i")]
     Increment(Transaction, Option<Terms>, Increments),
 }
@@ -165,7 +165,7 @@ pub(super) fn perform(
     moment: &Moment,
     transaction: &Transaction,
     terms: Option<&Terms>,
-    increments: &[(Bytes, i64)],
+    increments: &[Increment],
 ) -> io::Result<TransactionAnswer> {
     let seen = rows.span().newest;
     let chosen = terms.and_then(|terms| terms.lease);
@@ -274,7 +274,8 @@ fn has_plain(rows: &dyn VersionsRead, range: &KeyRange) -> io::Result<bool> {
 
 /// Results of a transaction in the order in which it is performed: for a branch 1 if its conditions held, for
 /// a put 1 if the key existed, for a range the number of removed keys, for a lease that number plus 1, or 0
-/// if there was none. An increment has its new value, and then the result of a put.
+/// if there was none. An increment has its new value, and then the result of a put. Since format level 10, all
+/// increments are left out if they do not fit.
 ///
 /// Each number has seven bits per byte, the lowest first; the highest bit says that more
 /// follow.
@@ -400,23 +401,29 @@ impl<'a> Plan<'a> {
         }
     }
 
-    fn whole(&mut self, transaction: &Transaction, increments: &[(Bytes, i64)]) -> Result<(), Halt> {
-        let held = self.branch(transaction, 0)?;
-        if held {
-            for (key, by) in increments {
-                self.increment(key, *by)?;
-            }
+    fn whole(&mut self, transaction: &Transaction, increments: &[Increment]) -> Result<(), Halt> {
+        let held = self.branch(transaction, increments, 0)?;
+        if held && !increments.is_empty() {
+            self.increments(increments)?;
         }
         self.check_leases()
     }
 
-    /// Plans the operations of one branch. Returns whether all conditions hold.
-    fn branch(&mut self, transaction: &Transaction, depth: usize) -> Result<bool, Halt> {
+    /// Plans the operations of one branch. Returns whether all conditions hold, including the bounds of `increments`.
+    fn branch(
+        &mut self,
+        transaction: &Transaction,
+        increments: &[Increment],
+        depth: usize,
+    ) -> Result<bool, Halt> {
         if depth > DEPTH_MAX {
             return Err(Rejection::Limit.into());
         }
         self.count(transaction.when.len())?;
-        let failed = self.failed_condition(&transaction.when)?;
+        let mut failed = self.failed_condition(&transaction.when)?;
+        if failed.is_none() {
+            failed = self.failed_bound(increments, transaction.when.len())?;
+        }
         let operations = match (failed, &transaction.otherwise) {
             (None, _) => &transaction.then[..],
             (Some(_), Some(otherwise)) => otherwise,
@@ -576,7 +583,7 @@ impl<'a> Plan<'a> {
                 self.path.push(found.map_or(0, |_| lease::key_count(self.rows, *lease) + 1));
             }
             Operation::Nested(nested) => {
-                self.branch(nested, depth + 1)?;
+                self.branch(nested, &[], depth + 1)?;
             }
         }
         if self.path.0.len() > PATH_SIZE_MAX { Err(Rejection::Limit.into()) } else { Ok(()) }

@@ -28,10 +28,11 @@ impl MethodClass {
             | "kv.trace_splits" | "kv.version" | "rpc.ping" => Some(Self::Operator),
 
             "kv.audit" | "kv.authenticate" | "kv.changes" | "kv.changes_part" | "kv.close_session"
-            | "kv.commit" | "kv.commit_with" | "kv.get" | "kv.history" | "kv.increment" | "kv.lease_keys"
-            | "kv.leases" | "kv.open_session" | "kv.past_keys" | "kv.range" | "kv.read" | "kv.renew"
-            | "kv.resolve" | "kv.space" | "kv.user_keys" | "kv.versions" | "kv.wait" | "kv.watch"
-            | "kv.write" | "rpc.cddl" | "rpc.describe" | "rpc.method" => Some(Self::Client),
+            | "kv.commit" | "kv.commit_with" | "kv.get" | "kv.history" | "kv.increment"
+            | "kv.increment_with" | "kv.lease_keys" | "kv.leases" | "kv.open_session" | "kv.past_keys"
+            | "kv.range" | "kv.read" | "kv.renew" | "kv.resolve" | "kv.space" | "kv.user_keys"
+            | "kv.versions" | "kv.wait" | "kv.watch" | "kv.write" | "rpc.cddl" | "rpc.describe"
+            | "rpc.method" => Some(Self::Client),
 
             _ => None,
         }

@@ -1,8 +1,8 @@
 //! The service that takes every new method. Each one only calls the room that does its work.
 
 use kv_client::api::{
-    IncrementAnswer, IncrementRequest, KvError, KvExtensions, MemberLoad, PartReply, PartRequest, SpaceReply,
-    SpaceRequest, TraceRequest, TraceSplits, WaitReply, WaitRequest,
+    IncrementAnswer, IncrementRequest, IncrementWithRequest, KvError, KvExtensions, MemberLoad, PartReply,
+    PartRequest, SpaceReply, SpaceRequest, TraceRequest, TraceSplits, WaitReply, WaitRequest,
 };
 use rpc_core::rpc::{Ctx, Never};
 
@@ -14,6 +14,14 @@ impl KvExtensions for Service {
     }
 
     async fn increment(&self, ctx: Ctx, request: IncrementRequest) -> Result<IncrementAnswer, KvError> {
+        self.increment_on(&ctx, request.into()).await
+    }
+
+    async fn increment_with(
+        &self,
+        ctx: Ctx,
+        request: IncrementWithRequest,
+    ) -> Result<IncrementAnswer, KvError> {
         self.increment_on(&ctx, request).await
     }
 

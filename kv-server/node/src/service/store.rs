@@ -2,7 +2,7 @@
 
 use kv_client::api::{
     BOUND_LEASE, Caller, ChangesReply, ChangesRequest, CommitAnswer, CommitRequest, CommitWithRequest,
-    IncrementAnswer, IncrementRequest, Increments, KvError, KvStore, KvTerms, LeasesReply, LeasesRequest,
+    IncrementAnswer, IncrementWithRequest, Increments, KvError, KvStore, KvTerms, LeasesReply, LeasesRequest,
     ReadReply, ReadRequest, RenewRequest, Renewed, Terms, VersionsReply, VersionsRequest,
 };
 use kv_port::{Commit, Error};
@@ -108,7 +108,7 @@ impl Service {
         request: CommitRequest,
         terms: Option<Terms>,
     ) -> Result<CommitAnswer, KvError> {
-        let request = IncrementRequest { request, terms, increments: Increments::default() };
+        let request = IncrementWithRequest { request, terms, increments: Vec::new() };
         Ok(self.increment_on(ctx, request).await?.answer)
     }
 
@@ -116,13 +116,13 @@ impl Service {
     pub(super) async fn increment_on(
         &self,
         ctx: &Ctx,
-        request: IncrementRequest,
+        request: IncrementWithRequest,
     ) -> Result<IncrementAnswer, KvError> {
-        let IncrementRequest { request, terms, increments } = request;
+        let IncrementWithRequest { request, terms, increments } = request;
         let is_bound = ctx.meta.as_ref().is_some_and(|meta| meta.extra.contains_key(&BOUND_LEASE));
         let CommitRequest { cluster, session, sequence, floor, transaction } = request;
         let name = WriteId { cluster, session, sequence, floor };
-        let commit = Commit { transaction, terms, is_bound, increments };
+        let commit = Commit { transaction, terms, is_bound, increments: Increments(increments) };
         let mut settled = self.commit_for(ctx.into(), &name, commit).await?;
         let values = settled.take_values();
         let leader = self.running.get().and_then(Running::other_leader);
@@ -134,9 +134,15 @@ impl Service {
         &self,
         origin: Origin<'_>,
         name: &dyn Named,
-        commit: Commit,
+        mut commit: Commit,
     ) -> Result<Settled, Error> {
-        commit.increments.check()?;
+        commit.increments.check(&commit.transaction, commit.terms.as_ref())?;
+        if let Some(ttl_ms) = commit.increments.ttl_ms() {
+            // The state machine grants this lease only if an increment creates its key.
+            commit.transaction.grant_ms = Some(ttl_ms);
+            commit.is_bound = true;
+        }
+
         let spelled = commit.increments.spelled_out(&commit.transaction);
         let admitted = self.admit(origin, Operation::Commit(&spelled, commit.terms.as_ref())).await?;
         let id = name.id()?;

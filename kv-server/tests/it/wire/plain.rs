@@ -264,6 +264,16 @@ fn a_post_increments_a_number() {
         assert_eq!(port.client().await.send("POST", "/kv/n?increment=1", &absent, "").await.status, 412);
         assert_eq!(port.plain("GET", "/kv/n", "").await.text(), "-2");
 
+        let limit = "/kv/limit?increment=1&min=-1&max=1&ttl=1m";
+        let lease = port.plain("POST", limit, "").await.json()["lease"].clone();
+        assert_eq!(lease, port.plain("GET", "/kv/limit", "").await.header("kv-lease"));
+        let limited = port.plain("POST", limit, "").await;
+        assert_eq!(limited.status, 412);
+        assert_eq!(limited.json()["message"], "adding 1 would leave `limit` outside the bounds -1 to 1");
+        for bounds in ["min=x", "min=2&max=1"] {
+            assert_eq!(port.plain("POST", &format!("/kv/n?increment=1&{bounds}"), "").await.status, 400);
+        }
+
         port.plain("PUT", "/kv/n", "text").await;
         let refused = port.plain("POST", "/kv/n?increment=1", "").await;
         assert_eq!((refused.status.as_u16(), refused.header("kv-outcome")), (400, "not_committed"));

@@ -57,7 +57,7 @@ impl Proposed<'_> {
                 then.add_native(&transaction.then, Frees::Surely);
                 otherwise.add_native(transaction.otherwise.as_deref().unwrap_or_default(), Frees::Surely);
                 // The sum is about as long as the longer of its terms. Reading the value might need the disk.
-                for (key, by) in &increments.0 {
+                for (key, by) in &increments.pairs() {
                     then.put(key, by.to_string().len(), 0, Frees::Perhaps);
                 }
             }

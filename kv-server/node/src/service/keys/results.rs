@@ -4,8 +4,8 @@
 use std::{io, mem};
 
 use kv_client::api::{
-    Branch, CommitReply, Denial, KvError, Operation, OperationResult, Performed, Transaction, Wanted,
-    no_lease,
+    Branch, CommitReply, Denial, Increments, KvError, Operation, OperationResult, Performed, Transaction,
+    Wanted, no_lease,
 };
 use kv_port::Error;
 use kv_port::alarm::Alarm;
@@ -14,8 +14,8 @@ use raft_node::machine::VersionsRead;
 use rpc_core::runtime::Instant;
 
 use super::read::{Page, reach_own};
-use crate::machine::CHANGED_KEYS_MAX;
 use crate::machine::transaction::{Path, Rejection, TransactionAnswer};
+use crate::machine::{CHANGED_KEYS_MAX, keys};
 use crate::replica::proposal;
 use crate::service::Running;
 use crate::service::admit::requests::Answer;
@@ -61,6 +61,7 @@ pub(crate) async fn settled(
     running: &Running,
     record: Record,
     transaction: &Transaction,
+    increments: &Increments,
     deadline: Instant,
 ) -> Result<Settled, KvError> {
     let revision = record.revision;
@@ -78,7 +79,11 @@ pub(crate) async fn settled(
                 let (numbers, size) = (&mut Path::numbers(&path), &mut 0);
                 Results { rows, seen, numbers, size }.whole(transaction)
             });
-            let (branch, values) = branch.await.map_err(|_| KvError::Unknown)?;
+            let (mut branch, mut values) = branch.await.map_err(|_| KvError::Unknown)?;
+            if branch.held && values.len() < increments.0.len() {
+                // Boxed because few transactions need it.
+                values = Box::pin(read_sums(running, increments, revision, &mut branch, deadline)).await?;
+            }
             Ok(Settled::Answered(CommitReply::Committed(Performed { revision, seen, branch, lease }), values))
         }
         Some(TransactionAnswer::ConditionFailed { modified, number }) => {
@@ -97,6 +102,37 @@ pub(crate) async fn settled(
         )
         | None => Err(KvError::Unknown),
     }
+}
+
+/// Returns the sums that did not fit into the record, and adds their results to `branch`. There are no sums if the history
+/// has lost `revision`.
+async fn read_sums(
+    running: &Running,
+    increments: &Increments,
+    revision: u64,
+    branch: &mut Branch,
+    deadline: Instant,
+) -> Result<Vec<i64>, KvError> {
+    reach_own(running, revision, deadline).await.map_err(|_| KvError::Unknown)?;
+    let read = running.node.load(|rows| {
+        if revision < rows.span().oldest {
+            return Ok((vec![OperationResult::Compacted; increments.0.len()], Vec::new()));
+        }
+        increments.0.iter().map(|increment| sum_at(rows, &increment.key, revision)).collect()
+    });
+    let (results, sums) = read.await.map_err(|_| KvError::Unknown)?;
+    branch.results.extend(results);
+    Ok(sums)
+}
+
+/// Returns the result and the sum of the increment that wrote `key` at `revision`.
+fn sum_at(rows: &dyn VersionsRead, key: &[u8], revision: u64) -> io::Result<(OperationResult, i64)> {
+    let missing = || io::Error::other("the history lacks the sum of an increment");
+    let found = keys::find(rows, key, revision)?
+        .filter(|found| found.version.revision == revision)
+        .ok_or_else(missing)?;
+    let sum = String::from_utf8_lossy(&found.value(rows)?).parse().map_err(io::Error::other)?;
+    Ok((OperationResult::Put { existed: found.version.number > 1 }, sum))
 }
 
 fn reads(transaction: &Transaction) -> bool {

@@ -20,7 +20,7 @@ use super::results::Settled;
 use super::{bound_leases, owners, results};
 use crate::machine::SMALL_VALUE_SIZE_MAX;
 use crate::machine::levels::LEVEL_VERSIONS;
-use crate::machine::levels::{LEVEL_INCREMENTS, LEVEL_LARGE, LEVEL_TERMS};
+use crate::machine::levels::{self, LEVEL_LARGE, LEVEL_TERMS};
 use crate::machine::transaction::{Rejection, TransactionCommand, frees_space, uses_plain};
 use crate::replica::{proposal, refusal};
 use crate::service::admit::operation::Operation;
@@ -239,7 +239,7 @@ pub(crate) async fn commit(
     running.check_cluster(id.cluster)?;
     let Commit { transaction, terms, is_bound, increments } = commit;
     let level = match terms {
-        _ if !increments.is_empty() => LEVEL_INCREMENTS,
+        _ if !increments.is_empty() => levels::of_increments(&increments),
         _ if transaction.size() > SMALL_VALUE_SIZE_MAX => LEVEL_LARGE,
         Some(_) => LEVEL_TERMS,
         None => LEVEL_VERSIONS,
@@ -260,13 +260,13 @@ pub(crate) async fn commit(
     wait_until_moved(service, running, &transaction, terms.as_ref(), deadline).await?;
     let command = match terms {
         terms if !increments.is_empty() => {
-            TransactionCommand::Increment(transaction.clone(), terms, increments)
+            TransactionCommand::Increment(transaction.clone(), terms, increments.clone())
         }
         None => TransactionCommand::Transaction(transaction.clone()),
         Some(terms) => TransactionCommand::With(transaction.clone(), terms),
     };
     let settled = proposal::commit(&running.node, attempt, command, sender, deadline).await?;
-    Ok(results::settled(running, settled, &transaction, deadline).await?)
+    Ok(results::settled(running, settled, &transaction, &increments, deadline).await?)
 }
 
 /// Waits until the ranges that a transaction removes or compares have no keys in plain rows, which is a
