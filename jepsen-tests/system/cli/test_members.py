@@ -141,3 +141,13 @@ def test_three_members_become_one_and_return_with_their_old_data(pods: Pods) -> 
     pods.kv("member", "resize", 3, matches=".")
     pods.up()
     pods.until(f"--endpoints {pods.addresses[2]} get k", "^w$")
+
+
+@pytest.mark.gate
+def test_a_voter_that_never_joins_degrades_the_cluster_and_a_learner_does_not(rig: Rig) -> None:
+    cluster = Cluster(rig, 1).up()
+    voter = cluster.kv("member", "add", rig.address(), "--no-wait", "--output=json").json()["added"]
+    cluster.kv("status", "--check", code=4, says="was added, but has not joined")
+    cluster.kv("member", "remove", voter)
+    cluster.kv("member", "add", rig.address(), "--no-wait", "--learner")
+    cluster.kv("status", "--check", matches="^healthy")

@@ -3,7 +3,8 @@
 
 use serde::Serialize;
 
-use crate::api::{Learner, Member, Role, Status, Unreachable};
+use crate::api::{Learner, Member, Role, Roster, RosterMember, Status, Unreachable};
+use crate::console::terminal;
 
 /// Statuses of the nodes that answered.
 #[derive(Debug)]
@@ -37,8 +38,8 @@ impl<'a> Survey<'a> {
         self.statuses().filter_map(|status| counter(status, INDEX_PERCENT)).max().unwrap_or(0)
     }
 
-    /// Judges a cluster whose leader has a quorum. Members without a vote do not count.
-    pub fn judge(&self, leader: &Status, learners: &[Learner], names: Names<'_>) -> Verdict {
+    /// Judges a cluster whose leader has a quorum. Members that were added as learners do not count.
+    pub fn judge(&self, leader: &Status, roster: &Roster, learners: &[Learner], names: Names<'_>) -> Verdict {
         let voters: Vec<&Member> = leader.members.iter().filter(|member| member.voter).collect();
         let mut problems = Vec::new();
         for voter in &voters {
@@ -56,6 +57,7 @@ impl<'a> Survey<'a> {
         } else {
             problems.extend(self.unfinished_restore());
         }
+        problems.extend(roster.members.iter().filter_map(|member| missing_vote(member, names)));
         if counter(leader, "fenced").is_some() {
             problems
                 .push("the cluster is fenced for a switch to its standby, and serves no client".to_owned());
@@ -169,6 +171,18 @@ impl<'a> Survey<'a> {
     fn statuses(&self) -> impl Iterator<Item = &'a Status> {
         self.0.iter().copied()
     }
+}
+
+/// Returns a sentence if a member was added as a voter, and has no vote yet. Raft does not count it, but its operator does.
+fn missing_vote(member: &RosterMember, names: Names<'_>) -> Option<String> {
+    if member.voter || member.learner {
+        return None;
+    }
+    let address = terminal::field(member.address.as_bytes());
+    Some(match member.node {
+        None => format!("member {} ({address}) was added, but has not joined", member.id),
+        Some(node) => format!("{} ({address}) was added, but has no vote yet", names(node)),
+    })
 }
 
 /// Result of a check. It is also its JSON.

@@ -188,7 +188,7 @@ fn a_full_index_takes_overwrites_and_locks_but_no_other_keys() {
 
         assert_refused(client.put("new", "").await, "of memory");
         let status = cluster.status(cluster.leader(&ALL).await).await.unwrap();
-        let verdict = Survey::new([&status]).judge(&status, &[], &|id| id.to_string());
+        let verdict = Survey::new([&status]).judge(&status, &status.roster(), &[], &|id| id.to_string());
         assert!(verdict.reason.contains("a full index"), "{verdict:?}");
         let lease = client.grant(Duration::from_secs(60)).await.unwrap();
         let leased = Operation::put_with("job/x", "", Attach::To(lease.id()));

@@ -89,8 +89,9 @@ impl SimCluster {
         let answers = join_all(self.nodes.iter().map(|node| status(self, peer, *node))).await;
         let survey = Survey::new(answers.iter().flatten());
         let leader = survey.leader().filter(|leader| leader.ready);
-        let health =
-            leader.map_or(Health::NoQuorum, |leader| survey.judge(leader, &[], &|id| id.to_string()).health);
+        let health = leader.map_or(Health::NoQuorum, |leader| {
+            survey.judge(leader, &leader.roster(), &[], &|id| id.to_string()).health
+        });
         let mut claims = vec![
             claim("status --check", Fact::SurvivesLosses, health == Health::Healthy),
             claim("status --check", Fact::HasQuorum, health != Health::NoQuorum),

@@ -50,11 +50,15 @@ async fn check(context: &Context, parts: &[Part], timeout: Duration) -> Verdict 
     if answered(&asked).next().is_none() {
         return Verdict { health: Health::NoQuorum, reason: context.silence() };
     }
-    let roster = roster::ask(context, &asked, timeout).await;
     if let Some(leader) = leader(&asked).filter(|leader| leader.ready) {
         let address = super::address_of(&asked, leader.id);
         let learners = learners::learners(context, address, timeout).await.unwrap_or_default();
-        let mut verdict = survey(&asked).judge(leader, &learners, &|id| names::node(&roster, id));
+        let listed = roster::ask_complete(context, &asked, timeout).await;
+        let roster = listed.clone().unwrap_or_else(|| leader.roster());
+        let mut verdict = survey(&asked).judge(leader, &roster, &learners, &|id| names::node(&roster, id));
+        if listed.is_none() {
+            verdict.add(Err("the leader did not list its members".to_owned()));
+        }
         if parts.contains(&Part::Backups) {
             let backups = Backups::ask(context, &asked, timeout).await;
             verdict.add(backups.check(&roster).map_err(|all| all.join("; ")));
@@ -68,6 +72,7 @@ async fn check(context: &Context, parts: &[Part], timeout: Duration) -> Verdict 
         let reason = "the cluster serves, but its leader does not answer this command".to_owned();
         return Verdict { health: Health::Degraded, reason };
     }
+    let roster = roster::ask(context, &asked, timeout).await;
     let mut verdict = Verdict { health: Health::NoQuorum, reason: without_leader(&asked, &roster) };
     for status in answered(&asked) {
         if let Some(problem) = disk_problem(status) {
@@ -117,12 +122,13 @@ mod tests {
             member.ack_age_ms = Some(40);
         }
         change(&mut leader);
-        let Verdict { health, reason } = survey(&nodes).judge(&leader, &[], &|id| format!("node {id}"));
+        let Verdict { health, reason } =
+            survey(&nodes).judge(&leader, &leader.roster(), &[], &|id| format!("node {id}"));
         (health, reason)
     }
 
     #[test]
-    fn a_silent_or_missing_voter_degrades_the_cluster_and_a_learner_does_not() {
+    fn a_silent_or_missing_voter_degrades_the_cluster() {
         assert_eq!(judged(|_| {}), (Health::Healthy, "node 1 leads, and 3 of 3 voters are up".to_owned()));
         let silent = judged(|leader| leader.members[2].ack_age_ms = Some(5_000));
         assert_eq!(
@@ -131,11 +137,14 @@ mod tests {
         );
         let small = judged(|leader| leader.counters = vec![("cluster_size".to_owned(), 5)]);
         assert_eq!(small, (Health::Degraded, "the size is 5, but the number of voters is 3".to_owned()));
-        let learner = judged(|leader| {
+        let joining = judged(|leader| {
             leader.members[2].voter = false;
             leader.members[2].ack_age_ms = None;
         });
-        assert_eq!(learner.0, Health::Healthy);
+        assert_eq!(
+            joining,
+            (Health::Degraded, "node 3 (10.0.0.3:7301) was added, but has no vote yet".to_owned())
+        );
     }
 
     #[test]

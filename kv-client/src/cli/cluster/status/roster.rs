@@ -4,22 +4,37 @@ use std::time::Duration;
 
 use kv_client::api::{KvRosterClient, Learner, Roster, RosterMember, Status};
 use kv_client::terminal;
+use rpc_core::rpc::{CallError, Code};
 
 use super::{address_of, reference};
 use crate::cli::common::context::Context;
 use crate::cli::common::nodes::{self, NodeAnswer};
 use crate::cli::common::{learners, names};
 
-/// Returns the roster of the node whose view counts. An earlier version has none, so its status must do.
+/// Returns the roster of the node whose view counts. If that does not answer, its status must do.
 pub(super) async fn ask(context: &Context, asked: &[NodeAnswer<Status>], timeout: Duration) -> Roster {
-    let Some(status) = reference(asked) else { return Roster::default() };
+    let roster = ask_complete(context, asked, timeout).await;
+    roster.or_else(|| reference(asked).map(Status::roster)).unwrap_or_default()
+}
+
+/// As [`ask`], but returns `None` without an answer, because a status lacks the members that have not started.
+pub(super) async fn ask_complete(
+    context: &Context,
+    asked: &[NodeAnswer<Status>],
+    timeout: Duration,
+) -> Option<Roster> {
+    let status = reference(asked)?;
     let deadline = context.runtime.now() + timeout;
-    let answer = async {
-        let name = address_of(asked, status.id)?;
-        let address = nodes::address(&context.client, &context.runtime, name, deadline).await.ok()?;
-        KvRosterClient::new(context.remote(address)).roster().deadline(deadline).await.ok()
-    };
-    answer.await.unwrap_or_else(|| status.roster())
+    let name = address_of(asked, status.id)?;
+    let address = nodes::address(&context.client, &context.runtime, name, deadline).await.ok()?;
+    match KvRosterClient::new(context.remote(address)).roster().deadline(deadline).await {
+        Ok(roster) => Some(roster),
+        // An earlier version has no such members, and forbids unknown methods to users.
+        Err(CallError::Rpc(error)) if matches!(error.code, Code::MethodNotFound | Code::Forbidden) => {
+            Some(status.roster())
+        }
+        Err(_) => None,
+    }
 }
 
 /// Returns whether any member has a name other than the id of its node.
