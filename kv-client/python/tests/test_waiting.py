@@ -170,6 +170,31 @@ class Watches(unittest.TestCase):
         self.change_all()
         await self.all_are_told()
 
+    async def settles_with_a_full_set(self, refusal: Any, drops_the_set: bool) -> None:
+        unlimited = self.nodes.wait
+
+        async def limited(argument: Any) -> Any:
+            if len(self.nodes.sets.get(argument["s"], RangeSet()).ranges) + len(argument["a"]) <= 256:
+                return await unlimited(argument)
+            if drops_the_set:
+                del self.nodes.sets[argument["s"]]
+            raise MethodError(refusal)
+
+        with mock.patch.object(self.nodes, "wait", limited):
+            await self.begin()
+            await asyncio.sleep(10)
+            self.assertEqual(await self.calls_in(10), COUNT - 256 + 1)
+            self.change_all()
+            await self.all_are_told()
+
+    @in_virtual_time
+    async def test_only_the_watches_beyond_a_full_set_get_long_polls(self) -> None:
+        await self.settles_with_a_full_set({"dn": {"w": "no room"}}, drops_the_set=False)
+
+    @in_virtual_time
+    async def test_a_set_that_an_older_node_drops_is_not_rebuilt_for_ever(self) -> None:
+        await self.settles_with_a_full_set({"b": {"w": 1000}}, drops_the_set=True)
+
     @in_virtual_time
     async def test_timeouts_do_not_add_up_without_a_set(self) -> None:
         self.nodes.wait = mock.Mock(side_effect=MethodError({"dn": {"w": "unknown method"}}))

@@ -2,6 +2,7 @@
 //!
 //! A few watches hold a long poll each, which delivers a change in one trip. All others are parked in a wait set, for which
 //! one task holds one call. The set only says when to poll, so all changes and errors still come from the long poll.
+//! Watches for which the node has no room in the set poll by themselves.
 
 mod set;
 
@@ -9,6 +10,7 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use rpc_core::runtime::Instant;
 use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore, oneshot};
 
 use self::set::{WaitSet, Woken};
@@ -21,8 +23,15 @@ use crate::request::pursuit::{BACKOFF, Kind};
 const DIRECT_MAX: usize = 16;
 /// Maximum number of further long polls. A connection has 1,024 calls by default, and renewals must always find one.
 const WOKEN_MAX: usize = 512;
-/// Time after which a watch that gets no long poll asks without waiting. That happens at nodes without wait sets.
+/// Time after which a watch that gets no long poll asks without waiting. That happens beyond the limit of a set.
 const TURN_TIME_MAX: Duration = Duration::from_secs(2);
+/// Time after which a set that was refused tries to grow again.
+const LIMIT_TIME: Duration = Duration::from_secs(60);
+/// Number of times in a row that a set may be lost before it is complete. A node of version 0.1.3 drops a set that is too
+/// large, and the retry only learns that it is gone.
+const LOSSES_MAX: u32 = 2;
+
+type SetKey = (Login, Duration);
 
 /// Watches of all handles of a client.
 #[derive(Debug)]
@@ -30,7 +39,16 @@ pub(super) struct Waiting {
     direct: Arc<Semaphore>,
     woken: Arc<Semaphore>,
     /// A set has the rights and the timeout of its watches. Each has a task. Locked before a set.
-    sets: Mutex<BTreeMap<(Login, Duration), Arc<Shared>>>,
+    sets: Mutex<BTreeMap<SetKey, Arc<Shared>>>,
+    /// Kept apart from the sets, which end when they are empty. Locked last.
+    limits: Mutex<BTreeMap<SetKey, Limit>>,
+}
+
+/// Size at which a node has refused to extend a set.
+#[derive(Debug)]
+struct Limit {
+    waiter_count: usize,
+    until: Instant,
 }
 
 impl Default for Waiting {
@@ -39,6 +57,7 @@ impl Default for Waiting {
             direct: Arc::new(Semaphore::new(DIRECT_MAX)),
             woken: Arc::new(Semaphore::new(WOKEN_MAX)),
             sets: Mutex::default(),
+            limits: Mutex::default(),
         }
     }
 }
@@ -87,6 +106,10 @@ impl Client {
         let (wake, woken) = oneshot::channel();
         let parked = {
             let mut sets = lock(&self.waiting.sets);
+            let waiter_count = sets.get(&self.set_key()).map_or(0, |shared| lock(&shared.set).waiter_count());
+            if self.is_set_full(waiter_count) {
+                return Ok(());
+            }
             let shared = sets.entry(self.set_key()).or_insert_with(|| {
                 let shared = Arc::default();
                 self.runtime().spawn("wait set", self.clone().serve_set(Arc::clone(&shared)));
@@ -99,14 +122,31 @@ impl Client {
         woken.await.expect("a waiter is removed only by waking it")
     }
 
-    fn set_key(&self) -> (Login, Duration) {
+    fn set_key(&self) -> SetKey {
         (self.login.clone(), self.timeout)
+    }
+
+    fn is_set_full(&self, waiter_count: usize) -> bool {
+        let limits = lock(&self.waiting.limits);
+        limits
+            .get(&self.set_key())
+            .is_some_and(|limit| waiter_count >= limit.waiter_count && self.runtime().now() < limit.until)
+    }
+
+    /// Keeps a set at the size that the node has accepted.
+    fn limit_set(&self, set: &mut WaitSet, refused: &WaitRequest) {
+        set.note_refusal(refused);
+        let now = self.runtime().now();
+        let mut limits = lock(&self.waiting.limits);
+        limits.retain(|_, limit| now < limit.until);
+        limits.insert(self.set_key(), Limit { waiter_count: set.waiter_count(), until: now + LIMIT_TIME });
     }
 
     /// Keeps a set at some node until it is empty.
     async fn serve_set(self, shared: Arc<Shared>) {
         let runtime = self.runtime();
         let mut pauses = BACKOFF;
+        let mut losses = 0;
         lock(&shared.set).reopen(runtime.random_u64());
         while let Some(request) = self.next_request(&shared) {
             let reply = tokio::select! {
@@ -116,11 +156,20 @@ impl Client {
             };
             match reply {
                 Ok(Some(reply)) => {
-                    lock(&shared.set).note_reply(&request, &reply);
+                    let mut set = lock(&shared.set);
+                    set.note_reply(&request, &reply);
+                    if set.is_complete() {
+                        losses = 0;
+                    }
                     continue;
                 }
                 // The request went to another node, or this one has restarted.
-                Ok(None) => {}
+                Ok(None) if losses < LOSSES_MAX => losses += 1,
+                Ok(None) => self.limit_set(&mut lock(&shared.set), &request),
+                Err(refusal) if lacks_sets(&refusal) && !request.added.is_empty() => {
+                    self.limit_set(&mut lock(&shared.set), &request);
+                    continue;
+                }
                 Err(refusal) if lacks_sets(&refusal) => lock(&shared.set).wake_all(&Ok(())),
                 Err(refusal) => lock(&shared.set).wake_all(&Err(refusal)),
             }
@@ -156,7 +205,7 @@ impl Shared {
 
 /// Returns whether long polls may work although the set was refused.
 fn lacks_sets(refusal: &Refusal) -> bool {
-    // An earlier release lacks the method, and denies unknown ones to users.
+    // The set is full, or an earlier release lacks the method, and denies unknown ones to users.
     matches!(refusal, Refusal::Node(KvError::Denied { .. } | KvError::Busy { .. }))
 }
 

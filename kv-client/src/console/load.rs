@@ -94,7 +94,7 @@ impl ClusterLoad {
     }
 }
 
-/// Adds up the rows of each client, and returns the `count` busiest. A watch counts as much as a request.
+/// Adds up the rows of each client, and returns the `count` busiest. A watch or a slot counts as much as a request.
 pub fn busiest_clients(rows: impl Iterator<Item = ClientLoad>, count: usize) -> Vec<ClientLoad> {
     let mut sums: BTreeMap<String, ClientLoad> = BTreeMap::new();
     for row in rows {
@@ -102,13 +102,15 @@ pub fn busiest_clients(rows: impl Iterator<Item = ClientLoad>, count: usize) -> 
         sum.client = row.client;
         sum.counts.merge(&row.counts);
         sum.watches += row.watches;
+        sum.wait_sets += row.wait_sets;
+        sum.wait_slots += row.wait_slots;
         if !row.address.is_empty() {
             sum.address = row.address;
         }
     }
 
     let mut busiest: Vec<_> = sums.into_values().collect();
-    busiest.sort_by_key(|row| Reverse(row.counts.weight() + row.watches));
+    busiest.sort_by_key(|row| Reverse(row.counts.weight() + row.watches.max(row.wait_slots)));
     busiest.truncate(count);
     busiest
 }

@@ -54,6 +54,7 @@ use self::users::passwords::Passwords;
 use self::users::tokens;
 use self::watches::subscriptions;
 use self::watches::wait_sets::WaitSets;
+use self::watches::watch_budget::WatchBudget;
 use crate::audit::AuditLog;
 use crate::backup::Backups;
 use crate::follow::Follow;
@@ -132,7 +133,7 @@ pub(crate) struct Service {
     /// Made for the first watch, when the workers are known.
     hub: OnceLock<Arc<subscriptions::Hub>>,
     /// Permits for the watches over UDP that wait.
-    long_polls: Semaphore,
+    long_polls: WatchBudget,
     wait_sets: Arc<WaitSets>,
     /// Reads the resource usage of this process. Not set in a simulation, which must not depend on the
     /// machine.
@@ -199,7 +200,7 @@ impl Service {
             owners: Owners::default(),
             auth_changed: Arc::default(),
             hub: OnceLock::new(),
-            long_polls: Semaphore::new(raft_node::host::WATCHES_MAX),
+            long_polls: WatchBudget::default(),
             wait_sets: Arc::default(),
             usage: OnceLock::new(),
             index_limit: Arc::default(),

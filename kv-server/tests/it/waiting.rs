@@ -5,8 +5,10 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
 use futures_util::future::join_all;
+use futures_util::stream::{FuturesUnordered, StreamExt};
 use kv_client::api::{Access, At, AuthChange, AuthError, Caller, KeyRange, Wanted};
 use kv_client::{Changes, Client, Lock};
+use kv_port::{Asker, Node as _};
 use rpc_core::security::Security;
 
 use crate::cluster::{ALL, Cluster, on_cluster};
@@ -129,5 +131,42 @@ fn a_thousand_waiters_cost_as_much_as_a_few_and_get_the_lock_in_turn() {
             first.release().await.unwrap();
         };
         tokio::join!(waiters, holder);
+    });
+}
+
+#[test]
+fn a_user_beyond_its_share_of_the_wait_sets_polls_and_leaves_room_for_others() {
+    on_cluster(5, 1, async |cluster: Cluster| {
+        cluster.leader(&[1]).await;
+        let root = cluster.library();
+        for name in ["greedy", "modest"] {
+            users::add(&root, name, "a/", Access::Read).await;
+        }
+        users::enable(&root).await;
+        let after = present(&root).await;
+        let user = |name: &str| root.acting_for(Caller::User(name.to_owned()));
+        // Each takes 32 slots, so the whole node has room for 2,048.
+        let long_key = |n: usize| format!("a/{n:04000}");
+        let mut many: Vec<_> =
+            (0..2_100).map(|n| user("greedy").follow(KeyRange::of_key(long_key(n)), after, false)).collect();
+        let mut few = watches(&user("modest"), 40, after);
+
+        let mut changes: FuturesUnordered<_> = many.iter_mut().map(Changes::next).collect();
+        cluster.clock.timeout(Duration::from_secs(5), changes.next()).await.unwrap_err();
+        changes.extend(few.iter_mut().map(Changes::next));
+        cluster.clock.timeout(Duration::from_secs(15), changes.next()).await.unwrap_err();
+        let top = cluster.port(1).cluster_load(Asker::new(Caller::Root)).await.unwrap().top();
+        let row = |name| {
+            let row = top.clients.iter().find(|row| row.client == name).unwrap();
+            (row.wait_sets, row.wait_slots, row.counts.refused)
+        };
+        assert_eq!(row("user greedy"), (1, 57_344, 1));
+        assert_eq!(row("user modest"), (1, 40, 0));
+
+        for key in [long_key(100), long_key(2_099), "a/39".to_owned()] {
+            let revision = root.put(key, "").await.committed().unwrap().revision;
+            let seen = cluster.clock.timeout(Duration::from_secs(1), changes.next()).await.unwrap();
+            assert_eq!(seen.unwrap().unwrap()[0].revision, revision);
+        }
     });
 }

@@ -19,7 +19,10 @@ from .long_polls import LongPolls
 ADDS_MAX = 256  # in one request
 DROPS_MAX = 4_096
 REOPEN_PAUSE = 0.05  # seconds after a node lacked the set
-REFUSAL_PAUSE = 60.0  # seconds after which a cluster that refused the set is asked again: it may have been upgraded
+REFUSAL_PAUSE = 60.0  # seconds after which a cluster that refused the set is asked again: it may have room by then
+# Times in a row that a set may be lost before it is complete. A node of version 0.1.3 drops a set that is too large, and
+# the retry only learns that it is gone.
+LOSSES_MAX = 2
 
 Poll = Callable[[str, Mapping[str, Any]], Awaitable[Any]]
 """Calls a method with the client's retries and timeout. The wait `w` of the request is added to that time."""
@@ -41,6 +44,8 @@ class WaitSet:
         self._task: asyncio.Task[None] | None = None
         self._idle_call: asyncio.Task[Any] | None = None
         self._refused_until = -math.inf
+        self._accepted = 0  # number of waiters at the last refusal
+        self._losses = 0
         self._reopen()
 
     def _reopen(self) -> None:
@@ -52,7 +57,15 @@ class WaitSet:
         self._to_drop: set[int] = set()
 
     def is_refused(self) -> bool:
-        return asyncio.get_running_loop().time() < self._refused_until
+        """Returns whether a further waiter must do without the set."""
+        return len(self._parked) >= self._accepted and asyncio.get_running_loop().time() < self._refused_until
+
+    def _turn_away(self, ids: list[int]) -> None:
+        """Wakes waiters for which the node has no room, and keeps the set from growing for a while."""
+        for id in ids:
+            self._wake(id)
+        self._accepted = len(self._parked)
+        self._refused_until = asyncio.get_running_loop().time() + REFUSAL_PAUSE
 
     async def park(self, cursor: Cursor) -> None:
         """Advances a cursor until its range is ready, or the set is refused. Raises Unavailable."""
@@ -96,20 +109,35 @@ class WaitSet:
                     self._reopen()
                     await asyncio.sleep(REOPEN_PAUSE)
         except Exception as error:  # noqa: BLE001 The waiters raise it.
-            is_refusal = _is_refusal(error)
-            if is_refusal:
-                self._refused_until = asyncio.get_running_loop().time() + REFUSAL_PAUSE
+            if _is_refusal(error):
+                self._turn_away(list(self._parked))
             for id in list(self._parked):
-                self._wake(id, None if is_refusal else error)
+                self._wake(id, error)
             self._reopen()
 
     async def _update(self) -> bool:
         """Adds and drops some ranges. Returns whether the node has the set."""
         added = {id: self._parked[id].cursor for id in _take(self._to_add, ADDS_MAX)}
         ranges = [{"i": id, "k": cursor.keys, "r": cursor.at} for id, cursor in added.items()]
-        reply = await self._poll("wait", self._request(ranges, _take(self._to_drop, DROPS_MAX), 0))
+        dropped = _take(self._to_drop, DROPS_MAX)
+        try:
+            reply = await self._poll("wait", self._request(ranges, dropped, 0))
+        except Unavailable as error:
+            if not added or not _is_refusal(error):
+                raise
+            # The node keeps the ranges that it has accepted before.
+            self._to_drop.update(dropped)
+            self._to_add.update(added.keys() & self._parked.keys())
+            self._turn_away(list(self._to_add))
+            return True
+
         if reply is None:
+            self._losses += 1
+            if self._losses > LOSSES_MAX:
+                self._turn_away([*added, *self._to_add])
             return False
+        if not self._to_add:
+            self._losses = 0
 
         if not self._to_drop and len(self._to_add) == len(self._parked):
             self._reopen()  # The node has ended the set, because it is empty.

@@ -26,6 +26,12 @@ pub struct ClientLoad {
     pub counts: LoadCounts,
     /// Number of its watches at present.
     pub watches: u64,
+    /// Number of its wait sets at present. Earlier versions do not report it.
+    #[serde(default)]
+    pub wait_sets: u64,
+    /// Number of slots that their ranges take.
+    #[serde(default)]
+    pub wait_slots: u64,
 }
 
 /// Load on the keys with one prefix.

@@ -97,10 +97,23 @@ async fn ask(context: &Context) -> Result<ClusterLoad, Exit> {
 }
 
 fn top_text(report: &TopReport) -> String {
-    let mut clients = table(&["client", "requests", "refused", "read", "written", "watches", "seen at"]);
+    let mut clients = table(&[
+        "client",
+        "requests",
+        "refused",
+        "read",
+        "written",
+        "watches",
+        "wait sets",
+        "slots",
+        "seen at",
+    ]);
     for client in &report.clients {
         let mut row = counts_row(&client.client, &client.counts);
-        row.extend([HumanCount(client.watches).to_string(), shown(&client.address)]);
+        row.extend(
+            [client.watches, client.wait_sets, client.wait_slots].map(|count| HumanCount(count).to_string()),
+        );
+        row.push(shown(&client.address));
         clients.add_row(row);
     }
     clients.add_row(counts_row("all, in the last minute", &report.total));

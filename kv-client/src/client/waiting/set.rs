@@ -74,6 +74,25 @@ impl WaitSet {
         }
     }
 
+    /// Wakes the waiters that the node has not accepted, after it has refused `request`. The others stay parked.
+    pub(super) fn note_refusal(&mut self, request: &WaitRequest) {
+        self.dropped.extend(&request.dropped);
+        self.unsent
+            .extend(request.added.iter().map(|added| added.id).filter(|id| self.waiters.contains_key(id)));
+        while let Some(&id) = self.unsent.first() {
+            self.wake(id, Ok(()));
+        }
+    }
+
+    pub(super) fn waiter_count(&self) -> usize {
+        self.waiters.len()
+    }
+
+    /// Returns whether all waiters were sent to the node.
+    pub(super) fn is_complete(&self) -> bool {
+        self.unsent.is_empty()
+    }
+
     /// Begins a set with a new id, to which all waiters must be added.
     pub(super) fn reopen(&mut self, id: u64) {
         self.id = id;

@@ -4,3 +4,4 @@ mod history;
 pub(crate) mod subscriptions;
 pub(crate) mod wait_sets;
 pub(crate) mod watch;
+pub(crate) mod watch_budget;

@@ -132,7 +132,7 @@ impl LastMinute {
             client: row.name.to_string(),
             address: row.address.to_string(),
             counts: row.counts,
-            watches: 0,
+            ..ClientLoad::default()
         })
     }
 

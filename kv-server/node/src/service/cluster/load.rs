@@ -1,5 +1,7 @@
 //! Answers about this node's load and times, for `top`, `slow` and `trace`.
 
+use std::sync::Arc;
+
 use kv_client::api::{ClientLoad, MemberLoad, MemberTimes, RoundTrip, Timing, TraceSplit, TraceSplits};
 use kv_client::load::{busiest_clients, busiest_prefixes};
 use kv_port::Error;
@@ -25,6 +27,7 @@ impl Service {
         let minute = self.requests.last_minute(self.runtime.now());
         let times = times(node, &minute);
         let hub = self.hub.get().cloned();
+        let wait_sets = Arc::clone(&self.wait_sets);
 
         let report = async move {
             let watches = hub.map(|hub| hub.watch_counts()).unwrap_or_default();
@@ -33,7 +36,8 @@ impl Service {
                 watches,
                 ..ClientLoad::default()
             });
-            let clients = busiest_clients(minute.clients().chain(watchers), ROWS_MAX);
+            let clients =
+                busiest_clients(minute.clients().chain(watchers).chain(wait_sets.loads()), ROWS_MAX);
             let prefixes = busiest_prefixes(minute.prefixes(), ROWS_MAX);
             Ok(MemberLoad { clients, prefixes, total: minute.total(), times })
         };

@@ -11,16 +11,17 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use bytes::Bytes;
-use kv_client::api::{At, Awaited, KeyRange, KvError, Login, WaitReply, WaitRequest};
+use kv_client::api::{At, Awaited, ClientLoad, KeyRange, KvError, Login, WaitReply, WaitRequest};
 use kv_port::Error;
 use kv_port::watch::{Position, Selection, Update};
 use rpc_core::rpc::Ctx;
 use rpc_core::runtime::{Instant, Runtime};
-use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot};
+use tokio::sync::{mpsc, oneshot};
 
 use super::subscriptions::Subscriber;
-use super::watch::poll::FULL;
+use super::watch_budget::{Slots, WatchBudget};
 use crate::machine::levels::LEVEL_VERSIONS;
+use crate::service::admit::admission::Client;
 use crate::service::admit::labels::Sender;
 use crate::service::admit::operation::Operation;
 use crate::service::admit::origin::Origin;
@@ -31,31 +32,41 @@ use crate::service::{Running, Service};
 const IDLE_MAX: Duration = Duration::from_secs(30);
 /// Maximum number of calls that wait for the task of a set. A client needs one.
 const CALLS_MAX: usize = 4;
-/// Size in bytes of the bounds of a range for which it takes a further place.
-const PLACE_SIZE: usize = 256;
+/// Size in bytes of the bounds of a range for which it takes a further slot.
+const SLOT_SIZE: usize = 256;
 
 /// All sets of a node.
+#[derive(Default)]
 pub(crate) struct WaitSets {
-    calls: Mutex<BTreeMap<SetName, mpsc::Sender<Call>>>,
-    /// Places for the ranges of all sets.
-    places: Arc<Semaphore>,
-    /// Number of ranges in all sets. A long one takes several places.
+    handles: Mutex<BTreeMap<SetName, SetHandle>>,
+    budget: WatchBudget,
+    /// Number of ranges in all sets. A long one takes several slots.
     range_count: AtomicU64,
 }
 
-impl Default for WaitSets {
-    fn default() -> Self {
-        Self {
-            calls: Mutex::default(),
-            places: Arc::new(Semaphore::new(raft_node::host::WATCHES_MAX)),
-            range_count: AtomicU64::new(0),
-        }
-    }
+/// Set as it is seen from outside its task.
+struct SetHandle {
+    calls: mpsc::Sender<Call>,
+    owner: Sender,
+    slot_count: Arc<AtomicU64>,
 }
 
 impl WaitSets {
-    fn calls(&self) -> MutexGuard<'_, BTreeMap<SetName, mpsc::Sender<Call>>> {
-        self.calls.lock().unwrap_or_else(PoisonError::into_inner)
+    fn handles(&self) -> MutexGuard<'_, BTreeMap<SetName, SetHandle>> {
+        self.handles.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Returns a row of `top` for each set.
+    pub(crate) fn loads(&self) -> impl Iterator<Item = ClientLoad> {
+        // The thread of consensus also takes this lock, so the text is made without it.
+        let sets: Vec<_> =
+            self.handles().values().map(|set| (set.owner, set.slot_count.load(Ordering::Relaxed))).collect();
+        sets.into_iter().map(|(owner, wait_slots)| ClientLoad {
+            client: owner.to_string(),
+            wait_sets: 1,
+            wait_slots,
+            ..ClientLoad::default()
+        })
     }
 }
 
@@ -107,7 +118,7 @@ impl Service {
             // A range whose revision is not reached is ready, and its long poll gives the reason.
             let _ = reach(running, At { cluster: None, revision }, deadline).await;
         }
-        let known = self.wait_sets.calls().get(&name).cloned();
+        let known = self.wait_sets.handles().get(&name).map(|set| set.calls.clone());
         let calls = match known {
             Some(calls) => calls,
             None if request.version == 0 => self.open_set(ctx, running, name)?,
@@ -143,17 +154,20 @@ impl Service {
             sets: Arc::clone(&self.wait_sets),
             cluster: running.lineage()?,
             version: 0,
+            client,
+            slot_count: Arc::default(),
             subscriber: Subscriber::new(Arc::clone(self.hub(running)), client, owner, name.login.clone()),
             ranges: BTreeMap::new(),
             ready: BTreeSet::new(),
         };
 
         let sets = Arc::clone(&self.wait_sets);
-        sets.calls().insert(name.clone(), sender.clone());
+        let handle = SetHandle { calls: sender.clone(), owner, slot_count: Arc::clone(&set.slot_count) };
+        sets.handles().insert(name.clone(), handle);
         let runtime = self.workers.runtime().clone();
         self.workers.runtime().spawn("wait set", async move {
             set.serve(calls, &runtime).await;
-            sets.calls().remove(&name);
+            sets.handles().remove(&name);
         });
         Ok(sender)
     }
@@ -165,8 +179,11 @@ struct WaitSet {
     sets: Arc<WaitSets>,
     cluster: u128,
     version: u64,
+    client: Client,
+    /// Number of slots of all `ranges`.
+    slot_count: Arc<AtomicU64>,
     subscriber: Subscriber,
-    ranges: BTreeMap<u64, OwnedSemaphorePermit>,
+    ranges: BTreeMap<u64, Slots>,
     ready: BTreeSet<u64>,
 }
 
@@ -189,7 +206,10 @@ impl WaitSet {
             }
             if let Err(full) = self.change(request) {
                 let _ = reply.send(Err(full));
-                return;
+                if self.ranges.is_empty() {
+                    return;
+                }
+                continue;
             }
 
             if !self.ranges.is_empty() {
@@ -217,23 +237,35 @@ impl WaitSet {
         }
     }
 
+    /// Drops and adds ranges. If these do not all fit, none is added, and the version stays.
     fn change(&mut self, request: WaitRequest) -> Result<(), KvError> {
+        for id in &request.dropped {
+            self.remove(*id);
+        }
+        let taken: Option<Vec<Slots>> =
+            request.added.iter().map(|range| self.take_slots(&range.keys)).collect();
+        // Not `Busy`, which clients repeat until their timeout, while their other ranges go unwatched.
+        let taken = taken.ok_or_else(|| KvError::Denied {
+            reason: "the client has used up its share of the node's wait sets".to_owned(),
+        })?;
+
         self.version += u64::from(request.is_change());
-        for range in request.added {
+        for (range, slots) in request.added.iter().zip(taken) {
             // A faulty client could give an id twice.
             self.remove(range.id);
-            let size = range.keys.from.len() + range.keys.to.as_ref().map_or(0, Bytes::len);
-            let places = Arc::clone(&self.sets.places).try_acquire_many_owned((1 + size / PLACE_SIZE) as u32);
-            self.ranges.insert(range.id, places.map_err(|_| FULL)?);
+            self.slot_count.fetch_add(slots.count as u64, Ordering::Relaxed);
             self.sets.range_count.fetch_add(1, Ordering::Relaxed);
-            if self.watch(&range).is_err() {
+            self.ranges.insert(range.id, slots);
+            if self.watch(range).is_err() {
                 self.ready.insert(range.id);
             }
         }
-        for id in request.dropped {
-            self.remove(id);
-        }
         Ok(())
+    }
+
+    fn take_slots(&self, keys: &KeyRange) -> Option<Slots> {
+        let size = keys.from.len() + keys.to.as_ref().map_or(0, Bytes::len);
+        self.sets.budget.take(self.client, 1 + size / SLOT_SIZE)
     }
 
     fn watch(&mut self, Awaited { id, keys, after }: &Awaited) -> Result<(), Error> {
@@ -259,9 +291,8 @@ impl WaitSet {
     }
 
     fn remove(&mut self, id: u64) {
-        if self.ranges.remove(&id).is_none() {
-            return;
-        }
+        let Some(slots) = self.ranges.remove(&id) else { return };
+        self.slot_count.fetch_sub(slots.count as u64, Ordering::Relaxed);
         self.sets.range_count.fetch_sub(1, Ordering::Relaxed);
         if !self.ready.remove(&id) {
             self.subscriber.remove(id.cast_signed());

@@ -83,7 +83,7 @@ impl LongPoll<'_> {
 
     async fn plan(&self) -> Result<Planned, Error> {
         let Self { service, running, .. } = *self;
-        let _place = service.long_polls.try_acquire().map_err(|_| FULL)?;
+        let _slot = service.long_polls.take(self.client, 1).ok_or(FULL)?;
         let hub = service.hub(running);
         let mut subscriber = Subscriber::of_call(Arc::clone(hub), self.client, self.sender);
         let selection = Selection { previous: self.previous, ..Selection::default() };
