@@ -9,6 +9,7 @@ use kv_client::api::{
     OperationResult, Transaction, Wanted,
 };
 use kv_client::{Client, CommitOutcome, Reason, WriteError};
+use raft_node::machine::HistoryLimits;
 use rpc_core::security::Security;
 
 use crate::cluster::{ALL, Cluster, address, key, on_cluster};
@@ -277,5 +278,15 @@ fn the_largest_transaction_takes_large_sums_and_applies_once() {
             client.increment("sum/0", 100).await.unwrap();
         }
         assert_eq!(lease_count(&client).await, 1);
+
+        // Without the history, the write is still committed, and no later value is taken for its sum.
+        for node in ALL {
+            cluster.server(node).limit_history(HistoryLimits { size_max: 1_000, age_ms_max: 1_000 });
+        }
+        cluster.clock.sleep(Duration::from_secs(30)).await;
+        let late = KvExtensionsClient::new(peer.remote(address(1))).increment_with(request).await.unwrap();
+        let results = CommitOutcome::from(late.answer.reply).committed().unwrap().branch.results;
+        assert_eq!(results[96..], vec![OperationResult::Compacted; 16]);
+        assert!(late.values.is_empty());
     });
 }
