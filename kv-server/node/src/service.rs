@@ -139,7 +139,7 @@ pub(crate) struct Service {
     /// machine.
     usage: OnceLock<fn() -> Option<Usage>>,
     pub(crate) index_limit: Arc<IndexLimit>,
-    lock_reserve: keys::limits::LockReserve,
+    lock_reserve: keys::lock_reserve::LockReserve,
     pub(crate) prefix_quotas: Arc<PrefixQuotas>,
     /// URL of the node's HTTP port. Not set if it has none.
     http_url: OnceLock<String>,
@@ -204,7 +204,7 @@ impl Service {
             wait_sets: Arc::default(),
             usage: OnceLock::new(),
             index_limit: Arc::default(),
-            lock_reserve: keys::limits::LockReserve::default(),
+            lock_reserve: keys::lock_reserve::LockReserve::default(),
             prefix_quotas: Arc::default(),
             http_url: OnceLock::new(),
             audit_log: OnceLock::new(),

@@ -2,78 +2,18 @@
 //!
 //! The node that admits a write decides by its applied state, so writes in flight can exceed a limit.
 
-use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, PoisonError};
-use std::time::Duration;
+use std::sync::Arc;
 
 use bytes::Bytes;
 use kv_client::api::KvError;
 use kv_client::terminal;
 use rpc_core::runtime::Instant;
 
-use super::growth::{Effect, Effects, Proposed};
-use crate::machine::row_key;
+use super::growth::{Effects, Proposed};
 use crate::replica::quotas::{PrefixQuota, QuotaUse};
 use crate::service::admit::access;
 use crate::service::admit::origin::WriteId;
 use crate::service::{Running, Service};
-
-/// Number of candidates of locks and elections that a node admits into a full index.
-const RESERVE_COUNT: usize = 4_096;
-/// Maximum size in bytes of the key and the value of such a candidate.
-const CANDIDATE_SIZE_MAX: u64 = 1_024;
-/// Time for which a candidate keeps its place without a key, because its write may be in flight.
-const FLIGHT_TIME: Duration = Duration::from_secs(5);
-/// Minimum time between two searches for free places.
-const SWEEP_PAUSE: Duration = Duration::from_secs(1);
-
-/// Reserve of a full index. It counts keys, not the size of the index, which overwrites and writes in flight also raise.
-#[derive(Default)]
-pub(crate) struct LockReserve(Mutex<Reserved>);
-
-#[derive(Default)]
-struct Reserved {
-    /// Times of admission, by the key of the row.
-    rows: BTreeMap<Bytes, Instant>,
-    swept: Option<Instant>,
-}
-
-impl LockReserve {
-    /// Gives a place to each new key of a write, if all of them are candidates and fit.
-    fn admit(&self, running: &Running, branches: &[Effects], now: Instant) -> bool {
-        let mut new = Vec::new();
-        for (key, effect) in branches.iter().flatten().filter(|(_, effect)| effect.before.is_none()) {
-            if !is_candidate(key, effect) {
-                return false;
-            }
-            new.push((row_key(key), now));
-        }
-
-        let mut reserved = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        let is_full = reserved.rows.len() + new.len() > RESERVE_COUNT;
-        if is_full && reserved.swept.is_none_or(|swept| now >= swept + SWEEP_PAUSE) {
-            reserved.swept = Some(now);
-            running.node.look(|rows, _| {
-                let newest = rows.span().newest;
-                reserved
-                    .rows
-                    .retain(|row, since| now < *since + FLIGHT_TIME || rows.version(row, newest).is_some());
-            });
-        }
-        if reserved.rows.len() + new.len() > RESERVE_COUNT {
-            return false;
-        }
-        reserved.rows.extend(new);
-        true
-    }
-}
-
-/// Returns whether a key is small and named after its own lease, as in [`kv_client::api::Candidates`].
-fn is_candidate(key: &[u8], effect: &Effect) -> bool {
-    effect.lease != 0
-        && effect.after.is_some_and(|size| size <= CANDIDATE_SIZE_MAX)
-        && key.ends_with(format!("/{:x}", effect.lease).as_bytes())
-}
 
 impl Service {
     /// Checks a write against the limit of the index and the quotas of prefixes.
