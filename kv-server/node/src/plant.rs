@@ -38,6 +38,14 @@ pub const COUNTER_BUGS: &[Bug] = &[BOUND_BEFORE_SUM];
 pub(crate) const BOUND_BEFORE_SUM: Bug =
     Bug::new("bound-before-sum", "the bounds of an increment are checked against the old value");
 
+/// Bugs of quotas.
+pub const QUOTA_BUGS: [Bug; 2] = [IN_FLIGHT_UNCOUNTED, QUOTA_BY_OLD_STATE];
+
+pub(crate) const IN_FLIGHT_UNCOUNTED: Bug =
+    Bug::new("in-flight-uncounted", "a quota ignores the writes in flight");
+pub(crate) const QUOTA_BY_OLD_STATE: Bug =
+    Bug::new("quota-by-old-state", "a node that is behind checks a quota against its own state");
+
 /// Returns the bugs of backups, standbys and data folders that only an operator's accidents reveal.
 pub fn accident_bugs() -> Vec<Bug> {
     [&kv_backup::plant::BUGS[..], &[SOURCE_TRUSTED, FENCE_RAISED_AGAIN, OLD_SITE_UNFENCED], &FOLDER_BUGS]

@@ -1,6 +1,7 @@
 //! This node's replica, as requests, backups and following use it: proposals, refusals, readiness and threads.
 //! It admits no request, and knows no door.
 
+pub(crate) mod in_flight;
 pub(crate) mod index_limit;
 pub(crate) mod proposal;
 pub(crate) mod quotas;

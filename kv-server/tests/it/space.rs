@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use futures_util::future::join_all;
 use kv_client::api::{
     Access, Attach, Caller, Condition, KeyRange, Operation, SpaceRequest, SpaceUse, Transaction,
 };
@@ -11,7 +12,7 @@ use kv_port::txn::{Op, Put, Txn};
 use kv_port::{Asker, Node};
 use kv_server::server::PrefixQuota;
 
-use crate::cluster::{ALL, Cluster, key, on_cluster, put};
+use crate::cluster::{ALL, Cluster, key, on_cluster, others, put};
 use crate::users;
 
 /// More keys than a node counts in one step.
@@ -196,5 +197,72 @@ fn a_full_index_takes_overwrites_and_locks_but_no_other_keys() {
 
         client.put("state", "22").await.committed().unwrap();
         Lock::new(&client, "job").acquire().await.unwrap().release().await.unwrap();
+    });
+}
+
+async fn count(client: &Client, prefix: &str) -> u64 {
+    client.space(SpaceRequest { prefix: key(prefix), limit: 1 }).await.unwrap().total.keys
+}
+
+#[test]
+fn a_burst_fills_each_kind_of_limit_and_no_more() {
+    type SetLimit = fn(&Cluster, u64);
+    // Each key has 100 bytes with its value.
+    let limits: [(SetLimit, _); 4] = [
+        (|cluster, _| set_quota(cluster, "a/", Some(40), None), 40..=40),
+        (|cluster, _| set_quota(cluster, "a/", None, Some(4_000)), 40..=40),
+        (|cluster, node| cluster.server(node).set_quota(4_000), 35..=40),
+        (|cluster, node| cluster.server(node).limit_index(8_000), 25..=50),
+    ];
+    for (set_limit, expected) in limits {
+        on_cluster(7, 3, async move |cluster: Cluster| {
+            let follower = others(cluster.leader(&ALL).await)[0];
+            let client = cluster.library();
+            client.increment("z", 1).await.unwrap();
+            set_limit(&cluster, follower);
+
+            let port = cluster.port(follower);
+            let value = "v".repeat(95);
+            let puts = (0..120).map(|n| port.write(Asker::port(), put(&format!("a/{n:03}"), &value)));
+            let committed = join_all(puts).await.iter().flatten().count() as u64;
+            assert!(expected.contains(&committed), "{committed} is not in {expected:?}");
+            assert_eq!(count(&client, "a/").await, committed);
+        });
+    }
+}
+
+#[test]
+fn a_node_that_is_behind_does_not_judge_a_quota_by_its_own_state() {
+    on_cluster(8, 3, async |cluster: Cluster| {
+        let (leader, session) = cluster.session_of_leader().await;
+        let follower = others(leader)[0];
+        set_quota(&cluster, "a/", Some(3), None);
+        session.write(follower, 1, put("a/1", "")).await;
+        cluster.set_sync_time(follower, Duration::from_secs(600));
+
+        for sequence in 2..12 {
+            let node = if sequence <= 3 { leader } else { follower };
+            let answer = session.attempt(node, sequence, put(&format!("a/{sequence}"), "")).await;
+            assert_eq!(answer.is_ok(), node == leader, "{answer:?}");
+        }
+    });
+}
+
+#[test]
+fn writes_whose_callers_have_gone_still_count() {
+    on_cluster(9, 3, async |cluster: Cluster| {
+        let (leader, session) = cluster.session_of_leader().await;
+        set_quota(&cluster, "a/", Some(2), None);
+        session.write(leader, 1, put("a/1", "")).await;
+        for node in ALL {
+            cluster.set_sync_time(node, Duration::from_millis(150));
+        }
+
+        for sequence in 2..12 {
+            let attempt = session.attempt(leader, sequence, put(&format!("a/{sequence}"), ""));
+            let _ = cluster.runtime(leader).timeout(Duration::from_millis(20), attempt).await;
+        }
+        session.write(leader, 12, put("last", "")).await;
+        assert_eq!(count(&cluster.library(), "a/").await, 2);
     });
 }

@@ -48,7 +48,7 @@ async fn write(call: Call, txn: Txn) -> Result<Performed, TxnError> {
 async fn write_once(call: &Call, txn: &Txn) -> Result<Performed, TxnError> {
     let service = call.service();
     let reader = reader(service.runtime(), &call.asker);
-    let reading = service.prepare_txn(txn);
+    let reading = service.pin_for_txn(txn);
     let write = call.begin_write();
     write.settle(|| service.write_txn(call.origin(), &write, txn, reading.as_ref(), &reader)).await?
 }

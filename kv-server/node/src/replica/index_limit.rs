@@ -1,29 +1,41 @@
 //! Limit of the memory for the index of the keys, which every node holds in memory.
 
-use std::sync::OnceLock;
+use std::sync::{Arc, OnceLock};
 
 use raft_node::Node;
 
+use super::in_flight::{InFlight, Usage};
 use crate::machine::KvMachine;
 
 /// Limit of one node. There is none until it is set.
 #[derive(Debug, Default)]
-pub(crate) struct IndexLimit(OnceLock<usize>);
+pub(crate) struct IndexLimit {
+    size_max: OnceLock<usize>,
+    pub(crate) in_flight: Arc<InFlight>,
+}
 
 impl IndexLimit {
     /// Sets the limit in bytes. Only the first call has an effect.
     pub(crate) fn set(&self, size_max: usize) {
-        let _ = self.0.set(size_max);
+        let _ = self.size_max.set(size_max);
     }
 
     pub(crate) fn size_max(&self) -> Option<usize> {
-        self.0.get().copied()
+        self.size_max.get().copied()
     }
 
     /// Returns the limit in bytes if the index of `node` is above it.
     pub(crate) fn exceeded(&self, node: &Node<KvMachine>) -> Option<usize> {
-        // Most writes need only the first comparison.
-        self.size_max().filter(|&max| node.index_size() > max && used(node, max) > max)
+        self.size_max().filter(|&max| used(node, max) > max)
+    }
+
+    /// Returns the use of the limit. While the index is at most half full, it is an upper bound, which is cheaper.
+    pub(crate) fn usage(&self, node: &Node<KvMachine>) -> Usage {
+        let included = self.in_flight.included();
+        let max = self.size_max().unwrap_or(usize::MAX);
+        let size = node.index_size();
+        let used = if size <= max / 2 { size } else { used(node, max) };
+        Usage { included, used: used as u64, max: max as u64 }
     }
 
     /// Returns the share of the limit that is used, if there is one.
@@ -45,5 +57,14 @@ fn used(node: &Node<KvMachine>, max: usize) -> usize {
     node.index_size().saturating_sub(exempt as usize)
 }
 
+/// Returns an upper bound of the bytes that a put adds to the index. Long keys count twice, and small values may stay in memory.
+pub(crate) fn size_of_put(key_size: u64, value_size: u64) -> u64 {
+    PUT_OVERHEAD_MAX + 2 * key_size + value_size.min(VALUE_SIZE_KEPT)
+}
+
+/// Memory in bytes for a row, its change in the history and its entry under a lease, rounded up.
+const PUT_OVERHEAD_MAX: u64 = 256;
+/// Size in bytes of the largest value that the index keeps.
+const VALUE_SIZE_KEPT: u64 = 4_096;
 /// Bytes of the limit for each byte of room that deleted keys have beyond it.
 const LIMIT_PER_DELETED: usize = 16;

@@ -1,10 +1,13 @@
 //! Quotas by prefix, and their use at this replica. They are settings of the node, not a part of the state.
 
 use std::sync::{Arc, Mutex, OnceLock, PoisonError};
+use std::time::Duration;
 
 use bytes::Bytes;
 use raft_node::Node;
+use rpc_core::runtime::Instant;
 
+use super::in_flight::InFlight;
 use crate::machine::{KvMachine, keys, row_key};
 
 /// Limits of the existing keys that begin with a prefix.
@@ -37,10 +40,34 @@ impl QuotaUse {
     }
 }
 
+/// Quota that a node enforces.
+pub(crate) struct ActiveQuota {
+    pub(crate) quota: PrefixQuota,
+    pub(crate) keys_in_flight: Arc<InFlight>,
+    pub(crate) bytes_in_flight: Arc<InFlight>,
+    warned_at: Mutex<Option<Instant>>,
+}
+
+impl ActiveQuota {
+    /// Returns whether a refusal should be logged now, and notes that it is.
+    pub(crate) fn take_warning(&self, now: Instant) -> bool {
+        let mut warned_at = self.warned_at.lock().unwrap_or_else(PoisonError::into_inner);
+        let is_due = warned_at.is_none_or(|at| now >= at + WARNING_PAUSE);
+        if is_due {
+            *warned_at = Some(now);
+        }
+        is_due
+    }
+}
+
+/// Minimum time between two warnings about one quota.
+const WARNING_PAUSE: Duration = Duration::from_secs(60);
+
 /// Quotas of one node.
 #[derive(Default)]
 pub(crate) struct PrefixQuotas {
-    all: Mutex<Arc<[PrefixQuota]>>,
+    /// Ascending by prefix.
+    all: Mutex<Arc<[ActiveQuota]>>,
     /// Set with the first quota. Until then, a write takes no lock here.
     used: OnceLock<()>,
     /// Lets one step of counting run between two rounds of the other tasks, however many writes wait.
@@ -49,9 +76,22 @@ pub(crate) struct PrefixQuotas {
 
 impl PrefixQuotas {
     /// Replaces the quotas. Returns true if these are the first since the start.
-    pub(crate) fn replace(&self, quotas: Vec<PrefixQuota>) -> bool {
+    pub(crate) fn replace(&self, mut quotas: Vec<PrefixQuota>) -> bool {
         let has_any = !quotas.is_empty();
-        *self.all.lock().unwrap_or_else(PoisonError::into_inner) = quotas.into();
+        quotas.sort_by(|a, b| a.prefix.cmp(&b.prefix));
+
+        let mut all = self.all.lock().unwrap_or_else(PoisonError::into_inner);
+        let activate = |quota: PrefixQuota| {
+            // The writes in flight count against the new limits too.
+            let old = all.iter().find(|old| old.quota.prefix == quota.prefix);
+            ActiveQuota {
+                quota,
+                keys_in_flight: old.map(|old| Arc::clone(&old.keys_in_flight)).unwrap_or_default(),
+                bytes_in_flight: old.map(|old| Arc::clone(&old.bytes_in_flight)).unwrap_or_default(),
+                warned_at: Mutex::new(None),
+            }
+        };
+        *all = quotas.into_iter().map(activate).collect();
         has_any && self.used.set(()).is_ok()
     }
 
@@ -59,7 +99,7 @@ impl PrefixQuotas {
         self.used.get().is_some()
     }
 
-    pub(crate) fn all(&self) -> Arc<[PrefixQuota]> {
+    pub(crate) fn all(&self) -> Arc<[ActiveQuota]> {
         self.all.lock().unwrap_or_else(PoisonError::into_inner).clone()
     }
 
@@ -78,10 +118,10 @@ impl PrefixQuotas {
     /// Makes the node keep the totals of exactly the present prefixes.
     pub(crate) async fn count_all(&self, node: &Node<KvMachine>) {
         let quotas = self.all();
-        let prefixes: Vec<Bytes> = quotas.iter().map(|quota| row_key(&quota.prefix)).collect();
+        let prefixes: Vec<Bytes> = quotas.iter().map(|active| row_key(&active.quota.prefix)).collect();
         node.retain_totals(&prefixes);
-        for quota in quotas.iter() {
-            self.count(node, quota).await;
+        for active in quotas.iter() {
+            self.count(node, &active.quota).await;
         }
     }
 }

@@ -36,6 +36,6 @@ impl Server {
     #[doc(hidden)]
     pub fn quota_uses(&self) -> Vec<QuotaUse> {
         let quotas = self.service.prefix_quotas.all();
-        quotas.iter().filter_map(|quota| QuotaUse::of(&self.node, quota)).collect()
+        quotas.iter().filter_map(|active| QuotaUse::of(&self.node, &active.quota)).collect()
     }
 }

@@ -8,6 +8,7 @@ mod limits;
 pub(super) mod lock_reserve;
 pub(super) mod owners;
 mod past;
+pub(super) mod prepare;
 pub(crate) mod read;
 pub(super) mod results;
 mod sessions;

@@ -1,18 +1,21 @@
 //! Alarms for clients of etcd. Those for a full disk or memory describe the present, and end with their reason. Those of
 //! an operator and of the quota are [stored](crate::machine::alarms).
 
-use std::sync::OnceLock;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use kv_client::api::KvError;
 use kv_port::Error;
 use kv_port::alarm::{Alarm, Raised};
+use raft_node::Node;
 use rpc_core::runtime::Instant;
 
+use crate::machine::KvMachine;
 use crate::machine::alarms::{self, Change, Kind};
 use crate::machine::levels::LEVEL_ALARMS;
 use crate::machine::transaction::{Rejection, TransactionAnswer, TransactionCommand};
+use crate::replica::in_flight::{Charge, InFlight, Usage};
 use crate::replica::proposal;
 use crate::service::admit::access;
 use crate::service::admit::operation::Operation;
@@ -26,6 +29,7 @@ pub(crate) struct Quota {
     /// Copy of [`alarms::Alarms::has_fitted`], once that is true.
     has_fitted: AtomicBool,
     has_warned: AtomicBool,
+    pub(crate) in_flight: Arc<InFlight>,
 }
 
 impl Quota {
@@ -35,6 +39,69 @@ impl Quota {
 
     pub(crate) fn size_max(&self) -> Option<u64> {
         self.size_max.get().copied()
+    }
+
+    /// Returns whether there is a quota, and the cluster's format has its alarm.
+    pub(crate) fn applies(&self, node: &Node<KvMachine>) -> bool {
+        self.size_max().is_some() && node.level() >= LEVEL_ALARMS
+    }
+
+    pub(crate) fn usage(&self, node: &Node<KvMachine>) -> Usage {
+        let included = self.in_flight.included();
+        Usage { included, used: node.content_size(), max: self.size_max().unwrap_or(u64::MAX) }
+    }
+
+    /// Charges a write of `size` bytes, if the quota is [armed](Self::arm) and surely has room.
+    pub(crate) fn charge(&self, node: &Node<KvMachine>, size: u64) -> Option<Charge> {
+        if !self.has_fitted.load(Ordering::Relaxed) {
+            return None;
+        }
+        self.in_flight.charge(size, self.usage(node))
+    }
+
+    /// Returns whether the quota counts. It does once the store has been below it, which this records in the log.
+    pub(crate) async fn arm(&self, running: &Running, deadline: Instant) -> Result<bool, KvError> {
+        let node = &running.node;
+        if !self.applies(node) {
+            return Ok(false);
+        }
+        if self.has_fitted.load(Ordering::Relaxed) {
+            return Ok(true);
+        }
+
+        let stored = node
+            .look(|rows, _| alarms::read(rows))
+            .map_err(|error| KvError::Disk { reason: error.to_string() })?;
+        let Usage { used: content_size, max: size_max, .. } = self.usage(node);
+        if !stored.has_fitted && content_size > size_max {
+            if !self.has_warned.swap(true, Ordering::Relaxed) {
+                tracing::warn!(
+                    content_size,
+                    size_max,
+                    "the store is above its quota, which counts only once it has been below"
+                );
+            }
+            return Ok(false);
+        }
+        // A failure of this entry is not reported to the client. The next write submits it again.
+        if stored.has_fitted || submit(running, Change::Fit, deadline).await.is_ok() {
+            self.has_fitted.store(true, Ordering::Relaxed);
+        }
+        Ok(true)
+    }
+
+    /// Raises the alarm NOSPACE, and returns its error. If that fails, the next refused write tries again.
+    pub(crate) async fn raise_alarm(&self, running: &Running, deadline: Instant) -> KvError {
+        let node = &running.node;
+        if !node.look(|rows, _| alarms::is_raised(rows, Kind::NoSpace)) {
+            let member = node.member_id(node.status().id);
+            if submit(running, Change::Raise(member, Kind::NoSpace), deadline).await == Ok(true) {
+                let Usage { used: content_size, max: size_max, .. } = self.usage(node);
+                tracing::warn!(content_size, size_max, "{}", Alarm::NoSpace.sentence());
+                let _ = access::catch_up(node, deadline).await;
+            }
+        }
+        Alarm::NoSpace.error()
     }
 }
 
@@ -81,66 +148,6 @@ impl Service {
             Ok::<_, Error>(has_changed)
         };
         admitted.serve(work).await
-    }
-
-    /// Checks that etcd's quota has room for a write of `size` bytes, unless it only removes keys.
-    pub(crate) async fn check_room(
-        &self,
-        running: &Running,
-        size: Option<usize>,
-        deadline: Instant,
-    ) -> Result<(), KvError> {
-        let (Some(&size_max), Some(size)) = (self.quota.size_max.get(), size) else { return Ok(()) };
-        let fits = running.node.content_size() + size as u64 <= size_max;
-        if fits && self.quota.has_fitted.load(Ordering::Relaxed) || running.node.level() < LEVEL_ALARMS {
-            return Ok(());
-        }
-        // Boxed so that the frequent requests are small.
-        Box::pin(self.enforce_quota(running, size as u64, size_max, deadline)).await
-    }
-
-    async fn enforce_quota(
-        &self,
-        running: &Running,
-        size: u64,
-        size_max: u64,
-        deadline: Instant,
-    ) -> Result<(), KvError> {
-        let node = &running.node;
-        let stored = node
-            .look(|rows, _| alarms::read(rows))
-            .map_err(|error| KvError::Disk { reason: error.to_string() })?;
-        let content_size = node.content_size();
-        if !stored.has_fitted && content_size > size_max {
-            if !self.quota.has_warned.swap(true, Ordering::Relaxed) {
-                tracing::warn!(
-                    content_size,
-                    size_max,
-                    "the store is above its quota, which counts only once it has been below"
-                );
-            }
-            return Ok(());
-        }
-        // A failure of these entries is not reported to the client. The next write submits them again.
-        if stored.has_fitted || submit(running, Change::Fit, deadline).await.is_ok() {
-            self.quota.has_fitted.store(true, Ordering::Relaxed);
-        }
-        if content_size + size <= size_max {
-            return Ok(());
-        }
-        // This node may not have applied the deletes that have made room.
-        access::catch_up(node, deadline).await?;
-        if node.content_size() + size <= size_max {
-            return Ok(());
-        }
-        if !node.look(|rows, _| alarms::is_raised(rows, Kind::NoSpace)) {
-            let member = node.member_id(node.status().id);
-            if submit(running, Change::Raise(member, Kind::NoSpace), deadline).await == Ok(true) {
-                tracing::warn!(content_size, size_max, "{}", Alarm::NoSpace.sentence());
-                let _ = access::catch_up(node, deadline).await;
-            }
-        }
-        Err(Alarm::NoSpace.error())
     }
 }
 

@@ -7,6 +7,7 @@ use raft_node::command::Record;
 use raft_node::machine::VersionsRead;
 use raft_node::outcome::{Consistency, Read};
 
+use super::prepare::{ANY_LEVEL, Proposed};
 use crate::machine::compaction;
 use crate::machine::levels::LEVEL_DECIDED;
 use crate::machine::levels::LEVEL_LARGE;
@@ -54,7 +55,7 @@ impl Service {
         let (running, deadline) = (admitted.running, admitted.deadline);
         let sender = admitted.access.login.clone();
         let work = async {
-            running.check_cluster(id.cluster)?;
+            self.prepare(running, id, ANY_LEVEL, Proposed::NoKeys, deadline).await?;
             let command = TransactionCommand::Compact(revision);
             let attempt = proposal::Attempt::new(id, &command)?;
             let record = proposal::commit(&running.node, attempt, command, &sender, deadline).await?;

@@ -11,16 +11,20 @@ use kv_port::txn::{Op, Put, Txn};
 use raft_node::machine::VersionsRead;
 
 use crate::machine::keys::{self, PLAIN_SIZE_FULL};
+use crate::machine::transaction::frees_space;
 
 /// Maximum number of deleted keys that are set off against the puts of their branch.
 const DELETED_MAX: usize = 1_024;
 
 /// Write that is about to be proposed.
 #[derive(Clone, Copy)]
-pub(super) enum Proposed<'a> {
+pub(crate) enum Proposed<'a> {
     Keys(&'a WriteOp),
-    Native(&'a Transaction, &'a Increments),
+    /// Its increments are spelled out as puts.
+    Native(&'a Transaction),
     Etcd(&'a Txn),
+    /// Change of users, or a compaction. No limit of space applies.
+    NoKeys,
 }
 
 /// Effect on one key. The sizes are those of the key and its value in bytes; `None` if it does not exist.
@@ -35,39 +39,105 @@ pub(super) struct Effect {
 /// Effects of one branch, by key.
 pub(super) type Effects = BTreeMap<Bytes, Effect>;
 
-impl Proposed<'_> {
-    /// Returns the effects of both branches on the present state. A branch without puts has none.
-    pub(super) fn effects(self, rows: &dyn VersionsRead) -> io::Result<[Effects; 2]> {
-        let mut then = Steps::default();
-        let mut otherwise = Steps::default();
+impl<'a> Proposed<'a> {
+    /// Returns the size in bytes that etcd's quota counts, or `None` if the write only frees space.
+    pub(super) fn size(self) -> Option<usize> {
         match self {
             Self::Keys(WriteOp::Put { key, value } | WriteOp::Cas { key, value, .. }) => {
-                then.put(key, value.len(), 0, Frees::Surely)
+                Some(key.len() + value.len())
             }
-            Self::Keys(WriteOp::Delete { .. }) => {}
+            Self::Keys(WriteOp::Delete { .. }) | Self::NoKeys => None,
             Self::Keys(WriteOp::Txn(txn)) => {
+                txn.changes.iter().any(|(_, value)| value.is_some()).then(|| txn.size())
+            }
+            Self::Native(transaction) => (!frees_space(transaction)).then(|| transaction.size()),
+            Self::Etcd(txn) => (!txn.frees_space()).then(|| txn.size()),
+        }
+    }
+
+    /// Calls `each` with the key and the size of the value of every put, in all branches.
+    pub(super) fn each_put(self, mut each: impl FnMut(&Bytes, usize)) {
+        let mut visit = |step: Step<'_>| {
+            if let Step::Put(put) = step {
+                each(put.key, put.value_size);
+            }
+        };
+        self.walk(Branch::Then, &mut visit);
+        self.walk(Branch::Otherwise, &mut visit);
+    }
+
+    /// Returns the effects of both branches on the present state. A branch without puts has none.
+    pub(super) fn effects(self, rows: &dyn VersionsRead) -> io::Result<[Effects; 2]> {
+        Ok([self.effects_of(Branch::Then, rows)?, self.effects_of(Branch::Otherwise, rows)?])
+    }
+
+    fn effects_of(self, branch: Branch, rows: &dyn VersionsRead) -> io::Result<Effects> {
+        let mut puts = Vec::new();
+        let mut deletes = Vec::new();
+        self.walk(branch, &mut |step| match step {
+            Step::Put(put) => puts.push(put),
+            Step::DeleteKey(key) => deletes.push(KeyRange::of_key(key.clone())),
+            Step::DeleteRange(keys) => deletes.push(keys.clone()),
+        });
+
+        let mut effects = Effects::new();
+        if puts.is_empty() {
+            return Ok(effects);
+        }
+        let revision = rows.span().newest;
+        let size = |found: &keys::Found| found.key.len() as u64 + u64::from(found.version.size);
+
+        let mut left = DELETED_MAX;
+        for KeyRange { from, to } in deletes {
+            let (deleted, _) = keys::range(rows, &from, to.as_deref(), revision, left, PLAIN_SIZE_FULL)?;
+            left -= deleted.len();
+            for found in deleted {
+                let before = Some(size(&found));
+                effects.insert(found.key, Effect { before, ..Effect::default() });
+            }
+        }
+
+        for PutStep { key, value_size, lease, frees } in puts {
+            let before = keys::find(rows, key, revision)?.as_ref().map(size);
+            let mut after = Some((key.len() + value_size) as u64);
+            if frees == Frees::Perhaps {
+                after = after.max(before);
+            }
+            // Of several steps for one key, the largest counts.
+            let effect = effects.entry(key.clone()).or_default();
+            *effect = Effect { before, after: after.max(effect.after), lease };
+        }
+        Ok(effects)
+    }
+
+    fn walk(self, branch: Branch, each: &mut impl FnMut(Step<'a>)) {
+        match (self, branch) {
+            (Self::NoKeys, _) | (Self::Keys(_), Branch::Otherwise) => {}
+            (Self::Keys(WriteOp::Put { key, value } | WriteOp::Cas { key, value, .. }), Branch::Then) => {
+                each(Step::put(key, value, 0, Frees::Surely));
+            }
+            (Self::Keys(WriteOp::Delete { key }), Branch::Then) => each(Step::DeleteKey(key)),
+            (Self::Keys(WriteOp::Txn(txn)), Branch::Then) => {
                 for (key, value) in &txn.changes {
                     match value {
-                        Some(value) => then.put(key, value.len(), 0, Frees::Surely),
-                        None => then.deletes.push(KeyRange::of_key(key.clone())),
+                        Some(value) => each(Step::put(key, value, 0, Frees::Surely)),
+                        None => each(Step::DeleteKey(key)),
                     }
                 }
             }
-            Self::Native(transaction, increments) => {
-                then.add_native(&transaction.then, Frees::Surely);
-                otherwise.add_native(transaction.otherwise.as_deref().unwrap_or_default(), Frees::Surely);
-                // The sum is about as long as the longer of its terms. Reading the value might need the disk.
-                for (key, by) in &increments.pairs() {
-                    then.put(key, by.to_string().len(), 0, Frees::Perhaps);
-                }
+            (Self::Native(transaction), Branch::Then) => walk_native(&transaction.then, Frees::Surely, each),
+            (Self::Native(transaction), Branch::Otherwise) => {
+                walk_native(transaction.otherwise.as_deref().unwrap_or_default(), Frees::Surely, each);
             }
-            Self::Etcd(txn) => {
-                then.add_etcd(&txn.success, Frees::Surely);
-                otherwise.add_etcd(&txn.failure, Frees::Surely);
-            }
+            (Self::Etcd(txn), _) => walk_etcd(txn.branch(branch == Branch::Then), Frees::Surely, each),
         }
-        Ok([then.effects(rows)?, otherwise.effects(rows)?])
     }
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Branch {
+    Then,
+    Otherwise,
 }
 
 /// Certainty that a step frees the old value of its key when its branch is performed.
@@ -77,87 +147,62 @@ enum Frees {
     Perhaps,
 }
 
-struct PutStep {
-    key: Bytes,
+/// Put that a branch may make, or delete that it surely makes.
+enum Step<'a> {
+    Put(PutStep<'a>),
+    DeleteKey(&'a Bytes),
+    DeleteRange(&'a KeyRange),
+}
+
+struct PutStep<'a> {
+    key: &'a Bytes,
     value_size: usize,
     lease: u64,
     frees: Frees,
 }
 
-/// Puts and deletes of one branch.
-#[derive(Default)]
-struct Steps {
-    puts: Vec<PutStep>,
-    deletes: Vec<KeyRange>,
+impl<'a> Step<'a> {
+    fn put(key: &'a Bytes, value: &Bytes, lease: u64, frees: Frees) -> Self {
+        Self::Put(PutStep { key, value_size: value.len(), lease, frees })
+    }
 }
 
-impl Steps {
-    fn put(&mut self, key: &Bytes, value_size: usize, lease: u64, frees: Frees) {
-        self.puts.push(PutStep { key: key.clone(), value_size, lease, frees });
-    }
-
-    fn add_native(&mut self, operations: &[Operation], frees: Frees) {
-        for operation in operations {
-            match operation {
-                Operation::Put { key, value, lease: Attach::To(lease) } => {
-                    self.put(key, value.len(), *lease, frees)
-                }
-                Operation::Put { key, value, .. } => self.put(key, value.len(), 0, frees),
-                Operation::Delete { keys } if frees == Frees::Surely => self.deletes.push(keys.clone()),
-                Operation::Nested(nested) => {
-                    self.add_native(&nested.then, Frees::Perhaps);
-                    self.add_native(nested.otherwise.as_deref().unwrap_or_default(), Frees::Perhaps);
-                }
-                Operation::Delete { .. } | Operation::Get { .. } | Operation::Revoke { .. } => {}
+fn walk_native<'a>(operations: &'a [Operation], frees: Frees, each: &mut impl FnMut(Step<'a>)) {
+    for operation in operations {
+        match operation {
+            Operation::Put { key, value, lease: Attach::To(lease) } => {
+                each(Step::put(key, value, *lease, frees))
             }
-        }
-    }
-
-    fn add_etcd(&mut self, ops: &[Op], frees: Frees) {
-        for op in ops {
-            match op {
-                Op::Put(Put { key, value: Some(value), lease, .. }) => {
-                    self.put(key, value.len(), lease.unwrap_or(0), frees)
-                }
-                Op::Delete(delete) if frees == Frees::Surely => self.deletes.push(delete.keys.clone()),
-                Op::Txn(nested) => {
-                    self.add_etcd(&nested.success, Frees::Perhaps);
-                    self.add_etcd(&nested.failure, Frees::Perhaps);
-                }
-                // A put without a value keeps that of an existing key.
-                Op::Put(_) | Op::Delete(_) | Op::Range(_) => {}
+            // This may be an increment, whose sum is about as long as the longer of its terms.
+            Operation::Put { key, value, lease: Attach::Keep }
+                if value.len() <= Increments::TEXT_SIZE_MAX =>
+            {
+                each(Step::put(key, value, 0, Frees::Perhaps));
             }
+            Operation::Put { key, value, .. } => each(Step::put(key, value, 0, frees)),
+            Operation::Delete { keys } if frees == Frees::Surely => each(Step::DeleteRange(keys)),
+            Operation::Nested(nested) => {
+                walk_native(&nested.then, Frees::Perhaps, each);
+                walk_native(nested.otherwise.as_deref().unwrap_or_default(), Frees::Perhaps, each);
+            }
+            Operation::Delete { .. } | Operation::Get { .. } | Operation::Revoke { .. } => {}
         }
     }
+}
 
-    fn effects(self, rows: &dyn VersionsRead) -> io::Result<Effects> {
-        let mut effects = Effects::new();
-        if self.puts.is_empty() {
-            return Ok(effects);
-        }
-        let revision = rows.span().newest;
-        let size = |found: &keys::Found| found.key.len() as u64 + u64::from(found.version.size);
-
-        let mut left = DELETED_MAX;
-        for KeyRange { from, to } in self.deletes {
-            let (deleted, _) = keys::range(rows, &from, to.as_deref(), revision, left, PLAIN_SIZE_FULL)?;
-            left -= deleted.len();
-            for found in deleted {
-                let before = Some(size(&found));
-                effects.insert(found.key, Effect { before, ..Effect::default() });
+fn walk_etcd<'a>(ops: &'a [Op], frees: Frees, each: &mut impl FnMut(Step<'a>)) {
+    for op in ops {
+        match op {
+            Op::Put(Put { key, value: Some(value), lease, .. }) => {
+                each(Step::put(key, value, lease.unwrap_or(0), frees))
             }
-        }
-
-        for PutStep { key, value_size, lease, frees } in self.puts {
-            let before = keys::find(rows, &key, revision)?.as_ref().map(size);
-            let mut after = Some((key.len() + value_size) as u64);
-            if frees == Frees::Perhaps {
-                after = after.max(before);
+            Op::Delete(delete) if frees == Frees::Surely => each(Step::DeleteRange(&delete.keys)),
+            Op::Txn(nested) => {
+                walk_etcd(&nested.success, Frees::Perhaps, each);
+                walk_etcd(&nested.failure, Frees::Perhaps, each);
             }
-            // Of several steps for one key, the largest counts.
-            let effect = effects.entry(key).or_default();
-            *effect = Effect { before, after: after.max(effect.after), lease };
+            // A put without a value keeps that of an existing key.
+            Op::Put(_) | Op::Delete(_) | Op::Range(_) => {}
         }
-        Ok(effects)
     }
 }

@@ -1,6 +1,4 @@
-//! Refuses writes that would grow a full index or a prefix beyond its quota.
-//!
-//! The node that admits a write decides by its applied state, so writes in flight can exceed a limit.
+//! Limits of space, and what a write asks of each: quotas by prefix, etcd's quota, and the memory for the index.
 
 use std::sync::Arc;
 
@@ -10,80 +8,182 @@ use kv_client::terminal;
 use rpc_core::runtime::Instant;
 
 use super::growth::{Effects, Proposed};
-use crate::replica::quotas::{PrefixQuota, QuotaUse};
-use crate::service::admit::access;
-use crate::service::admit::origin::WriteId;
+use crate::replica::in_flight::{InFlight, Usage};
+use crate::replica::index_limit;
+use crate::replica::quotas::{ActiveQuota, PrefixQuota, QuotaUse};
 use crate::service::{Running, Service};
 
-impl Service {
-    /// Checks a write against the limit of the index and the quotas of prefixes.
-    pub(super) async fn check_growth(
-        &self,
-        running: &Running,
-        id: WriteId,
-        write: Proposed<'_>,
-        deadline: Instant,
-    ) -> Result<(), KvError> {
-        if !self.prefix_quotas.is_used() && self.index_limit.exceeded(&running.node).is_none() {
-            return Ok(());
-        }
-        // Boxed so that the frequent requests are small.
-        Box::pin(self.enforce_limits(running, id, write, deadline)).await
-    }
+/// One limit of this node.
+#[derive(Clone, Copy)]
+pub(super) enum Limit<'a> {
+    Prefix {
+        active: &'a ActiveQuota,
+        unit: Unit,
+        max: u64,
+    },
+    /// etcd's quota of all keys and values.
+    Store,
+    Index,
+}
 
-    async fn enforce_limits(
-        &self,
-        running: &Running,
-        id: WriteId,
-        write: Proposed<'_>,
-        deadline: Instant,
-    ) -> Result<(), KvError> {
-        if self.check_limits(running, write).await.is_ok() {
-            return Ok(());
-        }
-        // This node may not have applied the deletes that have made room, or an earlier attempt of this write.
-        access::catch_up(&running.node, deadline).await?;
-        let checked = self.check_limits(running, write).await;
+#[derive(Clone, Copy)]
+pub(super) enum Unit {
+    Keys,
+    Bytes,
+}
 
-        // The log answers a retry with the recorded outcome. If an earlier attempt is still in flight, the refusal holds
-        // only for this one, and the sender's `Doubt` keeps the outcome open.
-        if checked.is_err() && running.node.has_outcome(id.session, id.sequence) {
-            return Ok(());
-        }
-        checked
-    }
+/// Claim of a write on one limit.
+#[derive(Clone, Copy, Default)]
+pub(super) struct Demand {
+    /// Room that must be free. `None` if the write passes even above the limit.
+    pub(super) needed: Option<u64>,
+    /// Amount that the write may add. Its deletes are not set off, because another write may get to those keys first.
+    pub(super) charge: u64,
+}
 
-    async fn check_limits(&self, running: &Running, write: Proposed<'_>) -> Result<(), KvError> {
-        let node = &running.node;
-        let branches = node
-            .look(|rows, _| write.effects(rows))
-            .map_err(|error| KvError::Disk { reason: error.to_string() })?;
-
-        let quotas = self.prefix_quotas.all();
-        for quota in quotas.iter() {
-            for effects in &branches {
-                let growth = Growth::below(&quota.prefix, effects);
-                if growth.keys > 0 || growth.bytes > 0 {
-                    growth.check(&self.quota_use(running, quota).await?)?;
-                }
+impl<'a> Limit<'a> {
+    /// Returns the limits of the prefixes below which a write puts keys.
+    pub(super) fn of_prefixes(quotas: &'a [ActiveQuota], write: Proposed<'_>) -> Vec<Self> {
+        let mut limits = Vec::new();
+        for active in quotas {
+            let quota = &active.quota;
+            let mut is_concerned = false;
+            write.each_put(|key, _| is_concerned |= key.starts_with(&quota.prefix));
+            if is_concerned {
+                limits.extend(quota.keys_max.map(|max| Self::Prefix { active, unit: Unit::Keys, max }));
+                limits.extend(quota.bytes_max.map(|max| Self::Prefix { active, unit: Unit::Bytes, max }));
             }
         }
-
-        if let Some(max) = self.index_limit.exceeded(node)
-            && !self.lock_reserve.admit(running, &branches, self.runtime.now())
-        {
-            let reason = format!(
-                "the keys take more than the {} MiB of memory that this node has for them: remove some \
-                 (see `kv-client du`), or start the nodes with more --memory",
-                max >> 20
-            );
-            return Err(KvError::Denied { reason });
-        }
-        Ok(())
+        limits
     }
 
+    pub(super) fn in_flight(self, service: &'a Service) -> &'a Arc<InFlight> {
+        match self {
+            Self::Prefix { active, unit: Unit::Keys, .. } => &active.keys_in_flight,
+            Self::Prefix { active, unit: Unit::Bytes, .. } => &active.bytes_in_flight,
+            Self::Store => &service.quota.in_flight,
+            Self::Index => &service.index_limit.in_flight,
+        }
+    }
+
+    pub(super) async fn usage(self, service: &Service, running: &Running) -> Result<Usage, KvError> {
+        match self {
+            Self::Prefix { active, unit, max } => {
+                let included = self.in_flight(service).included();
+                let counted = service.quota_use(running, &active.quota).await?;
+                let used = match unit {
+                    Unit::Keys => counted.keys,
+                    Unit::Bytes => counted.bytes,
+                };
+                Ok(Usage { included, used, max })
+            }
+            Self::Store => Ok(service.quota.usage(&running.node)),
+            Self::Index => Ok(service.index_limit.usage(&running.node)),
+        }
+    }
+
+    /// Returns the demand of a write whose branches have these effects. The log chooses the branch, so the larger one counts.
+    pub(super) fn demand(self, write: Proposed<'_>, branches: &[Effects; 2]) -> Demand {
+        let [then, otherwise] = branches.each_ref().map(|effects| match self {
+            Self::Prefix { active, unit, .. } => Demand::on_prefix(&active.quota.prefix, unit, effects),
+            Self::Store => Demand::on_store(write),
+            Self::Index => Demand::on_index(effects),
+        });
+        Demand { needed: then.needed.max(otherwise.needed), charge: then.charge.max(otherwise.charge) }
+    }
+
+    /// Returns the error for a write that does not fit, and tells the operator.
+    pub(super) async fn refuse(
+        self,
+        service: &Service,
+        running: &Running,
+        usage: Usage,
+        deadline: Instant,
+    ) -> KvError {
+        let reason = match self {
+            Self::Prefix { active, unit, max } => {
+                let prefix = terminal::line(&active.quota.prefix);
+                let unit = unit.name();
+                if active.take_warning(service.runtime.now()) {
+                    tracing::warn!(%prefix, used = usage.used, max, unit, "a quota refuses writes");
+                }
+                // The present use is left out, because the client may not be allowed to read the prefix.
+                format!(
+                    "the prefix \"{prefix}\" would exceed its quota of {max} {unit}: delete keys, or raise the quota"
+                )
+            }
+            Self::Store => return service.quota.raise_alarm(running, deadline).await,
+            Self::Index => format!(
+                "the keys take more than the {} MiB of memory that this node has for them: remove some \
+                 (see `kv-client du`), or start the nodes with more --memory",
+                usage.max >> 20
+            ),
+        };
+        KvError::Denied { reason }
+    }
+}
+
+impl Unit {
+    fn name(self) -> &'static str {
+        match self {
+            Self::Keys => "keys",
+            Self::Bytes => "bytes",
+        }
+    }
+
+    /// Returns the amount of a key that has this size with its value, or does not exist.
+    fn amount(self, size: Option<u64>) -> u64 {
+        match self {
+            Self::Keys => u64::from(size.is_some()),
+            Self::Bytes => size.unwrap_or(0),
+        }
+    }
+}
+
+impl Demand {
+    fn on_prefix(prefix: &Bytes, unit: Unit, effects: &Effects) -> Self {
+        let mut added = 0;
+        let mut freed = 0;
+        for (_, effect) in effects.range::<Bytes, _>(prefix..).take_while(|(key, _)| key.starts_with(prefix))
+        {
+            let before = unit.amount(effect.before);
+            let after = unit.amount(effect.after);
+            added += after.saturating_sub(before);
+            freed += before.saturating_sub(after);
+        }
+        Self { needed: (added > freed).then(|| added - freed), charge: added }
+    }
+
+    /// As in etcd, an overwrite needs room for its whole size.
+    fn on_store(write: Proposed<'_>) -> Self {
+        let size = write.size().map(|size| size as u64);
+        Self { needed: size, charge: size.unwrap_or(0) }
+    }
+
+    /// The charge is only an estimate, so new keys pass until the index is really above its limit. The status then says so.
+    fn on_index(effects: &Effects) -> Self {
+        let mut charge = 0;
+        for (key, effect) in effects {
+            if let (None, Some(size)) = (effect.before, effect.after) {
+                let key_size = key.len() as u64;
+                charge += index_limit::size_of_put(key_size, size - key_size);
+            }
+        }
+        Self { needed: (charge > 0).then_some(0), charge }
+    }
+
+    pub(super) fn exceeds(self, usage: Usage) -> bool {
+        self.needed.is_some_and(|needed| usage.used + needed > usage.max)
+    }
+}
+
+impl Service {
     /// Returns the use of a quota. A worker counts a new prefix, because this may be the thread of consensus.
-    async fn quota_use(&self, running: &Running, quota: &PrefixQuota) -> Result<QuotaUse, KvError> {
+    pub(super) async fn quota_use(
+        &self,
+        running: &Running,
+        quota: &PrefixQuota,
+    ) -> Result<QuotaUse, KvError> {
         if let Some(used) = QuotaUse::of(&running.node, quota) {
             return Ok(used);
         }
@@ -92,43 +192,5 @@ impl Service {
         let node = running.node.clone();
         let quota = quota.clone();
         self.aside(async move { Ok(quotas.count(&node, &quota).await) }).await
-    }
-}
-
-/// Net growth of a prefix; 0 for a measure that shrinks.
-struct Growth {
-    keys: u64,
-    bytes: u64,
-}
-
-impl Growth {
-    fn below(prefix: &Bytes, effects: &Effects) -> Self {
-        let mut keys = 0_i64;
-        let mut bytes = 0_i64;
-        for (_, effect) in effects.range::<Bytes, _>(prefix..).take_while(|(key, _)| key.starts_with(prefix))
-        {
-            keys += i64::from(effect.after.is_some()) - i64::from(effect.before.is_some());
-            bytes += effect.after.unwrap_or(0) as i64 - effect.before.unwrap_or(0) as i64;
-        }
-        Self { keys: keys.max(0) as u64, bytes: bytes.max(0) as u64 }
-    }
-
-    /// Checks that the growth fits. The error omits the present use, because the client may not be allowed to read the prefix.
-    fn check(&self, QuotaUse { quota, keys, bytes }: &QuotaUse) -> Result<(), KvError> {
-        for (unit, added, used, max) in
-            [("keys", self.keys, *keys, quota.keys_max), ("bytes", self.bytes, *bytes, quota.bytes_max)]
-        {
-            if let Some(max) = max
-                && added > 0
-                && used + added > max
-            {
-                let prefix = terminal::line(&quota.prefix);
-                let reason = format!(
-                    "the prefix \"{prefix}\" would exceed its quota of {max} {unit}: delete keys, or raise the quota"
-                );
-                return Err(KvError::Denied { reason });
-            }
-        }
-        Ok(())
     }
 }

@@ -21,7 +21,7 @@ use rpc_core::runtime::Instant;
 use self::answer::{Answering, Outcome};
 pub(crate) use self::reading::Reading;
 pub(crate) use self::reading::Readings;
-use super::growth::Proposed;
+use super::prepare::{ANY_LEVEL, Proposed};
 use super::results;
 use crate::machine::levels::{LEVEL_HUGE, LEVEL_TXN};
 use crate::machine::transaction::{Path, Rejection, TransactionAnswer};
@@ -123,7 +123,7 @@ impl Service {
 
     /// Keeps the revisions for the answer to a transaction that writes, unless it is a put whose record says everything. The result
     /// serves all attempts, because the first one may be the one that is applied.
-    pub(crate) fn prepare_txn(&self, txn: &Txn) -> Option<Reading> {
+    pub(crate) fn pin_for_txn(&self, txn: &Txn) -> Option<Reading> {
         if txn.compare.is_empty() && matches!(&txn.success[..], [Op::Put(put)] if !put.previous) {
             return None;
         }
@@ -135,7 +135,7 @@ impl Service {
         self.admit(origin, Operation::WriteTxn(txn)).await.map(drop)
     }
 
-    /// Performs a transaction that writes, in one attempt. `reading` is the result of [`Service::prepare_txn`].
+    /// Performs a transaction that writes, in one attempt. `reading` is the result of [`Service::pin_for_txn`].
     pub(crate) async fn write_txn(
         &self,
         origin: Origin<'_>,
@@ -149,15 +149,11 @@ impl Service {
         let (running, deadline) = (admitted.running, admitted.deadline);
         let login = admitted.access.login.clone();
         let work = async {
-            running.check_cluster(id.cluster)?;
-            let size = txn.size();
-            if size > VALUE_SIZE_MAX {
-                self.require_level(running, LEVEL_HUGE, deadline).await?;
-            }
-            self.check_growth(running, id, Proposed::Etcd(txn), deadline).await?;
-            self.check_room(running, Some(size).filter(|_| !txn.frees_space()), deadline).await?;
-            let record = self.propose_txn(running, id, txn, &login, deadline).await?;
-            settled(running, &record, txn, reading, reader, deadline).await
+            let level = if txn.size() > VALUE_SIZE_MAX { LEVEL_HUGE } else { ANY_LEVEL };
+            let reservation = self.prepare(running, id, level, Proposed::Etcd(txn), deadline).await?;
+            let record = self.propose_txn(running, id, txn, &login, deadline).await;
+            reservation.complete(&record);
+            settled(running, &record?, txn, reading, reader, deadline).await
         };
         admitted.serve_as(work, summary_of_write).await
     }

@@ -15,13 +15,13 @@ use raft_node::outcome::OpenOutcome;
 use rpc_core::rpc::{CallError, CallOutcome};
 use rpc_core::runtime::Instant;
 
-use super::growth::Proposed;
+use super::prepare::{ANY_LEVEL, Proposed};
 use super::results::Settled;
 use super::{bound_leases, owners, results};
 use crate::machine::SMALL_VALUE_SIZE_MAX;
 use crate::machine::levels::LEVEL_VERSIONS;
 use crate::machine::levels::{self, LEVEL_LARGE, LEVEL_TERMS};
-use crate::machine::transaction::{Rejection, TransactionCommand, frees_space, uses_plain};
+use crate::machine::transaction::{Rejection, TransactionCommand, uses_plain};
 use crate::replica::{proposal, refusal};
 use crate::service::admit::operation::Operation;
 use crate::service::admit::origin::{Named, Origin, WriteId};
@@ -158,36 +158,22 @@ async fn write(
     sender: &Login,
     deadline: Instant,
 ) -> Result<WriteAnswer, Error> {
-    running.check_cluster(id.cluster)?;
-    if is_large(&op) {
-        service.require_level(running, LEVEL_LARGE, deadline).await?;
-    }
-    let frees_space = match &op {
-        WriteOp::Put { .. } | WriteOp::Cas { .. } => false,
-        WriteOp::Delete { .. } => true,
-        WriteOp::Txn(txn) => txn.changes.iter().all(|(_, value)| value.is_none()),
-    };
-    service.check_growth(running, id, Proposed::Keys(&op), deadline).await?;
-    service.check_room(running, Some(size_of(&op)).filter(|_| !frees_space), deadline).await?;
-    if proposal::needs_leader(&running.node, &op)
+    let level = if is_large(&op) { LEVEL_LARGE } else { ANY_LEVEL };
+    let reservation = service.prepare(running, id, level, Proposed::Keys(&op), deadline).await?;
+
+    let answer = if proposal::needs_leader(&running.node, &op)
         && let Some(leader) = running.node.leader_address()
     {
         let WriteId { cluster, session, sequence, floor } = id;
         let request = WriteRequest { cluster, session, sequence, floor, op };
         // Boxed because it is large, and few writes need it.
-        return Ok(Box::pin(ask_leader(running, leader, request, sender, deadline)).await?);
-    }
-    let reply = proposal::write(&running.node, id, op, sender, deadline).await?;
-    Ok(WriteAnswer { reply, leader: running.other_leader() })
-}
-
-/// Returns the size of the keys and values of a write in bytes.
-fn size_of(op: &WriteOp) -> usize {
-    match op {
-        WriteOp::Put { key, value } | WriteOp::Cas { key, value, .. } => key.len() + value.len(),
-        WriteOp::Delete { key } => key.len(),
-        WriteOp::Txn(txn) => txn.size(),
-    }
+        Box::pin(ask_leader(running, leader, request, sender, deadline)).await.map_err(Error::from)
+    } else {
+        let reply = proposal::write(&running.node, id, op, sender, deadline).await;
+        reply.map(|reply| WriteAnswer { reply, leader: running.other_leader() })
+    };
+    reservation.complete(&answer);
+    answer
 }
 
 /// Returns whether a write exceeds the limits before format level 4.
@@ -236,7 +222,6 @@ pub(crate) async fn commit(
     sender: &Login,
     deadline: Instant,
 ) -> Result<Settled, Error> {
-    running.check_cluster(id.cluster)?;
     let Commit { transaction, terms, is_bound, increments } = commit;
     let level = match terms {
         _ if !increments.is_empty() => levels::of_increments(&increments),
@@ -244,11 +229,8 @@ pub(crate) async fn commit(
         Some(_) => LEVEL_TERMS,
         None => LEVEL_VERSIONS,
     };
-    service.require_level(running, level, deadline).await?;
     let spelled = increments.spelled_out(&transaction);
-    let size = Some(spelled.size()).filter(|_| !frees_space(&spelled));
-    service.check_growth(running, id, Proposed::Native(&transaction, &increments), deadline).await?;
-    service.check_room(running, size, deadline).await?;
+    let reservation = service.prepare(running, id, level, Proposed::Native(&spelled), deadline).await?;
 
     let attempt = proposal::Attempt::new(id, &(&transaction, &terms, is_bound, &increments))?;
     let terms = match terms {
@@ -265,8 +247,10 @@ pub(crate) async fn commit(
         None => TransactionCommand::Transaction(transaction.clone()),
         Some(terms) => TransactionCommand::With(transaction.clone(), terms),
     };
-    let settled = proposal::commit(&running.node, attempt, command, sender, deadline).await?;
-    Ok(results::settled(running, settled, &transaction, &increments, deadline).await?)
+    let settled =
+        proposal::commit(&running.node, attempt, command, sender, deadline).await.map_err(Error::from);
+    reservation.complete(&settled);
+    Ok(results::settled(running, settled?, &transaction, &increments, deadline).await?)
 }
 
 /// Waits until the ranges that a transaction removes or compares have no keys in plain rows, which is a

@@ -26,6 +26,7 @@ use crate::replica::{proposal, refusal};
 use crate::service::admit::operation::Operation;
 use crate::service::admit::origin::{Named, Origin, WriteId};
 use crate::service::admit::requests;
+use crate::service::keys::prepare::Proposed;
 use crate::service::{Running, Service};
 
 impl KvAuth for Service {
@@ -70,9 +71,8 @@ impl Service {
         let owned = self.check_session(&admitted, id.session).await;
         let work = async {
             owned?;
-            running.check_cluster(id.cluster)?;
-            let has_key = matches!(change, AuthChange::SetKey { .. });
-            self.require_level(running, if has_key { LEVEL_KEYS } else { LEVEL_USERS }, deadline).await?;
+            let level = if matches!(change, AuthChange::SetKey { .. }) { LEVEL_KEYS } else { LEVEL_USERS };
+            self.prepare(running, id, level, Proposed::NoKeys, deadline).await?;
             let attempt = proposal::Attempt::new(id, &without_password(&change))?;
             let command = TransactionCommand::Auth(self.command(running, change, deadline).await?);
             changed(&proposal::commit(&running.node, attempt, command, &sender, deadline).await?)

@@ -1,0 +1,223 @@
+//! The one step before a client's write is proposed, for all APIs: it checks the cluster, the format level and the limits of
+//! space, and reserves room ([`crate::replica::in_flight`]).
+//!
+//! Most writes are far from any limit, and are charged an upper bound without a look at their keys. The others catch up with
+//! the leader, are judged by their exact effects, and wait if the verdict depends on writes that are still in flight.
+
+use kv_client::api::KvError;
+use kv_port::Error;
+use raft_node::outcome::WriteOutcome;
+use rpc_core::runtime::Instant;
+
+use super::growth::Effects;
+pub(crate) use super::growth::Proposed;
+use super::limits::{Demand, Limit};
+use crate::plant;
+use crate::replica::in_flight::Charge;
+use crate::replica::{index_limit, refusal};
+use crate::service::admit::access;
+use crate::service::admit::origin::WriteId;
+use crate::service::{Running, Service};
+
+/// Format level of the writes that every cluster supports.
+pub(super) const ANY_LEVEL: u8 = 0;
+/// Id that no session has.
+const NO_SESSION: u64 = 0;
+
+/// Room for one attempt of a write. If it is dropped without an outcome, the write counts as possibly committed.
+#[derive(Default)]
+pub(crate) struct Reservation {
+    /// Apart from the others, so that the usual write allocates nothing.
+    index: Option<Charge>,
+    others: Vec<Charge>,
+}
+
+impl Reservation {
+    /// Ends the attempt with the result of its proposal.
+    pub(crate) fn complete<T>(mut self, result: &Result<T, Error>) {
+        self.set_unknown(result.as_ref().is_err_and(|error| !error.is_definite()));
+    }
+
+    fn set_unknown(&mut self, is_unknown: bool) {
+        for charge in self.index.iter_mut().chain(&mut self.others) {
+            charge.is_unknown = is_unknown;
+        }
+    }
+}
+
+impl Service {
+    /// Prepares an attempt of a write that needs the format level `level`. After an error, nothing was proposed.
+    pub(crate) async fn prepare(
+        &self,
+        running: &Running,
+        id: WriteId,
+        level: u8,
+        write: Proposed<'_>,
+        deadline: Instant,
+    ) -> Result<Reservation, Error> {
+        running.check_cluster(id.cluster)?;
+        if level != ANY_LEVEL {
+            self.require_level(running, level, deadline).await?;
+        }
+
+        let mut reservation = match self.reserve_roughly(running, write) {
+            Some(reservation) => reservation,
+            None => {
+                let check = ExactCheck { service: self, running, id, write, deadline, estimate: None };
+                // Boxed so that the frequent requests are small.
+                Box::pin(check.reserve()).await?
+            }
+        };
+        reservation.set_unknown(true);
+        Ok(reservation)
+    }
+
+    /// Reserves room as if all keys of a write were new. Returns `None` if it needs an exact check.
+    fn reserve_roughly(&self, running: &Running, write: Proposed<'_>) -> Option<Reservation> {
+        if self.prefix_quotas.is_used() && !Limit::of_prefixes(&self.prefix_quotas.all(), write).is_empty() {
+            return None;
+        }
+
+        let node = &running.node;
+        let mut reservation = Reservation::default();
+        if self.quota.applies(node)
+            && let Some(size) = write.size()
+        {
+            reservation.others.push(self.quota.charge(node, size as u64)?);
+        }
+
+        let mut size = 0;
+        write.each_put(|key, value_size| {
+            size += index_limit::size_of_put(key.len() as u64, value_size as u64)
+        });
+        if size > 0 {
+            reservation.index = Some(self.index_limit.in_flight.charge(size, self.index_limit.usage(node))?);
+        }
+        Some(reservation)
+    }
+}
+
+/// Check of one attempt against an up-to-date state.
+struct ExactCheck<'a> {
+    service: &'a Service,
+    running: &'a Running,
+    id: WriteId,
+    write: Proposed<'a>,
+    deadline: Instant,
+    estimate: Option<Estimate>,
+}
+
+/// Effects that the branches of a write would have at a revision.
+struct Estimate {
+    revision: u64,
+    branches: [Effects; 2],
+}
+
+impl ExactCheck<'_> {
+    async fn reserve(mut self) -> Result<Reservation, KvError> {
+        let Self { service, running, write, deadline, .. } = self;
+        // All writes take the limits in this order, so no two wait for each other's charges.
+        let quotas = service.prefix_quotas.all();
+        let mut limits = Limit::of_prefixes(&quotas, write);
+        limits.extend([Limit::Store, Limit::Index]);
+        self.catch_up(&limits).await?;
+
+        let mut reservation = Reservation::default();
+        for limit in limits {
+            if matches!(limit, Limit::Store) && !service.quota.arm(running, deadline).await? {
+                continue;
+            }
+            let charge = service.runtime.timeout_at(deadline, self.charge(limit)).await;
+            reservation.others.extend(charge.map_err(|_| KvError::Deadline)??);
+        }
+        Ok(reservation)
+    }
+
+    /// Charges the write to one limit, or refuses it. Returns `None` if it passes without a charge.
+    async fn charge(&mut self, limit: Limit<'_>) -> Result<Option<Charge>, KvError> {
+        let Self { service, running, deadline, .. } = *self;
+        // Overwrites do not queue behind the writes that wait for room.
+        if let Demand { needed: None, charge: 0 } = self.demand(limit)? {
+            return Ok(None);
+        }
+
+        let in_flight = limit.in_flight(service);
+        let _first = in_flight.turnstile.lock().await;
+        loop {
+            let usage = limit.usage(service, running).await?;
+            let demand = self.demand(limit)?;
+            if demand.exceeds(usage) {
+                if self.is_exempt(limit)? {
+                    return Ok(None);
+                }
+                return Err(limit.refuse(service, running, usage, deadline).await);
+            }
+            if demand.charge == 0 || plant::IN_FLIGHT_UNCOUNTED.is_planted() {
+                return Ok(None);
+            }
+            let charge = in_flight
+                .charge(demand.charge, usage)
+                .or_else(|| in_flight.charge_alone(demand.charge, usage));
+            if charge.is_some() {
+                return Ok(charge);
+            }
+
+            // The writes in flight may still fail, so they are no reason for a refusal.
+            in_flight.wait_for_end(usage.included).await;
+            self.catch_up(&[limit]).await?;
+        }
+    }
+
+    /// Returns whether the write passes although it does not fit.
+    fn is_exempt(&mut self, limit: Limit<'_>) -> Result<bool, KvError> {
+        let Self { service, running, id, .. } = *self;
+        // The log answers a retry with the recorded outcome. If an earlier attempt is still in flight at another node, the
+        // refusal holds only for this one, and the sender's `Doubt` keeps the outcome open.
+        if running.node.has_outcome(id.session, id.sequence) {
+            return Ok(true);
+        }
+        Ok(matches!(limit, Limit::Index)
+            && service.lock_reserve.admit(running, self.effects()?, service.runtime.now()))
+    }
+
+    /// Waits until the node has applied all committed writes, and releases the charges of the attempts that had ended.
+    async fn catch_up(&self, limits: &[Limit<'_>]) -> Result<(), KvError> {
+        let node = &self.running.node;
+        let in_flight = limits.iter().map(|limit| limit.in_flight(self.service));
+        let watermarks: Vec<_> = in_flight.map(|in_flight| (in_flight, in_flight.watermark())).collect();
+
+        // A write of unknown outcome may be in the leader's log beyond the commit index. Any later entry decides it.
+        if watermarks.iter().any(|(in_flight, watermark)| in_flight.has_undecided(*watermark)) {
+            match node.resolve(NO_SESSION, 1, self.deadline).await {
+                WriteOutcome::Refused(refused) => return Err(refusal::of(refused, node)),
+                // Only that entry is in doubt. The client's write was not proposed.
+                WriteOutcome::Unknown => return Err(KvError::Deadline),
+                _ => {}
+            }
+        }
+        if !plant::QUOTA_BY_OLD_STATE.is_planted() {
+            access::catch_up(node, self.deadline).await?;
+        }
+
+        for (in_flight, watermark) in watermarks {
+            in_flight.release(watermark);
+        }
+        Ok(())
+    }
+
+    fn demand(&mut self, limit: Limit<'_>) -> Result<Demand, KvError> {
+        let write = self.write;
+        Ok(limit.demand(write, self.effects()?))
+    }
+
+    /// Returns the effects on the present state. They are kept, because a large transaction may concern many limits.
+    fn effects(&mut self) -> Result<&[Effects; 2], KvError> {
+        let kept = self.estimate.take();
+        let estimate = self.running.node.look(|rows, applied| match kept {
+            Some(kept) if kept.revision == applied.revision => Ok(kept),
+            _ => self.write.effects(rows).map(|branches| Estimate { revision: applied.revision, branches }),
+        });
+        let estimate = estimate.map_err(|error| KvError::Disk { reason: error.to_string() })?;
+        Ok(&self.estimate.insert(estimate).branches)
+    }
+}
