@@ -222,12 +222,18 @@ pub fn counter(status: &Status, name: &str) -> Option<u64> {
     status.counters.iter().find(|(found, _)| found == name).map(|(_, value)| *value)
 }
 
-/// Returns what a node reports against its own disk, as the predicate of a sentence.
+/// Returns what a node reports against its own disk or audit file, as the predicate of a sentence.
 pub fn disk_problem(status: &Status) -> Option<String> {
-    match counter(status, DISK_STALLED_MS) {
-        Some(ms) => Some(format!("has had a stalled disk for {} s", ms / 1_000)),
-        None => counter(status, DISK_FULL).map(|_| "has a full disk".to_owned()),
+    if let Some(ms) = counter(status, DISK_STALLED_MS) {
+        return Some(format!("has had a stalled disk for {} s", ms / 1_000));
     }
+    if counter(status, DISK_FULL).is_some() {
+        return Some("has a full disk".to_owned());
+    }
+    if let Some(ms) = counter(status, AUDIT_BLOCKED_MS) {
+        return Some(format!("has had a blocked audit file for {} s", ms / 1_000));
+    }
+    counter(status, AUDIT_LOST).map(|lost| format!("cannot write its audit file (lost lines: {lost})"))
 }
 
 /// Returns the name of the counter that a follower has while the voter `id` does not answer it.
@@ -239,6 +245,10 @@ pub fn unreached_voter(id: u64) -> String {
 pub const DISK_STALLED_MS: &str = "disk_stalled_ms";
 /// Counter that a node has while its disk is full.
 pub const DISK_FULL: &str = "disk_full";
+/// Counter with the time for which the audit file has been blocked, while it is.
+pub const AUDIT_BLOCKED_MS: &str = "audit_blocked_ms";
+/// Counter with the number of lost lines, while the audit file refuses them.
+pub const AUDIT_LOST: &str = "audit_lost_lines";
 /// Counter with the used share of the memory for the index.
 pub const INDEX_PERCENT: &str = "index_used_percent";
 /// Counter with the log index that every member should have stored by now.

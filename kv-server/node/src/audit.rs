@@ -1,11 +1,13 @@
 //! Audit log of a node: changes of keys and of rights that clients made through it, and requests that were denied.
-//! Each event has the address of its client.
+//! Each event has the address of its client. The audit file also gets the work of operators, and the names of all removed keys.
 
 use std::borrow::Cow;
+use std::fmt;
 use std::net::SocketAddr;
+use std::time::Duration;
 
 use bytes::Bytes;
-use kv_client::api::{AuthChange, KeyRange};
+use kv_client::api::{AuthChange, KeyRange, MemberChange, RosterChange};
 use rpc_core::runtime::BoxFuture;
 
 /// Keeps the events of a node.
@@ -13,6 +15,18 @@ pub trait AuditLog: Send + Sync {
     /// Adds an event. Its client gets the answer afterwards, so a slow log slows clients down instead of losing
     /// events.
     fn write(&self, event: Event) -> BoxFuture<()>;
+
+    /// As [`AuditLog::write`], for a record that [`Effect`] has no variant for. Programs match on all of its variants.
+    #[doc(hidden)]
+    fn write_record(&self, _record: Record) -> BoxFuture<()> {
+        Box::pin(async {})
+    }
+
+    /// Returns the reason why events are not being written, if there is one.
+    #[doc(hidden)]
+    fn fault(&self) -> Option<Fault> {
+        None
+    }
 }
 
 /// Event in an audit log.
@@ -64,4 +78,82 @@ pub enum KeyChange {
     Delete(KeyRange),
     /// The lease was ended with its keys.
     Revoke(u64),
+}
+
+/// Entry of an audit log besides the [`Event`]s.
+#[doc(hidden)]
+#[derive(Clone, Debug)]
+pub enum Record {
+    /// Request of an operator. The first fields are those of an [`Event`].
+    Admin {
+        time_ms: u64,
+        address: SocketAddr,
+        user: Option<String>,
+        request: &'static str,
+        action: AdminAction,
+        is_certain: bool,
+    },
+    Removed(Removal),
+    /// The node cannot list the keys that the revisions after `after` and up to `until` have removed.
+    Gap {
+        time_ms: u64,
+        after: u64,
+        until: u64,
+    },
+}
+
+/// Effect of an operator's request.
+#[doc(hidden)]
+#[derive(Clone, Debug)]
+pub enum AdminAction {
+    Members(MemberChange),
+    Roster(RosterChange),
+    Resize {
+        size: u64,
+    },
+    /// The node with this number has become a member of a cluster that has a size.
+    Join {
+        number: u64,
+    },
+    /// A download of a snapshot has begun.
+    Snapshot,
+}
+
+/// Keys that one revision has removed, through any node. A large revision has several of these.
+#[doc(hidden)]
+#[derive(Clone, Debug)]
+pub struct Removal {
+    pub revision: u64,
+    /// Wall clock of the leader at that revision.
+    pub time_ms: u64,
+    pub user: Option<String>,
+    /// Their lease has expired. Known since format level 10.
+    pub has_expired: bool,
+    pub keys: Vec<RemovedKey>,
+}
+
+#[doc(hidden)]
+#[derive(Clone, Debug)]
+pub struct RemovedKey {
+    pub key: Bytes,
+    pub lease: Option<u64>,
+}
+
+/// Reason why an audit log does not write its events.
+#[doc(hidden)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Fault {
+    /// A write has not returned for this time. The node refuses further changes.
+    Blocked(Duration),
+    /// Writes fail, and this many events were lost since the last success. The node keeps serving.
+    Failing(u64),
+}
+
+impl fmt::Display for Fault {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Blocked(time) => write!(f, "the audit file has been blocked for {} s", time.as_secs()),
+            Self::Failing(lost) => write!(f, "the audit file cannot be written (lost lines: {lost})"),
+        }
+    }
 }

@@ -40,6 +40,7 @@ use rpc_core::runtime::BoxFuture;
 
 pub use self::handle::{PortNode, Process};
 use self::handle::{Started, Thread, starting};
+use crate::audit::Fault;
 use crate::replica::readiness;
 use crate::service::Service;
 use crate::service::cluster::admin;
@@ -91,7 +92,10 @@ impl Node for PortNode {
     }
 
     fn disk_stall(&self) -> Option<String> {
-        readiness::stall(&self.started()?.running.node)
+        match self.service()?.audit_fault() {
+            Some(fault @ Fault::Blocked(_)) => Some(fault.to_string()),
+            _ => readiness::stall(&self.started()?.running.node),
+        }
     }
 
     fn check_data(&self) -> Result<(), Error> {
@@ -156,13 +160,13 @@ impl Node for PortNode {
     }
 
     fn change_members(&self, asker: Asker, change: MemberChange) -> BoxFuture<Result<Changed, MemberError>> {
-        let changed = self.ask_node(asker, |call| async move { Ok(members::change(call, change).await) });
+        let node = self.clone();
         Box::pin(async move {
-            changed.await.unwrap_or_else(|error| match error {
-                // The node has stopped while it had the request.
-                Error::Store(KvError::Draining) => Err(MemberError::Request(KvError::Unknown.into())),
-                error => Err(MemberError::Request(error)),
-            })
+            let changed = node.perform(Thread::Node, asker, |call| members::change(call, change)).await;
+            // The node has stopped while it had the request.
+            changed
+                .map_err(MemberError::Request)?
+                .unwrap_or_else(|| Err(MemberError::Request(KvError::Unknown.into())))
         })
     }
 

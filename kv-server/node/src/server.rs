@@ -38,6 +38,7 @@ mod follow;
 pub mod method_class;
 mod options;
 mod quotas;
+mod removals;
 mod size;
 
 pub use raft_node::StartError;
@@ -207,6 +208,9 @@ impl Server {
             let server = Self { runtime, node, peer, service, follow, local_caller: None };
 
             server.set_prefix_quotas(options.prefix_quotas);
+            if let Some(log) = options.audit {
+                server.report_removals(log);
+            }
             if let Some(sources) = options.sources {
                 server.reach_sources(sources);
             }
@@ -251,7 +255,9 @@ impl Server {
     /// Adds changes of keys and rights that clients make through this node, and denied requests, to `log` from now on.
     /// Only the first call has an effect.
     pub fn audit(&self, log: Arc<dyn AuditLog>) {
-        self.service.audit(log);
+        if self.service.audit(Arc::clone(&log)) {
+            self.report_removals(log);
+        }
     }
 
     /// Limits the memory for the index of the keys, which grows with their number and size. While it is

@@ -218,10 +218,9 @@ impl Service {
         let _ = self.usage.set(usage);
     }
 
-    /// Adds events to this log from now on.
-    pub(crate) fn audit(&self, log: Arc<dyn AuditLog>) {
-        // Only the first call has an effect.
-        let _ = self.audit_log.set(log);
+    /// Adds events to this log from now on. Returns false, and does nothing, if there is a log already.
+    pub(crate) fn audit(&self, log: Arc<dyn AuditLog>) -> bool {
+        self.audit_log.set(log).is_ok()
     }
 
     /// Tells other nodes the URL of this node's HTTP port from now on.
@@ -323,7 +322,7 @@ impl Service {
             running.check_majority(&operation)?;
             Ok((running, access))
         });
-        let decided = match (decided, arrival.load) {
+        let mut decided = match (decided, arrival.load) {
             (Ok((running, access)), Some(load)) => {
                 match self.take_turn(origin, &access.login, load, deadline).await {
                     Ok(turn) => {
@@ -335,6 +334,11 @@ impl Service {
             }
             (decided, _) => decided,
         };
+        if let (Ok(_), Some(audited)) = (&decided, &audited)
+            && let Err(error) = audited.begin(&self.runtime)
+        {
+            decided = Err(error.into());
+        }
         // The port repeats its writes, and counts their failures at the end.
         let is_remote_write = matches!(origin, Origin::Call(_)) && WRITES.contains(&method);
         let (running, access) = match decided {
@@ -742,7 +746,7 @@ impl Kv for Service {
 
     async fn health_local(&self, ctx: Ctx) -> Result<Health, Never> {
         let deadline = answer_by(self.runtime.now(), ctx.deadline);
-        Ok(admin::health_local(self.running.wait().await, deadline).await)
+        Ok(admin::health_local(self, self.running.wait().await, deadline).await)
     }
 
     async fn member_change(&self, ctx: Ctx, change: MemberChange) -> Result<Changed, ChangeError> {
@@ -757,7 +761,7 @@ impl Kv for Service {
     }
 
     async fn snapshot_part(&self, ctx: Ctx, request: SnapshotPart) -> Result<SnapshotBytes, KvError> {
-        let admitted = self.admit(&ctx, Operation::Snapshot).await?;
+        let admitted = self.admit(&ctx, Operation::SnapshotPart).await?;
         let running = admitted.running;
         admitted.serve(admin::snapshot_part(running, request)).await
     }

@@ -46,8 +46,8 @@ pub trait Node: Send + Sync {
     /// would make the start longer.
     fn health(&self) -> Answer<Health>;
 
-    /// Returns a sentence while the disk does not complete its syncs. [`Node::health`] passes then, because a restart
-    /// would not help.
+    /// Returns a sentence while the disk does not complete its syncs, or the audit file is blocked. [`Node::health`] passes
+    /// then, because a restart would not help.
     #[doc(hidden)]
     fn disk_stall(&self) -> Option<String> {
         None

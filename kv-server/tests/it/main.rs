@@ -6,6 +6,7 @@
 mod as_etcd;
 #[cfg(feature = "http")]
 mod audit;
+mod audit_log;
 mod backup_commands;
 mod backups;
 mod bulk;

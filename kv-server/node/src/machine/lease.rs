@@ -27,8 +27,11 @@ use kv_port::source::SourceLease;
 use raft_node::machine::{Moment, RowSet, RowsRead, VersionedRows, VersionsRead};
 
 use super::{CHANGED_KEYS_MAX, CLASS_ATTACHED, CLASS_END, CLASS_LEASE, CLASS_LEASES, FORMAT, note, row_key};
-use crate::machine::levels::{LEVEL_BULK, LEVEL_LARGE, LEVEL_TERMS};
+use crate::machine::levels::{LEVEL_BULK, LEVEL_EXPIRY_WRITER, LEVEL_LARGE, LEVEL_TERMS};
 use crate::plant;
+
+/// Writer of the removals at the expiry of a lease. It is not UTF-8, so no user has this name.
+pub(crate) const EXPIRY_WRITER: &[u8] = b"\xff";
 
 /// Row of a lease.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -364,6 +367,9 @@ pub(super) fn end_due(rows: &mut dyn VersionedRows, moment: &Moment) -> io::Resu
             removed += key_count(rows, lease).max(found.listed.into()) as usize;
             if done > 0 && removed > CHANGED_KEYS_MAX {
                 return Ok(done);
+            }
+            if moment.level >= LEVEL_EXPIRY_WRITER {
+                rows.set_writer(Bytes::from_static(EXPIRY_WRITER));
             }
             end(rows, lease)?;
             rows.end_revision();

@@ -47,6 +47,8 @@ const LEVEL_INCREMENTS: u8 = 9;
 
 /// Format level since which increments may have bounds and a time to live, and their sums need not fit into the record.
 pub(crate) const LEVEL_BOUNDS: u8 = 10;
+/// Format level since which the history tells the expiry of a lease from other removals.
+pub(crate) const LEVEL_EXPIRY_WRITER: u8 = 10;
 
 /// Returns the format level that a transaction with these increments needs.
 pub(crate) fn of_increments(increments: &Increments) -> u8 {

@@ -242,8 +242,13 @@ impl Drop for Serving {
         let Some(record) = self.record.take() else { return };
         record.served.metrics.on_given_up();
         record.watch.given_up();
-        if let Some(scope) = &self.scope {
-            scope.stop();
+        let Some(scope) = self.scope.take() else { return };
+        match scope.continuation() {
+            Some(runtime) => {
+                let work = std::mem::replace(&mut self.work, Box::pin(std::future::pending()));
+                runtime.spawn("abandoned handler", scope.enter(work));
+            }
+            None => scope.stop(),
         }
     }
 }

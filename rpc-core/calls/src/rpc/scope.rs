@@ -9,12 +9,12 @@ use std::any::Any;
 use std::cell::RefCell;
 use std::fmt;
 use std::pin::Pin;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 use std::task::{Context, Poll};
 
 use futures_util::FutureExt;
 use futures_util::future::Shared;
-use rpc_core_runtime::Instant;
+use rpc_core_runtime::{Instant, Runtime};
 use tokio::sync::oneshot;
 
 use super::meta::Trace;
@@ -37,12 +37,14 @@ pub(super) type Guard = Arc<dyn Any + Send + Sync>;
 struct Stop {
     sender: Mutex<Option<oneshot::Sender<()>>>,
     heard: Shared<oneshot::Receiver<()>>,
+    /// Set by [`run_to_end`]: the handler continues there instead of being stopped.
+    continuation: OnceLock<Runtime>,
 }
 
 impl Default for Stop {
     fn default() -> Self {
         let (sender, receiver) = oneshot::channel();
-        Self { sender: Mutex::new(Some(sender)), heard: receiver.shared() }
+        Self { sender: Mutex::new(Some(sender)), heard: receiver.shared(), continuation: OnceLock::new() }
     }
 }
 
@@ -88,6 +90,11 @@ impl Scope {
         }
     }
 
+    /// Returns the runtime on which the handler continues without its caller, if it must.
+    pub(super) fn continuation(&self) -> Option<Runtime> {
+        self.stopped.as_ref()?.continuation.get().cloned()
+    }
+
     /// Returns the guard that belongs to the answer.
     pub(super) fn into_kept(self) -> Option<Guard> {
         self.kept
@@ -116,6 +123,17 @@ pub fn keep_with_answer(guard: impl Any + Send + Sync) {
     });
     // The destructor may use the scope.
     drop(replaced);
+}
+
+/// Lets the handler that is being polled on this thread continue as a task of `runtime` if its call is cancelled or its
+/// connection ends. The service must limit the number of such handlers. Outside of a handler, this does nothing.
+#[doc(hidden)]
+pub fn run_to_end(runtime: &Runtime) {
+    CURRENT.with_borrow_mut(|current| {
+        if let Some(scope) = current {
+            scope.stopped.get_or_insert_default().continuation.get_or_init(|| runtime.clone());
+        }
+    });
 }
 
 impl fmt::Debug for Scope {

@@ -10,11 +10,13 @@ use kv_client::api::{
 };
 use kv_port::Error;
 use kv_port::txn::{self, Done, Op, Txn};
+use rpc_core::rpc::scope;
+use rpc_core::runtime::Runtime;
 
 use super::operation::Operation;
 use super::origin::Origin;
 use super::requests::Answer;
-use crate::audit::{AuditLog, Effect, Event, KeyChange};
+use crate::audit::{AdminAction, AuditLog, Effect, Event, Fault, KeyChange, Record};
 use crate::service::Service;
 
 /// Request whose end may be an event.
@@ -34,7 +36,8 @@ enum Subject {
     Rights(AuthChange),
     /// All keys are given up for those of a source.
     Replace,
-    /// The request changes neither keys nor rights.
+    Admin(AdminAction),
+    /// The request has an event only if it is denied.
     Other,
 }
 
@@ -42,6 +45,11 @@ impl Service {
     /// Returns whether there is an audit log.
     pub(crate) fn is_audited(&self) -> bool {
         self.audit_log.get().is_some()
+    }
+
+    /// Returns the reason why the audit log does not write its events, if there is one.
+    pub(crate) fn audit_fault(&self) -> Option<Fault> {
+        self.audit_log.get()?.fault()
     }
 
     /// Returns what the audit log may need of a request of `caller`, if that is known, or `None` if there is no audit log.
@@ -58,6 +66,8 @@ impl Service {
             Operation::WriteTxn(txn) => Subject::Txn((*txn).clone()),
             Operation::AuthChange(change) => Subject::Rights((*change).clone()),
             Operation::Follow { replaces: true } => Subject::Replace,
+            Operation::MemberChange(action) => Subject::Admin((*action).clone()),
+            Operation::Snapshot | Operation::OwnSnapshot => Subject::Admin(AdminAction::Snapshot),
             _ => Subject::Other,
         };
         let user = match (caller, operation) {
@@ -91,20 +101,46 @@ impl Service {
 }
 
 impl Audited {
+    /// Ensures that an admitted request can get its event: it now runs to its end even if its caller leaves, as the
+    /// port's writes always do.
+    ///
+    /// # Errors
+    /// [`KvError::Disk`] while the log is blocked, so that the client asks another node.
+    pub(crate) fn begin(&self, runtime: &Runtime) -> Result<(), KvError> {
+        if matches!(self.subject, Subject::Other) {
+            return Ok(());
+        }
+        if let Some(fault @ Fault::Blocked(_)) = self.log.fault() {
+            return Err(KvError::Disk { reason: fault.to_string() });
+        }
+        scope::run_to_end(runtime);
+        Ok(())
+    }
+
     /// Adds the event of the request, if its end is one. `time_ms` is the wall clock.
     pub(crate) async fn end(self, time_ms: u64, answer: Result<Answer<'_>, &Error>) {
-        let effect = match answer {
-            Err(Error::Auth { error, details }) if is_denial(*error) => {
+        let Self { log, address, user, request, subject } = self;
+        let effect = match (subject, answer) {
+            (_, Err(Error::Auth { error, details })) if is_denial(*error) => {
                 let reason =
                     details.as_ref().map_or_else(|| error.to_string(), |it| format!("{error}: {it}"));
                 Some(Effect::Denied { reason })
             }
-            Err(Error::Store(KvError::Unknown)) => self.subject.effect(&Answer::OK),
-            Err(_) => None,
-            Ok(answer) => answer.revision.and_then(|_| self.subject.effect(&answer)),
+            (Subject::Admin(action), answer) => {
+                let is_certain = match answer {
+                    Ok(answer) if answer.code == Answer::OK.code => true,
+                    Ok(Answer { is_unfinished: true, .. }) | Err(Error::Store(KvError::Unknown)) => false,
+                    _ => return,
+                };
+                return log
+                    .write_record(Record::Admin { time_ms, address, user, request, action, is_certain })
+                    .await;
+            }
+            (subject, Err(Error::Store(KvError::Unknown))) => subject.effect(&Answer::OK),
+            (_, Err(_)) => None,
+            (subject, Ok(answer)) => answer.revision.and_then(|_| subject.effect(&answer)),
         };
         if let Some(effect) = effect {
-            let Self { log, address, user, request, .. } = self;
             log.write(Event { time_ms, address, user, request: request.into(), effect }).await;
         }
     }
@@ -136,7 +172,7 @@ impl Subject {
                 changes
             }
             Self::Replace => vec![KeyChange::Delete(KeyRange::of_prefix(Bytes::new()))],
-            Self::Other => Vec::new(),
+            Self::Admin(_) | Self::Other => Vec::new(),
         };
         (!changes.is_empty()).then_some(Effect::Changed { revision, changes })
     }

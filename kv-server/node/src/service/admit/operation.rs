@@ -9,6 +9,7 @@ use kv_port::Error;
 use kv_port::txn::{Op, Put, Txn};
 
 use super::admission::Load;
+use crate::audit::AdminAction;
 use crate::machine;
 use crate::machine::rights::Needs;
 
@@ -50,10 +51,12 @@ pub(crate) enum Operation<'a> {
         /// It gives up all keys of this cluster.
         replaces: bool,
     },
-    MemberChange,
+    MemberChange(&'a AdminAction),
     /// Raises or disarms an alarm.
     Alarm,
     Snapshot,
+    /// Part of a snapshot whose download has begun.
+    SnapshotPart,
     /// Snapshot at a node without a quorum. The rights are those in the state that it shows.
     OwnSnapshot,
     Connections,
@@ -77,9 +80,12 @@ impl Operation<'_> {
     /// Returns the way in which the operation comes to obey the latest rights.
     pub(crate) fn confirmation(&self) -> Confirmation {
         match self {
-            Self::Follow { .. } | Self::MemberChange | Self::Alarm | Self::Snapshot | Self::EndSessions => {
-                Confirmation::Required
-            }
+            Self::Follow { .. }
+            | Self::MemberChange(_)
+            | Self::Alarm
+            | Self::Snapshot
+            | Self::SnapshotPart
+            | Self::EndSessions => Confirmation::Required,
             Self::Operate | Self::OwnSnapshot | Self::Connections | Self::Sessions | Self::Faults => {
                 Confirmation::IfLed
             }
@@ -131,9 +137,10 @@ impl Operation<'_> {
             | Self::Authenticate(_)
             | Self::Operate
             | Self::Follow { .. }
-            | Self::MemberChange
+            | Self::MemberChange(_)
             | Self::Alarm
             | Self::Snapshot
+            | Self::SnapshotPart
             | Self::OwnSnapshot
             | Self::Connections
             | Self::Sessions
@@ -164,8 +171,8 @@ impl Operation<'_> {
             Self::Authenticate(_) => "authenticate",
             Self::Operate | Self::Alarm => "operate",
             Self::Follow { .. } => "follow",
-            Self::MemberChange => "member_change",
-            Self::Snapshot | Self::OwnSnapshot => "snapshot",
+            Self::MemberChange(_) => "member_change",
+            Self::Snapshot | Self::SnapshotPart | Self::OwnSnapshot => "snapshot",
             Self::Connections => "connections",
             Self::Sessions => "sessions",
             Self::EndSessions => "end_sessions",
@@ -195,7 +202,7 @@ impl Operation<'_> {
     /// or they concern only the node's socket.
     pub(crate) fn shows_data(&self) -> bool {
         let is_for_leader = self.is_write()
-            || matches!(self, Self::CloseSession | Self::Resolve | Self::EndSessions | Self::MemberChange);
+            || matches!(self, Self::CloseSession | Self::Resolve | Self::EndSessions | Self::MemberChange(_));
         !is_for_leader && !matches!(self, Self::Connections | Self::Faults)
     }
 
@@ -223,9 +230,10 @@ impl Operation<'_> {
             | Self::Authenticate(_)
             | Self::Operate
             | Self::Follow { .. }
-            | Self::MemberChange
+            | Self::MemberChange(_)
             | Self::Alarm
             | Self::Snapshot
+            | Self::SnapshotPart
             | Self::OwnSnapshot
             | Self::Connections
             | Self::Sessions
@@ -262,9 +270,10 @@ impl Operation<'_> {
             | Self::AuthChange(_)
             | Self::Operate
             | Self::Follow { .. }
-            | Self::MemberChange
+            | Self::MemberChange(_)
             | Self::Alarm
             | Self::Snapshot
+            | Self::SnapshotPart
             | Self::OwnSnapshot
             | Self::Connections
             | Self::Sessions
@@ -294,9 +303,10 @@ impl Operation<'_> {
             | Self::Authenticate(_)
             | Self::Operate
             | Self::Follow { .. }
-            | Self::MemberChange
+            | Self::MemberChange(_)
             | Self::Alarm
             | Self::Snapshot
+            | Self::SnapshotPart
             | Self::OwnSnapshot
             | Self::Connections
             | Self::Sessions

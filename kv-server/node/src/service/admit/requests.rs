@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use std::sync::atomic::AtomicU64;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
-use kv_client::api::{AuthChanged, Branch, Changed, FollowStatus, WriteReply};
+use kv_client::api::{AuthChanged, Branch, ChangeError, Changed, FollowStatus, RosterError, WriteReply};
 use kv_port::{Error, txn};
 use raft_node::measure::Histogram;
 use rpc_core::runtime::Instant;
@@ -28,12 +28,21 @@ pub(crate) struct Answer<'a> {
     pub(crate) size: usize,
     /// Number of bytes that follow in further pages, which are no requests of their own.
     pub(crate) rest_size: usize,
+    /// A change of the members was not finished, and may have been made in part.
+    pub(crate) is_unfinished: bool,
 }
 
 impl Answer<'_> {
     /// Answer that is not the outcome of a write.
-    pub(crate) const OK: Self =
-        Self { code: "ok", revision: None, branch: None, txn_branch: None, size: 0, rest_size: 0 };
+    pub(crate) const OK: Self = Self {
+        code: "ok",
+        revision: None,
+        branch: None,
+        txn_branch: None,
+        size: 0,
+        rest_size: 0,
+        is_unfinished: false,
+    };
 }
 
 /// Requests since the start.
@@ -134,8 +143,21 @@ pub(crate) fn changed(changed: &AuthChanged) -> Answer<'static> {
 }
 
 /// Returns the outcome of a change of the members.
-pub(crate) fn members_changed<E>(changed: &Result<Changed, E>) -> Answer<'static> {
-    if changed.is_ok() { Answer::OK } else { Answer { code: "refused", ..Answer::OK } }
+pub(crate) fn members_changed<T>(changed: &Result<T, ChangeError>) -> Answer<'static> {
+    changed.as_ref().map_or_else(change_failed, |_| Answer::OK)
+}
+
+/// Returns the outcome of a change of the roster.
+pub(crate) fn roster_changed(changed: &Result<Changed, RosterError>) -> Answer<'static> {
+    match changed {
+        Ok(_) => Answer::OK,
+        Err(RosterError::Change(error)) => change_failed(error),
+        Err(_) => Answer { code: "refused", ..Answer::OK },
+    }
+}
+
+fn change_failed(error: &ChangeError) -> Answer<'static> {
+    Answer { code: "refused", is_unfinished: matches!(error, ChangeError::Unfinished { .. }), ..Answer::OK }
 }
 
 /// Returns the outcome of an order about following.

@@ -23,6 +23,7 @@ use rpc_core::endpoint::Counters;
 use rpc_core::peer::PeerInfo;
 use rpc_core::runtime::Instant;
 
+use crate::audit::{AdminAction, Fault};
 use crate::machine::KvMachine;
 use crate::replica::{readiness, refusal, whole};
 use crate::service::admit::operation::Operation;
@@ -37,7 +38,8 @@ impl Service {
         origin: Origin<'_>,
         change: MemberChange,
     ) -> Result<Result<Changed, ChangeError>, Error> {
-        let admitted = self.admit(origin, Operation::MemberChange).await?;
+        let admitted =
+            self.admit(origin, Operation::MemberChange(&AdminAction::Members(change.clone()))).await?;
         let (running, deadline) = (admitted.running, admitted.deadline);
         let work = async {
             match member_change(running, change, deadline).await {
@@ -65,6 +67,7 @@ pub(crate) fn status(service: &Service, running: &Running) -> Status {
     counters.extend(index_percent.map(|percent| (survey::INDEX_PERCENT.to_owned(), percent)));
     counters.extend(level_counters(running));
     counters.extend(condition_counters(running));
+    counters.extend(service.audit_fault().map(audit_counter));
     counters.extend(running.node.cluster_size().map(|size| ("cluster_size".to_owned(), size.voters)));
     counters.extend(running.node.awaited_voters().map(|count| ("awaited_voters".to_owned(), count as u64)));
     let alarm_count = service.raised_alarms().len() as u64;
@@ -127,9 +130,9 @@ pub(crate) fn trace(service: &Service, running: &Running, trace: u128) -> Traced
     Traced { node: running.node.status().id, spans }
 }
 
-/// Returns whether the node is [alive](liveness), and its disk completes its syncs.
-pub(crate) async fn health_local(running: &Running, deadline: Instant) -> Health {
-    match readiness::stall(&running.node) {
+/// Returns whether the node is [alive](liveness), its disk completes its syncs, and its audit file works.
+pub(crate) async fn health_local(service: &Service, running: &Running, deadline: Instant) -> Health {
+    match readiness::stall(&running.node).or_else(|| Some(service.audit_fault()?.to_string())) {
         Some(reason) => Health { healthy: false, reason: Some(reason) },
         None => liveness(running, deadline).await,
     }
@@ -289,6 +292,13 @@ fn condition_counters(running: &Running) -> impl Iterator<Item = (String, u64)> 
         (survey::DUE_INDEX, Some(condition.due_index)),
     ]);
     own.chain(condition.unreached_voters.into_iter().map(|id| (survey::unreached_voter(id), 1)))
+}
+
+fn audit_counter(fault: Fault) -> (String, u64) {
+    match fault {
+        Fault::Blocked(time) => (survey::AUDIT_BLOCKED_MS.to_owned(), milliseconds(time)),
+        Fault::Failing(lost) => (survey::AUDIT_LOST.to_owned(), lost),
+    }
 }
 
 fn present<const N: usize>(counters: [(&str, Option<u64>); N]) -> impl Iterator<Item = (String, u64)> {

@@ -10,6 +10,7 @@ use raft_node::outcome::Consistency;
 use rpc_core::rpc::Ctx;
 use rpc_core::runtime::Instant;
 
+use crate::audit::AdminAction;
 use crate::machine::levels::LEVEL_ROSTER;
 use crate::replica::refusal;
 use crate::service::admit::operation::Operation;
@@ -49,7 +50,8 @@ impl Service {
         origin: Origin<'_>,
         change: RosterChange,
     ) -> Result<Result<Changed, RosterError>, Error> {
-        let admitted = self.admit(origin, Operation::MemberChange).await?;
+        let admitted =
+            self.admit(origin, Operation::MemberChange(&AdminAction::Roster(change.clone()))).await?;
         let (running, deadline) = (admitted.running, admitted.deadline);
         let work = async {
             if let RosterChange::Add { peer_urls, .. } | RosterChange::Update { peer_urls, .. } = &change
@@ -64,7 +66,7 @@ impl Service {
                 changed => Ok(changed.map(|id| Changed { id })),
             }
         };
-        admitted.serve_as(work, requests::members_changed).await
+        admitted.serve_as(work, requests::roster_changed).await
     }
 }
 

@@ -14,9 +14,10 @@ use rpc_core::rpc::Ctx;
 use rpc_core::runtime::Instant;
 use tokio::sync::Mutex;
 
+use crate::audit::AdminAction;
 use crate::replica::refusal;
 use crate::service::admit::operation::Operation;
-use crate::service::admit::requests::Answer;
+use crate::service::admit::requests;
 use crate::service::{Running, Service, answer_by};
 use crate::size::Pattern;
 use crate::size::plan::{self, Admission, Resize, View};
@@ -32,10 +33,11 @@ pub(crate) struct Sizing {
 
 impl KvSize for Service {
     async fn resize(&self, ctx: Ctx, request: ResizeRequest) -> Result<Resized, ChangeError> {
-        let admitted = self.admit(&ctx, Operation::MemberChange).await.map_err(KvError::from)?;
+        let action = AdminAction::Resize { size: request.size };
+        let admitted = self.admit(&ctx, Operation::MemberChange(&action)).await.map_err(KvError::from)?;
         let (running, deadline) = (admitted.running, admitted.deadline);
         let work = async { split(Leader::of(self, running, deadline)?.resize(request.size).await) };
-        admitted.serve_as::<_, KvError>(work, summary).await?
+        admitted.serve_as::<_, KvError>(work, requests::members_changed).await?
     }
 
     async fn take_place(&self, ctx: Ctx, request: PlaceRequest) -> Result<Place, ChangeError> {
@@ -46,8 +48,11 @@ impl KvSize for Service {
         if let Admission::Answer(place) = plan::admission(&leader.view(), &request) {
             return Ok(place);
         }
-        let admitted = self.admit(&ctx, Operation::MemberChange).await.map_err(KvError::from)?;
-        admitted.serve_as::<_, KvError>(async { split(leader.admit(&request).await) }, summary).await?
+        let action = AdminAction::Join { number: request.number };
+        let admitted = self.admit(&ctx, Operation::MemberChange(&action)).await.map_err(KvError::from)?;
+        admitted
+            .serve_as::<_, KvError>(async { split(leader.admit(&request).await) }, requests::members_changed)
+            .await?
     }
 }
 
@@ -57,10 +62,6 @@ fn split<T>(result: Result<T, ChangeError>) -> Result<Result<T, ChangeError>, Kv
         Err(ChangeError::Refused(error)) => Err(error),
         result => Ok(result),
     }
-}
-
-fn summary<T>(result: &Result<T, ChangeError>) -> Answer<'_> {
-    if result.is_ok() { Answer::OK } else { Answer { code: "refused", ..Answer::OK } }
 }
 
 /// One request on the leader.

@@ -14,6 +14,7 @@ use raft_node::outcome::{self, Consistency, Read};
 use rpc_core::runtime::Instant;
 
 use crate::machine::keys::{self, Found, PLAIN_SIZE_FULL};
+use crate::machine::lease::EXPIRY_WRITER;
 use crate::machine::row_key;
 use crate::service::admit::access;
 use crate::service::{Running, Service};
@@ -167,7 +168,8 @@ fn versions_before(rows: &dyn VersionsRead, key: &Bytes, before: u64, limit: usi
 
 /// Returns the name of the user who wrote a version, if the store knows it.
 pub(crate) fn writer(written: &Written) -> Option<String> {
-    (!written.writer.is_empty()).then(|| String::from_utf8_lossy(&written.writer).into_owned())
+    let is_user = !written.writer.is_empty() && written.writer != EXPIRY_WRITER;
+    is_user.then(|| String::from_utf8_lossy(&written.writer).into_owned())
 }
 
 /// Waits until this node has applied a revision. It asks the leader if it has not reached it yet.

@@ -151,7 +151,7 @@ async fn run_node(
     if let Some(keys) = config.keys.take() {
         keys.follow(&runtime).map_err(|error| Exit::Fatal(format!("no signal handlers: {error}")))?;
     }
-    let audit_file = config.audit_file.take().map(AuditFile::open).transpose()?;
+    let audit_file = config.audit_file.take().map(|path| AuditFile::open(&runtime, path)).transpose()?;
     let options = Options {
         token_life: launch.token_life,
         quota: launch.quota,
@@ -187,7 +187,7 @@ async fn run_node(
             .map_err(|error| Exit::Fatal(format!("no signal handlers: {error}")))?;
     }
     if let Some(file) = &audit_file {
-        file.fold_denials(&runtime);
+        file.fold_denials();
     }
     if let Some(http) = &http {
         http.started(&server);
@@ -222,7 +222,7 @@ async fn run_node(
         signal = signals.second(&runtime) => return Err(Exit::Interrupted(signal)),
     }
     if let Some(file) = audit_file {
-        file.flush(&runtime).await;
+        file.flush().await;
     }
     life.mark_folder();
     tracing::info!(node_id = id, "stopped");

@@ -2,9 +2,9 @@
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
-use kv_client::api::{AuthChange, KeyRange, Permission};
+use kv_client::api::{AuthChange, KeyRange, MemberChange, Permission, RosterChange};
 use kv_client::calendar::rfc3339;
-use kv_server::audit::{Effect, Event, KeyChange};
+use kv_server::audit::{AdminAction, Effect, Event, KeyChange, Record, RemovedKey};
 use serde::Serialize;
 use serde_json::{Value, json};
 
@@ -15,8 +15,9 @@ struct Line<'a> {
     event: &'static str,
     /// Null if there is no user.
     by: Option<&'a str>,
-    address: String,
-    request: &'a str,
+    /// Null, like the request, in a line that comes from the history.
+    address: Option<String>,
+    request: Option<&'a str>,
     #[serde(flatten)]
     effect: Value,
     /// Number of repeated denials that the line stands for.
@@ -24,7 +25,7 @@ struct Line<'a> {
     count: Option<u64>,
 }
 
-/// Returns an event as JSON.
+/// Returns the line of an event.
 pub(super) fn of_event(event: &Event, count: Option<u64>) -> String {
     let (name, effect) = match &event.effect {
         Effect::Changed { revision, changes } => {
@@ -40,13 +41,89 @@ pub(super) fn of_event(event: &Event, count: Option<u64>) -> String {
         time: rfc3339(event.time_ms),
         event: name,
         by: event.user.as_deref(),
-        address: event.address.to_string(),
-        request: &event.request,
+        address: Some(event.address.to_string()),
+        request: Some(&event.request),
         effect,
         count,
     };
-    // Plain data always has an encoding.
-    serde_json::to_string(&line).unwrap_or_default()
+    line.text()
+}
+
+/// Returns the line of a record.
+pub(super) fn of_record(record: &Record) -> String {
+    let plain = |time_ms: u64, event: &'static str, effect: Value| Line {
+        time: rfc3339(time_ms),
+        event,
+        by: None,
+        address: None,
+        request: None,
+        effect,
+        count: None,
+    };
+    let line = match record {
+        Record::Admin { time_ms, address, user, request, action, is_certain } => {
+            let outcome = if *is_certain { "committed" } else { "unknown" };
+            let line = match member_change(action) {
+                Some(change) => plain(*time_ms, "members", json!({ "change": change, "outcome": outcome })),
+                None => plain(*time_ms, "snapshot", json!({})),
+            };
+            Line { by: user.as_deref(), address: Some(address.to_string()), request: Some(request), ..line }
+        }
+        Record::Removed(removal) => {
+            let event = if removal.has_expired { "expired" } else { "removed" };
+            let keys: Vec<_> = removal.keys.iter().map(removed_key).collect();
+            let line = plain(removal.time_ms, event, json!({ "keys": keys, "rev": removal.revision }));
+            Line { by: removal.user.as_deref(), ..line }
+        }
+        Record::Gap { time_ms, after, until } => {
+            plain(*time_ms, "gap", json!({ "from_rev": after + 1, "to_rev": until }))
+        }
+    };
+    line.text()
+}
+
+impl Line<'_> {
+    fn text(&self) -> String {
+        // Plain data always has an encoding.
+        serde_json::to_string(self).unwrap_or_default() + "\n"
+    }
+}
+
+fn removed_key(removed: &RemovedKey) -> Value {
+    let (name, key) = bytes("key", &removed.key);
+    match removed.lease {
+        Some(lease) => json!({ name: key, "lease": format!("{lease:x}") }),
+        None => json!({ name: key }),
+    }
+}
+
+/// Returns a change of the members, in the words of the command line.
+fn member_change(action: &AdminAction) -> Option<Value> {
+    let member = |id: &u64| format!("{id:x}");
+    Some(match action {
+        AdminAction::Snapshot => return None,
+        AdminAction::Members(change) => match change {
+            MemberChange::Add { address } => json!({ "event": "member add", "address": address }),
+            MemberChange::Remove { id } => json!({ "event": "member remove", "node": id }),
+            MemberChange::Replace { old, address } => {
+                json!({ "event": "member replace", "node": old, "address": address })
+            }
+            MemberChange::Lead { id } => json!({ "event": "leader move", "node": id }),
+        },
+        AdminAction::Roster(change) => match change {
+            RosterChange::Add { peer_urls, learner } => {
+                json!({ "event": "member add", "peer_urls": peer_urls, "learner": learner })
+            }
+            RosterChange::Promote { id } => json!({ "event": "member promote", "member": member(id) }),
+            RosterChange::Update { id, peer_urls } => {
+                json!({ "event": "member update", "member": member(id), "peer_urls": peer_urls })
+            }
+            RosterChange::Remove { id } => json!({ "event": "member remove", "member": member(id) }),
+            _ => json!({ "event": "member change" }),
+        },
+        AdminAction::Resize { size } => json!({ "event": "member resize", "size": size }),
+        AdminAction::Join { number } => json!({ "event": "member join", "number": number }),
+    })
 }
 
 fn key_change(change: &KeyChange) -> Value {

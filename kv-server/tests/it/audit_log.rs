@@ -1,0 +1,138 @@
+//! Completeness of the audit log, on three nodes in a simulated world.
+
+use std::collections::BTreeMap;
+use std::future::ready;
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use kv_client::api::{Attach, KeyRange, MemberChange, Operation, Transaction};
+use kv_port::Node;
+use kv_server::audit::{AdminAction, AuditLog, Effect, Event, Fault, Record};
+use rpc_core::runtime::BoxFuture;
+
+use crate::cluster::{ALL, CALL, Cluster, key, on_cluster, others, put};
+
+#[derive(Default)]
+struct Log {
+    events: Mutex<Vec<Event>>,
+    records: Mutex<Vec<Record>>,
+    fault: Mutex<Option<Fault>>,
+}
+
+impl Log {
+    fn of(cluster: &Cluster, node: u64) -> Arc<Self> {
+        let log = Arc::new(Self::default());
+        cluster.server(node).audit(log.clone());
+        log
+    }
+}
+
+impl AuditLog for Log {
+    fn write(&self, event: Event) -> BoxFuture<()> {
+        self.events.lock().unwrap().push(event);
+        Box::pin(async {})
+    }
+
+    fn write_record(&self, record: Record) -> BoxFuture<()> {
+        self.records.lock().unwrap().push(record);
+        Box::pin(async {})
+    }
+
+    fn fault(&self) -> Option<Fault> {
+        *self.fault.lock().unwrap()
+    }
+}
+
+#[test]
+fn a_write_whose_caller_has_gone_is_logged_with_its_revision() {
+    on_cluster(1, 3, async |cluster: Cluster| {
+        let (_, session) = cluster.session_of_leader().await;
+        for node in ALL {
+            cluster.set_sync_time(node, Duration::from_millis(100));
+        }
+        for node in ALL {
+            let log = Log::of(&cluster, node);
+            let attempt = session.attempt(node, node, put("a", "1"));
+            assert!(cluster.clock.timeout(Duration::from_millis(20), attempt).await.is_err());
+            let event = cluster.eventually("the event", || ready(log.events.lock().unwrap().pop())).await;
+            assert!(matches!(event.effect, Effect::Changed { revision: Some(_), .. }), "{event:?}");
+        }
+    });
+}
+
+#[test]
+fn every_removed_key_is_named_once_with_its_cause() {
+    on_cluster(2, 3, async |cluster: Cluster| {
+        let log = Log::of(&cluster, 1);
+        cluster.leader(&ALL).await;
+        let client = cluster.library();
+        let commit = async |then, grant_ms| {
+            client.commit(Transaction { then, grant_ms, ..Transaction::default() }).await.committed().unwrap()
+        };
+        for first in (0..600).step_by(50) {
+            commit((first..first + 50).map(|n| Operation::put(format!("range/{n}"), "")).collect(), None)
+                .await;
+        }
+        commit(vec![Operation::Delete { keys: KeyRange::of_prefix("range/") }], None).await;
+        let revoked = commit(vec![Operation::put_with("revoked", "", Attach::New)], Some(60_000)).await.lease;
+        commit(vec![Operation::Revoke { lease: revoked.unwrap() }], None).await;
+        let expired = commit(vec![Operation::put_with("expired", "", Attach::New)], Some(2_000)).await.lease;
+
+        let removed = || {
+            let mut causes = BTreeMap::new();
+            for record in log.records.lock().unwrap().iter() {
+                let Record::Removed(removal) = record else { panic!("{record:?}") };
+                assert_eq!(removal.user, None);
+                for removed in &removal.keys {
+                    assert_eq!(
+                        causes.insert(removed.key.clone(), (removed.lease, removal.has_expired)),
+                        None
+                    );
+                }
+            }
+            ready((causes.len() == 602).then_some(causes))
+        };
+        let causes = cluster.eventually("all removed keys", removed).await;
+        assert_eq!(causes[&key("range/599")], (None, false));
+        assert_eq!(causes[&key("revoked")], (revoked, false));
+        assert_eq!(causes[&key("expired")], (expired, true));
+    });
+}
+
+#[test]
+fn snapshots_and_changes_of_the_members_are_logged_unless_they_are_refused() {
+    on_cluster(3, 3, async |cluster: Cluster| {
+        let leader = cluster.leader(&ALL).await;
+        let log = Log::of(&cluster, leader);
+        let node = cluster.at(leader);
+        node.snapshot().timeout(CALL).await.unwrap();
+        node.member_change(MemberChange::Remove { id: 9 }).timeout(CALL).await.unwrap_err();
+        node.member_change(MemberChange::Remove { id: others(leader)[0] }).timeout(CALL).await.unwrap();
+
+        let records = log.records.lock().unwrap();
+        let [Record::Admin { action: first, .. }, Record::Admin { action: second, is_certain: true, .. }] =
+            &records[..]
+        else {
+            panic!("{records:?}")
+        };
+        assert!(matches!((first, second), (AdminAction::Snapshot, AdminAction::Members(_))), "{records:?}");
+    });
+}
+
+#[test]
+fn a_leader_with_a_blocked_log_is_unhealthy_and_clients_write_through_another_node() {
+    on_cluster(4, 3, async |cluster: Cluster| {
+        let leader = cluster.leader(&ALL).await;
+        let log = Log::of(&cluster, leader);
+        *log.fault.lock().unwrap() = Some(Fault::Blocked(Duration::from_secs(3)));
+        assert!(!cluster.at(leader).health_local().timeout(CALL).await.unwrap().healthy);
+        assert!(cluster.port(leader).disk_stall().unwrap().contains("audit file"));
+
+        let client = cluster.library();
+        for value in ["1", "2", "3"] {
+            client.put("a", value).await.committed().unwrap();
+        }
+        assert_eq!(cluster.get(leader, "a").await, Some(key("3")));
+        assert!(log.events.lock().unwrap().is_empty());
+    });
+}
