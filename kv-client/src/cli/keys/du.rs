@@ -4,7 +4,7 @@ use std::ffi::OsString;
 
 use clap::Args;
 use kv_client::api::{SpaceChild, SpaceReply, SpaceRequest, SpaceUse};
-use kv_client::terminal;
+use kv_client::{size, terminal};
 use serde::Serialize;
 
 use crate::cli::common::context::Context;
@@ -81,16 +81,11 @@ fn table(reply: &SpaceReply) -> String {
 
 fn row(used: SpaceUse, name: &str) -> String {
     let SpaceUse { keys, bytes, history_versions, history_bytes } = used;
-    format!("{keys:>10} {:>10} {history_versions:>10} {:>10}  {name}", size(bytes), size(history_bytes))
-}
-
-fn size(bytes: u64) -> String {
-    for (unit, name) in [(1_u64 << 30, "GiB"), (1 << 20, "MiB"), (1 << 10, "KiB")] {
-        if bytes >= unit {
-            return format!("{:.1} {name}", bytes as f64 / unit as f64);
-        }
-    }
-    format!("{bytes} B")
+    format!(
+        "{keys:>10} {:>10} {history_versions:>10} {:>10}  {name}",
+        size::text(bytes),
+        size::text(history_bytes)
+    )
 }
 
 #[cfg(test)]
