@@ -67,7 +67,7 @@ pub use self::keys::increment::Increment;
 pub use self::keys::increment::{IncrementAnswer, IncrementRequest, IncrementWithRequest, Increments};
 pub use self::keys::read::{Age, Entry, GetReply, GetRequest, KeyRange, RangeReply, RangeRequest, Versioned};
 #[doc(hidden)]
-pub use self::keys::space::{SpaceChild, SpaceReply, SpaceRequest, SpaceUse};
+pub use self::keys::space::{QuotaStatus, QuotasReply, SpaceChild, SpaceReply, SpaceRequest, SpaceUse};
 pub use self::keys::terms::{CommitWithRequest, KvTerms, KvTermsClient, Terms, kv_terms_services};
 pub use self::keys::transaction::{
     Attach, BOUND_LEASE, Branch, CommitAnswer, CommitReply, CommitRequest, Condition, Operation,

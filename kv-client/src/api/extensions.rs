@@ -4,7 +4,7 @@ use rpc_core::rpc::{Ctx, Never};
 
 use super::{
     IncrementAnswer, IncrementRequest, IncrementWithRequest, KvError, MemberLoad, PartReply, PartRequest,
-    SpaceReply, SpaceRequest, TraceRequest, TraceSplits, WaitReply, WaitRequest,
+    QuotasReply, SpaceReply, SpaceRequest, TraceRequest, TraceSplits, WaitReply, WaitRequest,
 };
 
 /// Further methods below `kv`. A node of an earlier version answers `MethodNotFound` to those that it lacks.
@@ -32,6 +32,10 @@ pub trait KvExtensions {
     /// Returns the space that the keys below a prefix take.
     #[rpc(idempotent)]
     async fn space(&self, ctx: Ctx, request: SpaceRequest) -> Result<SpaceReply, KvError>;
+
+    /// Returns the quotas of this node whose prefixes the client may read, with their use in its applied state.
+    #[rpc(idempotent)]
+    async fn quotas(&self, ctx: Ctx) -> Result<QuotasReply, KvError>;
 
     /// Returns the clients, prefixes and times of this node in the last minute. Only for operators.
     #[rpc(idempotent)]

@@ -7,6 +7,7 @@ pub(super) mod learners;
 pub(super) mod names;
 pub(super) mod nodes;
 pub(super) mod question;
+pub(super) mod quotas;
 pub(super) mod read;
 pub(super) mod settings;
 pub(super) mod tcp_port;

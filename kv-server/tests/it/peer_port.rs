@@ -104,6 +104,8 @@ fn each_method_refuses_a_stranger_unless_it_is_listed_as_open() {
         );
         let asked = api::KvExtensionsClient::new(remote.clone()).last_minute().await;
         errors.insert("kv.last_minute", format!("{:?}", asked.err()));
+        let asked = api::KvExtensionsClient::new(remote.clone()).quotas().await;
+        errors.insert("kv.quotas", format!("{:?}", asked.err()));
         let asked = remote.call::<_, (), SourceError>("source.ask", &(sample::<Pair>(), "Head")).await;
         errors.insert("source.ask", format!("{asked:?}"));
         let question = (1_u128, BTreeMap::from([("Key", 1_u128)]));

@@ -77,6 +77,12 @@ fn du_names_the_large_prefix_and_respects_rights() {
         let own = ann.space(request("big/")).await.unwrap();
         assert_eq!((own.total, own.omitted), (big, MANY - 2));
         assert!(ann.space(request("")).await.unwrap_err().to_string().contains("permission denied"));
+
+        for (quota, shown) in [("big/", Some(MANY)), ("big/0000", Some(10)), ("big/1", None), ("", None)] {
+            set_quota(&cluster, quota, Some(MANY), None);
+            let quotas = ann.space(request("big/0")).await.unwrap().quotas;
+            assert_eq!(quotas.first().map(|quota| quota.keys), shown, "{quota}");
+        }
     });
 }
 

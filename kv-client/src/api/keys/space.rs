@@ -30,6 +30,31 @@ pub struct SpaceReply {
     pub children: Vec<SpaceChild>,
     /// Number of further children.
     pub omitted: u64,
+    /// Quotas of the answering node that limit some of these keys.
+    #[serde(default)]
+    pub quotas: Vec<QuotaStatus>,
+}
+
+/// Quotas of one node.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct QuotasReply {
+    /// Quotas, ascending by prefix.
+    pub quotas: Vec<QuotaStatus>,
+}
+
+/// Quota of a prefix that the client may read, with its use. JSON has the same field names.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct QuotaStatus {
+    /// Prefix, as the quota file has it.
+    pub prefix: String,
+    /// Number of keys.
+    pub keys: u64,
+    /// Maximum number of keys.
+    pub keys_max: Option<u64>,
+    /// Size of the keys and values.
+    pub bytes: u64,
+    /// Maximum size of the keys and values.
+    pub bytes_max: Option<u64>,
 }
 
 /// Folder or key directly below a prefix.

@@ -12,8 +12,8 @@ use std::time::Duration;
 use clap::Args;
 use comfy_table::presets::NOTHING;
 use comfy_table::{CellAlignment, Table};
-use futures_util::future::join3;
-use kv_client::api::{self, Learner, Role, Roster, Unreachable};
+use futures_util::future::join4;
+use kv_client::api::{self, Learner, QuotaStatus, Role, Roster, Unreachable};
 use kv_client::calendar::rfc3339;
 use kv_client::shell::quote;
 use kv_client::survey::counter;
@@ -26,7 +26,7 @@ use super::member::list::ListedObject;
 use super::standby::StandbyObject;
 use crate::cli::common::context::Context;
 use crate::cli::common::nodes::NodeAnswer;
-use crate::cli::common::{learners, names, nodes};
+use crate::cli::common::{learners, names, nodes, quotas};
 use crate::cli::io::output::{print_json, print_line};
 use crate::cli::{Exit, Format};
 
@@ -57,21 +57,29 @@ impl Status {
         let learners = learners::learners(context, leader, timeout).await.unwrap_or_default();
         let answering =
             leader.or_else(|| asked.iter().find(|node| node.answer.is_ok()).map(|node| node.name.as_str()));
-        let (roster, backups, standby) = join3(
+        let (roster, backups, standby, quotas) = join4(
             roster::ask(context, &asked, timeout),
             Backups::ask(context, &asked, timeout),
             standby::ask(context, answering, timeout),
+            quotas::ask(context, answering, timeout),
         )
         .await;
+        let quotas = quotas.unwrap_or_default();
         let printed = match context.format {
             Format::Json => {
                 let backup = backups.object(&roster);
                 let follow = standby.as_ref().map(StandbyObject::new);
-                print_json(&StatusObject { backup, follow, ..StatusObject::new(&asked, &learners, &roster) })
+                print_json(&StatusObject {
+                    backup,
+                    follow,
+                    quotas: &quotas,
+                    ..StatusObject::new(&asked, &learners, &roster)
+                })
             }
             Format::Simple => {
                 let adding = |address: &str| context.line(&format!("member add {}", quote(address)));
                 let mut lines = vec![text(&asked, &learners, &roster, adding)];
+                lines.extend(quotas::lines(&quotas, QUOTAS_SHOWN));
                 lines.extend(backups.lines(&roster));
                 lines.extend(standby.iter().flat_map(super::standby::lines));
                 print_line(&lines.join("\n "))
@@ -300,6 +308,9 @@ struct StatusObject<'a> {
     /// Left out unless the cluster follows a source or is fenced.
     #[serde(skip_serializing_if = "Option::is_none")]
     follow: Option<StandbyObject<'a>>,
+    /// Left out unless the leader has quotas.
+    #[serde(skip_serializing_if = "<[_]>::is_empty")]
+    quotas: &'a [QuotaStatus],
 }
 
 #[derive(Debug, Serialize)]
@@ -371,6 +382,7 @@ impl<'a> StatusObject<'a> {
             members: ListedObject::all(roster),
             backup: None,
             follow: None,
+            quotas: &[],
         }
     }
 }
@@ -428,6 +440,7 @@ fn hex(id: u128) -> String {
 }
 
 const TIMEOUT_DEFAULT: Duration = Duration::from_secs(1);
+const QUOTAS_SHOWN: usize = 5;
 const NO_ANSWER: &str = "no answer";
 
 #[cfg(test)]

@@ -3,11 +3,12 @@
 use std::ffi::OsString;
 
 use clap::Args;
-use kv_client::api::{SpaceChild, SpaceReply, SpaceRequest, SpaceUse};
+use kv_client::api::{QuotaStatus, SpaceChild, SpaceReply, SpaceRequest, SpaceUse};
 use kv_client::{size, terminal};
 use serde::Serialize;
 
 use crate::cli::common::context::Context;
+use crate::cli::common::quotas;
 use crate::cli::io::input;
 use crate::cli::io::output::{base64, print_json, print_line};
 use crate::cli::{Exit, Format};
@@ -29,6 +30,8 @@ struct SpaceObject<'a> {
     total: SpaceUse,
     children: Vec<ChildObject<'a>>,
     omitted: u64,
+    #[serde(skip_serializing_if = "<[_]>::is_empty")]
+    quotas: &'a [QuotaStatus],
 }
 
 #[derive(Serialize)]
@@ -49,12 +52,13 @@ impl Du {
             Err(refusal) => return context.refused("cannot count", &refusal),
         };
         let printed = match context.format {
-            Format::Simple => print_line(&table(&reply)),
+            Format::Simple => print_line(&table(&reply, self.limit as usize)),
             Format::Json => print_json(&SpaceObject {
                 rev: reply.revision,
                 total: reply.total,
                 children: reply.children.iter().map(child_object).collect(),
                 omitted: reply.omitted,
+                quotas: &reply.quotas,
             }),
         };
         printed.err().unwrap_or(Exit::Done)
@@ -66,7 +70,7 @@ fn child_object(child: &SpaceChild) -> ChildObject<'_> {
     ChildObject { key, key_b64: key.is_none().then(|| base64(&child.key)), used: child.used }
 }
 
-fn table(reply: &SpaceReply) -> String {
+fn table(reply: &SpaceReply, quotas_max: usize) -> String {
     let mut lines = vec!["      KEYS       SIZE   VERSIONS    HISTORY  PREFIX".to_owned()];
     for child in &reply.children {
         lines.push(row(child.used, &terminal::field(&child.key)));
@@ -76,6 +80,7 @@ fn table(reply: &SpaceReply) -> String {
         total += &format!(", including {} not shown", reply.omitted);
     }
     lines.push(row(reply.total, &total));
+    lines.extend(quotas::lines(&reply.quotas, quotas_max));
     lines.join("\n")
 }
 
@@ -96,7 +101,7 @@ mod tests {
     fn a_key_cannot_add_lines_or_terminal_codes() {
         let used = SpaceUse { keys: 2, bytes: 1_536, ..SpaceUse::default() };
         let children = vec![SpaceChild { key: "a\n\x1b[2J/".into(), used }];
-        let text = table(&SpaceReply { revision: 7, total: used, children, omitted: 0 });
+        let text = table(&SpaceReply { revision: 7, total: used, children, ..SpaceReply::default() }, 1);
         assert_eq!(text.lines().count(), 3);
         assert!(text.contains("1.5 KiB") && !text.contains('\x1b'), "{text}");
     }

@@ -1,7 +1,7 @@
 //! Keys as files in folders: all keys that go on with the same name up to a `/` count as one entry.
 
 use bytes::Bytes;
-use kv_client::api::{KeyRange, ReadReply, ReadRequest, SpaceReply, SpaceUse};
+use kv_client::api::{KeyRange, QuotaStatus, ReadReply, ReadRequest, SpaceReply, SpaceUse};
 use kv_port::Error;
 use serde::Serialize;
 
@@ -61,6 +61,8 @@ pub(super) struct SpaceObject<'a> {
     total: SpaceUse,
     children: Vec<ChildObject<'a>>,
     omitted: u64,
+    #[serde(skip_serializing_if = "<[_]>::is_empty")]
+    quotas: &'a [QuotaStatus],
 }
 
 #[derive(Serialize)]
@@ -75,6 +77,12 @@ impl<'a> SpaceObject<'a> {
     pub(super) fn new(space: &'a SpaceReply) -> Self {
         let children =
             space.children.iter().map(|it| ChildObject { key: KeyObject::new(&it.key, None), used: it.used });
-        Self { rev: space.revision, total: space.total, children: children.collect(), omitted: space.omitted }
+        Self {
+            rev: space.revision,
+            total: space.total,
+            children: children.collect(),
+            omitted: space.omitted,
+            quotas: &space.quotas,
+        }
     }
 }

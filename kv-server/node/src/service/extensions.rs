@@ -2,7 +2,7 @@
 
 use kv_client::api::{
     IncrementAnswer, IncrementRequest, IncrementWithRequest, KvError, KvExtensions, MemberLoad, PartReply,
-    PartRequest, SpaceReply, SpaceRequest, TraceRequest, TraceSplits, WaitReply, WaitRequest,
+    PartRequest, QuotasReply, SpaceReply, SpaceRequest, TraceRequest, TraceSplits, WaitReply, WaitRequest,
 };
 use rpc_core::rpc::{Ctx, Never};
 
@@ -27,6 +27,10 @@ impl KvExtensions for Service {
 
     async fn space(&self, ctx: Ctx, request: SpaceRequest) -> Result<SpaceReply, KvError> {
         Ok(self.space_for((&ctx).into(), request).await?)
+    }
+
+    async fn quotas(&self, ctx: Ctx) -> Result<QuotasReply, KvError> {
+        Ok(QuotasReply { quotas: self.quotas_for((&ctx).into()).await? })
     }
 
     async fn last_minute(&self, ctx: Ctx) -> Result<MemberLoad, KvError> {

@@ -45,7 +45,7 @@ pub(crate) mod log;
 mod members;
 pub(crate) mod memory;
 mod profile;
-mod quotas;
+pub(crate) mod quotas;
 pub(crate) mod settings;
 mod threads;
 pub(crate) mod typed;

@@ -5,6 +5,8 @@ const PAGE_KEYS = 100;
 const CHEAP_COUNT_MAX = 1000;
 /** Number of the largest folders and keys whose space is asked for. */
 const SPACE_CHILDREN = 500;
+/** Number of the fullest quotas that are shown. */
+const QUOTAS_SHOWN = 5;
 
 function keyLink(item, query, selected) {
   const key = bytesOf(item, 'key');
@@ -23,6 +25,29 @@ function spaceSize(bytes) {
 function spaceText({ keys, bytes, history_bytes }) {
   const present = `${plural(keys, 'key')}, ${spaceSize(bytes)}`;
   return history_bytes > 0 ? `${present}, history ${spaceSize(history_bytes)}` : present;
+}
+
+/** Returns the use of a quota's fuller limit. A limit of 0 is always full. */
+function quotaPercent({ keys, keys_max, bytes, bytes_max }) {
+  const share = (used, max) => max === null ? 0 : max === 0 ? 100 : Math.floor(100 * used / max);
+  return Math.max(share(keys, keys_max), share(bytes, bytes_max));
+}
+
+function quotaLine(quota) {
+  const percent = quotaPercent(quota);
+  const limits = [
+    quota.keys_max !== null && `${number(quota.keys)} of ${plural(quota.keys_max, 'key')}`,
+    quota.bytes_max !== null && `${spaceSize(quota.bytes)} of ${spaceSize(quota.bytes_max)}`,
+  ];
+  const name = quota.prefix ? h('span', { className: 'mono' }, shown(encoder.encode(quota.prefix))) : 'all keys';
+  return h('p', { className: percent >= 100 ? 'bad' : percent > 80 ? 'warn' : 'quiet' },
+    'Quota of ', name, ` is ${percent}% full: ${limits.filter(Boolean).join(', ')}`);
+}
+
+function quotaLines(quotas) {
+  const fullest = [...quotas].sort((a, b) => quotaPercent(b) - quotaPercent(a));
+  const rest = fullest.splice(QUOTAS_SHOWN);
+  return [...fullest.map(quotaLine), rest.length > 0 && h('p', { className: 'quiet' }, plural(rest.length, 'more quota'))];
 }
 
 function folderLink(folder, prefix) {
@@ -44,18 +69,19 @@ function keysView(root) {
   const anywhere = h('input', { type: 'checkbox' });
   const found = h('p', { role: 'status' }, 'Loading');
   const rights = h('p', { className: 'rights' });
+  const limits = h('div', { className: 'quotas' });
   const list = h('ol', { className: 'list' });
   const pages = h('nav', { className: 'pages', 'aria-label': 'Pages of keys' });
   const detail = h('section', { className: 'detail', 'aria-label': 'Selected key' });
   const create = h('a', { className: 'button', href: '#' }, 'New key');
   const browser = h('section', { className: 'browser', 'aria-label': 'Keys' },
-    h('div', { className: 'tools' }, search, create), rights,
+    h('div', { className: 'tools' }, search, create), rights, limits,
     h('div', { className: 'found' }, found, h('label', {}, anywhere, 'anywhere in the key')), list, pages);
   root.append(h('div', { className: 'panes' }, browser, detail));
 
   const before = new Map();
   // Figures of the folders that were measured last, by their addresses.
-  let spaces = new Map(), measured = null;
+  let spaces = new Map(), quotas = [], measured = null;
   // `page` is what was found last, and `counted` the last number of keys with a prefix.
   let query = {}, page = null, counted = { find: null, text: '' }, pane = null, opened = '', turn = 0, is_stale = false, rest_until = 0;
 
@@ -76,7 +102,7 @@ function keysView(root) {
       // A page is cheap, and follows every change. Only a search in all keys rests.
       const now = Date.now();
       rest_until = is_search ? now + LOAD_REST * (now - begun) : 0;
-      page = { ...part, find, from, any, is_search };
+      page = { ...part, find, from, any, is_search, is_folder };
       // A number that is not needed now is not kept up to date.
       if (is_search || isWhole(page)) counted = { find: null, text: '' };
       else if (counted.find !== find || counted.is_cheap) count.run();
@@ -106,13 +132,15 @@ function keysView(root) {
 
   // The node measures only a prefix that the user may read completely.
   const measure = repeated(async () => {
-    if (!page?.folders?.length) return;
+    if (!page?.is_folder) return;
     const { find } = page;
+    if (measured !== find) quotas = [];
     measured = find;
     try {
       const is_readable = covers(account.read, rangeOfPrefix(fromAddress(find)));
-      const children = is_readable ? (await read(`/du?prefix=${find}&limit=${SPACE_CHILDREN}`)).children : [];
-      spaces = new Map(children.map(child => [toAddress(bytesOf(child, 'key')), spaceText(child)]));
+      const space = is_readable ? await read(`/du?prefix=${find}&limit=${SPACE_CHILDREN}`) : { children: [] };
+      quotas = space.quotas ?? [];
+      spaces = new Map(space.children.map(child => [toAddress(bytesOf(child, 'key')), spaceText(child)]));
       show();
     } catch { /* The list is of use without the figures. */ }
   });
@@ -144,6 +172,8 @@ function keysView(root) {
     update(found, [summary(), is_empty && find], () => [
       summary(), is_empty && h('a', { href: address('keys', { find, any: '1' }) }, ' Search anywhere'),
     ]);
+    const applying = page.is_folder && measured === find ? quotas : [];
+    update(limits, applying, () => quotaLines(applying));
     const prefix = page.folders ? fromAddress(find).length : 0;
     update(list, [page.keys, page.folders, find, from, any, query.key, account.answer], () => [
       page.folders && find && find !== toAddress(homeFolder()) && h('li', {}, h('a', { className: 'folder', href: address('keys', { find: outer(find) }) }, '../')),

@@ -281,8 +281,12 @@ fn hide_in(rows: &dyn VersionsRead, login: &Login, transaction: &Transaction, br
 
 /// Returns whether a client may read a key, and so learn whether it exists.
 fn may_read(rows: &dyn VersionsRead, login: &Login, key: &Bytes) -> bool {
-    let needs = Needs::read(KeyRange::of_key(key.clone()));
-    matches!(rights::check(rows, login, &needs), Ok(Ok(())))
+    may_read_range(rows, login, KeyRange::of_key(key.clone()))
+}
+
+/// Returns whether a client may read all keys of a range.
+pub(crate) fn may_read_range(rows: &dyn VersionsRead, login: &Login, keys: KeyRange) -> bool {
+    matches!(rights::check(rows, login, &Needs::read(keys)), Ok(Ok(())))
 }
 
 /// Returns the key of a write whose answer tells whether the key existed, if it is not a delete.

@@ -59,6 +59,8 @@ pub(crate) enum Operation<'a> {
     SnapshotPart,
     /// Snapshot at a node without a quorum. The rights are those in the state that it shows.
     OwnSnapshot,
+    /// Lists the quotas, and checks the rights for each prefix itself.
+    Quotas,
     Connections,
     Sessions,
     EndSessions,
@@ -107,6 +109,7 @@ impl Operation<'_> {
             | Self::Leases(_)
             | Self::Auth(_)
             | Self::AuthChange(_)
+            | Self::Quotas
             | Self::Authenticate(_) => Confirmation::None,
         }
     }
@@ -145,6 +148,7 @@ impl Operation<'_> {
             | Self::Connections
             | Self::Sessions
             | Self::EndSessions
+            | Self::Quotas
             | Self::Faults => None,
         }
     }
@@ -173,6 +177,7 @@ impl Operation<'_> {
             Self::Follow { .. } => "follow",
             Self::MemberChange(_) => "member_change",
             Self::Snapshot | Self::SnapshotPart | Self::OwnSnapshot => "snapshot",
+            Self::Quotas => "quotas",
             Self::Connections => "connections",
             Self::Sessions => "sessions",
             Self::EndSessions => "end_sessions",
@@ -238,6 +243,7 @@ impl Operation<'_> {
             | Self::Connections
             | Self::Sessions
             | Self::EndSessions
+            | Self::Quotas
             | Self::Faults => false,
         }
     }
@@ -256,7 +262,9 @@ impl Operation<'_> {
                 Needs::read((*keys).clone())
             }
             Self::Renew(leases) => Needs::renew(leases),
-            Self::Leases(LeasesRequest { keys: false, .. }) | Self::Wait(_) => Needs::Keys(Vec::new()),
+            Self::Leases(LeasesRequest { keys: false, .. }) | Self::Wait(_) | Self::Quotas => {
+                Needs::Keys(Vec::new())
+            }
             Self::Leases(LeasesRequest { from, limit, .. }) => {
                 Needs::leases(*from, (*limit).min(PAGE_KEYS_MAX) as usize)
             }
@@ -311,6 +319,7 @@ impl Operation<'_> {
             | Self::Connections
             | Self::Sessions
             | Self::EndSessions
+            | Self::Quotas
             | Self::Faults => Ok(()),
         };
         Ok(checked?)

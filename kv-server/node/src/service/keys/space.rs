@@ -4,7 +4,7 @@ use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use kv_client::api::{KeyRange, KvError, SpaceChild, SpaceReply, SpaceRequest, SpaceUse};
+use kv_client::api::{KeyRange, KvError, Login, QuotaStatus, SpaceChild, SpaceReply, SpaceRequest, SpaceUse};
 use kv_port::Error;
 use raft_node::host::RowSpace;
 use raft_node::machine::VersionsRead;
@@ -12,6 +12,7 @@ use raft_node::outcome::Consistency;
 use rpc_core::runtime::Instant;
 
 use crate::machine::{keys, row_key};
+use crate::service::admit::access;
 use crate::service::admit::operation::Operation;
 use crate::service::admit::origin::Origin;
 use crate::service::{Running, Service};
@@ -25,8 +26,48 @@ impl Service {
     ) -> Result<SpaceReply, Error> {
         let range = KeyRange::of_prefix(request.prefix.clone());
         let admitted = self.admit(origin, Operation::Range(&range)).await?;
-        let work = self.aside(count(admitted.running.clone(), request, admitted.deadline));
+        let (running, deadline) = (admitted.running, admitted.deadline);
+        let login = admitted.access.login.clone();
+        let work = async {
+            let reply = self.aside(count(running.clone(), request, deadline)).await?;
+            let quotas = self.quotas_around(running, &login, &range.from).await?;
+            Ok::<_, KvError>(SpaceReply { quotas, ..reply })
+        };
         admitted.serve(work).await
+    }
+
+    /// Returns all quotas whose prefixes the client may read.
+    pub(crate) async fn quotas_for(&self, origin: Origin<'_>) -> Result<Vec<QuotaStatus>, Error> {
+        let admitted = self.admit(origin, Operation::Quotas).await?;
+        let login = admitted.access.login.clone();
+        let work = self.quotas_around(admitted.running, &login, b"");
+        admitted.serve(work).await
+    }
+
+    /// Returns the quotas that enclose a prefix or lie within it, if the client may read their keys.
+    async fn quotas_around(
+        &self,
+        running: &Running,
+        login: &Login,
+        prefix: &[u8],
+    ) -> Result<Vec<QuotaStatus>, KvError> {
+        let mut found = Vec::new();
+        for active in self.prefix_quotas.all().iter() {
+            let quota = &active.quota;
+            let overlaps = quota.prefix.starts_with(prefix) || prefix.starts_with(&quota.prefix);
+            let keys = KeyRange::of_prefix(quota.prefix.clone());
+            if overlaps && running.node.look(|rows, _| access::may_read_range(rows, login, keys)) {
+                let used = self.quota_use(running, quota).await?;
+                found.push(QuotaStatus {
+                    prefix: String::from_utf8_lossy(&quota.prefix).into_owned(),
+                    keys: used.keys,
+                    keys_max: quota.keys_max,
+                    bytes: used.bytes,
+                    bytes_max: quota.bytes_max,
+                });
+            }
+        }
+        Ok(found)
     }
 }
 
@@ -103,6 +144,6 @@ impl Ranking {
     fn finish(mut self, revision: u64) -> SpaceReply {
         self.close();
         let children = self.largest.into_iter().map(|((_, key), used)| SpaceChild { key, used }).collect();
-        SpaceReply { revision, total: self.total, children, omitted: self.omitted }
+        SpaceReply { revision, total: self.total, children, omitted: self.omitted, quotas: Vec::new() }
     }
 }

@@ -4,10 +4,10 @@
 use std::io;
 use std::path::{self, Path};
 
-use crate::config::{RunArgs, RunConfig};
+use crate::config::{RunArgs, RunConfig, quotas};
 use crate::node::data_folder;
 use crate::process::exit::Exit;
-use crate::process::output::print;
+use crate::process::output::{print, tell};
 
 /// Checks the configuration that `kv-server run` would have with these flags, and prints a summary.
 pub(crate) fn check(args: RunArgs) -> Result<(), Exit> {
@@ -33,7 +33,14 @@ pub(crate) fn check(args: RunArgs) -> Result<(), Exit> {
         config.listen,
         if config.keys.is_some() { "encrypted" } else { "not encrypted" },
         config.data.display()
-    ))
+    ))?;
+    for quota in config.quota_file.iter().flat_map(|file| &file.quotas) {
+        print(&format!("{}\n", quotas::describe(quota)))?;
+        if let Some(warning) = quotas::warning(quota) {
+            tell(&warning);
+        }
+    }
+    Ok(())
 }
 
 /// Checks that the data folder is a folder or can become one. Permissions are left out: the node may run as another user.
@@ -80,9 +87,7 @@ fn check_certificate(mut http: crate::config::http::HttpConfig) -> Result<(), Ex
     }
     if let Some(days) = (1..=WARNING_DAYS).find(|days| tls.untimely(now_ms + days * DAY_MS).is_some()) {
         let unit = if days == 1 { "day" } else { "days" };
-        crate::process::output::tell(&format!(
-            "the certificate of `http_tls_cert` ends within {days} {unit}: renew it"
-        ));
+        tell(&format!("the certificate of `http_tls_cert` ends within {days} {unit}: renew it"));
     }
     Ok(())
 }

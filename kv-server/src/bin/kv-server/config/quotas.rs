@@ -5,6 +5,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, anyhow, bail, ensure};
+use kv_client::terminal;
 use kv_server::server::{PrefixQuota, Server};
 use rpc_core::runtime::Runtime;
 use serde::Deserialize;
@@ -38,8 +39,9 @@ impl QuotaFile {
         Ok(Self { quotas: read(&path)?, path })
     }
 
-    /// Gives the file's quotas to the node after each SIGHUP. Requires a tokio runtime.
+    /// Logs the quotas, and gives those in the file to the node after each SIGHUP. Requires a tokio runtime.
     pub(crate) fn follow(self, runtime: &Runtime, server: Server) -> io::Result<()> {
+        log(&self.quotas);
         let mut hangup = unix::signal(SignalKind::hangup())?;
         let threads = runtime.clone();
         runtime.spawn("quota file signals", async move {
@@ -54,6 +56,7 @@ impl QuotaFile {
                 match found {
                     Ok(quotas) => {
                         let count = quotas.len();
+                        log(&quotas);
                         server.set_prefix_quotas(quotas);
                         tracing::info!(count, "quotas reloaded");
                     }
@@ -64,6 +67,32 @@ impl QuotaFile {
             }
         });
         Ok(())
+    }
+}
+
+/// Returns a line with the prefix and the limits of a quota, as they were understood.
+pub(crate) fn describe(quota: &PrefixQuota) -> String {
+    let mut limits = Vec::new();
+    limits.extend(quota.keys_max.map(|max| format!("{max} keys")));
+    limits.extend(quota.bytes_max.map(|max| format!("{max} bytes ({})", kv_client::size::text(max))));
+    format!("quota \"{}\": at most {}", terminal::line(&quota.prefix), limits.join(" and "))
+}
+
+/// Returns a warning if the prefix looks like a pattern. It is no error, because keys may contain a star.
+pub(crate) fn warning(quota: &PrefixQuota) -> Option<String> {
+    let prefix = terminal::line(&quota.prefix);
+    let (before, _) = prefix.split_once('*')?;
+    Some(format!(
+        "the quota \"{prefix}\" limits only keys that contain the star itself: a prefix has no wildcards, so you may mean \"{before}\""
+    ))
+}
+
+fn log(quotas: &[PrefixQuota]) {
+    for quota in quotas {
+        tracing::info!("{}", describe(quota));
+        if let Some(warning) = warning(quota) {
+            tracing::warn!("{warning}");
+        }
     }
 }
 
