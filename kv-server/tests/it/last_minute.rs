@@ -5,7 +5,9 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use kv_client::Changes;
-use kv_client::api::{Access, AuthError, Caller, KeyRange, KvExtensionsClient, TraceRequest, Wanted};
+use kv_client::api::{
+    Access, AuthError, Caller, KeyRange, KvExtensionsClient, Operation, TraceRequest, Transaction, Wanted,
+};
 use kv_client::load::{Cause, ClusterLoad};
 use kv_port::{Asker, Node as _};
 use rpc_core::driver::fault::LinkPolicy;
@@ -114,6 +116,26 @@ fn a_greedy_host_is_one_client_over_all_connections_and_members_for_a_minute() {
 
         cluster.clock.sleep(Duration::from_secs(60)).await;
         assert!(load(&cluster, 1).await.top().prefixes.is_empty());
+    });
+}
+
+#[test]
+fn each_key_of_a_transaction_counts_under_its_own_prefix() {
+    on_cluster(9, 1, async |cluster: Cluster| {
+        cluster.leader(&[1]).await;
+        let nested = Transaction::default().then(Operation::put("big/2", "12345"));
+        let then = vec![
+            Operation::put("lock/1", ""),
+            Operation::get("big/1"),
+            Operation::put("big/1", "12345"),
+            Operation::Nested(nested),
+        ];
+        cluster.library().commit(Transaction { then, ..Transaction::default() }).await.committed().unwrap();
+
+        let top = load(&cluster, 1).await.top();
+        let rows =
+            top.prefixes.iter().map(|row| (&*row.prefix, row.counts.requests, row.counts.written_bytes));
+        assert_eq!(rows.collect::<Vec<_>>(), [("big/", 2, 20), ("lock/", 1, 6)]);
     });
 }
 

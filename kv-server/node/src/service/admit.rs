@@ -4,6 +4,7 @@ pub(crate) mod access;
 pub(super) mod admission;
 pub(super) mod audit;
 mod busiest;
+mod key_shares;
 pub(super) mod labels;
 mod members_only;
 pub(super) mod operation;

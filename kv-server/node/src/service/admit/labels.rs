@@ -3,11 +3,8 @@
 use std::fmt;
 use std::net::{IpAddr, SocketAddr};
 
-use kv_client::api::{self, Caller, Login, WriteOp};
+use kv_client::api::{Caller, Login};
 use kv_client::terminal;
-use kv_port::txn::Op;
-
-use super::operation::Operation;
 
 /// Number of bytes after which a label is cut.
 const SIZE_MAX: usize = 48;
@@ -20,40 +17,11 @@ pub(crate) struct Label {
 }
 
 impl Label {
-    fn new(text: &[u8]) -> Self {
+    pub(super) fn new(text: &[u8]) -> Self {
         let size = text.len().min(SIZE_MAX);
         let mut bytes = [0; SIZE_MAX];
         bytes[..size].copy_from_slice(&text[..size]);
         Self { bytes, size: size as u8 }
-    }
-
-    /// Returns the label of an operation's first key, if it has one.
-    pub(crate) fn of_key(operation: &Operation<'_>) -> Option<Self> {
-        Some(match operation {
-            Operation::Get(key) | Operation::Versions(key) => Self::new(key),
-            Operation::Range(keys)
-            | Operation::Read(keys)
-            | Operation::Watch(keys)
-            | Operation::Changes(keys) => Self::new(&keys.from),
-            Operation::Write(op) => match op {
-                WriteOp::Put { key, .. } | WriteOp::Delete { key } | WriteOp::Cas { key, .. } => {
-                    Self::new(key)
-                }
-                WriteOp::Txn(txn) => Self::new(&txn.changes.first()?.0),
-            },
-            Operation::Commit(transaction, _) => match transaction.then.first()? {
-                api::Operation::Put { key, .. } => Self::new(key),
-                api::Operation::Get { keys, .. } | api::Operation::Delete { keys } => Self::new(&keys.from),
-                _ => return None,
-            },
-            Operation::ReadTxn(txn) | Operation::WriteTxn(txn) => match txn.ops().next()? {
-                Op::Range(range) => Self::new(&range.keys.from),
-                Op::Put(put) => Self::new(&put.key),
-                Op::Delete(delete) => Self::new(&delete.keys.from),
-                Op::Txn(_) => return None,
-            },
-            _ => return None,
-        })
     }
 
     /// Returns the first two folders of a key, as `a/` and `a/b/`. A key outside any folder stands for itself.

@@ -8,6 +8,7 @@ use rpc_core::runtime::Instant;
 
 use super::admission::Load;
 use super::busiest::Busiest;
+use super::key_shares::KeyShares;
 use super::labels::{Label, Sender};
 use super::operation::Operation;
 
@@ -17,7 +18,7 @@ pub(crate) struct Arrival {
     /// Address of its client.
     address: SocketAddr,
     pub(crate) sender: Sender,
-    key: Option<Label>,
+    keys: KeyShares,
     /// `None` unless it reads or writes keys. The times of other requests say nothing, because some wait on purpose.
     pub(crate) load: Option<Load>,
 }
@@ -34,7 +35,7 @@ impl Arrival {
             at,
             address,
             sender: Sender::new(login, address),
-            key: Label::of_key(operation),
+            keys: KeyShares::of(operation),
             load: operation.load(),
         }
     }
@@ -98,13 +99,13 @@ impl Recent {
         let tables = self.tables.at(ended.at);
         tables.total.merge(&counts);
         tables.senders.count(&arrival.sender, arrival.sender.digest(), arrival.address, &counts);
-        if let Some(key) = &arrival.key {
+        arrival.keys.split(&counts, |key, counts| {
             let (outer, inner) = key.prefixes();
-            tables.prefixes.count(&outer, outer.digest(), arrival.address, &counts);
+            tables.prefixes.count(&outer, outer.digest(), arrival.address, counts);
             if let Some(inner) = inner {
-                tables.prefixes.count(&inner, inner.digest(), arrival.address, &counts);
+                tables.prefixes.count(&inner, inner.digest(), arrival.address, counts);
             }
-        }
+        });
     }
 
     pub(super) fn read(&self, now: Instant) -> LastMinute {
