@@ -643,6 +643,20 @@ class TestPage:
         page.set_viewport_size({"width": 390, "height": 844})
         self.assert_fits(page)
 
+    def test_folders_show_their_quotas(self) -> None:
+        file = self.rig.folder / "quotas.toml"
+        file.write_text('"a/" = { keys = 2 }\n"<b>/" = { keys = 9 }\n"" = { bytes = "4Ki" }')
+        port = self.start_alone({"quota-file": file})
+        port.put([(b"a/1", b"x" * 1021), (b"a/2", b"x" * 1021)])
+        page = self.open("keys", url=port.url)
+        lines = ["Quota of a/ is 100% full: 2 of 2 keys", "Quota of all keys is 50% full: 2.0 KiB of 4.0 KiB"]
+        expect(page.locator(".quotas p")).to_have_text([*lines, "Quota of <b>/ is 0% full: 0 of 9 keys"])
+        page.screenshot(path=self.rig.folder / "quotas.png")
+        page.get_by_role("link", name="a/", exact=True).click()
+        expect(page.locator(".quotas p")).to_have_text(lines)
+        page.set_viewport_size({"width": 390, "height": 844})
+        self.assert_fits(page)
+
     def test_backups(self) -> None:
         key = self.rig.keygen("backup.key")
         port = self.start_alone({"backup-to": self.rig.folder / "backups", "backup-key-file": key, "backup-every": "1s"})
