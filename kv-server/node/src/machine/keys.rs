@@ -185,7 +185,7 @@ pub(super) fn write(
         lease::attach(rows, lease, key)?;
     }
     match value {
-        Some(value) => rows.set(&row_key, value, lease)?,
+        Some(value) => rows.replace(&row_key, before, value, lease)?,
         None => rows.remove(&row_key)?,
     }
     Ok(before)

@@ -118,8 +118,19 @@ impl<'a> View<&'a mut Replica> {
     /// Writes the next version of a row; `None` removes it.
     fn write(&mut self, key: &[u8], value: Option<Bytes>, tag: u64) -> io::Result<()> {
         let revision = self.take_revision();
+        self.write_after(key, self.version(key, revision), value, tag)
+    }
+
+    /// As [`View::write`], given the row's newest version.
+    fn write_after(
+        &mut self,
+        key: &[u8],
+        present: Option<Version>,
+        value: Option<Bytes>,
+        tag: u64,
+    ) -> io::Result<()> {
+        let revision = self.take_revision();
         // A row that this revision has removed is created anew. Its writes at one revision count as one.
-        let present = self.version(key, revision);
         let created = present.map_or(revision, |present| present.created);
         let number = present.map_or(1, |present| present.number + u64::from(present.revision < revision));
         let (number, value) = value.map_or((0, Bytes::new()), |value| (number, value));
@@ -327,6 +338,12 @@ impl VersionedRows for View<&mut Replica> {
     fn set(&mut self, key: &[u8], value: Bytes, tag: u64) -> io::Result<()> {
         self.check_size(key, &value)?;
         self.write(key, Some(value), tag)
+    }
+
+    fn replace(&mut self, key: &[u8], present: Option<Version>, value: Bytes, tag: u64) -> io::Result<()> {
+        debug_assert_eq!(present, self.version(key, u64::MAX));
+        self.check_size(key, &value)?;
+        self.write_after(key, present, Some(value), tag)
     }
 
     fn remove(&mut self, key: &[u8]) -> io::Result<()> {

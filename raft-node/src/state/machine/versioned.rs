@@ -194,6 +194,12 @@ pub trait VersionedRows: Rows + VersionsRead {
     /// [`Rows::put`].
     fn set(&mut self, key: &[u8], value: Bytes, tag: u64) -> io::Result<()>;
 
+    /// As [`VersionedRows::set`], for a caller that has just looked up the row's newest version. It saves a search.
+    #[doc(hidden)]
+    fn replace(&mut self, key: &[u8], _present: Option<Version>, value: Bytes, tag: u64) -> io::Result<()> {
+        self.set(key, value, tag)
+    }
+
     /// Removes a versioned row if it exists.
     fn remove(&mut self, key: &[u8]) -> io::Result<()>;
 
