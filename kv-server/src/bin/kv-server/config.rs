@@ -227,7 +227,7 @@ pub(crate) struct RunArgs {
     /// Hold the cluster at this format level, so that an upgrade can be rolled back
     #[arg(long, value_name = "N", allow_negative_numbers = true)]
     pub(crate) format_level_max: Option<String>,
-    /// File to which this node adds changes of keys and rights, and denied requests, as JSON lines
+    /// File to which this node adds changes of keys, rights and members, snapshots and denied requests, as JSON lines
     #[arg(long, value_name = "FILE")]
     pub(crate) audit_file: Option<String>,
     #[command(flatten)]
