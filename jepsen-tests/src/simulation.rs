@@ -27,6 +27,11 @@ pub const FAULTS_TIME: Duration = Duration::from_secs(21);
 const HEALTH_FAULTS_TIME: Duration = Duration::from_secs(60);
 const HEALTH_EXTENSION: Duration = claims::GRACE.saturating_add(Duration::from_secs(2));
 
+/// The same for [`Workload::Resize`], and its default faults, under which the members can still be changed.
+const RESIZE_FAULTS_TIME: Duration = Duration::from_secs(30);
+const RESIZE_KINDS: [FaultKind; 5] =
+    [FaultKind::Duplicate, FaultKind::Replay, FaultKind::Corrupt, FaultKind::ClockJump, FaultKind::Kill];
+
 /// Settings of a simulation. The seed determines everything that is not set.
 #[derive(Clone, Debug)]
 pub struct Simulation {
@@ -89,20 +94,30 @@ impl Simulation {
             // The faults depend on the operator's progress, so they have no plan.
             return (nodes, Plan { steps: Vec::new(), duration: Duration::ZERO });
         }
+        let is_resized = self.workload == Some(Workload::Resize);
         let drawn = match random.below(20) {
+            _ if is_resized => 5,
             0..14 => 3,
             14..19 => 5,
             _ => 7,
         };
         let nodes = self.nodes.unwrap_or(drawn);
         let mut kinds = self.kinds.clone();
-        if kinds.is_empty() {
+        if is_resized {
+            // These wipe a disk, which may be that of the only voter.
+            kinds.retain(|kind| !matches!(kind, FaultKind::Members | FaultKind::Flip));
+        }
+        if kinds.is_empty() && is_resized {
+            kinds.extend(RESIZE_KINDS);
+        } else if kinds.is_empty() {
             kinds.extend(FaultKind::ALL.iter().map(|(kind, _)| *kind).filter(|kind| kind.is_simulated()));
         }
         kinds.retain(|kind| kind.nodes_min() <= nodes);
         // Use a separate generator, so that the workload does not depend on the kinds of faults.
         let plan = if self.workload == Some(Workload::Health) {
             Plan::draw_extended(&kinds, nodes, HEALTH_FAULTS_TIME, HEALTH_EXTENSION, &mut random.fork())
+        } else if is_resized {
+            Plan::draw(&kinds, nodes, RESIZE_FAULTS_TIME, &mut random.fork())
         } else {
             Plan::draw(&kinds, nodes, FAULTS_TIME, &mut random.fork())
         };
@@ -157,6 +172,12 @@ impl Simulation {
             let cluster = SimCluster::start_on(&world, nodes, self.node_options(), new_disk);
             if self.workload == Some(Workload::Health) {
                 cluster.check_claims().map_err(|error| error.to_string())?;
+            }
+            if self.workload == Some(Workload::Resize) {
+                let events = recording.clone();
+                cluster.keep_resizing(move |what| {
+                    events.end_event(events.begin_event("resize".to_owned(), what))
+                });
             }
             let run = runner::run(cluster.clone(), planned, options, random, recording, |_| {});
             world.run(run).map_err(|error| {

@@ -14,6 +14,7 @@ mod lock;
 mod pair;
 mod recorder;
 mod register;
+mod resize;
 mod resolve;
 mod stale;
 pub(crate) mod switch;
@@ -79,6 +80,8 @@ pub enum Workload {
     Switch,
     /// Writes through every node while an operator wipes, copies, restores and moves them. Only a simulation does that.
     Operator,
+    /// Reads and writes at every node while the cluster grows and shrinks. Only a simulation does that.
+    Resize,
     /// Clones a client process again and again, with its session and its connections. Only a simulation does that.
     Clone,
     /// Increments counters atomically, and watches each. The sums must be exact. It runs only if it is selected.
@@ -87,7 +90,7 @@ pub enum Workload {
 
 impl Workload {
     /// All workloads, with their names.
-    pub const ALL: [(Self, &'static str); 21] = [
+    pub const ALL: [(Self, &'static str); 22] = [
         (Self::Register, "register"),
         (Self::Large, "large"),
         (Self::Recreate, "recreate"),
@@ -107,6 +110,7 @@ impl Workload {
         (Self::Health, "health"),
         (Self::Switch, "switch"),
         (Self::Operator, "operator"),
+        (Self::Resize, "resize"),
         (Self::Clone, "clone"),
         (Self::Increment, "increment"),
     ];
@@ -131,7 +135,7 @@ impl Workload {
     /// Returns whether the workload cannot run against real nodes.
     #[doc(hidden)]
     pub fn needs_simulation(self) -> bool {
-        self.has_own_machines() || self == Self::Clone
+        self.has_own_machines() || matches!(self, Self::Resize | Self::Clone)
     }
 
     /// Returns whether a seed may choose the workload.
@@ -255,6 +259,7 @@ impl Worker {
                 register::run(self, &register::REGISTER).await;
             }
             Workload::Switch => switch::run(self).await,
+            Workload::Resize => resize::run(self).await,
             Workload::Clone => clone::run(self).await,
             Workload::Increment => increment::run(self).await,
             Workload::Operator => self.recorder.contradiction("only a simulation has an operator".to_owned()),

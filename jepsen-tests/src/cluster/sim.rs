@@ -3,6 +3,7 @@
 
 mod monitor;
 mod port;
+mod resizer;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -16,6 +17,7 @@ use raft_node::disk::sim::{CutPoint, SimDisk, SimDiskOptions};
 use raft_node::machine::HistoryLimits;
 use raft_node::resolver::Literal;
 use raft_node::{MemberChange, NodeConfig, Profile};
+use rpc_core::driver::fault::LinkPolicy;
 use rpc_core::peer::Peer;
 use rpc_core::random::SeededRandom;
 use rpc_core::runtime::{BoxFuture, Instant, Runtime};
@@ -27,7 +29,7 @@ use super::leadership::Leadership;
 use super::operator::{self, Away, Operator};
 use super::{ClientMachine, Cluster, ClusterError, Connection, Hits, LinkState};
 use crate::invariants::{self, Invariants};
-use crate::plan::{CUT_POINTS, Fault, FaultKind, Who};
+use crate::plan::{CUT_POINTS, Fault, FaultKind, HEALTHY, Who};
 
 /// Time limit for a node to stop, or for a leader to transfer its leadership.
 const STOP_GRACE: Duration = Duration::from_secs(1);
@@ -110,6 +112,10 @@ struct State {
     flipped: BTreeMap<u64, bool>,
     operator: Option<Operator>,
     links: LinkState,
+    /// Nodes that the resizer has cut off from all others, whatever the plan does to the links.
+    cut_off: Vec<u64>,
+    /// The faults are over.
+    is_healed: bool,
     /// Nodes with slow disks, with the number of syncs before the fault.
     slow: BTreeMap<u64, u64>,
     /// Faults since the disks were last healed.
@@ -305,7 +311,9 @@ impl SimCluster {
         self.world.heal_links();
         for from in &self.nodes {
             for to in self.nodes.iter().filter(|to| *to != from) {
-                if let Some(policy) = state.links.of(*from, *to) {
+                if state.cut_off.contains(from) || state.cut_off.contains(to) {
+                    self.world.set_link(*from, *to, LinkPolicy { cut: true, ..HEALTHY });
+                } else if let Some(policy) = state.links.of(*from, *to) {
                     self.world.set_link(*from, *to, policy);
                 }
             }
@@ -429,12 +437,16 @@ impl SimCluster {
 
     /// Starts `node` with an empty disk and adds it as a new member.
     async fn renew(self, operator: Operator, node: u64) {
+        self.restart_empty(node);
+        operator.take_in(address(node)).await;
+        self.state().away.end(node);
+    }
+
+    fn restart_empty(&self, node: u64) {
         self.kill(&[node]);
         self.disks[&node].wipe();
         self.state().dead.remove(&node);
         self.start_node(node);
-        operator.take_in(address(node)).await;
-        self.state().away.end(node);
     }
 
     /// Flips bits on the disk of `node`, and starts it.
@@ -716,6 +728,7 @@ impl Cluster for SimCluster {
     }
 
     async fn heal(&self) -> Result<(), ClusterError> {
+        self.state().is_healed = true;
         let (links, disks, clocks) = (Fault::HealLinks, Fault::HealDisks, Fault::HealClocks);
         let members = [Fault::Return, Fault::Rebuild];
         let nodes = [links, disks, clocks, Fault::Resume, Fault::Wake, Fault::Restart];

@@ -132,6 +132,7 @@ fn workload_for(bug: &Bug) -> Option<&'static str> {
     match bug.name {
         "lease-by-wall-clock" | "lease-from-election" => Some("lease"),
         "past-with-next" => Some("history"),
+        "removed-leader-reads" => Some("resize"),
         "guard-without-key" => Some("lock"),
         "result-saved-late" | "decision-written-twice" | "worker-without-fence" | "cancel-without-undo" => {
             Some("transfer")

@@ -12,6 +12,7 @@ mod nemeses;
 mod operator;
 mod oracle;
 mod regressions;
+mod resize;
 mod run;
 mod simulated_register;
 mod source;
