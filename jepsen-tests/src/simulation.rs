@@ -16,7 +16,7 @@ use crate::cluster::sim::{self, Format, NodeOptions, SimCluster};
 use crate::history::History;
 use crate::plan::{FaultKind, Plan};
 use crate::runner::{self, Conclusion, Coverage, Run, RunOptions};
-use crate::workload::{Recorder, Workload};
+use crate::workload::{Recorder, Workload, quota};
 use crate::{operator, switch};
 
 /// Duration of the faults of one seed, in virtual time.
@@ -127,6 +127,9 @@ impl Simulation {
     /// Returns the settings of the nodes. If they have ports, some seeds have a small history or an earlier format.
     fn node_options(&self) -> NodeOptions {
         let plain = NodeOptions { lease_reads: self.lease_reads, ..NodeOptions::default() };
+        if self.workload == Some(Workload::Quota) {
+            return NodeOptions { quotas: Some(quota::quotas), ..plain };
+        }
         if !self.workload.is_some_and(Workload::needs_ports) {
             return plain;
         }

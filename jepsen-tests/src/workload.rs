@@ -12,6 +12,7 @@ mod increment;
 mod lease;
 mod lock;
 mod pair;
+pub(crate) mod quota;
 mod recorder;
 mod register;
 mod resize;
@@ -86,11 +87,13 @@ pub enum Workload {
     Clone,
     /// Increments counters atomically, and watches each. The sums must be exact. It runs only if it is selected.
     Increment,
+    /// Sends bursts of new keys through all nodes against quotas, which must hold. Only a simulation has the quotas.
+    Quota,
 }
 
 impl Workload {
     /// All workloads, with their names.
-    pub const ALL: [(Self, &'static str); 22] = [
+    pub const ALL: [(Self, &'static str); 23] = [
         (Self::Register, "register"),
         (Self::Large, "large"),
         (Self::Recreate, "recreate"),
@@ -113,6 +116,7 @@ impl Workload {
         (Self::Resize, "resize"),
         (Self::Clone, "clone"),
         (Self::Increment, "increment"),
+        (Self::Quota, "quota"),
     ];
 
     /// Returns whether the workload has checkers of its own, so that most of its operations are not in the
@@ -135,7 +139,7 @@ impl Workload {
     /// Returns whether the workload cannot run against real nodes.
     #[doc(hidden)]
     pub fn needs_simulation(self) -> bool {
-        self.has_own_machines() || matches!(self, Self::Resize | Self::Clone)
+        self.has_own_machines() || matches!(self, Self::Quota | Self::Resize | Self::Clone)
     }
 
     /// Returns whether a seed may choose the workload.
@@ -262,6 +266,7 @@ impl Worker {
             Workload::Resize => resize::run(self).await,
             Workload::Clone => clone::run(self).await,
             Workload::Increment => increment::run(self).await,
+            Workload::Quota => quota::run(self).await,
             Workload::Operator => self.recorder.contradiction("only a simulation has an operator".to_owned()),
         }
     }

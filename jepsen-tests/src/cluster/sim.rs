@@ -11,7 +11,7 @@ use std::net::{Ipv4Addr, SocketAddr};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use kv_server::server::{Server, ServerConfig};
+use kv_server::server::{PrefixQuota, Server, ServerConfig};
 use raft_node::disk::RESERVE_MAX;
 use raft_node::disk::sim::{CutPoint, SimDisk, SimDiskOptions};
 use raft_node::machine::HistoryLimits;
@@ -67,9 +67,13 @@ pub struct NodeOptions {
     pub has_ports: bool,
     /// Revisions leave the history after a few seconds.
     pub has_small_history: bool,
+    /// Returns the quotas of every node, given the ids of all.
+    pub quotas: Option<QuotasOf>,
     /// Format of the cluster.
     pub format: Format,
 }
+
+type QuotasOf = fn(&[u64]) -> Vec<PrefixQuota>;
 
 /// Format level of a simulated cluster during a run.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -296,6 +300,9 @@ impl SimCluster {
     fn started(&self, node: u64, server: &Server) {
         // As a process does, so that registrations pass through snapshots, replacements and the comparison of states.
         server.node().publish(Profile::new(format!("node{node}"), Vec::new(), Vec::new()));
+        if let Some(quotas) = self.options.quotas {
+            server.set_prefix_quotas(quotas(&self.nodes));
+        }
         if self.options.has_small_history {
             server.limit_history(SMALL_HISTORY);
         }

@@ -43,6 +43,7 @@ fn bugs() -> Vec<Bug> {
     let of_server = [
         &kv_server::plant::BUGS[..],
         &kv_server::plant::SWITCH_BUGS,
+        &kv_server::plant::QUOTA_BUGS,
         kv_server::plant::COUNTER_BUGS,
         &kv_server::plant::accident_bugs(),
     ]
@@ -140,6 +141,7 @@ fn workload_for(bug: &Bug) -> Option<&'static str> {
         _ if kv_client::plant::CLONE_BUGS.contains(bug) => Some("clone"),
         _ if kv_server::plant::BUGS.contains(bug) => Some("grpc"),
         _ if kv_server::plant::COUNTER_BUGS.contains(bug) => Some("increment"),
+        _ if kv_server::plant::QUOTA_BUGS.contains(bug) => Some("quota"),
         _ if kv_server::plant::SWITCH_BUGS.contains(bug) => Some("switch"),
         _ if kv_server::plant::accident_bugs().contains(bug) => Some("operator"),
         _ if raft_node::plant::LIFE_BUGS.contains(bug) => Some("operator"),

@@ -172,6 +172,7 @@ fn every_bug_that_can_be_planted_is_listed_and_has_its_line() {
         kv_client::plant::CLONE_BUGS.len(),
         kv_server::plant::BUGS.len(),
         kv_server::plant::COUNTER_BUGS.len(),
+        kv_server::plant::QUOTA_BUGS.len(),
         kv_server::plant::SWITCH_BUGS.len(),
         kv_server::plant::accident_bugs().len(),
     ];
