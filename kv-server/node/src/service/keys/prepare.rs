@@ -7,6 +7,7 @@
 use kv_client::api::KvError;
 use kv_port::Error;
 use raft_node::outcome::WriteOutcome;
+use rpc_core::rpc::scope;
 use rpc_core::runtime::Instant;
 
 use super::growth::Effects;
@@ -129,6 +130,11 @@ impl ExactCheck<'_> {
             }
             let charge = service.runtime.timeout_at(deadline, self.charge(limit)).await;
             reservation.others.extend(charge.map_err(|_| KvError::Deadline)??);
+        }
+
+        // A forwarded write stays on its way if its caller leaves, so only its outcome may end the charges.
+        if !reservation.others.is_empty() {
+            scope::run_to_end(&service.runtime);
         }
         Ok(reservation)
     }
