@@ -21,6 +21,7 @@ use rpc_core::peer::{Builder, Peer};
 use rpc_core::rpc::context;
 use rpc_core::runtime::{BoxFuture, Runtime};
 use rpc_core::security::Security;
+use tokio::sync::SetOnce;
 
 use crate::audit::AuditLog;
 use crate::follow::Follow;
@@ -108,6 +109,8 @@ pub struct Server {
     pub(crate) peer: Peer,
     pub(crate) service: Arc<Service>,
     pub(crate) follow: Arc<Follow>,
+    /// Set once the node has stopped, and its audit log has the last removed keys.
+    pub(crate) removals_reported: Arc<SetOnce<()>>,
     /// Set by the deprecated `called_from`.
     pub(crate) local_caller: Option<Arc<context::Caller>>,
 }
@@ -205,7 +208,15 @@ impl Server {
                 index_limit,
                 files,
             ));
-            let server = Self { runtime, node, peer, service, follow, local_caller: None };
+            let server = Self {
+                runtime,
+                node,
+                peer,
+                service,
+                follow,
+                removals_reported: Arc::default(),
+                local_caller: None,
+            };
 
             server.set_prefix_quotas(options.prefix_quotas);
             if let Some(log) = options.audit {
@@ -396,6 +407,7 @@ impl Server {
     /// Fails with the reason if the node had already failed.
     pub fn shutdown(&self, grace: Duration) -> BoxFuture<Result<(), String>> {
         let Self { runtime, node, peer, service, .. } = self.clone();
+        let server = self.clone();
         Box::pin(async move {
             let deadline = runtime.now() + grace;
             service.drain();
@@ -405,6 +417,7 @@ impl Server {
             node.shutdown(deadline - runtime.now()).await;
             let remaining = deadline - runtime.now();
             peer.drain(remaining.max(ANSWERS)).await;
+            server.finish_removals().await;
             match node.status().phase {
                 Phase::Stopped(reason) => reason.failure().map_or(Ok(()), |reason| Err(reason.to_owned())),
                 _ => Ok(()),

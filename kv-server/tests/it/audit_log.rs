@@ -8,7 +8,7 @@ use std::time::Duration;
 use kv_client::api::{Attach, KeyRange, MemberChange, Operation, Transaction};
 use kv_port::Node;
 use kv_server::audit::{AdminAction, AuditLog, Effect, Event, Fault, Record};
-use rpc_core::runtime::BoxFuture;
+use rpc_core::runtime::{BoxFuture, Runtime};
 
 use crate::cluster::{ALL, CALL, Cluster, key, on_cluster, others, put};
 
@@ -135,4 +135,44 @@ fn a_leader_with_a_blocked_log_is_unhealthy_and_clients_write_through_another_no
         assert_eq!(cluster.get(leader, "a").await, Some(key("3")));
         assert!(log.events.lock().unwrap().is_empty());
     });
+}
+
+#[test]
+fn a_stopping_node_names_its_last_removed_keys_or_a_gap() {
+    struct Slow(Arc<Log>, Runtime, Duration);
+    impl AuditLog for Slow {
+        fn write(&self, event: Event) -> BoxFuture<()> {
+            self.0.write(event)
+        }
+
+        fn write_record(&self, record: Record) -> BoxFuture<()> {
+            let log = self.0.clone();
+            let delay =
+                self.1.sleep(if matches!(record, Record::Removed(_)) { self.2 } else { Duration::ZERO });
+            Box::pin(async move {
+                delay.await;
+                log.write_record(record).await;
+            })
+        }
+    }
+
+    for (seconds, has_gap) in [(1, false), (60, true)] {
+        on_cluster(5, 1, async move |cluster: Cluster| {
+            cluster.leader(&[1]).await;
+            let log = Arc::new(Log::default());
+            cluster.server(1).audit(Arc::new(Slow(
+                log.clone(),
+                cluster.runtime(1),
+                Duration::from_secs(seconds),
+            )));
+            let client = cluster.library();
+            client.put("a", "").await.committed().unwrap();
+            client.delete("a").await.committed().unwrap();
+            cluster.runtime(1).spawn("stop", cluster.server(1).shutdown(CALL)).await.unwrap().unwrap();
+
+            let records = log.records.lock().unwrap();
+            let gaps: Vec<_> = records.iter().map(|record| matches!(record, Record::Gap { .. })).collect();
+            assert_eq!(gaps, [has_gap]);
+        });
+    }
 }

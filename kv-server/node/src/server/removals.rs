@@ -23,22 +23,30 @@ use crate::service::keys::read;
 const INTERVAL: Duration = Duration::from_millis(200);
 /// Maximum number of changes in one look at the state. Entries wait meanwhile.
 const PAGE_COUNT_MAX: usize = 256;
+/// Number of records that are written together, so that they share a sync of the file.
+const BATCH_COUNT: usize = 64;
+/// Time for which the report continues after the node has stopped.
+const FINISH_TIME: Duration = Duration::from_secs(2);
 
 impl Server {
     /// Reports the keys that are removed from now on, until the node has stopped.
     pub(super) fn report_removals(&self, log: Arc<dyn AuditLog>) {
         let runtime = self.service.workers.runtime();
-        let mut reporter =
+        let reporter =
             Reporter { runtime: runtime.clone(), node: self.node.clone(), reported: self.node.pin(), log };
+        let finished = Arc::clone(&self.removals_reported);
         runtime.spawn("removed keys", async move {
-            loop {
-                let has_stopped = reporter.runtime.timeout(INTERVAL, reporter.node.stopped()).await.is_ok();
-                reporter.catch_up().await;
-                if has_stopped {
-                    return;
-                }
-            }
+            reporter.run().await;
+            let _ = finished.set(());
         });
+    }
+
+    /// Waits until a node that has stopped has reported its last removals, or a gap in their place.
+    pub(super) async fn finish_removals(&self) {
+        if self.service.is_audited() {
+            // A blocked log must not keep the process alive.
+            let _ = self.runtime.timeout(FINISH_TIME + INTERVAL, self.removals_reported.wait()).await;
+        }
     }
 }
 
@@ -64,20 +72,43 @@ struct Page {
 }
 
 impl Reporter {
+    async fn run(mut self) {
+        let node = self.node.clone();
+        let runtime = self.runtime.clone();
+        let report = async {
+            while runtime.timeout(INTERVAL, node.stopped()).await.is_err() {
+                self.catch_up().await;
+            }
+            self.catch_up().await;
+        };
+        let out_of_time = async {
+            node.stopped().await;
+            runtime.sleep(FINISH_TIME).await;
+        };
+        tokio::select! {
+            biased;
+            () = out_of_time => self.report_gap(node.pin().revision()).await,
+            () = report => {}
+        }
+    }
+
+    async fn report_gap(&self, until: u64) {
+        self.log
+            .write_record(Record::Gap {
+                time_ms: self.runtime.wall_ms(),
+                after: self.reported.revision(),
+                until,
+            })
+            .await;
+    }
+
     async fn catch_up(&mut self) {
         let newest = self.node.pin();
         // The audit log of a standby's source has its changes.
         let is_standby = self.node.look(|rows, _| follow::standby(rows)) == Some(Standby::Follows);
         if !is_standby && self.report_until(newest.revision()).await.is_err() {
             // The node has installed a snapshot, or the log is too slow.
-            let after = self.reported.revision();
-            self.log
-                .write_record(Record::Gap {
-                    time_ms: self.runtime.wall_ms(),
-                    after,
-                    until: newest.revision(),
-                })
-                .await;
+            self.report_gap(newest.revision()).await;
         }
         self.reported = newest;
     }
@@ -90,15 +121,19 @@ impl Reporter {
 
         let first = self.reported.revision() + 1;
         let mut next = (first <= last).then_some(Cursor { revision: first, skipped: 0 });
+        let mut batch = Vec::new();
         while let Some(from) = next {
-            self.reported.advance(from.revision - 1);
+            if batch.is_empty() {
+                self.reported.advance(from.revision - 1);
+            }
             let page = self.node.load_pinned(&self.reported, |rows| read_page(rows, from, last)).await?;
-            // Together, so that they share a sync of the file.
-            join_all(
+            batch.extend(
                 page.removals.into_iter().map(|removal| self.log.write_record(Record::Removed(removal))),
-            )
-            .await;
+            );
             next = page.next;
+            if batch.len() >= BATCH_COUNT || next.is_none() {
+                join_all(batch.drain(..)).await;
+            }
             tokio::task::yield_now().await;
         }
         Ok(())
