@@ -354,7 +354,7 @@ impl Service {
                 }
                 tracing::debug!(node_id = self.config.node_id, method, client = %address, %error, "refused");
                 if let Some(audited) = audited {
-                    Box::pin(audited.end(self.runtime.wall_ms(), Err(&error))).await;
+                    Box::pin(audited.end(self.runtime.clone(), Err(&error))).await?;
                 }
                 return Err(error);
             }
@@ -541,7 +541,7 @@ impl<'a> Admitted<'a> {
         let work = self.access.guard(&self.running.node, &self.service.auth_changed, work);
         let result = work.instrument(serving.span.clone()).await;
         if let Some(audit) = self.end(serving, result.as_ref().map(summarize)) {
-            audit.await;
+            audit.await?;
         }
         result.map_err(E::from)
     }
@@ -564,7 +564,7 @@ impl<'a> Admitted<'a> {
         &mut self,
         serving: Serving<'_>,
         result: Result<Answer<'r>, &'r Error>,
-    ) -> Option<BoxFuture<'r, ()>> {
+    ) -> Option<BoxFuture<'r, Result<(), Error>>> {
         let Service { runtime, counts, requests, .. } = self.service;
         let Serving { span, started, step } = serving;
 
@@ -605,7 +605,7 @@ impl<'a> Admitted<'a> {
         }
 
         let audited = self.audited.take()?;
-        Some(Box::pin(audited.end(runtime.wall_ms(), result)))
+        Some(Box::pin(audited.end(runtime.clone(), result)))
     }
 }
 

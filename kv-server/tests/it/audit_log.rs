@@ -1,7 +1,7 @@
 //! Completeness of the audit log, on three nodes in a simulated world.
 
 use std::collections::BTreeMap;
-use std::future::ready;
+use std::future::{pending, ready};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
@@ -16,7 +16,8 @@ use crate::cluster::{ALL, CALL, Cluster, key, on_cluster, others, put};
 struct Log {
     events: Mutex<Vec<Event>>,
     records: Mutex<Vec<Record>>,
-    fault: Mutex<Option<Fault>>,
+    /// The first event is never written.
+    blocks: bool,
 }
 
 impl Log {
@@ -30,7 +31,7 @@ impl Log {
 impl AuditLog for Log {
     fn write(&self, event: Event) -> BoxFuture<()> {
         self.events.lock().unwrap().push(event);
-        Box::pin(async {})
+        if self.blocks { Box::pin(pending()) } else { Box::pin(async {}) }
     }
 
     fn write_record(&self, record: Record) -> BoxFuture<()> {
@@ -39,7 +40,8 @@ impl AuditLog for Log {
     }
 
     fn fault(&self) -> Option<Fault> {
-        *self.fault.lock().unwrap()
+        (self.blocks && !self.events.lock().unwrap().is_empty())
+            .then_some(Fault::Blocked(Duration::from_secs(3)))
     }
 }
 
@@ -123,17 +125,20 @@ fn snapshots_and_changes_of_the_members_are_logged_unless_they_are_refused() {
 fn a_leader_with_a_blocked_log_is_unhealthy_and_clients_write_through_another_node() {
     on_cluster(4, 3, async |cluster: Cluster| {
         let leader = cluster.leader(&ALL).await;
-        let log = Log::of(&cluster, leader);
-        *log.fault.lock().unwrap() = Some(Fault::Blocked(Duration::from_secs(3)));
-        assert!(!cluster.at(leader).health_local().timeout(CALL).await.unwrap().healthy);
-        assert!(cluster.port(leader).disk_stall().unwrap().contains("audit file"));
-
         let client = cluster.library();
+        client.put("a", "0").await.committed().unwrap();
+        let log = Arc::new(Log { blocks: true, ..Log::default() });
+        cluster.server(leader).audit(log.clone());
+        let others: Vec<_> = others(leader).into_iter().map(|node| Log::of(&cluster, node)).collect();
+
         for value in ["1", "2", "3"] {
             client.put("a", value).await.committed().unwrap();
         }
+        assert_eq!(log.events.lock().unwrap().len(), 1);
+        assert_eq!(others.iter().map(|log| log.events.lock().unwrap().len()).sum::<usize>(), 3);
         assert_eq!(cluster.get(leader, "a").await, Some(key("3")));
-        assert!(log.events.lock().unwrap().is_empty());
+        assert!(!cluster.at(leader).health_local().timeout(CALL).await.unwrap().healthy);
+        assert!(cluster.port(leader).disk_stall().unwrap().contains("audit file"));
     });
 }
 

@@ -2,6 +2,7 @@
 
 use std::net::SocketAddr;
 use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::Bytes;
 use kv_client::api::{
@@ -11,7 +12,7 @@ use kv_client::api::{
 use kv_port::Error;
 use kv_port::txn::{self, Done, Op, Txn};
 use rpc_core::rpc::scope;
-use rpc_core::runtime::Runtime;
+use rpc_core::runtime::{BoxFuture, Runtime};
 
 use super::operation::Operation;
 use super::origin::Origin;
@@ -117,34 +118,62 @@ impl Audited {
         Ok(())
     }
 
-    /// Adds the event of the request, if its end is one. `time_ms` is the wall clock.
-    pub(crate) async fn end(self, time_ms: u64, answer: Result<Answer<'_>, &Error>) {
+    /// Adds the event of the request, if its end is one.
+    ///
+    /// # Errors
+    /// As [`wait_unless_blocked`]. The error replaces the answer.
+    pub(crate) async fn end(self, runtime: Runtime, answer: Result<Answer<'_>, &Error>) -> Result<(), Error> {
         let Self { log, address, user, request, subject } = self;
-        let effect = match (subject, answer) {
+        let time_ms = runtime.wall_ms();
+        let write = |effect| {
+            log.write(Event { time_ms, address, user: user.clone(), request: request.into(), effect })
+        };
+        let written = match (subject, answer) {
             (_, Err(Error::Auth { error, details })) if is_denial(*error) => {
                 let reason =
                     details.as_ref().map_or_else(|| error.to_string(), |it| format!("{error}: {it}"));
-                Some(Effect::Denied { reason })
+                write(Effect::Denied { reason }).await;
+                None
             }
             (Subject::Admin(action), answer) => {
                 let is_certain = match answer {
                     Ok(answer) if answer.code == Answer::OK.code => true,
                     Ok(Answer { is_unfinished: true, .. }) | Err(Error::Store(KvError::Unknown)) => false,
-                    _ => return,
+                    _ => return Ok(()),
                 };
-                return log
-                    .write_record(Record::Admin { time_ms, address, user, request, action, is_certain })
-                    .await;
+                Some(log.write_record(Record::Admin { time_ms, address, user, request, action, is_certain }))
             }
-            (subject, Err(Error::Store(KvError::Unknown))) => subject.effect(&Answer::OK),
+            (subject, Err(Error::Store(KvError::Unknown))) => subject.effect(&Answer::OK).map(write),
             (_, Err(_)) => None,
-            (subject, Ok(answer)) => answer.revision.and_then(|_| subject.effect(&answer)),
+            (subject, Ok(answer)) => answer.revision.and_then(|_| subject.effect(&answer)).map(write),
         };
-        if let Some(effect) = effect {
-            log.write(Event { time_ms, address, user, request: request.into(), effect }).await;
+        match written {
+            Some(written) => wait_unless_blocked(&runtime, &*log, written).await,
+            None => Ok(()),
         }
     }
 }
+
+/// Waits until an event is written.
+///
+/// # Errors
+/// [`KvError::Unknown`] once the log is blocked, so that the client asks another node, which logs the outcome too. The
+/// event keeps waiting. [`Audited::begin`] lets no further ones pile up.
+async fn wait_unless_blocked(
+    runtime: &Runtime,
+    log: &dyn AuditLog,
+    mut written: BoxFuture<()>,
+) -> Result<(), Error> {
+    while runtime.timeout(BLOCKED_CHECK_INTERVAL, &mut written).await.is_err() {
+        if let Some(Fault::Blocked(_)) = log.fault() {
+            runtime.spawn("blocked audit event", written);
+            return Err(KvError::Unknown.into());
+        }
+    }
+    Ok(())
+}
+
+const BLOCKED_CHECK_INTERVAL: Duration = Duration::from_millis(250);
 
 impl Subject {
     /// Returns the effect of a request. Its answer has the revision and the results of a transaction, if they are known.

@@ -41,6 +41,8 @@ struct Message {
 #[derive(Clone, Copy, Default)]
 struct Progress {
     writing_since: Option<Instant>,
+    /// The log has said that the present write is blocked.
+    has_warned: bool,
     /// As [`Output::lost`].
     lost: usize,
 }
@@ -124,9 +126,16 @@ impl AuditLog for AuditFile {
     }
 
     fn fault(&self) -> Option<Fault> {
-        let Progress { writing_since, lost } = *locked(&self.progress);
+        let mut progress = locked(&self.progress);
+        let Progress { writing_since, has_warned, lost } = *progress;
         match writing_since.map(|since| self.runtime.now() - since) {
-            Some(time) if time >= BLOCKED_TIME => Some(Fault::Blocked(time)),
+            Some(time) if time >= BLOCKED_TIME => {
+                if !has_warned {
+                    progress.has_warned = true;
+                    tracing::error!("the audit file is blocked, so this node refuses changes");
+                }
+                Some(Fault::Blocked(time))
+            }
             _ => (lost > 0).then_some(Fault::Failing(lost as u64)),
         }
     }
@@ -165,7 +174,7 @@ impl Output {
 
             locked(progress).writing_since = Some(clock.now());
             self.write(&lines);
-            *locked(progress) = Progress { writing_since: None, lost: self.lost };
+            *locked(progress) = Progress { writing_since: None, has_warned: false, lost: self.lost };
             drop(waiting);
         }
     }
