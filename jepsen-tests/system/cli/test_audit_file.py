@@ -5,7 +5,6 @@ import json
 import os
 
 import pytest
-
 from rig import Cluster, Rig
 
 
