@@ -36,9 +36,6 @@ fn build(cargo: &Path, own: &Path, is_release: bool) -> anyhow::Result<()> {
     command.args(["build", "--package", NAME, "--bin", NAME]);
     if is_release {
         command.arg("--release");
-    } else if std::env::var_os("_JEPSEN_IN_CARGO_TEST").is_some() {
-        // The profiles `dev` and `test` share a folder, so `dev` would replace the program that other tests run.
-        command.args(["--profile", "test"]);
     }
     if let Some(target) = own.parent().and_then(Path::parent) {
         command.arg("--target-dir").arg(target);

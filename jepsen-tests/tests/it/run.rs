@@ -11,7 +11,7 @@ use tempfile::TempDir;
 
 fn jepsen(arguments: &[&str]) -> Command {
     let mut command = Command::new(env!("CARGO_BIN_EXE_jepsen-tests"));
-    command.args(arguments).env("_JEPSEN_IN_CARGO_TEST", "1");
+    command.args(arguments);
     command
 }
 
