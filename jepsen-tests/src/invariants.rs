@@ -34,7 +34,7 @@ pub struct Node {
     /// Random number that identifies the disk.
     pub incarnation: u128,
     /// Number of starts.
-    pub life: u64,
+    pub generation: u64,
 }
 
 /// Term in the sense of the thesis: number and node.
@@ -54,7 +54,7 @@ struct Committed {
 
 #[derive(Clone, Copy, Debug, Default)]
 struct Seen {
-    life: u64,
+    generation: u64,
     vote: Term,
     applied: u64,
     /// Last index that the node acknowledged to a leader as durable and that is committed.
@@ -92,11 +92,11 @@ impl Invariants {
     /// Section 3.4, figure 3.1: `currentTerm` and `votedFor` are persistent, terms only grow, and a node
     /// votes at most once in a term. This also holds across restarts.
     fn votes_only_grow(&mut self, node: Node, probe: &Probe) -> Result<(), String> {
-        let Node { id: node, incarnation, life } = node;
+        let Node { id: node, incarnation, generation } = node;
         let seen = self.seen.entry(incarnation).or_default();
         let (vote, before) = ((probe.vote_saved.term, probe.vote_saved.node), seen.vote);
         if vote < before {
-            let again = if seen.life == life { "" } else { " before it restarted" };
+            let again = if seen.generation == generation { "" } else { " before it restarted" };
             return Err(format!(
                 "Election Safety (thesis 3.4): node {node} has voted for {} in term {}, and had voted for {} in term \
                  {}{again}",
@@ -110,7 +110,7 @@ impl Invariants {
     /// Figure 3.1: `commitIndex` and `lastApplied` increase monotonically, and only committed entries are
     /// applied. Section 5.1: the log discards only entries that the state includes.
     fn order_of_indexes(&mut self, node: Node, probe: &Probe) -> Result<(), String> {
-        let Node { id: node, incarnation, life } = node;
+        let Node { id: node, incarnation, generation } = node;
         let index = |position: Option<LogPosition>| position.map_or(0, |position| position.index);
         let (applied, committed, purged) =
             (index(probe.applied), index(probe.committed), index(probe.purged));
@@ -127,13 +127,13 @@ impl Invariants {
             ));
         }
         let Some(seen) = self.seen.get_mut(&incarnation) else { return Ok(()) };
-        if seen.life == life && applied < seen.applied {
+        if seen.generation == generation && applied < seen.applied {
             return Err(format!(
                 "Figure 3.1: node {node} has applied {applied}, and had applied {}",
                 seen.applied
             ));
         }
-        (seen.life, seen.applied) = (life, applied);
+        (seen.generation, seen.applied) = (generation, applied);
         Ok(())
     }
 
@@ -275,8 +275,8 @@ mod tests {
     }
 
     /// Returns a node on its first disk.
-    fn node(id: u64, life: u64) -> Node {
-        Node { id, incarnation: u128::from(id), life }
+    fn node(id: u64, generation: u64) -> Node {
+        Node { id, incarnation: u128::from(id), generation }
     }
 
     /// Checks a first node and then a second one, which must violate `property`.

@@ -47,7 +47,7 @@ pub use self::cluster::past::{
 pub use self::cluster::roster::{KvRoster, KvRosterClient, RosterError, kv_roster_services, peer_address};
 #[doc(hidden)]
 pub use self::cluster::size::{
-    CLUSTER_SIZE_MAX, KvSize, KvSizeClient, Place, PlaceRequest, ResizeRequest, Resized, kv_size_services,
+    CLUSTER_SIZE_MAX, JoinReply, JoinRequest, KvSize, KvSizeClient, ResizeRequest, Resized, kv_size_services,
 };
 #[doc(hidden)]
 pub use self::cluster::unreachable::Unreachable;

@@ -1,6 +1,6 @@
 //! Command line: global flags, and one module per command, each with its arguments and `run`.
 //!
-//! Rooms, each of which uses only earlier ones:
+//! Modules, each of which uses only earlier ones:
 //! - `io`, `usage`, `common`: arguments and output, help and tips, and what commands share
 //! - `keys`, `watches`, `locks`, `transfer`, `flow`: commands for applications
 //! - `cluster`, `users`, `bench`: commands for operators

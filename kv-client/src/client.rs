@@ -41,7 +41,7 @@ use crate::endpoint::{Endpoint, NoNames};
 use crate::outcome::{Outcome, Reason, Refusal, WriteError};
 use crate::request::inner::{Inner, Parts};
 use crate::request::ledger::{Ledger, Retry};
-use crate::request::pursuit::{Kind, pursue};
+use crate::request::retry::{Kind, send_with_retries};
 use crate::request::session::{Full, SessionId, WriteEnd};
 use crate::token::Token;
 
@@ -237,7 +237,7 @@ impl Client {
             ControlFlow::Continue(retry)
         };
         let call = self.remotely(|node: &KvClient| node.member_change(change.clone()));
-        let changed = pursue(&self.inner, Kind::Question, self.deadline(), call, judge).await;
+        let changed = send_with_retries(&self.inner, Kind::Question, self.deadline(), call, judge).await;
         changed.unwrap_or_else(|| {
             Err(last.unwrap_or(CallError::Method(ChangeError::Refused(KvError::Deadline))))
         })
@@ -274,7 +274,7 @@ impl Client {
             }
             Err(error) => ControlFlow::Continue(ledger.note(error)),
         };
-        let answer = pursue(&self.inner, Kind::Question, self.deadline(), call, judge).await;
+        let answer = send_with_retries(&self.inner, Kind::Question, self.deadline(), call, judge).await;
         answer.ok_or_else(|| ledger.refusal(self.endpoints()))
     }
 
@@ -300,7 +300,7 @@ impl Client {
             ControlFlow::Continue(retry)
         };
         let call = self.remotely(|node: &KvRosterClient| node.roster_change(change.clone()));
-        let changed = pursue(&self.inner, Kind::Question, self.deadline(), call, judge).await;
+        let changed = send_with_retries(&self.inner, Kind::Question, self.deadline(), call, judge).await;
         changed.unwrap_or_else(|| Err(last.unwrap_or_else(|| CallError::Method(KvError::Deadline.into()))))
     }
 
@@ -364,7 +364,7 @@ impl Client {
             Err(CallError::Rpc(error)) => ControlFlow::Continue(ledger.note(error.into())),
         };
         let call = self.remotely(KvClient::version);
-        let answer = pursue(&self.inner, Kind::Question, self.deadline(), call, judge).await;
+        let answer = send_with_retries(&self.inner, Kind::Question, self.deadline(), call, judge).await;
         answer.ok_or_else(|| ledger.refusal(self.endpoints()))
     }
 
@@ -595,7 +595,7 @@ impl Client {
                 ControlFlow::Continue(if is_over { Retry::Never } else { retry })
             }
         };
-        let answer = pursue(&self.inner, kind, deadline, call, judge).await;
+        let answer = send_with_retries(&self.inner, kind, deadline, call, judge).await;
         answer.flatten().ok_or(ledger)
     }
 }

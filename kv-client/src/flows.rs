@@ -32,7 +32,7 @@
 //! # }
 //! ```
 //!
-//! Rooms, each of which uses only earlier ones:
+//! Modules, each of which uses only earlier ones:
 //! - `kind`, `once`, `schedule`: kinds of flows, tokens of steps, and times at which flows start
 //! - `state`: the records in the store
 //! - `outcome`, `start`, `scheduler`, `receipts`: starting flows, their outcomes, and effects that happen once

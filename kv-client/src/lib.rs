@@ -2,7 +2,7 @@
 //! has one of three outcomes: *committed*, *not committed (with the reason)*, or *unknown (with a token that
 //! settles it)*.
 //!
-//! Rooms, each of which uses only earlier ones:
+//! Modules, each of which uses only earlier ones:
 //! - `plant`, `endpoint`: planted bugs, and addresses of nodes
 //! - `api`: the contract with the server
 //! - `token`, `outcome`: the name of a write, and its outcomes

@@ -2,7 +2,7 @@
 
 pub(crate) mod inner;
 pub(crate) mod ledger;
-pub(crate) mod pursuit;
+pub(crate) mod retry;
 mod router;
 pub(crate) mod sequences;
 pub mod session;

@@ -36,47 +36,53 @@ mod ticks;
 mod unused_space;
 
 /// Starts all tasks. They end with the node.
-pub(crate) fn start(life: &Arc<Lifecycle>, proposals: &Arc<Proposals>) {
-    let (life, proposals) = (Arc::clone(life), Arc::clone(proposals));
-    let runtime = life.runtime.clone();
-    runtime.spawn("stall", stall::watch(Arc::clone(&life)));
+pub(crate) fn start(lifecycle: &Arc<Lifecycle>, proposals: &Arc<Proposals>) {
+    let (lifecycle, proposals) = (Arc::clone(lifecycle), Arc::clone(proposals));
+    let runtime = lifecycle.runtime.clone();
+    runtime.spawn("stall", stall::watch(Arc::clone(&lifecycle)));
     runtime.clone().spawn("duties", async move {
-        let Some(running) = until_running(&life).await else { return };
-        life.space.check();
-        if life.guard.has_voted() {
-            runtime.spawn("stand for election", stand(Arc::clone(&life), running.clone()));
+        let Some(running) = until_running(&lifecycle).await else { return };
+        lifecycle.space.check();
+        if lifecycle.guard.has_voted() {
+            runtime.spawn("stand for election", stand(Arc::clone(&lifecycle), running.clone()));
         }
-        runtime.spawn("replace a silent leader", replace_silent_leader(Arc::clone(&life), running.clone()));
-        runtime.spawn("report", report(Arc::clone(&life), running.clone()));
-        runtime.spawn("report silence", report_silence(Arc::clone(&life), running.clone()));
-        runtime.spawn("establish", establish(Arc::clone(&life), running.clone(), Arc::clone(&proposals)));
-        runtime.spawn("expire", expire(Arc::clone(&life), running.clone(), Arc::clone(&proposals)));
         runtime
-            .spawn("level", level::keep_raised(Arc::clone(&life), running.clone(), Arc::clone(&proposals)));
-        runtime.spawn("level hold", level::report_passed_hold(Arc::clone(&life), running.clone()));
+            .spawn("replace a silent leader", replace_silent_leader(Arc::clone(&lifecycle), running.clone()));
+        runtime.spawn("report", report(Arc::clone(&lifecycle), running.clone()));
+        runtime.spawn("report silence", report_silence(Arc::clone(&lifecycle), running.clone()));
         runtime
-            .spawn("retention", retention::keep(Arc::clone(&life), running.clone(), Arc::clone(&proposals)));
-        runtime.spawn("ticks", ticks::keep(Arc::clone(&life), running.clone(), Arc::clone(&proposals)));
-        runtime.spawn("space", space::watch(Arc::clone(&life), running.clone(), Arc::clone(&proposals)));
-        runtime.spawn("session room", sessions::keep(Arc::clone(&life), running.clone(), proposals));
-        runtime.spawn("members", end_changes(Arc::clone(&life), running.clone()));
-        runtime.spawn("member records", member_records::keep(Arc::clone(&life), running.clone()));
-        runtime.spawn("profile", roster::publish(Arc::clone(&life), running.clone()));
-        runtime.spawn("roster", roster::pursue(Arc::clone(&life)));
-        runtime.spawn("due index", redundancy::track_due_index(Arc::clone(&life), running.clone()));
-        runtime.spawn("followers", redundancy::call_followers(Arc::clone(&life), running.clone()));
-        runtime.spawn("watches", end_watches(Arc::clone(&life)));
-        runtime.spawn("agreement", state_check::watch(Arc::clone(&life), running.clone()));
-        runtime.spawn("shorten the log", shorten_log(Arc::clone(&life), running));
-        runtime.spawn("pins", pins::watch(Arc::clone(&life)));
-        runtime.spawn("unused space", unused_space::watch(life));
+            .spawn("establish", establish(Arc::clone(&lifecycle), running.clone(), Arc::clone(&proposals)));
+        runtime.spawn("expire", expire(Arc::clone(&lifecycle), running.clone(), Arc::clone(&proposals)));
+        runtime.spawn(
+            "level",
+            level::keep_raised(Arc::clone(&lifecycle), running.clone(), Arc::clone(&proposals)),
+        );
+        runtime.spawn("level hold", level::report_passed_hold(Arc::clone(&lifecycle), running.clone()));
+        runtime.spawn(
+            "retention",
+            retention::keep(Arc::clone(&lifecycle), running.clone(), Arc::clone(&proposals)),
+        );
+        runtime.spawn("ticks", ticks::keep(Arc::clone(&lifecycle), running.clone(), Arc::clone(&proposals)));
+        runtime.spawn("space", space::watch(Arc::clone(&lifecycle), running.clone(), Arc::clone(&proposals)));
+        runtime.spawn("session room", sessions::keep(Arc::clone(&lifecycle), running.clone(), proposals));
+        runtime.spawn("members", end_changes(Arc::clone(&lifecycle), running.clone()));
+        runtime.spawn("member records", member_records::keep(Arc::clone(&lifecycle), running.clone()));
+        runtime.spawn("profile", roster::publish(Arc::clone(&lifecycle), running.clone()));
+        runtime.spawn("roster", roster::pursue(Arc::clone(&lifecycle)));
+        runtime.spawn("due index", redundancy::track_due_index(Arc::clone(&lifecycle), running.clone()));
+        runtime.spawn("followers", redundancy::call_followers(Arc::clone(&lifecycle), running.clone()));
+        runtime.spawn("watches", end_watches(Arc::clone(&lifecycle)));
+        runtime.spawn("agreement", state_check::watch(Arc::clone(&lifecycle), running.clone()));
+        runtime.spawn("shorten the log", shorten_log(Arc::clone(&lifecycle), running));
+        runtime.spawn("pins", pins::watch(Arc::clone(&lifecycle)));
+        runtime.spawn("unused space", unused_space::watch(lifecycle));
     });
 }
 
-async fn until_running(life: &Lifecycle) -> Option<Running> {
-    let mut phase = life.phase();
+async fn until_running(lifecycle: &Lifecycle) -> Option<Running> {
+    let mut phase = lifecycle.phase();
     loop {
-        if let Some(running) = life.running() {
+        if let Some(running) = lifecycle.running() {
             return Some(running.clone());
         }
         if matches!(*phase.borrow_watched(), Phase::Stopped(_)) {
@@ -88,20 +94,20 @@ async fn until_running(life: &Lifecycle) -> Option<Running> {
 
 /// Starts an election after a restart, once the restart guard has ended. If no leader is left, as after a
 /// power failure of all nodes, it does so immediately.
-async fn stand(life: Arc<Lifecycle>, running: Running) {
-    let now = life.runtime.now();
+async fn stand(lifecycle: Arc<Lifecycle>, running: Running) {
+    let now = lifecycle.runtime.now();
     // Another member may know a later position of this node's log than the last leader does. In that case,
     // this node must not vote.
-    if has_last_leader_ended(&life, &running, now + life.guard.left(now)).await
-        && life.hear_voters(&running).await
-        && life.contacts.is_whole()
+    if has_last_leader_ended(&lifecycle, &running, now + lifecycle.guard.left(now)).await
+        && lifecycle.hear_voters(&running).await
+        && lifecycle.contacts.is_whole()
     {
-        life.guard.release();
+        lifecycle.guard.release();
     }
-    let wait = life.guard.left(life.runtime.now()) + head_start(&life);
-    if life.pause(wait).await && life.may_stand() {
+    let wait = lifecycle.guard.left(lifecycle.runtime.now()) + head_start(&lifecycle);
+    if lifecycle.pause(wait).await && lifecycle.may_stand() {
         running.raft.runtime_config().elect(true);
-        if life.freshness.led_at().is_none() {
+        if lifecycle.freshness.led_at().is_none() {
             // Starts with a pre-vote, which members that hear from a leader refuse. An error means that the
             // node has stopped.
             let _ = running.raft.trigger().elect(true).await;
@@ -112,26 +118,27 @@ async fn stand(life: Arc<Lifecycle>, running: Running) {
 /// Requests votes soon after this follower's promise to a silent leader has ended. openraft would wait for
 /// another election timeout. It starts with a pre-vote, so it does not depose a leader that the others still
 /// hear.
-async fn replace_silent_leader(life: Arc<Lifecycle>, running: Running) {
-    let timers = &life.config.timers;
+async fn replace_silent_leader(lifecycle: Arc<Lifecycle>, running: Running) {
+    let timers = &lifecycle.config.timers;
     // The promises of the other members may end slightly later.
     let patience = timers.election_max + timers.heartbeat / 2;
     // Time of the last message from a leader for which an election was already started.
     let mut over = None;
     loop {
-        let led_at = life.freshness.led_at().filter(|at| Some(*at) != over);
-        let wait = led_at.map_or(patience, |at| at + patience - life.runtime.now()) + head_start(&life);
+        let led_at = lifecycle.freshness.led_at().filter(|at| Some(*at) != over);
+        let wait =
+            led_at.map_or(patience, |at| at + patience - lifecycle.runtime.now()) + head_start(&lifecycle);
         // A random delay keeps candidates apart.
-        let spread = timers.heartbeat * (life.runtime.random_u64() % 8) as u32 / 8;
-        if !life.pause(wait + spread).await {
+        let spread = timers.heartbeat * (lifecycle.runtime.random_u64() % 8) as u32 / 8;
+        if !lifecycle.pause(wait + spread).await {
             return;
         }
-        if led_at.is_none() || life.freshness.led_at() != led_at {
+        if led_at.is_none() || lifecycle.freshness.led_at() != led_at {
             continue;
         }
         over = led_at;
         let is_follower = running.roles.current().state == ServerState::Follower;
-        if is_follower && life.may_stand() && running.raft.trigger().elect(true).await.is_err() {
+        if is_follower && lifecycle.may_stand() && running.raft.trigger().elect(true).await.is_err() {
             return;
         }
     }
@@ -140,12 +147,12 @@ async fn replace_silent_leader(life: Arc<Lifecycle>, running: Running) {
 /// Returns the time that this node leaves to the other candidates before it requests votes. As the leader, a
 /// node with a full disk would refuse writes. It is still a candidate, because it may be the only one that has
 /// all committed entries.
-fn head_start(life: &Lifecycle) -> Duration {
-    if life.space.shortage().is_some() { life.config.timers.heartbeat * 3 } else { Duration::ZERO }
+fn head_start(lifecycle: &Lifecycle) -> Duration {
+    if lifecycle.space.shortage().is_some() { lifecycle.config.timers.heartbeat * 3 } else { Duration::ZERO }
 }
 
 /// Logs every change of role, term and leader. Stops the node when openraft has stopped.
-async fn report(life: Arc<Lifecycle>, running: Running) {
+async fn report(lifecycle: Arc<Lifecycle>, running: Running) {
     let mut roles = running.roles.clone();
     let mut logged = None;
     loop {
@@ -156,37 +163,37 @@ async fn report(life: Arc<Lifecycle>, running: Running) {
         if logged != Some(now) {
             logged = Some(now);
             let (state, vote, leader) = now;
-            life.runtime.trace(|| format!("{state:?} vote {vote} leader {leader:?}"));
+            lifecycle.runtime.trace(|| format!("{state:?} vote {vote} leader {leader:?}"));
             tracing::info!(?state, %vote, ?leader, "raft");
         }
         if roles.changed().await.is_err() {
             break;
         }
     }
-    if matches!(&*life.phase().borrow_watched(), Phase::Draining | Phase::Stopped(_)) {
+    if matches!(&*lifecycle.phase().borrow_watched(), Phase::Draining | Phase::Stopped(_)) {
         return;
     }
     // If the disk has failed, the store reports the cause more clearly than openraft.
-    if let Err(error) = life.log.sync().await {
-        return life.fail(error);
+    if let Err(error) = lifecycle.log.sync().await {
+        return lifecycle.fail(error);
     }
     match &running.metrics.borrow_watched().running_state {
-        Err(error) => life.fail(error),
-        Ok(()) => life.fail("raft ended"),
+        Err(error) => lifecycle.fail(error),
+        Ok(()) => lifecycle.fail("raft ended"),
     }
 }
 
 /// Logs when this node has no leader that a quorum follows, and when it has one again. A single check may
 /// fall into an election, or into a moment in which the machine is busy.
-async fn report_silence(life: Arc<Lifecycle>, running: Running) {
+async fn report_silence(lifecycle: Arc<Lifecycle>, running: Running) {
     let (mut was_led, mut is_logged) = (true, false);
-    while life.pause(SILENCE_CHECK).await {
-        if life.log.stall().stalled_for().is_some() {
+    while lifecycle.pause(SILENCE_CHECK).await {
+        if lifecycle.log.stall().stalled_for().is_some() {
             // That is logged with its own cause.
             continue;
         }
         let is_led =
-            if running.leads() { !running.network.is_cut_off() } else { life.follows_quorum(&running) };
+            if running.leads() { !running.network.is_cut_off() } else { lifecycle.follows_quorum(&running) };
         if !is_led && !was_led && !is_logged {
             let members: Vec<String> = running.others().into_iter().map(|other| other.address).collect();
             tracing::warn!(
@@ -204,66 +211,72 @@ async fn report_silence(life: Arc<Lifecycle>, running: Running) {
 }
 
 /// Establishes the cluster in the log, if this node is its first leader. Nothing else is proposed before.
-async fn establish(life: Arc<Lifecycle>, running: Running, proposals: Arc<Proposals>) {
+async fn establish(lifecycle: Arc<Lifecycle>, running: Running, proposals: Arc<Proposals>) {
     let mut metrics = running.metrics.clone();
-    while life.host.cluster().is_none() {
+    while lifecycle.host.cluster().is_none() {
         if running.leads() {
-            found(&life, &running, &proposals).await;
+            found(&lifecycle, &running, &proposals).await;
         }
         // A new leader refuses proposals until a quorum has acknowledged it, and there is no event for that.
         let changed = metrics.changed().await;
         if changed.is_err() {
             return;
         }
-        if !life.pause(ESTABLISH_PAUSE).await {
+        if !lifecycle.pause(ESTABLISH_PAUSE).await {
             return;
         }
     }
-    if life.host.cluster() != Some(running.cluster) {
-        life.fail("the state belongs to another cluster than the identity");
+    if lifecycle.host.cluster() != Some(running.cluster) {
+        lifecycle.fail("the state belongs to another cluster than the identity");
     }
 }
 
 /// Proposes the first command of the cluster. If all members agree, it begins at their format level, so that no
 /// revision is handed out before.
-async fn found(life: &Lifecycle, running: &Running, proposals: &Proposals) {
+async fn found(lifecycle: &Lifecycle, running: &Running, proposals: &Proposals) {
     let cluster = running.cluster;
-    let session_lifetime_ms = life.config.session_lifetime.as_millis() as u64;
-    let level = if life.level_allowed() >= FOUNDING_LEVEL { level::agreed(life, running).await } else { 0 };
-    let wall_ms = life.runtime.wall_ms();
+    let session_lifetime_ms = lifecycle.config.session_lifetime.as_millis() as u64;
+    let level =
+        if lifecycle.level_allowed() >= FOUNDING_LEVEL { level::agreed(lifecycle, running).await } else { 0 };
+    let wall_ms = lifecycle.runtime.wall_ms();
     if level >= FOUNDING_LEVEL {
         let order = Order::Found { cluster, session_lifetime_ms, wall_ms, level };
         // The result does not matter: the next check looks at the state again.
-        proposals.order(running, &order, life.runtime.now() + DUTY_TIMEOUT).await;
+        proposals.order(running, &order, lifecycle.runtime.now() + DUTY_TIMEOUT).await;
     } else {
-        propose(life, running, proposals, Command::Found { cluster, session_lifetime_ms, time_ms: wall_ms })
-            .await;
+        propose(
+            lifecycle,
+            running,
+            proposals,
+            Command::Found { cluster, session_lifetime_ms, time_ms: wall_ms },
+        )
+        .await;
     }
 }
 
 /// Removes expired sessions once a minute while this node is the leader, until format level 1. Then
 /// [`ticks`] does.
-async fn expire(life: Arc<Lifecycle>, running: Running, proposals: Arc<Proposals>) {
-    while life.host.level() == 0 && life.pause(EXPIRE_INTERVAL).await {
+async fn expire(lifecycle: Arc<Lifecycle>, running: Running, proposals: Arc<Proposals>) {
+    while lifecycle.host.level() == 0 && lifecycle.pause(EXPIRE_INTERVAL).await {
         for _ in 0..EXPIRE_ROUNDS_MAX {
-            let time_ms = life.runtime.wall_ms().max(life.host.applied().time_ms);
-            if !running.leads() || life.host.sessions().expiry_ms.is_none_or(|due_ms| due_ms > time_ms) {
+            let time_ms = lifecycle.runtime.wall_ms().max(lifecycle.host.applied().time_ms);
+            if !running.leads() || lifecycle.host.sessions().expiry_ms.is_none_or(|due_ms| due_ms > time_ms) {
                 break;
             }
-            propose(&life, &running, &proposals, Command::Expire { time_ms }).await;
+            propose(&lifecycle, &running, &proposals, Command::Expire { time_ms }).await;
         }
     }
 }
 
 /// Completes a membership change that an earlier leader left unfinished, unless this leader is making a
 /// change itself.
-async fn end_changes(life: Arc<Lifecycle>, running: Running) {
-    while life.pause(MEMBERS_INTERVAL).await {
+async fn end_changes(lifecycle: Arc<Lifecycle>, running: Running) {
+    while lifecycle.pause(MEMBERS_INTERVAL).await {
         if !running.leads() || !is_half_changed(&running) {
             continue;
         }
-        let Ok(_changed) = life.changed.try_lock() else { continue };
-        match life.runtime.timeout(DUTY_TIMEOUT, settle(&running)).await {
+        let Ok(_changed) = lifecycle.changed.try_lock() else { continue };
+        match lifecycle.runtime.timeout(DUTY_TIMEOUT, settle(&running)).await {
             Ok(Ok(())) => tracing::info!("an earlier change of the members is made"),
             // The next check tries again if necessary.
             Ok(Err(error)) => tracing::warn!(%error, "an earlier change of the members is still half made"),
@@ -273,10 +286,10 @@ async fn end_changes(life: Arc<Lifecycle>, running: Running) {
 }
 
 /// Wakes all watches while there is no leader, so that their clients can ask another node.
-async fn end_watches(life: Arc<Lifecycle>) {
-    while life.pause(WATCHES_INTERVAL).await {
-        if !life.hears_leader() {
-            life.host.wake_watches();
+async fn end_watches(lifecycle: Arc<Lifecycle>) {
+    while lifecycle.pause(WATCHES_INTERVAL).await {
+        if !lifecycle.hears_leader() {
+            lifecycle.host.wake_watches();
         }
     }
 }
@@ -284,27 +297,27 @@ async fn end_watches(life: Arc<Lifecycle>) {
 /// Purges entries that the state contains, a few at a time. The newest entries are kept. A leader also keeps
 /// the entries that a member still lacks, up to a limit, and those that a member will need after the snapshot
 /// that it is receiving.
-async fn shorten_log(life: Arc<Lifecycle>, running: Running) {
-    let LogRetention { entries, entries_max, bytes_max } = life.config.log;
+async fn shorten_log(lifecycle: Arc<Lifecycle>, running: Running) {
+    let LogRetention { entries, entries_max, bytes_max } = lifecycle.config.log;
     let step = entries / 2 + SHORTEN_COUNT;
     let mut metrics = running.metrics.clone();
     let mut progress = running.raft.watch_apply_progress();
-    let (mut applied, mut size) = (0, life.log.size_appended());
+    let (mut applied, mut size) = (0, lifecycle.log.size_appended());
     // Last log index at each of these total log sizes in bytes.
     let mut ends = VecDeque::from([(0, size)]);
     loop {
         let grown = |now: &Option<LogId>| {
             let now = now.map_or(0, |id| id.index);
-            now >= applied + step || now > applied && life.log.size_appended() >= size + SHORTEN_SIZE
+            now >= applied + step || now > applied && lifecycle.log.size_appended() >= size + SHORTEN_SIZE
         };
         let Ok(now) = progress.wait_until(grown).await else { return };
         applied = now.map_or(0, |id| id.index);
-        size = life.log.size_appended();
+        size = lifecycle.log.size_appended();
         ends.push_back((applied, size));
         while ends.get(1).is_some_and(|(_, end)| end + bytes_max <= size) {
             ends.pop_front();
         }
-        let newest = life.log.tail_begin(entries, LOG_KEPT_SIZE_MAX);
+        let newest = lifecycle.log.tail_begin(entries, LOG_KEPT_SIZE_MAX);
         let oldest =
             ends.front().map_or(0, |(index, _)| *index).max((applied + 1).saturating_sub(entries_max));
         let (lacking, purged, oldest) = {
@@ -314,7 +327,7 @@ async fn shorten_log(life: Arc<Lifecycle>, running: Running) {
             let matched: BTreeMap<u64, Option<u64>> = matched.collect();
             let lacking = matched.values().map(|matched| matched.map_or(0, |index| index + 1)).min();
             let matched = |id| matched.get(&id).copied().flatten();
-            let sent = running.network.transfers.log_begin(matched, size, bytes_max, life.runtime.now());
+            let sent = running.network.transfers.log_begin(matched, size, bytes_max, lifecycle.runtime.now());
             let oldest = oldest.min(sent.unwrap_or(u64::MAX));
             (lacking.unwrap_or(u64::MAX), metrics.purged.map_or(0, |id| id.index + 1), oldest)
         };
@@ -322,7 +335,7 @@ async fn shorten_log(life: Arc<Lifecycle>, running: Running) {
         if begin <= purged {
             continue;
         }
-        life.runtime.trace(|| format!("the log shall begin at {begin}"));
+        lifecycle.runtime.trace(|| format!("the log shall begin at {begin}"));
         let last = begin - 1;
         // The whole state is saved first. Snapshots that end before this index are useless from now on.
         if running.raft.trigger().snapshot().await.is_err()
@@ -330,15 +343,15 @@ async fn shorten_log(life: Arc<Lifecycle>, running: Running) {
         {
             return;
         }
-        life.host.snapshots.set_log_purged(last);
+        lifecycle.host.snapshots.set_log_purged(last);
         if running.raft.trigger().purge_log(last).await.is_err() {
             return;
         }
     }
 }
 
-async fn propose(life: &Lifecycle, running: &Running, proposals: &Proposals, command: Command) {
-    let deadline: Instant = life.runtime.now() + DUTY_TIMEOUT;
+async fn propose(lifecycle: &Lifecycle, running: &Running, proposals: &Proposals, command: Command) {
+    let deadline: Instant = lifecycle.runtime.now() + DUTY_TIMEOUT;
     match command.encode() {
         // The result does not matter: the next check looks at the state again.
         Ok(bytes) => drop(proposals.propose_bytes(running, bytes, deadline).await),

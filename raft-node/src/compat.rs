@@ -16,11 +16,15 @@ impl<S: StateMachine> Node<S> {
     /// Fails if too many callers are waiting, or if the node has stopped.
     #[deprecated(note = "every entry ends it; `Node::watch` waits for changes of its rows only")]
     pub async fn applied_after(&self, revision: u64, deadline: Instant) -> Result<(), WaitError> {
-        let applied = self.life.host.applied();
+        let applied = self.lifecycle.host.applied();
         if applied.revision > revision {
             return Ok(());
         }
         let next = applied.index().map_or(0, |index| index.saturating_add(1));
-        self.life.runtime.timeout_at(deadline, self.life.host.wait_applied(next)).await.unwrap_or(Ok(()))
+        self.lifecycle
+            .runtime
+            .timeout_at(deadline, self.lifecycle.host.wait_applied(next))
+            .await
+            .unwrap_or(Ok(()))
     }
 }

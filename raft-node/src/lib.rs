@@ -1,11 +1,11 @@
 //! Host for any replicated state machine: openraft over [`rpc_core`], with log and state in a journal and sled.
 //!
-//! Rooms, each of which uses only earlier ones:
+//! Modules, each of which uses only earlier ones:
 //! - `plant`, `command`, `config`, `outcome`: planted bugs, the log format, settings, and outcomes of requests
 //! - `types`, `observe`: type configuration of openraft, and what a node reports
 //! - `state`: the interface that users implement ([`machine`]), its [`host`], sessions and [`snapshot`]s
 //! - `storage`, `offline`, `probe`: log, identity, and all data of a node; the same for a stopped node, and for tests
-//! - `consensus`, `life`: rules that this crate adds to those of openraft, and the decision at a start
+//! - `consensus`, `startup`: rules that this crate adds to those of openraft, and the decision at a start
 //! - `network`: calls to other nodes
 //! - `lifecycle`: from an empty folder to a running Raft
 //! - `requests`: writes, reads, [`backup`]s, and changes of the members
@@ -20,8 +20,6 @@ pub mod command;
 mod compat;
 pub mod config;
 mod consensus;
-#[doc(hidden)]
-pub mod life;
 mod lifecycle;
 mod network;
 mod node;
@@ -32,6 +30,8 @@ pub mod plant;
 pub mod probe;
 mod requests;
 mod service;
+#[doc(hidden)]
+pub mod startup;
 mod state;
 mod storage;
 mod types;

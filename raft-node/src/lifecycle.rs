@@ -41,7 +41,7 @@ use self::history::HistorySettings;
 pub(crate) use self::launch::raft_config;
 use crate::config::NodeConfig;
 use crate::consensus::clock::ClusterClock;
-use crate::consensus::decision::facts::LifeSettings;
+use crate::consensus::decision::facts::StartupSettings;
 use crate::consensus::decision::report::Reports;
 use crate::consensus::decision::verdict::{Decision, Wait};
 use crate::consensus::freshness::Freshness;
@@ -70,7 +70,7 @@ pub(crate) struct Lifecycle {
     pub(crate) runtime: Runtime,
     pub(crate) started: Instant,
     pub(crate) config: NodeConfig,
-    pub(crate) settings: LifeSettings,
+    pub(crate) settings: StartupSettings,
     pub(crate) disk: Disk,
     pub(crate) space: DiskSpace,
     pub(crate) log: LogStore,
@@ -90,7 +90,7 @@ pub(crate) struct Lifecycle {
     /// Random number of this start.
     process: u64,
     began_empty: bool,
-    /// See [`LifeSettings::needs_majority`].
+    /// See [`StartupSettings::needs_majority`].
     lacks_majority: AtomicBool,
     log_end_at_start: Option<LogId>,
     /// The applied state has been that of the cluster at some time since the start.
@@ -204,7 +204,7 @@ impl Lifecycle {
     pub(crate) fn new(
         runtime: Runtime,
         config: NodeConfig,
-        settings: LifeSettings,
+        settings: StartupSettings,
         disk: Disk,
         storage: Storage,
     ) -> Self {

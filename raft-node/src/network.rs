@@ -33,7 +33,7 @@ use crate::config::Timers;
 use crate::consensus::acks::{Acks, Quorum};
 use crate::consensus::freshness::Freshness;
 use crate::consensus::introduction::Introduction;
-use crate::consensus::old_copy::{LogPlace, MemberRecords};
+use crate::consensus::old_copy::{LogPosition, MemberRecords};
 use crate::observe::timings::Timings;
 use crate::state::thread_pool::ThreadPool;
 use crate::storage::identity::NodeName;
@@ -554,7 +554,7 @@ impl Network {
         let metrics = metrics.borrow_watched();
         for (id, matched) in metrics.replication.iter().flatten() {
             if let Some(member) = metrics.membership_config.get_node(id) {
-                memory.add(member.incarnation, LogPlace::from((*matched).min(metrics.cluster_committed)));
+                memory.add(member.incarnation, LogPosition::from((*matched).min(metrics.cluster_committed)));
             }
         }
         memory

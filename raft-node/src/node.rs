@@ -7,11 +7,11 @@
 //! Only these two types name the state machine's type. Everything below them holds an `AnyMachine`, so
 //! Raft is compiled once, in this crate, and not again for each machine.
 
-mod life;
 mod loading;
 mod notes;
 mod size;
 mod space;
+mod startup;
 mod watched;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -41,7 +41,6 @@ use crate::disk::{Disk, Space};
 use crate::host::{
     Applied, Compacted, Export, HistoryUse, Pin, PinError, RowChange, RowRange, WaitError, Watch,
 };
-use crate::life::LifeSettings;
 use crate::lifecycle::supervisor::Supervisor;
 use crate::lifecycle::{Lifecycle, Running};
 use crate::machine::{HistoryLimits, RowsRead, StateMachine, VersionsRead};
@@ -69,12 +68,13 @@ use crate::requests::sessions;
 use crate::requests::space::full_leader;
 use crate::resolver::KnownAddresses;
 use crate::service;
+use crate::startup::StartupSettings;
 use crate::state::client_command::ClientCommand;
 use crate::storage::{StartError, Storage};
 
 /// Node that has read its identity and has not sent anything yet.
 pub struct Boot<S: StateMachine> {
-    life: Arc<Lifecycle>,
+    lifecycle: Arc<Lifecycle>,
     proposals: Arc<Proposals>,
     machine: PhantomData<fn() -> S>,
 }
@@ -92,7 +92,7 @@ impl<S: StateMachine> Boot<S> {
         machine: Arc<S>,
         config: NodeConfig,
     ) -> Result<Self, StartError> {
-        Self::open_with(runtime, disk, machine, config, LifeSettings::default()).await
+        Self::open_with(runtime, disk, machine, config, StartupSettings::default()).await
     }
 
     /// As [`Boot::open`], with further settings.
@@ -105,64 +105,64 @@ impl<S: StateMachine> Boot<S> {
         disk: Disk,
         machine: Arc<S>,
         config: NodeConfig,
-        settings: LifeSettings,
+        settings: StartupSettings,
     ) -> Result<Self, StartError> {
         check(&config)?;
         let (runtime, panics) = Supervisor::over(runtime);
         let storage =
             Storage::open(&runtime, &disk, machine, config.id, config.host.clone(), settings.home.clone())
                 .await?;
-        let life = Arc::new(Lifecycle::new(runtime, config, settings, disk, storage));
-        let watched = Arc::downgrade(&life);
+        let lifecycle = Arc::new(Lifecycle::new(runtime, config, settings, disk, storage));
+        let watched = Arc::downgrade(&lifecycle);
         panics.report_to(move |what| {
-            if let Some(life) = watched.upgrade() {
-                life.fail(what);
+            if let Some(lifecycle) = watched.upgrade() {
+                lifecycle.fail(what);
             }
         });
-        let proposals = Arc::new(Proposals::new(Arc::clone(&life)));
-        Ok(Self { life, proposals, machine: PhantomData })
+        let proposals = Arc::new(Proposals::new(Arc::clone(&lifecycle)));
+        Ok(Self { lifecycle, proposals, machine: PhantomData })
     }
 
     /// Keeps the cluster from going above a format level while this node is a member, so that programs which know
     /// only that level can still read its data. It cannot lower the level. Only the first call has an effect.
     pub fn hold_level(&self, level: u8) {
-        let _ = self.life.level_hold.set(level);
+        let _ = self.lifecycle.level_hold.set(level);
     }
 
     /// Returns the methods for other nodes, below `raft`, which must be merged into the services of the
     /// node's peer. Calls before [`Boot::start`] are refused as not executed.
     pub fn services(&self) -> Services {
-        service::services(&self.life, &self.proposals)
+        service::services(&self.lifecycle, &self.proposals)
     }
 
     /// Starts the node. It takes part in its cluster as soon as it knows the cluster, which [`Node::status`]
     /// shows.
     pub fn start(self, peer: Peer, resolver: Arc<dyn KnownAddresses>) -> Node<S> {
-        let Self { life, proposals, machine } = self;
-        for (_, address) in &life.config.members {
+        let Self { lifecycle, proposals, machine } = self;
+        for (_, address) in &lifecycle.config.members {
             // Starts the lookup, so that the addresses are known when they are needed.
             let _ = resolver.resolve(address);
         }
         let holding = peer.clone();
         let of_nodes = [&method::BESIDE_PROPOSALS[..], &method::PROPOSALS].concat();
-        proposals.room.on_full(move |waiting| match waiting {
+        proposals.capacity.on_full(move |waiting| match waiting {
             Waiting::None => holding.hold_requests(None),
             Waiting::Clients => holding.hold_requests(Some(&of_nodes)),
             Waiting::All => holding.hold_requests(Some(&method::BESIDE_PROPOSALS)),
         });
-        let (timers, freshness) = (life.config.timers.clone(), Arc::clone(&life.freshness));
-        let lease = life.config.lease_reads.then(|| timers.lease());
-        let log = life.log.clone();
-        let network = Network::new(life.runtime.clone(), timers, peer, resolver, freshness, log, lease);
-        background::start(&life, &proposals);
-        life.begin(Arc::new(network));
-        Node { life, proposals, machine }
+        let (timers, freshness) = (lifecycle.config.timers.clone(), Arc::clone(&lifecycle.freshness));
+        let lease = lifecycle.config.lease_reads.then(|| timers.lease());
+        let log = lifecycle.log.clone();
+        let network = Network::new(lifecycle.runtime.clone(), timers, peer, resolver, freshness, log, lease);
+        background::start(&lifecycle, &proposals);
+        lifecycle.begin(Arc::new(network));
+        Node { lifecycle, proposals, machine }
     }
 }
 
 /// Running node. Cheap to clone.
 pub struct Node<S: StateMachine> {
-    pub(crate) life: Arc<Lifecycle>,
+    pub(crate) lifecycle: Arc<Lifecycle>,
     proposals: Arc<Proposals>,
     machine: PhantomData<fn() -> S>,
 }
@@ -170,9 +170,9 @@ pub struct Node<S: StateMachine> {
 impl<S: StateMachine> Node<S> {
     /// Returns this node's view of itself and its cluster.
     pub fn status(&self) -> Status {
-        let identity = self.life.identity();
-        let phase = self.life.phase().borrow_watched().clone();
-        let applied = self.life.host.applied();
+        let identity = self.lifecycle.identity();
+        let phase = self.lifecycle.phase().borrow_watched().clone();
+        let applied = self.lifecycle.host.applied();
         let mut status = Status {
             id: identity.id,
             incarnation: identity.incarnation,
@@ -185,16 +185,16 @@ impl<S: StateMachine> Node<S> {
             committed: None,
             applied: applied.log_id.map(LogPosition::of),
             state_hash: applied.state_hash,
-            sessions: self.life.host.sessions().sessions,
+            sessions: self.lifecycle.host.sessions().sessions,
             snapshot: None,
             purged: None,
             members: Vec::new(),
             quorum_ack_age: None,
         };
-        if let Some(running) = self.life.running() {
+        if let Some(running) = self.lifecycle.running() {
             self.describe(running, &mut status);
         }
-        if self.life.is_upstart() {
+        if self.lifecycle.is_rival_cluster() {
             // Its Raft may have a quorum, but the node must not look ready.
             status.leader = None;
         }
@@ -204,30 +204,30 @@ impl<S: StateMachine> Node<S> {
     /// Returns the evidence of whether the cluster can rely on this node. Does not touch the disk.
     #[doc(hidden)]
     pub fn condition(&self) -> Condition {
-        self.life.condition()
+        self.lifecycle.condition()
     }
 
     /// Returns the leader known to this node, if it is another node. Cheap enough to add a hint to every
     /// answer.
     pub fn other_leader(&self) -> Option<Hint> {
-        self.life.running()?.other_leader()
+        self.lifecycle.running()?.other_leader()
     }
 
     /// Returns the address of the leader known to this node, if it is another node.
     pub fn leader_address(&self) -> Option<SocketAddr> {
-        let running = self.life.running()?;
+        let running = self.lifecycle.running()?;
         running.network.address_of(&running.other_leader()?.address)
     }
 
     /// Returns the cluster of this node, once it is a member. Cheap.
     pub fn cluster(&self) -> Option<u128> {
-        self.life.running().map(|running| running.cluster)
+        self.lifecycle.running().map(|running| running.cluster)
     }
 
     /// Returns the id of this node once it is a member, and the last term in which it knew a leader. Cheap.
     #[doc(hidden)]
     pub fn id_and_led_term(&self) -> Option<(u64, u64)> {
-        let running = self.life.running()?;
+        let running = self.lifecycle.running()?;
         let metrics = running.metrics.borrow_watched();
         let vote = Vote::of(metrics.vote);
         let applied_term = || metrics.last_applied.map_or(0, |id| LogPosition::of(id).term);
@@ -237,19 +237,19 @@ impl<S: StateMachine> Node<S> {
     /// Returns the IP address for the address of a member (`host:port`), if this node has resolved it.
     #[doc(hidden)]
     pub fn address_of(&self, address: &str) -> Option<SocketAddr> {
-        self.life.running()?.network.address_of(address)
+        self.lifecycle.running()?.network.address_of(address)
     }
 
     fn describe(&self, running: &Running, status: &mut Status) {
         // openraft names the last leader until it knows another one, however long that leader is silent.
         let leader = running
             .leader()
-            .filter(|leader| leader.name == running.name || self.life.follows_quorum(running));
+            .filter(|leader| leader.name == running.name || self.lifecycle.follows_quorum(running));
         let takes_part =
-            self.life.log.stall().stalled_for().is_none() && !matches!(status.phase, Phase::Stopped(_));
+            self.lifecycle.log.stall().stalled_for().is_none() && !matches!(status.phase, Phase::Stopped(_));
         let leader = leader.filter(|_| takes_part);
         let metrics = running.metrics.borrow_watched();
-        let now = self.life.runtime.now();
+        let now = self.lifecycle.runtime.now();
         status.role = match metrics.state {
             ServerState::Learner => Role::Learner,
             ServerState::Follower => Role::Follower,
@@ -280,14 +280,14 @@ impl<S: StateMachine> Node<S> {
 
     /// Returns the events since the start.
     pub fn events(&self) -> Events {
-        Events { saves: self.life.host.save_times(), ..self.life.log.events() }
+        Events { saves: self.lifecycle.host.save_times(), ..self.lifecycle.log.events() }
     }
 
     /// Takes a sample for [`Node::member_traffic`]. Call it about once a second: a connection that is closed loses its
     /// bytes since the last sample.
     #[doc(hidden)]
     pub fn sample_member_traffic(&self) {
-        if let Some(running) = self.life.running() {
+        if let Some(running) = self.lifecycle.running() {
             running.network.sample_traffic();
         }
     }
@@ -295,30 +295,30 @@ impl<S: StateMachine> Node<S> {
     /// Returns the traffic with the other members up to the last sample, by their ids.
     #[doc(hidden)]
     pub fn member_traffic(&self) -> BTreeMap<u64, MemberTraffic> {
-        self.life.running().map(|running| running.network.traffic.read()).unwrap_or_default()
+        self.lifecycle.running().map(|running| running.network.traffic.read()).unwrap_or_default()
     }
 
     /// Returns the smoothed round trip times to the connected members, by their ids. Only a leader's are all current.
     #[doc(hidden)]
     pub fn member_round_trips(&self) -> BTreeMap<u64, Duration> {
-        self.life.running().map(|running| running.network.member_round_trips()).unwrap_or_default()
+        self.lifecycle.running().map(|running| running.network.member_round_trips()).unwrap_or_default()
     }
 
     /// Returns the recent times of syncs, rounds and writes.
     #[doc(hidden)]
     pub fn timings(&self) -> &Timings {
-        self.life.log.timings()
+        self.lifecycle.log.timings()
     }
 
     /// Returns the number of versioned rows that exist, in constant time.
     #[doc(hidden)]
     pub fn row_count(&self) -> usize {
-        self.life.host.row_count()
+        self.lifecycle.host.row_count()
     }
 
     /// Returns the number of proposals that are not answered yet.
     pub fn proposals_pending(&self) -> usize {
-        self.proposals.room.count()
+        self.proposals.capacity.count()
     }
 
     /// Returns the space on the file system that holds the data.
@@ -326,13 +326,13 @@ impl<S: StateMachine> Node<S> {
     /// # Errors
     /// Fails if the system does not tell it.
     pub fn space(&self) -> std::io::Result<Space> {
-        self.life.disk.space()
+        self.lifecycle.disk.space()
     }
 
     /// Returns the id of the leader if it refuses writes because its disk is full, and says so until `deadline`.
     #[doc(hidden)]
     pub async fn full_leader(&self, deadline: Instant) -> Option<u64> {
-        self.enter(full_leader(&self.life, deadline)).await
+        self.enter(full_leader(&self.lifecycle, deadline)).await
     }
 
     /// Gives the space of removed rows back to the file system, and returns when that is done. The node serves
@@ -341,19 +341,19 @@ impl<S: StateMachine> Node<S> {
     /// # Errors
     /// Fails if the disk fails.
     pub async fn defragment(&self) -> std::io::Result<()> {
-        defragment::run(&self.life).await
+        defragment::run(&self.lifecycle).await
     }
 
     /// Returns the steps of traced requests on this node.
     pub fn spans(&self) -> &Spans {
-        &self.life.spans
+        &self.lifecycle.spans
     }
 
     /// Returns details for tests, together with the fields of `status` from the same moment.
     pub fn probe(&self, status: &Status) -> Probe {
         Probe {
             vote: status.vote,
-            vote_saved: self.life.log.vote_saved(),
+            vote_saved: self.lifecycle.log.vote_saved(),
             last_log_index: status.last_log_index,
             committed: status.committed,
             applied: status.applied,
@@ -368,7 +368,7 @@ impl<S: StateMachine> Node<S> {
     /// # Errors
     /// Fails if the disk fails or an entry is damaged.
     pub fn probe_log(&self, from: u64, count: u64) -> std::io::Result<Vec<ProbedEntry>> {
-        probe::entries(&self.life.log, from, count)
+        probe::entries(&self.lifecycle.log, from, count)
     }
 
     /// Waits until `condition` is true, until `deadline` at most. Returns the last status.
@@ -380,10 +380,10 @@ impl<S: StateMachine> Node<S> {
         condition: impl Fn(&Status) -> bool + Send,
         deadline: Instant,
     ) -> Result<Status, Box<Status>> {
-        let runtime = &self.life.runtime;
+        let runtime = &self.lifecycle.runtime;
         loop {
-            let mut phase = self.life.phase();
-            let mut metrics = self.life.running().map(|running| running.metrics.clone());
+            let mut phase = self.lifecycle.phase();
+            let mut metrics = self.lifecycle.running().map(|running| running.metrics.clone());
             if let Some(metrics) = &mut metrics {
                 // A clone has seen as few values as its original. The current value, which is read below,
                 // must not wake it.
@@ -415,7 +415,7 @@ impl<S: StateMachine> Node<S> {
     /// Waits until the node has stopped. After any reason except [`StopReason::Shutdown`], the process must
     /// end.
     pub async fn stopped(&self) -> StopReason {
-        let mut phase = self.life.phase();
+        let mut phase = self.lifecycle.phase();
         loop {
             if let Phase::Stopped(reason) = &*phase.borrow_watched() {
                 return reason.clone();
@@ -444,19 +444,19 @@ impl<S: StateMachine> Node<S> {
         nonce: u128,
         deadline: Instant,
     ) -> (OpenOutcome, Duration) {
-        let (nonce, lifetime) = sessions::place(&self.life.host, nonce);
+        let (nonce, lifetime) = sessions::place(&self.lifecycle.host, nonce);
         (self.open_session(nonce, deadline).await, lifetime)
     }
 
     /// Returns the nonce with which a session was opened, as far as this node has applied the log.
     pub fn session_nonce(&self, session: u64) -> Option<u128> {
-        self.life.host.look_at_sessions(|table| table.find(session).map(|session| session.nonce))
+        self.lifecycle.host.look_at_sessions(|table| table.find(session).map(|session| session.nonce))
     }
 
     /// Returns the size of the session table, and up to `count` sessions, starting with the one unused for
     /// the longest time.
     pub fn sessions(&self, count: usize) -> SessionTable {
-        sessions::list(&self.life, count)
+        sessions::list(&self.lifecycle, count)
     }
 
     /// Ends the session with this id, if there is one, whichever client uses it.
@@ -464,7 +464,7 @@ impl<S: StateMachine> Node<S> {
     /// # Errors
     /// Fails if no quorum answered in time.
     pub async fn end_session(&self, session: u64, deadline: Instant) -> Result<SessionsEnded, ReadError> {
-        self.enter(sessions::end_one(&self.life, &self.proposals, session, deadline)).await
+        self.enter(sessions::end_one(&self.lifecycle, &self.proposals, session, deadline)).await
     }
 
     /// Ends sessions that have not been used for `unused`, starting with the one unused for the longest time,
@@ -477,7 +477,7 @@ impl<S: StateMachine> Node<S> {
         unused: Duration,
         deadline: Instant,
     ) -> Result<SessionsEnded, ReadError> {
-        self.enter(sessions::end_unused(&self.life, &self.proposals, unused, deadline)).await
+        self.enter(sessions::end_unused(&self.lifecycle, &self.proposals, unused, deadline)).await
     }
 
     /// Closes a session and removes its records.
@@ -533,61 +533,61 @@ impl<S: StateMachine> Node<S> {
     /// Returns whether this node reaches a leader that a quorum follows, so that writes waiting here can be
     /// settled. Answers by `deadline`.
     pub async fn is_led(&self, deadline: Instant) -> bool {
-        reads::is_led(&self.life, &self.proposals, deadline).await
+        reads::is_led(&self.lifecycle, &self.proposals, deadline).await
     }
 
     /// Returns the approximate memory use in bytes of the index of versioned rows. It is about the same on
     /// all nodes, and grows with the number and size of the keys.
     pub fn index_size(&self) -> usize {
-        self.life.host.index_size()
+        self.lifecycle.host.index_size()
     }
 
     /// Returns the size in bytes of the keys and values of the versioned rows that exist.
     #[doc(hidden)]
     pub fn content_size(&self) -> u64 {
-        self.life.host.content_size()
+        self.lifecycle.host.content_size()
     }
 
     /// Returns the format level of the applied state. Versioned rows are available from level 1 on.
     pub fn level(&self) -> u8 {
-        self.life.host.level()
+        self.lifecycle.host.level()
     }
 
     /// Sets the limits of the cluster's history while this node is the leader, from format level 4 on. Only the
     /// first call has an effect. All members should have the same limits: those of the leader apply.
     pub fn limit_history(&self, limits: HistoryLimits) {
-        let _ = self.life.history.limits.set(limits);
+        let _ = self.lifecycle.history.limits.set(limits);
     }
 
     /// As [`Node::limit_history`], for the age alone. The history then still keeps its last minutes beyond the
     /// default size.
     #[doc(hidden)]
     pub fn limit_history_age(&self, age_ms_max: u64) {
-        let _ = self.life.history.age_ms_max.set(age_ms_max);
+        let _ = self.lifecycle.history.age_ms_max.set(age_ms_max);
     }
 
     /// Sets the memory in bytes that this node has for the last minutes of the history. Only the first call has an
     /// effect. Default: 128 MiB.
     #[doc(hidden)]
     pub fn limit_history_memory(&self, memory_max: u64) {
-        let _ = self.life.history.memory_max.set(memory_max);
+        let _ = self.lifecycle.history.memory_max.set(memory_max);
     }
 
     /// Returns the size of the history, and what limits it.
     #[doc(hidden)]
     pub fn history_use(&self) -> HistoryUse {
-        self.life.host.history_use()
+        self.lifecycle.host.history_use()
     }
 
     /// Returns the limits of the cluster's history.
     pub fn history_limits(&self) -> HistoryLimits {
-        self.life.host.history_limits()
+        self.lifecycle.host.history_limits()
     }
 
     /// Returns the members that do not confirm until `deadline` that they support the next format level. The
     /// leader raises the level once there are none.
     pub async fn lagging(&self, deadline: Instant) -> Vec<Hint> {
-        match self.life.running() {
+        match self.lifecycle.running() {
             Some(running) => self.enter(level::lagging(running, self.level() + 1, deadline)).await,
             None => Vec::new(),
         }
@@ -596,15 +596,15 @@ impl<S: StateMachine> Node<S> {
     /// Returns the level that [`Boot::hold_level`] has set.
     #[doc(hidden)]
     pub fn level_hold(&self) -> Option<u8> {
-        self.life.level_hold.get().copied()
+        self.lifecycle.level_hold.get().copied()
     }
 
     /// Returns the members, including this node, that [hold](Boot::hold_level) the cluster below a format level, as
     /// far as they answer until `deadline`.
     #[doc(hidden)]
     pub async fn holding_below(&self, level: u8, deadline: Instant) -> Vec<Hint> {
-        match self.life.running() {
-            Some(running) => self.enter(level::holding(&self.life, running, level, deadline)).await,
+        match self.lifecycle.running() {
+            Some(running) => self.enter(level::holding(&self.lifecycle, running, level, deadline)).await,
             None => Vec::new(),
         }
     }
@@ -619,7 +619,7 @@ impl<S: StateMachine> Node<S> {
     /// which it has not proposed yet.
     #[doc(hidden)]
     pub fn hold_clients(&self, are_held: bool) {
-        self.proposals.room.set_backlog(are_held);
+        self.proposals.capacity.set_backlog(are_held);
     }
 
     /// Reads rows of the state machine at one revision.
@@ -647,7 +647,7 @@ impl<S: StateMachine> Node<S> {
         read: impl FnOnce(&dyn VersionsRead) -> std::io::Result<T> + Send,
     ) -> Result<Read<T>, ReadError> {
         let torn = self.prepare_read(consistency, deadline).await?;
-        let (value, applied) = self.life.host.read_versions(|rows, applied| (read(rows), *applied));
+        let (value, applied) = self.lifecycle.host.read_versions(|rows, applied| (read(rows), *applied));
         let value = value.inspect_err(|error| self.stop_if_damaged(error)).map_err(ReadError::Disk)?;
         Ok(self.finish_read(consistency, value, torn.unwrap_or(applied)))
     }
@@ -659,13 +659,13 @@ impl<S: StateMachine> Node<S> {
         deadline: Instant,
     ) -> Result<Option<Applied>, ReadError> {
         if consistency == Consistency::Linearizable {
-            reads::catch_up(&self.life, &self.proposals, deadline).await?;
+            reads::catch_up(&self.lifecycle, &self.proposals, deadline).await?;
         }
         if !plant::READ_TORN.is_planted() {
             return Ok(None);
         }
-        let torn = self.life.host.applied();
-        self.life.runtime.sleep(Duration::from_millis(2)).await;
+        let torn = self.lifecycle.host.applied();
+        self.lifecycle.runtime.sleep(Duration::from_millis(2)).await;
         Ok(Some(torn))
     }
 
@@ -673,7 +673,7 @@ impl<S: StateMachine> Node<S> {
     fn finish_read<T>(&self, consistency: Consistency, value: T, applied: Applied) -> Read<T> {
         let age = match consistency {
             Consistency::Linearizable => Age::Linearizable,
-            Consistency::Stale => self.life.age(applied.index()),
+            Consistency::Stale => self.lifecycle.age(applied.index()),
         };
         Read { value, revision: applied.revision, age }
     }
@@ -681,20 +681,20 @@ impl<S: StateMachine> Node<S> {
     /// Stops the node if a read has found a damaged row, because others may be damaged too.
     fn stop_if_damaged(&self, error: &std::io::Error) {
         if error.kind() == ErrorKind::InvalidData {
-            self.life.fail_damaged(error);
+            self.lifecycle.fail_damaged(error);
         }
     }
 
     /// Calls `look` with the rows and the watermark of the state that this node has applied. No entry is
     /// applied in the meantime, so keep it short.
     pub fn look<R>(&self, look: impl FnOnce(&dyn VersionsRead, &Applied) -> R) -> R {
-        self.life.host.read_versions(look)
+        self.lifecycle.host.read_versions(look)
     }
 
     /// Pins the revision of the state that this node has applied. Must not be called inside a read.
     #[doc(hidden)]
     pub fn pin(&self) -> Pin {
-        self.life.host.pin()
+        self.lifecycle.host.pin()
     }
 
     /// Pins a revision, which may be one that this node has not reached yet. Must not be called inside a read.
@@ -703,7 +703,7 @@ impl<S: StateMachine> Node<S> {
     /// Fails if the revision is not in the history.
     #[doc(hidden)]
     pub fn pin_at(&self, revision: u64) -> Result<Pin, Compacted> {
-        self.life.host.pin_at(revision)
+        self.lifecycle.host.pin_at(revision)
     }
 
     /// As [`Node::look`], with a history that reaches back to `pin` at least.
@@ -716,7 +716,7 @@ impl<S: StateMachine> Node<S> {
         pin: &Pin,
         read: impl FnOnce(&dyn VersionsRead) -> std::io::Result<T>,
     ) -> Result<T, PinError> {
-        let found = self.life.host.read_pinned(pin, read);
+        let found = self.lifecycle.host.read_pinned(pin, read);
         if let Err(PinError::Disk(error)) = &found {
             self.stop_if_damaged(error);
         }
@@ -734,7 +734,7 @@ impl<S: StateMachine> Node<S> {
         revision: u64,
         each: impl FnMut(&RowChange) -> ControlFlow<()>,
     ) -> Result<u64, Compacted> {
-        self.life.host.changes(revision, each)
+        self.lifecycle.host.changes(revision, each)
     }
 
     /// Starts to wait for a change of `rows` after `revision`. A caller that then checks the
@@ -742,13 +742,13 @@ impl<S: StateMachine> Node<S> {
     /// [`WATCHES_MAX`](crate::host::WATCHES_MAX) watches are already waiting.
     pub fn watch(&self, rows: RowRange, revision: u64) -> Option<Watch<'_>> {
         self.note_watchers();
-        self.life.host.watch(rows, revision)
+        self.lifecycle.host.watch(rows, revision)
     }
 
     /// Returns whether this node heard from a leader within the last second, plus a round trip if members
     /// are far apart. If not, it may miss changes, and wakes all watches every 500 ms.
     pub fn hears_leader(&self) -> bool {
-        self.life.hears_leader()
+        self.lifecycle.hears_leader()
     }
 
     /// Waits until the entry at `index` is applied.
@@ -757,7 +757,7 @@ impl<S: StateMachine> Node<S> {
     /// Fails if too many callers are waiting.
     #[doc(hidden)]
     pub async fn wait_applied(&self, index: u64) -> Result<(), WaitError> {
-        self.life.host.wait_applied(index).await
+        self.lifecycle.host.wait_applied(index).await
     }
 
     /// Changes the membership or the leader. Waits for a leader if there is none. Returns the id of the new
@@ -767,23 +767,23 @@ impl<S: StateMachine> Node<S> {
     /// Fails if the cluster would lose its quorum, if the given node is not suitable, or if the change was
     /// not completed in time. It is safe to repeat.
     pub async fn change(&self, change: MemberChange, deadline: Instant) -> Result<u64, ChangeError> {
-        self.enter(membership::change(&self.life, &self.proposals, change, deadline)).await
+        self.enter(membership::change(&self.lifecycle, &self.proposals, change, deadline)).await
     }
 
     /// Returns the members with their names and URLs, as far as this node has applied the log.
     pub fn roster(&self) -> Roster {
-        roster::roster(&self.life)
+        roster::roster(&self.lifecycle)
     }
 
     /// Returns the [id of the member](crate::RosterMember::id) to which a node belongs. Cheap.
     pub fn member_id(&self, node: u64) -> u64 {
-        self.life.host.member_id(node)
+        self.lifecycle.host.member_id(node)
     }
 
     /// Sets the name and the URLs of this node, which it writes to the log from format level 7 on. Only the first
     /// call has an effect.
     pub fn publish(&self, profile: Profile) {
-        let _ = self.life.profile.set(profile);
+        let _ = self.lifecycle.profile.set(profile);
     }
 
     /// Changes the roster, and returns the id of the member. Waits for a leader if there is none. Requires format
@@ -793,7 +793,7 @@ impl<S: StateMachine> Node<S> {
     /// Fails if the change does not fit the members, if the cluster would lose its quorum, or if the change was not
     /// completed in time.
     pub async fn change_roster(&self, change: RosterChange, deadline: Instant) -> Result<u64, RosterError> {
-        self.enter(roster::change(&self.life, &self.proposals, change, deadline)).await
+        self.enter(roster::change(&self.lifecycle, &self.proposals, change, deadline)).await
     }
 
     /// Returns the progress of the members that receive the state: those without a vote, and voters that
@@ -802,7 +802,7 @@ impl<S: StateMachine> Node<S> {
     /// # Errors
     /// Fails if no leader answers, or if the leader has an earlier version.
     pub async fn learners(&self, deadline: Instant) -> Result<Vec<Learner>, NodeRefusal> {
-        self.enter(learners::learners(&self.life, &self.proposals, deadline)).await
+        self.enter(learners::learners(&self.lifecycle, &self.proposals, deadline)).await
     }
 
     /// Returns a snapshot that contains every write that was answered before this call. Writes one if
@@ -812,7 +812,7 @@ impl<S: StateMachine> Node<S> {
     /// Fails if no quorum confirmed the freshness of the state in time, if the snapshot was not written in
     /// time, or if the disk failed.
     pub async fn backup(&self, deadline: Instant) -> Result<Backup, ReadError> {
-        self.enter(backup::take(&self.life, &self.proposals, deadline)).await
+        self.enter(backup::take(&self.lifecycle, &self.proposals, deadline)).await
     }
 
     /// Starts an export of the machine's rows that contains every write that was answered before this call.
@@ -821,7 +821,7 @@ impl<S: StateMachine> Node<S> {
     /// Fails if no quorum confirmed the freshness of the state in time, or if the disk failed.
     #[doc(hidden)]
     pub async fn export(&self, deadline: Instant) -> Result<Export, ReadError> {
-        self.enter(backup::export(&self.life, &self.proposals, deadline)).await
+        self.enter(backup::export(&self.lifecycle, &self.proposals, deadline)).await
     }
 
     /// As [`Node::export`], for the state that this node has applied. It needs no quorum, and may be outdated.
@@ -830,7 +830,7 @@ impl<S: StateMachine> Node<S> {
     /// Fails if the disk does.
     #[doc(hidden)]
     pub async fn export_own(&self) -> Result<Export, ReadError> {
-        self.enter(async { self.life.host.snapshots.export().await.map_err(ReadError::Disk) }).await
+        self.enter(async { self.lifecycle.host.snapshots.export().await.map_err(ReadError::Disk) }).await
     }
 
     /// Returns up to `length` bytes at `offset` of a snapshot that [`Node::backup`] returned. Returns no
@@ -839,23 +839,23 @@ impl<S: StateMachine> Node<S> {
     /// # Errors
     /// Fails with `NotFound` if newer snapshots have replaced it; otherwise with the error of the disk.
     pub fn read_backup(&self, name: &str, offset: u64, length: usize) -> std::io::Result<Bytes> {
-        self.life.host.snapshots.read(name, offset, length)
+        self.lifecycle.host.snapshots.read(name, offset, length)
     }
 
     /// Stops the node: refuses new requests, waits for open proposals and transfers leadership for at most
     /// `grace` in total, and makes all data durable.
     pub async fn shutdown(&self, grace: Duration) {
-        let life = &self.life;
-        let deadline = life.runtime.now() + grace;
+        let lifecycle = &self.lifecycle;
+        let deadline = lifecycle.runtime.now() + grace;
         self.proposals.close();
-        if let Some(running) = life.drain().await {
+        if let Some(running) = lifecycle.drain().await {
             let settled = self.proposals.settled();
             // The outcome of late proposals is unknown. Their callers have been told so, or will be.
-            let _ = life.runtime.timeout(grace / 2, settled).await;
+            let _ = lifecycle.runtime.timeout(grace / 2, settled).await;
             if leads_others(running) {
                 // A cluster that elects no leader in this time has lost its quorum.
                 let deadline = deadline.min(transfer_deadline(running));
-                let handed = self.enter(transfer_leadership(life, running, None, deadline)).await;
+                let handed = self.enter(transfer_leadership(lifecycle, running, None, deadline)).await;
                 if let Err(refusal) = handed {
                     tracing::warn!(%refusal, "could not hand over leadership");
                 }
@@ -865,29 +865,33 @@ impl<S: StateMachine> Node<S> {
                 tracing::warn!("raft had already ended before the shutdown");
             }
         }
-        let saved = life.host.save();
-        if let Err(error) = life.log.sync().await {
-            return life.fail(error);
+        let saved = lifecycle.host.save();
+        if let Err(error) = lifecycle.log.sync().await {
+            return lifecycle.fail(error);
         }
         let copied = match saved {
-            Ok(()) => life.host.copy_index(deadline).await,
+            Ok(()) => lifecycle.host.copy_index(deadline).await,
             Err(error) => Err(error),
         };
         if let Err(error) = copied {
             tracing::warn!(%error, "the next start has to read all keys");
         }
-        life.set_phase(Phase::Stopped(StopReason::Shutdown));
+        lifecycle.set_phase(Phase::Stopped(StopReason::Shutdown));
     }
 
     /// Polls `future`, which calls openraft, with this node's runtime.
     fn enter<F: Future>(&self, future: F) -> impl Future<Output = F::Output> + use<F, S> {
-        self.life.runtime.enter(future)
+        self.lifecycle.runtime.enter(future)
     }
 }
 
 impl<S: StateMachine> Clone for Node<S> {
     fn clone(&self) -> Self {
-        Self { life: Arc::clone(&self.life), proposals: Arc::clone(&self.proposals), machine: PhantomData }
+        Self {
+            lifecycle: Arc::clone(&self.lifecycle),
+            proposals: Arc::clone(&self.proposals),
+            machine: PhantomData,
+        }
     }
 }
 

@@ -37,7 +37,7 @@ pub const JOURNAL_BUGS: &[Bug] = crate::disk::plant::SIMULATED;
 
 /// Bugs in the life of a node, which only an operator's acts reveal.
 #[doc(hidden)]
-pub const LIFE_BUGS: &[Bug] = &[
+pub const LIFECYCLE_BUGS: &[Bug] = &[
     CALLERS_IGNORED,
     RESTORE_UNASKED,
     FORK_IGNORED,

@@ -52,36 +52,40 @@ use crate::types::{LogId, TypeConfig};
 
 /// Returns this crate's methods, below [`SERVICE`]. They hold weak references, so they do not keep the node
 /// alive.
-pub(crate) fn services(life: &Arc<Lifecycle>, proposals: &Arc<Proposals>) -> Services {
-    let (life, proposals) = (Arc::downgrade(life), Arc::downgrade(proposals));
+pub(crate) fn services(lifecycle: &Arc<Lifecycle>, proposals: &Arc<Proposals>) -> Services {
+    let (lifecycle, proposals) = (Arc::downgrade(lifecycle), Arc::downgrade(proposals));
     let (streams, incoming) = (Arc::new(Streams::default()), Arc::new(Incoming::default()));
-    let (served, asked) = (Served { life: life.clone() }, life.clone());
+    let (served, asked) = (Served { lifecycle: lifecycle.clone() }, lifecycle.clone());
     let methods = Services::new()
         .method(method::HELLO, {
-            let life = life.clone();
+            let lifecycle = lifecycle.clone();
             move |_, other: Introduction| {
-                let life = life.upgrade();
+                let lifecycle = lifecycle.upgrade();
                 async move {
-                    let life = life.ok_or(Denied::NotRunning)?;
-                    let own = life.introduction(Some(&other));
-                    life.hear(other, Via::Greeting);
+                    let lifecycle = lifecycle.ok_or(Denied::NotRunning)?;
+                    let own = lifecycle.introduction(Some(&other));
+                    lifecycle.hear(other, Via::Greeting);
                     Ok::<_, Denied>(own)
                 }
             }
         })
         .method(method::LEVEL, move |_, ()| {
-            let life = asked.upgrade();
+            let lifecycle = asked.upgrade();
             async move {
-                let life = life.ok_or(Denied::NotRunning)?;
-                let level = life.level_allowed();
+                let lifecycle = lifecycle.ok_or(Denied::NotRunning)?;
+                let level = lifecycle.level_allowed();
                 let program_level =
-                    Some(life.host.machine.level_max()).filter(|supported| *supported > level);
-                Ok::<_, Denied>(Supported { incarnation: life.identity().incarnation, level, program_level })
+                    Some(lifecycle.host.machine.level_max()).filter(|supported| *supported > level);
+                Ok::<_, Denied>(Supported {
+                    incarnation: lifecycle.identity().incarnation,
+                    level,
+                    program_level,
+                })
             }
         })
         .method(method::ASSIGN, move |_, envelope: Envelope<()>| {
-            let life = life.upgrade();
-            async move { life.ok_or(Denied::NotRunning)?.assign(envelope.header).await.map(|_| ()) }
+            let lifecycle = lifecycle.upgrade();
+            async move { lifecycle.ok_or(Denied::NotRunning)?.assign(envelope.header).await.map(|_| ()) }
         });
     let methods = served.appends(methods, streams);
     let methods = served.elections(methods);
@@ -100,7 +104,7 @@ pub(crate) fn services(life: &Arc<Lifecycle>, proposals: &Arc<Proposals>) -> Ser
     let methods = served.serve(methods, method::ASK, move |ctx, called, Ask(command): Ask| {
         let proposals = proposals.upgrade();
         async move {
-            let span = called.life.spans.begin(|| served_for(method::ASK, &ctx));
+            let span = called.lifecycle.spans.begin(|| served_for(method::ASK, &ctx));
             let answer = proposals.ok_or(Denied::NotRunning)?.propose(&command, ctx.deadline).await;
             span.end(word_of(&answer));
             Ok(AskAnswer::from(answer))
@@ -108,43 +112,44 @@ pub(crate) fn services(life: &Arc<Lifecycle>, proposals: &Arc<Proposals>) -> Ser
     });
     let methods =
         served.serve(methods, method::READ_INDEX, |ctx, called, witness: Option<Witness>| async move {
-            let span = called.life.spans.begin(|| served_for(method::READ_INDEX, &ctx));
-            let Called { life, running, header } = &called;
-            let answer = read_index::answer(life, running, header.from.id, witness, ctx.deadline).await;
+            let span = called.lifecycle.spans.begin(|| served_for(method::READ_INDEX, &ctx));
+            let Called { lifecycle, running, header } = &called;
+            let answer = read_index::answer(lifecycle, running, header.from.id, witness, ctx.deadline).await;
             span.end(answer.word());
             Ok(answer)
         });
     let methods = served.serve(methods, method::WITNESS, |_, called, ()| async move {
         called.check_disk()?;
         // The log has each vote before openraft tells anyone of it.
-        called.life.log.bounds().vote.map(Ballot::from).ok_or(Denied::NotRunning)
+        called.lifecycle.log.bounds().vote.map(Ballot::from).ok_or(Denied::NotRunning)
     });
     let methods = served.serve(methods, method::CHANGE, |ctx, called, change: MemberChange| async move {
-        Ok(change_here(&called.life, change, ctx.deadline).await)
+        Ok(change_here(&called.lifecycle, change, ctx.deadline).await)
     });
     let methods = served.serve(methods, method::ROSTER, |ctx, called, change: RosterChange| async move {
-        Ok(roster::change_here(&called.life, change, ctx.deadline).await)
+        Ok(roster::change_here(&called.lifecycle, change, ctx.deadline).await)
     });
     let methods =
         served.serve(methods, method::PUBLISH, |ctx, called, Publish { number, profile }| async move {
-            Ok(roster::publish_here(&called.life, called.header.from.id, number, profile, ctx.deadline).await)
+            Ok(roster::publish_here(&called.lifecycle, called.header.from.id, number, profile, ctx.deadline)
+                .await)
         });
-    let methods =
-        served.serve(methods, method::MARKS, |_, called, ()| async move { Ok(called.life.host.marks()) });
+    let methods = served
+        .serve(methods, method::MARKS, |_, called, ()| async move { Ok(called.lifecycle.host.marks()) });
     let methods = served.serve(methods, method::SPACE, |_, called, ()| async move {
-        called.life.space.check();
-        let shortage = called.life.space.shortage();
+        called.lifecycle.space.check();
+        let shortage = called.lifecycle.space.shortage();
         Ok(shortage.map(|space| Shortage { free: space.free, reserve: space.reserve() }))
     });
     let methods = served.serve(methods, method::HISTORY_BUDGET, |_, called, ()| async move {
-        Ok(called.life.history_budget())
+        Ok(called.lifecycle.history_budget())
     });
     let methods = served.serve(methods, method::WATCHED, |_, called, ()| async move {
         called.running.network.watched_at(called.header.from.id);
         Ok(())
     });
     let methods = served.serve(methods, method::LEARNERS, |_, called, ()| async move {
-        Ok(learners_here(&called.life, &called.running).await)
+        Ok(learners_here(&called.lifecycle, &called.running).await)
     });
     Services::new().nest(SERVICE, methods)
 }
@@ -155,12 +160,12 @@ fn served_for(method: &str, ctx: &Ctx) -> TraceStep {
 
 /// Node that serves the methods.
 struct Served {
-    life: Weak<Lifecycle>,
+    lifecycle: Weak<Lifecycle>,
 }
 
 /// Checked call: the node that it reached, and its header.
 struct Called {
-    life: Arc<Lifecycle>,
+    lifecycle: Arc<Lifecycle>,
     running: Running,
     header: Header,
 }
@@ -173,10 +178,10 @@ impl Called {
         request: VoteRequest,
     ) -> Result<openraft::raft::VoteRequest<TypeConfig>, Denied> {
         self.check_disk()?;
-        if !self.life.guard.pass(&self.life.runtime, ctx.deadline).await {
+        if !self.lifecycle.guard.pass(&self.lifecycle.runtime, ctx.deadline).await {
             return Err(Denied::NotRunning);
         }
-        if !self.life.contacts.may_elect(request.last.unwrap_or_default()) {
+        if !self.lifecycle.contacts.may_elect(request.last.unwrap_or_default()) {
             return Err(Denied::NotRunning);
         }
         let own = self.running.metrics.borrow_watched().vote;
@@ -223,7 +228,7 @@ impl Called {
     /// Refuses a message while the disk is blocked. The sender must not count on this node, and whatever the node
     /// accepted would pile up in memory.
     fn check_disk(&self) -> Result<(), Denied> {
-        if self.life.log.stall().is_blocked() {
+        if self.lifecycle.log.stall().is_blocked() {
             return Err(Denied::Disk("a sync does not return".to_owned()));
         }
         Ok(())
@@ -236,13 +241,13 @@ impl Called {
         }
         // If all disks stall together, this keeps the leader in office when they recover.
         if let Ok(Appended::Matching(_) | Appended::Conflict(_)) = self.heartbeat(request).await {
-            self.life.freshness.set_led(at);
+            self.lifecycle.freshness.set_led(at);
         }
     }
 
     /// Makes `vote` durable before openraft asks for it, so that openraft need not wait for the disk.
     async fn prepare_vote(&self, vote: &VoteOf<TypeConfig>) -> Result<(), Denied> {
-        self.life.log.prepare_vote(vote).await.map_err(|error| Denied::Disk(error.to_string()))
+        self.lifecycle.log.prepare_vote(vote).await.map_err(|error| Denied::Disk(error.to_string()))
     }
 }
 
@@ -256,16 +261,17 @@ impl Served {
         F: Fn(Ctx, Called, Q) -> Fut + Clone + Send + Sync + 'static,
         Fut: Future<Output = Result<R, Denied>> + Send + 'static,
     {
-        let life = self.life.clone();
+        let lifecycle = self.lifecycle.clone();
         services.method(name, move |ctx: Ctx, Envelope { header, body }: Envelope<Q>| {
-            let (life, handler) = (life.upgrade(), handler.clone());
+            let (lifecycle, handler) = (lifecycle.upgrade(), handler.clone());
             async move {
-                let life = life.ok_or(Denied::NotRunning)?;
-                let runtime = life.runtime.clone();
+                let lifecycle = lifecycle.ok_or(Denied::NotRunning)?;
+                let runtime = lifecycle.runtime.clone();
                 let handled = async {
-                    let running = life.enter(header).await.inspect_err(|_| life.ask_caller(header, &ctx))?;
-                    life.acquaint(&running, &header, &ctx).await?;
-                    handler(ctx, Called { life, running, header }, body).await
+                    let running =
+                        lifecycle.enter(header).await.inspect_err(|_| lifecycle.ask_caller(header, &ctx))?;
+                    lifecycle.acquaint(&running, &header, &ctx).await?;
+                    handler(ctx, Called { lifecycle, running, header }, body).await
                 };
                 runtime.enter(handled).await
             }
@@ -277,32 +283,32 @@ impl Served {
             let streams = Arc::clone(&streams);
             async move {
                 let StreamAppend { stream, sequence, append } = append;
-                let at = called.life.runtime.now();
+                let at = called.lifecycle.runtime.now();
                 let name = StreamName {
                     node: called.header.from.id,
                     process: ctx.client_id,
                     stream,
-                    is_inherited: append.stamp.is_some_and(|stamp| !called.life.freshness.is_own(stamp)),
+                    is_inherited: append.stamp.is_some_and(|stamp| !called.lifecycle.freshness.is_own(stamp)),
                 };
-                let request = receive(&called.life, append)?;
+                let request = receive(&called.lifecycle, append)?;
                 called.check_disk().inspect_err(|_| called.running.roles.announce(request.vote))?;
                 called.prepare_vote(&request.vote).await?;
-                if !defragment::wait_for_space(&called.life, ctx.deadline).await {
+                if !defragment::wait_for_space(&called.lifecycle, ctx.deadline).await {
                     return Err(Denied::Disk("it is full, and is getting space back".to_owned()));
                 }
                 let turn = streams.turn(name, sequence).await.ok_or(Denied::StreamOver)?;
                 let answer = turn.pass(called.append(request)).await?;
-                Ok(stamped(&called.life, at, answer))
+                Ok(stamped(&called.lifecycle, at, answer))
             }
         });
         self.serve(services, method::HEARTBEAT, |_, called, append: Append| async move {
-            let (at, request) = (called.life.runtime.now(), receive(&called.life, append)?);
+            let (at, request) = (called.lifecycle.runtime.now(), receive(&called.lifecycle, append)?);
             if let Err(denied) = called.check_disk() {
                 called.overhear(at, request).await;
                 return Err(denied);
             }
             called.prepare_vote(&request.vote).await?;
-            Ok(stamped(&called.life, at, called.heartbeat(request).await?))
+            Ok(stamped(&called.lifecycle, at, called.heartbeat(request).await?))
         })
     }
 
@@ -328,7 +334,7 @@ impl Served {
             });
         self.serve(services, method::TRANSFER, |_, called, transfer: Transfer| async move {
             called.check_disk()?;
-            if !called.life.may_stand() {
+            if !called.lifecycle.may_stand() {
                 return Err(Denied::NotRunning);
             }
             called.running.network.expect_successor();
@@ -348,7 +354,7 @@ impl Served {
                 let incoming = Arc::clone(&begun);
                 async move {
                     called.check_disk()?;
-                    incoming.begin(&called.life.host, offer).await
+                    incoming.begin(&called.lifecycle.host, offer).await
                 }
             });
         let services = self.serve(services, method::SNAPSHOT_PART, move |_, called, part: SnapshotPart| {
@@ -364,7 +370,7 @@ impl Served {
                 let (meta, snapshot) = incoming.finish(&finish.name).await?;
                 let vote: VoteOf<TypeConfig> = finish.vote.into();
                 let index = meta.last_log_id.map_or(0, |id| id.index);
-                called.life.runtime.trace(|| format!("install snapshot {}", finish.name));
+                called.lifecycle.runtime.trace(|| format!("install snapshot {}", finish.name));
                 let snapshot = Snapshot { meta, snapshot: snapshot.into() };
                 let running = &called.running;
                 let installed = running.call(running.raft.install_full_snapshot(vote, snapshot)).await;
@@ -372,7 +378,7 @@ impl Served {
                 if own <= vote {
                     // openraft answers immediately if it knows that the entries of the snapshot are committed,
                     // even before they are applied.
-                    called.life.host.wait_applied(index).await.map_err(|_| Denied::NotRunning)?;
+                    called.lifecycle.host.wait_applied(index).await.map_err(|_| Denied::NotRunning)?;
                 }
                 Ok(Ballot::from(own))
             }
@@ -381,18 +387,18 @@ impl Served {
 }
 
 /// Converts an append into openraft's type, and records the leader's commit index and quorum age.
-fn receive(life: &Lifecycle, append: Append) -> Result<AppendEntriesRequest<TypeConfig>, Denied> {
+fn receive(lifecycle: &Lifecycle, append: Append) -> Result<AppendEntriesRequest<TypeConfig>, Denied> {
     let entries: Result<Vec<_>, Denied> = append.entries.into_iter().map(LogEntry::into_entry).collect();
     let leader_commit = append.commit.map(LogId::from);
     if !append.memory.is_empty() {
-        life.contacts.remember(&append.memory);
+        lifecycle.contacts.remember(&append.memory);
     }
-    if Some(append.vote.into()) > life.log.bounds().vote {
-        life.freshness.set_elected(life.runtime.boot_time());
+    if Some(append.vote.into()) > lifecycle.log.bounds().vote {
+        lifecycle.freshness.set_elected(lifecycle.runtime.boot_time());
     }
     if let (Some(KnownCommit { commit, age_us }), Some(stamp)) = (append.known, append.stamp) {
-        let (now, quorum_ack_age) = (life.runtime.boot_time(), Duration::from_micros(age_us));
-        life.freshness.hear_since(now, stamp, Some(commit), quorum_ack_age);
+        let (now, quorum_ack_age) = (lifecycle.runtime.boot_time(), Duration::from_micros(age_us));
+        lifecycle.freshness.hear_since(now, stamp, Some(commit), quorum_ack_age);
     }
     Ok(AppendEntriesRequest {
         vote: append.vote.into(),
@@ -403,11 +409,11 @@ fn receive(life: &Lifecycle, append: Append) -> Result<AppendEntriesRequest<Type
 }
 
 /// Returns the answer to an append that arrived `at` this time, with a timestamp of this node's clock.
-fn stamped(life: &Lifecycle, at: Instant, appended: Appended) -> Stamped {
+fn stamped(lifecycle: &Lifecycle, at: Instant, appended: Appended) -> Stamped {
     if !matches!(appended, Appended::HigherVote(_)) {
-        life.freshness.set_led(at);
+        lifecycle.freshness.set_led(at);
     }
-    Stamped(appended, life.freshness.stamp(life.runtime.boot_time()))
+    Stamped(appended, lifecycle.freshness.stamp(lifecycle.runtime.boot_time()))
 }
 
 /// Converts a vote request into openraft's type. `own` is this node's vote.

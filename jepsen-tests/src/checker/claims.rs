@@ -80,7 +80,7 @@ impl Truth {
     }
 
     fn has_woken_since(&self, before: &Self) -> bool {
-        self.running.iter().any(|(node, life)| before.running.get(node) != Some(life))
+        self.running.iter().any(|(node, generation)| before.running.get(node) != Some(generation))
     }
 
     /// Returns the number of voters on which `node` can replicate, including itself.

@@ -70,14 +70,14 @@ enum SearchEnd {
 struct Entry<'a> {
     operation: &'a Operation,
     /// Index among the operations that the order must contain, or among those that it may contain.
-    place: Place,
+    slot: Slot,
     observes_only: bool,
     /// Index of the return event; `None` for operations of unknown outcome.
     return_event: Option<usize>,
 }
 
 #[derive(Clone, Copy)]
-enum Place {
+enum Slot {
     Required(usize),
     /// Also holds the entry of the previous identical write of unknown outcome.
     Optional(usize, Option<usize>),
@@ -137,25 +137,25 @@ impl<'a, M: Model> Search<'a, M> {
         by_call.sort_by_key(|operation| operation.call);
         for operation in by_call {
             let entry = entries.len();
-            let place = match operation.action.result() {
+            let slot = match operation.action.result() {
                 Completion::Ok(()) => {
                     required_count += 1;
-                    Place::Required(required_count - 1)
+                    Slot::Required(required_count - 1)
                 }
                 Completion::Info if operation.action.writes() => {
                     let twin = latest_twin.insert(&operation.action, entry);
                     optional_count += 1;
-                    Place::Optional(optional_count - 1, twin)
+                    Slot::Optional(optional_count - 1, twin)
                 }
                 // These have no effect or no answer.
                 Completion::Fail | Completion::Info => continue,
             };
             instants.push((operation.call, Event { entry, is_return: false }));
-            if matches!(place, Place::Required(_)) {
+            if matches!(slot, Slot::Required(_)) {
                 instants.push((operation.ret, Event { entry, is_return: true }));
             }
             let observes_only = model.observes_only(&operation.action);
-            entries.push(Entry { operation, place, observes_only, return_event: None });
+            entries.push(Entry { operation, slot, observes_only, return_event: None });
         }
         // Intervals are closed: at one instant, calls come before returns.
         instants.sort_by_key(|&(instant, event)| (instant, event.is_return));
@@ -242,11 +242,11 @@ impl<'a, M: Model> Search<'a, M> {
             if entry.observes_only {
                 continue;
             }
-            let optional = match entry.place {
-                Place::Required(_) => false,
-                Place::Optional(_, None) => true,
-                Place::Optional(_, Some(twin)) if self.contains(twin) => true,
-                Place::Optional(_, Some(_)) => continue,
+            let optional = match entry.slot {
+                Slot::Required(_) => false,
+                Slot::Optional(_, None) => true,
+                Slot::Optional(_, Some(twin)) if self.contains(twin) => true,
+                Slot::Optional(_, Some(_)) => continue,
             };
             *steps += 1;
             let Some(after) = self.model.step(self.states.get(state), &entry.operation.action) else {
@@ -302,16 +302,16 @@ impl<'a, M: Model> Search<'a, M> {
     }
 
     fn mark(&mut self, entry: usize, taken: bool) {
-        match self.entries[entry].place {
-            Place::Required(index) => self.required.set(index, taken),
-            Place::Optional(index, _) => self.optional.set(index, taken),
+        match self.entries[entry].slot {
+            Slot::Required(index) => self.required.set(index, taken),
+            Slot::Optional(index, _) => self.optional.set(index, taken),
         }
     }
 
     fn contains(&self, entry: usize) -> bool {
-        match self.entries[entry].place {
-            Place::Required(index) => self.required.get(index),
-            Place::Optional(index, _) => self.optional.get(index),
+        match self.entries[entry].slot {
+            Slot::Required(index) => self.required.get(index),
+            Slot::Optional(index, _) => self.optional.get(index),
         }
     }
 

@@ -115,7 +115,7 @@ struct Node {
     /// The process ended because the node could not be rebuilt yet.
     has_given_up: bool,
     /// Number of processes started for this node.
-    lives: u64,
+    generations: u64,
     /// Set once this process draws its faults from the seed of the run.
     is_seeded: bool,
     /// Hits at the last request.
@@ -240,8 +240,8 @@ impl ProcessCluster {
             .map_err(|error| cannot("start", program, &error))?;
         let mut state = self.state();
         let node = state.nodes.entry(id).or_default();
-        let (lives, is_full) = (node.lives + 1, node.is_full);
-        *node = Node { process: Some(child), lives, is_full, was_full: is_full, ..Node::default() };
+        let (generations, is_full) = (node.generations + 1, node.is_full);
+        *node = Node { process: Some(child), generations, is_full, was_full: is_full, ..Node::default() };
         Ok(())
     }
 
@@ -302,7 +302,7 @@ impl ProcessCluster {
         let state = self.state();
         let node = state.nodes.get(&id);
         let is_seeded = node.is_none_or(|node| node.is_seeded);
-        let life = node.map_or(0, |node| node.lives);
+        let generation = node.map_or(0, |node| node.generations);
         let mut set = Vec::new();
         for (other, remote) in self.inner.addresses.iter().filter(|(other, _)| **other != id) {
             let outgoing = LinkPolicy {
@@ -316,8 +316,8 @@ impl ProcessCluster {
                 }
             }
         }
-        let seed =
-            (!is_seeded).then(|| SeededRandom::new(self.inner.seed ^ (id << 48) ^ (life << 32)).next_u64());
+        let seed = (!is_seeded)
+            .then(|| SeededRandom::new(self.inner.seed ^ (id << 48) ^ (generation << 32)).next_u64());
         FaultsRequest { seed, heal: true, set }
     }
 

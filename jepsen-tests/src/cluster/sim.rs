@@ -135,7 +135,7 @@ struct State {
     /// Number of connections to all ports so far.
     connections: u16,
     /// Number of starts of each node.
-    lives: BTreeMap<u64, u64>,
+    generations: BTreeMap<u64, u64>,
     leadership: Leadership,
     failures: Vec<String>,
     violations: Vec<String>,
@@ -224,21 +224,22 @@ impl SimCluster {
             clock.sleep(LOOK_INTERVAL).await;
             let servers = {
                 let state = self.state();
-                let life = |node: &u64| state.lives.get(node).copied().unwrap_or_default();
-                let servers = state.servers.iter().map(|(node, server)| (*node, life(node), server.clone()));
+                let generation = |node: &u64| state.generations.get(node).copied().unwrap_or_default();
+                let servers =
+                    state.servers.iter().map(|(node, server)| (*node, generation(node), server.clone()));
                 servers.collect::<Vec<_>>()
             };
             let mut newest = None;
-            for (number, life, server) in servers {
+            for (number, generation, server) in servers {
                 let status = server.node().status();
                 let probe = server.node().probe(&status);
                 newest = newest.max(probe.applied);
                 let held =
                     status.members.iter().filter_map(|member| Some((member.incarnation, member.matched?)));
                 invariants.acknowledged(held, status.committed.map_or(0, |committed| committed.index));
-                let node = invariants::Node { id: status.id, incarnation: status.incarnation, life };
+                let node = invariants::Node { id: status.id, incarnation: status.incarnation, generation };
                 let from = (probe.last_log_index.unwrap_or_default() + 1).saturating_sub(LOOK_ENTRIES);
-                let syncs = (life, self.disks[&number].sync_count());
+                let syncs = (generation, self.disks[&number].sync_count());
                 let log = if synced.insert(number, syncs) == Some(syncs) {
                     Vec::new()
                 } else {
@@ -266,7 +267,7 @@ impl SimCluster {
         config.lease_reads = self.options.lease_reads;
         config.host.unsaved_size_max = self.unsaved_size_max;
         (config.log.entries_max, config.log.entries) = self.log_kept;
-        *self.state().lives.entry(node).or_default() += 1;
+        *self.state().generations.entry(node).or_default() += 1;
         if self.options.has_ports {
             let port = SimPort::open(&runtime, address(node));
             self.state().ports.insert(node, port);

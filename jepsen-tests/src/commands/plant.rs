@@ -35,7 +35,7 @@ fn bugs() -> Vec<Bug> {
     let of_node = [
         &raft_node::plant::BUGS[..],
         raft_node::plant::JOURNAL_BUGS,
-        raft_node::plant::LIFE_BUGS,
+        raft_node::plant::LIFECYCLE_BUGS,
         raft_node::plant::HEALTH_BUGS,
         raft_node::plant::WITNESS_BUGS,
     ]
@@ -144,7 +144,7 @@ fn workload_for(bug: &Bug) -> Option<&'static str> {
         _ if kv_server::plant::QUOTA_BUGS.contains(bug) => Some("quota"),
         _ if kv_server::plant::SWITCH_BUGS.contains(bug) => Some("switch"),
         _ if kv_server::plant::accident_bugs().contains(bug) => Some("operator"),
-        _ if raft_node::plant::LIFE_BUGS.contains(bug) => Some("operator"),
+        _ if raft_node::plant::LIFECYCLE_BUGS.contains(bug) => Some("operator"),
         _ if raft_node::plant::HEALTH_BUGS.contains(bug) => Some("health"),
         _ => None,
     }

@@ -60,8 +60,8 @@ pub(crate) struct WorkerArgs {
     large: bool,
     #[arg(long, default_value_t = 0)]
     seed: u64,
-    #[arg(long, default_value_t = 0)]
-    life: u64,
+    #[arg(long = "life", default_value_t = 0)]
+    boot: u64,
 }
 
 pub(crate) fn run(args: &Args) -> Exit {
@@ -151,7 +151,7 @@ pub(crate) fn work(args: &WorkerArgs) -> Exit {
     let worked = if args.large {
         saves::worker::work(&args.folder).map_err(|error| error.to_string())
     } else {
-        load::work(&args.folder, args.seed, args.life)
+        load::work(&args.folder, args.seed, args.boot)
     };
     match worked {
         Ok(()) => Exit::Linearizable,

@@ -99,9 +99,9 @@ async fn lose_objects(operator: &mut Operator) -> Result<(), String> {
     let archive = shared(operator);
     let history = own_history(operator, &archive).await?;
     let chain = history.chain_from(history.fulls.last().ok_or("current backups have no snapshot")?);
-    let pieces: Vec<_> = [&chain.full].into_iter().chain(&chain.segments).collect();
+    let artifacts: Vec<_> = [&chain.full].into_iter().chain(&chain.segments).collect();
     for _ in 0..=operator.random.below(2) {
-        let path = &pieces[operator.random.below(pieces.len() as u64) as usize].path;
+        let path = &artifacts[operator.random.below(artifacts.len() as u64) as usize].path;
         let is_removed = operator.random.below(3) == 0;
         operator.does(
             FaultKind::Flip,
@@ -268,7 +268,7 @@ async fn lose_all(operator: &mut Operator) -> Result<(), String> {
     let others: Vec<String> = (1..operator.count).map(layout::name).collect();
     let restored = async {
         offline::restore_backup(&machines.clock(), reader, &disk, &layout::founder(0), &others).await?;
-        let describe = |source: &mut raft_node::life::Source| {
+        let describe = |source: &mut raft_node::startup::Source| {
             source.cluster = Some(cluster);
             source.revision = revision;
         };

@@ -5,8 +5,8 @@ use kv_server::folder::{EtcdMember, EtcdMembers, Import, Record};
 use kv_server::offline::{self, Imported};
 use kv_server::server::StartError;
 use raft_node::disk::Disk;
-use raft_node::life::{Predecessor, Source};
 use raft_node::offline::{describe_predecessor, describe_restore};
+use raft_node::startup::{Predecessor, Source};
 use rpc_core::runtime::Runtime;
 use serde::{Deserialize, Serialize};
 
@@ -45,9 +45,10 @@ impl EtcdFiles {
 
     /// Describes the import at a machine.
     pub(super) fn import(&self, number: u64) -> Import {
-        let place = self.members().place_of(member_id(number)).expect("only voters have files of etcd");
+        let membership =
+            self.members().membership_of(member_id(number)).expect("only voters have files of etcd");
         Import {
-            record: Record { version: self.version(), is_restored: self.is_restored, place },
+            record: Record { version: self.version(), is_restored: self.is_restored, membership },
             key_count: self.keys.len() as u64,
             size: self.keys.iter().map(|key| key.len() as u64).sum(),
         }

@@ -2,7 +2,7 @@
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use raft_node::life::Source;
+use raft_node::startup::Source;
 
 use super::machines::Lineage;
 

@@ -1,4 +1,4 @@
-//! Machines with a folder and a process each. A process runs [`Life`] as the program does, under a supervisor.
+//! Machines with a folder and a process each. A process runs [`StartupConfig`] as the program does, under a supervisor.
 
 use std::io;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -8,8 +8,8 @@ use kv_backup::Keep;
 use kv_client::Client;
 use kv_server::folder::{FolderError, Force, Orders, Refusal, Standing, Step, Volume};
 use kv_server::server::{BackupOptions, Options, Server, ServerConfig};
-use kv_server::startup::{End, Life, Notice, Surroundings};
-use raft_node::life::{LifeSettings, Source};
+use kv_server::startup::{End, Notice, StartupConfig, Surroundings};
+use raft_node::startup::{Source, StartupSettings};
 use raft_node::{NodeConfig, Profile, offline};
 use rpc_core::driver::DatagramSocket;
 use rpc_core::driver::names::Resolver;
@@ -247,16 +247,16 @@ impl Machines {
     ) -> Result<End, FolderError> {
         let mut node = self.node(number, settings);
         let standing = self.prepare(&runtime, number, &mut node, force).await?;
-        let life = self.life(runtime.clone(), number, settings, node, standing);
+        let startup = self.startup(runtime.clone(), number, settings, node, standing);
 
         let socket = self.world.bind(world_node(number), self.network.address(number));
         let disk = self.get(number).volume.own_storage()?.open(&runtime);
-        let server = life.start(disk, Box::new(socket)).await?;
+        let server = startup.start(disk, Box::new(socket)).await?;
         if let Some(backups) = server.backups() {
             runtime.spawn("backups", Arc::clone(backups).run());
         }
         self.change(number, |machine| machine.server = Some(server.clone()));
-        Ok(life.attend(&server).await)
+        Ok(startup.attend(&server).await)
     }
 
     /// Takes the step that the folder needs. During a takeover, etcd's members replace those of `node`.
@@ -285,15 +285,15 @@ impl Machines {
             });
         }
 
-        let mut place = plan.inherited_place().cloned();
+        let mut membership = plan.inherited_membership().cloned();
         if plan.step == Step::TakeOver {
             let etcd = volume.etcd().expect("the decision has seen these files");
             let import = etcd.import(number);
-            place = Some(import.record.place.clone());
+            membership = Some(import.record.membership.clone());
             folder.take_over(import, |disk| etcd.fill(runtime, number, disk), &tell).await?;
         }
-        if let Some(place) = place.filter(|_| node.id == number) {
-            node.members = layout::members(place.other_urls.len() as u64 + 1);
+        if let Some(membership) = membership.filter(|_| node.id == number) {
+            node.members = layout::members(membership.other_urls.len() as u64 + 1);
             node.joining = true;
         }
         folder.prepare(runtime, plan, &layout::founder(number), &tell).await
@@ -351,14 +351,14 @@ impl Machines {
         node
     }
 
-    fn life(
+    fn startup(
         &self,
         runtime: Runtime,
         number: u64,
         settings: Settings,
         node: NodeConfig,
         standing: Standing,
-    ) -> Life {
+    ) -> StartupConfig {
         let name = format!("kv-{}", node.id);
         let is_address_guessed = settings == Settings::Bare;
         let urls = if is_address_guessed { Vec::new() } else { vec![layout::peer_url(node.id)] };
@@ -368,12 +368,12 @@ impl Machines {
             schedule,
             keep: Keep::default(),
         });
-        Life {
+        StartupConfig {
             runtime,
             surroundings: Arc::new(Console { machines: self.clone(), number }),
             options: Options {
                 profile: Some(Profile::new(name.clone(), urls, Vec::new())),
-                life: LifeSettings { name, is_address_guessed, ..LifeSettings::default() },
+                startup: StartupSettings { name, is_address_guessed, ..StartupSettings::default() },
                 size: self.layout.size(node.id),
                 backups,
                 ..Options::default()

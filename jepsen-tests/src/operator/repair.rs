@@ -7,7 +7,7 @@ use kv_client::api::MemberChange;
 use kv_server::folder::Refusal;
 use kv_server::folder::names::{MARK_RECORD, MEMBER};
 use kv_server::startup::Advice;
-use raft_node::life::Obstacle;
+use raft_node::startup::Obstacle;
 use raft_node::status::Role;
 
 use super::layout::{self, MACHINES, SPARE};

@@ -55,9 +55,10 @@ fn newest_upload(operator: &Operator, history: &Catalogue) -> Option<u64> {
     let node = operator.leader()?.1.node().clone();
     let own_branch = node.lineage().tip()?.digest;
     let is_own = history.series.cluster == node.cluster()?;
-    let own =
-        history.pieces().filter(|piece| is_own && piece.tip.is_some_and(|tip| tip.digest == own_branch));
-    own.map(|piece| piece.end.index).max()
+    let own = history
+        .artifacts()
+        .filter(|artifact| is_own && artifact.tip.is_some_and(|tip| tip.digest == own_branch));
+    own.map(|artifact| artifact.end.index).max()
 }
 
 /// Waits until the leader says that the backups have a revision which is written now, and returns that.

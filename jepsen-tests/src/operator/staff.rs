@@ -9,8 +9,8 @@ use kv_server::folder::{FolderError, Refusal, Volume, names};
 use kv_server::offline;
 use kv_server::server::Server;
 use raft_node::disk::Disk;
-use raft_node::life::Source;
 use raft_node::offline::{SnapshotStream, ancestry, describe_restore};
+use raft_node::startup::Source;
 use raft_node::status::Role;
 use rpc_core::random::SeededRandom;
 

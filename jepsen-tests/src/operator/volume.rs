@@ -7,7 +7,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use kv_server::folder::names::{DATABASE, FILES, MOVING, UNFINISHED, inside};
-use kv_server::folder::{DataFolder, Room, Volume};
+use kv_server::folder::{DataFolder, DiskSpace, Volume};
 use raft_node::disk::real::OpenError;
 use raft_node::disk::sim::{SimDisk, SimDiskOptions};
 use raft_node::disk::{Disk, Files};
@@ -255,9 +255,9 @@ impl Volume for SimVolume {
         Ok(self.new_storage().map_err(unusable)?.open(&self.world.observer()))
     }
 
-    fn room(&self) -> io::Result<Room> {
+    fn space(&self) -> io::Result<DiskSpace> {
         let free = if self.trap() == Trap::Sprung(Mishap::DiskFull) { 0 } else { 1 << 30 };
-        Ok(Room { free, empty_node: 1 << 20 })
+        Ok(DiskSpace { free, empty_node: 1 << 20 })
     }
 
     fn etcd_version(&self) -> Option<String> {

@@ -95,12 +95,12 @@ impl StateMachine for Table {
     }
 }
 
-/// Opens the storage in `folder` and writes until an operation fails. `seed` determines the writes. `life`
+/// Opens the storage in `folder` and writes until an operation fails. `seed` determines the writes. `boot`
 /// must increase with each worker of a folder.
 ///
 /// # Errors
 /// Describes the operation that failed.
-pub fn work(folder: &Path, seed: u64, life: u64) -> Result<(), String> {
+pub fn work(folder: &Path, seed: u64, boot: u64) -> Result<(), String> {
     let tokio = tokio::runtime::Builder::new_current_thread().enable_all().build();
     let tokio = tokio.map_err(|error| format!("no runtime: {error}"))?;
     let runtime = system::runtime(tokio.handle().clone());
@@ -124,7 +124,7 @@ pub fn work(folder: &Path, seed: u64, life: u64) -> Result<(), String> {
         let storage = StorageProbe::open(runtime.clone(), disk, Arc::new(Table)).await;
         let mut storage = storage.map_err(|error| error.to_string())?;
         let sight = tell(&mut storage).await?;
-        let term = life * TERMS_PER_LIFE;
+        let term = boot * TERMS_PER_BOOT;
         let settled = number(sight.last);
         let (next, applied) = (settled + 1, number(sight.applied));
         let mut worker = Worker { runtime: runtime.clone(), storage, random, term, next, applied, settled };
@@ -137,7 +137,7 @@ const PIECES: u8 = 3;
 /// Number of snapshots after which a folder has no such rows any more.
 const GENERATIONS: u64 = 1_000;
 /// Number of terms reserved for one worker.
-const TERMS_PER_LIFE: u64 = 1_000;
+const TERMS_PER_BOOT: u64 = 1_000;
 
 /// Reports everything found in the storage.
 async fn tell(storage: &mut StorageProbe<Table>) -> Result<StorageSight, String> {

@@ -111,10 +111,10 @@ pub fn run(options: &Options, mut tell: impl FnMut(&str)) -> Result<CutResults, 
     let mut outcome = CutResults::default();
     let (mut image, mut witness) = (formatted.clone(), Witness::default());
     let mut how = String::new();
-    for life in 1.. {
+    for boot in 1.. {
         let is_last = outcome.cuts == options.cuts;
         let cut = if is_last { PowerCut::Load(0) } else { PowerCut::draw(&mut random) };
-        let lived = rig.live(image, witness, options, (random.next_u64(), life), cut, &mut random)?;
+        let lived = rig.live(image, witness, options, (random.next_u64(), boot), cut, &mut random)?;
         outcome.flushes += lived.flushes;
         if let Some(what) = lived.violation {
             outcome.violation = Some((outcome.cuts, format!("{what} (after {how})")));
@@ -131,7 +131,7 @@ pub fn run(options: &Options, mut tell: impl FnMut(&str)) -> Result<CutResults, 
         (image, witness) = (lived.image, lived.witness);
         // A cut counts only after its disk was checked. This includes the last cut of a disk.
         if outcome.cuts.is_multiple_of(CUTS_PER_DISK) && outcome.cuts < options.cuts {
-            let looked = (random.next_u64(), life + 1);
+            let looked = (random.next_u64(), boot + 1);
             let lived = rig.live(image, witness, options, looked, PowerCut::Load(0), &mut random)?;
             if let Some(what) = lived.violation {
                 outcome.violation = Some((outcome.cuts, format!("{what} (after {how})")));
@@ -217,14 +217,14 @@ impl Rig {
         image: Image,
         mut witness: Witness,
         options: &Options,
-        (seed, life): (u64, u64),
+        (seed, boot): (u64, u64),
         moment: PowerCut,
         random: &mut SeededRandom,
     ) -> Result<Lived, RigError> {
         let (path, disk) = self.disks.add(VolatileDisk::new(image));
         let mounted = Mounted::new(&path, &self.mount)?;
         witness.begin();
-        let worker = Worker::start(options, &self.mount.join("data"), seed, life, witness)?;
+        let worker = Worker::start(options, &self.mount.join("data"), seed, boot, witness)?;
         let violation = worker.await_moment(moment)?;
         let survival = Survival::draw(random);
         let ended = worker.cut(&disk, survival, random)?;
@@ -306,11 +306,11 @@ impl Worker {
         options: &Options,
         folder: &Path,
         seed: u64,
-        life: u64,
+        boot: u64,
         witness: Witness,
     ) -> Result<Self, RigError> {
         let mut command = options.worker_command(folder)?;
-        command.args(["--seed", &seed.to_string(), "--life", &life.to_string()]);
+        command.args(["--seed", &seed.to_string(), "--life", &boot.to_string()]);
         let mut child = command.spawn().map_err(broken("the worker"))?;
         let (Some(said), Some(cried)) = (child.stdout.take(), child.stderr.take()) else {
             return Err(RigError("the worker has no pipes".to_owned()));

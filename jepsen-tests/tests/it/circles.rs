@@ -1,7 +1,7 @@
 //! The direction between modules.
 //!
 //! No two files of a crate need each other, directly or through others. A module and the files below it
-//! are one exception: the upper one declares what they share. A module that lists its rooms in its first lines is held to that
+//! are one exception: the upper one declares what they share. A module that lists its submodules in its first lines is held to that
 //! order.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -49,9 +49,9 @@ const COMPAT_USES: [(&str, &str, &str); 4] = [
     ("kv-client/src", "request::inner", "compat::local"),
 ];
 
-/// First line of a list of rooms.
-const ROOMS: &str = "//! Rooms, each of which uses only earlier ones:\n";
-/// Number of modules side by side above which a folder must be sorted into rooms. About 15 is a good size.
+/// First line of a list of modules.
+const SUBMODULES: &str = "//! Modules, each of which uses only earlier ones:\n";
+/// Number of modules side by side above which a folder must be sorted into modules. About 15 is a good size.
 const MODULES_MAX: usize = 20;
 
 /// Returns the modules of a crate with their source, without those of tests.
@@ -93,14 +93,14 @@ fn is_excepted(folder: &str, user: &Module, used: &Module) -> bool {
         || COMPAT_USES.iter().any(|(within, from, to)| *within == folder && is_between(from, to))
 }
 
-/// Returns the name of the room of `parent` in which a module lies.
-fn room_of<'a>(module: &'a Module, parent: &Module) -> Option<&'a str> {
+/// Returns the name of the module of `parent` in which a module lies.
+fn submodule_of<'a>(module: &'a Module, parent: &Module) -> Option<&'a str> {
     module.strip_prefix(parent.as_slice())?.first().map(String::as_str)
 }
 
-/// Returns the rooms that a module lists, in their order: the names before the colon of each item.
-fn listed_rooms(text: &str) -> Option<Vec<&str>> {
-    let (_, list) = text.split_once(ROOMS)?;
+/// Returns the modules that a module lists, in their order: the names before the colon of each item.
+fn listed_submodules(text: &str) -> Option<Vec<&str>> {
+    let (_, list) = text.split_once(SUBMODULES)?;
     let items = list.lines().map_while(|line| line.strip_prefix("//! - ")?.split_once(": "));
     Some(items.flat_map(|(names, _)| names.split(", ")).map(|name| name.trim_matches('`')).collect())
 }
@@ -197,23 +197,25 @@ fn rooms_use_only_those_that_are_listed_before_them() {
     for folder in CRATES {
         let uses = uses_in(folder);
         for (parent, text) in &modules_in(folder) {
-            let Some(listed) = listed_rooms(text) else { continue };
+            let Some(listed) = listed_submodules(text) else { continue };
             list_count += 1;
-            let present: BTreeSet<&str> = uses.keys().filter_map(|module| room_of(module, parent)).collect();
+            let present: BTreeSet<&str> =
+                uses.keys().filter_map(|module| submodule_of(module, parent)).collect();
             assert_eq!(
                 present,
                 listed.iter().copied().collect(),
-                "{folder} {parent:?}: its rooms, and its list"
+                "{folder} {parent:?}: its modules, and its list"
             );
 
-            let position = |module| listed.iter().position(|room| Some(*room) == room_of(module, parent));
+            let position =
+                |module| listed.iter().position(|submodule| Some(*submodule) == submodule_of(module, parent));
             for (user, used) in uses.iter().filter(|(user, _)| position(user).is_some()) {
                 let later = used.iter().find(|used| position(used) > position(user));
-                assert_eq!(later, None, "{folder}: {user:?} uses a later room");
+                assert_eq!(later, None, "{folder}: {user:?} uses a later module");
             }
         }
     }
-    assert!(list_count >= 11, "only {list_count} lists of rooms were found");
+    assert!(list_count >= 11, "only {list_count} lists of modules were found");
 }
 
 #[test]
@@ -228,12 +230,13 @@ fn only_the_root_of_a_crate_uses_compat() {
 
 #[test]
 fn no_folder_of_the_store_is_a_long_list() {
-    // The rooms of rpc-core are its crates.
+    // The modules of rpc-core are its crates.
     for folder in CRATES.into_iter().filter(|folder| !folder.starts_with("rpc-core")) {
         let modules = modules_in(folder);
         for parent in modules.keys() {
-            let rooms: BTreeSet<&str> = modules.keys().filter_map(|module| room_of(module, parent)).collect();
-            assert!(rooms.len() <= MODULES_MAX, "{folder} {parent:?} has {} modules", rooms.len());
+            let submodules: BTreeSet<&str> =
+                modules.keys().filter_map(|module| submodule_of(module, parent)).collect();
+            assert!(submodules.len() <= MODULES_MAX, "{folder} {parent:?} has {} modules", submodules.len());
         }
     }
 }

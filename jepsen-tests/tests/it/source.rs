@@ -165,7 +165,7 @@ fn every_bug_that_can_be_planted_is_listed_and_has_its_line() {
     let lists = [
         rpc_core::plant::BUGS.len(),
         raft_node::plant::BUGS.len(),
-        raft_node::plant::LIFE_BUGS.len(),
+        raft_node::plant::LIFECYCLE_BUGS.len(),
         raft_node::plant::HEALTH_BUGS.len(),
         raft_node::plant::WITNESS_BUGS.len(),
         kv_client::plant::BUGS.len(),

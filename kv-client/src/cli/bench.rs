@@ -5,9 +5,9 @@ mod load;
 mod report;
 mod run;
 mod tally;
-mod telling;
 mod unknown;
 mod usage;
+mod watch_latency;
 
 use std::io::{self, IsTerminal as _};
 use std::sync::Arc;
@@ -23,7 +23,7 @@ use self::connections::Connections;
 use self::load::{Load, Pace};
 use self::report::{Measured, Report, Settings};
 use self::run::{Run, key};
-use self::telling::Telling;
+use self::watch_latency::WatchLatency;
 use super::common::context::Context;
 use super::io::input;
 use super::io::output::{note, print_json, print_line};
@@ -124,8 +124,8 @@ impl Bench {
             None
         };
         connections.keep_open(&run, self.clients.max(self.watches));
-        let telling = match Telling::start(&run, connections, self.watches).await {
-            Ok(telling) => telling,
+        let watch_latency = match WatchLatency::start(&run, connections, self.watches).await {
+            Ok(watch_latency) => watch_latency,
             Err(refusal) => return context.refused("cannot watch", &refusal),
         };
 
@@ -134,14 +134,15 @@ impl Bench {
         let begun = runtime.now();
         let pace = self.rate.map(|rate| Pace::new(begun, rate));
         let end = begun + self.seconds;
-        let mut tally = load.send(connections, self.clients, end, pace, telling.clone(), &bar).await;
+        let mut tally = load.send(connections, self.clients, end, pace, watch_latency.clone(), &bar).await;
         let elapsed = runtime.now() - begun;
         bar.finish_and_clear();
         let used = before.until(&usage::now(context).await);
 
-        let resolved = unknown::settle(context, std::mem::take(&mut tally.unknown), telling.as_deref()).await;
-        let watched = match telling {
-            Some(telling) => Some(telling.finish(runtime).await),
+        let resolved =
+            unknown::settle(context, std::mem::take(&mut tally.unknown), watch_latency.as_deref()).await;
+        let watched = match watch_latency {
+            Some(watch_latency) => Some(watch_latency.finish(runtime).await),
             None => None,
         };
         let last_failure = [

@@ -8,7 +8,7 @@ use crate::api::{
 };
 use crate::client::Client;
 use crate::outcome::Refusal;
-use crate::request::pursuit::Kind;
+use crate::request::retry::Kind;
 
 impl Client {
     /// Returns the kept versions of a key with their writers, newest first. Nodes of earlier versions know no

@@ -6,7 +6,7 @@ use crate::api::{
 };
 use crate::client::{Client, Names, Write};
 use crate::outcome::{Refusal, WriteError};
-use crate::request::pursuit::Kind;
+use crate::request::retry::Kind;
 
 impl Client {
     /// Returns users, roles, or whether authentication is on.

@@ -10,7 +10,7 @@ use crate::api::{
 };
 use crate::client::Client;
 use crate::outcome::Refusal;
-use crate::request::pursuit::Kind;
+use crate::request::retry::Kind;
 
 /// Parts that a watch has received so far. They outlast a call that fails or is dropped.
 #[derive(Clone, Debug, Default)]

@@ -3,7 +3,7 @@
 use crate::api::{KvExtensionsClient, SpaceReply, SpaceRequest};
 use crate::client::Client;
 use crate::outcome::Refusal;
-use crate::request::pursuit::Kind;
+use crate::request::retry::Kind;
 
 impl Client {
     /// Returns the space below a prefix, with its largest children.

@@ -18,7 +18,7 @@ use crate::api::{
 use crate::client::{Client, Names, Write};
 use crate::compat::local::{LocalCall, LocalNode};
 use crate::outcome::{Reason, Refusal, WriteError};
-use crate::request::pursuit::Kind;
+use crate::request::retry::Kind;
 use crate::token::Token;
 
 /// Outcome of a transaction.

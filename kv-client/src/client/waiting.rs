@@ -17,7 +17,7 @@ use self::set::{WaitSet, Woken};
 use crate::api::{At, KeyRange, KvError, KvExtensionsClient, Login, WaitReply, WaitRequest};
 use crate::client::Client;
 use crate::outcome::Refusal;
-use crate::request::pursuit::{BACKOFF, Kind};
+use crate::request::retry::{BACKOFF, Kind};
 
 /// Number of watches that hold a long poll without being parked first.
 const DIRECT_MAX: usize = 16;

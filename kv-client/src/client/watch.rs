@@ -6,7 +6,7 @@ use super::large_revision::LargeRevision;
 use crate::api::{At, KeyChange, KeyRange, KvClient, WatchRequest};
 use crate::client::{Client, TIMEOUT_DEFAULT};
 use crate::outcome::Refusal;
-use crate::request::pursuit::Kind;
+use crate::request::retry::Kind;
 
 /// Changes of a range of keys, from the deprecated [`Client::watch`]. [`Changes`](crate::Changes) replaces it.
 #[derive(Clone, Debug)]

@@ -14,7 +14,7 @@ use crate::client::store::CommitOutcome;
 use crate::client::watch::Watch;
 use crate::client::{Builder, Client, Write};
 use crate::outcome::{Outcome, Refusal};
-use crate::request::pursuit::Kind;
+use crate::request::retry::Kind;
 
 impl Client {
     /// Reads a page of a range of keys. The next page begins at [`RangeReply::next`].

@@ -27,11 +27,11 @@ mod tests;
 mod writer;
 
 pub use archive::Archive;
+pub use chains::artifact::Artifact;
 pub use chains::catalogue::{Catalogue, Chain, Until};
 pub use chains::choice::choose;
 pub use chains::descent::{Ancestors, histories};
 pub use chains::fork::find_fork;
-pub use chains::piece::Piece;
 pub use error::Error;
 pub use format::name::{Kind, Position, Series, hour_of};
 pub use format::origin::{Beginning, Origin};
@@ -44,4 +44,4 @@ pub use reader::{Batch, Reached, Reader};
 pub use retention::{Keep, Pruned, Pruner};
 pub use scrub::{Scrubbed, Scrubber};
 pub use target::{Folder, Listing, Memory, OBJECT_SIZE_MAX, Object, Reply, Target};
-pub use writer::{Heading, PieceWriter};
+pub use writer::{ArtifactWriter, Heading};

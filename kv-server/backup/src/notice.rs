@@ -52,7 +52,7 @@ impl Notice {
     fn path(&self, series: Series) -> String {
         match self {
             Self::Lacks { node, revision } => format!("{}/lacks-{node}-{revision}", folder(series)),
-            Self::Damaged(piece) => format!("{}/damaged-{piece}", folder(series)),
+            Self::Damaged(artifact) => format!("{}/damaged-{artifact}", folder(series)),
         }
     }
 
@@ -62,7 +62,7 @@ impl Notice {
                 let (node, revision) = rest.split_once('-')?;
                 Some(Self::Lacks { node: node.parse().ok()?, revision: revision.parse().ok()? })
             }
-            ("damaged", piece) => Some(Self::Damaged(piece.to_owned())),
+            ("damaged", artifact) => Some(Self::Damaged(artifact.to_owned())),
             _ => None,
         }
     }

@@ -3,10 +3,10 @@
 use chrono::{DateTime, SecondsFormat};
 
 use crate::archive::Archive;
+use crate::chains::artifact::Artifact;
 use crate::chains::catalogue::{Catalogue, Chain, Shortfall, Until};
 use crate::chains::clock;
 use crate::chains::fork::find_fork;
-use crate::chains::piece::Piece;
 use crate::error::Error;
 use crate::format::record::Record;
 use crate::notice::Notice;
@@ -48,11 +48,11 @@ pub async fn prove_and_report(
     catalogue.exclude_unknown_keys(archive.keys());
     let listed_count = catalogue.broken.len();
     let found = find(archive, &mut catalogue, until).await;
-    for (piece, _) in
-        catalogue.broken[listed_count..].iter().filter(|(piece, _)| !catalogue.is_doubted(piece))
+    for (artifact, _) in
+        catalogue.broken[listed_count..].iter().filter(|(artifact, _)| !catalogue.is_doubted(artifact))
     {
         // The reader may have no right to write.
-        if Notice::Damaged(piece.name().to_owned()).post(archive, catalogue.series).await.is_err() {
+        if Notice::Damaged(artifact.name().to_owned()).post(archive, catalogue.series).await.is_err() {
             break;
         }
     }
@@ -98,7 +98,7 @@ fn require_no_lack(
     let is_at_end = match until {
         Until::Latest => true,
         Until::Revision(_) => false,
-        Until::TimeMs(time_ms) => catalogue.pieces().all(|piece| piece.time_ms <= time_ms),
+        Until::TimeMs(time_ms) => catalogue.artifacts().all(|artifact| artifact.time_ms <= time_ms),
     };
     let lacks = catalogue.notices.iter().filter_map(|notice| match notice {
         Notice::Lacks { node, revision } => Some((*revision, *node)),
@@ -142,8 +142,10 @@ async fn search(
                     assert_eq!(reached.revision, revision, "a proof has the requested state");
                 }
                 // A newer snapshot that the listing shows to be broken is worth a word, too.
-                let skipped = catalogue.broken.iter().filter(|(piece, problem)| {
-                    piece.end > chain.full.end && piece.end <= chain.last().end && !avoided.contains(problem)
+                let skipped = catalogue.broken.iter().filter(|(artifact, problem)| {
+                    artifact.end > chain.full.end
+                        && artifact.end <= chain.last().end
+                        && !avoided.contains(problem)
                 });
                 let skipped: Vec<String> = skipped.map(|(_, problem)| problem.clone()).collect();
                 avoided.extend(skipped);
@@ -151,14 +153,14 @@ async fn search(
             }
             Err(error) => {
                 let path = match &error {
-                    Error::Damaged { object, .. } => piece_of(object),
+                    Error::Damaged { object, .. } => artifact_of(object),
                     Error::Unreadable { object, .. } if fails_alone(archive, catalogue, object).await => {
-                        piece_of(object)
+                        artifact_of(object)
                     }
                     _ => return Err(error),
                 };
                 let (problem, broken_count) = (error.to_string(), catalogue.broken.len());
-                catalogue.exclude(|piece| (piece.path == path).then(|| problem.clone()));
+                catalogue.exclude(|artifact| (artifact.path == path).then(|| problem.clone()));
                 assert!(catalogue.broken.len() > broken_count, "{path} is a piece of the chain");
                 avoided.push(problem);
             }
@@ -167,7 +169,7 @@ async fn search(
 }
 
 /// Returns the path of the piece to which an object belongs.
-fn piece_of(object: &str) -> &str {
+fn artifact_of(object: &str) -> &str {
     let name_begin = object.rfind('/').map_or(0, |slash| slash + 1);
     object[name_begin..].find('.').map_or(object, |dot| &object[..name_begin + dot])
 }
@@ -175,14 +177,14 @@ fn piece_of(object: &str) -> &str {
 /// Returns whether an object still cannot be read after another piece could. If not, the target was at fault, and an older
 /// chain would be the wrong advice.
 async fn fails_alone(archive: &Archive, catalogue: &Catalogue, object: &str) -> bool {
-    let path = piece_of(object);
-    let Some(failed) = catalogue.pieces().find(|piece| piece.path == path) else { return false };
+    let path = artifact_of(object);
+    let Some(failed) = catalogue.artifacts().find(|artifact| artifact.path == path) else { return false };
     let Some((_, size)) = failed.parts().unwrap_or_default().into_iter().find(|(name, _)| name == object)
     else {
         return false;
     };
     let newest = catalogue.fulls.iter().rev().take(2).chain(catalogue.segments.last());
-    for other in newest.filter(|piece| piece.path != path) {
+    for other in newest.filter(|artifact| artifact.path != path) {
         if other.is_present(archive).await {
             return matches!(archive.get(object, size, &failed.key_id).await, Err(Error::Unreadable { .. }));
         }
@@ -208,13 +210,14 @@ pub(crate) fn cause(catalogue: &Catalogue, shortfall: &Shortfall, until: Until) 
     let mut broken = catalogue.broken.iter();
     match shortfall {
         Shortfall::TooEarly => {
-            let could_serve = |piece: &Piece| match until {
+            let could_serve = |artifact: &Artifact| match until {
                 Until::Latest => true,
-                Until::Revision(revision) => piece.end.revision <= revision,
-                Until::TimeMs(time_ms) => piece.time_ms <= time_ms,
+                Until::Revision(revision) => artifact.end.revision <= revision,
+                Until::TimeMs(time_ms) => artifact.time_ms <= time_ms,
             };
-            let fulls = broken.filter(|(piece, _)| piece.begin() == piece.end && could_serve(piece));
-            match (fulls.max_by_key(|(piece, _)| piece.end), catalogue.fulls.first()) {
+            let fulls =
+                broken.filter(|(artifact, _)| artifact.begin() == artifact.end && could_serve(artifact));
+            match (fulls.max_by_key(|(artifact, _)| artifact.end), catalogue.fulls.first()) {
                 (Some((_, problem)), _) => problem.clone(),
                 (None, Some(first)) => {
                     format!(
@@ -227,12 +230,13 @@ pub(crate) fn cause(catalogue: &Catalogue, shortfall: &Shortfall, until: Until) 
             }
         }
         Shortfall::Ends { last, next } => {
-            let continues = |piece: &Piece| piece.begin() <= last.end && last.end < piece.end;
+            let continues = |artifact: &Artifact| artifact.begin() <= last.end && last.end < artifact.end;
             // The latest state does not need the changes in a gap, but the snapshot after it.
-            let bridges =
-                |piece: &Piece| until == Until::Latest && piece.begin() == piece.end && last.end < piece.end;
-            let continuing = broken.clone().find(|(piece, _)| continues(piece));
-            match (continuing.or_else(|| broken.find(|(piece, _)| bridges(piece))), next) {
+            let bridges = |artifact: &Artifact| {
+                until == Until::Latest && artifact.begin() == artifact.end && last.end < artifact.end
+            };
+            let continuing = broken.clone().find(|(artifact, _)| continues(artifact));
+            match (continuing.or_else(|| broken.find(|(artifact, _)| bridges(artifact))), next) {
                 (Some((_, problem)), _) => problem.clone(),
                 (None, Some(next)) => format!(
                     "the changes between revisions {} and {} are missing, after the piece {}",

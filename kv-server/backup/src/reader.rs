@@ -4,9 +4,9 @@ use bytes::Bytes;
 use futures_util::stream::{self, BoxStream, StreamExt};
 
 use crate::archive::Archive;
+use crate::chains::artifact::Artifact;
 use crate::chains::catalogue::{Chain, Until};
 use crate::chains::clock;
-use crate::chains::piece::Piece;
 use crate::error::Error;
 use crate::format::name::{Kind, Position};
 use crate::format::record::Record;
@@ -68,8 +68,8 @@ impl Reader {
     pub fn new(archive: &Archive, chain: &Chain, until: Until) -> Result<Self, Error> {
         assert_eq!(chain.full.kind, Kind::Full, "a chain begins with a full snapshot");
         let mut wanted = Vec::new();
-        for piece in [&chain.full].into_iter().chain(&chain.segments) {
-            wanted.extend(parts_of(piece)?);
+        for artifact in [&chain.full].into_iter().chain(&chain.segments) {
+            wanted.extend(parts_of(artifact)?);
         }
         let archive = archive.clone();
         let download = move |part: Wanted| {
@@ -175,14 +175,14 @@ impl Reader {
     }
 }
 
-fn parts_of(piece: &Piece) -> Result<Vec<Wanted>, Error> {
-    let parts = piece.parts().map_err(|name| Error::damaged(&name, "is missing"))?;
-    let is_full = piece.kind == Kind::Full;
-    let uploaded = Reached { revision: piece.end.revision, time_ms: piece.time_ms };
+fn parts_of(artifact: &Artifact) -> Result<Vec<Wanted>, Error> {
+    let parts = artifact.parts().map_err(|name| Error::damaged(&name, "is missing"))?;
+    let is_full = artifact.kind == Kind::Full;
+    let uploaded = Reached { revision: artifact.end.revision, time_ms: artifact.time_ms };
     let wanted =
-        |(name, size)| Wanted { name, size, uploaded, key_id: piece.key_id.clone(), is_full, end: None };
+        |(name, size)| Wanted { name, size, uploaded, key_id: artifact.key_id.clone(), is_full, end: None };
     let mut parts: Vec<Wanted> = parts.into_iter().map(wanted).collect();
-    parts.last_mut().expect("a piece has a last part").end = Some(piece.end);
+    parts.last_mut().expect("a piece has a last part").end = Some(artifact.end);
     Ok(parts)
 }
 

@@ -5,8 +5,8 @@ use std::io;
 use std::time::Duration;
 
 use crate::archive::Archive;
+use crate::chains::artifact::Artifact;
 use crate::chains::catalogue::Catalogue;
-use crate::chains::piece::Piece;
 use crate::error::Error;
 use crate::format::name::{HOUR_MS, Kind, Position, hour_of};
 use crate::hold::Holds;
@@ -71,16 +71,22 @@ impl Pruner {
         self.check_bridges(archive, &mut catalogue).await?;
 
         let mut next_look = archive.runtime.now();
-        for piece in outdated(&catalogue, self.keep).into_iter().filter(|piece| !spared.contains(piece)) {
-            assert!(piece.end <= newest.end && *piece != newest, "{} is in the newest chain", piece.path);
+        for artifact in
+            outdated(&catalogue, self.keep).into_iter().filter(|artifact| !spared.contains(artifact))
+        {
+            assert!(
+                artifact.end <= newest.end && *artifact != newest,
+                "{} is in the newest chain",
+                artifact.path
+            );
             // Each reader begins with a snapshot, and those go first.
-            if piece.kind == Kind::Full || archive.runtime.now() >= next_look {
+            if artifact.kind == Kind::Full || archive.runtime.now() >= next_look {
                 if self.holds.is_held(archive).await? {
                     return Ok(Pruned::Held);
                 }
                 next_look = archive.runtime.now() + HOLD_CHECK_INTERVAL;
             }
-            piece.remove(archive).await?;
+            artifact.remove(archive).await?;
         }
         Ok(Pruned::Done)
     }
@@ -89,7 +95,7 @@ impl Pruner {
     /// The later snapshot is then the only way to the changes after it, and stays too.
     async fn check_bridges(&mut self, archive: &Archive, catalogue: &mut Catalogue) -> Result<(), Error> {
         let outdated: BTreeSet<&str> = outdated(catalogue, self.keep).iter().map(|it| &it.path[..]).collect();
-        let stays = |piece: &Piece| !outdated.contains(&piece.path[..]);
+        let stays = |artifact: &Artifact| !outdated.contains(&artifact.path[..]);
         let mut damaged = Vec::new();
         let mut kept = None;
         for full in &catalogue.fulls {
@@ -99,7 +105,7 @@ impl Pruner {
             }
             let Some(after) = kept.map(|kept| self.checked_until.max(kept)) else { continue };
             let is_bridge =
-                |segment: &&Piece| after < segment.end && segment.begin() < full.end && stays(segment);
+                |segment: &&Artifact| after < segment.end && segment.begin() < full.end && stays(segment);
             for segment in catalogue.segments.iter().filter(is_bridge) {
                 if archive.keys().has(&segment.key_id) && !catalogue.is_doubted(segment) {
                     match segment.is_sound(archive).await {
@@ -126,11 +132,12 @@ impl Pruner {
 
 /// Removes what no reader needs. It may be what fills the target.
 async fn remove_leftovers(archive: &Archive, catalogue: &Catalogue) -> io::Result<()> {
-    for piece in abandoned(catalogue) {
-        piece.remove(archive).await?;
+    for artifact in abandoned(catalogue) {
+        artifact.remove(archive).await?;
     }
     for notice in &catalogue.notices {
-        if matches!(notice, Notice::Damaged(name) if catalogue.pieces().all(|piece| piece.name() != name)) {
+        if matches!(notice, Notice::Damaged(name) if catalogue.artifacts().all(|artifact| artifact.name() != name))
+        {
             notice.withdraw(archive, catalogue.series).await?;
         }
     }
@@ -138,19 +145,19 @@ async fn remove_leftovers(archive: &Archive, catalogue: &Catalogue) -> io::Resul
 }
 
 /// Returns the unfinished pieces that nobody will finish.
-fn abandoned(catalogue: &Catalogue) -> Vec<&Piece> {
+fn abandoned(catalogue: &Catalogue) -> Vec<&Artifact> {
     let last_segment = catalogue.segments.iter().map(|segment| segment.end).max();
-    let is_abandoned = |piece: &&Piece| match piece.kind {
+    let is_abandoned = |artifact: &&Artifact| match artifact.kind {
         Kind::Full => true,
         // A later one may be on its way.
-        Kind::Changes(_) => Some(piece.end) <= last_segment,
+        Kind::Changes(_) => Some(artifact.end) <= last_segment,
     };
     catalogue.unfinished.iter().filter(is_abandoned).collect()
 }
 
 /// Reads the end of each snapshot that is kept in the place of the next one, and excludes those that are damaged. Returns
 /// the snapshots that must stay too, because the one in their place cannot be read.
-async fn check_keepers(archive: &Archive, catalogue: &mut Catalogue, keep: Keep) -> Vec<Piece> {
+async fn check_keepers(archive: &Archive, catalogue: &mut Catalogue, keep: Keep) -> Vec<Artifact> {
     let (mut checked, mut spared) = (Vec::new(), Vec::new());
     while let Some((keeper, next)) =
         keepers(catalogue, keep).into_iter().find(|(it, _)| !checked.contains(it))
@@ -160,7 +167,7 @@ async fn check_keepers(archive: &Archive, catalogue: &mut Catalogue, keep: Keep)
             match catalogue.is_intact(archive, &keeper).await {
                 Ok(true) => {}
                 Ok(false) if is_still_damaged(archive, catalogue, &keeper).await => {
-                    catalogue.exclude(|piece| (*piece == keeper).then(|| "damaged".to_owned()));
+                    catalogue.exclude(|artifact| (*artifact == keeper).then(|| "damaged".to_owned()));
                 }
                 Ok(false) | Err(_) => spared.push(next),
             }
@@ -171,12 +178,12 @@ async fn check_keepers(archive: &Archive, catalogue: &mut Catalogue, keep: Keep)
 }
 
 /// Looks at a piece a second time. It also seems to be damaged while its folder has lost its mount.
-async fn is_still_damaged(archive: &Archive, catalogue: &Catalogue, piece: &Piece) -> bool {
-    piece.is_present(archive).await && matches!(catalogue.is_intact(archive, piece).await, Ok(false))
+async fn is_still_damaged(archive: &Archive, catalogue: &Catalogue, artifact: &Artifact) -> bool {
+    artifact.is_present(archive).await && matches!(catalogue.is_intact(archive, artifact).await, Ok(false))
 }
 
 /// Returns each snapshot that stays while the next one goes, with that one.
-fn keepers(catalogue: &Catalogue, keep: Keep) -> Vec<(Piece, Piece)> {
+fn keepers(catalogue: &Catalogue, keep: Keep) -> Vec<(Artifact, Artifact)> {
     let outdated = outdated(catalogue, keep);
     let pairs = catalogue.fulls.iter().zip(catalogue.fulls.iter().skip(1));
     pairs
@@ -186,7 +193,7 @@ fn keepers(catalogue: &Catalogue, keep: Keep) -> Vec<(Piece, Piece)> {
 }
 
 /// Returns the pieces to remove.
-fn outdated(catalogue: &Catalogue, keep: Keep) -> Vec<&Piece> {
+fn outdated(catalogue: &Catalogue, keep: Keep) -> Vec<&Artifact> {
     let Some(newest) = catalogue.fulls.last() else { return Vec::new() };
     let hourly = first_of_periods(catalogue, keep.hours.max(1), hour_of);
     let daily = first_of_periods(catalogue, keep.days, |time_ms| time_ms / DAY_MS);
@@ -208,23 +215,23 @@ fn outdated(catalogue: &Catalogue, keep: Keep) -> Vec<&Piece> {
             reached = Some(sound.last().map_or(full.end, |segment| segment.end));
         }
     }
-    let broken = catalogue.broken.iter().map(|(piece, _)| piece);
-    outdated.extend(broken.filter(|piece| piece.end <= window));
+    let broken = catalogue.broken.iter().map(|(artifact, _)| artifact);
+    outdated.extend(broken.filter(|artifact| artifact.end <= window));
     // With fewer hours, earlier changes belong to a snapshot that is missing, and that may be put back.
     if hourly.len() >= keep.hours {
-        outdated.extend(catalogue.segments.iter().filter(|piece| piece.end <= window));
+        outdated.extend(catalogue.segments.iter().filter(|artifact| artifact.end <= window));
     }
     outdated
 }
 
 /// Returns the first full snapshot in each of the last `count` periods that have one.
-fn first_of_periods(catalogue: &Catalogue, count: usize, period_of: impl Fn(u64) -> u64) -> Vec<&Piece> {
+fn first_of_periods(catalogue: &Catalogue, count: usize, period_of: impl Fn(u64) -> u64) -> Vec<&Artifact> {
     let mut firsts = BTreeMap::new();
     for full in &catalogue.fulls {
         firsts.entry(period_of(full.time_ms)).or_insert(full);
     }
     // The log decides which are the last ones: a clock may have been ahead.
-    let mut firsts: Vec<&Piece> = firsts.into_values().collect();
+    let mut firsts: Vec<&Artifact> = firsts.into_values().collect();
     firsts.sort_by_key(|full| std::cmp::Reverse(full.end));
     firsts.truncate(count);
     firsts

@@ -9,8 +9,8 @@ use std::time::Duration;
 use rpc_core::runtime::Instant;
 
 use crate::archive::Archive;
+use crate::chains::artifact::Artifact;
 use crate::chains::catalogue::{Catalogue, Until};
-use crate::chains::piece::Piece;
 use crate::error::Error;
 use crate::format::name::Kind;
 use crate::format::record::Record;
@@ -42,7 +42,7 @@ pub struct Scrubbed {
     /// Newest revision in the target if it can be restored, and otherwise a sentence that says why not.
     pub revision: Result<u64, String>,
     /// Pieces that could not be read. Others may take their place.
-    pub damaged: Vec<Piece>,
+    pub damaged: Vec<Artifact>,
 }
 
 impl Scrubber {
@@ -72,15 +72,15 @@ impl Scrubber {
                     });
                 }
             };
-            let pieces = || [&chain.full].into_iter().chain(&chain.segments);
-            for piece in pieces() {
-                match self.check(archive, piece).await {
+            let artifacts = || [&chain.full].into_iter().chain(&chain.segments);
+            for artifact in artifacts() {
+                match self.check(archive, artifact).await {
                     Ok(()) => {}
                     Err(error @ (Error::Damaged { .. } | Error::Unreadable { .. }))
                         if damaged.len() < DAMAGED_MAX =>
                     {
-                        catalogue.exclude(|other| (other == piece).then(|| error.to_string()));
-                        damaged.push(piece.clone());
+                        catalogue.exclude(|other| (other == artifact).then(|| error.to_string()));
+                        damaged.push(artifact.clone());
                         continue 'chains;
                     }
                     Err(error) => return Err(error),
@@ -88,7 +88,7 @@ impl Scrubber {
             }
 
             // Otherwise the memory would grow with the age of the cluster.
-            let names = pieces().chain(&damaged).flat_map(|piece| piece.parts().unwrap_or_default());
+            let names = artifacts().chain(&damaged).flat_map(|artifact| artifact.parts().unwrap_or_default());
             self.sound = names.filter_map(|(name, _)| self.sound.remove_entry(&name)).collect();
             return Ok(Scrubbed { revision: Ok(chain.last().end.revision), damaged });
         }
@@ -112,12 +112,12 @@ impl Scrubber {
     }
 
     /// Reads the parts of a piece that are not known to be intact, and checks that it has all of its revisions.
-    async fn check(&mut self, archive: &Archive, piece: &Piece) -> Result<(), Error> {
-        let mut next = piece.begin().revision + 1;
-        for (name, size) in piece.parts().map_err(|name| Error::damaged(&name, "is missing"))? {
+    async fn check(&mut self, archive: &Archive, artifact: &Artifact) -> Result<(), Error> {
+        let mut next = artifact.begin().revision + 1;
+        for (name, size) in artifact.parts().map_err(|name| Error::damaged(&name, "is missing"))? {
             if self.sound.get(&name).is_none_or(|part| part.size != size) {
                 self.sound.remove(&name);
-                let revisions = read(archive, piece, &name, size).await?;
+                let revisions = read(archive, artifact, &name, size).await?;
                 self.sound.insert(name.clone(), SoundPart { size, revisions });
             }
             let revisions = &self.sound[&name].revisions;
@@ -128,17 +128,17 @@ impl Scrubber {
                 next = revisions.end;
             }
         }
-        if piece.kind != Kind::Full && next - 1 != piece.end.revision {
-            return Err(Error::damaged(&piece.path, format!("ends at revision {}", next - 1)));
+        if artifact.kind != Kind::Full && next - 1 != artifact.end.revision {
+            return Err(Error::damaged(&artifact.path, format!("ends at revision {}", next - 1)));
         }
         Ok(())
     }
 }
 
 /// Downloads and decodes a part. Returns the revisions that begin in it.
-async fn read(archive: &Archive, piece: &Piece, name: &str, size: u64) -> Result<Range<u64>, Error> {
+async fn read(archive: &Archive, artifact: &Artifact, name: &str, size: u64) -> Result<Range<u64>, Error> {
     let earliest_end = archive.runtime.now() + time_for(size, BYTES_PER_SECOND_MAX);
-    let mut records = archive.get(name, size, &piece.key_id).await?.records;
+    let mut records = archive.get(name, size, &artifact.key_id).await?.records;
     let mut revisions = 0..0;
     while !records.is_empty() {
         let record = Record::decode(&mut records)

@@ -63,7 +63,7 @@ impl Site {
     }
 
     async fn full(&self, revision: u64) {
-        let mut writer = PieceWriter::new(&self.archive, self.heading(Kind::Full, at(revision)));
+        let mut writer = ArtifactWriter::new(&self.archive, self.heading(Kind::Full, at(revision)));
         writer.add(&version(revision, "secret value".into())).await.unwrap();
         writer.finish().await.unwrap();
     }
@@ -72,7 +72,7 @@ impl Site {
     async fn segment(&self, begin: u64, end: u64) {
         self.archive.runtime.sleep(Duration::from_secs(1)).await;
         let now_ms = self.archive.runtime.wall_ms();
-        let mut writer = PieceWriter::new(&self.archive, self.heading(Kind::Changes(at(begin)), at(end)));
+        let mut writer = ArtifactWriter::new(&self.archive, self.heading(Kind::Changes(at(begin)), at(end)));
         for revision in begin + 1..=end {
             let time_ms = *self.times.lock().unwrap().entry(revision).or_insert(now_ms);
             for record in [
@@ -91,7 +91,7 @@ impl Site {
     async fn late_full(&self, revision: u64, lease: u64) {
         self.archive.runtime.sleep(Duration::from_secs(1)).await;
         let end = Position { index: 10 * revision + 5, revision };
-        let mut writer = PieceWriter::new(&self.archive, self.heading(Kind::Full, end));
+        let mut writer = ArtifactWriter::new(&self.archive, self.heading(Kind::Full, end));
         writer.add(&version(revision, "secret value".into())).await.unwrap();
         writer.add(&Record::Lease { id: lease, ttl_ms: 1, outlives_keys: false }).await.unwrap();
         writer.finish().await.unwrap();
@@ -193,7 +193,7 @@ fn a_time_is_refused_if_a_segment_without_keys_is_damaged() {
         let time_ms = site.archive.runtime.wall_ms();
         site.archive.runtime.sleep(HOUR).await;
         let end = Position { index: 11, revision: 1 };
-        let mut writer = PieceWriter::new(&site.archive, Heading::new(SERIES, Kind::Changes(at(1)), end));
+        let mut writer = ArtifactWriter::new(&site.archive, Heading::new(SERIES, Kind::Changes(at(1)), end));
         for record in [Record::Step { index: 11, time_ms, is_late: true }, Record::LeaseEnded(1)] {
             writer.add(&record).await.unwrap();
         }
@@ -242,7 +242,7 @@ fn an_older_snapshot_takes_the_place_of_a_damaged_one() {
     on_site(async |site| {
         site.full(1).await;
         site.segment(1, 3).await;
-        let mut large = PieceWriter::new(&site.archive, Heading::new(SERIES, Kind::Full, at(3)));
+        let mut large = ArtifactWriter::new(&site.archive, Heading::new(SERIES, Kind::Full, at(3)));
         for _ in 0..3 {
             large.add(&version(3, vec![0; PART_SIZE_FULL].into())).await.unwrap();
         }
@@ -284,7 +284,7 @@ fn an_object_that_cannot_be_read_is_avoided_unless_all_fail() {
 fn the_last_revision_is_found_behind_an_hour_of_leases_and_in_an_earlier_part() {
     on_site(async |site| {
         let revision = Record::Revision { revision: 2, time_ms: 5 };
-        let mut large = PieceWriter::new(&site.archive, Heading::new(SERIES, Kind::Changes(at(1)), at(2)));
+        let mut large = ArtifactWriter::new(&site.archive, Heading::new(SERIES, Kind::Changes(at(1)), at(2)));
         large.add(&revision).await.unwrap();
         for _ in 0..3 {
             large.add(&version(2, vec![0; PART_SIZE_FULL].into())).await.unwrap();
@@ -292,7 +292,7 @@ fn the_last_revision_is_found_behind_an_hour_of_leases_and_in_an_earlier_part() 
         large.finish().await.unwrap();
         site.archive.runtime.sleep(HOUR).await;
         let end = Position { index: 21, revision: 2 };
-        let mut leases = PieceWriter::new(&site.archive, Heading::new(SERIES, Kind::Changes(at(2)), end));
+        let mut leases = ArtifactWriter::new(&site.archive, Heading::new(SERIES, Kind::Changes(at(2)), end));
         for record in [Record::Step { index: 21, time_ms: 6, is_late: true }, Record::LeaseEnded(1)] {
             leases.add(&record).await.unwrap();
         }

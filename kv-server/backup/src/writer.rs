@@ -8,7 +8,7 @@ use crate::format::origin::Origin;
 use crate::format::record::Record;
 
 /// Piece that is being uploaded. It holds one part in memory. Readers ignore the piece until it is finished.
-pub struct PieceWriter<'a> {
+pub struct ArtifactWriter<'a> {
     archive: &'a Archive,
     path: String,
     /// Origin and records of the next part.
@@ -39,7 +39,7 @@ impl Heading {
     }
 }
 
-impl<'a> PieceWriter<'a> {
+impl<'a> ArtifactWriter<'a> {
     /// Begins a piece. The cluster has reached its end before this call.
     pub fn new(archive: &'a Archive, heading: Heading) -> Self {
         let Heading { series, kind, end, origin, hour_min } = heading;

@@ -1,6 +1,6 @@
 //! etcd's API: JSON below `/v3`, and gRPC.
 //!
-//! Rooms, each of which uses only earlier ones:
+//! Modules, each of which uses only earlier ones:
 //! - `message`, `json`, `method`: the generated messages, their fields as JSON, and the table of the methods
 //! - `wire`: how bytes become messages, and messages and errors bytes
 //! - `call`: calls of the node, with errors in etcd's form

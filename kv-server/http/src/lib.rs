@@ -1,7 +1,7 @@
 //! HTTP port of a node. It serves etcd's API for tools that know it, as JSON and as gRPC, and plain requests
 //! for people with `curl` (docs/reference/http.md).
 //!
-//! Rooms, each of which uses only earlier ones:
+//! Modules, each of which uses only earlier ones:
 //! - `memory`, `metrics`, `tls`, `config`: limits and the budget, counts, certificates, and settings
 //! - `conn`: the bytes of one connection
 //! - `request`: what all requests share, with the gateway to the node

@@ -306,7 +306,7 @@ async fn delete(
 
 /// Settles a write of unknown outcome.
 async fn resolve(gateway: &Gateway, name: &str) -> Result<HttpReply, String> {
-    let token = match gateway.node.own_write(gateway.asker(), name.to_owned()).await {
+    let token = match gateway.node.own_write(gateway.context(), name.to_owned()).await {
         Ok(token) => token,
         Err(Error::NoToken(error)) => return Err(format!("`{name}` is not a token: {error}")),
         Err(error) => return Ok(refused(&error)),

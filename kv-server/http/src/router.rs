@@ -14,7 +14,7 @@ use hyper::header::{ALLOW, CONNECTION, DATE, HeaderValue, WWW_AUTHENTICATE};
 use hyper::http::request::Parts;
 use hyper::{Method, Request, Response, StatusCode, Version};
 use kv_client::api::Caller;
-use kv_port::{Asker, Error};
+use kv_port::{Error, RequestContext};
 use rpc_core::runtime::BoxFuture;
 
 use self::identity::{Identified, Unidentified};
@@ -304,7 +304,8 @@ impl Router {
             Err(Unidentified::Unavailable(error)) => return Break(form.unavailable(error)),
             Err(Unidentified::Busy) => return Break(form.busy("too many logins; try again later")),
             Err(Unidentified::Denied(denial)) => {
-                let stranger = Asker { address: Some(link.address), ..Asker::new(Caller::Anyone) };
+                let stranger =
+                    RequestContext { address: Some(link.address), ..RequestContext::new(Caller::Anyone) };
                 let request = format!("{} {path}", parts.method);
                 let audit = self.gateway.node.audit_refused(stranger, request, denial.to_string());
                 tokio::join!(biased; audit, upload.discard());

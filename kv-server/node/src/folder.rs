@@ -30,10 +30,10 @@ pub use self::commands::{SetAside, WayBack};
 pub use self::decision::{Force, Orders, Refusal, Standing, Step};
 pub use self::error::FolderError;
 pub use self::etcd_members::EtcdMembers;
-pub use self::records::{Place, Record};
+pub use self::records::{EtcdMembership, Record};
 pub use self::start::{Import, Plan};
 pub use self::state::FolderState;
-pub use self::volume::{Room, Volume};
+pub use self::volume::{DiskSpace, Volume};
 
 /// Data folder of one node. Cheap to clone.
 #[derive(Clone)]

@@ -2,12 +2,12 @@
 //!
 //! The state is replicated (`machine::follow`), so any leader continues where the last one has stopped.
 //!
-//! Rooms, each of which uses only earlier ones:
+//! Modules, each of which uses only earlier ones:
 //! - `cluster`, `link`: the client for a cluster of this store and its other end, and the choice of a client
 //! - `members`, `vault`: the other members of this cluster, with which it shares the key of the source's secrets
-//! - `gauge`, `vigil`, `permit`: what this node knows of the source, and its right to fence it
+//! - `gauge`, `fence_monitor`, `permit`: what this node knows of the source, and its right to fence it
 //! - `standby`: the `Follow` of a node, with its reads
-//! - `difference`, `room`, `inspect`: comparison of keys, the memory for a copy, and an operator's checks
+//! - `difference`, `memory_estimate`, `inspect`: comparison of keys, the memory for a copy, and an operator's checks
 //! - `leader`: the copy, the stream of revisions and the switch
 //! - `runner`, `orders`: the task that runs these, and an operator's orders
 //!
@@ -24,18 +24,18 @@
 
 pub(crate) mod cluster;
 mod difference;
+mod fence_monitor;
 mod gauge;
 mod inspect;
 mod leader;
 mod link;
 pub(crate) mod members;
+mod memory_estimate;
 mod orders;
 mod permit;
-mod room;
 mod runner;
 mod standby;
 mod vault;
-mod vigil;
 
 pub(crate) use self::inspect::inspect;
 pub use self::link::Outside;

@@ -1,14 +1,14 @@
 //! One node of the replicated key-value store. Programs use it through the crate `kv-server`.
 //!
-//! Rooms, each of which uses only earlier ones:
+//! Modules, each of which uses only earlier ones:
 //! - `plant`, `memory`, `audit`: planted bugs, the division of a node's memory, and events for auditors
 //! - `machine`: the replicated state machine, with the table of format levels
 //! - `etcd_snapshot`: its state in snapshot files of etcd
 //! - `replica`, `measure`: proposals to the local replica, its readiness, and its state for operators
 //! - `size`, `backup`, `follow`: the leader's long work: resizing, backups, and following another cluster
-//! - `service`: the requests of clients. Its traits are the door for UDP
+//! - `service`: the requests of clients. Its traits are the API for UDP
 //! - `server`: a node on a given runtime, disk and socket
-//! - `port`: the door for HTTP and gRPC
+//! - `port`: the API for HTTP and gRPC
 //! - `offline`, `folder`: the data of a stopped node, and its folder before that is opened
 //! - `startup`: its way into a cluster and out of it, with advice for the operator
 //! - `compat`: what only earlier releases need

@@ -6,7 +6,7 @@
 //!
 //! This file has the commands and rows of format level 0, and `levels` says when each other part applies:
 //! - rows: `keys` with their versions, `lease`, `auth` with `token_ends`, `alarms`, and the state of a standby (`follow`)
-//! - commands: the store's own `transaction`, etcd's (`txn`), and `compaction`
+//! - commands: `native_txn`, `etcd_txn` and `compaction`
 //! - around a command: its `sender`, whose `rights` are checked again when it is applied, and the `digest` of its request
 //! - whole states: `export`, `import` and `replay`
 
@@ -22,7 +22,7 @@ use serde::{Deserialize, Serialize};
 
 use self::command::Decoded;
 use self::digest::Digest;
-use self::transaction::{Rejection, TransactionAnswer, TransactionCommand};
+use self::native_txn::{Rejection, TransactionAnswer, TransactionCommand};
 use crate::machine::levels::{
     LEVEL_ALARMS, LEVEL_DIGESTS, LEVEL_FOLLOW, LEVEL_LARGE, LEVEL_TERMS, LEVEL_TXN,
 };
@@ -33,18 +33,18 @@ pub(crate) mod auth;
 mod command;
 pub(crate) mod compaction;
 pub(crate) mod digest;
+pub(crate) mod etcd_txn;
 pub(crate) mod export;
 pub(crate) mod follow;
 pub(crate) mod import;
 pub(crate) mod keys;
 pub(crate) mod lease;
 pub(crate) mod levels;
+pub(crate) mod native_txn;
 pub(crate) mod replay;
 pub(crate) mod rights;
 pub(crate) mod sender;
 pub(crate) mod token_ends;
-pub(crate) mod transaction;
-pub(crate) mod txn;
 pub(crate) mod walk;
 
 /// Maximum size of a key in bytes; the minimum is one byte. Part of the log format: a command beyond it is
@@ -438,19 +438,19 @@ impl KvMachine {
         }
         rows.set_writer(writer(rows, sent.as_ref().map_or(&Caller::Root, |(sender, _)| &sender.caller)));
         let result = match command {
-            Decoded::Etcd(txn) => txn::perform(rows, moment, &txn)?,
+            Decoded::Etcd(txn) => etcd_txn::perform(rows, moment, &txn)?,
             Decoded::Native(TransactionCommand::Transaction(transaction)) => {
-                transaction::perform(rows, moment, &transaction, None, &[])?
+                native_txn::perform(rows, moment, &transaction, None, &[])?
             }
             Decoded::Native(TransactionCommand::With(transaction, terms)) if moment.level >= LEVEL_TERMS => {
-                transaction::perform(rows, moment, &transaction, Some(&terms), &[])?
+                native_txn::perform(rows, moment, &transaction, Some(&terms), &[])?
             }
             Decoded::Native(TransactionCommand::Increment(transaction, terms, increments))
                 if moment.level >= levels::of_increments(&increments) =>
             {
-                transaction::perform(rows, moment, &transaction, terms.as_ref(), &increments.0)?
+                native_txn::perform(rows, moment, &transaction, terms.as_ref(), &increments.0)?
             }
-            Decoded::Native(TransactionCommand::Renew(leases)) => transaction::renew(rows, moment, &leases)?,
+            Decoded::Native(TransactionCommand::Renew(leases)) => native_txn::renew(rows, moment, &leases)?,
             Decoded::Native(TransactionCommand::Compact(revision)) if moment.level >= LEVEL_LARGE => {
                 compaction::compact(rows, moment.level, revision)?
             }
@@ -461,7 +461,7 @@ impl KvMachine {
                 TransactionAnswer::AlarmsChanged(alarms::change(rows, change)?)
             }
             Decoded::Keys(command)
-                if command.is_within_limits(moment.level) && command.count() <= transaction::STEPS_MAX =>
+                if command.is_within_limits(moment.level) && command.count() <= native_txn::STEPS_MAX =>
             {
                 return change(&mut VersionedKeys(moment.level, rows), command)?
                     .encode()

@@ -34,7 +34,8 @@ use kv_port::history::{Compaction, KeysHash};
 use kv_port::txn::{Listing, Performed, Rest, Txn, TxnError};
 use kv_port::watch::Subscription;
 use kv_port::{
-    Answer, Asker, Commit, Credential, Error, Grant, MemberError, Node, Snapshot, Soon, View, Written, now,
+    Answer, Commit, Credential, Error, Grant, MemberError, Node, RequestContext, Snapshot, Soon, View,
+    Written, now,
 };
 use rpc_core::runtime::BoxFuture;
 
@@ -66,10 +67,13 @@ impl Node for PortNode {
     }
 
     fn counted_status(&self) -> Answer<Status> {
-        self.ask_node(Asker { timeout: STATUS_TIME_MAX, ..Asker::port() }, |call| async move {
-            let running = call.service().running().ok_or(KvError::Draining)?;
-            Ok(admin::status(call.service(), running))
-        })
+        self.ask_node(
+            RequestContext { timeout: STATUS_TIME_MAX, ..RequestContext::port() },
+            |call| async move {
+                let running = call.service().running().ok_or(KvError::Draining)?;
+                Ok(admin::status(call.service(), running))
+            },
+        )
     }
 
     fn health(&self) -> Answer<Health> {
@@ -78,11 +82,13 @@ impl Node for PortNode {
             if node.started().is_none() {
                 return Ok(Health { healthy: true, reason: None });
             }
-            let health =
-                node.ask_node(Asker { timeout: STATUS_TIME_MAX, ..Asker::port() }, |call| async move {
+            let health = node.ask_node(
+                RequestContext { timeout: STATUS_TIME_MAX, ..RequestContext::port() },
+                |call| async move {
                     let running = call.service().running().ok_or(KvError::Draining)?;
                     Ok(admin::liveness(running, call.deadline).await)
-                });
+                },
+            );
             // The timer runs on this thread, because that of the node may hang.
             let health = node.0.runtime.timeout(STATUS_TIME_MAX, health).await;
             health.map_err(|_| {
@@ -103,15 +109,17 @@ impl Node for PortNode {
     }
 
     fn alarms(&self) -> Answer<Vec<u64>> {
-        self.ask_node(Asker::port(), |call| async move { Ok(call.service().members_without_space().await) })
+        self.ask_node(RequestContext::port(), |call| async move {
+            Ok(call.service().members_without_space().await)
+        })
     }
 
     fn raised_alarms(&self) -> Vec<Raised> {
         self.service().map(Service::raised_alarms).unwrap_or_default()
     }
 
-    fn change_alarm(&self, asker: Asker, alarm: Raised, is_raised: bool) -> Answer<bool> {
-        self.ask(asker, move |call| async move {
+    fn change_alarm(&self, context: RequestContext, alarm: Raised, is_raised: bool) -> Answer<bool> {
+        self.ask(context, move |call| async move {
             call.repeat(|| call.service().change_alarm(call.origin(), alarm, is_raised)).await
         })
     }
@@ -141,28 +149,31 @@ impl Node for PortNode {
     }
 
     fn member(&self, address: String) -> Answer<(Status, Option<String>)> {
-        self.ask_node(Asker::port(), |call| members::member(call, address))
+        self.ask_node(RequestContext::port(), |call| members::member(call, address))
     }
 
-    fn cluster_load(&self, asker: Asker) -> Answer<ClusterLoad> {
-        self.ask_node(asker, members::load)
+    fn cluster_load(&self, context: RequestContext) -> Answer<ClusterLoad> {
+        self.ask_node(context, members::load)
     }
 
     fn backup_status(&self, address: Option<String>) -> Answer<Option<BackupStatus>> {
-        self.ask_node(Asker::port(), |call| members::backup_status(call, address))
+        self.ask_node(RequestContext::port(), |call| members::backup_status(call, address))
     }
 
     fn follow_status(&self, asks_leader: bool) -> Answer<FollowStatus> {
-        self.ask_node(
-            Asker::port(),
-            move |call| async move { Ok(call.service().relations(asks_leader).await?) },
-        )
+        self.ask_node(RequestContext::port(), move |call| async move {
+            Ok(call.service().relations(asks_leader).await?)
+        })
     }
 
-    fn change_members(&self, asker: Asker, change: MemberChange) -> BoxFuture<Result<Changed, MemberError>> {
+    fn change_members(
+        &self,
+        context: RequestContext,
+        change: MemberChange,
+    ) -> BoxFuture<Result<Changed, MemberError>> {
         let node = self.clone();
         Box::pin(async move {
-            let changed = node.perform(Thread::Node, asker, |call| members::change(call, change)).await;
+            let changed = node.perform(Thread::Node, context, |call| members::change(call, change)).await;
             // The node has stopped while it had the request.
             changed
                 .map_err(MemberError::Request)?
@@ -171,72 +182,75 @@ impl Node for PortNode {
     }
 
     fn roster(&self) -> Answer<Roster> {
-        self.ask_node(
-            Asker::port(),
-            |call| async move { Ok(call.service().recent_roster(call.deadline).await?) },
-        )
+        self.ask_node(RequestContext::port(), |call| async move {
+            Ok(call.service().recent_roster(call.deadline).await?)
+        })
     }
 
     fn member_id(&self, node: u64) -> u64 {
         self.started().map_or(node, |started| started.running.node.member_id(node))
     }
 
-    fn change_roster(&self, asker: Asker, change: RosterChange) -> Answer<Result<Changed, RosterError>> {
+    fn change_roster(
+        &self,
+        context: RequestContext,
+        change: RosterChange,
+    ) -> Answer<Result<Changed, RosterError>> {
         let node = self.clone();
         Box::pin(async move {
             let changed =
-                node.perform(Thread::Node, asker, |call| members::change_roster(call, change)).await?;
+                node.perform(Thread::Node, context, |call| members::change_roster(call, change)).await?;
             // The node has stopped while it had the request.
             changed.unwrap_or_else(|| Err(KvError::Unknown.into()))
         })
     }
 
-    fn check_operator(&self, asker: Asker) -> Answer<()> {
-        self.ask(asker, |call| async move { call.service().check_operator(call.origin()).await })
+    fn check_operator(&self, context: RequestContext) -> Answer<()> {
+        self.ask(context, |call| async move { call.service().check_operator(call.origin()).await })
     }
 
-    fn defragment(&self, asker: Asker) -> Answer<()> {
+    fn defragment(&self, context: RequestContext) -> Answer<()> {
         let node = self.clone();
         Box::pin(async move {
-            let done = node.perform(Thread::Node, asker, |call| async move {
+            let done = node.perform(Thread::Node, context, |call| async move {
                 call.service().defragment(call.origin()).await
             });
             done.await?.unwrap_or(Err(Error::Store(KvError::Draining)))
         })
     }
 
-    fn snapshot(&self, asker: Asker) -> Answer<Snapshot> {
-        Box::pin(snapshot::write(self.clone(), asker))
+    fn snapshot(&self, context: RequestContext) -> Answer<Snapshot> {
+        Box::pin(snapshot::write(self.clone(), context))
     }
 
-    fn read(&self, asker: Asker, request: ReadRequest) -> Answer<ReadReply> {
-        Box::pin(loading::within_memory(self.clone(), asker, request, |call, request| async move {
+    fn read(&self, context: RequestContext, request: ReadRequest) -> Answer<ReadReply> {
+        Box::pin(loading::within_memory(self.clone(), context, request, |call, request| async move {
             call.repeat(|| call.service().read_for(call.origin(), request.clone())).await
         }))
     }
 
-    fn txn(&self, asker: Asker, txn: Txn) -> BoxFuture<Result<Performed, TxnError>> {
-        txn::perform(self, asker, txn)
+    fn txn(&self, context: RequestContext, txn: Txn) -> BoxFuture<Result<Performed, TxnError>> {
+        txn::perform(self, context, txn)
     }
 
-    fn read_rest(&self, asker: Asker, rest: Rest) -> BoxFuture<Result<Listing, TxnError>> {
-        Box::pin(txn::read_rest(self.clone(), asker, rest))
+    fn read_rest(&self, context: RequestContext, rest: Rest) -> BoxFuture<Result<Listing, TxnError>> {
+        Box::pin(txn::read_rest(self.clone(), context, rest))
     }
 
-    fn history(&self, asker: Asker, request: VersionsRequest) -> Answer<HistoryReply> {
-        Box::pin(loading::within_memory(self.clone(), asker, request, |call, request| async move {
+    fn history(&self, context: RequestContext, request: VersionsRequest) -> Answer<HistoryReply> {
+        Box::pin(loading::within_memory(self.clone(), context, request, |call, request| async move {
             call.repeat(|| call.service().history_for(call.origin(), request.clone())).await
         }))
     }
 
-    fn space(&self, asker: Asker, request: SpaceRequest) -> Answer<SpaceReply> {
-        self.ask(asker, move |call| async move {
+    fn space(&self, context: RequestContext, request: SpaceRequest) -> Answer<SpaceReply> {
+        self.ask(context, move |call| async move {
             call.repeat(|| call.service().space_for(call.origin(), request.clone())).await
         })
     }
 
-    fn compact(&self, asker: Asker, revision: u64) -> Written<Compaction> {
-        self.settle(asker, move |call| async move {
+    fn compact(&self, context: RequestContext, revision: u64) -> Written<Compaction> {
+        self.settle(context, move |call| async move {
             let service = call.service();
             if let Some(judged) = call.repeat(|| service.judge_compaction(call.origin(), revision)).await? {
                 return Ok(judged);
@@ -249,9 +263,9 @@ impl Node for PortNode {
         })
     }
 
-    fn hash(&self, asker: Asker, revision: Option<u64>) -> Answer<Option<KeysHash>> {
-        self.ask(asker, move |call| async move {
-            call.repeat(|| call.service().hash_for(&call.asker, revision)).await
+    fn hash(&self, context: RequestContext, revision: Option<u64>) -> Answer<Option<KeysHash>> {
+        self.ask(context, move |call| async move {
+            call.repeat(|| call.service().hash_for(&call.context, revision)).await
         })
     }
 
@@ -259,27 +273,27 @@ impl Node for PortNode {
         self.service().map_or(0, Service::compacted)
     }
 
-    fn subscribe(&self, asker: Asker, token: Option<Arc<str>>) -> Answer<Box<dyn Subscription>> {
-        Box::pin(watch::subscribe(self.clone(), asker, token))
+    fn subscribe(&self, context: RequestContext, token: Option<Arc<str>>) -> Answer<Box<dyn Subscription>> {
+        Box::pin(watch::subscribe(self.clone(), context, token))
     }
 
     fn names_event_clusters(&self) -> bool {
         self.service().is_some_and(Service::names_event_clusters)
     }
 
-    fn write(&self, asker: Asker, op: WriteOp) -> Written<WriteReply> {
-        self.settle(asker, |call| async move {
+    fn write(&self, context: RequestContext, op: WriteOp) -> Written<WriteReply> {
+        self.settle(context, |call| async move {
             let write = call.begin_write();
             Ok(write.settle(|| call.service().write_for(call.origin(), &write, op.clone())).await?.reply)
         })
     }
 
-    fn commit(&self, asker: Asker, commit: Commit) -> Written<CommitReply> {
-        Box::pin(self.increment(asker, commit).map_ok(|(reply, _no_values)| reply))
+    fn commit(&self, context: RequestContext, commit: Commit) -> Written<CommitReply> {
+        Box::pin(self.increment(context, commit).map_ok(|(reply, _no_values)| reply))
     }
 
-    fn increment(&self, asker: Asker, commit: Commit) -> Written<(CommitReply, Vec<i64>)> {
-        self.settle(asker, |call| async move {
+    fn increment(&self, context: RequestContext, commit: Commit) -> Written<(CommitReply, Vec<i64>)> {
+        self.settle(context, |call| async move {
             let write = call.begin_write();
             let mut settled =
                 write.settle(|| call.service().commit_for(call.origin(), &write, commit.clone())).await?;
@@ -292,36 +306,38 @@ impl Node for PortNode {
         self.service().map_or_else(|| token.to_string(), |service| service.write_name(caller, token))
     }
 
-    fn own_write(&self, asker: Asker, name: String) -> Answer<Token> {
-        self.ask(asker, |call| users::own_write(call, name))
+    fn own_write(&self, context: RequestContext, name: String) -> Answer<Token> {
+        self.ask(context, |call| users::own_write(call, name))
     }
 
     fn resolve(&self, token: Token) -> Answer<Resolved> {
-        self.ask(Asker::port(), move |call| async move { call.writer().resolve(token, call.deadline).await })
+        self.ask(RequestContext::port(), move |call| async move {
+            call.writer().resolve(token, call.deadline).await
+        })
     }
 
-    fn renew(&self, asker: Asker, leases: Vec<u64>) -> Answer<Vec<Option<u64>>> {
-        self.ask(asker, move |call| async move {
+    fn renew(&self, context: RequestContext, leases: Vec<u64>) -> Answer<Vec<Option<u64>>> {
+        self.ask(context, move |call| async move {
             call.repeat(|| call.service().renew_for(call.origin(), None, &leases)).await
         })
     }
 
-    fn grant(&self, asker: Asker, grant: Grant) -> Written<CommitReply> {
-        self.settle(asker, move |call| async move {
+    fn grant(&self, context: RequestContext, grant: Grant) -> Written<CommitReply> {
+        self.settle(context, move |call| async move {
             let write = call.begin_write();
             let settled = write.settle(|| call.service().grant_for(call.origin(), &write, grant)).await?;
             Ok(settled.into_result()?)
         })
     }
 
-    fn lease_keys(&self, asker: Asker, request: LeaseKeysRequest) -> Answer<LeaseKeysReply> {
-        self.ask(asker, |call| async move {
+    fn lease_keys(&self, context: RequestContext, request: LeaseKeysRequest) -> Answer<LeaseKeysReply> {
+        self.ask(context, |call| async move {
             call.repeat(|| call.service().lease_keys_for(call.origin(), request.clone())).await
         })
     }
 
-    fn leases(&self, asker: Asker, request: LeasesRequest) -> Answer<LeasesReply> {
-        self.ask(asker, move |call| async move {
+    fn leases(&self, context: RequestContext, request: LeasesRequest) -> Answer<LeasesReply> {
+        self.ask(context, move |call| async move {
             call.repeat(|| call.service().leases_for(call.origin(), request)).await
         })
     }
@@ -345,36 +361,36 @@ impl Node for PortNode {
         })
     }
 
-    fn authenticate(&self, asker: Asker, credentials: Credentials) -> Answer<AuthToken> {
-        self.ask_node(asker, |call| users::authenticate(call, credentials))
+    fn authenticate(&self, context: RequestContext, credentials: Credentials) -> Answer<AuthToken> {
+        self.ask_node(context, |call| users::authenticate(call, credentials))
     }
 
-    fn auth(&self, asker: Asker, question: AuthQuestion) -> Answer<AuthAnswer> {
-        self.ask(asker, |call| async move {
+    fn auth(&self, context: RequestContext, question: AuthQuestion) -> Answer<AuthAnswer> {
+        self.ask(context, |call| async move {
             call.repeat(|| call.service().auth_for(call.origin(), question.clone())).await
         })
     }
 
-    fn change_auth(&self, asker: Asker, change: AuthChange) -> Written<AuthChanged> {
-        self.settle(asker, |call| async move {
+    fn change_auth(&self, context: RequestContext, change: AuthChange) -> Written<AuthChanged> {
+        self.settle(context, |call| async move {
             let write = call.begin_write();
             write.settle(|| call.service().change_auth_for(call.origin(), &write, change.clone())).await
         })
     }
 
-    fn audit_refused(&self, asker: Asker, request: String, reason: String) -> BoxFuture<()> {
+    fn audit_refused(&self, context: RequestContext, request: String, reason: String) -> BoxFuture<()> {
         let node = self.clone();
         Box::pin(async move {
-            if let (Some(service), Some(address)) = (node.service(), asker.address) {
-                let user = asker.login.caller.name().map(str::to_owned);
+            if let (Some(service), Some(address)) = (node.service(), context.address) {
+                let user = context.login.caller.name().map(str::to_owned);
                 service.audit_refused(address, user, request, reason).await;
             }
         })
     }
 
-    fn client(&self, asker: Asker) -> Option<Client> {
-        let client = self.0.process.as_ref()?.client().acting_as(asker.login);
-        Some(match asker.address {
+    fn client(&self, context: RequestContext) -> Option<Client> {
+        let client = self.0.process.as_ref()?.client().acting_as(context.login);
+        Some(match context.address {
             Some(address) => client.acting_from(address),
             None => client,
         })

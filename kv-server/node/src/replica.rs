@@ -1,5 +1,5 @@
 //! This node's replica, as requests, backups and following use it: proposals, refusals, readiness and threads.
-//! It admits no request, and knows no door.
+//! It admits no request, and knows no API.
 
 pub(crate) mod in_flight;
 pub(crate) mod index_limit;

@@ -49,7 +49,7 @@ pub use self::options::{BackupOptions, Options};
 #[doc(hidden)]
 pub use crate::replica::quotas::{PrefixQuota, QuotaUse};
 #[doc(hidden)]
-pub use crate::service::users::tokens::TokenLife;
+pub use crate::service::users::tokens::TokenTtl;
 
 /// Maximum delay of an acknowledgement. A write is answered when a majority has synced it. With this delay,
 /// the acknowledgement can be sent together with that answer instead of before it. As a cost, a lost request
@@ -175,7 +175,7 @@ impl Server {
             let others = others.map(|(_, address)| address.clone()).collect();
             let files = Arc::clone(&disk.files);
             let boot =
-                Boot::open_with(runtime.clone(), disk, Arc::new(KvMachine), node, options.life.clone())
+                Boot::open_with(runtime.clone(), disk, Arc::new(KvMachine), node, options.startup.clone())
                     .await?;
             if let Some(level) = options.level_max {
                 boot.hold_level(level);
@@ -281,8 +281,8 @@ impl Server {
     /// Sets the life of the tokens that this node makes and extends. Only the first call has an effect. Default: a day after
     /// the last use.
     #[doc(hidden)]
-    pub fn limit_tokens(&self, life: TokenLife) {
-        let _ = self.service.token_life.set(life);
+    pub fn limit_tokens(&self, ttl: TokenTtl) {
+        let _ = self.service.token_ttl.set(ttl);
     }
 
     /// Raises the alarm NOSPACE when a write at this node would bring the keys and values above `size_max` bytes. Only the

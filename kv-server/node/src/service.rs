@@ -1,10 +1,10 @@
 //! Service for clients. Each method decodes a request, admits it, performs it, and converts the outcome to an
 //! answer.
 //!
-//! Rooms, each of which uses only earlier ones:
+//! Modules, each of which uses only earlier ones:
 //! - `admit`: limits, rights and the turn of a request, for all methods
 //! - `keys`, `leases`, `watches`, `users`, `cluster`: the work of the methods
-//! - `store`, `extensions`: traits whose methods belong to several rooms
+//! - `store`, `extensions`: traits whose methods belong to several modules
 //!
 //! A draining or busy node refuses before any work. This module knows neither packets nor sockets.
 
@@ -111,7 +111,7 @@ pub(crate) struct Service {
     pub(crate) silences: silence::Silences,
     pub(crate) quota: alarms::Quota,
     /// Not set if it is the default.
-    pub(crate) token_life: OnceLock<tokens::TokenLife>,
+    pub(crate) token_ttl: OnceLock<tokens::TokenTtl>,
     pub(crate) sizing: size::Sizing,
     /// Permits for opening sessions. The other clients wait in order, so that those that already have a
     /// session are served first.
@@ -175,7 +175,7 @@ impl Service {
             removal: removal::Removal::default(),
             silences: silence::Silences::default(),
             quota: alarms::Quota::default(),
-            token_life: OnceLock::new(),
+            token_ttl: OnceLock::new(),
             sizing: size::Sizing::default(),
             shown_keys: Arc::default(),
             config,
@@ -382,7 +382,7 @@ impl Service {
         load: Load,
         deadline: Instant,
     ) -> Result<Option<Turn>, KvError> {
-        if matches!(origin, Origin::Port { asker, .. } if asker.address.is_none()) {
+        if matches!(origin, Origin::Port { context, .. } if context.address.is_none()) {
             return Ok(None);
         }
         let applicant = Applicant {

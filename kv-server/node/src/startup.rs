@@ -1,6 +1,6 @@
 //! One process of a node, from its folder to its end. The program and the simulation both run this.
 //!
-//! The decisions are made without I/O: that of [`crate::folder`] before the storage is opened, and that of [`raft_node::life`]
+//! The decisions are made without I/O: that of [`crate::folder`] before the storage is opened, and that of [`raft_node::startup`]
 //! from then on. This module supplies their settings, gets the node its place in the cluster (`rejoin`), and says what
 //! an operator has to do (`notice`), and why a member does not answer (`reach`).
 //!
@@ -20,13 +20,13 @@ use std::time::Duration;
 
 use futures_util::future::join3;
 use raft_node::disk::Disk;
-use raft_node::life::{Decision, LifeSettings, Refusal};
 use raft_node::resolver::NameCache;
+use raft_node::startup::{Decision, Refusal, StartupSettings};
 use rpc_core::driver::DatagramSocket;
 use rpc_core::runtime::BoxFuture;
 
 pub use self::advice::{Advice, Notice};
-pub use self::setup::{Life, Surroundings};
+pub use self::setup::{StartupConfig, Surroundings};
 use crate::server::{Options, Server, StartError};
 
 /// End of a process that no signal has asked for.
@@ -34,7 +34,7 @@ use crate::server::{Options, Server, StartError};
 pub enum End {
     /// The node must start again, which sets its folder aside.
     Restart,
-    /// The node must start again as the only member of a new cluster with its data, as [`LifeSettings::is_forced`] asks.
+    /// The node must start again as the only member of a new cluster with its data, as [`StartupSettings::is_forced`] asks.
     Recover,
     /// The folder must not be served here.
     Refused(Notice),
@@ -59,7 +59,7 @@ pub enum AfterDamage {
     End(End),
 }
 
-impl Life {
+impl StartupConfig {
     /// Starts the node.
     ///
     /// # Errors
@@ -76,18 +76,18 @@ impl Life {
         }
 
         let listen = socket.local_addr();
-        let life = LifeSettings {
+        let startup = StartupSettings {
             listen_time: if listen.ip().is_loopback() {
                 Duration::ZERO
             } else {
-                LISTEN_TIME + self.options.life.listen_time
+                LISTEN_TIME + self.options.startup.listen_time
             },
             home: standing.home.clone(),
             awaits_restore: standing.awaits_restore,
             is_forced: standing.is_forced,
             needs_majority: standing.has_taken_over,
             further: self.unlisted(),
-            ..self.options.life.clone()
+            ..self.options.startup.clone()
         };
         let mut config = self.server.clone();
         config.node.joining |= standing.keys_in.is_some();
@@ -96,7 +96,7 @@ impl Life {
 
         let runtime = self.runtime.clone();
         let names = Arc::new(NameCache::with_resolver(runtime.clone(), listen, self.surroundings.names()));
-        let options = Options { life, ..self.options.clone() };
+        let options = Options { startup, ..self.options.clone() };
         let server = Server::start_on(runtime, disk, socket, config, names, options).await?;
         self.mark_folder();
         Ok(server)
@@ -132,23 +132,23 @@ impl Life {
 
     /// Accompanies the started node until its process must end. Never completes after a shutdown.
     pub fn attend(&self, server: &Server) -> BoxFuture<End> {
-        let life = self.clone();
+        let startup = self.clone();
         let server = server.clone();
         Box::pin(async move {
             let duties = async {
                 join3(
-                    serving::attend(&life, &server),
-                    rejoin::take_place(&life, &server),
-                    reach::keep_explaining(&life, &server),
+                    serving::attend(&startup, &server),
+                    rejoin::take_place(&startup, &server),
+                    reach::keep_explaining(&startup, &server),
                 )
                 .await;
                 std::future::pending().await
             };
             tokio::select! {
                 biased;
-                reason = server.fatal() => life.end_of(&server, reason),
-                end = life.keep_advising(&server) => end,
-                () = force::until_due(&life, &server) => End::Recover,
+                reason = server.fatal() => startup.end_of(&server, reason),
+                end = startup.keep_advising(&server) => end,
+                () = force::until_due(&startup, &server) => End::Recover,
                 end = duties => end,
             }
         })

@@ -1,6 +1,6 @@
 //! Memory for answers, from the moment that their values are loaded until their bytes have left.
 //!
-//! Code that loads values holds a [`Room`] for them until it hands the encoded answer to the port. The port then
+//! Code that loads values holds a [`Reservation`] for them until it hands the encoded answer to the port. The port then
 //! charges the bytes themselves ([`Reader::charge`]). Rooms wait for memory; charges never do, and delay later rooms
 //! instead.
 //!
@@ -40,7 +40,7 @@ struct Pool {
 /// Call of [`Reader::reserve`] that waits.
 struct Waiter {
     reader: Reader,
-    grant: oneshot::Sender<Room>,
+    grant: oneshot::Sender<Reservation>,
 }
 
 impl AnswerMemory {
@@ -70,7 +70,7 @@ impl AnswerMemory {
         drop(ledger);
         // A room that is not received is given back at once, which needs the lock.
         for (Waiter { reader, grant }, size) in granted {
-            let _ = grant.send(Room { reader, size });
+            let _ = grant.send(Reservation { reader, size });
         }
         if needs_watching {
             self.0.runtime.spawn("stalled readers", self.clone().watch_readers());
@@ -123,9 +123,9 @@ impl Reader {
     }
 
     /// Reserves `size` bytes if that needs no waiting.
-    pub fn try_reserve(&self, size: usize) -> Option<Room> {
-        let mut room = Room { reader: self.clone(), size: 0 };
-        room.try_grow(size).then_some(room)
+    pub fn try_reserve(&self, size: usize) -> Option<Reservation> {
+        let mut reservation = Reservation { reader: self.clone(), size: 0 };
+        reservation.try_grow(size).then_some(reservation)
     }
 
     /// Waits until `size` bytes are free. The caller must not hold another room meanwhile: two such callers could
@@ -133,9 +133,9 @@ impl Reader {
     ///
     /// # Errors
     /// Fails at once if `size` is above [`Reader::size_max`].
-    pub async fn reserve(&self, size: usize) -> Result<Room, TooLarge> {
-        if let Some(room) = self.try_reserve(size) {
-            return Ok(room);
+    pub async fn reserve(&self, size: usize) -> Result<Reservation, TooLarge> {
+        if let Some(reservation) = self.try_reserve(size) {
+            return Ok(reservation);
         }
         let size_max = self.size_max();
         if size > size_max {
@@ -145,7 +145,7 @@ impl Reader {
         let waiter = Waiter { reader: self.clone(), grant };
         let now = self.0.memory.0.runtime.now();
         let ticket = self.0.memory.update(|ledger| ledger.enqueue(self.0.id, size, now, waiter));
-        let _place = Place { reader: self, ticket };
+        let _guard = QueueGuard { reader: self, ticket };
         Ok(granted.await.expect("a waiter is dropped only with its place"))
     }
 
@@ -182,12 +182,12 @@ impl Drop for Account {
 /// Memory for values that are being loaded or encoded. Dropping it gives the memory back.
 #[derive(Debug)]
 #[must_use]
-pub struct Room {
+pub struct Reservation {
     reader: Reader,
     size: usize,
 }
 
-impl Room {
+impl Reservation {
     /// Returns the size in bytes.
     pub fn size(&self) -> usize {
         self.size
@@ -214,7 +214,7 @@ impl Room {
     }
 }
 
-impl Drop for Room {
+impl Drop for Reservation {
     fn drop(&mut self) {
         self.shrink_to(0);
     }
@@ -244,12 +244,12 @@ impl fmt::Display for TooLarge {
 impl std::error::Error for TooLarge {}
 
 /// Place in the queue, which is left when this is dropped.
-struct Place<'a> {
+struct QueueGuard<'a> {
     reader: &'a Reader,
     ticket: Ticket,
 }
 
-impl Drop for Place<'_> {
+impl Drop for QueueGuard<'_> {
     fn drop(&mut self) {
         let Account { memory, id, .. } = &*self.reader.0;
         memory.update(|ledger| ledger.dequeue(*id, self.ticket));

@@ -3,7 +3,7 @@
 //! This crate is internal to `kv-server` and `kv-http`, and may change in any release. Programs use `kv-client`.
 //!
 //! Errors are values, and become text only at a wire. The port has no queue of requests, only its memory
-//! budget: code that loads values holds a `Room` (`answers`), and the port charges the encoded bytes until
+//! budget: code that loads values holds a `Reservation` (`answers`), and the port charges the encoded bytes until
 //! they have left. A request never waits for a room while it holds its turn at the node.
 
 #![doc(hidden)]
@@ -20,5 +20,5 @@ pub mod watch;
 
 pub use error::{Error, MemberError, WriteError};
 pub use node::{
-    Answer, Asker, Commit, Credential, Grant, Node, RENEWALS_MAX, Snapshot, Soon, View, Written, now,
+    Answer, Commit, Credential, Grant, Node, RENEWALS_MAX, RequestContext, Snapshot, Soon, View, Written, now,
 };

@@ -26,7 +26,7 @@ use crate::watch::Subscription;
 
 /// Node to which a port belongs. The port has no other way to it.
 ///
-/// A request with an [`Asker`] passes the node's admission, and is repeated over changes of the leader until its time
+/// A request with an [`RequestContext`] passes the node's admission, and is repeated over changes of the leader until its time
 /// is over. It begins when its future is first polled. A write is then settled even if the future is dropped, and other
 /// requests end. While the node is starting, requests wait for it.
 pub trait Node: Send + Sync {
@@ -73,7 +73,7 @@ pub trait Node: Send + Sync {
 
     /// Raises or disarms such an alarm, and returns whether that was a change. A repetition does no harm.
     #[doc(hidden)]
-    fn change_alarm(&self, _asker: Asker, _alarm: Raised, _is_raised: bool) -> Answer<bool> {
+    fn change_alarm(&self, _context: RequestContext, _alarm: Raised, _is_raised: bool) -> Answer<bool> {
         Box::pin(ready(Err(Error::Unsupported("this port cannot raise alarms"))))
     }
 
@@ -100,7 +100,7 @@ pub trait Node: Send + Sync {
 
     /// Returns the last minute of all members. Only for operators.
     #[doc(hidden)]
-    fn cluster_load(&self, _asker: Asker) -> Answer<ClusterLoad> {
+    fn cluster_load(&self, _context: RequestContext) -> Answer<ClusterLoad> {
         Box::pin(ready(Err(Error::Unsupported("this port cannot report the load: use kv-client"))))
     }
 
@@ -112,7 +112,11 @@ pub trait Node: Send + Sync {
     fn follow_status(&self, asks_leader: bool) -> Answer<FollowStatus>;
 
     /// Changes the membership or the leader.
-    fn change_members(&self, asker: Asker, change: MemberChange) -> BoxFuture<Result<Changed, MemberError>>;
+    fn change_members(
+        &self,
+        context: RequestContext,
+        change: MemberChange,
+    ) -> BoxFuture<Result<Changed, MemberError>>;
 
     /// Returns the members. With a leader, that includes every change that was answered before.
     fn roster(&self) -> Answer<Roster>;
@@ -122,80 +126,84 @@ pub trait Node: Send + Sync {
 
     /// Changes the roster. The inner error is the leader's reason against the change. After an outer one, the change may
     /// have been made unless the error is definite.
-    fn change_roster(&self, asker: Asker, change: RosterChange) -> Answer<Result<Changed, RosterError>>;
+    fn change_roster(
+        &self,
+        context: RequestContext,
+        change: RosterChange,
+    ) -> Answer<Result<Changed, RosterError>>;
 
     /// Checks that the client may make the requests of operators.
-    fn check_operator(&self, asker: Asker) -> Answer<()>;
+    fn check_operator(&self, context: RequestContext) -> Answer<()>;
 
     /// Gives the space of deleted keys back to the file system of the node.
-    fn defragment(&self, asker: Asker) -> Answer<()>;
+    fn defragment(&self, context: RequestContext) -> Answer<()>;
 
     /// Writes one state of the store to a snapshot file of etcd.
-    fn snapshot(&self, asker: Asker) -> Answer<Snapshot>;
+    fn snapshot(&self, context: RequestContext) -> Answer<Snapshot>;
 
     /// Reads a page of keys.
-    fn read(&self, asker: Asker, request: ReadRequest) -> Answer<ReadReply>;
+    fn read(&self, context: RequestContext, request: ReadRequest) -> Answer<ReadReply>;
 
     /// Performs a transaction with etcd's semantics. One that only reads is served from the state of the node, and any
     /// other is committed exactly once.
-    fn txn(&self, asker: Asker, txn: Txn) -> BoxFuture<Result<Performed, TxnError>>;
+    fn txn(&self, context: RequestContext, txn: Txn) -> BoxFuture<Result<Performed, TxnError>>;
 
     /// Reads the next page of a list in the answer of [`Node::txn`], once there is memory for it.
-    fn read_rest(&self, asker: Asker, rest: Rest) -> BoxFuture<Result<Listing, TxnError>>;
+    fn read_rest(&self, context: RequestContext, rest: Rest) -> BoxFuture<Result<Listing, TxnError>>;
 
     /// Returns the versions of a key with their writers.
-    fn history(&self, asker: Asker, request: VersionsRequest) -> Answer<HistoryReply>;
+    fn history(&self, context: RequestContext, request: VersionsRequest) -> Answer<HistoryReply>;
 
     /// Returns the space that the keys below a prefix take.
-    fn space(&self, asker: Asker, request: SpaceRequest) -> Answer<SpaceReply>;
+    fn space(&self, context: RequestContext, request: SpaceRequest) -> Answer<SpaceReply>;
 
     /// Compacts the revisions before `revision`, exactly once.
-    fn compact(&self, asker: Asker, revision: u64) -> Written<Compaction>;
+    fn compact(&self, context: RequestContext, revision: u64) -> Written<Compaction>;
 
     /// Returns the hash of the node's keys at a revision, or at the one that it has applied; `None` if the revision does
     /// not exist yet. It takes as long as reading all keys.
-    fn hash(&self, asker: Asker, revision: Option<u64>) -> Answer<Option<KeysHash>>;
+    fn hash(&self, context: RequestContext, revision: Option<u64>) -> Answer<Option<KeysHash>>;
 
     /// Returns the revision of the last compaction, as far as the node knows; 0 if there was none.
     fn compacted(&self) -> u64;
 
     /// Returns a subscription without watches. It creates one only while `token` is valid, if the client has one.
-    fn subscribe(&self, asker: Asker, token: Option<Arc<str>>) -> Answer<Box<dyn Subscription>>;
+    fn subscribe(&self, context: RequestContext, token: Option<Arc<str>>) -> Answer<Box<dyn Subscription>>;
 
     /// Returns whether the ports of all members know ids of events that name the cluster.
     fn names_event_clusters(&self) -> bool;
 
     /// Writes exactly once.
-    fn write(&self, asker: Asker, op: WriteOp) -> Written<WriteReply>;
+    fn write(&self, context: RequestContext, op: WriteOp) -> Written<WriteReply>;
 
     /// Commits a transaction exactly once. Its results may have only the first keys of the ranges that it reads. A
     /// rejection by the state machine is a [`WriteError::Refused`].
-    fn commit(&self, asker: Asker, commit: Commit) -> Written<CommitReply>;
+    fn commit(&self, context: RequestContext, commit: Commit) -> Written<CommitReply>;
 
     /// As [`Node::commit`], with the new values of the increments.
-    fn increment(&self, asker: Asker, commit: Commit) -> Written<(CommitReply, Vec<i64>)>;
+    fn increment(&self, context: RequestContext, commit: Commit) -> Written<(CommitReply, Vec<i64>)>;
 
     /// Returns the name of a write of unknown outcome as its client gets it.
     fn write_name(&self, caller: &Caller, token: &Token) -> String;
 
     /// Returns the token in the output of [`Node::write_name`]. Fails if the write belongs to another user.
-    fn own_write(&self, asker: Asker, name: String) -> Answer<Token>;
+    fn own_write(&self, context: RequestContext, name: String) -> Answer<Token>;
 
     /// Settles a write of unknown outcome. The token must be one of [`Node::own_write`].
     fn resolve(&self, token: Token) -> Answer<Resolved>;
 
     /// Extends at most [`RENEWALS_MAX`] leases. Returns the time to live of each in milliseconds, or `None` if it has
     /// ended. Fails if the client may not extend one of them.
-    fn renew(&self, asker: Asker, leases: Vec<u64>) -> Answer<Vec<Option<u64>>>;
+    fn renew(&self, context: RequestContext, leases: Vec<u64>) -> Answer<Vec<Option<u64>>>;
 
     /// Grants a lease exactly once, as [`Node::commit`] does. Its time to live has no limit.
-    fn grant(&self, asker: Asker, grant: Grant) -> Written<CommitReply>;
+    fn grant(&self, context: RequestContext, grant: Grant) -> Written<CommitReply>;
 
     /// Returns a page of the keys of a lease that has more than [`Node::leases`] returns.
-    fn lease_keys(&self, asker: Asker, request: LeaseKeysRequest) -> Answer<LeaseKeysReply>;
+    fn lease_keys(&self, context: RequestContext, request: LeaseKeysRequest) -> Answer<LeaseKeysReply>;
 
     /// Returns a page of leases.
-    fn leases(&self, asker: Asker, request: LeasesRequest) -> Answer<LeasesReply>;
+    fn leases(&self, context: RequestContext, request: LeasesRequest) -> Answer<LeasesReply>;
 
     /// Returns whether requests need a user, as far as the node knows.
     fn requires_users(&self) -> bool;
@@ -209,19 +217,19 @@ pub trait Node: Send + Sync {
     fn user_removed(&self, login: Login, token: Option<Arc<str>>) -> BoxFuture<Error>;
 
     /// Returns a token for a user whose password is right.
-    fn authenticate(&self, asker: Asker, credentials: Credentials) -> Answer<AuthToken>;
+    fn authenticate(&self, context: RequestContext, credentials: Credentials) -> Answer<AuthToken>;
 
     /// Returns users, roles, or whether authentication is on.
-    fn auth(&self, asker: Asker, question: AuthQuestion) -> Answer<AuthAnswer>;
+    fn auth(&self, context: RequestContext, question: AuthQuestion) -> Answer<AuthAnswer>;
 
     /// Changes users or roles exactly once.
-    fn change_auth(&self, asker: Asker, change: AuthChange) -> Written<AuthChanged>;
+    fn change_auth(&self, context: RequestContext, change: AuthChange) -> Written<AuthChanged>;
 
     /// Adds a request that the port itself has refused to the audit log, if the node has one.
-    fn audit_refused(&self, asker: Asker, request: String, reason: String) -> BoxFuture<()>;
+    fn audit_refused(&self, context: RequestContext, request: String, reason: String) -> BoxFuture<()>;
 
-    /// Returns an ordinary client with the rights of `asker`, for libraries such as the flows; `None` if there is none.
-    fn client(&self, asker: Asker) -> Option<Client>;
+    /// Returns an ordinary client with the rights of `context`, for libraries such as the flows; `None` if there is none.
+    fn client(&self, context: RequestContext) -> Option<Client>;
 }
 
 /// Maximum number of leases in one call of [`Node::renew`], and in one log entry. Other requests wait while it is applied.
@@ -243,7 +251,7 @@ pub fn now<T>(answer: Result<T, Error>) -> Soon<T> {
 
 /// Client of a request, and the time that it waits.
 #[derive(Clone, Debug)]
-pub struct Asker {
+pub struct RequestContext {
     /// Client as it has proven who it is.
     pub login: Login,
     /// Address and port of the client, which also identify its connection; `None` for work of the port itself.
@@ -257,7 +265,7 @@ pub struct Asker {
     pub has_task: bool,
 }
 
-impl Asker {
+impl RequestContext {
     /// Returns a client without an address that waits for the default time.
     pub fn new(login: impl Into<Login>) -> Self {
         Self { login: login.into(), address: None, reader: None, timeout: TIMEOUT_DEFAULT, has_task: false }

@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use kv_backup::{
-    Archive, Catalogue, Heading, Keep, Keys, Kind, Listing, Memory, PieceWriter, Position, Pruner, Reader,
+    Archive, ArtifactWriter, Catalogue, Heading, Keep, Keys, Kind, Listing, Memory, Position, Pruner, Reader,
     Record, Reply, Series, Target, Until, choose, prove,
 };
 use kv_client::api::{
@@ -608,8 +608,8 @@ fn the_warning_ends_when_the_earlier_backups_are_moved_away() {
     on_cluster(2, 3, async |cluster: Cluster| {
         let site = after_loss_of_all_volumes(cluster).await;
         let (archive, earlier) = site.catalogue().await;
-        for piece in earlier.pieces().collect::<Vec<_>>() {
-            piece.remove(&archive).await.unwrap();
+        for artifact in earlier.artifacts().collect::<Vec<_>>() {
+            artifact.remove(&archive).await.unwrap();
         }
         let is_quiet = async || site.status().await.earlier_clusters.is_empty().then_some(());
         site.cluster.eventually("the end of the warning", is_quiet).await;
@@ -691,7 +691,7 @@ fn a_leader_leaves_a_series_to_which_a_copy_has_uploaded() {
         let (archive, catalogue) = site.catalogue().await;
         let begin = catalogue.fulls[0].end;
         let end = Position { index: begin.index + 1, revision: begin.revision + 1 };
-        let mut copy = PieceWriter::new(&archive, Heading::new(site.series, Kind::Changes(begin), end));
+        let mut copy = ArtifactWriter::new(&archive, Heading::new(site.series, Kind::Changes(begin), end));
         copy.add(&Record::Revision { revision: end.revision, time_ms: 1 }).await.unwrap();
         copy.finish().await.unwrap();
 

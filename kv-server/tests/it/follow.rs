@@ -13,7 +13,7 @@ use kv_client::api::{
 };
 use kv_client::{Client, Outcome, Reason, Refusal};
 use kv_port::txn::{Delete, Op, Put, Txn};
-use kv_port::{Asker, Node};
+use kv_port::{Node, RequestContext};
 use kv_server::audit::{AuditLog, Effect, Event, KeyChange};
 use kv_server::backup::Schedule;
 use raft_node::machine::HistoryLimits;
@@ -315,7 +315,7 @@ fn a_revision_that_only_creates_and_deletes_a_key_arrives() {
         let put = Op::Put(Put { key: key("k"), value: Some(key("v")), lease: Some(0), previous: false });
         let delete = Op::Delete(Delete { keys: KeyRange::of_key("k"), previous: false });
         let txn = Txn { success: vec![put, delete], ..Txn::default() };
-        source.cluster.port(1).txn(Asker::port(), txn).await.unwrap();
+        source.cluster.port(1).txn(RequestContext::port(), txn).await.unwrap();
         assert_eq!(standby.state().await, (2, Vec::new()));
         source.put("later", "").await;
         assert_eq!(standby.state().await, source.state().await);

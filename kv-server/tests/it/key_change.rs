@@ -10,7 +10,7 @@ use bytes::Bytes;
 use futures_util::future::{join, join_all, join3};
 use kv_client::Client;
 use kv_client::api::{Access, At, AuthChange, KeyRange, KvKeysClient, WriteReply};
-use kv_port::{Asker, Node};
+use kv_port::{Node, RequestContext};
 use rpc_core::peer::Peer;
 use rpc_core::security::{KeyRing, KeySet, NodeKey, RingKeys, Security, SharedKey};
 
@@ -69,7 +69,7 @@ async fn use_client(cluster: &Cluster, client: &Client, name: &str, is_over: &At
 async fn use_port(cluster: &Cluster, node: u64, is_over: &AtomicBool) {
     let port = cluster.port(node);
     while !is_over.load(Ordering::Relaxed) {
-        let reply = port.write(Asker::port(), put("port", "v")).await;
+        let reply = port.write(RequestContext::port(), put("port", "v")).await;
         assert!(matches!(reply, Ok(WriteReply::Committed { .. })), "{reply:?}");
         cluster.clock.sleep(SECOND / 5).await;
     }

@@ -9,7 +9,7 @@ use kv_client::api::{
     Access, AuthError, Caller, KeyRange, KvExtensionsClient, Operation, TraceRequest, Transaction, Wanted,
 };
 use kv_client::load::{Cause, ClusterLoad};
-use kv_port::{Asker, Node as _};
+use kv_port::{Node as _, RequestContext};
 use rpc_core::driver::fault::LinkPolicy;
 
 use crate::cluster::{ALL, CALL, Cluster, address, on_cluster, others, put};
@@ -18,7 +18,7 @@ use crate::users;
 const SLOW_SYNC: Duration = Duration::from_millis(80);
 
 async fn load(cluster: &Cluster, node: u64) -> ClusterLoad {
-    cluster.port(node).cluster_load(Asker::new(Caller::Root)).await.unwrap()
+    cluster.port(node).cluster_load(RequestContext::new(Caller::Root)).await.unwrap()
 }
 
 /// Writes for a few seconds, and checks the member and cause that are named then.
@@ -103,8 +103,8 @@ fn a_greedy_host_is_one_client_over_all_connections_and_members_for_a_minute() {
             let port = cluster.port(node);
             for number in 10..30_u16 {
                 let from = SocketAddr::from(([192, 0, 2, 7], 40_000 + number));
-                let asker = Asker { address: Some(from), ..Asker::new(Caller::Anyone) };
-                assert!(port.write(asker, put(&format!("jobs/new/{number}"), "123456789")).await.is_ok());
+                let context = RequestContext { address: Some(from), ..RequestContext::new(Caller::Anyone) };
+                assert!(port.write(context, put(&format!("jobs/new/{number}"), "123456789")).await.is_ok());
             }
         }
 
@@ -147,7 +147,7 @@ fn watches_and_refusals_count_for_their_user_who_cannot_read_the_report() {
         users::add(&root, "app", "a/", Access::Read).await;
         users::enable(&root).await;
         let user = Caller::User("app".to_owned());
-        let denied = cluster.port(1).cluster_load(Asker::new(user.clone())).await.unwrap_err();
+        let denied = cluster.port(1).cluster_load(RequestContext::new(user.clone())).await.unwrap_err();
         assert_eq!(denied.auth(), Some(AuthError::PermissionDenied));
 
         let app = root.acting_for(user);

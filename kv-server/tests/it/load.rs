@@ -10,7 +10,7 @@ use futures_util::future::join_all;
 use kv_client::api::{
     Access, Attach, AuthChange, AuthError, Caller, CommitReply, Operation, Transaction, WriteOp,
 };
-use kv_port::{Asker, Node};
+use kv_port::{Node, RequestContext};
 use kv_server::port::PortNode;
 use rpc_core::driver::fault::LinkPolicy;
 use rpc_core::sim::Capacity;
@@ -30,15 +30,18 @@ fn delay_links(cluster: &Cluster, delay: Duration) {
 }
 
 /// Returns a client of a port on its own connection.
-fn connection(number: u16) -> Asker {
-    Asker { address: Some((Ipv4Addr::LOCALHOST, number).into()), ..Asker::new(Caller::Anyone) }
+fn connection(number: u16) -> RequestContext {
+    RequestContext {
+        address: Some((Ipv4Addr::LOCALHOST, number).into()),
+        ..RequestContext::new(Caller::Anyone)
+    }
 }
 
 /// Grants a lease with one key.
 async fn grant(port: &PortNode, key: &'static str, ttl_ms: u64) -> u64 {
     let put = Operation::put_with(key, "", Attach::New);
     let grant = Transaction { grant_ms: Some(ttl_ms), ..Transaction::default().then(put) };
-    match port.commit(Asker::port(), grant.into()).await.unwrap() {
+    match port.commit(RequestContext::port(), grant.into()).await.unwrap() {
         CommitReply::Committed(performed) => performed.lease.unwrap(),
         other => panic!("{other:?}"),
     }
@@ -104,7 +107,7 @@ fn a_renewal_takes_one_commit_and_obeys_rights_that_its_node_does_not_know_yet()
         enable(&root).await;
         delay_links(&cluster, DELAY);
         cluster.clock.sleep(Duration::from_secs(1)).await;
-        let bob = || Asker::new(Caller::User("bob".to_owned()));
+        let bob = || RequestContext::new(Caller::User("bob".to_owned()));
 
         let (time, renewed) = timed(&cluster, port.renew(bob(), vec![lease, lease + 1])).await;
         assert_eq!(renewed, Ok(vec![Some(60_000), None]));

@@ -7,7 +7,7 @@ use kv_client::api::{
     Access, At, AuthChange, AuthError, Caller, Consistency, Credentials, KeyRange, Login, ReadRequest,
     RenewRequest, Transaction, Wanted,
 };
-use kv_port::{Asker, Credential, Error, Node};
+use kv_port::{Credential, Error, Node, RequestContext};
 use rpc_core::driver::fault::LinkPolicy;
 
 use crate::cluster::{ALL, Cluster, address, on_cluster, others, put};
@@ -189,7 +189,7 @@ fn a_node_that_is_behind_serves_no_request_with_a_token_that_has_ended() {
             let token = token(&root, name).await;
             behind(&cluster, leader, follower, change(&root, ending)).await;
             let login = port.identify(Credential::Token(&token)).await.unwrap();
-            let asker = Asker::new(Login { ends_with_password: true, ..login });
+            let context = RequestContext::new(Login { ends_with_password: true, ..login });
             let consistency = Consistency::Linearizable;
             let read = ReadRequest {
                 keys: KeyRange::of_key("a"),
@@ -199,7 +199,7 @@ fn a_node_that_is_behind_serves_no_request_with_a_token_that_has_ended() {
                 consistency,
             };
             let (read, written) =
-                tokio::join!(biased; port.read(asker.clone(), read), port.write(asker, put("a", "v")));
+                tokio::join!(biased; port.read(context.clone(), read), port.write(context, put("a", "v")));
             assert_eq!(read, Err(AuthError::InvalidToken.into()), "{name}");
             assert_eq!(written, Err(AuthError::InvalidToken.into()), "{name}");
         }
@@ -215,11 +215,11 @@ fn a_node_without_a_quorum_calls_no_token_wrong_and_serves_operators() {
         let root = client_of(&cluster, leader);
         add(&root, "alice", "a", Access::Read).await;
         cluster.isolate(alone);
-        assert_eq!(cluster.port(alone).check_operator(Asker::new(Caller::Anyone)).await, Ok(()));
+        assert_eq!(cluster.port(alone).check_operator(RequestContext::new(Caller::Anyone)).await, Ok(()));
         enable(&root).await;
         let refused =
             cluster.port(alone).identify(Credential::Token(&token(&root, "alice").await)).await.unwrap_err();
         assert_eq!(refused.auth(), None, "{refused}");
-        assert_eq!(cluster.port(alone).check_operator(Asker::new(Caller::Anyone)).await, Ok(()));
+        assert_eq!(cluster.port(alone).check_operator(RequestContext::new(Caller::Anyone)).await, Ok(()));
     });
 }

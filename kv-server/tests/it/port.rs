@@ -12,7 +12,7 @@ use kv_client::api::{
     Terms, Transaction, Wanted, WriteReply,
 };
 use kv_port::txn::{Op, Range, Txn};
-use kv_port::{Asker, Commit, Credential, Error, MemberError, Node, WriteError};
+use kv_port::{Commit, Credential, Error, MemberError, Node, RequestContext, WriteError};
 use kv_server::port::PortNode;
 use rpc_core::driver::fault::LinkPolicy;
 
@@ -21,12 +21,12 @@ use crate::users::{add, change, enable};
 
 const SECOND: Duration = Duration::from_secs(1);
 
-fn anyone() -> Asker {
-    Asker::new(Caller::Anyone)
+fn anyone() -> RequestContext {
+    RequestContext::new(Caller::Anyone)
 }
 
-fn user(name: &str) -> Asker {
-    Asker::new(Caller::User(name.to_owned()))
+fn user(name: &str) -> RequestContext {
+    RequestContext::new(Caller::User(name.to_owned()))
 }
 
 fn read(prefix: &str, consistency: Consistency) -> ReadRequest {
@@ -104,7 +104,7 @@ fn a_write_whose_answer_is_lost_is_unknown_until_any_port_resolves_it() {
         let port = cluster.port(follower);
         write(&port, "first").await;
         cluster.world.set_link(leader, follower, LinkPolicy { cut: true, ..LinkPolicy::default() });
-        let hasty = Asker { timeout: SECOND, ..anyone() };
+        let hasty = RequestContext { timeout: SECOND, ..anyone() };
         let outcome = port.write(hasty, put("k", "v")).await;
         let Err(WriteError::Unknown(token)) = outcome else { panic!("{outcome:?}") };
         cluster.world.heal_links();
@@ -293,14 +293,17 @@ fn only_operators_maintain_a_node() {
         let port = cluster.port(others(cluster.leader(&ALL).await)[0]);
         add(&cluster.library(), "alice", "", Access::ReadWrite).await;
         enable(&cluster.library()).await;
-        for (asker, reason) in
+        for (context, reason) in
             [(anyone(), AuthError::UserEmpty), (user("alice"), AuthError::PermissionDenied)]
         {
-            assert_eq!(port.defragment(asker.clone()).await.unwrap_err().auth(), Some(reason));
-            assert_eq!(port.auth(asker.clone(), AuthQuestion::Users).await.unwrap_err().auth(), Some(reason));
-            let disabled = port.change_auth(asker.clone(), AuthChange::Disable).await;
+            assert_eq!(port.defragment(context.clone()).await.unwrap_err().auth(), Some(reason));
+            assert_eq!(
+                port.auth(context.clone(), AuthQuestion::Users).await.unwrap_err().auth(),
+                Some(reason)
+            );
+            let disabled = port.change_auth(context.clone(), AuthChange::Disable).await;
             assert!(matches!(disabled, Err(WriteError::Refused(error)) if error.auth() == Some(reason)));
-            let moved = port.change_members(asker, MemberChange::Lead { id: None }).await;
+            let moved = port.change_members(context, MemberChange::Lead { id: None }).await;
             assert!(matches!(moved, Err(MemberError::Request(error)) if error.auth() == Some(reason)));
         }
     });

@@ -3,7 +3,7 @@
 use kv_client::api::{
     Caller, Consistency, KeyRange, KvError, LeasesRequest, MemberChange, ReadRequest, Role, Wanted,
 };
-use kv_port::{Asker, Error, Node};
+use kv_port::{Error, Node, RequestContext};
 use rpc_core::rpc::CallError;
 
 use crate::cluster::{ALL, CALL, Cluster, DEADLINE, get, key, on_cluster, others};
@@ -16,7 +16,7 @@ async fn assert_no_reads(cluster: &Cluster, node: u64) {
     assert!(matches!(&answer, Err(CallError::Method(error)) if is_retried(error)), "{answer:?}");
 
     let port = cluster.port(node);
-    let anyone = || Asker::new(Caller::Anyone);
+    let anyone = || RequestContext::new(Caller::Anyone);
     let range =
         ReadRequest { keys: KeyRange::of_prefix(""), at: None, limit: 1, what: Wanted::Keys, consistency };
     let leases = LeasesRequest { from: 0, limit: 1, keys: false, consistency };

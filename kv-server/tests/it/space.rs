@@ -9,7 +9,7 @@ use kv_client::api::{
 use kv_client::survey::Survey;
 use kv_client::{Client, Lock, Outcome};
 use kv_port::txn::{Op, Put, Txn};
-use kv_port::{Asker, Node};
+use kv_port::{Node, RequestContext};
 use kv_server::server::PrefixQuota;
 
 use crate::cluster::{ALL, Cluster, key, on_cluster, others, put};
@@ -100,7 +100,7 @@ fn a_quota_refuses_only_growth_in_every_form_of_write() {
         assert_refused(client.put("a/1", "100").await, "quota of 8 bytes");
         assert!(client.increment("a/3", 1).await.unwrap_err().to_string().contains("quota"));
         let new = Put { key: key("a/3"), value: Some(key("")), lease: Some(0), previous: false };
-        let refused = cluster.port(leader).txn(Asker::port(), Txn::of(Op::Put(new))).await.err();
+        let refused = cluster.port(leader).txn(RequestContext::port(), Txn::of(Op::Put(new))).await.err();
         assert!(format!("{refused:?}").contains("quota"), "{refused:?}");
         let never = Transaction::default().when(Condition::absent("a/1")).then(Operation::delete("a/2"));
         let adding = Transaction::default().then(Operation::put("a/3", "10"));
@@ -229,7 +229,8 @@ fn a_burst_fills_each_kind_of_limit_and_no_more() {
 
             let port = cluster.port(follower);
             let value = "v".repeat(95);
-            let puts = (0..120).map(|n| port.write(Asker::port(), put(&format!("a/{n:03}"), &value)));
+            let puts =
+                (0..120).map(|n| port.write(RequestContext::port(), put(&format!("a/{n:03}"), &value)));
             let committed = join_all(puts).await.iter().flatten().count() as u64;
             assert!(expected.contains(&committed), "{committed} is not in {expected:?}");
             assert_eq!(count(&client, "a/").await, committed);

@@ -10,7 +10,7 @@ use kv_client::api::{
 };
 use kv_client::{Client, CommitOutcome, Outcome, Reason, Refusal};
 use kv_port::history::Compaction;
-use kv_port::{Asker, Node as _};
+use kv_port::{Node as _, RequestContext};
 use raft_node::machine::HistoryLimits;
 use rpc_core::rpc::CallError;
 use rpc_core::runtime::Instant;
@@ -112,7 +112,7 @@ fn a_compaction_is_known_to_all_nodes_and_never_goes_back() {
         let client = ready(&cluster).await;
         let revision = put(&client, "k", "1").await;
         for (node, compacted) in [(1, revision), (2, revision - 1), (3, revision)] {
-            let done = cluster.port(node).compact(Asker::port(), compacted).await.unwrap();
+            let done = cluster.port(node).compact(RequestContext::port(), compacted).await.unwrap();
             assert_eq!(done == Compaction::Passed, node > 1);
         }
         cluster.crash(2);

@@ -10,7 +10,7 @@ use kv_client::api::{
 };
 use kv_client::{Client, CommitOutcome, Outcome};
 use kv_port::watch::{PAGE_SIZE_MAX, Selection, Subscription, Update, Watch};
-use kv_port::{Asker, Error, Node as _};
+use kv_port::{Error, Node as _, RequestContext};
 use raft_node::machine::HistoryLimits;
 
 use crate::cluster::{ALL, Cluster, DEADLINE, key, on_cluster, others};
@@ -24,7 +24,7 @@ struct Stream {
 
 impl Stream {
     async fn open(cluster: &Cluster, node: u64, caller: Caller) -> Self {
-        let subscription = cluster.port(node).subscribe(Asker::new(caller), None).await.unwrap();
+        let subscription = cluster.port(node).subscribe(RequestContext::new(caller), None).await.unwrap();
         Self { cluster: cluster.clone(), subscription }
     }
 
@@ -279,7 +279,7 @@ fn a_new_watch_may_begin_at_a_compaction_but_not_before() {
         let mut stream = Stream::open(&cluster, others(leader)[0], Caller::Anyone).await;
         let first = put(&client, "a", "1").await;
         let second = put(&client, "a", "2").await;
-        cluster.port(leader).compact(Asker::port(), second).await.unwrap();
+        cluster.port(leader).compact(RequestContext::port(), second).await.unwrap();
         let refused = stream.add(0, Watch { start: Some(first), ..prefix("a") }).await;
         assert_eq!(refused, Err(KvError::Compacted { after: first }.into()));
         stream.add(0, Watch { start: Some(second), ..prefix("a") }).await.unwrap();
@@ -306,7 +306,7 @@ fn a_write_wakes_only_the_streams_that_watch_its_key_and_they_share_its_page() {
         let waker = Waker::from(Arc::clone(&wakes));
         let mut streams = Vec::new();
         for number in 0..10_000 {
-            let mut subscription = port.subscribe(Asker::port(), None).await.unwrap();
+            let mut subscription = port.subscribe(RequestContext::port(), None).await.unwrap();
             let keys = KeyRange::of_key(format!("key {}", number / 2));
             subscription.add(0, Watch { keys, ..Watch::default() }).await.unwrap();
             assert!(subscription.poll_update(&mut Context::from_waker(&waker)).is_pending());

@@ -9,7 +9,7 @@ use kv_port::answers::AnswerMemory;
 use kv_port::txn::{
     Branch, Compare, Delete, Done, Listing, Op, Order, Put, Range, SortBy, Target, Txn, TxnError, wire_size,
 };
-use kv_port::{Asker, Node, WriteError};
+use kv_port::{Node, RequestContext, WriteError};
 use kv_server::port::PortNode;
 use raft_node::machine::HistoryLimits;
 use rpc_core::random::SeededRandom;
@@ -23,18 +23,21 @@ mod model;
 /// Client of the port of one node.
 struct Port {
     node: PortNode,
-    asker: Asker,
+    context: RequestContext,
 }
 
 impl Port {
     /// Creates a client with little memory for answers, so that large sorts take several passes.
     fn of(cluster: &Cluster, node: u64) -> Self {
         let reader = AnswerMemory::new(cluster.clock.clone(), 1 << 20).reader();
-        Self { node: cluster.port(node), asker: Asker { reader: Some(reader), ..Asker::port() } }
+        Self {
+            node: cluster.port(node),
+            context: RequestContext { reader: Some(reader), ..RequestContext::port() },
+        }
     }
 
     async fn perform(&self, txn: Txn) -> Result<Whole, TxnError> {
-        let performed = self.node.txn(self.asker.clone(), txn).await?;
+        let performed = self.node.txn(self.context.clone(), txn).await?;
         Ok(self.whole(Done::Txn(performed.branch)).await)
     }
 
@@ -67,11 +70,11 @@ impl Port {
 
     /// Reads all pages of a list, and checks the size that was announced for them.
     async fn keys(&self, listing: Listing) -> Vec<Item> {
-        let Listing { mut items, mut rest, room } = listing;
-        drop(room);
+        let Listing { mut items, mut rest, reservation } = listing;
+        drop(reservation);
         let (first_count, announced) = (items.len(), rest.as_ref().map_or(0, |rest| rest.size));
         while let Some(unread) = rest {
-            let page = self.node.read_rest(self.asker.clone(), unread).await.unwrap();
+            let page = self.node.read_rest(self.context.clone(), unread).await.unwrap();
             items.extend(page.items);
             rest = page.rest;
         }
@@ -174,7 +177,7 @@ fn a_long_answer_keeps_its_revision_after_the_history_has_dropped_it() {
         let newest_first = Order { by: SortBy::Key, descending: true, among: u64::MAX };
         let sorted = Op::Range(Range { order: Some(newest_first), limit: 1_800, ..range("k") });
         let txn = Txn { success: vec![sorted, delete("k", true)], ..Txn::default() };
-        let performed = port.node.txn(port.asker.clone(), txn).await.unwrap();
+        let performed = port.node.txn(port.context.clone(), txn).await.unwrap();
         port.fill(100, "new").await;
         for node in ALL {
             cluster.server(node).limit_history(HistoryLimits { size_max: 0, age_ms_max: 60_000 });
@@ -245,7 +248,7 @@ fn reads_write_nothing_and_serializable_ones_need_no_quorum() {
         assert_eq!(applied().await, before);
         cluster.isolate(node);
         cluster.clock.sleep(Duration::from_secs(3)).await;
-        port.asker.timeout = Duration::from_secs(1);
+        port.context.timeout = Duration::from_secs(1);
         assert_eq!(port.perform(read(true)).await.unwrap(), expected);
         assert!(matches!(port.perform(read(false)).await, Err(TxnError::Node(WriteError::Refused(_)))));
     });
@@ -271,7 +274,7 @@ fn refuse_forbidden_keys(level_max: Option<u8>) {
         enable(&cluster.library()).await;
         let mut port = Port::of(&cluster, leader);
         port.perform(Txn::of(Op::Range(range("a")))).await.expect("reads need no translation");
-        port.asker.login = Caller::User("writer".to_owned()).into();
+        port.context.login = Caller::User("writer".to_owned()).into();
         let with = |op| Txn { success: vec![put("a1", "x"), op], ..Txn::default() };
         let previous = Put { key: key("a2"), value: Some(key("x")), lease: Some(0), previous: true };
         for txn in [

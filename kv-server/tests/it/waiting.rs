@@ -8,7 +8,7 @@ use futures_util::future::join_all;
 use futures_util::stream::{FuturesUnordered, StreamExt};
 use kv_client::api::{Access, At, AuthChange, AuthError, Caller, KeyRange, Wanted};
 use kv_client::{Changes, Client, Lock};
-use kv_port::{Asker, Node as _};
+use kv_port::{Node as _, RequestContext};
 use rpc_core::security::Security;
 
 use crate::cluster::{ALL, Cluster, on_cluster};
@@ -155,7 +155,7 @@ fn a_user_beyond_its_share_of_the_wait_sets_polls_and_leaves_room_for_others() {
         cluster.clock.timeout(Duration::from_secs(5), changes.next()).await.unwrap_err();
         changes.extend(few.iter_mut().map(Changes::next));
         cluster.clock.timeout(Duration::from_secs(15), changes.next()).await.unwrap_err();
-        let top = cluster.port(1).cluster_load(Asker::new(Caller::Root)).await.unwrap().top();
+        let top = cluster.port(1).cluster_load(RequestContext::new(Caller::Root)).await.unwrap().top();
         let row = |name| {
             let row = top.clients.iter().find(|row| row.client == name).unwrap();
             (row.wait_sets, row.wait_slots, row.counts.refused)

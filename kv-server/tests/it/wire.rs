@@ -28,7 +28,7 @@ use kv_client::api::{
 };
 use kv_http::testing::{Tasks, serve_streams};
 use kv_http::{Config, Serving};
-use kv_port::{Asker, Node};
+use kv_port::{Node, RequestContext};
 use kv_server::port::{PortNode, Process};
 use kv_server::server::{Server, ServerConfig};
 use raft_node::config::Timers;
@@ -160,7 +160,7 @@ impl Port {
 
     /// Writes without HTTP, and returns the revision.
     async fn write(&self, op: WriteOp) -> u64 {
-        match self.node.write(Asker::port(), op).await {
+        match self.node.write(RequestContext::port(), op).await {
             Ok(WriteReply::Committed { revision, .. }) => revision,
             outcome => panic!("{outcome:?}"),
         }
@@ -184,12 +184,12 @@ impl Port {
             what: Wanted::Keys,
             consistency: Consistency::Linearizable,
         };
-        self.node.read(Asker::port(), request).await.unwrap().items
+        self.node.read(RequestContext::port(), request).await.unwrap().items
     }
 
     /// Compacts the revisions before `revision`.
     async fn compact(&self, revision: u64) {
-        self.node.compact(Asker::port(), revision).await.unwrap();
+        self.node.compact(RequestContext::port(), revision).await.unwrap();
     }
 
     /// Limits the history to `size_max` bytes, and waits until it has lost `revision`.

@@ -12,7 +12,7 @@
 //! 5. Make its writes synchronous: sled overwrites old segments as soon as it has written their replacement,
 //!    also in the middle of a save and from its own threads.
 //!
-//! Rooms, each of which uses only earlier ones:
+//! Modules, each of which uses only earlier ones:
 //! - `system`: files, locks and space
 //! - `journal`: the write-ahead log, which also keeps the values
 //! - `rows`, `database`: the memtable, and the rows in sled

@@ -54,7 +54,7 @@ struct State {
     options: SimDiskOptions,
     random: SeededRandom,
     /// Number of the current process of the node. Handles of earlier ones fail.
-    life: u64,
+    generation: u64,
     /// Reason why every call fails. A restart clears it, as if a faulty cable had been replaced.
     poison: Option<&'static str>,
     /// Number of upcoming syncs that fail.
@@ -87,7 +87,7 @@ impl SimDisk {
         let state = State {
             options,
             random,
-            life: 0,
+            generation: 0,
             poison: None,
             failing_syncs: 0,
             is_stalled: false,
@@ -120,8 +120,8 @@ impl SimDisk {
     /// fail from now on.
     pub fn open(&self, runtime: &Runtime) -> Disk {
         let mut state = self.lock();
-        (state.life, state.poison) = (state.life + 1, None);
-        let handle = Handle { disk: self.clone(), life: state.life, runtime: runtime.clone() };
+        (state.generation, state.poison) = (state.generation + 1, None);
+        let handle = Handle { disk: self.clone(), generation: state.generation, runtime: runtime.clone() };
         let store: Arc<dyn Store> = match &mut state.journaled {
             Some(journaled) => Arc::new(JournaledHandle::open(handle.clone(), journaled)),
             None => Arc::new(handle.clone()),
@@ -132,8 +132,8 @@ impl SimDisk {
     /// Loses what a power failure can lose.
     pub fn crash(&self) {
         let mut state = self.lock();
-        let State { random, store, journaled, files, life, .. } = &mut *state;
-        *life += 1;
+        let State { random, store, journaled, files, generation, .. } = &mut *state;
+        *generation += 1;
         store.crash(random);
         if let Some(journaled) = journaled {
             journaled.crash();
@@ -145,7 +145,7 @@ impl SimDisk {
     /// Loses everything, like a new disk under an old name.
     pub fn wipe(&self) {
         let mut state = self.lock();
-        state.life += 1;
+        state.generation += 1;
         state.store = StoreState::default();
         if let Some(journaled) = &mut state.journaled {
             journaled.wipe();

@@ -22,20 +22,20 @@ use crate::requests::proposals::Proposals;
 use crate::state::entry::Order;
 
 /// Raises the format level while this node is the leader, until it is the highest one.
-pub(crate) async fn keep_raised(life: Arc<Lifecycle>, running: Running, proposals: Arc<Proposals>) {
+pub(crate) async fn keep_raised(lifecycle: Arc<Lifecycle>, running: Running, proposals: Arc<Proposals>) {
     // Nothing else may be in the log before the entry that establishes the cluster.
     let mut applied = running.raft.watch_apply_progress();
-    if applied.wait_until(|_| life.host.cluster().is_some()).await.is_err() {
+    if applied.wait_until(|_| lifecycle.host.cluster().is_some()).await.is_err() {
         return;
     }
     let leads = |roles: &RoleView| roles.state == ServerState::Leader;
-    let (mut roles, level_max) = (running.roles.clone(), life.level_allowed());
-    while life.host.level() < level_max && roles.wait_until(leads).await.is_ok() {
+    let (mut roles, level_max) = (running.roles.clone(), lifecycle.level_allowed());
+    while lifecycle.host.level() < level_max && roles.wait_until(leads).await.is_ok() {
         let mut intervals = Backoff::new(INTERVAL_MIN, INTERVAL_MAX);
-        while life.host.level() < level_max && leads(&roles.current()) {
-            let next = life.runtime.now() + intervals.exact();
-            raise(&life, &running, &proposals).await;
-            if !life.pause(next - life.runtime.now()).await {
+        while lifecycle.host.level() < level_max && leads(&roles.current()) {
+            let next = lifecycle.runtime.now() + intervals.exact();
+            raise(&lifecycle, &running, &proposals).await;
+            if !lifecycle.pause(next - lifecycle.runtime.now()).await {
                 return;
             }
         }
@@ -44,31 +44,31 @@ pub(crate) async fn keep_raised(life: Arc<Lifecycle>, running: Running, proposal
 
 /// Logs once that the cluster is above the level at which this node should hold it. Stopping would undo nothing,
 /// and cost the cluster a member.
-pub(super) async fn report_passed_hold(life: Arc<Lifecycle>, running: Running) {
-    let Some(&held) = life.level_hold.get() else { return };
-    if running.raft.watch_apply_progress().wait_until(|_| life.host.level() > held).await.is_ok() {
+pub(super) async fn report_passed_hold(lifecycle: Arc<Lifecycle>, running: Running) {
+    let Some(&held) = lifecycle.level_hold.get() else { return };
+    if running.raft.watch_apply_progress().wait_until(|_| lifecycle.host.level() > held).await.is_ok() {
         tracing::warn!(
             "the format level cannot be held at {held}: the cluster is at level {} already, which older programs \
              cannot read. This node goes on at that level",
-            life.host.level()
+            lifecycle.host.level()
         );
     }
 }
 
 /// Returns the highest level to which all members of a new cluster agree.
-pub(super) async fn agreed(life: &Lifecycle, running: &Running) -> u8 {
-    lowest(life, &supported(running, life.runtime.now() + ANSWER_TIMEOUT).await)
+pub(super) async fn agreed(lifecycle: &Lifecycle, running: &Running) -> u8 {
+    lowest(lifecycle, &supported(running, lifecycle.runtime.now() + ANSWER_TIMEOUT).await)
 }
 
-async fn raise(life: &Lifecycle, running: &Running, proposals: &Proposals) {
-    let supported = supported(running, life.runtime.now() + ANSWER_TIMEOUT).await;
-    let level = lowest(life, &supported);
+async fn raise(lifecycle: &Lifecycle, running: &Running, proposals: &Proposals) {
+    let supported = supported(running, lifecycle.runtime.now() + ANSWER_TIMEOUT).await;
+    let level = lowest(lifecycle, &supported);
     // No member is added from here on. Those that were added in the meantime have not been asked.
-    let Ok(_changed) = life.changed.try_lock() else { return };
+    let Ok(_changed) = lifecycle.changed.try_lock() else { return };
     let asked = supported.into_iter().map(|(member, _)| member.name);
-    if level > life.host.level() && running.others().into_iter().map(|member| member.name).eq(asked) {
+    if level > lifecycle.host.level() && running.others().into_iter().map(|member| member.name).eq(asked) {
         // The result does not matter: the next check looks at the state again.
-        proposals.order(running, &Order::Raise { level }, life.runtime.now() + PROPOSAL_TIMEOUT).await;
+        proposals.order(running, &Order::Raise { level }, lifecycle.runtime.now() + PROPOSAL_TIMEOUT).await;
     }
 }
 
@@ -80,10 +80,15 @@ pub(crate) async fn lagging(running: &Running, level: u8, deadline: Instant) -> 
 }
 
 /// Returns the members, including this node, whose setting holds the cluster below a format level.
-pub(crate) async fn holding(life: &Lifecycle, running: &Running, level: u8, deadline: Instant) -> Vec<Hint> {
+pub(crate) async fn holding(
+    lifecycle: &Lifecycle,
+    running: &Running,
+    level: u8,
+    deadline: Instant,
+) -> Vec<Hint> {
     let mut holding = Vec::new();
-    if life.level_hold.get().is_some() && life.level_allowed() < level {
-        holding.push(Hint { id: running.name.id, address: life.config.address().to_owned() });
+    if lifecycle.level_hold.get().is_some() && lifecycle.level_allowed() < level {
+        holding.push(Hint { id: running.name.id, address: lifecycle.config.address().to_owned() });
     }
     for (member, answer) in supported(running, deadline).await {
         if answer.is_some_and(|it| it.level < level && it.reads(level)) {
@@ -100,9 +105,9 @@ async fn supported(running: &Running, deadline: Instant) -> Vec<(Target, Option<
     members.into_iter().zip(answers).collect()
 }
 
-fn lowest(life: &Lifecycle, supported: &[(Target, Option<Supported>)]) -> u8 {
+fn lowest(lifecycle: &Lifecycle, supported: &[(Target, Option<Supported>)]) -> u8 {
     let levels = supported.iter().map(|(_, answer)| answer.map_or(0, |it| it.level));
-    levels.fold(life.level_allowed(), u8::min)
+    levels.fold(lifecycle.level_allowed(), u8::min)
 }
 
 fn hint(member: Target) -> Hint {

@@ -21,48 +21,48 @@ use crate::state::registry::address_in;
 use crate::types::Member;
 
 /// Keeps the records up to date until the node stops.
-pub(crate) async fn keep(life: Arc<Lifecycle>, running: Running) {
+pub(crate) async fn keep(lifecycle: Arc<Lifecycle>, running: Running) {
     let mut sent = MemberRecords::default();
-    while life.pause_for_state(INTERVAL).await {
+    while lifecycle.pause_for_state(INTERVAL).await {
         let (members, leads) = {
             let metrics = running.metrics.borrow_watched();
             let members = metrics.membership_config.nodes().map(|(id, member)| (*id, member.clone()));
             (members.collect::<BTreeMap<_, _>>(), metrics.state == ServerState::Leader)
         };
-        let mut memory = life.memory();
+        let mut memory = lifecycle.memory();
         memory.retain(|incarnation| members.values().any(|it| it.incarnation == incarnation));
-        if let Err(error) = life.contacts.save(&*life.disk.store, memory) {
+        if let Err(error) = lifecycle.contacts.save(&*lifecycle.disk.store, memory) {
             tracing::warn!(%error, "what is known of the other members was not written");
         }
         if leads {
-            let memory = life.memory();
+            let memory = lifecycle.memory();
             // The other members detect whether this node is still at its address in the membership.
             let has_moved = members
                 .get(&running.name.id)
-                .zip(life.given_address())
+                .zip(lifecycle.given_address())
                 .is_some_and(|(own, given)| own.address != given);
             if memory != sent || has_moved {
-                tell(&life, &running, &members).await;
+                tell(&lifecycle, &running, &members).await;
                 sent = memory;
             }
         }
-        let moved = moved(&life, &running, &members).await;
+        let moved = moved(&lifecycle, &running, &members).await;
         if leads && !moved.is_empty() && !is_half_changed(&running) {
-            write_addresses(&life, &running, moved).await;
+            write_addresses(&lifecycle, &running, moved).await;
         }
     }
 }
 
-async fn tell(life: &Arc<Lifecycle>, running: &Running, members: &BTreeMap<u64, Member>) {
+async fn tell(lifecycle: &Arc<Lifecycle>, running: &Running, members: &BTreeMap<u64, Member>) {
     let others = members.iter().filter(|(id, _)| **id != running.name.id);
     let addresses = others.map(|(_, it)| running.network.addresses.of(it.incarnation, &it.address));
-    let deadline = life.runtime.now() + ANSWER_TIMEOUT;
-    join_all(addresses.map(|address| async move { life.meet_at(&address, deadline).await })).await;
+    let deadline = lifecycle.runtime.now() + ANSWER_TIMEOUT;
+    join_all(addresses.map(|address| async move { lifecycle.meet_at(&address, deadline).await })).await;
 }
 
 /// Returns the members that no longer answer at their address in the membership, with their new addresses.
 async fn moved(
-    life: &Arc<Lifecycle>,
+    lifecycle: &Arc<Lifecycle>,
     running: &Running,
     members: &BTreeMap<u64, Member>,
 ) -> BTreeMap<u64, Member> {
@@ -80,13 +80,13 @@ async fn moved(
             addresses.confirm(incarnation);
             continue;
         }
-        let deadline = life.runtime.now() + ANSWER_TIMEOUT;
-        let own = life.introduction(None);
+        let deadline = lifecycle.runtime.now() + ANSWER_TIMEOUT;
+        let own = lifecycle.introduction(None);
         let ask = |address| running.network.hello_anew(address, &own, deadline);
         let (there, here) = join(ask(&written.address), ask(&found.address)).await;
         let is_member = |other: &Introduction| other.name.incarnation == incarnation;
         // An operator may name a new address while the old one still works.
-        let is_ordered = is_ordered(life, *id, &found.address);
+        let is_ordered = is_ordered(lifecycle, *id, &found.address);
         if there.as_ref().is_some_and(is_member) && !is_ordered
             || here.as_ref().is_some_and(|it| !is_member(it))
         {
@@ -94,7 +94,7 @@ async fn moved(
             continue;
         }
         let is_named = match here {
-            Some(other) => is_ordered || is_address_of(life, &other, &found.address),
+            Some(other) => is_ordered || is_address_of(lifecycle, &other, &found.address),
             // Behind NAT, a node may not reach itself. Another member has reached it.
             None => *id == running.name.id && found.is_only,
         };
@@ -108,26 +108,28 @@ async fn moved(
 }
 
 /// Returns whether an operator has set `address` as a peer URL of the member to which a node belongs.
-fn is_ordered(life: &Lifecycle, node: u64, address: &str) -> bool {
-    let (_, _, registry) = life.host.members();
+fn is_ordered(lifecycle: &Lifecycle, node: u64, address: &str) -> bool {
+    let (_, _, registry) = lifecycle.host.members();
     registry.of_node(node).is_some_and(|member| member.peer_urls.iter().any(|url| address_in(url) == address))
 }
 
 /// Returns whether the node that has answered at `address` has it in its settings. While host names are outdated, it
 /// may also answer under the name of another member.
-fn is_address_of(life: &Lifecycle, other: &Introduction, address: &str) -> bool {
+fn is_address_of(lifecycle: &Lifecycle, other: &Introduction, address: &str) -> bool {
     match &other.address {
         Some(own) => own == address || plant::ADDRESS_BY_GUESS.is_planted(),
         // The first version gives no address, so this node's list speaks for it.
-        None => other.card.is_none() && life.config.members.contains(&(other.configured, address.to_owned())),
+        None => {
+            other.info.is_none() && lifecycle.config.members.contains(&(other.configured, address.to_owned()))
+        }
     }
 }
 
-async fn write_addresses(life: &Lifecycle, running: &Running, moved: BTreeMap<u64, Member>) {
-    let Ok(_changed) = life.changed.try_lock() else { return };
+async fn write_addresses(lifecycle: &Lifecycle, running: &Running, moved: BTreeMap<u64, Member>) {
+    let Ok(_changed) = lifecycle.changed.try_lock() else { return };
     let listed = format!("{:?}", moved.iter().map(|(id, member)| (id, &member.address)).collect::<Vec<_>>());
     let change = running.call(running.raft.change_membership(ChangeMembers::SetNodes(moved), true));
-    match life.runtime.timeout(WRITE_TIMEOUT, change).await {
+    match lifecycle.runtime.timeout(WRITE_TIMEOUT, change).await {
         Ok(Ok(_)) => tracing::info!(members = listed, "members have new addresses"),
         // The next check tries again if necessary.
         Ok(Err(error)) => tracing::debug!(%error, "new addresses are not written yet"),

@@ -7,10 +7,10 @@ use crate::lifecycle::Lifecycle;
 use crate::snapshot::breathe;
 
 /// Checks the pins until the node stops.
-pub(super) async fn watch(life: Arc<Lifecycle>) {
-    while life.pause_for_state(INTERVAL).await {
-        life.host.check_pins();
-        while life.host.remove_unpinned() {
+pub(super) async fn watch(lifecycle: Arc<Lifecycle>) {
+    while lifecycle.pause_for_state(INTERVAL).await {
+        lifecycle.host.check_pins();
+        while lifecycle.host.remove_unpinned() {
             breathe().await;
         }
     }

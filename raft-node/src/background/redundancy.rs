@@ -16,29 +16,29 @@ use crate::plant;
 
 /// Keeps the index up to date that every member should have stored by now. A lag in entries would say little: a
 /// thousand are normal under load, and one is too many if it is a minute old.
-pub(super) async fn track_due_index(life: Arc<Lifecycle>, running: Running) {
+pub(super) async fn track_due_index(lifecycle: Arc<Lifecycle>, running: Running) {
     let mut samples = VecDeque::from([0; LAG_INTERVALS_MAX]);
-    while life.pause(INTERVAL).await {
+    while lifecycle.pause(INTERVAL).await {
         let newest = if running.leads() {
             running.metrics.borrow_watched().last_log_index
         } else {
-            life.freshness.leader_commit()
+            lifecycle.freshness.leader_commit()
         };
         samples.push_back(newest.unwrap_or_default());
         // That is the oldest sample, unless a new leader has removed entries.
         let due = samples.iter().copied().min().unwrap_or_default();
-        life.findings.due_index.store(due, Ordering::Relaxed);
+        lifecycle.findings.due_index.store(due, Ordering::Relaxed);
         samples.pop_front();
     }
 }
 
 /// Calls the other followers at intervals. Raft itself uses these links only in an election.
-pub(super) async fn call_followers(life: Arc<Lifecycle>, running: Running) {
+pub(super) async fn call_followers(lifecycle: Arc<Lifecycle>, running: Running) {
     let mut miss_counts: BTreeMap<u64, u32> = BTreeMap::new();
-    let mut next = life.runtime.now() + INTERVAL;
-    while life.pause(next - life.runtime.now()).await && !plant::VOTERS_UNCHECKED.is_planted() {
+    let mut next = lifecycle.runtime.now() + INTERVAL;
+    while lifecycle.pause(next - lifecycle.runtime.now()).await && !plant::VOTERS_UNCHECKED.is_planted() {
         // A new connection needs further round trips.
-        next = life.runtime.now() + INTERVAL + running.network.round_trips(3);
+        next = lifecycle.runtime.now() + INTERVAL + running.network.round_trips(3);
         let followers = other_followers(&running);
         let answers =
             join_all(followers.iter().map(|follower| running.network.reaches(follower, next))).await;
@@ -47,7 +47,7 @@ pub(super) async fn call_followers(life: Arc<Lifecycle>, running: Running) {
         let missed = missed.map(|(follower, _)| follower.name.id);
         miss_counts = missed.map(|id| (id, miss_counts.get(&id).map_or(1, |count| count + 1))).collect();
         let unreached = miss_counts.iter().filter(|(_, count)| **count >= MISSES_UNTIL_UNREACHED);
-        *locked(&life.findings.unreached_voters) = unreached.map(|(id, _)| *id).collect();
+        *locked(&lifecycle.findings.unreached_voters) = unreached.map(|(id, _)| *id).collect();
     }
 }
 

@@ -17,51 +17,51 @@ use crate::state::levels::RETENTION_LEVEL;
 use crate::state::retention::{HistoryBudget, RETAINED_AGE_MS, Retention};
 
 /// Adjusts the retention while this node is the leader, until the node stops.
-pub(super) async fn keep(life: Arc<Lifecycle>, running: Running, proposals: Arc<Proposals>) {
+pub(super) async fn keep(lifecycle: Arc<Lifecycle>, running: Running, proposals: Arc<Proposals>) {
     let mut applied = running.raft.watch_apply_progress();
-    if applied.wait_until(|_| life.host.level() >= RETENTION_LEVEL).await.is_err() {
+    if applied.wait_until(|_| lifecycle.host.level() >= RETENTION_LEVEL).await.is_err() {
         return;
     }
     // Last answers of the other members. A member that is down still has its small disk when it comes back.
     let mut budgets = BTreeMap::new();
     loop {
         if running.leads() {
-            adjust(&life, &running, &proposals, &mut budgets).await;
+            adjust(&lifecycle, &running, &proposals, &mut budgets).await;
         }
-        if !life.pause_for_state(INTERVAL).await {
+        if !lifecycle.pause_for_state(INTERVAL).await {
             return;
         }
     }
 }
 
 async fn adjust(
-    life: &Lifecycle,
+    lifecycle: &Lifecycle,
     running: &Running,
     proposals: &Proposals,
     budgets: &mut BTreeMap<u64, HistoryBudget>,
 ) {
-    let limits = life.history.limits().unwrap_or_else(|| life.host.history_limits());
+    let limits = lifecycle.history.limits().unwrap_or_else(|| lifecycle.host.history_limits());
     // A leader without a setting keeps the size that an earlier one has set.
-    let has_set_size = life.history.has_size() || limits.size_max != HistoryLimits::DEFAULT.size_max;
+    let has_set_size = lifecycle.history.has_size() || limits.size_max != HistoryLimits::DEFAULT.size_max;
     let mut wanted = None;
     if !has_set_size {
-        ask_members(life, running, budgets).await;
-        let budget = budgets.values().fold(life.history_budget(), |least, other| HistoryBudget {
+        ask_members(lifecycle, running, budgets).await;
+        let budget = budgets.values().fold(lifecycle.history_budget(), |least, other| HistoryBudget {
             size_max: least.size_max.min(other.size_max),
             memory_max: least.memory_max.min(other.memory_max),
         });
         wanted = Some(Retention { age_ms_min: RETAINED_AGE_MS.min(limits.age_ms_max), budget });
     }
-    if is_worth_logging(life.host.retention(), wanted) {
+    if is_worth_logging(lifecycle.host.retention(), wanted) {
         tracing::debug!(?wanted, "retention of the history");
         // The result does not matter: the next check looks at the state again.
-        proposals.order(running, &Order::Retain(wanted), life.runtime.now() + DUTY_TIMEOUT).await;
+        proposals.order(running, &Order::Retain(wanted), lifecycle.runtime.now() + DUTY_TIMEOUT).await;
     }
 }
 
-async fn ask_members(life: &Lifecycle, running: &Running, budgets: &mut BTreeMap<u64, HistoryBudget>) {
+async fn ask_members(lifecycle: &Lifecycle, running: &Running, budgets: &mut BTreeMap<u64, HistoryBudget>) {
     let members = running.others();
-    let deadline = life.runtime.now() + running.network.answer_timeout();
+    let deadline = lifecycle.runtime.now() + running.network.answer_timeout();
     let ask = |member| running.network.call(member, method::HISTORY_BUDGET, Lane::Control, deadline, ());
     let answers = join_all(members.iter().map(ask)).await;
     budgets.retain(|id, _| members.iter().any(|member| member.name.id == *id));

@@ -21,12 +21,12 @@ use crate::state::registry::{Registration, address_in};
 use crate::types::StoredMembership;
 
 /// Sends this node's profile to the leader whenever the state lacks it, until the node stops.
-pub(super) async fn publish(life: Arc<Lifecycle>, running: Running) {
+pub(super) async fn publish(lifecycle: Arc<Lifecycle>, running: Running) {
     let mut pauses = Backoff::new(PUBLISH_PAUSE_MIN, INTERVAL);
     let mut pause = pauses.exact();
-    while life.pause_for_state(pause).await {
+    while lifecycle.pause_for_state(pause).await {
         pause = pauses.exact();
-        let Some(profile) = own_profile(&life, &running) else {
+        let Some(profile) = own_profile(&lifecycle, &running) else {
             // A program sets the profile right after the start, or never.
             if pause >= INTERVAL {
                 pause = IDLE_PAUSE;
@@ -34,18 +34,20 @@ pub(super) async fn publish(life: Arc<Lifecycle>, running: Running) {
             continue;
         };
         // An outdated state may have other URLs than the ones to keep.
-        if life.host.level() < REGISTRY_LEVEL || life.settings.is_address_guessed && !life.hears_leader() {
+        if lifecycle.host.level() < REGISTRY_LEVEL
+            || lifecycle.settings.is_address_guessed && !lifecycle.hears_leader()
+        {
             continue;
         }
-        if is_published(&life, &running, &profile) {
+        if is_published(&lifecycle, &running, &profile) {
             pause = IDLE_PAUSE;
             continue;
         }
-        let number = life.config.id;
-        let deadline = life.runtime.now() + STEP_TIMEOUT;
+        let number = lifecycle.config.id;
+        let deadline = lifecycle.runtime.now() + STEP_TIMEOUT;
         let published: Result<(), RosterError> = if running.leads() {
-            publish_here(&life, running.name.id, number, profile, deadline).await
-        } else if let Some(leader) = running.leader().filter(|_| life.is_led()) {
+            publish_here(&lifecycle, running.name.id, number, profile, deadline).await
+        } else if let Some(leader) = running.leader().filter(|_| lifecycle.is_led()) {
             let request = Publish { number, profile };
             let answer =
                 running.network.call(&leader, method::PUBLISH, Lane::Control, deadline, request).await;
@@ -57,7 +59,7 @@ pub(super) async fn publish(life: Arc<Lifecycle>, running: Running) {
             Ok(()) => {}
             Err(RosterError::Invalid { reason }) => {
                 tracing::warn!(reason, "the name and the URLs of this node are not published");
-                life.pause(REFUSED_PAUSE).await;
+                lifecycle.pause(REFUSED_PAUSE).await;
             }
             Err(error) => tracing::debug!(%error, "the name and the URLs of this node are not published yet"),
         }
@@ -65,14 +67,14 @@ pub(super) async fn publish(life: Arc<Lifecycle>, running: Running) {
 }
 
 /// Takes the next step for each registered member while this node is the leader, until the node stops.
-pub(super) async fn pursue(life: Arc<Lifecycle>) {
+pub(super) async fn pursue(lifecycle: Arc<Lifecycle>) {
     // Each problem is logged once, although it is found again in every round.
     let mut logged = Vec::new();
-    while life.pause_for_state(INTERVAL).await {
-        let Ok(work) = Work::of_leader(&life) else { continue };
-        let (_, membership, registry) = life.host.members();
+    while lifecycle.pause_for_state(INTERVAL).await {
+        let Ok(work) = Work::of_leader(&lifecycle) else { continue };
+        let (_, membership, registry) = lifecycle.host.members();
         let steps = registry.members.iter().map(|member| async {
-            let step = life.runtime.timeout(STEP_TIMEOUT, step(&work, member, &membership)).await;
+            let step = lifecycle.runtime.timeout(STEP_TIMEOUT, step(&work, member, &membership)).await;
             Some((member.id, step.ok()?.err()?))
         });
         let problems: Vec<(u64, ChangeError)> = join_all(steps).await.into_iter().flatten().collect();
@@ -82,13 +84,13 @@ pub(super) async fn pursue(life: Arc<Lifecycle>) {
         logged = problems;
         if !logged.is_empty() {
             // Each attempt adds entries to the log.
-            life.pause(RETRY_PAUSE).await;
+            lifecycle.pause(RETRY_PAUSE).await;
         }
     }
 }
 
 async fn step(work: &Work, member: &Registration, membership: &StoredMembership) -> Result<(), ChangeError> {
-    let Work { life, running } = work;
+    let Work { lifecycle, running } = work;
     let Some((node, listed)) = member.node.and_then(|node| Some((node, membership.get_node(&node)?))) else {
         return take_in(work, member).await;
     };
@@ -99,7 +101,7 @@ async fn step(work: &Work, member: &Registration, membership: &StoredMembership)
     let is_voter = membership.voter_ids().any(|voter| voter == node);
     if !is_voter
         && !member.learner
-        && acknowledging(running, life.config.timers.election_max).contains(&node)
+        && acknowledging(running, lifecycle.config.timers.election_max).contains(&node)
         && work.give_vote(node).await?
     {
         tracing::info!(member = member.id, "a member has caught up, and votes now");
@@ -108,9 +110,9 @@ async fn step(work: &Work, member: &Registration, membership: &StoredMembership)
         return Ok(());
     }
     // An operator has updated the URLs. The address changes only to one that works, so a mistake costs no quorum.
-    let introduction = life.introduction(None);
+    let introduction = lifecycle.introduction(None);
     for address in member.peer_urls.iter().map(|url| address_in(url)) {
-        let deadline = life.runtime.now() + running.network.answer_timeout();
+        let deadline = lifecycle.runtime.now() + running.network.answer_timeout();
         let there = running.network.hello_anew(address, &introduction, deadline).await;
         if there.is_some_and(|other| other.name.incarnation == listed.incarnation) {
             running.network.addresses.seen_only_at(listed.incarnation, address.to_owned());
@@ -122,13 +124,13 @@ async fn step(work: &Work, member: &Registration, membership: &StoredMembership)
 
 /// Makes the node of an unstarted member a learner, if it answers.
 async fn take_in(work: &Work, member: &Registration) -> Result<(), ChangeError> {
-    let Work { life, running } = work;
-    let introduction = life.introduction(None);
+    let Work { lifecycle, running } = work;
+    let introduction = lifecycle.introduction(None);
     for address in member.addresses() {
         // Other changes must not wait for a node that may never start.
-        let deadline = life.runtime.now() + running.network.answer_timeout();
+        let deadline = lifecycle.runtime.now() + running.network.answer_timeout();
         if running.network.hello(address, &introduction, deadline).await.is_ok() {
-            work.take_in_registered(member.id, address, life.runtime.now() + STEP_TIMEOUT).await?;
+            work.take_in_registered(member.id, address, lifecycle.runtime.now() + STEP_TIMEOUT).await?;
             tracing::info!(member = member.id, address, "a member that was added has started");
             break;
         }

@@ -18,7 +18,7 @@ use crate::requests::space::{MemberDisk, disks_of};
 use crate::types::LogId;
 
 /// Checks the free space until the node stops. A new leader checks it immediately.
-pub(super) async fn watch(life: Arc<Lifecycle>, running: Running, proposals: Arc<Proposals>) {
+pub(super) async fn watch(lifecycle: Arc<Lifecycle>, running: Running, proposals: Arc<Proposals>) {
     let mut roles = running.roles.clone();
     // Last time at which a member of an earlier version was asked to lead. It may have no space either.
     let mut tried_at: Option<Instant> = None;
@@ -27,37 +27,37 @@ pub(super) async fn watch(life: Arc<Lifecycle>, running: Running, proposals: Arc
     loop {
         // A store can fail in a save or a prepared vote, of which openraft learns nothing. Without a leader, it
         // would never call the store again.
-        if let Err(error) = life.disk.store.value_space() {
-            return life.fail(error);
+        if let Err(error) = lifecycle.disk.store.value_space() {
+            return lifecycle.fail(error);
         }
-        let is_full = life.space.check();
+        let is_full = lifecycle.space.check();
         // `running.metrics` may say this later than `roles`, for which the task waits below.
         let leads = roles.current().state == ServerState::Leader;
-        let (now, applied) = (life.runtime.now(), life.host.applied().log_id);
+        let (now, applied) = (lifecycle.runtime.now(), lifecycle.host.applied().log_id);
         let mut wait = INTERVAL;
         if is_full && leads {
             let tries_earlier = tried_at.is_none_or(|at| now >= at + EARLIER_VERSION_PAUSE);
-            match find_successor(&life, &running, tries_earlier).await {
+            match find_successor(&lifecycle, &running, tries_earlier).await {
                 Successor::Ready(id, disk) => {
                     if disk == MemberDisk::Unreported {
                         tried_at = Some(now);
                     }
-                    give_way(&life, &running, id).await;
+                    give_way(&lifecycle, &running, id).await;
                 }
-                Successor::Behind => wait = life.config.timers.heartbeat,
-                Successor::None => ticks::free_space(&life, &running, &proposals).await,
+                Successor::Behind => wait = lifecycle.config.timers.heartbeat,
+                Successor::None => ticks::free_space(&lifecycle, &running, &proposals).await,
             }
         }
         let has_paused = reclaimed.is_none_or(|(at, last)| applied > last && now >= at + RECLAIM_PAUSE);
-        if is_full && (has_paused || defragment::is_due(&life)) {
+        if is_full && (has_paused || defragment::is_due(&lifecycle)) {
             reclaimed = Some((now, applied));
-            if let Err(error) = defragment::begin(&life).await {
+            if let Err(error) = defragment::begin(&lifecycle).await {
                 tracing::warn!(%error, "the space of deleted keys is not usable yet");
             }
         }
         let goes_on = tokio::select! {
             biased;
-            goes_on = life.pause(wait) => goes_on,
+            goes_on = lifecycle.pause(wait) => goes_on,
             elected = roles.wait_until(|roles| roles.state == ServerState::Leader), if !leads => elected.is_ok(),
         };
         if !goes_on {
@@ -77,10 +77,10 @@ enum Successor {
     None,
 }
 
-async fn find_successor(life: &Lifecycle, running: &Running, tries_earlier: bool) -> Successor {
+async fn find_successor(lifecycle: &Lifecycle, running: &Running, tries_earlier: bool) -> Successor {
     let patience = running.network.answer_timeout();
     let asked = acknowledging(running, patience);
-    let mut disks = disks_of(running, asked, life.runtime.now() + patience).await;
+    let mut disks = disks_of(running, asked, lifecycle.runtime.now() + patience).await;
     let metrics = running.metrics.borrow_watched();
     let voters: BTreeSet<u64> = metrics.membership_config.voter_ids().collect();
     disks.retain(|id, _| voters.contains(id));
@@ -107,9 +107,9 @@ fn choose(
     ready.map_or(Successor::Behind, |(id, disk)| Successor::Ready(*id, *disk))
 }
 
-async fn give_way(life: &Lifecycle, running: &Running, successor: u64) {
-    let deadline = life.runtime.now() + DUTY_TIMEOUT;
-    match transfer_leadership(life, running, Some(successor), deadline).await {
+async fn give_way(lifecycle: &Lifecycle, running: &Running, successor: u64) {
+    let deadline = lifecycle.runtime.now() + DUTY_TIMEOUT;
+    match transfer_leadership(lifecycle, running, Some(successor), deadline).await {
         Ok(leader) => tracing::warn!(leader, "the disk is full: another member leads now"),
         Err(refusal) => tracing::warn!(%refusal, "the disk is full, and no other member took the lead"),
     }

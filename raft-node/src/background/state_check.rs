@@ -19,11 +19,11 @@ use crate::network::{Target, method};
 use crate::storage;
 
 /// Compares the state with that of the other members every [`COMPARE_INTERVAL`], until the node stops.
-pub(crate) async fn watch(life: Arc<Lifecycle>, running: Running) {
-    while life.pause(COMPARE_INTERVAL).await {
+pub(crate) async fn watch(lifecycle: Arc<Lifecycle>, running: Running) {
+    while lifecycle.pause(COMPARE_INTERVAL).await {
         let others = running.others();
         let voters: BTreeSet<u64> = running.metrics.borrow_watched().membership_config.voter_ids().collect();
-        let deadline = life.runtime.now() + COMPARE_TIMEOUT;
+        let deadline = lifecycle.runtime.now() + COMPARE_TIMEOUT;
         let ask = |member: &Target| {
             let (running, member) = (running.clone(), member.clone());
             async move { running.network.call(&member, method::MARKS, Lane::Bulk, deadline, ()).await }
@@ -34,7 +34,7 @@ pub(crate) async fn watch(life: Arc<Lifecycle>, running: Running) {
             .zip(answers)
             .filter_map(|(member, marks)| Some((voters.contains(&member.name.id), marks.ok()?)))
             .collect();
-        let Some(Difference { index, is_outvoted }) = compare(&life.host.marks(), &theirs, voters.len())
+        let Some(Difference { index, is_outvoted }) = compare(&lifecycle.host.marks(), &theirs, voters.len())
         else {
             continue;
         };
@@ -42,11 +42,11 @@ pub(crate) async fn watch(life: Arc<Lifecycle>, running: Running) {
             tracing::error!(index, "another member has another state: one of them is wrong");
             continue;
         }
-        let refused = storage::refuse(&life.disk, index).await;
+        let refused = storage::refuse(&lifecycle.disk, index).await;
         if let Err(error) = refused {
             tracing::error!(%error, "the data could not be marked as damaged");
         }
-        life.fail_damaged(storage::other_state(index));
+        lifecycle.fail_damaged(storage::other_state(index));
         return;
     }
 }

@@ -11,25 +11,25 @@ use crate::state::levels::LARGE_LEVEL;
 
 /// Proposes a tick at least once per second while this node is the leader and anything can expire, and as
 /// soon as the machine has work.
-pub(crate) async fn keep(life: Arc<Lifecycle>, running: Running, proposals: Arc<Proposals>) {
+pub(crate) async fn keep(lifecycle: Arc<Lifecycle>, running: Running, proposals: Arc<Proposals>) {
     let mut wait = INTERVAL;
-    while life.pause_for_state(wait).await {
+    while lifecycle.pause_for_state(wait).await {
         wait = INTERVAL;
-        if !running.leads() || life.host.level() == 0 || life.lacks_majority() {
+        if !running.leads() || lifecycle.host.level() == 0 || lifecycle.lacks_majority() {
             continue;
         }
-        limit_history(&life, &running, &proposals).await;
-        let due_ms = match life.host.due_ms() {
+        limit_history(&lifecycle, &running, &proposals).await;
+        let due_ms = match lifecycle.host.due_ms() {
             Ok(due_ms) => due_ms,
-            Err(error) => return life.fail(error),
+            Err(error) => return lifecycle.fail(error),
         };
-        if due_ms.is_none() && life.host.sessions().sessions == 0 && !waits_for_clock(&life) {
+        if due_ms.is_none() && lifecycle.host.sessions().sessions == 0 && !waits_for_clock(&lifecycle) {
             continue;
         }
-        let has_more = tick(&life, &running, &proposals, false).await;
-        life.host.between_rounds().await;
-        let due_ms = life.host.due_ms().ok().flatten();
-        let until_due = due_ms.map(|due_ms| due_ms.saturating_sub(life.host.applied().time_ms));
+        let has_more = tick(&lifecycle, &running, &proposals, false).await;
+        lifecycle.host.between_rounds().await;
+        let due_ms = lifecycle.host.due_ms().ok().flatten();
+        let until_due = due_ms.map(|due_ms| due_ms.saturating_sub(lifecycle.host.applied().time_ms));
         wait = match until_due {
             _ if has_more => PAUSE,
             Some(ms) => Duration::from_millis(ms).clamp(PAUSE, INTERVAL),
@@ -39,33 +39,36 @@ pub(crate) async fn keep(life: Arc<Lifecycle>, running: Running, proposals: Arc<
 }
 
 /// Returns whether the history changes as the cluster clock goes on, which it does only with entries.
-fn waits_for_clock(life: &Lifecycle) -> bool {
-    let history = life.host.history_use();
-    life.host.has_excess_history()
-        || history.size > life.host.history_limits().size_max
+fn waits_for_clock(lifecycle: &Lifecycle) -> bool {
+    let history = lifecycle.host.history_use();
+    lifecycle.host.has_excess_history()
+        || history.size > lifecycle.host.history_limits().size_max
         || history.cut_to_ms.is_some()
 }
 
 /// Sets the limits of the cluster's history to those of this leader, if it has any.
-async fn limit_history(life: &Lifecycle, running: &Running, proposals: &Proposals) {
-    if let Some(limits) = life.history.limits()
-        && life.host.level() >= LARGE_LEVEL
-        && life.host.history_limits() != limits
+async fn limit_history(lifecycle: &Lifecycle, running: &Running, proposals: &Proposals) {
+    if let Some(limits) = lifecycle.history.limits()
+        && lifecycle.host.level() >= LARGE_LEVEL
+        && lifecycle.host.history_limits() != limits
     {
         // The next round looks at the state again.
-        proposals.order(running, &Order::LimitHistory(limits), life.runtime.now() + TIMEOUT).await;
+        proposals.order(running, &Order::LimitHistory(limits), lifecycle.runtime.now() + TIMEOUT).await;
     }
 }
 
 /// Removes the history, because the disk is full.
-pub(crate) async fn free_space(life: &Lifecycle, running: &Running, proposals: &Proposals) {
-    while life.host.level() > 0 && life.host.has_history() && tick(life, running, proposals, true).await {}
+pub(crate) async fn free_space(lifecycle: &Lifecycle, running: &Running, proposals: &Proposals) {
+    while lifecycle.host.level() > 0
+        && lifecycle.host.has_history()
+        && tick(lifecycle, running, proposals, true).await
+    {}
 }
 
 /// Proposes a tick. Returns whether there is more work.
-async fn tick(life: &Lifecycle, running: &Running, proposals: &Proposals, frees_space: bool) -> bool {
-    let order = Order::Tick { wall_ms: life.runtime.wall_ms(), frees_space };
-    let reply = proposals.order(running, &order, life.runtime.now() + TIMEOUT).await;
+async fn tick(lifecycle: &Lifecycle, running: &Running, proposals: &Proposals, frees_space: bool) -> bool {
+    let order = Order::Tick { wall_ms: lifecycle.runtime.wall_ms(), frees_space };
+    let reply = proposals.order(running, &order, lifecycle.runtime.now() + TIMEOUT).await;
     matches!(reply, Some(Reply::Expired { count }) if count > 0)
 }
 

@@ -10,29 +10,29 @@ use crate::lifecycle::Lifecycle;
 use crate::requests::defragment;
 
 /// Gives unused space back whenever there is much of it and the node is quiet, until the node stops.
-pub(super) async fn watch(life: Arc<Lifecycle>) {
-    let mut appended = life.log.size_appended();
-    while life.pause_for_state(INTERVAL).await {
-        if life.log.size_appended() - appended < QUIET_SIZE_MAX
-            && let Err(error) = give_back(&life).await
+pub(super) async fn watch(lifecycle: Arc<Lifecycle>) {
+    let mut appended = lifecycle.log.size_appended();
+    while lifecycle.pause_for_state(INTERVAL).await {
+        if lifecycle.log.size_appended() - appended < QUIET_SIZE_MAX
+            && let Err(error) = give_back(&lifecycle).await
         {
             tracing::warn!(%error, "the space of deleted keys was not given back");
         }
-        appended = life.log.size_appended();
+        appended = lifecycle.log.size_appended();
     }
 }
 
-async fn give_back(life: &Lifecycle) -> io::Result<()> {
-    let space = life.disk.store.value_space()?;
+async fn give_back(lifecycle: &Lifecycle) -> io::Result<()> {
+    let space = lifecycle.disk.store.value_space()?;
     if space.is_reclaiming {
         return Ok(());
     }
     // The store learns what a removal frees only when it saves it.
-    if life.host.removed_size().min(space.used) >= GAIN_MIN {
-        defragment::save_removals(life).await?;
+    if lifecycle.host.removed_size().min(space.used) >= GAIN_MIN {
+        defragment::save_removals(lifecycle).await?;
     }
-    if is_worth_copying(life.disk.store.value_space()?) {
-        defragment::begin(life).await?;
+    if is_worth_copying(lifecycle.disk.store.value_space()?) {
+        defragment::begin(lifecycle).await?;
     }
     Ok(())
 }

@@ -39,7 +39,7 @@
 //!   Both compute the same order: a successor that has grown wins, then the claimant, then the one with
 //!   writes, the restored one, and the larger one.
 //! - **An upstart** has begun at the address of a member of a takeover or a restore, without that data: its
-//!   volume was not mounted, or had an old copy (`upstart`).
+//!   volume was not mounted, or had an old copy (`rival_cluster`).
 //! - **Forks of one cluster.** An introduction has the position and a digest of the last entry and the last
 //!   committed one, and the tip of the lineage (raft-node/STORAGE.md), which outlasts the log. Members whose
 //!   logs contradict each other accept no Raft message from each other, so neither log is overwritten.
@@ -47,7 +47,7 @@
 //!   equal byte for byte.
 //! - **A takeover of etcd is a restore** whose folder also names etcd's cluster, its voters, and the end of
 //!   this member's log. The newest log of a majority has every committed entry. Nodes cast no votes here, so
-//!   one serves only when it has heard all voters that any member's files or flags name (`heir`). It holds
+//!   one serves only when it has heard all voters that any member's files or flags name (`takeover`). It holds
 //!   clients back until most members have joined. `kv-server/etcd-file` reads the database and replays the
 //!   rest of the write-ahead log.
 //! - **`--force-new-cluster` is `recover` in place.** The node first resumes as a member, and gives its
@@ -61,13 +61,13 @@
 pub(crate) mod comparison;
 mod empty;
 pub(crate) mod facts;
-mod heir;
 mod member;
 pub(crate) mod report;
 mod restored;
+mod rival_cluster;
+mod takeover;
 #[cfg(test)]
 mod tests;
-mod upstart;
 pub(crate) mod verdict;
 
 use self::facts::Facts;

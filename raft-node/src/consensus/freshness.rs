@@ -31,7 +31,7 @@ pub(crate) struct Stamp(pub(crate) u64, pub(crate) u64);
 #[derive(Debug, Default)]
 pub(crate) struct Freshness {
     /// Number of this process, which identifies its own timestamps.
-    life: u64,
+    generation: u64,
     /// Arrival time of the last message that was accepted from a leader, in nanoseconds of the node's clock;
     /// 0 if there was none.
     led_at: AtomicU64,
@@ -55,9 +55,9 @@ impl Heard {
 }
 
 impl Freshness {
-    /// Creates an empty record. `life` is a random number of this process.
-    pub(crate) fn new(life: u64) -> Self {
-        Self { life, ..Self::default() }
+    /// Creates an empty record. `generation` is a random number of this process.
+    pub(crate) fn new(generation: u64) -> Self {
+        Self { generation, ..Self::default() }
     }
 
     /// Records that a message that arrived `at` this time was accepted from the leader.
@@ -73,12 +73,12 @@ impl Freshness {
 
     /// Returns the timestamp for an answer that is sent `now`.
     pub(crate) fn stamp(&self, now: BootTime) -> Stamp {
-        Stamp(self.life, u64::try_from(now.since_start().as_micros()).unwrap_or(u64::MAX))
+        Stamp(self.generation, u64::try_from(now.since_start().as_micros()).unwrap_or(u64::MAX))
     }
 
     /// Returns whether this process created `stamp`.
-    pub(crate) fn is_own(&self, Stamp(life, _): Stamp) -> bool {
-        life == self.life
+    pub(crate) fn is_own(&self, Stamp(generation, _): Stamp) -> bool {
+        generation == self.generation
     }
 
     /// As [`Freshness::hear`], for a message that a leader created after it had received `stamp`. Timestamps

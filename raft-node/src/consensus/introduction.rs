@@ -3,7 +3,7 @@
 use raft_types::Tip;
 use serde::{Deserialize, Serialize};
 
-use crate::consensus::old_copy::{LogPlace, MemberRecords, Progress, Voters};
+use crate::consensus::old_copy::{LogPosition, MemberRecords, Progress, Voters};
 use crate::consensus::witness::Witness;
 use crate::storage::ancestry::Ancestry;
 use crate::storage::identity::NodeName;
@@ -47,12 +47,12 @@ pub(crate) struct Introduction {
     pub(crate) installed: Option<u64>,
     /// Not sent by version 0.1.1 and earlier ones.
     #[serde(rename = "x", default, skip_serializing_if = "Option::is_none")]
-    pub(crate) card: Option<Box<Card>>,
+    pub(crate) info: Option<Box<NodeInfo>>,
 }
 
 /// State of a node and of its cluster, from which other nodes decide what to do.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Card {
+pub(crate) struct NodeInfo {
     /// Random number of this start. It tells two copies of one folder apart.
     #[serde(rename = "p")]
     pub(crate) process: u64,
@@ -72,12 +72,12 @@ pub(crate) struct Card {
     pub(crate) ancestry: Option<Ancestry>,
     /// Applied membership.
     #[serde(rename = "m")]
-    pub(crate) seats: Vec<Seat>,
+    pub(crate) membership: Vec<MemberInfo>,
     /// Entry that set this membership.
     #[serde(rename = "s")]
-    pub(crate) seats_since: LogPlace,
+    pub(crate) membership_since: LogPosition,
     #[serde(rename = "a")]
-    pub(crate) applied: LogPlace,
+    pub(crate) applied: LogPosition,
     /// Newest entry that the node knows to be committed.
     #[serde(rename = "c")]
     pub(crate) witness: Witness,
@@ -102,7 +102,7 @@ pub(crate) struct Card {
 
 /// Node in a membership.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Seat {
+pub(crate) struct MemberInfo {
     #[serde(rename = "n")]
     pub(crate) name: NodeName,
     /// Id of the member, which outlasts its nodes.

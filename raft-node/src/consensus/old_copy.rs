@@ -25,29 +25,29 @@ use crate::types::{LogId, TypeConfig};
 
 /// Position of a log entry: term and node of its leader, and index. All zeros mean that there is no entry.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub(crate) struct LogPlace(pub(crate) u64, pub(crate) u64, pub(crate) u64);
+pub(crate) struct LogPosition(pub(crate) u64, pub(crate) u64, pub(crate) u64);
 
-impl LogPlace {
+impl LogPosition {
     /// Returns the index of the entry.
     pub(crate) fn index(self) -> u64 {
         self.2
     }
 }
 
-impl From<LogId> for LogPlace {
+impl From<LogId> for LogPosition {
     fn from(id: LogId) -> Self {
         Self(id.leader_id.term, id.leader_id.node_id, id.index)
     }
 }
 
-impl From<Option<LogId>> for LogPlace {
+impl From<Option<LogId>> for LogPosition {
     fn from(id: Option<LogId>) -> Self {
         id.map_or_else(Self::default, Self::from)
     }
 }
 
-impl From<LogPlace> for LogId {
-    fn from(LogPlace(term, leader, index): LogPlace) -> Self {
+impl From<LogPosition> for LogId {
+    fn from(LogPosition(term, leader, index): LogPosition) -> Self {
         Self::new(RaftLeaderId::new(term, leader), index)
     }
 }
@@ -82,28 +82,28 @@ pub(crate) struct Progress {
     #[serde(rename = "v")]
     pub(crate) vote: Candidate,
     #[serde(rename = "l")]
-    pub(crate) last: LogPlace,
+    pub(crate) last: LogPosition,
 }
 
 /// Last committed entry that each member has acknowledged, by incarnation.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct MemberRecords(Vec<(u128, LogPlace)>);
+pub(crate) struct MemberRecords(Vec<(u128, LogPosition)>);
 
 impl MemberRecords {
-    /// Records that the node of `incarnation` had all entries up to `place`. A recorded position never
+    /// Records that the node of `incarnation` had all entries up to `position`. A recorded position never
     /// decreases.
-    pub(crate) fn add(&mut self, incarnation: u128, place: LogPlace) {
+    pub(crate) fn add(&mut self, incarnation: u128, position: LogPosition) {
         if let Some((_, known)) = self.0.iter_mut().find(|(known, _)| *known == incarnation) {
-            *known = place.max(*known);
+            *known = position.max(*known);
         } else if self.0.len() < MEMBERS_MAX {
-            self.0.push((incarnation, place));
+            self.0.push((incarnation, position));
         }
     }
 
     /// Adds the records in `other` for which `is_member` returns true.
     pub(crate) fn merge(&mut self, other: &Self, is_member: impl Fn(u128) -> bool) {
-        for (incarnation, place) in other.0.iter().filter(|(incarnation, _)| is_member(*incarnation)) {
-            self.add(*incarnation, *place);
+        for (incarnation, position) in other.0.iter().filter(|(incarnation, _)| is_member(*incarnation)) {
+            self.add(*incarnation, *position);
         }
     }
 
@@ -113,9 +113,9 @@ impl MemberRecords {
     }
 
     /// Returns the last entry that the node of `incarnation` is known to have had.
-    pub(crate) fn of(&self, incarnation: u128) -> LogPlace {
+    pub(crate) fn of(&self, incarnation: u128) -> LogPosition {
         let known = self.0.iter().find(|(known, _)| *known == incarnation);
-        known.map_or_else(LogPlace::default, |(_, place)| *place)
+        known.map_or_else(LogPosition::default, |(_, position)| *position)
     }
 
     /// Returns whether there are no records.
@@ -129,7 +129,7 @@ impl MemberRecords {
 pub(crate) struct Voters {
     /// Log entry that set the membership.
     #[serde(rename = "s")]
-    pub(crate) since: LogPlace,
+    pub(crate) since: LogPosition,
     #[serde(rename = "m")]
     pub(crate) members: Vec<Voter>,
 }
@@ -147,7 +147,7 @@ pub(crate) enum Standing {
     /// No role: its data is an older copy, and it collects the answers of the other voters.
     Asking(Answers),
     /// Follower that votes only for candidates whose logs reach this position, until its own log does.
-    Behind(LogPlace),
+    Behind(LogPosition),
 }
 
 /// Answers of other members, by incarnation.
@@ -186,7 +186,7 @@ impl Answers {
 
 impl Standing {
     /// Returns whether the node may vote for a candidate whose log ends at `last`.
-    pub(crate) fn may_elect(&self, last: LogPlace) -> bool {
+    pub(crate) fn may_elect(&self, last: LogPosition) -> bool {
         match self {
             Self::Whole => true,
             Self::Asking(_) => false,
@@ -204,7 +204,7 @@ mod tests {
 
     fn voters(since: u64, ids: &[u64]) -> Voters {
         let members = ids.iter().map(|id| Voter(*id, u128::from(*id), String::new())).collect();
-        Voters { since: LogPlace(1, 1, since), members }
+        Voters { since: LogPosition(1, 1, since), members }
     }
 
     #[test]
@@ -224,25 +224,28 @@ mod tests {
 
     #[test]
     fn the_newest_vote_and_the_longest_log_count() {
-        assert!(!Standing::Asking(Answers::default()).may_elect(LogPlace(9, 9, 9)));
+        assert!(!Standing::Asking(Answers::default()).may_elect(LogPosition(9, 9, 9)));
         let mut answers = Answers::default();
-        answers.add(2, Progress { vote: Candidate(7, 2), last: LogPlace(3, 1, 90) }, Voters::default());
-        answers.add(3, Progress { vote: Candidate(5, 1), last: LogPlace(5, 1, 80) }, Voters::default());
-        assert_eq!(answers.goal(), Progress { vote: Candidate(7, 2), last: LogPlace(5, 1, 80) });
-        let standing = Standing::Behind(LogPlace(5, 1, 80));
-        assert!(!standing.may_elect(LogPlace(3, 1, 95)), "a later leader may have taken these entries back");
-        assert!(!standing.may_elect(LogPlace(5, 1, 79)) && standing.may_elect(LogPlace(5, 1, 80)));
+        answers.add(2, Progress { vote: Candidate(7, 2), last: LogPosition(3, 1, 90) }, Voters::default());
+        answers.add(3, Progress { vote: Candidate(5, 1), last: LogPosition(5, 1, 80) }, Voters::default());
+        assert_eq!(answers.goal(), Progress { vote: Candidate(7, 2), last: LogPosition(5, 1, 80) });
+        let standing = Standing::Behind(LogPosition(5, 1, 80));
+        assert!(
+            !standing.may_elect(LogPosition(3, 1, 95)),
+            "a later leader may have taken these entries back"
+        );
+        assert!(!standing.may_elect(LogPosition(5, 1, 79)) && standing.may_elect(LogPosition(5, 1, 80)));
     }
 
     #[test]
     fn memory_never_goes_back() {
         let mut memory = MemberRecords::default();
-        memory.add(7, LogPlace(2, 1, 50));
-        memory.add(7, LogPlace(2, 1, 40));
+        memory.add(7, LogPosition(2, 1, 50));
+        memory.add(7, LogPosition(2, 1, 40));
         let mut other = MemberRecords::default();
-        other.add(7, LogPlace(3, 1, 45));
-        other.add(8, LogPlace(3, 1, 45));
+        other.add(7, LogPosition(3, 1, 45));
+        other.add(8, LogPosition(3, 1, 45));
         memory.merge(&other, |incarnation| incarnation == 7);
-        assert_eq!((memory.of(7), memory.of(8)), (LogPlace(3, 1, 45), LogPlace::default()));
+        assert_eq!((memory.of(7), memory.of(8)), (LogPosition(3, 1, 45), LogPosition::default()));
     }
 }

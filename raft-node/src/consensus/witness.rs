@@ -7,14 +7,14 @@ use openraft::EntryPayload;
 use openraft::alias::EntryOf;
 use serde::{Deserialize, Serialize};
 
-use crate::consensus::old_copy::LogPlace;
+use crate::consensus::old_copy::LogPosition;
 use crate::types::{Proposal, TypeConfig};
 
 /// One entry of a log.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Witness {
     #[serde(rename = "p")]
-    pub(crate) place: LogPlace,
+    pub(crate) position: LogPosition,
     /// `None` if the entry is no longer in the log.
     #[serde(rename = "d")]
     pub(crate) digest: Option<u32>,
@@ -26,23 +26,23 @@ impl Witness {
             EntryPayload::Normal(Proposal(command)) => &command[..command.len().min(DIGESTED_SIZE_MAX)],
             _ => &[],
         };
-        Self { place: entry.log_id.into(), digest: Some(crc32c::crc32c(command)) }
+        Self { position: entry.log_id.into(), digest: Some(crc32c::crc32c(command)) }
     }
 
-    pub(crate) fn at(place: impl Into<LogPlace>) -> Self {
-        Self { place: place.into(), digest: None }
+    pub(crate) fn at(position: impl Into<LogPosition>) -> Self {
+        Self { position: position.into(), digest: None }
     }
 
     /// Returns whether no log can have both entries.
     pub(crate) fn contradicts(self, other: Self) -> bool {
-        if self.place.index() == 0 || other.place.index() == 0 {
+        if self.position.index() == 0 || other.position.index() == 0 {
             return false;
         }
-        if self.place == other.place {
+        if self.position == other.position {
             return self.digest.zip(other.digest).is_some_and(|(own, other)| own != other);
         }
         // Along one log, indexes and leaders only grow.
-        self.place.cmp(&other.place) != self.place.index().cmp(&other.place.index())
+        self.position.cmp(&other.position) != self.position.index().cmp(&other.position.index())
     }
 }
 
@@ -55,17 +55,17 @@ mod tests {
 
     #[test]
     fn only_entries_that_cannot_share_a_log_contradict() {
-        let own = Witness { place: LogPlace(3, 1, 50), digest: Some(7) };
-        for (place, digest, contradicts) in [
-            (LogPlace::default(), None, false),
-            (LogPlace(2, 2, 49), Some(8), false),
-            (LogPlace(3, 1, 50), None, false),
-            (LogPlace(3, 1, 50), Some(7), false),
-            (LogPlace(3, 1, 50), Some(8), true),
-            (LogPlace(3, 2, 50), None, true),
-            (LogPlace(4, 1, 49), None, true),
+        let own = Witness { position: LogPosition(3, 1, 50), digest: Some(7) };
+        for (position, digest, contradicts) in [
+            (LogPosition::default(), None, false),
+            (LogPosition(2, 2, 49), Some(8), false),
+            (LogPosition(3, 1, 50), None, false),
+            (LogPosition(3, 1, 50), Some(7), false),
+            (LogPosition(3, 1, 50), Some(8), true),
+            (LogPosition(3, 2, 50), None, true),
+            (LogPosition(4, 1, 49), None, true),
         ] {
-            let other = Witness { place, digest };
+            let other = Witness { position, digest };
             assert_eq!([own.contradicts(other), other.contradicts(own)], [contradicts; 2], "{other:?}");
         }
     }

@@ -41,7 +41,7 @@ impl Lifecycle {
             }
             let ancestry = self.with_facts(|facts| {
                 let mut members = facts.reports.iter().filter(|peer| peer.cluster == Some(header.cluster));
-                members.find_map(|peer| peer.card.ancestry.clone().filter(|_| !peer.card.is_restoring))
+                members.find_map(|peer| peer.info.ancestry.clone().filter(|_| !peer.info.is_restoring))
             });
             let launched = self.launch_as(move |identity| {
                 if identity.cluster.is_none() {

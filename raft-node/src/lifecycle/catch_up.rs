@@ -12,7 +12,7 @@ use openraft::vote::RaftLeaderId;
 use super::contacts::OLD_COPY;
 use super::introduction::{MEET_PAUSE, MEET_TIMEOUT, voters};
 use super::{Lifecycle, Running};
-use crate::consensus::old_copy::{LogPlace, Progress, Standing, Voter};
+use crate::consensus::old_copy::{LogPosition, Progress, Standing, Voter};
 use crate::observe::status::Phase;
 use crate::storage::log::record::encode_meta;
 use crate::types::TypeConfig;
@@ -129,7 +129,7 @@ impl Lifecycle {
         let bounds = self.log.bounds();
         // After the installation of a snapshot, the log is updated slightly later than the state.
         let last = bounds.last.max(bounds.purged).max(self.host.applied().log_id);
-        Progress { vote: bounds.vote.map(Into::into).unwrap_or_default(), last: LogPlace::from(last) }
+        Progress { vote: bounds.vote.map(Into::into).unwrap_or_default(), last: LogPosition::from(last) }
     }
 
     /// Returns whether this node may be a candidate.

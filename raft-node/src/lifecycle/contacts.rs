@@ -7,7 +7,7 @@ use std::io;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use crate::consensus::introduction::Introduction;
-use crate::consensus::old_copy::{Answers, LogPlace, MemberRecords, Standing};
+use crate::consensus::old_copy::{Answers, LogPosition, MemberRecords, Standing};
 use crate::disk::Store;
 use crate::storage::log::record::{decode_meta, encode_meta};
 
@@ -64,7 +64,7 @@ impl Contacts {
     }
 
     /// Returns whether this node may vote for a candidate whose log ends at `last`.
-    pub(crate) fn may_elect(&self, last: LogPlace) -> bool {
+    pub(crate) fn may_elect(&self, last: LogPosition) -> bool {
         self.lock().standing.may_elect(last)
     }
 
@@ -84,7 +84,7 @@ impl Contacts {
 
     /// Records what another member knows. Returns true if that reveals that this node's data, whose log ends
     /// at `last`, is an older copy.
-    pub(super) fn hear(&self, other: &Introduction, last: LogPlace) -> bool {
+    pub(super) fn hear(&self, other: &Introduction, last: LogPosition) -> bool {
         let mut known = self.lock();
         if known.heard.len() < MET_MAX {
             known.heard.insert(other.name.incarnation);

@@ -102,7 +102,7 @@ impl Lifecycle {
     }
 
     /// Returns whether the node holds clients back although it may have a quorum. See [`Wait::Upstart`].
-    pub(crate) fn is_upstart(&self) -> bool {
+    pub(crate) fn is_rival_cluster(&self) -> bool {
         self.is_withheld.load(Ordering::Relaxed)
             && matches!(self.lock().decision, Decision::Wait(Wait::Upstart { .. }))
     }

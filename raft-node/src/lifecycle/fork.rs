@@ -4,7 +4,7 @@ use raft_types::{Descent, Tip};
 
 use super::{Lifecycle, Running};
 use crate::consensus::introduction::Introduction;
-use crate::consensus::old_copy::LogPlace;
+use crate::consensus::old_copy::LogPosition;
 use crate::consensus::witness::Witness;
 use crate::plant;
 
@@ -13,8 +13,8 @@ impl Lifecycle {
     pub(super) fn witness(&self) -> Witness {
         let applied = self.host.applied().log_id;
         // After a crash, the state lacks entries that the log knows to be committed.
-        let committed = LogPlace::from(self.log.bounds().committed.max(applied));
-        let logged = self.logged(committed.index()).filter(|entry| entry.place == committed);
+        let committed = LogPosition::from(self.log.bounds().committed.max(applied));
+        let logged = self.logged(committed.index()).filter(|entry| entry.position == committed);
         logged.unwrap_or_else(|| Witness::at(applied))
     }
 
@@ -29,23 +29,23 @@ impl Lifecycle {
         let is_mate = own.cluster.is_some()
             && other.cluster == own.cluster
             && other.name.incarnation != own.incarnation;
-        let Some(card) = other.card.as_ref().filter(|_| is_mate && !plant::FORK_IGNORED.is_planted()) else {
+        let Some(info) = other.info.as_ref().filter(|_| is_mate && !plant::FORK_IGNORED.is_planted()) else {
             return false;
         };
         // A node that is up to date with its leader has all that was committed before its start.
         let has_leader_forgotten =
             self.hears_leader() && other.memory.of(own.incarnation) > self.progress().last;
-        card.is_apart
+        info.is_apart
             || has_leader_forgotten
-            || self.contradicts(card.witness)
-            || card.last_entry.is_some_and(|theirs| self.has_namesake(theirs))
-            || card.last_entry.is_some_and(|theirs| self.has_forgotten(theirs.place))
-            || card.tip.is_some_and(|theirs| self.has_bypassed(theirs))
+            || self.contradicts(info.witness)
+            || info.last_entry.is_some_and(|theirs| self.has_namesake(theirs))
+            || info.last_entry.is_some_and(|theirs| self.has_forgotten(theirs.position))
+            || info.tip.is_some_and(|theirs| self.has_bypassed(theirs))
     }
 
     /// Returns whether `theirs` claims to be an entry that this leader has made, and lies beyond its log. An earlier
     /// life of this folder has then led in the same term.
-    fn has_forgotten(&self, theirs: LogPlace) -> bool {
+    fn has_forgotten(&self, theirs: LogPosition) -> bool {
         let last = self.progress().last;
         let is_own =
             self.running().and_then(Running::led_term) == Some(theirs.0) && theirs.1 == self.identity().id;
@@ -62,8 +62,8 @@ impl Lifecycle {
 
     /// Returns whether this log has another entry with the same id. Raft would take them for equal, committed or not.
     fn has_namesake(&self, theirs: Witness) -> bool {
-        self.logged(theirs.place.index())
-            .is_some_and(|own| own.place == theirs.place && own.contradicts(theirs))
+        self.logged(theirs.position.index())
+            .is_some_and(|own| own.position == theirs.position && own.contradicts(theirs))
     }
 
     fn contradicts(&self, theirs: Witness) -> bool {
@@ -72,8 +72,8 @@ impl Lifecycle {
             return true;
         }
         // While a snapshot replaces the log, that log may still have entries that were never committed.
-        let is_committed = newest.digest.is_some() && theirs.place.index() < newest.place.index();
-        is_committed && self.logged(theirs.place.index()).is_some_and(|own| own.contradicts(theirs))
+        let is_committed = newest.digest.is_some() && theirs.position.index() < newest.position.index();
+        is_committed && self.logged(theirs.position.index()).is_some_and(|own| own.contradicts(theirs))
     }
 
     fn logged(&self, index: u64) -> Option<Witness> {

@@ -8,8 +8,8 @@ use openraft::async_runtime::watch::WatchReceiver;
 
 use super::{Lifecycle, Running};
 use crate::consensus::decision::report::{Report, Via};
-use crate::consensus::introduction::{Card, Introduction, Seat};
-use crate::consensus::old_copy::{LogPlace, MemberRecords, Voter, Voters};
+use crate::consensus::introduction::{Introduction, MemberInfo, NodeInfo};
+use crate::consensus::old_copy::{LogPosition, MemberRecords, Voter, Voters};
 use crate::state::registry::Registration;
 use crate::storage::identity::{Identity, NodeName, Transit};
 use crate::types::Member;
@@ -35,11 +35,11 @@ impl Lifecycle {
             memory: self.memory(),
             seen_at,
             installed: self.host.snapshots.installed(),
-            card: Some(Box::new(self.card(&identity, other))),
+            info: Some(Box::new(self.info(&identity, other))),
         }
     }
 
-    fn card(&self, identity: &Identity, other: Option<&Introduction>) -> Card {
+    fn info(&self, identity: &Identity, other: Option<&Introduction>) -> NodeInfo {
         let mut members = self.config.members.clone();
         let mut listed = self.settings.further.clone();
         let mut is_restoring = self.settings.awaits_restore && identity.cluster.is_none();
@@ -58,7 +58,7 @@ impl Lifecycle {
 
         // The membership and the applied entry must be those of one moment, or they would look like a fork.
         let head = self.host.head();
-        let seat = |(id, member): (&u64, &Member)| Seat {
+        let member_info = |(id, member): (&u64, &Member)| MemberInfo {
             name: NodeName { id: *id, incarnation: member.incarnation },
             address: member.address.clone(),
             votes: head.membership.voter_ids().any(|voter| voter == *id),
@@ -67,23 +67,23 @@ impl Lifecycle {
         };
         // A folder that has given way must not make another one do the same.
         let has_departed = self.is_leaving();
-        Card {
+        NodeInfo {
             process: self.process,
             token: self.settings.token.clone(),
             listed,
             is_restoring,
             is_growing: identity.transit == Some(Transit::Growing),
             ancestry: identity.ancestry.clone(),
-            seats: head.membership.nodes().filter(|_| !has_departed).map(seat).collect(),
-            seats_since: LogPlace::from(*head.membership.log_id()),
-            applied: LogPlace::from(head.last_applied),
+            membership: head.membership.nodes().filter(|_| !has_departed).map(member_info).collect(),
+            membership_since: LogPosition::from(*head.membership.log_id()),
+            applied: LogPosition::from(head.last_applied),
             witness: self.witness(),
             last_entry: self.last_entry(),
             tip: head.lineage.tip(),
             is_apart: other.is_some_and(|other| self.is_apart_from(other)),
             revision: head.revision(),
             has_writes: self.has_writes(identity),
-            serves: !has_departed && !self.is_upstart() && self.hears_leader(),
+            serves: !has_departed && !self.is_rival_cluster() && self.hears_leader(),
         }
     }
 
@@ -126,7 +126,7 @@ impl Lifecycle {
         let listed = self.config.members.iter().find(|(id, _)| *id == other.configured);
         let by_address = || {
             // This node's list may have other numbers than the sender's. The first version gives no address.
-            let listed = listed.filter(|_| other.card.is_none()).map(|(_, address)| address);
+            let listed = listed.filter(|_| other.info.is_none()).map(|(_, address)| address);
             let address = other.address.as_ref().or(listed)?;
             members.iter().find(|(_, member)| member.address == *address)
         };
@@ -149,7 +149,7 @@ impl Lifecycle {
             _ => {}
         }
         let mut report = Report::new(other, self.runtime.now());
-        report.card.is_apart = is_apart;
+        report.info.is_apart = is_apart;
         self.lock().reports.add(report, via);
         self.consider();
     }
@@ -163,7 +163,7 @@ pub(super) fn voters(running: &Running) -> Voters {
         let member = membership.get_node(&id)?;
         Some(Voter(id, member.incarnation, member.address.clone()))
     });
-    Voters { since: LogPlace::from(*membership.log_id()), members: voters.collect() }
+    Voters { since: LogPosition::from(*membership.log_id()), members: voters.collect() }
 }
 
 /// Timeout of one introduction.

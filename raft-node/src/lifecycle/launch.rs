@@ -25,22 +25,23 @@ impl Lifecycle {
         change: impl FnOnce(&mut Identity) + Send + 'static,
     ) -> Task<()> {
         self.lock().is_launching = true;
-        let life = Arc::clone(self);
+        let lifecycle = Arc::clone(self);
         self.runtime.spawn("launch", async move {
-            let _guard = life.identity_lock.lock().await;
-            let is_stopping = matches!(*life.phase.borrow_watched(), Phase::Draining | Phase::Stopped(_));
-            if life.running().is_some() || is_stopping {
+            let _guard = lifecycle.identity_lock.lock().await;
+            let is_stopping =
+                matches!(*lifecycle.phase.borrow_watched(), Phase::Draining | Phase::Stopped(_));
+            if lifecycle.running().is_some() || is_stopping {
                 return;
             }
-            let mut identity = life.identity();
+            let mut identity = lifecycle.identity();
             change(&mut identity);
             let launched = async {
-                life.store_identity(&identity).await?;
-                life.launch(&identity).await
+                lifecycle.store_identity(&identity).await?;
+                lifecycle.launch(&identity).await
             };
             match launched.await {
-                Ok(()) => life.consider(),
-                Err(error) => life.fail(error),
+                Ok(()) => lifecycle.consider(),
+                Err(error) => lifecycle.fail(error),
             }
         })
     }
@@ -50,13 +51,13 @@ impl Lifecycle {
         self: &Arc<Self>,
         change: impl FnOnce(&mut Identity) + Send + 'static,
     ) -> Task<()> {
-        let life = Arc::clone(self);
+        let lifecycle = Arc::clone(self);
         self.runtime.spawn("identity", async move {
-            let _guard = life.identity_lock.lock().await;
-            let mut identity = life.identity();
+            let _guard = lifecycle.identity_lock.lock().await;
+            let mut identity = lifecycle.identity();
             change(&mut identity);
-            if let Err(error) = life.store_identity(&identity).await {
-                life.fail(error);
+            if let Err(error) = lifecycle.store_identity(&identity).await {
+                lifecycle.fail(error);
             }
         })
     }

@@ -93,7 +93,7 @@ impl Lifecycle {
         let now = self.runtime.now();
         let patience = (network.timers.heartbeat + network.round_trips(1)).min((ctx.deadline - now) / 2);
         let there = network.hello(&written, &self.introduction(None), now + patience).await;
-        let process = |node: &Introduction| node.card.as_ref().map(|card| card.process);
+        let process = |node: &Introduction| node.info.as_ref().map(|info| info.process);
         there.is_ok_and(|there| there.name == caller.name && process(&there) != process(caller))
     }
 
@@ -117,7 +117,7 @@ impl Lifecycle {
         let own = self.identity().incarnation;
         self.find_member(other);
         if self.identity().ancestry.is_none()
-            && let Some(ancestry) = other.card.as_ref().and_then(|card| card.ancestry.clone())
+            && let Some(ancestry) = other.info.as_ref().and_then(|info| info.ancestry.clone())
         {
             self.amend_identity(|identity| identity.ancestry = Some(ancestry));
         }
@@ -151,20 +151,21 @@ impl Lifecycle {
         let named = other.address.as_ref().filter(|named| *named != known.as_ref().unwrap_or(&written));
         // The first version gives no address.
         let listed =
-            self.config.members.iter().find(|(id, _)| *id == other.configured && other.card.is_none());
+            self.config.members.iter().find(|(id, _)| *id == other.configured && other.info.is_none());
         let listed =
             listed.map(|(_, address)| address).filter(|listed| known.is_none() && **listed != written);
         let Some(address) = named.or(listed).cloned() else { return };
-        let life = Arc::clone(self);
+        let lifecycle = Arc::clone(self);
         let network = Arc::clone(network);
         self.runtime.spawn("find a member", async move {
             // A member that still answers at its address has not moved: the other one may be a clone's.
-            let there =
-                network.hello(&written, &life.introduction(None), life.runtime.now() + MEET_TIMEOUT).await;
+            let there = network
+                .hello(&written, &lifecycle.introduction(None), lifecycle.runtime.now() + MEET_TIMEOUT)
+                .await;
             if there.is_ok_and(|there| there.name.incarnation == incarnation) {
                 network.addresses.forget_unless_only(incarnation);
             } else if address != written {
-                life.meet_at(&address, life.runtime.now() + MEET_TIMEOUT).await;
+                lifecycle.meet_at(&address, lifecycle.runtime.now() + MEET_TIMEOUT).await;
             }
         });
     }

@@ -100,18 +100,18 @@ impl Lifecycle {
                 return;
             }
         }
-        let life = Arc::clone(self);
+        let lifecycle = Arc::clone(self);
         let caller = ctx.caller.clone();
         self.runtime.spawn("ask a caller", async move {
-            let deadline = life.runtime.now() + INTERVAL;
-            if let Some(network) = life.network.get()
-                && let Ok(other) = network.hello_back(&caller, &life.introduction(None), deadline).await
+            let deadline = lifecycle.runtime.now() + INTERVAL;
+            if let Some(network) = lifecycle.network.get()
+                && let Ok(other) = network.hello_back(&caller, &lifecycle.introduction(None), deadline).await
             {
-                life.hear(other, Via::Call(header.to));
+                lifecycle.hear(other, Via::Call(header.to));
                 // A leader calls with every heartbeat.
-                life.pause(MEET_TIMEOUT).await;
+                lifecycle.pause(MEET_TIMEOUT).await;
             }
-            life.lock().asking.remove(&address);
+            lifecycle.lock().asking.remove(&address);
         });
     }
 

@@ -132,12 +132,12 @@ impl Line {
     /// Sends an append, at a position in a stream or as a heartbeat. Returns its number and the answer.
     async fn append(
         &self,
-        place: Option<(u64, u64)>,
+        position: Option<(u64, u64)>,
         request: AppendEntriesRequest<TypeConfig>,
     ) -> (u64, Answered) {
         let (term, member, begun) =
             (request.vote.leader_id.term, self.target.name.id, self.network.runtime.now());
-        let pace = if place.is_some() { &self.network.appends } else { &self.network.heartbeats };
+        let pace = if position.is_some() { &self.network.appends } else { &self.network.heartbeats };
         let append = Append {
             vote: request.vote.into(),
             previous: request.prev_log_id.map(Into::into),
@@ -145,10 +145,10 @@ impl Line {
             entries: request.entries.into_iter().map(Into::into).collect(),
             known: self.network.known(),
             stamp: *self.stamp.lock().unwrap_or_else(PoisonError::into_inner),
-            memory: if place.is_none() { self.network.acknowledged() } else { MemberRecords::default() },
+            memory: if position.is_none() { self.network.acknowledged() } else { MemberRecords::default() },
         };
         let sent = self.network.acks.send(term, self.network.runtime.boot_time());
-        let answer = match place {
+        let answer = match position {
             Some((stream, sequence)) => {
                 let append = StreamAppend { stream, sequence, append };
                 self.call(method::APPEND, Lane::Normal, self.network.timers.append_timeout(), append).await
@@ -479,8 +479,8 @@ impl RaftNetworkV2<TypeConfig> for Client {
 /// finds the last common entry by binary search.
 fn append_result(appended: Appended) -> AppendResult<TypeConfig> {
     match appended {
-        Appended::Matching(place) => Ok(place.map(LogId::from)),
-        Appended::Conflict(place) => Err(AppendError::Conflict { log_id: place.into(), hint: None }),
+        Appended::Matching(position) => Ok(position.map(LogId::from)),
+        Appended::Conflict(position) => Err(AppendError::Conflict { log_id: position.into(), hint: None }),
         Appended::HigherVote(vote) => Err(AppendError::HigherVote(vote.into())),
     }
 }

@@ -15,7 +15,7 @@ use serde::{Deserialize, Serialize};
 use serde_bytes::ByteArray;
 
 use crate::consensus::freshness::Stamp;
-use crate::consensus::old_copy::{LogPlace, MemberRecords};
+use crate::consensus::old_copy::{LogPosition, MemberRecords};
 use crate::outcome::NodeRefusal;
 use crate::state::client_command::ClientCommand;
 use crate::storage::identity::NodeName;
@@ -50,9 +50,9 @@ impl From<Header> for ByteArray<HEADER_SIZE> {
         let mut bytes = [0; HEADER_SIZE];
         bytes[0] = version;
         bytes[1..17].copy_from_slice(&cluster.to_be_bytes());
-        for (name, place) in [(from, 17), (to, 41)] {
-            bytes[place..place + 8].copy_from_slice(&name.id.to_be_bytes());
-            bytes[place + 8..place + 24].copy_from_slice(&name.incarnation.to_be_bytes());
+        for (name, position) in [(from, 17), (to, 41)] {
+            bytes[position..position + 8].copy_from_slice(&name.id.to_be_bytes());
+            bytes[position + 8..position + 24].copy_from_slice(&name.incarnation.to_be_bytes());
         }
         Self::new(bytes)
     }
@@ -60,10 +60,11 @@ impl From<Header> for ByteArray<HEADER_SIZE> {
 
 impl From<ByteArray<HEADER_SIZE>> for Header {
     fn from(bytes: ByteArray<HEADER_SIZE>) -> Self {
-        let number = |place: usize, size: usize| {
-            bytes[place..place + size].iter().fold(0, |number, byte| number << 8 | u128::from(*byte))
+        let number = |position: usize, size: usize| {
+            bytes[position..position + size].iter().fold(0, |number, byte| number << 8 | u128::from(*byte))
         };
-        let name = |place| NodeName { id: number(place, 8) as u64, incarnation: number(place + 8, 16) };
+        let name =
+            |position| NodeName { id: number(position, 8) as u64, incarnation: number(position + 8, 16) };
         Self { version: bytes[0], cluster: number(1, 16), from: name(17), to: name(41) }
     }
 }
@@ -143,7 +144,7 @@ impl From<Ballot> for VoteOf<TypeConfig> {
 }
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub(crate) struct LogEntry(LogPlace, Content);
+pub(crate) struct LogEntry(LogPosition, Content);
 
 /// Payload of a log entry.
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -181,7 +182,7 @@ impl From<EntryOf<TypeConfig>> for LogEntry {
 impl LogEntry {
     /// Converts the entry into openraft's type. Fails if its contents are inconsistent.
     pub(crate) fn into_entry(self) -> Result<EntryOf<TypeConfig>, Denied> {
-        let Self(place, content) = self;
+        let Self(position, content) = self;
         let payload = match content {
             Content::Blank => EntryPayload::Blank,
             Content::Command(bytes) => EntryPayload::Normal(Proposal(bytes)),
@@ -191,7 +192,7 @@ impl LogEntry {
                 EntryPayload::Membership(Membership::new(voters, nodes).map_err(|_| Denied::Malformed)?)
             }
         };
-        Ok(RaftEntry::new(place.into(), payload))
+        Ok(RaftEntry::new(position.into(), payload))
     }
 }
 
@@ -203,10 +204,10 @@ pub(crate) struct Append {
     pub(crate) vote: Ballot,
     /// Log id of the entry before the first one in this message.
     #[serde(rename = "p")]
-    pub(crate) previous: Option<LogPlace>,
+    pub(crate) previous: Option<LogPosition>,
     /// Last entry that the leader knows to be committed.
     #[serde(rename = "c")]
-    pub(crate) commit: Option<LogPlace>,
+    pub(crate) commit: Option<LogPosition>,
     /// Entries to append.
     #[serde(rename = "e")]
     pub(crate) entries: Vec<LogEntry>,
@@ -254,10 +255,10 @@ pub(crate) struct StreamAppend {
 pub(crate) enum Appended {
     /// The log durably contains all entries up to this one.
     #[serde(rename = "m")]
-    Matching(Option<LogPlace>),
+    Matching(Option<LogPosition>),
     /// The log does not contain the previous entry.
     #[serde(rename = "c")]
-    Conflict(LogPlace),
+    Conflict(LogPosition),
     /// The receiver has a higher vote.
     #[serde(rename = "h")]
     HigherVote(Ballot),
@@ -273,7 +274,7 @@ pub(crate) struct VoteRequest {
     #[serde(rename = "v")]
     pub(crate) vote: Ballot,
     #[serde(rename = "l")]
-    pub(crate) last: Option<LogPlace>,
+    pub(crate) last: Option<LogPosition>,
     /// The leader asked the candidate to take over.
     #[serde(rename = "t")]
     pub(crate) transfer: bool,
@@ -287,7 +288,7 @@ pub(crate) struct Voted {
     #[serde(rename = "g")]
     pub(crate) granted: bool,
     #[serde(rename = "l")]
-    pub(crate) last: Option<LogPlace>,
+    pub(crate) last: Option<LogPosition>,
 }
 
 /// Request of a leader that the receiver takes over.
@@ -298,7 +299,7 @@ pub(crate) struct Transfer {
     #[serde(rename = "t")]
     pub(crate) to: u64,
     #[serde(rename = "l")]
-    pub(crate) last: Option<LogPlace>,
+    pub(crate) last: Option<LogPosition>,
 }
 
 /// Answer to a transfer.
@@ -490,17 +491,17 @@ mod tests {
     fn an_append_survives_the_wire_and_carries_bytes_as_bytes() {
         let member = Member { incarnation: u128::MAX, address: "a:1".into() };
         let membership = Membership::new(vec![BTreeSet::from([1])], BTreeMap::from([(1, member)])).unwrap();
-        let place = LogPlace(3, 1, 9);
+        let position = LogPosition(3, 1, 9);
         let payloads = [
             EntryPayload::Blank,
             EntryPayload::Normal(Proposal(Bytes::from(vec![0xff; 1_000]))),
             EntryPayload::Membership(membership),
         ];
         let entries: Vec<EntryOf<TypeConfig>> =
-            payloads.into_iter().map(|payload| RaftEntry::new(place.into(), payload)).collect();
+            payloads.into_iter().map(|payload| RaftEntry::new(position.into(), payload)).collect();
         let append = Append {
             vote: Ballot(3, 1, true),
-            previous: Some(place),
+            previous: Some(position),
             commit: None,
             entries: entries.iter().cloned().map(LogEntry::from).collect(),
             known: Some(KnownCommit { commit: 7, age_us: 5 }),
@@ -539,7 +540,7 @@ mod tests {
     #[test]
     fn voters_that_are_no_members_are_malformed() {
         let entry = LogEntry(
-            LogPlace(1, 1, 1),
+            LogPosition(1, 1, 1),
             Content::Members {
                 voters: vec![BTreeSet::from([1, 2])],
                 members: BTreeMap::from([(1, (5, "a:1".into()))]),

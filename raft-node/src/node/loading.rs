@@ -26,8 +26,9 @@ impl<S: StateMachine> Node<S> {
         mut read: impl FnMut(&dyn VersionsRead) -> io::Result<T> + Send,
     ) -> Result<Read<T>, ReadError> {
         let torn = self.prepare_read(consistency, deadline).await?;
-        let read = self.life.host.load(None, |rows, applied: &Applied| Ok((read(rows)?, *applied)));
-        let read = self.life.runtime.timeout_at(deadline, read).await.map_err(|_| ReadError::Deadline)?;
+        let read = self.lifecycle.host.load(None, |rows, applied: &Applied| Ok((read(rows)?, *applied)));
+        let read =
+            self.lifecycle.runtime.timeout_at(deadline, read).await.map_err(|_| ReadError::Deadline)?;
         let (value, applied) = read.map_err(|error| ReadError::Disk(self.disk_error(error)))?;
         Ok(self.finish_read(consistency, value, torn.unwrap_or(applied)))
     }
@@ -37,7 +38,7 @@ impl<S: StateMachine> Node<S> {
     /// # Errors
     /// Fails if `read` does. If a row on the disk is damaged, the node stops.
     pub async fn load<T>(&self, mut read: impl FnMut(&dyn VersionsRead) -> io::Result<T>) -> io::Result<T> {
-        self.life.host.load(None, |rows, _| read(rows)).await.map_err(|error| self.disk_error(error))
+        self.lifecycle.host.load(None, |rows, _| read(rows)).await.map_err(|error| self.disk_error(error))
     }
 
     /// As [`Node::read_pinned`].
@@ -49,7 +50,7 @@ impl<S: StateMachine> Node<S> {
         pin: &Pin,
         mut read: impl FnMut(&dyn VersionsRead) -> io::Result<T>,
     ) -> Result<T, PinError> {
-        let found = self.life.host.load(Some(pin), |rows, _| read(rows)).await;
+        let found = self.lifecycle.host.load(Some(pin), |rows, _| read(rows)).await;
         if let Err(PinError::Disk(error)) = &found {
             self.stop_if_damaged(error);
         }
@@ -61,12 +62,12 @@ impl<S: StateMachine> Node<S> {
     /// # Errors
     /// As [`Node::read_backup`].
     pub async fn load_backup(&self, name: String, offset: u64, length: usize) -> io::Result<Bytes> {
-        self.life.host.load_snapshot_part(name, offset, length).await
+        self.lifecycle.host.load_snapshot_part(name, offset, length).await
     }
 
     /// Sets the memory in bytes for the values that these reads have loaded last. Default: 32 MiB.
     pub fn limit_cache(&self, size_max: usize) {
-        self.life.host.limit_cache(size_max);
+        self.lifecycle.host.limit_cache(size_max);
     }
 
     /// Returns the error of a read without a pin.

@@ -15,14 +15,16 @@ impl<S: StateMachine> Node<S> {
     /// Returns the size in the applied state; `None` if none was ever ordered.
     #[doc(hidden)]
     pub fn cluster_size(&self) -> Option<ClusterSize> {
-        self.life.host.cluster_size()
+        self.lifecycle.host.cluster_size()
     }
 
     /// Stores a size, if this node is the leader and the format level allows it. Returns whether the size is known to
     /// be applied.
     #[doc(hidden)]
     pub async fn order_size(&self, voters: u64, deadline: Instant) -> bool {
-        let Some(running) = self.life.running().filter(|_| self.level() >= SIZE_LEVEL) else { return false };
+        let Some(running) = self.lifecycle.running().filter(|_| self.level() >= SIZE_LEVEL) else {
+            return false;
+        };
         self.enter(self.proposals.order(running, &Order::Resize { voters }, deadline)).await.is_some()
     }
 
@@ -30,6 +32,6 @@ impl<S: StateMachine> Node<S> {
     /// decided on this node's state.
     #[doc(hidden)]
     pub async fn change_here(&self, change: MemberChange, deadline: Instant) -> Result<u64, ChangeError> {
-        self.enter(membership::change_here(&self.life, change, deadline)).await
+        self.enter(membership::change_here(&self.lifecycle, change, deadline)).await
     }
 }

@@ -10,19 +10,19 @@ impl<S: StateMachine> Node<S> {
     /// Returns the total of the existing rows with a prefix, or `None` while it needs [`Node::count_total`].
     #[doc(hidden)]
     pub fn total(&self, prefix: &[u8]) -> Option<Amount> {
-        self.life.host.total(prefix)
+        self.lifecycle.host.total(prefix)
     }
 
     /// Does one short step of the count of a prefix. The total then follows all changes, until a snapshot is installed.
     #[doc(hidden)]
     pub fn count_total(&self, prefix: &Bytes) {
-        self.life.host.count_total(prefix);
+        self.lifecycle.host.count_total(prefix);
     }
 
     /// Forgets the totals of all other prefixes.
     #[doc(hidden)]
     pub fn retain_totals(&self, prefixes: &[Bytes]) {
-        self.life.host.retain_totals(prefixes);
+        self.lifecycle.host.retain_totals(prefixes);
     }
 
     /// Visits some rows with a prefix, removed ones included, ascending from `from`. Returns the key at which to continue.
@@ -37,12 +37,12 @@ impl<S: StateMachine> Node<S> {
         revision: u64,
         each: &mut dyn FnMut(&[u8], RowSpace),
     ) -> Result<Option<Bytes>, Compacted> {
-        self.life.host.walk_space(prefix, from, revision, each)
+        self.lifecycle.host.walk_space(prefix, from, revision, each)
     }
 
     /// Returns whether this node has the outcome of a write, so that another attempt takes no space.
     #[doc(hidden)]
     pub fn has_outcome(&self, session: u64, sequence: u64) -> bool {
-        self.life.host.look_at_sessions(|sessions| sessions.has_record(session, sequence))
+        self.lifecycle.host.look_at_sessions(|sessions| sessions.has_record(session, sequence))
     }
 }

@@ -20,15 +20,15 @@ impl<S: StateMachine> Node<S> {
     /// Has the leader report each commit to this node at once, for the next seconds. Cheap enough to call it after each
     /// round of entries, which also reaches a new leader.
     pub fn note_watchers(&self) {
-        let Some(running) = self.life.running().filter(|running| !running.leads()) else { return };
+        let Some(running) = self.lifecycle.running().filter(|running| !running.leads()) else { return };
         let vote = running.metrics.borrow_watched().vote;
-        let now = self.life.runtime.now();
+        let now = self.lifecycle.runtime.now();
         if !vote.committed || !running.network.watch_notice.take_turn(vote.leader_id.term, now) {
             return;
         }
         let Some(leader) = running.leader() else { return };
         let network = Arc::clone(&running.network);
-        self.life.runtime.spawn("watch notice", async move {
+        self.lifecycle.runtime.spawn("watch notice", async move {
             let deadline = now + watch_notice::INTERVAL;
             // A leader of an earlier version does not know the method. Changes then arrive with its heartbeats.
             let _: Result<(), CallError<Denied>> =

@@ -22,13 +22,13 @@ pub struct Backup {
 
 /// Returns a snapshot that contains every write that was answered before this call. Writes one if necessary.
 pub(crate) async fn take(
-    life: &Lifecycle,
+    lifecycle: &Lifecycle,
     proposals: &Proposals,
     deadline: Instant,
 ) -> Result<Backup, ReadError> {
-    reads::catch_up(life, proposals, deadline).await?;
-    let file = life.host.snapshots.file(life.host.applied().index());
-    match life.runtime.timeout_at(deadline, file).await {
+    reads::catch_up(lifecycle, proposals, deadline).await?;
+    let file = lifecycle.host.snapshots.file(lifecycle.host.applied().index());
+    match lifecycle.runtime.timeout_at(deadline, file).await {
         Ok(Ok((head, file))) => {
             let index = head.last_applied.map_or(0, |last| last.index);
             Ok(Backup { offer: file.offer().clone(), index, revision: head.revision() })
@@ -40,10 +40,10 @@ pub(crate) async fn take(
 
 /// Starts an export that contains every write that was answered before this call.
 pub(crate) async fn export(
-    life: &Lifecycle,
+    lifecycle: &Lifecycle,
     proposals: &Proposals,
     deadline: Instant,
 ) -> Result<Export, ReadError> {
-    reads::catch_up(life, proposals, deadline).await?;
-    life.host.snapshots.export().await.map_err(ReadError::Disk)
+    reads::catch_up(lifecycle, proposals, deadline).await?;
+    lifecycle.host.snapshots.export().await.map_err(ReadError::Disk)
 }

@@ -8,39 +8,42 @@ use rpc_core::runtime::Instant;
 use crate::lifecycle::Lifecycle;
 
 /// Gives back the space of removed rows that is free without copying values, and returns when that is done.
-pub(crate) async fn save_removals(life: &Lifecycle) -> io::Result<()> {
-    save_state(life)?;
-    life.disk.store.save_removals();
-    life.log.sync().await?;
-    wait_for_store(life).await
+pub(crate) async fn save_removals(lifecycle: &Lifecycle) -> io::Result<()> {
+    save_state(lifecycle)?;
+    lifecycle.disk.store.save_removals();
+    lifecycle.log.sync().await?;
+    wait_for_store(lifecycle).await
 }
 
 /// Begins to give back all space of removed rows. The store goes on with it in the background.
-pub(crate) async fn begin(life: &Lifecycle) -> io::Result<()> {
-    save_state(life)?;
-    life.disk.store.reclaim();
-    life.log.sync().await
+pub(crate) async fn begin(lifecycle: &Lifecycle) -> io::Result<()> {
+    save_state(lifecycle)?;
+    lifecycle.disk.store.reclaim();
+    lifecycle.log.sync().await
 }
 
 /// Gives back all space of removed rows, and returns when that is done or the node has stopped.
-pub(crate) async fn run(life: &Lifecycle) -> io::Result<()> {
-    wait_for_history(life).await;
-    begin(life).await?;
-    wait_for_store(life).await
+pub(crate) async fn run(lifecycle: &Lifecycle) -> io::Result<()> {
+    wait_for_history(lifecycle).await;
+    begin(lifecycle).await?;
+    wait_for_store(lifecycle).await
 }
 
 /// Returns whether so much was removed that a full disk should get its space back at once.
-pub(crate) fn is_due(life: &Lifecycle) -> bool {
-    let Ok(space) = life.disk.store.value_space() else { return false };
-    !space.is_reclaiming && life.host.removed_size().min(space.used) >= DUE_SIZE
+pub(crate) fn is_due(lifecycle: &Lifecycle) -> bool {
+    let Ok(space) = lifecycle.disk.store.value_space() else { return false };
+    !space.is_reclaiming && lifecycle.host.removed_size().min(space.used) >= DUE_SIZE
 }
 
 /// Waits while the disk is nearly full and this node is about to get space back. Returns false if that lasts
 /// until `deadline`. A leader that already has its space back would fill the disks of its followers.
-pub(crate) async fn wait_for_space(life: &Lifecycle, deadline: Instant) -> bool {
-    let is_reclaiming = || life.disk.store.value_space().is_ok_and(|space| space.is_reclaiming);
-    while life.space.shortage().is_some() && (is_reclaiming() || is_due(life)) && life.space.is_critical() {
-        if life.runtime.now() >= deadline || !life.pause(CHECK_PAUSE).await {
+pub(crate) async fn wait_for_space(lifecycle: &Lifecycle, deadline: Instant) -> bool {
+    let is_reclaiming = || lifecycle.disk.store.value_space().is_ok_and(|space| space.is_reclaiming);
+    while lifecycle.space.shortage().is_some()
+        && (is_reclaiming() || is_due(lifecycle))
+        && lifecycle.space.is_critical()
+    {
+        if lifecycle.runtime.now() >= deadline || !lifecycle.pause(CHECK_PAUSE).await {
             return false;
         }
     }
@@ -48,27 +51,30 @@ pub(crate) async fn wait_for_space(life: &Lifecycle, deadline: Instant) -> bool 
 }
 
 /// Passes all removals to the store.
-fn save_state(life: &Lifecycle) -> io::Result<()> {
+fn save_state(lifecycle: &Lifecycle) -> io::Result<()> {
     // In this order, a removal in between is counted once too often instead of never.
-    life.host.reset_removed_size();
-    life.host.save()
+    lifecycle.host.reset_removed_size();
+    lifecycle.host.save()
 }
 
-async fn wait_for_store(life: &Lifecycle) -> io::Result<()> {
-    while life.disk.store.value_space()?.is_reclaiming && life.pause(CHECK_PAUSE).await {}
+async fn wait_for_store(lifecycle: &Lifecycle) -> io::Result<()> {
+    while lifecycle.disk.store.value_space()?.is_reclaiming && lifecycle.pause(CHECK_PAUSE).await {}
     Ok(())
 }
 
 /// Waits until the history is within its limits, which takes a moment after a large delete. Only a leader can
 /// shorten it, so the wait also ends when nothing is applied.
-async fn wait_for_history(life: &Lifecycle) {
-    let mut applied = life.host.applied().log_id;
-    let mut deadline = life.runtime.now() + SILENCE_MAX;
-    let end = life.runtime.now() + HISTORY_TIME_MAX;
-    while life.host.has_excess_history() && life.runtime.now() < deadline && life.pause(CHECK_PAUSE).await {
-        if applied < life.host.applied().log_id {
-            applied = life.host.applied().log_id;
-            deadline = end.min(life.runtime.now() + SILENCE_MAX);
+async fn wait_for_history(lifecycle: &Lifecycle) {
+    let mut applied = lifecycle.host.applied().log_id;
+    let mut deadline = lifecycle.runtime.now() + SILENCE_MAX;
+    let end = lifecycle.runtime.now() + HISTORY_TIME_MAX;
+    while lifecycle.host.has_excess_history()
+        && lifecycle.runtime.now() < deadline
+        && lifecycle.pause(CHECK_PAUSE).await
+    {
+        if applied < lifecycle.host.applied().log_id {
+            applied = lifecycle.host.applied().log_id;
+            deadline = end.min(lifecycle.runtime.now() + SILENCE_MAX);
         }
     }
 }

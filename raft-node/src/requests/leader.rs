@@ -33,8 +33,8 @@ pub(super) enum Route<'a> {
 }
 
 /// Returns the current destination of requests.
-pub(super) fn route(life: &Lifecycle) -> Route<'_> {
-    let Some(running) = life.running() else { return Route::Nowhere(NodeRefusal::NotMember) };
+pub(super) fn route(lifecycle: &Lifecycle) -> Route<'_> {
+    let Some(running) = lifecycle.running() else { return Route::Nowhere(NodeRefusal::NotMember) };
     if running.leads() {
         return Route::Here(running);
     }
@@ -45,15 +45,15 @@ pub(super) fn route(life: &Lifecycle) -> Route<'_> {
 }
 
 /// Waits for a leader, for at least the next pause of `attempts`, and until `deadline` at most.
-pub(super) async fn await_leader(life: &Lifecycle, attempts: &mut Attempts, deadline: Instant) {
-    let runtime = &life.runtime;
+pub(super) async fn await_leader(lifecycle: &Lifecycle, attempts: &mut Attempts, deadline: Instant) {
+    let runtime = &lifecycle.runtime;
     runtime.sleep_until((runtime.now() + attempts.pause(runtime)).min(deadline)).await;
     let led = async {
-        let mut phase = life.phase();
-        while life.running().is_none() {
+        let mut phase = lifecycle.phase();
+        while lifecycle.running().is_none() {
             phase.changed().await?;
         }
-        match life.running() {
+        match lifecycle.running() {
             Some(running) => {
                 running.roles.clone().wait_until(|it| it.current_leader.is_some()).await.map(drop)
             }

@@ -19,12 +19,12 @@ use crate::requests::proposals::Proposals;
 /// Returns the progress of all members that receive the state. The leader, which may be another node,
 /// provides it.
 pub(crate) async fn learners(
-    life: &Arc<Lifecycle>,
+    lifecycle: &Arc<Lifecycle>,
     proposals: &Proposals,
     deadline: Instant,
 ) -> Result<Vec<Learner>, NodeRefusal> {
     let learners = match proposals.route()? {
-        Route::Here(running) => learners_here(life, running).await,
+        Route::Here(running) => learners_here(lifecycle, running).await,
         Route::There(running, leader) => {
             let call = running.network.call(&leader, method::LEARNERS, Lane::Control, deadline, ());
             // A leader of an earlier version does not support this method.
@@ -36,7 +36,7 @@ pub(crate) async fn learners(
 }
 
 /// As [`learners`], if this node is the leader; otherwise returns `None`. Calls each of the members.
-pub(crate) async fn learners_here(life: &Arc<Lifecycle>, running: &Running) -> Option<Vec<Learner>> {
+pub(crate) async fn learners_here(lifecycle: &Arc<Lifecycle>, running: &Running) -> Option<Vec<Learner>> {
     let mut learners: Vec<(Target, Learner)> = {
         let metrics = running.metrics.borrow_watched();
         if metrics.state != ServerState::Leader {
@@ -50,7 +50,7 @@ pub(crate) async fn learners_here(life: &Arc<Lifecycle>, running: &Running) -> O
             let voter = membership.voter_ids().any(|voter| voter == *id);
             let transfer = running.network.transfers.of(*id, matched);
             let snapshot = transfer.map(|transfer| SnapshotProgress {
-                written: transfer.size.unwrap_or_else(|| life.host.snapshots.written()),
+                written: transfer.size.unwrap_or_else(|| lifecycle.host.snapshots.written()),
                 size: transfer.size,
                 received: transfer.received,
                 installed: 0,
@@ -62,8 +62,8 @@ pub(crate) async fn learners_here(life: &Arc<Lifecycle>, running: &Running) -> O
         learner.collect()
     };
     // openraft answers no heartbeat while it installs a snapshot, but the node still reports its progress.
-    let introduction = &life.introduction(None);
-    let deadline = life.runtime.now() + ANSWER_TIMEOUT;
+    let introduction = &lifecycle.introduction(None);
+    let deadline = lifecycle.runtime.now() + ANSWER_TIMEOUT;
     join_all(learners.iter_mut().map(|(target, learner)| async move {
         let address = running.network.addresses.of(target.name.incarnation, &target.address);
         let answer = running.network.hello(&address, introduction, deadline).await;

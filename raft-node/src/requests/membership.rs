@@ -35,24 +35,24 @@ type WriteError = RaftError<TypeConfig, ClientWriteError<TypeConfig>>;
 /// Makes a change on the leader, which may be another node. If there is no leader, or the leader stops before
 /// it has answered, waits for the next one.
 pub(crate) async fn change(
-    life: &Arc<Lifecycle>,
+    lifecycle: &Arc<Lifecycle>,
     proposals: &Proposals,
     change: MemberChange,
     deadline: Instant,
 ) -> Result<u64, ChangeError> {
-    let deadline = answer_by(life.runtime.now(), deadline);
-    let before = address_before(life, &change);
+    let deadline = answer_by(lifecycle.runtime.now(), deadline);
+    let before = address_before(lifecycle, &change);
     let mut attempts = Attempts::new(deadline, ROUTE_BACKOFF);
     let (mut unfinished, mut is_repeated) = (None, false);
     // Leader that has asked a successor to take over, without a result so far.
     let mut transferring = None;
     loop {
-        let asked = life.running().and_then(|running| running.roles.current().current_leader);
+        let asked = lifecycle.running().and_then(|running| running.roles.current().current_leader);
         let answer = match proposals.route().map_err(ChangeError::Refused)? {
-            Route::Here(_) => change_here(life, change.clone(), deadline).await,
+            Route::Here(_) => change_here(lifecycle, change.clone(), deadline).await,
             Route::There(running, leader) => {
                 let call = running.network.call(&leader, method::CHANGE, Lane::Normal, deadline, &change);
-                unless_deposed(life, running, &leader, call).await.unwrap_or_else(Err)
+                unless_deposed(lifecycle, running, &leader, call).await.unwrap_or_else(Err)
             }
             Route::Nowhere(refusal) => Err(ChangeError::Refused(refusal)),
         };
@@ -73,29 +73,29 @@ pub(crate) async fn change(
             ) => error,
             // An earlier attempt made the change, but its answer was lost.
             Err(error @ ChangeError::UnknownMember { .. }) if is_repeated => {
-                return made_before(life, &change, before, deadline).await.ok_or(error);
+                return made_before(lifecycle, &change, before, deadline).await.ok_or(error);
             }
             answer => return answer,
         };
-        if !attempts.has_time(life.runtime.now()) {
+        if !attempts.has_time(lifecycle.runtime.now()) {
             return Err(unfinished.unwrap_or(error));
         }
         is_repeated = true;
-        await_leader(life, &mut attempts, deadline).await;
+        await_leader(lifecycle, &mut attempts, deadline).await;
     }
 }
 
 /// Waits for a `call` that asks `leader` for a change. Many changes end with another leader, so this gives up if another node is
 /// the leader and no answer follows soon.
 pub(super) async fn unless_deposed<T>(
-    life: &Lifecycle,
+    lifecycle: &Lifecycle,
     running: &Running,
     leader: &Target,
     call: impl Future<Output = Result<T, impl ToString>>,
 ) -> Result<T, ChangeError> {
     let replaced = async {
         deposed(running.roles.clone(), leader.name.id).await;
-        life.runtime.sleep(running.network.answer_timeout()).await;
+        lifecycle.runtime.sleep(running.network.answer_timeout()).await;
     };
     let error = tokio::select! {
         biased;
@@ -109,8 +109,8 @@ pub(super) async fn unless_deposed<T>(
 }
 
 /// Returns the address of the member that `change` removes, if this node knows the member.
-fn address_before(life: &Lifecycle, change: &MemberChange) -> Option<String> {
-    life.running()?.member(removed_by(change)?).map(|member| member.address)
+fn address_before(lifecycle: &Lifecycle, change: &MemberChange) -> Option<String> {
+    lifecycle.running()?.member(removed_by(change)?).map(|member| member.address)
 }
 
 /// Returns the id of the member that `change` removes.
@@ -123,7 +123,7 @@ fn removed_by(change: &MemberChange) -> Option<u64> {
 
 /// Returns the result of an earlier attempt that removed a member. `before` is the address of that member.
 async fn made_before(
-    life: &Lifecycle,
+    lifecycle: &Lifecycle,
     change: &MemberChange,
     before: Option<String>,
     deadline: Instant,
@@ -133,9 +133,9 @@ async fn made_before(
         MemberChange::Remove { id } => Some(*id),
         MemberChange::Replace { old, address } => {
             // The leader knows the new membership slightly earlier than this node.
-            let mut metrics = life.running()?.metrics.clone();
+            let mut metrics = lifecycle.running()?.metrics.clone();
             let is_gone = metrics.wait_until(|metrics| metrics.membership_config.get_node(old).is_none());
-            let metrics = life.runtime.timeout_at(deadline, is_gone).await.ok()?.ok()?;
+            let metrics = lifecycle.runtime.timeout_at(deadline, is_gone).await.ok()?.ok()?;
             let address = address.as_ref().unwrap_or(&before);
             let mut members = metrics.membership_config.nodes();
             members.find(|(_, member)| member.address == *address).map(|(id, _)| *id)
@@ -146,13 +146,13 @@ async fn made_before(
 
 /// Makes a change if this node is the leader.
 pub(crate) async fn change_here(
-    life: &Arc<Lifecycle>,
+    lifecycle: &Arc<Lifecycle>,
     change: MemberChange,
     deadline: Instant,
 ) -> Result<u64, ChangeError> {
-    let Some(running) = life.running() else { return Err(ChangeError::Refused(NodeRefusal::NotMember)) };
-    let deadline = answer_by(life.runtime.now(), deadline);
-    let waiting = life.runtime.timeout_at(deadline, life.changed.lock());
+    let Some(running) = lifecycle.running() else { return Err(ChangeError::Refused(NodeRefusal::NotMember)) };
+    let deadline = answer_by(lifecycle.runtime.now(), deadline);
+    let waiting = lifecycle.runtime.timeout_at(deadline, lifecycle.changed.lock());
     let Ok(mut changed) = waiting.await else {
         return Err(ChangeError::Unfinished { step: "waiting for another change".to_owned() });
     };
@@ -165,7 +165,7 @@ pub(crate) async fn change_here(
         // The request was repeated, or arrived twice.
         return Ok(*answer);
     }
-    let work = Work { life: Arc::clone(life), running: running.clone() };
+    let work = Work { lifecycle: Arc::clone(lifecycle), running: running.clone() };
     let answer = work.run(&change, deadline).await?;
     *changed = removed.map(|_| (change, answer));
     Ok(answer)
@@ -173,15 +173,17 @@ pub(crate) async fn change_here(
 
 /// One change, on the leader.
 pub(crate) struct Work {
-    pub(crate) life: Arc<Lifecycle>,
+    pub(crate) lifecycle: Arc<Lifecycle>,
     pub(crate) running: Running,
 }
 
 impl Work {
     /// Begins a change. Fails if this node is not the leader.
-    pub(crate) fn of_leader(life: &Arc<Lifecycle>) -> Result<Self, ChangeError> {
-        match life.running() {
-            Some(running) if running.leads() => Ok(Self { life: Arc::clone(life), running: running.clone() }),
+    pub(crate) fn of_leader(lifecycle: &Arc<Lifecycle>) -> Result<Self, ChangeError> {
+        match lifecycle.running() {
+            Some(running) if running.leads() => {
+                Ok(Self { lifecycle: Arc::clone(lifecycle), running: running.clone() })
+            }
             Some(_) => Err(ChangeError::Refused(NodeRefusal::NotLeader { leader: None })),
             None => Err(ChangeError::Refused(NodeRefusal::NotMember)),
         }
@@ -193,7 +195,7 @@ impl Work {
         }
         let mut step = "contacting the new member";
         let changed = self.steps(change, deadline, &mut step);
-        match self.life.runtime.timeout_at(deadline, changed).await {
+        match self.lifecycle.runtime.timeout_at(deadline, changed).await {
             Ok(changed) => changed,
             Err(_) => Err(ChangeError::Unfinished { step: step.to_owned() }),
         }
@@ -333,7 +335,7 @@ impl Work {
             if id == self.running.name.id {
                 // The next leader removes this one. Without a transfer, writes would wait for an election.
                 let deadline = deadline.min(transfer_deadline(&self.running));
-                if transfer_leadership(&self.life, &self.running, None, deadline).await.is_ok() {
+                if transfer_leadership(&self.lifecycle, &self.running, None, deadline).await.is_ok() {
                     return Err(ChangeError::Refused(NodeRefusal::NotLeader { leader: None }));
                 }
             }
@@ -348,31 +350,31 @@ impl Work {
     }
 
     async fn lead(&self, id: Option<u64>, deadline: Instant) -> Result<u64, ChangeError> {
-        let timers = &self.life.config.timers;
+        let timers = &self.lifecycle.config.timers;
         if let Some(id) = id {
             let member = self.known(id).await?;
             // A new leader has not heard from every member yet.
             let answer_timeout = self.running.network.answer_timeout();
-            let patience = self.life.runtime.now() + answer_timeout;
+            let patience = self.lifecycle.runtime.now() + answer_timeout;
             while !acknowledging(&self.running, timers.election_max).contains(&id) {
-                if self.life.runtime.now() >= patience {
+                if self.lifecycle.runtime.now() >= patience {
                     return Err(ChangeError::Unreachable { address: member.address });
                 }
-                self.life.runtime.sleep(timers.heartbeat).await;
+                self.lifecycle.runtime.sleep(timers.heartbeat).await;
             }
             if !self.voters().contains(&id) {
                 return Err(ChangeError::Unreachable { address: member.address });
             }
             let disks = disks_of(&self.running, [id], deadline.min(patience + answer_timeout)).await;
             if let Some(MemberDisk::Full(Shortage { free, reserve })) = disks.get(&id).copied()
-                && self.life.space.shortage().is_none()
+                && self.lifecycle.space.shortage().is_none()
             {
                 // It would let another member lead at once.
                 return Err(ChangeError::Refused(NodeRefusal::DiskFull { free, reserve }));
             }
         }
         let deadline = deadline.min(transfer_deadline(&self.running));
-        let led = transfer_leadership(&self.life, &self.running, id, deadline).await;
+        let led = transfer_leadership(&self.lifecycle, &self.running, id, deadline).await;
         let leader = led.map_err(|refusal| match refusal {
             NodeRefusal::Deadline => {
                 ChangeError::Unfinished { step: "waiting for the new leader".to_owned() }
@@ -394,7 +396,7 @@ impl Work {
         address: &str,
         deadline: Instant,
     ) -> Result<Newcomer, ChangeError> {
-        let introduction = self.life.introduction(None);
+        let introduction = self.lifecycle.introduction(None);
         let Ok(other) = self.running.network.hello(address, &introduction, deadline).await else {
             // An earlier attempt may have got further, and the state transfer may delay the answer.
             return Err(if self.is_learning_at(address) {
@@ -407,14 +409,14 @@ impl Work {
         // An outdated name may lead to the node of another member, which would then be stored under it.
         if let Some(own) = other.address.as_deref().filter(|own| *own != address) {
             let is_listed =
-                other.card.as_ref().is_some_and(|card| card.listed.iter().any(|it| it == address));
+                other.info.as_ref().is_some_and(|info| info.listed.iter().any(|it| it == address));
             let is_seated = self.members_at(own).iter().any(|id| Some(*id) != old.map(|(id, _)| id));
             if is_listed || is_seated && other.cluster.is_none() {
                 return Err(ChangeError::Unreachable { address: address.to_owned() });
             }
         }
         if let Some((id, old)) = old {
-            let acknowledging = acknowledging(&self.running, self.life.config.timers.election_max);
+            let acknowledging = acknowledging(&self.running, self.lifecycle.config.timers.election_max);
             let moved = address != old.address;
             if other.name.incarnation == old.incarnation || (moved && acknowledging.contains(&id)) {
                 return Err(ChangeError::StillAlive { id });
@@ -450,7 +452,7 @@ impl Work {
         // This entry is applied after all earlier ones, so the level is that of the cluster.
         let index = self.commit_blank().await?;
         let Newcomer { name, is_named, number } = newcomer;
-        let level = self.life.host.level();
+        let level = self.lifecycle.host.level();
         let target = Target { name, address };
         if level > 0
             && !self.running.network.level_of(&target, deadline).await.is_some_and(|it| it.reads(level))
@@ -498,8 +500,8 @@ impl Work {
         after: &BTreeSet<u64>,
         newcomer: Option<u64>,
     ) -> Result<(), ChangeError> {
-        let age = self.life.config.timers.election_max * 2;
-        let patience = self.life.runtime.now() + age + self.running.network.round_trips(1);
+        let age = self.lifecycle.config.timers.election_max * 2;
+        let patience = self.lifecycle.runtime.now() + age + self.running.network.round_trips(1);
         loop {
             let mut alive = acknowledging(&self.running, age);
             alive.extend(newcomer);
@@ -515,10 +517,10 @@ impl Work {
                 // Only a leader is acknowledged, so its successor must judge this.
                 return Err(ChangeError::Refused(NodeRefusal::NotLeader { leader: None }));
             }
-            if self.life.runtime.now() >= patience {
+            if self.lifecycle.runtime.now() >= patience {
                 return Err(risk);
             }
-            self.life.runtime.sleep(self.life.config.timers.heartbeat).await;
+            self.lifecycle.runtime.sleep(self.lifecycle.config.timers.heartbeat).await;
         }
     }
 
@@ -529,10 +531,10 @@ impl Work {
     /// timeout, the member is so close to the end that its vote delays no write.
     async fn caught_up(&self, learner: &Target) -> Result<(), ChangeError> {
         for _ in 0..ROUNDS_MAX {
-            let begun = self.life.runtime.now();
+            let begun = self.lifecycle.runtime.now();
             let goal = self.running.metrics.borrow_watched().last_log_index;
             self.reached(learner, goal).await?;
-            if self.life.runtime.now() - begun <= self.running.network.answer_timeout() {
+            if self.lifecycle.runtime.now() - begun <= self.running.network.answer_timeout() {
                 break;
             }
         }
@@ -542,7 +544,7 @@ impl Work {
     /// Waits until the learner has the log up to `goal` and follows the leader. Fails if it stops making
     /// progress.
     async fn reached(&self, learner: &Target, goal: Option<u64>) -> Result<(), ChangeError> {
-        let (id, runtime) = (learner.name.id, &self.life.runtime);
+        let (id, runtime) = (learner.name.id, &self.lifecycle.runtime);
         let begun = runtime.now();
         let (mut answered_at, mut moved_at, mut before) = (begun, begun, None::<Learner>);
         loop {
@@ -559,7 +561,7 @@ impl Work {
                 Ok(_) => return Err(ChangeError::Refused(NodeRefusal::NotLeader { leader: None })),
                 Err(_) => {}
             }
-            let learners = learners_here(&self.life, &self.running).await.unwrap_or_default();
+            let learners = learners_here(&self.lifecycle, &self.running).await.unwrap_or_default();
             let now = runtime.now();
             if let Some(seen) = learners.into_iter().find(|learner| learner.id == id) {
                 if seen.answers {
@@ -665,7 +667,7 @@ pub(crate) fn transfer_deadline(running: &Running) -> Instant {
 /// successor has failed. Therefore the next responding voter is asked if the current one has not taken over
 /// within two heartbeats, plus the time that messages to distant members take.
 pub(crate) async fn transfer_leadership(
-    life: &Lifecycle,
+    lifecycle: &Lifecycle,
     running: &Running,
     to: Option<u64>,
     deadline: Instant,
@@ -674,8 +676,9 @@ pub(crate) async fn transfer_leadership(
     if to == Some(own) {
         return Ok(own);
     }
-    let alive = acknowledging(running, life.config.timers.election_max);
-    let patience = life.runtime.now() + life.config.timers.heartbeat * 2 + running.network.round_trips(1);
+    let alive = acknowledging(running, lifecycle.config.timers.election_max);
+    let patience =
+        lifecycle.runtime.now() + lifecycle.config.timers.heartbeat * 2 + running.network.round_trips(1);
     let disks = disks_of(running, alive.iter().copied(), patience.min(deadline)).await;
     let successors = {
         let metrics = running.metrics.borrow_watched();
@@ -693,14 +696,15 @@ pub(crate) async fn transfer_leadership(
     for successor in successors.iter().cycle() {
         // Once a successor has started an election, this node is no longer the leader, and openraft ignores
         // the request.
-        life.runtime.trace(|| format!("transfer leadership to {successor}"));
+        lifecycle.runtime.trace(|| format!("transfer leadership to {successor}"));
         running.raft.trigger().transfer_leader(*successor).await.map_err(|_| NodeRefusal::NotMember)?;
         let handed = roles.wait_until(|roles| roles.current_leader.is_some_and(|leader| leader != own));
-        let patience = life.runtime.now() + life.config.timers.heartbeat * 2 + running.network.round_trips(3);
-        match life.runtime.timeout_at(patience.min(deadline), handed).await {
+        let patience =
+            lifecycle.runtime.now() + lifecycle.config.timers.heartbeat * 2 + running.network.round_trips(3);
+        match lifecycle.runtime.timeout_at(patience.min(deadline), handed).await {
             Ok(Ok(roles)) => return roles.current_leader.ok_or(NodeRefusal::NotLeader { leader: None }),
             Ok(Err(_)) => return Err(NodeRefusal::NotMember),
-            Err(_) if life.runtime.now() >= deadline => return Err(NodeRefusal::Deadline),
+            Err(_) if lifecycle.runtime.now() >= deadline => return Err(NodeRefusal::Deadline),
             Err(_) => tracing::debug!(successor, "leadership not taken over yet: asking the next voter"),
         }
     }
@@ -709,8 +713,12 @@ pub(crate) async fn transfer_leadership(
 
 /// Returns whether the last leader that this node followed reports that it is no longer the leader. Gives up
 /// at `deadline`.
-pub(crate) async fn has_last_leader_ended(life: &Lifecycle, running: &Running, deadline: Instant) -> bool {
-    let vote = life.log.vote_saved();
+pub(crate) async fn has_last_leader_ended(
+    lifecycle: &Lifecycle,
+    running: &Running,
+    deadline: Instant,
+) -> bool {
+    let vote = lifecycle.log.vote_saved();
     if !vote.committed {
         // The vote may have been prepared for a candidate that did not win, while the node went on following
         // its leader.
@@ -722,7 +730,7 @@ pub(crate) async fn has_last_leader_ended(life: &Lifecycle, running: &Running, d
     }
     let mut metrics = running.metrics.clone();
     let listed = metrics.wait_until(|metrics| metrics.membership_config.get_node(&id).is_some());
-    let leader = match life.runtime.timeout_at(deadline, listed).await {
+    let leader = match lifecycle.runtime.timeout_at(deadline, listed).await {
         Ok(Ok(metrics)) => metrics.membership_config.get_node(&id).map(|member| Target::of(id, member)),
         _ => None,
     };

@@ -18,11 +18,11 @@ use rpc_core::rpc::retry::Attempts;
 use rpc_core::runtime::Instant;
 use tokio::sync::{Semaphore, SemaphorePermit};
 
+pub(crate) use self::capacity::Waiting;
+use self::capacity::{Admitted, Capacity};
 use self::entries::Entry;
 use self::forwards::Forward;
 use self::repeats::Repeats;
-pub(crate) use self::room::Waiting;
-use self::room::{Admitted, Room};
 use super::batcher::Batcher;
 use super::leader::{ROUTE_BACKOFF, ROUTE_PAUSE, Route, await_leader, refusal, route};
 use super::read_index;
@@ -38,15 +38,15 @@ use crate::state::entry::{EntryContent, Order};
 use crate::state::levels::{HUGE_LEVEL, LARGE_LEVEL};
 
 mod alone;
+mod capacity;
 mod entries;
 mod forwards;
 mod repeats;
-mod room;
 
 /// Proposes commands on this node, or forwards them to the leader.
 pub(crate) struct Proposals {
-    life: Arc<Lifecycle>,
-    pub(crate) room: Room,
+    lifecycle: Arc<Lifecycle>,
+    pub(crate) capacity: Capacity,
     repeats: Repeats,
     entries: Batcher<Entry>,
     forwards: Batcher<Forward>,
@@ -57,14 +57,14 @@ pub(crate) struct Proposals {
 }
 
 impl Proposals {
-    pub(crate) fn new(life: Arc<Lifecycle>) -> Self {
+    pub(crate) fn new(lifecycle: Arc<Lifecycle>) -> Self {
         Self {
-            room: Room::new(life.runtime.clone(), life.config.limits.clone()),
+            capacity: Capacity::new(lifecycle.runtime.clone(), lifecycle.config.limits.clone()),
             repeats: Repeats::default(),
-            entries: entries::batcher(&life),
-            forwards: forwards::batcher(&life),
-            reads: read_index::batcher(&life),
-            life,
+            entries: entries::batcher(&lifecycle),
+            forwards: forwards::batcher(&lifecycle),
+            reads: read_index::batcher(&lifecycle),
+            lifecycle,
             closed: AtomicBool::new(false),
             places: Semaphore::new(FORWARDS_MAX),
         }
@@ -83,8 +83,8 @@ impl Proposals {
     /// Waits until every proposal of this node is answered.
     pub(crate) async fn settled(&self) {
         // Polled, because a node stops only once, and an event would cost every proposal something.
-        while !self.room.is_empty() {
-            self.life.runtime.sleep(ROUTE_PAUSE).await;
+        while !self.capacity.is_empty() {
+            self.lifecycle.runtime.sleep(ROUTE_PAUSE).await;
         }
     }
 
@@ -94,11 +94,11 @@ impl Proposals {
         mut command: ClientCommand,
         deadline: Instant,
     ) -> Result<Reply, ProposeError> {
-        let runtime = &self.life.runtime;
+        let runtime = &self.lifecycle.runtime;
         let _admitted = self.admit(&command)?;
         // Leaves time for a last resolve to reach the log before the deadline.
         let time_left = deadline - runtime.now();
-        let resolve_at = deadline - (time_left / 4).min(self.life.config.timers.heartbeat * 2);
+        let resolve_at = deadline - (time_left / 4).min(self.lifecycle.config.timers.heartbeat * 2);
         let mut lost = false;
         // Permit for forwarded commands. Once acquired, it is kept until the command is settled.
         let mut place: Option<SemaphorePermit<'_>> = None;
@@ -127,9 +127,10 @@ impl Proposals {
                     continue;
                 }
                 Ok(Route::There(running, leader)) => {
-                    let span = self.life.spans.begin(|| TraceStep::Forwarded { to: leader.name.id });
+                    let span = self.lifecycle.spans.begin(|| TraceStep::Forwarded { to: leader.name.id });
                     let answer =
-                        forwards::forward(&self.forwards, &self.life, running, leader, &command, until).await;
+                        forwards::forward(&self.forwards, &self.lifecycle, running, leader, &command, until)
+                            .await;
                     span.end(word_of(&answer));
                     answer
                 }
@@ -142,7 +143,7 @@ impl Proposals {
                 return settled;
             }
             // Boxed because it is large, and few commands need it.
-            Box::pin(await_leader(&self.life, &mut attempts, until)).await;
+            Box::pin(await_leader(&self.lifecycle, &mut attempts, until)).await;
         }
     }
 
@@ -158,22 +159,22 @@ impl Proposals {
 
     /// Proposes an admitted command on this node, once.
     async fn attempt(&self, command: &ClientCommand, deadline: Instant) -> Result<Reply, ProposeError> {
-        let running = self.life.running().ok_or(NodeRefusal::NotMember)?;
-        if self.life.host.cluster().is_none() {
+        let running = self.lifecycle.running().ok_or(NodeRefusal::NotMember)?;
+        if self.lifecycle.host.cluster().is_none() {
             // The founding command must be the first one in the log.
             return Err(NodeRefusal::NotLeader { leader: None }.into());
         }
-        if self.life.log.stall().is_blocked() {
+        if self.lifecycle.log.stall().is_blocked() {
             // The command is tried again, at the successor or after the stall.
             return Err(NodeRefusal::NotLeader { leader: running.other_leader() }.into());
         }
-        if self.life.runtime.now() >= deadline {
+        if self.lifecycle.runtime.now() >= deadline {
             return Err(NodeRefusal::Deadline.into());
         }
-        let span = self.life.spans.begin(|| TraceStep::Proposed);
+        let span = self.lifecycle.spans.begin(|| TraceStep::Proposed);
         let answer = match command {
             ClientCommand::Write { session, sequence, .. } => {
-                let (name, runtime) = ((*session, *sequence), &self.life.runtime);
+                let (name, runtime) = ((*session, *sequence), &self.lifecycle.runtime);
                 // As an argument, the future would be stored three times.
                 let propose = pin!(self.propose_in_turn(running, command, deadline));
                 self.repeats.share(name, runtime, deadline, propose).await
@@ -191,7 +192,7 @@ impl Proposals {
         command: &ClientCommand,
         deadline: Instant,
     ) -> Result<Reply, ProposeError> {
-        let turn = self.room.turn(command.size(), deadline).await?;
+        let turn = self.capacity.turn(command.size(), deadline).await?;
         let answer = self.propose_now(running, command, deadline).await;
         if let Some(turn) = turn
             && !matches!(answer, Err(ProposeError::Refused(_)))
@@ -212,21 +213,21 @@ impl Proposals {
         // anything. A large write is checked after its turn has come, because the earlier ones need space too.
         if let ClientCommand::Write { body, .. } = command
             && running.leads()
-            && let Some(space) = self.life.space.shortage_for(body.len())
+            && let Some(space) = self.lifecycle.space.shortage_for(body.len())
         {
-            if !self.life.host.machine.frees_space(body) {
+            if !self.lifecycle.host.machine.frees_space(body) {
                 return Err(NodeRefusal::DiskFull { free: space.free, reserve: space.reserve() }.into());
             }
-            if !self.life.space.admits_delete(self.life.runtime.now()) {
+            if !self.lifecycle.space.admits_delete(self.lifecycle.runtime.now()) {
                 return Err(NodeRefusal::Busy.into());
             }
         }
-        let (wall_ms, clock_ms) = (self.life.runtime.wall_ms(), self.life.clock_ms(running));
+        let (wall_ms, clock_ms) = (self.lifecycle.runtime.wall_ms(), self.lifecycle.clock_ms(running));
         if matches!(command, ClientCommand::Submit { .. }) && clock_ms.is_none() {
             // This node has not applied the entry yet that allows such commands.
             return Err(NodeRefusal::NotLeader { leader: None }.into());
         }
-        let max = self.life.config.limits.body_size_max;
+        let max = self.lifecycle.config.limits.body_size_max;
         let bytes = command
             .encode(wall_ms, clock_ms)
             .map_err(|_| NodeRefusal::TooLarge { size: command.size(), max })?;
@@ -235,7 +236,7 @@ impl Proposals {
 
     /// Proposes an order of the leader, once. Returns the reply if it was applied in time.
     pub(crate) async fn order(&self, running: &Running, order: &Order, deadline: Instant) -> Option<Reply> {
-        let clock_ms = self.life.clock_ms(running).unwrap_or_default();
+        let clock_ms = self.lifecycle.clock_ms(running).unwrap_or_default();
         match EntryContent::encode_order(order, clock_ms) {
             Ok(bytes) => self.propose_bytes(running, bytes, deadline).await.ok(),
             Err(error) => {
@@ -252,12 +253,12 @@ impl Proposals {
         bytes: Bytes,
         deadline: Instant,
     ) -> Result<Reply, ProposeError> {
-        let runtime = &self.life.runtime;
+        let runtime = &self.lifecycle.runtime;
         let mut written = pin!(async { entries::propose(&self.entries, running, bytes).await.await });
         let begun = runtime.now();
         let mut now = begun;
         let written = loop {
-            let look = deadline.min(now + self.life.config.timers.election_max / 2);
+            let look = deadline.min(now + self.lifecycle.config.timers.election_max / 2);
             let written = runtime.timeout_at(look, written.as_mut()).await;
             if written.is_ok() || look == deadline {
                 break written;
@@ -271,7 +272,7 @@ impl Proposals {
         };
         Err(match written {
             Ok(Ok(Ok(response))) => {
-                self.life.log.timings().answered(response.log_id.index, begun);
+                self.lifecycle.log.timings().answered(response.log_id.index, begun);
                 return Ok(response.data);
             }
             Ok(Ok(Err(ClientWriteError::ForwardToLeader(forward)))) => {
@@ -298,7 +299,7 @@ impl Proposals {
         if self.is_closed() {
             return Err(NodeRefusal::Draining);
         }
-        if self.life.has_left() {
+        if self.lifecycle.has_left() {
             return Err(NodeRefusal::NotMember);
         }
         Ok(())
@@ -309,7 +310,7 @@ impl Proposals {
     /// # Errors
     /// As [`Proposals::check_open`].
     pub(super) fn route(&self) -> Result<Route<'_>, NodeRefusal> {
-        self.check_open().map(|()| route(&self.life))
+        self.check_open().map(|()| route(&self.lifecycle))
     }
 
     fn admit(&self, command: &ClientCommand) -> Result<Admitted<'_>, NodeRefusal> {
@@ -318,13 +319,13 @@ impl Proposals {
         }
         let size = command.size();
         // Programs before these levels do not read larger entries.
-        if size > SMALL_BODY_SIZE_MAX && self.life.host.level() < LARGE_LEVEL {
+        if size > SMALL_BODY_SIZE_MAX && self.lifecycle.host.level() < LARGE_LEVEL {
             return Err(NodeRefusal::TooLarge { size, max: SMALL_BODY_SIZE_MAX });
         }
-        if size > BODY_SIZE_MAX && self.life.host.level() < HUGE_LEVEL {
+        if size > BODY_SIZE_MAX && self.lifecycle.host.level() < HUGE_LEVEL {
             return Err(NodeRefusal::TooLarge { size, max: BODY_SIZE_MAX });
         }
-        self.room.admit(size)
+        self.capacity.admit(size)
     }
 }
 

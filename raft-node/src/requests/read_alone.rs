@@ -20,9 +20,9 @@ pub(super) enum Shortcut {
 }
 
 /// Returns whether this node may take the shortcut now.
-pub(super) fn is_allowed(life: &Lifecycle, running: &Running, shortcut: Shortcut) -> bool {
+pub(super) fn is_allowed(lifecycle: &Lifecycle, running: &Running, shortcut: Shortcut) -> bool {
     // Most reads end here, before any further lock.
-    if matches!(shortcut, Shortcut::OnlyMember) && !is_only_member(life, running) {
+    if matches!(shortcut, Shortcut::OnlyMember) && !is_only_member(lifecycle, running) {
         return false;
     }
 
@@ -35,9 +35,9 @@ pub(super) fn is_allowed(life: &Lifecycle, running: &Running, shortcut: Shortcut
     let committed = metrics.cluster_committed;
     drop(metrics);
 
-    let bounds = life.log.bounds();
+    let bounds = lifecycle.log.bounds();
     // The metrics may lag behind a vote for another member, and a leader with a blocked disk is handing over.
-    let stays_leader = bounds.vote == Some(vote) && !life.log.stall().is_blocked();
+    let stays_leader = bounds.vote == Some(vote) && !lifecycle.log.stall().is_blocked();
     if !(leads && stays_leader && is_settled_voter) {
         return false;
     }
@@ -46,7 +46,7 @@ pub(super) fn is_allowed(life: &Lifecycle, running: &Running, shortcut: Shortcut
     let is_own = |entry: LogId| entry.leader_id == vote.leader_id;
     match shortcut {
         Shortcut::OnlyMember => {
-            let applied = life.host.applied().log_id;
+            let applied = lifecycle.host.applied().log_id;
             // A member that was just removed may have applied more.
             applied.is_some_and(is_own) && applied >= bounds.committed
         }
@@ -57,8 +57,9 @@ pub(super) fn is_allowed(life: &Lifecycle, running: &Running, shortcut: Shortcut
 }
 
 /// Returns whether the applied membership consists of this node.
-pub(super) fn is_only_member(life: &Lifecycle, running: &Running) -> bool {
-    life.host
+pub(super) fn is_only_member(lifecycle: &Lifecycle, running: &Running) -> bool {
+    lifecycle
+        .host
         .only_member()
         .is_some_and(|id| id == running.name.id || plant::REMOVED_LEADER_READS.is_planted())
 }

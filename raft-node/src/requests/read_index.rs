@@ -57,14 +57,16 @@ pub(super) struct Reader {
     pub(super) answer: oneshot::Sender<ReadIndex>,
 }
 
-pub(super) fn batcher(life: &Arc<Lifecycle>) -> Batcher<Reader> {
-    let weak = Arc::downgrade(life);
-    Batcher::start(&life.runtime, "reads", ROUNDS_MAX, move |readers| Box::pin(round(weak.clone(), readers)))
+pub(super) fn batcher(lifecycle: &Arc<Lifecycle>) -> Batcher<Reader> {
+    let weak = Arc::downgrade(lifecycle);
+    Batcher::start(&lifecycle.runtime, "reads", ROUNDS_MAX, move |readers| {
+        Box::pin(round(weak.clone(), readers))
+    })
 }
 
-async fn round(life: Weak<Lifecycle>, mut readers: Vec<Reader>) {
+async fn round(lifecycle: Weak<Lifecycle>, mut readers: Vec<Reader>) {
     let deadline = readers.iter().map(|reader| reader.deadline).max();
-    let Some((life, deadline)) = life.upgrade().zip(deadline) else { return };
+    let Some((lifecycle, deadline)) = lifecycle.upgrade().zip(deadline) else { return };
     // A round that nobody awaits must neither hold up later ones, nor keep the disk of a stopped node open.
     let abandoned = async {
         for reader in &mut readers {
@@ -73,7 +75,7 @@ async fn round(life: Weak<Lifecycle>, mut readers: Vec<Reader>) {
     };
     let answer = tokio::select! {
         biased;
-        answer = attempt(&life, deadline) => answer,
+        answer = attempt(&lifecycle, deadline) => answer,
         () = abandoned => return,
     };
     for reader in readers {
@@ -83,15 +85,15 @@ async fn round(life: Weak<Lifecycle>, mut readers: Vec<Reader>) {
 }
 
 /// Gets an index for the reads that have begun before this call.
-pub(super) async fn attempt(life: &Lifecycle, deadline: Instant) -> ReadIndex {
-    let (span, answer) = match route(life) {
+pub(super) async fn attempt(lifecycle: &Lifecycle, deadline: Instant) -> ReadIndex {
+    let (span, answer) = match route(lifecycle) {
         Route::Here(running) => {
-            let span = life.spans.begin(|| TraceStep::Confirmed);
-            (span, confirm(life, running, None, deadline).await)
+            let span = lifecycle.spans.begin(|| TraceStep::Confirmed);
+            (span, confirm(lifecycle, running, None, deadline).await)
         }
         Route::There(running, leader) => {
-            let span = life.spans.begin(|| TraceStep::Forwarded { to: leader.name.id });
-            (span, ask_leader(life, running, &leader, deadline).await)
+            let span = lifecycle.spans.begin(|| TraceStep::Forwarded { to: leader.name.id });
+            (span, ask_leader(lifecycle, running, &leader, deadline).await)
         }
         Route::Nowhere(refusal) => return ReadIndex::Refused(refusal),
     };
@@ -99,11 +101,17 @@ pub(super) async fn attempt(life: &Lifecycle, deadline: Instant) -> ReadIndex {
     answer
 }
 
-async fn ask_leader(life: &Lifecycle, running: &Running, leader: &Target, deadline: Instant) -> ReadIndex {
-    let bounds = life.log.bounds();
+async fn ask_leader(
+    lifecycle: &Lifecycle,
+    running: &Running,
+    leader: &Target,
+    deadline: Instant,
+) -> ReadIndex {
+    let bounds = lifecycle.log.bounds();
     // Earlier versions take only `None`, which has the encoding of their empty question.
-    let vote =
-        bounds.vote.filter(|_| life.host.level() >= WITNESS_LEVEL && life.takes_part() && life.is_led());
+    let vote = bounds
+        .vote
+        .filter(|_| lifecycle.host.level() >= WITNESS_LEVEL && lifecycle.takes_part() && lifecycle.is_led());
     let witness =
         vote.map(|vote| Witness { vote: vote.into(), committed: bounds.committed.map(|id| id.index) });
     let call = running.network.call(leader, method::READ_INDEX, Lane::Normal, deadline, witness);
@@ -117,21 +125,21 @@ async fn ask_leader(life: &Lifecycle, running: &Running, leader: &Target, deadli
 
 /// Answers the question of another member.
 pub(crate) async fn answer(
-    life: &Lifecycle,
+    lifecycle: &Lifecycle,
     running: &Running,
     member: u64,
     witness: Option<Witness>,
     deadline: Instant,
 ) -> ReadIndex {
-    if read_alone::is_only_member(life, running) {
+    if read_alone::is_only_member(lifecycle, running) {
         // This node still reads without an index, so the new member must not get ahead of it.
         return ASK_AGAIN;
     }
-    running.network.reads_at(member, life.host.applied().index());
-    let answer = confirm(life, running, witness.map(|it| (member, it.vote)), deadline).await;
+    running.network.reads_at(member, lifecycle.host.applied().index());
+    let answer = confirm(lifecycle, running, witness.map(|it| (member, it.vote)), deadline).await;
     if let ReadIndex::At(index) = answer
         && witness.and_then(|it| it.committed) < Some(index)
-        && life.host.level() >= WITNESS_LEVEL
+        && lifecycle.host.level() >= WITNESS_LEVEL
     {
         // Otherwise the member learns of the commit only with the next entry. An error means that this node has stopped.
         let _ = running.call(running.raft.trigger().heartbeat()).await;
@@ -139,32 +147,33 @@ pub(crate) async fn answer(
     answer
 }
 
-/// Returns the index if this node is the leader. `asker` is the member that wants to read, with its vote.
+/// Returns the index if this node is the leader. `context` is the member that wants to read, with its vote.
 async fn confirm(
-    life: &Lifecycle,
+    lifecycle: &Lifecycle,
     running: &Running,
-    asker: Option<(u64, Ballot)>,
+    context: Option<(u64, Ballot)>,
     deadline: Instant,
 ) -> ReadIndex {
     // A leader with a blocked disk is handing over. During the wait, a follower that asks learns of the successor.
-    if life.stays_blocked(running.network.answer_timeout().min(deadline - life.runtime.now())).await {
+    if lifecycle.stays_blocked(running.network.answer_timeout().min(deadline - lifecycle.runtime.now())).await
+    {
         return ReadIndex::Refused(NodeRefusal::LeaseExpired);
     }
     if plant::READ_WITHOUT_QUORUM.is_planted() {
         let applied = running.metrics.borrow_watched().last_applied;
         return ReadIndex::At(applied.map_or(0, |id| id.index));
     }
-    if let Some(linearizer) = read_by_lease(life, running).await {
+    if let Some(linearizer) = read_by_lease(lifecycle, running).await {
         return ReadIndex::At(linearizer.read_log_id().index());
     }
-    if life.host.level() >= WITNESS_LEVEL
+    if lifecycle.host.level() >= WITNESS_LEVEL
         && !plant::READ_BY_LEASE.is_planted()
-        && let Some(index) = confirm_by_witnesses(running, asker).await
+        && let Some(index) = confirm_by_witnesses(running, context).await
     {
         return ReadIndex::At(index);
     }
     // Boxed because it is large, and few reads need it.
-    let confirmed = life.runtime.timeout_at(deadline, Box::pin(confirm_by_heartbeats(running))).await;
+    let confirmed = lifecycle.runtime.timeout_at(deadline, Box::pin(confirm_by_heartbeats(running))).await;
     confirmed.unwrap_or(ReadIndex::Refused(NodeRefusal::Deadline))
 }
 
@@ -196,12 +205,12 @@ fn leadership_in(state: &RaftState<TypeConfig>) -> Option<Leadership> {
     })
 }
 
-async fn confirm_by_witnesses(running: &Running, asker: Option<(u64, Ballot)>) -> Option<u64> {
+async fn confirm_by_witnesses(running: &Running, context: Option<(u64, Ballot)>) -> Option<u64> {
     let Leadership { vote, committed, membership } = leadership(running).await?;
     let agrees = |theirs: Ballot| theirs == vote.into() || plant::WITNESS_OF_ANY_TERM.is_planted();
     let voters = membership.membership().get_joint_config();
     let mut witnesses = vec![running.name.id];
-    witnesses.extend(asker.filter(|(_, theirs)| agrees(*theirs)).map(|(member, _)| member));
+    witnesses.extend(context.filter(|(_, theirs)| agrees(*theirs)).map(|(member, _)| member));
     if is_quorum(voters, &witnesses) {
         return Some(committed);
     }
@@ -253,7 +262,7 @@ async fn confirm_by_heartbeats(running: &Running) -> ReadIndex {
 }
 
 /// Returns the index that a read must wait for, if lease reads are enabled and this node holds its lease.
-async fn read_by_lease(life: &Lifecycle, running: &Running) -> Option<Linearizer<TypeConfig>> {
+async fn read_by_lease(lifecycle: &Lifecycle, running: &Running) -> Option<Linearizer<TypeConfig>> {
     if !running.network.has_lease_reads() {
         return None;
     }
@@ -263,7 +272,7 @@ async fn read_by_lease(life: &Lifecycle, running: &Running) -> Option<Linearizer
     let linearizer = running.call(running.raft.get_read_linearizer(ReadPolicy::LeaseRead)).await.ok()?;
     // The order matters: if no other node can be the leader now, none had committed anything when openraft
     // answered.
-    read_alone::is_allowed(life, running, Shortcut::Lease(*linearizer.read_log_id().log_id()))
+    read_alone::is_allowed(lifecycle, running, Shortcut::Lease(*linearizer.read_log_id().log_id()))
         .then_some(linearizer)
 }
 

@@ -20,66 +20,70 @@ use crate::plant;
 
 /// Returns whether this node reaches a leader that a quorum follows, so that the writes waiting here can be
 /// settled.
-pub(crate) async fn is_led(life: &Lifecycle, proposals: &Proposals, deadline: Instant) -> bool {
+pub(crate) async fn is_led(lifecycle: &Lifecycle, proposals: &Proposals, deadline: Instant) -> bool {
     match proposals.route() {
         Ok(Route::Here(running)) => !running.network.is_cut_off(),
-        Ok(Route::There(..)) => matches!(attempt(life, proposals, deadline).await, ReadIndex::At(_)),
+        Ok(Route::There(..)) => matches!(attempt(lifecycle, proposals, deadline).await, ReadIndex::At(_)),
         Ok(Route::Nowhere(_)) | Err(_) => false,
     }
 }
 
 /// Waits until the applied state is fresh enough for a linearizable read that started now. The waits that few reads need are boxed.
 pub(crate) async fn catch_up(
-    life: &Lifecycle,
+    lifecycle: &Lifecycle,
     proposals: &Proposals,
     deadline: Instant,
 ) -> Result<(), ReadError> {
     let mut attempts = Attempts::new(deadline, ROUTE_BACKOFF);
     let index = loop {
         proposals.check_open().map_err(ReadError::Refused)?;
-        if life.running().is_some_and(|running| read_alone::is_allowed(life, running, Shortcut::OnlyMember)) {
+        if lifecycle
+            .running()
+            .is_some_and(|running| read_alone::is_allowed(lifecycle, running, Shortcut::OnlyMember))
+        {
             return Ok(());
         }
-        match attempt(life, proposals, deadline).await {
+        match attempt(lifecycle, proposals, deadline).await {
             ReadIndex::At(index) => break index,
             ReadIndex::Refused(refusal @ (NodeRefusal::NotLeader { .. } | NodeRefusal::NotMember)) => {
-                Box::pin(await_leader(life, &mut attempts, deadline)).await;
-                if !attempts.has_time(life.runtime.now()) {
+                Box::pin(await_leader(lifecycle, &mut attempts, deadline)).await;
+                if !attempts.has_time(lifecycle.runtime.now()) {
                     return Err(ReadError::Refused(refusal));
                 }
             }
             ReadIndex::Refused(refusal) => return Err(ReadError::Refused(refusal)),
         }
     };
-    check_disk(life).await?;
-    if life.host.applied().index() >= Some(index) || plant::READ_BEFORE_APPLIED.is_planted() {
+    check_disk(lifecycle).await?;
+    if lifecycle.host.applied().index() >= Some(index) || plant::READ_BEFORE_APPLIED.is_planted() {
         return Ok(());
     }
-    Box::pin(await_applied(life, index, deadline)).await
+    Box::pin(await_applied(lifecycle, index, deadline)).await
 }
 
 /// Asks for an index once, together with the other reads of this node.
-async fn attempt(life: &Lifecycle, proposals: &Proposals, deadline: Instant) -> ReadIndex {
+async fn attempt(lifecycle: &Lifecycle, proposals: &Proposals, deadline: Instant) -> ReadIndex {
     let asked = async {
         // A traced read needs a round of its own, which carries its trace.
         if scope::trace().is_some() {
-            return life.runtime.enter(read_index::attempt(life, deadline)).await;
+            return lifecycle.runtime.enter(read_index::attempt(lifecycle, deadline)).await;
         }
         let (answer, answered) = oneshot::channel();
         proposals.reads.add(Reader { deadline, answer });
         answered.await.unwrap_or(ReadIndex::Refused(NodeRefusal::NotMember))
     };
-    life.runtime.timeout_at(deadline, asked).await.unwrap_or(ReadIndex::Refused(NodeRefusal::Deadline))
+    lifecycle.runtime.timeout_at(deadline, asked).await.unwrap_or(ReadIndex::Refused(NodeRefusal::Deadline))
 }
 
 /// Waits until this node has applied `index`. Refuses the read while no leader sends entries: a removed
 /// member, for example, would wait in vain.
-async fn await_applied(life: &Lifecycle, index: u64, deadline: Instant) -> Result<(), ReadError> {
-    let runtime = &life.runtime;
+async fn await_applied(lifecycle: &Lifecycle, index: u64, deadline: Instant) -> Result<(), ReadError> {
+    let runtime = &lifecycle.runtime;
     // A leader needs no other node to apply an entry.
-    let follower = || life.running().filter(|running| !running.leads());
-    let silent_at = || follower().map(|_| life.freshness.led_at().unwrap_or(life.started) + SILENCE_MAX);
-    let mut applied = pin!(life.host.wait_applied(index));
+    let follower = || lifecycle.running().filter(|running| !running.leads());
+    let silent_at =
+        || follower().map(|_| lifecycle.freshness.led_at().unwrap_or(lifecycle.started) + SILENCE_MAX);
+    let mut applied = pin!(lifecycle.host.wait_applied(index));
     loop {
         match runtime.timeout_at(silent_at().unwrap_or(deadline).min(deadline), applied.as_mut()).await {
             Ok(Ok(())) => return Ok(()),
@@ -91,15 +95,15 @@ async fn await_applied(life: &Lifecycle, index: u64, deadline: Instant) -> Resul
                 return Err(ReadError::Refused(NodeRefusal::NotLeader { leader }));
             }
             // The leader has sent something in the meantime.
-            Err(_) => check_disk(life).await?,
+            Err(_) => check_disk(lifecycle).await?,
         }
     }
 }
 
 /// Sends a reader to another node while the disk is blocked, because this one receives no entries. Disks that have
 /// stalled together get a moment to recover together.
-async fn check_disk(life: &Lifecycle) -> Result<(), ReadError> {
-    if life.stays_blocked(life.config.timers.heartbeat).await {
+async fn check_disk(lifecycle: &Lifecycle) -> Result<(), ReadError> {
+    if lifecycle.stays_blocked(lifecycle.config.timers.heartbeat).await {
         return Err(ReadError::Disk(io::Error::new(io::ErrorKind::TimedOut, "a sync does not return")));
     }
     Ok(())

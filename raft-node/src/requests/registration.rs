@@ -48,17 +48,17 @@ impl Draft {
 /// Commits the changes that `change` makes to the registrations, and returns its result. It is called again if the
 /// members change in the meantime.
 pub(crate) async fn edit<T>(
-    life: &Lifecycle,
+    lifecycle: &Lifecycle,
     running: &Running,
     deadline: Instant,
     mut change: impl FnMut(&mut Draft) -> Result<T, RosterError>,
 ) -> Result<T, RosterError> {
-    if life.host.level() < REGISTRY_LEVEL {
+    if lifecycle.host.level() < REGISTRY_LEVEL {
         return Err(RosterError::Invalid { reason: format!("this needs format level {REGISTRY_LEVEL}") });
     }
     let unfinished = |why: &dyn ToString| ChangeError::Unfinished { step: why.to_string() };
     loop {
-        let (seen, membership, registry) = life.host.members();
+        let (seen, membership, registry) = lifecycle.host.members();
         let mut draft = Draft { members: registry.members.clone(), membership };
         let result = change(&mut draft)?;
         if draft.members == registry.members {
@@ -69,11 +69,11 @@ pub(crate) async fn edit<T>(
             return Err(RosterError::Invalid { reason });
         }
         let order = Order::Register { seen, members: draft.members };
-        let clock_ms = life.clock_ms(running).unwrap_or_default();
+        let clock_ms = lifecycle.clock_ms(running).unwrap_or_default();
         let entry = EntryContent::encode_order(&order, clock_ms).map_err(|error| unfinished(&error))?;
         let written = running.call(running.raft.client_write(Proposal(entry)));
         // A leader that is deposed after it has appended the entry also fails, so no error is definite.
-        let written = life.runtime.timeout_at(deadline, written).await;
+        let written = lifecycle.runtime.timeout_at(deadline, written).await;
         let written = written.map_err(|_| unfinished(&"registering the member"))?;
         let reply = written.map_err(|error| unfinished(&format!("registering the member: {error}")))?.data;
         if matches!(reply, Reply::Settled(Record { verdict: Verdict::Applied, .. })) {

@@ -21,42 +21,49 @@ use crate::state::levels::REGISTRY_LEVEL;
 use crate::state::registry::{self, Registration, address_in};
 
 /// Returns the members as far as this node has applied the log.
-pub(crate) fn roster(life: &Lifecycle) -> Roster {
-    let (_, mut membership, registry) = life.host.members();
+pub(crate) fn roster(lifecycle: &Lifecycle) -> Roster {
+    let (_, mut membership, registry) = lifecycle.host.members();
     let mut members = registry.members;
-    if let Some(running) = life.running() {
+    if let Some(running) = lifecycle.running() {
         if membership.nodes().next().is_none() {
             // The node has applied nothing yet.
             membership = (*running.metrics.borrow_watched().membership_config).clone();
         }
         // The node knows its own profile before the log has it, and at any format level.
         let mut draft = Draft { members, membership };
-        if let Some((profile, own)) = own_profile(life, running).zip(draft.of_node(running.name.id)) {
-            own.publish(life.config.id, profile.into());
+        if let Some((profile, own)) = own_profile(lifecycle, running).zip(draft.of_node(running.name.id)) {
+            own.publish(lifecycle.config.id, profile.into());
         }
         Draft { members, membership } = draft;
     }
-    registry::roster(&membership, &members, &life.config.members, life.host.level() >= REGISTRY_LEVEL)
+    registry::roster(
+        &membership,
+        &members,
+        &lifecycle.config.members,
+        lifecycle.host.level() >= REGISTRY_LEVEL,
+    )
 }
 
 /// Makes a change on the leader, which may be another node, and returns the id of the member. If there is no leader,
 /// or the leader stops before it has answered, waits for the next one.
 pub(crate) async fn change(
-    life: &Arc<Lifecycle>,
+    lifecycle: &Arc<Lifecycle>,
     proposals: &Proposals,
     change: RosterChange,
     deadline: Instant,
 ) -> Result<u64, RosterError> {
-    let deadline = answer_by(life.runtime.now(), deadline);
-    let before = roster(life);
+    let deadline = answer_by(lifecycle.runtime.now(), deadline);
+    let before = roster(lifecycle);
     let mut attempts = Attempts::new(deadline, ROUTE_BACKOFF);
     let (mut unfinished, mut is_repeated) = (None, false);
     loop {
         let answer = match proposals.route().map_err(ChangeError::Refused)? {
-            Route::Here(_) => change_here(life, change.clone(), deadline).await,
+            Route::Here(_) => change_here(lifecycle, change.clone(), deadline).await,
             Route::There(running, leader) => {
                 let call = running.network.call(&leader, method::ROSTER, Lane::Normal, deadline, &change);
-                unless_deposed(life, running, &leader, call).await.unwrap_or_else(|error| Err(error.into()))
+                unless_deposed(lifecycle, running, &leader, call)
+                    .await
+                    .unwrap_or_else(|error| Err(error.into()))
             }
             Route::Nowhere(refusal) => Err(ChangeError::Refused(refusal).into()),
         };
@@ -73,11 +80,11 @@ pub(crate) async fn change(
             Err(error) if is_repeated => return made_before(&change, &error, &before).ok_or(error),
             answer => return answer,
         };
-        if !attempts.has_time(life.runtime.now()) {
+        if !attempts.has_time(lifecycle.runtime.now()) {
             return Err(unfinished.unwrap_or(error));
         }
         is_repeated = true;
-        await_leader(life, &mut attempts, deadline).await;
+        await_leader(lifecycle, &mut attempts, deadline).await;
     }
 }
 
@@ -99,12 +106,12 @@ fn made_before(change: &RosterChange, error: &RosterError, before: &Roster) -> O
 
 /// Makes a change if this node is the leader.
 pub(crate) async fn change_here(
-    life: &Arc<Lifecycle>,
+    lifecycle: &Arc<Lifecycle>,
     change: RosterChange,
     deadline: Instant,
 ) -> Result<u64, RosterError> {
-    let work = Work::of_leader(life)?;
-    let deadline = answer_by(life.runtime.now(), deadline);
+    let work = Work::of_leader(lifecycle)?;
+    let deadline = answer_by(lifecycle.runtime.now(), deadline);
     let changed = async {
         // After this entry, the state has every change that was answered before.
         let index = work.commit_blank().await?;
@@ -120,7 +127,7 @@ pub(crate) async fn change_here(
         }
     };
     let unfinished = |_| Err(ChangeError::Unfinished { step: "changing the members".to_owned() }.into());
-    life.runtime.timeout_at(deadline, changed).await.unwrap_or_else(unfinished)
+    lifecycle.runtime.timeout_at(deadline, changed).await.unwrap_or_else(unfinished)
 }
 
 async fn add(
@@ -130,7 +137,7 @@ async fn add(
     learner: bool,
     deadline: Instant,
 ) -> Result<u64, RosterError> {
-    edit(&work.life, &work.running, deadline, |draft| {
+    edit(&work.lifecycle, &work.running, deadline, |draft| {
         let address = check_peer_urls(draft, id, &peer_urls)?;
         let peer_urls = peer_urls.clone();
         draft.members.push(Registration { id, address, peer_urls, learner, ..Registration::default() });
@@ -140,7 +147,7 @@ async fn add(
 }
 
 async fn update(work: &Work, id: u64, peer_urls: Vec<String>, deadline: Instant) -> Result<u64, RosterError> {
-    edit(&work.life, &work.running, deadline, |draft| {
+    edit(&work.lifecycle, &work.running, deadline, |draft| {
         draft.of_member(id).ok_or(ChangeError::UnknownMember { id })?;
         let address = check_peer_urls(draft, id, &peer_urls)?;
         if let Some(member) = draft.of_member(id) {
@@ -172,7 +179,7 @@ fn check_peer_urls(draft: &Draft, id: u64, urls: &[String]) -> Result<String, Ro
 }
 
 async fn promote(work: &Work, id: u64) -> Result<u64, RosterError> {
-    let member = member(&work.life, id)?;
+    let member = member(&work.lifecycle, id)?;
     if member.voter {
         return Err(RosterError::NotLearner { id });
     }
@@ -185,10 +192,10 @@ async fn promote(work: &Work, id: u64) -> Result<u64, RosterError> {
 async fn remove(work: &Work, id: u64, deadline: Instant) -> Result<u64, RosterError> {
     let nodes = {
         // While this is locked, no node enters the membership.
-        let _changed = work.life.changed.lock().await;
-        let member = member(&work.life, id)?;
+        let _changed = work.lifecycle.changed.lock().await;
+        let member = member(&work.lifecycle, id)?;
         if member.node.is_none() {
-            edit(&work.life, &work.running, deadline, |draft| {
+            edit(&work.lifecycle, &work.running, deadline, |draft| {
                 draft.members.retain(|member| member.id != id);
                 Ok(())
             })
@@ -197,20 +204,20 @@ async fn remove(work: &Work, id: u64, deadline: Instant) -> Result<u64, RosterEr
         [member.successor, member.node]
     };
     for node in nodes.into_iter().flatten() {
-        membership::change_here(&work.life, MemberChange::Remove { id: node }, deadline).await?;
+        membership::change_here(&work.lifecycle, MemberChange::Remove { id: node }, deadline).await?;
     }
     Ok(id)
 }
 
-fn member(life: &Lifecycle, id: u64) -> Result<RosterMember, ChangeError> {
-    roster(life).get(id).cloned().ok_or(ChangeError::UnknownMember { id })
+fn member(lifecycle: &Lifecycle, id: u64) -> Result<RosterMember, ChangeError> {
+    roster(lifecycle).get(id).cloned().ok_or(ChangeError::UnknownMember { id })
 }
 
 /// Returns the profile that this node publishes. A node that was not given its address keeps its stored peer URLs.
-pub(crate) fn own_profile(life: &Lifecycle, running: &Running) -> Option<Profile> {
-    let mut profile = life.profile.get()?.clone();
-    if life.settings.is_address_guessed && !plant::DEFAULT_PUBLISHED.is_planted() {
-        let (_, _, registry) = life.host.members();
+pub(crate) fn own_profile(lifecycle: &Lifecycle, running: &Running) -> Option<Profile> {
+    let mut profile = lifecycle.profile.get()?.clone();
+    if lifecycle.settings.is_address_guessed && !plant::DEFAULT_PUBLISHED.is_planted() {
+        let (_, _, registry) = lifecycle.host.members();
         if let Some(stored) = registry.of_node(running.name.id).and_then(|own| own.published.as_ref()) {
             profile.peer_urls.clone_from(&stored.peer_urls);
         }
@@ -219,23 +226,23 @@ pub(crate) fn own_profile(life: &Lifecycle, running: &Running) -> Option<Profile
 }
 
 /// Returns whether the applied state has this node's profile.
-pub(crate) fn is_published(life: &Lifecycle, running: &Running, profile: &Profile) -> bool {
-    let (_, _, registry) = life.host.members();
+pub(crate) fn is_published(lifecycle: &Lifecycle, running: &Running, profile: &Profile) -> bool {
+    let (_, _, registry) = lifecycle.host.members();
     registry.of_node(running.name.id).is_some_and(|own| {
-        own.number == Some(life.config.id) && own.published == Some(profile.clone().into())
+        own.number == Some(lifecycle.config.id) && own.published == Some(profile.clone().into())
     })
 }
 
 /// Records the number and the profile of a node, if this node is the leader.
 pub(crate) async fn publish_here(
-    life: &Arc<Lifecycle>,
+    lifecycle: &Arc<Lifecycle>,
     node: u64,
     number: u64,
     profile: Profile,
     deadline: Instant,
 ) -> Result<(), RosterError> {
-    let work = Work::of_leader(life)?;
-    edit(life, &work.running, deadline, |draft| {
+    let work = Work::of_leader(lifecycle)?;
+    edit(lifecycle, &work.running, deadline, |draft| {
         // A registration would get a node its vote, although it may be in the middle of a replacement.
         let is_known = draft.members.iter().any(|member| member.has(node))
             || draft.membership.voter_ids().any(|voter| voter == node);

@@ -36,10 +36,10 @@ pub(crate) fn place(host: &AnyHost, nonce: u128) -> (u128, Duration) {
 
 /// Closes sessions whose shortened lifetime has ended, while this node is the leader and the table is more
 /// than half full.
-pub(crate) async fn keep(life: Arc<Lifecycle>, running: Running, proposals: Arc<Proposals>) {
+pub(crate) async fn keep(lifecycle: Arc<Lifecycle>, running: Running, proposals: Arc<Proposals>) {
     let mut times = LogTimes::default();
-    while life.pause(LOOK_INTERVAL).await {
-        let (host, now) = (&life.host, life.runtime.now());
+    while lifecycle.pause(LOOK_INTERVAL).await {
+        let (host, now) = (&lifecycle.host, lifecycle.runtime.now());
         times.note(now, host.applied().time_ms);
         if !running.leads()
             || lifetime::shortened(host.sessions().sessions, host.machine.sessions_max()).is_none()
@@ -52,7 +52,7 @@ pub(crate) async fn keep(life: Arc<Lifecycle>, running: Running, proposals: Arc<
             since.is_some_and(|since_ms| session.last_use_ms < since_ms)
         };
         let over = host.look_at_sessions(|table| ids(table.by_id().filter(is_over).take(ENDS_PER_LOOK)));
-        let ended = end(&life, &proposals, &over, now + LOOK_INTERVAL).await.ended;
+        let ended = end(&lifecycle, &proposals, &over, now + LOOK_INTERVAL).await.ended;
         if ended > 0 {
             tracing::info!(ended, "ended sessions whose lifetime was over: the session table is filling up");
         }
@@ -61,8 +61,8 @@ pub(crate) async fn keep(life: Arc<Lifecycle>, running: Running, proposals: Arc<
 
 /// Returns the size of the table and up to `count` sessions, starting with the one unused for the longest
 /// time.
-pub(crate) fn list(life: &Lifecycle, count: usize) -> SessionTable {
-    let (host, time_ms, longest) = (&life.host, log_time_ms(life), longest(&life.host));
+pub(crate) fn list(lifecycle: &Lifecycle, count: usize) -> SessionTable {
+    let (host, time_ms, longest) = (&lifecycle.host, log_time_ms(lifecycle), longest(&lifecycle.host));
     let listed = |session: SessionUse| ListedSession {
         session: session.session,
         unused_ms: time_ms.saturating_sub(session.last_use_ms),
@@ -82,40 +82,45 @@ pub(crate) fn list(life: &Lifecycle, count: usize) -> SessionTable {
 
 /// Ends the session with this id, if there is one, whichever client uses it.
 pub(crate) async fn end_one(
-    life: &Lifecycle,
+    lifecycle: &Lifecycle,
     proposals: &Proposals,
     session: u64,
     deadline: Instant,
 ) -> Result<SessionsEnded, ReadError> {
-    reads::catch_up(life, proposals, deadline).await?;
-    let known = life.host.look_at_sessions(|table| ids(table.find(session).into_iter()));
-    Ok(end(life, proposals, &known, deadline).await)
+    reads::catch_up(lifecycle, proposals, deadline).await?;
+    let known = lifecycle.host.look_at_sessions(|table| ids(table.find(session).into_iter()));
+    Ok(end(lifecycle, proposals, &known, deadline).await)
 }
 
 /// Ends the sessions that have not been used for `unused`, starting with the one unused for the longest time,
 /// until `deadline`.
 pub(crate) async fn end_unused(
-    life: &Lifecycle,
+    lifecycle: &Lifecycle,
     proposals: &Proposals,
     unused: Duration,
     deadline: Instant,
 ) -> Result<SessionsEnded, ReadError> {
     // A node that lags behind could consider a session unused although it is in use.
-    reads::catch_up(life, proposals, deadline).await?;
+    reads::catch_up(lifecycle, proposals, deadline).await?;
     let unused_ms = u64::try_from(unused.as_millis()).unwrap_or(u64::MAX);
-    let Some(since_ms) = log_time_ms(life).checked_sub(unused_ms) else {
+    let Some(since_ms) = log_time_ms(lifecycle).checked_sub(unused_ms) else {
         return Ok(SessionsEnded::default());
     };
     let is_unused = |session: &SessionUse| session.last_use_ms <= since_ms;
-    let unused = life.host.look_at_sessions(|table| ids(table.by_use().take_while(is_unused)));
-    Ok(end(life, proposals, &unused, deadline).await)
+    let unused = lifecycle.host.look_at_sessions(|table| ids(table.by_use().take_while(is_unused)));
+    Ok(end(lifecycle, proposals, &unused, deadline).await)
 }
 
 /// Ends `sessions`, several at a time.
-async fn end(life: &Lifecycle, proposals: &Proposals, sessions: &[u64], deadline: Instant) -> SessionsEnded {
+async fn end(
+    lifecycle: &Lifecycle,
+    proposals: &Proposals,
+    sessions: &[u64],
+    deadline: Instant,
+) -> SessionsEnded {
     let mut ended = 0;
     for some in sessions.chunks(ENDS_AT_ONCE) {
-        if life.runtime.now() + END_TIME_MIN >= deadline {
+        if lifecycle.runtime.now() + END_TIME_MIN >= deadline {
             break;
         }
         let closes = some.iter().map(|&session| proposals.settle(ClientCommand::Close { session }, deadline));
@@ -141,9 +146,9 @@ fn of_minutes(minutes: u16) -> Duration {
     Duration::from_secs(u64::from(minutes) * 60)
 }
 
-fn log_time_ms(life: &Lifecycle) -> u64 {
-    let applied_ms = life.host.applied().time_ms;
-    if life.host.level() > 0 { applied_ms } else { life.runtime.wall_ms().max(applied_ms) }
+fn log_time_ms(lifecycle: &Lifecycle) -> u64 {
+    let applied_ms = lifecycle.host.applied().time_ms;
+    if lifecycle.host.level() > 0 { applied_ms } else { lifecycle.runtime.wall_ms().max(applied_ms) }
 }
 
 /// Log time at earlier times of this node's monotonic clock. If the last use of a session is before the log

@@ -45,10 +45,10 @@ pub(crate) async fn disks_of(
 }
 
 /// Returns the id of the leader if its disk is full. Another node than this one must say so until `deadline`.
-pub(crate) async fn full_leader(life: &Lifecycle, deadline: Instant) -> Option<u64> {
-    let running = life.running()?;
+pub(crate) async fn full_leader(lifecycle: &Lifecycle, deadline: Instant) -> Option<u64> {
+    let running = lifecycle.running()?;
     if running.leads() {
-        return life.space.check().then_some(running.name.id);
+        return lifecycle.space.check().then_some(running.name.id);
     }
     let leader = running.leader()?.name.id;
     let disk = disks_of(running, [leader], deadline).await.remove(&leader)?;

@@ -58,7 +58,7 @@ pub use self::versions::space::{Amount, RowSpace};
 use self::view::View;
 pub use self::waiting::history::{Compacted, RowChange};
 pub use self::waiting::ranges::{RangeIndex, RowRange};
-use self::waiting::watchers::Place;
+use self::waiting::watchers::WatchId;
 use crate::disk::{Disk, locked};
 use crate::machine::{HistoryLimits, RowsRead, StateMachine, VersionsRead};
 use crate::observe::measure::Histogram;
@@ -501,8 +501,8 @@ impl<S: StateMachine> Host<S> {
     /// [changes](Self::changes) and finds none will not miss any. Returns `None` if [`WATCHES_MAX`] watches
     /// are already waiting.
     pub fn watch(&self, rows: RowRange, revision: u64) -> Option<Watch<'_>> {
-        let (place, woken) = locked(&self.core.watchers).add(rows, revision, WATCHES_MAX)?;
-        Some(Watch { core: &self.core, place, woken })
+        let (watch_id, woken) = locked(&self.core.watchers).add(rows, revision, WATCHES_MAX)?;
+        Some(Watch { core: &self.core, watch_id, woken })
     }
 
     /// Wakes every watch, so that it checks whether it can continue.
@@ -588,7 +588,7 @@ impl<S: StateMachine> Host<S> {
 /// Watch that waits for a change of its rows. Dropping it removes it.
 pub struct Watch<'a> {
     core: &'a Core,
-    place: Place,
+    watch_id: WatchId,
     woken: oneshot::Receiver<u64>,
 }
 
@@ -599,7 +599,7 @@ impl Watch<'_> {
         let woken = tokio::select! {
             biased;
             woken = &mut self.woken => woken.ok(),
-            () = end => locked(&self.core.watchers).remove(&self.place),
+            () = end => locked(&self.core.watchers).remove(&self.watch_id),
         };
         // The watch may have been woken just before it was removed.
         woken.or_else(|| self.woken.try_recv().ok()).unwrap_or(0)
@@ -608,7 +608,7 @@ impl Watch<'_> {
 
 impl Drop for Watch<'_> {
     fn drop(&mut self) {
-        locked(&self.core.watchers).remove(&self.place);
+        locked(&self.core.watchers).remove(&self.watch_id);
     }
 }
 

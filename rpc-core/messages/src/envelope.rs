@@ -32,7 +32,7 @@ pub struct Unpacked {
     /// Body, decompressed.
     pub body: Bytes,
     /// Space reserved for a decompressed body, released when it is dropped.
-    pub room: Option<Room>,
+    pub reservation: Option<Reservation>,
 }
 
 /// Combines metadata and body into one message. A body without metadata and compression is returned
@@ -81,12 +81,12 @@ pub fn unpack(form: Form, message: Bytes, space: &Space) -> Result<Unpacked, (Co
     } else {
         (None, message)
     };
-    let mut room = None;
+    let mut reservation = None;
     if form.compressed {
         let (bytes, taken) = inflate(&body, space)?;
-        (body, room) = (bytes.into(), Some(taken));
+        (body, reservation) = (bytes.into(), Some(taken));
     }
-    Ok(Unpacked { meta, body, room })
+    Ok(Unpacked { meta, body, reservation })
 }
 
 /// Returns `size v | block`, if the compression is worthwhile.
@@ -104,7 +104,7 @@ fn deflate(body: &[u8]) -> Option<Vec<u8>> {
     (message.len() < body.len() / 10 * 9).then_some(message)
 }
 
-fn inflate(message: &Bytes, space: &Space) -> Result<(Vec<u8>, Room), (Code, String)> {
+fn inflate(message: &Bytes, space: &Space) -> Result<(Vec<u8>, Reservation), (Code, String)> {
     let broken = |what: &str| (Code::BadRequest, format!("compressed body: {what}"));
     let mut reader = varint::Reader::new(message);
     let size = reader.varint().map_err(|_| broken("no size"))?;
@@ -119,12 +119,12 @@ fn inflate(message: &Bytes, space: &Space) -> Result<(Vec<u8>, Room), (Code, Str
     if size > block.len().saturating_mul(RATIO_MAX) {
         return Err(broken("no block of this size unfolds to so much"));
     }
-    let room = space.take(size).ok_or_else(|| {
+    let reservation = space.take(size).ok_or_else(|| {
         (Code::ServerBusy, format!("{} bytes of compressed bodies are unfolded", space.in_use()))
     })?;
     let mut body = vec![0; size];
     match lz4_flex::block::decompress_into(block, &mut body) {
-        Ok(written) if written == size => Ok((body, room)),
+        Ok(written) if written == size => Ok((body, reservation)),
         Ok(_) => Err(broken("shorter than announced")),
         Err(_) => Err(broken("not an LZ4 block of the announced size")),
     }
@@ -147,34 +147,34 @@ impl Space {
         self.in_use.load(Ordering::Relaxed)
     }
 
-    fn take(&self, size: usize) -> Option<Room> {
+    fn take(&self, size: usize) -> Option<Reservation> {
         let max = self.body_max.saturating_mul(INFLATED_MAX_FACTOR);
         let fits = |in_use: usize| in_use.checked_add(size).filter(|sum| *sum <= max);
         self.in_use.fetch_update(Ordering::Relaxed, Ordering::Relaxed, fits).ok()?;
-        Some(Room { size, in_use: Arc::clone(&self.in_use) })
+        Some(Reservation { size, in_use: Arc::clone(&self.in_use) })
     }
 }
 
 /// Space reserved for a decompressed body. Dropping it releases the space.
 #[derive(Debug)]
-pub struct Room {
+pub struct Reservation {
     size: usize,
     in_use: Arc<AtomicUsize>,
 }
 
-impl Drop for Room {
+impl Drop for Reservation {
     fn drop(&mut self) {
         self.in_use.fetch_sub(self.size, Ordering::Relaxed);
     }
 }
 
-impl PartialEq for Room {
+impl PartialEq for Reservation {
     fn eq(&self, other: &Self) -> bool {
         self.size == other.size
     }
 }
 
-impl Eq for Room {}
+impl Eq for Reservation {}
 
 /// Returns a body that can be stored for longer. A small one is copied, because it would keep its whole
 /// packet in memory: otherwise a peer could make this side use much more memory than it sends.

@@ -195,13 +195,13 @@ impl World {
     /// # Panics
     /// Panics if the address is in use or the node is not running.
     pub fn bind(&self, node: NodeNumber, address: SocketAddr) -> SimSocket {
-        let life = {
+        let generation = {
             let mut state = self.shared.lock();
-            let life = state.executor.life(node).expect("the node was started");
+            let generation = state.executor.generation(node).expect("the node was started");
             state.network.open(node, address);
-            life
+            generation
         };
-        SimSocket::new(Arc::clone(&self.shared), node, life, address)
+        SimSocket::new(Arc::clone(&self.shared), node, generation, address)
     }
 
     /// Sets the policy of all links without a separate one.
@@ -274,7 +274,7 @@ impl World {
     pub fn observer(&self) -> Runtime {
         let mut state = self.shared.lock();
         let State { executor, random, .. } = &mut *state;
-        if executor.life(OBSERVER).is_none() {
+        if executor.generation(OBSERVER).is_none() {
             executor.start(OBSERVER, random);
         }
         self.runtime_in(executor, OBSERVER)

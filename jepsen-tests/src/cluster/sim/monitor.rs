@@ -179,7 +179,7 @@ impl SimCluster {
             || !links.policies.is_empty();
         let has_weak_disks = disks.sync_time > SYNC_TIME_CALM || !disks.full.is_empty();
         Truth {
-            running: running.iter().map(|(node, _)| (*node, state.lives[node])).collect(),
+            running: running.iter().map(|(node, _)| (*node, state.generations[node])).collect(),
             members,
             voters,
             voter_count: listed.iter().filter(|member| member.voter).count(),

@@ -16,7 +16,7 @@ pub trait KvSize {
     async fn resize(&self, ctx: Ctx, request: ResizeRequest) -> Result<Resized, ChangeError>;
 
     /// Makes a node the voter with its number, if the size includes that number (admin).
-    async fn take_place(&self, ctx: Ctx, request: PlaceRequest) -> Result<Place, ChangeError>;
+    async fn take_place(&self, ctx: Ctx, request: JoinRequest) -> Result<JoinReply, ChangeError>;
 }
 
 /// Request for another size.
@@ -37,7 +37,8 @@ pub struct Resized {
 
 /// Request of a node that is not sure to be a voter.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct PlaceRequest {
+#[serde(rename = "PlaceRequest")]
+pub struct JoinRequest {
     /// Configured number of the node.
     pub number: u64,
     /// Its setting `size`. It counts only while the cluster has stored no size.
@@ -54,9 +55,10 @@ pub struct PlaceRequest {
     pub applied: Option<u64>,
 }
 
-/// Answer to a [`PlaceRequest`]. In all cases but the first, the node has no place.
+/// Answer to a [`JoinRequest`]. In all cases but the first, the node has no place.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Place {
+#[serde(rename = "Place")]
+pub enum JoinReply {
     /// The node is a voter, or a learner that an operator wants to stay one.
     Member,
     /// The size does not include the node's number.

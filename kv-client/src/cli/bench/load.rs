@@ -13,7 +13,7 @@ use rpc_core::runtime::Instant;
 use super::connections::Connections;
 use super::run::{Run, key};
 use super::tally::{Tally, Unknown};
-use super::telling::Telling;
+use super::watch_latency::WatchLatency;
 
 /// Contents of the requests of a run. It does not determine which client sends them, or when.
 pub(super) struct Load {
@@ -27,7 +27,7 @@ struct Phase {
     load: Arc<Load>,
     tally: Mutex<Tally>,
     pace: Option<Pace>,
-    telling: Option<Arc<Telling>>,
+    watch_latency: Option<Arc<WatchLatency>>,
 }
 
 /// Times at which requests are due: evenly distributed, for all clients together.
@@ -101,10 +101,10 @@ impl Load {
         clients: u32,
         end: Instant,
         pace: Option<Pace>,
-        telling: Option<Arc<Telling>>,
+        watch_latency: Option<Arc<WatchLatency>>,
         bar: &ProgressBar,
     ) -> Tally {
-        let phase = Arc::new(Phase::new(self, pace, telling));
+        let phase = Arc::new(Phase::new(self, pace, watch_latency));
         let tasks: Vec<_> = (0..clients as usize)
             .map(|number| {
                 let (phase, client) = (Arc::clone(&phase), connections.client(number).clone());
@@ -122,8 +122,13 @@ impl Load {
 }
 
 impl Phase {
-    fn new(load: &Arc<Load>, pace: Option<Pace>, telling: Option<Arc<Telling>>) -> Self {
-        Self { load: Arc::clone(load), tally: Mutex::new(Tally::new(load.run.runtime.now())), pace, telling }
+    fn new(load: &Arc<Load>, pace: Option<Pace>, watch_latency: Option<Arc<WatchLatency>>) -> Self {
+        Self {
+            load: Arc::clone(load),
+            tally: Mutex::new(Tally::new(load.run.runtime.now())),
+            pace,
+            watch_latency,
+        }
     }
 
     fn tally(&self) -> MutexGuard<'_, Tally> {
@@ -169,8 +174,8 @@ impl Phase {
         }
         let outcome = client.put(key(index), value.clone()).await;
         let now = runtime.now();
-        if let (Outcome::Committed { revision, .. }, Some(telling)) = (&outcome, &self.telling) {
-            telling.answered(index, *revision, now);
+        if let (Outcome::Committed { revision, .. }, Some(watch_latency)) = (&outcome, &self.watch_latency) {
+            watch_latency.answered(index, *revision, now);
         }
         match outcome {
             Outcome::Committed { .. } => self.tally().add_commit(now, now - begun),

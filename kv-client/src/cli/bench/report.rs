@@ -5,9 +5,9 @@ use std::time::Duration;
 use serde::Serialize;
 
 use super::tally::{Latencies, Tally};
-use super::telling::Watched;
 use super::unknown::Settled;
 use super::usage::{NodeUsed, Used};
+use super::watch_latency::Watched;
 
 /// Result of a run, and its JSON. Latencies are those of committed writes and answered reads.
 #[derive(Debug, Serialize)]

@@ -6,7 +6,7 @@ use kv_client::api::{Resolved, WriteReply};
 use serde::Serialize;
 
 use super::tally::Unknown;
-use super::telling::Telling;
+use super::watch_latency::WatchLatency;
 use crate::cli::common::context::Context;
 use crate::cli::io::output::note;
 
@@ -26,8 +26,12 @@ impl Settled {
 }
 
 /// Resolves writes. If the time is over, prints the commands that resolve the rest. Reports the committed
-/// ones to `telling`.
-pub(super) async fn settle(context: &Context, unknown: Vec<Unknown>, telling: Option<&Telling>) -> Settled {
+/// ones to `watch_latency`.
+pub(super) async fn settle(
+    context: &Context,
+    unknown: Vec<Unknown>,
+    watch_latency: Option<&WatchLatency>,
+) -> Settled {
     let mut settled = Settled::default();
     let end = context.runtime.now() + SETTLE_TIME;
     for Unknown { token, client, key } in unknown {
@@ -35,8 +39,8 @@ pub(super) async fn settle(context: &Context, unknown: Vec<Unknown>, telling: Op
         match client.with_timeout(left).resolve(&token).await {
             Ok(Resolved::Settled(WriteReply::Committed { revision, .. })) => {
                 settled.committed += 1;
-                if let Some(telling) = telling {
-                    telling.answered(key, revision, context.runtime.now());
+                if let Some(watch_latency) = watch_latency {
+                    watch_latency.answered(key, revision, context.runtime.now());
                 }
             }
             Ok(Resolved::Settled(_)) => settled.rolled_back += 1,

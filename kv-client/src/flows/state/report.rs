@@ -45,17 +45,17 @@ struct State {
 }
 
 /// Place of one step in the report. The step is removed when this is dropped.
-pub(crate) struct Place<'a> {
+pub(crate) struct ReportSlot<'a> {
     report: &'a Report,
     number: u64,
 }
 
 impl Report {
     /// Returns a place for a step, which is empty at first.
-    pub(crate) fn place(&self) -> Place<'_> {
+    pub(crate) fn slot(&self) -> ReportSlot<'_> {
         let mut state = self.state();
         state.next += 1;
-        Place { report: self, number: state.next }
+        ReportSlot { report: self, number: state.next }
     }
 
     /// Saves the report after each change, with a pause in between. It ends with this lease.
@@ -88,7 +88,7 @@ impl Report {
     }
 }
 
-impl Place<'_> {
+impl ReportSlot<'_> {
     pub(crate) fn show(&self, mut step: Unsettled) {
         step.trouble.truncate(step.trouble.floor_char_boundary(TROUBLE_SIZE_MAX));
         self.report.state().steps.insert(self.number, step);
@@ -96,7 +96,7 @@ impl Place<'_> {
     }
 }
 
-impl Drop for Place<'_> {
+impl Drop for ReportSlot<'_> {
     fn drop(&mut self) {
         self.report.state().steps.remove(&self.number);
         self.report.changed.notify_one();

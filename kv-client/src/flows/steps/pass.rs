@@ -421,7 +421,7 @@ impl Pass {
         let runtime = self.journal.store.runtime();
         let deadline = self.deadline(name, step, patience);
         let mut backoff = Backoff::new(PAUSE_MIN, PAUSE_MAX);
-        let mut place = None;
+        let mut slot = None;
         loop {
             let attempted = runtime.timeout_at(deadline, call().into_future()).await;
             let pause = backoff.exact();
@@ -442,7 +442,7 @@ impl Pass {
                 return self.stuck(name, reason).await;
             }
             if step.failures >= FAILURES_QUIET && step.failures.is_power_of_two() {
-                place.get_or_insert_with(|| self.report.place()).show(Unsettled {
+                slot.get_or_insert_with(|| self.report.slot()).show(Unsettled {
                     flow: self.journal.id.clone(),
                     step: name.to_owned(),
                     began_ms: step.began_ms,

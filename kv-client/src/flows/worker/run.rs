@@ -108,8 +108,8 @@ impl Run {
         stuck: Stuck,
     ) -> Result<Option<EndedFlow>, Interrupted> {
         tracing::warn!(flow = self.id, kind = flow.kind, %stuck, "the flow is left to a worker with other code");
-        let place = self.report.place();
-        place.show(Unsettled {
+        let slot = self.report.slot();
+        slot.show(Unsettled {
             flow: self.id.clone(),
             step: stuck.step.clone().unwrap_or_default(),
             began_ms: self.store.runtime().wall_ms(),

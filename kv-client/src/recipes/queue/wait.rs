@@ -10,7 +10,7 @@ use crate::api::{
 };
 use crate::client::store::read_pages;
 use crate::outcome::Refusal;
-use crate::request::pursuit::BACKOFF;
+use crate::request::retry::BACKOFF;
 
 /// Store in which candidates wait.
 pub trait QueueStore: Sync {

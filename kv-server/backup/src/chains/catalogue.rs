@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::io;
 
-use super::piece::Piece;
+use super::artifact::Artifact;
 use crate::archive::Archive;
 use crate::error::Error;
 use crate::format::name::{Kind, Label, Position, Series};
@@ -26,14 +26,14 @@ pub enum Until {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Chain {
     /// Full snapshot.
-    pub full: Piece,
+    pub full: Artifact,
     /// Segments in their order. They may overlap.
-    pub segments: Vec<Piece>,
+    pub segments: Vec<Artifact>,
 }
 
 impl Chain {
     /// Returns the last piece.
-    pub fn last(&self) -> &Piece {
+    pub fn last(&self) -> &Artifact {
         self.segments.last().unwrap_or(&self.full)
     }
 }
@@ -44,7 +44,7 @@ pub(crate) enum Shortfall {
     /// There is no full snapshot before it.
     TooEarly,
     /// The chain ends with the piece `last`, before it. The backups go on at `next`, if at all.
-    Ends { last: Box<Piece>, next: Option<Position> },
+    Ends { last: Box<Artifact>, next: Option<Position> },
 }
 
 /// Pieces of a series.
@@ -53,13 +53,13 @@ pub struct Catalogue {
     /// Series.
     pub series: Series,
     /// Usable full snapshots, oldest first.
-    pub fulls: Vec<Piece>,
+    pub fulls: Vec<Artifact>,
     /// Usable segments, in the order of their beginnings.
-    pub segments: Vec<Piece>,
+    pub segments: Vec<Artifact>,
     /// Finished pieces that cannot be used, each with a sentence that says why.
-    pub broken: Vec<(Piece, String)>,
+    pub broken: Vec<(Artifact, String)>,
     /// Pieces whose upload is running or was interrupted.
-    pub(crate) unfinished: Vec<Piece>,
+    pub(crate) unfinished: Vec<Artifact>,
     /// Findings of the nodes that verify the series, ascending.
     pub notices: Vec<Notice>,
     /// Lowest hour in whose folder the next segment may be. The folders then have the order of the log, whatever the
@@ -102,8 +102,9 @@ impl Catalogue {
     pub async fn load_newest(archive: &Archive, series: Series) -> io::Result<Self> {
         Self::load_hours(archive, series, |catalogue| {
             let newest_full = catalogue.fulls.iter().map(|full| full.end).max();
-            let reaches_back = |segment: &Piece| newest_full.is_none_or(|full| segment.begin() <= full);
-            catalogue.segments.iter().any(reaches_back) && catalogue.segments.iter().any(Piece::has_revisions)
+            let reaches_back = |segment: &Artifact| newest_full.is_none_or(|full| segment.begin() <= full);
+            catalogue.segments.iter().any(reaches_back)
+                && catalogue.segments.iter().any(Artifact::has_revisions)
         })
         .await
     }
@@ -134,38 +135,39 @@ impl Catalogue {
     }
 
     fn sort(&mut self) {
-        self.fulls.sort_by_key(|piece| (piece.end, piece.time_ms));
-        self.segments.sort_by_key(|piece| (piece.begin(), piece.end));
+        self.fulls.sort_by_key(|artifact| (artifact.end, artifact.time_ms));
+        self.segments.sort_by_key(|artifact| (artifact.begin(), artifact.end));
     }
 
     async fn add_folder(&mut self, archive: &Archive, folder: &str) -> io::Result<()> {
         let listing = archive.list(folder).await?;
-        let mut pieces: BTreeMap<&str, Vec<(String, u64)>> = BTreeMap::new();
+        let mut artifacts: BTreeMap<&str, Vec<(String, u64)>> = BTreeMap::new();
         for object in &listing.objects {
             if let Some((name, suffix)) = object.name.split_once('.') {
-                pieces.entry(name).or_default().push((suffix.to_owned(), object.size));
+                artifacts.entry(name).or_default().push((suffix.to_owned(), object.size));
             }
         }
-        for (name, objects) in pieces {
+        for (name, objects) in artifacts {
             // Other files are not ours, and are left alone.
             let Some(Label { kind, end, time_ms, key_id, tip }) = Label::parse(name) else { continue };
-            let piece = Piece { path: format!("{folder}/{name}"), kind, end, time_ms, key_id, tip, objects };
-            if piece.last_part().is_none() {
-                self.unfinished.push(piece);
-            } else if let Err(missing) = piece.parts() {
-                self.broken.push((piece, format!("{missing} is missing")));
+            let artifact =
+                Artifact { path: format!("{folder}/{name}"), kind, end, time_ms, key_id, tip, objects };
+            if artifact.last_part().is_none() {
+                self.unfinished.push(artifact);
+            } else if let Err(missing) = artifact.parts() {
+                self.broken.push((artifact, format!("{missing} is missing")));
             } else if kind == Kind::Full {
-                self.fulls.push(piece);
+                self.fulls.push(artifact);
             } else {
-                self.segments.push(piece);
+                self.segments.push(artifact);
             }
         }
         Ok(())
     }
 
     /// Returns the finished pieces, usable or not.
-    pub fn pieces(&self) -> impl Iterator<Item = &Piece> {
-        self.fulls.iter().chain(&self.segments).chain(self.broken.iter().map(|(piece, _)| piece))
+    pub fn artifacts(&self) -> impl Iterator<Item = &Artifact> {
+        self.fulls.iter().chain(&self.segments).chain(self.broken.iter().map(|(artifact, _)| artifact))
     }
 
     /// Returns the name of its history, as `--cluster` takes it.
@@ -177,10 +179,10 @@ impl Catalogue {
     }
 
     /// Forgets the finished pieces that are not `is_kept`.
-    pub fn retain(&mut self, is_kept: impl Fn(&Piece) -> bool) {
+    pub fn retain(&mut self, is_kept: impl Fn(&Artifact) -> bool) {
         self.fulls.retain(&is_kept);
         self.segments.retain(&is_kept);
-        self.broken.retain(|(piece, _)| is_kept(piece));
+        self.broken.retain(|(artifact, _)| is_kept(artifact));
     }
 
     /// Adds the finished pieces of another series of the same history.
@@ -193,29 +195,29 @@ impl Catalogue {
     }
 
     /// Returns whether a node has reported a piece as damaged.
-    pub fn is_doubted(&self, piece: &Piece) -> bool {
-        self.notices.iter().any(|notice| matches!(notice, Notice::Damaged(name) if name == piece.name()))
+    pub fn is_doubted(&self, artifact: &Artifact) -> bool {
+        self.notices.iter().any(|notice| matches!(notice, Notice::Damaged(name) if name == artifact.name()))
     }
 
     /// Returns whether a piece is intact: its last part, or all of it if it is doubted.
     ///
     /// # Errors
     /// Fails if the target does, or does not hand out a part.
-    pub async fn is_intact(&self, archive: &Archive, piece: &Piece) -> Result<bool, Error> {
-        if self.is_doubted(piece) {
-            piece.is_sound(archive).await
+    pub async fn is_intact(&self, archive: &Archive, artifact: &Artifact) -> Result<bool, Error> {
+        if self.is_doubted(artifact) {
+            artifact.is_sound(archive).await
         } else {
-            piece.has_sound_end(archive).await
+            artifact.has_sound_end(archive).await
         }
     }
 
     /// Counts the pieces as broken for which `problem` returns a sentence.
-    pub fn exclude(&mut self, problem: impl Fn(&Piece) -> Option<String>) {
-        for pieces in [&mut self.fulls, &mut self.segments] {
-            for piece in std::mem::take(pieces) {
-                match problem(&piece) {
-                    Some(problem) => self.broken.push((piece, problem)),
-                    None => pieces.push(piece),
+    pub fn exclude(&mut self, problem: impl Fn(&Artifact) -> Option<String>) {
+        for artifacts in [&mut self.fulls, &mut self.segments] {
+            for artifact in std::mem::take(artifacts) {
+                match problem(&artifact) {
+                    Some(problem) => self.broken.push((artifact, problem)),
+                    None => artifacts.push(artifact),
                 }
             }
         }
@@ -223,19 +225,19 @@ impl Catalogue {
 
     /// Counts the pieces as broken that none of these keys opens.
     pub(crate) fn exclude_unknown_keys(&mut self, keys: &Keys) {
-        self.exclude(|Piece { path, key_id, .. }| {
+        self.exclude(|Artifact { path, key_id, .. }| {
             (!keys.has(key_id))
                 .then(|| format!("{path} needs the backup key {key_id}, but the key file has {}", keys.id()))
         });
     }
 
     /// Returns the longest chain that begins with a full snapshot.
-    pub fn chain_from(&self, full: &Piece) -> Chain {
+    pub fn chain_from(&self, full: &Artifact) -> Chain {
         let mut chain = Chain { full: full.clone(), segments: Vec::new() };
         let mut candidates = self.segments.iter().peekable();
         loop {
             let reached = chain.last().end;
-            let mut farthest: Option<&Piece> = None;
+            let mut farthest: Option<&Artifact> = None;
             while let Some(segment) = candidates.next_if(|segment| segment.begin() <= reached) {
                 if segment.end > farthest.map_or(reached, |farthest| farthest.end) {
                     farthest = Some(segment);
@@ -263,7 +265,7 @@ impl Catalogue {
     }
 
     /// Returns the full snapshot from which to reach a state. An older one has no chain that leads farther.
-    fn full_before(&self, until: Until) -> Option<&Piece> {
+    fn full_before(&self, until: Until) -> Option<&Artifact> {
         match until {
             Until::Latest => self.fulls.last(),
             Until::TimeMs(time_ms) => self.fulls.iter().rfind(|full| full.time_ms <= time_ms),
@@ -278,10 +280,10 @@ impl Catalogue {
 
     /// Returns the shortest chain that has a state.
     pub(crate) fn chain_until(&self, until: Until) -> Result<Chain, Shortfall> {
-        let is_far_enough = |piece: &Piece| match until {
+        let is_far_enough = |artifact: &Artifact| match until {
             Until::Latest => false,
-            Until::Revision(revision) => piece.end.revision >= revision,
-            Until::TimeMs(time_ms) => piece.time_ms > time_ms,
+            Until::Revision(revision) => artifact.end.revision >= revision,
+            Until::TimeMs(time_ms) => artifact.time_ms > time_ms,
         };
         let mut chain = self.chain_from(self.full_before(until).ok_or(Shortfall::TooEarly)?);
         let far_enough = [&chain.full].into_iter().chain(&chain.segments).position(is_far_enough);
@@ -290,20 +292,25 @@ impl Catalogue {
             return Ok(chain);
         }
         let end = chain.last().end;
-        let later = || self.pieces().filter(|piece| piece.end > end);
+        let later = || self.artifacts().filter(|artifact| artifact.end > end);
         let is_reached = match until {
             Until::Latest => later().next().is_none(),
             Until::Revision(_) => false,
             // A quiet cluster uploads nothing, so a chain holds until there is a sign of another change. Each
             // segment is one, even if it has only changes of users or leases.
-            Until::TimeMs(time_ms) => later().min_by_key(|piece| piece.end).is_none_or(|piece| {
-                piece.kind == Kind::Full && piece.end.revision == end.revision && piece.time_ms > time_ms
+            Until::TimeMs(time_ms) => later().min_by_key(|artifact| artifact.end).is_none_or(|artifact| {
+                artifact.kind == Kind::Full
+                    && artifact.end.revision == end.revision
+                    && artifact.time_ms > time_ms
             }),
         };
         if is_reached {
             return Ok(chain);
         }
-        Err(Shortfall::Ends { next: later().map(Piece::begin).min(), last: Box::new(chain.last().clone()) })
+        Err(Shortfall::Ends {
+            next: later().map(Artifact::begin).min(),
+            last: Box::new(chain.last().clone()),
+        })
     }
 }
 

@@ -1,14 +1,14 @@
 //! Choice among the histories in a target.
 
+use super::artifact::Artifact;
 use super::catalogue::{Catalogue, Until};
-use super::piece::Piece;
 use crate::format::origin::Beginning;
 
 /// History with its first and its last piece.
 struct Span<'a> {
     catalogue: &'a Catalogue,
-    first: &'a Piece,
-    last: &'a Piece,
+    first: &'a Artifact,
+    last: &'a Artifact,
 }
 
 /// Returns the history in which to look for a state, or `None` if the operator must choose.
@@ -31,8 +31,8 @@ pub fn choose(catalogues: &[Catalogue], until: Until) -> Option<&Catalogue> {
 
 impl<'a> Span<'a> {
     fn of(catalogue: &'a Catalogue) -> Option<Self> {
-        let first = catalogue.pieces().min_by_key(|piece| piece.end)?;
-        let last = catalogue.pieces().max_by_key(|piece| piece.end)?;
+        let first = catalogue.artifacts().min_by_key(|artifact| artifact.end)?;
+        let last = catalogue.artifacts().max_by_key(|artifact| artifact.end)?;
         Some(Self { catalogue, first, last })
     }
 

@@ -1,31 +1,31 @@
 //! Times that a wrong clock has made ambiguous. The log gives the order of changes, so times must rise along it.
 
+use super::artifact::Artifact;
 use super::catalogue::Catalogue;
-use super::piece::Piece;
 use crate::error::Error;
 use crate::plant;
 
 /// Fails if a piece next to `until_ms` contradicts the time of another one. One of their clocks was wrong.
 pub(crate) fn require_order(catalogue: &Catalogue, until_ms: u64) -> Result<(), Error> {
-    let mut pieces: Vec<&Piece> = catalogue.fulls.iter().chain(&catalogue.segments).collect();
-    pieces.sort_by_key(|piece| (piece.end, piece.time_ms));
-    let first_later = pieces.iter().position(|piece| piece.time_ms > until_ms);
+    let mut artifacts: Vec<&Artifact> = catalogue.fulls.iter().chain(&catalogue.segments).collect();
+    artifacts.sort_by_key(|artifact| (artifact.end, artifact.time_ms));
+    let first_later = artifacts.iter().position(|artifact| artifact.time_ms > until_ms);
 
     // The last piece up to that time may have had a clock that was behind.
-    if let Some(last) = pieces.iter().rposition(|piece| piece.time_ms <= until_ms)
+    if let Some(last) = artifacts.iter().rposition(|artifact| artifact.time_ms <= until_ms)
         && let Some(ahead) =
-            pieces[..last].iter().rfind(|piece| has_fallen(piece.time_ms, pieces[last].time_ms))
+            artifacts[..last].iter().rfind(|artifact| has_fallen(artifact.time_ms, artifacts[last].time_ms))
     {
         let first =
-            first_later.filter(|first| *first < last).map_or(ahead.end, |first| pieces[first].begin());
-        return Err(ambiguity(first.revision, pieces[last].end.revision));
+            first_later.filter(|first| *first < last).map_or(ahead.end, |first| artifacts[first].begin());
+        return Err(ambiguity(first.revision, artifacts[last].end.revision));
     }
     // The first piece after it may have had one that was ahead.
     if let Some(first) = first_later
         && let Some(behind) =
-            pieces[first..].iter().find(|piece| has_fallen(pieces[first].time_ms, piece.time_ms))
+            artifacts[first..].iter().find(|artifact| has_fallen(artifacts[first].time_ms, artifact.time_ms))
     {
-        return Err(ambiguity(pieces[first].begin().revision, behind.end.revision));
+        return Err(ambiguity(artifacts[first].begin().revision, behind.end.revision));
     }
     Ok(())
 }

@@ -6,8 +6,8 @@ use std::collections::BTreeSet;
 
 use raft_types::{Descent, Lineage, Tip};
 
+use super::artifact::Artifact;
 use super::catalogue::Catalogue;
-use super::piece::Piece;
 use crate::archive::Archive;
 use crate::error::Error;
 use crate::format::origin::Origin;
@@ -32,8 +32,9 @@ impl Ancestors {
         loop {
             let oldest = ancestors.lineages.last().expect("the first one stays");
             let with = |descent: Descent| {
-                let is_meant =
-                    move |piece: &&Piece| piece.tip.is_some_and(|tip| oldest.descent_of(tip) == descent);
+                let is_meant = move |artifact: &&Artifact| {
+                    artifact.tip.is_some_and(|tip| oldest.descent_of(tip) == descent)
+                };
                 usable(catalogue).filter(is_meant).collect::<Vec<_>>()
             };
             let mut unknown = with(Descent::Unknown);
@@ -43,9 +44,9 @@ impl Ancestors {
 
             // Only a piece of an earlier branch knows more.
             let mut known = with(Descent::Ancestor);
-            known.retain(|piece| piece.tip.map(|tip| tip.digest) != oldest.tip().map(|tip| tip.digest));
-            known.sort_by_key(|piece| piece.tip);
-            unknown.sort_by_key(|piece| Reverse(piece.tip));
+            known.retain(|artifact| artifact.tip.map(|tip| tip.digest) != oldest.tip().map(|tip| tip.digest));
+            known.sort_by_key(|artifact| artifact.tip);
+            unknown.sort_by_key(|artifact| Reverse(artifact.tip));
             let earlier = match first_origin(archive, known).await? {
                 Ok(origin) => {
                     ancestors.proven_count += usize::from(ancestors.proven_count == ancestors.lineages.len());
@@ -86,12 +87,13 @@ pub async fn histories(archive: &Archive, mut catalogue: Catalogue) -> Result<Ve
     loop {
         let is_placed =
             |tip: Tip| unread.contains(&tip.digest) || found.iter().any(|history| has(history, tip));
-        let left = usable(&catalogue).filter_map(|piece| piece.tip).filter(|tip| !is_placed(*tip));
+        let left = usable(&catalogue).filter_map(|artifact| artifact.tip).filter(|tip| !is_placed(*tip));
         let Some(newest) = left.max() else { break };
 
-        let is_of_branch = |piece: &Piece| piece.tip.is_some_and(|tip| tip.digest == newest.digest);
-        let mut branch: Vec<&Piece> = usable(&catalogue).filter(|piece| is_of_branch(piece)).collect();
-        branch.sort_by_key(|piece| piece.size());
+        let is_of_branch = |artifact: &Artifact| artifact.tip.is_some_and(|tip| tip.digest == newest.digest);
+        let mut branch: Vec<&Artifact> =
+            usable(&catalogue).filter(|artifact| is_of_branch(artifact)).collect();
+        branch.sort_by_key(|artifact| artifact.size());
         match first_origin(archive, branch).await? {
             Ok(origin) => {
                 catalogue.beginning = origin.beginning;
@@ -100,7 +102,7 @@ pub async fn histories(archive: &Archive, mut catalogue: Catalogue) -> Result<Ve
             // Nothing shows where these belong. They stay in every history, as a sign that it may go on.
             Err(problems) => {
                 let problem_of =
-                    |piece: &Piece| problems.iter().find(|it| it.starts_with(&piece.path)).cloned();
+                    |artifact: &Artifact| problems.iter().find(|it| it.starts_with(&artifact.path)).cloned();
                 catalogue.exclude(problem_of);
                 unread.insert(newest.digest);
             }
@@ -120,8 +122,8 @@ pub async fn histories(archive: &Archive, mut catalogue: Catalogue) -> Result<Ve
     let of_history = |history: &(Tip, Ancestors)| {
         let mut own = catalogue.clone();
         own.fork = Some(history.0.digest);
-        own.retain(|piece| {
-            piece.tip.is_none_or(|tip| has(history, tip) || !found.iter().any(|other| has(other, tip)))
+        own.retain(|artifact| {
+            artifact.tip.is_none_or(|tip| has(history, tip) || !found.iter().any(|other| has(other, tip)))
         });
         own
     };
@@ -133,20 +135,24 @@ fn has((newest, ancestors): &(Tip, Ancestors), tip: Tip) -> bool {
     tip.digest == newest.digest || ancestors.descent_of(tip) != Descent::Foreign
 }
 
-fn usable(catalogue: &Catalogue) -> impl Iterator<Item = &Piece> {
+fn usable(catalogue: &Catalogue) -> impl Iterator<Item = &Artifact> {
     catalogue.fulls.iter().chain(&catalogue.segments)
 }
 
-/// Reads the origin of the first of `pieces` that has one. If none does, returns a sentence for each that cannot be read.
-async fn first_origin(archive: &Archive, pieces: Vec<&Piece>) -> Result<Result<Origin, Vec<String>>, Error> {
+/// Reads the origin of the first of `artifacts` that has one. If none does, returns a sentence for each that cannot be read.
+async fn first_origin(
+    archive: &Archive,
+    artifacts: Vec<&Artifact>,
+) -> Result<Result<Origin, Vec<String>>, Error> {
     let mut problems = Vec::new();
     let mut refusal_count = 0;
-    for piece in pieces {
+    for artifact in artifacts {
         // Without the key, a piece is of no use in any history, and a proof says so.
-        let last_part = piece.parts().unwrap_or_default().pop().filter(|_| archive.keys().has(&piece.key_id));
+        let last_part =
+            artifact.parts().unwrap_or_default().pop().filter(|_| archive.keys().has(&artifact.key_id));
         let Some((name, size)) = last_part else { continue };
-        match archive.get(&name, size, &piece.key_id).await.map(|content| content.origin) {
-            Ok(Some(origin)) if origin.lineage.tip() == piece.tip => return Ok(Ok(origin)),
+        match archive.get(&name, size, &artifact.key_id).await.map(|content| content.origin) {
+            Ok(Some(origin)) if origin.lineage.tip() == artifact.tip => return Ok(Ok(origin)),
             Ok(_) => problems.push(format!("{name} does not name its history")),
             Err(error @ Error::Damaged { .. }) => problems.push(error.to_string()),
             Err(error @ Error::Unreadable { .. }) if refusal_count < REFUSALS_MAX => {

@@ -3,8 +3,8 @@
 
 use std::ops::RangeInclusive;
 
+use super::artifact::Artifact;
 use super::catalogue::Catalogue;
-use super::piece::Piece;
 use crate::archive::Archive;
 use crate::error::Error;
 
@@ -18,7 +18,7 @@ pub async fn find_fork(
     catalogue: &Catalogue,
     revisions: RangeInclusive<u64>,
 ) -> Result<Option<String>, Error> {
-    let mut segments: Vec<&Piece> = catalogue.segments.iter().filter(|it| it.has_revisions()).collect();
+    let mut segments: Vec<&Artifact> = catalogue.segments.iter().filter(|it| it.has_revisions()).collect();
     segments.sort_by_key(|segment| segment.begin().revision);
     let Some((&first, others)) = segments.split_first() else { return Ok(None) };
     let mut farthest = first;
@@ -41,7 +41,7 @@ pub async fn find_fork(
 }
 
 /// Compares the times of a revision, which are a part of the replicated state.
-async fn differ_at(archive: &Archive, segments: [&Piece; 2], revision: u64) -> Result<bool, Error> {
+async fn differ_at(archive: &Archive, segments: [&Artifact; 2], revision: u64) -> Result<bool, Error> {
     let mut found = Vec::new();
     for segment in segments {
         match segment.last_revision_until(archive, revision).await {

@@ -63,7 +63,7 @@ fn descent_is_traced_through_more_elections_than_a_lineage_has() {
         let catalogue = site.catalogue().await;
         let lineage = original.origin.unwrap().lineage;
         let ancestors = Ancestors::trace(&site.archive, &catalogue, lineage).await.unwrap();
-        let descents = catalogue.pieces().map(|piece| ancestors.descent_of(piece.tip.unwrap()));
+        let descents = catalogue.artifacts().map(|artifact| ancestors.descent_of(artifact.tip.unwrap()));
         assert_eq!(descents.filter(|it| *it != Descent::Ancestor).collect::<Vec<_>>(), [Descent::Foreign]);
     });
 }
@@ -179,14 +179,14 @@ fn retention_removes_what_interrupted_uploads_have_left() {
         site.full(1).await;
         site.segment(1, 3).await;
         for (kind, end) in [(Kind::Full, 9), (Kind::Changes(at(1)), 2), (Kind::Changes(at(3)), 4)] {
-            let mut writer = PieceWriter::new(&site.archive, site.heading(kind, at(end)));
+            let mut writer = ArtifactWriter::new(&site.archive, site.heading(kind, at(end)));
             for _ in 0..2 {
                 writer.add(&version(end, vec![0; PART_SIZE_FULL].into())).await.unwrap();
             }
         }
         site.prune(Keep::default()).await;
         let left: Vec<u64> =
-            site.catalogue().await.unfinished.iter().map(|piece| piece.end.revision).collect();
+            site.catalogue().await.unfinished.iter().map(|artifact| artifact.end.revision).collect();
         assert_eq!(left, [4], "only the next segment may still be on its way");
     });
 }

@@ -18,8 +18,8 @@ use kv_port::history::{Compaction, KeysHash};
 use kv_port::txn::{self, Listing, Op, Rest, Txn, TxnError};
 use kv_port::watch::Subscription;
 use kv_port::{
-    Answer, Asker, Commit, Credential, Error, Grant, MemberError, Node, Snapshot, Soon, View, WriteError,
-    Written, now,
+    Answer, Commit, Credential, Error, Grant, MemberError, Node, RequestContext, Snapshot, Soon, View,
+    WriteError, Written, now,
 };
 use rpc_core::rpc::{CallError, CallOutcome};
 use rpc_core::runtime::{BoxFuture, Instant, Runtime};
@@ -74,17 +74,19 @@ impl<S: Store> Adapter<S> {
     }
 
     /// Returns the store for the requests of a client.
-    fn store_for(&self, asker: &Asker) -> S {
+    fn store_for(&self, context: &RequestContext) -> S {
         let is_audited = self.hooks().users.as_ref().is_some_and(|users| users.are_audited());
-        self.store.acting_for(&asker.login, asker.address.filter(|_| is_audited)).with_timeout(asker.timeout)
+        self.store
+            .acting_for(&context.login, context.address.filter(|_| is_audited))
+            .with_timeout(context.timeout)
     }
 
     /// Makes a request for a client.
-    fn ask<T, F>(&self, asker: &Asker, request: impl FnOnce(S) -> F) -> Answer<T>
+    fn ask<T, F>(&self, context: &RequestContext, request: impl FnOnce(S) -> F) -> Answer<T>
     where
         F: Future<Output = Result<T, Refusal>> + Send + 'static,
     {
-        let answer = request(self.store_for(asker));
+        let answer = request(self.store_for(context));
         Box::pin(async move { answer.await.map_err(wire::error) })
     }
 
@@ -124,10 +126,10 @@ impl<S: Store> Adapter<S> {
         Ok(view)
     }
 
-    async fn compact_by_hook(self, asker: Asker, revision: u64) -> Result<Compaction, WriteError> {
+    async fn compact_by_hook(self, context: RequestContext, revision: u64) -> Result<Compaction, WriteError> {
         let runtime = &self.shared.runtime;
-        let deadline = runtime.now() + asker.timeout;
-        self.check_operator(asker).await?;
+        let deadline = runtime.now() + context.timeout;
+        self.check_operator(context).await?;
         let keys = KeyRange::of_key(&[0][..]);
         let any = ReadRequest {
             keys,
@@ -136,7 +138,7 @@ impl<S: Store> Adapter<S> {
             what: Wanted::Count,
             consistency: Consistency::Linearizable,
         };
-        let present = self.read(Asker::port(), any).await?.revision;
+        let present = self.read(RequestContext::port(), any).await?.revision;
         if revision > present {
             return Ok(Compaction::Future);
         }
@@ -194,7 +196,7 @@ impl<S: Store> Node for Adapter<S> {
     }
 
     fn status(&self) -> Answer<Status> {
-        self.ask(&Asker::port(), |store| async move { store.status().await })
+        self.ask(&RequestContext::port(), |store| async move { store.status().await })
     }
 
     fn counted_status(&self) -> Answer<Status> {
@@ -205,7 +207,7 @@ impl<S: Store> Node for Adapter<S> {
         if self.is_starting() {
             return Box::pin(ready(Ok(Health { healthy: true, reason: None })));
         }
-        self.ask(&Asker::port(), |store| async move { store.health().await })
+        self.ask(&RequestContext::port(), |store| async move { store.health().await })
     }
 
     fn alarms(&self) -> Answer<Vec<u64>> {
@@ -229,7 +231,7 @@ impl<S: Store> Node for Adapter<S> {
     }
 
     fn member(&self, address: String) -> Answer<(Status, Option<String>)> {
-        self.ask(&Asker::port(), |store| async move { store.member(&address).await })
+        self.ask(&RequestContext::port(), |store| async move { store.member(&address).await })
     }
 
     fn follow_status(&self, _: bool) -> Answer<FollowStatus> {
@@ -240,8 +242,12 @@ impl<S: Store> Node for Adapter<S> {
         Box::pin(ready(Ok(None)))
     }
 
-    fn change_members(&self, asker: Asker, change: MemberChange) -> BoxFuture<Result<Changed, MemberError>> {
-        let store = self.store_for(&asker);
+    fn change_members(
+        &self,
+        context: RequestContext,
+        change: MemberChange,
+    ) -> BoxFuture<Result<Changed, MemberError>> {
+        let store = self.store_for(&context);
         Box::pin(async move {
             store.member_change(change).await.map_err(|error| match error {
                 CallError::Method(ChangeError::Refused(error)) => MemberError::Request(wire::error(error)),
@@ -263,44 +269,44 @@ impl<S: Store> Node for Adapter<S> {
         node
     }
 
-    fn change_roster(&self, _: Asker, _: RosterChange) -> Answer<Result<Changed, RosterError>> {
+    fn change_roster(&self, _: RequestContext, _: RosterChange) -> Answer<Result<Changed, RosterError>> {
         let reason = "only the port of a node can add learners and update members".to_owned();
         Box::pin(ready(Err(KvError::Denied { reason }.into())))
     }
 
-    fn check_operator(&self, asker: Asker) -> Answer<()> {
+    fn check_operator(&self, context: RequestContext) -> Answer<()> {
         let node = self.clone();
         Box::pin(async move {
             let Some(users) = &node.hooks().users else { return Ok(()) };
-            let checked = users.check_operator(asker.login.caller.clone()).await;
+            let checked = users.check_operator(context.login.caller.clone()).await;
             if let Err(error) = &checked {
-                node.audit_refused(asker, "operate".to_owned(), error.to_string()).await;
+                node.audit_refused(context, "operate".to_owned(), error.to_string()).await;
             }
             checked.map_err(wire::error)
         })
     }
 
     /// A client cannot ask for it, and the node reuses its space by itself.
-    fn defragment(&self, asker: Asker) -> Answer<()> {
-        self.check_operator(asker)
+    fn defragment(&self, context: RequestContext) -> Answer<()> {
+        self.check_operator(context)
     }
 
-    fn snapshot(&self, asker: Asker) -> Answer<Snapshot> {
+    fn snapshot(&self, context: RequestContext) -> Answer<Snapshot> {
         let node = self.clone();
         Box::pin(async move {
-            let store = node.store_for(&asker);
-            node.check_operator(asker).await?;
+            let store = node.store_for(&context);
+            node.check_operator(context).await?;
             snapshot::write(store, &node.shared.runtime, node.hooks().folder.clone()).await
         })
     }
 
-    fn read(&self, asker: Asker, request: ReadRequest) -> Answer<ReadReply> {
+    fn read(&self, context: RequestContext, request: ReadRequest) -> Answer<ReadReply> {
         let local = match (&self.hooks().users, &self.hooks().local_read) {
-            (Some(users), _) => users.read(asker.login.caller.clone(), request.clone()),
+            (Some(users), _) => users.read(context.login.caller.clone(), request.clone()),
             (None, Some(read)) => read(request.clone()),
             (None, None) => None,
         };
-        self.ask(&asker, |store| async move {
+        self.ask(&context, |store| async move {
             if let Some(answer) = local
                 && let Ok(reply) = answer.await
             {
@@ -310,14 +316,14 @@ impl<S: Store> Node for Adapter<S> {
         })
     }
 
-    fn txn(&self, asker: Asker, txn: Txn) -> BoxFuture<Result<txn::Performed, TxnError>> {
+    fn txn(&self, context: RequestContext, txn: Txn) -> BoxFuture<Result<txn::Performed, TxnError>> {
         // The translation reads some ranges only after its commit, which must not happen if they are forbidden.
         let mut checks = Vec::new();
-        if matches!(asker.login.caller, Caller::User(_)) && !txn.is_read_only() {
+        if matches!(context.login.caller, Caller::User(_)) && !txn.is_read_only() {
             for keys in ranges_in(&txn) {
                 let consistency = Consistency::Linearizable;
                 checks.push(self.read(
-                    asker.clone(),
+                    context.clone(),
                     ReadRequest { keys, at: None, limit: 1, what: Wanted::Count, consistency },
                 ));
             }
@@ -330,28 +336,28 @@ impl<S: Store> Node for Adapter<S> {
         })
     }
 
-    fn read_rest(&self, _: Asker, _: Rest) -> BoxFuture<Result<Listing, TxnError>> {
+    fn read_rest(&self, _: RequestContext, _: Rest) -> BoxFuture<Result<Listing, TxnError>> {
         // No answer of `txn` has a list.
         Box::pin(ready(Err(TxnError::RevisionLost)))
     }
 
-    fn history(&self, asker: Asker, request: VersionsRequest) -> Answer<HistoryReply> {
-        self.ask(&asker, |store| async move { store.history(request).await })
+    fn history(&self, context: RequestContext, request: VersionsRequest) -> Answer<HistoryReply> {
+        self.ask(&context, |store| async move { store.history(request).await })
     }
 
-    fn space(&self, _: Asker, _: SpaceRequest) -> Answer<SpaceReply> {
+    fn space(&self, _: RequestContext, _: SpaceRequest) -> Answer<SpaceReply> {
         Box::pin(ready(Err(Error::Unsupported("this port cannot count the space: run `kv-client du`"))))
     }
 
-    fn compact(&self, asker: Asker, revision: u64) -> Written<Compaction> {
-        Box::pin(self.clone().compact_by_hook(asker, revision))
+    fn compact(&self, context: RequestContext, revision: u64) -> Written<Compaction> {
+        Box::pin(self.clone().compact_by_hook(context, revision))
     }
 
     /// A client can only ask for the hash of the whole state, which has sessions and time in it too.
-    fn hash(&self, asker: Asker, revision: Option<u64>) -> Answer<Option<KeysHash>> {
+    fn hash(&self, context: RequestContext, revision: Option<u64>) -> Answer<Option<KeysHash>> {
         let node = self.clone();
         Box::pin(async move {
-            node.check_operator(asker).await?;
+            node.check_operator(context).await?;
             if revision.is_some() {
                 return Err(Error::Unsupported("this port has only the hash of the present state"));
             }
@@ -367,13 +373,13 @@ impl<S: Store> Node for Adapter<S> {
     }
 
     /// The hooks do not tell whether a token is still valid.
-    fn subscribe(&self, asker: Asker, _: Option<Arc<str>>) -> Answer<Box<dyn Subscription>> {
-        let (adapter, client) = (self.clone(), asker.clone());
+    fn subscribe(&self, context: RequestContext, _: Option<Arc<str>>) -> Answer<Box<dyn Subscription>> {
+        let (adapter, client) = (self.clone(), context.clone());
         let changes: Changes = Arc::new(move |request| {
             adapter.ask(&client, |store| async move { store.changes(request).await })
         });
         let (runtime, last_feed) = (self.shared.runtime.clone(), Arc::clone(&self.shared.last_feed));
-        let polls = LongPolls::new(Arc::new(self.clone()), asker, changes, runtime, last_feed);
+        let polls = LongPolls::new(Arc::new(self.clone()), context, changes, runtime, last_feed);
         Box::pin(ready(Ok(Box::new(polls) as Box<dyn Subscription>)))
     }
 
@@ -381,13 +387,13 @@ impl<S: Store> Node for Adapter<S> {
         self.hooks().event_clusters.as_ref().is_none_or(|is_named| is_named())
     }
 
-    fn write(&self, asker: Asker, op: WriteOp) -> Written<WriteReply> {
-        let store = self.store_for(&asker);
+    fn write(&self, context: RequestContext, op: WriteOp) -> Written<WriteReply> {
+        let store = self.store_for(&context);
         Box::pin(async move { wire::written(store.write(op).await) })
     }
 
-    fn commit(&self, asker: Asker, commit: Commit) -> Written<CommitReply> {
-        let store = self.store_for(&asker);
+    fn commit(&self, context: RequestContext, commit: Commit) -> Written<CommitReply> {
+        let store = self.store_for(&context);
         Box::pin(async move {
             let Commit { transaction, terms, is_bound, .. } = commit;
             let chosen = terms.as_ref().and_then(|terms| terms.lease);
@@ -407,7 +413,7 @@ impl<S: Store> Node for Adapter<S> {
         })
     }
 
-    fn increment(&self, _asker: Asker, _commit: Commit) -> Written<(CommitReply, Vec<i64>)> {
+    fn increment(&self, _context: RequestContext, _commit: Commit) -> Written<(CommitReply, Vec<i64>)> {
         // Other programs implement the released trait of the store, so it cannot get a method.
         Box::pin(async { Err(Error::Unsupported("this store has no increments").into()) })
     }
@@ -419,28 +425,28 @@ impl<S: Store> Node for Adapter<S> {
         }
     }
 
-    fn own_write(&self, asker: Asker, name: String) -> Answer<Token> {
+    fn own_write(&self, context: RequestContext, name: String) -> Answer<Token> {
         let node = self.clone();
         Box::pin(async move {
             let Some(users) = node.hooks().users.as_ref().filter(|users| users.are_required()) else {
                 // A proof that was given to a user has no meaning now.
                 return name.split('.').next().unwrap_or_default().parse().map_err(Error::NoToken);
             };
-            let owned = users.own_write(&asker.login.caller, &name);
+            let owned = users.own_write(&context.login.caller, &name);
             if let Err(error) = &owned {
-                node.audit_refused(asker, "resolve".to_owned(), error.to_string()).await;
+                node.audit_refused(context, "resolve".to_owned(), error.to_string()).await;
             }
             owned.map_err(wire::error)
         })
     }
 
     fn resolve(&self, token: Token) -> Answer<Resolved> {
-        self.ask(&Asker::port(), |store| async move { store.resolve(token).await })
+        self.ask(&RequestContext::port(), |store| async move { store.resolve(token).await })
     }
 
-    fn renew(&self, asker: Asker, leases: Vec<u64>) -> Answer<Vec<Option<u64>>> {
+    fn renew(&self, context: RequestContext, leases: Vec<u64>) -> Answer<Vec<Option<u64>>> {
         let view = self.view();
-        let store = self.store_for(&asker);
+        let store = self.store_for(&context);
         Box::pin(async move {
             let cluster = view.await?.cluster;
             let renewals = leases.into_iter().map(|lease| store.renew(RenewRequest { cluster, lease }));
@@ -449,20 +455,20 @@ impl<S: Store> Node for Adapter<S> {
         })
     }
 
-    fn grant(&self, asker: Asker, grant: Grant) -> Written<CommitReply> {
+    fn grant(&self, context: RequestContext, grant: Grant) -> Written<CommitReply> {
         if grant.id < 0 {
             let refused = KvError::Denied { reason: "the ID of a lease must not be negative".to_owned() };
             return Box::pin(ready(Err(WriteError::Refused(refused.into()))));
         }
-        self.commit(asker, grant.into())
+        self.commit(context, grant.into())
     }
 
-    fn lease_keys(&self, _: Asker, _: LeaseKeysRequest) -> Answer<LeaseKeysReply> {
+    fn lease_keys(&self, _: RequestContext, _: LeaseKeysRequest) -> Answer<LeaseKeysReply> {
         Box::pin(ready(Err(Error::Unsupported("this port cannot list so many keys; ask the port of a node"))))
     }
 
-    fn leases(&self, asker: Asker, request: LeasesRequest) -> Answer<LeasesReply> {
-        self.ask(&asker, |store| async move { store.leases(request).await })
+    fn leases(&self, context: RequestContext, request: LeasesRequest) -> Answer<LeasesReply> {
+        self.ask(&context, |store| async move { store.leases(request).await })
     }
 
     fn requires_users(&self) -> bool {
@@ -492,18 +498,18 @@ impl<S: Store> Node for Adapter<S> {
         Box::pin(pending())
     }
 
-    fn authenticate(&self, asker: Asker, credentials: Credentials) -> Answer<AuthToken> {
+    fn authenticate(&self, context: RequestContext, credentials: Credentials) -> Answer<AuthToken> {
         // The node limits the guesses of each address.
-        let store = self.store.acting_for(&asker.login, asker.address);
+        let store = self.store.acting_for(&context.login, context.address);
         Box::pin(async move { store.authenticate(credentials).await.map_err(wire::error) })
     }
 
-    fn auth(&self, asker: Asker, question: AuthQuestion) -> Answer<AuthAnswer> {
-        self.ask(&asker, |store| async move { store.auth(question).await })
+    fn auth(&self, context: RequestContext, question: AuthQuestion) -> Answer<AuthAnswer> {
+        self.ask(&context, |store| async move { store.auth(question).await })
     }
 
-    fn change_auth(&self, asker: Asker, change: AuthChange) -> Written<AuthChanged> {
-        let store = self.store_for(&asker);
+    fn change_auth(&self, context: RequestContext, change: AuthChange) -> Written<AuthChanged> {
+        let store = self.store_for(&context);
         Box::pin(async move {
             store.change_auth(change).await.map_err(|error| match error {
                 kv_client::WriteError::NotCommitted(reason) => wire::refused(reason),
@@ -512,17 +518,17 @@ impl<S: Store> Node for Adapter<S> {
         })
     }
 
-    fn audit_refused(&self, asker: Asker, request: String, reason: String) -> BoxFuture<()> {
-        match (self.hooks().users.as_ref().filter(|users| users.are_audited()), asker.address) {
+    fn audit_refused(&self, context: RequestContext, request: String, reason: String) -> BoxFuture<()> {
+        match (self.hooks().users.as_ref().filter(|users| users.are_audited()), context.address) {
             (Some(users), Some(address)) => {
-                users.audit_refused((&asker.login.caller, address), request, reason)
+                users.audit_refused((&context.login.caller, address), request, reason)
             }
             _ => Box::pin(ready(())),
         }
     }
 
-    fn client(&self, asker: Asker) -> Option<Client> {
-        self.store_for(&asker).client()
+    fn client(&self, context: RequestContext) -> Option<Client> {
+        self.store_for(&context).client()
     }
 }
 

@@ -14,7 +14,7 @@ use kv_client::api::{
     At, Change, ChangesReply, ChangesRequest, Consistency, Item, KeyRange, KvError, ReadRequest, Wanted,
 };
 use kv_port::watch::{ITEM_OVERHEAD, PAGE_SIZE_MAX, Page, Position, Subscription, Update, Watch};
-use kv_port::{Answer, Asker, Error, Node};
+use kv_port::{Answer, Error, Node, RequestContext};
 use rpc_core::runtime::Runtime;
 
 use super::previous;
@@ -28,7 +28,7 @@ pub(super) type Changes = Arc<dyn Fn(ChangesRequest) -> Answer<ChangesReply> + S
 /// Watches of one stream.
 pub(super) struct LongPolls {
     node: Arc<dyn Node>,
-    asker: Asker,
+    context: RequestContext,
     changes: Changes,
     runtime: Runtime,
     /// Last number that the port has given to the changes of a revision.
@@ -57,14 +57,14 @@ struct Polled {
 impl LongPolls {
     pub(super) fn new(
         node: Arc<dyn Node>,
-        asker: Asker,
+        context: RequestContext,
         changes: Changes,
         runtime: Runtime,
         last_feed: Arc<AtomicU64>,
     ) -> Self {
         Self {
             node,
-            asker,
+            context,
             changes,
             runtime,
             last_feed,
@@ -81,7 +81,7 @@ impl LongPolls {
     fn read_present(&self) -> Answer<At> {
         let (keys, consistency) = (KeyRange::of_key(&[0][..]), Consistency::Linearizable);
         let request = ReadRequest { keys, at: None, limit: 1, what: Wanted::Count, consistency };
-        let (reply, present) = (self.node.read(Asker::port(), request), Arc::clone(&self.present));
+        let (reply, present) = (self.node.read(RequestContext::port(), request), Arc::clone(&self.present));
         Box::pin(async move {
             let reply = reply.await?;
             present.fetch_max(reply.revision, Ordering::Relaxed);
@@ -102,13 +102,14 @@ impl LongPolls {
         let wait_ms = if self.progress.is_some() { 0 } else { WAIT_MS };
         let Watch { keys, selection, .. } = polled.watch.clone();
         let request = ChangesRequest { keys, after: polled.at, wait_ms, previous: selection.previous };
-        let (node, asker, changes) = (Arc::clone(&self.node), self.asker.clone(), Arc::clone(&self.changes));
+        let (node, context, changes) =
+            (Arc::clone(&self.node), self.context.clone(), Arc::clone(&self.changes));
         let paused = (!pause.is_zero()).then(|| self.runtime.sleep(pause));
         let call: Call = Box::pin(async move {
             if let Some(paused) = paused {
                 paused.await;
             }
-            let reply = async { previous::complete(&*node, &asker, changes(request).await?).await };
+            let reply = async { previous::complete(&*node, &context, changes(request).await?).await };
             (id, reply.await)
         });
         let (call, handle) = abortable(call);

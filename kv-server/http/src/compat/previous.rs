@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use kv_client::api::{ChangesReply, KvError};
-use kv_port::{Asker, Error, Node};
+use kv_port::{Error, Node, RequestContext};
 
 /// Maximum size in bytes of the previous values of several revisions in one answer.
 const COLLECTED_SIZE_MAX: usize = 8 << 20;
@@ -17,14 +17,14 @@ const PREVIOUS_SIZE_MAX: usize = 256 << 20;
 /// next revision have more than [`PREVIOUS_SIZE_MAX`] bytes.
 pub(super) async fn complete(
     node: &dyn Node,
-    asker: &Asker,
+    context: &RequestContext,
     mut reply: ChangesReply,
 ) -> Result<ChangesReply, Error> {
     let first = reply.changes.first().map(|change| change.revision);
     let (cluster, mut size) = (reply.cluster, 0);
     for change in &mut reply.changes {
         if let Some(request) = change.previous_request(cluster) {
-            change.previous = node.read(asker.clone(), request).await?.items.pop();
+            change.previous = node.read(context.clone(), request).await?.items.pop();
         }
         let value = change.previous.as_ref().and_then(|previous| previous.value.as_ref());
         size += value.map_or(0, Bytes::len);

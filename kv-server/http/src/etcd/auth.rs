@@ -27,7 +27,7 @@ pub(crate) async fn authenticate(
     let token = if guard.is_token(&password) {
         password
     } else {
-        match gateway.node.authenticate(gateway.asker(), Credentials { name, password }).await {
+        match gateway.node.authenticate(gateway.context(), Credentials { name, password }).await {
             Ok(answer) => answer.token,
             // Clients that are told that authentication is off go on without the token of the port.
             Err(Error::Auth { error: AuthError::NotEnabled, .. }) if guard.has_token() => {

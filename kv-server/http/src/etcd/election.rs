@@ -9,7 +9,7 @@ use futures_util::stream;
 use kv_client::api::{Attach, Candidacy, Candidates, Item};
 use kv_port::watch::Selection;
 
-use self::queue::{Place, clients, commit_guarded};
+use self::queue::{QueueTicket, clients, commit_guarded};
 use super::call::identity;
 use super::message::{
     CampaignResponse, Done, LeaderKey, LeaderResponse, LeadershipRequest, LockRequest, LockResponse,
@@ -23,10 +23,11 @@ use crate::request::gateway::{Gateway, RETRY_PAUSE};
 
 /// Waits for a lock. The client has it until it unlocks the key, or until the lease ends.
 pub(crate) async fn lock(gateway: &Arc<Gateway>, request: LockRequest) -> Result<LockResponse, Fault> {
-    let place = Place::enter(gateway, &request.name, request.lease.cast_unsigned(), Bytes::new()).await?;
-    let (place, revision) = place.wait().await?;
-    let header = place.identity.renewed(gateway).await.header(revision);
-    Ok(LockResponse { header, key: place.candidacy.key.clone() })
+    let ticket =
+        QueueTicket::enter(gateway, &request.name, request.lease.cast_unsigned(), Bytes::new()).await?;
+    let (ticket, revision) = ticket.wait().await?;
+    let header = ticket.identity.renewed(gateway).await.header(revision);
+    Ok(LockResponse { header, key: ticket.candidacy.key.clone() })
 }
 
 /// Gives a lock back.
@@ -40,11 +41,11 @@ pub(crate) async fn campaign(
     request: LockRequest,
 ) -> Result<CampaignResponse, Fault> {
     let LockRequest { name, lease, value } = request;
-    let place = Place::enter(gateway, &name, lease.cast_unsigned(), value).await?;
-    let (place, revision) = place.wait().await?;
-    let (key, rev, lease) = (place.candidacy.key.clone(), int(place.candidacy.created), int(place.lease));
+    let ticket = QueueTicket::enter(gateway, &name, lease.cast_unsigned(), value).await?;
+    let (ticket, revision) = ticket.wait().await?;
+    let (key, rev, lease) = (ticket.candidacy.key.clone(), int(ticket.candidacy.created), int(ticket.lease));
     let leader = Some(LeaderKey { name, key, rev, lease });
-    Ok(CampaignResponse { header: place.identity.renewed(gateway).await.header(revision), leader })
+    Ok(CampaignResponse { header: ticket.identity.renewed(gateway).await.header(revision), leader })
 }
 
 /// Changes the value of the elected client.

@@ -80,7 +80,7 @@ async fn all_keys(gateway: &Gateway, lease: Lease) -> Result<Option<Vec<Bytes>>,
     // The first keys tell how much memory all will take.
     let key_size = keys.iter().map(Bytes::len).sum::<usize>() / keys.len().max(1) + size_of::<Bytes>();
     let size = key_size.saturating_mul(count as usize);
-    let _room = match &gateway.reader {
+    let _reservation = match &gateway.reader {
         Some(reader) => Some(
             reader
                 .reserve(size)
@@ -92,7 +92,7 @@ async fn all_keys(gateway: &Gateway, lease: Lease) -> Result<Option<Vec<Bytes>>,
     keys.reserve_exact(count as usize - keys.len());
     loop {
         let request = LeaseKeysRequest::new(lease, keys.last().cloned().unwrap_or_default());
-        let page = gateway.node.lease_keys(gateway.asker(), request).await?;
+        let page = gateway.node.lease_keys(gateway.context(), request).await?;
         keys.extend(page.keys);
         if !page.more {
             return Ok(page.exists.then_some(keys));

@@ -26,8 +26,8 @@ use super::wire::convert::int;
 use super::wire::encoding::Encoding;
 use super::wire::fault::{Code, Fault};
 use super::wire::inbox::Inbox;
-use crate::request::events::{lines, pieces};
-use crate::request::gateway::{Gateway, WatchPlace};
+use crate::request::events::{fragments, lines};
+use crate::request::gateway::{Gateway, WatchPermit};
 use crate::request::reply::{self, HttpReply, Type};
 
 /// Id in answers that belong to no watch.
@@ -61,7 +61,7 @@ pub(crate) async fn watch(
     let chunks = stream::unfold(stream, |mut stream| async { Some((stream.next().await?, stream)) });
     Ok(match encoding {
         Encoding::Json => reply::frames(Type::Json, lines(gateway.answer_memory(), chunks)),
-        Encoding::Grpc => reply::frames(Type::Grpc, pieces(gateway.answer_memory(), chunks)),
+        Encoding::Grpc => reply::frames(Type::Grpc, fragments(gateway.answer_memory(), chunks)),
     })
 }
 
@@ -88,7 +88,7 @@ struct Live {
     fragment: bool,
     /// It has reported changes since the last notices, so it gets none with the next ones.
     was_active: bool,
-    _place: WatchPlace,
+    _permit: WatchPermit,
 }
 
 impl Watches {
@@ -135,7 +135,7 @@ impl Watches {
 
     async fn perform(&mut self, request: Request) -> Result<(), Fault> {
         match request {
-            Request::Create(watcher, place) => self.create(*watcher, place).await?,
+            Request::Create(watcher, permit) => self.create(*watcher, permit).await?,
             Request::Cancel(id) => {
                 if self.live.contains_key(&id) {
                     self.cancel(id, WatchResponse::default()).await;
@@ -148,7 +148,7 @@ impl Watches {
         Ok(())
     }
 
-    async fn create(&mut self, watcher: Watcher, place: WatchPlace) -> Result<(), Fault> {
+    async fn create(&mut self, watcher: Watcher, permit: WatchPermit) -> Result<(), Fault> {
         let Watcher { id: chosen, watch, notify, fragment } = watcher;
         let id =
             chosen.or_else(|| (self.next_id..).find(|id| !self.live.contains_key(id))).unwrap_or_default();
@@ -172,7 +172,7 @@ impl Watches {
         if chosen.is_none() {
             self.next_id = id + 1;
         }
-        self.live.insert(id, Live { notify, fragment, was_active: false, _place: place });
+        self.live.insert(id, Live { notify, fragment, was_active: false, _permit: permit });
         self.answers.add(id, revision, WatchResponse { created: true, ..WatchResponse::default() }).await;
         if let Some(error) = compacted {
             self.cancel(id, reason_of(error)).await;

@@ -131,7 +131,7 @@ impl Budget {
         debug_assert!(matches!(share, Share::Connections | Share::Bodies), "only these shares have waiters");
         let (grant, granted) = oneshot::channel();
         let ticket = self.ledger().enqueue(share, client, Waiter { size, grant });
-        let _place = Place { budget: self, share, client, ticket };
+        let _guard = QueueGuard { budget: self, share, client, ticket };
         self.grant();
         granted.await.map_err(|_| Full)
     }
@@ -277,14 +277,14 @@ impl Account {
 }
 
 /// Place in the queue of a share, which is left when this is dropped.
-struct Place<'a> {
+struct QueueGuard<'a> {
     budget: &'a Budget,
     share: Share,
     client: SocketAddr,
     ticket: u64,
 }
 
-impl Drop for Place<'_> {
+impl Drop for QueueGuard<'_> {
     fn drop(&mut self) {
         let waiter = self.budget.ledger().shares[self.share as usize].dequeue(self.client, self.ticket);
         if waiter.is_some() {

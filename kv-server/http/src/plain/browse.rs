@@ -8,7 +8,7 @@ use kv_client::api::{
     PAGE_COUNT_MAX, PAGE_KEYS_MAX, PAGE_SIZE_FULL, ReadReply, ReadRequest, SpaceRequest, VersionsRequest,
     Wanted, check_key,
 };
-use kv_port::{Asker, Error};
+use kv_port::{Error, RequestContext};
 use serde::Serialize;
 
 use super::folders;
@@ -185,7 +185,7 @@ async fn du(gateway: &Gateway, mut parameters: Parameters) -> Result<HttpReply, 
     let prefix = parameters.take("prefix").unwrap_or_default();
     let limit = limit(&mut parameters)?;
     parameters.finish()?;
-    let space = gateway.node.space(gateway.asker(), SpaceRequest { prefix, limit }).await?;
+    let space = gateway.node.space(gateway.context(), SpaceRequest { prefix, limit }).await?;
     Ok(reply::json(StatusCode::OK, &folders::SpaceObject::new(&space)))
 }
 
@@ -417,7 +417,7 @@ async fn leases(gateway: &Gateway, mut parameters: Parameters) -> Result<HttpRep
 /// Returns a page of leases without the keys that the client may not read. Every user may see the rest.
 async fn leases_with_readable_keys(gateway: &Gateway, request: LeasesRequest) -> Result<LeasesReply, Error> {
     // The node would refuse the client the whole page for one such key.
-    let port = Asker { login: Caller::Root.into(), ..gateway.asker() };
+    let port = RequestContext { login: Caller::Root.into(), ..gateway.context() };
     let mut page = gateway.node.leases(port, request).await?;
     // The rights are read last, so that the page has no key that was written after the client lost its right.
     let rights = Rights::of_client(gateway).await?;

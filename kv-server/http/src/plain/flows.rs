@@ -80,7 +80,7 @@ pub(super) async fn serve(
     account: &Account,
 ) -> Result<HttpReply, String> {
     let prefix = text(&mut parameters, "prefix").unwrap_or_else(|| "flows".to_owned());
-    let client = gateway.node.client(gateway.asker());
+    let client = gateway.node.client(gateway.context());
     let flows = client.map(|client| Flows::with(&client, Settings { prefix, ..Settings::default() }));
     let (Some(target), Some(flows)) = (Target::of(parts.uri.path()), flows) else {
         return Ok(error(StatusCode::NOT_FOUND, "no_such_path", "this store has no flows"));

@@ -19,7 +19,7 @@ pub(super) async fn serve(
     parameters: Parameters,
 ) -> Result<HttpReply, String> {
     parameters.finish()?;
-    Ok(match gateway.node.cluster_load(gateway.asker()).await {
+    Ok(match gateway.node.cluster_load(gateway.context()).await {
         Ok(load) if path == "/top" => reply::json(StatusCode::OK, &load.top()),
         Ok(load) => reply::json(StatusCode::OK, &load.slow()),
         Err(refusal) => refused(&refusal),

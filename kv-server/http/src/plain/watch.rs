@@ -18,8 +18,8 @@ use rpc_core::runtime::BoxFuture;
 use super::outcome::{error, refused};
 use super::query::Parameters;
 use super::{event_id, text};
-use crate::request::events::{Format, Sender, pieces};
-use crate::request::gateway::{Gateway, WatchPlace};
+use crate::request::events::{Format, Sender, fragments};
+use crate::request::gateway::{Gateway, WatchPermit};
 use crate::request::reply::{self, HttpReply, Type};
 
 /// Time between two comments. They show proxies that the answer is in use, and the port that the client is still there.
@@ -42,7 +42,7 @@ pub(super) async fn watch(
     });
     let after = after.transpose()?;
     let keys = KeyRange::of_prefix(prefix);
-    let Some(place) = gateway.reserve_watch(&keys) else {
+    let Some(permit) = gateway.reserve_watch(&keys) else {
         return Ok(error(StatusCode::SERVICE_UNAVAILABLE, "busy", "too many watches; try again later"));
     };
     let (subscription, cluster) = match begin(gateway, keys, after).await {
@@ -55,17 +55,17 @@ pub(super) async fn watch(
     };
     let events = Box::new(Events {
         gateway: Arc::clone(gateway),
-        sender: Sender::new(subscription, Arc::clone(&gateway.shelf), encode),
+        sender: Sender::new(subscription, Arc::clone(&gateway.page_cache), encode),
         cluster,
         closing: Some(closing(gateway)),
         comment_timer: gateway.runtime.sleep(COMMENT_INTERVAL),
-        _place: place,
+        _permit: permit,
     });
     let chunks = stream::unfold(events, |mut events| async {
         let chunk = events.next().await.transpose()?;
         Some((chunk.map(Frame::data).map_err(io::Error::other), events))
     });
-    Ok(reply::unbuffered(reply::frames(Type::Events, pieces(gateway.answer_memory(), chunks))))
+    Ok(reply::unbuffered(reply::frames(Type::Events, fragments(gateway.answer_memory(), chunks))))
 }
 
 /// Subscribes to the changes after a revision, and returns the id of the cluster too.
@@ -123,7 +123,7 @@ struct Events {
     /// `None` once the last event is added.
     closing: Option<BoxFuture<()>>,
     comment_timer: BoxFuture<()>,
-    _place: WatchPlace,
+    _permit: WatchPermit,
 }
 
 impl Events {

@@ -1,11 +1,11 @@
 //! Way of the changes of watches to their clients, in whatever encoding.
 //!
-//! A stream makes its next bytes only when the HTTP library asks for them. The encoded changes are on a `shelf` that all
-//! streams share, and each stream copies them into small `pieces`. So a client that takes nothing holds two pieces,
+//! A stream makes its next bytes only when the HTTP library asks for them. The encoded changes are on a `page_cache` that all
+//! streams share, and each stream copies them into small `fragments`. So a client that takes nothing holds two pieces,
 //! however large its changes are.
 
-mod pieces;
-mod shelf;
+mod fragments;
+mod page_cache;
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -15,10 +15,10 @@ use kv_client::api::Change;
 use kv_port::Error;
 use kv_port::watch::{Page, Subscription};
 
-use self::pieces::CHUNK_SIZE_MAX;
-pub(crate) use self::pieces::{lines, pieces};
-pub(crate) use self::shelf::{Format, Shelf};
-use self::shelf::{Label, Loan};
+use self::fragments::CHUNK_SIZE_MAX;
+pub(crate) use self::fragments::{fragments, lines};
+pub(crate) use self::page_cache::{Format, PageCache};
+use self::page_cache::{Label, Loan};
 
 /// Function that encodes the changes of a page.
 pub(crate) type Encode = fn(Format, Vec<Change>) -> Vec<u8>;
@@ -26,7 +26,7 @@ pub(crate) type Encode = fn(Format, Vec<Change>) -> Vec<u8>;
 /// Subscription, with the messages that it has begun to send.
 pub(crate) struct Sender {
     pub(crate) subscription: Box<dyn Subscription>,
-    shelf: Arc<Shelf>,
+    page_cache: Arc<PageCache>,
     encode: Encode,
     parts: VecDeque<Part>,
     /// Page that was used last, unless all of it is sent.
@@ -43,8 +43,12 @@ enum Part {
 }
 
 impl Sender {
-    pub(crate) fn new(subscription: Box<dyn Subscription>, shelf: Arc<Shelf>, encode: Encode) -> Self {
-        Self { subscription, shelf, encode, parts: VecDeque::new(), loan: None }
+    pub(crate) fn new(
+        subscription: Box<dyn Subscription>,
+        page_cache: Arc<PageCache>,
+        encode: Encode,
+    ) -> Self {
+        Self { subscription, page_cache, encode, parts: VecDeque::new(), loan: None }
     }
 
     /// Adds a few bytes.
@@ -100,7 +104,7 @@ impl Sender {
             let changes = subscription.as_mut().read(&label.page);
             async move { Ok(encode(label.format, changes.await?)) }
         };
-        let (loan, bytes) = self.shelf.lend(label, load).await?;
+        let (loan, bytes) = self.page_cache.lend(label, load).await?;
         self.loan = Some(loan);
         Ok(bytes)
     }

@@ -14,12 +14,12 @@ use kv_client::api::{
 use kv_client::{TIMEOUT_DEFAULT, Token};
 use kv_port::answers::Reader;
 use kv_port::watch::{Selection, Subscription, Update, Watch};
-use kv_port::{Answer, Asker, Commit, Error, MemberError, Node, WriteError};
+use kv_port::{Answer, Commit, Error, MemberError, Node, RequestContext, WriteError};
 use rpc_core::runtime::{BoxFuture, Runtime};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, SetOnce};
 
 use super::deadline::Deadline;
-use super::events::Shelf;
+use super::events::PageCache;
 use super::guard::Guard;
 use super::leader::Leader;
 use super::settling::Settling;
@@ -42,7 +42,7 @@ pub(crate) struct Gateway {
     pub(crate) deadline: Option<Deadline>,
     /// Charges for the input of the request. A write keeps them until it is settled.
     pub(crate) account: Option<Arc<Account>>,
-    /// [`Asker::has_task`].
+    /// [`RequestContext::has_task`].
     pub(crate) has_task: bool,
     shared: Arc<Shared>,
 }
@@ -62,7 +62,7 @@ pub(crate) struct Shared {
     pub(crate) runtime: Runtime,
     pub(crate) site: Site,
     pub(crate) budget: Budget,
-    pub(crate) shelf: Arc<Shelf>,
+    pub(crate) page_cache: Arc<PageCache>,
     pub(crate) members: Members,
     pub(crate) leader: Leader,
     pub(crate) traffic: Traffic,
@@ -90,7 +90,7 @@ pub(crate) struct Site {
 }
 
 /// Place of a watch among those of the port, and its memory.
-pub(crate) struct WatchPlace {
+pub(crate) struct WatchPermit {
     _slot: OwnedSemaphorePermit,
     _charge: Charge,
 }
@@ -110,7 +110,7 @@ impl Gateway {
             members: Members::new(Arc::clone(&node), runtime.clone()),
             leader: Leader::new(),
             traffic,
-            shelf: Arc::new(Shelf::new(&budget, limits.memory / 8)),
+            page_cache: Arc::new(PageCache::new(&budget, limits.memory / 8)),
             node,
             budget,
             runtime,
@@ -153,8 +153,8 @@ impl Gateway {
     }
 
     /// Returns the client for a request to the node that waits for the default time.
-    pub(crate) fn asker(&self) -> Asker {
-        Asker {
+    pub(crate) fn context(&self) -> RequestContext {
+        RequestContext {
             login: self.login.clone(),
             address: self.address,
             reader: self.reader.clone(),
@@ -163,9 +163,9 @@ impl Gateway {
         }
     }
 
-    /// As [`Gateway::asker`], for a write that begins now. It may take until the deadline of the request.
-    pub(crate) fn writer(&self) -> Asker {
-        Asker { timeout: self.write_time().unwrap_or(TIMEOUT_DEFAULT), ..self.asker() }
+    /// As [`Gateway::context`], for a write that begins now. It may take until the deadline of the request.
+    pub(crate) fn writer(&self) -> RequestContext {
+        RequestContext { timeout: self.write_time().unwrap_or(TIMEOUT_DEFAULT), ..self.context() }
     }
 
     /// Returns the time for which a write that begins now is settled, or `None` if that is the default.
@@ -190,7 +190,7 @@ impl Gateway {
 
     /// Checks that the client may make the requests of operators.
     pub(crate) fn check_operator(&self) -> Answer<()> {
-        self.node.check_operator(self.asker())
+        self.node.check_operator(self.context())
     }
 
     /// Completes with the reason when the user of the request is removed. Until then, its token counts as used.
@@ -209,7 +209,7 @@ impl Gateway {
 
     /// Returns users, roles, or whether authentication is on.
     pub(crate) fn auth(&self, question: AuthQuestion) -> Answer<AuthAnswer> {
-        self.node.auth(self.asker(), question)
+        self.node.auth(self.context(), question)
     }
 
     /// Changes users or roles.
@@ -219,22 +219,22 @@ impl Gateway {
 
     /// Reads a page of keys.
     pub(crate) fn read(&self, request: ReadRequest) -> Answer<ReadReply> {
-        self.node.read(self.asker(), request)
+        self.node.read(self.context(), request)
     }
 
     /// Returns the versions of a key with their writers.
     pub(crate) fn history(&self, request: VersionsRequest) -> Answer<HistoryReply> {
-        self.node.history(self.asker(), request)
+        self.node.history(self.context(), request)
     }
 
     /// Extends a lease.
     pub(crate) fn renew(&self, request: RenewRequest) -> Answer<Vec<Option<u64>>> {
-        self.node.renew(self.asker(), vec![request.lease])
+        self.node.renew(self.context(), vec![request.lease])
     }
 
     /// Returns a page of leases.
     pub(crate) fn leases(&self, request: LeasesRequest) -> Answer<LeasesReply> {
-        self.node.leases(self.asker(), request)
+        self.node.leases(self.context(), request)
     }
 
     /// Writes exactly once.
@@ -270,7 +270,7 @@ impl Gateway {
     /// until it is settled.
     pub(crate) async fn settle_with<O: Send + 'static>(
         &self,
-        begin: impl FnOnce(Asker) -> BoxFuture<O>,
+        begin: impl FnOnce(RequestContext) -> BoxFuture<O>,
     ) -> O {
         Settling::new(&self.runtime, begin(self.writer()), self.account.clone()).await
     }
@@ -286,12 +286,12 @@ impl Gateway {
             consistency: Consistency::Linearizable,
         };
         // Everyone may know the revision, which is in all answers.
-        self.node.read(Asker::port(), request)
+        self.node.read(RequestContext::port(), request)
     }
 
     /// Returns a subscription without watches for the client.
     pub(crate) fn subscribe(&self) -> Answer<Box<dyn Subscription>> {
-        self.node.subscribe(self.asker(), self.token.clone())
+        self.node.subscribe(self.context(), self.token.clone())
     }
 
     /// Waits for the next changes of `keys` after a revision, however long that takes, and returns the first of them.
@@ -302,7 +302,7 @@ impl Gateway {
         selection: Selection,
     ) -> Result<Vec<Change>, Error> {
         // The wait is a part of a request that has begun, so it outlasts the token.
-        let mut subscription = self.node.subscribe(self.asker(), None).await?;
+        let mut subscription = self.node.subscribe(self.context(), None).await?;
         subscription.add(0, Watch { keys, start: Some(after.saturating_add(1)), selection }).await?;
         loop {
             match subscription.update().await {
@@ -329,11 +329,11 @@ impl Gateway {
     }
 
     /// Reserves a place for a watch of the client; `None` if there are too many.
-    pub(crate) fn reserve_watch(&self, keys: &KeyRange) -> Option<WatchPlace> {
+    pub(crate) fn reserve_watch(&self, keys: &KeyRange) -> Option<WatchPermit> {
         // The node keeps the bounds once more, as those of its rows.
         let size = WATCH_COST + 2 * (keys.from.len() + keys.to.as_ref().map_or(0, |to| to.len()));
         let charge = self.budget.take(Share::Connections, self.address?, size).ok()?;
-        Some(WatchPlace { _slot: Arc::clone(&self.watches).try_acquire_owned().ok()?, _charge: charge })
+        Some(WatchPermit { _slot: Arc::clone(&self.watches).try_acquire_owned().ok()?, _charge: charge })
     }
 
     /// Returns the number of open watches.

@@ -4,7 +4,7 @@
 //! hashed about once a minute. The port keeps no cache of its own: one would answer guesses without these pauses.
 
 use kv_client::api::{AuthError, Caller, Credentials, KvError};
-use kv_port::{Asker, Credential, Error};
+use kv_port::{Credential, Error, RequestContext};
 
 use super::Router;
 use super::identity::{Identified, Unidentified};
@@ -27,7 +27,7 @@ impl Router {
         // Guesses wait for their turn. Like other logins, they must not fill the memory of those who have logged in.
         let _waiting = link.take(Share::Guests, LONG_REQUEST_COST).map_err(|_| Unidentified::Busy)?;
         let node = &self.gateway.node;
-        let stranger = Asker { address: Some(link.address), ..Asker::new(Caller::Anyone) };
+        let stranger = RequestContext { address: Some(link.address), ..RequestContext::new(Caller::Anyone) };
         let token = match node.authenticate(stranger, credentials).await {
             Ok(answer) => answer.token,
             Err(Error::Auth { error: AuthError::NotEnabled, .. }) => return Ok(None),

@@ -48,7 +48,7 @@ pub(super) fn contradicts(node: &Node<KvMachine>, uploaded: &Record) -> io::Resu
         if revision <= rows.span().oldest {
             return Ok(false);
         }
-        let own = read_keys(rows, &mut Place { revision, skipped: 0 }, revision)?;
+        let own = read_keys(rows, &mut ChangeCursor { revision, skipped: 0 }, revision)?;
         Ok(own.first().is_some_and(|own| own != uploaded))
     })
 }
@@ -85,7 +85,7 @@ impl Cursor {
         if notes.is_empty() && end.revision <= self.position.revision {
             return Ok(None);
         }
-        let next = Place { revision: self.position.revision + 1, skipped: 0 };
+        let next = ChangeCursor { revision: self.position.revision + 1, skipped: 0 };
         Ok(Some(Changes {
             node,
             pin: &self.pin,
@@ -102,13 +102,13 @@ pub(super) struct Changes<'a> {
     pin: &'a Pin,
     notes: VecDeque<Note>,
     /// Next change of a key; `None` after the last one.
-    next: Option<Place>,
+    next: Option<ChangeCursor>,
     last_revision: u64,
 }
 
 /// Place among the changes of keys. A revision may have millions.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
-pub(crate) struct Place {
+pub(crate) struct ChangeCursor {
     pub(crate) revision: u64,
     /// Number of its changes before this place.
     pub(crate) skipped: usize,
@@ -151,7 +151,7 @@ impl Changes<'_> {
 /// Reads a few changes of keys from `next` on, and moves it behind them. Entries wait meanwhile.
 pub(crate) fn read_keys(
     rows: &dyn VersionsRead,
-    next: &mut Place,
+    next: &mut ChangeCursor,
     last_revision: u64,
 ) -> io::Result<Vec<Record>> {
     let mut changed = Vec::new();
@@ -169,7 +169,7 @@ pub(crate) fn read_keys(
         let version =
             version.ok_or_else(|| io::Error::other(format!("revision {revision} lacks a version")))?;
         if revision != next.revision {
-            *next = Place { revision, skipped: 0 };
+            *next = ChangeCursor { revision, skipped: 0 };
         }
         if next.skipped == 0 {
             records.push(Record::Revision { revision, time_ms: rows.version_time_ms(&row, &version)? });

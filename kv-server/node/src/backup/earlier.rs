@@ -60,7 +60,7 @@ async fn earlier_series(archive: &Archive, cluster: u128) -> io::Result<Vec<Stri
     for series in all {
         let catalogue = Catalogue::load_newest(archive, series).await?;
         let Some(begin_ms) = catalogue.fulls.first().map(|full| full.time_ms) else { continue };
-        let revision = catalogue.pieces().map(|piece| piece.end.revision).max().unwrap_or_default();
+        let revision = catalogue.artifacts().map(|artifact| artifact.end.revision).max().unwrap_or_default();
         if series.cluster == cluster {
             own_begin_ms = own_begin_ms.min(begin_ms);
         } else if revision > EMPTY_REVISION {

@@ -4,7 +4,7 @@ use std::io;
 use std::time::Duration;
 
 use kv_backup::{
-    Ancestors, Archive, Beginning, Catalogue, Error, Origin, Piece, Position, Series, find_fork,
+    Ancestors, Archive, Artifact, Beginning, Catalogue, Error, Origin, Position, Series, find_fork,
 };
 use raft_node::Node;
 use raft_node::outcome::Consistency;
@@ -62,18 +62,19 @@ impl Inspector {
     }
 
     /// Returns the pieces of all series that are known to be ancestors of the present state.
-    pub(super) async fn own_pieces(&self) -> Result<Catalogue, Error> {
+    pub(super) async fn own_artifacts(&self) -> Result<Catalogue, Error> {
         let all = self.archive.series_of(self.cluster()?).await?;
         let mut own: Option<Catalogue> = None;
         for (age, series) in all.iter().rev().enumerate() {
             let mut catalogue = Catalogue::load(&self.archive, *series).await?;
             self.catch_up().await?;
             let ancestors = Ancestors::trace(&self.archive, &catalogue, self.node.lineage()).await?;
-            catalogue
-                .retain(|piece| piece.tip.is_none_or(|tip| ancestors.descent_of(tip) == Descent::Ancestor));
+            catalogue.retain(|artifact| {
+                artifact.tip.is_none_or(|tip| ancestors.descent_of(tip) == Descent::Ancestor)
+            });
 
             // Pieces without a tip can only be judged together.
-            let is_related = age == 0 || catalogue.pieces().any(|piece| piece.tip.is_some());
+            let is_related = age == 0 || catalogue.artifacts().any(|artifact| artifact.tip.is_some());
             if !is_related || self.is_foreign(&catalogue, Scrutiny::ReadableContents).await? {
                 continue;
             }
@@ -98,11 +99,11 @@ impl Inspector {
         self.catch_up().await?;
         let present = self.position().await;
         let lineage = self.node.lineage();
-        let is_foreign = |piece: &Piece| {
-            let is_ahead = piece.end.index > present.index || piece.end.revision > present.revision;
-            is_ahead || piece.tip.is_some_and(|tip| lineage.descent_of(tip) == Descent::Foreign)
+        let is_foreign = |artifact: &Artifact| {
+            let is_ahead = artifact.end.index > present.index || artifact.end.revision > present.revision;
+            is_ahead || artifact.tip.is_some_and(|tip| lineage.descent_of(tip) == Descent::Foreign)
         };
-        if catalogue.pieces().any(is_foreign) {
+        if catalogue.artifacts().any(is_foreign) {
             return Ok(true);
         }
         if scrutiny == Scrutiny::Names {
@@ -113,7 +114,8 @@ impl Inspector {
         if find_fork(&self.archive, catalogue, newest_full..=u64::MAX).await?.is_some() {
             return Ok(true);
         }
-        let mut segments: Vec<&Piece> = catalogue.segments.iter().filter(|it| it.has_revisions()).collect();
+        let mut segments: Vec<&Artifact> =
+            catalogue.segments.iter().filter(|it| it.has_revisions()).collect();
         segments.sort_by_key(|segment| segment.end);
         for segment in segments.into_iter().rev().take(UNREADABLE_MAX) {
             match segment.last_revision(&self.archive).await {
@@ -129,8 +131,8 @@ impl Inspector {
     fn has_ancestor(&self, catalogue: &Catalogue) -> bool {
         let lineage = self.node.lineage();
         catalogue
-            .pieces()
-            .filter_map(|piece| piece.tip)
+            .artifacts()
+            .filter_map(|artifact| artifact.tip)
             .any(|tip| lineage.descent_of(tip) == Descent::Ancestor)
     }
 
@@ -171,8 +173,8 @@ impl Inspector {
 
 /// Returns the pause that bounds the traffic of listings, however many pieces an hour has.
 pub(super) fn pause_after(catalogue: &Catalogue) -> Duration {
-    let pause =
-        LIST_PAUSE_MIN + Duration::from_millis(LIST_PAUSE_MS_PER_PIECE * catalogue.pieces().count() as u64);
+    let pause = LIST_PAUSE_MIN
+        + Duration::from_millis(LIST_PAUSE_MS_PER_PIECE * catalogue.artifacts().count() as u64);
     pause.min(LIST_PAUSE_MAX)
 }
 

@@ -126,7 +126,7 @@ impl Lookups {
             Point::Revision(revision) => Until::Revision(revision),
             Point::TimeMs(time_ms) => Until::TimeMs(time_ms),
         };
-        let catalogue = self.inspector.own_pieces().await?;
+        let catalogue = self.inspector.own_artifacts().await?;
         let proof = prove(&self.archive, catalogue, until).await?;
         let revision = proof.reached.revision;
         if let Some(first) = replaced_at.filter(|first| revision < *first) {

@@ -10,7 +10,7 @@ mod stream;
 use std::io;
 
 use futures_util::future::join;
-use kv_backup::{Catalogue, Error, Keep, Piece};
+use kv_backup::{Artifact, Catalogue, Error, Keep};
 use rpc_core::rpc::retry::Backoff;
 use tokio::sync::Notify;
 
@@ -94,7 +94,7 @@ impl Uploader<'_> {
 
         let segments_end = match catalogue.segments.iter().max_by_key(|segment| segment.end) {
             Some(last) if last.has_sound_end(archive).await? => Some(last.end),
-            last => last.map(Piece::begin),
+            last => last.map(Artifact::begin),
         };
         // The segments come first, so that no moment before a later snapshot is left out.
         let ends = [segments_end, catalogue.fulls.last().map(|full| full.end)];

@@ -7,7 +7,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use kv_backup::{Catalogue, Error, Notice, Piece, Scrubbed, Scrubber, Series};
+use kv_backup::{Artifact, Catalogue, Error, Notice, Scrubbed, Scrubber, Series};
 use kv_client::api::{BackupStatus, KvPastClient};
 use raft_node::status::Role;
 use rpc_core::peer::Peer;
@@ -145,7 +145,8 @@ impl<'a> Verifier<'a> {
         let archive = &self.inspector.archive;
         self.pause = pause_after(&catalogue);
 
-        let listed = catalogue.pieces().map(|piece| piece.end.revision).max().unwrap_or(EMPTY_REVISION);
+        let listed =
+            catalogue.artifacts().map(|artifact| artifact.end.revision).max().unwrap_or(EMPTY_REVISION);
         let lacking = self.expected.filter(|expected| *expected > listed);
         // Whatever the cause is, a restore from here would lack that revision.
         self.report_lack(&catalogue, listed, lacking).await;
@@ -205,14 +206,14 @@ impl<'a> Verifier<'a> {
         }
     }
 
-    async fn report_damage(&mut self, catalogue: &Catalogue, damaged: &[Piece]) {
-        self.reported.retain(|path| damaged.iter().any(|piece| piece.path == *path));
-        for piece in damaged {
-            let notice = Notice::Damaged(piece.name().to_owned());
-            if !self.reported.contains(&piece.path)
+    async fn report_damage(&mut self, catalogue: &Catalogue, damaged: &[Artifact]) {
+        self.reported.retain(|path| damaged.iter().any(|artifact| artifact.path == *path));
+        for artifact in damaged {
+            let notice = Notice::Damaged(artifact.name().to_owned());
+            if !self.reported.contains(&artifact.path)
                 && notice.post(&self.inspector.archive, catalogue.series).await.is_ok()
             {
-                self.reported.insert(piece.path.clone());
+                self.reported.insert(artifact.path.clone());
             }
         }
     }

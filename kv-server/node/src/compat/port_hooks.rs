@@ -12,7 +12,7 @@ use kv_client::api::{
     Login, ReadReply, ReadRequest, Terms, WriteAnswer, WriteRequest,
 };
 use kv_client::{LocalAnswer, LocalCall, LocalNode, TIMEOUT_DEFAULT, Token};
-use kv_port::{Asker, Error};
+use kv_port::{Error, RequestContext};
 use rpc_core::endpoint::CallId;
 use rpc_core::rpc::{Ctx, context};
 use rpc_core::runtime::{BoxFuture, Runtime};
@@ -62,7 +62,7 @@ impl Server {
     ) -> Option<BoxFuture<Result<ReadReply, KvError>>> {
         let deadline = self.runtime.now() + READ_TIME_MAX;
         let read = move |service: Arc<Service>| async move {
-            service.read_for(Origin::Port { asker: &Asker::new(caller), deadline }, request).await
+            service.read_for(Origin::Port { context: &RequestContext::new(caller), deadline }, request).await
         };
         self.node.other_leader().is_none().then(|| self.on_node(read))
     }
@@ -73,7 +73,7 @@ impl Server {
     pub fn compact(&self, revision: u64) -> BoxFuture<Result<(), KvError>> {
         let deadline = self.runtime.now() + TIMEOUT_DEFAULT;
         self.on_node(move |service| async move {
-            service.compact(Origin::Port { asker: &Asker::port(), deadline }, revision).await
+            service.compact(Origin::Port { context: &RequestContext::port(), deadline }, revision).await
         })
     }
 
@@ -113,7 +113,7 @@ impl Server {
     pub fn check_operator(&self, caller: Caller) -> BoxFuture<Result<(), KvError>> {
         let deadline = self.runtime.now() + READ_TIME_MAX;
         self.on_node(move |service| async move {
-            service.check_operator(Origin::Port { asker: &Asker::new(caller), deadline }).await
+            service.check_operator(Origin::Port { context: &RequestContext::new(caller), deadline }).await
         })
     }
 

@@ -1,6 +1,6 @@
 //! The decision about a data folder. It has no I/O.
 
-use raft_node::life::Home;
+use raft_node::startup::Home;
 
 use super::mark::Marking;
 use super::names::MEMBER;

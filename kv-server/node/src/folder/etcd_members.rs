@@ -2,9 +2,9 @@
 
 use kv_client::api::peer_address;
 use kv_etcd_file::folder::Member;
-use raft_node::life::Predecessor;
+use raft_node::startup::Predecessor;
 
-use super::records::Place;
+use super::records::EtcdMembership;
 
 /// Members of etcd, as one of them knows them.
 #[derive(Clone, Debug)]
@@ -17,11 +17,11 @@ pub struct EtcdMembers {
 
 impl EtcdMembers {
     /// Returns the place of the member `id`; `None` if it was removed, or has never received its data.
-    pub fn place_of(&self, id: u64) -> Option<Place> {
+    pub fn membership_of(&self, id: u64) -> Option<EtcdMembership> {
         let own = self.confirmed.iter().find(|member| member.id == id)?;
         let voters = self.confirmed_voters();
         let others = voters.iter().filter(|voter| voter.id != id && !voter.peer_urls.is_empty());
-        Some(Place {
+        Some(EtcdMembership {
             number: voters.iter().position(|voter| voter.id == id).map(|position| position as u64 + 1),
             own_urls: own.peer_urls.clone(),
             other_urls: others.map(|voter| voter.peer_urls.clone()).collect(),

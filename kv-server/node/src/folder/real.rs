@@ -13,7 +13,7 @@ use raft_node::disk::real::{self, NewFolder, OpenError};
 use raft_node::disk::{Disk, Files};
 
 use super::names::{DATABASE, FILES, TEMPORARY, WAL};
-use super::volume::{Room, Volume};
+use super::volume::{DiskSpace, Volume};
 
 /// Data folder at a path.
 #[derive(Clone, Debug)]
@@ -93,9 +93,9 @@ impl Volume for Directory {
         Ok(NewFolder::make_among_others(&self.path)?.disk().clone())
     }
 
-    fn room(&self) -> io::Result<Room> {
+    fn space(&self) -> io::Result<DiskSpace> {
         let (free, empty_node) = real::space_for_new(&self.path, 1)?;
-        Ok(Room { free, empty_node })
+        Ok(DiskSpace { free, empty_node })
     }
 
     fn etcd_version(&self) -> Option<String> {

@@ -24,12 +24,13 @@ pub struct Record {
     /// `etcdutl` has made the folder. The same backup gives the same files again, so these have an [`IMPORT_TAG`].
     pub is_restored: bool,
     /// This node among the members of etcd.
-    pub place: Place,
+    #[serde(rename = "place")]
+    pub membership: EtcdMembership,
 }
 
 /// This node among the members of etcd. It counts instead of the `--initial-*` flags, as it did for etcd.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub struct Place {
+pub struct EtcdMembership {
     /// Position among the voters, sorted by name and counted from 1. `None` for a learner.
     pub number: Option<u64>,
     /// Peer URLs of this member.

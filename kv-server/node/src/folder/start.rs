@@ -11,7 +11,7 @@ use super::aside::{self, By};
 use super::decision::{self, Force, Orders, Refusal, Repair, Standing, Step};
 use super::error::FolderError;
 use super::names::{FENCE, MEMBER, UNFINISHED};
-use super::records::{Forcing, Place, Record, Takeover};
+use super::records::{EtcdMembership, Forcing, Record, Takeover};
 use super::state::{Data, EtcdFiles, FolderState, has_etcd};
 use super::{DataFolder, mark};
 use crate::{offline, plant};
@@ -37,10 +37,10 @@ impl Plan {
     }
 
     /// Returns the node's place among the members of etcd, until it has one in the cluster that has taken over.
-    pub fn inherited_place(&self) -> Option<&Place> {
+    pub fn inherited_membership(&self) -> Option<&EtcdMembership> {
         let is_settled =
             self.stored_id().is_some() && self.state.own.glance().is_some_and(|own| own.is_settled);
-        self.state.takeover.record().filter(|_| !is_settled).map(|record| &record.place)
+        self.state.takeover.record().filter(|_| !is_settled).map(|record| &record.membership)
     }
 }
 
@@ -59,7 +59,7 @@ impl Import {
     /// Returns the space in bytes that the data takes until all members have the same copy.
     fn peak_size(&self) -> u64 {
         // A member that gives way has its own import, the snapshot that it receives, and the state that it makes of that.
-        let copies = if self.record.place.other_urls.is_empty() { 1 } else { 3 };
+        let copies = if self.record.membership.other_urls.is_empty() { 1 } else { 3 };
         let copy_size = self.size + self.size / 4 + self.key_count * KEY_OVERHEAD;
         copies * copy_size
     }
@@ -137,7 +137,7 @@ impl DataFolder {
             Takeover::Chosen.write(volume)?;
             aside::discard(volume)?;
         }
-        self.check_room(import.peak_size())?;
+        self.check_space(import.peak_size())?;
 
         let lock = volume.lock()?;
         Takeover::Chosen.write(volume)?;
@@ -212,13 +212,13 @@ impl DataFolder {
         Ok(former)
     }
 
-    fn check_room(&self, size: u64) -> Result<(), FolderError> {
-        let room = self.volume.room()?;
-        let needed = room.empty_node + size;
-        if room.free < needed {
+    fn check_space(&self, size: u64) -> Result<(), FolderError> {
+        let space = self.volume.space()?;
+        let needed = space.empty_node + size;
+        if space.free < needed {
             // The reserve grows with the disk, and one enlargement should be enough.
             let needed = needed + needed / 8;
-            return Err(Refusal::NoSpace { free: room.free, needed }.into());
+            return Err(Refusal::NoSpace { free: space.free, needed }.into());
         }
         Ok(())
     }

@@ -25,8 +25,8 @@ fn create(path: &Path, files: &[&str]) -> DataFolder {
 
 #[test]
 fn data_is_moved_whole_even_if_that_was_interrupted() {
-    let place = tempfile::tempdir().unwrap();
-    let path = place.path();
+    let membership = tempfile::tempdir().unwrap();
+    let path = membership.path();
     let disk = open(path).unwrap();
     let folder = create(path, &["files/identity", "notes.txt"]);
     assert!(matches!(folder.set_aside(), Err(FolderError::Open(OpenError::InUse { .. }))));
@@ -47,8 +47,8 @@ fn data_is_moved_whole_even_if_that_was_interrupted() {
 
 #[test]
 fn files_of_etcd_beside_newer_data_that_was_set_aside_need_an_order() {
-    let place = tempfile::tempdir().unwrap();
-    let folder = create(place.path(), &["set-aside-1/files/identity", "member/snap/db"]);
+    let membership = tempfile::tempdir().unwrap();
+    let folder = create(membership.path(), &["set-aside-1/files/identity", "member/snap/db"]);
     assert!(
         matches!(step(&folder), Err(FolderError::Refused(Refusal::NewerAside(name))) if name == "set-aside-1")
     );
@@ -60,14 +60,15 @@ fn files_of_etcd_beside_newer_data_that_was_set_aside_need_an_order() {
 
 #[test]
 fn etcd_is_not_let_in_to_start_empty_beside_data_that_was_set_aside() {
-    let place = tempfile::tempdir().unwrap();
-    let folder = create(place.path(), &["set-aside-1/files/identity", "set-aside-1/member/snap/db", "proxy"]);
+    let membership = tempfile::tempdir().unwrap();
+    let folder =
+        create(membership.path(), &["set-aside-1/files/identity", "set-aside-1/member/snap/db", "proxy"]);
     assert!(matches!(folder.hand_back(), Err(FolderError::Refused(Refusal::NoWayBack))));
 }
 
 #[test]
 fn only_the_newest_folder_is_recovered_in_place() {
-    let place = tempfile::tempdir().unwrap();
+    let membership = tempfile::tempdir().unwrap();
     let files = [
         "set-aside-9/files/identity",
         "set-aside-10/files/identity",
@@ -75,7 +76,7 @@ fn only_the_newest_folder_is_recovered_in_place() {
         "PLAIN-PEERS",
         "kv-cluster.key",
     ];
-    let folder = create(place.path(), &files);
+    let folder = create(membership.path(), &files);
     let checked = folder.check_source("set-aside-9");
     assert!(
         matches!(checked, Err(FolderError::Refused(Refusal::OlderSource(name))) if name == "set-aside-10")

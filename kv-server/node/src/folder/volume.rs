@@ -47,7 +47,7 @@ pub trait Volume: Send + Sync {
     fn create(&self) -> Result<Disk, OpenError>;
 
     /// Returns the space on the disk.
-    fn room(&self) -> io::Result<Room>;
+    fn space(&self) -> io::Result<DiskSpace>;
 
     /// Returns a text that changes whenever etcd opens its database; `None` if that cannot be read.
     fn etcd_version(&self) -> Option<String>;
@@ -58,7 +58,7 @@ pub trait Volume: Send + Sync {
 
 /// Space on a disk, in bytes.
 #[derive(Clone, Copy, Debug)]
-pub struct Room {
+pub struct DiskSpace {
     /// Free space.
     pub free: u64,
     /// Space that an empty storage takes, with the reserve below which a node refuses writes.

@@ -22,7 +22,7 @@ use rpc_core::runtime::Runtime;
 pub(crate) use self::serve::serve;
 use self::wire::FollowedClient;
 pub(crate) use self::wire::{Answer, Followed, Question, followed_services};
-use crate::backup::changes::Place;
+use crate::backup::changes::ChangeCursor;
 
 /// Upper half of the client id of each socket of a node. A UDP port for members only also serves a follower.
 pub(crate) const MEMBER_LABEL: u64 = u64::from_be_bytes(*b"kvmember");
@@ -70,7 +70,7 @@ impl ClusterSource {
     }
 
     /// Asks for changes. The answer may take long on a slow link, so the node is asked meanwhile whether it still runs.
-    async fn ask_changes_at(&self, endpoint: &str, place: Place) -> Result<Answer, SourceError> {
+    async fn ask_changes_at(&self, endpoint: &str, cursor: ChangeCursor) -> Result<Answer, SourceError> {
         let gone = async {
             loop {
                 self.runtime.sleep(ALIVE_INTERVAL).await;
@@ -81,7 +81,7 @@ impl ClusterSource {
         };
         tokio::select! {
             biased;
-            answer = self.ask_at(endpoint, Question::Changes(place)) => answer,
+            answer = self.ask_at(endpoint, Question::Changes(cursor)) => answer,
             error = gone => Err(error),
         }
     }
@@ -152,7 +152,11 @@ impl Source for ClusterSource {
     }
 
     fn changes(&self, revision: u64) -> Box<dyn Feed + '_> {
-        Box::new(ClusterFeed { source: self, next: Place { revision, skipped: 0 }, is_overlapping: true })
+        Box::new(ClusterFeed {
+            source: self,
+            next: ChangeCursor { revision, skipped: 0 },
+            is_overlapping: true,
+        })
     }
 
     fn lease_ids(&self) -> Reply<'_, Vec<u64>> {
@@ -222,7 +226,7 @@ impl Source for ClusterSource {
 /// Long polls for the changes.
 struct ClusterFeed<'a> {
     source: &'a ClusterSource,
-    next: Place,
+    next: ChangeCursor,
     /// `next` is the beginning of a revision that the follower has already.
     is_overlapping: bool,
 }

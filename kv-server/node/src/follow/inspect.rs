@@ -7,7 +7,7 @@ use kv_client::api::{Finding, InspectRequest, Inspected, KvError, NextPage, Sour
 use kv_port::source::{Access, Depth, Head, KeyPage, Source, SourceError};
 
 use super::difference::{Difference, compare, misfit};
-use super::room::{index_size, lack_of_memory};
+use super::memory_estimate::{index_size, memory_shortage};
 use super::standby::Follow;
 use crate::etcd_snapshot::EtcdUsers;
 use crate::machine::follow::KeyTotals;
@@ -42,7 +42,7 @@ async fn check(follow: &Follow, config: &SourceConfig, next: Option<NextPage>) -
         findings.extend(misfit(key).map(|problem| finding(&key.key, problem, false)));
     }
     if after.is_none() {
-        findings.extend(lack_of_room(follow, &next));
+        findings.extend(lack_of_memory(follow, &next));
     }
     let is_last = after.is_none();
     Ok(Inspected { findings, next: NextPage { from: after.unwrap_or_default(), ..next }, is_last })
@@ -75,10 +75,10 @@ async fn disagreement(source: &dyn Source) -> Result<Option<Finding>, SourceErro
 }
 
 /// Estimates whether this node has the memory and the disk space for the keys.
-fn lack_of_room(follow: &Follow, totals: &NextPage) -> Vec<Finding> {
+fn lack_of_memory(follow: &Follow, totals: &NextPage) -> Vec<Finding> {
     let mut findings = Vec::new();
     let keys = KeyTotals { count: totals.key_count, size: totals.keys_size };
-    findings.extend(lack_of_memory(follow, keys).map(|problem| finding(b"", problem, false)));
+    findings.extend(memory_shortage(follow, keys).map(|problem| finding(b"", problem, false)));
     let disk_size = DISK_FACTOR * (index_size(keys) + totals.values_size);
     if let Some(space) = follow.node.space().ok().filter(|space| space.free < disk_size) {
         let problem = format!(

@@ -47,7 +47,7 @@ async fn follow_source(follow: &Follow) {
     tokio::select! {
         biased;
         () = until(follow, || !follows(follow)) => {}
-        _ = join4(keep_key(follow), measure(follow), keep_vigil(follow), lead(follow)) => {}
+        _ = join4(keep_key(follow), measure(follow), monitor_fence(follow), lead(follow)) => {}
     }
 }
 
@@ -84,10 +84,10 @@ async fn keep_key(follow: &Follow) -> Infallible {
 }
 
 /// Watches etcd during a switch.
-async fn keep_vigil(follow: &Follow) -> (Infallible, Infallible) {
+async fn monitor_fence(follow: &Follow) -> (Infallible, Infallible) {
     let tick = async {
         loop {
-            follow.vigil.tick(follow.runtime.now());
+            follow.fence_monitor.tick(follow.runtime.now());
             follow.runtime.sleep(MEASURE_INTERVAL).await;
         }
     };
@@ -95,7 +95,7 @@ async fn keep_vigil(follow: &Follow) -> (Infallible, Infallible) {
         loop {
             let phase = follow.follower().map(|follower| follower.phase);
             if !matches!(phase, Some(FollowPhase::Switching | FollowPhase::Ready)) {
-                follow.vigil.end();
+                follow.fence_monitor.end();
             } else if follow.source_kind() == Some(SourceKind::Etcd) {
                 look_at_etcd(follow).await;
             }
@@ -106,7 +106,7 @@ async fn keep_vigil(follow: &Follow) -> (Infallible, Infallible) {
 }
 
 async fn look_at_etcd(follow: &Follow) {
-    let Follow { runtime, vigil, .. } = follow;
+    let Follow { runtime, fence_monitor, .. } = follow;
     let fence = async {
         let (_, source) = follow.source()?;
         let is_fenced = source.is_fenced().await?;
@@ -114,12 +114,12 @@ async fn look_at_etcd(follow: &Follow) {
         Ok::<_, SourceError>((is_fenced, source.head().await?.revision, asked))
     };
     match runtime.timeout(FENCE_TIMEOUT, fence).await {
-        Ok(Ok((true, revision, asked))) => vigil.confirm(revision, asked),
-        Ok(Ok((false, ..))) => vigil.end(),
+        Ok(Ok((true, revision, asked))) => fence_monitor.confirm(revision, asked),
+        Ok(Ok((false, ..))) => fence_monitor.end(),
         // While its members stop one by one, etcd has no quorum.
         Ok(Err(_)) | Err(_) => {
             if follow.presence().await.is_ok_and(|all| all.iter().all(|(_, it)| *it != Presence::Silent)) {
-                vigil.see_all(runtime.now());
+                fence_monitor.see_all(runtime.now());
             }
         }
     }

@@ -17,12 +17,12 @@ use raft_node::resolver::KnownAddresses;
 use rpc_core::peer::Peer;
 use rpc_core::runtime::{Instant, Runtime};
 
+use super::fence_monitor::FenceMonitor;
 use super::gauge::Gauge;
 use super::link::{Links, Outside};
 use super::members::{MemberQuestion, Members};
 use super::permit::FencePermit;
 use super::vault::Vault;
-use super::vigil::Vigil;
 use crate::machine::follow::{self, Fence, Follower, OldSite, Relations};
 use crate::machine::{KvMachine, rows_of};
 use crate::plant;
@@ -35,7 +35,7 @@ pub(crate) struct Follow {
     pub(super) links: Links,
     pub(super) index_limit: Arc<IndexLimit>,
     pub(super) permit: FencePermit,
-    pub(super) vigil: Vigil,
+    pub(super) fence_monitor: FenceMonitor,
     pub(super) vault: Vault,
     pub(super) members: Members,
     /// Id of the source that it measures.
@@ -60,7 +60,7 @@ impl Follow {
         Self {
             members: Members { node: node.clone(), peer: peer.clone(), addresses: Arc::clone(&addresses) },
             vault: Vault::open(files),
-            vigil: Vigil::default(),
+            fence_monitor: FenceMonitor::default(),
             links: Links::new(runtime.clone(), peer, addresses),
             runtime,
             node,
@@ -100,7 +100,7 @@ impl Follow {
         match question {
             MemberQuestion::Key(id) => self.vault.hand_out(id),
             MemberQuestion::HasWatched(revision) => {
-                self.vigil.has_watched(revision, self.runtime.now()).then(Bytes::new)
+                self.fence_monitor.has_watched(revision, self.runtime.now()).then(Bytes::new)
             }
         }
     }
@@ -142,7 +142,7 @@ impl Follow {
         let (revision, relations, config) = self.node.look(|rows, _| {
             io::Result::Ok((rows.span().newest, Relations::read(rows)?, follow::source(rows)?))
         })?;
-        let Relations { order_count, follower, switched, fenced_for, pile, has_unchecked_access, .. } =
+        let Relations { order_count, follower, switched, fenced_for, staging, has_unchecked_access, .. } =
             relations;
         let following = follower.zip(config).map(|(follower, config)| {
             self.measured(follower.source, |gauge| {
@@ -154,7 +154,9 @@ impl Follow {
                     endpoints: config.endpoints,
                     is_fencing: follower.fence == Fence::MaybeRaised,
                     has_copy: follower.has_copy,
-                    copied_keys: follower.needs_copy.then(|| pile.copy.map_or(0, |copy| copy.passed.count)),
+                    copied_keys: follower
+                        .needs_copy
+                        .then(|| staging.copy.map_or(0, |copy| copy.passed.count)),
                     source_revision: gauge.source_revision.max(if follower.has_copy { revision } else { 0 }),
                     lag_ms: lag.map(|lag| u64::try_from(lag.as_millis()).unwrap_or(u64::MAX)),
                     error: errors.into_iter().find_map(Clone::clone),
@@ -378,7 +380,7 @@ impl Follow {
     /// Forgets the source, because the cluster has ceased to follow it.
     pub(super) fn forget_source(&self) {
         *self.lock_gauge() = (0, Gauge::default());
-        self.vigil.end();
+        self.fence_monitor.end();
         self.links.close();
     }
 

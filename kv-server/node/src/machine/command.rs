@@ -3,10 +3,10 @@
 use bytes::Bytes;
 use kv_port::txn::Txn;
 
+use super::etcd_txn::encoding;
 use super::levels::LEVEL_TXN;
-use super::transaction::TransactionCommand;
-use super::txn::encoding;
-use super::{FORMAT_TRANSACTION, KeyCommand, auth, decode_as, transaction};
+use super::native_txn::TransactionCommand;
+use super::{FORMAT_TRANSACTION, KeyCommand, auth, decode_as, native_txn};
 
 /// Command without its digest and its sender.
 pub(super) enum Decoded {
@@ -52,7 +52,7 @@ impl Decoded {
             Self::Etcd(txn) => txn.frees_space(),
             Self::Native(
                 TransactionCommand::Transaction(transaction) | TransactionCommand::With(transaction, _),
-            ) => transaction::frees_space(transaction),
+            ) => native_txn::frees_space(transaction),
             Self::Native(TransactionCommand::Auth(command)) => auth::frees_space(command),
             Self::Native(TransactionCommand::Compact(_) | TransactionCommand::Alarms(_))
             | Self::Keys(KeyCommand::Delete { .. }) => true,

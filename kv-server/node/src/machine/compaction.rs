@@ -12,7 +12,7 @@ use std::io;
 use raft_node::machine::{RowsRead, VersionedRows};
 
 use super::CLASS_COMPACTED;
-use super::transaction::{Rejection, TransactionAnswer};
+use super::native_txn::{Rejection, TransactionAnswer};
 use crate::machine::levels::LEVEL_DECIDED;
 
 /// Returns the revision of the last compaction, which can still be read; 0 if there is none.

@@ -7,14 +7,14 @@
 //! 0x0e | 3                 | 1 | encrypted secrets of the source (CBOR), since format level 8 |
 //! ```
 //! An operator gives *orders* (`orders`), and the leader carries them out in *steps* (`steps`). What is too large for
-//! one entry, but must appear at once, is first written to the `pile`: a large revision, or a new copy.
+//! one entry, but must appear at once, is first written to the `staging`: a large revision, or a new copy.
 //!
 //! Bits of the machine's mark repeat what requests must know, so that they need no row.
 
 mod command;
 mod orders;
-mod pile;
 mod revisions;
+mod staging;
 mod steps;
 
 use std::io;
@@ -27,7 +27,7 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
 pub(crate) use self::command::{Command, KeyTotals, Objection, Order, Outcome, Part, Sealed, Step};
-pub(crate) use self::pile::{NewCopy, Pile};
+pub(crate) use self::staging::{NewCopy, StagingArea};
 use super::{CLASS_FOLLOW, FORMAT, decode, encode_as};
 
 /// Row with the relations of a cluster to other clusters.
@@ -50,7 +50,7 @@ pub(crate) struct Relations {
     #[serde(rename = "a")]
     fence_epochs: Vec<(u128, u64)>,
     #[serde(rename = "p")]
-    pub(crate) pile: Pile,
+    pub(crate) staging: StagingArea,
     /// Number of copies that have replaced the keys.
     #[serde(rename = "c")]
     copy_count: u64,
@@ -156,12 +156,12 @@ impl Relations {
     fn check(&self) {
         assert!(self.order_count <= self.epoch, "each order begins an epoch");
         let Some(follower) = &self.follower else {
-            assert!(self.pile.copy.is_none(), "only a follower makes a copy");
+            assert!(self.staging.copy.is_none(), "only a follower makes a copy");
             assert!(self.old_site.is_none() || self.switched.as_ref().is_some_and(|it| it.was_forced));
             return;
         };
         assert!(self.fenced_for.is_none() && self.switched.is_none() && self.old_site.is_none(), "{self:?}");
-        assert!(self.pile.copy.is_none() || follower.needs_copy, "no revision is applied during a copy");
+        assert!(self.staging.copy.is_none() || follower.needs_copy, "no revision is applied during a copy");
         assert!(!follower.is_given_up || follower.needs_copy, "a copy that is given up is replaced");
         if follower.phase == FollowPhase::Ready {
             assert!(
@@ -180,7 +180,7 @@ impl Relations {
             (FOLLOWS, self.follower.is_some()),
             (FENCED, self.fenced_for.is_some()),
             (NO_COPY, self.follower.as_ref().is_some_and(|follower| !follower.has_copy)),
-            (HAS_WORK, self.pile.has_work()),
+            (HAS_WORK, self.staging.has_work()),
         ];
         let set = |mark, (bit, is_set): (u8, bool)| if is_set { mark | bit } else { mark & !bit };
         rows.set_mark(bits.into_iter().fold(rows.mark(), set));
@@ -279,7 +279,7 @@ pub(super) fn tick(rows: &mut dyn VersionedRows, moment: &Moment) -> io::Result<
         return Ok(0);
     }
     let mut relations = Relations::read(rows)?;
-    pile::tick(rows, moment, &mut relations)?;
+    staging::tick(rows, moment, &mut relations)?;
     relations.note_revision(rows.span().newest);
     relations.write(rows)?;
     Ok(1)

@@ -15,7 +15,7 @@ use kv_port::txn::{Op, Txn};
 use raft_node::machine::{Memo, VersionsRead};
 
 use super::command::Decoded;
-use super::transaction::TransactionCommand;
+use super::native_txn::TransactionCommand;
 use super::{KeyCommand, auth, lease};
 use crate::machine::levels::LEVEL_TXN;
 

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use kv_client::Client;
 use kv_client::api::KvError;
-use kv_port::{Answer, Asker, Error, WriteError, Written};
+use kv_port::{Answer, Error, RequestContext, WriteError, Written};
 use rpc_core::runtime::{Instant, Runtime, Task};
 use tokio::sync::SetOnce;
 
@@ -70,7 +70,7 @@ struct Inside {
 /// Request that is being served.
 pub(super) struct Call {
     inside: Arc<Inside>,
-    pub(super) asker: Asker,
+    pub(super) context: RequestContext,
     /// End of the client's time, on the clock of the node.
     pub(super) deadline: Instant,
 }
@@ -104,8 +104,8 @@ impl PortNode {
     /// Closes the sessions of the port within `patience`, except for those with a write of unknown outcome.
     pub async fn close(&self, patience: Duration) {
         if self.started().is_some() {
-            let asker = Asker { timeout: patience, ..Asker::port() };
-            let closed = self.ask_node(asker, |call| async move {
+            let context = RequestContext { timeout: patience, ..RequestContext::port() };
+            let closed = self.ask_node(context, |call| async move {
                 call.writer().close(call.deadline).await;
                 Ok(())
             });
@@ -145,33 +145,33 @@ impl PortNode {
     /// Performs a request on a worker. It ends if its answer is dropped.
     pub(super) fn ask<T, F>(
         &self,
-        asker: Asker,
+        context: RequestContext,
         request: impl FnOnce(Call) -> F + Send + 'static,
     ) -> Answer<T>
     where
         T: Send + 'static,
         F: Future<Output = Result<T, Error>> + Send + 'static,
     {
-        self.ask_on(Thread::Worker, asker, request)
+        self.ask_on(Thread::Worker, context, request)
     }
 
     /// As [`PortNode::ask`], on the thread of consensus.
     pub(super) fn ask_node<T, F>(
         &self,
-        asker: Asker,
+        context: RequestContext,
         request: impl FnOnce(Call) -> F + Send + 'static,
     ) -> Answer<T>
     where
         T: Send + 'static,
         F: Future<Output = Result<T, Error>> + Send + 'static,
     {
-        self.ask_on(Thread::Node, asker, request)
+        self.ask_on(Thread::Node, context, request)
     }
 
     fn ask_on<T, F>(
         &self,
         thread: Thread,
-        mut asker: Asker,
+        mut context: RequestContext,
         request: impl FnOnce(Call) -> F + Send + 'static,
     ) -> Answer<T>
     where
@@ -180,8 +180,8 @@ impl PortNode {
     {
         let node = self.clone();
         Box::pin(async move {
-            let started = node.wait_for_start(&mut asker.timeout).await?;
-            let answer = WhileAwaited::new(started.spawn(thread, asker, request));
+            let started = node.wait_for_start(&mut context.timeout).await?;
+            let answer = WhileAwaited::new(started.spawn(thread, context, request));
             answer.await.unwrap_or(Err(Error::Store(KvError::Draining)))
         })
     }
@@ -191,21 +191,21 @@ impl PortNode {
     pub(super) async fn perform<T, F>(
         &self,
         thread: Thread,
-        mut asker: Asker,
+        mut context: RequestContext,
         request: impl FnOnce(Call) -> F + Send + 'static,
     ) -> Result<Option<T>, Error>
     where
         T: Send + 'static,
         F: Future<Output = T> + Send + 'static,
     {
-        let started = self.wait_for_start(&mut asker.timeout).await?;
-        Ok(started.spawn(thread, asker, request).await.ok())
+        let started = self.wait_for_start(&mut context.timeout).await?;
+        Ok(started.spawn(thread, context, request).await.ok())
     }
 
     /// As [`PortNode::perform`], for a write through the [`Writer`].
     pub(super) fn settle<T, F>(
         &self,
-        asker: Asker,
+        context: RequestContext,
         write: impl FnOnce(Call) -> F + Send + 'static,
     ) -> Written<T>
     where
@@ -214,7 +214,7 @@ impl PortNode {
     {
         let node = self.clone();
         Box::pin(async move {
-            node.perform(Thread::Worker, asker, write).await?.unwrap_or(Err(WriteError::Interrupted))
+            node.perform(Thread::Worker, context, write).await?.unwrap_or(Err(WriteError::Interrupted))
         })
     }
 }
@@ -227,7 +227,12 @@ pub(super) fn starting() -> Error {
 impl Started {
     /// Starts a request as a task of its own. As a part of its connection, it would keep its turn in the admission while a
     /// client that takes no answers holds that up.
-    fn spawn<F>(&self, thread: Thread, asker: Asker, request: impl FnOnce(Call) -> F) -> Task<F::Output>
+    fn spawn<F>(
+        &self,
+        thread: Thread,
+        context: RequestContext,
+        request: impl FnOnce(Call) -> F,
+    ) -> Task<F::Output>
     where
         F: Future<Output: Send> + Send + 'static,
     {
@@ -236,13 +241,13 @@ impl Started {
             Thread::Worker => service.workers.runtime(),
             Thread::Node => service.runtime(),
         };
-        runtime.spawn("port request", request(self.call(asker)))
+        runtime.spawn("port request", request(self.call(context)))
     }
 
     /// Begins a request.
-    pub(super) fn call(&self, asker: Asker) -> Call {
-        let deadline = self.server.service().runtime().now() + asker.timeout;
-        Call { inside: Arc::clone(&self.inside), asker, deadline }
+    pub(super) fn call(&self, context: RequestContext) -> Call {
+        let deadline = self.server.service().runtime().now() + context.timeout;
+        Call { inside: Arc::clone(&self.inside), context, deadline }
     }
 }
 
@@ -262,7 +267,7 @@ impl Call {
 
     /// Returns the sender of the request, for its admission.
     pub(super) fn origin(&self) -> Origin<'_> {
-        Origin::Port { asker: &self.asker, deadline: self.deadline }
+        Origin::Port { context: &self.context, deadline: self.deadline }
     }
 
     /// As [`repeat`], until the end of the client's time.

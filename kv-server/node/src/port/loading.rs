@@ -4,15 +4,15 @@
 //! that the admission lets in are in memory without a room. The request waits outside the node's admission, where it would
 //! hold up others, and reads again.
 
-use kv_port::answers::Room;
-use kv_port::{Asker, Error};
+use kv_port::answers::Reservation;
+use kv_port::{Error, RequestContext};
 
 use super::handle::{Call, PortNode};
 use crate::service::admit::turns::AnswerSize;
 
 enum Loaded<T> {
     /// The room lasts until the answer is with its connection, which encodes and charges it.
-    Answer(T, Room),
+    Answer(T, Reservation),
     NoRoom {
         size: usize,
     },
@@ -21,7 +21,7 @@ enum Loaded<T> {
 /// Performs `read`, and again if its answer had to wait for memory.
 pub(super) async fn within_memory<Q, T, F>(
     node: PortNode,
-    asker: Asker,
+    context: RequestContext,
     request: Q,
     read: fn(Call, Q) -> F,
 ) -> Result<T, Error>
@@ -30,25 +30,25 @@ where
     T: AnswerSize + Send + 'static,
     F: Future<Output = Result<T, Error>> + Send + 'static,
 {
-    let Some(reader) = asker.reader.clone() else {
-        return node.ask(asker, move |call| read(call, request)).await;
+    let Some(reader) = context.reader.clone() else {
+        return node.ask(context, move |call| read(call, request)).await;
     };
     let first_request = request.clone();
     let first_reader = reader.clone();
-    let first = node.ask(asker.clone(), move |call| async move {
+    let first = node.ask(context.clone(), move |call| async move {
         let answer = read(call, first_request).await?;
         let size = answer.size();
         Ok(match first_reader.try_reserve(size) {
-            Some(room) => Loaded::Answer(answer, room),
+            Some(reservation) => Loaded::Answer(answer, reservation),
             None => Loaded::NoRoom { size },
         })
     });
     match first.await? {
-        Loaded::Answer(answer, _room) => Ok(answer),
+        Loaded::Answer(answer, _reservation) => Ok(answer),
         Loaded::NoRoom { size } => {
             // A page is never larger than the memory of the smallest port.
-            let _room = reader.reserve(size.min(reader.size_max())).await;
-            node.ask(asker, move |call| read(call, request)).await
+            let _reservation = reader.reserve(size.min(reader.size_max())).await;
+            node.ask(context, move |call| read(call, request)).await
         }
     }
 }

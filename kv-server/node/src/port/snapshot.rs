@@ -3,26 +3,26 @@
 use std::time::Duration;
 
 use kv_client::api::KvError;
-use kv_port::{Asker, Error, Snapshot};
+use kv_port::{Error, RequestContext, Snapshot};
 use tokio::sync::oneshot;
 
 use super::handle::PortNode;
 use crate::etcd_snapshot;
 
 /// Writes the keys, leases, users and roles of one state to a file. The work ends if the future is dropped.
-pub(super) async fn write(node: PortNode, asker: Asker) -> Result<Snapshot, Error> {
+pub(super) async fn write(node: PortNode, context: RequestContext) -> Result<Snapshot, Error> {
     let process = node.0.process.as_ref();
     let folder =
         process.ok_or(Error::Unsupported("backups are made with `kv-client snapshot save`"))?.folder();
     // A client that is no operator must not wait in the queue.
-    node.ask(asker.clone(), |call| async move {
+    node.ask(context.clone(), |call| async move {
         call.repeat(|| call.service().check_exporter(call.origin())).await
     })
     .await?;
     let _turn = node.0.snapshot_turn.lock().await;
-    let asker = Asker { timeout: CATCH_UP_TIME_MAX, ..asker };
+    let context = RequestContext { timeout: CATCH_UP_TIME_MAX, ..context };
     let export = node
-        .ask_node(asker, |call| async move { call.repeat(|| call.service().export(call.origin())).await });
+        .ask_node(context, |call| async move { call.repeat(|| call.service().export(call.origin())).await });
     let export = export.await?;
     let revision = export.revision();
     let (sender, written) = oneshot::channel();

@@ -4,29 +4,33 @@ use futures_util::FutureExt;
 use kv_client::api::KvError;
 use kv_port::answers::Reader;
 use kv_port::txn::{Listing, Performed, Rest, Txn, TxnError};
-use kv_port::{Asker, WriteError};
+use kv_port::{RequestContext, WriteError};
 use rpc_core::runtime::{BoxFuture, Runtime};
 
 use super::handle::{Call, PortNode, Thread};
 
 /// Performs a transaction, in the task of its caller if that has one.
-pub(super) fn perform(node: &PortNode, asker: Asker, txn: Txn) -> BoxFuture<Result<Performed, TxnError>> {
-    if let Some(started) = node.started().filter(|_| asker.has_task) {
-        let call = started.call(asker);
+pub(super) fn perform(
+    node: &PortNode,
+    context: RequestContext,
+    txn: Txn,
+) -> BoxFuture<Result<Performed, TxnError>> {
+    if let Some(started) = node.started().filter(|_| context.has_task) {
+        let call = started.call(context);
         return if txn.is_read_only() { Box::pin(read(call, txn)) } else { Box::pin(write(call, txn)) };
     }
     let node = node.clone();
     Box::pin(async move {
         if txn.is_read_only() {
-            return node.ask(asker, |call| read(call, txn).map(Ok)).await?;
+            return node.ask(context, |call| read(call, txn).map(Ok)).await?;
         }
-        let answer = node.perform(Thread::Worker, asker, |call| write(call, txn)).await?;
+        let answer = node.perform(Thread::Worker, context, |call| write(call, txn)).await?;
         answer.unwrap_or(Err(TxnError::Node(WriteError::Interrupted)))
     })
 }
 
 async fn read(call: Call, txn: Txn) -> Result<Performed, TxnError> {
-    let reader = reader(call.service().runtime(), &call.asker);
+    let reader = reader(call.service().runtime(), &call.context);
     call.repeat(|| call.service().read_txn(call.origin(), &txn, &reader)).await?
 }
 
@@ -47,7 +51,7 @@ async fn write(call: Call, txn: Txn) -> Result<Performed, TxnError> {
 /// Performs a transaction as one write, which the log applies at most once.
 async fn write_once(call: &Call, txn: &Txn) -> Result<Performed, TxnError> {
     let service = call.service();
-    let reader = reader(service.runtime(), &call.asker);
+    let reader = reader(service.runtime(), &call.context);
     let reading = service.pin_for_txn(txn);
     let write = call.begin_write();
     write.settle(|| service.write_txn(call.origin(), &write, txn, reading.as_ref(), &reader)).await?
@@ -71,25 +75,29 @@ async fn write_again(call: &Call, txn: &Txn) -> Result<Performed, TxnError> {
 }
 
 /// Reads the next page of a list. It waits for memory before its turn at the node, where it would hold up others.
-pub(super) async fn read_rest(node: PortNode, asker: Asker, mut rest: Rest) -> Result<Listing, TxnError> {
-    let reader = reader(&node.0.runtime, &asker);
+pub(super) async fn read_rest(
+    node: PortNode,
+    context: RequestContext,
+    mut rest: Rest,
+) -> Result<Listing, TxnError> {
+    let reader = reader(&node.0.runtime, &context);
     let size = rest.pages.page_size();
-    let room = match reader.try_reserve(size) {
-        Some(room) => room,
+    let reservation = match reader.try_reserve(size) {
+        Some(reservation) => reservation,
         None => {
             rest.pages.release();
             reader.reserve(size).await.map_err(|error| KvError::Denied { reason: error.to_string() })?
         }
     };
     let read = |call: Call| async move {
-        Ok(call.service().read_page(call.origin(), &call.asker.login, rest, room).await)
+        Ok(call.service().read_page(call.origin(), &call.context.login, rest, reservation).await)
     };
-    node.ask(asker, read).await?
+    node.ask(context, read).await?
 }
 
 /// Returns the memory for the answers to a client.
-fn reader(runtime: &Runtime, asker: &Asker) -> Reader {
-    asker.reader.clone().unwrap_or_else(|| Reader::unlimited(runtime.clone()))
+fn reader(runtime: &Runtime, context: &RequestContext) -> Reader {
+    context.reader.clone().unwrap_or_else(|| Reader::unlimited(runtime.clone()))
 }
 
 /// Maximum number of log entries for a transaction whose compared keys change faster than they are compared.

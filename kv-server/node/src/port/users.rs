@@ -6,7 +6,7 @@ use futures_util::TryFutureExt;
 use futures_util::future::Either;
 use kv_client::Token;
 use kv_client::api::{AuthToken, Caller, Credentials, KvError, Login};
-use kv_port::{Asker, Credential, Error, Soon, now};
+use kv_port::{Credential, Error, RequestContext, Soon, now};
 
 use super::handle::{Call, PortNode};
 use super::repeat::Failure;
@@ -23,7 +23,9 @@ pub(super) fn identify(node: &PortNode, credential: Credential<'_>) -> Soon<Logi
         return now(Ok(login));
     }
     let token = token.to_owned();
-    Either::Right(node.ask(Asker::port(), |call| async move { call.service().identify(&token).await }))
+    Either::Right(
+        node.ask(RequestContext::port(), |call| async move { call.service().identify(&token).await }),
+    )
 }
 
 /// Returns the login for the name in a certificate. The name is kept even while no user is needed: this node may not know
@@ -33,7 +35,7 @@ fn identify_by_name(node: &PortNode, name: &str) -> Soon<Login> {
     if node.service().is_some_and(|service| service.check_login(&login).is_ok()) {
         return now(Ok(login));
     }
-    Either::Right(node.ask(Asker::port(), |call| async move {
+    Either::Right(node.ask(RequestContext::port(), |call| async move {
         // The user may have been added just now. If it was not, its requests are refused.
         if call.service().check_login(&login).is_err() {
             call.service().catch_up().await?;
@@ -45,7 +47,7 @@ fn identify_by_name(node: &PortNode, name: &str) -> Soon<Login> {
 /// Returns a token for a user whose password is right.
 pub(super) async fn authenticate(call: Call, credentials: Credentials) -> Result<AuthToken, Error> {
     let runtime = call.service().runtime();
-    let origin = Origin::Port { asker: &call.asker, deadline: runtime.now() + LOGIN_TIME_MAX };
+    let origin = Origin::Port { context: &call.context, deadline: runtime.now() + LOGIN_TIME_MAX };
     let failure = |error| match error {
         // A host that has too many logins open must not keep them open for longer.
         Error::Store(KvError::Busy { .. }) => Failure::Final(error),
@@ -56,7 +58,7 @@ pub(super) async fn authenticate(call: Call, credentials: Credentials) -> Result
 
 /// Returns the token in the name of a write, if the client may settle that write.
 pub(super) async fn own_write(call: Call, name: String) -> Result<Token, Error> {
-    let (service, login) = (call.service(), &call.asker.login);
+    let (service, login) = (call.service(), &call.context.login);
     if login.caller != Caller::Root {
         // No later step checks this client, and the node may not know yet that it needs a user, or that it is none.
         service.catch_up().await?;

@@ -7,7 +7,7 @@ use futures_util::TryFutureExt;
 use futures_util::future::BoxFuture;
 use kv_client::api::{Change, KvError};
 use kv_port::watch::{Page, Subscription, Update, Watch};
-use kv_port::{Answer, Asker, Error, Node};
+use kv_port::{Answer, Error, Node, RequestContext};
 use raft_node::machine::VersionsRead;
 
 use super::handle::PortNode;
@@ -16,26 +16,26 @@ use crate::service::watches::subscriptions::{Changed, Subscriber};
 /// Returns a subscription without watches.
 pub(super) async fn subscribe(
     node: PortNode,
-    mut asker: Asker,
+    mut context: RequestContext,
     token: Option<Arc<str>>,
 ) -> Result<Box<dyn Subscription>, Error> {
-    let started = node.wait_for_start(&mut asker.timeout).await?;
+    let started = node.wait_for_start(&mut context.timeout).await?;
     // Even a stream without watches reports a revision.
     if node.check_data().is_err() {
-        node.ask(asker.clone(), |call| async move {
+        node.ask(context.clone(), |call| async move {
             let running = call.service().running().ok_or(KvError::Draining)?;
             call.repeat(|| call.service().require_data(running, call.deadline).map_err(Error::from)).await
         })
         .await?;
     }
 
-    let subscriber = started.server.service().subscriber(&started.running, &asker);
-    Ok(Box::new(PortSubscription { node, asker, token, subscriber }))
+    let subscriber = started.server.service().subscriber(&started.running, &context);
+    Ok(Box::new(PortSubscription { node, context, token, subscriber }))
 }
 
 struct PortSubscription {
     node: PortNode,
-    asker: Asker,
+    context: RequestContext,
     token: Option<Arc<str>>,
     subscriber: Subscriber,
 }
@@ -53,8 +53,9 @@ impl PortSubscription {
 
 impl Subscription for PortSubscription {
     fn catch_up(&self) -> BoxFuture<'static, bool> {
-        let caught_up =
-            self.node.ask(Asker::port(), |call| async move { call.service().catch_up_if_led().await });
+        let caught_up = self
+            .node
+            .ask(RequestContext::port(), |call| async move { call.service().catch_up_if_led().await });
         Box::pin(async { caught_up.await.is_ok() })
     }
 
@@ -68,12 +69,12 @@ impl Subscription for PortSubscription {
             if matches!(added, Err(Error::Auth { .. })) {
                 // The node may not know yet that the client has the right.
                 self.node
-                    .ask(Asker::port(), |call| async move { Ok(call.service().catch_up().await?) })
+                    .ask(RequestContext::port(), |call| async move { Ok(call.service().catch_up().await?) })
                     .await?;
                 added = self.add_now(id, &watch);
             }
             if let Err(error @ Error::Auth { .. }) = &added {
-                self.node.audit_refused(self.asker.clone(), "watch".to_owned(), error.to_string()).await;
+                self.node.audit_refused(self.context.clone(), "watch".to_owned(), error.to_string()).await;
             }
             added
         })

@@ -10,7 +10,7 @@ use futures_util::future::join_all;
 use kv_client::Token;
 use kv_client::api::{KvError, OpenRequest, ResolveRequest, Resolved, WriteReply};
 use kv_client::session::{Doubt, Full, SessionId, Sessions, WriteEnd};
-use kv_port::{Asker, Error, WriteError};
+use kv_port::{Error, RequestContext, WriteError};
 use rpc_core::runtime::Instant;
 use tokio::sync::Notify;
 
@@ -41,14 +41,14 @@ impl Writer {
 
     /// Returns a write that has no name yet, and may take until `deadline`.
     pub(super) fn begin(&self, deadline: Instant) -> Write<'_> {
-        Write { writer: self, deadline, place: Mutex::default() }
+        Write { writer: self, deadline, sequence_guard: Mutex::default() }
     }
 
     /// Settles the outcome of a write, whichever port or client has made it.
     pub(super) async fn resolve(&self, token: Token, deadline: Instant) -> Result<Resolved, Error> {
         let Token { cluster, session, sequence, .. } = token;
         let request = ResolveRequest { cluster, session, sequence, floor: 0 };
-        let origin = Origin::Port { asker: &Asker::port(), deadline };
+        let origin = Origin::Port { context: &RequestContext::port(), deadline };
         let attempt = || self.service.resolve_for(origin, request.clone());
         let resolved = repeat(self.service.runtime(), deadline, attempt).await?;
         if let Resolved::Settled(reply) = &resolved {
@@ -98,7 +98,7 @@ impl Writer {
         let runtime = self.service.runtime();
         let asked = runtime.boot_time();
         let nonce = self.sessions().nonce(asked, || runtime.random_u128());
-        let origin = Origin::Port { asker: &Asker::port(), deadline };
+        let origin = Origin::Port { context: &RequestContext::port(), deadline };
         let opened =
             repeat(runtime, deadline, || self.service.open_session_for(origin, OpenRequest { nonce })).await;
         // Only the session can be in doubt. The write that needs it was never proposed.
@@ -118,12 +118,12 @@ pub(super) struct Write<'a> {
     writer: &'a Writer,
     deadline: Instant,
     /// Only one task uses it, in the attempts and between them.
-    place: Mutex<Option<Place>>,
+    sequence_guard: Mutex<Option<SequenceGuard>>,
 }
 
 /// Place of a write in its session. If its outcome is unknown at the end, it holds the floor back until it is resolved.
 #[derive(Clone, Copy)]
-struct Place {
+struct SequenceGuard {
     token: Token,
     /// End that the session records when the write is dropped. It is unknown while an attempt is open.
     end: WriteEnd,
@@ -156,43 +156,46 @@ impl Write<'_> {
         let writer = self.writer;
         let now = || writer.service.runtime().boot_time();
         let mut begun = now();
-        if self.place().is_none() && writer.sessions().check_room(begun).is_err() {
+        if self.sequence_guard().is_none() && writer.sessions().check_room(begun).is_err() {
             // Boxed because it is large, and few writes need it.
             Box::pin(writer.make_room(self.deadline)).await.map_err(Failure::Final)?;
             begun = now();
         }
 
         let answer = attempt().await.map_err(|error| self.note_failure(error))?;
-        if let Some(place) = &mut *self.place() {
-            writer.sessions().used(session_of(place.token), begun);
-            place.end = WriteEnd::Recorded;
+        if let Some(sequence_guard) = &mut *self.sequence_guard() {
+            writer.sessions().used(session_of(sequence_guard.token), begun);
+            sequence_guard.end = WriteEnd::Recorded;
         }
         Ok(answer)
     }
 
     /// Records what a failed attempt proves, and decides whether the write keeps its name.
     fn note_failure(&self, error: Error) -> Failure {
-        let mut slot = self.place();
+        let mut slot = self.sequence_guard();
         // Without a name, nothing was proposed.
-        let Some(place) = &mut *slot else { return Failure::Usual(error) };
+        let Some(sequence_guard) = &mut *slot else { return Failure::Usual(error) };
         // The other errors are found before a proposal.
         if let Error::Store(refusal) = &error
             && !plant::UNKNOWN_CALLED_REFUSED.is_planted()
         {
-            place.doubt.note_refusal(refusal);
+            sequence_guard.doubt.note_refusal(refusal);
         }
-        place.end = if place.doubt.is_unknown() { WriteEnd::Unknown } else { WriteEnd::Unused };
+        sequence_guard.end =
+            if sequence_guard.doubt.is_unknown() { WriteEnd::Unknown } else { WriteEnd::Unused };
 
         match error {
             // Another write has the number, so no attempt of this one had an effect.
-            Error::Store(KvError::Stale) if place.token.has_stamp() => place.doubt = Doubt::default(),
+            Error::Store(KvError::Stale) if sequence_guard.token.has_stamp() => {
+                sequence_guard.doubt = Doubt::default()
+            }
             Error::Store(KvError::SessionExpired | KvError::ForeignCluster { .. }) => {}
             _ => return Failure::Usual(error),
         }
-        self.writer.sessions().forget(session_of(place.token));
+        self.writer.sessions().forget(session_of(sequence_guard.token));
         // Writes that wait for room in that session can now open another one.
         self.writer.room.notify_waiters();
-        if place.doubt.is_unknown() {
+        if sequence_guard.doubt.is_unknown() {
             return Failure::Final(error);
         }
 
@@ -204,8 +207,8 @@ impl Write<'_> {
     /// Returns the outcome of a write whose last attempt has failed with `error`.
     async fn conclude(&self, error: Error) -> WriteError {
         self.writer.service.count_failed_write(&error);
-        let in_doubt = self.place().filter(|place| place.doubt.is_unknown());
-        let Some(Place { token, .. }) = in_doubt else { return error.into() };
+        let in_doubt = self.sequence_guard().filter(|sequence_guard| sequence_guard.doubt.is_unknown());
+        let Some(SequenceGuard { token, .. }) = in_doubt else { return error.into() };
 
         // A refusal holds for the last attempt, and no further one would be admitted to settle the earlier ones.
         if error.is_definite()
@@ -217,17 +220,17 @@ impl Write<'_> {
         WriteError::Unknown(token)
     }
 
-    fn place(&self) -> MutexGuard<'_, Option<Place>> {
-        self.place.lock().unwrap_or_else(PoisonError::into_inner)
+    fn sequence_guard(&self) -> MutexGuard<'_, Option<SequenceGuard>> {
+        self.sequence_guard.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
 impl Named for Write<'_> {
     fn id(&self) -> Result<WriteId, Error> {
-        let mut place = self.place();
+        let mut sequence_guard = self.sequence_guard();
         let mut sessions = self.writer.sessions();
-        let token = match place.filter(|_| !plant::ATTEMPT_RENAMED.is_planted()) {
-            Some(place) => place.token,
+        let token = match sequence_guard.filter(|_| !plant::ATTEMPT_RENAMED.is_planted()) {
+            Some(sequence_guard) => sequence_guard.token,
             None => {
                 let runtime = self.writer.service.runtime();
                 let now = runtime.boot_time();
@@ -237,8 +240,8 @@ impl Named for Write<'_> {
                 sessions.token(session, sequence, now, runtime.wall_ms())
             }
         };
-        let doubt = place.map(|place| place.doubt).unwrap_or_default();
-        *place = Some(Place { token, end: WriteEnd::Unknown, doubt });
+        let doubt = sequence_guard.map(|sequence_guard| sequence_guard.doubt).unwrap_or_default();
+        *sequence_guard = Some(SequenceGuard { token, end: WriteEnd::Unknown, doubt });
         let Token { cluster, session, sequence, .. } = token;
         // A session that was forgotten has the floor 0.
         let floor = sessions.floor(session_of(token)).clamp(1, sequence);
@@ -248,7 +251,7 @@ impl Named for Write<'_> {
 
 impl Drop for Write<'_> {
     fn drop(&mut self) {
-        let Some(Place { token, end, .. }) = *self.place() else { return };
+        let Some(SequenceGuard { token, end, .. }) = *self.sequence_guard() else { return };
         self.writer.sessions().end(session_of(token), token.sequence, end);
         self.writer.room.notify_waiters();
     }

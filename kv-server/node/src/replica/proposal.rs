@@ -48,7 +48,7 @@ use serde::Serialize;
 use super::refusal;
 use crate::machine::digest::Digest;
 use crate::machine::levels::{LEVEL_DIGESTS, LEVEL_LOGINS, LEVEL_USERS};
-use crate::machine::transaction::{Rejection, TransactionAnswer, TransactionCommand};
+use crate::machine::native_txn::{Rejection, TransactionAnswer, TransactionCommand};
 use crate::machine::{self, CommandAnswer, KeyCommand, KvMachine, keys};
 
 // A client that respects the window of the protocol also respects that of the log.

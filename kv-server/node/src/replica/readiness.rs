@@ -2,7 +2,7 @@
 
 use kv_client::api::KvError;
 use raft_node::Node;
-use raft_node::life::{Decision, Wait};
+use raft_node::startup::{Decision, Wait};
 use raft_node::status::{Phase, Role, Status};
 use rpc_core::runtime::Instant;
 

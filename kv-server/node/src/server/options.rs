@@ -4,8 +4,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use kv_backup::{Keep, Keys, Target};
-use raft_node::life::LifeSettings;
 use raft_node::machine::HistoryLimits;
+use raft_node::startup::StartupSettings;
 use raft_node::{Node, Profile};
 use rpc_core::driver::usage::Usage;
 use rpc_core::runtime::Runtime;
@@ -17,14 +17,14 @@ use crate::machine::KvMachine;
 use crate::memory;
 use crate::replica::quotas::PrefixQuota;
 use crate::service::Service;
-use crate::service::users::tokens::TokenLife;
+use crate::service::users::tokens::TokenTtl;
 use crate::size::SizeConfig;
 
 /// Options that a node gets with its start, so that no request is served without them.
 #[derive(Clone, Default)]
 pub struct Options {
     /// Inputs of the decision about the node's life.
-    pub life: LifeSettings,
+    pub startup: StartupSettings,
     /// Format level above which this node does not let the cluster go.
     pub level_max: Option<u8>,
     /// Set if the members come from a pattern.
@@ -38,7 +38,7 @@ pub struct Options {
     /// URL at which clients reach the HTTP port.
     pub http_url: Option<String>,
     /// Life of the tokens that this node makes. Default: a day after the last use.
-    pub token_life: Option<TokenLife>,
+    pub token_ttl: Option<TokenTtl>,
     /// Time above which a read or write is logged. Default: 500 ms.
     pub slow_request: Option<Duration>,
     /// Log of changes and denied requests.
@@ -85,8 +85,8 @@ impl Options {
         if self.is_port_guarded {
             service.tell_port_guarded();
         }
-        if let Some(life) = self.token_life {
-            service.token_life.get_or_init(|| life);
+        if let Some(ttl) = self.token_ttl {
+            service.token_ttl.get_or_init(|| ttl);
         }
         if let Some(threshold) = self.slow_request {
             service.slow_log.threshold.get_or_init(|| threshold);

@@ -5,10 +5,10 @@ use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
-use kv_client::api::{ChangeError, KvClient, KvError, KvSizeClient, Place, PlaceRequest};
+use kv_client::api::{ChangeError, JoinReply, JoinRequest, KvClient, KvError, KvSizeClient};
 use raft_node::Node;
-use raft_node::life::Decision;
 use raft_node::resolver::KnownAddresses;
+use raft_node::startup::Decision;
 use raft_node::status::{Phase, Role, Status};
 use rpc_core::peer::Peer;
 use rpc_core::rpc::CallError;
@@ -42,7 +42,7 @@ impl Applicant {
         let mut logged = None;
         loop {
             let status = self.node.status();
-            if !needs_place(&status) {
+            if !needs_join(&status) {
                 logged = None;
             } else if let Some(answer) = self.ask(&status).await {
                 let problem = self.problem(answer);
@@ -60,8 +60,8 @@ impl Applicant {
     }
 
     /// Returns the leader's answer; `None` if there is no leader, or it did not answer.
-    async fn ask(&self, status: &Status) -> Option<Result<Place, ChangeError>> {
-        let request = PlaceRequest {
+    async fn ask(&self, status: &Status) -> Option<Result<JoinReply, ChangeError>> {
+        let request = JoinRequest {
             number: self.config.number,
             size: self.config.size,
             replaces_lost: self.config.replaces_lost,
@@ -70,8 +70,8 @@ impl Applicant {
             incarnation: status.incarnation,
             applied: status.applied.map(|applied| applied.index),
         };
-        match self.leader(status).await?.take_place(request).timeout(PLACE_TIMEOUT).once().await {
-            Ok(place) => Some(Ok(place)),
+        match self.leader(status).await?.take_place(request).timeout(JOIN_TIMEOUT).once().await {
+            Ok(reply) => Some(Ok(reply)),
             Err(CallError::Method(error)) => Some(Err(error)),
             Err(CallError::Rpc(_)) => None,
         }
@@ -114,22 +114,22 @@ impl Applicant {
     }
 
     /// Returns the reason why the node has no vote, unless it passes by itself.
-    fn problem(&self, answer: Result<Place, ChangeError>) -> Option<String> {
+    fn problem(&self, answer: Result<JoinReply, ChangeError>) -> Option<String> {
         let number = self.config.number;
         Some(match answer {
-            Ok(Place::Member) | Err(ChangeError::Refused(KvError::Busy { .. })) => return None,
-            Ok(Place::BeyondSize { size }) => format!(
+            Ok(JoinReply::Member) | Err(ChangeError::Refused(KvError::Busy { .. })) => return None,
+            Ok(JoinReply::BeyondSize { size }) => format!(
                 "it has the number {number}, and the cluster has the size {size}. It waits for `kv-client member resize`"
             ),
-            Ok(Place::Removed) => {
+            Ok(JoinReply::Removed) => {
                 "it was removed. It returns after the next `kv-client member resize`, or with an empty folder"
                     .to_owned()
             }
-            Ok(Place::Lost { id }) => {
+            Ok(JoinReply::Lost { id }) => {
                 format!("its data is lost, and `replace_lost` is off. Type `kv-client member replace {id}`")
             }
-            Ok(Place::Taken { id }) => format!("node {id} has the number {number}, with other data"),
-            Ok(Place::Foreign) => {
+            Ok(JoinReply::Taken { id }) => format!("node {id} has the number {number}, with other data"),
+            Ok(JoinReply::Foreign) => {
                 "its data belongs to another cluster. Start it with an empty folder".to_owned()
             }
             Err(error) => format!("{error}. It goes on asking"),
@@ -138,7 +138,7 @@ impl Applicant {
 }
 
 /// Returns whether the node may lack its vote. A removed node is not told so: it only hears no leader any more.
-fn needs_place(status: &Status) -> bool {
+fn needs_join(status: &Status) -> bool {
     let votes = status.members.iter().any(|member| member.voter && member.id == status.id);
     match status.phase {
         Phase::Running | Phase::OldCopy { .. } => !votes || status.leader.is_none(),
@@ -153,4 +153,4 @@ const PAUSE: Duration = Duration::from_secs(1);
 /// Timeout for the status of another node.
 const STATUS_TIMEOUT: Duration = Duration::from_secs(1);
 /// Timeout of one request, for which it keeps a resize waiting. A longer transfer of the state continues with the next.
-const PLACE_TIMEOUT: Duration = Duration::from_secs(20);
+const JOIN_TIMEOUT: Duration = Duration::from_secs(20);

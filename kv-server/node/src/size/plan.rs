@@ -2,7 +2,7 @@
 
 use std::cmp::Reverse;
 
-use kv_client::api::{Place, PlaceRequest};
+use kv_client::api::{JoinReply, JoinRequest};
 use raft_node::ClusterSize;
 
 /// Cluster as its leader sees it.
@@ -33,7 +33,7 @@ pub(crate) struct Member {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Admission {
     /// Change nothing, and answer this.
-    Answer(Place),
+    Answer(JoinReply),
     /// Add the node as a voter.
     Add,
     /// Give the node the place of the member with this id.
@@ -41,13 +41,13 @@ pub(crate) enum Admission {
 }
 
 /// Decides whether the node that sent `request` gets a place.
-pub(crate) fn admission(view: &View, request: &PlaceRequest) -> Admission {
+pub(crate) fn admission(view: &View, request: &JoinRequest) -> Admission {
     if request.cluster.is_some() && request.cluster != view.cluster {
-        return Admission::Answer(Place::Foreign);
+        return Admission::Answer(JoinReply::Foreign);
     }
     let own = view.members.iter().find(|member| member.incarnation == request.incarnation);
     if own.is_some_and(|own| own.is_voter || own.is_replica) {
-        return Admission::Answer(Place::Member);
+        return Admission::Answer(JoinReply::Member);
     }
     // An interrupted replacement leaves a learner beside the voter. It is the voter that must go.
     let others = view.members.iter().filter(|member| member.incarnation != request.incarnation);
@@ -57,15 +57,15 @@ pub(crate) fn admission(view: &View, request: &PlaceRequest) -> Admission {
     // A node's own setting may be outdated, so it does not keep a lost voter from healing.
     let heals = holder.is_some_and(|holder| holder.is_replica || holder.is_voter && view.size.is_none());
     if request.number >= size && !heals {
-        return Admission::Answer(Place::BeyondSize { size });
+        return Admission::Answer(JoinReply::BeyondSize { size });
     }
     if let Some(holder) = holder {
         // Ids grow, so data with a lower one is from before that member.
         let is_outdated = request.cluster.is_some() && request.id < holder.id;
         return if holder.answers || is_outdated {
-            Admission::Answer(Place::Taken { id: holder.id })
+            Admission::Answer(JoinReply::Taken { id: holder.id })
         } else if (holder.is_voter || holder.is_replica) && !request.replaces_lost {
-            Admission::Answer(Place::Lost { id: holder.id })
+            Admission::Answer(JoinReply::Lost { id: holder.id })
         } else {
             Admission::Replace(holder.id)
         };
@@ -76,7 +76,7 @@ pub(crate) fn admission(view: &View, request: &PlaceRequest) -> Admission {
         && let Some(applied) = request.applied
         && view.size.is_none_or(|size| size.index <= applied)
     {
-        return Admission::Answer(Place::Removed);
+        return Admission::Answer(JoinReply::Removed);
     }
     Admission::Add
 }
@@ -161,38 +161,38 @@ mod tests {
         }
     }
 
-    fn empty(number: u64, size: u64) -> PlaceRequest {
+    fn empty(number: u64, size: u64) -> JoinRequest {
         let id = number;
-        PlaceRequest { number, size, replaces_lost: true, cluster: None, id, incarnation: 99, applied: None }
+        JoinRequest { number, size, replaces_lost: true, cluster: None, id, incarnation: 99, applied: None }
     }
 
-    fn with_data(number: u64, size: u64, applied: u64) -> PlaceRequest {
+    fn with_data(number: u64, size: u64, applied: u64) -> JoinRequest {
         let incarnation = number.into();
-        PlaceRequest { cluster: Some(7), incarnation, applied: Some(applied), ..empty(number, size) }
+        JoinRequest { cluster: Some(7), incarnation, applied: Some(applied), ..empty(number, size) }
     }
 
     #[test]
     fn a_node_gets_a_place_only_within_the_size() {
-        let beyond = |size| Answer(Place::BeyondSize { size });
-        let cautious = |request| PlaceRequest { replaces_lost: false, ..request };
-        let assigned = |request| PlaceRequest { cluster: Some(7), id: 1_050, ..request };
-        let foreign = |request| PlaceRequest { cluster: Some(8), ..request };
+        let beyond = |size| Answer(JoinReply::BeyondSize { size });
+        let cautious = |request| JoinRequest { replaces_lost: false, ..request };
+        let assigned = |request| JoinRequest { cluster: Some(7), id: 1_050, ..request };
+        let foreign = |request| JoinRequest { cluster: Some(8), ..request };
         let table = [
-            ("a voter", view("vvv", Some(1)), with_data(2, 1, 5), Answer(Place::Member)),
+            ("a voter", view("vvv", Some(1)), with_data(2, 1, 5), Answer(JoinReply::Member)),
             ("grown by the setting", view("vvv", None), empty(3, 5), Add),
             ("more pods than the setting", view("vvv", None), empty(3, 3), beyond(3)),
             ("grown by the log", view("vvv", Some(5)), empty(4, 3), Add),
             ("the log wins over the setting", view("vvv", Some(3)), empty(3, 5), beyond(3)),
             ("removed by the size", view("vvv", Some(3)), with_data(4, 5, 105), beyond(3)),
             ("grown again, old data", view("vvv", Some(5)), with_data(4, 5, 99), Add),
-            ("removed by hand", view("vv-v", Some(4)), with_data(2, 4, 100), Answer(Place::Removed)),
-            ("removed, never resized", view("vv", None), with_data(2, 3, 5), Answer(Place::Removed)),
+            ("removed by hand", view("vv-v", Some(4)), with_data(2, 4, 100), Answer(JoinReply::Removed)),
+            ("removed, never resized", view("vv", None), with_data(2, 3, 5), Answer(JoinReply::Removed)),
             ("removed and wiped", view("vv", None), empty(2, 3), Add),
             ("has an id, but no log", view("vvv", None), assigned(empty(3, 5)), Add),
             ("half added", view("vvvl", Some(5)), with_data(3, 5, 120), Add),
             ("half added and wiped", view("vvvL", Some(5)), cautious(empty(3, 5)), Replace(3)),
             ("a learner beyond the size", view("vvvl", Some(3)), with_data(3, 5, 120), beyond(3)),
-            ("a read replica", view("vvvr", Some(5)), with_data(3, 5, 120), Answer(Place::Member)),
+            ("a read replica", view("vvvr", Some(5)), with_data(3, 5, 120), Answer(JoinReply::Member)),
             ("a lost read replica", view("vvvR", Some(3)), empty(3, 3), Replace(3)),
             ("lost", view("vVv", Some(3)), empty(1, 3), Replace(1)),
             ("lost, old setting", view("vvvvV", None), empty(4, 3), Replace(4)),
@@ -201,11 +201,16 @@ mod tests {
                 "lost, without consent",
                 view("vVv", None),
                 cautious(empty(1, 3)),
-                Answer(Place::Lost { id: 1 }),
+                Answer(JoinReply::Lost { id: 1 }),
             ),
             ("half replaced", view("vVv", None), assigned(empty(1, 3)), Replace(1)),
-            ("a twin", view("vvv", None), empty(1, 3), Answer(Place::Taken { id: 1 })),
-            ("another cluster", view("vvv", Some(5)), foreign(with_data(3, 5, 1)), Answer(Place::Foreign)),
+            ("a twin", view("vvv", None), empty(1, 3), Answer(JoinReply::Taken { id: 1 })),
+            (
+                "another cluster",
+                view("vvv", Some(5)),
+                foreign(with_data(3, 5, 1)),
+                Answer(JoinReply::Foreign),
+            ),
         ];
         for (case, view, request, expected) in table {
             assert_eq!(admission(&view, &request), expected, "{case}");
@@ -217,7 +222,7 @@ mod tests {
         let mut view = view("vVv", Some(3));
         view.members[1].id = 1_050;
         view.members[1].incarnation = 50;
-        assert_eq!(admission(&view, &with_data(1, 3, 5)), Answer(Place::Taken { id: 1_050 }));
+        assert_eq!(admission(&view, &with_data(1, 3, 5)), Answer(JoinReply::Taken { id: 1_050 }));
     }
 
     #[test]

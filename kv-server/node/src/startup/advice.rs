@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use raft_node::life::Absent;
+use raft_node::startup::Absent;
 
 /// Reason why a node does not serve, and the way out.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -5,34 +5,34 @@ use std::future::pending;
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use raft_node::life::{Decision, Wait};
+use raft_node::startup::{Decision, Wait};
 use raft_node::status::Status;
 
 use super::reach;
-use super::setup::Life;
+use super::setup::StartupConfig;
 use crate::server::Server;
 
 /// Completes when the node must make a new cluster of its data. Once it has served, it never does.
-pub(super) async fn until_due(life: &Life, server: &Server) {
+pub(super) async fn until_due(startup: &StartupConfig, server: &Server) {
     let node = server.node();
-    let started = life.runtime.now();
+    let started = startup.runtime.now();
     let mut lacking_count = 0;
     let mut told = String::new();
-    while life.standing.is_forced && !node.status().is_ready() {
-        life.runtime.sleep(INTERVAL).await;
+    while startup.standing.is_forced && !node.status().is_ready() {
+        startup.runtime.sleep(INTERVAL).await;
         let own = node.status();
         let decision = node.decision();
         let is_member = decision == Decision::Resume && !own.members.is_empty();
-        let minority = if is_member { minority(life, &own).await } else { None };
+        let minority = if is_member { minority(startup, &own).await } else { None };
         lacking_count = if minority.is_some() { lacking_count + 1 } else { 0 };
         let is_restored =
             matches!(decision, Decision::Wait(Wait::Heirs(_) | Wait::Restorers(_) | Wait::Founder));
-        if lacking_count < LOOKS && !(is_restored && life.runtime.now() - started >= PATIENCE) {
+        if lacking_count < LOOKS && !(is_restored && startup.runtime.now() - started >= PATIENCE) {
             continue;
         }
 
-        let others = if is_member { other_voters(&own) } else { life.others() };
-        let sentence = match reach::out_of_reach(life, &others).await {
+        let others = if is_member { other_voters(&own) } else { startup.others() };
+        let sentence = match reach::out_of_reach(startup, &others).await {
             Some(silence) => format!("waits while that member runs, because it could go on too: {silence}"),
             None if is_member => match minority.and_then(|minority| minority.further_ahead) {
                 Some(address) => format!(
@@ -51,7 +51,7 @@ pub(super) async fn until_due(life: &Life, server: &Server) {
             }
         };
         if sentence != told {
-            life.surroundings.tell(&format!("--force-new-cluster {sentence}"));
+            startup.surroundings.tell(&format!("--force-new-cluster {sentence}"));
             told = sentence;
         }
     }
@@ -69,11 +69,11 @@ struct Minority {
 }
 
 /// Returns `None` if a majority of the voters runs, or another member has a leader.
-async fn minority(life: &Life, own: &Status) -> Option<Minority> {
+async fn minority(startup: &StartupConfig, own: &Status) -> Option<Minority> {
     let voter_count = own.members.iter().filter(|member| member.voter).count();
     let others = other_voters(own);
     // In doubt, the cluster is left as it is.
-    let contact = life.contact(&others).ok()?;
+    let contact = startup.contact(&others).ok()?;
     let cluster = own.cluster?;
     let answers = join_all(others.iter().map(|address| contact.member(cluster, address))).await;
     let running: Vec<_> =

@@ -1,23 +1,23 @@
 //! The advice for each decision that an operator has to act on.
 
-use raft_node::life::{Decision, Join, Refusal, Wait};
+use raft_node::startup::{Decision, Join, Refusal, Wait};
 
 use super::advice::{Advice, Notice};
-use super::setup::Life;
+use super::setup::StartupConfig;
 use crate::server::Server;
 
 /// Returns the notice for a decision; `None` if the node goes on by itself.
-pub(super) fn of(life: &Life, server: &Server, decision: &Decision) -> Option<Notice> {
+pub(super) fn of(startup: &StartupConfig, server: &Server, decision: &Decision) -> Option<Notice> {
     let (cause, advice) = match decision {
         Decision::Found(_) | Decision::Resume => return None,
-        Decision::Join(join) => return of_join(life, server, join),
-        Decision::Wait(wait) => (wait.to_string(), for_wait(life, server, wait)?),
+        Decision::Join(join) => return of_join(startup, server, join),
+        Decision::Wait(wait) => (wait.to_string(), for_wait(startup, server, wait)?),
         Decision::Refuse(refusal @ Refusal::Clone(_)) => (refusal.to_string(), Advice::Discard),
         Decision::Refuse(refusal) => (refusal.to_string(), Advice::SetAside),
         Decision::Leave(departure) if departure.has_writes => (departure.cause.clone(), Advice::Salvage),
         Decision::Leave(_) => return None,
     };
-    if let Some(folder) = &life.standing.keys_in
+    if let Some(folder) = &startup.standing.keys_in
         && matches!(decision, Decision::Wait(Wait::Cluster | Wait::Home(_)))
         && !matches!(advice, Advice::AwaitNames(_))
     {
@@ -41,16 +41,16 @@ pub(super) fn for_silence(server: &Server, members: Vec<String>) -> Advice {
 }
 
 /// Returns the notice of a node that has taken over from etcd, and is no majority yet.
-pub(super) fn gathering(life: &Life) -> Notice {
+pub(super) fn gathering(startup: &StartupConfig) -> Notice {
     let cause = "this node holds clients back until most members have copied the data".to_owned();
-    Notice { cause, advice: Advice::RegainQuorum(life.others()) }
+    Notice { cause, advice: Advice::RegainQuorum(startup.others()) }
 }
 
-fn for_wait(life: &Life, server: &Server, wait: &Wait) -> Option<Advice> {
+fn for_wait(startup: &StartupConfig, server: &Server, wait: &Wait) -> Option<Advice> {
     Some(match wait {
         Wait::Listening | Wait::Founder => return None,
-        Wait::Cluster if life.options.size.is_some() => for_silence(server, life.others()),
-        Wait::Cluster => Advice::Add(life.others()),
+        Wait::Cluster if startup.options.size.is_some() => for_silence(server, startup.others()),
+        Wait::Cluster => Advice::Add(startup.others()),
         Wait::Founders(absent) => Advice::StartFounders(absent.clone()),
         Wait::Restorers(absent) => Advice::StartRestorers(absent.clone()),
         Wait::Heirs(absent) => Advice::StartHeirs(absent.clone()),
@@ -66,14 +66,14 @@ fn for_wait(life: &Life, server: &Server, wait: &Wait) -> Option<Advice> {
     })
 }
 
-fn of_join(life: &Life, server: &Server, join: &Join) -> Option<Notice> {
+fn of_join(startup: &StartupConfig, server: &Server, join: &Join) -> Option<Notice> {
     let members = join.home.addresses.clone();
     let cause = join.lost.map_or_else(|| Wait::Cluster.to_string(), lost);
-    let replaces_itself = life.replaces_lost() || join.is_rejoin && life.options.size.is_none();
+    let replaces_itself = startup.replaces_lost() || join.is_rejoin && startup.options.size.is_none();
     if !join.serves {
         let cause = format!("{cause}. Cluster {:032x} has no quorum", join.home.cluster);
         return Some(match join.lost {
-            Some(id) if life.ends_if_lost() && !replaces_itself => Notice {
+            Some(id) if startup.ends_if_lost() && !replaces_itself => Notice {
                 cause: format!(
                     "{cause}: first start the other members, or see `kv-server recover DIR --dry-run`"
                 ),
@@ -85,7 +85,7 @@ fn of_join(life: &Life, server: &Server, join: &Join) -> Option<Notice> {
     let advice = match join.lost {
         Some(_) if replaces_itself => return None,
         Some(id) => Advice::Replace { id, member: join.lost_member, members },
-        None if life.options.size.is_some() => Advice::Resize(members),
+        None if startup.options.size.is_some() => Advice::Resize(members),
         None if join.home.is_newcomer => return None,
         None => Advice::Add(members),
     };

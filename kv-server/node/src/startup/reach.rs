@@ -14,23 +14,23 @@ use raft_node::status::{Role, Status};
 use rpc_core::endpoint::Transmit;
 use rpc_core::wire::{Ecn, probe};
 
-use super::setup::{Contact, Life};
+use super::setup::{Contact, StartupConfig};
 use crate::server::Server;
 use crate::service::cluster::silence::Silence;
 
 /// Keeps the causes in the status up to date, and logs each new one. Never completes.
-pub(super) async fn keep_explaining(life: &Life, server: &Server) {
+pub(super) async fn keep_explaining(startup: &StartupConfig, server: &Server) {
     let mut suspects_before = Vec::new();
     let mut logged = BTreeMap::new();
     loop {
-        life.runtime.sleep(INTERVAL).await;
-        let suspects = suspects(life, &server.node().status());
+        startup.runtime.sleep(INTERVAL).await;
+        let suspects = suspects(startup, &server.node().status());
         // A start or an election is over by the next look.
         let lasting: Vec<String> =
             suspects.iter().filter(|it| suspects_before.contains(*it)).cloned().collect();
         suspects_before = suspects;
 
-        let silences = examine(life, &lasting).await;
+        let silences = examine(startup, &lasting).await;
         logged.retain(|address, _| lasting.contains(address));
         for silence in &silences {
             if logged.insert(silence.address.clone(), silence.clone()).as_ref() == Some(silence) {
@@ -46,15 +46,15 @@ pub(super) async fn keep_explaining(life: &Life, server: &Server) {
 }
 
 /// Returns one of the members at these addresses that runs, but cannot be reached.
-pub(super) async fn out_of_reach(life: &Life, addresses: &[String]) -> Option<Silence> {
-    examine(life, addresses).await.into_iter().find(Silence::is_running)
+pub(super) async fn out_of_reach(startup: &StartupConfig, addresses: &[String]) -> Option<Silence> {
+    examine(startup, addresses).await.into_iter().find(Silence::is_running)
 }
 
 /// Returns the addresses of the members that this node needs and does not hear.
-fn suspects(life: &Life, own: &Status) -> Vec<String> {
+fn suspects(startup: &StartupConfig, own: &Status) -> Vec<String> {
     let is_ready = own.is_ready();
     if own.members.is_empty() && !is_ready {
-        return life.others();
+        return startup.others();
     }
     let is_heard = |age: Option<Duration>| own.role != Role::Leader || age.is_some_and(|age| age < INTERVAL);
     let others = own.members.iter().filter(|member| member.id != own.id);
@@ -64,12 +64,12 @@ fn suspects(life: &Life, own: &Status) -> Vec<String> {
         .collect()
 }
 
-async fn examine(life: &Life, addresses: &[String]) -> Vec<Silence> {
+async fn examine(startup: &StartupConfig, addresses: &[String]) -> Vec<Silence> {
     if addresses.is_empty() {
         return Vec::new();
     }
-    let Ok(contact) = life.contact(addresses) else { return Vec::new() };
-    join_all(addresses.iter().map(|address| silence_of(life, &contact, address)))
+    let Ok(contact) = startup.contact(addresses) else { return Vec::new() };
+    join_all(addresses.iter().map(|address| silence_of(startup, &contact, address)))
         .await
         .into_iter()
         .flatten()
@@ -77,15 +77,15 @@ async fn examine(life: &Life, addresses: &[String]) -> Vec<Silence> {
 }
 
 /// Returns `None` if the member answers.
-async fn silence_of(life: &Life, contact: &Contact, address: &str) -> Option<Silence> {
+async fn silence_of(startup: &StartupConfig, contact: &Contact, address: &str) -> Option<Silence> {
     let sockets = contact.client.addresses(address).await.unwrap_or_default();
     let mut silence = Silence { address: address.to_owned(), cause: Unreachable::Unresolved, details: None };
     for socket in sockets {
         if contact.answers(socket).await {
             return None;
         }
-        silence.details = life.surroundings.distrust(socket);
-        silence.cause = match cause_at(life, socket).await {
+        silence.details = startup.surroundings.distrust(socket);
+        silence.cause = match cause_at(startup, socket).await {
             Unreachable::OtherKey | Unreachable::UdpBlocked if silence.details.is_some() => {
                 Unreachable::Certificate
             }
@@ -99,17 +99,17 @@ async fn silence_of(life: &Life, contact: &Contact, address: &str) -> Option<Sil
     Some(silence)
 }
 
-async fn cause_at(life: &Life, socket: SocketAddr) -> Unreachable {
+async fn cause_at(startup: &StartupConfig, socket: SocketAddr) -> Unreachable {
     // In this order, a member that starts between two questions passes the later ones.
-    let has_tcp = life.surroundings.answers_tcp(socket).await;
-    if !is_answered(life, socket, &probe::small()).await {
+    let has_tcp = startup.surroundings.answers_tcp(socket).await;
+    if !is_answered(startup, socket, &probe::small()).await {
         return if has_tcp { Unreachable::UdpBlocked } else { Unreachable::Silent };
     }
-    if is_answered(life, socket, &probe::large()).await { Unreachable::OtherKey } else { Unreachable::Mtu }
+    if is_answered(startup, socket, &probe::large()).await { Unreachable::OtherKey } else { Unreachable::Mtu }
 }
 
-async fn is_answered(life: &Life, destination: SocketAddr, datagram: &[u8]) -> bool {
-    let Ok(socket) = life.surroundings.socket() else { return false };
+async fn is_answered(startup: &StartupConfig, destination: SocketAddr, datagram: &[u8]) -> bool {
+    let Ok(socket) = startup.surroundings.socket() else { return false };
     let transmit =
         Transmit { destination, source: None, size: datagram.len(), segment_size: None, ecn: Ecn::NotEct };
     let mut received = Vec::new();
@@ -118,7 +118,7 @@ async fn is_answered(life: &Life, destination: SocketAddr, datagram: &[u8]) -> b
             poll_fn(|cx| socket.poll_send(cx, &transmit, datagram)).await;
             poll_fn(|cx| socket.poll_recv(cx, &mut received)).await
         };
-        if matches!(life.runtime.timeout(PROBE_TIME, exchange).await, Ok(Ok(()))) {
+        if matches!(startup.runtime.timeout(PROBE_TIME, exchange).await, Ok(Ok(()))) {
             return true;
         }
     }

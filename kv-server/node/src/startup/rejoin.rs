@@ -6,32 +6,33 @@
 use std::time::Duration;
 
 use kv_client::api::{ChangeError, MemberChange, RosterMember};
-use raft_node::life::Decision;
+use raft_node::startup::Decision;
 use raft_node::status::Phase;
 use rpc_core::rpc::CallError;
 
 use super::notice;
-use super::setup::Life;
+use super::setup::StartupConfig;
 use crate::server::Server;
 
 /// Asks the cluster for this node's place until it has one.
-pub(super) async fn take_place(life: &Life, server: &Server) {
-    if life.options.size.is_some() {
+pub(super) async fn take_place(startup: &StartupConfig, server: &Server) {
+    if startup.options.size.is_some() {
         return;
     }
-    let mut rejoiner = Rejoiner { life, server, members: life.others(), has_moved: false, told: Vec::new() };
+    let mut rejoiner =
+        Rejoiner { startup, server, members: startup.others(), has_moved: false, told: Vec::new() };
     let mut failures = 0;
     loop {
         match rejoiner.step().await {
             Ok(Progress::Done) => return,
-            Ok(Progress::Pending) => life.runtime.sleep(LOOK_INTERVAL).await,
+            Ok(Progress::Pending) => startup.runtime.sleep(LOOK_INTERVAL).await,
             Err(reason) => {
                 failures += 1;
                 // The leader may consider the old member alive for a moment.
                 if failures > 1 {
                     rejoiner.tell_once(format!("not rebuilt yet: {reason}"));
                 }
-                life.runtime.sleep(RETRY_PAUSE).await;
+                startup.runtime.sleep(RETRY_PAUSE).await;
             }
         }
     }
@@ -44,7 +45,7 @@ enum Progress {
 }
 
 struct Rejoiner<'a> {
-    life: &'a Life,
+    startup: &'a StartupConfig,
     server: &'a Server,
     /// Addresses at which the search for the leader begins.
     members: Vec<String>,
@@ -61,7 +62,7 @@ impl Rejoiner<'_> {
             _ => return Ok(Progress::Pending),
         };
         match join.lost {
-            Some(old) if join.is_rejoin || self.life.replaces_lost() => self.tell_once(format!(
+            Some(old) if join.is_rejoin || self.startup.replaces_lost() => self.tell_once(format!(
                 "{}. It takes its old place, with a new node id, once the other members are a quorum",
                 notice::lost(old)
             )),
@@ -74,25 +75,29 @@ impl Rejoiner<'_> {
 
     /// Completes an attempt that ended after the cluster had given this node its id, but before it gave it a vote.
     async fn complete(&mut self) -> Result<Progress, String> {
-        let Self { life, server, .. } = *self;
+        let Self { startup, server, .. } = *self;
         let own = server.node().status();
         let (Phase::Running, Some(cluster)) = (&own.phase, own.cluster) else { return Ok(Progress::Pending) };
-        let config = &life.server.node;
+        let config = &startup.server.node;
         let home = server.node().rejoining();
         // A node with its first id has never begun to replace a member: it was added or removed on purpose.
-        let may_have_begun = life.rebuild || home.is_some() || life.replace_lost && own.id != config.id;
+        let may_have_begun = startup.rebuild || home.is_some() || startup.replace_lost && own.id != config.id;
         if !may_have_begun || own.members.iter().any(|member| member.voter && member.id == own.id) {
             return Ok(Progress::Done);
         }
 
-        let may_add = life.rebuild || home.as_ref().is_some_and(|home| home.is_newcomer);
+        let may_add = startup.rebuild || home.as_ref().is_some_and(|home| home.is_newcomer);
         if let Some(home) = home {
             self.members = home.addresses;
         }
-        let contact = life.contact(&self.members)?;
+        let contact = startup.contact(&self.members)?;
         let (socket, leader) = contact.leader(cluster, &self.members).await.ok_or(NO_LEADER)?;
-        let roster =
-            life.contact(&[socket.to_string()])?.client.roster().await.map_err(|error| error.to_string())?;
+        let roster = startup
+            .contact(&[socket.to_string()])?
+            .client
+            .roster()
+            .await
+            .map_err(|error| error.to_string())?;
         // The leader gives the node of a registered member its vote, if it is to have one.
         let is_own = |member: &RosterMember| {
             member.node.map_or_else(|| member.address == config.address(), |it| it == own.id)
@@ -115,16 +120,16 @@ impl Rejoiner<'_> {
 
     /// Asks the leader to replace the node `old` with this one, or else to add this one.
     async fn ask(&mut self, cluster: u128, old: Option<u64>) -> Result<Progress, String> {
-        let address = self.life.server.node.address().to_owned();
+        let address = self.startup.server.node.address().to_owned();
         let change = match old {
             Some(old) => MemberChange::Replace { old, address: self.has_moved.then_some(address) },
             None => MemberChange::Add { address },
         };
-        let contact = self.life.contact(&self.members)?;
+        let contact = self.startup.contact(&self.members)?;
         let (leader, _) = contact.leader(cluster, &self.members).await.ok_or(NO_LEADER)?;
-        let client = self.life.contact(&[leader.to_string()])?;
+        let client = self.startup.contact(&[leader.to_string()])?;
         let changed = client.client.with_timeout(CHANGE_TIMEOUT).member_change(change).await;
-        if matches!(changed, Err(CallError::Method(_))) && !self.life.options.life.is_address_guessed {
+        if matches!(changed, Err(CallError::Method(_))) && !self.startup.options.startup.is_address_guessed {
             self.has_moved = !self.has_moved;
         }
 
@@ -156,7 +161,7 @@ impl Rejoiner<'_> {
         if self.told.contains(&sentence) {
             return;
         }
-        self.life.surroundings.tell(&sentence);
+        self.startup.surroundings.tell(&sentence);
         self.told.insert(0, sentence);
         self.told.truncate(TOLD_MAX);
     }

@@ -5,12 +5,16 @@ use raft_node::status::{Phase, Status};
 
 use super::advice::{Advice, Notice};
 use super::notice::for_silence;
-use super::setup::Life;
+use super::setup::StartupConfig;
 use crate::server::Server;
 
 /// Returns the notice of a node without a leader or a vote, and tells the HTTP port whether it was removed. `before` is the last
 /// notice.
-pub(super) async fn notice(life: &Life, server: &Server, before: Option<&Notice>) -> Option<Notice> {
+pub(super) async fn notice(
+    startup: &StartupConfig,
+    server: &Server,
+    before: Option<&Notice>,
+) -> Option<Notice> {
     // Such a node names no leader, but advice about the quorum would mislead.
     if server.node().condition().stalled_for.is_some() {
         return None;
@@ -19,13 +23,13 @@ pub(super) async fn notice(life: &Life, server: &Server, before: Option<&Notice>
     if own.is_ready() || !matches!(own.phase, Phase::Running | Phase::OldCopy { .. }) {
         server.tell_removed(false);
         // Such a node repeats its request by itself.
-        let is_rejoining = life.options.size.is_none() && life.replaces_lost();
+        let is_rejoining = startup.options.size.is_none() && startup.replaces_lost();
         return unfinished_replacement(server, &own).filter(|_| !is_rejoining);
     }
     let others = own.members.iter().filter(|member| member.id != own.id);
     // A new node learns the members with the state, whose transfer may take minutes.
     let awaits_state = own.members.is_empty();
-    let members = if awaits_state { life.others() } else { others.map(|it| it.address.clone()).collect() };
+    let members = if awaits_state { startup.others() } else { others.map(|it| it.address.clone()).collect() };
     let cause = match &own.phase {
         Phase::OldCopy { missing } if !missing.is_empty() => {
             format!("this node does not serve: {}", own.phase)
@@ -40,13 +44,14 @@ pub(super) async fn notice(life: &Life, server: &Server, before: Option<&Notice>
         Some(_) => {}
     }
 
-    let mut addresses = [members, life.others()].concat();
+    let mut addresses = [members, startup.others()].concat();
     addresses.sort_unstable();
     addresses.dedup();
     if awaits_state {
-        addresses.extend(life.unlisted());
+        addresses.extend(startup.unlisted());
     }
-    let Some((socket, leader)) = life.contact(&addresses).ok()?.leader(own.cluster?, &addresses).await else {
+    let Some((socket, leader)) = startup.contact(&addresses).ok()?.leader(own.cluster?, &addresses).await
+    else {
         return Some(no_quorum);
     };
     if leader.members.iter().any(|member| (member.id, member.incarnation) == (own.id, own.incarnation)) {
@@ -57,22 +62,22 @@ pub(super) async fn notice(life: &Life, server: &Server, before: Option<&Notice>
         };
     }
 
-    if awaits_state && let Some(notice) = replacement_before_seat(life, &leader) {
+    if awaits_state && let Some(notice) = replacement_before_seat(startup, &leader) {
         return Some(notice);
     }
 
     server.tell_removed(true);
     let members = leader.members.into_iter().map(|member| member.address).collect();
     let advice =
-        if life.options.size.is_some() { Advice::Resize(members) } else { Advice::TakeBack(members) };
+        if startup.options.size.is_some() { Advice::Resize(members) } else { Advice::TakeBack(members) };
     Some(Notice { cause: REMOVED.to_owned(), advice })
 }
 
 /// Returns the notice of a node whose replacement gave it an id, and ended before it became a learner. `member add` finishes
 /// that, but a cluster with a size is advised to `resize`, which does nothing while the lost voter is counted.
-fn replacement_before_seat(life: &Life, leader: &kv_client::api::Status) -> Option<Notice> {
-    life.options.size.as_ref()?;
-    let node = &life.server.node;
+fn replacement_before_seat(startup: &StartupConfig, leader: &kv_client::api::Status) -> Option<Notice> {
+    startup.options.size.as_ref()?;
+    let node = &startup.server.node;
     let (_, address) = node.members.iter().find(|(id, _)| *id == node.id)?;
     let voters = leader.members.iter().filter(|member| member.voter);
     let id = voters.clone().find(|member| member.address == *address)?.id;

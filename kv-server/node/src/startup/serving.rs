@@ -5,38 +5,38 @@ use std::time::Duration;
 use raft_node::outcome::Consistency;
 use raft_node::status::{Phase, Status};
 
-use super::setup::Life;
+use super::setup::StartupConfig;
 use crate::server::Server;
 
 /// Waits until the node serves, if anything depends on that, and takes the steps.
-pub(super) async fn attend(life: &Life, server: &Server) {
-    let standing = &life.standing;
-    if !(life.is_etcd || standing.is_forced || standing.is_cleaned_up) {
+pub(super) async fn attend(startup: &StartupConfig, server: &Server) {
+    let standing = &startup.standing;
+    if !(startup.is_etcd || standing.is_forced || standing.is_cleaned_up) {
         return;
     }
-    while !serves(life, server).await {
-        life.runtime.sleep(PAUSE).await;
+    while !serves(startup, server).await {
+        startup.runtime.sleep(PAUSE).await;
     }
 
     if standing.is_forced && server.node().status().members.len() > 1 {
         tracing::warn!("--force-new-cluster has removed no member, because the cluster has a quorum");
     }
-    if let Err(error) = life.folder.record_service(&life.runtime, standing) {
+    if let Err(error) = startup.folder.record_service(&startup.runtime, standing) {
         tracing::warn!(%error, "the data folder does not record that this node has served");
     }
     if standing.is_cleaned_up {
         tracing::warn!(
             "member/ was deleted, but this node is still a member, so it keeps its data, which is beside it"
         );
-        life.mark_folder();
+        startup.mark_folder();
     }
-    life.surroundings.serves();
+    startup.surroundings.serves();
 }
 
 /// Returns whether the node is a member, and a quorum confirms a read.
-async fn serves(life: &Life, server: &Server) -> bool {
+async fn serves(startup: &StartupConfig, server: &Server) -> bool {
     let node = server.node();
-    let deadline = life.runtime.now() + ATTEMPT_TIME_MAX;
+    let deadline = startup.runtime.now() + ATTEMPT_TIME_MAX;
     let is_led = |status: &Status| status.phase == Phase::Running && status.leader.is_some();
     node.wait_for(is_led, deadline).await.is_ok()
         && !node.lacks_majority()

@@ -49,7 +49,7 @@ pub trait Surroundings: Send + Sync {
 
 /// Settings of one process of a node.
 #[derive(Clone)]
-pub struct Life {
+pub struct StartupConfig {
     /// Time and tasks.
     pub runtime: Runtime,
     /// Network and operator.
@@ -72,7 +72,7 @@ pub struct Life {
     pub allows_etcd_rollback: bool,
 }
 
-impl Life {
+impl StartupConfig {
     /// Lets the next start see what scripts for etcd do to `member/` from now on. Also call this after a clean stop.
     pub fn mark_folder(&self) {
         if self.is_etcd {

@@ -38,7 +38,7 @@ fn spawn_reader(memory: &AnswerMemory, runtime: &Runtime, time: Option<Duration>
 
 async fn load(reader: &Reader) -> Bytes {
     static VALUE: [u8; MIB] = [0; MIB];
-    let _room = reader.reserve(MIB).await.unwrap();
+    let _reservation = reader.reserve(MIB).await.unwrap();
     reader.charge(Bytes::from_static(&VALUE))
 }
 
@@ -58,14 +58,14 @@ fn bytes_are_charged_until_their_last_slice_is_dropped() {
 fn one_reader_leaves_memory_for_others_and_all_leave_some_for_small_answers() {
     run(|memory, _| async move {
         let greedy = memory.reader();
-        let mut rooms: Vec<_> = std::iter::from_fn(|| greedy.try_reserve(MIB)).collect();
-        assert_eq!(rooms.len(), 6);
-        rooms.extend(std::iter::from_fn(|| memory.reader().try_reserve(MIB)));
-        assert_eq!(rooms.len(), 12);
+        let mut reservations: Vec<_> = std::iter::from_fn(|| greedy.try_reserve(MIB)).collect();
+        assert_eq!(reservations.len(), 6);
+        reservations.extend(std::iter::from_fn(|| memory.reader().try_reserve(MIB)));
+        assert_eq!(reservations.len(), 12);
         let mut waiting = pin!(greedy.reserve(MIB));
         assert!(waiting.as_mut().now_or_never().is_none());
         assert!(greedy.try_reserve(SMALL_SIZE_MAX).is_some());
-        drop(rooms);
+        drop(reservations);
         assert!(waiting.now_or_never().is_some());
     });
 }

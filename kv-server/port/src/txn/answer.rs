@@ -6,7 +6,7 @@ use bytes::Bytes;
 use kv_client::api::Item;
 use rpc_core::runtime::BoxFuture;
 
-use crate::answers::Room;
+use crate::answers::Reservation;
 use crate::error::WriteError;
 
 /// Result of a transaction.
@@ -72,7 +72,7 @@ pub struct Listing {
     /// First keys. In the answer itself, there may be none even if more follow.
     pub items: Vec<Item>,
     /// Memory of `items`, unless they are small. It must be dropped before `rest` is read.
-    pub room: Option<Room>,
+    pub reservation: Option<Reservation>,
     /// Keys after them.
     pub rest: Option<Rest>,
 }
@@ -95,7 +95,7 @@ pub trait Pages: Send + Sync {
     fn release(&mut self) {}
 
     /// Reads the next page into a room of [`Pages::page_size`] bytes, on the thread of the node.
-    fn read(self: Box<Self>, room: Room) -> BoxFuture<Result<Listing, TxnError>>;
+    fn read(self: Box<Self>, reservation: Reservation) -> BoxFuture<Result<Listing, TxnError>>;
 }
 
 impl fmt::Debug for Rest {

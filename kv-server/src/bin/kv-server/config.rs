@@ -23,7 +23,7 @@ use raft_node::offline::Founder;
 use raft_node::{NodeConfig, Profile};
 use rpc_core::security::Security;
 
-use self::backup::{BackupArgs, BackupConfig, BackupPlace};
+use self::backup::{BackupArgs, BackupConfig, BackupLocation};
 use self::history::HistoryConfig;
 use self::http::HttpConfig;
 use self::log::LogFormat;
@@ -468,15 +468,18 @@ impl FounderArgs {
 }
 
 /// Loads the place of the backups for a command other than `run`, from the same sources.
-pub(crate) fn backup_place(backup: BackupArgs, config: Option<String>) -> Result<BackupPlace, ConfigError> {
+pub(crate) fn backup_location(
+    backup: BackupArgs,
+    config: Option<String>,
+) -> Result<BackupLocation, ConfigError> {
     let environment = |name: &str| Some(std::env::var_os(name)?.to_string_lossy().into_owned());
     let settings =
         NodeSettings::default().fill(RunArgs { backup, config, ..RunArgs::default() }, &environment)?;
-    let place = BackupPlace::new(&settings)?;
-    if place.is_missing_folder() {
+    let location = BackupLocation::new(&settings)?;
+    if location.is_missing_folder() {
         return Err(settings.backup_to.error("is no folder on this machine"));
     }
-    Ok(place)
+    Ok(location)
 }
 
 /// Configuration of the first member of a new cluster.

@@ -5,7 +5,7 @@
 //! usage or configuration, 7 the data folder belongs to another node or cluster, 130 and 143 stopped at once
 //! by a second signal.
 //!
-//! Rooms, each of which uses only earlier ones:
+//! Modules, each of which uses only earlier ones:
 //! - `credentials`: files with keys, tokens and certificates
 //! - `config`: flags, variables and TOML become one value
 //! - `process`: threads, signals, the log and exit codes

@@ -2,7 +2,7 @@
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
-use kv_port::{Asker, Node};
+use kv_port::{Node, RequestContext};
 use serde_json::{Value, json};
 
 use super::{Port, SECOND, half_page, on_leader_of_three, on_port, on_port_with};
@@ -410,7 +410,7 @@ fn tools_find_the_version_the_status_and_the_members() {
             (&json!("2"), &Value::Null)
         );
         port.put("foo", "1").await;
-        let hash = port.node.hash(Asker::port(), None).await.unwrap().unwrap().hash;
+        let hash = port.node.hash(RequestContext::port(), None).await.unwrap().unwrap().hash;
         for (path, expected) in [("alarm", None), ("defragment", None), ("hash", Some(u64::from(hash)))] {
             let (status, answer) = port.etcd(&format!("/v3/maintenance/{path}"), "{}").await;
             assert_eq!(

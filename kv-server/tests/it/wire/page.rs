@@ -3,7 +3,7 @@
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use kv_client::api::{AuthChange, Caller, PAGE_KEYS_MAX};
-use kv_port::{Asker, Node};
+use kv_port::{Node, RequestContext};
 use serde_json::{Value, json};
 
 use super::{Port, SECOND, on_leader_of_three, on_port, on_port_with};
@@ -131,7 +131,7 @@ fn the_history_of_a_key_begins_with_the_newest_version() {
         assert_eq!((&earlier["versions"], &earlier["more"]), (&json!([written]), &json!(false)));
 
         enable(&port.cluster.library()).await;
-        let root = Asker::new(Caller::User("root".to_owned()));
+        let root = RequestContext::new(Caller::User("root".to_owned()));
         port.node.write(root.clone(), put("a", "2")).await.unwrap();
         port.node.change_auth(root, AuthChange::Disable).await.unwrap();
         let history = port.plain("GET", "/history?key=a", "").await.json();

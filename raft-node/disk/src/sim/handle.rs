@@ -20,14 +20,14 @@ const STALL_PAUSE: Duration = Duration::from_millis(20);
 pub(super) struct Handle {
     pub(super) disk: SimDisk,
     /// Number of the process.
-    pub(super) life: u64,
+    pub(super) generation: u64,
     pub(super) runtime: Runtime,
 }
 
 impl Handle {
     pub(super) fn state(&self) -> io::Result<MutexGuard<'_, State>> {
         let state = self.disk.lock();
-        if state.life != self.life {
+        if state.generation != self.generation {
             return Err(io::Error::other("this handle belongs to an earlier life of the node"));
         }
         if let Some(reason) = state.poison {

@@ -44,7 +44,7 @@ impl Comparison {
         let cluster = decision.other_cluster()?;
         let peer = facts.heard().filter(|peer| peer.cluster == Some(cluster)).max_by_key(|peer| {
             // Members that serve take turns at being ahead, so the address chooses among them.
-            let revision = if peer.card.serves { u64::MAX } else { peer.card.revision };
+            let revision = if peer.info.serves { u64::MAX } else { peer.info.revision };
             (revision, peer.place())
         })?;
         let newest = match (includes(own, peer), includes(peer, own)) {
@@ -54,7 +54,7 @@ impl Comparison {
             (false, false) => Newest::Neither,
         };
         let side =
-            |node: &Report| Side { ancestry: node.card.ancestry.clone(), has_writes: node.card.has_writes };
+            |node: &Report| Side { ancestry: node.info.ancestry.clone(), has_writes: node.info.has_writes };
         Some(Self { address: peer.place().to_owned(), newest, own: side(own), other: side(peer) })
     }
 }
@@ -96,13 +96,13 @@ fn includes(newer: &Report, older: &Report) -> bool {
         return true;
     }
     // Entries that are only in its log may be writes beyond its revision.
-    let has_applied_all = older.card.last_entry.is_none_or(|last| last.place <= older.card.applied);
-    if has_applied_all && !older.is_terse && began_after(newer, older.cluster, older.card.revision) {
+    let has_applied_all = older.info.last_entry.is_none_or(|last| last.position <= older.info.applied);
+    if has_applied_all && !older.is_terse && began_after(newer, older.cluster, older.info.revision) {
         return true;
     }
 
     // Otherwise only the state with which `older` began can be placed.
-    let Some(source) = older.source().filter(|_| !older.card.has_writes) else { return false };
+    let Some(source) = older.source().filter(|_| !older.info.has_writes) else { return false };
     let continues_etcd = matches!(
         (newer.predecessor(), older.predecessor()),
         (Some(late), Some(early)) if late.cluster == early.cluster && late.position() > early.position()
@@ -110,7 +110,7 @@ fn includes(newer: &Report, older: &Report) -> bool {
     let is_origin = source.cluster.is_some() && source.cluster == newer.cluster;
     newer.source() == Some(source)
         || continues_etcd
-        || is_origin && newer.card.revision >= source.revision
+        || is_origin && newer.info.revision >= source.revision
         || began_after(newer, source.cluster, source.revision)
 }
 

@@ -17,7 +17,7 @@ pub(super) fn decide(facts: &Facts<'_>) -> Decision {
         _ => None,
     };
     if let Some(peer) = member_to_join(facts) {
-        if peer.card.is_restoring {
+        if peer.info.is_restoring {
             return Decision::Wait(Wait::Founder);
         }
         return Decision::Join(join(facts, peer, home));
@@ -41,16 +41,16 @@ fn member_to_join<'f>(facts: &'f Facts<'_>) -> Option<&'f Report> {
         (
             facts.is_fresh(peer),
             facts.serves(peer),
-            peer.card.is_restoring,
+            peer.info.is_restoring,
             has_answered,
-            peer.card.seats_since,
+            peer.info.membership_since,
         )
     })
 }
 
 fn join(facts: &Facts<'_>, peer: &Report, before: Option<&Home>) -> Join {
     let mut home = facts.home_with(peer);
-    let claimed = facts.claim_of(peer).map(|seat| seat.name);
+    let claimed = facts.claim_of(peer).map(|member_info| member_info.name);
     let before = before.filter(|before| before.cluster == home.cluster);
     // A member that an operator removes in the meantime must not add itself.
     home.is_newcomer = before.is_some_and(|before| before.is_newcomer);
@@ -64,10 +64,11 @@ fn join(facts: &Facts<'_>, peer: &Report, before: Option<&Home>) -> Join {
     let by_id = peer.knows_you.filter(|known| !is_rejoin && is_silent(known));
     let known = claimed.or(by_id);
     let lost = known.filter(|known| known.incarnation != facts.own.name.incarnation);
-    let seat = peer.card.seats.iter().find(|seat| Some(seat.name) == lost && !peer.is_terse);
+    let member_info =
+        peer.info.membership.iter().find(|member_info| Some(member_info.name) == lost && !peer.is_terse);
     Join {
         home,
-        lost_member: seat.map(|seat| seat.member),
+        lost_member: member_info.map(|member_info| member_info.member),
         lost: lost.map(|known| known.id),
         serves: facts.serves(peer),
         is_rejoin,
@@ -99,13 +100,13 @@ fn found(facts: &Facts<'_>) -> Decision {
 
 /// Returns the incarnation of `other`, if it can be the founder with this number.
 fn check_founder(own: &Report, number: u64, other: &Report) -> Result<u128, Obstacle> {
-    if other.lacks_token(own.card.token.as_ref()) || !other.is_terse && other.card.token != own.card.token {
+    if other.lacks_token(own.info.token.as_ref()) || !other.is_terse && other.info.token != own.info.token {
         return Err(Obstacle::Token);
     }
     if let Some(cluster) = other.cluster {
         return Err(Obstacle::Data(cluster));
     }
-    if other.card.is_restoring {
+    if other.info.is_restoring {
         return Err(Obstacle::AwaitsRestore);
     }
     if other.number != number {

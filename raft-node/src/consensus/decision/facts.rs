@@ -4,14 +4,14 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use super::report::Report;
-use crate::consensus::introduction::Seat;
+use crate::consensus::introduction::MemberInfo;
 use crate::plant;
 use crate::storage::ancestry::Predecessor;
 use crate::storage::identity::{Home, Restore, Transit};
 
 /// Settings for a node's life, in addition to its [`NodeConfig`](crate::NodeConfig).
 #[derive(Clone, Debug, Default)]
-pub struct LifeSettings {
+pub struct StartupSettings {
     /// Name for one attempt to found a cluster. An empty node that has one ignores clusters that began without it.
     pub token: Option<String>,
     /// Time for which a cluster that the settings do not list can call this node before it begins another one.
@@ -43,7 +43,7 @@ pub(crate) struct Facts<'a> {
     /// Members in the settings, including this node.
     pub(crate) members: &'a [(u64, String)],
     pub(crate) is_joining: bool,
-    pub(crate) settings: &'a LifeSettings,
+    pub(crate) settings: &'a StartupSettings,
     pub(crate) reports: &'a [Report],
     /// Time since the node has begun to ask.
     pub(crate) waited: Duration,
@@ -69,7 +69,7 @@ pub(crate) struct RaftFacts {
 impl Facts<'_> {
     /// Returns the last reports of other nodes, however old they are.
     pub(super) fn heard(&self) -> impl Iterator<Item = &Report> {
-        self.reports.iter().rev().filter(|report| report.card.process != self.own.card.process)
+        self.reports.iter().rev().filter(|report| report.info.process != self.own.info.process)
     }
 
     /// Returns the reports of the other nodes that still answer.
@@ -98,11 +98,11 @@ impl Facts<'_> {
     /// Returns the ids and addresses of the other voters of etcd, as this node and the others that have imported a folder
     /// of that cluster name them. There are none once the node has served.
     pub(super) fn other_voters_of_etcd(&self) -> Vec<(u64, &str)> {
-        let Some(own) = self.own.predecessor().filter(|_| self.own.card.is_restoring) else {
+        let Some(own) = self.own.predecessor().filter(|_| self.own.info.is_restoring) else {
             return Vec::new();
         };
-        let heirs = self.heard().filter(|peer| peer.card.is_restoring).filter_map(Report::predecessor);
-        let mates = heirs.filter(|other| other.cluster == own.cluster && !own.has_removed(other.member));
+        let importers = self.heard().filter(|peer| peer.info.is_restoring).filter_map(Report::predecessor);
+        let mates = importers.filter(|other| other.cluster == own.cluster && !own.has_removed(other.member));
         let mut named: Vec<&(u64, String)> =
             own.voters.iter().chain(mates.flat_map(|it| &it.voters)).collect();
         // The first mention of a member counts, so complete ones go first.
@@ -126,25 +126,26 @@ impl Facts<'_> {
 
     /// Returns whether this node has `address`, or has reached itself there.
     fn is_own(&self, address: &str) -> bool {
-        let mut echoes = self.reports.iter().filter(|report| report.card.process == self.own.card.process);
+        let mut echoes = self.reports.iter().filter(|report| report.info.process == self.own.info.process);
         self.own.is_at(address) || echoes.any(|echo| echo.is_at(address))
     }
 
     /// Returns the member that the cluster of `peer` has at this node's address.
-    pub(super) fn claim_of<'r>(&self, peer: &'r Report) -> Option<&'r Seat> {
+    pub(super) fn claim_of<'r>(&self, peer: &'r Report) -> Option<&'r MemberInfo> {
         if plant::CALLERS_IGNORED.is_planted() {
             return None;
         }
         // A call alone proves little, because the caller may have an outdated IP address for its member.
         let called = peer.calls_you.filter(|_| self.settings.is_address_guessed);
-        let is_own =
-            |seat: &&Seat| Some(seat.name) == called && seat.label.as_ref() == Some(&self.settings.name);
-        peer.seat_at(self.own.place()).or_else(|| peer.card.seats.iter().find(is_own))
+        let is_own = |member_info: &&MemberInfo| {
+            Some(member_info.name) == called && member_info.label.as_ref() == Some(&self.settings.name)
+        };
+        peer.member_at(self.own.place()).or_else(|| peer.info.membership.iter().find(is_own))
     }
 
     /// Returns whether `peer` has to do with this node, and is not a stranger that has only reached its port.
     pub(crate) fn concerns(&self, peer: &Report) -> bool {
-        self.own.card.listed.iter().any(|address| peer.is_at(address))
+        self.own.info.listed.iter().any(|address| peer.is_at(address))
             || self.claim_of(peer).is_some()
             || self.other_voters_of_etcd().iter().any(|(_, address)| peer.is_at(address))
             || peer.source().is_some() && peer.expects(self.own.place())
@@ -152,12 +153,13 @@ impl Facts<'_> {
 
     /// Returns whether the cluster of `peer` has a leader that a quorum follows.
     pub(super) fn serves(&self, peer: &Report) -> bool {
-        self.peers_of(peer.cluster).any(|peer| peer.card.serves) || peer.is_terse && self.has_quorum(peer)
+        self.peers_of(peer.cluster).any(|peer| peer.info.serves) || peer.is_terse && self.has_quorum(peer)
     }
 
     /// Returns whether a majority of the voters of `peer` runs.
     pub(super) fn has_quorum(&self, peer: &Report) -> bool {
-        let runs = |seat: &&Seat| self.peers_of(peer.cluster).any(|it| it.name == seat.name);
+        let runs =
+            |member_info: &&MemberInfo| self.peers_of(peer.cluster).any(|it| it.name == member_info.name);
         peer.voters().filter(runs).count() > peer.voters().count() / 2
     }
 
@@ -171,9 +173,9 @@ impl Facts<'_> {
     /// Returns the cluster of `peer` as one to join.
     pub(super) fn home_with(&self, peer: &Report) -> Home {
         let own = self.claim_of(peer);
-        let seats = peer.card.seats.iter().map(|seat| seat.address.as_str());
-        let mut addresses: BTreeSet<&str> = seats.chain([peer.place()]).collect();
-        addresses.remove(own.map_or_else(|| self.own.place(), |seat| &seat.address));
+        let membership = peer.info.membership.iter().map(|member_info| member_info.address.as_str());
+        let mut addresses: BTreeSet<&str> = membership.chain([peer.place()]).collect();
+        addresses.remove(own.map_or_else(|| self.own.place(), |member_info| &member_info.address));
         Home {
             cluster: peer.cluster.unwrap_or_default(),
             addresses: addresses.into_iter().map(str::to_owned).collect(),
@@ -200,18 +202,19 @@ impl Facts<'_> {
     /// Returns the addresses whose answers may change the decision, apart from the further ones.
     pub(crate) fn addresses_to_ask(&self) -> BTreeSet<String> {
         let own = &self.own;
-        let mut addresses: BTreeSet<&str> = own.card.listed.iter().map(String::as_str).collect();
+        let mut addresses: BTreeSet<&str> = own.info.listed.iter().map(String::as_str).collect();
         for further in &self.settings.further {
             addresses.remove(further.as_str());
         }
-        let seats = own.card.seats.iter().map(|seat| seat.address.as_str());
-        if own.card.serves {
+        let membership = own.info.membership.iter().map(|member_info| member_info.address.as_str());
+        if own.info.serves {
             // The leader calls the members, and a node of another cluster answers such a call with a question.
-            let is_mate = |peer: &Report| own.card.seats.iter().any(|seat| seat.name == peer.name);
-            addresses.retain(|address| !seats.clone().any(|seat| seat == *address));
+            let is_mate =
+                |peer: &Report| own.info.membership.iter().any(|member_info| member_info.name == peer.name);
+            addresses.retain(|address| !membership.clone().any(|member_info| member_info == *address));
             addresses.retain(|address| !self.heard().any(|peer| is_mate(peer) && peer.is_at(address)));
         } else {
-            addresses.extend(seats);
+            addresses.extend(membership);
         }
         addresses.extend(self.other_voters_of_etcd().into_iter().map(|(_, address)| address));
         if self.raft.is_none() {
@@ -221,22 +224,27 @@ impl Facts<'_> {
         let is_foreign = |peer: &&Report| peer.cluster.is_some() && peer.cluster != own.cluster;
         for peer in self.heard().filter(is_foreign).filter(|peer| self.concerns(peer)) {
             if own.cluster.is_none() || self.is_fresh(peer) {
-                addresses
-                    .extend(peer.card.seats.iter().map(|seat| seat.address.as_str()).chain([peer.place()]));
+                addresses.extend(
+                    peer.info
+                        .membership
+                        .iter()
+                        .map(|member_info| member_info.address.as_str())
+                        .chain([peer.place()]),
+                );
             }
         }
         addresses.remove("");
         addresses.remove(own.place());
 
         // Until a member has reached itself at its address, it may be the clone of one that starts later.
-        if let Some(seat) = own.seat() {
-            let is_itself = |report: &&Report| report.card.process == own.card.process;
+        if let Some(member_info) = own.member_info() {
+            let is_itself = |report: &&Report| report.info.process == own.info.process;
             let is_seated =
-                self.reports.iter().filter(is_itself).any(|it| it.answered_at.contains(&seat.address));
-            if own.card.seats.len() > 1 && !is_seated {
-                addresses.insert(&seat.address);
-            } else if !own.card.listed.contains(&seat.address) {
-                addresses.remove(seat.address.as_str());
+                self.reports.iter().filter(is_itself).any(|it| it.answered_at.contains(&member_info.address));
+            if own.info.membership.len() > 1 && !is_seated {
+                addresses.insert(&member_info.address);
+            } else if !own.info.listed.contains(&member_info.address) {
+                addresses.remove(member_info.address.as_str());
             }
         }
         addresses.into_iter().map(str::to_owned).collect()

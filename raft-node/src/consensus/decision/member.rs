@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use super::facts::Facts;
 use super::report::Report;
-use super::upstart::is_upstart;
+use super::rival_cluster::is_rival_cluster;
 use super::verdict::{Decision, Refusal, Wait};
 use crate::plant;
 use crate::storage::identity::Departure;
@@ -18,19 +18,19 @@ pub(super) fn decide(facts: &Facts<'_>, cluster: u128) -> Decision {
     // A member that has fallen silent still has its data.
     let overlooked = facts
         .heard()
-        .filter(|peer| is_upstart(own, peer))
-        .max_by_key(|peer| (peer.card.serves, peer.place()));
+        .filter(|peer| is_rival_cluster(own, peer))
+        .max_by_key(|peer| (peer.info.serves, peer.place()));
     if let Some(peer) = overlooked {
-        if peer.card.serves && facts.is_fresh(peer) {
-            return leave_for(facts, cluster, peer, own.card.has_writes);
+        if peer.info.serves && facts.is_fresh(peer) {
+            return leave_for(facts, cluster, peer, own.info.has_writes);
         }
         let address = peer.place().to_owned();
         return Decision::Wait(Wait::Upstart { address, cluster: peer.cluster.unwrap_or_default() });
     }
 
     // Any other restored node that has not served is no cluster yet: it is the one to give way.
-    let is_foreign = |peer: &&Report| peer.cluster.is_some_and(|it| it != cluster) && !peer.card.is_restoring;
-    let foreign = || facts.peers().filter(is_foreign).filter(|peer| !is_upstart(peer, own));
+    let is_foreign = |peer: &&Report| peer.cluster.is_some_and(|it| it != cluster) && !peer.info.is_restoring;
+    let foreign = || facts.peers().filter(is_foreign).filter(|peer| !is_rival_cluster(peer, own));
     if let Some(decision) = foreign().find_map(|peer| beside_foreigner(facts, cluster, peer)) {
         return decision;
     }
@@ -38,7 +38,7 @@ pub(super) fn decide(facts: &Facts<'_>, cluster: u128) -> Decision {
         return if has_asked_enough(facts) { Decision::Resume } else { Decision::Wait(Wait::Listening) };
     }
 
-    let rival = foreign().find(|peer| peer.card.serves && own.expects(peer.place()));
+    let rival = foreign().find(|peer| peer.info.serves && own.expects(peer.place()));
     match rival {
         Some(peer @ Report { cluster: Some(cluster), .. }) if !is_in_service(facts) => {
             Decision::Wait(Wait::Disputed { address: peer.place().to_owned(), cluster: *cluster })
@@ -59,8 +59,8 @@ fn has_asked_enough(facts: &Facts<'_>) -> bool {
         return false;
     }
     if own.has_moved()
-        && own.card.seats.len() > 1
-        && !own.seat().is_some_and(|seat| has_answered(&seat.address))
+        && own.info.membership.len() > 1
+        && !own.member_info().is_some_and(|member_info| has_answered(&member_info.address))
     {
         // This may be a clone, which must not vote beside its original.
         return false;
@@ -93,13 +93,13 @@ fn beside_mate(facts: &Facts<'_>, mate: &Report) -> Option<Decision> {
 fn lost_fork(facts: &Facts<'_>, mate: &Report) -> Option<String> {
     let own = &facts.own;
     let place = mate.place();
-    let own_since = own.card.seats_since.index();
-    let mate_since = mate.card.seats_since.index();
+    let own_since = own.info.membership_since.index();
+    let mate_since = mate.info.membership_since.index();
 
-    if mate.card.is_apart
-        && mate.card.serves
+    if mate.info.is_apart
+        && mate.info.serves
         && !own.is_sole_voter()
-        && !own.card.serves
+        && !own.info.serves
         && own_since <= mate_since
     {
         return Some(format!(
@@ -110,7 +110,7 @@ fn lost_fork(facts: &Facts<'_>, mate: &Report) -> Option<String> {
     // No membership can be committed without the only voter, so that node cannot have missed one.
     let alone_since = facts.raft.and_then(|raft| raft.leads_alone_since);
     let has_missed_growth = alone_since.is_some_and(|since| since < mate_since);
-    let is_older = mate.card.is_apart && (facts.is_old_copy || own_since < mate_since);
+    let is_older = mate.info.is_apart && (facts.is_old_copy || own_since < mate_since);
     (has_missed_growth || is_older || own.has_forked_from(mate)).then(|| {
         format!("this data is an older copy that has served apart from its cluster: {place} has changes that it lacks")
     })
@@ -119,11 +119,12 @@ fn lost_fork(facts: &Facts<'_>, mate: &Report) -> Option<String> {
 /// Returns whether this node must give way to `twin`, which runs on a copy of the same folder.
 fn is_clone_of(own: &Report, twin: &Report) -> bool {
     // Only an answer proves that both run at once.
-    let is_in_its_seat = own.seat().is_some_and(|seat| twin.answered_at.contains(&seat.address));
+    let is_listed_member =
+        own.member_info().is_some_and(|member_info| twin.answered_at.contains(&member_info.address));
     // Copies of a single member may all have new addresses.
     let is_listed = own.is_sole_voter() && twin.answered_at.iter().any(|address| own.expects(address));
     let goes_first = is_listed && own.has_moved() && twin.place() < own.place();
-    (is_in_its_seat || goes_first) && !twin.card.is_restoring
+    (is_listed_member || goes_first) && !twin.info.is_restoring
 }
 
 /// Returns the decision that a node of another cluster forces, if any.
@@ -134,7 +135,7 @@ fn beside_foreigner(facts: &Facts<'_>, cluster: u128, peer: &Report) -> Option<D
 
     if loses_to(facts, peer) {
         // A restored state is worth keeping, unless the other cluster began with it too.
-        let has_writes = own.card.has_writes || own.source().is_some() && own.source() != peer.source();
+        let has_writes = own.info.has_writes || own.source().is_some() && own.source() != peer.source();
         if has_writes && facts.raft.is_none() {
             return Some(Decision::Refuse(refusal()));
         }
@@ -145,20 +146,20 @@ fn beside_foreigner(facts: &Facts<'_>, cluster: u128, peer: &Report) -> Option<D
     }
 
     let is_taken = |address: &str| facts.peers_of(peer.cluster).any(|it| it.place() == address);
-    let has_most_seats =
-        own.voters().filter(|seat| is_taken(&seat.address)).count() > own.voters().count() / 2;
+    let has_most_members =
+        own.voters().filter(|member_info| is_taken(&member_info.address)).count() > own.voters().count() / 2;
     let has_most_listed =
         facts.others().filter(|(_, address)| is_taken(address)).count() > facts.members.len() / 2;
     // The list may be outdated, so it counts only for a folder that is not at its own address.
     let is_misplaced = own.has_moved() && facts.peers_of(own.cluster).next().is_none();
-    if has_most_seats && !is_in_service(facts) || has_most_listed && is_misplaced {
+    if has_most_members && !is_in_service(facts) || has_most_listed && is_misplaced {
         return Some(Decision::Refuse(refusal()));
     }
 
-    let is_superseded = succeeds(peer, own) && peer.card.serves && own.seat_at(peer.place()).is_some();
+    let is_superseded = succeeds(peer, own) && peer.info.serves && own.member_at(peer.place()).is_some();
     // Other members may be about to report that the cluster still serves.
     let has_heard_all =
-        facts.waited >= PATIENCE || facts.peers_of(own.cluster).count() + 2 >= own.card.seats.len();
+        facts.waited >= PATIENCE || facts.peers_of(own.cluster).count() + 2 >= own.info.membership.len();
     (is_superseded && has_heard_all && !is_in_service(facts))
         .then(|| Decision::Refuse(Refusal::Superseded { cluster: other, address: peer.place().to_owned() }))
 }
@@ -179,7 +180,7 @@ fn loses_to(facts: &Facts<'_>, peer: &Report) -> bool {
     let own = &facts.own;
     let is_claimed = facts.claim_of(peer).is_some();
     let is_inside = is_claimed && lies_within(own, peer);
-    let is_around = own.seat_at(peer.place()).is_some() && lies_within(peer, own);
+    let is_around = own.member_at(peer.place()).is_some() && lies_within(peer, own);
     let expect_each_other = own.expects(peer.place()) && peer.expects(own.place());
     if !(is_inside || is_around || expect_each_other) {
         return is_stray_of(own, peer);
@@ -193,7 +194,7 @@ fn loses_to(facts: &Facts<'_>, peer: &Report) -> bool {
     if !facts.serves(peer) || !(is_in_service(facts) || is_inside && !is_around) {
         return false;
     }
-    strength(own, peer, own.seat_at(peer.place()).is_some()) < strength(peer, own, is_claimed)
+    strength(own, peer, own.member_at(peer.place()).is_some()) < strength(peer, own, is_claimed)
 }
 
 /// Returns whether `own` has begun alone beside a restored cluster that lists it: with the same state, or with none.
@@ -201,26 +202,29 @@ fn is_stray_of(own: &Report, peer: &Report) -> bool {
     let is_sibling = peer.source().is_some()
         && (own.is_blank() || own.source() == peer.source())
         && lies_within(own, peer);
-    let is_weaker = own.is_sole_voter() && (!own.card.has_writes || !peer.is_sole_voter());
-    is_sibling && is_weaker && peer.card.serves && peer.expects(own.place())
+    let is_weaker = own.is_sole_voter() && (!own.info.has_writes || !peer.is_sole_voter());
+    is_sibling && is_weaker && peer.info.serves && peer.expects(own.place())
 }
 
 /// Returns whether the other voters of `inner` all have addresses of members of `outer`, and no new token says that
 /// this is on purpose.
 fn lies_within(inner: &Report, outer: &Report) -> bool {
-    let token = inner.card.ancestry.as_ref().and_then(|ancestry| ancestry.token.as_ref());
-    let mut others = inner.voters().filter(|seat| seat.name != inner.name);
-    let is_seat = |address: &String| outer.card.seats.iter().any(|seat| seat.address == *address);
-    inner.seat().is_some() && !outer.lacks_token(token) && others.all(|seat| is_seat(&seat.address))
+    let token = inner.info.ancestry.as_ref().and_then(|ancestry| ancestry.token.as_ref());
+    let mut others = inner.voters().filter(|member_info| member_info.name != inner.name);
+    let is_that_member =
+        |address: &String| outer.info.membership.iter().any(|member_info| member_info.address == *address);
+    inner.member_info().is_some()
+        && !outer.lacks_token(token)
+        && others.all(|member_info| is_that_member(&member_info.address))
 }
 
 /// Returns whether the cluster of `new` was restored from that of `old`.
 fn succeeds(new: &Report, old: &Report) -> bool {
-    let (Some(ancestry), Some(source)) = (&new.card.ancestry, new.source()) else { return false };
+    let (Some(ancestry), Some(source)) = (&new.info.ancestry, new.source()) else { return false };
     match source.cluster {
         Some(_) => source.cluster == old.cluster,
         // A snapshot of etcd names no cluster, but a restore begins above all revisions of the one that it replaces.
-        None => old.source() != Some(source) && ancestry.revision > old.card.revision,
+        None => old.source() != Some(source) && ancestry.revision > old.info.revision,
     }
 }
 
@@ -242,7 +246,7 @@ fn strength(node: &Report, rival: &Report, has_claim: bool) -> Strength {
     Strength {
         is_grown_successor: succeeds(node, rival) && voter_count > 1,
         has_claim,
-        has_writes: node.card.has_writes,
+        has_writes: node.info.has_writes,
         is_restored: node.source().is_some(),
         voter_count,
         cluster: node.cluster,

@@ -2,7 +2,7 @@
 
 use rpc_core::runtime::Instant;
 
-use crate::consensus::introduction::{Card, Introduction, Seat};
+use crate::consensus::introduction::{Introduction, MemberInfo, NodeInfo};
 use crate::consensus::old_copy::Voter;
 use crate::storage::ancestry::{Predecessor, Source};
 use crate::storage::identity::NodeName;
@@ -29,8 +29,8 @@ pub(crate) struct Report {
     pub(crate) address: Option<String>,
     /// Ids in its settings.
     pub(crate) numbers: Vec<u64>,
-    pub(crate) card: Card,
-    /// The node runs an earlier version, so `card` has its voters at most.
+    pub(crate) info: NodeInfo,
+    /// The node runs an earlier version, so `info` has its voters at most.
     pub(crate) is_terse: bool,
     /// Member that the node takes the receiver for, by its id or its address.
     pub(crate) knows_you: Option<NodeName>,
@@ -42,19 +42,19 @@ pub(crate) struct Report {
 
 impl Report {
     pub(crate) fn new(introduction: Introduction, heard: Instant) -> Self {
-        let Introduction { configured, name, cluster, knows_you, listed, address, voters, card, .. } =
+        let Introduction { configured, name, cluster, knows_you, listed, address, voters, info, .. } =
             introduction;
-        let seat = |Voter(id, incarnation, address)| Seat {
+        let member_info = |Voter(id, incarnation, address)| MemberInfo {
             name: NodeName { id, incarnation },
             address,
             member: id,
             votes: true,
             label: None,
         };
-        let terse = || Card {
-            seats: voters.unwrap_or_default().members.into_iter().map(seat).collect(),
+        let terse = || NodeInfo {
+            membership: voters.unwrap_or_default().members.into_iter().map(member_info).collect(),
             has_writes: true,
-            ..Card::default()
+            ..NodeInfo::default()
         };
         Self {
             number: configured,
@@ -62,8 +62,8 @@ impl Report {
             cluster,
             address,
             numbers: listed,
-            is_terse: card.is_none(),
-            card: card.map_or_else(terse, |card| *card),
+            is_terse: info.is_none(),
+            info: info.map_or_else(terse, |info| *info),
             knows_you,
             calls_you: None,
             answered_at: Vec::new(),
@@ -73,7 +73,7 @@ impl Report {
 
     /// Returns the address of the node: the one that it gives, or else the one in its membership.
     pub(crate) fn place(&self) -> &str {
-        let seated = self.seat().map(|seat| &seat.address);
+        let seated = self.member_info().map(|member_info| &member_info.address);
         self.address.as_ref().or(seated).or_else(|| self.answered_at.first()).map_or("", String::as_str)
     }
 
@@ -83,69 +83,71 @@ impl Report {
     }
 
     /// Returns the node's own entry in its membership.
-    pub(crate) fn seat(&self) -> Option<&Seat> {
-        self.card.seats.iter().find(|seat| seat.name == self.name)
+    pub(crate) fn member_info(&self) -> Option<&MemberInfo> {
+        self.info.membership.iter().find(|member_info| member_info.name == self.name)
     }
 
     /// Returns the other member that the node's cluster has at `address`. During a replacement, that is the voter.
-    pub(super) fn seat_at(&self, address: &str) -> Option<&Seat> {
-        let others = self.card.seats.iter().filter(|seat| seat.name != self.name);
-        others.filter(|seat| seat.address == address).max_by_key(|seat| seat.votes)
+    pub(super) fn member_at(&self, address: &str) -> Option<&MemberInfo> {
+        let others = self.info.membership.iter().filter(|member_info| member_info.name != self.name);
+        others
+            .filter(|member_info| member_info.address == address)
+            .max_by_key(|member_info| member_info.votes)
     }
 
     /// Returns whether the node runs at another address than its membership has for it.
     pub(crate) fn has_moved(&self) -> bool {
-        self.seat().is_some_and(|seat| seat.address != self.place())
+        self.member_info().is_some_and(|member_info| member_info.address != self.place())
     }
 
     /// Returns whether the node's settings or its membership expect a member at `address`.
     pub(super) fn expects(&self, address: &str) -> bool {
-        self.seat_at(address).is_some() || self.card.listed.iter().any(|listed| listed == address)
+        self.member_at(address).is_some() || self.info.listed.iter().any(|listed| listed == address)
     }
 
-    pub(super) fn voters(&self) -> impl Iterator<Item = &Seat> {
-        self.card.seats.iter().filter(|seat| seat.votes)
+    pub(super) fn voters(&self) -> impl Iterator<Item = &MemberInfo> {
+        self.info.membership.iter().filter(|member_info| member_info.votes)
     }
 
     /// Returns whether the node is a quorum by itself.
     pub(super) fn is_sole_voter(&self) -> bool {
-        self.voters().map(|seat| seat.name).eq([self.name])
+        self.voters().map(|member_info| member_info.name).eq([self.name])
     }
 
     /// Returns the state from which the node's cluster was restored.
     pub(super) fn source(&self) -> Option<Source> {
-        self.card.ancestry.as_ref()?.source
+        self.info.ancestry.as_ref()?.source
     }
 
     /// Returns whether the node's cluster is known to have been founded without data.
     pub(super) fn began_empty(&self) -> bool {
-        self.card.ancestry.as_ref().is_some_and(|ancestry| ancestry.source.is_none())
+        self.info.ancestry.as_ref().is_some_and(|ancestry| ancestry.source.is_none())
     }
 
     /// Returns whether the node's cluster has never had any data.
     pub(super) fn is_blank(&self) -> bool {
-        self.began_empty() && !self.card.has_writes
+        self.began_empty() && !self.info.has_writes
     }
 
     /// Returns the member of etcd from whose folder the node's cluster was made.
     pub(super) fn predecessor(&self) -> Option<&Predecessor> {
-        self.card.ancestry.as_ref()?.predecessor.as_ref()
+        self.info.ancestry.as_ref()?.predecessor.as_ref()
     }
 
     /// Returns whether the node's cluster is known to have begun without this token.
     pub(super) fn lacks_token(&self, token: Option<&String>) -> bool {
-        let began = self.card.ancestry.as_ref().filter(|_| !self.card.is_restoring);
+        let began = self.info.ancestry.as_ref().filter(|_| !self.info.is_restoring);
         token.is_some() && began.is_some_and(|ancestry| ancestry.token.as_ref() != token)
     }
 
     /// Returns whether this node has applied entries that cannot precede the membership of `other`, a node of the same
     /// cluster. Old copies do that if they are a quorum of an earlier membership.
     pub(crate) fn has_forked_from(&self, other: &Self) -> bool {
-        let change = other.card.seats_since;
-        let applied = self.card.applied;
+        let change = other.info.membership_since;
+        let applied = self.info.applied;
         // Along one log, indexes and leaders only grow.
         let is_past_it = applied.index() >= change.index() || applied > change;
-        self.card.seats_since.index() < change.index() && is_past_it
+        self.info.membership_since.index() < change.index() && is_past_it
     }
 }
 
@@ -157,17 +159,17 @@ impl Reports {
     /// Adds a report. It replaces earlier ones of the same process, and of nodes that had its address before.
     pub(crate) fn add(&mut self, mut report: Report, via: Via) {
         let is_same = |known: &Report| {
-            known.name.incarnation == report.name.incarnation && known.card.process == report.card.process
+            known.name.incarnation == report.name.incarnation && known.info.process == report.info.process
         };
         if let Some(known) = self.0.iter().position(is_same).map(|index| self.0.remove(index)) {
             report.answered_at = known.answered_at;
             report.calls_you = known.calls_you;
-            report.card.is_apart |= known.card.is_apart;
+            report.info.is_apart |= known.info.is_apart;
             // Only answers have these parts.
             if matches!(via, Via::Greeting) {
                 report.knows_you = known.knows_you;
                 if report.is_terse {
-                    report.card.seats = known.card.seats;
+                    report.info.membership = known.info.membership;
                 }
             }
         }

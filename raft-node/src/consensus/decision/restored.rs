@@ -2,14 +2,14 @@
 //!
 //! Each such folder is a cluster of one member. Of those with the same state, one serves, and the others set their
 //! copies aside and join it. A member waits for all that have lower ids, so only the first one can serve unheard.
-//! Among the folders of a running etcd, [`heir`] chooses.
+//! Among the folders of a running etcd, [`takeover`] chooses.
 
 use std::time::Duration;
 
 use super::facts::Facts;
 use super::report::Report;
 use super::verdict::{Absent, Decision, Obstacle, OtherState, Refusal, Wait};
-use super::{heir, upstart};
+use super::{rival_cluster, takeover};
 use crate::plant;
 use crate::storage::identity::{Departure, Restore};
 
@@ -20,30 +20,30 @@ pub(super) fn decide(facts: &Facts<'_>, restore: &Restore) -> Decision {
     let own = &facts.own;
     let with_data = facts.peers().filter(|peer| peer.cluster.is_some() && facts.concerns(peer));
     let (restored, members): (Vec<&Report>, Vec<&Report>) =
-        with_data.partition(|peer| peer.card.is_restoring);
+        with_data.partition(|peer| peer.info.is_restoring);
 
     let mut listed = facts.members.iter().chain(&restore.members).filter(|(number, _)| *number != own.number);
     let expects_answers =
         facts.waited < PATIENCE && listed.any(|(_, address)| facts.peer_at(address).is_none());
 
-    let rivals = members.iter().filter(|peer| !upstart::is_outlasted(peer, own));
+    let rivals = members.iter().filter(|peer| !rival_cluster::is_outlasted(peer, own));
     let with_quorum = rivals.filter(|peer| facts.serves(peer) || facts.has_quorum(peer));
-    if let Some(peer) = with_quorum.max_by_key(|peer| peer.card.serves) {
+    if let Some(peer) = with_quorum.max_by_key(|peer| peer.info.serves) {
         return match give_way(facts, peer) {
             // The refusal names the members of that cluster.
             Decision::Refuse(_) if expects_answers => Decision::Wait(Wait::Listening),
             // Until it has replayed its log, the peer may not know that this node was a member.
-            Decision::Leave(_) if !peer.card.serves => Decision::Wait(Wait::Founder),
+            Decision::Leave(_) if !peer.info.serves => Decision::Wait(Wait::Founder),
             decision => decision,
         };
     }
     // A refusal would end the process, and the other member would then take the silence for consent.
-    let mut strangers = restored.iter().filter(|peer| !heir::are_mates(own, peer));
+    let mut strangers = restored.iter().filter(|peer| !takeover::are_mates(own, peer));
     if let Some(states) = strangers.find_map(|peer| other_state(own, peer)) {
         return Decision::Wait(Wait::OtherState(states));
     }
     let obstacle = match own.predecessor() {
-        Some(predecessor) => heir::obstacle(facts, predecessor, facts.gives_up_absent(restore)),
+        Some(predecessor) => takeover::obstacle(facts, predecessor, facts.gives_up_absent(restore)),
         None => obstacle(facts, restore, &restored),
     };
     if let Some(wait) = obstacle {
@@ -71,7 +71,7 @@ fn obstacle(facts: &Facts<'_>, restore: &Restore, restored: &[&Report]) -> Optio
 fn give_way(facts: &Facts<'_>, peer: &Report) -> Decision {
     let own = &facts.own;
     let home = facts.home_with(peer);
-    if heir::is_included(own, peer) {
+    if takeover::is_included(own, peer) {
         let cause =
             format!("{} serves all that etcd had here, as cluster {:032x}", peer.place(), home.cluster);
         return Decision::Leave(Departure { home, cause, has_writes: false });
@@ -80,7 +80,7 @@ fn give_way(facts: &Facts<'_>, peer: &Report) -> Decision {
         return Decision::Refuse(Refusal::OtherState(states));
     }
     // If this node was a member and that cluster has moved on, the operator wants the earlier state back.
-    let is_restored_again = !home.is_newcomer && peer.card.has_writes;
+    let is_restored_again = !home.is_newcomer && peer.info.has_writes;
     if peer.source().is_none() || is_restored_again || own.predecessor().is_some() {
         let members = facts.numbers_of(peer.cluster);
         return Decision::Refuse(Refusal::Foreign {
@@ -128,9 +128,9 @@ fn absent(facts: &Facts<'_>, restore: &Restore) -> Vec<Absent> {
             .find(|peer| peer.place() == address || peer.number == *number && facts.concerns(peer));
         let obstacle = match peer {
             None if goes_first || restore.is_contested => Obstacle::Silent,
-            Some(peer) if upstart::counts_as_empty(peer, own) => continue,
+            Some(peer) if rival_cluster::counts_as_empty(peer, own) => continue,
             Some(peer @ Report { cluster: Some(cluster), .. })
-                if !peer.card.is_restoring && (restore.is_contested || peer.source() == own.source()) =>
+                if !peer.info.is_restoring && (restore.is_contested || peer.source() == own.source()) =>
             {
                 Obstacle::Data(*cluster)
             }

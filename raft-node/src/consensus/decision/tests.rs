@@ -5,12 +5,12 @@ use std::time::Duration;
 use rpc_core::runtime::Instant;
 
 use super::comparison::{Comparison, Newest};
-use super::facts::{LifeSettings, RaftFacts};
+use super::facts::{RaftFacts, StartupSettings};
 use super::report::{Report, Reports, Via};
 use super::verdict::{Obstacle, Refusal, Wait};
 use super::*;
-use crate::consensus::introduction::{Card, Seat};
-use crate::consensus::old_copy::LogPlace;
+use crate::consensus::introduction::{MemberInfo, NodeInfo};
+use crate::consensus::old_copy::LogPosition;
 use crate::storage::ancestry::{Ancestry, Predecessor, Source};
 use crate::storage::identity::{NodeName, Restore};
 
@@ -30,7 +30,7 @@ fn empty(number: u64, list: &[u64]) -> Report {
         cluster: None,
         address: Some(address(number)),
         numbers: list.to_vec(),
-        card: Card { process: number, listed, ..Card::default() },
+        info: NodeInfo { process: number, listed, ..NodeInfo::default() },
         is_terse: false,
         knows_you: None,
         calls_you: None,
@@ -43,34 +43,39 @@ impl Report {
     /// Makes this a member of a cluster that serves and has writes.
     fn of(mut self, cluster: u128, voters: &[u64]) -> Self {
         let name = |id: u64| NodeName { id, incarnation: cluster * 100 + u128::from(id) };
-        let seat =
-            |id: &u64| Seat { name: name(*id), member: *id, address: address(*id), votes: true, label: None };
+        let member_info = |id: &u64| MemberInfo {
+            name: name(*id),
+            member: *id,
+            address: address(*id),
+            votes: true,
+            label: None,
+        };
         self.name = name(self.number);
         self.cluster = Some(cluster);
-        self.card.seats = voters.iter().map(seat).collect();
-        self.card.ancestry = Some(Ancestry::founded(self.card.token.clone()));
-        self.with(|card| (card.serves, card.has_writes) = (true, true))
+        self.info.membership = voters.iter().map(member_info).collect();
+        self.info.ancestry = Some(Ancestry::founded(self.info.token.clone()));
+        self.with(|info| (info.serves, info.has_writes) = (true, true))
     }
 
     fn restored_at(self, revision: u64) -> Self {
         let source = Some(Source { cluster: Some(OLD), revision, digest: 0 });
-        self.with(|card| card.ancestry = Some(Ancestry { source, ..Ancestry::founded(None) }))
+        self.with(|info| info.ancestry = Some(Ancestry { source, ..Ancestry::founded(None) }))
     }
 
     fn in_etcd(self, change: impl FnOnce(&mut Predecessor)) -> Self {
-        self.with(|card| change(card.ancestry.as_mut().unwrap().predecessor.as_mut().unwrap()))
+        self.with(|info| change(info.ancestry.as_mut().unwrap().predecessor.as_mut().unwrap()))
     }
 
     /// Lets a restored node serve.
     fn growing(mut self) -> Self {
-        self.card.is_restoring = false;
-        self.card.is_growing = true;
-        self.card.serves = true;
+        self.info.is_restoring = false;
+        self.info.is_growing = true;
+        self.info.serves = true;
         self
     }
 
-    fn with(mut self, change: impl FnOnce(&mut Card)) -> Self {
-        change(&mut self.card);
+    fn with(mut self, change: impl FnOnce(&mut NodeInfo)) -> Self {
+        change(&mut self.info);
         self
     }
 }
@@ -80,12 +85,12 @@ fn old(number: u64) -> Report {
 }
 
 fn leftover(number: u64) -> Report {
-    old(number).with(|card| card.serves = false)
+    old(number).with(|info| info.serves = false)
 }
 
 fn just_restored(number: u64, revision: u64) -> Report {
     let restored = empty(number, ALL).of(20 + u128::from(number), &[number]).restored_at(revision);
-    restored.with(|card| (card.is_restoring, card.serves, card.has_writes) = (true, false, false))
+    restored.with(|info| (info.is_restoring, info.serves, info.has_writes) = (true, false, false))
 }
 
 fn decision(own: &Report, reports: &[Report]) -> Decision {
@@ -98,17 +103,21 @@ fn decision_with(own: &Report, reports: &[Report], change: impl FnOnce(&mut Fact
     let listen_time = Duration::from_secs(1);
     let mut facts = Facts {
         own: own.clone(),
-        transit: Some(&restored).filter(|_| own.card.is_restoring),
+        transit: Some(&restored).filter(|_| own.info.is_restoring),
         rival: None,
         members: &members,
         is_joining: false,
-        settings: &LifeSettings { token: own.card.token.clone(), listen_time, ..LifeSettings::default() },
+        settings: &StartupSettings {
+            token: own.info.token.clone(),
+            listen_time,
+            ..StartupSettings::default()
+        },
         reports,
         waited: Duration::from_secs(10),
         is_searching: false,
         has_given_up: false,
         is_old_copy: false,
-        raft: own.cluster.map(|_| RaftFacts { was_led: own.card.serves, leads_alone_since: None }),
+        raft: own.cluster.map(|_| RaftFacts { was_led: own.info.serves, leads_alone_since: None }),
     };
     change(&mut facts);
     decide(&facts)
@@ -139,8 +148,8 @@ fn a_founder_that_does_not_fit_is_named() {
     for (other, obstacle) in [
         (Report { number: 1, ..empty(2, &[1, 2]) }, Obstacle::Number(1)),
         (empty(2, ALL), Obstacle::List(ALL.to_vec())),
-        (empty(2, &[1, 2]).with(|card| card.token = Some("blue".to_owned())), Obstacle::Token),
-        (empty(2, &[1, 2]).with(|card| card.is_restoring = true), Obstacle::AwaitsRestore),
+        (empty(2, &[1, 2]).with(|info| info.token = Some("blue".to_owned())), Obstacle::Token),
+        (empty(2, &[1, 2]).with(|info| info.is_restoring = true), Obstacle::AwaitsRestore),
     ] {
         assert_eq!(obstacles(decision(&empty(1, &[1, 2]), &[other])), [(2, obstacle)]);
     }
@@ -171,7 +180,7 @@ fn a_wiped_member_joins_even_a_cluster_that_it_does_not_list_or_that_has_fallen_
 
 #[test]
 fn a_new_token_means_a_new_cluster() {
-    let own = empty(1, &[1]).with(|card| card.token = Some("second".to_owned()));
+    let own = empty(1, &[1]).with(|info| info.token = Some("second".to_owned()));
     assert_eq!(decision(&own, &[old(2)]), Decision::Found(vec![1]));
     assert_eq!(decision(&own.clone().of(NEW, &[1]), &[old(2), old(3)]), Decision::Resume);
     assert!(matches!(decision_with(&own, &[old(2)], |facts| facts.is_joining = true), Decision::Join(_)));
@@ -182,7 +191,7 @@ fn a_mistaken_founder_leaves_and_the_cluster_goes_on() {
     let founder = empty(1, &[1]).of(NEW, &[1]);
     assert!(leaves_with_writes(decision(&founder, &[old(2)])));
     assert!(!leaves_with_writes(decision(
-        &founder.clone().with(|card| card.has_writes = false),
+        &founder.clone().with(|info| info.has_writes = false),
         &[leftover(2)]
     )));
     assert_eq!(decision(&old(2), &[founder]), Decision::Resume);
@@ -192,7 +201,7 @@ fn a_mistaken_founder_leaves_and_the_cluster_goes_on() {
 fn strangers_and_leftovers_stop_no_healthy_cluster() {
     let alone = empty(1, &[1]).of(NEW, &[1]);
     let stranger = empty(5, &[4, 5, 6]).of(OLD, &[4, 5, 6]);
-    let misdirected = Report { calls_you: Some(stranger.card.seats[0].name), ..stranger };
+    let misdirected = Report { calls_you: Some(stranger.info.membership[0].name), ..stranger };
     assert_eq!(decision(&empty(1, &[1]), std::slice::from_ref(&misdirected)), Decision::Found(vec![1]));
     assert_eq!(decision(&alone, &[misdirected]), Decision::Resume);
     assert_eq!(decision(&alone, &[leftover(2)]), Decision::Resume);
@@ -222,7 +231,7 @@ fn of_two_serving_clusters_that_list_each_other_exactly_one_ends() {
         let restored = founded.clone().map(|node| node.restored_at(5));
         let written = [founded, restored].concat();
         let unwritten =
-            written.iter().map(|node| node.clone().with(|card| card.has_writes = false)).collect();
+            written.iter().map(|node| node.clone().with(|info| info.has_writes = false)).collect();
         [unwritten, written].concat()
     };
     for one in variants(1, NEW) {
@@ -273,11 +282,11 @@ fn a_refused_restore_does_not_take_over_in_an_outage() {
 
 #[test]
 fn a_node_that_lags_is_no_fork() {
-    let mate = old(2).with(|card| card.seats_since = LogPlace(3, 2, 50));
+    let mate = old(2).with(|info| info.membership_since = LogPosition(3, 2, 50));
     for (applied, is_fork) in
-        [(LogPlace(3, 2, 49), false), (LogPlace(4, 1, 20), true), (LogPlace(2, 1, 50), true)]
+        [(LogPosition(3, 2, 49), false), (LogPosition(4, 1, 20), true), (LogPosition(2, 1, 50), true)]
     {
-        assert_eq!(old(1).with(|card| card.applied = applied).has_forked_from(&mate), is_fork, "{applied:?}");
+        assert_eq!(old(1).with(|info| info.applied = applied).has_forked_from(&mate), is_fork, "{applied:?}");
     }
 }
 
@@ -297,7 +306,7 @@ fn a_member_restored_alone_gives_way_to_the_same_state_if_that_lists_it() {
     let cluster = |list, revision| [empty(1, list).of(NEW, &[1, 2]).restored_at(revision)];
     assert!(leaves_with_writes(decision(&stray, &cluster(ALL, 5))));
     assert!(!leaves_with_writes(decision(
-        &stray.clone().with(|card| card.has_writes = false),
+        &stray.clone().with(|info| info.has_writes = false),
         &cluster(ALL, 5)
     )));
     assert_eq!(decision(&stray, &cluster(&[1, 2], 5)), Decision::Resume);
@@ -306,18 +315,18 @@ fn a_member_restored_alone_gives_way_to_the_same_state_if_that_lists_it() {
 
     let founder = empty(3, &[3]).of(NEW + 1, &[3]);
     assert_eq!(decision(&founder, &cluster(ALL, 5)), Decision::Resume);
-    assert!(!leaves_with_writes(decision(&founder.with(|card| card.has_writes = false), &cluster(ALL, 5))));
+    assert!(!leaves_with_writes(decision(&founder.with(|info| info.has_writes = false), &cluster(ALL, 5))));
 }
 
 /// Returns a node that has imported the folder of an etcd member with the same number.
-fn heir(number: u64, term: u64, index: u64, voters: &[u64]) -> Report {
+fn importer(number: u64, term: u64, index: u64, voters: &[u64]) -> Report {
     let voters = voters.iter().map(|voter| (*voter, address(*voter))).collect();
     let predecessor =
         Predecessor { cluster: 5, member: number, term, index, voters, removed: Some(Vec::new()) };
-    just_restored(number, index).with(|card| card.ancestry.as_mut().unwrap().predecessor = Some(predecessor))
+    just_restored(number, index).with(|info| info.ancestry.as_mut().unwrap().predecessor = Some(predecessor))
 }
 
-fn obstacles_of_heir(decision: Decision) -> Vec<Obstacle> {
+fn obstacles_of_importer(decision: Decision) -> Vec<Obstacle> {
     let Decision::Wait(Wait::Heirs(absent)) = decision else { panic!("{decision:?}") };
     absent.into_iter().map(|member| member.obstacle).collect()
 }
@@ -325,97 +334,102 @@ fn obstacles_of_heir(decision: Decision) -> Vec<Obstacle> {
 #[test]
 fn of_the_members_of_etcd_only_the_one_with_the_newest_log_serves_and_only_after_hearing_all() {
     // The longest log has only entries of a leader that was deposed.
-    let heirs = [heir(1, 2, 90, ALL), heir(2, 3, 80, ALL), heir(3, 3, 70, ALL)];
-    let decisions = heirs.each_ref().map(|own| decision(own, &heirs));
+    let importers = [importer(1, 2, 90, ALL), importer(2, 3, 80, ALL), importer(3, 3, 70, ALL)];
+    let decisions = importers.each_ref().map(|own| decision(own, &importers));
     assert_eq!(decisions, [Decision::Wait(Wait::Founder), Decision::Resume, Decision::Wait(Wait::Founder)]);
-    assert_eq!(obstacles_of_heir(decision(&heirs[1], &heirs[..1])), [Obstacle::Silent]);
+    assert_eq!(obstacles_of_importer(decision(&importers[1], &importers[..1])), [Obstacle::Silent]);
 
-    let serving = [heirs[1].clone().with(|card| card.is_restoring = false).with(|card| card.serves = true)];
-    assert!(matches!(decision(&heirs[0], &serving), Decision::Leave(it) if !it.has_writes));
-    assert!(matches!(decision(&heir(3, 3, 81, ALL), &serving), Decision::Refuse(Refusal::OtherState(_))));
+    let serving =
+        [importers[1].clone().with(|info| info.is_restoring = false).with(|info| info.serves = true)];
+    assert!(matches!(decision(&importers[0], &serving), Decision::Leave(it) if !it.has_writes));
+    assert!(matches!(decision(&importer(3, 3, 81, ALL), &serving), Decision::Refuse(Refusal::OtherState(_))));
 }
 
 #[test]
 fn members_of_etcd_that_have_lost_their_data_must_be_a_minority() {
-    let own = heir(1, 2, 90, ALL);
-    assert_eq!(decision(&own, &[heir(2, 2, 80, ALL), empty(3, ALL)]), Decision::Resume);
+    let own = importer(1, 2, 90, ALL);
+    assert_eq!(decision(&own, &[importer(2, 2, 80, ALL), empty(3, ALL)]), Decision::Resume);
     assert_eq!(
-        obstacles_of_heir(decision(&own, &[empty(2, ALL), empty(3, ALL)])),
+        obstacles_of_importer(decision(&own, &[empty(2, ALL), empty(3, ALL)])),
         [Obstacle::Empty, Obstacle::Empty]
     );
 }
 
 #[test]
 fn members_of_etcd_that_differ_at_one_place_of_the_log_do_not_serve() {
-    let differing = heir(2, 2, 90, &[1, 2])
-        .with(|card| card.ancestry.as_mut().unwrap().source.as_mut().unwrap().digest = 1);
-    assert!(matches!(decision(&differing, &[heir(1, 2, 90, &[1, 2])]), Decision::Wait(Wait::OtherState(_))));
+    let differing = importer(2, 2, 90, &[1, 2])
+        .with(|info| info.ancestry.as_mut().unwrap().source.as_mut().unwrap().digest = 1);
+    assert!(matches!(
+        decision(&differing, &[importer(1, 2, 90, &[1, 2])]),
+        Decision::Wait(Wait::OtherState(_))
+    ));
 }
 
 #[test]
 fn a_member_of_etcd_does_not_serve_beside_one_that_has_left_it_behind() {
-    let forced = heir(2, 2, 50, &[2]).in_etcd(|it| it.removed = Some(vec![1]));
+    let forced = importer(2, 2, 50, &[2]).in_etcd(|it| it.removed = Some(vec![1]));
     assert!(matches!(
-        obstacles_of_heir(decision(&heir(1, 2, 90, &[1, 2]), &[forced]))[..],
+        obstacles_of_importer(decision(&importer(1, 2, 90, &[1, 2]), &[forced]))[..],
         [Obstacle::Data(_)]
     ));
 }
 
 #[test]
 fn a_forced_node_gives_up_silent_members_but_not_newer_ones() {
-    let forced =
-        |reports: &[Report]| decision_with(&heir(1, 2, 90, ALL), reports, |facts| facts.has_given_up = true);
+    let forced = |reports: &[Report]| {
+        decision_with(&importer(1, 2, 90, ALL), reports, |facts| facts.has_given_up = true)
+    };
     assert_eq!(forced(&[]), Decision::Resume);
-    assert_eq!(forced(&[heir(2, 2, 91, ALL)]), Decision::Wait(Wait::Founder));
+    assert_eq!(forced(&[importer(2, 2, 91, ALL)]), Decision::Wait(Wait::Founder));
 }
 
 #[test]
 fn a_voter_of_etcd_is_awaited_whoever_names_it_unless_it_was_removed() {
-    let own = heir(1, 2, 90, &[1, 2]);
-    let mate = [heir(2, 2, 80, ALL)];
-    assert_eq!(obstacles_of_heir(decision(&own, &mate)), [Obstacle::Silent]);
-    decision_with(&own.clone().with(|card| card.listed.clear()), &mate, |facts| {
+    let own = importer(1, 2, 90, &[1, 2]);
+    let mate = [importer(2, 2, 80, ALL)];
+    assert_eq!(obstacles_of_importer(decision(&own, &mate)), [Obstacle::Silent]);
+    decision_with(&own.clone().with(|info| info.listed.clear()), &mate, |facts| {
         assert!(facts.addresses_to_ask().contains("n3"));
     });
     assert_eq!(decision(&own.in_etcd(|it| it.removed = Some(vec![3])), &mate), Decision::Resume);
 
-    let flagged = heir(1, 2, 90, &[1]).in_etcd(|it| it.voters.push((Predecessor::UNKNOWN, address(2))));
-    assert_eq!(obstacles_of_heir(decision(&flagged, &[])), [Obstacle::Silent]);
-    assert_eq!(decision(&flagged, &[heir(2, 2, 80, &[1, 2])]), Decision::Resume);
+    let flagged = importer(1, 2, 90, &[1]).in_etcd(|it| it.voters.push((Predecessor::UNKNOWN, address(2))));
+    assert_eq!(obstacles_of_importer(decision(&flagged, &[])), [Obstacle::Silent]);
+    assert_eq!(decision(&flagged, &[importer(2, 2, 80, &[1, 2])]), Decision::Resume);
 }
 
 #[test]
 fn a_member_of_etcd_that_knows_only_itself_gives_way_to_a_newer_one() {
-    let heirs = [heir(1, 2, 10, &[1]), heir(2, 3, 80, ALL), heir(3, 3, 70, ALL)];
-    let decisions = heirs.each_ref().map(|own| decision(own, &heirs));
+    let importers = [importer(1, 2, 10, &[1]), importer(2, 3, 80, ALL), importer(3, 3, 70, ALL)];
+    let decisions = importers.each_ref().map(|own| decision(own, &importers));
     assert_eq!(decisions, [Decision::Wait(Wait::Founder), Decision::Resume, Decision::Wait(Wait::Founder)]);
 
-    let [early, newest, third] = heirs;
+    let [early, newest, third] = importers;
     let nodes = [early.growing(), newest, third];
     assert!(matches!(decision(&nodes[0], &nodes), Decision::Wait(Wait::Upstart { .. })));
     assert_eq!(decision(&nodes[1], &nodes), Decision::Resume);
 
-    let forced = heir(1, 2, 10, ALL).growing();
+    let forced = importer(1, 2, 10, ALL).growing();
     assert_eq!(decision(&forced, &nodes[1..]), Decision::Resume);
 }
 
 fn founded_alone(revision: u64) -> Report {
-    empty(1, &[1]).of(NEW, &[1]).with(|card| {
-        card.revision = revision;
-        card.has_writes = revision > 1;
+    empty(1, &[1]).of(NEW, &[1]).with(|info| {
+        info.revision = revision;
+        info.has_writes = revision > 1;
     })
 }
 
 #[test]
 fn a_first_member_without_its_volume_stops_and_the_members_with_data_go_on() {
     for revision in [1, 5] {
-        let nodes = [founded_alone(revision), heir(2, 3, 80, ALL), heir(3, 3, 70, ALL)];
+        let nodes = [founded_alone(revision), importer(2, 3, 80, ALL), importer(3, 3, 70, ALL)];
         let later = Report { heard: Instant::default() + Duration::from_secs(60), ..nodes[0].clone() };
         assert!(matches!(decision(&later, &nodes), Decision::Wait(Wait::Upstart { .. })));
         assert_eq!(decision(&nodes[1], &nodes), Decision::Resume);
         assert_eq!(decision(&nodes[2], &nodes), Decision::Wait(Wait::Founder));
 
-        let nodes = [founded_alone(revision), heir(2, 3, 80, ALL).growing()];
+        let nodes = [founded_alone(revision), importer(2, 3, 80, ALL).growing()];
         assert_eq!(leaves_with_writes(decision(&nodes[0], &nodes)), revision > 1);
         assert_eq!(decision(&nodes[1], &nodes), Decision::Resume);
     }
@@ -427,12 +441,15 @@ fn a_first_member_without_its_volume_stops_and_the_members_with_data_go_on() {
 
 #[test]
 fn forgotten_folders_of_etcd_replace_no_larger_store() {
-    let nodes = [founded_alone(500), heir(2, 3, 80, ALL), heir(3, 3, 70, ALL)];
-    assert_eq!(obstacles_of_heir(decision(&nodes[1], &nodes)), [Obstacle::Data(NEW)]);
+    let nodes = [founded_alone(500), importer(2, 3, 80, ALL), importer(3, 3, 70, ALL)];
+    assert_eq!(obstacles_of_importer(decision(&nodes[1], &nodes)), [Obstacle::Data(NEW)]);
 
-    let nodes = [old(1), old(2), heir(3, 3, 70, ALL)];
+    let nodes = [old(1), old(2), importer(3, 3, 70, ALL)];
     assert_eq!(decision(&nodes[0], &nodes), Decision::Resume);
-    assert_eq!(obstacles_of_heir(decision(&nodes[2], &nodes)), [Obstacle::Data(OLD), Obstacle::Data(OLD)]);
+    assert_eq!(
+        obstacles_of_importer(decision(&nodes[2], &nodes)),
+        [Obstacle::Data(OLD), Obstacle::Data(OLD)]
+    );
 }
 
 fn newest(own: &Report, other: Report) -> Option<Newest> {
@@ -443,22 +460,22 @@ fn newest(own: &Report, other: Report) -> Option<Newest> {
 
 #[test]
 fn the_side_with_the_newest_writes_is_named() {
-    let image = heir(1, 2, 90, ALL);
-    let survivor = empty(3, ALL).of(NEW, ALL).with(|card| {
-        card.serves = false;
-        card.ancestry = heir(2, 2, 90, ALL).card.ancestry;
+    let image = importer(1, 2, 90, ALL);
+    let survivor = empty(3, ALL).of(NEW, ALL).with(|info| {
+        info.serves = false;
+        info.ancestry = importer(2, 2, 90, ALL).info.ancestry;
     });
     let forced = decision_with(&image, std::slice::from_ref(&survivor), |facts| facts.has_given_up = true);
     assert!(matches!(forced, Decision::Wait(Wait::Successor { .. })));
     assert_eq!(newest(&image, survivor), Some(Newest::Other));
 
     assert_eq!(newest(&just_restored(1, 6), just_restored(2, 5)), Some(Newest::Own));
-    assert_eq!(newest(&founded_alone(1), heir(2, 3, 80, ALL)), Some(Newest::Other));
-    assert_eq!(newest(&founded_alone(5), heir(2, 3, 80, ALL)), Some(Newest::Neither));
+    assert_eq!(newest(&founded_alone(1), importer(2, 3, 80, ALL)), Some(Newest::Other));
+    assert_eq!(newest(&founded_alone(5), importer(2, 3, 80, ALL)), Some(Newest::Neither));
 
-    let left_out = |revision| leftover(2).with(|card| card.revision = revision);
+    let left_out = |revision| leftover(2).with(|info| info.revision = revision);
     let restored = || just_restored(1, 5).growing();
-    let written = || restored().with(|card| card.has_writes = true);
+    let written = || restored().with(|info| info.has_writes = true);
     assert_eq!(newest(&left_out(9), restored()), Some(Newest::Own));
     assert_eq!(newest(&left_out(5), restored()), Some(Newest::Both));
     assert_eq!(newest(&left_out(5), written()), Some(Newest::Other));

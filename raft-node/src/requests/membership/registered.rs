@@ -21,7 +21,7 @@ impl Work {
         address: &str,
         deadline: Instant,
     ) -> Result<(), ChangeError> {
-        let _changed = self.life.changed.lock().await;
+        let _changed = self.lifecycle.changed.lock().await;
         settle(&self.running).await.map_err(refused)?;
         let newcomer = self.meet(None, address, deadline).await?;
         if newcomer.is_named && self.registration_of(newcomer.name.id).is_none_or(|member| member.id != id) {
@@ -44,11 +44,11 @@ impl Work {
         let (learner, goal) =
             (Target::of(node, &member), self.running.metrics.borrow_watched().last_log_index);
         let patience = self.running.network.answer_timeout();
-        match self.life.runtime.timeout(patience, self.reached(&learner, goal)).await {
+        match self.lifecycle.runtime.timeout(patience, self.reached(&learner, goal)).await {
             Ok(reached) => reached?,
             Err(_) => return Ok(false),
         }
-        let _changed = self.life.changed.lock().await;
+        let _changed = self.lifecycle.changed.lock().await;
         settle(&self.running).await.map_err(refused)?;
         // The wait for another change may have been long, and that change may have removed the node.
         let answers = super::acknowledging(&self.running, patience).contains(&node);
@@ -65,19 +65,19 @@ impl Work {
 
     /// Returns the registration to which a node belongs.
     pub(super) fn registration_of(&self, node: u64) -> Option<Registration> {
-        let (_, _, registry) = self.life.host.members();
+        let (_, _, registry) = self.lifecycle.host.members();
         registry.of_node(node).cloned()
     }
 
     /// Returns whether the member that has the id of this node has another node now.
     pub(super) fn was_replaced(&self, node: u64) -> bool {
-        let (_, _, registry) = self.life.host.members();
+        let (_, _, registry) = self.lifecycle.host.members();
         registry.members.iter().any(|member| member.id == node && !member.has(node))
     }
 
     /// Returns the unstarted member whose node is expected at `address`.
     pub(super) fn awaited_at(&self, address: &str) -> Option<Registration> {
-        let (_, membership, registry) = self.life.host.members();
+        let (_, membership, registry) = self.lifecycle.host.members();
         let mut members = registry.members.into_iter();
         members.find(|member| member.is_unstarted(&membership) && member.addresses().contains(&address))
     }
@@ -178,10 +178,10 @@ impl Work {
         deadline: Instant,
         mut change: impl FnMut(&mut Draft) -> Result<(), ChangeError>,
     ) -> Result<(), ChangeError> {
-        if self.life.host.level() < REGISTRY_LEVEL {
+        if self.lifecycle.host.level() < REGISTRY_LEVEL {
             return Ok(());
         }
-        match edit(&self.life, &self.running, deadline, |draft| Ok(change(draft)?)).await {
+        match edit(&self.lifecycle, &self.running, deadline, |draft| Ok(change(draft)?)).await {
             Ok(()) => Ok(()),
             Err(RosterError::Change(error)) => Err(error),
             Err(error) => Err(ChangeError::Unfinished { step: error.to_string() }),

@@ -23,24 +23,25 @@ impl Proposals {
         deadline: Instant,
     ) -> Result<Reply, ProposeError> {
         let not_leader = || ProposeError::Refused(NodeRefusal::NotLeader { leader: None });
-        let running = self.life.running().filter(|running| running.leads()).ok_or_else(not_leader)?;
+        let running = self.lifecycle.running().filter(|running| running.leads()).ok_or_else(not_leader)?;
         if self.is_closed() {
             return Err(NodeRefusal::Draining.into());
         }
-        let _admitted =
-            self.room.admit(self.life.config.limits.body_size_max.min(crate::command::BODY_SIZE_MAX))?;
-        let turn = self.room.turn(usize::MAX, deadline).await?;
+        let _admitted = self
+            .capacity
+            .admit(self.lifecycle.config.limits.body_size_max.min(crate::command::BODY_SIZE_MAX))?;
+        let turn = self.capacity.turn(usize::MAX, deadline).await?;
         // The outcome of earlier writes may be unknown. They are applied before the blank entry, or never.
         let blank = running.call(running.raft.write_blank());
-        let blank = self.life.runtime.timeout_at(deadline, blank).await;
+        let blank = self.lifecycle.runtime.timeout_at(deadline, blank).await;
         let term = blank.map_err(|_| NodeRefusal::Deadline)?.map_err(|_| not_leader())?.log_id.leader_id;
-        let body = self.life.host.read_versions(|rows, _| make(rows)).map_err(|error| {
+        let body = self.lifecycle.host.read_versions(|rows, _| make(rows)).map_err(|error| {
             if crate::disk::is_out_of_descriptors(&error) {
                 return NodeRefusal::Busy;
             }
             match error.kind() {
-                io::ErrorKind::InvalidData => self.life.fail_damaged(error),
-                _ => self.life.fail(error),
+                io::ErrorKind::InvalidData => self.lifecycle.fail_damaged(error),
+                _ => self.lifecycle.fail(error),
             }
             NodeRefusal::NotMember
         })?;

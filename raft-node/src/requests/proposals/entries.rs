@@ -10,7 +10,7 @@ use openraft::impls::ProgressResponder;
 use openraft::raft::ClientWriteResult;
 use tokio::sync::oneshot;
 
-use super::room::LARGE_SIZE_MIN;
+use super::capacity::LARGE_SIZE_MIN;
 use crate::lifecycle::{Lifecycle, Running};
 use crate::requests::batcher::{Batcher, FILLING_TIME_MAX, LOADED_COUNT};
 use crate::types::{Proposal, TypeConfig};
@@ -25,9 +25,9 @@ pub(super) struct Entry {
     responder: WriteResponderOf<TypeConfig>,
 }
 
-pub(super) fn batcher(life: &Arc<Lifecycle>) -> Batcher<Entry> {
-    let weak = Arc::downgrade(life);
-    Batcher::start(&life.runtime, "entries", 1, move |entries| Box::pin(round(weak.clone(), entries)))
+pub(super) fn batcher(lifecycle: &Arc<Lifecycle>) -> Batcher<Entry> {
+    let weak = Arc::downgrade(lifecycle);
+    Batcher::start(&lifecycle.runtime, "entries", 1, move |entries| Box::pin(round(weak.clone(), entries)))
 }
 
 /// Proposes an entry. Returns the channel for its result, which closes if openraft ends.
@@ -47,25 +47,25 @@ pub(super) async fn propose(
     result
 }
 
-async fn round(life: Weak<Lifecycle>, entries: Vec<Entry>) {
-    let Some(life) = life.upgrade() else { return };
-    let Some(running) = life.running() else { return };
+async fn round(lifecycle: Weak<Lifecycle>, entries: Vec<Entry>) {
+    let Some(lifecycle) = lifecycle.upgrade() else { return };
+    let Some(running) = lifecycle.running() else { return };
     let is_loaded = entries.len() >= LOADED_COUNT;
     hand_over(running, entries).await;
     // Only a batch that fills needs to know the end of this one, which takes another request to openraft.
     if is_loaded {
-        let _ = life.runtime.timeout(FILLING_TIME_MAX, await_applied(&life, running)).await;
+        let _ = lifecycle.runtime.timeout(FILLING_TIME_MAX, await_applied(&lifecycle, running)).await;
     }
 }
 
 /// Waits until the entries that were handed over are applied. Returns `None` if the node has stopped.
-async fn await_applied(life: &Lifecycle, running: &Running) -> Option<()> {
+async fn await_applied(lifecycle: &Lifecycle, running: &Running) -> Option<()> {
     // openraft processes its requests in order, so this one sees these entries.
     let (sender, last) = oneshot::channel();
     let request = running.raft.external_request(move |state| _ = sender.send(state.log_ids.last().copied()));
     running.call(request).await.ok()?;
     let last = last.await.ok()??;
-    life.host.wait_applied(last.index).await.ok()
+    lifecycle.host.wait_applied(last.index).await.ok()
 }
 
 async fn hand_over(running: &Running, entries: Vec<Entry>) {

@@ -12,7 +12,7 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use tokio::sync::oneshot;
 
-use super::room::LARGE_SIZE_MIN;
+use super::capacity::LARGE_SIZE_MIN;
 use crate::command::Reply;
 use crate::lifecycle::{Lifecycle, Running};
 use crate::network::messages::{Ask, AskAnswer, Denied};
@@ -39,11 +39,11 @@ pub(super) struct Forward {
     answer: oneshot::Sender<Answer>,
 }
 
-pub(super) fn batcher(life: &Arc<Lifecycle>) -> Batcher<Forward> {
-    let weak = Arc::downgrade(life);
+pub(super) fn batcher(lifecycle: &Arc<Lifecycle>) -> Batcher<Forward> {
+    let weak = Arc::downgrade(lifecycle);
     // The permits for forwarded commands limit the rounds.
-    Batcher::start(&life.runtime, "forwards", usize::MAX, move |writes| {
-        let running = weak.upgrade().and_then(|life| life.running().cloned());
+    Batcher::start(&lifecycle.runtime, "forwards", usize::MAX, move |writes| {
+        let running = weak.upgrade().and_then(|lifecycle| lifecycle.running().cloned());
         Box::pin(async move {
             if let Some(running) = &running {
                 join_all(into_calls(writes).into_iter().map(|writes| send(running, writes))).await;
@@ -55,17 +55,17 @@ pub(super) fn batcher(life: &Arc<Lifecycle>) -> Batcher<Forward> {
 /// Sends a command to `leader` once, and waits for the answer. If this node learns of another leader first, the outcome is unknown.
 pub(super) async fn forward(
     batcher: &Batcher<Forward>,
-    life: &Lifecycle,
+    lifecycle: &Lifecycle,
     running: &Running,
     leader: Target,
     command: &ClientCommand,
     deadline: Instant,
 ) -> Answer {
     // A traced write needs a call of its own, which carries its trace.
-    let may_share = life.host.level() >= SHARED_ASKS_LEVEL
+    let may_share = lifecycle.host.level() >= SHARED_ASKS_LEVEL
         && matches!(command, ClientCommand::Write { .. })
         && command.size() < LARGE_SIZE_MIN
-        && deadline - life.runtime.now() >= SHARED_TIME_MIN
+        && deadline - lifecycle.runtime.now() >= SHARED_TIME_MIN
         && scope::trace().is_none();
     if !may_share {
         // Boxed because it is large, and few commands need it.

@@ -11,7 +11,7 @@ use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
 use self::pins::Pins;
-use self::values::{ValuePlace, Values};
+use self::values::{ValueLocation, Values};
 pub(super) use self::view::read_pinned;
 use super::HostConfig;
 use super::rows::tree::Tree;
@@ -46,7 +46,7 @@ struct PinnedVersion {
     /// Revision of the change that replaced it. A removal has its own.
     end: u64,
     /// `None` if the value could not be read.
-    value: Option<ValuePlace>,
+    value: Option<ValueLocation>,
 }
 
 impl Pinned {

@@ -305,8 +305,8 @@ fn nothing_acknowledged_is_lost_in_any_crash() {
         let disk = disk(seed);
         let mut random = SeededRandom::new(seed);
         let mut promised = Promised::default();
-        for life in 0..6 {
-            promised = one_life(&disk, &mut random, promised, seed * 100 + life);
+        for generation in 0..6 {
+            promised = one_life(&disk, &mut random, promised, seed * 100 + generation);
             disk.crash();
         }
     }

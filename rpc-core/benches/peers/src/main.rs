@@ -43,7 +43,7 @@ enum Command {
         #[arg(long)]
         address: SocketAddr,
         #[command(flatten)]
-        place: Place,
+        affinity: Affinity,
     },
     /// Makes one measurement for each line on stdin.
     #[command(hide = true)]
@@ -56,7 +56,7 @@ enum Command {
         #[arg(long)]
         server_pid: u32,
         #[command(flatten)]
-        place: Place,
+        affinity: Affinity,
     },
     /// Connects two network namespaces by a link that loses, delays and limits packets, until stdin closes.
     #[command(hide = true)]
@@ -65,7 +65,7 @@ enum Command {
 
 /// Core and namespace of a child process.
 #[derive(clap::Args)]
-struct Place {
+struct Affinity {
     /// Core to which the process is pinned.
     #[arg(long)]
     core: usize,
@@ -77,13 +77,13 @@ struct Place {
 fn main() -> Result<()> {
     match Arguments::parse().command {
         Command::Compare(options) => compare::run(&options),
-        Command::Serve { contestant, address, place } => {
-            process::settle(place.core, place.namespace.as_deref())?;
+        Command::Serve { contestant, address, affinity } => {
+            process::settle(affinity.core, affinity.namespace.as_deref())?;
             process::exit_with_parent();
             process::runtime()?.block_on(contestant.serve(address))
         }
-        Command::Call { contestant, server, secret, server_pid, place } => {
-            process::settle(place.core, place.namespace.as_deref())?;
+        Command::Call { contestant, server, secret, server_pid, affinity } => {
+            process::settle(affinity.core, affinity.namespace.as_deref())?;
             let orders = process::exit_with_parent();
             process::runtime()?.block_on(contestant.call(server, &secret, server_pid, orders))
         }

@@ -18,7 +18,7 @@ use rpc_core_transport::wire::status;
 
 use super::codec;
 use super::context::Ctx;
-use super::envelope::{self, Room, Unpacked};
+use super::envelope::{self, Reservation, Unpacked};
 use super::error::{CallOutcome, Code, Failure, RpcError};
 use super::interceptor::{Execution, Incoming, Interceptors, NextServe};
 use super::limits::Holder;
@@ -64,11 +64,11 @@ pub(crate) fn start(policy: &Policy, arrived: Arrived, cx: &mut Context<'_>) -> 
     served.metrics.on_start();
     let mut scope = Some(Scope::new(ctx.deadline, None));
     let mut refusal = None;
-    let mut room = None;
+    let mut reservation = None;
     if form != Form::default() {
         match open(policy, &served, form, std::mem::take(&mut body)) {
             Ok(unpacked) => {
-                (body, room, ctx.meta) = (unpacked.body, unpacked.room, unpacked.meta);
+                (body, reservation, ctx.meta) = (unpacked.body, unpacked.reservation, unpacked.meta);
                 scope = Some(Scope::new(ctx.deadline, ctx.trace().map(|trace| carried_on(trace, &served))));
             }
             Err(error) => refusal = Some(error),
@@ -94,7 +94,9 @@ pub(crate) fn start(policy: &Policy, arrived: Arrived, cx: &mut Context<'_>) -> 
     let panic_messages = policy.panic_messages;
     match polled {
         Ok(Ok(answer)) => Ok(record.end(answer, scope)),
-        Ok(Err(work)) => Err(Serving { work, scope, record: Some(record), panic_messages, _room: room }),
+        Ok(Err(work)) => {
+            Err(Serving { work, scope, record: Some(record), panic_messages, _reservation: reservation })
+        }
         Err(panic) => {
             let error = panicked(&record.served, &*panic, panic_messages);
             Ok(record.end(Err(error.into()), scope))
@@ -198,7 +200,7 @@ pub(crate) struct Serving {
     record: Option<Record>,
     panic_messages: bool,
     /// Space reserved for the decompressed body.
-    _room: Option<Room>,
+    _reservation: Option<Reservation>,
 }
 
 impl Future for Serving {

@@ -42,12 +42,12 @@ use super::session::Session;
 /// }
 /// ```
 pub struct ServiceRef<C = Remote> {
-    place: Place,
+    location: Location,
     client: PhantomData<fn() -> C>,
 }
 
 #[derive(Clone)]
-enum Place {
+enum Location {
     /// Service of this side.
     Here(Arc<Table>),
     /// Service of the peer.
@@ -62,7 +62,10 @@ impl<C> ServiceRef<C> {
     /// # Errors
     /// Fails if two methods have the same wire id.
     pub fn new(services: Services) -> Result<Self, NameCollision> {
-        Ok(Self { place: Place::Here(Arc::new(Table::default().with(&services)?)), client: PhantomData })
+        Ok(Self {
+            location: Location::Here(Arc::new(Table::default().with(&services)?)),
+            client: PhantomData,
+        })
     }
 }
 
@@ -73,26 +76,30 @@ impl<C: From<Remote>> ServiceRef<C> {
     /// BAD_REQUEST if the reference was not received in the body of a call.
     pub fn client(&self) -> Result<C, RpcError> {
         let refused = |what| Err(RpcError::not_executed(Code::BadRequest, what));
-        match &self.place {
-            Place::There(remote) => Ok(remote.clone().into()),
-            Place::Here(_) => refused("a reference to a service of this side is called by who receives it"),
-            Place::Nowhere => refused("a reference that was not read from the body of a call leads nowhere"),
+        match &self.location {
+            Location::There(remote) => Ok(remote.clone().into()),
+            Location::Here(_) => {
+                refused("a reference to a service of this side is called by who receives it")
+            }
+            Location::Nowhere => {
+                refused("a reference that was not read from the body of a call leads nowhere")
+            }
         }
     }
 }
 
 impl<C> Clone for ServiceRef<C> {
     fn clone(&self) -> Self {
-        Self { place: self.place.clone(), client: PhantomData }
+        Self { location: self.location.clone(), client: PhantomData }
     }
 }
 
 impl<C> fmt::Debug for ServiceRef<C> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match &self.place {
-            Place::Here(table) => write!(f, "ServiceRef({table:?})"),
-            Place::There(remote) => write!(f, "ServiceRef({remote:?})"),
-            Place::Nowhere => f.write_str("ServiceRef(nowhere)"),
+        match &self.location {
+            Location::Here(table) => write!(f, "ServiceRef({table:?})"),
+            Location::There(remote) => write!(f, "ServiceRef({remote:?})"),
+            Location::Nowhere => f.write_str("ServiceRef(nowhere)"),
         }
     }
 }
@@ -100,8 +107,8 @@ impl<C> fmt::Debug for ServiceRef<C> {
 impl<C> Serialize for ServiceRef<C> {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         use serde::ser::Error;
-        match &self.place {
-            Place::Here(table) => handle::encode(serializer, Arc::<Table>::clone(table)),
+        match &self.location {
+            Location::Here(table) => handle::encode(serializer, Arc::<Table>::clone(table)),
             _ => Err(S::Error::custom(
                 "a peer's service cannot travel on: pass a service of your own that calls it",
             )),
@@ -113,11 +120,11 @@ impl<'de, C> Deserialize<'de> for ServiceRef<C> {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
         let read = handle::decode(deserializer, handle::SERVICE)?;
         let bound = read.bound.and_then(|(carrier, id)| Some((Session::of(carrier)?, id)));
-        let place = bound.map_or(Place::Nowhere, |(session, id)| {
+        let location = bound.map_or(Location::Nowhere, |(session, id)| {
             session.hold();
-            Place::There(Remote::new(Arc::new(Import { session, id })))
+            Location::There(Remote::new(Arc::new(Import { session, id })))
         });
-        Ok(Self { place, client: PhantomData })
+        Ok(Self { location, client: PhantomData })
     }
 }
 

@@ -5,7 +5,7 @@ use std::net::SocketAddr;
 use crate::driver::Datagram;
 
 /// Number of a node's start. Handles of an earlier life have no effect.
-pub(super) type Life = u64;
+pub(super) type Generation = u64;
 
 /// Datagram in flight.
 pub(super) struct Arrival {

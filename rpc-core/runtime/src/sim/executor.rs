@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::task::{Context, Poll, Wake, Waker};
 
-use super::arrival::{Arrival, Life};
+use super::arrival::{Arrival, Generation};
 use super::clock::{self, Clock};
 use super::trace::TraceLine;
 use super::{NodeNumber, Shared};
@@ -31,7 +31,7 @@ pub(super) struct Executor {
 }
 
 struct Node {
-    life: Life,
+    generation: Generation,
     alive: bool,
     paused: bool,
     /// Tasks that became ready while the node was paused or suspended.
@@ -54,18 +54,18 @@ impl Executor {
         self.now.load(Ordering::Relaxed)
     }
 
-    pub(super) fn life(&self, node: NodeNumber) -> Option<Life> {
-        self.nodes.get(&node).filter(|node| node.alive).map(|node| node.life)
+    pub(super) fn generation(&self, node: NodeNumber) -> Option<Generation> {
+        self.nodes.get(&node).filter(|node| node.alive).map(|node| node.generation)
     }
 
     pub(super) fn start(&mut self, node: NodeNumber, random: &mut SeededRandom) {
         // Every life has a random clock origin, so code that compares instants of two nodes fails here.
         let base = if node == super::OBSERVER { 0 } else { random.below(1 << 40) };
-        let life = self.nodes.get(&node).map_or(1, |node| node.life + 1);
+        let generation = self.nodes.get(&node).map_or(1, |node| node.generation + 1);
         let clock = Arc::new(Clock::new(base, self.now()));
         let random = random.fork();
         let stalled = Vec::new();
-        self.nodes.insert(node, Node { life, alive: true, paused: false, stalled, clock, random });
+        self.nodes.insert(node, Node { generation, alive: true, paused: false, stalled, clock, random });
     }
 
     /// Ends the node's life. Returns its tasks, which the caller must drop.
@@ -146,9 +146,9 @@ impl Executor {
 
     /// Returns the runtime backend of a running node.
     pub(super) fn backend(&self, shared: &Arc<Shared>, node: NodeNumber) -> Option<NodeBackend> {
-        let life = self.life(node)?;
+        let generation = self.generation(node)?;
         let (clock, now) = (Arc::clone(&self.nodes.get(&node)?.clock), Arc::clone(&self.now));
-        Some(NodeBackend { shared: Arc::clone(shared), node, life, clock, now })
+        Some(NodeBackend { shared: Arc::clone(shared), node, generation, clock, now })
     }
 
     fn timer_key(&mut self, at: u64) -> TimerKey {
@@ -156,8 +156,8 @@ impl Executor {
         (at, self.sequence)
     }
 
-    fn node_of_life(&mut self, node: NodeNumber, life: Life) -> Option<&mut Node> {
-        self.nodes.get_mut(&node).filter(|node| node.alive && node.life == life)
+    fn node_of_generation(&mut self, node: NodeNumber, generation: Generation) -> Option<&mut Node> {
+        self.nodes.get_mut(&node).filter(|node| node.alive && node.generation == generation)
     }
 }
 
@@ -312,7 +312,7 @@ fn advance(shared: &Arc<Shared>) {
 pub(super) struct NodeBackend {
     shared: Arc<Shared>,
     node: NodeNumber,
-    life: Life,
+    generation: Generation,
     clock: Arc<Clock>,
     now: Arc<AtomicU64>,
 }
@@ -332,15 +332,15 @@ impl Backend for NodeBackend {
 
     fn sleep_until(&self, deadline: Instant) -> BoxFuture<()> {
         let at = self.clock.when(deadline);
-        let (shared, node, life) = (Arc::clone(&self.shared), self.node, self.life);
-        Box::pin(Sleep { shared, node, life, deadline, at, key: None })
+        let (shared, node, generation) = (Arc::clone(&self.shared), self.node, self.generation);
+        Box::pin(Sleep { shared, node, generation, deadline, at, key: None })
     }
 
     fn spawn(&self, name: &'static str, task: BoxFuture<()>) -> Abort {
         let waker = {
             let mut state = self.shared.lock();
             let executor = &mut state.executor;
-            if executor.node_of_life(self.node, self.life).is_none() {
+            if executor.node_of_generation(self.node, self.generation).is_none() {
                 // Spawned by a destructor of a crashed node: the task must never run.
                 drop(state);
                 drop(task);
@@ -386,7 +386,7 @@ impl Backend for NodeBackend {
 struct Sleep {
     shared: Arc<Shared>,
     node: NodeNumber,
-    life: Life,
+    generation: Generation,
     deadline: Instant,
     /// Virtual time of the deadline, as last computed. It is used after the end of the node's life.
     at: u64,
@@ -400,7 +400,7 @@ impl Future for Sleep {
         let shared = Arc::clone(&self.shared);
         let mut state = shared.lock();
         let executor = &mut state.executor;
-        if let Some(node) = executor.node_of_life(self.node, self.life) {
+        if let Some(node) = executor.node_of_generation(self.node, self.generation) {
             // The clock may have changed its rate or been stopped in the meantime.
             self.at = node.clock.when(self.deadline);
         }

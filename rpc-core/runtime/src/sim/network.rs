@@ -8,7 +8,7 @@ use std::task::{Context, Poll, Waker};
 
 use bytes::Bytes;
 
-use super::arrival::{Arrival, Life};
+use super::arrival::{Arrival, Generation};
 use super::capacity::{Bottleneck, Capacity, CapacityHits, Passage};
 use super::trace::{Trace, TraceLine};
 use super::{NodeNumber, Shared, State};
@@ -121,17 +121,22 @@ impl Network {
 pub struct SimSocket {
     shared: Arc<Shared>,
     node: NodeNumber,
-    life: Life,
+    generation: Generation,
     address: SocketAddr,
 }
 
 impl SimSocket {
-    pub(super) fn new(shared: Arc<Shared>, node: NodeNumber, life: Life, address: SocketAddr) -> Self {
-        Self { shared, node, life, address }
+    pub(super) fn new(
+        shared: Arc<Shared>,
+        node: NodeNumber,
+        generation: Generation,
+        address: SocketAddr,
+    ) -> Self {
+        Self { shared, node, generation, address }
     }
 
     fn is_open(&self, state: &State) -> bool {
-        state.executor.life(self.node) == Some(self.life)
+        state.executor.generation(self.node) == Some(self.generation)
     }
 }
 

@@ -27,7 +27,7 @@ const TTL: Duration = Duration::from_secs(60);
 const RENEWAL_INTERVAL: Duration = Duration::from_secs(20);
 
 /// Place of one client in a queue. If it is dropped before the client's turn, the client leaves the queue.
-pub(crate) struct Place {
+pub(crate) struct QueueTicket {
     gateway: Arc<Gateway>,
     pub(crate) identity: Identity,
     name: Bytes,
@@ -46,7 +46,7 @@ pub(crate) async fn clients(gateway: &Gateway, name: &Bytes) -> Result<(Vec<Item
     Ok((names.in_order(items), revision))
 }
 
-impl Place {
+impl QueueTicket {
     /// Enters the queue `name`, or finds the place that the lease already has there. Without a lease (0), one
     /// is granted.
     pub(crate) async fn enter(
@@ -68,7 +68,7 @@ impl Place {
         let created = found.as_ref().map_or(performed.revision, |item| item.created);
         let leaves = found.is_none();
         let candidacy = Candidacy { key: names.key(lease), created };
-        let place = Self {
+        let ticket = Self {
             gateway: Arc::clone(gateway),
             identity,
             name: name.clone(),
@@ -78,10 +78,10 @@ impl Place {
             leaves,
         };
         if found.is_some_and(|item| item.value.unwrap_or_default() != value) {
-            let update = place.candidacy.update(value, Attach::To(lease));
-            commit_guarded(&place.gateway, update).await?.ok_or_else(Fault::lease_not_found)?;
+            let update = ticket.candidacy.update(value, Attach::To(lease));
+            commit_guarded(&ticket.gateway, update).await?.ok_or_else(Fault::lease_not_found)?;
         }
-        Ok(place)
+        Ok(ticket)
     }
 
     /// Waits until all earlier clients have left, however long that takes. Returns the revision at which this
@@ -147,7 +147,7 @@ impl QueueStore for Waiting<'_> {
     }
 }
 
-impl Drop for Place {
+impl Drop for QueueTicket {
     fn drop(&mut self) {
         if !self.leaves {
             return;

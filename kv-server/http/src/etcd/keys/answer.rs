@@ -9,7 +9,7 @@ use crate::etcd::message::{
     DeleteRangeResponse, KeyValue, PutResponse, RangeResponse, ResponseHeader, ResponseOp, TxnResponse,
 };
 use crate::etcd::wire::convert::int;
-use crate::etcd::wire::pages::{Field, Pieces, Writer};
+use crate::etcd::wire::pages::{Field, Fragments, Writer};
 
 const KVS: Field = Field::list(2, "kvs");
 const PREV_KV: Field = Field::single(2, "prev_kv");
@@ -90,7 +90,7 @@ pub(crate) fn range_without_keys(ranged: &Ranged, header: Option<ResponseHeader>
 }
 
 /// Returns the pieces of the message for a result.
-pub(crate) fn pieces(writer: Writer, done: Done, header: Option<ResponseHeader>) -> Pieces {
+pub(crate) fn fragments(writer: Writer, done: Done, header: Option<ResponseHeader>) -> Fragments {
     match done {
         Done::Range(ranged) => writer.with_keys(&range_without_keys(&ranged, header), KVS, ranged.keys),
         Done::Put { previous, .. } => {
@@ -109,7 +109,7 @@ pub(crate) fn pieces(writer: Writer, done: Done, header: Option<ResponseHeader>)
                     Done::Txn(_) => RESPONSE_TXN,
                 };
                 let header = inner_header(&done);
-                writer.with_messages(&ResponseOp::default(), field, vec![pieces(writer, done, header)])
+                writer.with_messages(&ResponseOp::default(), field, vec![fragments(writer, done, header)])
             };
             let response = TxnResponse { header, succeeded: held, responses: Vec::new() };
             writer.with_messages(&response, RESPONSES, results.into_iter().map(respond).collect())

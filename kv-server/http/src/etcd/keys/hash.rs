@@ -9,7 +9,7 @@ use crate::request::gateway::Gateway;
 /// Returns the hash of the keys at a revision; by default at the one that the node has applied.
 pub(crate) async fn hash_kv(gateway: &Gateway, request: HashRequest) -> Result<HashKvResponse, Fault> {
     let revision = u64::try_from(request.revision).ok().filter(|revision| *revision > 0);
-    let found = gateway.node.hash(gateway.asker(), revision).await?.ok_or_else(Fault::future_revision)?;
+    let found = gateway.node.hash(gateway.context(), revision).await?.ok_or_else(Fault::future_revision)?;
     Ok(HashKvResponse {
         header: identity(gateway).await?.header(found.present),
         hash: found.hash,

@@ -116,10 +116,10 @@ pub(crate) async fn read_all(gateway: &Gateway, keys: KeyRange) -> Result<(Vec<I
     let Some(Answer { done: Done::Range(ranged), revision, .. }) = answer else {
         return Fallback::read_all(gateway, keys).await;
     };
-    let Listing { mut items, room, mut rest } = ranged.keys;
-    drop(room);
+    let Listing { mut items, reservation, mut rest } = ranged.keys;
+    drop(reservation);
     while let Some(unread) = rest {
-        let page = gateway.node.read_rest(gateway.asker(), unread).await?;
+        let page = gateway.node.read_rest(gateway.context(), unread).await?;
         items.extend(page.items);
         rest = page.rest;
     }
@@ -137,7 +137,7 @@ struct Answer {
 async fn perform(gateway: &Gateway, txn: Txn) -> Result<Option<Answer>, Fault> {
     let identity = identity(gateway).await?;
     let performed = if txn.is_read_only() {
-        gateway.node.txn(gateway.asker(), txn).await
+        gateway.node.txn(gateway.context(), txn).await
     } else {
         gateway.settle_with(|writer| gateway.node.txn(writer, txn)).await
     };
@@ -167,7 +167,7 @@ impl Answer {
         if !answer::is_complete(&self.done) {
             let writer = Writer(encoding);
             let has_changed = answer::has_changed(&self.done);
-            let reply = writer.reply(answer::pieces(writer, self.done, self.header), rest_reader(gateway));
+            let reply = writer.reply(answer::fragments(writer, self.done, self.header), rest_reader(gateway));
             return reply
                 .map_err(|fault| if has_changed { Fault::committed(self.revision, &fault) } else { fault });
         }
@@ -182,6 +182,6 @@ impl Answer {
 
 fn rest_reader(gateway: &Gateway) -> impl ReadRest + use<> {
     let node = Arc::clone(&gateway.node);
-    let asker = gateway.asker();
-    move |rest: Rest| node.read_rest(asker.clone(), rest)
+    let context = gateway.context();
+    move |rest: Rest| node.read_rest(context.clone(), rest)
 }

@@ -135,7 +135,8 @@ async fn renew(gateway: Arc<Gateway>, ids: Vec<i64>) -> Batch {
     let mut count = rest.len();
     while !rest.is_empty() {
         let (part, later) = rest.split_at(count.min(rest.len()));
-        match gateway.node.renew(gateway.asker(), part.iter().map(|id| id.cast_unsigned()).collect()).await {
+        match gateway.node.renew(gateway.context(), part.iter().map(|id| id.cast_unsigned()).collect()).await
+        {
             Ok(times) => {
                 batch.renewed.extend(part.iter().zip(times).map(|(&id, ttl_ms)| Renewed { id, ttl_ms }));
                 rest = later;

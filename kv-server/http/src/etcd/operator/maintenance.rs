@@ -105,7 +105,7 @@ async fn all_alarms(gateway: &Gateway) -> Result<Vec<Raised>, Fault> {
 
 /// Gives the space of deleted keys back to the file system of this node, which serves meanwhile.
 pub(crate) async fn defragment(gateway: &Gateway, _: Empty) -> Result<Done, Fault> {
-    gateway.node.defragment(gateway.asker()).await?;
+    gateway.node.defragment(gateway.context()).await?;
     done(gateway).await
 }
 

@@ -25,7 +25,7 @@ pub(crate) async fn snapshot(
 ) -> Result<Answers<SnapshotResponse>, Fault> {
     requests.first(&gateway.runtime).await?;
     let identity = identity(gateway).await?;
-    let Snapshot { file, revision } = gateway.node.snapshot(gateway.asker()).await?;
+    let Snapshot { file, revision } = gateway.node.snapshot(gateway.context()).await?;
     let size = file.metadata().map_err(failed)?.len();
     let parts = stream::unfold((file, size), move |(mut file, left)| async move {
         if left == 0 {

@@ -40,7 +40,7 @@ impl Answers {
         encoding: Encoding,
         identity: Identity,
     ) -> Self {
-        let sender = Sender::new(subscription, Arc::clone(&gateway.shelf), watcher::encode);
+        let sender = Sender::new(subscription, Arc::clone(&gateway.page_cache), watcher::encode);
         Self { gateway: Arc::clone(gateway), sender, encoding, identity, has_ended: false, trailers: None }
     }
 

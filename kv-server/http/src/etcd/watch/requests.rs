@@ -16,11 +16,11 @@ use crate::etcd::message::WatchRequest;
 use crate::etcd::wire::encoding::Encoding;
 use crate::etcd::wire::fault::{Code, Fault};
 use crate::etcd::wire::inbox::Inbox;
-use crate::request::gateway::{Gateway, WatchPlace};
+use crate::request::gateway::{Gateway, WatchPermit};
 
 /// Parsed request.
 pub(super) enum Request {
-    Create(Box<Watcher>, WatchPlace),
+    Create(Box<Watcher>, WatchPermit),
     Cancel(i64),
     Progress,
     /// Request for a watch that cannot be created.
@@ -42,8 +42,8 @@ impl Request {
             };
             let full =
                 || Fault::new(Code::ResourceExhausted, "etcdserver: too many watches; try again later");
-            let place = gateway.reserve_watch(&watcher.watch.keys).ok_or_else(full)?;
-            return Ok(Self::Create(Box::new(watcher), place));
+            let permit = gateway.reserve_watch(&watcher.watch.keys).ok_or_else(full)?;
+            return Ok(Self::Create(Box::new(watcher), permit));
         }
         match (request.cancel_request, request.progress_request, encoding) {
             (Some(cancel), ..) => Ok(Self::Cancel(cancel.watch_id)),

@@ -42,14 +42,14 @@ impl Field {
 
 /// Encoded message, or a part of one.
 #[derive(Debug, Default)]
-pub(crate) struct Pieces {
-    pieces: VecDeque<Piece>,
+pub(crate) struct Fragments {
+    fragments: VecDeque<Fragment>,
     /// Size in bytes in protocol buffers.
     size: u64,
 }
 
 #[derive(Debug)]
-enum Piece {
+enum Fragment {
     Encoded(Vec<u8>),
     /// Keys that were not read yet. `is_first` is false if others stand before them in their field.
     Unread {
@@ -59,27 +59,27 @@ enum Piece {
     },
 }
 
-impl Pieces {
+impl Fragments {
     fn push(&mut self, bytes: &[u8]) {
         self.size += bytes.len() as u64;
-        match self.pieces.back_mut() {
-            Some(Piece::Encoded(last)) => last.extend_from_slice(bytes),
-            _ => self.pieces.push_back(Piece::Encoded(bytes.to_vec())),
+        match self.fragments.back_mut() {
+            Some(Fragment::Encoded(last)) => last.extend_from_slice(bytes),
+            _ => self.fragments.push_back(Fragment::Encoded(bytes.to_vec())),
         }
     }
 
     fn append(&mut self, other: Self) {
-        for piece in other.pieces {
-            match piece {
-                Piece::Encoded(bytes) => self.push(&bytes),
-                Piece::Unread { rest, field, is_first } => self.push_unread(rest, field, is_first),
+        for fragment in other.fragments {
+            match fragment {
+                Fragment::Encoded(bytes) => self.push(&bytes),
+                Fragment::Unread { rest, field, is_first } => self.push_unread(rest, field, is_first),
             }
         }
     }
 
     fn push_unread(&mut self, rest: Rest, field: Field, is_first: bool) {
         self.size += rest.size;
-        self.pieces.push_back(Piece::Unread { rest, field, is_first });
+        self.fragments.push_back(Fragment::Unread { rest, field, is_first });
     }
 }
 
@@ -89,8 +89,8 @@ pub(crate) struct Writer(pub(crate) Encoding);
 
 impl Writer {
     /// Returns the message that has the fields of `others`, and `keys` in `field`.
-    pub(crate) fn with_keys(self, others: &impl Answer, field: Field, keys: Listing) -> Pieces {
-        let mut content = Pieces::default();
+    pub(crate) fn with_keys(self, others: &impl Answer, field: Field, keys: Listing) -> Fragments {
+        let mut content = Fragments::default();
         let is_first = keys.items.is_empty();
         if !is_first {
             content.push(&self.keys(keys.items, field, true));
@@ -102,8 +102,13 @@ impl Writer {
     }
 
     /// Returns the message that has the fields of `others`, and `messages` in `field`.
-    pub(crate) fn with_messages(self, others: &impl Answer, field: Field, messages: Vec<Pieces>) -> Pieces {
-        let mut content = Pieces::default();
+    pub(crate) fn with_messages(
+        self,
+        others: &impl Answer,
+        field: Field,
+        messages: Vec<Fragments>,
+    ) -> Fragments {
+        let mut content = Fragments::default();
         for (index, message) in messages.into_iter().enumerate() {
             match self.0 {
                 Encoding::Json if index == 0 => {}
@@ -120,8 +125,8 @@ impl Writer {
         self.with(others, field, content)
     }
 
-    fn with(self, others: &impl Answer, field: Field, content: Pieces) -> Pieces {
-        let mut whole = Pieces::default();
+    fn with(self, others: &impl Answer, field: Field, content: Fragments) -> Fragments {
+        let mut whole = Fragments::default();
         if self.0 == Encoding::Grpc {
             whole.push(&others.encode_to_vec());
             whole.append(content);
@@ -131,7 +136,7 @@ impl Writer {
         let object = serde_json::to_vec(others).unwrap_or_default();
         let opened = object.strip_suffix(b"}").unwrap_or(&object);
         whole.push(opened);
-        if !content.pieces.is_empty() {
+        if !content.fragments.is_empty() {
             let comma = if opened == b"{" { "" } else { "," };
             let (begin, end) = if field.is_list { ("[", "]") } else { ("", "") };
             whole.push(format!("{comma}\"{}\":{begin}", field.name).as_bytes());
@@ -166,7 +171,7 @@ impl Writer {
     ///
     /// # Errors
     /// Fails if the message is too large for gRPC.
-    pub(crate) fn reply(self, message: Pieces, read: impl ReadRest) -> Result<HttpReply, Fault> {
+    pub(crate) fn reply(self, message: Fragments, read: impl ReadRest) -> Result<HttpReply, Fault> {
         let size = usize::try_from(message.size).unwrap_or(usize::MAX);
         let parts = self.parts(message, read);
         if self.0 == Encoding::Json {
@@ -177,21 +182,21 @@ impl Writer {
         Ok(reply::frames(Type::Grpc, parts.map(|part| part.map(Frame::data)).chain(status)))
     }
 
-    fn parts(self, message: Pieces, read: impl ReadRest) -> impl Stream<Item = io::Result<Bytes>> + Send {
-        stream::try_unfold((message.pieces, read), move |(mut pieces, read)| async move {
-            let bytes = match pieces.pop_front() {
+    fn parts(self, message: Fragments, read: impl ReadRest) -> impl Stream<Item = io::Result<Bytes>> + Send {
+        stream::try_unfold((message.fragments, read), move |(mut fragments, read)| async move {
+            let bytes = match fragments.pop_front() {
                 None => return Ok(None),
-                Some(Piece::Encoded(bytes)) => bytes,
-                Some(Piece::Unread { rest, field, is_first }) => {
+                Some(Fragment::Encoded(bytes)) => bytes,
+                Some(Fragment::Unread { rest, field, is_first }) => {
                     let page =
                         read(rest).await.map_err(|error| io::Error::other(Fault::from(error).message))?;
                     if let Some(rest) = page.rest {
-                        pieces.push_front(Piece::Unread { rest, field, is_first: false });
+                        fragments.push_front(Fragment::Unread { rest, field, is_first: false });
                     }
                     self.keys(page.items, field, is_first)
                 }
             };
-            Ok(Some((bytes.into(), (pieces, read))))
+            Ok(Some((bytes.into(), (fragments, read))))
         })
     }
 }
@@ -209,7 +214,7 @@ const KEY_OVERHEAD: usize = 24;
 #[cfg(test)]
 mod tests {
     use futures_util::{FutureExt, TryStreamExt};
-    use kv_port::answers::{Reader, Room};
+    use kv_port::answers::{Reader, Reservation};
     use kv_port::txn::{Branch, Done, Pages, Ranged, wire_size};
     use prost::Message;
     use rpc_core::sim::World;
@@ -240,7 +245,7 @@ mod tests {
         };
         let rest = (!later.is_empty())
             .then(|| Rest { size: later.iter().map(size).sum(), pages: Box::new(Later(later)) });
-        Listing { items, room: None, rest }
+        Listing { items, reservation: None, rest }
     }
 
     struct Later(Vec<Item>);
@@ -250,7 +255,7 @@ mod tests {
             0
         }
 
-        fn read(self: Box<Self>, _: Room) -> BoxFuture<Result<Listing, TxnError>> {
+        fn read(self: Box<Self>, _: Reservation) -> BoxFuture<Result<Listing, TxnError>> {
             Box::pin(std::future::ready(Ok(listing(self.0, 2))))
         }
     }
@@ -281,9 +286,9 @@ mod tests {
         let whole = answer::message(&mut of_all_kinds(usize::MAX), header).response_txn.unwrap();
         for loaded in [0, 1, 4] {
             let sent = |encoding| {
-                let pieces = answer::pieces(Writer(encoding), of_all_kinds(loaded), header);
-                let size = pieces.size;
-                let parts = Writer(encoding).parts(pieces, read).try_collect::<Vec<_>>();
+                let fragments = answer::fragments(Writer(encoding), of_all_kinds(loaded), header);
+                let size = fragments.size;
+                let parts = Writer(encoding).parts(fragments, read).try_collect::<Vec<_>>();
                 (parts.now_or_never().unwrap().unwrap().concat(), size)
             };
             let (bytes, size) = sent(Encoding::Grpc);

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use hyper::StatusCode;
 use kv_client::api::{Consistency, KeyRange, ReadRequest, Wanted};
-use kv_port::Asker;
+use kv_port::RequestContext;
 use kv_port::alarm::Alarm;
 use percent_encoding::percent_decode_str;
 use serde_json::json;
@@ -149,8 +149,8 @@ async fn unread_locally(gateway: &Gateway) -> Option<String> {
         what: Wanted::Count,
         consistency: Consistency::Stale,
     };
-    let asker = Asker { timeout: READ_TIME_MAX, ..Asker::port() };
-    match gateway.runtime.timeout(READ_TIME_MAX, gateway.node.read(asker, request)).await {
+    let context = RequestContext { timeout: READ_TIME_MAX, ..RequestContext::port() };
+    match gateway.runtime.timeout(READ_TIME_MAX, gateway.node.read(context, request)).await {
         Ok(read) => read.err().map(|refusal| refusal.to_string()),
         Err(_) => Some(format!("no read was answered within {READ_TIME_MAX:?}")),
     }

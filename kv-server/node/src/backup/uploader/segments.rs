@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use kv_backup::{Kind, PieceWriter};
+use kv_backup::{ArtifactWriter, Kind};
 use rpc_core::rpc::retry::Backoff;
 use tokio::sync::Notify;
 
@@ -76,7 +76,7 @@ impl Segments<'_> {
     }
 }
 
-async fn add_changes(writer: &mut PieceWriter<'_>, mut changes: Changes<'_>) -> Result<(), Halt> {
+async fn add_changes(writer: &mut ArtifactWriter<'_>, mut changes: Changes<'_>) -> Result<(), Halt> {
     while let Some(records) = changes.next_page().await? {
         for record in &records {
             writer.add(record).await?;

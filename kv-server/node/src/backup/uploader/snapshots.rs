@@ -3,7 +3,7 @@
 use std::io;
 use std::time::Duration;
 
-use kv_backup::{Catalogue, Error, Keep, Kind, Notice, Piece, PieceWriter, Position, Pruned, Pruner};
+use kv_backup::{Artifact, ArtifactWriter, Catalogue, Error, Keep, Kind, Notice, Position, Pruned, Pruner};
 use raft_node::host::Export;
 use rpc_core::rpc::retry::Backoff;
 
@@ -26,7 +26,7 @@ enum Checked {
     /// A snapshot was due, and is uploaded.
     Uploaded,
     /// No snapshot is due for a while.
-    Current { full: Piece, pause: Duration },
+    Current { full: Artifact, pause: Duration },
 }
 
 impl Snapshots<'_> {
@@ -98,7 +98,7 @@ impl Snapshots<'_> {
 
         let covered = self.upload().await?;
         self.shared.set_restorable(before, true, Some(covered));
-        for full in damaged.iter().filter(|piece| piece.kind == Kind::Full) {
+        for full in damaged.iter().filter(|artifact| artifact.kind == Kind::Full) {
             // It could be kept in the place of a sound one. But the target may only have been away during the first look.
             if !catalogue.is_intact(archive, full).await? {
                 full.remove(archive).await?;
@@ -108,7 +108,7 @@ impl Snapshots<'_> {
     }
 
     /// Takes the damaged pieces of the newest chain out of the catalogue, and returns them.
-    async fn exclude_damaged(&self, catalogue: &mut Catalogue) -> Result<Vec<Piece>, Error> {
+    async fn exclude_damaged(&self, catalogue: &mut Catalogue) -> Result<Vec<Artifact>, Error> {
         let mut damaged = Vec::new();
         // Each attempt that has failed at its last part may have left one.
         while let Some(full) = catalogue.fulls.last()
@@ -120,20 +120,20 @@ impl Snapshots<'_> {
             catalogue.fulls.last().map(|full| catalogue.chain_from(full).segments).unwrap_or_default();
         for segment in segments {
             if catalogue.is_doubted(&segment) && !self.is_intact(catalogue, &segment).await? {
-                catalogue.retain(|piece| *piece != segment);
+                catalogue.retain(|artifact| *artifact != segment);
                 damaged.push(segment);
             }
         }
         Ok(damaged)
     }
 
-    async fn is_intact(&self, catalogue: &Catalogue, piece: &Piece) -> Result<bool, Error> {
+    async fn is_intact(&self, catalogue: &Catalogue, artifact: &Artifact) -> Result<bool, Error> {
         let archive = &self.shared.inspector.archive;
-        let is_intact = catalogue.is_intact(archive, piece).await?;
+        let is_intact = catalogue.is_intact(archive, artifact).await?;
         if !is_intact {
-            tracing::warn!(piece = piece.path, "a backup is damaged, so a full snapshot is uploaded");
-        } else if catalogue.is_doubted(piece) {
-            Notice::Damaged(piece.name().to_owned()).withdraw(archive, catalogue.series).await?;
+            tracing::warn!(piece = artifact.path, "a backup is damaged, so a full snapshot is uploaded");
+        } else if catalogue.is_doubted(artifact) {
+            Notice::Damaged(artifact.name().to_owned()).withdraw(archive, catalogue.series).await?;
         }
         Ok(is_intact)
     }
@@ -163,13 +163,13 @@ impl Snapshots<'_> {
 
     /// Completes when a piece cannot be read any more. Uploads of segments would still succeed into a bucket that was
     /// emptied, or a folder that has lost its mount.
-    async fn wait_until_gone(&self, piece: &Piece) {
+    async fn wait_until_gone(&self, artifact: &Artifact) {
         let Inspector { runtime, archive, .. } = self.shared.inspector;
         loop {
             runtime.sleep(PROBE_INTERVAL).await;
-            if !piece.is_present(archive).await {
+            if !artifact.is_present(archive).await {
                 tracing::warn!(
-                    snapshot = piece.path,
+                    snapshot = artifact.path,
                     "the newest full snapshot is missing, or cannot be read"
                 );
                 return;
@@ -194,7 +194,7 @@ impl Snapshots<'_> {
     }
 }
 
-async fn add_rows(writer: &mut PieceWriter<'_>, mut rows: Export) -> io::Result<()> {
+async fn add_rows(writer: &mut ArtifactWriter<'_>, mut rows: Export) -> io::Result<()> {
     while let Some(rows) = rows.next_rows()? {
         for row in rows {
             if let Some(record) = export::record(row)? {

@@ -4,7 +4,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use kv_backup::{Archive, Catalogue, Heading, Kind, PieceWriter, Position, Series};
+use kv_backup::{Archive, ArtifactWriter, Catalogue, Heading, Kind, Position, Series};
 use tokio::sync::Notify;
 
 use crate::backup::changes::Cursor;
@@ -57,7 +57,7 @@ impl<'a> Shared<'a> {
     }
 
     /// Begins a piece that ends at a position which the node has applied.
-    pub(super) fn writer(&self, kind: Kind, end: Position) -> PieceWriter<'a> {
+    pub(super) fn writer(&self, kind: Kind, end: Position) -> ArtifactWriter<'a> {
         // This clock may be ahead, and be corrected before the next listing.
         self.raise_hour(kv_backup::hour_of(self.inspector.runtime.wall_ms()));
         let heading = Heading {
@@ -65,7 +65,7 @@ impl<'a> Shared<'a> {
             hour_min: self.hour_min.load(Ordering::Relaxed),
             ..Heading::new(self.series, kind, end)
         };
-        PieceWriter::new(&self.inspector.archive, heading)
+        ArtifactWriter::new(&self.inspector.archive, heading)
     }
 
     pub(super) fn raise_hour(&self, hour: u64) {
@@ -108,7 +108,7 @@ impl<'a> Shared<'a> {
 
 /// After a change of the key, the backups begin anew, so that the new key alone restores them.
 pub(super) fn exclude_other_keys(archive: &Archive, catalogue: &mut Catalogue) {
-    catalogue.exclude(|piece| (piece.key_id != archive.keys().id()).then(|| "another key".to_owned()));
+    catalogue.exclude(|artifact| (artifact.key_id != archive.keys().id()).then(|| "another key".to_owned()));
 }
 
 pub(super) async fn cursor_at_present(inspector: &Inspector) -> Cursor {

@@ -13,7 +13,7 @@ use raft_node::outcome::Consistency;
 use rpc_core::runtime::{Instant, Runtime};
 
 use super::wire::{Answer, Question};
-use crate::backup::changes::{Place, read_keys};
+use crate::backup::changes::{ChangeCursor, read_keys};
 use crate::machine::auth::{self, AccessRows};
 use crate::machine::export::key_record;
 use crate::machine::follow::{self, Command, Objection, Outcome, Relations, Step};
@@ -42,7 +42,7 @@ pub(crate) async fn serve(
         Question::Keys { revision, from } => {
             serving.read(|rows| key_page(rows, revision, &from)).await?.ok_or(SourceError::Compacted)
         }
-        Question::Changes(place) => serving.changes(place).await,
+        Question::Changes(cursor) => serving.changes(cursor).await,
         Question::LeasesFrom(first) => serving.read(|rows| lease_page(rows, first)).await,
         Question::Leases(ids) => serving.read(|rows| leases(rows, &ids)).await,
         Question::AccessVersion => {
@@ -131,7 +131,7 @@ impl Serving<'_> {
     }
 
     /// Returns the changes from `next` on, and waits a moment if there are none.
-    async fn changes(&self, mut next: Place) -> Result<Answer, SourceError> {
+    async fn changes(&self, mut next: ChangeCursor) -> Result<Answer, SourceError> {
         let before = next.revision.saturating_sub(1);
         if let Some(watch) = self.node.watch(rows_of(b"", None), before)
             && self.node.look(|rows, _| rows.span().newest) <= before
@@ -160,13 +160,13 @@ impl Serving<'_> {
 struct Changes {
     records: Vec<u8>,
     /// Place behind them.
-    next: Place,
+    next: ChangeCursor,
     /// There were no changes of keys left.
     is_last: bool,
 }
 
 /// Returns a few changes from `next` on.
-fn next_changes(rows: &dyn VersionsRead, mut next: Place) -> io::Result<Result<Changes, SourceError>> {
+fn next_changes(rows: &dyn VersionsRead, mut next: ChangeCursor) -> io::Result<Result<Changes, SourceError>> {
     let newest = rows.span().newest;
     let before = next.revision.saturating_sub(1);
     let mut records = Vec::new();
@@ -185,7 +185,11 @@ fn next_changes(rows: &dyn VersionsRead, mut next: Place) -> io::Result<Result<C
         if next.revision < newest {
             Record::Revision { revision: newest, time_ms: 0 }.encode(&mut records);
         }
-        return Ok(Ok(Changes { records, next: Place { revision: newest + 1, skipped: 0 }, is_last: true }));
+        return Ok(Ok(Changes {
+            records,
+            next: ChangeCursor { revision: newest + 1, skipped: 0 },
+            is_last: true,
+        }));
     }
     for record in changes {
         record.encode(&mut records);
@@ -196,7 +200,7 @@ fn next_changes(rows: &dyn VersionsRead, mut next: Place) -> io::Result<Result<C
         ControlFlow::Break(())
     });
     if is_whole {
-        next = Place { revision: next.revision + 1, skipped: 0 };
+        next = ChangeCursor { revision: next.revision + 1, skipped: 0 };
     }
     Ok(Ok(Changes { records, next, is_last: false }))
 }

@@ -6,7 +6,7 @@ use raft_types::Lineage;
 use rpc_core::rpc::Ctx;
 use serde::{Deserialize, Serialize};
 
-use crate::backup::changes::Place;
+use crate::backup::changes::ChangeCursor;
 
 /// Service of a source. Two sites are updated one after the other, so variants are only ever added.
 #[rpc_core::service(name = "source")]
@@ -28,7 +28,7 @@ pub(crate) enum Question {
         from: Bytes,
     },
     /// Waits a moment for the changes from a place on.
-    Changes(Place),
+    Changes(ChangeCursor),
     /// Asks for a page of the leases from this id on. It is empty after the last one.
     LeasesFrom(u64),
     Leases(Vec<u64>),
@@ -54,7 +54,7 @@ pub(crate) enum Answer {
     },
     Changes {
         records: Bytes,
-        next: Place,
+        next: ChangeCursor,
         #[serde(default)]
         lineage: Lineage,
     },

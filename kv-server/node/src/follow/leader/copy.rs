@@ -9,16 +9,16 @@ use super::continuity::{RecordsDigest, require_continuity};
 use super::upkeep::copy_access;
 use super::work::{Chunk, Stop, Work, size_of};
 use crate::follow::difference::compare;
-use crate::follow::room::lack_of_memory;
+use crate::follow::memory_estimate::memory_shortage;
 use crate::machine::follow::{KeyTotals, NewCopy, Relations, Step};
 use crate::machine::levels::LEVEL_LINEAGE;
 use crate::plant;
 
 /// Makes a copy, or resumes an interrupted one, and waits until it is installed.
 pub(crate) async fn copy(work: &Work<'_>) -> Result<(), Stop> {
-    let pile = work.follow.relations().pile;
-    let (copy, count) = match &pile.copy {
-        Some(copy) => (Some(copy), pile.count()),
+    let staging = work.follow.relations().staging;
+    let (copy, count) = match &staging.copy {
+        Some(copy) => (Some(copy), staging.count()),
         None => (None, 0),
     };
     match copy {
@@ -58,7 +58,7 @@ async fn require_present_fit(work: &Work<'_>) -> Result<(), Stop> {
         }
         next = page.next;
     }
-    match lack_of_memory(work.follow, keys) {
+    match memory_shortage(work.follow, keys) {
         Some(reason) => Err(Stop::NoMemory(reason)),
         None => Ok(()),
     }
@@ -88,7 +88,7 @@ impl Copying<'_> {
             let mut passed = self.passed;
             passed.add_all(compared.passed);
             // An installation cannot be stopped: a node that runs out of memory in it repeats it at every start.
-            if lack_of_memory(follow, passed).is_some() {
+            if memory_shortage(follow, passed).is_some() {
                 require_present_fit(self.work).await?;
                 return Err(Stop::CopyAgain("the keys of an earlier revision need too much memory"));
             }
@@ -142,7 +142,7 @@ impl Copying<'_> {
         }
         for number in 0..self.count {
             let records =
-                work.follow.node.look(|rows, _| Relations::read(rows)?.pile.records(rows, number))?;
+                work.follow.node.look(|rows, _| Relations::read(rows)?.staging.records(rows, number))?;
             for record in &records {
                 copied.add(record);
             }

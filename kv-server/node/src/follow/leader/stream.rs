@@ -119,7 +119,7 @@ impl Stream<'_> {
             if !open.records.is_empty()
                 && (open.records.len() == CHUNK_COUNT_MAX || open.size + size > CHUNK_SIZE_MAX)
             {
-                self.pile(&mut open).await?;
+                self.staging(&mut open).await?;
             }
             open.size += size;
             open.records.push(record);
@@ -156,11 +156,13 @@ impl Stream<'_> {
         };
         let revision = open.revision;
         if open.part_count > 0 {
-            self.pile(&mut open).await?;
+            self.staging(&mut open).await?;
             if let Some(tip) = self.tip {
                 self.work.step(Step::SourceTip(tip)).await?;
             }
-            self.work.step(Step::ApplyPile { after: self.applied, revision, count: open.part_count }).await?;
+            self.work
+                .step(Step::ApplyStaged { after: self.applied, revision, count: open.part_count })
+                .await?;
             self.applied = revision;
         } else {
             if self.batch.is_too_full_for(1 + open.records.len(), open.size) {
@@ -187,7 +189,7 @@ impl Stream<'_> {
     }
 
     /// Moves the changes of a large revision to the pile.
-    async fn pile(&mut self, open: &mut Open) -> Result<(), Stop> {
+    async fn staging(&mut self, open: &mut Open) -> Result<(), Stop> {
         // Its deletes are compared with the revision before it.
         self.flush().await?;
         let records = std::mem::take(&mut open.records);
@@ -206,7 +208,7 @@ impl Stream<'_> {
             }
             Part::Records(chunk.take())
         });
-        self.work.step(Step::Pile { number: open.part_count, part }).await?;
+        self.work.step(Step::Stage { number: open.part_count, part }).await?;
         open.part_count += 1;
         Ok(())
     }

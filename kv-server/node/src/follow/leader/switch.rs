@@ -132,7 +132,7 @@ async fn get_ready(work: &Work<'_>) -> Result<(), Stop> {
             SourceError::Refused("the source has taken writes in spite of the fence".to_owned()).into()
         );
     }
-    work.follow.vigil.confirm(head.revision, work.follow.runtime.now());
+    work.follow.fence_monitor.confirm(head.revision, work.follow.runtime.now());
     work.step(Step::Ready { revision, source_entry: head.entry }).await
 }
 

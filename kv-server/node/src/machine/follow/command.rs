@@ -72,9 +72,11 @@ pub(crate) enum Step {
         tip: Option<Tip>,
     },
     /// Adds a part of a large revision to the pile, if that has `number` parts.
-    Pile { number: u64, part: Part },
+    #[serde(rename = "Pile")]
+    Stage { number: u64, part: Part },
     /// Applies the `count` parts of the pile as the revision `revision`, if `after` is the newest one.
-    ApplyPile { after: u64, revision: u64, count: u64 },
+    #[serde(rename = "ApplyPile")]
+    ApplyStaged { after: u64, revision: u64, count: u64 },
     /// Begins a copy of the source at a revision, which is not below the newest one.
     BeginCopy { revision: u64 },
     /// Adds differences to the copy, if that has `number` parts. Then it has all of those before the key `next`, and is
@@ -181,7 +183,7 @@ impl Command {
 
     /// Returns whether a leader with a full disk accepts the command. A switch away from such a cluster must work.
     pub(in crate::machine) fn is_small(&self) -> bool {
-        !matches!(self, Self::Step { step: Step::Apply { .. } | Step::Pile { .. } | Step::Copy { .. }, .. })
+        !matches!(self, Self::Step { step: Step::Apply { .. } | Step::Stage { .. } | Step::Copy { .. }, .. })
     }
 }
 

@@ -76,7 +76,7 @@ fn objection(rows: &dyn VersionsRead, relations: &Relations, order: &Order) -> i
             Some(Objection::NoCopy)
         }
         (Order::Finish, Some(follower)) if follower.phase != FollowPhase::Ready => Some(Objection::NotReady),
-        (_, Some(_)) if is_forced && relations.pile.is_installing() => Some(Objection::IsBusy),
+        (_, Some(_)) if is_forced && relations.staging.is_installing() => Some(Objection::IsBusy),
         (_, Some(follower)) if is_forced && !follower.has_copy => Some(Objection::NoCopy),
         (_, Some(_)) => None,
     })
@@ -101,7 +101,7 @@ fn objection_to_start(
     let may_be_replaced = replace || relations.fenced_for == Some(source) && !has_skipped;
     Ok(if relations.follower.as_ref().is_some_and(is_switching) {
         Some(Objection::IsSwitching)
-    } else if !keys::are_adopted(rows) || relations.pile.is_installing() {
+    } else if !keys::are_adopted(rows) || relations.staging.is_installing() {
         Some(Objection::IsBusy)
     } else if !may_be_replaced && has_data(rows)? {
         Some(Objection::HasData)
@@ -131,7 +131,7 @@ fn start(relations: &mut Relations, source: u128, revision: u64, members: Vec<St
             follower.is_diverged = false;
             follower.access_version = None;
             follower.source_tip = None;
-            relations.pile.give_up();
+            relations.staging.give_up();
         }
         return;
     }
@@ -150,7 +150,7 @@ fn start(relations: &mut Relations, source: u128, revision: u64, members: Vec<St
         is_given_up: false,
         has_tried_fence: false,
     });
-    relations.pile.give_up();
+    relations.staging.give_up();
     relations.switched = None;
     relations.has_unchecked_access = false;
     relations.fenced_for = None;
@@ -168,7 +168,7 @@ fn become_independent(
     let Some(follower) = relations.follower.take() else { return Ok(()) };
     let revision = rows.span().newest;
     relations.switched = Some(Switched { cluster: follower.source, revision, was_forced: skipped.is_some() });
-    relations.pile.give_up();
+    relations.staging.give_up();
     if relations.old_site.is_none() {
         forget_source(rows)?;
     }

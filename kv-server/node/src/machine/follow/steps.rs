@@ -21,7 +21,7 @@ pub(super) fn perform(
         orders::settle_old_site(rows, relations)?;
         return Ok(Outcome::Done);
     }
-    let Relations { follower: Some(follower), pile, epoch, has_unchecked_access, .. } = relations else {
+    let Relations { follower: Some(follower), staging, epoch, has_unchecked_access, .. } = relations else {
         return Ok(Outcome::Outdated);
     };
     let newest = rows.span().newest;
@@ -31,8 +31,8 @@ pub(super) fn perform(
             *epoch += 1;
             follower.source_entry = follower.source_entry.max(source_entry);
             // A copy goes on where it is, but a large revision begins anew.
-            if pile.copy.is_none() {
-                pile.give_up();
+            if staging.copy.is_none() {
+                staging.give_up();
             }
         }
         Step::Apply { after, records, tip } if is_streaming && after == newest => {
@@ -40,26 +40,28 @@ pub(super) fn perform(
             unready(&mut follower.phase);
             return revisions::apply(rows, moment, records);
         }
-        Step::Pile { number, part } if is_streaming && number == pile.count() => pile.add(rows, &part)?,
-        Step::ApplyPile { after, revision, count }
-            if is_streaming && after == newest && count == pile.count() =>
+        Step::Stage { number, part } if is_streaming && number == staging.count() => {
+            staging.add(rows, &part)?
+        }
+        Step::ApplyStaged { after, revision, count }
+            if is_streaming && after == newest && count == staging.count() =>
         {
             unready(&mut follower.phase);
-            let parts = pile.parts(rows)?;
+            let parts = staging.parts(rows)?;
             let outcome = revisions::apply_parts(rows, moment, revision, &parts)?;
-            pile.give_up();
+            staging.give_up();
             return Ok(outcome);
         }
-        Step::BeginCopy { revision } if revision >= newest && !pile.is_installing() => {
+        Step::BeginCopy { revision } if revision >= newest && !staging.is_installing() => {
             unready(&mut follower.phase);
             follower.needs_copy = true;
-            pile.begin_copy(revision);
+            staging.begin_copy(revision);
         }
-        Step::Copy { number, records, next, passed } if pile.is_copying() && number == pile.count() => {
+        Step::Copy { number, records, next, passed } if staging.is_copying() && number == staging.count() => {
             if !records.is_empty() {
-                pile.add(rows, &Part::Records(records))?;
+                staging.add(rows, &Part::Records(records))?;
             }
-            pile.advance_copy(next, passed);
+            staging.advance_copy(next, passed);
         }
         Step::Leases { present, gone } => {
             for lease in present {
@@ -89,15 +91,15 @@ pub(super) fn perform(
         Step::TryFence if !follower.has_tried_fence => follower.has_tried_fence = true,
         Step::Unready => unready(&mut follower.phase),
         Step::Unfenced => follower.fence = Fence::Lifted,
-        Step::Halt { reason, is_diverged } if !pile.is_installing() => {
+        Step::Halt { reason, is_diverged } if !staging.is_installing() => {
             *epoch += 1;
             follower.phase = FollowPhase::Halted(reason);
             follower.is_diverged = is_diverged;
-            pile.give_up();
+            staging.give_up();
         }
         Step::Apply { .. }
-        | Step::Pile { .. }
-        | Step::ApplyPile { .. }
+        | Step::Stage { .. }
+        | Step::ApplyStaged { .. }
         | Step::BeginCopy { .. }
         | Step::Copy { .. }
         | Step::Ready { .. }

@@ -6,7 +6,7 @@ use rpc_core::random::SeededRandom;
 use super::versioned::Versioned;
 use super::*;
 use crate::machine::lease;
-use crate::machine::transaction::{Rejection, TransactionAnswer};
+use crate::machine::native_txn::{Rejection, TransactionAnswer};
 
 fn state_at(level: u8) -> Versioned {
     let mut rows = Versioned::new();

@@ -6,7 +6,7 @@ use rpc_core::random::SeededRandom;
 use super::versioned::Versioned;
 use super::*;
 use crate::machine::lease;
-use crate::machine::transaction::{Rejection, STEPS_MAX, TransactionAnswer};
+use crate::machine::native_txn::{Rejection, STEPS_MAX, TransactionAnswer};
 
 fn put(key: &str, lease: Attach) -> Operation {
     Operation::put_with(key.to_owned(), "x", lease)

@@ -5,8 +5,8 @@ use kv_port::txn::{Checked, Compare, Delete, Op, Put, Range, Target, Txn};
 
 use super::versioned::Versioned;
 use super::*;
-use crate::machine::transaction::Path;
-use crate::machine::txn::{KEPT_SIZE_MAX, RANGE_DELETES_MAX, encoding};
+use crate::machine::etcd_txn::{KEPT_SIZE_MAX, RANGE_DELETES_MAX, encoding};
+use crate::machine::native_txn::Path;
 
 fn at_level(level: u8) -> Versioned {
     let mut rows = Versioned::new();

@@ -8,9 +8,9 @@ use kv_client::api::{
 use super::versioned::Versioned;
 use super::*;
 use crate::machine::auth::{AuthCommand, Password};
+use crate::machine::native_txn::{Rejection, TransactionAnswer, TransactionCommand};
 use crate::machine::rights::{Needs, check};
 use crate::machine::token_ends::{self, Extension, TokenId};
-use crate::machine::transaction::{Rejection, TransactionAnswer, TransactionCommand};
 
 /// State at the level of users.
 fn rows() -> Versioned {

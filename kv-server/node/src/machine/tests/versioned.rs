@@ -11,7 +11,7 @@ use raft_node::machine::{
     VersionsRead,
 };
 
-use crate::machine::transaction::{TransactionAnswer, TransactionCommand};
+use crate::machine::native_txn::{TransactionAnswer, TransactionCommand};
 use crate::machine::{KvMachine, Row, keys, row_key};
 
 /// State of the machine, with the revisions and the clock of a host.

@@ -8,7 +8,7 @@ use rpc_core::random::SeededRandom;
 use super::versioned::Versioned;
 use super::*;
 use crate::machine::lease;
-use crate::machine::transaction::{Rejection, TransactionAnswer, uses_plain};
+use crate::machine::native_txn::{Rejection, TransactionAnswer, uses_plain};
 
 #[test]
 fn keys_are_moved_without_stepping_over_those_that_were_moved_before() {

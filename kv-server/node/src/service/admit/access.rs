@@ -200,7 +200,7 @@ impl Service {
     pub(crate) async fn login(&self, origin: Origin<'_>, operation: &Operation<'_>) -> Result<Login, Error> {
         let ctx = match origin {
             Origin::Call(ctx) => ctx,
-            Origin::Port { asker, .. } => return Ok(asker.login.clone()),
+            Origin::Port { context, .. } => return Ok(context.login.clone()),
         };
         // etcd's API has no such request, so a cluster that runs as etcd takes it here.
         if !matches!(operation, Operation::Follow { .. }) {

@@ -143,7 +143,7 @@ impl Admission {
         }
         let (sender, granted) = oneshot::channel();
         let ticket = gate.update(|state| state.queue.enqueue(client, Some(size), sender));
-        let _place = Place { gate, client, ticket };
+        let _guard = QueueGuard { gate, client, ticket };
         granted.await.expect("only its place takes a request from the queue without a turn")
     }
 
@@ -157,7 +157,7 @@ impl Admission {
         let time = deadline - self.runtime.now();
         let (sender, granted) = oneshot::channel();
         let ticket = gate.update(|state| state.queue.enqueue(client, size, sender));
-        let _place = Place { gate, client, ticket };
+        let _guard = QueueGuard { gate, client, ticket };
         let turn = self.runtime.timeout_at(deadline, granted).await.ok()?.ok()?;
         // A write that is refused has a known outcome, unlike one that is late in the log.
         let needed = (2 * gate.lock().turn_time).min(time / 2);
@@ -226,13 +226,13 @@ impl Drop for Turn {
 }
 
 /// Place in a queue, which is left when this is dropped.
-struct Place<'a> {
+struct QueueGuard<'a> {
     gate: &'a Arc<Gate>,
     client: Client,
     ticket: Ticket,
 }
 
-impl Drop for Place<'_> {
+impl Drop for QueueGuard<'_> {
     fn drop(&mut self) {
         self.gate.update(|state| state.queue.dequeue(self.client, self.ticket));
     }

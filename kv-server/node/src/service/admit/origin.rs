@@ -3,7 +3,7 @@
 use std::net::{Ipv4Addr, SocketAddr};
 
 use kv_client::api::ADDRESS;
-use kv_port::{Asker, Error};
+use kv_port::{Error, RequestContext};
 use rpc_core::rpc::Ctx;
 use rpc_core::runtime::Instant;
 use rpc_core::security::Identity;
@@ -16,7 +16,7 @@ pub(crate) enum Origin<'a> {
     /// Call over UDP.
     Call(&'a Ctx),
     /// Client of the port, which waits until `deadline`.
-    Port { asker: &'a Asker, deadline: Instant },
+    Port { context: &'a RequestContext, deadline: Instant },
 }
 
 impl Origin<'_> {
@@ -32,7 +32,7 @@ impl Origin<'_> {
     pub(crate) fn address(self) -> SocketAddr {
         match self {
             Self::Call(ctx) => ctx.address,
-            Self::Port { asker, .. } => asker.address.unwrap_or(PORT_ITSELF),
+            Self::Port { context, .. } => context.address.unwrap_or(PORT_ITSELF),
         }
     }
 

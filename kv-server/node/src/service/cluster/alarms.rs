@@ -14,7 +14,7 @@ use rpc_core::runtime::Instant;
 use crate::machine::KvMachine;
 use crate::machine::alarms::{self, Change, Kind};
 use crate::machine::levels::LEVEL_ALARMS;
-use crate::machine::transaction::{Rejection, TransactionAnswer, TransactionCommand};
+use crate::machine::native_txn::{Rejection, TransactionAnswer, TransactionCommand};
 use crate::replica::in_flight::{Charge, InFlight, Usage};
 use crate::replica::proposal;
 use crate::service::admit::access;

@@ -4,7 +4,7 @@ use std::sync::OnceLock;
 use std::time::Duration;
 
 use kv_client::api::{
-    CLUSTER_SIZE_MAX, ChangeError, KvClient, KvError, KvSize, MemberChange, Place, PlaceRequest,
+    CLUSTER_SIZE_MAX, ChangeError, JoinReply, JoinRequest, KvClient, KvError, KvSize, MemberChange,
     ResizeRequest, Resized,
 };
 use raft_node::SIZE_LEVEL;
@@ -40,13 +40,13 @@ impl KvSize for Service {
         admitted.serve_as::<_, KvError>(work, requests::members_changed).await?
     }
 
-    async fn take_place(&self, ctx: Ctx, request: PlaceRequest) -> Result<Place, ChangeError> {
+    async fn take_place(&self, ctx: Ctx, request: JoinRequest) -> Result<JoinReply, ChangeError> {
         self.check_sender(&ctx)?;
         let running = self.running.wait().await;
         let leader = Leader::of(self, running, answer_by(self.runtime.now(), ctx.deadline))?;
         // A node beyond the size asks every second. That is no change, for the audit log or the metrics.
-        if let Admission::Answer(place) = plan::admission(&leader.view(), &request) {
-            return Ok(place);
+        if let Admission::Answer(reply) = plan::admission(&leader.view(), &request) {
+            return Ok(reply);
         }
         let action = AdminAction::Join { number: request.number };
         let admitted = self.admit(&ctx, Operation::MemberChange(&action)).await.map_err(KvError::from)?;
@@ -83,7 +83,7 @@ impl<'a> Leader<'a> {
         Ok(Self { service, running, pattern, deadline })
     }
 
-    async fn admit(&self, request: &PlaceRequest) -> Result<Place, ChangeError> {
+    async fn admit(&self, request: &JoinRequest) -> Result<JoinReply, ChangeError> {
         // Nodes do not queue here, so a resize waits for one of them at most.
         let Ok(_turn) = self.service.sizing.turn.try_lock() else {
             return Err(KvError::Busy { retry_after_ms: refusal::RETRY_AFTER_MS }.into());
@@ -91,7 +91,7 @@ impl<'a> Leader<'a> {
         self.catch_up().await?;
         let address = self.pattern.address(request.number);
         let change = match plan::admission(&self.view(), request) {
-            Admission::Answer(place) => return Ok(place),
+            Admission::Answer(reply) => return Ok(reply),
             Admission::Add => MemberChange::Add { address: address.clone() },
             Admission::Replace(old) => MemberChange::Replace { old, address: Some(address.clone()) },
         };
@@ -101,7 +101,7 @@ impl<'a> Leader<'a> {
         }
         let id = self.change(change).await?;
         tracing::info!(number = request.number, id, "a node has taken its place");
-        Ok(Place::Member)
+        Ok(JoinReply::Member)
     }
 
     async fn resize(&self, size: u64) -> Result<Resized, ChangeError> {

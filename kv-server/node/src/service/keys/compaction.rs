@@ -11,7 +11,7 @@ use super::prepare::{ANY_LEVEL, Proposed};
 use crate::machine::compaction;
 use crate::machine::levels::LEVEL_DECIDED;
 use crate::machine::levels::LEVEL_LARGE;
-use crate::machine::transaction::{Rejection, TransactionAnswer, TransactionCommand};
+use crate::machine::native_txn::{Rejection, TransactionAnswer, TransactionCommand};
 use crate::replica::{proposal, refusal};
 use crate::service::Service;
 use crate::service::admit::operation::Operation;

@@ -11,7 +11,7 @@ use kv_port::txn::{Op, Put, Txn};
 use raft_node::machine::VersionsRead;
 
 use crate::machine::keys::{self, PLAIN_SIZE_FULL};
-use crate::machine::transaction::frees_space;
+use crate::machine::native_txn::frees_space;
 
 /// Maximum number of deleted keys that are set off against the puts of their branch.
 const DELETED_MAX: usize = 1_024;

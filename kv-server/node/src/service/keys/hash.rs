@@ -8,7 +8,7 @@ use bytes::Bytes;
 use flate2::Crc;
 use kv_client::api::KvError;
 use kv_port::history::KeysHash;
-use kv_port::{Asker, Error};
+use kv_port::{Error, RequestContext};
 use raft_node::host::{Compacted, PinError};
 use raft_node::machine::{Version, VersionsRead};
 
@@ -22,13 +22,13 @@ use crate::service::{Service, answer_by};
 
 impl Service {
     /// Returns the hash of the keys at `revision`, or at the one that this node has applied. Returns `None` if the
-    /// revision does not exist yet. The time limit of `asker` applies to each page.
+    /// revision does not exist yet. The time limit of `context` applies to each page.
     pub(crate) async fn hash_for(
         &self,
-        asker: &Asker,
+        context: &RequestContext,
         revision: Option<u64>,
     ) -> Result<Option<KeysHash>, Error> {
-        let origin = || Origin::Port { asker, deadline: self.runtime.now() + asker.timeout };
+        let origin = || Origin::Port { context, deadline: self.runtime.now() + context.timeout };
         let mut admitted = self.admit(origin(), Operation::Operate).await?;
         drop(admitted.permit.take());
         let (running, deadline) = (admitted.running, admitted.deadline);
@@ -58,7 +58,7 @@ impl Service {
             while let Some(from) = next {
                 let origin = origin();
                 let deadline = answer_by(self.runtime.now(), origin.deadline());
-                let mut turn = self.take_turn(origin, &asker.login, Load::Range, deadline).await?;
+                let mut turn = self.take_turn(origin, &context.login, Load::Range, deadline).await?;
                 let page =
                     node.load_pinned(&pin, |rows| read_page(rows, revision, &from)).await.map_err(lost)?;
                 page.add_to(&mut crc);

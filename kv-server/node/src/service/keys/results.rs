@@ -14,7 +14,7 @@ use raft_node::machine::VersionsRead;
 use rpc_core::runtime::Instant;
 
 use super::read::{Page, reach_own};
-use crate::machine::transaction::{Path, Rejection, TransactionAnswer};
+use crate::machine::native_txn::{Path, Rejection, TransactionAnswer};
 use crate::machine::{CHANGED_KEYS_MAX, keys};
 use crate::replica::proposal;
 use crate::service::Running;

@@ -12,7 +12,7 @@ use std::time::Duration;
 
 use kv_client::api::{KvError, Login};
 use kv_port::Error;
-use kv_port::answers::{Reader, Room};
+use kv_port::answers::{Reader, Reservation};
 use kv_port::txn::{Branch, Compare, Done, Listing, Op, Performed, Rest, Txn, TxnError, is_one_key};
 use raft_node::command::{Record, Verdict};
 use raft_node::outcome::Consistency;
@@ -23,9 +23,9 @@ pub(crate) use self::reading::Reading;
 pub(crate) use self::reading::Readings;
 use super::prepare::{ANY_LEVEL, Proposed};
 use super::results;
+use crate::machine::etcd_txn::{KEPT_SIZE_MAX, RANGE_DELETES_MAX, compare, encoding};
 use crate::machine::levels::{LEVEL_HUGE, LEVEL_TXN};
-use crate::machine::transaction::{Path, Rejection, TransactionAnswer};
-use crate::machine::txn::{KEPT_SIZE_MAX, RANGE_DELETES_MAX, compare, encoding};
+use crate::machine::native_txn::{Path, Rejection, TransactionAnswer};
 use crate::machine::walk::Effort;
 use crate::machine::{VALUE_SIZE_MAX, keys, sender};
 use crate::plant;
@@ -98,18 +98,18 @@ impl Service {
         Ok(branch.map(|branch| Performed { revision, branch }))
     }
 
-    /// Reads the next page of a list into `room`. The request was authorized with its first page.
+    /// Reads the next page of a list into `reservation`. The request was authorized with its first page.
     pub(crate) async fn read_page(
         &self,
         origin: Origin<'_>,
         login: &Login,
         rest: Rest,
-        room: Room,
+        reservation: Reservation,
     ) -> Result<Listing, TxnError> {
         // An answer that has begun is not refused. If its turn does not come in time, it goes on without one.
         let deadline = answer_by(self.runtime.now(), origin.deadline());
         let turn = self.take_turn(origin, login, Load::Range, deadline).await;
-        let page = rest.pages.read(room).await?;
+        let page = rest.pages.read(reservation).await?;
         if let Ok(Some(mut turn)) = turn {
             turn.weigh(page.loaded_size());
         }

@@ -21,7 +21,7 @@ use super::{bound_leases, owners, results};
 use crate::machine::SMALL_VALUE_SIZE_MAX;
 use crate::machine::levels::LEVEL_VERSIONS;
 use crate::machine::levels::{self, LEVEL_LARGE, LEVEL_TERMS};
-use crate::machine::transaction::{Rejection, TransactionCommand, uses_plain};
+use crate::machine::native_txn::{Rejection, TransactionCommand, uses_plain};
 use crate::replica::{proposal, refusal};
 use crate::service::admit::operation::Operation;
 use crate::service::admit::origin::{Named, Origin, WriteId};

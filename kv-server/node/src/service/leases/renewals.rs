@@ -16,7 +16,7 @@ use raft_node::machine::VersionsRead;
 use rpc_core::runtime::{Instant, Runtime};
 use tokio::sync::oneshot;
 
-use crate::machine::transaction::{RENEWED_MAX, Rejection, TransactionAnswer, TransactionCommand};
+use crate::machine::native_txn::{RENEWED_MAX, Rejection, TransactionAnswer, TransactionCommand};
 use crate::machine::{KvMachine, lease, sender};
 use crate::plant;
 use crate::replica::proposal;

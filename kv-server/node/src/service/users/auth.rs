@@ -17,11 +17,11 @@ use rpc_core::runtime::Instant;
 
 use super::passwords;
 use super::passwords::Checked;
-use super::tokens::{Signer, TokenLife};
+use super::tokens::{Signer, TokenTtl};
 use crate::machine::auth::{self, AuthCommand, Settings, User};
 use crate::machine::follow;
 use crate::machine::levels::{LEVEL_KEYS, LEVEL_LOGINS, LEVEL_USERS};
-use crate::machine::transaction::{Rejection, TransactionAnswer, TransactionCommand};
+use crate::machine::native_txn::{Rejection, TransactionAnswer, TransactionCommand};
 use crate::replica::{proposal, refusal};
 use crate::service::admit::operation::Operation;
 use crate::service::admit::origin::{Named, Origin, WriteId};
@@ -163,7 +163,7 @@ impl Service {
             && stored.is_some_and(|stored| passwords::needs_rehash(&password, stored));
         let failure = || if is_alone { Error::from(KvError::NoQuorum) } else { AuthError::Failed.into() };
         let user = user.filter(|_| checked != Checked::Wrong).ok_or_else(failure)?;
-        let token = signer.token(&name, user.since, self.token_life().end_s(self.runtime.wall_ms()));
+        let token = signer.token(&name, user.since, self.token_ttl().end_s(self.runtime.wall_ms()));
         if needs_rehash && let Err(error) = self.rehash(running, name, user.since, password, deadline).await {
             // A later login tries again.
             tracing::debug!(%error, "the imported hash of a password was not replaced");
@@ -192,8 +192,8 @@ impl Service {
         self.running.get().is_some_and(|running| running.node.look(|rows, _| auth::is_on(rows)))
     }
 
-    pub(crate) fn token_life(&self) -> TokenLife {
-        self.token_life.get().copied().unwrap_or_default()
+    pub(crate) fn token_ttl(&self) -> TokenTtl {
+        self.token_ttl.get().copied().unwrap_or_default()
     }
 
     /// Returns the signer of tokens, or `None` while authentication is off.

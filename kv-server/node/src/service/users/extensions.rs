@@ -8,12 +8,12 @@ use kv_client::api::KvError;
 use raft_node::Node;
 use rpc_core::runtime::Runtime;
 
-use super::tokens::TokenLife;
+use super::tokens::TokenTtl;
 use crate::machine::KvMachine;
 use crate::machine::auth::AuthCommand;
 use crate::machine::levels::LEVEL_LOGINS;
+use crate::machine::native_txn::TransactionCommand;
 use crate::machine::token_ends::{EXTENDED_MAX, Extension, TokenId};
-use crate::machine::transaction::TransactionCommand;
 use crate::replica::proposal;
 
 /// Tokens that are being extended, or wait for that. One task runs while there are any.
@@ -22,7 +22,7 @@ pub(crate) struct Extensions(Arc<Mutex<BTreeSet<TokenId>>>);
 
 impl Extensions {
     /// Extends a token soon. If that fails, its next use tries again.
-    pub(crate) fn add(&self, runtime: &Runtime, node: &Node<KvMachine>, token: TokenId, life: TokenLife) {
+    pub(crate) fn add(&self, runtime: &Runtime, node: &Node<KvMachine>, token: TokenId, ttl: TokenTtl) {
         if node.level() < LEVEL_LOGINS {
             return;
         }
@@ -30,14 +30,14 @@ impl Extensions {
         let has_task = !waiting.is_empty();
         waiting.insert(token);
         if !has_task {
-            runtime.spawn("token extensions", self.clone().extend_all(runtime.clone(), node.clone(), life));
+            runtime.spawn("token extensions", self.clone().extend_all(runtime.clone(), node.clone(), ttl));
         }
     }
 
-    async fn extend_all(self, runtime: Runtime, node: Node<KvMachine>, life: TokenLife) {
+    async fn extend_all(self, runtime: Runtime, node: Node<KvMachine>, ttl: TokenTtl) {
         loop {
             let tokens: Vec<_> = self.lock().iter().take(EXTENDED_MAX).cloned().collect();
-            if let Err(error) = propose(&runtime, &node, tokens.clone(), life).await {
+            if let Err(error) = propose(&runtime, &node, tokens.clone(), ttl).await {
                 tracing::debug!(%error, "tokens were not extended");
             }
             // Meanwhile this node applies the entry. Until then, each use of these tokens would add them again.
@@ -61,10 +61,10 @@ async fn propose(
     runtime: &Runtime,
     node: &Node<KvMachine>,
     tokens: Vec<TokenId>,
-    life: TokenLife,
+    ttl: TokenTtl,
 ) -> Result<(), KvError> {
     let wall_ms = runtime.wall_ms();
-    let extension = Extension { now_s: wall_ms / 1_000, end_s: life.end_s(wall_ms), tokens };
+    let extension = Extension { now_s: wall_ms / 1_000, end_s: ttl.end_s(wall_ms), tokens };
     let command = TransactionCommand::Auth(AuthCommand::ExtendTokens(extension)).encode();
     let command = command.map_err(|error| KvError::Disk { reason: error.to_string() })?;
     proposal::settled(node.submit(command, runtime.now() + TIMEOUT).await, node).map(drop)

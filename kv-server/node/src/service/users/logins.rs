@@ -8,7 +8,7 @@ use kv_client::api::{AuthError, Caller, KvError, Login};
 use kv_port::Error;
 use raft_node::machine::VersionsRead;
 
-use super::tokens::{self, Claim, Signer, TokenLife};
+use super::tokens::{self, Claim, Signer, TokenTtl};
 use crate::machine::rights::{self, Needs};
 use crate::machine::{auth, token_ends};
 use crate::service::admit::access;
@@ -115,15 +115,15 @@ impl Service {
         // Before the look, which holds a lock.
         let cluster = running.node.cluster();
         let wall_ms = self.runtime.wall_ms();
-        let life = self.token_life();
-        let meaning = running.node.look(|rows, _| meaning(rows, cluster, token, life, wall_ms));
+        let ttl = self.token_ttl();
+        let meaning = running.node.look(|rows, _| meaning(rows, cluster, token, ttl, wall_ms));
         match meaning.map_err(Error::disk)? {
             Meaning::NotNeeded => Ok(Caller::Anyone.into()),
             Meaning::Invalid if token.is_empty() => Err(AuthError::UserEmpty.into()),
             Meaning::Invalid => Err(AuthError::InvalidToken.into()),
             Meaning::Valid { claim, is_due } => {
                 if is_due {
-                    self.extensions.add(&self.runtime, &running.node, claim.id.clone(), life);
+                    self.extensions.add(&self.runtime, &running.node, claim.id.clone(), ttl);
                 }
                 Ok(Login { since: Some(claim.since), ..Caller::User(claim.id.user).into() })
             }
@@ -163,7 +163,7 @@ fn meaning(
     rows: &dyn VersionsRead,
     cluster: Option<u128>,
     token: &str,
-    life: TokenLife,
+    ttl: TokenTtl,
     wall_ms: u64,
 ) -> io::Result<Meaning> {
     if !auth::is_on(rows) {
@@ -177,13 +177,13 @@ fn meaning(
     }
     // A new token has no row.
     let mut end_s = claim.id.first_end_s;
-    if life.is_due(end_s, wall_ms) {
+    if ttl.is_due(end_s, wall_ms) {
         end_s = token_ends::end_s(rows, &claim.id)?;
     }
     if wall_ms / 1_000 >= end_s {
         return Ok(Meaning::Invalid);
     }
-    Ok(Meaning::Valid { claim, is_due: life.is_due(end_s, wall_ms) })
+    Ok(Meaning::Valid { claim, is_due: ttl.is_due(end_s, wall_ms) })
 }
 
 /// Maximum time for which a client of the port waits until the node has caught up. It is enough for an election.

@@ -27,13 +27,13 @@ pub(crate) struct Claim {
 
 /// Time for which tokens are valid. Default: a day after the last use.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct TokenLife {
+pub struct TokenTtl {
     seconds: u64,
     /// Each use renews the time.
     is_extended: bool,
 }
 
-impl TokenLife {
+impl TokenTtl {
     /// Returns the life of tokens that end `time` after their login.
     pub fn fixed(time: Duration) -> Self {
         Self { is_extended: false, ..Self::after_last_use(time) }
@@ -56,7 +56,7 @@ impl TokenLife {
     }
 }
 
-impl Default for TokenLife {
+impl Default for TokenTtl {
     fn default() -> Self {
         Self::after_last_use(Duration::from_secs(24 * 3_600))
     }

@@ -8,7 +8,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use kv_client::api::{At, Change, ChangesReply, ChangesRequest, KeyRange, KvError, PartReply, PartRequest};
 use kv_port::watch::Position;
-use kv_port::{Asker, Error};
+use kv_port::{Error, RequestContext};
 use rpc_core::rpc::Ctx;
 
 pub(crate) use self::poll::{Found, IfLarge, LongPoll};
@@ -99,11 +99,11 @@ impl Service {
     }
 
     /// Returns a stream without watches for a client of the port.
-    pub(crate) fn subscriber(&self, running: &Running, asker: &Asker) -> Subscriber {
-        let origin = Origin::Port { asker, deadline: self.runtime.now() };
-        let client = self.client(origin, &asker.login);
-        let sender = Sender::new(Some(&asker.login), origin.client_address());
-        Subscriber::new(Arc::clone(self.hub(running)), client, sender, asker.login.clone())
+    pub(crate) fn subscriber(&self, running: &Running, context: &RequestContext) -> Subscriber {
+        let origin = Origin::Port { context, deadline: self.runtime.now() };
+        let client = self.client(origin, &context.login);
+        let sender = Sender::new(Some(&context.login), origin.client_address());
+        Subscriber::new(Arc::clone(self.hub(running)), client, sender, context.login.clone())
     }
 
     pub(super) fn hub(&self, running: &Running) -> &Arc<Hub> {

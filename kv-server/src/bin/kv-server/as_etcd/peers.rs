@@ -11,7 +11,7 @@ use std::ops::Range;
 
 use anyhow::{Context as _, bail};
 use kv_etcd_file::folder::Member;
-use kv_server::folder::Place;
+use kv_server::folder::EtcdMembership;
 use ring::digest::{SHA256, digest};
 
 use super::given::Given;
@@ -52,22 +52,22 @@ struct Listed {
 }
 
 impl Peers {
-    /// Reads the flags. `stored` is the number in the data folder, if there is one, and `place` the node's among the members
+    /// Reads the flags. `stored` is the number in the data folder, if there is one, and `membership` the node's among the members
     /// of an etcd that it takes over from.
     pub(super) fn new(
         given: &Given,
         name: &str,
         stored: Option<u64>,
-        place: Option<&Place>,
+        membership: Option<&EtcdMembership>,
     ) -> Result<Self, ConfigError> {
         // Without its import, the node must not found a cluster beside the one that has taken over.
-        let is_joining = is_told_to_join(given)? || place.is_some();
-        let stored = stored.or_else(|| Some(place?.number.unwrap_or_else(|| later_number(name))));
+        let is_joining = is_told_to_join(given)? || membership.is_some();
+        let stored = stored.or_else(|| Some(membership?.number.unwrap_or_else(|| later_number(name))));
         let mut listed = given.parsed("initial-cluster", cluster)?.unwrap_or_default();
-        if let Some(place) = place {
+        if let Some(membership) = membership {
             let unusable =
                 |problem| given.error("data-dir", &format!("{problem:#} (among the members of etcd)"));
-            listed = inherited(place, name).map_err(unusable)?;
+            listed = inherited(membership, name).map_err(unusable)?;
         }
         if listed.len() > 1 && stored.is_none() && listed.iter().any(|member| member.urls[0].port == 0) {
             let problem =
@@ -219,11 +219,16 @@ fn cluster(text: &str) -> anyhow::Result<Vec<Listed>> {
 }
 
 /// Returns the members of etcd as a list. Only this one has its `name`.
-fn inherited(place: &Place, name: &str) -> anyhow::Result<Vec<Listed>> {
+fn inherited(membership: &EtcdMembership, name: &str) -> anyhow::Result<Vec<Listed>> {
     let listed = |name: &str, urls: &Vec<String>| {
         Ok(Listed { name: name.to_owned(), urls: Url::parse_list(&urls.join(","))? })
     };
-    place.other_urls.iter().map(|urls| listed("", urls)).chain([listed(name, &place.own_urls)]).collect()
+    membership
+        .other_urls
+        .iter()
+        .map(|urls| listed("", urls))
+        .chain([listed(name, &membership.own_urls)])
+        .collect()
 }
 
 /// Returns the listener that the other members reach at `advertised`, because a node has only one socket.

@@ -10,7 +10,7 @@ use kv_client::shell;
 use kv_http::Tls;
 use kv_server::folder::names::WAL;
 use kv_server::folder::real::Directory;
-use kv_server::folder::{self, DataFolder, Orders, Place, Step};
+use kv_server::folder::{self, DataFolder, EtcdMembership, Orders, Step};
 use tracing_subscriber::filter::LevelFilter;
 
 use super::given::{Given, Variables};
@@ -70,8 +70,9 @@ impl Plan {
         let listed = peers::listed_urls(given)?;
         let takeover =
             (folder.step == Step::TakeOver).then(|| Takeover::open(&data, &wal, &listed)).transpose()?;
-        let place = takeover.as_ref().map(Takeover::place).or_else(|| folder.inherited_place()).cloned();
-        let peers = Peers::new(given, name, folder.stored_id(), place.as_ref())?;
+        let membership =
+            takeover.as_ref().map(Takeover::membership).or_else(|| folder.inherited_membership()).cloned();
+        let peers = Peers::new(given, name, folder.stored_id(), membership.as_ref())?;
 
         // A TOML file would be a fourth source of settings.
         let variable = |name: &str| variables.get(name).filter(|_| name != "KV_CONFIG").cloned();
@@ -83,7 +84,7 @@ impl Plan {
         protection.translate(given, &mut settings)?;
         let home = variables.get("HOME").map(String::as_str);
         let rules = clients::translate(given, home, &data, &mut settings, &mut idle)?;
-        let token_life = tuning::token_life(given)?;
+        let token_ttl = tuning::token_ttl(given)?;
         let quota = tuning::quota(given)?;
 
         let mut settings = settings.fill(RunArgs::default(), &variable)?;
@@ -110,10 +111,10 @@ impl Plan {
             self_signed: settings.etcd_port.self_signed,
         };
         let launch = Launch {
-            etcd: Some(member(name, &peers, &config, place.as_ref())),
+            etcd: Some(member(name, &peers, &config, membership.as_ref())),
             peer_port: Some(protection.into_port(&peers)),
             reserved: peers.reserved,
-            token_life,
+            token_ttl,
             quota,
             after_start: None,
         };
@@ -156,10 +157,11 @@ fn own_settings(
     })
 }
 
-fn member(name: &str, peers: &Peers, config: &RunConfig, place: Option<&Place>) -> EtcdMember {
+fn member(name: &str, peers: &Peers, config: &RunConfig, membership: Option<&EtcdMembership>) -> EtcdMember {
     let urls: Vec<String> = peers.advertised.iter().map(|url| url.reachable().to_string()).collect();
     let urls = if config.is_address_guessed { "PEER_URL".to_owned() } else { urls.join(",") };
-    let role = if place.is_some_and(|place| place.number.is_none()) { " --learner" } else { "" };
+    let role =
+        if membership.is_some_and(|membership| membership.number.is_none()) { " --learner" } else { "" };
     EtcdMember {
         adding: format!(
             "etcdctl member add {}{role} --peer-urls {}",

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use anyhow::{Context as _, bail, ensure};
-use kv_server::server::TokenLife;
+use kv_server::server::TokenTtl;
 
 use super::given::Given;
 use crate::config::settings::{ConfigError, Setting};
@@ -31,32 +31,32 @@ pub(super) fn quota(given: &Given) -> Result<Option<u64>, ConfigError> {
 }
 
 /// Returns the life of tokens, if a flag sets it.
-pub(super) fn token_life(given: &Given) -> Result<Option<TokenLife>, ConfigError> {
+pub(super) fn token_ttl(given: &Given) -> Result<Option<TokenTtl>, ConfigError> {
     let unused = given.parsed("auth-token-ttl", values::number)?.filter(|seconds| *seconds > 0);
-    let fixed = given.parsed("auth-token", jwt_life)?.flatten();
+    let fixed = given.parsed("auth-token", jwt_ttl)?.flatten();
     Ok(fixed
-        .map(TokenLife::fixed)
-        .or_else(|| unused.map(|seconds| TokenLife::after_last_use(Duration::from_secs(seconds)))))
+        .map(TokenTtl::fixed)
+        .or_else(|| unused.map(|seconds| TokenTtl::after_last_use(Duration::from_secs(seconds)))))
 }
 
 /// Parses `simple`, or `jwt` with its options. Returns the life of the latter.
-fn jwt_life(text: &str) -> anyhow::Result<Option<Duration>> {
+fn jwt_ttl(text: &str) -> anyhow::Result<Option<Duration>> {
     let mut parts = text.split(',');
     match parts.next() {
         Some("simple") => return Ok(None),
         Some("jwt") => {}
         _ => bail!("must be simple, or jwt with its options"),
     }
-    let mut life = 5 * MINUTE;
+    let mut ttl = 5 * MINUTE;
     for option in parts {
         let (name, value) =
             option.split_once('=').with_context(|| format!("has `{option}`, which must be NAME=VALUE"))?;
         if name == "ttl" {
-            life = duration(value).map_err(|problem| anyhow::anyhow!("has a ttl that {problem}"))?;
-            ensure!(!life.is_zero(), "has a ttl of 0");
+            ttl = duration(value).map_err(|problem| anyhow::anyhow!("has a ttl that {problem}"))?;
+            ensure!(!ttl.is_zero(), "has a ttl of 0");
         }
     }
-    Ok(Some(life))
+    Ok(Some(ttl))
 }
 
 /// Returns a limit of requests, which is not set if it is 0.

@@ -99,7 +99,7 @@ pub(crate) enum BackupVerb {
     /// Show the revisions and times that can be restored
     List {
         #[command(flatten)]
-        place: BackupArgs,
+        location: BackupArgs,
         #[command(flatten)]
         common: CommonArgs,
     },
@@ -134,7 +134,7 @@ fn optional_in_dry_run(flag: clap::Arg) -> clap::Arg {
 /// Lists or verifies backups.
 pub(crate) fn backup(verb: BackupVerb) -> Result<(), Exit> {
     match verb {
-        BackupVerb::List { place, common } => backup_list::list(place, common.config, common.output),
+        BackupVerb::List { location, common } => backup_list::list(location, common.config, common.output),
         BackupVerb::Verify { backups, common } => from_backups::verify(backups, common.config, common.output),
     }
 }

@@ -36,7 +36,7 @@ pub(crate) struct BackupArgs {
 /// Settings of a node that makes backups.
 #[derive(Clone, Debug)]
 pub(crate) struct BackupConfig {
-    pub(crate) place: BackupPlace,
+    pub(crate) location: BackupLocation,
     pub(crate) schedule: Schedule,
     pub(crate) keep: Keep,
 }
@@ -57,20 +57,20 @@ impl BackupConfig {
         if !settings.backup_to.is_set() {
             return Ok(None);
         }
-        let place = BackupPlace::new(settings)?;
+        let location = BackupLocation::new(settings)?;
         let cluster_keys = settings.key_file.checked(|file| read_keys(&file))?;
-        if cluster_keys.is_some_and(|keys| keys.iter().any(|key| place.keys.has(&key.id().to_string()))) {
+        if cluster_keys.is_some_and(|keys| keys.iter().any(|key| location.keys.has(&key.id().to_string()))) {
             let problem =
                 "has the cluster's key, which every client knows: make another one with kv-server keygen";
             return Err(settings.backup_key_file.error(problem));
         }
-        Ok(Some(Self { place, schedule, keep }))
+        Ok(Some(Self { location, schedule, keep }))
     }
 }
 
 /// Place of the backups, and their keys.
 #[derive(Clone, Debug)]
-pub(crate) struct BackupPlace {
+pub(crate) struct BackupLocation {
     address: Address,
     pub(crate) keys: Keys,
 }
@@ -90,7 +90,7 @@ impl std::fmt::Debug for Address {
     }
 }
 
-impl BackupPlace {
+impl BackupLocation {
     pub(super) fn new(settings: &NodeSettings) -> Result<Self, ConfigError> {
         let credentials = settings.backup_credentials_file.get()?;
         // These errors do not repeat the address, because a wrong one may contain credentials.

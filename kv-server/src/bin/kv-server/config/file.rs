@@ -16,17 +16,17 @@ use crate::credentials::text_file::{self, Content};
 pub(super) struct Setting {
     pub(super) key: String,
     pub(super) text: String,
-    pub(super) place: Place,
+    pub(super) position: TextPosition,
 }
 
 /// Position in a text file. Both numbers start at 1.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Place {
+pub(super) struct TextPosition {
     line: usize,
     column: usize,
 }
 
-impl fmt::Display for Place {
+impl fmt::Display for TextPosition {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "line {}, column {}", self.line, self.column)
     }
@@ -41,18 +41,23 @@ pub(super) fn read(path: &Path) -> anyhow::Result<Vec<Setting>> {
     refuse_settings_among_members(text)?;
     let is_relative_to_file = match table.remove(RELATIVE_TO_FILE) {
         Some(value) => value.get_ref().as_bool().with_context(|| {
-            format!("is wrong at {}: `{RELATIVE_TO_FILE}` must be true or false", place(text, value.span()))
+            format!(
+                "is wrong at {}: `{RELATIVE_TO_FILE}` must be true or false",
+                position(text, value.span())
+            )
         })?,
         None => false,
     };
     let entries = table.into_iter().map(|(key, value)| {
-        let (key, place) = (key.into_inner(), place(text, value.span()));
+        let (key, position) = (key.into_inner(), position(text, value.span()));
         match text_of(value.get_ref()) {
             Some(text) if is_relative_to_file && is_relative_path(&key, &text) => {
-                Ok(Setting { key, text: beside(path, &text), place })
+                Ok(Setting { key, text: beside(path, &text), position })
             }
-            Some(text) => Ok(Setting { key, text, place }),
-            None => Err(anyhow!("is wrong at {place}: `{key}` must be a text, a number, a list or a table")),
+            Some(text) => Ok(Setting { key, text, position }),
+            None => {
+                Err(anyhow!("is wrong at {position}: `{key}` must be a text, a number, a list or a table"))
+            }
         }
     });
     entries.collect()
@@ -73,7 +78,7 @@ fn refuse_settings_among_members(text: &str) -> anyhow::Result<()> {
         "has `{}` inside [members] at line {}, where each key must be the number of a member: move settings above \
          the line [members]",
         name.get_ref(),
-        place(text, name.span()).line
+        position(text, name.span()).line
     )
 }
 
@@ -110,13 +115,13 @@ pub(super) fn syntax_error(text: &str, error: &toml::de::Error) -> String {
     let line = text[..span.start].rsplit('\n').next().unwrap_or_default().len();
     let line = text[span.start - line..].lines().next().unwrap_or_default();
     let key = line.split_once('=').map(|(key, _)| format!(", key `{}`", key.trim())).unwrap_or_default();
-    format!("is not TOML: {}{key}: {message}", place(text, span))
+    format!("is not TOML: {}{key}: {message}", position(text, span))
 }
 
-fn place(text: &str, span: Range<usize>) -> Place {
+fn position(text: &str, span: Range<usize>) -> TextPosition {
     let before = &text[..span.start];
     let line_begin = before.rfind('\n').map_or(0, |end| end + 1);
-    Place { line: before.matches('\n').count() + 1, column: before[line_begin..].chars().count() + 1 }
+    TextPosition { line: before.matches('\n').count() + 1, column: before[line_begin..].chars().count() + 1 }
 }
 
 /// Converts a value to the text that a flag would have: lists and tables become `a,b` and `key=value,...`.

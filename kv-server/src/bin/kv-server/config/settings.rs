@@ -7,7 +7,7 @@ use std::path::PathBuf;
 
 use anyhow::anyhow;
 
-use super::file::{self, Place};
+use super::file::{self, TextPosition};
 use super::values::path_of;
 
 /// Character at the beginning of files from some editors. Values that were read from a file may have it.
@@ -22,7 +22,7 @@ pub(crate) struct Settings(BTreeMap<&'static str, (String, Origin)>);
 enum Origin {
     Flag,
     Environment,
-    File(PathBuf, Place),
+    File(PathBuf, TextPosition),
 }
 
 impl Settings {
@@ -68,12 +68,12 @@ impl Settings {
         let label = Label::new("config").with_text(path, None);
         let of_file = |problem: anyhow::Error| label.error(&format!("{problem:#}"));
         let file = path_of(path, home).map_err(of_file)?;
-        for file::Setting { key, text, place } in file::read(&file).map_err(of_file)? {
+        for file::Setting { key, text, position } in file::read(&file).map_err(of_file)? {
             let Some(name) = known.iter().find(|name| **name == key) else {
                 let known = known.join(", ");
-                return Err(of_file(anyhow!("has the unknown key `{key}` at {place}; known are {known}")));
+                return Err(of_file(anyhow!("has the unknown key `{key}` at {position}; known are {known}")));
             };
-            self.0.insert(name, (text, Origin::File(file.clone(), place)));
+            self.0.insert(name, (text, Origin::File(file.clone(), position)));
         }
         Ok(())
     }
@@ -115,7 +115,7 @@ impl Settings {
         let origin = match origin {
             Origin::Flag => flag_name(name),
             Origin::Environment => variable_name(name),
-            Origin::File(path, place) => format!("{}, {place}", path.display()),
+            Origin::File(path, position) => format!("{}, {position}", path.display()),
         };
         Label::new(name).with_text(text, Some(&origin))
     }

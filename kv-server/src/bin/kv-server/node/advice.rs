@@ -10,7 +10,7 @@ use kv_client::SystemNames;
 use kv_client::shell::{command_line, quote};
 use kv_server::folder::names::MEMBER;
 use kv_server::startup::{Advice, Notice, Surroundings};
-use raft_node::life::{Absent, Obstacle};
+use raft_node::startup::{Absent, Obstacle};
 use rpc_core::driver::DatagramSocket;
 use rpc_core::driver::names::Resolver;
 use rpc_core::driver::udp::UdpSocket;

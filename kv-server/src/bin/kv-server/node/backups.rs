@@ -5,13 +5,13 @@ use std::sync::Arc;
 use kv_server::server::{BackupOptions, Server};
 use rpc_core::runtime::Runtime;
 
-use crate::config::backup::{BackupConfig, BackupPlace};
+use crate::config::backup::{BackupConfig, BackupLocation};
 use crate::process::exit::Exit;
 
 pub(crate) fn options(runtime: &Runtime, config: BackupConfig) -> BackupOptions {
-    let BackupConfig { place, schedule, keep } = config;
-    let target = place.target(runtime);
-    let BackupPlace { keys, .. } = place;
+    let BackupConfig { location, schedule, keep } = config;
+    let target = location.target(runtime);
+    let BackupLocation { keys, .. } = location;
     BackupOptions { target, keys, schedule, keep }
 }
 

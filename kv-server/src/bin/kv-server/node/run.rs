@@ -9,12 +9,12 @@ use std::time::Duration;
 
 use kv_server::folder::real::damaged;
 use kv_server::folder::{Force, Plan, Standing};
-use kv_server::server::{Options, Server, TokenLife};
-use kv_server::startup::{AfterDamage, End, Life};
+use kv_server::server::{Options, Server, TokenTtl};
+use kv_server::startup::{AfterDamage, End, StartupConfig};
 use raft_node::disk::real::OpenError;
 use raft_node::disk::{self, Disk};
-use raft_node::life::LifeSettings;
 use raft_node::offline::Founder;
+use raft_node::startup::StartupSettings;
 use rpc_core::driver::system;
 use rpc_core::driver::udp::UdpSocket;
 use rpc_core::driver::usage::Usage;
@@ -66,7 +66,7 @@ pub(crate) struct Launch {
     pub(crate) reserved: Option<std::net::UdpSocket>,
     /// TCP side of the peer port.
     pub(crate) peer_port: Option<PeerSettings>,
-    pub(crate) token_life: Option<TokenLife>,
+    pub(crate) token_ttl: Option<TokenTtl>,
     /// Size in bytes of all keys and values above which the alarm NOSPACE is raised.
     pub(crate) quota: Option<u64>,
     /// Called once the node has opened its folder.
@@ -153,7 +153,7 @@ async fn run_node(
     }
     let audit_file = config.audit_file.take().map(|path| AuditFile::open(&runtime, path)).transpose()?;
     let options = Options {
-        token_life: launch.token_life,
+        token_ttl: launch.token_ttl,
         quota: launch.quota,
         audit: audit_file.clone().map(|file| file as _),
         workers: Some(workers),
@@ -163,7 +163,7 @@ async fn run_node(
     let RunConfig { server, listen, data, replace_lost, rebuild, allow_etcd_rollback, quota_file, .. } =
         config;
     let id = server.node.id;
-    let life = Life {
+    let startup = StartupConfig {
         runtime: runtime.clone(),
         surroundings: console.clone(),
         server,
@@ -176,7 +176,7 @@ async fn run_node(
         allows_etcd_rollback: allow_etcd_rollback,
     };
     drop(launch.reserved);
-    let Some(server) = start(&life, listen, &console, &mut signals).await? else { return Ok(()) };
+    let Some(server) = start(&startup, listen, &console, &mut signals).await? else { return Ok(()) };
 
     if let Some(port) = peer_port {
         port.started(&server);
@@ -196,14 +196,14 @@ async fn run_node(
     if let Some(after_start) = launch.after_start {
         after_start();
     }
-    if !life.is_etcd {
+    if !startup.is_etcd {
         // The node does not wait for a quorum, so that members can be started one after the other.
         notify::ready();
     }
 
     tokio::select! {
         biased;
-        end = life.attend(&server) => return Err(exit_of(end, &console)),
+        end = startup.attend(&server) => return Err(exit_of(end, &console)),
         signal = signals.next() => tracing::info!(node_id = id, %signal, "stopping"),
         () = orphaned => tracing::info!(node_id = id, "stopping: the process that started this node has ended"),
     }
@@ -224,7 +224,7 @@ async fn run_node(
     if let Some(file) = audit_file {
         file.flush().await;
     }
-    life.mark_folder();
+    startup.mark_folder();
     tracing::info!(node_id = id, "stopped");
     Ok(())
 }
@@ -236,13 +236,13 @@ fn options_of(runtime: &Runtime, config: &RunConfig, console: &Console, http: Op
         profile.client_urls.extend(http_url.clone());
     }
     Options {
-        life: LifeSettings {
+        startup: StartupSettings {
             // etcd's default means the same as no token.
             token: config.cluster_token.clone().filter(|token| token != "etcd-cluster"),
             is_address_guessed: config.is_address_guessed,
             name: profile.name.clone(),
             listen_time: console.peers.as_ref().map(Peers::listen_time).unwrap_or_default(),
-            ..LifeSettings::default()
+            ..StartupSettings::default()
         },
         level_max: config.format_level_max,
         size: config.size.clone(),
@@ -263,7 +263,7 @@ fn options_of(runtime: &Runtime, config: &RunConfig, console: &Console, http: Op
 
 /// Opens the socket and the folder, and starts the node. Returns `None` if a signal comes first.
 async fn start(
-    life: &Life,
+    startup: &StartupConfig,
     listen: SocketAddr,
     console: &Console,
     signals: &mut Signals,
@@ -275,7 +275,7 @@ async fn start(
         let socket = UdpSocket::bind(listen).map_err(|error| Exit::Listen { address: listen, error })?;
         let disk = tokio::select! {
             biased;
-            disk = open_disk(&life.runtime, data) => disk,
+            disk = open_disk(&startup.runtime, data) => disk,
             signal = signals.next() => {
                 tracing::info!(%signal, "stopped while waiting for space");
                 return Ok(None);
@@ -285,13 +285,13 @@ async fn start(
         let started = match disk {
             Ok(disk) => tokio::select! {
                 biased;
-                started = life.start(disk, Box::new(socket)) => started.map_err(failed),
-                () = attend_long_start(&life.runtime, signals) => return Ok(None),
+                started = startup.start(disk, Box::new(socket)) => started.map_err(failed),
+                () = attend_long_start(&startup.runtime, signals) => return Ok(None),
             },
             Err(exit) => Err(exit),
         };
         let Some(damage) = started.as_ref().err().and_then(Exit::damage) else { return started.map(Some) };
-        match life.after_damage().await {
+        match startup.after_damage().await {
             AfterDamage::Keep => return started.map(Some),
             AfterDamage::Needed(refusal) => {
                 output::tell(&damage);

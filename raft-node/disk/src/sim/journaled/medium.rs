@@ -54,7 +54,7 @@ pub(super) struct Medium {
     pub(super) trigger: Option<Trigger>,
     pub(super) step_count: u64,
     /// Number of the current process. Calls of earlier ones fail.
-    life: u64,
+    generation: u64,
 }
 
 impl Medium {
@@ -67,14 +67,14 @@ impl Medium {
             capacity: None,
             trigger: None,
             step_count: 0,
-            life: 0,
+            generation: 0,
         }
     }
 
     /// Ends the current process. The kernel keeps what it has written to files, but sled buffers its writes in
     /// the process. What is left of them is durable, because the next process syncs it before it reads.
     pub(super) fn end_process(&mut self) {
-        self.life += 1;
+        self.generation += 1;
         self.db.crash(&mut self.random);
     }
 
@@ -106,12 +106,12 @@ impl Medium {
 #[derive(Clone)]
 pub(super) struct Process {
     medium: Arc<Mutex<Medium>>,
-    life: u64,
+    generation: u64,
 }
 
 impl Process {
     pub(super) fn new(medium: &Arc<Mutex<Medium>>) -> Self {
-        Self { medium: Arc::clone(medium), life: locked(medium).life }
+        Self { medium: Arc::clone(medium), generation: locked(medium).generation }
     }
 
     /// Locks the medium, also after the end of the process.
@@ -122,7 +122,7 @@ impl Process {
     /// Locks the medium. Fails if the process has ended.
     pub(super) fn medium(&self) -> io::Result<MutexGuard<'_, Medium>> {
         let medium = self.lock();
-        if medium.life != self.life {
+        if medium.generation != self.generation {
             return Err(stopped());
         }
         Ok(medium)

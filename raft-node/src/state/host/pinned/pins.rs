@@ -17,26 +17,26 @@ use crate::disk::locked;
 #[doc(hidden)]
 pub struct Pin {
     pins: Pins,
-    place: Place,
+    key: PinKey,
 }
 
 impl Pin {
     /// Returns the pinned revision.
     pub fn revision(&self) -> u64 {
-        self.place.revision
+        self.key.revision
     }
 
     /// Releases the states before `revision`. An earlier revision leaves the pin where it is.
     pub fn advance(&mut self, revision: u64) {
         let mut list = locked(&self.pins.0);
-        list.idle_checks.remove(&self.place);
-        self.place.revision = self.place.revision.max(revision);
-        list.idle_checks.insert(self.place, 0);
+        list.idle_checks.remove(&self.key);
+        self.key.revision = self.key.revision.max(revision);
+        list.idle_checks.insert(self.key, 0);
     }
 
     /// Notes that the reader is not stalled.
     pub(crate) fn touch(&self) {
-        if let Some(idle_checks) = locked(&self.pins.0).idle_checks.get_mut(&self.place) {
+        if let Some(idle_checks) = locked(&self.pins.0).idle_checks.get_mut(&self.key) {
             *idle_checks = 0;
         }
     }
@@ -50,7 +50,7 @@ impl Clone for Pin {
 
 impl Drop for Pin {
     fn drop(&mut self) {
-        locked(&self.pins.0).idle_checks.remove(&self.place);
+        locked(&self.pins.0).idle_checks.remove(&self.key);
     }
 }
 
@@ -92,11 +92,11 @@ pub(crate) struct Pins(Arc<Mutex<List>>);
 struct List {
     next_id: u64,
     /// Pins that are not lost, each with the number of checks that found it behind the history since its last use.
-    idle_checks: BTreeMap<Place, u32>,
+    idle_checks: BTreeMap<PinKey, u32>,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-struct Place {
+struct PinKey {
     revision: u64,
     id: u64,
 }
@@ -106,29 +106,29 @@ impl Pins {
     pub(crate) fn add(&self, revision: u64) -> Pin {
         let mut list = locked(&self.0);
         list.next_id += 1;
-        let place = Place { revision, id: list.next_id };
-        list.idle_checks.insert(place, 0);
-        Pin { pins: self.clone(), place }
+        let key = PinKey { revision, id: list.next_id };
+        list.idle_checks.insert(key, 0);
+        Pin { pins: self.clone(), key }
     }
 
     /// Returns the lowest pinned revision from `revision` on.
     pub(crate) fn first_from(&self, revision: u64) -> Option<u64> {
         let list = locked(&self.0);
-        list.idle_checks.range(Place { revision, id: 0 }..).next().map(|(place, _)| place.revision)
+        list.idle_checks.range(PinKey { revision, id: 0 }..).next().map(|(key, _)| key.revision)
     }
 
     /// Counts a check for the pins before the revision `oldest`, and removes those whose readers have stalled.
     pub(crate) fn remove_stalled(&self, oldest: u64) {
         let mut list = locked(&self.0);
         let mut stalled = Vec::new();
-        for (place, idle_checks) in list.idle_checks.range_mut(..Place { revision: oldest, id: 0 }) {
+        for (key, idle_checks) in list.idle_checks.range_mut(..PinKey { revision: oldest, id: 0 }) {
             *idle_checks += 1;
             if *idle_checks > IDLE_CHECKS_MAX {
-                stalled.push(*place);
+                stalled.push(*key);
             }
         }
-        for place in stalled {
-            list.idle_checks.remove(&place);
+        for key in stalled {
+            list.idle_checks.remove(&key);
         }
     }
 }

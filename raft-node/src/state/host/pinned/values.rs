@@ -34,7 +34,7 @@ pub(super) struct Values {
     open: Segment,
     items: Vec<u8>,
     /// Revision of the last bulk removal, and the item that its removals share.
-    origin: Option<(u64, ValuePlace)>,
+    origin: Option<(u64, ValueLocation)>,
 }
 
 #[derive(Clone, Copy, Default)]
@@ -47,7 +47,7 @@ struct Segment {
 
 /// Position of an item.
 #[derive(Clone, Copy)]
-pub(super) struct ValuePlace {
+pub(super) struct ValueLocation {
     segment: u32,
     offset: u32,
     size: u32,
@@ -80,7 +80,7 @@ impl Values {
         key: &[u8],
         version: &Version,
         revision: u64,
-    ) -> Option<ValuePlace> {
+    ) -> Option<ValueLocation> {
         let row_key = version_key(CLASS_VERSION, version.revision, key);
         let (row, inline) = VersionRow::decode(&row_key, &tree.value(&row_key).ok()??).ok()?;
         let value = match inline {
@@ -96,16 +96,16 @@ impl Values {
         tree: &Tree,
         history: &Versions,
         revision: u64,
-    ) -> Option<ValuePlace> {
+    ) -> Option<ValueLocation> {
         if self.origin.is_none_or(|(known, _)| known != revision) {
             let row_key = version_key(CLASS_VERSION, revision, history.last_changed_at(revision)?);
             let (row, _) = VersionRow::decode(&row_key, &tree.value(&row_key).ok()??).ok()?;
             self.origin = Some((revision, self.add(&row, &[], revision)));
         }
-        self.origin.map(|(_, place)| place)
+        self.origin.map(|(_, location)| location)
     }
 
-    fn add(&mut self, row: &VersionRow, value: &[u8], revision: u64) -> ValuePlace {
+    fn add(&mut self, row: &VersionRow, value: &[u8], revision: u64) -> ValueLocation {
         if self.items.len() >= SEGMENT_SIZE {
             self.write_segment();
         }
@@ -120,13 +120,13 @@ impl Values {
         self.open.size = self.items.len() as u64;
         self.open.revision = revision;
         let size = (self.items.len() - offset) as u32;
-        ValuePlace { segment: self.open.number, offset: offset as u32, size }
+        ValueLocation { segment: self.open.number, offset: offset as u32, size }
     }
 
     /// Returns a value with its origin, or `None` if it was given up or its file is damaged. With `loads`, it does not
     /// wait for the disk.
-    pub(super) fn read(&self, place: ValuePlace, loads: Option<&RefCell<Loads>>) -> Option<Stored> {
-        let ValuePlace { segment, offset, size } = place;
+    pub(super) fn read(&self, location: ValueLocation, loads: Option<&RefCell<Loads>>) -> Option<Stored> {
+        let ValueLocation { segment, offset, size } = location;
         if segment == self.open.number {
             return decode(Bytes::copy_from_slice(self.items.get(offset as usize..)?.get(..size as usize)?));
         }

@@ -63,7 +63,7 @@ impl PinnedView<'_> {
     /// Returns the origin and the value of a version, or `None` if it is in the history.
     fn read(&self, key: &[u8], version: &Version) -> Option<io::Result<Stored>> {
         let pinned = self.first_from(key, version.revision).filter(|pinned| pinned.version == *version)?;
-        let found = pinned.value.and_then(|place| self.pinned.values.read(place, self.loads));
+        let found = pinned.value.and_then(|location| self.pinned.values.read(location, self.loads));
         if found.is_none() {
             self.lacks_value.set(true);
         }

@@ -528,7 +528,7 @@ fn crashes_of_the_simulated_disk_never_lose_a_round_boundary() {
             all.apply_all([entry]).unwrap();
             sights.insert(all.applied().index(), all.applied().state_hash);
         }
-        for life in 0..4_u64 {
+        for generation in 0..4_u64 {
             let host = open_in(&world, disk.open(&world.start(1)));
             let sight = host.sight();
             assert_eq!(Some(&sight.applied.state_hash), sights.get(&sight.applied.index()), "seed {seed}");
@@ -543,7 +543,7 @@ fn crashes_of_the_simulated_disk_never_lose_a_round_boundary() {
                 let rest = scenario().into_iter().filter(|entry| applied < Some(entry.log_id.index));
                 let rest: Vec<_> = rest.take(6).map(|entry| Ok((entry, None))).collect();
                 host.clone().apply(stream::iter(rest)).await?;
-                if (seed + life).is_multiple_of(2) {
+                if (seed + generation).is_multiple_of(2) {
                     built(&host).await;
                 }
                 Ok::<(), io::Error>(())

@@ -42,20 +42,20 @@ impl RowRange {
 #[doc(hidden)]
 #[derive(Debug, Default)]
 pub struct RangeIndex {
-    places: BTreeSet<Place>,
+    ranges: BTreeSet<IndexedRange>,
     /// Number of ranges by the length of their homes. No entry is 0.
     pub(super) lengths: BTreeMap<usize, usize>,
 }
 
 #[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
-struct Place {
+struct IndexedRange {
     home: Bytes,
     from: Bytes,
     to: Option<Bytes>,
     number: u64,
 }
 
-impl Place {
+impl IndexedRange {
     fn of(rows: &RowRange, number: u64) -> Self {
         Self { home: rows.home(), from: rows.from.clone(), to: rows.to.clone(), number }
     }
@@ -64,7 +64,9 @@ impl Place {
 impl RangeIndex {
     /// Returns a number of exactly these rows. If they have none, it is `new` from now on.
     pub fn find_or_add(&mut self, rows: &RowRange, new: u64) -> u64 {
-        if let Some(known) = self.places.range(Place::of(rows, 0)..=Place::of(rows, u64::MAX)).next() {
+        if let Some(known) =
+            self.ranges.range(IndexedRange::of(rows, 0)..=IndexedRange::of(rows, u64::MAX)).next()
+        {
             return known.number;
         }
         self.add(rows, new);
@@ -72,17 +74,17 @@ impl RangeIndex {
     }
 
     pub(super) fn add(&mut self, rows: &RowRange, number: u64) {
-        let place = Place::of(rows, number);
-        *self.lengths.entry(place.home.len()).or_default() += 1;
-        let is_new = self.places.insert(place);
+        let range = IndexedRange::of(rows, number);
+        *self.lengths.entry(range.home.len()).or_default() += 1;
+        let is_new = self.ranges.insert(range);
         assert!(is_new, "a range has each number once");
     }
 
     /// Removes the range with this number.
     pub fn remove(&mut self, rows: &RowRange, number: u64) {
-        let place = Place::of(rows, number);
-        if self.places.remove(&place)
-            && let Entry::Occupied(mut count) = self.lengths.entry(place.home.len())
+        let range = IndexedRange::of(rows, number);
+        if self.ranges.remove(&range)
+            && let Entry::Occupied(mut count) = self.lengths.entry(range.home.len())
         {
             *count.get_mut() -= 1;
             if *count.get() == 0 {
@@ -96,14 +98,14 @@ impl RangeIndex {
         let mut steps = 0;
         for length in self.lengths.keys().take_while(|length| **length <= key.len()) {
             steps += 1;
-            let first = Place { home: key.slice(..*length), from: Bytes::new(), to: None, number: 0 };
-            for place in self.places.range(&first..) {
-                if place.home != first.home || place.from > *key {
+            let first = IndexedRange { home: key.slice(..*length), from: Bytes::new(), to: None, number: 0 };
+            for range in self.ranges.range(&first..) {
+                if range.home != first.home || range.from > *key {
                     break;
                 }
                 steps += 1;
-                if place.to.as_ref().is_none_or(|to| key < to) {
-                    each(place.number);
+                if range.to.as_ref().is_none_or(|to| key < to) {
+                    each(range.number);
                 }
             }
         }

@@ -10,13 +10,13 @@ use super::history::History;
 use super::ranges::{RangeIndex, RowRange};
 
 /// Number of a waiting watch.
-pub(crate) type Place = u64;
+pub(crate) type WatchId = u64;
 
 /// Waiting watches. Each one is woken once, or removed.
 #[derive(Default)]
 pub(crate) struct Watchers {
     next_id: u64,
-    waiting: BTreeMap<Place, Watcher>,
+    waiting: BTreeMap<WatchId, Watcher>,
     index: RangeIndex,
     /// Last revision whose changes were compared with the watches that were waiting at the time.
     compared: u64,
@@ -38,22 +38,22 @@ impl Watchers {
         rows: RowRange,
         after: u64,
         count_max: usize,
-    ) -> Option<(Place, oneshot::Receiver<u64>)> {
+    ) -> Option<(WatchId, oneshot::Receiver<u64>)> {
         if self.waiting.len() >= count_max {
             return None;
         }
         let (woken, receiver) = oneshot::channel();
         self.next_id += 1;
-        let place = self.next_id;
-        self.index.add(&rows, place);
-        self.waiting.insert(place, Watcher { rows, after, woken });
-        Some((place, receiver))
+        let watch_id = self.next_id;
+        self.index.add(&rows, watch_id);
+        self.waiting.insert(watch_id, Watcher { rows, after, woken });
+        Some((watch_id, receiver))
     }
 
     /// Removes a watch. Returns the revision up to which none of its rows have changed, or `None` if it was
     /// already woken.
-    pub(crate) fn remove(&mut self, place: &Place) -> Option<u64> {
-        self.take(place).map(|_| self.compared)
+    pub(crate) fn remove(&mut self, watch_id: &WatchId) -> Option<u64> {
+        self.take(watch_id).map(|_| self.compared)
     }
 
     /// Wakes the watches whose rows have changed since the last call.
@@ -86,20 +86,20 @@ impl Watchers {
 
     /// Wakes the watches of a row that a write changed.
     pub(crate) fn wake_for(&mut self, revision: u64, key: &Bytes) {
-        let mut places = Vec::new();
-        self.index.each_with(key, |place| places.push(place));
-        places.retain(|place| self.waiting[place].after < revision);
-        for place in places {
-            if let Some(Watcher { woken, .. }) = self.take(&place) {
+        let mut watch_ids = Vec::new();
+        self.index.each_with(key, |watch_id| watch_ids.push(watch_id));
+        watch_ids.retain(|watch_id| self.waiting[watch_id].after < revision);
+        for watch_id in watch_ids {
+            if let Some(Watcher { woken, .. }) = self.take(&watch_id) {
                 // The receiver of a dropped watch is gone.
                 let _ = woken.send(revision - 1);
             }
         }
     }
 
-    fn take(&mut self, place: &Place) -> Option<Watcher> {
-        let watcher = self.waiting.remove(place)?;
-        self.index.remove(&watcher.rows, *place);
+    fn take(&mut self, watch_id: &WatchId) -> Option<Watcher> {
+        let watcher = self.waiting.remove(watch_id)?;
+        self.index.remove(&watcher.rows, *watch_id);
         Some(watcher)
     }
 }
@@ -185,19 +185,19 @@ mod tests {
                     _ => None,
                 };
                 let rows = RowRange { from: from.into(), to: to.map(Bytes::from) };
-                let (place, woken) = watchers.add(rows.clone(), revision - 1, usize::MAX).unwrap();
-                list.push((rows, place, woken));
+                let (watch_id, woken) = watchers.add(rows.clone(), revision - 1, usize::MAX).unwrap();
+                list.push((rows, watch_id, woken));
             }
             let changed: Vec<Bytes> = (0..below(3)).map(|_| key().into()).collect();
             let changes = changed.iter().map(|key| RowChange { revision, key: key.clone(), value: None });
             history.add(changes.collect(), revision);
             watchers.wake(&history);
-            list.retain_mut(|(rows, place, woken)| {
+            list.retain_mut(|(rows, watch_id, woken)| {
                 let is_woken = woken.try_recv() == Ok(revision - 1);
                 assert_eq!(is_woken, changed.iter().any(|key| rows.contains(key)), "{rows:?} {changed:?}");
                 woken_count += usize::from(is_woken);
                 let is_given_up = !is_woken && below(50) == 0;
-                assert!(!is_given_up || watchers.remove(place) == Some(revision));
+                assert!(!is_given_up || watchers.remove(watch_id) == Some(revision));
                 !is_woken && !is_given_up
             });
             assert_eq!(watchers.waiting.len(), list.len());

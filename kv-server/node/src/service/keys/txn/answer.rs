@@ -12,7 +12,7 @@ use super::reading::Reading;
 use super::selection::Allowance;
 use super::view::{Changes, View};
 use super::{listing, refused, sorting};
-use crate::machine::txn::unreadable;
+use crate::machine::etcd_txn::unreadable;
 use crate::plant;
 use crate::service::Running;
 use crate::service::keys::read;
@@ -23,7 +23,7 @@ pub(super) struct Outcome {
     pub(super) seen: u64,
     /// Revision of the state after it.
     pub(super) revision: u64,
-    /// Numbers in its record (`machine::txn`); `None` if it was not in the log.
+    /// Numbers in its record (`machine::etcd_txn`); `None` if it was not in the log.
     pub(super) path: Option<vec::IntoIter<u64>>,
 }
 

@@ -45,6 +45,7 @@ pub(super) async fn answer(
         None => Vec::new(),
     };
     let count = items.len() as u64;
-    let ranged = Ranged { revision, keys: Listing { items, room: None, rest: None }, count, more: false };
+    let ranged =
+        Ranged { revision, keys: Listing { items, reservation: None, rest: None }, count, more: false };
     Ok(Some(Performed { revision, branch: Branch { held: true, results: vec![Done::Range(ranged)] } }))
 }

@@ -7,7 +7,7 @@ use std::ops::ControlFlow;
 
 use bytes::Bytes;
 use kv_client::api::Wanted;
-use kv_port::answers::Room;
+use kv_port::answers::Reservation;
 use kv_port::txn::{Listing, Pages, Range, Ranged, Rest, TxnError, is_one_key};
 use raft_node::machine::VersionsRead;
 use rpc_core::runtime::BoxFuture;
@@ -122,7 +122,7 @@ impl Pages for Cursor {
         self.left.page_size()
     }
 
-    fn read(self: Box<Self>, room: Room) -> BoxFuture<Result<Listing, TxnError>> {
-        Box::pin(self.load(Page::in_room(room)))
+    fn read(self: Box<Self>, reservation: Reservation) -> BoxFuture<Result<Listing, TxnError>> {
+        Box::pin(self.load(Page::in_reservation(reservation)))
     }
 }

@@ -15,7 +15,7 @@ use raft_node::machine::{Version, VersionsRead};
 use super::counts::Counts;
 use super::view::View;
 use crate::machine::KvMachine;
-use crate::machine::txn::compare;
+use crate::machine::etcd_txn::compare;
 use crate::machine::walk::{Effort, Visited, Walked};
 
 /// Size in bytes of a page. A page has at least one key, and may be larger for it.

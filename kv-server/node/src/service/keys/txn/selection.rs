@@ -1,7 +1,7 @@
 //! Keys of a range that belong to its answer, and the pages in which they are loaded.
 
 use kv_client::api::{Item, Wanted};
-use kv_port::answers::{Reader, Room};
+use kv_port::answers::{Reader, Reservation};
 use kv_port::txn::{Listing, Range, Rest, TxnError, wire_size};
 
 use super::reading::{Noted, PAGE_SIZE, Reading};
@@ -83,11 +83,11 @@ impl Allowance {
             page.free += size;
         } else if page.free < size {
             let more = size.max(GROWTH_MIN.min(self.used));
-            let has_grown = match &mut page.room {
-                Some(room) => room.try_grow(more),
+            let has_grown = match &mut page.reservation {
+                Some(reservation) => reservation.try_grow(more),
                 None => {
-                    page.room = self.reader.try_reserve(more);
-                    page.room.is_some()
+                    page.reservation = self.reader.try_reserve(more);
+                    page.reservation.is_some()
                 }
             };
             if !has_grown {
@@ -107,15 +107,20 @@ pub(super) struct Page {
     items: Vec<Item>,
     /// The same keys until their values are loaded, if those are wanted.
     unread: Vec<Noted>,
-    room: Option<Room>,
+    reservation: Option<Reservation>,
     /// Number of bytes that further keys may take.
     free: usize,
 }
 
 impl Page {
     /// Creates a page that may fill a room.
-    pub(super) fn in_room(room: Room) -> Self {
-        Self { items: Vec::new(), unread: Vec::new(), free: room.size(), room: Some(room) }
+    pub(super) fn in_reservation(reservation: Reservation) -> Self {
+        Self {
+            items: Vec::new(),
+            unread: Vec::new(),
+            free: reservation.size(),
+            reservation: Some(reservation),
+        }
     }
 
     /// Returns whether a key of `size` bytes fits.
@@ -156,6 +161,6 @@ impl Page {
 
     /// Returns the list that begins with this page.
     pub(super) fn before(self, rest: Option<Rest>) -> Listing {
-        Listing { items: self.items, room: self.room, rest }
+        Listing { items: self.items, reservation: self.reservation, rest }
     }
 }

@@ -10,7 +10,7 @@ use std::io;
 use std::ops::ControlFlow;
 
 use bytes::Bytes;
-use kv_port::answers::{Reader, Room};
+use kv_port::answers::{Reader, Reservation};
 use kv_port::txn::{Listing, Order, Pages, Range, Ranged, Rest, SortBy, TxnError};
 use raft_node::machine::{Version, VersionsRead};
 use rpc_core::runtime::BoxFuture;
@@ -162,14 +162,14 @@ impl Pages for Cursor {
     }
 
     fn release(&mut self) {
-        if self.sorter.window.room.is_some() {
+        if self.sorter.window.reservation.is_some() {
             self.sorter.window = Window::default();
         }
     }
 
-    fn read(mut self: Box<Self>, room: Room) -> BoxFuture<Result<Listing, TxnError>> {
+    fn read(mut self: Box<Self>, reservation: Reservation) -> BoxFuture<Result<Listing, TxnError>> {
         Box::pin(async move {
-            let mut page = Page::in_room(room);
+            let mut page = Page::in_reservation(reservation);
             let Self { sorter, reading, left } = &mut *self;
             sorter.load(reading, &mut page, left, |page, size| page.fits(size)).await?;
             Ok(page.before(self.into_rest()))
@@ -240,7 +240,7 @@ struct Window {
     /// Memory of the entries in bytes.
     size: usize,
     /// Memory beyond the size of one page.
-    room: Option<Room>,
+    reservation: Option<Reservation>,
 }
 
 impl Window {
@@ -263,16 +263,19 @@ impl Window {
 
     /// Returns whether there is memory for all entries, and takes more if needed.
     fn makes_room(&mut self, reader: &Reader) -> bool {
-        let missing = self.size.saturating_sub(PAGE_SIZE + self.room.as_ref().map_or(0, Room::size));
+        let missing =
+            self.size.saturating_sub(PAGE_SIZE + self.reservation.as_ref().map_or(0, Reservation::size));
         if missing == 0 {
             return true;
         }
         let more = missing.max(PAGE_SIZE);
-        match &mut self.room {
-            Some(room) => room.size() + more <= window_size_max(reader) && room.try_grow(more),
+        match &mut self.reservation {
+            Some(reservation) => {
+                reservation.size() + more <= window_size_max(reader) && reservation.try_grow(more)
+            }
             None => {
-                self.room = reader.try_reserve(more);
-                self.room.is_some()
+                self.reservation = reader.try_reserve(more);
+                self.reservation.is_some()
             }
         }
     }

@@ -7,8 +7,8 @@ use kv_etcd_file::folder::Folder;
 use kv_server::folder::Import;
 use kv_server::server::StartError;
 use raft_node::disk::Disk;
-use raft_node::life::Predecessor;
 use raft_node::offline::{Founder, describe_predecessor, describe_restore};
+use raft_node::startup::Predecessor;
 use rpc_core::runtime::Runtime;
 
 use super::source::{Takeover, refusal};
@@ -24,7 +24,7 @@ impl Takeover {
         let Self { data, folder, record, voters } = self;
         let target = data_folder::at(&data);
         let failed = |error| data_folder::failed(&data, error);
-        if record.place.number.is_none() {
+        if record.membership.number.is_none() {
             tracing::warn!("this member was a learner of etcd, so it starts empty, and must be added again");
             let import = Import { record, key_count: 0, size: 0 };
             return runtime::run(async |_| {

@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 
 use kv_etcd_file::folder::{self, CorruptAlarm, Folder, Member};
 use kv_server::folder::names::DATABASE;
-use kv_server::folder::{EtcdMembers, Place, Record};
+use kv_server::folder::{EtcdMembers, EtcdMembership, Record};
 
 use crate::process::exit::Exit;
 
@@ -29,17 +29,17 @@ impl Takeover {
             confirmed: folder.members.clone(),
             unconfirmed: folder.unconfirmed(listed).into_iter().cloned().collect(),
         };
-        let Some(place) = members.place_of(folder.member) else {
+        let Some(membership) = members.membership_of(folder.member) else {
             let reason = "its member was removed from the cluster, or has never received its data";
             return Err(refusal(data, &io::Error::other(reason)));
         };
 
-        let record = Record { version, is_restored: folder.is_restored, place };
+        let record = Record { version, is_restored: folder.is_restored, membership };
         Ok(Self { data: data.to_owned(), folder, record, voters: members.possible_voters() })
     }
 
-    pub(crate) fn place(&self) -> &Place {
-        &self.record.place
+    pub(crate) fn membership(&self) -> &EtcdMembership {
+        &self.record.membership
     }
 }
 

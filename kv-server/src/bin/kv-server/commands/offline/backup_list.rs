@@ -1,12 +1,12 @@
 //! `kv-server backup list`: what the names in the target say can be restored. Only the origins of a few pieces are read.
 
-use kv_backup::{Archive, Catalogue, Chain, Error, Notice, Piece, histories};
+use kv_backup::{Archive, Artifact, Catalogue, Chain, Error, Notice, histories};
 use kv_client::calendar::rfc3339;
 use serde::Serialize;
 
 use super::report::{Format, count, print_json};
 use crate::config::backup::BackupArgs;
-use crate::config::backup_place;
+use crate::config::backup_location;
 use crate::process::exit::Exit;
 use crate::process::output::print;
 use crate::process::runtime::run;
@@ -36,10 +36,10 @@ struct ChainObject {
     size: u64,
 }
 
-pub(super) fn list(place: BackupArgs, config: Option<String>, format: Format) -> Result<(), Exit> {
-    let place = backup_place(place, config)?;
+pub(super) fn list(location: BackupArgs, config: Option<String>, format: Format) -> Result<(), Exit> {
+    let location = backup_location(location, config)?;
     let list = run(async |runtime| {
-        let archive = place.archive(&runtime);
+        let archive = location.archive(&runtime);
         let describe = |catalogue| describe(&archive, catalogue);
         Ok(ListObject {
             target: archive.to_string(),
@@ -63,13 +63,13 @@ pub(super) async fn catalogues(archive: &Archive) -> Result<Vec<Catalogue>, Exit
     };
     let failed = |error| Exit::Backups(format!("the backups cannot be listed: {error}"));
     let mut catalogues = listed.await.map_err(failed)?;
-    catalogues.retain(|catalogue| catalogue.pieces().next().is_some());
-    catalogues.sort_by_cached_key(|catalogue| catalogue.pieces().map(|piece| piece.time_ms).max());
+    catalogues.retain(|catalogue| catalogue.artifacts().next().is_some());
+    catalogues.sort_by_cached_key(|catalogue| catalogue.artifacts().map(|artifact| artifact.time_ms).max());
     Ok(catalogues)
 }
 
 fn describe(archive: &Archive, mut catalogue: Catalogue) -> ClusterObject {
-    catalogue.exclude(|Piece { key_id, .. }| {
+    catalogue.exclude(|Artifact { key_id, .. }| {
         (!archive.keys().has(key_id))
             .then(|| format!("some backups need the key {key_id}, which the key file lacks"))
     });
@@ -85,14 +85,14 @@ fn describe(archive: &Archive, mut catalogue: Catalogue) -> ClusterObject {
             last.path
         ));
     }
-    let listed = catalogue.pieces().map(|piece| piece.end.revision).max().unwrap_or_default();
+    let listed = catalogue.artifacts().map(|artifact| artifact.end.revision).max().unwrap_or_default();
     for notice in &catalogue.notices {
         match notice {
             Notice::Lacks { node, revision } if *revision > listed => {
                 problems
                     .push(format!("node {node} has seen revision {revision}, which has not arrived here"));
             }
-            Notice::Damaged(name) if catalogue.pieces().any(|piece| piece.name() == name) => {
+            Notice::Damaged(name) if catalogue.artifacts().any(|artifact| artifact.name() == name) => {
                 problems.push(format!("a node could not read the piece {name}"));
             }
             Notice::Lacks { .. } | Notice::Damaged(_) => {}
@@ -116,7 +116,7 @@ fn describe(archive: &Archive, mut catalogue: Catalogue) -> ClusterObject {
             last_rev: last.end.revision,
             last_time: rfc3339(last.time_ms),
             snapshots: fulls().count() as u64,
-            size: fulls().chain(&chain.segments).map(Piece::size).sum(),
+            size: fulls().chain(&chain.segments).map(Artifact::size).sum(),
         }
     };
     ClusterObject {

@@ -19,7 +19,7 @@ use super::backup_list::catalogues;
 use super::report::{Format, count, print_json};
 use crate::config::backup::BackupArgs;
 use crate::config::settings::ConfigError;
-use crate::config::{FounderArgs, FounderConfig, backup_place};
+use crate::config::{FounderArgs, FounderConfig, backup_location};
 use crate::node::data_folder;
 use crate::process::exit::Exit;
 use crate::process::output::print;
@@ -36,7 +36,7 @@ pub(crate) struct ChainArgs {
     #[arg(long, value_name = "ID")]
     cluster: Option<String>,
     #[command(flatten)]
-    place: BackupArgs,
+    location: BackupArgs,
 }
 
 /// Chain that was read without an error.
@@ -72,8 +72,8 @@ struct RestoredObject<'a> {
 
 /// Reads all that a restore needs.
 pub(super) fn verify(args: ChainArgs, config: Option<String>, format: Format) -> Result<(), Exit> {
-    let place = backup_place(args.place.clone(), config)?;
-    let verified = run(async |runtime| Verified::find(&runtime, place.archive(&runtime), &args).await)?;
+    let location = backup_location(args.location.clone(), config)?;
+    let verified = run(async |runtime| Verified::find(&runtime, location.archive(&runtime), &args).await)?;
     match format {
         Format::Json => print_json(&verified.object()),
         Format::Simple => print(&verified.text("can be restored")),
@@ -82,7 +82,7 @@ pub(super) fn verify(args: ChainArgs, config: Option<String>, format: Format) ->
 
 /// Prepares the data folder of one member of a new cluster.
 pub(super) fn restore(args: ChainArgs, new: FounderArgs, format: Format) -> Result<(), Exit> {
-    let place = backup_place(args.place.clone(), new.config())?;
+    let location = backup_location(args.location.clone(), new.config())?;
     let FounderConfig { founder, members, others, first_id, data, .. } = FounderConfig::load(new)?;
     let is_first = founder.id == first_id;
     owner::act_for(&data)?;
@@ -111,7 +111,7 @@ pub(super) fn restore(args: ChainArgs, new: FounderArgs, format: Format) -> Resu
         Ok((verified, Some(founded)))
     };
     let (verified, founded) = run(async |runtime| {
-        let archive = place.archive(&runtime);
+        let archive = location.archive(&runtime);
         // The cluster may still run, as beside a trial restore.
         holding(&archive, load(&runtime, archive.clone())).await
     })?;
@@ -152,7 +152,7 @@ impl Verified {
         let catalogue = select(&archive, all, args.cluster.as_deref(), until)?;
         let series = catalogue.series;
         let name = catalogue.name();
-        let end_ms = catalogue.pieces().map(|piece| piece.time_ms).max().unwrap_or_default();
+        let end_ms = catalogue.artifacts().map(|artifact| artifact.time_ms).max().unwrap_or_default();
         let proof = prove_and_report(&archive, catalogue, until).await.map_err(unreadable)?;
         let mut warnings: Vec<String> =
             proof.avoided.iter().map(|problem| format!("{problem}; other pieces take its place")).collect();

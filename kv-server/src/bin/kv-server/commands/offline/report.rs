@@ -5,8 +5,8 @@ use std::path::{Path, PathBuf};
 
 use kv_client::shell;
 use raft_node::disk::real;
-use raft_node::life::Ancestry;
 use raft_node::offline::{self, Founded, Founder, Inspection, SnapshotSummary};
+use raft_node::startup::Ancestry;
 use raft_node::status::LogPosition;
 use serde::Serialize;
 

@@ -42,7 +42,7 @@ pub(super) struct Label {
 }
 
 /// Encoded pages of a port.
-pub(crate) struct Shelf {
+pub(crate) struct PageCache {
     runtime: Runtime,
     contents: Mutex<Contents>,
 }
@@ -83,17 +83,17 @@ enum Need {
     Lent(Arc<()>, Bytes),
     Begin(Load),
     Join(Load),
-    Room,
+    Reservation,
 }
 
 /// Wish of a stream that a page stays on the shelf.
 pub(super) struct Loan {
-    shelf: Arc<Shelf>,
+    page_cache: Arc<PageCache>,
     label: Label,
     token: Arc<()>,
 }
 
-impl Shelf {
+impl PageCache {
     /// Creates a shelf for `size_max` bytes, and one page more.
     pub(crate) fn new(budget: &Budget, size_max: usize) -> Self {
         let runtime = budget.runtime().clone();
@@ -121,14 +121,14 @@ impl Shelf {
             let need = self.contents().need(label, self.runtime.now());
             let awaited = match need {
                 Need::Lent(token, bytes) => {
-                    return Ok((Loan { shelf: Arc::clone(self), label, token }, bytes));
+                    return Ok((Loan { page_cache: Arc::clone(self), label, token }, bytes));
                 }
                 Need::Begin(begun) => {
                     self.begin(label, load());
                     begun
                 }
                 Need::Join(begun) => begun,
-                Need::Room => {
+                Need::Reservation => {
                     // Not a queue: a stream that has its turn there may never be polled again.
                     self.runtime.sleep(ROOM_INTERVAL).await;
                     continue;
@@ -145,10 +145,10 @@ impl Shelf {
         label: Label,
         load: impl Future<Output = Result<Vec<u8>, Error>> + Send + 'static,
     ) {
-        let shelf = Arc::clone(self);
+        let page_cache = Arc::clone(self);
         let mut loading = Box::pin(async move {
             let bytes = load.await.map(|bytes| Bytes::from(bytes.into_boxed_slice()));
-            shelf.contents().end_load(label, bytes, shelf.runtime.now());
+            page_cache.contents().end_load(label, bytes, page_cache.runtime.now());
         });
         if (&mut loading).now_or_never().is_none() {
             self.runtime.spawn("page of changes", loading);
@@ -175,7 +175,7 @@ impl Contents {
             return Need::Join(load.clone());
         }
         if !self.make_room(now) && label.page.size > SMALL_PAGE_SIZE_MAX {
-            return Need::Room;
+            return Need::Reservation;
         }
         self.loading_size += label.page.size;
         Need::Begin(self.loads.entry(label).or_default().clone())
@@ -254,8 +254,8 @@ impl Loan {
         if *label != self.label {
             return None;
         }
-        let now = self.shelf.runtime.now();
-        let (token, bytes) = self.shelf.contents().lend(label, now)?;
+        let now = self.page_cache.runtime.now();
+        let (token, bytes) = self.page_cache.contents().lend(label, now)?;
         // The page may have been dropped, and read again for another stream.
         Arc::ptr_eq(&token, &self.token).then_some(bytes)
     }
@@ -263,7 +263,7 @@ impl Loan {
 
 impl Drop for Loan {
     fn drop(&mut self) {
-        let mut contents = self.shelf.contents();
+        let mut contents = self.page_cache.contents();
         // The last pages stay for the streams that have not had their turn, unless they take memory of the budget.
         let is_last =
             |entry: &Entry| Arc::ptr_eq(&entry.loans, &self.token) && Arc::strong_count(&self.token) == 2;
@@ -306,44 +306,44 @@ mod tests {
     }
 
     /// Runs `test` in virtual time, with a shelf for eight large pages.
-    fn run<F: Future<Output = ()> + Send + 'static>(test: impl FnOnce(Arc<Shelf>, Budget) -> F) {
+    fn run<F: Future<Output = ()> + Send + 'static>(test: impl FnOnce(Arc<PageCache>, Budget) -> F) {
         let world = World::new(1);
         let budget = Budget::new(world.observer(), 128 << 20);
-        world.run(test(Arc::new(Shelf::new(&budget, 8 * LARGE)), budget));
+        world.run(test(Arc::new(PageCache::new(&budget, 8 * LARGE)), budget));
     }
 
-    async fn borrow(shelf: &Arc<Shelf>, label: Label) -> Loan {
-        shelf.lend(label, || async move { Ok(vec![0; label.page.size]) }).await.unwrap().0
+    async fn borrow(page_cache: &Arc<PageCache>, label: Label) -> Loan {
+        page_cache.lend(label, || async move { Ok(vec![0; label.page.size]) }).await.unwrap().0
     }
 
     #[test]
     fn a_page_is_encoded_once_for_streams_that_come_one_after_the_other() {
-        run(|shelf, _| async move {
-            drop(borrow(&shelf, label(1, 100)).await);
-            let again = shelf.lend(label(1, 100), || async { panic!("the page is read again") }).await;
+        run(|page_cache, _| async move {
+            drop(borrow(&page_cache, label(1, 100)).await);
+            let again = page_cache.lend(label(1, 100), || async { panic!("the page is read again") }).await;
             assert_eq!(again.unwrap().1.len(), 100);
         });
     }
 
     #[test]
     fn a_page_from_a_slow_disk_is_read_once_though_its_first_stream_stalls() {
-        run(|shelf, budget| async move {
+        run(|page_cache, budget| async move {
             let runtime = budget.runtime();
             let slow = || {
                 let read = runtime.sleep(Duration::from_secs(1));
                 read.map(|()| Ok(vec![0; 100]))
             };
-            let mut stalled = Box::pin(shelf.lend(label(1, 100), slow));
+            let mut stalled = Box::pin(page_cache.lend(label(1, 100), slow));
             assert!((&mut stalled).now_or_never().is_none());
-            let joined = shelf.lend(label(1, 100), || async { panic!("the page is read again") }).await;
+            let joined = page_cache.lend(label(1, 100), || async { panic!("the page is read again") }).await;
             assert_eq!(joined.unwrap().1.len(), 100);
         });
     }
 
     #[test]
     fn stalled_streams_give_way_and_busy_ones_do_not() {
-        run(|shelf, budget| async move {
-            let busy = borrow(&shelf, label(0, LARGE)).await;
+        run(|page_cache, budget| async move {
+            let busy = borrow(&page_cache, label(0, LARGE)).await;
             let sending = async {
                 while busy.bytes_of(&busy.label).is_some() {
                     budget.runtime().sleep(STALL_TIME / 2).await;
@@ -352,10 +352,10 @@ mod tests {
             let stalling = async {
                 let mut loans = Vec::new();
                 for revision in 1..100 {
-                    loans.push(borrow(&shelf, label(revision, LARGE)).await);
-                    assert!(shelf.contents().size < 9 * LARGE);
+                    loans.push(borrow(&page_cache, label(revision, LARGE)).await);
+                    assert!(page_cache.contents().size < 9 * LARGE);
                 }
-                assert!(budget.used() > 0 || shelf.contents().size <= UNCHARGED_SIZE_MAX);
+                assert!(budget.used() > 0 || page_cache.contents().size <= UNCHARGED_SIZE_MAX);
                 loans
             };
             let loans = tokio::select! {

@@ -10,7 +10,7 @@
 
 use super::facts::Facts;
 use super::report::Report;
-use super::upstart;
+use super::rival_cluster;
 use super::verdict::{Absent, Obstacle, Wait};
 use crate::storage::ancestry::Predecessor;
 
@@ -30,41 +30,42 @@ pub(super) fn is_included(own: &Report, peer: &Report) -> bool {
 
 /// Returns what keeps this node from serving.
 pub(super) fn obstacle(facts: &Facts<'_>, own: &Predecessor, gives_up_absent: bool) -> Option<Wait> {
-    let successors = facts.peers().filter(|peer| !peer.card.is_restoring && is_included(&facts.own, peer));
+    let successors = facts.peers().filter(|peer| !peer.info.is_restoring && is_included(&facts.own, peer));
     if let Some(peer @ Report { cluster: Some(cluster), .. }) =
-        successors.max_by_key(|peer| peer.card.applied)
+        successors.max_by_key(|peer| peer.info.applied)
     {
         return Some(Wait::Successor { address: peer.place().to_owned(), cluster: *cluster });
     }
 
-    let heirs: Vec<(&Report, &Predecessor)> = facts
+    let importers: Vec<(&Report, &Predecessor)> = facts
         .peers()
         .filter_map(|peer| Some((peer, peer.predecessor()?)))
-        .filter(|(peer, other)| peer.card.is_restoring && other.cluster == own.cluster)
+        .filter(|(peer, other)| peer.info.is_restoring && other.cluster == own.cluster)
         .collect();
-    if heirs.iter().any(|(_, other)| yields_to(own, other)) {
+    if importers.iter().any(|(_, other)| yields_to(own, other)) {
         return Some(Wait::Founder);
     }
     // One that has removed this node must have another reason to hold back.
-    let holds_back =
-        |heir: &Predecessor| yields_to(heir, own) || heirs.iter().any(|(_, other)| yields_to(heir, other));
+    let holds_back = |importer: &Predecessor| {
+        yields_to(importer, own) || importers.iter().any(|(_, other)| yields_to(importer, other))
+    };
 
     let mut absent = Vec::new();
     let mut empty = Vec::new();
     for (member, address) in facts.other_voters_of_etcd() {
         let is_known = member != Predecessor::UNKNOWN;
-        let heir = heirs
+        let importer = importers
             .iter()
             .find(|(peer, other)| if is_known { other.member == member } else { peer.is_at(address) });
-        if heir.is_some_and(|(_, other)| holds_back(other) || own.has_removed(other.member)) {
+        if importer.is_some_and(|(_, other)| holds_back(other) || own.has_removed(other.member)) {
             continue;
         }
         let listed = facts.members.iter().find(|(_, listed)| listed == address);
         let missing =
             |obstacle| Absent { number: listed.map_or(0, |it| it.0), address: address.to_owned(), obstacle };
-        match heir.map(|(peer, _)| *peer).or_else(|| facts.peer_at(address)) {
+        match importer.map(|(peer, _)| *peer).or_else(|| facts.peer_at(address)) {
             Some(peer @ Report { cluster: Some(cluster), .. })
-                if !upstart::counts_as_empty(peer, &facts.own) =>
+                if !rival_cluster::counts_as_empty(peer, &facts.own) =>
             {
                 absent.push(missing(Obstacle::Data(*cluster)));
             }
@@ -83,7 +84,8 @@ pub(super) fn obstacle(facts: &Facts<'_>, own: &Predecessor, gives_up_absent: bo
     (!absent.is_empty()).then_some(Wait::Heirs(absent))
 }
 
-/// Returns whether `heir` lets `other` serve, once it has heard of it.
-fn yields_to(heir: &Predecessor, other: &Predecessor) -> bool {
-    !heir.has_removed(other.member) && (other.position(), other.member) > (heir.position(), heir.member)
+/// Returns whether `takeover` lets `other` serve, once it has heard of it.
+fn yields_to(importer: &Predecessor, other: &Predecessor) -> bool {
+    !importer.has_removed(other.member)
+        && (other.position(), other.member) > (importer.position(), importer.member)
 }

@@ -127,7 +127,7 @@ pub(crate) enum Rejection {
     #[serde(rename = "d")]
     Denied(AuthError),
     /// A put keeps the value or the lease of a key that does not exist. This and the following reasons are those of
-    /// [`super::txn`].
+    /// [`super::etcd_txn`].
     #[serde(rename = "n")]
     KeyNotFound,
     /// A range or a compaction names a revision that is compacted or no longer kept.

@@ -10,7 +10,7 @@ use rpc_core::runtime::Instant;
 
 /// Watch of one node.
 #[derive(Default)]
-pub(super) struct Vigil(Mutex<Option<Unbroken>>);
+pub(super) struct FenceMonitor(Mutex<Option<Unbroken>>);
 
 /// Watch that has had no break since the source confirmed its fence.
 #[derive(Clone, Copy)]
@@ -29,7 +29,7 @@ impl Unbroken {
     }
 }
 
-impl Vigil {
+impl FenceMonitor {
     /// Notes that the source was fenced at a revision when it was asked at `asked`.
     pub(super) fn confirm(&self, revision: u64, asked: Instant) {
         *self.lock() = Some(Unbroken { revision, awake_at: asked, seen_at: asked });
@@ -74,16 +74,16 @@ mod tests {
     /// Returns whether a watch holds for a minute in which the node runs, and sees the source, in these seconds.
     fn holds(runs: fn(u64) -> bool, sees: fn(u64) -> bool) -> bool {
         let at = |seconds: u64| Instant::from_nanos(seconds * 1_000_000_000);
-        let vigil = Vigil::default();
-        vigil.confirm(7, at(0));
+        let fence_monitor = FenceMonitor::default();
+        fence_monitor.confirm(7, at(0));
         for second in (1..=60).filter(|second| runs(*second)) {
-            vigil.tick(at(second));
+            fence_monitor.tick(at(second));
             if sees(second) {
-                vigil.see_all(at(second));
+                fence_monitor.see_all(at(second));
             }
         }
-        assert!(!vigil.has_watched(8, at(60)));
-        vigil.has_watched(7, at(60))
+        assert!(!fence_monitor.has_watched(8, at(60)));
+        fence_monitor.has_watched(7, at(60))
     }
 
     #[test]

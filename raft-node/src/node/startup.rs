@@ -1,63 +1,63 @@
 //! Methods for programs that act on the decision about a node's life.
 
 use super::Node;
-use crate::life::{Ancestry, Comparison, Decision, Home};
 use crate::machine::StateMachine;
+use crate::startup::{Ancestry, Comparison, Decision, Home};
 use crate::storage::identity::Transit;
 
 impl<S: StateMachine> Node<S> {
     /// Returns what the node has last decided to do.
     #[doc(hidden)]
     pub fn decision(&self) -> Decision {
-        self.life.decision()
+        self.lifecycle.decision()
     }
 
     /// Compares the node's data with that of the cluster that has caused `decision`; `None` if none was heard.
     #[doc(hidden)]
     pub fn comparison(&self, decision: &Decision) -> Option<Comparison> {
-        self.life.comparison(decision)
+        self.lifecycle.comparison(decision)
     }
 
     /// Returns whether the node knows an IP address for the host in `address`. Does not wait for a lookup.
     #[doc(hidden)]
     pub fn is_resolved(&self, address: &str) -> bool {
-        self.life.is_resolved(address)
+        self.lifecycle.is_resolved(address)
     }
 
     /// Returns whether the node has had the data of its cluster, and may answer reads from it. Cheap.
     #[doc(hidden)]
     pub fn has_data(&self) -> bool {
-        self.life.has_data()
+        self.lifecycle.has_data()
     }
 
     /// Returns how the cluster began; `None` if the node has none, or an earlier version began it.
     #[doc(hidden)]
     pub fn ancestry(&self) -> Option<Ancestry> {
-        self.life.identity().ancestry
+        self.lifecycle.identity().ancestry
     }
 
     /// Returns the number of listed members, until a cluster that this node has restored has had as many voters.
     #[doc(hidden)]
     pub fn awaited_voters(&self) -> Option<usize> {
-        self.life.awaited_voters()
+        self.lifecycle.awaited_voters()
     }
 
-    /// Returns whether clients must wait for [a majority](crate::life::LifeSettings::needs_majority). Cheap.
+    /// Returns whether clients must wait for [a majority](crate::startup::LifeSettings::needs_majority). Cheap.
     #[doc(hidden)]
     pub fn lacks_majority(&self) -> bool {
-        self.life.lacks_majority()
+        self.lifecycle.lacks_majority()
     }
 
     /// Lets a restored node go on without the members that do not answer.
     #[doc(hidden)]
     pub fn give_up_absent(&self) {
-        self.life.give_up_absent();
+        self.lifecycle.give_up_absent();
     }
 
     /// Returns the cluster to which the node returns without an operator, until it has its place there.
     #[doc(hidden)]
     pub fn rejoining(&self) -> Option<Home> {
-        match self.life.identity().transit {
+        match self.lifecycle.identity().transit {
             Some(Transit::Rejoining(home)) => Some(home),
             _ => None,
         }

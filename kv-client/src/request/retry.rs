@@ -49,7 +49,7 @@ const LATE: Duration = Duration::from_millis(10);
 /// `judge` has then received every answer.
 ///
 /// `call` starts an attempt at an address, which must end by the given time.
-pub(crate) async fn pursue<R, E, O, A: Future<Output = Result<R, CallError<E>>> + Unpin>(
+pub(crate) async fn send_with_retries<R, E, O, A: Future<Output = Result<R, CallError<E>>> + Unpin>(
     inner: &Arc<Inner>,
     kind: Kind,
     deadline: Instant,
@@ -57,7 +57,7 @@ pub(crate) async fn pursue<R, E, O, A: Future<Output = Result<R, CallError<E>>> 
     mut judge: impl FnMut(Result<R, CallError<E>>) -> ControlFlow<O, Retry>,
 ) -> Option<O> {
     let runtime = inner.runtime();
-    let mut pursuit = Pursuit {
+    let mut retry_loop = RetryLoop {
         inner,
         kind,
         timeout: deadline - runtime.now(),
@@ -72,32 +72,32 @@ pub(crate) async fn pursue<R, E, O, A: Future<Output = Result<R, CallError<E>>> 
     let mut next = Some(runtime.now());
     loop {
         let now = runtime.now();
-        let may_begin = !is_last && pursuit.attempts.has_time(now) && pursuit.open.len() < ATTEMPTS_MAX;
+        let may_begin = !is_last && retry_loop.attempts.has_time(now) && retry_loop.open.len() < ATTEMPTS_MAX;
         next = next.filter(|_| may_begin);
         if next.is_some_and(|start| start <= now) {
-            next = pursuit.ask_another(now, &call);
+            next = retry_loop.ask_another(now, &call);
         }
-        if pursuit.open.is_empty() && next.is_none() {
+        if retry_loop.open.is_empty() && next.is_none() {
             return None;
         }
-        let newest = pursuit.open.last().filter(|_| may_begin);
+        let newest = retry_loop.open.last().filter(|_| may_begin);
         let check = newest.map(|newest| newest.patience.check_at.max(now));
-        if let Some((asked, answer)) = first_answer(runtime, next.or(check), &mut pursuit.open).await {
+        if let Some((asked, answer)) = first_answer(runtime, next.or(check), &mut retry_loop.open).await {
             inner.observe(asked.address, &answer);
             let start = match judge(answer) {
                 ControlFlow::Break(output) => return Some(output),
-                ControlFlow::Continue(retry) => pursuit.next_start(&asked, retry),
+                ControlFlow::Continue(retry) => retry_loop.next_start(&asked, retry),
             };
             is_last |= start.is_none();
             next = next.into_iter().chain(start).min();
         } else if next.is_none() {
-            next = pursuit.check_newest();
+            next = retry_loop.check_newest();
         }
     }
 }
 
 /// One request and the nodes that may still answer it.
-struct Pursuit<'a, A> {
+struct RetryLoop<'a, A> {
     inner: &'a Arc<Inner>,
     kind: Kind,
     timeout: Duration,
@@ -114,7 +114,7 @@ struct Asked<A> {
     patience: Patience,
 }
 
-impl<A> Pursuit<'_, A> {
+impl<A> RetryLoop<'_, A> {
     /// Starts an attempt at the next node. If no address is known yet and no attempt is open, returns the
     /// time at which to try again.
     fn ask_another(&mut self, now: Instant, call: impl Fn(SocketAddr, Instant) -> A) -> Option<Instant> {

@@ -13,7 +13,7 @@ use crate::format::record::Record;
 
 /// Full snapshot or segment of changes.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Piece {
+pub struct Artifact {
     /// Name with its folders. Each of its objects has this name, a dot and a suffix.
     pub path: String,
     /// Kind, and the beginning of a segment.
@@ -30,7 +30,7 @@ pub struct Piece {
     pub(crate) objects: Vec<(String, u64)>,
 }
 
-impl Piece {
+impl Artifact {
     /// Returns its name without the folders.
     pub fn name(&self) -> &str {
         self.path.rsplit('/').next().unwrap_or(&self.path)
@@ -83,7 +83,7 @@ impl Piece {
         self.last_revision_until(archive, u64::MAX).await
     }
 
-    /// As [`Piece::last_revision`], among the revisions up to `max`.
+    /// As [`Artifact::last_revision`], among the revisions up to `max`.
     pub(crate) async fn last_revision_until(
         &self,
         archive: &Archive,

@@ -9,14 +9,14 @@ use bytes::Bytes;
 use futures_util::stream::{self, BoxStream};
 use futures_util::{Stream, StreamExt};
 use hyper::body::Frame;
-use kv_port::answers::{Reader, Room, SMALL_SIZE_MAX};
+use kv_port::answers::{Reader, Reservation, SMALL_SIZE_MAX};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 /// Maximum size in bytes of the parts of which pieces are made, and the size at which a piece is full while memory is
 /// short.
 pub(super) const CHUNK_SIZE_MAX: usize = 2 << 10;
 /// Size in bytes at which a piece is full.
-const PIECE_SIZE_FULL: usize = 14 << 10;
+const FRAGMENT_SIZE_FULL: usize = 14 << 10;
 /// Maximum number of pieces of one stream that have not left yet.
 const UNSENT_MAX: usize = 2;
 
@@ -24,25 +24,27 @@ type Chunk = io::Result<Frame<Bytes>>;
 
 /// Returns the same answer in pieces, which share no memory with `chunks`. Chunks that are ready together become one
 /// piece, and none is taken while the earlier pieces wait for the client.
-pub(crate) fn pieces(
+pub(crate) fn fragments(
     reader: Reader,
     chunks: impl Stream<Item = Chunk> + Send + 'static,
 ) -> impl Stream<Item = Chunk> + Send + 'static {
-    stream::unfold(Pieces::new(reader, chunks), |mut pieces| async { Some((pieces.next().await?, pieces)) })
+    stream::unfold(Fragments::new(reader, chunks), |mut fragments| async {
+        Some((fragments.next().await?, fragments))
+    })
 }
 
-/// As [`pieces`], but each line is one piece, as long as there is memory for it. Clients such as etcd3gw parse each chunk
+/// As [`fragments`], but each line is one piece, as long as there is memory for it. Clients such as etcd3gw parse each chunk
 /// of HTTP as one message.
 pub(crate) fn lines(
     reader: Reader,
     chunks: impl Stream<Item = Chunk> + Send + 'static,
 ) -> impl Stream<Item = Chunk> + Send + 'static {
-    stream::unfold(Pieces::new(reader, chunks), |mut pieces| async {
-        Some((pieces.next_line().await?, pieces))
+    stream::unfold(Fragments::new(reader, chunks), |mut fragments| async {
+        Some((fragments.next_line().await?, fragments))
     })
 }
 
-struct Pieces {
+struct Fragments {
     reader: Reader,
     chunks: BoxStream<'static, Chunk>,
     unsent: Arc<Semaphore>,
@@ -50,7 +52,7 @@ struct Pieces {
     last: Option<Box<Chunk>>,
 }
 
-impl Pieces {
+impl Fragments {
     fn new(reader: Reader, chunks: impl Stream<Item = Chunk> + Send + 'static) -> Self {
         Self {
             reader,
@@ -68,7 +70,7 @@ impl Pieces {
         let place = Arc::clone(&self.unsent).acquire_owned().await.ok()?;
         let mut bytes = Vec::new();
         // Memory for a line that is larger than a piece. The port charges the finished piece itself.
-        let mut room: Option<Room> = None;
+        let mut reservation: Option<Reservation> = None;
         while let Some(next) = self.chunks.next().await {
             let Some(data) = next.as_ref().ok().and_then(Frame::data_ref) else {
                 self.last = Some(Box::new(next));
@@ -78,19 +80,19 @@ impl Pieces {
             if bytes.ends_with(b"\n") {
                 break;
             }
-            let may_grow = match &mut room {
-                Some(room) => room.try_grow(data.len()),
-                None if bytes.len() < PIECE_SIZE_FULL => true,
+            let may_grow = match &mut reservation {
+                Some(reservation) => reservation.try_grow(data.len()),
+                None if bytes.len() < FRAGMENT_SIZE_FULL => true,
                 None => {
-                    room = self.reader.try_reserve(bytes.len() + SMALL_SIZE_MAX);
-                    room.is_some()
+                    reservation = self.reader.try_reserve(bytes.len() + SMALL_SIZE_MAX);
+                    reservation.is_some()
                 }
             };
             if !may_grow {
                 break;
             }
         }
-        self.piece(bytes, place)
+        self.fragment(bytes, place)
     }
 
     async fn next(&mut self) -> Option<Chunk> {
@@ -109,7 +111,7 @@ impl Pieces {
             };
             bytes.extend_from_slice(data);
             drop(next);
-            let is_full = bytes.len() >= PIECE_SIZE_FULL
+            let is_full = bytes.len() >= FRAGMENT_SIZE_FULL
                 || bytes.len() >= CHUNK_SIZE_MAX && !*has_room.get_or_insert_with(|| self.has_room());
             if !is_full
                 && let Poll::Ready(next) = poll_fn(|cx| Poll::Ready(self.chunks.poll_next_unpin(cx))).await
@@ -117,15 +119,15 @@ impl Pieces {
                 chunk = next;
             }
         }
-        self.piece(bytes, place)
+        self.fragment(bytes, place)
     }
 
     /// Returns a piece, or the end of the answer if there are no bytes before it.
-    fn piece(&mut self, bytes: Vec<u8>, place: OwnedSemaphorePermit) -> Option<Chunk> {
+    fn fragment(&mut self, bytes: Vec<u8>, place: OwnedSemaphorePermit) -> Option<Chunk> {
         if bytes.is_empty() {
             return self.last.take().map(|last| *last);
         }
-        Some(Ok(Frame::data(Bytes::from_owner(Piece { bytes, _place: place }))))
+        Some(Ok(Frame::data(Bytes::from_owner(Fragment { bytes, _place: place }))))
     }
 
     /// Returns whether the memory for answers has more than what is kept for small ones.
@@ -134,12 +136,12 @@ impl Pieces {
     }
 }
 
-struct Piece {
+struct Fragment {
     bytes: Vec<u8>,
     _place: OwnedSemaphorePermit,
 }
 
-impl AsRef<[u8]> for Piece {
+impl AsRef<[u8]> for Fragment {
     fn as_ref(&self) -> &[u8] {
         &self.bytes
     }
@@ -173,12 +175,12 @@ mod tests {
             counted.fetch_add(1_024, Ordering::Relaxed);
             Ok(Frame::data(Bytes::from_static(&[7; 1_024])))
         });
-        let mut pieces = pin!(pieces(Reader::unlimited(World::new(1).observer()), chunks));
-        let mut next = || pieces.next().now_or_never();
+        let mut fragments = pin!(fragments(Reader::unlimited(World::new(1).observer()), chunks));
+        let mut next = || fragments.next().now_or_never();
         let [first, _second] = [next().unwrap(), next().unwrap()];
         assert!(next().is_none());
-        assert_eq!(made.load(Ordering::Relaxed), 2 * PIECE_SIZE_FULL);
+        assert_eq!(made.load(Ordering::Relaxed), 2 * FRAGMENT_SIZE_FULL);
         drop(first);
-        assert_eq!(next().unwrap().unwrap().unwrap().into_data().unwrap().len(), PIECE_SIZE_FULL);
+        assert_eq!(next().unwrap().unwrap().unwrap().into_data().unwrap().len(), FRAGMENT_SIZE_FULL);
     }
 }

@@ -18,7 +18,7 @@ use crate::plant;
 
 /// Numbers of the rows of the pile. They only grow: `removed <= first <= end`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Pile {
+pub(crate) struct StagingArea {
     /// First row that exists. Those before `first` are no longer needed.
     #[serde(rename = "r")]
     removed: u64,
@@ -51,7 +51,7 @@ pub(crate) struct NewCopy {
     cleared: u64,
 }
 
-impl Pile {
+impl StagingArea {
     /// Returns the number of parts.
     pub(crate) fn count(&self) -> u64 {
         self.end - self.first
@@ -114,32 +114,32 @@ impl Pile {
     }
 }
 
-/// Does the next piece of the work of [`Pile::has_work`].
+/// Does the next piece of the work of [`StagingArea::has_work`].
 pub(super) fn tick(
     rows: &mut dyn VersionedRows,
     moment: &Moment,
     relations: &mut Relations,
 ) -> io::Result<()> {
-    if relations.pile.is_installing() {
+    if relations.staging.is_installing() {
         install_some(rows, moment, relations)?;
     }
-    let pile = &mut relations.pile;
-    let end = pile.first.min(pile.removed + REMOVED_PER_TICK);
-    for number in pile.removed..end {
+    let staging = &mut relations.staging;
+    let end = staging.first.min(staging.removed + REMOVED_PER_TICK);
+    for number in staging.removed..end {
         rows.delete(&key_of(number))?;
     }
-    pile.removed = end;
-    assert!(pile.removed <= pile.first && pile.first <= pile.end, "{pile:?}");
+    staging.removed = end;
+    assert!(staging.removed <= staging.first && staging.first <= staging.end, "{staging:?}");
     Ok(())
 }
 
 fn install_some(rows: &mut dyn VersionedRows, moment: &Moment, relations: &mut Relations) -> io::Result<()> {
-    let Relations { follower: Some(follower), pile, copy_count, replaced_at, .. } = relations else {
+    let Relations { follower: Some(follower), staging, copy_count, replaced_at, .. } = relations else {
         return Err(damaged());
     };
-    let Some(copy) = &mut pile.copy else { return Ok(()) };
+    let Some(copy) = &mut staging.copy else { return Ok(()) };
     // Then the history stays, and so do the watches of a cluster that follows its successor.
-    let is_same = pile.first == pile.end && copy.revision == rows.span().newest;
+    let is_same = staging.first == staging.end && copy.revision == rows.span().newest;
     if !copy.is_mixed && !is_same {
         if !copied(rows)?.forget_some()? {
             return Ok(());
@@ -154,7 +154,7 @@ fn install_some(rows: &mut dyn VersionedRows, moment: &Moment, relations: &mut R
         return Ok(());
     }
     // The old keys go first, so that the index never holds both copies.
-    if copy.cleared < pile.end {
+    if copy.cleared < staging.end {
         let (key_count, _) = keys::count(rows, b"", None, rows.span().newest, 1)?;
         if key_count > 0 {
             let part = part(rows, copy.cleared)?;
@@ -162,15 +162,15 @@ fn install_some(rows: &mut dyn VersionedRows, moment: &Moment, relations: &mut R
             copy.cleared += 1;
             return Ok(());
         }
-        copy.cleared = pile.end;
+        copy.cleared = staging.end;
     }
-    if pile.first < pile.end {
-        let part = part(rows, pile.first)?;
+    if staging.first < staging.end {
+        let part = part(rows, staging.first)?;
         add_new(rows, moment, part)?;
-        pile.first += 1;
+        staging.first += 1;
     }
-    if pile.first == pile.end {
-        pile.copy = None;
+    if staging.first == staging.end {
+        staging.copy = None;
         follower.needs_copy = false;
         follower.is_given_up = false;
     }

@@ -9,7 +9,7 @@ pub(super) fn index_size(keys: KeyTotals) -> u64 {
 }
 
 /// Returns a sentence if this node has too little memory for these keys.
-pub(super) fn lack_of_memory(follow: &Follow, keys: KeyTotals) -> Option<String> {
+pub(super) fn memory_shortage(follow: &Follow, keys: KeyTotals) -> Option<String> {
     let needed = index_size(keys);
     let max = follow.index_limit.size_max().filter(|max| needed > *max as u64)?;
     Some(format!(

@@ -18,7 +18,7 @@ use kv_client::api::KeyRange;
 use kv_port::txn::{Op, Put, Txn, is_one_key};
 use raft_node::machine::{Moment, VersionedRows, VersionsRead};
 
-use super::transaction::{PATH_SIZE_MAX, Path, Rejection, TransactionAnswer};
+use super::native_txn::{PATH_SIZE_MAX, Path, Rejection, TransactionAnswer};
 use super::walk::Effort;
 use super::{HUGE_VALUE_SIZE_MAX, KEY_SIZE_MAX, VALUE_SIZE_MAX, compaction, keys, lease};
 use crate::machine::levels::LEVEL_HUGE;

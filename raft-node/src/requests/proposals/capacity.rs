@@ -18,7 +18,7 @@ use crate::config::Limits;
 use crate::outcome::NodeRefusal;
 
 /// Limits for the proposals of one node.
-pub(crate) struct Room {
+pub(crate) struct Capacity {
     runtime: Runtime,
     limits: Limits,
     held: Mutex<Held>,
@@ -57,7 +57,7 @@ struct Held {
     small_until: Instant,
 }
 
-impl Room {
+impl Capacity {
     pub(crate) fn new(runtime: Runtime, limits: Limits) -> Self {
         let log_size = (limits.proposal_bytes_max / 4).min(LOG_SIZE_MAX).div_ceil(PLACE_SIZE);
         Self {
@@ -110,7 +110,7 @@ impl Room {
         held.count += 1;
         held.bytes += size;
         self.look_at(&mut held);
-        Ok(Admitted { room: self, size })
+        Ok(Admitted { capacity: self, size })
     }
 
     /// Waits for the turn of a write of `size` bytes. Small writes do not wait.
@@ -129,7 +129,7 @@ impl Room {
             count = (2 * count).min(self.log_size / 2).max(count);
         }
         let count = count as u32;
-        let turn = |place| Turn { room: self, begun: self.runtime.now(), _place: place };
+        let turn = |place| Turn { capacity: self, begun: self.runtime.now(), _place: place };
         if let Ok(place) = self.log.try_acquire_many(count) {
             return Ok(Some(turn(place)));
         }
@@ -165,22 +165,22 @@ impl Room {
 
 /// Admitted proposal.
 pub(crate) struct Admitted<'a> {
-    room: &'a Room,
+    capacity: &'a Capacity,
     size: usize,
 }
 
 impl Drop for Admitted<'_> {
     fn drop(&mut self) {
-        let mut held = self.room.lock();
+        let mut held = self.capacity.lock();
         held.count -= 1;
         held.bytes -= self.size;
-        self.room.look_at(&mut held);
+        self.capacity.look_at(&mut held);
     }
 }
 
 /// Turn of a large write, with its permits.
 pub(crate) struct Turn<'a> {
-    room: &'a Room,
+    capacity: &'a Capacity,
     begun: Instant,
     _place: SemaphorePermit<'a>,
 }
@@ -188,9 +188,9 @@ pub(crate) struct Turn<'a> {
 impl Turn<'_> {
     /// Ends the turn of a write that was answered.
     pub(crate) fn end(self) {
-        let took = u64::try_from((self.room.runtime.now() - self.begun).as_micros()).unwrap_or(u64::MAX);
-        let before = self.room.log_time_us.load(Ordering::Relaxed);
-        self.room.log_time_us.store(took.max(before / 8 * 7), Ordering::Relaxed);
+        let took = u64::try_from((self.capacity.runtime.now() - self.begun).as_micros()).unwrap_or(u64::MAX);
+        let before = self.capacity.log_time_us.load(Ordering::Relaxed);
+        self.capacity.log_time_us.store(took.max(before / 8 * 7), Ordering::Relaxed);
     }
 }
 
@@ -216,26 +216,26 @@ mod tests {
 
     const MIB: usize = 1 << 20;
 
-    fn room(world: &World) -> Room {
-        Room::new(world.observer(), Limits { proposal_bytes_max: 8 * MIB, ..Limits::default() })
+    fn capacity(world: &World) -> Capacity {
+        Capacity::new(world.observer(), Limits { proposal_bytes_max: 8 * MIB, ..Limits::default() })
     }
 
     #[test]
     fn senders_wait_from_a_quarter_on_and_what_comes_all_the_same_is_refused_at_the_limit() {
         let (world, reported) = (World::new(1), Arc::new(Mutex::new(Vec::new())));
-        let (room, telling) = (room(&world), Arc::clone(&reported));
-        room.on_full(move |waiting| telling.lock().unwrap().push(waiting));
-        let mut held: Vec<_> = (0..8).map(|_| room.admit(MIB).unwrap()).collect();
-        assert_eq!(room.admit(1).err(), Some(NodeRefusal::Busy));
+        let (capacity, telling) = (capacity(&world), Arc::clone(&reported));
+        capacity.on_full(move |waiting| telling.lock().unwrap().push(waiting));
+        let mut held: Vec<_> = (0..8).map(|_| capacity.admit(MIB).unwrap()).collect();
+        assert_eq!(capacity.admit(1).err(), Some(NodeRefusal::Busy));
         held.truncate(2);
         assert_eq!(*reported.lock().unwrap(), [Waiting::All]);
-        room.set_backlog(true);
+        capacity.set_backlog(true);
         held.pop();
-        room.set_backlog(false);
+        capacity.set_backlog(false);
         assert_eq!(*reported.lock().unwrap(), [Waiting::All, Waiting::Clients, Waiting::None]);
-        assert!(!room.is_empty());
+        assert!(!capacity.is_empty());
         held.pop();
-        assert!(room.is_empty());
+        assert!(capacity.is_empty());
     }
 
     fn poll<F: Future>(future: Pin<&mut F>) -> Poll<F::Output> {
@@ -245,19 +245,19 @@ mod tests {
     #[test]
     fn large_writes_get_half_of_the_room_while_there_are_small_ones() {
         let world = World::new(3);
-        let room = room(&world);
+        let capacity = capacity(&world);
         let clock = world.observer();
         world.run(async move {
             let deadline = clock.now() + Duration::from_secs(60);
             let count_turns = || {
-                let turn = || match poll(pin!(room.turn(MIB / 8, deadline))) {
+                let turn = || match poll(pin!(capacity.turn(MIB / 8, deadline))) {
                     Poll::Ready(turn) => turn.unwrap(),
                     Poll::Pending => None,
                 };
                 std::iter::from_fn(turn).collect::<Vec<_>>().len()
             };
             assert_eq!(count_turns(), 16);
-            room.turn(100, deadline).await.unwrap();
+            capacity.turn(100, deadline).await.unwrap();
             assert_eq!(count_turns(), 8);
             clock.sleep(SMALL_WRITES_TIME).await;
             assert_eq!(count_turns(), 16);
@@ -267,13 +267,13 @@ mod tests {
     #[test]
     fn large_writes_take_turns_and_one_that_would_be_late_is_refused_while_small_ones_pass() {
         let world = World::new(2);
-        let room = room(&world);
+        let capacity = capacity(&world);
         let clock = world.observer();
         world.run(async move {
             let (soon, later) = (clock.now() + Duration::from_secs(1), clock.now() + Duration::from_secs(3));
-            let first = room.turn(2 * MIB, soon).await.unwrap().unwrap();
-            assert!(room.turn(LARGE_SIZE_MIN - 1, soon).await.unwrap().is_none());
-            let (mut late, mut next) = (pin!(room.turn(MIB, soon)), pin!(room.turn(MIB, later)));
+            let first = capacity.turn(2 * MIB, soon).await.unwrap().unwrap();
+            assert!(capacity.turn(LARGE_SIZE_MIN - 1, soon).await.unwrap().is_none());
+            let (mut late, mut next) = (pin!(capacity.turn(MIB, soon)), pin!(capacity.turn(MIB, later)));
             assert!(poll(late.as_mut()).is_pending() && poll(next.as_mut()).is_pending());
             clock.sleep(Duration::from_millis(600)).await;
             first.end();

@@ -7,45 +7,45 @@ use super::report::Report;
 use crate::storage::ancestry::Predecessor;
 
 /// Returns whether `node` must not serve beside `restored`, which still gathers its members.
-pub(super) fn is_upstart(node: &Report, restored: &Report) -> bool {
-    let is_gathering = restored.card.is_restoring || restored.card.is_growing;
+pub(super) fn is_rival_cluster(node: &Report, restored: &Report) -> bool {
+    let is_gathering = restored.info.is_restoring || restored.info.is_growing;
     if !is_gathering
-        || node.card.is_restoring
+        || node.info.is_restoring
         || node.cluster == restored.cluster
         || is_deliberate(node, restored)
     {
         return false;
     }
-    let Some(heir) = restored.predecessor() else {
+    let Some(importer) = restored.predecessor() else {
         // A restore may be a mistake, so it stops no cluster that has writes.
         let is_expected = restored.source().is_some() && restored.expects(node.place());
         return is_expected && node.is_blank() && node.is_sole_voter();
     };
 
     // One forgotten folder of etcd must not stop several members that have writes.
-    let is_minor = node.is_sole_voter() || !node.card.has_writes;
-    is_minor && is_at_voter(node, heir) && (node.began_empty() || has_overlooked(node, restored))
+    let is_minor = node.is_sole_voter() || !node.info.has_writes;
+    is_minor && is_at_voter(node, importer) && (node.began_empty() || has_overlooked(node, restored))
 }
 
 /// Returns whether `restored` goes on as if `node` had an empty folder. Beside an upstart with more revisions than it has
 /// itself, both wait for an operator.
 pub(super) fn counts_as_empty(node: &Report, restored: &Report) -> bool {
-    is_upstart(node, restored) && (!node.card.has_writes || is_emptier(node, restored))
+    is_rival_cluster(node, restored) && (!node.info.has_writes || is_emptier(node, restored))
 }
 
 /// Returns whether `restored` keeps running beside `node`, although the cluster of that node has a quorum.
 pub(super) fn is_outlasted(node: &Report, restored: &Report) -> bool {
-    let is_awaited = restored.predecessor().is_some_and(|heir| is_at_voter(node, heir));
-    is_upstart(node, restored) || is_awaited && is_emptier(node, restored)
+    let is_awaited = restored.predecessor().is_some_and(|importer| is_at_voter(node, importer));
+    is_rival_cluster(node, restored) || is_awaited && is_emptier(node, restored)
 }
 
 fn is_emptier(node: &Report, restored: &Report) -> bool {
-    node.began_empty() && restored.source().is_some_and(|source| node.card.revision < source.revision)
+    node.began_empty() && restored.source().is_some_and(|source| node.info.revision < source.revision)
 }
 
 /// Returns whether the tokens say that these are two clusters. A missing one says nothing: members that join need none.
 fn is_deliberate(node: &Report, restored: &Report) -> bool {
-    matches!((&node.card.token, &restored.card.token), (Some(one), Some(other)) if one != other)
+    matches!((&node.info.token, &restored.info.token), (Some(one), Some(other)) if one != other)
 }
 
 /// Returns whether `node` has taken over an earlier state of the same etcd, without knowing of `restored`. If it knew that
@@ -57,7 +57,7 @@ fn has_overlooked(node: &Report, restored: &Report) -> bool {
     early.cluster == late.cluster && early.position() < late.position() && !has_known
 }
 
-/// Returns whether `node` runs at the address of another voter that `heir` names.
-fn is_at_voter(node: &Report, heir: &Predecessor) -> bool {
-    heir.voters.iter().any(|(member, address)| *member != heir.member && node.place() == address)
+/// Returns whether `node` runs at the address of another voter that `takeover` names.
+fn is_at_voter(node: &Report, importer: &Predecessor) -> bool {
+    importer.voters.iter().any(|(member, address)| *member != importer.member && node.place() == address)
 }

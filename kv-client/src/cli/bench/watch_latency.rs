@@ -16,7 +16,7 @@ use super::tally::{latencies, record};
 
 /// Watches of a run. Watch `i` follows key `i`. If there are more watches than keys, they continue with the
 /// first key.
-pub(super) struct Telling {
+pub(super) struct WatchLatency {
     watches: u64,
     keys: u64,
     state: Mutex<State>,
@@ -45,7 +45,7 @@ struct State {
     failure: Option<Reason>,
 }
 
-impl Telling {
+impl WatchLatency {
     /// Starts the watches, and waits until each has received its first answer. Returns `None` if there are
     /// none.
     #[expect(deprecated, reason = "every version of the server has this request")]
@@ -57,7 +57,7 @@ impl Telling {
         if watches == 0 {
             return Ok(None);
         }
-        let telling = Arc::new(Self::new(watches.into(), run.keys));
+        let watch_latency = Arc::new(Self::new(watches.into(), run.keys));
         let range = RangeRequest {
             keys: KeyRange { from: key(0), to: Some(key(0)) },
             limit: 0,
@@ -68,15 +68,15 @@ impl Telling {
         let begun: Vec<_> = (0..watches)
             .map(|number| {
                 let client = connections.client(number as usize).clone();
-                let key = key(u64::from(number) % telling.keys);
+                let key = key(u64::from(number) % watch_latency.keys);
                 let keys = KeyRange { to: Some([&key[..], b"\0"].concat().into()), from: key };
                 let at_once = WatchRequest { keys: keys.clone(), after, wait_ms: 0 };
-                let (telling, run) = (Arc::clone(&telling), Arc::clone(run));
+                let (watch_latency, run) = (Arc::clone(&watch_latency), Arc::clone(run));
                 run.runtime.clone().spawn("bench watch", async move {
                     let begun = client.changes(at_once).await;
                     run.runtime.spawn("bench watch", {
                         let run = Arc::clone(&run);
-                        async move { telling.follow(&run, &client, keys, after).await }
+                        async move { watch_latency.follow(&run, &client, keys, after).await }
                     });
                     begun.map(|_| ())
                 })
@@ -86,7 +86,7 @@ impl Telling {
             // If this request fails, it is repeated, and the next failure is reported.
             let _ = watch.await;
         }
-        Ok(Some(telling))
+        Ok(Some(watch_latency))
     }
 
     fn new(watches: u64, keys: u64) -> Self {
@@ -99,7 +99,7 @@ impl Telling {
         self.state().answered(revision, now, watches);
     }
 
-    /// Waits until every change has been reported, for at most [`TELLING_TIME`].
+    /// Waits until every change has been reported, for at most [`DELIVERY_TIME`].
     pub(super) async fn finish(&self, runtime: &Runtime) -> Watched {
         let reports = async {
             while self.state().missing() > 0 {
@@ -107,7 +107,7 @@ impl Telling {
             }
         };
         // The result says how many are missing then.
-        let _ = runtime.timeout(TELLING_TIME, reports).await;
+        let _ = runtime.timeout(DELIVERY_TIME, reports).await;
         let state = std::mem::replace(&mut *self.state(), State::new());
         Watched {
             watches: self.watches,
@@ -182,7 +182,7 @@ impl State {
 /// Maximum number of answers in the table.
 const ANSWERS_MAX: usize = 1_000_000;
 /// Maximum time to wait for the last changes after the load.
-const TELLING_TIME: Duration = Duration::from_secs(10);
+const DELIVERY_TIME: Duration = Duration::from_secs(10);
 /// Pause before a failed watch is repeated.
 const RETRY_PAUSE: Duration = Duration::from_millis(50);
 
@@ -209,10 +209,10 @@ mod tests {
 
     #[test]
     fn each_watch_of_a_key_has_to_tell_its_changes() {
-        let telling = Telling::new(5, 2);
+        let watch_latency = WatchLatency::new(5, 2);
         let due = |index, revision| {
-            telling.answered(index, revision, Instant::from_nanos(0));
-            telling.state().due
+            watch_latency.answered(index, revision, Instant::from_nanos(0));
+            watch_latency.state().due
         };
         assert_eq!((due(0, 1), due(1, 2)), (3, 5));
     }
