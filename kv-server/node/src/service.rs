@@ -8,43 +8,36 @@
 //!
 //! A draining or busy node refuses before any work. This module knows neither packets nor sockets.
 
-use std::collections::BTreeMap;
 use std::fmt;
 use std::future::Future;
-use std::net::SocketAddr;
-use std::pin::Pin;
-use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
+use std::sync::atomic::AtomicUsize;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use futures_util::future::{BoxFuture, join};
+use futures_util::future::join;
 use kv_client::api::{
-    Caller, ChangeError, Changed, CloseRequest, Connections, ConnectionsRequest, FaultsReply, FaultsRequest,
-    GetReply, GetRequest, Health, Hint, Kv, KvError, KvQuorum, Login, MemberChange, OpenRequest, Opened,
-    PROTOCOL, RangeReply, RangeRequest, ResolveRequest, Resolved, SnapshotBytes, SnapshotOffer, SnapshotPart,
-    Status, TraceRequest, Traced, Version, WatchReply, WatchRequest, WriteAnswer, WriteRequest,
+    ChangeError, Changed, CloseRequest, Connections, ConnectionsRequest, FaultsReply, FaultsRequest,
+    GetReply, GetRequest, Health, Hint, Kv, KvError, KvQuorum, MemberChange, OpenRequest, Opened, PROTOCOL,
+    RangeReply, RangeRequest, ResolveRequest, Resolved, SnapshotBytes, SnapshotOffer, SnapshotPart, Status,
+    TraceRequest, Traced, Version, WatchReply, WatchRequest, WriteAnswer, WriteRequest,
 };
 use kv_port::Error;
 use raft_node::Node;
-use raft_node::spans::{OpenSpan, TraceStep};
 use rpc_core::driver::fault::LinkFaults;
 use rpc_core::driver::usage::Usage;
 use rpc_core::peer::Peer;
 use rpc_core::rpc::{Ctx, Never};
 use rpc_core::runtime::{Instant, Runtime};
 use tokio::sync::{Notify, Semaphore, SetOnce};
-use tracing::Instrument;
 
-use self::admit::access::Access;
-use self::admit::admission::{Admission, Applicant, Client, Load, Turn};
-use self::admit::audit::Audited;
+use self::admit::admission::{Admission, Load};
+use self::admit::admitted::{Admitted, Counts};
 use self::admit::operation::Operation;
-use self::admit::origin::{Origin, WriteId};
-use self::admit::recent::{Arrival, Ended};
-use self::admit::requests::{Answer, Requests};
+use self::admit::origin::WriteId;
+use self::admit::requests;
+use self::admit::requests::Requests;
 use self::admit::slow_log::SlowLog;
 use self::admit::turns::Turns;
-use self::admit::{access, requests};
 use self::cluster::{admin, alarms, removal, silence, size};
 use self::keys::owners::Owners;
 use self::keys::{read, txn, write};
@@ -60,7 +53,6 @@ use crate::backup::Backups;
 use crate::follow::Follow;
 use crate::machine::KvMachine;
 use crate::machine::levels::LEVEL_VERSIONS;
-use crate::measure::{FAILURES, Method, WRITES};
 use crate::replica::index_limit::IndexLimit;
 use crate::replica::quotas::PrefixQuotas;
 use crate::replica::workers::{WhileAwaited, Workers};
@@ -158,15 +150,6 @@ pub(crate) struct Running {
     pub(crate) follow: Arc<Follow>,
 }
 
-/// Number of requests since the start, by outcome.
-#[derive(Debug, Default)]
-struct Counts {
-    answered: AtomicU64,
-    refused: AtomicU64,
-    unknown: AtomicU64,
-    busy: AtomicU64,
-}
-
 impl Service {
     pub(crate) fn new(config: ServiceConfig, runtime: Runtime, faults: Option<LinkFaults>) -> Self {
         Self {
@@ -229,23 +212,6 @@ impl Service {
         let _ = self.http_url.set(url);
     }
 
-    /// Returns the requests since the start, by method.
-    pub(crate) fn requests(&self) -> BTreeMap<&'static str, Method> {
-        self.requests.read()
-    }
-
-    /// Counts a write that has ended with `error`, unless its client is to blame.
-    pub(crate) fn count_failed_write(&self, error: &Error) {
-        if FAILURES.contains(&error.code()) {
-            self.requests.failed_writes.fetch_add(1, Ordering::Relaxed);
-        }
-    }
-
-    /// Returns the number of writes that have failed since the start.
-    pub(crate) fn failed_writes(&self) -> u64 {
-        self.requests.failed_writes.load(Ordering::Relaxed)
-    }
-
     /// Starts to serve requests.
     pub(crate) fn start(&self, running: Running) {
         let node = running.node.clone();
@@ -290,117 +256,6 @@ impl Service {
     pub(crate) fn drain(&self) {
         // This may be called twice.
         let _ = self.draining.set(());
-    }
-
-    /// Admits a request, or returns the reason for refusing it. Nothing was done for a refused request.
-    async fn admit<'a, 'o>(
-        &'a self,
-        origin: impl Into<Origin<'o>>,
-        operation: Operation<'_>,
-    ) -> Result<Admitted<'a>, Error> {
-        let origin = origin.into();
-        let address = origin.address();
-        let method = operation.method();
-        let mut permit = Permit::new(&self.in_flight);
-        let login = self.login(origin, &operation).await;
-        let audited = self.audited(origin, login.as_ref().ok().map(|login| &login.caller), &operation);
-        let arrival =
-            Arrival::new(self.runtime.now(), origin.client_address(), login.as_ref().ok(), &operation);
-        let deadline = answer_by(arrival.at, origin.deadline());
-        let decided = if permit.number > self.config.requests_max {
-            Err(KvError::Busy { retry_after_ms: refusal::RETRY_AFTER_MS }.into())
-        } else if self.draining.initialized() && operation.is_client_work() {
-            Err(KvError::Draining.into())
-        } else {
-            match operation.check().and(login) {
-                Ok(login) => self.authorize(login, origin.is_direct(), &operation, deadline).await,
-                Err(error) => Err(error),
-            }
-        };
-        let decided = decided.and_then(|(running, access)| {
-            running.check_standby(&operation)?;
-            running.check_majority(&operation)?;
-            Ok((running, access))
-        });
-        let mut decided = match (decided, arrival.load) {
-            (Ok((running, access)), Some(load)) => {
-                match self.take_turn(origin, &access.login, load, deadline).await {
-                    Ok(turn) => {
-                        permit.turn = turn;
-                        Ok((running, access))
-                    }
-                    Err(error) => Err(error.into()),
-                }
-            }
-            (decided, _) => decided,
-        };
-        if let (Ok(_), Some(audited)) = (&decided, &audited)
-            && let Err(error) = audited.begin(&self.runtime)
-        {
-            decided = Err(error.into());
-        }
-        // The port repeats its writes, and counts their failures at the end.
-        let is_remote_write = matches!(origin, Origin::Call(_)) && WRITES.contains(&method);
-        let (running, access) = match decided {
-            Ok(authorized) => authorized,
-            Err(error) => {
-                self.counts.add(&error);
-                let at = self.runtime.now();
-                let ended = Ended { arrival: &arrival, started: at, at, is_refused: true, read_size: 0 };
-                self.requests.refused(method, &error, &ended);
-                self.slow_log.note(method, error.code(), &ended, None);
-                if is_remote_write {
-                    self.count_failed_write(&error);
-                }
-                tracing::debug!(node_id = self.config.node_id, method, client = %address, %error, "refused");
-                if let Some(audited) = audited {
-                    Box::pin(audited.end(self.runtime.clone(), Err(&error))).await?;
-                }
-                return Err(error);
-            }
-        };
-        let permit = Some(permit);
-        Ok(Admitted {
-            service: self,
-            running,
-            method,
-            is_remote_write,
-            arrival,
-            address,
-            access,
-            deadline,
-            permit,
-            audited,
-        })
-    }
-
-    /// Waits until the node has room for more work of a client. Work of the port itself needs no turn.
-    async fn take_turn(
-        &self,
-        origin: Origin<'_>,
-        login: &Login,
-        load: Load,
-        deadline: Instant,
-    ) -> Result<Option<Turn>, KvError> {
-        if matches!(origin, Origin::Port { context, .. } if context.address.is_none()) {
-            return Ok(None);
-        }
-        let applicant = Applicant {
-            client: self.client(origin, login),
-            load,
-            deadline,
-            is_remote: matches!(origin, Origin::Call(_)),
-            is_crowded: self.in_flight.load(Ordering::Relaxed) > self.config.requests_max / 8 * 7,
-        };
-        self.admission.enter(applicant).await.map(Some)
-    }
-
-    /// Returns the owner of the share of the node that a request uses.
-    fn client(&self, origin: Origin<'_>, login: &Login) -> Client {
-        match &login.caller {
-            Caller::User(name) if self.requires_users() => Client::user(name),
-            _ => Client::Connection(origin.client_address()),
-        }
     }
 
     /// Waits a moment until the node has the cluster's data.
@@ -452,204 +307,6 @@ impl Service {
             return Err(KvError::NotLeader { leader: running.other_leader() }.into());
         }
         Err(Error::NotUpdated(lagging.into_iter().map(refusal::hint).collect()))
-    }
-
-    /// Authorizes an operation, once the node runs. This is the only place that decides it. Clients with the
-    /// cluster's key may do everything, except set link faults on a node that was not started with them.
-    /// `is_direct` is true for a user who is connected with its own key.
-    async fn authorize(
-        &self,
-        login: Login,
-        is_direct: bool,
-        operation: &Operation<'_>,
-        deadline: Instant,
-    ) -> Result<(&Running, Access), Error> {
-        if matches!(operation, Operation::Faults) && self.faults.is_none() {
-            return Err(Error::Unsupported(
-                "link faults are not enabled on this node; start it with --enable-faults",
-            ));
-        }
-        let running = self.running.wait().await;
-        // The rights of any other client are a part of the data.
-        if login.caller != Caller::Root || operation.shows_data() {
-            self.require_data(running, deadline).await?;
-        }
-
-        let access = Access::new(login, is_direct, operation, &running.node);
-        let checked = access.check(&running.node);
-        if access.is_final(&checked, operation) {
-            return checked.map(|()| (running, access));
-        }
-        let deadline = deadline.min(self.runtime.now() + access::CONFIRM_TIME_MAX);
-        // Boxed because it is large, and few requests need it.
-        let access = Box::pin(access.confirm(&running.node, operation, deadline)).await?;
-        Ok((running, access))
-    }
-}
-
-/// Admitted request.
-pub(crate) struct Admitted<'a> {
-    service: &'a Service,
-    running: &'a Running,
-    method: &'static str,
-    /// True for a write of keys that has come over UDP.
-    is_remote_write: bool,
-    arrival: Arrival,
-    address: SocketAddr,
-    access: Access,
-    /// Time at which the answer must be sent.
-    deadline: Instant,
-    /// Held until the request is answered.
-    permit: Option<Permit<'a>>,
-    /// `None` if there is no audit log. It and its end are boxed, because each request is moved with all that it holds.
-    audited: Option<Box<Audited>>,
-}
-
-/// Measurements of a request that is being performed.
-struct Serving<'a> {
-    span: tracing::Span,
-    started: Instant,
-    step: OpenSpan<'a>,
-}
-
-impl<'a> Admitted<'a> {
-    /// Performs the request in its own span, and counts its outcome.
-    fn serve<T, E: From<Error>>(
-        self,
-        work: impl Future<Output = Result<T, impl Into<Error>>>,
-    ) -> impl Future<Output = Result<T, E>> {
-        self.serve_as(work, |_| Answer::OK)
-    }
-
-    /// As [`Admitted::serve`]. `summarize` returns the parts of an answer for the metrics and the audit log.
-    fn serve_as<T, E: From<Error>>(
-        self,
-        work: impl Future<Output = Result<T, impl Into<Error>>>,
-        summarize: for<'t> fn(&'t T) -> Answer<'t>,
-    ) -> impl Future<Output = Result<T, E>> {
-        // Each async function around a future stores it twice. With a pointer, a request copies kilobytes less.
-        self.perform(Box::pin(work), summarize)
-    }
-
-    /// Compiled for each method, so it leaves all that does not depend on `T` to other functions.
-    async fn perform<T, E: From<Error>>(
-        mut self,
-        work: Pin<Box<impl Future<Output = Result<T, impl Into<Error>>>>>,
-        summarize: for<'t> fn(&'t T) -> Answer<'t>,
-    ) -> Result<T, E> {
-        let serving = self.begin();
-        let work = self.access.guard(&self.running.node, &self.service.auth_changed, work);
-        let result = work.instrument(serving.span.clone()).await;
-        if let Some(audit) = self.end(serving, result.as_ref().map(summarize)) {
-            audit.await?;
-        }
-        result.map_err(E::from)
-    }
-
-    fn begin(&self) -> Serving<'a> {
-        let step = || TraceStep::Served { method: format!("kv.{}", self.method), caller: self.address };
-        Serving {
-            span: tracing::debug_span!(
-                "request",
-                node_id = self.service.config.node_id,
-                method = self.method
-            ),
-            started: self.service.runtime.now(),
-            step: self.running.node.spans().begin(step),
-        }
-    }
-
-    /// Counts and logs the outcome. Returns the write to the audit log, if there is one.
-    fn end<'r>(
-        &mut self,
-        serving: Serving<'_>,
-        result: Result<Answer<'r>, &'r Error>,
-    ) -> Option<BoxFuture<'r, Result<(), Error>>> {
-        let Service { runtime, counts, requests, .. } = self.service;
-        let Serving { span, started, step } = serving;
-
-        // The audit log may take long, and is not what the turn is for.
-        if let Some(mut turn) = self.permit.as_mut().and_then(|permit| permit.turn.take())
-            && let Ok(answer) = &result
-        {
-            turn.weigh(answer.size);
-        }
-        let outcome = match &result {
-            Ok(_) => {
-                counts.answered.fetch_add(1, Ordering::Relaxed);
-                "answered"
-            }
-            Err(error) => counts.add(error),
-        };
-        step.end(outcome);
-        let ended = Ended {
-            arrival: &self.arrival,
-            started,
-            at: runtime.now(),
-            is_refused: result.as_ref().is_err_and(|error| error.is_definite()),
-            read_size: result.as_ref().map_or(0, |answer| answer.size + answer.rest_size),
-        };
-        let latency_us = (ended.at - started).as_micros();
-        let code = match &result {
-            Ok(answer) => answer.code,
-            Err(error) => error.code(),
-        };
-        requests.served(self.method, code, &ended);
-        self.service.slow_log.note(self.method, code, &ended, result.is_ok().then_some(&self.running.node));
-        if let (true, Err(error)) = (self.is_remote_write, &result) {
-            self.service.count_failed_write(error);
-        }
-        match &result {
-            Ok(_) => tracing::debug!(parent: &span, outcome, latency_us),
-            Err(error) => tracing::debug!(parent: &span, outcome, latency_us, %error),
-        }
-
-        let audited = self.audited.take()?;
-        Some(Box::pin(audited.end(runtime.clone(), result)))
-    }
-}
-
-impl Counts {
-    /// Counts an error. Returns its name in the log.
-    fn add(&self, error: &Error) -> &'static str {
-        let (count, word) = match error {
-            Error::Store(KvError::Unknown) => (&self.unknown, "unknown"),
-            Error::Store(KvError::Busy { .. }) => (&self.busy, "busy"),
-            _ => (&self.refused, "refused"),
-        };
-        count.fetch_add(1, Ordering::Relaxed);
-        word
-    }
-
-    fn list(&self) -> Vec<(String, u64)> {
-        let counts = [
-            ("requests_answered", &self.answered),
-            ("requests_refused", &self.refused),
-            ("requests_unknown", &self.unknown),
-            ("requests_busy", &self.busy),
-        ];
-        counts.map(|(name, count)| (name.to_owned(), count.load(Ordering::Relaxed))).to_vec()
-    }
-}
-
-/// Permit for a request in flight. Dropping it releases the place.
-struct Permit<'a> {
-    in_flight: &'a AtomicUsize,
-    /// Number of requests in flight, including this one.
-    number: usize,
-    turn: Option<Turn>,
-}
-
-impl<'a> Permit<'a> {
-    fn new(in_flight: &'a AtomicUsize) -> Self {
-        let number = in_flight.fetch_add(1, Ordering::Relaxed) + 1;
-        Self { in_flight, number, turn: None }
-    }
-}
-
-impl Drop for Permit<'_> {
-    fn drop(&mut self) {
-        self.in_flight.fetch_sub(1, Ordering::Relaxed);
     }
 }
 
@@ -835,16 +492,5 @@ mod tests {
         assert_eq!(answer_by(at(1_000), at(6_000)), at(5_925));
         assert_eq!(answer_by(at(1_000), at(1_020)), at(1_015));
         assert_eq!(answer_by(at(1_000), at(900)), at(900));
-    }
-
-    #[test]
-    fn a_permit_is_given_back_when_dropped() {
-        let in_flight = AtomicUsize::new(0);
-        let first = Permit::new(&in_flight);
-        let second = Permit::new(&in_flight);
-        assert_eq!((first.number, second.number), (1, 2));
-        drop(first);
-        drop(second);
-        assert_eq!(in_flight.load(Ordering::Relaxed), 0);
     }
 }

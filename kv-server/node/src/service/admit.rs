@@ -2,6 +2,7 @@
 
 pub(crate) mod access;
 pub(super) mod admission;
+pub(super) mod admitted;
 pub(super) mod audit;
 mod busiest;
 mod key_shares;
