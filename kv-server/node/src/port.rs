@@ -125,16 +125,16 @@ impl Node for PortNode {
     }
 
     fn unreachable(&self) -> Vec<String> {
-        self.service().map(|service| service.silences.sentences()).unwrap_or_default()
+        self.service().map(|service| service.cluster.silences.sentences()).unwrap_or_default()
     }
 
     fn is_removed(&self) -> bool {
-        self.service().is_some_and(|service| service.removal.is_removed())
+        self.service().is_some_and(|service| service.cluster.removal.is_removed())
     }
 
     fn removed(&self) -> BoxFuture<()> {
         let node = self.clone();
-        Box::pin(async move { node.start_awaited().await.server.service().removal.wait().await })
+        Box::pin(async move { node.start_awaited().await.server.service().cluster.removal.wait().await })
     }
 
     fn metrics(&self) -> String {

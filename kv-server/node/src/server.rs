@@ -182,7 +182,7 @@ impl Server {
             }
             let users = Arc::clone(&service);
             let security = security.labelled(MEMBER_LABEL).accept_clients(move |key| users.knows_key(key));
-            let shown_keys = Arc::clone(&service.shown_keys);
+            let shown_keys = Arc::clone(&service.cluster.shown_keys);
             let builder = Peer::builder(runtime.clone())
                 .on_connect(move |connection| {
                     shown_keys.record(connection);
@@ -199,7 +199,7 @@ impl Server {
             }?;
             let node = boot.start(peer.clone(), Arc::clone(&resolver));
             options.apply_to_node(&node);
-            let index_limit = Arc::clone(&service.index_limit);
+            let index_limit = Arc::clone(&service.keys.index_limit);
             let follow = Arc::new(Follow::new(
                 runtime.clone(),
                 node.clone(),
@@ -253,20 +253,20 @@ impl Server {
             self.service.awaited_count(),
             self.service.requests(),
             self.service.failed_writes(),
-            self.service.quota.size_max(),
+            self.service.cluster.quota.size_max(),
         )
     }
 
     /// Adds the result of `usage` to the counters in the status: processor time and memory of the process.
     /// Only for a process with a single node.
     pub fn tell_usage(&self, usage: fn() -> Option<Usage>) {
-        self.service.tell_usage(usage);
+        self.service.cluster.tell_usage(usage);
     }
 
     /// Adds changes of keys and rights that clients make through this node, and denied requests, to `log` from now on.
     /// Only the first call has an effect.
     pub fn audit(&self, log: Arc<dyn AuditLog>) {
-        if self.service.audit(Arc::clone(&log)) {
+        if self.service.admission.audit(Arc::clone(&log)) {
             self.report_removals(log);
         }
     }
@@ -275,27 +275,27 @@ impl Server {
     /// larger than `size_max` bytes, new keys are refused except for a few locks, and a standby pauses. Default:
     /// unlimited.
     pub fn limit_index(&self, size_max: usize) {
-        self.service.index_limit.set(size_max);
+        self.service.keys.index_limit.set(size_max);
     }
 
     /// Sets the life of the tokens that this node makes and extends. Only the first call has an effect. Default: a day after
     /// the last use.
     #[doc(hidden)]
     pub fn limit_tokens(&self, ttl: TokenTtl) {
-        let _ = self.service.token_ttl.set(ttl);
+        let _ = self.service.users.token_ttl.set(ttl);
     }
 
     /// Raises the alarm NOSPACE when a write at this node would bring the keys and values above `size_max` bytes. Only the
     /// first call has an effect.
     #[doc(hidden)]
     pub fn set_quota(&self, size_max: u64) {
-        self.service.quota.set(size_max);
+        self.service.cluster.quota.set(size_max);
     }
 
     /// Sets the URL at which clients reach the HTTP port of this node. Other nodes ask for it. Call this
     /// before anything is awaited after the start: until then, the answer is that the node has no HTTP port.
     pub fn tell_http_url(&self, url: String) {
-        self.service.tell_http_url(url);
+        self.service.cluster.tell_http_url(url);
     }
 
     /// Refuses the requests of clients over UDP, except those for the state of the node. Call this before anything is
@@ -330,12 +330,12 @@ impl Server {
     /// Tells the HTTP port whether the cluster has removed this node, which the node cannot learn from its log.
     #[doc(hidden)]
     pub fn tell_removed(&self, is_removed: bool) {
-        self.service.removal.set(is_removed);
+        self.service.cluster.removal.set(is_removed);
     }
 
     /// Sets the members that do not answer, for the status.
     pub(crate) fn tell_silences(&self, silences: Vec<Silence>) {
-        self.service.silences.set(silences);
+        self.service.cluster.silences.set(silences);
     }
 
     /// Returns the address of the socket.

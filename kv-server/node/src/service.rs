@@ -10,7 +10,6 @@
 
 use std::fmt;
 use std::future::Future;
-use std::sync::atomic::AtomicUsize;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
@@ -24,37 +23,25 @@ use kv_client::api::{
 use kv_port::Error;
 use raft_node::Node;
 use rpc_core::driver::fault::LinkFaults;
-use rpc_core::driver::usage::Usage;
 use rpc_core::peer::Peer;
 use rpc_core::rpc::{Ctx, Never};
 use rpc_core::runtime::{Instant, Runtime};
-use tokio::sync::{Notify, Semaphore, SetOnce};
+use tokio::sync::SetOnce;
 
-use self::admit::admission::{Admission, Load};
-use self::admit::admitted::{Admitted, Counts};
+use self::admit::admission::Load;
+use self::admit::admitted::Admitted;
 use self::admit::operation::Operation;
 use self::admit::origin::WriteId;
-use self::admit::requests;
-use self::admit::requests::Requests;
-use self::admit::slow_log::SlowLog;
-use self::admit::turns::Turns;
-use self::cluster::{admin, alarms, removal, silence, size};
-use self::keys::owners::Owners;
-use self::keys::{read, txn, write};
-use self::leases::renewals;
-use self::users::extensions::Extensions;
-use self::users::passwords::Passwords;
-use self::users::tokens;
-use self::watches::subscriptions;
-use self::watches::wait_sets::WaitSets;
-use self::watches::watch_budget::WatchBudget;
-use crate::audit::AuditLog;
+use self::admit::{AdmissionState, requests};
+use self::cluster::{ClusterState, admin};
+use self::keys::{KeysState, read, write};
+use self::leases::LeasesState;
+use self::users::UsersState;
+use self::watches::WatchesState;
 use crate::backup::Backups;
 use crate::follow::Follow;
 use crate::machine::KvMachine;
 use crate::machine::levels::LEVEL_VERSIONS;
-use crate::replica::index_limit::IndexLimit;
-use crate::replica::quotas::PrefixQuotas;
 use crate::replica::workers::{WhileAwaited, Workers};
 use crate::replica::{readiness, refusal};
 
@@ -81,64 +68,23 @@ pub(crate) struct ServiceConfig {
     pub(crate) writes_size_max: usize,
 }
 
-/// Service of one node.
+/// Service of one node. Each module has a struct for its state, whose fields are private unless other modules need them.
 pub(crate) struct Service {
     config: ServiceConfig,
     pub(crate) runtime: Runtime,
     pub(crate) workers: Workers,
-    started: Instant,
-    /// Set if link faults were enabled at the start.
-    faults: Option<LinkFaults>,
     /// Set when the node is running. Earlier requests wait for it.
     running: SetOnce<Running>,
     /// Set when the node starts to stop.
     pub(crate) draining: SetOnce<()>,
-    /// Set if the UDP port takes no requests of clients.
-    members_only: OnceLock<()>,
-    /// Set if the HTTP port demands a certificate or a token.
-    guarded_port: OnceLock<()>,
-    in_flight: AtomicUsize,
-    admission: Arc<Admission>,
-    pub(crate) removal: removal::Removal,
-    pub(crate) silences: silence::Silences,
-    pub(crate) quota: alarms::Quota,
-    /// Not set if it is the default.
-    pub(crate) token_ttl: OnceLock<tokens::TokenTtl>,
-    pub(crate) sizing: size::Sizing,
-    /// Permits for opening sessions. The other clients wait in order, so that those that already have a
-    /// session are served first.
-    opens: Semaphore,
-    turns: Turns,
-    readings: Arc<txn::Readings>,
-    /// Number of sessions that are still being closed after their client was answered.
-    closing: Arc<AtomicUsize>,
-    counts: Counts,
-    requests: Requests,
-    pub(crate) slow_log: SlowLog,
-    renewals: renewals::Renewals,
-    passwords: Passwords,
-    extensions: Extensions,
-    owners: Owners,
-    pub(crate) shown_keys: Arc<cluster::keys::ShownKeys>,
-    /// Notified after users or roles have changed, and every few minutes.
-    pub(crate) auth_changed: Arc<Notify>,
-    /// Made for the first watch, when the workers are known.
-    hub: OnceLock<Arc<subscriptions::Hub>>,
-    /// Permits for the watches over UDP that wait.
-    long_polls: WatchBudget,
-    wait_sets: Arc<WaitSets>,
-    /// Reads the resource usage of this process. Not set in a simulation, which must not depend on the
-    /// machine.
-    usage: OnceLock<fn() -> Option<Usage>>,
-    pub(crate) index_limit: Arc<IndexLimit>,
-    lock_reserve: keys::lock_reserve::LockReserve,
-    pub(crate) prefix_quotas: Arc<PrefixQuotas>,
-    /// URL of the node's HTTP port. Not set if it has none.
-    http_url: OnceLock<String>,
-    /// Not set if there is none.
-    audit_log: OnceLock<Arc<dyn AuditLog>>,
     /// Not set if the node makes none.
     pub(crate) backups: OnceLock<Arc<Backups>>,
+    pub(crate) admission: AdmissionState,
+    pub(crate) keys: KeysState,
+    leases: LeasesState,
+    watches: WatchesState,
+    pub(crate) users: UsersState,
+    pub(crate) cluster: ClusterState,
 }
 
 /// Node and peer of a running service.
@@ -146,76 +92,32 @@ pub(crate) struct Service {
 pub(crate) struct Running {
     pub(crate) node: Node<KvMachine>,
     pub(crate) peer: Peer,
-    /// Reads of keys go through it, because the cluster may be a standby.
+    /// Serves the reads of keys while the cluster is a standby.
     pub(crate) follow: Arc<Follow>,
 }
 
 impl Service {
     pub(crate) fn new(config: ServiceConfig, runtime: Runtime, faults: Option<LinkFaults>) -> Self {
         Self {
-            turns: Turns::new(runtime.clone(), config.answers_size_max),
-            admission: Arc::new(Admission::new(runtime.clone(), config.writes_size_max)),
-            removal: removal::Removal::default(),
-            silences: silence::Silences::default(),
-            quota: alarms::Quota::default(),
-            token_ttl: OnceLock::new(),
-            sizing: size::Sizing::default(),
-            shown_keys: Arc::default(),
-            config,
-            started: runtime.now(),
             workers: Workers::new(runtime.clone()),
-            runtime,
-            faults,
             running: SetOnce::new(),
             draining: SetOnce::new(),
-            members_only: OnceLock::new(),
-            guarded_port: OnceLock::new(),
-            in_flight: AtomicUsize::new(0),
-            opens: Semaphore::new(write::OPENS_MAX),
-            closing: Arc::default(),
-            readings: Arc::default(),
-            counts: Counts::default(),
-            requests: Requests::default(),
-            slow_log: SlowLog::default(),
-            renewals: renewals::Renewals::default(),
-            passwords: Passwords::default(),
-            extensions: Extensions::default(),
-            owners: Owners::default(),
-            auth_changed: Arc::default(),
-            hub: OnceLock::new(),
-            long_polls: WatchBudget::default(),
-            wait_sets: Arc::default(),
-            usage: OnceLock::new(),
-            index_limit: Arc::default(),
-            lock_reserve: keys::lock_reserve::LockReserve::default(),
-            prefix_quotas: Arc::default(),
-            http_url: OnceLock::new(),
-            audit_log: OnceLock::new(),
             backups: OnceLock::new(),
+            admission: AdmissionState::new(&runtime, &config),
+            keys: KeysState::new(),
+            leases: LeasesState::default(),
+            watches: WatchesState::default(),
+            users: UsersState::default(),
+            cluster: ClusterState::new(runtime.now(), faults),
+            config,
+            runtime,
         }
-    }
-
-    /// Adds the result of `usage` to the counters in the status from now on.
-    pub(crate) fn tell_usage(&self, usage: fn() -> Option<Usage>) {
-        // Only the first call has an effect.
-        let _ = self.usage.set(usage);
-    }
-
-    /// Adds events to this log from now on. Returns false, and does nothing, if there is a log already.
-    pub(crate) fn audit(&self, log: Arc<dyn AuditLog>) -> bool {
-        self.audit_log.set(log).is_ok()
-    }
-
-    /// Tells other nodes the URL of this node's HTTP port from now on.
-    pub(crate) fn tell_http_url(&self, url: String) {
-        // Only the first call has an effect.
-        let _ = self.http_url.set(url);
     }
 
     /// Starts to serve requests.
     pub(crate) fn start(&self, running: Running) {
         let node = running.node.clone();
-        self.admission.on_backlog(move |is_full| node.hold_clients(is_full));
+        self.admission.queues.on_backlog(move |is_full| node.hold_clients(is_full));
         // There is only one caller. A second call would have no effect.
         let _ = self.running.set(running);
     }
@@ -377,7 +279,7 @@ impl Kv for Service {
         let admitted = self.admit(&ctx, Operation::Get(&request.key)).await?;
         let (running, deadline) = (admitted.running, admitted.deadline);
         let read = move || read::get(running, request.clone(), deadline);
-        admitted.serve_as(self.turns.serve(deadline, read), requests::read).await
+        admitted.serve_as(self.admission.turns.serve(deadline, read), requests::read).await
     }
 
     async fn range(&self, ctx: Ctx, request: RangeRequest) -> Result<RangeReply, KvError> {
@@ -385,7 +287,7 @@ impl Kv for Service {
         let (running, deadline) = (admitted.running, admitted.deadline);
         let load = Load::of_read(&request.keys);
         let read = move || self.read_aside(load, read::range(running.clone(), request.clone(), deadline));
-        admitted.serve_as(self.turns.serve(deadline, read), requests::read).await
+        admitted.serve_as(self.admission.turns.serve(deadline, read), requests::read).await
     }
 
     async fn watch(&self, ctx: Ctx, request: WatchRequest) -> Result<WatchReply, KvError> {
@@ -431,7 +333,7 @@ impl Kv for Service {
 
     async fn faults(&self, ctx: Ctx, request: FaultsRequest) -> Result<FaultsReply, KvError> {
         let admitted = self.admit(&ctx, Operation::Faults).await?;
-        admitted.serve(admin::faults(self.faults.as_ref(), request)).await
+        admitted.serve(admin::faults(self.cluster.faults.as_ref(), request)).await
     }
 
     async fn version(&self, _ctx: Ctx) -> Result<Version, Never> {

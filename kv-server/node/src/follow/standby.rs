@@ -167,36 +167,12 @@ impl Follow {
         Ok(FollowStatus { revision, order_count, following, fenced_for, switched, has_unchecked_access })
     }
 
-    /// Reads keys. On a follower, a linearizable read first reaches the revision of the source, and the age of a stale one
+    /// Reads the keys of a standby. A linearizable read first reaches the revision of the source, and the age of a stale one
     /// includes the lag.
     ///
     /// # Errors
     /// Fails as a read of the node does, or with a [`Standby`] error.
-    pub(crate) async fn read<T: Send>(
-        &self,
-        consistency: Consistency,
-        deadline: Instant,
-        read: impl Fn(&dyn VersionsRead) -> io::Result<T> + Sync,
-    ) -> Result<Read<T>, KvError> {
-        let unless_standby =
-            |rows: &dyn VersionsRead| follow::standby(rows).is_none().then(|| read(rows)).transpose();
-        let Read { value, revision, age } = self.read_node(consistency, deadline, unless_standby).await?;
-        match value {
-            Some(value) => Ok(Read { value, revision, age }),
-            // Boxed because it is large, and few clusters need it.
-            None => Box::pin(self.read_on_standby(consistency, deadline, &read)).await,
-        }
-    }
-
-    /// Waits until this node has all writes that were answered before, here or at the source.
-    ///
-    /// # Errors
-    /// As [`Follow::read`].
-    pub(crate) async fn catch_up(&self, deadline: Instant) -> Result<(), KvError> {
-        self.read(Consistency::Linearizable, deadline, |_| Ok(())).await.map(drop)
-    }
-
-    async fn read_on_standby<T: Send>(
+    pub(crate) async fn read_on_standby<T: Send>(
         &self,
         consistency: Consistency,
         deadline: Instant,

@@ -86,30 +86,30 @@ impl Options {
             service.tell_port_guarded();
         }
         if let Some(ttl) = self.token_ttl {
-            service.token_ttl.get_or_init(|| ttl);
+            service.users.token_ttl.get_or_init(|| ttl);
         }
         if let Some(threshold) = self.slow_request {
-            service.slow_log.threshold.get_or_init(|| threshold);
+            service.admission.set_slow_threshold(threshold);
         }
         if let Some(log) = &self.audit {
-            service.audit(Arc::clone(log));
+            service.admission.audit(Arc::clone(log));
         }
 
         if let Some(size_max) = self.quota {
-            service.quota.set(size_max);
+            service.cluster.quota.set(size_max);
         }
         if let Some(memory) = self.memory {
-            service.index_limit.set(memory::index_share(memory));
+            service.keys.index_limit.set(memory::index_share(memory));
         }
         if let Some(workers) = &self.workers {
             service.workers.set(workers.clone());
         }
 
         if let Some(url) = &self.http_url {
-            service.tell_http_url(url.clone());
+            service.cluster.tell_http_url(url.clone());
         }
         if let Some(usage) = self.usage {
-            service.tell_usage(usage);
+            service.cluster.tell_usage(usage);
         }
     }
 

@@ -12,7 +12,7 @@ impl Server {
     /// Replaces the quotas for the writes that this node admits.
     #[doc(hidden)]
     pub fn set_prefix_quotas(&self, quotas: Vec<PrefixQuota>) {
-        let is_first = self.service.prefix_quotas.replace(quotas);
+        let is_first = self.service.keys.prefix_quotas.replace(quotas);
         if !is_first {
             return;
         }
@@ -20,7 +20,7 @@ impl Server {
         let Self { runtime, node, service, .. } = self.clone();
         self.service.workers.runtime().spawn("quotas", async move {
             while !service.draining.initialized() {
-                service.prefix_quotas.count_all(&node).await;
+                service.keys.prefix_quotas.count_all(&node).await;
                 let _ = runtime.timeout(COUNT_PAUSE, service.draining.wait()).await;
             }
         });
@@ -29,13 +29,13 @@ impl Server {
     /// Returns the used share of the memory for the index, if that is limited.
     #[doc(hidden)]
     pub fn index_use(&self) -> Option<f64> {
-        self.service.index_limit.used_ratio(&self.node)
+        self.service.keys.index_limit.used_ratio(&self.node)
     }
 
     /// Returns the quotas with their use, except for those that are still being counted.
     #[doc(hidden)]
     pub fn quota_uses(&self) -> Vec<QuotaUse> {
-        let quotas = self.service.prefix_quotas.all();
+        let quotas = self.service.keys.prefix_quotas.all();
         quotas.iter().filter_map(|active| QuotaUse::of(&self.node, &active.quota)).collect()
     }
 }

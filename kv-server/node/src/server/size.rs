@@ -14,7 +14,7 @@ impl Server {
     #[doc(hidden)]
     pub fn keep_size(&self, config: SizeConfig, others: Vec<String>, resolver: Arc<dyn KnownAddresses>) {
         // Only the first call has an effect.
-        let _ = self.service.sizing.pattern.set(config.pattern.clone());
+        let _ = self.service.cluster.sizing.pattern.set(config.pattern.clone());
         let applicant = Applicant {
             runtime: self.runtime.clone(),
             node: self.node.clone(),

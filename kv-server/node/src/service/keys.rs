@@ -5,7 +5,7 @@ mod compaction;
 mod growth;
 mod hash;
 mod limits;
-pub(super) mod lock_reserve;
+mod lock_reserve;
 pub(super) mod owners;
 mod past;
 pub(super) mod prepare;
@@ -15,3 +15,39 @@ mod sessions;
 mod space;
 pub(super) mod txn;
 pub(super) mod write;
+
+use std::sync::Arc;
+use std::sync::atomic::AtomicUsize;
+
+use tokio::sync::Semaphore;
+
+use crate::replica::index_limit::IndexLimit;
+use crate::replica::quotas::PrefixQuotas;
+
+/// Sessions, readers and limits of space.
+pub(crate) struct KeysState {
+    /// Permits for opening sessions. The other clients wait in order, so that those that already have a
+    /// session are served first.
+    opens: Semaphore,
+    /// Number of sessions that are still being closed after their client was answered.
+    closing: Arc<AtomicUsize>,
+    owners: owners::Owners,
+    readings: Arc<txn::Readings>,
+    lock_reserve: lock_reserve::LockReserve,
+    pub(crate) index_limit: Arc<IndexLimit>,
+    pub(crate) prefix_quotas: Arc<PrefixQuotas>,
+}
+
+impl KeysState {
+    pub(super) fn new() -> Self {
+        Self {
+            opens: Semaphore::new(write::OPENS_MAX),
+            closing: Arc::default(),
+            owners: owners::Owners::default(),
+            readings: Arc::default(),
+            lock_reserve: lock_reserve::LockReserve::default(),
+            index_limit: Arc::default(),
+            prefix_quotas: Arc::default(),
+        }
+    }
+}

@@ -3,4 +3,10 @@
 mod grants;
 mod lease_keys;
 pub(super) mod list;
-pub(super) mod renewals;
+mod renewals;
+
+/// Renewals that wait for their log entry.
+#[derive(Default)]
+pub(super) struct LeasesState {
+    renewals: renewals::Renewals,
+}

@@ -26,7 +26,10 @@ impl KvStore for Service {
         let admitted = self.admit(&ctx, Operation::Versions(&request.key)).await?;
         let (running, deadline) = (admitted.running, admitted.deadline);
         let read = move || read::versions(self, running, request.clone(), deadline);
-        admitted.serve_as(self.turns.serve(deadline, read), requests::read).await.map(|reply| reply.versions)
+        admitted
+            .serve_as(self.admission.turns.serve(deadline, read), requests::read)
+            .await
+            .map(|reply| reply.versions)
     }
 
     async fn changes(&self, ctx: Ctx, request: ChangesRequest) -> Result<ChangesReply, KvError> {
@@ -71,7 +74,10 @@ impl Service {
             }
             match origin {
                 Origin::Call(_) => {
-                    self.turns.serve(deadline, || self.read_aside(Load::of_read(&request.keys), read())).await
+                    self.admission
+                        .turns
+                        .serve(deadline, || self.read_aside(Load::of_read(&request.keys), read()))
+                        .await
                 }
                 // The port has its own limit for the answers that it is sending.
                 Origin::Port { .. } => read().await,

@@ -5,3 +5,34 @@ pub(crate) mod subscriptions;
 pub(crate) mod wait_sets;
 pub(crate) mod watch;
 pub(crate) mod watch_budget;
+
+use std::sync::{Arc, OnceLock};
+
+use kv_client::api::ClientLoad;
+
+/// Open watches of both ports.
+#[derive(Default)]
+pub(super) struct WatchesState {
+    /// Made for the first watch, when the workers are known.
+    hub: OnceLock<Arc<subscriptions::Hub>>,
+    /// Permits for the watches over UDP that wait.
+    long_polls: watch_budget::WatchBudget,
+    wait_sets: Arc<wait_sets::WaitSets>,
+}
+
+impl WatchesState {
+    /// Returns a function that counts the watches of each client. It visits all of them, so a worker should call it.
+    pub(super) fn counter(&self) -> impl FnOnce() -> Vec<ClientLoad> + Send + use<> {
+        let hub = self.hub.get().cloned();
+        let wait_sets = Arc::clone(&self.wait_sets);
+        move || {
+            let watches = hub.map(|hub| hub.watch_counts()).unwrap_or_default();
+            let watchers = watches.into_iter().map(|(sender, watches)| ClientLoad {
+                client: sender.to_string(),
+                watches,
+                ..ClientLoad::default()
+            });
+            watchers.chain(wait_sets.loads()).collect()
+        }
+    }
+}

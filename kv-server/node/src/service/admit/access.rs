@@ -301,7 +301,8 @@ pub(crate) fn put_key(op: &WriteOp) -> Option<Bytes> {
 /// Notifies requests of changes of users and roles, and closes the connections of keys that belong to no user any
 /// more, until the node stops. It also notices when the cluster becomes a standby, which saves idle nodes a timer.
 pub(crate) async fn tell_changes(service: Arc<Service>, node: Node<KvMachine>, peer: Peer) {
-    let Service { runtime, auth_changed: changed, members_only, .. } = &*service;
+    let runtime = &service.runtime;
+    let super::AdmissionState { auth_changed: changed, members_only, .. } = &service.admission;
     let mut was_on = false;
     let mut told = None;
     while runtime.timeout(INTERVAL, node.stopped()).await.is_err() {

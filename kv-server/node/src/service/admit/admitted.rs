@@ -12,6 +12,7 @@ use raft_node::spans::{OpenSpan, TraceStep};
 use rpc_core::runtime::Instant;
 use tracing::Instrument;
 
+use super::AdmissionState;
 use super::access::{self, Access};
 use super::admission::{Applicant, Client, Load, Turn};
 use super::audit::Audited;
@@ -26,19 +27,19 @@ use crate::service::{Running, Service, answer_by};
 impl Service {
     /// Returns the requests since the start, by method.
     pub(crate) fn requests(&self) -> BTreeMap<&'static str, Method> {
-        self.requests.read()
+        self.admission.requests.read()
     }
 
     /// Counts a write that has ended with `error`, unless its client is to blame.
     pub(crate) fn count_failed_write(&self, error: &Error) {
         if FAILURES.contains(&error.code()) {
-            self.requests.failed_writes.fetch_add(1, Ordering::Relaxed);
+            self.admission.requests.failed_writes.fetch_add(1, Ordering::Relaxed);
         }
     }
 
     /// Returns the number of writes that have failed since the start.
     pub(crate) fn failed_writes(&self) -> u64 {
-        self.requests.failed_writes.load(Ordering::Relaxed)
+        self.admission.requests.failed_writes.load(Ordering::Relaxed)
     }
 
     /// Admits a request, or returns the reason for refusing it. Nothing was done for a refused request.
@@ -50,7 +51,7 @@ impl Service {
         let origin = origin.into();
         let address = origin.address();
         let method = operation.method();
-        let mut permit = Permit::new(&self.in_flight);
+        let mut permit = Permit::new(&self.admission.in_flight);
         let login = self.login(origin, &operation).await;
         let audited = self.audited(origin, login.as_ref().ok().map(|login| &login.caller), &operation);
         let arrival =
@@ -93,11 +94,11 @@ impl Service {
         let (running, access) = match decided {
             Ok(authorized) => authorized,
             Err(error) => {
-                self.counts.add(&error);
+                self.admission.counts.add(&error);
                 let at = self.runtime.now();
                 let ended = Ended { arrival: &arrival, started: at, at, is_refused: true, read_size: 0 };
-                self.requests.refused(method, &error, &ended);
-                self.slow_log.note(method, error.code(), &ended, None);
+                self.admission.requests.refused(method, &error, &ended);
+                self.admission.slow_log.note(method, error.code(), &ended, None);
                 if is_remote_write {
                     self.count_failed_write(&error);
                 }
@@ -139,9 +140,9 @@ impl Service {
             load,
             deadline,
             is_remote: matches!(origin, Origin::Call(_)),
-            is_crowded: self.in_flight.load(Ordering::Relaxed) > self.config.requests_max / 8 * 7,
+            is_crowded: self.admission.in_flight.load(Ordering::Relaxed) > self.config.requests_max / 8 * 7,
         };
-        self.admission.enter(applicant).await.map(Some)
+        self.admission.queues.enter(applicant).await.map(Some)
     }
 
     /// Returns the owner of the share of the node that a request uses.
@@ -162,7 +163,7 @@ impl Service {
         operation: &Operation<'_>,
         deadline: Instant,
     ) -> Result<(&Running, Access), Error> {
-        if matches!(operation, Operation::Faults) && self.faults.is_none() {
+        if matches!(operation, Operation::Faults) && self.cluster.faults.is_none() {
             return Err(Error::Unsupported(
                 "link faults are not enabled on this node; start it with --enable-faults",
             ));
@@ -236,7 +237,7 @@ impl<'a> Admitted<'a> {
         summarize: for<'t> fn(&'t T) -> Answer<'t>,
     ) -> Result<T, E> {
         let serving = self.begin();
-        let work = self.access.guard(&self.running.node, &self.service.auth_changed, work);
+        let work = self.access.guard(&self.running.node, &self.service.admission.auth_changed, work);
         let result = work.instrument(serving.span.clone()).await;
         if let Some(audit) = self.end(serving, result.as_ref().map(summarize)) {
             audit.await?;
@@ -263,7 +264,8 @@ impl<'a> Admitted<'a> {
         serving: Serving<'_>,
         result: Result<Answer<'r>, &'r Error>,
     ) -> Option<BoxFuture<'r, Result<(), Error>>> {
-        let Service { runtime, counts, requests, .. } = self.service;
+        let runtime = &self.service.runtime;
+        let AdmissionState { counts, requests, .. } = &self.service.admission;
         let Serving { span, started, step } = serving;
 
         // The audit log may take long, and is not what the turn is for.
@@ -293,7 +295,12 @@ impl<'a> Admitted<'a> {
             Err(error) => error.code(),
         };
         requests.served(self.method, code, &ended);
-        self.service.slow_log.note(self.method, code, &ended, result.is_ok().then_some(&self.running.node));
+        self.service.admission.slow_log.note(
+            self.method,
+            code,
+            &ended,
+            result.is_ok().then_some(&self.running.node),
+        );
         if let (true, Err(error)) = (self.is_remote_write, &result) {
             self.service.count_failed_write(error);
         }
@@ -309,7 +316,7 @@ impl<'a> Admitted<'a> {
 
 /// Number of requests since the start, by outcome.
 #[derive(Debug, Default)]
-pub(in crate::service) struct Counts {
+pub(super) struct Counts {
     answered: AtomicU64,
     refused: AtomicU64,
     unknown: AtomicU64,
@@ -328,7 +335,7 @@ impl Counts {
         word
     }
 
-    pub(in crate::service) fn list(&self) -> Vec<(String, u64)> {
+    pub(super) fn list(&self) -> Vec<(String, u64)> {
         let counts = [
             ("requests_answered", &self.answered),
             ("requests_refused", &self.refused),

@@ -19,18 +19,19 @@ impl Service {
     /// Refuses the requests of clients over UDP from now on.
     pub(crate) fn serve_members_only(&self) {
         // This may be called twice.
-        let _ = self.members_only.set(());
+        let _ = self.admission.members_only.set(());
     }
 
     /// Notes that the HTTP port demands a certificate or a token.
     pub(crate) fn tell_port_guarded(&self) {
         // This may be called twice.
-        let _ = self.guarded_port.set(());
+        let _ = self.admission.guarded_port.set(());
     }
 
     /// Returns whether a call has come to a port for members only, without any key.
     pub(crate) fn is_unproven(&self, ctx: &Ctx) -> bool {
-        self.members_only.get().is_some() && !matches!(ctx.identity, Identity::SharedKey | Identity::Node(_))
+        self.admission.members_only.get().is_some()
+            && !matches!(ctx.identity, Identity::SharedKey | Identity::Node(_))
     }
 
     /// Returns the client of such a call of `follow`. Its rights are not checked yet. A client or an address that the
@@ -57,7 +58,7 @@ impl Service {
                  --user NAME for its source",
             ));
         }
-        if self.guarded_port.get().is_some() {
+        if self.admission.guarded_port.get().is_some() {
             return Err(Error::denied(
                 "clients of this cluster need a certificate or a token, so `follow` needs the cluster's key: make one \
                  with `kv-server keygen`, and set KV_KEY_FILE for all members and for this command",
@@ -71,10 +72,10 @@ impl Service {
         // The key of a user proves that its holder is no member, whatever it claims.
         let is_member =
             ctx.client_id >> 64 == u128::from(MEMBER_LABEL) && !matches!(ctx.identity, Identity::Node(_));
-        if self.members_only.get().is_none() || is_member {
+        if self.admission.members_only.get().is_none() || is_member {
             return Ok(());
         }
-        let reason = match self.http_url.get() {
+        let reason = match self.cluster.http_url.get() {
             Some(url) => {
                 format!("this UDP port is for members only: use etcdctl or another etcd client with {url}")
             }

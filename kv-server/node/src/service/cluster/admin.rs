@@ -53,8 +53,7 @@ impl Service {
 
 /// Returns the status with its counters.
 pub(crate) fn status(service: &Service, running: &Running) -> Status {
-    let mut counters = service.counts.list();
-    counters.extend(service.requests.load());
+    let mut counters = service.admission.counters();
     // These read the disk, and the status must not hang on it.
     if running.node.condition().stalled_for.is_none() {
         counters.extend(history_counters(running));
@@ -63,7 +62,7 @@ pub(crate) fn status(service: &Service, running: &Running) -> Status {
     counters.extend(retention_counters(running));
     // Rounded up, so that it is above 100 whenever new keys are refused.
     let index_percent =
-        service.index_limit.used_ratio(&running.node).map(|ratio| (ratio * 100.0).ceil() as u64);
+        service.keys.index_limit.used_ratio(&running.node).map(|ratio| (ratio * 100.0).ceil() as u64);
     counters.extend(index_percent.map(|percent| (survey::INDEX_PERCENT.to_owned(), percent)));
     counters.extend(level_counters(running));
     counters.extend(condition_counters(running));
@@ -75,9 +74,9 @@ pub(crate) fn status(service: &Service, running: &Running) -> Status {
     counters.extend(running.follow.counters());
     counters.push(("auth_enabled".to_owned(), u64::from(service.requires_users())));
     counters.extend(transport_counters(&running.peer.counters()));
-    counters.extend(service.usage.get().and_then(|read| read()).into_iter().flat_map(usage_counters));
+    counters.extend(service.cluster.usage.get().and_then(|read| read()).into_iter().flat_map(usage_counters));
     let brief = brief_status(service, running);
-    counters.extend(service.silences.counters(&brief.members));
+    counters.extend(service.cluster.silences.counters(&brief.members));
     Status { counters, ..brief }
 }
 
@@ -88,7 +87,7 @@ pub(crate) fn brief_status(service: &Service, running: &Running) -> Status {
     let mut phase = readiness::phase_text(&running.node, &node.phase);
     // Scripts compare the phase of a member, which names the causes in its counters instead.
     if node.members.is_empty() {
-        phase = [vec![phase], service.silences.sentences()].concat().join("; ");
+        phase = [vec![phase], service.cluster.silences.sentences()].concat().join("; ");
     }
     let security = running.peer.security();
     Status {
@@ -109,8 +108,8 @@ pub(crate) fn brief_status(service: &Service, running: &Running) -> Status {
         members: node.members.into_iter().map(member).collect(),
         sessions: node.sessions as u64,
         version: version(),
-        uptime_ms: milliseconds(service.runtime.now() - service.started),
-        faults_enabled: service.faults.is_some(),
+        uptime_ms: milliseconds(service.runtime.now() - service.cluster.started),
+        faults_enabled: service.cluster.faults.is_some(),
         insecure: !security.is_encrypted() || security.accepts_plain(),
         counters: Vec::new(),
     }

@@ -18,7 +18,7 @@ impl KvHttp for Service {
     async fn http_address(&self, _ctx: Ctx) -> Result<HttpAddress, Never> {
         // The URL is known when the node runs.
         self.running.wait().await;
-        Ok(HttpAddress { url: self.http_url.get().cloned() })
+        Ok(HttpAddress { url: self.cluster.http_url.get().cloned() })
     }
 }
 

@@ -32,7 +32,7 @@ impl KvKeys for Service {
             }
 
             // This reads the row of each user, which is no work for the thread of consensus.
-            let shown = Arc::clone(&self.shown_keys);
+            let shown = Arc::clone(&self.cluster.shown_keys);
             let node = running.node.clone();
             let new = keys.newest().id();
             let listing = async move { shown.files(&node, new, may_see_names) };

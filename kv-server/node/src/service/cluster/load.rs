@@ -1,8 +1,6 @@
 //! Answers about this node's load and times, for `top`, `slow` and `trace`.
 
-use std::sync::Arc;
-
-use kv_client::api::{ClientLoad, MemberLoad, MemberTimes, RoundTrip, Timing, TraceSplit, TraceSplits};
+use kv_client::api::{MemberLoad, MemberTimes, RoundTrip, Timing, TraceSplit, TraceSplits};
 use kv_client::load::{busiest_clients, busiest_prefixes};
 use kv_port::Error;
 use raft_node::Node;
@@ -24,20 +22,12 @@ impl Service {
         // The question is not counted, so that watching the load adds none.
         self.check_operator(origin).await?;
         let node = &self.running.wait().await.node;
-        let minute = self.requests.last_minute(self.runtime.now());
+        let minute = self.admission.last_minute(self.runtime.now());
         let times = times(node, &minute);
-        let hub = self.hub.get().cloned();
-        let wait_sets = Arc::clone(&self.wait_sets);
+        let count_watches = self.watches.counter();
 
         let report = async move {
-            let watches = hub.map(|hub| hub.watch_counts()).unwrap_or_default();
-            let watchers = watches.into_iter().map(|(sender, watches)| ClientLoad {
-                client: sender.to_string(),
-                watches,
-                ..ClientLoad::default()
-            });
-            let clients =
-                busiest_clients(minute.clients().chain(watchers).chain(wait_sets.loads()), ROWS_MAX);
+            let clients = busiest_clients(minute.clients().chain(count_watches()), ROWS_MAX);
             let prefixes = busiest_prefixes(minute.prefixes(), ROWS_MAX);
             Ok(MemberLoad { clients, prefixes, total: minute.total(), times })
         };

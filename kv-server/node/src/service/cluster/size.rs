@@ -77,7 +77,7 @@ impl<'a> Leader<'a> {
         if running.node.status().role != Role::Leader {
             return Err(KvError::NotLeader { leader: running.other_leader() });
         }
-        let pattern = service.sizing.pattern.get().ok_or_else(|| KvError::Denied {
+        let pattern = service.cluster.sizing.pattern.get().ok_or_else(|| KvError::Denied {
             reason: "the leader was not started with --size and a pattern in --members".to_owned(),
         })?;
         Ok(Self { service, running, pattern, deadline })
@@ -85,7 +85,7 @@ impl<'a> Leader<'a> {
 
     async fn admit(&self, request: &JoinRequest) -> Result<JoinReply, ChangeError> {
         // Nodes do not queue here, so a resize waits for one of them at most.
-        let Ok(_turn) = self.service.sizing.turn.try_lock() else {
+        let Ok(_turn) = self.service.cluster.sizing.turn.try_lock() else {
             return Err(KvError::Busy { retry_after_ms: refusal::RETRY_AFTER_MS }.into());
         };
         self.catch_up().await?;
@@ -109,7 +109,8 @@ impl<'a> Leader<'a> {
             let reason = format!("the size must be from 1 to {CLUSTER_SIZE_MAX}");
             return Err(KvError::Denied { reason }.into());
         }
-        let turn = self.service.runtime.timeout_at(self.deadline, self.service.sizing.turn.lock()).await;
+        let turn =
+            self.service.runtime.timeout_at(self.deadline, self.service.cluster.sizing.turn.lock()).await;
         let _turn = turn.map_err(|_| KvError::Busy { retry_after_ms: refusal::RETRY_AFTER_MS })?;
         self.catch_up().await?;
         let surplus = match self.plan(size).await {

@@ -61,8 +61,8 @@ impl<'a> Limit<'a> {
         match self {
             Self::Prefix { active, unit: Unit::Keys, .. } => &active.keys_in_flight,
             Self::Prefix { active, unit: Unit::Bytes, .. } => &active.bytes_in_flight,
-            Self::Store => &service.quota.in_flight,
-            Self::Index => &service.index_limit.in_flight,
+            Self::Store => &service.cluster.quota.in_flight,
+            Self::Index => &service.keys.index_limit.in_flight,
         }
     }
 
@@ -77,8 +77,8 @@ impl<'a> Limit<'a> {
                 };
                 Ok(Usage { included, used, max })
             }
-            Self::Store => Ok(service.quota.usage(&running.node)),
-            Self::Index => Ok(service.index_limit.usage(&running.node)),
+            Self::Store => Ok(service.cluster.quota.usage(&running.node)),
+            Self::Index => Ok(service.keys.index_limit.usage(&running.node)),
         }
     }
 
@@ -112,7 +112,7 @@ impl<'a> Limit<'a> {
                     "the prefix \"{prefix}\" would exceed its quota of {max} {unit}: delete keys, or raise the quota"
                 )
             }
-            Self::Store => return service.quota.raise_alarm(running, deadline).await,
+            Self::Store => return service.cluster.quota.raise_alarm(running, deadline).await,
             Self::Index => format!(
                 "the keys take more than the {} MiB of memory that this node has for them: remove some \
                  (see `kv-client du`), or start the nodes with more --memory",
@@ -188,7 +188,7 @@ impl Service {
             return Ok(used);
         }
 
-        let quotas = Arc::clone(&self.prefix_quotas);
+        let quotas = Arc::clone(&self.keys.prefix_quotas);
         let node = running.node.clone();
         let quota = quota.clone();
         self.aside(async move { Ok(quotas.count(&node, &quota).await) }).await

@@ -69,7 +69,7 @@ impl Service {
     /// As [`Owners::check`].
     pub(crate) async fn check_session(&self, admitted: &Admitted<'_>, session: u64) -> Result<(), Error> {
         match admitted.access.direct_user() {
-            Some(user) => self.owners.check(admitted.running, user, session, admitted.deadline).await,
+            Some(user) => self.keys.owners.check(admitted.running, user, session, admitted.deadline).await,
             None => Ok(()),
         }
     }

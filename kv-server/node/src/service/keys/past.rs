@@ -50,7 +50,7 @@ impl Service {
     ) -> Result<PastReply, KvError> {
         let node = &running.node;
         self.require_versions(running, deadline).await?;
-        running.follow.catch_up(deadline).await?;
+        running.catch_up(deadline).await?;
         let disk = |error: io::Error| KvError::Disk { reason: error.to_string() };
         let span = node.look(|rows, _| rows.span());
         let revision = match request.point {

@@ -75,16 +75,18 @@ impl Service {
 
     /// Reserves room as if all keys of a write were new. Returns `None` if it needs an exact check.
     fn reserve_roughly(&self, running: &Running, write: Proposed<'_>) -> Option<Reservation> {
-        if self.prefix_quotas.is_used() && !Limit::of_prefixes(&self.prefix_quotas.all(), write).is_empty() {
+        if self.keys.prefix_quotas.is_used()
+            && !Limit::of_prefixes(&self.keys.prefix_quotas.all(), write).is_empty()
+        {
             return None;
         }
 
         let node = &running.node;
         let mut reservation = Reservation::default();
-        if self.quota.applies(node)
+        if self.cluster.quota.applies(node)
             && let Some(size) = write.size()
         {
-            reservation.others.push(self.quota.charge(node, size as u64)?);
+            reservation.others.push(self.cluster.quota.charge(node, size as u64)?);
         }
 
         let mut size = 0;
@@ -92,7 +94,8 @@ impl Service {
             size += index_limit::size_of_put(key.len() as u64, value_size as u64)
         });
         if size > 0 {
-            reservation.index = Some(self.index_limit.in_flight.charge(size, self.index_limit.usage(node))?);
+            reservation.index =
+                Some(self.keys.index_limit.in_flight.charge(size, self.keys.index_limit.usage(node))?);
         }
         Some(reservation)
     }
@@ -118,14 +121,14 @@ impl ExactCheck<'_> {
     async fn reserve(mut self) -> Result<Reservation, KvError> {
         let Self { service, running, write, deadline, .. } = self;
         // All writes take the limits in this order, so no two wait for each other's charges.
-        let quotas = service.prefix_quotas.all();
+        let quotas = service.keys.prefix_quotas.all();
         let mut limits = Limit::of_prefixes(&quotas, write);
         limits.extend([Limit::Store, Limit::Index]);
         self.catch_up(&limits).await?;
 
         let mut reservation = Reservation::default();
         for limit in limits {
-            if matches!(limit, Limit::Store) && !service.quota.arm(running, deadline).await? {
+            if matches!(limit, Limit::Store) && !service.cluster.quota.arm(running, deadline).await? {
                 continue;
             }
             let charge = service.runtime.timeout_at(deadline, self.charge(limit)).await;
@@ -183,7 +186,7 @@ impl ExactCheck<'_> {
             return Ok(true);
         }
         Ok(matches!(limit, Limit::Index)
-            && service.lock_reserve.admit(running, self.effects()?, service.runtime.now()))
+            && service.keys.lock_reserve.admit(running, self.effects()?, service.runtime.now()))
     }
 
     /// Waits until the node has applied all committed writes, and releases the charges of the attempts that had ended.

@@ -15,11 +15,43 @@ use rpc_core::runtime::Instant;
 
 use crate::machine::keys::{self, Found, PLAIN_SIZE_FULL};
 use crate::machine::lease::EXPIRY_WRITER;
-use crate::machine::row_key;
+use crate::machine::{follow, row_key};
+use crate::replica::refusal;
 use crate::service::admit::access;
 use crate::service::{Running, Service};
 
-/// Reads the present state of one key, for all doors. The item lacks a value of more than `size_max` bytes.
+impl Running {
+    /// Reads keys. Only the reads of a standby go on to [`Follow`](crate::follow::Follow).
+    ///
+    /// # Errors
+    /// Fails as a read of the node does, or because a standby cannot answer.
+    pub(crate) async fn read<T: Send>(
+        &self,
+        consistency: Consistency,
+        deadline: Instant,
+        read: impl Fn(&dyn VersionsRead) -> io::Result<T> + Sync,
+    ) -> Result<Read<T>, KvError> {
+        let unless_standby =
+            |rows: &dyn VersionsRead| follow::standby(rows).is_none().then(|| read(rows)).transpose();
+        let found = self.node.load_versions(consistency, deadline, unless_standby).await;
+        let Read { value, revision, age } = found.map_err(|error| refusal::of_read(error, &self.node))?;
+        match value {
+            Some(value) => Ok(Read { value, revision, age }),
+            // Boxed because it is large, and few clusters need it.
+            None => Box::pin(self.follow.read_on_standby(consistency, deadline, &read)).await,
+        }
+    }
+
+    /// Waits until this node has all writes that were answered before, here or at the source of a standby.
+    ///
+    /// # Errors
+    /// As [`Running::read`].
+    pub(crate) async fn catch_up(&self, deadline: Instant) -> Result<(), KvError> {
+        self.read(Consistency::Linearizable, deadline, |_| Ok(())).await.map(drop)
+    }
+}
+
+/// Reads the present state of one key, for all APIs. The item lacks a value of more than `size_max` bytes.
 pub(super) fn one_key(
     running: &Running,
     key: &[u8],
@@ -27,7 +59,7 @@ pub(super) fn one_key(
     consistency: Consistency,
     deadline: Instant,
 ) -> impl Future<Output = Result<Read<Option<Item>>, KvError>> {
-    running.follow.read(consistency, deadline, move |rows| {
+    running.read(consistency, deadline, move |rows| {
         let Some(found) = keys::find(rows, key, rows.span().newest)? else { return Ok(None) };
         let value = (found.version.size as usize <= size_max).then(|| found.value(rows)).transpose()?;
         Ok(Some(into_item(found, value)))
@@ -62,7 +94,7 @@ pub(crate) async fn range(
         Page::read(rows, &keys, rows.span().newest, limit, what, &mut 0)
     };
     let Read { value: Page { items, next, .. }, revision, age: of } =
-        running.follow.read(consistency.into(), deadline, page).await?;
+        running.read(consistency.into(), deadline, page).await?;
     let entry = |Item { key, value, modified, .. }| Entry { key, value, mod_revision: modified };
     let entries = items.into_iter().map(entry).collect();
     Ok(RangeReply { entries, next, revision, age: age(of), leader: running.other_leader() })
@@ -99,7 +131,7 @@ pub(crate) async fn read(
         }
         Page::read(rows, &keys, revision, limit, what, &mut 0).map(|page| Ok((page, revision)))
     };
-    let Read { value, age: of, .. } = running.follow.read(consistency, deadline, page).await?;
+    let Read { value, age: of, .. } = running.read(consistency, deadline, page).await?;
     let (Page { items, count, next }, revision) = value.map_err(|(revision, first, kept)| {
         // A listing has the cluster of its first page. If that was read before the cluster kept any history,
         // the client goes on with the present state.
@@ -129,7 +161,7 @@ pub(crate) async fn versions(
     let all =
         |rows: &dyn VersionsRead| versions_before(rows, &key, before, limit.min(PAGE_KEYS_MAX) as usize);
     let Read { value: (found, more, oldest), revision, .. } =
-        running.follow.read(Consistency::Linearizable, deadline, all).await?;
+        running.read(Consistency::Linearizable, deadline, all).await?;
     let (versions, writers) = found.into_iter().unzip();
     let versions = VersionsReply { versions, more, oldest, revision, cluster: running.lineage()? };
     Ok(HistoryReply { versions, writers })
@@ -181,7 +213,7 @@ pub(crate) async fn reach(running: &Running, at: At, deadline: Instant) -> Resul
         return Ok(());
     }
     let newest = |rows: &dyn VersionsRead| Ok(rows.span().newest);
-    let newest = running.follow.read(Consistency::Linearizable, deadline, newest).await?.value;
+    let newest = running.read(Consistency::Linearizable, deadline, newest).await?.value;
     if newest >= at.revision {
         return Ok(());
     }

@@ -52,7 +52,7 @@ impl Service {
         prefix: &[u8],
     ) -> Result<Vec<QuotaStatus>, KvError> {
         let mut found = Vec::new();
-        for active in self.prefix_quotas.all().iter() {
+        for active in self.keys.prefix_quotas.all().iter() {
             let quota = &active.quota;
             let overlaps = quota.prefix.starts_with(prefix) || prefix.starts_with(&quota.prefix);
             let keys = KeyRange::of_prefix(quota.prefix.clone());
@@ -74,8 +74,7 @@ impl Service {
 async fn count(running: Running, request: SpaceRequest, deadline: Instant) -> Result<SpaceReply, KvError> {
     let present =
         |rows: &dyn VersionsRead| keys::has_plain(rows, b"", None).map(|has| (rows.span().newest, has));
-    let (revision, has_plain) =
-        running.follow.read(Consistency::Linearizable, deadline, present).await?.value;
+    let (revision, has_plain) = running.read(Consistency::Linearizable, deadline, present).await?.value;
     if has_plain {
         let reason = "some keys still have the format of an earlier version: finish the upgrade first";
         return Err(KvError::Denied { reason: reason.to_owned() });

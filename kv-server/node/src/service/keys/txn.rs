@@ -73,7 +73,7 @@ impl Service {
                     return Ok(Ok(performed));
                 }
             } else if consistency == Consistency::Linearizable {
-                running.follow.catch_up(deadline).await?;
+                running.catch_up(deadline).await?;
             }
             // Boxed so that a get is small.
             Box::pin(self.read_applied(running, txn, reader, deadline)).await
@@ -91,7 +91,7 @@ impl Service {
     ) -> Result<Settled, Error> {
         // A new copy that begins after this ends the pin of the reading.
         running.follow.check_readable()?;
-        let reading = Reading::begin(&running.node, &self.readings, txn);
+        let reading = Reading::begin(&running.node, &self.keys.readings, txn);
         let revision = reading.newest();
         let outcome = Outcome { seen: revision, revision, path: None };
         let branch = Answering::new(running, reading, reader.clone(), outcome, deadline).branch(txn).await;
@@ -127,7 +127,7 @@ impl Service {
         if txn.compare.is_empty() && matches!(&txn.success[..], [Op::Put(put)] if !put.previous) {
             return None;
         }
-        Some(Reading::begin(&self.running.get()?.node, &self.readings, txn))
+        Some(Reading::begin(&self.running.get()?.node, &self.keys.readings, txn))
     }
 
     /// Checks the rights for all keys of a transaction, which its translation for an earlier format may not name.
@@ -182,7 +182,7 @@ impl Service {
 
     /// Returns a transaction with the present results of its costly comparisons.
     async fn checked(&self, running: &Running, mut txn: Txn) -> Txn {
-        let mut reading = Reading::begin(&running.node, &self.readings, &Txn::default());
+        let mut reading = Reading::begin(&running.node, &self.keys.readings, &Txn::default());
         let mut costly = Vec::new();
         collect_costly(&mut txn, &mut costly);
         // A lost revision costs only the result. The transaction is correct without it.

@@ -102,7 +102,7 @@ async fn open_session(
     deadline: Instant,
 ) -> Result<Opened, KvError> {
     let cluster = running.cluster()?;
-    let permit = service.runtime.timeout_at(deadline, service.opens.acquire()).await;
+    let permit = service.runtime.timeout_at(deadline, service.keys.opens.acquire()).await;
     let busy = KvError::Busy { retry_after_ms: refusal::RETRY_AFTER_MS };
     let _permit = permit.ok().and_then(Result::ok).ok_or(busy)?;
     let (opened, lifetime) = match user {
@@ -136,7 +136,7 @@ pub(crate) async fn close_session(
     request: CloseRequest,
 ) -> Result<(), KvError> {
     running.check_cluster(request.cluster)?;
-    let closing = Arc::clone(&service.closing);
+    let closing = Arc::clone(&service.keys.closing);
     if closing.fetch_add(1, Ordering::Relaxed) >= CLOSES_MAX {
         closing.fetch_sub(1, Ordering::Relaxed);
         return Ok(());

@@ -32,8 +32,7 @@ impl Service {
         let admitted = self.admit(origin, Operation::Leases(&listing)).await?;
         let (running, deadline) = (admitted.running, admitted.deadline);
         let read = async {
-            let read =
-                running.follow.read(consistency.into(), deadline, |rows| page(rows, lease, &after)).await;
+            let read = running.read(consistency.into(), deadline, |rows| page(rows, lease, &after)).await;
             read.map(|read| read.value)
         };
         admitted.serve(read).await

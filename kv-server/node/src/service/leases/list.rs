@@ -29,7 +29,7 @@ pub(crate) async fn list(
         Ok((leases?, next))
     };
     let Read { value: (leases, next), revision, .. } =
-        running.follow.read(consistency.into(), deadline, page).await?;
+        running.read(consistency.into(), deadline, page).await?;
     Ok(LeasesReply { leases, next, at: At { cluster: Some(running.lineage()?), revision } })
 }
 

@@ -101,7 +101,7 @@ impl Service {
         change: AuthChange,
         deadline: Instant,
     ) -> Result<AuthCommand, KvError> {
-        let store = |password| self.passwords.store(&self.runtime, password, deadline);
+        let store = |password| self.users.passwords.store(&self.runtime, password, deadline);
         Ok(match change {
             AuthChange::Enable => {
                 let mut secret = vec![0; SECRET_SIZE];
@@ -154,7 +154,8 @@ impl Service {
         let (settings, user) = read_user(running, &credentials.name, consistency, read_by).await?;
         let signer = Signer::new(&settings, running.cluster()?).ok_or(AuthError::NotEnabled)?;
         let stored = user.as_ref().and_then(|user| user.password.as_ref());
-        let checked = self.passwords.check(&self.runtime, &credentials, address, stored, deadline).await?;
+        let checked =
+            self.users.passwords.check(&self.runtime, &credentials, address, stored, deadline).await?;
         let Credentials { name, password } = credentials;
         // Of many logins at once, only those that have computed the hash replace it.
         let needs_rehash = checked == Checked::Right
@@ -181,7 +182,7 @@ impl Service {
         deadline: Instant,
     ) -> Result<(), KvError> {
         self.require_level(running, LEVEL_LOGINS, deadline).await?;
-        let password = self.passwords.store(&self.runtime, password, deadline).await?;
+        let password = self.users.passwords.store(&self.runtime, password, deadline).await?;
         let command = TransactionCommand::Auth(AuthCommand::Rehash { name, since, password }).encode();
         let command = command.map_err(|error| KvError::Disk { reason: error.to_string() })?;
         proposal::settled(running.node.submit(command, deadline).await, &running.node).map(drop)
@@ -193,7 +194,7 @@ impl Service {
     }
 
     pub(crate) fn token_ttl(&self) -> TokenTtl {
-        self.token_ttl.get().copied().unwrap_or_default()
+        self.users.token_ttl.get().copied().unwrap_or_default()
     }
 
     /// Returns the signer of tokens, or `None` while authentication is off.

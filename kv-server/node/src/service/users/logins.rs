@@ -123,7 +123,7 @@ impl Service {
             Meaning::Invalid => Err(AuthError::InvalidToken.into()),
             Meaning::Valid { claim, is_due } => {
                 if is_due {
-                    self.extensions.add(&self.runtime, &running.node, claim.id.clone(), ttl);
+                    self.users.extensions.add(&self.runtime, &running.node, claim.id.clone(), ttl);
                 }
                 Ok(Login { since: Some(claim.since), ..Caller::User(claim.id.user).into() })
             }
@@ -146,7 +146,7 @@ impl Service {
         let running = self.running.wait().await;
         loop {
             // Created before the check, so that no later change is missed.
-            let changed = self.auth_changed.notified();
+            let changed = self.admission.auth_changed.notified();
             if let Err(error) = self.check_login(login) {
                 return error;
             }

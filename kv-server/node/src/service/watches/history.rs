@@ -57,7 +57,7 @@ impl Service {
         let admitted = self.admit(origin, Operation::Versions(&request.key)).await?;
         let (running, deadline) = (admitted.running, admitted.deadline);
         let read = move || read::versions(self, running, request.clone(), deadline);
-        admitted.serve_as(self.turns.serve(deadline, read), requests::read).await
+        admitted.serve_as(self.admission.turns.serve(deadline, read), requests::read).await
     }
 }
 

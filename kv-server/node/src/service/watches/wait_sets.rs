@@ -89,7 +89,7 @@ struct Call {
 impl Service {
     /// Returns the number of ranges in all wait sets.
     pub(crate) fn awaited_count(&self) -> u64 {
-        self.wait_sets.range_count.load(Ordering::Relaxed)
+        self.watches.wait_sets.range_count.load(Ordering::Relaxed)
     }
 
     /// Changes a set, or waits for it.
@@ -118,7 +118,7 @@ impl Service {
             // A range whose revision is not reached is ready, and its long poll gives the reason.
             let _ = reach(running, At { cluster: None, revision }, deadline).await;
         }
-        let known = self.wait_sets.handles().get(&name).map(|set| set.calls.clone());
+        let known = self.watches.wait_sets.handles().get(&name).map(|set| set.calls.clone());
         let calls = match known {
             Some(calls) => calls,
             None if request.version == 0 => self.open_set(ctx, running, name)?,
@@ -151,7 +151,7 @@ impl Service {
         let (sender, calls) = mpsc::channel(CALLS_MAX);
         let set = WaitSet {
             running: running.clone(),
-            sets: Arc::clone(&self.wait_sets),
+            sets: Arc::clone(&self.watches.wait_sets),
             cluster: running.lineage()?,
             version: 0,
             client,
@@ -161,7 +161,7 @@ impl Service {
             ready: BTreeSet::new(),
         };
 
-        let sets = Arc::clone(&self.wait_sets);
+        let sets = Arc::clone(&self.watches.wait_sets);
         let handle = SetHandle { calls: sender.clone(), owner, slot_count: Arc::clone(&set.slot_count) };
         sets.handles().insert(name.clone(), handle);
         let runtime = self.workers.runtime().clone();

@@ -107,11 +107,11 @@ impl Service {
     }
 
     pub(super) fn hub(&self, running: &Running) -> &Arc<Hub> {
-        self.hub.get_or_init(|| {
+        self.watches.hub.get_or_init(|| {
             Arc::new(Hub::new(
                 running.node.clone(),
                 self.workers.runtime().clone(),
-                Arc::clone(&self.admission),
+                Arc::clone(&self.admission.queues),
             ))
         })
     }
@@ -128,7 +128,7 @@ impl LongPoll<'_> {
         reach(running, needed, deadline).await?;
         if self.is_plain_after(self.from.revision_before()) {
             // Boxed because it is large, and few requests need it.
-            let found = Box::pin(service.turns.serve(deadline, || self.plain_changes())).await?;
+            let found = Box::pin(service.admission.turns.serve(deadline, || self.plain_changes())).await?;
             if !found.changes.is_empty() || self.is_plain_after(found.next.revision_before()) {
                 return Ok(found);
             }

@@ -74,8 +74,8 @@ impl LongPoll<'_> {
             return Err(KvError::Compacted { after: next.revision }.into());
         }
         let size = pages.iter().map(|page| page.size).sum();
-        if !service.turns.begin(size) {
-            service.turns.wait(size, self.deadline).await?;
+        if !service.admission.turns.begin(size) {
+            service.admission.turns.wait(size, self.deadline).await?;
         }
         let loaded = service.runtime.timeout_at(self.deadline, service.aside(load(source, pages, read)));
         Ok(Found { changes: loaded.await.map_err(|_| KvError::Deadline)??, next })
@@ -83,7 +83,7 @@ impl LongPoll<'_> {
 
     async fn plan(&self) -> Result<Planned, Error> {
         let Self { service, running, .. } = *self;
-        let _slot = service.long_polls.take(self.client, 1).ok_or(FULL)?;
+        let _slot = service.watches.long_polls.take(self.client, 1).ok_or(FULL)?;
         let hub = service.hub(running);
         let mut subscriber = Subscriber::of_call(Arc::clone(hub), self.client, self.sender);
         let selection = Selection { previous: self.previous, ..Selection::default() };
