@@ -144,3 +144,21 @@ fn a_watch_has_each_revision_once_whole_and_before_its_progress() {
         assert_finds(&seen, violation);
     }
 }
+
+#[test]
+fn only_an_event_at_a_compacted_revision_may_lack_its_previous_value() {
+    for (compacted, outcome, violation) in [
+        (4, Outcome::Unknown, ""),
+        (4, Outcome::NotDone, "an event is wrong"),
+        (3, Outcome::Unknown, "an event is wrong"),
+    ] {
+        let kv = Some(KeyValue { key: "x".into(), mod_revision: 4, ..KeyValue::default() });
+        let notices =
+            vec![Notice::Events(vec![Event { r#type: EventType::Delete.into(), kv, prev_kv: None }])];
+        let request = WatchCreateRequest { key: "x".into(), prev_kv: true, ..<_>::default() };
+        let mut seen =
+            Observations { watches: vec![Watched { node: 1, request, first: 2, notices }], ..good() };
+        seen.calls.push(Call { request: Request::Compact(compacted), ..call(put("a"), outcome, 30) });
+        assert_finds(&seen, violation);
+    }
+}

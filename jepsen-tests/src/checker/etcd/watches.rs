@@ -7,7 +7,7 @@ use kv_http::testing::message::{Event, KeyValue, WatchCreateRequest};
 
 use super::show::Shown;
 use super::timeline::is_in_range;
-use super::{Evidence, Notice, Watched};
+use super::{Evidence, Notice, Outcome, Request, Watched};
 
 /// Checks one watch.
 ///
@@ -62,7 +62,14 @@ fn check_events(
         return Err(format!("events are out of order: {} before {}", Shown(&pair[0]), Shown(&pair[1])));
     }
     let last = events.last().map_or(next - 1, revision_of);
-    let expected = expected(evidence, request, next, last);
+    let mut expected = expected(evidence, request, next, last);
+    // etcd reads the previous value when it sends the event, and omits it after a compaction, also for an open watch.
+    for event in expected.iter_mut().filter(|event| event.prev_kv.is_some()) {
+        let is_omitted = events.iter().any(|sent| sent.prev_kv.is_none() && sent.kv == event.kv);
+        if is_omitted && is_compacted_at(evidence, revision_of(event)) {
+            event.prev_kv = None;
+        }
+    }
     let is_recorded = |event: &&Event| evidence.with_changes(revision_of(event)).is_some();
     let received: Vec<&Event> = events.iter().filter(is_recorded).collect();
     if let Some(event) = received.iter().find(|event| !expected.contains(event)) {
@@ -78,6 +85,14 @@ fn check_events(
         return Err(format!("an event is repeated within the answer up to revision {last}"));
     }
     Ok(last)
+}
+
+/// Returns whether a compaction may have made `revision` the oldest one.
+fn is_compacted_at(evidence: Evidence<'_>, revision: i64) -> bool {
+    evidence.seen.calls.iter().any(|call| {
+        matches!(call.request, Request::Compact(first) if first == revision)
+            && !matches!(call.outcome, Outcome::NotDone | Outcome::Refused(_))
+    })
 }
 
 /// Returns the events for a watch from revision `first` to `last`, as far as they were recorded.
