@@ -9,7 +9,7 @@ use nix::sys::signal::Signal;
 
 use crate::contestant::Plan;
 use crate::programs::Programs;
-use peers::processes::Process;
+use kv_bench::processes::Process;
 
 /// Cluster of one contestant. Dropping it kills its processes and removes its data.
 pub struct Cluster<'a> {

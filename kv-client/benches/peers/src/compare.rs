@@ -19,8 +19,8 @@ use crate::load::{self, Cell, Measurement, OWN_KEYS, Op, Times};
 use crate::programs::Programs;
 use crate::report::{self, Curve, Entry};
 use crate::samples::{Event, FOREIGN_CPU_MAX, Incident, Sample, Samples};
-use peers::circumstances::{commit, load_average};
-use peers::processes;
+use kv_bench::circumstances::{commit, load_average};
+use kv_bench::processes;
 
 /// Compares our store with others: the same loads on clusters of each, started and stopped here
 #[derive(Debug, Parser)]

@@ -13,7 +13,7 @@ use tokio::time::{sleep, timeout};
 
 use crate::cluster::Cluster;
 use crate::store::{Store, Target, value};
-use peers::usage::{Mark, resident_mb};
+use kv_bench::usage::{Mark, resident_mb};
 
 /// Measurement in the life of a cluster.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]

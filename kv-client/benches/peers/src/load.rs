@@ -15,7 +15,7 @@ use tokio::sync::Barrier;
 use tokio::time::{sleep, timeout};
 
 use crate::store::{Session, Store, Target, Version, is_value_of, key, value};
-use peers::usage::{Mark, resident_mb};
+use kv_bench::usage::{Mark, resident_mb};
 
 /// Operation of all clients.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, ValueEnum)]

@@ -1,6 +1,6 @@
 //! Measurements and their summaries: medians over rounds, never a mean.
 
-use peers::median::median;
+use kv_bench::median::median;
 use serde::Serialize;
 
 use crate::contestant::Contestant;

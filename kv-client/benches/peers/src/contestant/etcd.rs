@@ -12,7 +12,7 @@ use etcd_client::{Client, Compare, CompareOp, ConnectOptions, KvClient, Txn, Txn
 
 use super::Plan;
 use crate::store::{Found, Session, Store, Target, Version, batch, key, value};
-use peers::servers;
+use kv_bench::servers;
 
 pub fn command(plan: &Plan, program: &Path, node: usize) -> Result<Command> {
     let (folder, addresses) = (plan.node_folder(node)?, plan.addresses("", 1));

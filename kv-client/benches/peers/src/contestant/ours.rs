@@ -16,7 +16,7 @@ use rpc_core::peer::Peer;
 
 use super::Plan;
 use crate::store::{Found, Session, Store, Target, Version};
-use peers::servers;
+use kv_bench::servers;
 
 pub fn command(plan: &Plan, program: &Path, node: usize) -> Result<Command> {
     Ok(servers::kv_server(program, &plan.node_folder(node)?, node, &plan.addresses("", 0)))

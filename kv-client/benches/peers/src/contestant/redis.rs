@@ -15,7 +15,7 @@ use redis::{AsyncConnectionConfig, Client, Pipeline, Script};
 
 use super::Plan;
 use crate::store::{Found, Session, Store, Target, Version, batch, key, value};
-use peers::processes;
+use kv_bench::processes;
 
 pub fn command(plan: &Plan, program: &Path, node: usize) -> Result<Command> {
     let folder = plan.node_folder(node)?;

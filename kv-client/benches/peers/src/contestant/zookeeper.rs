@@ -15,7 +15,7 @@ use zookeeper_client::{Acls, Client, CreateMode, Error};
 
 use super::Plan;
 use crate::store::{Found, Session, Store, Target, Version, batch, key, value};
-use peers::processes;
+use kv_bench::processes;
 
 pub fn command(plan: &Plan, java: &Path, class_path: &str, node: usize) -> Result<Command> {
     let folder = plan.node_folder(node)?;

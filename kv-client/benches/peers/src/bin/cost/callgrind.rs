@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
 use anyhow::{Context, Result, ensure};
-use peers::processes;
+use kv_bench::processes;
 
 /// Counts in a profile.
 #[derive(Clone, Copy, Debug, Default, PartialEq)]

@@ -10,9 +10,9 @@ use http::Method;
 use http_body_util::{BodyExt, Full};
 use hyper::client::conn::http1::{self, SendRequest};
 use hyper_util::rt::TokioIo;
+use kv_bench::connection::Connection;
+use kv_bench::message::{Done, PutRequest, RangeRequest, RangeResponse};
 use kv_client::{Client, Outcome};
-use peers::connection::Connection;
-use peers::message::{Done, PutRequest, RangeRequest, RangeResponse};
 use tokio::net::TcpStream;
 use tokio::time::{MissedTickBehavior, interval};
 

@@ -12,8 +12,8 @@ use hyper::body::{Body, Incoming};
 use hyper::server::conn::http2;
 use hyper::service::service_fn;
 use hyper_util::rt::{TokioExecutor, TokioIo};
-use peers::connection::frame;
-use peers::message::{KeyValue, RangeResponse};
+use kv_bench::connection::frame;
+use kv_bench::message::{KeyValue, RangeResponse};
 use tokio::net::TcpListener;
 
 use crate::doors::VALUE;

@@ -15,7 +15,7 @@ use std::{env, fs};
 
 use anyhow::{Result, ensure};
 use clap::{Parser, ValueEnum};
-use peers::processes;
+use kv_bench::processes;
 use tokio::time::sleep;
 
 use crate::doors::{Callers, Door, Request, Timing};

@@ -6,9 +6,9 @@ use std::{env, fs};
 
 use anyhow::{Context, Result, bail};
 use clap::ValueEnum;
-use peers::connection::Connection;
-use peers::message::{StatusRequest, StatusResponse};
-use peers::processes::{self, Process};
+use kv_bench::connection::Connection;
+use kv_bench::message::{StatusRequest, StatusResponse};
+use kv_bench::processes::{self, Process};
 use tempfile::TempDir;
 use tokio::time::sleep;
 

@@ -8,11 +8,11 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, bail};
 use clap::ValueEnum;
-use peers::connection::{Connection, Members};
-use peers::message::{Done, PutRequest, StatusRequest, StatusResponse};
-use peers::processes::Process;
-use peers::servers;
-use peers::usage::resident_mb;
+use kv_bench::connection::{Connection, Members};
+use kv_bench::message::{Done, PutRequest, StatusRequest, StatusResponse};
+use kv_bench::processes::Process;
+use kv_bench::servers;
+use kv_bench::usage::resident_mb;
 use serde::Serialize;
 use tokio::time::{Instant, sleep};
 

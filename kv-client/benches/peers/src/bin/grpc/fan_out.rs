@@ -1,8 +1,8 @@
 //! One key with many watchers.
 
 use anyhow::{Context, Result, ensure};
-use peers::connection::Members;
-use peers::message::{Done, PutRequest, WatchCreate, WatchResponse};
+use kv_bench::connection::Members;
+use kv_bench::message::{Done, PutRequest, WatchCreate, WatchResponse};
 
 use crate::cluster::Cluster;
 use crate::keys::value;

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use anyhow::{Result, ensure};
-use peers::message::{Done, Operation, PutRequest, RangeRequest, TxnRequest, TxnResponse};
+use kv_bench::message::{Done, Operation, PutRequest, RangeRequest, TxnRequest, TxnResponse};
 use prost::bytes::Bytes;
 use tokio::task::JoinSet;
 

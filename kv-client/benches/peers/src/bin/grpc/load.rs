@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Result, bail};
 use hdrhistogram::Histogram;
-use peers::usage::Mark;
+use kv_bench::usage::Mark;
 use tokio::task::JoinSet;
 use tokio::time::sleep;
 

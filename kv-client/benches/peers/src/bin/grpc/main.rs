@@ -21,7 +21,7 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 use clap::{Parser, ValueEnum};
-use peers::processes;
+use kv_bench::processes;
 
 use crate::cluster::{Cluster, Server, Setup};
 use crate::report::{Figure, Sample};

@@ -1,6 +1,6 @@
 //! Table of all figures, with the bars for our store.
 
-use peers::median::median;
+use kv_bench::median::median;
 use serde::Serialize;
 
 use crate::cluster::Server;

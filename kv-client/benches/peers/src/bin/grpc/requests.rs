@@ -2,8 +2,8 @@
 
 use anyhow::{Context, Result, ensure};
 use clap::ValueEnum;
-use peers::connection::Members;
-use peers::message::{
+use kv_bench::connection::Members;
+use kv_bench::message::{
     Compare, GrantRequest, LeaseResponse, Operation, PutRequest, PutResponse, RangeRequest, RangeResponse,
     RenewalRequest, TxnRequest, TxnResponse,
 };

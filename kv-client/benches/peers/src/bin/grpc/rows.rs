@@ -4,8 +4,8 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
 use clap::ValueEnum;
-use peers::message::{RangeRequest, RangeResponse};
-use peers::usage::Mark;
+use kv_bench::message::{RangeRequest, RangeResponse};
+use kv_bench::usage::Mark;
 use tokio::time::sleep;
 
 use crate::cluster::Cluster;
