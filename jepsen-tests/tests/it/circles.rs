@@ -13,7 +13,7 @@ use crate::source::collect;
 type Module = Vec<String>;
 
 /// Folders with the source of one program or library each.
-const CRATES: [&str; 19] = [
+const CRATES: [&str; 21] = [
     "rpc-core/runtime/src",
     "rpc-core/transport/src",
     "rpc-core/messages/src",
@@ -25,6 +25,8 @@ const CRATES: [&str; 19] = [
     "raft-node/src",
     "kv-client/src",
     "kv-client/benches/peers/src",
+    "kv-client/benches/peers/src/bin/cost",
+    "kv-client/benches/peers/src/bin/grpc",
     "kv-server/node/src",
     "kv-server/src/bin/kv-server",
     "kv-server/backup/src",

@@ -199,14 +199,14 @@ impl Stage<'_> {
         self.event(contestant, round, Moment::IdleCpuPercent, Some(idle_cpu_percent));
 
         self.fill(&cluster, round, options.keys, options.value_size)?;
-        self.event(contestant, round, Moment::FilledMb, Some(life::largest_mb(&cluster)?));
+        self.event(contestant, round, Moment::FilledMb, Some(cluster.nodes.largest_mb()?));
         for op in &options.ops {
             for clients in &options.clients {
                 self.load(&cluster, round, options.cell(*op, *clients))?;
             }
         }
 
-        cluster.stop_all()?;
+        cluster.nodes.stop_all()?;
         let took = life::start(&mut cluster).context("restart")?;
         self.event(contestant, round, Moment::RestartMs, Some(took));
         if contestant.elects() {
@@ -249,7 +249,7 @@ impl Stage<'_> {
         let begun = Instant::now();
         let (store, clients) = (cluster.plan.store(), contestant.fillers());
         let filled = on_runtime(async { load::fill(store.into(), keys, value_size, clients).await });
-        cluster.check()?;
+        cluster.nodes.check()?;
         let errors = filled?;
         if let Some(first) = errors.first() {
             let count = errors.len();
@@ -266,9 +266,9 @@ impl Stage<'_> {
         let mut best: Option<Measurement> = None;
         for _ in 0..=self.options.retries {
             let store = cluster.plan.store();
-            let (pids, times) = (cluster.pids(), self.options.times());
+            let (pids, times) = (cluster.nodes.pids(), self.options.times());
             let measured = on_runtime(async { load::measure(store.into(), &pids, cell, times).await });
-            cluster.check()?;
+            cluster.nodes.check()?;
             let measurement = measured.with_context(|| format!("{cell:?}"))?;
             eprintln!(
                 "{contestant} round {round} {cell:?}: {:.0}/s, p50 {} us, p99 {} us, {} errors, {} misses, others {:.0} %",

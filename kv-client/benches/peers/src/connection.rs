@@ -13,6 +13,8 @@ use prost::Message;
 use prost::bytes::{Buf, BufMut, Bytes, BytesMut};
 use tokio::net::TcpStream;
 
+use crate::message::{StatusRequest, StatusResponse};
+
 /// One connection to each member. Requests go to them in turn, as in etcd's client for Go. Clones share the
 /// connections and the turn.
 #[derive(Clone)]
@@ -74,6 +76,13 @@ impl Connection {
             .body(())?;
         let (answer, sending) = self.requests.clone().ready().await?.send_request(request, false)?;
         Ok((sending, Answers { head: Some(answer), body: None, buffer: BytesMut::new() }))
+    }
+
+    /// Returns whether the node at the other end is the leader.
+    pub async fn is_leader(&self) -> Result<bool> {
+        let status: StatusResponse =
+            self.ask("/etcdserverpb.Maintenance/Status", &StatusRequest::default()).await?;
+        Ok(status.leader != 0 && status.header.is_some_and(|header| header.member_id == status.leader))
     }
 }
 

@@ -13,6 +13,7 @@ use std::process::Command;
 
 use anyhow::Result;
 use clap::ValueEnum;
+use kv_bench::launcher;
 use serde::Serialize;
 
 use crate::programs::{Programs, first_line};
@@ -116,14 +117,7 @@ pub struct Plan {
 impl Plan {
     /// Returns the folder for a node's data, and creates it if necessary.
     pub fn node_folder(&self, node: usize) -> Result<PathBuf> {
-        let folder = self.folder.join(format!("node{}", node + 1));
-        fs::create_dir_all(&folder)?;
-        Ok(folder)
-    }
-
-    /// Returns the path of a node's log.
-    pub fn log(&self, node: usize) -> PathBuf {
-        self.folder.join(format!("node{}.log", node + 1))
+        launcher::node_folder(&self.folder, node)
     }
 
     /// Returns the command that starts a node, for the first and every later start.

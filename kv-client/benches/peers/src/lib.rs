@@ -4,6 +4,7 @@
 #[path = "../../../../rpc-core/benches/peers/src/circumstances.rs"]
 pub mod circumstances;
 pub mod connection;
+pub mod launcher;
 #[path = "../../../../rpc-core/benches/peers/src/median.rs"]
 pub mod median;
 pub mod message;

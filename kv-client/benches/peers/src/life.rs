@@ -13,7 +13,7 @@ use tokio::time::{sleep, timeout};
 
 use crate::cluster::Cluster;
 use crate::store::{Store, Target, value};
-use kv_bench::usage::{Mark, resident_mb};
+use kv_bench::usage::Mark;
 
 /// Measurement in the life of a cluster.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
@@ -51,25 +51,19 @@ pub fn start(cluster: &mut Cluster<'_>) -> Result<f64> {
     let started = on_runtime(async {
         timeout(START_PATIENCE, first_write(&*store, Target::Leader)).await.context("no write was committed")
     });
-    cluster.check()?;
+    cluster.nodes.check()?;
     started?;
     Ok(begun.elapsed().as_secs_f64() * 1e3)
-}
-
-/// Returns the resident memory of the largest node in MB.
-pub fn largest_mb(cluster: &Cluster<'_>) -> Result<f64> {
-    let nodes = cluster.pids().into_iter().map(resident_mb).collect::<Result<Vec<_>>>()?;
-    Ok(nodes.into_iter().fold(0.0, f64::max))
 }
 
 /// Returns memory and processor use of an idle cluster.
 pub fn idle(cluster: &Cluster<'_>) -> Result<(f64, f64)> {
     std::thread::sleep(IDLE_BEFORE);
-    let mark = Mark::now(&cluster.pids())?;
+    let mark = Mark::now(&cluster.nodes.pids())?;
     std::thread::sleep(IDLE);
     let used = mark.until_now()?;
     let busiest_s = used.nodes_cpu_s.into_iter().fold(0.0, f64::max);
-    Ok((largest_mb(cluster)?, busiest_s / IDLE.as_secs_f64() * 100.0))
+    Ok((cluster.nodes.largest_mb()?, busiest_s / IDLE.as_secs_f64() * 100.0))
 }
 
 /// Kills or pauses the leader and waits until another node commits a write. Returns the time in milliseconds,
@@ -78,11 +72,11 @@ pub fn lose_leader(cluster: &mut Cluster<'_>, signal: Signal) -> Result<Option<f
     let store: Arc<dyn Store> = cluster.plan.store().into();
     let nodes = cluster.plan.nodes;
     let (leader, took) =
-        on_runtime(probe(Arc::clone(&store), nodes, |leader| cluster.signal(leader, signal)))?;
+        on_runtime(probe(Arc::clone(&store), nodes, |leader| cluster.nodes.signal(leader, signal)))?;
     if signal == Signal::SIGSTOP {
-        cluster.signal(leader, Signal::SIGCONT)?;
+        cluster.nodes.signal(leader, Signal::SIGCONT)?;
     } else {
-        cluster.kill(leader);
+        cluster.nodes.kill(leader);
         cluster.start(leader)?;
     }
     let whole = on_runtime(async {
@@ -93,7 +87,7 @@ pub fn lose_leader(cluster: &mut Cluster<'_>, signal: Signal) -> Result<Option<f
         sleep(AFTER_HEAL).await;
         Ok(())
     });
-    cluster.check()?;
+    cluster.nodes.check()?;
     whole?;
     Ok(took)
 }

@@ -72,9 +72,8 @@ impl Process {
         }
     }
 
-    /// Asks the process to stop, and waits for its end.
-    pub fn stop(self, patience: Duration) -> Result<()> {
-        self.signal(Signal::SIGTERM)?;
+    /// Waits until the process has exited.
+    pub fn wait(self, patience: Duration) -> Result<()> {
         let deadline = Instant::now() + patience;
         while self.ended()?.is_none() {
             if Instant::now() > deadline {

@@ -1,23 +1,20 @@
 //! Processes whose work is counted.
 
 use std::path::{Path, PathBuf};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 use std::{env, fs};
 
 use anyhow::{Context, Result, bail};
 use clap::ValueEnum;
 use kv_bench::connection::Connection;
-use kv_bench::message::{StatusRequest, StatusResponse};
-use kv_bench::processes::{self, Process};
-use tempfile::TempDir;
-use tokio::time::sleep;
+use kv_bench::launcher::Launcher;
+use kv_bench::processes;
 
 use crate::callgrind;
 use crate::doors::Addresses;
 
 const NODE_COUNT_MAX: u16 = 3;
 const START_TIME_MAX: Duration = Duration::from_secs(120);
-const START_PAUSE: Duration = Duration::from_millis(200);
 
 /// Node that receives the requests.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
@@ -42,14 +39,9 @@ pub enum Tool {
 /// Running cluster. Dropping it kills its processes and removes its data.
 pub struct Nodes {
     receiver: Receiver,
-    nodes: Vec<Node>,
+    launcher: Launcher,
+    nodes: Vec<Addresses>,
     profile_count: usize,
-}
-
-struct Node {
-    process: Process,
-    addresses: Addresses,
-    folder: TempDir,
 }
 
 impl Nodes {
@@ -62,6 +54,7 @@ impl Nodes {
             Receiver::Floor => env::current_exe()?,
             _ => fs::canonicalize(server).with_context(|| server.display().to_string())?,
         };
+        let mut launcher = Launcher::new(&parent.join("cluster"), port..port + 2 * NODE_COUNT_MAX)?;
         let mut nodes = Vec::new();
         for id in 0..count {
             let addresses = Addresses { udp: address(id), http: address(NODE_COUNT_MAX + id) };
@@ -76,47 +69,31 @@ impl Nodes {
                 // The counts must depend neither on the number of cores, nor on elections among slowed nodes.
                 command.args(["--data=data", "--http", &addresses.http, "--threads=1", "--round-trip=400ms"]);
             }
-            let folder = tempfile::tempdir_in(parent)?;
-            let process = Process::start(command, folder.path(), &folder.path().join("log"))?;
-            nodes.push(Node { process, addresses, folder });
+            launcher.start(id.into(), command)?;
+            nodes.push(addresses);
         }
-        Ok(Self { receiver, nodes, profile_count: 0 })
+        Ok(Self { receiver, launcher, nodes, profile_count: 0 })
     }
 
     /// As [`Self::target`], but waits for a start or an election.
     pub async fn wait_for_target(&self) -> Result<Addresses> {
-        let deadline = Instant::now() + START_TIME_MAX;
-        loop {
-            let error = match self.target().await {
-                Ok(target) => return Ok(target),
-                Err(error) => error,
-            };
-            for node in &self.nodes {
-                if let Some(status) = node.process.ended()? {
-                    bail!("a node ended ({status}): {}", fs::read_to_string(node.folder.path().join("log"))?);
-                }
-            }
-            if Instant::now() > deadline {
-                return Err(error.context("the cluster did not start"));
-            }
-            sleep(START_PAUSE).await;
-        }
+        self.launcher.wait_for(START_TIME_MAX, async || self.target().await).await
     }
 
     /// Returns the node that should receive the requests now.
     pub async fn target(&self) -> Result<Addresses> {
         for (position, node) in self.nodes.iter().enumerate() {
-            let connection = Connection::open(&node.addresses.http).await?;
-            if self.receiver == Receiver::Floor || leads(&connection).await? {
+            let connection = Connection::open(&node.http).await?;
+            if self.receiver == Receiver::Floor || connection.is_leader().await? {
                 let next = usize::from(self.receiver == Receiver::Follower);
-                return Ok(self.nodes[(position + next) % self.nodes.len()].addresses.clone());
+                return Ok(self.nodes[(position + next) % self.nodes.len()].clone());
             }
         }
         bail!("no node leads")
     }
 
     pub fn process_ids(&self) -> impl Iterator<Item = u32> {
-        self.nodes.iter().map(|node| node.process.id())
+        self.launcher.pids().into_iter()
     }
 
     /// Returns the files with each node's work since the last call.
@@ -124,14 +101,14 @@ impl Nodes {
         callgrind::dump(self.process_ids())?;
         self.profile_count += 1;
         let name = format!("profile.{}", self.profile_count);
-        Ok(self.nodes.iter().map(|node| node.folder.path().join(&name)).collect())
+        (0..self.nodes.len()).map(|node| Ok(self.launcher.node_folder(node)?.join(&name))).collect()
     }
 
     /// Returns how often the threads of all nodes have gone to sleep, and so had to be woken.
     pub fn wake_ups(&self) -> Result<u64> {
         let mut sum = 0;
-        for node in &self.nodes {
-            for thread in fs::read_dir(format!("/proc/{}/task", node.process.id()))? {
+        for pid in self.process_ids() {
+            for thread in fs::read_dir(format!("/proc/{pid}/task"))? {
                 // The thread may have ended in the meantime.
                 let Ok(status) = fs::read_to_string(thread?.path().join("status")) else { continue };
                 let count = status.lines().find_map(|line| line.strip_prefix("voluntary_ctxt_switches:"));
@@ -140,10 +117,4 @@ impl Nodes {
         }
         Ok(sum)
     }
-}
-
-async fn leads(node: &Connection) -> Result<bool> {
-    let status: StatusResponse =
-        node.ask("/etcdserverpb.Maintenance/Status", &StatusRequest::default()).await?;
-    Ok(status.leader != 0 && status.header.is_some_and(|header| header.member_id == status.leader))
 }

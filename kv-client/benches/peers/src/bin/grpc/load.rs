@@ -6,11 +6,10 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Result, bail};
 use hdrhistogram::Histogram;
+use kv_bench::launcher::Launcher;
 use kv_bench::usage::Mark;
 use tokio::task::JoinSet;
 use tokio::time::sleep;
-
-use crate::cluster::Cluster;
 
 /// Client of a closed loop.
 pub trait Client: Send + 'static {
@@ -36,7 +35,7 @@ pub struct Measured {
 ///
 /// # Errors
 /// Fails with the first request that does.
-pub async fn run(cluster: &Cluster, clients: Vec<impl Client>, time: Duration) -> Result<Measured> {
+pub async fn run(nodes: &Launcher, clients: Vec<impl Client>, time: Duration) -> Result<Measured> {
     let phase = Arc::new(AtomicU8::new(WARM_UP));
     let mut tasks = JoinSet::new();
     for mut client in clients {
@@ -56,7 +55,7 @@ pub async fn run(cluster: &Cluster, clients: Vec<impl Client>, time: Duration) -
         });
     }
     sleep(time / 4).await;
-    let (mark, begun) = (Mark::now(&cluster.pids())?, Instant::now());
+    let (mark, begun) = (Mark::now(&nodes.pids())?, Instant::now());
     phase.store(MEASURED, Ordering::Relaxed);
     sleep(time).await;
     phase.store(OVER, Ordering::Relaxed);

@@ -152,11 +152,11 @@ fn measure(
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     runtime.block_on(async {
         let setup = Setup { port: options.port, threads: options.threads, has_tls: row == Row::Handshakes };
-        let cluster = Cluster::start(server, program, folder, setup).await?;
+        let mut cluster = Cluster::start(server, program, folder, setup).await?;
         let figures = row.measure(&cluster, loads).await;
-        cluster.check()?;
+        cluster.nodes.check()?;
         if options.graceful {
-            cluster.stop()?;
+            cluster.nodes.stop_all()?;
         }
         figures
     })

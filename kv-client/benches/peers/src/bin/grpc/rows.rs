@@ -76,7 +76,7 @@ async fn requests(cluster: &Cluster, loads: Loads<'_>) -> Result<Vec<Figure>> {
                 (_, ..64) => Bar::AtLeast(1.5),
                 _ => Bar::AtLeast(3.0),
             };
-            let measured = load::run(cluster, callers, loads.time).await?;
+            let measured = load::run(&cluster.nodes, callers, loads.time).await?;
             figures.extend(figures_of(&format!("{}, {count} in flight", request.title()), bar, &measured));
         }
     }
@@ -95,7 +95,7 @@ async fn heartbeats(cluster: &Cluster, loads: Loads<'_>) -> Result<Vec<Figure>> 
     for heart in hearts {
         ready.push(heart.await??);
     }
-    let measured = load::run(cluster, ready, loads.time).await?;
+    let measured = load::run(&cluster.nodes, ready, loads.time).await?;
     let what = format!("heartbeats, {HEARTS} in flight, {} other objects", loads.others);
     let mut figures = figures_of(&what, Bar::AtLeast(3.5), &measured);
     figures.push(memory_figure(cluster, &what, Bar::None)?);
@@ -104,7 +104,7 @@ async fn heartbeats(cluster: &Cluster, loads: Loads<'_>) -> Result<Vec<Figure>> 
 
 async fn fan_out(cluster: &Cluster, loads: Loads<'_>) -> Result<Vec<Figure>> {
     let client = FanOut::open(cluster, 100, 100).await?;
-    let measured = load::run(cluster, vec![client], loads.time).await?;
+    let measured = load::run(&cluster.nodes, vec![client], loads.time).await?;
     let what = "put that 10,000 watchers receive";
     let mut figures = figures_of(what, Bar::AtLeast(1.0), &measured);
     figures.push(memory_figure(cluster, what, Bar::None)?);
@@ -113,14 +113,14 @@ async fn fan_out(cluster: &Cluster, loads: Loads<'_>) -> Result<Vec<Figure>> {
 
 async fn events(cluster: &Cluster, loads: Loads<'_>) -> Result<Vec<Figure>> {
     let client = FanOut::open(cluster, 1_000, 1).await?;
-    let measured = load::run(cluster, vec![client], loads.time).await?;
+    let measured = load::run(&cluster.nodes, vec![client], loads.time).await?;
     Ok(figures_of("put that 1,000 connections receive", Bar::AtLeast(1.0), &measured))
 }
 
 async fn handshakes(cluster: &Cluster, loads: Loads<'_>) -> Result<Vec<Figure>> {
     let (address, certificate) = cluster.secure_port().context("the cluster has no TLS")?;
     let clients = vec![Handshaker::new(address, certificate)?; 64];
-    let measured = load::run(cluster, clients, loads.time).await?;
+    let measured = load::run(&cluster.nodes, clients, loads.time).await?;
     Ok(figures_of("TLS handshake, 64 in flight", Bar::AtLeast(1.0), &measured))
 }
 
@@ -140,7 +140,7 @@ fn figures_of(what: &str, bar: Bar, measured: &Measured) -> Vec<Figure> {
 
 fn memory_figure(cluster: &Cluster, what: &str, bar: Bar) -> Result<Figure> {
     let what = format!("{what}: memory of the largest node, MB");
-    let largest_mb = cluster.largest_mb()?;
+    let largest_mb = cluster.nodes.largest_mb()?;
     eprintln!("  {what}: {largest_mb:.0}");
     Ok(Figure::new(what, bar, largest_mb))
 }
@@ -163,7 +163,7 @@ async fn long_list(cluster: &Cluster) -> Result<Vec<Figure>> {
 async fn time_lists(cluster: &Cluster, prefix: &'static str, total: u64, size: &str) -> Result<Vec<Figure>> {
     let members = cluster.members().await?;
     let mut times = Vec::new();
-    let mark = Mark::now(&cluster.pids())?;
+    let mark = Mark::now(&cluster.nodes.pids())?;
     for _ in 0..LISTS {
         let (begun, mut count) = (Instant::now(), 0);
         let range_end = end_of(prefix);

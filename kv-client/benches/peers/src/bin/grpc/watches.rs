@@ -107,7 +107,7 @@ pub async fn watch(cluster: &Cluster, watches: Watches, puts_per_s: u64, time: D
     };
     let mut ticks = interval(Duration::from_secs(1) / puts_per_s as u32);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Burst);
-    let mark = Mark::now(&cluster.pids())?;
+    let mark = Mark::now(&cluster.nodes.pids())?;
     let (mut writes, puts) = (JoinSet::new(), time.as_secs() * puts_per_s);
     for number in 0..puts {
         ticks.tick().await;
