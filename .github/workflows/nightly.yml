@@ -25,6 +25,9 @@ jobs:
         command: ${{ fromJSON(needs.list.outputs.commands) }}
     steps:
       - uses: actions/checkout@v4
+        with:
+          # Some suites build earlier releases.
+          fetch-depth: 0
       - uses: ./.github/actions/setup
       - run: sudo --preserve-env env "PATH=$PATH" .ci/${{ matrix.command }}
       - if: failure()

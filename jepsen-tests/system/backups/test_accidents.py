@@ -103,10 +103,11 @@ def test_both_sides_of_a_fork_are_restored_by_their_names(rig: Rig) -> None:
     assert sorted(found) == [["common", "copy"], ["common", "original"]]
 
 
-def test_backups_of_the_last_release_are_continued(rig: Rig) -> None:
+@pytest.mark.release("904a698")
+def test_backups_of_the_last_release_are_continued(rig: Rig, released: Path) -> None:
     programs = rig.programs
     settings = place(rig)
-    cluster = Cluster(rig, 1, programs=rig.released("904a698"), options=settings).up()
+    cluster = Cluster(rig, 1, programs=released, options=settings).up()
 
     def save_there(key: str) -> None:
         revision = cluster.kv("--output=json", "put", key, "v").json()["rev"]

@@ -6,6 +6,7 @@ import contextlib
 import urllib.error
 import urllib.request
 from collections.abc import Iterator
+from pathlib import Path
 
 import pytest
 from rig import Cluster, Rig, eventually
@@ -91,8 +92,9 @@ def test_a_frozen_single_node_has_no_quorum(rig: Rig) -> None:
     wait_for_check(cluster, 0)
 
 
-def test_a_frozen_follower_of_an_earlier_version_is_found_by_its_lag(rig: Rig) -> None:
-    cluster = with_volume(Cluster(rig, programs=rig.released("a610a71")))
+@pytest.mark.release("a610a71")
+def test_a_frozen_follower_of_an_earlier_version_is_found_by_its_lag(rig: Rig, released: Path) -> None:
+    cluster = with_volume(Cluster(rig, programs=released))
     cluster.start(1)
     cluster.programs = rig.programs
     lead(cluster.up(), 2)

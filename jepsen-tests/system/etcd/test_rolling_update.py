@@ -134,10 +134,9 @@ class Update:
             raise Failure(f"the keys are {found} instead of {expected}")
 
 
-@pytest.mark.parametrize("commit", RELEASES)
-def test_rolling_update(rig: Rig, commit: str) -> None:
+@pytest.mark.parametrize("commit", [pytest.param(it, marks=pytest.mark.release(it)) for it in RELEASES])
+def test_rolling_update(rig: Rig, commit: str, released: Path) -> None:
     programs = rig.programs
-    released = rig.released(commit)
     cluster = Cluster(rig, programs=released).up()
     # The released nodes do not report the format level that leases need.
     eventually("a lease is granted", lambda: cluster.kv("lease", "grant", "5s"))

@@ -13,7 +13,7 @@ from pathlib import Path
 
 import pytest
 
-from . import environment, namespaces
+from . import environment, namespaces, tools
 from .cluster import Cluster
 from .errors import Missing, NotInRepository
 from .process import flags
@@ -26,7 +26,7 @@ TIMEOUT = 600
 SKIPPED = 77
 FOLDERS = {
     "programs": "folder of kv-server and kv-client (default: target/debug)",
-    "released": "folder with one folder of programs for each released commit",
+    "released": "folder with one folder of programs for each released commit (default: build them from git)",
     "judges": "folder of the judges of the gRPC API",
     "patroni": "checkout of Patroni, for etcd/patroni_features.py",
     "logs": "folder that gets the whole logs and the pictures of each scenario",
@@ -84,10 +84,18 @@ def cluster(rig: Rig) -> Cluster:
     return Cluster(rig).up()
 
 
+@pytest.fixture
+def released(request: pytest.FixtureRequest) -> Path:
+    """The folder with the programs of the commit in the marker `release`."""
+    return _released(request.config, request.node.get_closest_marker("release"))
+
+
 def pytest_collection_modifyitems(items: list[pytest.Function]) -> None:
     for item in items:
         marker = item.get_closest_marker("timeout")
         seconds = marker.args[0] if marker else TIMEOUT
+        if item.get_closest_marker("release") and not item.config.option.released:
+            seconds += tools.RELEASE_BUILD_SECONDS
         if _needs_namespaces(item):
             # The pytest inside sets up the fixtures. It must time out first, because it has the logs.
             item.fixturenames = ["rig"]
@@ -104,6 +112,8 @@ def pytest_pyfunc_call(pyfuncitem: pytest.Function) -> bool | None:
     for marker in pyfuncitem.iter_markers("namespaces"):
         for install in marker.kwargs.get("tools", []):
             install()
+    for marker in pyfuncitem.iter_markers("release"):
+        _released(pyfuncitem.config, marker)
 
     config = pyfuncitem.config
     options = flags({name: config.getoption(f"--{name}") for name in [*FOLDERS, "jepsen-tests", "seed"]})
@@ -158,7 +168,13 @@ def _needs_namespaces(item: pytest.Item) -> bool:
     return item.get_closest_marker("namespaces") is not None and not namespaces.is_inside()
 
 
+def _released(config: pytest.Config, marker: pytest.Mark) -> Path:
+    commit: str = marker.args[0]
+    folder: Path | None = config.option.released
+    return folder / commit if folder else tools.release(commit)
+
+
 def _settings(config: pytest.Config) -> Settings:
     given = config.option
     programs = given.programs or environment.TOP / "target/debug"
-    return Settings(programs, given.seed, given.jepsen_tests, given.released, given.judges)
+    return Settings(programs, given.seed, given.jepsen_tests, given.judges)

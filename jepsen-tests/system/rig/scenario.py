@@ -28,7 +28,6 @@ class Settings:
     programs: Path
     seed: int = 1
     jepsen_tests: Path | None = None
-    released: Path | None = None
     judges: Path | None = None
 
 
@@ -62,12 +61,6 @@ class Rig:
         if not program.is_file():
             raise Missing(f"{program} is missing: build it, or pass --jepsen-tests")
         return program
-
-    def released(self, commit: str) -> Path:
-        """Returns the folder with the programs of a released commit."""
-        if self.settings.released is None:
-            raise NotInRepository(f"needs the released programs of {commit}: pass --released")
-        return self.settings.released / commit
 
     def judges(self) -> Path:
         if self.settings.judges is None:

@@ -1,4 +1,4 @@
-"""Programs of other projects. Each function returns a path, and installs the program on first use."""
+"""Programs of other projects, and earlier releases. Each function returns a path, and installs on first use."""
 
 from __future__ import annotations
 
@@ -7,14 +7,17 @@ import fcntl
 import os
 import shutil
 import sysconfig
+import tempfile
 from collections.abc import Callable, Iterator
 from pathlib import Path
 
 from . import process
 from .environment import ORIGINAL, TOP
-from .errors import Missing
+from .errors import CommandFailed, Missing
 
 FOLDER = TOP / "target/tools"
+# Time limit for the build of an earlier release.
+RELEASE_BUILD_SECONDS = 3600
 
 
 def python(program: str = "python") -> Path:
@@ -101,6 +104,33 @@ def conda(package: str) -> Path:
     return _cached(package.replace("=", "-"), create) / "bin"
 
 
+def release(commit: str) -> Path:
+    """Returns the folder with kv-server and kv-client of an earlier commit, built from git without optimization."""
+
+    def build(folder: Path) -> None:
+        try:
+            _run("git", "cat-file", "-e", commit, cwd=TOP)
+        except CommandFailed:
+            raise Missing(f"needs the commit {commit}: run `git fetch --unshallow`, or pass --released") from None
+
+        # The releases share their compiled dependencies. The source lies outside, where today's .cargo does not apply.
+        target = FOLDER / "release-build"
+        with _lock(target.name), tempfile.TemporaryDirectory() as name:
+            source = Path(name)
+            _run("git", "archive", "--output", source / "source.tar", commit, cwd=TOP)
+            # With the commit's timestamps, Cargo would take the crates of the previous build as up to date.
+            _run("tar", "--extract", "--touch", "--file", "source.tar", cwd=source)
+            options = ["--locked", f"--target-dir={target}", "--config=profile.dev.debug=false"]
+            packages = ["--package=kv-server", "--package=kv-client"]
+            _run("cargo", "build", *options, *packages, cwd=source, seconds=RELEASE_BUILD_SECONDS)
+
+            folder.mkdir()
+            for program in ("kv-server", "kv-client"):
+                shutil.copy(target / "debug" / program, folder)
+
+    return _cached(f"release-{commit}", build)
+
+
 def _cached(name: str, install: Callable[[Path], None]) -> Path:
     folder = FOLDER / name
     with _lock(name):
@@ -127,8 +157,8 @@ def _lock(name: str) -> Iterator[None]:
         yield
 
 
-def _run(installer: str, *arguments: object, cwd: Path = FOLDER) -> str:
+def _run(installer: str, *arguments: object, cwd: Path = FOLDER, seconds: float = 900) -> str:
     if not shutil.which(installer):
         raise Missing(f"needs {installer}, to run: {installer} {' '.join(map(str, arguments))}")
     variables = {**ORIGINAL, "DEBIAN_FRONTEND": "noninteractive"}
-    return process.run([installer, *arguments], cwd, variables, stdin=b"", seconds=900).expect().stdout
+    return process.run([installer, *arguments], cwd, variables, stdin=b"", seconds=seconds).expect().stdout
