@@ -1,8 +1,6 @@
-//! Tests of connections, TLS, frames and budgets: the port on loopback, and a store in memory behind the adapter.
+//! Tests of connections, TLS, frames and budgets: the port on loopback, in front of a real node with a simulated disk.
 //!
-//! The answers of the store are tested against a real node, in `kv-server/tests/it/wire`.
-
-#![allow(deprecated, reason = "the hooks of the adapter stand for the node")]
+//! The answers of the store are tested in `kv-server/tests/it/wire`.
 
 mod adapter;
 mod addresses;
@@ -11,32 +9,28 @@ mod clients;
 mod frames;
 mod grpc_client;
 mod http_client;
-#[path = "../../../kv-client/tests/it/keyspace.rs"]
-mod keyspace;
 mod limits;
 mod members;
-mod memory;
 mod metrics;
-mod status;
+mod node;
 mod tls;
 
 use std::net::{Ipv4Addr, SocketAddr};
 use std::sync::Arc;
 
+use kv_port::Node;
 use rpc_core::driver::system;
 use rpc_core::runtime::Runtime;
 use tokio::net::TcpStream;
 use tokio::sync::oneshot;
 
-use self::memory::Memory;
-use crate::compat::adapter::Adapter;
 use crate::config::Config;
 use crate::memory::limits::Limits;
 use crate::server::{Serving, Tasks, open};
 
-/// Open port with its store.
+/// Open port with its node.
 struct Port {
-    store: Memory,
+    node: Arc<dyn Node>,
     runtime: Runtime,
     serving: Serving,
     /// Closes the port when it is dropped.
@@ -44,18 +38,19 @@ struct Port {
 }
 
 impl Port {
-    fn open() -> Self {
-        Self::with(Limits::default(), |_| ())
+    async fn open() -> Self {
+        Self::with(Limits::default(), |_| ()).await
     }
 
-    fn with(limits: Limits, change: impl FnOnce(&mut Config)) -> Self {
-        let mut config = Config::new((Ipv4Addr::LOCALHOST, 0).into());
-        change(&mut config);
-        let (store, (stop, stopped)) = (Memory::new(), oneshot::channel());
+    async fn with(limits: Limits, change: impl FnOnce(&mut Config)) -> Self {
+        Self::of(node::single().await, limits, config(change))
+    }
+
+    fn of(node: Arc<dyn Node>, limits: Limits, config: Config) -> Self {
+        let (stop, stopped) = oneshot::channel();
         let shutdown = async { drop(stopped.await) };
-        let node = Adapter::new(store.clone(), config.clone(), runtime());
-        let serving = open(config, limits, Arc::new(node), Box::pin(shutdown)).unwrap();
-        Self { store, runtime: runtime(), serving, _stop: stop }
+        let serving = open(config, limits, Arc::clone(&node), Box::pin(shutdown)).unwrap();
+        Self { node, runtime: runtime(), serving, _stop: stop }
     }
 
     fn address(&self) -> SocketAddr {
@@ -68,6 +63,12 @@ impl Port {
         stream.set_nodelay(true).unwrap();
         stream
     }
+}
+
+fn config(change: impl FnOnce(&mut Config)) -> Config {
+    let mut config = Config::new((Ipv4Addr::LOCALHOST, 0).into());
+    change(&mut config);
+    config
 }
 
 fn runtime() -> Runtime {

@@ -1,5 +1,13 @@
 //! The deprecated adapter, which released programs use: its calls of a client, its long polls and its hooks.
 
+#![allow(deprecated, reason = "these are the tests of the deprecated items")]
+
+#[path = "../../../../kv-client/tests/it/keyspace.rs"]
+mod keyspace;
+mod memory;
+mod status;
+mod users;
+
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering};
 use std::time::Duration;
@@ -9,29 +17,43 @@ use kv_client::api::{KeyRange, KvError};
 use rpc_core::runtime::BoxFuture;
 use serde_json::json;
 
-use super::Port;
+use self::memory::{Memory, STALLED};
 use super::grpc_client::{GrpcClient, Received, frame};
 use super::http_client::Lines;
-use super::memory::{Memory, STALLED};
-use crate::Compactions;
+use super::{Port, config, runtime};
+use crate::compat::adapter::Adapter;
 use crate::compat::store::Store;
 use crate::etcd::message::{
     CompactionRequest, Done, Empty, MemberAddRequest, MoveLeaderRequest, PutRequest, RangeRequest,
     WatchCancelRequest, WatchCreateRequest, WatchRequest, WatchResponse,
 };
 use crate::memory::limits::Limits;
+use crate::{Compactions, Config};
 
 const TIMED_OUT: &str = "etcdserver: request timed out";
 const WATCH: &str = "etcdserverpb.Watch/Watch";
 
+fn open() -> (Port, Memory) {
+    open_with(Limits::default(), |_| ())
+}
+
+/// Opens a port whose node is the adapter, and returns it with the store behind that.
+fn open_with(limits: Limits, change: impl FnOnce(&mut Config)) -> (Port, Memory) {
+    let config = config(change);
+    let store = Memory::new();
+    let adapter = Adapter::new(store.clone(), config.clone(), runtime());
+    (Port::of(Arc::new(adapter), limits, config), store)
+}
+
 #[tokio::test]
 async fn each_kind_of_request_reaches_the_store() {
-    let port = Port::with(Limits::default(), |config| config.data_size = Some(Arc::new(|| Some(4_096))));
+    let (port, store) =
+        open_with(Limits::default(), |config| config.data_size = Some(Arc::new(|| Some(4_096))));
     for key in ["a", "b", "c", "d", "e"] {
-        port.store.put(key, "1");
+        store.put(key, "1");
     }
     // Counts have pages too. Those of a real node have 50,000 keys.
-    port.store.state().page = 2;
+    store.state().page = 2;
     let header = json!({"cluster_id": "12", "member_id": "1", "revision": "6", "raft_term": "3"});
     for (path, body, field, expected) in [
         ("kv/range", r#"{"key":"YQ==","range_end":"AA==","limit":1}"#, "/count", json!("5")),
@@ -66,8 +88,8 @@ async fn each_kind_of_request_reaches_the_store() {
 
 #[tokio::test]
 async fn a_write_has_the_timeout_of_its_caller() {
-    let port = Port::open();
-    port.store.state().stall = Duration::from_secs(7);
+    let (port, store) = open();
+    store.state().stall = Duration::from_secs(7);
     let client = GrpcClient::new(&port).await;
     let put = PutRequest { key: "a".into(), ..<_>::default() };
     let add = MemberAddRequest { peer_urls: vec!["http://10.0.0.9:7301".to_owned()], is_learner: false };
@@ -102,7 +124,7 @@ async fn next(answers: &mut Received) -> WatchResponse {
 
 #[tokio::test]
 async fn long_polls_are_limited_and_report_events_before_progress() {
-    let port = Port::with(Limits { watches: 1, ..Limits::default() }, |_| ());
+    let (port, store) = open_with(Limits { watches: 1, ..Limits::default() }, |_| ());
     let (requests, mut answers) = GrpcClient::new(&port).await.open(WATCH, &watch(2)).await;
     assert!(next(&mut answers).await.created);
     requests.send(&watch(0));
@@ -111,7 +133,7 @@ async fn long_polls_are_limited_and_report_events_before_progress() {
     assert!(refused.cancel_reason.contains("too many watches"), "{refused:?}");
 
     for key in ["a", "b", "0"] {
-        port.store.put(key, "1");
+        store.put(key, "1");
     }
     requests.send(&WatchRequest { progress_request: Some(Empty {}), ..<_>::default() });
     assert_eq!(next(&mut answers).await.events[0].kv.as_ref().unwrap().key, "b");
@@ -127,9 +149,9 @@ async fn long_polls_are_limited_and_report_events_before_progress() {
 async fn previous_values_that_a_long_poll_omits_are_read() {
     let large = "v".repeat(1 << 20);
     for count in [6, 9] {
-        let port = Port::open();
+        let (port, store) = open();
         for number in 0..count {
-            port.store.put(&format!("k{number}"), &large);
+            store.put(&format!("k{number}"), &large);
         }
         port.etcd("/v3/kv/deleterange", r#"{"key":"aw==","range_end":"bA=="}"#).await;
         let (_requests, mut answers) = GrpcClient::new(&port).await.open(WATCH, &watch(count + 1)).await;
@@ -157,17 +179,17 @@ impl Compactions for Compacted {
 
 #[tokio::test]
 async fn compacted_and_forgotten_revisions_are_refused() {
-    let port =
-        Port::with(Limits::default(), |config| config.compactions = Some(Arc::new(Compacted::default())));
+    let (port, store) =
+        open_with(Limits::default(), |config| config.compactions = Some(Arc::new(Compacted::default())));
     for value in ["1", "2", "3"] {
-        port.store.put("a", value);
+        store.put("a", value);
     }
     assert_eq!(port.etcd("/v3/kv/compaction", r#"{"revision":2}"#).await.0, 200);
     assert_eq!(port.etcd("/v3/kv/compaction", r#"{"revision":2}"#).await.1["code"], 11);
     assert_eq!(port.etcd("/v3/kv/range", r#"{"key":"YQ==","revision":1}"#).await.1["code"], 11);
 
     for (oldest, start, first_known) in [(0, 1, "2"), (2, 2, "3")] {
-        port.store.state().keyspace.oldest = oldest;
+        store.state().keyspace.oldest = oldest;
         let create = json!({"create_request": {"key": "YQ==", "start_revision": start}}).to_string();
         let response = port.client().await.begin("POST", "/v3/watch", &[], Bytes::from(create).into()).await;
         let mut lines = Lines::new(response.into_body());
@@ -199,8 +221,8 @@ async fn a_compaction_of_unknown_outcome_is_repeated() {
         [(Ok(()), "25S", Ok(())), (Err(KvError::NoQuorum), "700m", Err((2, TIMED_OUT.to_owned())))]
     {
         let compactions = Arc::new(Stalled { attempts: AtomicU32::new(0), later });
-        let port = Port::with(Limits::default(), |config| config.compactions = Some(compactions));
-        port.store.put("a", "1");
+        let (port, store) = open_with(Limits::default(), |config| config.compactions = Some(compactions));
+        store.put("a", "1");
         let client = GrpcClient::new(&port).await.with("grpc-timeout", timeout);
         let answer = client.call::<Done>("etcdserverpb.KV/Compact", &CompactionRequest { revision: 1 }).await;
         assert_eq!(answer.map(drop), expected);
@@ -211,7 +233,7 @@ async fn a_compaction_of_unknown_outcome_is_repeated() {
 async fn what_the_own_node_does_not_answer_is_read_elsewhere() {
     let own = Memory::new();
     own.put("a", "own");
-    let port = Port::with(Limits::default(), |config| {
+    let (port, store) = open_with(Limits::default(), |config| {
         config.local_read = Some(Arc::new(move |request| {
             let own = own.clone();
             Some(Box::pin(async move {
@@ -223,7 +245,7 @@ async fn what_the_own_node_does_not_answer_is_read_elsewhere() {
         }));
     });
     for (key, expected) in [("a", "own"), ("b", "other")] {
-        port.store.put(key, "other");
+        store.put(key, "other");
         assert_eq!(port.plain("GET", &format!("/kv/{key}"), "").await.text(), expected);
     }
 }
@@ -231,7 +253,7 @@ async fn what_the_own_node_does_not_answer_is_read_elsewhere() {
 #[tokio::test]
 async fn metrics_have_those_of_the_node_and_end_once() {
     let metrics: crate::Metrics = Arc::new(|| "up 1\n".to_owned());
-    let port = Port::with(Limits::default(), |config| config.metrics = Some(metrics));
+    let (port, _) = open_with(Limits::default(), |config| config.metrics = Some(metrics));
     port.plain("GET", "/kv/%3Cb%3E", "").await;
     port.plain("GET", "/no-such-path", "").await;
     let answer = port.plain("GET", "/metrics", "").await;
@@ -244,8 +266,8 @@ async fn metrics_have_those_of_the_node_and_end_once() {
 #[tokio::test]
 async fn a_node_that_is_starting_is_alive() {
     let starting = Arc::new(AtomicBool::new(true));
-    let port = Port::with(Limits::default(), |config| config.starting = Arc::clone(&starting));
-    port.store.state().silent = true;
+    let (port, store) = open_with(Limits::default(), |config| config.starting = Arc::clone(&starting));
+    store.state().silent = true;
     assert_eq!(port.plain("GET", "/livez", "").await.status, 200);
     starting.store(false, Ordering::Relaxed);
     let answer = port.plain("GET", "/livez", "").await;
@@ -255,9 +277,9 @@ async fn a_node_that_is_starting_is_alive() {
 /// As a removed member, whose reads another one answers.
 #[tokio::test]
 async fn a_node_that_hears_from_no_leader_is_not_ready() {
-    let port = Port::open();
+    let (port, store) = open();
     {
-        let mut state = port.store.state();
+        let mut state = store.state();
         (state.ready, state.phase) = (false, "running");
     }
     assert_eq!(port.plain("GET", "/kv/k", "").await.status, 404);

@@ -15,14 +15,15 @@ use crate::tls::Tls;
 use crate::tls::clients::ClientAuthorities;
 
 /// Opens a port that asks for client certificates. Returns it with its plain, TLS and monitoring addresses.
-fn open(limits: Limits, token: Option<&str>) -> (Port, [SocketAddr; 3]) {
+async fn open(limits: Limits, token: Option<&str>) -> (Port, [SocketAddr; 3]) {
     let port = Port::with(limits, |config| {
         let address = |access| Address { socket: (Ipv4Addr::LOCALHOST, 0).into(), access };
         config.addresses = [Access::Plain, Access::Tls, Access::Monitoring].map(address).into();
         config.tls = Some(Tls { certificate: UNKNOWN.into(), key: KEY.into() });
         config.client_authorities = Some(Arc::new(ClientAuthorities::new(AUTHORITY.as_bytes()).unwrap()));
         config.token = token.map(str::to_owned);
-    });
+    })
+    .await;
     let sockets = [0, 1, 2].map(|place| port.serving.addresses()[place].socket);
     (port, sockets)
 }
@@ -39,7 +40,7 @@ async fn with_tls(address: SocketAddr, certificate: Option<&str>) -> Client {
 
 #[tokio::test]
 async fn plain_and_tls_addresses_serve_one_store_each_with_its_own_rules() {
-    let (_port, [open_address, tls_address, _]) = open(Limits::default(), None);
+    let (_port, [open_address, tls_address, _]) = open(Limits::default(), None).await;
     assert!(plain(open_address).await.send("PUT", "/kv/a", &[], "1").await.status.is_success());
     assert_eq!(with_tls(tls_address, Some(SIGNED)).await.send("GET", "/kv/a", &[], "").await.text(), "1");
     assert_eq!(with_tls(tls_address, None).await.send("GET", "/kv/a", &[], "").await.status, 403);
@@ -47,13 +48,13 @@ async fn plain_and_tls_addresses_serve_one_store_each_with_its_own_rules() {
     let foreign = plain(open_address).await.send("GET", "http://page.example/kv/a", &[], "").await;
     assert_eq!(foreign.status, 403);
 
-    let (_port, [open_address, ..]) = open(Limits::default(), Some("secret"));
+    let (_port, [open_address, ..]) = open(Limits::default(), Some("secret")).await;
     assert_eq!(plain(open_address).await.send("GET", "/kv/a", &[], "").await.status, 401);
 }
 
 #[tokio::test]
 async fn the_address_for_monitoring_needs_no_credentials_and_has_no_keys() {
-    let (_port, [open_address, _, monitoring]) = open(Limits::default(), Some("secret"));
+    let (_port, [open_address, _, monitoring]) = open(Limits::default(), Some("secret")).await;
     let token = [("authorization", "Bearer secret")];
     plain(open_address).await.send("PUT", "/kv/a", &token, "1").await;
     for path in ["/metrics", "/health", "/livez", "/readyz", "/version"] {
@@ -74,7 +75,7 @@ async fn the_address_for_monitoring_needs_no_credentials_and_has_no_keys() {
 #[tokio::test]
 async fn probes_are_answered_while_the_addresses_for_clients_are_full() {
     let (_port, [open_address, tls_address, monitoring]) =
-        open(Limits { connections: 2, ..Limits::default() }, None);
+        open(Limits { connections: 2, ..Limits::default() }, None).await;
     let mut held = Vec::new();
     for _ in 0..2 {
         let mut client = plain(open_address).await;

@@ -22,8 +22,8 @@ const MEMORY: usize = 12 << 20;
 const PUT: &str = "etcdserverpb.KV/Put";
 const WATCH: &str = "etcdserverpb.Watch/Watch";
 
-fn small_port() -> Port {
-    Port::with(Limits { memory: MEMORY, ..Limits::default() }, |_| ())
+async fn small_port() -> Port {
+    Port::with(Limits { memory: MEMORY, ..Limits::default() }, |_| ()).await
 }
 
 fn put(size: usize) -> PutRequest {
@@ -68,7 +68,7 @@ async fn charged(port: &Port) -> usize {
 
 #[tokio::test]
 async fn an_unfinished_body_holds_up_no_other_request() {
-    let port = Port::open();
+    let port = Port::open().await;
     let mut slow = begin(&port, head("PUT /kv/a", 100_000)).await;
     while charged(&port).await < 100_000 {}
     assert_eq!(port.plain("PUT", "/kv/b", "1").await.status, 200);
@@ -81,7 +81,7 @@ async fn an_unfinished_body_holds_up_no_other_request() {
 
 #[tokio::test]
 async fn a_stalled_body_gives_way_to_one_that_waits() {
-    let port = small_port();
+    let port = small_port().await;
     let mut stalled = begin(&port, head("PUT /kv/a", 2 << 20)).await;
     while charged(&port).await < 2 << 20 {}
     assert_eq!(port.plain("PUT", "/kv/b", &"x".repeat(1 << 20)).await.status, 200);
@@ -92,7 +92,7 @@ async fn a_stalled_body_gives_way_to_one_that_waits() {
 /// The bodies that wait must leave room in the window of the connection for those that have memory.
 #[tokio::test]
 async fn large_puts_on_one_connection_wait_for_memory() {
-    let port = Port::with(Limits { memory: 96 << 20, ..Limits::default() }, |_| ());
+    let port = Port::with(Limits { memory: 96 << 20, ..Limits::default() }, |_| ()).await;
     let client = GrpcClient::new(&port).await;
     let request = put(600_000);
     for answer in join_all((0..110).map(|_| client.call::<PutResponse>(PUT, &request))).await {
@@ -102,7 +102,7 @@ async fn large_puts_on_one_connection_wait_for_memory() {
 
 #[tokio::test]
 async fn bodies_that_cannot_even_wait_are_refused() {
-    let port = small_port();
+    let port = small_port().await;
     let client = GrpcClient::new(&port).await;
     let request = put(1_000_000);
     let calls = (0..40).map(|_| Box::pin(client.send(PUT, unfinished(&request))));
@@ -114,7 +114,7 @@ async fn bodies_that_cannot_even_wait_are_refused() {
 
 #[tokio::test]
 async fn a_login_is_small() {
-    let port = Port::open();
+    let port = Port::open().await;
     let mut login = begin(&port, head("POST /v3/auth/authenticate", OPEN_BODY_SIZE_MAX + 1)).await;
     assert!(rest(&mut login).await.contains("request is too large"));
     let request = AuthenticateRequest { name: "a".to_owned(), password: "x".repeat(OPEN_BODY_SIZE_MAX) };
@@ -125,7 +125,7 @@ async fn a_login_is_small() {
 
 #[tokio::test]
 async fn unfinished_logins_take_only_the_share_of_guests() {
-    let port = small_port();
+    let port = small_port().await;
     let guest = GrpcClient::new(&port).await;
     let request = AuthenticateRequest { name: "a".to_owned(), password: "x".repeat(10_000) };
     let calls =
@@ -139,7 +139,7 @@ async fn unfinished_logins_take_only_the_share_of_guests() {
 
 #[tokio::test]
 async fn unfinished_messages_give_way_and_silent_streams_stay() {
-    let port = small_port();
+    let port = small_port().await;
     let client = GrpcClient::new(&port).await;
     let (_requests, mut silent) = client.open(WATCH, &watch("a")).await;
     assert!(silent.next::<WatchResponse>().await.unwrap().created);
@@ -154,14 +154,14 @@ async fn unfinished_messages_give_way_and_silent_streams_stay() {
             other => panic!("{other:?}"),
         }
     }
-    port.store.put("a", "1");
+    port.put("a", "1").await;
     assert_eq!(silent.next::<WatchResponse>().await.unwrap().events.len(), 1);
 }
 
 /// The client takes no answers, so the stream takes no more requests, and these collect in the port.
 #[tokio::test]
 async fn messages_that_back_up_are_charged() {
-    let port = small_port();
+    let port = small_port().await;
     let client =
         GrpcClient::with_window(&port.runtime, port.connect().await, port.address(), Some(1_000)).await;
     // Each of these requests is refused with a longer answer.
@@ -178,7 +178,7 @@ async fn messages_that_back_up_are_charged() {
 
 #[tokio::test]
 async fn large_headers_are_charged_while_they_arrive() {
-    let port = small_port();
+    let port = small_port().await;
     let http1 = format!("GET /kv/a HTTP/1.1\r\nhost: localhost\r\na: {}", "x".repeat(40_000));
     // Empty settings, and headers with `:method GET` that need a continuation.
     let http2 = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n\0\0\0\x04\0\0\0\0\0\0\0\x01\x01\0\0\0\0\x01\x82";
@@ -195,7 +195,7 @@ async fn large_headers_are_charged_while_they_arrive() {
 
 #[tokio::test]
 async fn a_connection_without_a_request_gives_way_if_places_are_short() {
-    let port = Port::with(Limits { connections: 2, ..Limits::default() }, |_| ());
+    let port = Port::with(Limits { connections: 2, ..Limits::default() }, |_| ()).await;
     let mut idle = port.client().await;
     assert_eq!(idle.send("GET", "/kv/a", &[], "").await.status, 404);
     let mut stalled = begin(&port, "GET /kv/a HTTP/1.1\r\n").await;

@@ -1,14 +1,9 @@
 //! Certificates of clients. `authority.pem` has signed `client.pem`, which is valid from 2020 to 2120, and
 //! `client.expired.pem`. The key of all is that of `localhost.pem`, which no authority has signed.
 
-use std::future::ready;
-use std::net::SocketAddr;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
-use kv_client::Token;
-use kv_client::api::{AuthError, Caller, KvError, ReadReply, ReadRequest};
 use kv_x509::provider;
-use rpc_core::runtime::BoxFuture;
 use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
@@ -19,7 +14,6 @@ use tokio_rustls::rustls::{ClientConfig, HandshakeKind, RootCertStore};
 use super::Port;
 use super::grpc_client::GrpcClient;
 use super::http_client::Client;
-use crate::Users;
 use crate::etcd::message::{
     HealthCheckRequest, HealthCheckResponse, MemberListResponse, RangeRequest, RangeResponse,
 };
@@ -30,17 +24,19 @@ use crate::tls::clients::{ClientAuthorities, ClientCertificate};
 
 pub(super) const AUTHORITY: &str = include_str!("authority.pem");
 pub(super) const SIGNED: &str = include_str!("client.pem");
+pub(super) const COMMON_NAME: &str = "kube-apiserver";
 const EXPIRED: &str = include_str!("client.expired.pem");
 pub(super) const UNKNOWN: &str = include_str!("localhost.pem");
 pub(super) const KEY: &str = include_str!("localhost.key");
 
-fn open(token: Option<&str>) -> (Port, Arc<ClientAuthorities>) {
+async fn open(token: Option<&str>) -> (Port, Arc<ClientAuthorities>) {
     let authorities = Arc::new(ClientAuthorities::new(AUTHORITY.as_bytes()).unwrap());
     let port = Port::with(Limits::default(), |config| {
         config.tls = Some(Tls { certificate: UNKNOWN.into(), key: KEY.into() });
         config.client_authorities = Some(Arc::clone(&authorities));
         config.token = token.map(str::to_owned);
-    });
+    })
+    .await;
     (port, authorities)
 }
 
@@ -60,7 +56,7 @@ pub(super) fn connector(certificate: Option<&str>) -> TlsConnector {
     Arc::new(config).into()
 }
 
-async fn connect(port: &Port, connector: &TlsConnector) -> TlsStream<TcpStream> {
+pub(super) async fn connect(port: &Port, connector: &TlsConnector) -> TlsStream<TcpStream> {
     let stream = TcpStream::connect(port.serving.address()).await.unwrap();
     connector.connect("localhost".try_into().unwrap(), stream).await.unwrap()
 }
@@ -69,7 +65,7 @@ async fn connect(port: &Port, connector: &TlsConnector) -> TlsStream<TcpStream> 
 async fn a_certificate_or_the_token_lets_clients_in() {
     const MISSING: &str = "the client certificate is missing: this port needs one of an authority";
     const WRONG_TOKEN: &str = "the token is missing or wrong";
-    let (with_token, without_token) = (open(Some("secret")).0, open(None).0);
+    let (with_token, without_token) = (open(Some("secret")).await.0, open(None).await.0);
     for (port, certificate, token, refusal) in [
         (&without_token, Some(SIGNED), None, None),
         (&without_token, Some(SIGNED), Some("other"), None),
@@ -113,7 +109,7 @@ async fn a_certificate_or_the_token_lets_clients_in() {
 #[tokio::test]
 async fn health_needs_no_certificate() {
     for token in [None, Some("secret")] {
-        let port = open(token).0;
+        let port = open(token).await.0;
         let (connector, address) = (connector(None), port.serving.address());
         let mut client = Client::over(&port.runtime, connect(&port, &connector).await, address).await;
         for path in ["/livez", "/readyz", "/health", "/version"] {
@@ -130,53 +126,10 @@ async fn health_needs_no_certificate() {
     }
 }
 
-/// Users of a store that requires them, but knows no tokens. It keeps those who have read.
-#[derive(Default)]
-struct Readers(Mutex<Vec<Caller>>);
-
-impl Users for Readers {
-    fn are_required(&self) -> bool {
-        true
-    }
-
-    fn of_token(&self, _: String) -> BoxFuture<Result<String, KvError>> {
-        Box::pin(ready(Err(AuthError::InvalidToken.into())))
-    }
-
-    fn check_operator(&self, _: Caller) -> BoxFuture<Result<(), KvError>> {
-        Box::pin(ready(Ok(())))
-    }
-
-    fn read(&self, caller: Caller, _: ReadRequest) -> Option<BoxFuture<Result<ReadReply, KvError>>> {
-        self.0.lock().unwrap().push(caller);
-        None
-    }
-
-    fn write_token(&self, _: &Caller, token: &Token) -> String {
-        token.to_string()
-    }
-
-    fn own_write(&self, _: &Caller, _: &str) -> Result<Token, KvError> {
-        Err(AuthError::PermissionDenied.into())
-    }
-
-    fn are_audited(&self) -> bool {
-        false
-    }
-
-    fn audit_refused(&self, _: (&Caller, SocketAddr), _: String, _: String) -> BoxFuture<()> {
-        Box::pin(ready(()))
-    }
-}
-
 #[tokio::test]
 async fn the_common_name_of_a_certificate_is_the_user() {
-    let readers = Arc::new(Readers::default());
-    let port = Port::with(Limits::default(), |config| {
-        config.tls = Some(Tls { certificate: UNKNOWN.into(), key: KEY.into() });
-        config.client_authorities = Some(Arc::new(ClientAuthorities::new(AUTHORITY.as_bytes()).unwrap()));
-        config.users = Some(Arc::clone(&readers) as _);
-    });
+    let port = open(None).await.0;
+    port.require_users(COMMON_NAME, "k").await;
     // As in etcd, a token counts more than the certificate.
     for (certificate, token, status) in [
         (Some(SIGNED), None, 404),
@@ -190,24 +143,27 @@ async fn the_common_name_of_a_certificate_is_the_user() {
         let headers: Vec<_> = token.map(|token| ("authorization", token)).into_iter().collect();
         assert_eq!(client.send("GET", "/kv/k", &headers, "").await.status, status);
     }
-    assert_eq!(*readers.0.lock().unwrap(), [Caller::User("kube-apiserver".to_owned())]);
+
+    let stream = connect(&port, &connector(Some(SIGNED))).await;
+    let mut client = Client::over(&port.runtime, stream, port.address()).await;
+    let denied = client.send("GET", "/kv/other", &[], "").await;
+    assert!(denied.status == 403 && denied.text().contains(COMMON_NAME), "{}", denied.text());
 }
 
 #[tokio::test]
 async fn a_certificate_can_let_a_client_in_without_naming_its_user() {
-    let readers = Arc::new(Readers::default());
     let port = Port::with(Limits::default(), |config| {
         config.tls = Some(Tls { certificate: UNKNOWN.into(), key: KEY.into() });
         config.client_authorities = Some(Arc::new(ClientAuthorities::new(AUTHORITY.as_bytes()).unwrap()));
-        config.users = Some(Arc::clone(&readers) as _);
         config.tls_rules.has_certificate_users = false;
-    });
+    })
+    .await;
+    port.require_users(COMMON_NAME, "k").await;
     for (certificate, status) in [(Some(SIGNED), 401), (None, 403)] {
         let stream = connect(&port, &connector(certificate)).await;
         let mut client = Client::over(&port.runtime, stream, port.serving.address()).await;
         assert_eq!(client.send("GET", "/kv/k", &[], "").await.status, status);
     }
-    assert_eq!(*readers.0.lock().unwrap(), []);
 }
 
 #[tokio::test]
@@ -217,7 +173,8 @@ async fn versions_and_cipher_suites_can_be_restricted() {
         config.tls = Some(Tls { certificate: UNKNOWN.into(), key: KEY.into() });
         config.tls_rules.has_tls_1_3 = false;
         config.tls_rules.suites = vec!["TLS_RSA_WITH_RC4_128_SHA".to_owned(), ALLOWED.to_owned()];
-    });
+    })
+    .await;
     let stream = connect(&port, &connector(None)).await;
     assert_eq!(stream.get_ref().1.negotiated_cipher_suite().unwrap().suite().as_str(), Some(ALLOWED));
 }
@@ -225,7 +182,7 @@ async fn versions_and_cipher_suites_can_be_restricted() {
 /// A resumed session has the certificate of the first one, without a check of TLS.
 #[tokio::test]
 async fn replaced_authorities_count_for_resumed_sessions() {
-    let (port, authorities) = open(None);
+    let (port, authorities) = open(None).await;
     let (connector, address) = (connector(Some(SIGNED)), port.serving.address());
     for (kind, status) in [(HandshakeKind::Full, 404), (HandshakeKind::Resumed, 403)] {
         let stream = connect(&port, &connector).await;

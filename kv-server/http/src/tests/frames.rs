@@ -75,7 +75,7 @@ async fn frames_until_version(connection: &mut TcpStream, stream: u32) -> Vec<(u
 /// connection.
 #[tokio::test]
 async fn many_canceled_requests_do_not_end_the_connection() {
-    let port = Port::open();
+    let port = Port::open().await;
     let mut bytes = greeting();
     let canceled = 300;
     for number in 0..canceled {
@@ -97,7 +97,7 @@ async fn many_canceled_requests_do_not_end_the_connection() {
 /// curl 7.88 reports the reset of a stream, and not the answer that came before it.
 #[tokio::test]
 async fn a_refusal_waits_for_a_late_body_and_does_not_reset_its_stream() {
-    let port = Port::with(Limits::default(), |config| config.token = Some("secret".to_owned()));
+    let port = Port::with(Limits::default(), |config| config.token = Some("secret".to_owned())).await;
     let length = ("content-length", "2");
     let token = ("authorization", "Bearer secret");
     let refused = [
@@ -128,7 +128,7 @@ async fn a_refusal_waits_for_a_late_body_and_does_not_reset_its_stream() {
 
 #[tokio::test]
 async fn a_body_that_is_too_large_is_refused_although_it_never_arrives() {
-    let port = Port::open();
+    let port = Port::open().await;
     let mut connection = TcpStream::connect(port.serving.address()).await.unwrap();
     let mut bytes = greeting();
     let length = (BODY_SIZE_MAX + 1).to_string();
@@ -141,7 +141,7 @@ async fn a_body_that_is_too_large_is_refused_although_it_never_arrives() {
 
 #[tokio::test]
 async fn messages_may_be_compressed_with_gzip() {
-    let port = Port::open();
+    let port = Port::open().await;
     let client = GrpcClient::new(&port).await;
     let send = async |method: &str, body: Vec<u8>| {
         Received::new(client.send(&format!("etcdserverpb.{method}"), Bytes::from(body).into()).await)
@@ -152,7 +152,7 @@ async fn messages_may_be_compressed_with_gzip() {
     };
     for size in [1, 100_000] {
         assert!(send("KV/Put", packed_put(size)).await.next::<PutResponse>().await.is_some());
-        assert_eq!(port.store.value("a").unwrap().len(), size);
+        assert_eq!(port.plain("GET", "/kv/a", "").await.text().len(), size);
     }
     let too_large = Err((3, "etcdserver: request is too large".to_owned()));
     let mut frame = packed_put(1);

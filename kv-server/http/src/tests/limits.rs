@@ -27,7 +27,7 @@ use crate::tls::clients::ClientAuthorities;
 
 #[tokio::test]
 async fn headers_that_are_too_large_or_too_many_are_refused() {
-    let port = Port::open();
+    let port = Port::open().await;
     let head = |headers: String| format!("GET /version HTTP/1.1\r\nhost: localhost\r\n{headers}\r\n");
     for (headers, status) in [
         // What arrives at once may be larger than the limit.
@@ -46,7 +46,7 @@ async fn headers_that_are_too_large_or_too_many_are_refused() {
 
 #[tokio::test]
 async fn requests_on_too_many_connections_are_refused() {
-    let port = Port::with(Limits { connections: 1, ..Limits::default() }, |_| ());
+    let port = Port::with(Limits { connections: 1, ..Limits::default() }, |_| ()).await;
     let mut first = port.client().await;
     assert_eq!(first.send("GET", "/kv/a", &[], "").await.status, 404);
     let refused = port.plain("GET", "/kv/a", "").await;
@@ -58,7 +58,7 @@ async fn requests_on_too_many_connections_are_refused() {
 
 #[tokio::test]
 async fn foreign_web_pages_are_refused() {
-    let port = Port::open();
+    let port = Port::open().await;
     // The second page has made its own name resolve to this machine.
     for (name, value) in [("origin", "https://evil.example"), ("host", "evil.example:2379")] {
         for path in ["/kv/a", "/v3/kv/put"] {
@@ -73,7 +73,7 @@ async fn foreign_web_pages_are_refused() {
             );
         }
     }
-    assert!(port.store.state().keyspace.present.is_empty());
+    assert_eq!(port.plain("GET", "/kv/a", "").await.status, 404);
 }
 
 #[tokio::test]
@@ -83,8 +83,8 @@ async fn tls_serves_http_2() {
         (include_bytes!("localhost.pem").to_vec(), include_bytes!("localhost.key").to_vec());
     let root = CertificateDer::from_pem_slice(&certificate).unwrap();
     let tls = Tls { certificate, key };
-    let port = Port::with(Limits::default(), |config| config.tls = Some(tls));
-    port.store.put("a", "1");
+    let port = Port::with(Limits::default(), |config| config.tls = Some(tls)).await;
+    port.put("a", "1").await;
 
     let mut roots = RootCertStore::empty();
     roots.add(root).unwrap();
@@ -108,11 +108,11 @@ async fn tls_serves_http_2() {
 
 #[tokio::test]
 async fn a_bad_configuration_is_refused_at_once() {
-    let port = Port::open();
+    let port = Port::open().await;
     let start = |change: &dyn Fn(&mut Config)| {
         let mut config = Config::new((Ipv4Addr::LOCALHOST, 0).into());
         change(&mut config);
-        let node = port.store.node(&system::runtime(tokio::runtime::Handle::current()));
+        let node = Arc::clone(&port.node);
         open(config, Limits::default(), node, Box::pin(std::future::pending())).unwrap_err()
     };
     let address = port.serving.address();

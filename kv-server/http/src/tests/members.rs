@@ -1,33 +1,52 @@
 //! URLs of other nodes, in virtual time.
 
+use std::net::{Ipv4Addr, SocketAddr};
 use std::time::Duration;
 
+use kv_server_node::server::Server;
+use raft_node::NodeConfig;
+use raft_node::disk::sim::SimDisk;
 use rpc_core::sim::World;
 
-use super::memory::Memory;
-use crate::compat::store::Store;
+use super::node;
 use crate::metrics::members::Members;
+
+/// Starts node 1 or 2 of a cluster of two.
+async fn start(world: &World, id: u64, disk: &SimDisk) -> Server {
+    let address = |id: u64| SocketAddr::from((Ipv4Addr::LOCALHOST, 7_300 + id as u16));
+    let members = [1, 2].map(|id| (id, address(id).to_string()));
+    let runtime = world.start(id);
+    node::start(&runtime, disk, world.bind(id, address(id)), NodeConfig::new(id, members.into())).await
+}
 
 #[test]
 fn members_are_asked_again_and_dead_ones_keep_their_url() {
     let world = World::new(1);
     let runtime = world.observer();
-    world.run(async move {
-        let store = Memory::new();
-        let members = Members::new(store.node(&runtime), runtime.clone());
-        let status = store.status().await.unwrap();
-        for (told, expected) in [
+    world.clone().run(async move {
+        let own = start(&world, 1, &node::empty_disk()).await;
+        let other_disk = node::empty_disk();
+        start(&world, 2, &other_disk).await;
+        let own = node::ready(&own, &runtime).await;
+        let status = own.status().await.unwrap();
+        let members = Members::new(own, runtime.clone());
+
+        for (advertised, expected) in [
             (None, None),
             (Some("http://old"), Some("http://old")),
             (Some("http://new"), Some("http://new")),
             (None, Some("http://new")),
         ] {
-            let other = told.map(|url| ("10.0.0.2:7301".to_owned(), Some(url.to_owned())));
-            store.state().urls = other.into_iter().collect();
+            world.crash(2);
+            other_disk.crash();
+            if let Some(url) = advertised {
+                start(&world, 2, &other_disk).await.tell_http_url(url.to_owned());
+            }
+            runtime.sleep(Duration::from_secs(2)).await;
+
             members.overview().await;
             let urls = members.urls(&status, "http://own").await;
-            assert_eq!(urls, [Some("http://own".to_owned()), expected.map(str::to_owned)], "{told:?}");
-            runtime.sleep(Duration::from_secs(1)).await;
+            assert_eq!(urls, [Some("http://own".to_owned()), expected.map(str::to_owned)], "{advertised:?}");
         }
     });
 }

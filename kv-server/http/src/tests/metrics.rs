@@ -26,7 +26,7 @@ fn handled(method: &str, code: &str) -> String {
 
 #[tokio::test]
 async fn calls_are_counted_with_their_codes_and_bytes() {
-    let port = Port::open();
+    let port = Port::open().await;
     assert_eq!(
         value(&port, &handled(PUT, "Unavailable")).await,
         0.0,
@@ -57,7 +57,7 @@ async fn calls_are_counted_with_their_codes_and_bytes() {
 
 #[tokio::test]
 async fn a_stream_is_handled_when_its_client_leaves() {
-    let (port, runtime) = (Port::open(), system::runtime(tokio::runtime::Handle::current()));
+    let (port, runtime) = (Port::open().await, system::runtime(tokio::runtime::Handle::current()));
     let client = GrpcClient::new(&port).await;
     let create = WatchCreateRequest { key: "a".into(), ..WatchCreateRequest::default() };
     let watch = WatchRequest { create_request: Some(create), ..WatchRequest::default() };
@@ -83,7 +83,8 @@ async fn the_expiry_is_that_of_the_certificate_in_use() {
     let port = Port::with(Default::default(), |config| {
         config.addresses = vec![Address { socket: config.listen, access: Access::Monitoring }];
         config.tls = Some(Tls { certificate: UNKNOWN.into(), key: KEY.into() });
-    });
+    })
+    .await;
     let series = r#"kv_certificate_expiry_timestamp_seconds{file="http_tls_cert"}"#;
     // `openssl x509 -enddate` prints these times.
     assert_eq!(value(&port, series).await, 4_733_510_400.0);

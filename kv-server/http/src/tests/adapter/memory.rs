@@ -1,11 +1,10 @@
-//! Store in memory for tests of whole requests.
+//! Store in memory for the tests of the adapter.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::net::SocketAddr;
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
-use bytes::Bytes;
 use kv_client::api::{
     At, AuthAnswer, AuthChange, AuthChanged, AuthError, AuthQuestion, AuthToken, ChangeError, Changed,
     ChangesReply, ChangesRequest, CommitReply, Condition, Credentials, Expect, Health, Hint, HistoryReply,
@@ -48,8 +47,6 @@ pub(super) struct State {
     pub(super) page: usize,
     pub(super) ready: bool,
     pub(super) phase: &'static str,
-    /// URLs of the HTTP ports of other nodes by their addresses. A node that is missing does not answer.
-    pub(super) urls: BTreeMap<String, Option<String>>,
     /// The node does not answer questions about its health.
     pub(super) silent: bool,
     /// The node does not answer questions about its status yet.
@@ -68,7 +65,6 @@ impl Memory {
             page: 1_000,
             ready: true,
             phase: "a phase",
-            urls: BTreeMap::new(),
             silent: false,
             busy: false,
             leader: 1,
@@ -96,10 +92,6 @@ impl Memory {
         let transaction = Transaction::default().then(Operation::put(key.to_owned(), value.to_owned()));
         let outcome = self.commit_now(transaction, Terms::default());
         assert!(matches!(outcome, CommitOutcome::Committed(_)), "{outcome:?}");
-    }
-
-    pub(super) fn value(&self, key: &str) -> Option<Bytes> {
-        self.state().keyspace.present.get(key.as_bytes()).and_then(|item| item.value.clone())
     }
 
     /// Waits until the state is as expected.
@@ -316,11 +308,7 @@ impl Store for Memory {
     }
 
     async fn member(&self, address: &str) -> Result<(Status, Option<String>), Refusal> {
-        let url = self.state().urls.get(address).cloned();
-        let url = url.ok_or_else(|| Refusal::Unreachable { detail: format!("{address} does not answer") })?;
-        let status = self.status().await?;
-        let id = status.members.iter().find(|member| member.address == address).map_or(0, |member| member.id);
-        Ok((Status { id, ..status }, url))
+        Err(Refusal::Unreachable { detail: format!("{address} does not answer") })
     }
 
     async fn health(&self) -> Result<Health, Refusal> {
