@@ -46,6 +46,7 @@ mod port;
 mod process;
 mod readiness;
 mod reads;
+mod releases;
 mod run;
 mod simulation;
 mod size;
