@@ -3,6 +3,7 @@
 use jepsen_tests::checker::{HistoryVerdict, linearizability, witness};
 use jepsen_tests::history::{Action, Completion, History, Operation};
 use rpc_core::random::SeededRandom;
+use rpc_core::sim::sweep;
 
 use crate::oracle;
 use crate::simulated_register::{self, Shape};
@@ -43,7 +44,8 @@ fn histories_of_an_atomic_register_are_accepted() {
 #[test]
 fn small_histories_are_judged_as_the_oracle_judges_them() {
     let (mut right, mut wrong_values, mut wrong_revisions) = (0, 0, 0);
-    for seed in 0..30_000 {
+    let count = sweep::pick(3_000, 30_000);
+    for seed in 0..count {
         let mut random = SeededRandom::new(seed);
         let shape = Shape {
             operations: 2 + random.below(6),
@@ -83,7 +85,7 @@ fn small_histories_are_judged_as_the_oracle_judges_them() {
     }
     // The histories must include enough of each case to detect a wrong checker.
     assert!(
-        right > 5_000 && wrong_values > 3_000 && wrong_revisions > 2_000,
+        right > count / 6 && wrong_values > count / 10 && wrong_revisions > count / 15,
         "{right} {wrong_values} {wrong_revisions}"
     );
 }

@@ -6,10 +6,11 @@ use jepsen_tests::plan::Plan;
 use jepsen_tests::runner::Coverage;
 use jepsen_tests::simulation::Simulation;
 use jepsen_tests::workload::Workload;
+use rpc_core::sim::sweep;
 
 #[test]
 fn without_other_faults_each_copy_of_a_client_gets_its_own_answers_and_goes_on() {
-    for seed in 0..3 {
+    for seed in sweep::cases(0..3) {
         let plan = Some(Plan { steps: Vec::new(), duration: Duration::from_secs(8) });
         let simulation =
             Simulation { nodes: Some(3), workload: Some(Workload::Clone), plan, ..Simulation::new(seed) };

@@ -6,6 +6,7 @@ use jepsen_tests::plan::{Fault, FaultKind, FaultStep, Plan, Who};
 use jepsen_tests::runner::Coverage;
 use jepsen_tests::simulation::Simulation;
 use jepsen_tests::workload::Workload;
+use rpc_core::sim::sweep;
 
 /// Applies a fault twice: to the idle cluster, and while clients write.
 fn is_told_truly(nodes: u64, kind: FaultKind, fault: &Fault) {
@@ -45,7 +46,7 @@ fn a_single_node_with_a_stalled_disk_fails_its_checks() {
 
 #[test]
 fn a_majority_of_stalled_disks_is_no_quorum() {
-    for stalled in [[1, 2], [2, 3]] {
+    for stalled in sweep::cases([[1, 2], [2, 3]]) {
         is_told_truly(3, FaultKind::StalledDisk, &Fault::StallDisk(Who::Nodes(stalled.to_vec())));
     }
 }

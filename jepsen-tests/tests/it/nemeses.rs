@@ -7,26 +7,30 @@ use std::time::Duration;
 use jepsen_tests::plan::{FaultKind, Plan};
 use jepsen_tests::simulation::Simulation;
 use rpc_core::random::SeededRandom;
+use rpc_core::sim::sweep;
 
-/// Runs plans with faults of `kind` only, until one takes effect.
-fn happens(kind: FaultKind) {
-    let nodes = kind.nodes_min().max(3);
+/// Runs plans with faults of `kinds` only, until each kind has taken effect.
+fn happen(kinds: &[FaultKind]) {
+    let nodes = kinds.iter().map(|kind| kind.nodes_min()).fold(3, u64::max);
+    let mut missing = kinds.to_vec();
     let mut tried = Vec::new();
     // Some kinds need several seeds: nodes may not reach the point of a cut in time, and few nodes install a
     // snapshot.
     for seed in 0..SEEDS_MAX {
-        let plan = Plan::draw(&[kind], nodes, Duration::from_secs(6), &mut SeededRandom::new(seed));
+        let plan = Plan::draw(&missing, nodes, Duration::from_secs(6), &mut SeededRandom::new(seed));
         let simulation = Simulation { nodes: Some(nodes), plan: Some(plan.clone()), ..Simulation::new(seed) };
-        let run = simulation.run(None).run.unwrap_or_else(|why| panic!("{kind}, seed {seed}: {why}\n{plan}"));
+        let run =
+            simulation.run(None).run.unwrap_or_else(|why| panic!("{missing:?}, seed {seed}: {why}\n{plan}"));
         // This short plan has too few operations for the usual requirements.
         let conclusion = run.conclude(&jepsen_tests::runner::Coverage::NOTHING);
-        assert!(conclusion.is_passed(), "{kind}, seed {seed}: {conclusion}\n{plan}");
-        if run.faults.get(&kind).is_some_and(|count| *count > 0) {
+        assert!(conclusion.is_passed(), "{missing:?}, seed {seed}: {conclusion}\n{plan}");
+        missing.retain(|kind| run.faults.get(kind).is_none_or(|count| *count == 0));
+        if missing.is_empty() {
             return;
         }
         tried.push(plan.to_string());
     }
-    panic!("{kind} never took effect:\n{}", tried.join("\n\n"));
+    panic!("{missing:?} never took effect:\n{}", tried.join("\n\n"));
 }
 
 const SEEDS_MAX: u64 = 40;
@@ -53,8 +57,9 @@ macro_rules! nemeses {
     ($($name:ident: $kinds:expr;)*) => {
         $(#[test]
         fn $name() {
-            for kind in $kinds {
-                happens(kind);
+            // The full sweep also shows that each kind takes effect alone.
+            for kinds in $kinds.chunks(sweep::pick(usize::MAX, 1)) {
+                happen(kinds);
             }
         })*
 

@@ -139,13 +139,14 @@ impl Sequences {
 #[cfg(test)]
 mod tests {
     use rpc_core::random::SeededRandom;
+    use rpc_core::sim::sweep;
 
     use super::*;
 
     /// Compares the floor with a simple model: it is the lowest sequence without an answer.
     #[test]
     fn the_floor_never_passes_a_missing_answer() {
-        for seed in 0..64 {
+        for seed in sweep::cases(0..64) {
             let mut random = SeededRandom::new(seed);
             let mut sequences = Sequences::new(Numbering::Plain);
             let mut answered = BTreeSet::new();

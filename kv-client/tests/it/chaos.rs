@@ -6,6 +6,7 @@ use bytes::Bytes;
 use kv_client::api::{Resolved, WriteOp, WriteReply};
 use kv_client::{Outcome, Token};
 use rpc_core::driver::fault::LinkPolicy;
+use rpc_core::sim::sweep;
 
 use crate::played::{Manner, Table, cluster};
 
@@ -15,14 +16,17 @@ use crate::played::{Manner, Table, cluster};
 #[test]
 fn every_word_is_true_whatever_happens() {
     let mut counts = [0; 3];
-    for seed in 0..24 {
+    let seeds = sweep::pick(5, 24);
+    for seed in 0..seeds {
         for (word, count) in one_world(seed).into_iter().enumerate() {
             counts[word] += count;
         }
     }
     let [committed, not_committed, unknown] = counts;
     assert!(
-        committed > 1_000 && not_committed > 5 && unknown > 50,
+        committed > sweep::pick(100, 1_000)
+            && not_committed > sweep::pick(0, 5)
+            && unknown > sweep::pick(0, 50),
         "{counts:?} is no test of all three words"
     );
 }

@@ -27,7 +27,7 @@ use rpc_core::driver::fault::LinkPolicy;
 use rpc_core::gather;
 use rpc_core::peer::Peer;
 use rpc_core::runtime::Runtime;
-use rpc_core::sim::World;
+use rpc_core::sim::{World, sweep};
 
 use crate::played::{CLIENT, Manner, Table, client_on, world};
 
@@ -404,7 +404,8 @@ fn of_two_steps_that_race_the_same_one_wins_in_each_run() {
 #[test]
 fn a_crash_at_any_time_undoes_each_step_once() {
     let mut repeated = BTreeMap::new();
-    let moments = (1..=5).flat_map(|calls| (0..8).map(move |moment| (calls, moment)));
+    let moments =
+        (1..=5).flat_map(|calls| (0..8).step_by(sweep::pick(4, 1)).map(move |moment| (calls, moment)));
     for (is_paused, (calls, moment)) in
         [false, true].into_iter().flat_map(|is| moments.clone().map(move |at| (is, at)))
     {
@@ -441,7 +442,7 @@ fn a_crash_at_any_time_undoes_each_step_once() {
             let names = sim.names();
             if is_paused {
                 sim.world.wake(CLIENT);
-                sim.clock.sleep(Duration::from_secs(60)).await;
+                sim.clock.sleep(Duration::from_secs(sweep::pick(10, 60))).await;
             }
             (names, sim.tokens())
         });
@@ -454,8 +455,9 @@ fn a_crash_at_any_time_undoes_each_step_once() {
             *repeated.entry(name).or_insert(0) += 1;
         }
     }
-    // Each call was in doubt after some of the 40 crashes and 40 pauses.
-    assert!(repeated.values().all(|count| *count > 80), "{repeated:?}");
+    // Each call was in doubt after some of the crashes and pauses.
+    let runs = 2 * moments.count();
+    assert!(repeated.values().all(|count| *count > runs), "{repeated:?}");
 }
 
 /// A step fails while the begin of the one beside it is being saved. The worker that continues learns of that

@@ -24,8 +24,9 @@ use raft_node::machine::HistoryLimits;
 use raft_node::offline::Founder;
 use rpc_core::runtime::Runtime;
 use rpc_core::security::{KeySet, Security, SharedKey};
+use rpc_core::sim::sweep;
 
-use crate::cluster::{ALL, CALL, Cluster, address, key, on_cluster, others};
+use crate::cluster::{ALL, CALL, Cluster, address, key, on_cluster, on_idle_cluster, others};
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Mood {
@@ -253,7 +254,7 @@ async fn change(client: &Client, random: &Runtime, leases: &mut Vec<u64>) {
 
 #[test]
 fn any_revision_is_restored_after_crashes_partitions_and_a_failing_target() {
-    for seed in 0..2 {
+    for seed in sweep::cases(0..2) {
         on_cluster(seed, 3, async |cluster: Cluster| {
             let schedule = Schedule { full: Duration::from_secs(10), ..Schedule::default() };
             let site = Site::new(cluster.clone(), schedule).await;
@@ -294,7 +295,7 @@ fn any_revision_is_restored_after_crashes_partitions_and_a_failing_target() {
             };
             let kept: Vec<u64> = states.keys().copied().filter(is_kept).collect();
             assert!(kept.len() > states.len() / 2, "an election is no reason for a gap");
-            for _ in 0..2 {
+            for _ in sweep::cases(0..2) {
                 let revision = kept[clock.random_u64() as usize % kept.len()];
                 site.restore(Until::Revision(revision)).await;
                 let client = site.client();
@@ -357,7 +358,7 @@ fn the_next_leader_does_not_build_on_an_upload_that_was_never_verified() {
 
 #[test]
 fn objects_that_cannot_be_read_stop_no_backups_and_are_not_removed() {
-    on_cluster(18, 3, async |cluster: Cluster| {
+    on_idle_cluster(18, 3, async |cluster: Cluster| {
         let site = Site::new(cluster.clone(), Schedule::default()).await;
         let client = site.client();
         set(&client, "a", "v").await;
@@ -381,7 +382,7 @@ fn objects_that_cannot_be_read_stop_no_backups_and_are_not_removed() {
 
 #[test]
 fn disks_that_were_rolled_back_do_not_continue_the_chain_even_if_they_have_passed_its_end() {
-    on_cluster(16, 3, async |cluster: Cluster| {
+    on_idle_cluster(16, 3, async |cluster: Cluster| {
         let site = Site::new(cluster.clone(), Schedule::default()).await;
         for node in ALL {
             cluster.crash(node);
@@ -420,7 +421,7 @@ fn disks_that_were_rolled_back_do_not_continue_the_chain_even_if_they_have_passe
 
 #[test]
 fn no_snapshot_stays_that_has_failed_its_verification() {
-    on_cluster(17, 3, async |cluster: Cluster| {
+    on_idle_cluster(17, 3, async |cluster: Cluster| {
         let site = Site::new(cluster.clone(), Schedule::default()).await;
         site.target.set(Mood::Corrupting);
         site.target.memory.objects().clear();
@@ -439,7 +440,7 @@ fn no_snapshot_stays_that_has_failed_its_verification() {
 
 #[test]
 fn a_target_that_was_emptied_gets_a_full_snapshot_within_seconds() {
-    on_cluster(15, 3, async |cluster: Cluster| {
+    on_idle_cluster(15, 3, async |cluster: Cluster| {
         let site = Site::new(cluster.clone(), Schedule::default()).await;
         site.target.memory.objects().clear();
         let client = site.client();
@@ -453,7 +454,7 @@ fn a_target_that_was_emptied_gets_a_full_snapshot_within_seconds() {
 
 #[test]
 fn a_dead_target_delays_no_write_and_a_gap_is_followed_by_a_full_snapshot() {
-    on_cluster(11, 3, async |cluster: Cluster| {
+    on_idle_cluster(11, 3, async |cluster: Cluster| {
         for node in ALL {
             cluster.server(node).limit_history(HistoryLimits { size_max: 1_000, age_ms_max: 1_000 });
         }
@@ -480,7 +481,7 @@ fn a_dead_target_delays_no_write_and_a_gap_is_followed_by_a_full_snapshot() {
 
 #[test]
 fn users_are_restored_to_a_time_and_leases_end_there() {
-    on_cluster(12, 3, async |cluster: Cluster| {
+    on_idle_cluster(12, 3, async |cluster: Cluster| {
         let site = Site::new(cluster.clone(), Schedule::default()).await;
         let (client, clock) = (site.client(), &cluster.clock);
         let credentials = |name: &str| Credentials { name: name.to_owned(), password: "pass".to_owned() };
@@ -518,7 +519,7 @@ fn users_are_restored_to_a_time_and_leases_end_there() {
 
 #[test]
 fn earlier_keys_come_from_the_history_and_then_from_the_backups() {
-    on_cluster(13, 3, async |cluster: Cluster| {
+    on_idle_cluster(13, 3, async |cluster: Cluster| {
         for node in ALL {
             cluster.server(node).limit_history(HistoryLimits { size_max: 1 << 20, age_ms_max: 3_000 });
         }
@@ -578,7 +579,7 @@ async fn after_loss_of_all_volumes(cluster: Cluster) -> Site {
 
 #[test]
 fn an_empty_cluster_reports_and_keeps_earlier_backups_and_a_restored_one_is_quiet() {
-    on_cluster(1, 3, async |cluster: Cluster| {
+    on_idle_cluster(1, 3, async |cluster: Cluster| {
         let site = after_loss_of_all_volumes(cluster).await;
         // Not even a higher revision makes the new cluster pass for the latest.
         for value in ["1", "2", "3"] {
@@ -605,7 +606,7 @@ fn an_empty_cluster_reports_and_keeps_earlier_backups_and_a_restored_one_is_quie
 
 #[test]
 fn the_warning_ends_when_the_earlier_backups_are_moved_away() {
-    on_cluster(2, 3, async |cluster: Cluster| {
+    on_idle_cluster(2, 3, async |cluster: Cluster| {
         let site = after_loss_of_all_volumes(cluster).await;
         let (archive, earlier) = site.catalogue().await;
         for artifact in earlier.artifacts().collect::<Vec<_>>() {
@@ -660,7 +661,7 @@ fn a_follower_with_a_target_of_its_own_says_so() {
 
 #[test]
 fn a_slow_target_is_not_taken_for_one_that_is_not_shared() {
-    on_cluster(22, 3, async |cluster: Cluster| {
+    on_idle_cluster(22, 3, async |cluster: Cluster| {
         let follower = others(cluster.leader(&ALL).await)[0];
         set(&cluster.library(), "k", "before the backups").await;
         let mood = Mutex::new(Mood::Crawling);
@@ -713,7 +714,7 @@ fn a_restart_of_all_nodes_leaves_no_gap_although_leases_have_changed() {
     on_cluster(24, 3, async |cluster: Cluster| {
         let site = Site::new(cluster.clone(), Schedule::default()).await;
         let mut granted = Vec::new();
-        for _ in 0..3 {
+        for _ in 0..sweep::pick(2, 3) {
             site.target.set(Mood::Dead);
             let client = site.client();
             for _ in 0..30 {
@@ -739,7 +740,7 @@ fn a_restart_of_all_nodes_leaves_no_gap_although_leases_have_changed() {
 #[test]
 fn a_follower_finds_a_damaged_piece_and_the_leader_replaces_it() {
     for folder in ["/full/", "/changes/"] {
-        on_cluster(25, 3, async move |cluster: Cluster| {
+        on_idle_cluster(25, 3, async move |cluster: Cluster| {
             let site = Site::new(cluster.clone(), Schedule::default()).await;
             let client = site.client();
             for name in ["a", "b"] {
@@ -773,7 +774,7 @@ fn a_follower_finds_a_damaged_piece_and_the_leader_replaces_it() {
 
 #[test]
 fn a_failed_retention_stays_visible_and_runs_again_on_a_full_target() {
-    on_cluster(26, 3, async |cluster: Cluster| {
+    on_idle_cluster(26, 3, async |cluster: Cluster| {
         let schedule = Schedule { full: Duration::from_secs(5), ..Schedule::default() };
         let site = Site::new(cluster.clone(), schedule).await;
         let client = site.client();

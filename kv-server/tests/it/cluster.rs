@@ -15,6 +15,7 @@ use kv_client::{Client, Outcome};
 use kv_server::port::PortNode;
 use kv_server::server::{Server, ServerConfig};
 use raft_node::NodeConfig;
+use raft_node::config::Timers;
 use raft_node::disk::Disk;
 use raft_node::disk::sim::{SimDisk, SimDiskOptions};
 use raft_node::resolver::Literal;
@@ -23,7 +24,7 @@ use rpc_core::peer::Peer;
 use rpc_core::rpc::CallError;
 use rpc_core::runtime::Runtime;
 use rpc_core::security::Security;
-use rpc_core::sim::{OBSERVER, World};
+use rpc_core::sim::{OBSERVER, World, sweep};
 
 pub(crate) const ALL: [u64; 3] = [1, 2, 3];
 /// Time limit of any operation, in virtual time.
@@ -48,6 +49,19 @@ where
     F: Future<Output = ()> + Send + 'static,
 {
     simulate(seed, count, |_| {}, test);
+}
+
+/// As [`on_cluster`], for a test that mostly waits. Heartbeats would take most of its CPU time, so Raft's timers are
+/// longer, except in the full sweep.
+pub(crate) fn on_idle_cluster<F>(seed: u64, count: u64, test: impl FnOnce(Cluster) -> F)
+where
+    F: Future<Output = ()> + Send + 'static,
+{
+    let configure = |config: &mut ServerConfig| {
+        config.node.timers =
+            sweep::pick(Timers::for_round_trip(Duration::from_millis(600)), Timers::default());
+    };
+    simulate(seed, count, configure, test);
 }
 
 /// As [`on_cluster`], with settings of the nodes.

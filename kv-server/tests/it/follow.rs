@@ -24,7 +24,7 @@ use rpc_core::rpc::CallError;
 use rpc_core::runtime::BoxFuture;
 use rpc_core::security::{KeySet, Security, SharedKey};
 
-use crate::cluster::{ALL, Cluster, DEADLINE, address, key, on_cluster};
+use crate::cluster::{ALL, Cluster, DEADLINE, address, key, on_idle_cluster};
 
 const STANDBY: [u64; 3] = [4, 5, 6];
 
@@ -39,7 +39,7 @@ struct Site {
 fn on_two_sites<F: Future<Output = ()> + Send + 'static>(
     test: impl FnOnce(Site, Site) -> F + Send + 'static,
 ) {
-    on_cluster(1, 3, async |cluster: Cluster| {
+    on_idle_cluster(1, 3, async |cluster: Cluster| {
         let other = cluster.other_site(&STANDBY).await;
         cluster.leader(&ALL).await;
         other.leader(&STANDBY).await;

@@ -12,7 +12,7 @@ use kv_client::{Client, CommitOutcome, Reason, WriteError};
 use raft_node::machine::HistoryLimits;
 use rpc_core::security::Security;
 
-use crate::cluster::{ALL, Cluster, address, key, on_cluster};
+use crate::cluster::{ALL, Cluster, address, key, on_cluster, on_idle_cluster};
 use crate::users;
 
 const WINDOW: Duration = Duration::from_secs(10);
@@ -226,7 +226,7 @@ fn a_bound_is_a_condition_of_its_transaction() {
 
 #[test]
 fn only_the_increment_that_creates_a_key_grants_a_lease() {
-    on_cluster(9, 3, async |cluster: Cluster| {
+    on_idle_cluster(9, 3, async |cluster: Cluster| {
         cluster.leader(&ALL).await;
         let client = cluster.library();
         let count = |key: &'static str, by| client.increment_with(Increment::new(key, by).max(5).ttl(WINDOW));
@@ -251,7 +251,7 @@ fn only_the_increment_that_creates_a_key_grants_a_lease() {
 
 #[test]
 fn the_largest_transaction_takes_large_sums_and_applies_once() {
-    on_cluster(10, 3, async |cluster: Cluster| {
+    on_idle_cluster(10, 3, async |cluster: Cluster| {
         cluster.leader(&ALL).await;
         let (client, peer) = cluster.connect(9_001, Security::insecure());
         client.increment("sum/0", 0).await.unwrap();

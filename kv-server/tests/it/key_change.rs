@@ -13,6 +13,7 @@ use kv_client::api::{Access, At, AuthChange, KeyRange, KvKeysClient, WriteReply}
 use kv_port::{Node, RequestContext};
 use rpc_core::peer::Peer;
 use rpc_core::security::{KeyRing, KeySet, NodeKey, RingKeys, Security, SharedKey};
+use rpc_core::sim::sweep;
 
 use crate::cluster::{ALL, CALL, Cluster, address, key, others, put, simulate};
 use crate::process::{self, free_ports, kv_server, lines, signal, single};
@@ -89,7 +90,8 @@ async fn wait_for_clients(cluster: &Cluster, operator: &Peer, nodes: &[u64]) {
 
 #[test]
 fn no_request_fails_in_any_order_and_with_a_node_down() {
-    for seed in 0..2 {
+    // With seed 1, a node is down.
+    for seed in sweep::cases([1, 0]) {
         let with_old_key =
             |config: &mut kv_server::server::ServerConfig| config.security = Security::shared_key(OLD);
         simulate(seed, 3, with_old_key, async move |cluster: Cluster| {

@@ -12,7 +12,7 @@ use kv_client::load::{Cause, ClusterLoad};
 use kv_port::{Node as _, RequestContext};
 use rpc_core::driver::fault::LinkPolicy;
 
-use crate::cluster::{ALL, CALL, Cluster, address, on_cluster, others, put};
+use crate::cluster::{ALL, CALL, Cluster, address, on_cluster, on_idle_cluster, others, put};
 use crate::users;
 
 const SLOW_SYNC: Duration = Duration::from_millis(80);
@@ -96,7 +96,7 @@ fn a_starved_member_is_not_taken_for_a_slow_disk_or_link() {
 
 #[test]
 fn a_greedy_host_is_one_client_over_all_connections_and_members_for_a_minute() {
-    on_cluster(5, 3, async |cluster: Cluster| {
+    on_idle_cluster(5, 3, async |cluster: Cluster| {
         cluster.leader(&ALL).await;
         cluster.library().put("modest\x1b/key", "v").await.committed().unwrap();
         for node in ALL {

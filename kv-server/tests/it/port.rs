@@ -15,6 +15,7 @@ use kv_port::txn::{Op, Range, Txn};
 use kv_port::{Commit, Credential, Error, MemberError, Node, RequestContext, WriteError};
 use kv_server::port::PortNode;
 use rpc_core::driver::fault::LinkPolicy;
+use rpc_core::sim::sweep;
 
 use crate::cluster::{ALL, CALL, Cluster, address, key, on_cluster, others, put, simulate};
 use crate::users::{add, change, enable};
@@ -47,7 +48,7 @@ async fn write(port: &PortNode, name: &str) {
 
 #[test]
 fn each_write_takes_effect_once_or_never_when_the_leader_is_lost() {
-    for seed in 0..4 {
+    for seed in sweep::cases(0..4) {
         on_cluster(seed, 3, async |cluster: Cluster| {
             let leader = cluster.leader(&ALL).await;
             let port = cluster.port(others(leader)[0]);

@@ -17,8 +17,11 @@ use raft_node::disk::RESERVE_MAX;
 use raft_node::spans::SPANS_MAX;
 use rpc_core::driver::fault::{Direction, LinkPolicy};
 use rpc_core::rpc::{CallError, CallOutcome};
+use rpc_core::sim::sweep;
 
-use crate::cluster::{ALL, CALL, Cluster, address, get, key, on_cluster, others, put, simulate};
+use crate::cluster::{
+    ALL, CALL, Cluster, address, get, key, on_cluster, on_idle_cluster, others, put, simulate,
+};
 
 fn cas(expect: Expect, value: &str) -> WriteOp {
     WriteOp::Cas { key: key("k"), expect, value: key(value) }
@@ -566,14 +569,14 @@ fn a_node_remembers_the_latest_steps_only() {
     });
 }
 
-/// Calls `harm` with a cluster and its leader after a second, for several seeds. Returns the median of the
+/// Calls `harm` with a cluster and its leader after a second, for each seed. Returns the median of the
 /// longest times without an answer to a client that writes continuously.
 fn median_outage<F>(harm: impl Fn(Cluster, u64) -> F + Clone + Send + 'static) -> Duration
 where
     F: Future<Output = ()> + Send + 'static,
 {
     let outages = Arc::new(Mutex::new(Vec::new()));
-    for seed in 0..5 {
+    for seed in sweep::cases(0..5) {
         let (outages, harm) = (Arc::clone(&outages), harm.clone());
         on_cluster(seed, 3, async move |cluster: Cluster| {
             let leader = cluster.leader(&ALL).await;
@@ -755,7 +758,7 @@ fn keys_can_be_removed_when_all_disks_are_full() {
 /// The disks stay as full as they are: the store uses the space of the deleted key.
 #[test]
 fn deleting_a_key_lets_writes_come_back_on_full_disks() {
-    on_cluster(52, 3, async |cluster: Cluster| {
+    on_idle_cluster(52, 3, async |cluster: Cluster| {
         let session = cluster.session(1).await;
         let large = "x".repeat(100_000);
         session.write(1, 1, put("a", &large)).await;

@@ -19,7 +19,7 @@ use rpc_core::peer::Peer;
 use rpc_core::rpc::CallError;
 use rpc_core::runtime::Runtime;
 use rpc_core::security::Security;
-use rpc_core::sim::{OBSERVER, World};
+use rpc_core::sim::{OBSERVER, World, sweep};
 
 use crate::cluster::key;
 
@@ -180,7 +180,7 @@ fn three_become_five_and_three_and_five_again_with_the_old_volumes() {
 
 #[test]
 fn new_pods_that_are_a_majority_found_nothing_while_the_old_ones_are_silent() {
-    for (old, new) in [(1, 3), (3, 7)] {
+    for (old, new) in sweep::cases([(1, 3), (3, 7)]) {
         simulate(old, async move |pods| {
             pods.install(old).await;
             pods.kill(0..old);
@@ -195,7 +195,7 @@ fn new_pods_that_are_a_majority_found_nothing_while_the_old_ones_are_silent() {
 
 #[test]
 fn a_cluster_shrinks_below_its_old_quorum_and_a_rollback_restores_it() {
-    for (old, new) in [(3, 1), (5, 2)] {
+    for (old, new) in sweep::cases([(3, 1), (5, 2)]) {
         simulate(old, async move |pods| {
             pods.install(old).await;
             pods.lead(old - 1).await;

@@ -14,6 +14,7 @@ use kv_port::{Node as _, RequestContext};
 use raft_node::machine::HistoryLimits;
 use rpc_core::rpc::CallError;
 use rpc_core::runtime::Instant;
+use rpc_core::sim::sweep;
 
 use crate::cluster::{ALL, CALL, Cluster, address, key, on_cluster};
 
@@ -283,7 +284,7 @@ fn a_lease_that_was_made_for_one_key_goes_with_it() {
         // This one waits for its first key.
         let grant = Transaction { grant_ms: Some(3_600_000), ..Transaction::default() };
         let granted = commit(&client, grant).await.lease.unwrap();
-        for _ in 0..300 {
+        for _ in 0..sweep::pick(3, 300) {
             own("a").await;
         }
         let last = own("a").await;

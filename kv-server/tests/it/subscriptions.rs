@@ -12,6 +12,7 @@ use kv_client::{Client, CommitOutcome, Outcome};
 use kv_port::watch::{PAGE_SIZE_MAX, Selection, Subscription, Update, Watch};
 use kv_port::{Error, Node as _, RequestContext};
 use raft_node::machine::HistoryLimits;
+use rpc_core::sim::sweep;
 
 use crate::cluster::{ALL, Cluster, DEADLINE, key, on_cluster, others};
 use crate::users::{add, change, enable};
@@ -102,7 +103,8 @@ fn each_watch_reports_its_changes_once_in_order_and_by_whole_revisions() {
         let mut sizes = std::collections::BTreeMap::new();
         let mut written: Vec<Summary> = Vec::new();
         let mut watches: Vec<(Watch, u64, Vec<Summary>)> = Vec::new();
-        for step in 0..60 {
+        let steps = sweep::pick(20, 60);
+        for step in 0..steps {
             let ranges = [KeyRange::of_prefix("a"), KeyRange::of_prefix("b"), KeyRange::of_key("a1")];
             let selection =
                 Selection { no_puts: below(5) == 0, no_deletes: below(5) == 0, previous: below(2) == 0 };
@@ -132,7 +134,7 @@ fn each_watch_reports_its_changes_once_in_order_and_by_whole_revisions() {
             if !operations.is_empty() {
                 revision = commit(&client, operations).await;
             }
-            if below(4) == 0 || step == 59 {
+            if below(4) == 0 || step == steps - 1 {
                 stream.subscription.catch_up().await;
                 let has_progress = stream.subscription.request_progress();
                 assert_eq!(has_progress, watches.iter().all(|(_, start, _)| *start <= revision + 1));

@@ -13,6 +13,7 @@ use kv_port::{Node, RequestContext, WriteError};
 use kv_server::port::PortNode;
 use raft_node::machine::HistoryLimits;
 use rpc_core::random::SeededRandom;
+use rpc_core::sim::sweep;
 
 use self::model::{Generator, Model, Whole};
 use crate::cluster::{ALL, Cluster, key, on_cluster, others};
@@ -124,7 +125,7 @@ fn random_transactions_have_the_answers_of_a_model_at_every_node() {
         let mut model = Model::new(granted.revision, lease);
         let mut generator =
             Generator { random: SeededRandom::new(1), revisions: 0..=0, lease, put: Vec::new() };
-        for number in 0..150 {
+        for number in 0..sweep::pick(40, 150) {
             generator.revisions = granted.revision..=model.revision() + 1;
             generator.put.clear();
             let mut txn = generator.txn(0);
@@ -140,7 +141,7 @@ fn random_transactions_have_the_answers_of_a_model_at_every_node() {
             // The values are too long to be printed.
             assert!(answer == expected, "transaction {number} has another answer than in the model");
         }
-        assert!(model.revision() > granted.revision + 50);
+        assert!(model.revision() > granted.revision + sweep::pick(10, 50));
     });
 }
 

@@ -11,6 +11,7 @@ use kv_client::api::{
 use kv_client::{Client, CommitOutcome, Outcome, Reason, Refusal, Token};
 use kv_port::Node as _;
 use rpc_core::rpc::CallError;
+use rpc_core::sim::sweep;
 
 use crate::cluster::{ALL, Cluster, key, on_cluster, others};
 
@@ -190,7 +191,7 @@ fn each_request_is_allowed_to_those_who_have_the_rights() {
 
 #[test]
 fn a_right_that_is_taken_away_is_gone_at_that_revision() {
-    for seed in 50..54 {
+    for seed in sweep::cases(50..54) {
         on_cluster(seed, 3, async move |cluster: Cluster| {
             let leader = cluster.leader(&ALL).await;
             let root = cluster.library();
@@ -217,7 +218,7 @@ fn a_right_that_is_taken_away_is_gone_at_that_revision() {
                 })
                 .collect();
             // One node applies the change late.
-            cluster.clock.sleep(Duration::from_millis(300)).await;
+            cluster.clock.sleep(Duration::from_millis(sweep::pick(100, 300))).await;
             cluster.world.pause(others(leader)[0]);
             let revoke = AuthChange::RevokeRole { user: "alice".to_owned(), role: "alice".to_owned() };
             let revoked = change(&root, revoke).await;

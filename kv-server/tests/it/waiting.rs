@@ -10,8 +10,9 @@ use kv_client::api::{Access, At, AuthChange, AuthError, Caller, KeyRange, Wanted
 use kv_client::{Changes, Client, Lock};
 use kv_port::{Node as _, RequestContext};
 use rpc_core::security::Security;
+use rpc_core::sim::sweep;
 
-use crate::cluster::{ALL, Cluster, on_cluster};
+use crate::cluster::{ALL, Cluster, on_cluster, on_idle_cluster};
 use crate::users;
 
 const PORT: u16 = 9_001;
@@ -38,7 +39,7 @@ fn watches(client: &Client, count: usize, after: At) -> Vec<Changes> {
 
 #[test]
 fn idle_watches_cost_no_datagrams_and_outlive_their_node() {
-    on_cluster(1, 3, async |cluster: Cluster| {
+    on_idle_cluster(1, 3, async |cluster: Cluster| {
         let leader = cluster.leader(&ALL).await;
         let (client, _peer) = cluster.connect(PORT, Security::insecure());
         client.put("start", "").await.committed().unwrap();
@@ -65,7 +66,7 @@ fn idle_watches_cost_no_datagrams_and_outlive_their_node() {
 
 #[test]
 fn a_parked_watch_moves_on_and_notices_an_outage() {
-    on_cluster(2, 3, async |cluster: Cluster| {
+    on_idle_cluster(2, 3, async |cluster: Cluster| {
         cluster.leader(&ALL).await;
         let client = cluster.library();
         let mut watches = watches(&client, 40, present(&client).await);
@@ -109,14 +110,14 @@ fn a_parked_watch_needs_its_right_as_long_as_it_waits() {
 }
 
 #[test]
-fn a_thousand_waiters_cost_as_much_as_a_few_and_get_the_lock_in_turn() {
-    on_cluster(4, 3, async |cluster: Cluster| {
+fn many_waiters_cost_as_much_as_a_few_and_get_the_lock_in_turn() {
+    on_idle_cluster(4, 3, async |cluster: Cluster| {
         cluster.leader(&ALL).await;
         let (client, _peer) = cluster.connect(PORT, Security::insecure());
         let lock = Lock::new(&client, "job");
         let first = lock.acquire().await.unwrap();
         let is_held = AtomicBool::new(true);
-        let waiters = join_all((0..1_000).map(|_| async {
+        let waiters = join_all((0..sweep::pick(150, 1_000)).map(|_| async {
             let held = lock.acquire().await.unwrap();
             assert!(!is_held.swap(true, Ordering::Relaxed));
             cluster.clock.sleep(Duration::from_millis(1)).await;

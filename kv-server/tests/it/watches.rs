@@ -9,9 +9,9 @@ use kv_client::Client;
 use kv_client::api::{KeyRange, KvError, WatchRequest};
 use rpc_core::peer::Peer;
 use rpc_core::rpc::CallError;
-use rpc_core::sim::OBSERVER;
+use rpc_core::sim::{OBSERVER, sweep};
 
-use crate::cluster::{ALL, Cluster, address, on_cluster, others, put};
+use crate::cluster::{ALL, Cluster, address, on_cluster, on_idle_cluster, others, put};
 
 /// A client with a socket of its own.
 fn client(cluster: &Cluster, port: u16) -> Client {
@@ -49,7 +49,7 @@ fn a_node_that_lost_its_leader_ends_the_watches_that_wait() {
 #[test]
 #[expect(deprecated, reason = "it tests the released watch")]
 fn a_watch_costs_little_while_other_keys_change() {
-    on_cluster(31, 3, async |cluster: Cluster| {
+    on_idle_cluster(31, 3, async |cluster: Cluster| {
         let (leader, session) = cluster.session_of_leader().await;
         let begin = session.write(leader, 1, put("other", "1")).await.revision();
         let watcher = client(&cluster, 9_001);
@@ -105,7 +105,7 @@ fn a_watch_that_waits_notices_soon_that_its_node_has_died() {
 #[test]
 #[expect(deprecated, reason = "it tests the released watch")]
 fn a_watch_misses_and_repeats_nothing_while_leaders_crash() {
-    for seed in 32..36 {
+    for seed in sweep::cases(32..36) {
         on_cluster(seed, 3, async |cluster: Cluster| {
             let mut leader = cluster.leader(&ALL).await;
             let (writer, watcher) = (client(&cluster, 9_001), client(&cluster, 9_002));

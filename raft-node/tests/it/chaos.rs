@@ -8,6 +8,7 @@ use raft_node::command::Verdict;
 use raft_node::outcome::{NodeRefusal, WriteOutcome};
 use rpc_core::driver::fault::LinkPolicy;
 use rpc_core::random::SeededRandom;
+use rpc_core::sim::sweep;
 
 use crate::cluster::{Cluster, PATIENCE, value};
 
@@ -117,9 +118,8 @@ fn start_all_down(cluster: &mut Cluster) {
 
 #[test]
 fn after_random_faults_every_write_is_accounted_for() {
-    let seeds = std::env::var("CHAOS_SEEDS").ok().and_then(|count| count.parse().ok()).unwrap_or(4);
     let mut faults = BTreeMap::new();
-    for seed in 0..seeds {
+    for seed in sweep::cases(0..4) {
         live(1_000 + seed, &mut faults);
     }
     assert_eq!(faults.len(), 4, "not all kinds of faults happened: {faults:?}");

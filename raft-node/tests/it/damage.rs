@@ -15,9 +15,7 @@ use raft_node::probe::{StorageProbe, StorageSight};
 use raft_node::status::LogPosition;
 use rpc_core::driver::system;
 use rpc_core::random::SeededRandom;
-
-/// Default number of flips per file. The variable `DAMAGE_FLIPS` overrides it.
-const FLIPS: usize = 16;
+use rpc_core::sim::sweep;
 
 /// State machine that writes rows. The first byte of a command is the key.
 struct Table;
@@ -151,7 +149,7 @@ fn copy_file(from: &Path, to: &Path) -> std::io::Result<()> {
 
 /// Returns the positions of the bytes to change: most in the used parts, and some in the whole file.
 fn positions(path: &Path, random: &mut SeededRandom) -> Vec<u64> {
-    let count = std::env::var("DAMAGE_FLIPS").ok().and_then(|count| count.parse().ok()).unwrap_or(FLIPS);
+    let count = sweep::pick(4, 16);
     let bytes = fs::read(path).expect("the folder is ours");
     let mut used: Vec<u64> = (0..bytes.len() as u64).filter(|at| bytes[*at as usize] != 0).collect();
     if used.is_empty() {

@@ -7,11 +7,11 @@ use raft_node::outcome::{Consistency, WriteOutcome};
 use raft_node::status::Role;
 use raft_node::{MemberChange, NodeConfig};
 use rpc_core::driver::fault::LinkPolicy;
+use rpc_core::sim::sweep;
 
 use crate::cluster::{Cluster, PATIENCE, Session};
 use crate::counter::add;
 use crate::reads::read;
-use crate::seeds;
 
 /// Region of each node. Nodes in one region share a LAN.
 type Regions = &'static [u8];
@@ -66,8 +66,8 @@ fn read_linearizable(cluster: &Cluster, number: u64) -> u64 {
 #[test]
 fn distant_members_form_a_cluster_and_replace_a_lost_leader() {
     let farthest = LAYOUTS.map(|regions| (regions, 400));
-    for (regions, round_trip_ms) in farthest.into_iter().chain([(THREE_APART, 200)]) {
-        for seed in seeds::chosen(0..4) {
+    for (regions, round_trip_ms) in sweep::cases(farthest.into_iter().chain([(THREE_APART, 200)])) {
+        for seed in sweep::cases(0..4) {
             let (mut cluster, mut session) = start(seed, regions, round_trip_ms);
             // With the later seeds, idle connections between followers are closed by then.
             cluster.pass(Duration::from_secs(seed * seed * 2));
@@ -87,7 +87,7 @@ fn distant_members_form_a_cluster_and_replace_a_lost_leader() {
 
 #[test]
 fn a_distant_leader_stays_and_all_members_serve() {
-    for (seed, regions) in (20..).zip(LAYOUTS) {
+    for (seed, regions) in sweep::cases((20..).zip(LAYOUTS)) {
         let (cluster, mut session) = start(seed, regions, 400);
         cluster.until("all hear the leader", |it| it.nodes.values().all(|node| node.hears_leader()));
         let leader = cluster.leader();
@@ -111,7 +111,7 @@ fn a_distant_leader_stays_and_all_members_serve() {
 
 #[test]
 fn a_distant_leader_serves_from_the_moment_of_its_election() {
-    for seed in seeds::chosen(30..36) {
+    for seed in 30..sweep::pick(32, 36) {
         let (mut cluster, mut session) = start(seed, THREE_APART, 400);
         cluster.add(cluster.leader(), &mut session, 1);
         cluster.crash(cluster.leader());
@@ -130,7 +130,7 @@ fn a_distant_leader_serves_from_the_moment_of_its_election() {
 
 #[test]
 fn distant_members_elect_a_leader_after_a_power_cut() {
-    for seed in seeds::chosen(40..46) {
+    for seed in sweep::cases(40..46) {
         let (mut cluster, mut session) = start(seed, THREE_APART, 400);
         cluster.add(cluster.leader(), &mut session, 1);
         cluster.crash_all();
@@ -141,7 +141,7 @@ fn distant_members_elect_a_leader_after_a_power_cut() {
 
 #[test]
 fn the_leadership_moves_to_the_chosen_distant_member() {
-    for (seed, regions) in (50..).zip(LAYOUTS) {
+    for (seed, regions) in sweep::cases((50..).zip(LAYOUTS)) {
         let (cluster, _) = start(seed, regions, 400);
         for chosen in [3, 2] {
             cluster.pass(Duration::from_secs(2));
@@ -184,7 +184,7 @@ fn a_distant_member_is_replaced() {
 
 #[test]
 fn a_distant_member_with_an_older_copy_catches_up_without_further_writes() {
-    for round_trip_ms in [100, 400] {
+    for round_trip_ms in sweep::cases([400, 100]) {
         // With a session, the leader would append a tick every second.
         let mut cluster = form(65, THREE_APART, round_trip_ms, |_| {});
         let leader = cluster.leader();

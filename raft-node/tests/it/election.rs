@@ -10,12 +10,12 @@ use raft_node::config::Timers;
 use raft_node::outcome::{Consistency, NodeRefusal, WriteOutcome};
 use raft_node::status::{Phase, Role, Status, StopReason};
 use rpc_core::driver::fault::LinkPolicy;
+use rpc_core::sim::sweep;
 use tracing::Level;
 
 use crate::cluster::{Cluster, PATIENCE};
 use crate::counter::add;
 use crate::reads;
-use crate::seeds;
 
 #[test]
 fn three_nodes_elect_and_commit() {
@@ -65,7 +65,7 @@ fn a_leader_whose_followers_are_far_away_serves_after_a_pause() {
 
 #[test]
 fn members_on_other_continents_elect_a_leader_with_timers_for_them() {
-    for seed in seeds::chosen(13..17) {
+    for seed in sweep::cases(13..17) {
         let round_trip = Duration::from_millis(400);
         let mut cluster = Cluster::with(seed, 3, |config| {
             config.timers = Timers::for_round_trip(Duration::from_millis(400));
@@ -110,7 +110,7 @@ fn a_single_node_is_a_cluster() {
 
 #[test]
 fn the_first_write_is_committed_within_a_second_of_the_start() {
-    for seed in seeds::chosen(0..20) {
+    for seed in sweep::cases(0..20) {
         let mut cluster = Cluster::new(seed, 3);
         cluster.start_all();
         let mut session = cluster.open(1 + seed % 3, 7);
@@ -183,7 +183,7 @@ fn failover(seed: u64, lose: fn(&mut Cluster, u64)) -> Duration {
 
 #[test]
 fn a_restarted_follower_takes_the_first_write_of_a_quiet_cluster_at_once() {
-    for seed in seeds::chosen(0..4) {
+    for seed in sweep::cases(0..4) {
         let (mut cluster, leader) = Cluster::three(seed);
         let mut session = cluster.open(leader, 7);
         cluster.add(leader, &mut session, 1);
@@ -282,7 +282,8 @@ fn a_last_leader_far_away_holds_up_no_election_after_a_power_cut() {
 }
 
 fn sorted_times(time: impl Fn(u64) -> Duration) -> Vec<Duration> {
-    let mut times: Vec<Duration> = (0..16).map(time).collect();
+    // A median needs three seeds.
+    let mut times: Vec<Duration> = (0..sweep::pick(3, 16)).map(time).collect();
     times.sort_unstable();
     times
 }
@@ -404,7 +405,7 @@ fn nodes_that_shut_down_one_by_one_under_load_log_no_errors() {
             });
         }
         for number in cluster.numbers() {
-            cluster.pass(Duration::from_millis(500));
+            cluster.pass(Duration::from_millis(sweep::pick(100, 500)));
             let node = cluster.nodes[&number].clone();
             cluster.run(async move { node.shutdown(Duration::from_secs(5)).await });
         }

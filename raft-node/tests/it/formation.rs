@@ -4,14 +4,14 @@ use std::time::Duration;
 
 use raft_node::StartError;
 use raft_node::status::{Phase, StopReason};
+use rpc_core::sim::sweep;
 
 use crate::cluster::Cluster;
-use crate::seeds;
 
 #[test]
 fn all_orders_and_gaps_of_starts_give_one_cluster() {
     let orders = [[1, 2, 3], [1, 3, 2], [2, 1, 3], [2, 3, 1], [3, 1, 2], [3, 2, 1]];
-    for (seed, order) in orders.into_iter().cycle().take(24).enumerate() {
+    for (seed, order) in orders.into_iter().cycle().take(sweep::pick(orders.len(), 24)).enumerate() {
         let mut cluster = Cluster::new(seed as u64, 3);
         for number in order {
             cluster.start(number);
@@ -40,7 +40,7 @@ fn nothing_is_founded_while_a_member_is_missing() {
 
 #[test]
 fn power_cuts_while_it_forms_leave_one_cluster() {
-    for seed in seeds::chosen(0..60) {
+    for seed in sweep::pick(1..2, 0..60) {
         let mut cluster = Cluster::new(seed, 3);
         cluster.start_all();
         cluster.pass(Duration::from_micros(seed * 150));

@@ -5,9 +5,9 @@ use std::time::Duration;
 use raft_node::outcome::{NodeRefusal, WriteOutcome};
 use raft_node::status::Role;
 use raft_node::{ChangeError, MemberChange};
+use rpc_core::sim::sweep;
 
 use crate::cluster::{Cluster, PATIENCE, Session};
-use crate::seeds;
 
 /// Free space below any reserve, but not zero.
 const LITTLE: u64 = 1 << 20;
@@ -27,7 +27,7 @@ fn outage(cluster: &Cluster, number: u64, session: &mut Session) -> Duration {
 
 #[test]
 fn one_full_disk_stops_writes_for_a_second_at_most_whatever_follows() {
-    for seed in seeds::chosen(0..8) {
+    for seed in sweep::cases(0..8) {
         let (mut cluster, full) = Cluster::three(seed);
         let [one, other] = cluster.others(full);
         let mut session = cluster.open(full, 7);

@@ -9,11 +9,11 @@ use raft_node::outcome::{Consistency, WriteOutcome};
 use raft_node::status::Role;
 use raft_node::{MemberChange, NodeConfig};
 use rpc_core::driver::fault::LinkPolicy;
+use rpc_core::sim::sweep;
 
 use crate::cluster::{Cluster, PATIENCE, Session, address};
 use crate::counter::add;
 use crate::reads::read;
-use crate::seeds;
 
 fn lease_reads(config: &mut NodeConfig) {
     config.lease_reads = true;
@@ -133,7 +133,7 @@ fn long_lease(config: &mut NodeConfig) {
 }
 
 /// Restarts a follower that the leader relies on, while another one, which has not heard from the leader for
-/// long, requests votes. `restart` configures the restarted node. Returns the number of runs out of 12 with a
+/// long, requests votes. `restart` configures the restarted node. Returns the number of runs with a
 /// stale read.
 fn stale_after_restart(restart: fn(&mut NodeConfig)) -> usize {
     let is_stale = |seed| {
@@ -150,7 +150,7 @@ fn stale_after_restart(restart: fn(&mut NodeConfig)) -> usize {
         assert!(race.is_written && race.answered > 0, "the old leader has a lease, and a successor");
         race.stale > 0
     };
-    (0..12).filter(|seed| is_stale(*seed)).count()
+    (0..sweep::pick(3, 12)).filter(|seed| is_stale(*seed)).count()
 }
 
 #[test]
@@ -174,7 +174,7 @@ fn with_a_shorter_guard_reads_are_stale() {
 /// elected.
 #[test]
 fn no_read_is_stale_while_leadership_is_handed_over() {
-    for seed in seeds::chosen(0..20) {
+    for seed in sweep::pick(1..2, 0..20) {
         let (cluster, leader, [successor, voter], session) = three(seed, lease_reads);
         for other in [successor, voter] {
             cluster.world.set_link(other, leader, LinkPolicy { cut: true, ..LinkPolicy::default() });
@@ -198,7 +198,7 @@ fn no_read_is_stale_while_leadership_is_handed_over() {
 #[test]
 fn no_read_is_stale_on_a_leader_that_leaves_one_voter_alone() {
     let mut alone = 0;
-    for step in 0..30 {
+    for step in (0..30).step_by(sweep::pick(5, 1)) {
         let (cluster, leader, session) = cluster(113, 2, lease_reads);
         let other = cluster.other_than(leader);
         let (node, deadline) = (cluster.nodes[&leader].clone(), cluster.deadline(leader, PATIENCE));

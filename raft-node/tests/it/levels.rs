@@ -2,8 +2,9 @@
 
 use std::time::Duration;
 
+use rpc_core::sim::sweep;
+
 use crate::cluster::{Cluster, LEVEL};
-use crate::seeds;
 
 #[test]
 fn the_cluster_has_the_highest_level_that_every_member_supports() {
@@ -28,7 +29,7 @@ fn the_cluster_has_the_highest_level_that_every_member_supports() {
 /// Writes before that have no history.
 #[test]
 fn a_new_cluster_reaches_the_last_level_at_once() {
-    for (seed, last) in (0..12).zip([1, 2, 3].into_iter().cycle()) {
+    for (seed, last) in (0..sweep::pick(3, 12)).zip([1, 2, 3].into_iter().cycle()) {
         let mut cluster = Cluster::new(seed, 3);
         cluster.numbers().into_iter().filter(|number| *number != last).for_each(|it| cluster.start(it));
         cluster.pass(Duration::from_millis(seed * 97));
@@ -43,7 +44,7 @@ fn a_new_cluster_reaches_the_last_level_at_once() {
 
 #[test]
 fn the_level_is_raised_as_soon_as_the_last_member_is_updated() {
-    for seed in seeds::chosen(0..24) {
+    for seed in sweep::pick(1..2, 0..24) {
         let mut cluster = Cluster::new(seed, 3);
         for (number, level_max) in [(1, LEVEL), (2, LEVEL), (3, 1)] {
             cluster.level_max = level_max;

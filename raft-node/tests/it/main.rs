@@ -25,7 +25,6 @@ mod reads;
 mod real;
 mod replacement;
 mod roster;
-mod seeds;
 mod sessions;
 mod slow_disks;
 mod snapshots;

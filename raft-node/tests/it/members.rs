@@ -4,9 +4,9 @@ use std::time::Duration;
 
 use raft_node::status::Phase;
 use raft_node::{ChangeError, MemberChange};
+use rpc_core::sim::sweep;
 
 use crate::cluster::{Cluster, PATIENCE, address};
-use crate::seeds;
 
 fn change(cluster: &Cluster, number: u64, change: MemberChange) -> Result<u64, ChangeError> {
     cluster.change(number, change, PATIENCE)
@@ -141,7 +141,7 @@ fn leadership_goes_to_whom_it_is_given_if_that_one_answers() {
 
 #[test]
 fn a_change_that_is_asked_for_when_the_leader_has_died_waits_for_the_next_one() {
-    for seed in seeds::chosen(104..108) {
+    for seed in sweep::cases(104..108) {
         let (mut cluster, leader) = and_one(seed, 4);
         let asked = (1..=3).find(|number| *number != leader).unwrap();
         cluster.until("all follow", |cluster| (1..=3).all(|number| cluster.status(number).is_ready()));
@@ -164,7 +164,7 @@ fn a_change_that_is_asked_for_when_the_leader_has_died_waits_for_the_next_one() 
 
 #[test]
 fn a_replacement_whose_leader_dies_in_the_midst_is_made_with_the_next_one() {
-    for moment in 0..12 {
+    for moment in (0..12).step_by(sweep::pick(5, 1)) {
         let (mut cluster, leader) = and_one(110, 6);
         let [removed, asked, ..] = cluster.others::<5>(leader);
         cluster.until("all follow", |cluster| (1..=5).all(|number| cluster.status(number).is_ready()));

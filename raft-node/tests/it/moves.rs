@@ -4,9 +4,9 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use raft_node::resolver::REFRESH_INTERVAL;
+use rpc_core::sim::sweep;
 
 use crate::cluster::{Cluster, Names};
-use crate::seeds;
 
 /// Returns the addresses of the members known to node `number`.
 fn addresses(cluster: &Cluster, number: u64) -> Vec<String> {
@@ -20,7 +20,7 @@ fn has_written_all(cluster: &Cluster) -> bool {
 
 #[test]
 fn a_cluster_that_is_started_at_other_addresses_serves_and_writes_them_down() {
-    for seed in seeds::chosen(200..206) {
+    for seed in sweep::cases(200..206) {
         let (mut cluster, leader) = Cluster::three(seed);
         let mut session = cluster.open(leader, 7);
         cluster.add(leader, &mut session, 1);
@@ -39,7 +39,7 @@ fn a_cluster_that_is_started_at_other_addresses_serves_and_writes_them_down() {
 
 #[test]
 fn one_member_moves_and_the_others_were_not_told() {
-    for seed in seeds::chosen(210..214) {
+    for seed in 210..sweep::pick(212, 214) {
         let (mut cluster, leader) = Cluster::three(seed);
         let mut session = cluster.open(leader, 7);
         let moving = if seed % 2 == 0 { leader } else { cluster.other_than(leader) };
@@ -66,7 +66,7 @@ fn exchange(cluster: &mut Cluster, seed: u64) {
 
 #[test]
 fn two_members_that_exchange_their_addresses_are_found() {
-    for seed in seeds::chosen(220..224) {
+    for seed in sweep::cases(220..224) {
         let (mut cluster, leader) = Cluster::three(seed);
         let mut session = cluster.open(leader, 7);
         exchange(&mut cluster, seed);
@@ -79,7 +79,7 @@ fn two_members_that_exchange_their_addresses_are_found() {
 
 #[test]
 fn members_keep_their_names_when_the_addresses_behind_these_are_exchanged() {
-    for seed in seeds::chosen(256..262) {
+    for seed in sweep::cases(256..262) {
         let mut cluster = Cluster::new(seed, 3);
         cluster.names = Some(Names::default());
         cluster.start_all();

@@ -3,9 +3,9 @@
 use std::time::Duration;
 
 use raft_node::status::{Phase, StopReason};
+use rpc_core::sim::sweep;
 
 use crate::cluster::{Cluster, PATIENCE, Session};
-use crate::seeds;
 
 /// Returns three nodes after a few writes, and a session.
 fn three(seed: u64) -> (Cluster, u64, Session) {
@@ -19,7 +19,7 @@ fn three(seed: u64) -> (Cluster, u64, Session) {
 
 #[test]
 fn a_follower_with_an_older_copy_catches_up() {
-    for seed in seeds::chosen(100..110) {
+    for seed in sweep::cases(100..110) {
         let (mut cluster, leader, mut session) = three(seed);
         let follower = cluster.other_than(leader);
         let copy = cluster.copy_disk(follower);
@@ -43,7 +43,7 @@ fn a_follower_with_an_older_copy_catches_up() {
 
 #[test]
 fn a_former_leader_with_an_older_copy_catches_up() {
-    for seed in seeds::chosen(110..115) {
+    for seed in sweep::cases(110..115) {
         let (mut cluster, leader, mut session) = three(seed);
         let copy = cluster.copy_disk(leader);
         cluster.leader();
@@ -61,7 +61,7 @@ fn a_former_leader_with_an_older_copy_catches_up() {
 
 #[test]
 fn an_older_copy_elects_no_leader_that_lacks_what_it_had_acknowledged() {
-    for seed in seeds::chosen(120..126) {
+    for seed in sweep::cases(120..126) {
         let (mut cluster, leader) = Cluster::started(seed, 5, |_| {});
         let mut session = cluster.open(leader, 7);
         let others: [u64; 4] = cluster.others(leader);
@@ -93,7 +93,7 @@ fn an_older_copy_elects_no_leader_that_lacks_what_it_had_acknowledged() {
 
 #[test]
 fn an_older_copy_gives_no_early_vote_before_all_have_said_what_they_remember() {
-    for seed in seeds::chosen(170..182) {
+    for seed in sweep::cases(170..182) {
         let (mut cluster, leader) = Cluster::started(seed, 5, |_| {});
         let mut session = cluster.open(leader, 7);
         let [restored, witness, one, two] = cluster.others(leader);
@@ -151,7 +151,7 @@ fn an_older_copy_takes_no_part_while_a_member_is_missing_that_may_know_more() {
 
 #[test]
 fn members_that_were_all_restored_start_with_the_newest_copy() {
-    for seed in seeds::chosen(150..154) {
+    for seed in sweep::cases(150..154) {
         let (mut cluster, leader, mut session) = three(seed);
         // Each image is slightly newer than the previous one. None includes the last writes.
         let mut copies = Vec::new();
@@ -200,7 +200,7 @@ fn data_from_before_a_replacement_is_refused() {
 #[test]
 fn a_member_keeps_the_writes_that_a_majority_of_older_copies_lacks() {
     // The copies write less, as much or more, under the same leader and term or under others.
-    for seed in 170..179 {
+    for seed in 170..sweep::pick(173, 179) {
         let (cluster, ..) = three(seed);
         fork_and_return(cluster, 4, 1 + seed % 3 * 3);
     }
@@ -208,7 +208,7 @@ fn a_member_keeps_the_writes_that_a_majority_of_older_copies_lacks() {
 
 #[test]
 fn a_member_keeps_those_writes_though_neither_log_reaches_back_to_the_other() {
-    for seed in 180..192 {
+    for seed in 180..sweep::pick(183, 192) {
         let mut cluster = Cluster::with(seed, 3, |config| {
             config.log.entries_max = 10;
             config.log.entries = 2;

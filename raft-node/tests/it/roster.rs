@@ -5,6 +5,7 @@ use std::time::Duration;
 use raft_node::outcome::Consistency;
 use raft_node::status::{Phase, Role};
 use raft_node::{ChangeError, MemberChange, NodeConfig, Profile, RosterChange, RosterError, RosterMember};
+use rpc_core::sim::sweep;
 
 use crate::cluster::{Cluster, PATIENCE, address};
 
@@ -164,7 +165,7 @@ fn a_member_keeps_its_name_number_and_id_while_it_is_down_and_when_it_is_replace
 
 #[test]
 fn a_leader_may_fail_at_any_moment_while_a_member_joins() {
-    for seed in 0..6 {
+    for seed in 0..sweep::pick(3, 6) {
         let (mut cluster, leader) = three_of_four(100 + seed);
         let id = add_fourth(&cluster, leader, false);
         start(&mut cluster, 4);

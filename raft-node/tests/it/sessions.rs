@@ -6,9 +6,9 @@ use raft_node::command::{Record, Verdict};
 use raft_node::outcome::{CloseOutcome, NodeRefusal, OpenOutcome, WriteOutcome};
 use raft_node::status::{SessionTable, SessionsEnded};
 use rpc_core::driver::fault::LinkPolicy;
+use rpc_core::sim::sweep;
 
 use crate::cluster::{Cluster, PATIENCE, value};
-use crate::seeds;
 
 fn settled(outcome: WriteOutcome) -> Record {
     match outcome {
@@ -89,7 +89,7 @@ fn what_was_never_proposed_resolves_to_rolled_back_for_ever() {
 
 #[test]
 fn a_write_without_a_quorum_is_unknown_and_resolves_after_healing() {
-    for seed in seeds::chosen(26..36) {
+    for seed in sweep::cases(26..36) {
         let (mut cluster, leader) = Cluster::three(seed);
         let session = cluster.open(leader, 7).id;
         for number in cluster.others::<2>(leader) {

@@ -6,9 +6,9 @@ use std::time::Duration;
 use raft_node::MemberChange;
 use raft_node::config::SYNC_TIME_MAX;
 use raft_node::status::Role;
+use rpc_core::sim::sweep;
 
 use crate::cluster::{Cluster, PATIENCE, Session};
-use crate::seeds;
 
 /// Sync times of a disk that is busy, of one that is about to fail, and the longest supported one.
 const SYNC_TIMES: [Duration; 3] = [Duration::from_millis(20), Duration::from_millis(400), SYNC_TIME_MAX];
@@ -16,17 +16,17 @@ const SYNC_TIMES: [Duration; 3] = [Duration::from_millis(20), Duration::from_mil
 const REST: Duration = Duration::from_millis(5);
 
 #[test]
-fn followers_with_busy_disks_keep_their_leader_for_five_minutes() {
+fn followers_with_busy_disks_keep_their_leader() {
     slow_followers(SYNC_TIMES[0]);
 }
 
 #[test]
-fn followers_with_failing_disks_keep_their_leader_for_five_minutes() {
+fn followers_with_failing_disks_keep_their_leader() {
     slow_followers(SYNC_TIMES[1]);
 }
 
 #[test]
-fn followers_with_the_slowest_disks_keep_their_leader_for_five_minutes() {
+fn followers_with_the_slowest_disks_keep_their_leader() {
     slow_followers(SYNC_TIMES[2]);
 }
 
@@ -36,7 +36,7 @@ fn slow_followers(sync_time: Duration) {
     for follower in cluster.others::<2>(leader) {
         cluster.slow_disk(follower, sync_time);
     }
-    keeps_writing(&cluster, leader, &mut session, sync_time, Duration::from_secs(300));
+    keeps_writing(&cluster, leader, &mut session, sync_time, Duration::from_secs(sweep::pick(15, 300)));
 }
 
 #[test]
@@ -47,7 +47,7 @@ fn a_slow_follower_keeps_the_leader_while_the_other_one_is_down() {
         let [slow, down] = cluster.others(leader);
         cluster.slow_disk(slow, sync_time);
         cluster.crash(down);
-        keeps_writing(&cluster, leader, &mut session, sync_time, Duration::from_secs(60));
+        keeps_writing(&cluster, leader, &mut session, sync_time, Duration::from_secs(sweep::pick(10, 60)));
     }
 }
 
@@ -58,13 +58,13 @@ fn one_slow_disk_delays_no_write() {
         let mut session = cluster.open(leader, 7);
         cluster.slow_disk(number, SYNC_TIME_MAX);
         let soon = Duration::from_millis(20);
-        keeps_writing(&cluster, leader, &mut session, soon, Duration::from_secs(20));
+        keeps_writing(&cluster, leader, &mut session, soon, Duration::from_secs(sweep::pick(5, 20)));
     }
 }
 
 #[test]
 fn a_leader_is_elected_although_every_vote_takes_long_to_sync() {
-    for seed in seeds::chosen(0..8) {
+    for seed in sweep::cases(0..8) {
         let (mut cluster, leader) = Cluster::three(seed);
         let mut session = cluster.open(leader, 7);
         for number in cluster.numbers() {
@@ -94,7 +94,7 @@ fn a_new_leader_removes_a_member_while_its_first_entry_is_still_being_synced() {
 
 #[test]
 fn a_leader_with_a_stalled_disk_hands_over_and_still_forwards_writes() {
-    for seed in seeds::chosen(0..6) {
+    for seed in sweep::cases(0..6) {
         let (cluster, leader) = Cluster::three(seed);
         let asked = cluster.numbers()[seed as usize % 3];
         let mut session = cluster.open(leader, 7);
@@ -108,7 +108,7 @@ fn a_leader_with_a_stalled_disk_hands_over_and_still_forwards_writes() {
             }
             let took = cluster.world.now() - called;
             assert!(took < Duration::from_millis(300), "seed {seed}: writes paused for {took:?}");
-            cluster.pass(Duration::from_millis(10));
+            cluster.pass(Duration::from_millis(sweep::pick(100, 10)));
         }
         let successor = cluster.status(cluster.other_than(leader)).leader.unwrap().id;
         assert_ne!(successor, leader, "seed {seed}");

@@ -12,6 +12,8 @@ mod capacity;
 mod clock;
 mod executor;
 mod network;
+#[doc(hidden)]
+pub mod sweep;
 mod trace;
 
 use std::net::SocketAddr;

@@ -14,7 +14,7 @@ use rpc_core::rpc::session::HANDLES_MAX;
 use rpc_core::rpc::stream::{self, Window};
 use rpc_core::rpc::{CallError, CallOutcome, Code, Ctx, Never, RpcError, ServiceRef, Services, Sink, Source};
 use rpc_core::runtime::Runtime;
-use rpc_core::sim::World;
+use rpc_core::sim::{World, sweep};
 
 use crate::interop::bodies::{CounterClient, RefsClient, StreamsClient, counter_services};
 use crate::interop::services::{self, PlusOne};
@@ -427,7 +427,7 @@ async fn both_ways(streams: StreamsClient, runtime: Runtime, count: u64, items: 
 
 #[test]
 fn every_stream_ends_once_whatever_restarts() {
-    for seed in 200..220 {
+    for seed in sweep::cases(200..220) {
         let pair = Pair::new(seed);
         pair.world.set_default_link(bad_link(50_000));
         let (keeper, observer, world) = (pair.keeper(), pair.world.observer(), pair.world.clone());

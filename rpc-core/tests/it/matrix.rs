@@ -17,7 +17,7 @@ use rpc_core::rpc::registry::Method;
 use rpc_core::rpc::schema::MethodSchema;
 use rpc_core::rpc::{CallOutcome, Failure, MethodPolicy, Never, Services};
 use rpc_core::security::{Security, SharedKey};
-use rpc_core::sim::World;
+use rpc_core::sim::{World, sweep};
 
 use crate::simulated::address;
 
@@ -75,9 +75,10 @@ mod sealed {
 }
 
 fn every_link_with(loss: u32, security: &Security) {
-    for (index, delay_max_us) in [(0, 600), (1, 8_000)] {
-        for (duplication, duplicate) in [(0, 0), (2, 50_000)] {
-            for (corruption, corrupt) in [(0, 0), (4, 10_000)] {
+    // The worst link comes first.
+    for (index, delay_max_us) in sweep::cases([(1, 8_000), (0, 600)]) {
+        for (duplication, duplicate) in sweep::cases([(2, 50_000), (0, 0)]) {
+            for (corruption, corrupt) in sweep::cases([(4, 10_000), (0, 0)]) {
                 let number = index + duplication + corruption;
                 let policy = LinkPolicy {
                     loss,
@@ -87,9 +88,9 @@ fn every_link_with(loss: u32, security: &Security) {
                     delay_max_us,
                     ..LinkPolicy::default()
                 };
-                // In a debug build the largest message takes most of the time, so it is sent only over the
+                // The largest message takes most of the time, so even the full sweep sends it only over the
                 // best and the worst link of each loss rate.
-                let whole = number == 0 || number == 7;
+                let whole = sweep::pick(loss == 0, number == 0 || number == 7);
                 run(u64::from(loss) + number, security, policy, &LARGE[..if whole { 2 } else { 1 }]);
             }
         }

@@ -21,6 +21,7 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use futures_util::FutureExt;
 use rpc_core::random::SeededRandom;
+use rpc_core::sim::sweep;
 
 use crate::{LogSource, Store, StoreChange, real};
 
@@ -28,7 +29,6 @@ use crate::{LogSource, Store, StoreChange, real};
 const SEED: &str = "STORE_CRASH_SEED";
 /// Time in seconds after which no further folder begins.
 const SECONDS: &str = "STORE_CRASH_SECONDS";
-const SECONDS_DEFAULT: u64 = 20;
 /// Folder and seed of a process that is to be killed.
 const CHILD: &str = "STORE_CRASH_CHILD";
 /// Processes that use one folder, one after the other.
@@ -44,7 +44,8 @@ const JOURNAL_SIZE: u64 = 64 << 10;
 #[test]
 fn a_store_whose_process_is_killed_holds_a_prefix_of_its_writes_and_all_that_was_synced() {
     let setting = |name: &str| std::env::var(name).ok().map(|value| value.parse().expect("a number"));
-    let (first, seconds) = (setting(SEED).unwrap_or(1), setting(SECONDS).unwrap_or(SECONDS_DEFAULT));
+    let first = setting(SEED).unwrap_or(1);
+    let seconds = setting(SECONDS).unwrap_or_else(|| sweep::pick(1, 20));
     let begun = Instant::now();
     let mut writes = 0;
     for seed in first.. {

@@ -2,6 +2,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use rpc_core::random::SeededRandom;
+use rpc_core::sim::sweep;
 
 use super::{Admission, SessionUse, Sessions};
 use crate::command::{
@@ -283,7 +284,7 @@ struct Model {
 
 #[test]
 fn any_order_of_any_copies_of_commands_keeps_the_guarantees() {
-    for seed in 0..200 {
+    for seed in 0..sweep::pick(2, 200) {
         let mut random = SeededRandom::new(seed);
         let mut below = |limit: u64| random.next_u64() % limit;
         let mut sessions = Sessions::default();

@@ -6,7 +6,7 @@ use openraft::EntryPayload;
 use openraft::LogId;
 use openraft::impls::leader_id_adv::LeaderId;
 use rpc_core::random::SeededRandom;
-use rpc_core::sim::World;
+use rpc_core::sim::{World, sweep};
 
 use super::*;
 use crate::disk::sim::{SimDisk, SimDiskOptions};
@@ -301,7 +301,7 @@ struct Promised {
 /// disk.
 #[test]
 fn nothing_acknowledged_is_lost_in_any_crash() {
-    for seed in 0..60 {
+    for seed in 0..sweep::pick(6, 60) {
         let disk = disk(seed);
         let mut random = SeededRandom::new(seed);
         let mut promised = Promised::default();

@@ -2,7 +2,7 @@ use std::net::Ipv4Addr;
 
 use rpc_core_calls::rpc::codec;
 use rpc_core_runtime::driver::fault::LinkPolicy;
-use rpc_core_runtime::sim::World;
+use rpc_core_runtime::sim::{World, sweep};
 
 use super::*;
 use crate::crdt::Stamp;
@@ -187,9 +187,9 @@ fn spread(seed: u64) -> Duration {
 
 #[test]
 fn a_change_travels_faster_than_the_rounds() {
-    let mut took: Vec<_> = (8..13).map(spread).collect();
+    let mut took: Vec<_> = sweep::cases(8..13).map(spread).collect();
     took.sort();
-    assert!(took[2] < Duration::from_millis(2_500), "{took:?}");
+    assert!(took[took.len() / 2] < Duration::from_millis(2_500), "{took:?}");
 }
 
 #[test]

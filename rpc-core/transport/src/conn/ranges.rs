@@ -131,6 +131,7 @@ mod tests {
     use std::collections::BTreeSet;
 
     use rpc_core_runtime::random::SeededRandom;
+    use rpc_core_runtime::sim::sweep;
 
     use super::*;
 
@@ -139,7 +140,7 @@ mod tests {
         let mut source = SeededRandom::new(7);
         let mut random = |below| source.below(below);
         let (mut ranges, mut plain, mut other) = (RangeSet::default(), BTreeSet::new(), RangeSet::default());
-        for step in 0..20_000 {
+        for step in 0..sweep::pick(2_000, 20_000) {
             let start = random(200);
             let end = start + random(12);
             match random(12) {

@@ -5,6 +5,7 @@ use std::os::unix::fs::symlink;
 use std::path::Path;
 
 use rpc_core::random::SeededRandom;
+use rpc_core::sim::sweep;
 
 use super::{Budget, Columns, Encoding, FileFormat, Options, Pair, folder, read, write};
 
@@ -340,7 +341,8 @@ fn what_is_written_is_read_back_exactly_or_refused() {
     let mut random = SeededRandom::new(1);
     for format in [Jsonl, Json, Yaml, Env, Csv, Consul, Etcd] {
         let mut written = 0;
-        for round in 0..1_500 {
+        let rounds = sweep::pick(300, 1_500);
+        for round in 0..rounds {
             let mut pairs = Vec::new();
             for index in 0..random.below(4) {
                 let key = match format {
@@ -373,7 +375,7 @@ fn what_is_written_is_read_back_exactly_or_refused() {
             }
             written += 1;
         }
-        assert!(written > 500, "{format}: {written}");
+        assert!(written > rounds / 3, "{format}: {written}");
     }
 }
 

@@ -7,7 +7,7 @@ use std::thread;
 use std::time::Duration;
 
 use rpc_core::random::SeededRandom;
-use rpc_core::sim::World;
+use rpc_core::sim::{World, sweep};
 
 use super::*;
 use crate::PIECE_SIZE_MAX;
@@ -265,7 +265,7 @@ fn readers_get_whole_values_while_their_files_are_emptied_and_reused() {
             scope.spawn(move || read(8 * first));
         }
         let writer = scope.spawn(|| {
-            for number in KEY_COUNT..3_000 {
+            for number in KEY_COUNT..sweep::pick(1_100, 3_000) {
                 write(number);
                 written.store(i64::from(number) + 1, Ordering::Release);
                 if number % 16 == 15 {
@@ -522,8 +522,9 @@ fn a_save_that_stops_after_any_write_is_repeated_in_folders_of_every_format() {
         store.trees().unwrap().into_iter().map(items).collect()
     };
     let formats: [fn(&dyn Store); 3] = [|_| (), |it| it.pack("rows", 1), |it| it.keep_values("rows", 1)];
+    let stride = sweep::pick(5, 1);
     for (format, begin) in formats.into_iter().enumerate() {
-        let stopped = (0..).take_while(|count| {
+        let stopped = (0..).step_by(stride).take_while(|count| {
             let folder = tempfile::tempdir().unwrap();
             let model = SimDisk::new(SeededRandom::new(1), SimDiskOptions::default());
             let model = model.open(&World::new(1).observer()).store;
@@ -549,6 +550,6 @@ fn a_save_that_stops_after_any_write_is_repeated_in_folders_of_every_format() {
             }
             left.load(Ordering::Relaxed) < 0
         });
-        assert!(stopped.count() > 10, "format {format}");
+        assert!(stopped.count() * stride > 10, "format {format}");
     }
 }

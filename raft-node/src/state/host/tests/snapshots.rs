@@ -8,6 +8,7 @@ use futures_util::stream;
 use openraft::RaftSnapshotBuilder;
 use openraft::storage::RaftStateMachine;
 use rpc_core::random::SeededRandom;
+use rpc_core::sim::sweep;
 
 use super::*;
 use crate::disk::sim::{SimDisk, SimDiskOptions};
@@ -214,7 +215,7 @@ fn churn(first: u64, count: u64, keys: u64, seed: u64) -> Vec<Entry> {
 
 #[test]
 fn a_snapshot_built_beside_writes_is_the_state_at_its_index() {
-    for seed in 0..6 {
+    for seed in sweep::cases(0..6) {
         let world = World::new(seed);
         let host = open_in(&world, TestDisk::default().handle());
         let (expected, meta, file, moved) = world.run(async move {

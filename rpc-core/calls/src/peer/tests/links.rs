@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use rpc_core_runtime::Runtime;
 use rpc_core_runtime::driver::fault::LinkPolicy;
-use rpc_core_runtime::sim::{Capacity, CapacityHits, World};
+use rpc_core_runtime::sim::{Capacity, CapacityHits, World, sweep};
 use rpc_core_transport::conn::congestion::Algorithm;
 use rpc_core_transport::endpoint::Config;
 use serde_bytes::ByteBuf;
@@ -178,7 +178,8 @@ fn shares(algorithm: &Algorithm, rtt: Duration, queue_ms: u64) -> [u64; 2] {
 
 #[test]
 fn two_transfers_share_a_link_and_use_it() {
-    for (algorithm, rtt_us) in [(Algorithm::Bbr, 100), (Algorithm::Bbr, 20_000), (Algorithm::Cubic, 20_000)] {
+    let links = [(Algorithm::Bbr, 20_000), (Algorithm::Bbr, 100), (Algorithm::Cubic, 20_000)];
+    for (algorithm, rtt_us) in sweep::cases(links) {
         let [first, second] = shares(&algorithm, Duration::from_micros(rtt_us), 50);
         let total = first + second;
         assert!(first * 4 >= total && second * 4 >= total, "{algorithm:?} {rtt_us} us: {first} {second}");

@@ -4,6 +4,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use bytes::Bytes;
+use rpc_core_runtime::sim::sweep;
 
 use super::pair;
 use super::pair::{Client, Pair, Server, pattern};
@@ -205,11 +206,11 @@ fn a_kept_connection_and_one_with_an_open_call_stay() {
 }
 
 #[test]
-fn thousands_of_idle_connections_cost_nothing() {
+fn idle_connections_cost_nothing() {
     let quiet = Config { idle_timeout: Duration::from_secs(3_600), ..Config::default() };
     let mut pair = Pair::with(quiet.clone(), Config { connections_max: 2_000, ..quiet }, 6);
     let mut last = None;
-    for _ in 0..2_000 {
+    for _ in 0..sweep::pick(20, 2_000) {
         last = Some(pair.connected().0);
     }
     let last = last.unwrap();

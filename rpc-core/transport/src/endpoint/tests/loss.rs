@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use bytes::Bytes;
+use rpc_core_runtime::sim::sweep;
 
 use super::pair::{Client, Link, Pair, Server, pattern};
 use crate::endpoint::{Config, ConnId, Lane, LostReason, SendError};
@@ -122,7 +123,7 @@ fn a_mebibyte_gets_through_ten_percent_loss() {
 #[test]
 fn loss_matrix() {
     let small = [0, 1, 1_100, 1_130, 1_131, 1_132, 1_140, 1_150, 1_160, 1_170, 1_171, 1_200, 1_300];
-    for loss in [0, 1, 10, 30] {
+    for loss in sweep::cases([30, 10, 1, 0]) {
         for (reorder, duplicate, corrupt) in [(0, 0, 0), (20, 5, 1)] {
             let seed = loss * 100 + reorder;
             let mut pair = Pair::with(Config::default(), Config::default(), seed);

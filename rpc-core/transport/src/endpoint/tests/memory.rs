@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use rpc_core_runtime::sim::sweep;
 
 use super::outcomes::{beginnings, forge, request_again};
 use super::pair::{Client, Link, Pair, Server, pattern};
@@ -23,7 +24,7 @@ fn connections(pair: &mut Pair, count: usize) -> Vec<(ConnId, ConnId)> {
 
 #[test]
 fn many_peers_with_large_messages_stay_below_the_limit_and_all_finish() {
-    for (seed, loss) in [(1, 0), (2, 5), (3, 20)] {
+    for (seed, loss) in sweep::cases([(2, 5), (1, 0), (3, 20)]) {
         let mut pair = Pair::with(tight(), tight(), seed);
         let conns = connections(&mut pair, 12);
         pair.link = Link { loss, reorder: 10, duplicate: 2, ..Link::default() };
@@ -118,7 +119,7 @@ fn requests_that_are_held_back_wait_at_their_sender_and_are_certainly_not_execut
 /// In both directions, while the message waits, was granted memory, is being received, or has arrived.
 #[test]
 fn a_call_that_is_given_up_at_any_moment_gives_its_memory_back() {
-    for step in 0..60 {
+    for step in (0..60).step_by(sweep::pick(7, 1)) {
         let all = Config { reassembly_bytes_max: 300_000, ..tight() };
         let mut pair = Pair::with(all.clone(), all, step);
         let conns = connections(&mut pair, 3);

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use bytes::Bytes;
+use rpc_core_runtime::sim::sweep;
 
 use super::pair::{Client, Pair, Server, Side, pattern};
 use super::security;
@@ -221,12 +222,12 @@ fn a_call_cancelled_before_it_was_sent_never_runs() {
 #[test]
 fn cancelled_large_messages_free_the_window_in_both_directions() {
     let small = Config { message_window: 100_000, ..Config::default() };
-    for seed in 0..20 {
+    for seed in sweep::cases(0..20) {
         let mut pair = Pair::with(small.clone(), small.clone(), seed);
         let (client, server) = pair.connected();
         pair.link.loss = 10;
         pair.link.reorder = 20;
-        for round in 0..20 {
+        for round in sweep::cases(0..20) {
             let call = pair.call(Client, client, pattern(80_000));
             let wait = pair.random.below(12_000);
             pair.run_for(Duration::from_micros(wait));

@@ -4,6 +4,7 @@ use std::net::{Ipv4Addr, SocketAddr};
 use std::time::Duration;
 
 use bytes::Bytes;
+use rpc_core_runtime::sim::sweep;
 
 use super::outcomes::forged;
 use super::pair::{Client, Link, Pair, Server, pattern};
@@ -114,7 +115,7 @@ fn a_black_hole_after_the_discovery_repairs_itself() {
 
 #[test]
 fn the_size_of_packets_may_change_under_way_in_both_directions() {
-    for seed in 0..20 {
+    for seed in sweep::cases((0..20).rev()) {
         let mut pair = Pair::with(Config::default(), Config::default(), seed);
         let (client, server) = pair.connected();
         pair.link = Link { loss: 5, reorder: 30, ..Link::default() };
@@ -135,7 +136,7 @@ fn the_size_of_packets_may_change_under_way_in_both_directions() {
 /// Calls in both directions survive a client whose address changes again and again.
 #[test]
 fn calls_survive_a_peer_that_moves() {
-    for seed in 0..20 {
+    for seed in sweep::cases((0..20).rev()) {
         let mut pair = Pair::with(Config::default(), Config::default(), seed);
         let (client, server) = pair.connected();
         pair.link = Link { loss: seed % 10, reorder: 20, duplicate: 5, ..Link::default() };

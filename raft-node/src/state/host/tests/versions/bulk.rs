@@ -1,5 +1,7 @@
 //! Bulk removals. A host below their format level removes rows one by one, and is the model.
 
+use rpc_core::sim::sweep;
+
 use super::*;
 use crate::machine::{Version, VersionsRead};
 use crate::state::levels::BULK_LEVEL;
@@ -74,7 +76,7 @@ fn host_at(disk: &TestDisk, limits: HistoryLimits, level: u8) -> Host<Steps> {
 
 #[test]
 fn readers_cannot_tell_a_bulk_removal_from_single_ones() {
-    for seed in 1..=2 {
+    for seed in sweep::cases(1..=2) {
         let model = host_at(&TestDisk::default(), ALL, BULK_LEVEL - 1);
         let disk = TestDisk::default();
         let bulk = host_at(&disk, ALL, BULK_LEVEL);
@@ -101,7 +103,7 @@ fn readers_cannot_tell_a_bulk_removal_from_single_ones() {
 #[test]
 fn a_host_that_restarts_after_each_entry_has_the_same_state_as_one_that_runs() {
     let limits = HistoryLimits { size_max: 60_000, ..ALL };
-    for seed in 4..=5 {
+    for seed in sweep::cases(4..=5) {
         let running = host_at(&TestDisk::default(), limits, BULK_LEVEL);
         let disk = TestDisk::default();
         host_at(&disk, limits, BULK_LEVEL).save().unwrap();
