@@ -1,6 +1,6 @@
 //! Bugs of the real disk that can be planted ([`rpc_core::plant`]). Simulated nodes find [`SIMULATED`]. The seeds
-//! of the store alone (`sim::journaled::tests`) also find `FILE_REUSED_EARLY`, `VALUES_NOT_SYNCED` and
-//! `GROUP_FORGOTTEN`. Only real power cuts find the others.
+//! of the store alone (`sim::journaled::tests`) also find `FILE_REUSED_EARLY`, `VALUES_NOT_SYNCED`,
+//! `JOURNAL_NOT_CLEANED` and `GROUP_FORGOTTEN`. Only real power cuts find the others.
 
 use rpc_core::plant::Bug;
 
@@ -25,3 +25,5 @@ pub(super) const GROUP_FORGOTTEN: Bug =
     Bug::new("group-forgotten", "a sync that found nothing to write drops what is written during it");
 pub(super) const NO_CLEANING: Bug =
     Bug::new("no-cleaning", "incomplete snapshots of sled stay in its folder when it is opened");
+pub(super) const JOURNAL_NOT_CLEANED: Bug =
+    Bug::new("journal-not-cleaned", "a busy node keeps each journal file that has a single value in use");

@@ -2,7 +2,7 @@
 
 mod cleaning;
 pub(super) mod engine;
-mod reclaiming;
+pub(super) mod reclaiming;
 pub(super) mod renewal;
 pub(super) mod sled_db;
 
@@ -15,7 +15,7 @@ use std::sync::{Arc, Mutex};
 use bytes::Bytes;
 
 use self::engine::Engine;
-use self::reclaiming::Plan;
+use self::reclaiming::{Footprint, Goal, Plan, Plans};
 use super::super::{ValueSpace, damaged, is_out_of_descriptors, locked, seal, unseal};
 use super::journal::journal_files::{JournalFiles, Kind, Reader};
 use super::rows::memory::Memory;
@@ -27,9 +27,9 @@ use super::rows::usage::{self, Usage};
 /// Tree and key that contain the number of the newest journal group saved in the database.
 const SAVED_TREE: &str = "syncs";
 const SAVED_KEY: &[u8] = b"last";
-/// Number of journal files that are kept for later although they could be removed, besides one for each that
-/// has values.
-const SPARE_FILES: usize = 4;
+/// Number of journal files that are kept for later although they could be removed, besides those that fit below
+/// [`Footprint::size_max`].
+const SPARE_FILES: u64 = 4;
 /// Marker for a size that is not known yet.
 const UNKNOWN: u64 = u64::MAX;
 
@@ -44,7 +44,7 @@ pub(super) struct Database {
     /// Locked during a save.
     pub(super) usage: Mutex<Usage>,
     /// Locked after `usage`.
-    plan: Mutex<Plan>,
+    plans: Mutex<Plans>,
     /// Use of the journal files, as it was last measured. Never locked while the disk is used.
     pub(super) value_space: Mutex<ValueSpace>,
     /// Size of all rows in bytes at the last save, or [`UNKNOWN`] until they have been counted.
@@ -60,7 +60,7 @@ impl Database {
             tables: Mutex::default(),
             packed: Mutex::default(),
             usage: Mutex::default(),
-            plan: Mutex::default(),
+            plans: Mutex::default(),
             value_space: Mutex::default(),
             rows_size: UNKNOWN.into(),
         };
@@ -121,7 +121,7 @@ impl Database {
             if changes.removed.is_all() {
                 let table = self.table(name)?;
                 locked(&self.tables).remove(name);
-                *locked(&self.plan) = Plan::default();
+                *locked(&self.plans) = Plans::default();
                 self.engine.run(|db| table.remove(db, usage))?;
             }
             if !changes.removed.is_all() || !changes.items.is_empty() {
@@ -129,26 +129,37 @@ impl Database {
                 self.engine.run(|_| table.save(changes, memory.are_removals_carried, packing, usage))?;
             }
         }
-        let tables = self.all_tables()?;
-        self.engine.run(|_| cleaning::clean(&tables, &self.journal, usage))?;
+        if usage.references.is_none() {
+            usage.references = Some(self.count_references()?);
+        }
         self.rows_size.store(usage.size().unwrap_or(UNKNOWN), Ordering::Relaxed);
         self.set_saved(number, format)?;
         self.engine.sync().map(|()| format)
     }
 
-    /// Plans to empty all journal files with more than a little outdated data. Call it after a save.
-    pub(super) fn plan_reclaiming(&self) -> io::Result<()> {
+    /// Returns the space of the journal files to which rows refer.
+    pub(super) fn footprint(&self) -> io::Result<Footprint> {
+        let usage = locked(&self.usage);
+        let references =
+            usage.references.as_ref().ok_or_else(|| io::Error::other("the last save has failed"))?;
+        Footprint::of(&self.journal, references)
+    }
+
+    /// Chooses the journal files to empty. Call it after a save.
+    pub(super) fn plan_reclaiming(&self, goal: Goal) -> io::Result<()> {
         let usage = locked(&self.usage);
         let references = usage.references.as_ref().expect("a save counts the references");
         let tables = self.all_tables()?;
-        *locked(&self.plan) = self.engine.run(|_| Plan::new(tables, &self.journal, references))?;
+        *locked(&self.plans).of(goal) =
+            self.engine.run(|_| Plan::new(goal, tables, &self.journal, references))?;
         Ok(())
     }
 
     /// Makes the next step of that plan, and makes it durable. Returns false if there was none.
-    pub(super) fn reclaim_next(&self) -> io::Result<bool> {
+    pub(super) fn reclaim_next(&self, goal: Goal) -> io::Result<bool> {
         let mut usage = locked(&self.usage);
-        let mut plan = locked(&self.plan);
+        let mut plans = locked(&self.plans);
+        let plan = plans.of(goal);
         if plan.is_done() {
             return Ok(false);
         }
@@ -162,7 +173,7 @@ impl Database {
         // The active file and the next one are always there.
         let needed = used + 2 * self.journal.file_size;
         let unused = self.journal.sizes()?.values().sum::<u64>().saturating_sub(needed);
-        let is_reclaiming = !locked(&self.plan).is_done();
+        let is_reclaiming = !locked(&self.plans).of(Goal::Defragment).is_done();
         *locked(&self.value_space) = ValueSpace { used, unused, is_reclaiming };
         Ok(())
     }
@@ -181,10 +192,22 @@ impl Database {
     /// Removes unused journal files, except for those in which groups are written next: several if it
     /// `keeps_spares`, else one. No reader may know rows from before the last sync.
     pub(super) fn remove_unused_files(&self, needed: &BTreeSet<u32>, keeps_spares: bool) -> io::Result<()> {
-        let used = locked(&self.usage).references.as_ref().map_or(0, References::count);
-        let groups = self.unused_files(Kind::Groups, needed).into_iter();
+        let Footprint { size, size_max } = self.footprint()?;
+        let spares_size_max = if keeps_spares {
+            SPARE_FILES * self.journal.file_size + size_max.saturating_sub(size)
+        } else {
+            0
+        };
+        let sizes = self.journal.sizes()?;
         let mut unused = self.unused_files(Kind::Values, needed);
-        unused.extend(groups.skip(if keeps_spares { SPARE_FILES + used } else { 1 }));
+        let mut spares_size = 0;
+        for (position, number) in self.unused_files(Kind::Groups, needed).into_iter().enumerate() {
+            // A file that was cut gets its full size again when it is reused.
+            spares_size += sizes.get(&number).copied().unwrap_or(0).max(self.journal.file_size);
+            if position > 0 && spares_size > spares_size_max {
+                unused.push(number);
+            }
+        }
         unused.into_iter().try_for_each(|number| self.journal.remove(number))
     }
 

@@ -28,6 +28,9 @@ const FILE_PAGES: [u64; 3] = [4, 8, 32];
 /// Number of steps within which a crash interrupts a sync, or a save. Most have fewer.
 const SYNC_STEPS: u64 = 8;
 const SAVE_STEPS: u64 = 40;
+/// Number of files that the bound allows for outdated data and spares, and for what is not saved yet.
+const IDLE_FILES_MAX: u64 = 8;
+const UNSAVED_FILES_MAX: u64 = 4;
 
 /// Journal files and database of one node. They outlive its processes.
 pub(super) struct JournaledDisk {
@@ -136,6 +139,23 @@ impl JournaledDisk {
             }
         }
         opened.sync()
+    }
+
+    /// Checks the bound of the journal (`STORAGE.md`) for values of `live_size` bytes.
+    ///
+    /// # Panics
+    /// If the files exceed it.
+    pub(super) fn assert_bound(&self, live_size: u64) {
+        let medium = locked(&self.medium);
+        // A group here can be many times as large as a file should be.
+        let sizes = medium.files.names.values().map(|file| medium.files.contents[file].bytes.len() as u64);
+        let largest = sizes.fold(self.file_size, u64::max);
+        let size_max = 2 * live_size + IDLE_FILES_MAX * self.file_size + UNSAVED_FILES_MAX * largest;
+        let size = medium.used();
+        assert!(
+            size <= size_max,
+            "the journal has {size} bytes for values of {live_size}, and may have {size_max}"
+        );
     }
 
     /// Returns the number of operations on the files and the database so far.

@@ -48,7 +48,15 @@ impl JournaledHandle {
         self.handle.runtime.spawn("save", async move {
             this.handle.runtime.sleep(Duration::from_micros(delay)).await;
             if let Ok(opened) = this.opened() {
+                // Otherwise a sync has needed the save earlier, and has interrupted the cleaner.
+                let runs_to_end = opened.scheduler.has_job();
                 opened.scheduler.run_job();
+                if runs_to_end
+                    && let Ok(space) = opened.store.value_space()
+                    && let Some(disk) = &this.handle.disk.lock().journaled
+                {
+                    disk.assert_bound(space.used);
+                }
                 // Thus the trace differs if anything within the store is not deterministic.
                 let steps = this.handle.disk.lock().journaled.as_ref().map_or(0, JournaledDisk::step_count);
                 this.handle.runtime.trace(|| format!("disk saved after {steps} steps"));

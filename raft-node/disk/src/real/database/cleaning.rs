@@ -7,16 +7,13 @@ use bytes::Bytes;
 
 use crate::real::journal::journal_files::{Extent, Extents, JournalFiles, Kind, Reader};
 use crate::real::rows::memory::Memory;
-use crate::real::rows::references::References;
-use crate::real::rows::table::{KEPT_SIZE_MIN, Pack, Table};
+use crate::real::rows::table::{KEPT_SIZE_MIN, Pack};
 use crate::real::rows::usage::Usage;
 use crate::{is_out_of_descriptors, plant};
 
 /// Log entries and values stay in their journal file if they need at least this part of it. Fewer ones are
 /// copied, because it costs less to write the same files again than new ones.
 const KEPT_PART_MIN: u64 = 4;
-/// Number of journal files that may contain nothing but outdated data, if there are few values.
-const GARBAGE_FILES: u64 = 4;
 /// Size in bytes at which values are written.
 const BUFFER_SIZE: usize = 1024 * 1024;
 
@@ -31,21 +28,6 @@ pub(super) fn move_few(files: &JournalFiles, memory: &Memory) -> io::Result<Opti
     let values = values.filter(|value| value.len() >= KEPT_SIZE_MIN);
     let is_moved = move_values(files, values.map(|value| (Ok(value.bytes()), &mut value.extents)))?;
     Ok(is_moved.then_some(moved))
-}
-
-/// Moves saved values out of files that have few others, if much space is in such files. The next sync of the
-/// database makes their rows durable.
-pub(super) fn clean(tables: &[Table], files: &JournalFiles, usage: &mut Usage) -> sled::Result<()> {
-    let references = match &usage.references {
-        Some(references) => references,
-        None => usage.references.insert(References::of(tables.iter().flat_map(Table::extents), files)?),
-    };
-    let garbage_max = references.length().max(GARBAGE_FILES * files.file_size);
-    let sparse = references.sparse(&files.sizes()?, garbage_max, files.file_size.min(moved_size_max(files)?));
-    if !sparse.is_empty() {
-        move_out(&sparse, tables.iter().flat_map(Table::packs), files, usage)?;
-    }
-    Ok(())
 }
 
 /// Returns the size in bytes of the values that may be moved at once. The database and the log need space too,

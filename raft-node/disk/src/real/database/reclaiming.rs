@@ -1,10 +1,11 @@
-//! Gives back the space of outdated data in all journal files, also in those that are mostly in use.
+//! Garbage collection of the journal: empties files with outdated data, so that they can be reused or removed.
 //!
 //! The files are chosen once, so the work ends even while writes leave new outdated data. It is done in steps of
 //! one file's size, each of which frees the space for the next one. Saves can come in between.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
+use std::io;
 
 use sled::IVec;
 
@@ -14,8 +15,52 @@ use crate::real::rows::references::{FileUse, References};
 use crate::real::rows::table::Table;
 use crate::real::rows::usage::Usage;
 
-/// A file is emptied if at least this part of it is outdated.
+/// Defragmenting empties a file if at least this part of it is outdated.
 const GARBAGE_PART_MIN: u64 = 16;
+/// Number of files' worth of outdated data that may stay, if there are few values.
+const GARBAGE_FILES: u64 = 4;
+
+/// Reason for emptying files.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Goal {
+    /// The journal exceeds [`Footprint::size_max`]. Emptying the files that are at least half outdated ends that, and copies
+    /// no more than it frees.
+    Bound,
+    /// Nearly all outdated data shall go.
+    Defragment,
+}
+
+/// Space of the files to which rows refer, in bytes.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Footprint {
+    pub(crate) size: u64,
+    /// Twice the size of their values, or a few files more than the values.
+    pub(crate) size_max: u64,
+}
+
+impl Footprint {
+    pub(super) fn of(journal: &JournalFiles, references: &References) -> io::Result<Self> {
+        let size = references.uses(&journal.sizes()?).iter().map(|file| file.used + file.garbage).sum();
+        let used = references.length();
+        Ok(Self { size, size_max: used + used.max(GARBAGE_FILES * journal.file_size) })
+    }
+}
+
+/// A plan for each goal. Defragmenting frees little in each step, so it alone would not keep up with a busy node.
+#[derive(Default)]
+pub(super) struct Plans {
+    bound: Plan,
+    defragment: Plan,
+}
+
+impl Plans {
+    pub(super) fn of(&mut self, goal: Goal) -> &mut Plan {
+        match goal {
+            Goal::Bound => &mut self.bound,
+            Goal::Defragment => &mut self.defragment,
+        }
+    }
+}
 
 /// Files that are still to be emptied.
 #[derive(Default)]
@@ -37,16 +82,20 @@ struct PackName {
 impl Plan {
     /// Chooses the files. `references` are those of `tables`, none of which may be removed while the plan is used.
     pub(super) fn new(
+        goal: Goal,
         tables: Vec<Table>,
         journal: &JournalFiles,
         references: &References,
     ) -> sled::Result<Self> {
         let mut files = references.uses(&journal.sizes()?);
-        for file in &mut files {
-            // A new file would have a head, too.
-            file.garbage = file.garbage.saturating_sub(journal.page_size);
-        }
-        files.retain(|file| file.garbage * GARBAGE_PART_MIN >= file.used + file.garbage);
+        files.retain(|file| match goal {
+            Goal::Bound => file.garbage >= file.used,
+            Goal::Defragment => {
+                // A new file would have a head, too.
+                let gain = file.garbage.saturating_sub(journal.page_size);
+                gain * GARBAGE_PART_MIN >= file.used + gain
+            }
+        });
         if files.is_empty() {
             return Ok(Self::default());
         }

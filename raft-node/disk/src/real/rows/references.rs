@@ -1,7 +1,7 @@
 //! Number of bytes in each journal file to which rows of the database refer. A file without any can be
 //! written again.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::io;
 
 use crate::real::journal::journal_files::{self, Extent, JournalFiles};
@@ -57,11 +57,6 @@ impl References {
         self.0.values().sum()
     }
 
-    /// Returns the number of files to which rows refer.
-    pub(crate) fn count(&self) -> usize {
-        self.0.len()
-    }
-
     /// Returns the usage of each referenced file. `sizes` has the sizes of all files.
     pub(crate) fn uses(&self, sizes: &BTreeMap<u32, u64>) -> Vec<FileUse> {
         let mut files = Vec::new();
@@ -71,33 +66,6 @@ impl References {
             }
         }
         files
-    }
-
-    /// Returns the files whose last values should be moved, so that at most `garbage_max` bytes, or as many
-    /// as there are values, are in files without being used. `sizes` has the sizes of all files. The values
-    /// to move have at most `moved_max` bytes.
-    pub(crate) fn sparse(
-        &self,
-        sizes: &BTreeMap<u32, u64>,
-        garbage_max: u64,
-        moved_max: u64,
-    ) -> BTreeSet<u32> {
-        let mut files = self.uses(sizes);
-        // The files that cost least come first.
-        files.sort_unstable_by_key(|file| (file.used, file.number));
-        let mut garbage: u64 = files.iter().map(|file| file.garbage).sum();
-        let mut moved = 0;
-        let mut sparse = BTreeSet::new();
-        for file in files {
-            // A file that is mostly used would be copied for little.
-            if garbage <= garbage_max || moved + file.used > moved_max || file.garbage < file.used {
-                break;
-            }
-            garbage -= file.garbage;
-            moved += file.used;
-            sparse.insert(file.number);
-        }
-        sparse
     }
 }
 

@@ -17,6 +17,7 @@ use rpc_core::runtime::panic_message;
 
 use super::group::Group;
 use super::layers::Layers;
+use crate::real::database::reclaiming::{Footprint, Goal};
 use crate::real::journal::Journal;
 use crate::real::journal::journal_files::Kind;
 use crate::real::journal::mark::Mark;
@@ -217,9 +218,14 @@ impl Syncer {
         let counts_rows = self.counts_rows;
         let join = self.scheduler.spawn(Box::new(move || {
             let work = || {
+                let size_before = layers.database.footprint()?.size;
                 save(&layers, memory, number, purpose)?;
+                keep_bound(&layers, size_before, purpose, &goes_on)?;
+                if purpose == Purpose::Reclaim {
+                    layers.database.plan_reclaiming(Goal::Defragment)?;
+                }
                 // At least one step follows each save, so that the plan also ends on a busy node.
-                while reclaim_next(&layers)? && goes_on.load(Ordering::Relaxed) {}
+                while reclaim_next(&layers, Goal::Defragment, false)? && goes_on.load(Ordering::Relaxed) {}
                 layers.database.measure()?;
                 while counts_rows && goes_on.load(Ordering::Relaxed) && layers.database.count_rows()? {}
                 Ok(())
@@ -266,18 +272,49 @@ fn save(layers: &Layers, memory: Arc<Memory>, number: u64, purpose: Purpose) -> 
     drop(unsaved);
     // Readers may know the places that values had before the save.
     layers.readers.wait_for_earlier();
-    layers.database.remove_unused_files(&needed, purpose == Purpose::FullFile)?;
-    if purpose == Purpose::Reclaim { layers.database.plan_reclaiming() } else { Ok(()) }
+    layers.database.remove_unused_files(&needed, purpose == Purpose::FullFile)
+}
+
+/// Empties files after a save until the journal is within its bound. It had `size_before` bytes before that save.
+///
+/// After a large delete that can take long, so the next save need not wait for all of it. But it waits until the journal is
+/// smaller than before. Thus writes slow down if they are faster than the cleaner, and cannot outgrow it.
+fn keep_bound(
+    layers: &Layers,
+    size_before: u64,
+    purpose: Purpose,
+    may_continue: &AtomicBool,
+) -> io::Result<()> {
+    let database = &layers.database;
+    let mut is_plan_new = false;
+    loop {
+        let Footprint { size, size_max } = database.footprint()?;
+        let has_shrunk = size + database.journal.file_size <= size_before;
+        let is_interrupted = has_shrunk && !may_continue.load(Ordering::Relaxed);
+        if size <= size_max || is_interrupted || plant::JOURNAL_NOT_CLEANED.is_planted() {
+            return Ok(());
+        }
+
+        // Planning reads all packs, so a plan serves as many saves as it can.
+        if !reclaim_next(layers, Goal::Bound, purpose == Purpose::FullFile)? {
+            if is_plan_new {
+                // The disk has no space for the values.
+                return Ok(());
+            }
+            database.plan_reclaiming(Goal::Bound)?;
+            is_plan_new = true;
+        }
+    }
 }
 
 /// Empties the next files that are planned, and removes them. Returns false if there were none.
-fn reclaim_next(layers: &Layers) -> io::Result<bool> {
-    if !layers.database.reclaim_next()? {
+fn reclaim_next(layers: &Layers, goal: Goal, keeps_spares: bool) -> io::Result<bool> {
+    if !layers.database.reclaim_next(goal)? {
         return Ok(false);
     }
     // Readers may know the old places of the values.
     layers.readers.wait_for_earlier();
     let needed = layers.read()?.needed_files();
-    layers.database.remove_unused_files(&needed, false)?;
+    layers.database.remove_unused_files(&needed, keeps_spares)?;
     Ok(true)
 }

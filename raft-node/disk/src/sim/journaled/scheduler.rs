@@ -33,6 +33,11 @@ impl SimScheduler {
         mem::take(&mut locked(&self.0).has_spawned)
     }
 
+    /// Returns whether a job waits.
+    pub(in crate::sim) fn has_job(&self) -> bool {
+        locked(&self.0).job.is_some()
+    }
+
     /// Runs the job that waits, if there is one.
     pub(in crate::sim) fn run_job(&self) {
         let mut state = locked(&self.0);
