@@ -75,6 +75,7 @@ pub(crate) fn start(lifecycle: &Arc<Lifecycle>, proposals: &Arc<Proposals>) {
         runtime.spawn("agreement", state_check::watch(Arc::clone(&lifecycle), running.clone()));
         runtime.spawn("shorten the log", shorten_log(Arc::clone(&lifecycle), running));
         runtime.spawn("pins", pins::watch(Arc::clone(&lifecycle)));
+        runtime.spawn("old snapshots", unused_space::expire_snapshots(Arc::clone(&lifecycle)));
         runtime.spawn("unused space", unused_space::watch(lifecycle));
     });
 }

@@ -1,5 +1,5 @@
-//! Space of removed rows on a node with few writes. A busy store uses that space again as it writes; a quiet one
-//! would keep it for ever.
+//! Space of old snapshot files, and of removed rows on a node with few writes. A busy store uses the latter again as it
+//! writes; a quiet one would keep it for ever.
 
 use std::io;
 use std::sync::Arc;
@@ -19,6 +19,15 @@ pub(super) async fn watch(lifecycle: Arc<Lifecycle>) {
             tracing::warn!(%error, "the space of deleted keys was not given back");
         }
         appended = lifecycle.log.size_appended();
+    }
+}
+
+/// Removes unused snapshot files until the node stops.
+pub(super) async fn expire_snapshots(lifecycle: Arc<Lifecycle>) {
+    while lifecycle.pause(SNAPSHOTS_INTERVAL).await {
+        if let Err(error) = lifecycle.host.snapshots.expire(lifecycle.space.shortage().is_some()).await {
+            tracing::warn!(%error, "an old snapshot file was not removed");
+        }
     }
 }
 
@@ -42,7 +51,9 @@ fn is_worth_copying(space: ValueSpace) -> bool {
     space.unused >= GAIN_MIN.max(space.used / COPIED_PER_GAINED_MAX)
 }
 
-/// Time between two checks.
+/// Time between two checks of the snapshot files.
+const SNAPSHOTS_INTERVAL: Duration = Duration::from_secs(5);
+/// Time between two checks of the rows.
 const INTERVAL: Duration = Duration::from_secs(15);
 /// Size in bytes of the log entries between two checks up to which a node is quiet.
 const QUIET_SIZE_MAX: u64 = 8 << 20;

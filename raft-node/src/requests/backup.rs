@@ -9,7 +9,7 @@ use crate::requests::proposals::Proposals;
 use crate::requests::reads;
 use crate::snapshot::SnapshotOffer;
 
-/// Snapshot that can be read in parts from the node that wrote it, until two newer ones have been written.
+/// Snapshot that can be read in parts from the node that wrote it. The node removes it when it is no longer being read.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Backup {
     /// Name, size and checksum of the snapshot.

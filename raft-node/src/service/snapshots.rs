@@ -28,7 +28,9 @@ impl Incoming {
     /// Starts or continues to receive a snapshot. Returns the number of bytes already received.
     pub(super) async fn begin(&self, host: &AnyHost, offer: SnapshotOffer) -> Result<u64, Denied> {
         let mut current = self.current.lock().await;
-        if let Some(current) = current.as_ref().filter(|current| current.name == offer.name) {
+        if let Some(current) =
+            current.as_ref().filter(|current| current.name == offer.name && current.receiver.has_file())
+        {
             return Ok(current.receiver.received());
         }
         // The received part of another snapshot stays on the disk until it is no longer useful.

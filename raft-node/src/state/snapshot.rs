@@ -28,8 +28,7 @@ use crate::disk::{self, CutPoint, Files};
 use crate::state::head::StateHead;
 use crate::types::{LogId, SnapshotMeta};
 
-/// Handle of a complete snapshot file. Cheap to clone. Reading it fails with `NotFound` after newer snapshots
-/// replaced it.
+/// Handle of a complete snapshot file. Cheap to clone. Reading it fails with `NotFound` once the node has removed it.
 #[derive(Clone)]
 pub struct SnapshotFile {
     files: Arc<dyn Files>,
@@ -172,17 +171,6 @@ pub(crate) fn remove_unfinished(files: &dyn Files) -> io::Result<()> {
     files.list()?.into_iter().filter(is_unfinished).try_for_each(|name| files.remove(&name))
 }
 
-/// Removes old finished snapshots. Keeps `current`, the newest ones before it ([`SNAPSHOTS_KEPT`] in total),
-/// those `in_use`, and any that ends later than `current`, because it was received and is being installed.
-pub(crate) fn remove_old(files: &dyn Files, current: &str, in_use: &[SnapshotFile]) -> io::Result<()> {
-    let index = SnapshotName::parse(current).map(SnapshotName::index);
-    let old = finished(files)?.into_iter().filter(|name| Some(name.index()) <= index);
-    let names = old.map(|name| name.with(SUFFIX_DONE)).filter(|name| name != current);
-    let mut unused =
-        names.skip(SNAPSHOTS_KEPT - 1).filter(|name| in_use.iter().all(|it| it.offer.name != *name));
-    unused.try_for_each(|name| files.remove(&name))
-}
-
 /// Returns the metadata of the snapshot with this head for openraft.
 pub(crate) fn meta_of(head: &StateHead) -> SnapshotMeta {
     SnapshotMeta { last_log_id: head.last_applied, last_membership: head.membership.clone() }
@@ -228,8 +216,7 @@ pub(crate) fn damaged(name: &str, what: impl fmt::Display) -> io::Error {
     disk::damaged(format!("damaged snapshot {name}: {what}"))
 }
 
-/// Number of finished snapshots kept in the directory: the current one, and one more that a client may still
-/// be reading. Those being sent to members are kept in addition.
+/// Maximum number of finished snapshots in the directory, besides those that are being read or sent.
 pub const SNAPSHOTS_KEPT: usize = 2;
 /// Maximum size of a received snapshot in bytes. Larger ones are refused.
 pub const SNAPSHOT_SIZE_MAX: u64 = 1 << 40;

@@ -1,5 +1,7 @@
 //! Snapshots of a host: they are written on demand, kept while they are useful, and installed.
 
+mod expiry;
+
 use std::io;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
@@ -8,6 +10,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use rpc_core::rpc::retry::Backoff;
 
+use self::expiry::Expiry;
 use super::core::Core;
 use super::cut::Cut;
 use super::held_export::Export;
@@ -34,11 +37,10 @@ pub(crate) type Current = (StateHead, SnapshotFile);
 /// Snapshot files of one host.
 pub(crate) struct Snapshots {
     core: Arc<Core>,
-    /// Newest file that this process wrote or installed.
-    current: Mutex<Option<Current>>,
-    /// Earlier files that are still being sent. If they were removed, a receiving member would have to start
-    /// again, and would never finish if new snapshots are written faster than one is sent.
-    replaced: Mutex<Vec<SnapshotFile>>,
+    /// Head and name of the newest file that this process wrote or installed. It may have expired.
+    current: Mutex<Option<(StateHead, String)>>,
+    /// Locked after `current`, and never while the disk is used.
+    expiry: Mutex<Expiry>,
     /// Locked while a file is written.
     writing: tokio::sync::Mutex<()>,
     /// Last index that was purged from the log. A follower cannot continue from a snapshot that ends before.
@@ -49,8 +51,8 @@ pub(crate) struct Snapshots {
 
 impl Snapshots {
     pub(super) fn new(core: Arc<Core>) -> Self {
-        let (current, replaced, writing, log_purged, written, installed) = Default::default();
-        Self { core, current, replaced, writing, log_purged, written, installed }
+        let (current, expiry, writing, log_purged, written, installed) = Default::default();
+        Self { core, current, expiry, writing, log_purged, written, installed }
     }
 
     /// Starts a cut at the current round boundary. Saves the applied changes first, because the log may be
@@ -134,7 +136,27 @@ impl Snapshots {
     pub(crate) fn read(&self, name: &str, offset: u64, length: usize) -> io::Result<Bytes> {
         // Any other name could refer to another file.
         SnapshotName::parse(name).ok_or(io::ErrorKind::NotFound)?;
-        self.core.disk.files.read(name, offset, length)
+        let bytes = self.core.disk.files.read(name, offset, length)?;
+        locked(&self.expiry).note_read(name, offset, bytes.len(), self.core.runtime.now());
+        Ok(bytes)
+    }
+
+    /// Removes the files that nothing uses any more, on a thread that may wait for the disk.
+    pub(crate) async fn expire(self: &Arc<Self>, is_disk_full: bool) -> io::Result<()> {
+        let snapshots = Arc::clone(self);
+        self.core.loader.run(move || snapshots.remove_unused(is_disk_full)).await
+    }
+
+    fn remove_unused(&self, is_disk_full: bool) -> io::Result<()> {
+        let files = &*self.core.disk.files;
+        let listed = expiry::list(files)?;
+        let applied = self.core.replica().applied.index();
+        let unused =
+            locked(&self.expiry).take_unused(&listed, applied, is_disk_full, self.core.runtime.now());
+        for name in unused {
+            files.remove(&name)?;
+        }
+        Ok(())
     }
 
     /// Records that the log no longer contains entries up to `index`.
@@ -156,6 +178,7 @@ impl Snapshots {
     pub(super) async fn install(&self, file: SnapshotFile) -> io::Result<()> {
         let files = &self.core.disk.files;
         let file = if file.lies_in(files) { file } else { file.copy_to(files).await? };
+        locked(&self.expiry).add(file.clone(), self.core.runtime.now());
         let head = self.load(file.clone().into()).await;
         self.installed.store(0, Ordering::Relaxed);
         self.set_current(head?, file)
@@ -189,22 +212,22 @@ impl Snapshots {
 
     /// Returns the newest file that this process wrote or installed, if it contains the entry at `index`.
     fn current_since(&self, index: Option<u64>) -> Option<Current> {
-        locked(&self.current)
-            .as_ref()
-            .filter(|(head, _)| head.last_applied.map(|id| id.index) >= index)
-            .cloned()
+        let current = locked(&self.current);
+        let (head, name) =
+            current.as_ref().filter(|(head, _)| head.last_applied.map(|id| id.index) >= index)?;
+        let file = locked(&self.expiry).open(name, self.core.runtime.now())?;
+        Some((head.clone(), file))
     }
 
     fn set_current(&self, head: StateHead, file: SnapshotFile) -> io::Result<()> {
-        let (mut current, mut replaced) = (locked(&self.current), locked(&self.replaced));
-        if current.as_ref().is_some_and(|(newest, _)| newest.last_applied > head.last_applied) {
-            // A newer state was installed while an older one was being written.
-            return Ok(());
+        let mut current = locked(&self.current);
+        // A newer state may have been installed while this one was being written.
+        if current.as_ref().is_none_or(|(newest, _)| newest.last_applied <= head.last_applied) {
+            *current = Some((head, file.offer().name.clone()));
         }
-        let name = file.offer().name.clone();
-        replaced.extend(current.replace((head, file)).map(|(_, file)| file));
-        replaced.retain(SnapshotFile::is_shared);
-        snapshot::remove_old(self.core.disk.files.as_ref(), &name, &replaced)
+        locked(&self.expiry).add(file.clone(), self.core.runtime.now());
+        drop(current);
+        self.remove_unused(false)
     }
 }
 

@@ -63,6 +63,11 @@ impl SnapshotReceiver {
         self.received
     }
 
+    /// Returns whether its file is still there. That of a transfer which has paused for long is removed.
+    pub(crate) fn has_file(&self) -> bool {
+        self.files.size(if self.finished { &self.offer.name } else { &self.part }).is_ok()
+    }
+
     /// Returns whether all bytes were received.
     pub fn is_complete(&self) -> bool {
         self.received == self.offer.size
