@@ -32,7 +32,7 @@ mod roster;
 mod space;
 mod stall;
 mod state_check;
-mod ticks;
+pub(crate) mod ticks;
 mod unused_space;
 
 /// Starts all tasks. They end with the node.

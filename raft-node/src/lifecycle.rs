@@ -54,6 +54,7 @@ use crate::observe::status::{Phase, StopReason};
 use crate::outcome::{Age, Hint};
 use crate::plant;
 use crate::state::any_machine::AnyHost;
+use crate::state::levels::LONG_STEPS_LEVEL;
 use crate::storage::Storage;
 use crate::storage::identity::{Identity, NodeName};
 use crate::storage::log::LogStore;
@@ -439,7 +440,15 @@ impl Lifecycle {
         }
         // No renewal is answered while a bulk removal is being applied, so that time must not count for leases.
         let now = self.runtime.now() - self.host.settling_time();
-        Some(self.clock.read(now, term, (applied.term(), applied.time_ms)))
+        let allows_long_step =
+            || self.host.level() >= LONG_STEPS_LEVEL && matches!(self.host.due_ms(), Ok(None));
+        Some(self.clock.read(now, term, (applied.term(), applied.time_ms), allows_long_step))
+    }
+
+    /// Returns the cluster clock as any node can estimate it between entries.
+    pub(crate) fn estimate_clock_ms(&self) -> u64 {
+        let applied = self.host.applied();
+        applied.time_ms + self.clock.lag(self.runtime.now(), applied.index()).as_millis() as u64
     }
 
     fn lock(&self) -> MutexGuard<'_, State> {

@@ -12,6 +12,7 @@ mod notes;
 mod size;
 mod space;
 mod startup;
+mod time;
 mod watched;
 
 use std::collections::{BTreeMap, BTreeSet};

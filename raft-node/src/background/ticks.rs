@@ -4,17 +4,22 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use crate::command::Reply;
+use crate::consensus::clock::IDLE_TICK_INTERVAL;
 use crate::lifecycle::{Lifecycle, Running};
+use crate::machine::StateMachine;
 use crate::requests::proposals::Proposals;
-use crate::state::entry::Order;
-use crate::state::levels::LARGE_LEVEL;
+use crate::state::entry::{EntryContent, Order};
+use crate::state::levels::{LARGE_LEVEL, LONG_STEPS_LEVEL};
+use crate::state::session::lifetime;
 
-/// Proposes a tick at least once per second while this node is the leader and anything can expire, and as
-/// soon as the machine has work.
+/// Proposes ticks while this node is the leader: at least once per second while the machine waits for a time, and otherwise
+/// when sessions or the history need one.
 pub(crate) async fn keep(lifecycle: Arc<Lifecycle>, running: Running, proposals: Arc<Proposals>) {
     let mut wait = INTERVAL;
     while lifecycle.pause_for_state(wait).await {
         wait = INTERVAL;
+        // The estimate counts from the first call after an entry.
+        lifecycle.estimate_clock_ms();
         if !running.leads() || lifecycle.host.level() == 0 || lifecycle.lacks_majority() {
             continue;
         }
@@ -23,7 +28,7 @@ pub(crate) async fn keep(lifecycle: Arc<Lifecycle>, running: Running, proposals:
             Ok(due_ms) => due_ms,
             Err(error) => return lifecycle.fail(error),
         };
-        if due_ms.is_none() && lifecycle.host.sessions().sessions == 0 && !waits_for_clock(&lifecycle) {
+        if due_ms.is_none() && !needs_tick(&lifecycle, &running) {
             continue;
         }
         let has_more = tick(&lifecycle, &running, &proposals, false).await;
@@ -38,8 +43,26 @@ pub(crate) async fn keep(lifecycle: Arc<Lifecycle>, running: Running, proposals:
     }
 }
 
-/// Returns whether the history changes as the cluster clock goes on, which it does only with entries.
-fn waits_for_clock(lifecycle: &Lifecycle) -> bool {
+/// Returns whether sessions or the history need a tick now. Each one is a write to all disks, so an idle cluster takes few.
+fn needs_tick(lifecycle: &Lifecycle, running: &Running) -> bool {
+    let host = &lifecycle.host;
+    // This keeps the clock running, which takes a longer pause for a suspended machine.
+    let clock_ms = lifecycle.clock_ms(running).unwrap_or_default();
+    let sessions = host.sessions();
+    let has_short_sessions = lifetime::shortened(sessions.sessions, host.machine.sessions_max()).is_some();
+    if has_short_sessions || is_history_crowded(lifecycle) {
+        return true;
+    }
+
+    let Some(expiry_ms) = sessions.expiry_ms.into_iter().chain(host.history_expiry_ms()).min() else {
+        return false;
+    };
+    let next_tick_ms = host.applied().time_ms + IDLE_TICK_INTERVAL.as_millis() as u64;
+    host.level() < LONG_STEPS_LEVEL || clock_ms >= expiry_ms.min(next_tick_ms)
+}
+
+/// Returns whether the history is above its limits or was cut short. That ends within minutes of the cluster clock.
+fn is_history_crowded(lifecycle: &Lifecycle) -> bool {
     let history = lifecycle.host.history_use();
     lifecycle.host.has_excess_history()
         || history.size > lifecycle.host.history_limits().size_max
@@ -65,6 +88,15 @@ pub(crate) async fn free_space(lifecycle: &Lifecycle, running: &Running, proposa
     {}
 }
 
+/// Advances the cluster clock by `time` at once. Returns whether that is known to be committed.
+pub(crate) async fn skip(lifecycle: &Lifecycle, proposals: &Proposals, time: Duration) -> bool {
+    let Some(running) = lifecycle.running() else { return false };
+    let clock_ms = lifecycle.host.applied().time_ms + time.as_millis() as u64;
+    let order = Order::Tick { wall_ms: lifecycle.runtime.wall_ms(), frees_space: false };
+    let Ok(entry) = EntryContent::encode_order(&order, clock_ms) else { return false };
+    proposals.propose_bytes(running, entry, lifecycle.runtime.now() + TIMEOUT).await.is_ok()
+}
+
 /// Proposes a tick. Returns whether there is more work.
 async fn tick(lifecycle: &Lifecycle, running: &Running, proposals: &Proposals, frees_space: bool) -> bool {
     let order = Order::Tick { wall_ms: lifecycle.runtime.wall_ms(), frees_space };
@@ -72,7 +104,7 @@ async fn tick(lifecycle: &Lifecycle, running: &Running, proposals: &Proposals, f
     matches!(reply, Some(Reply::Expired { count }) if count > 0)
 }
 
-/// Maximum time between two ticks. A lease ends at most this much later than its time.
+/// Maximum time between two ticks while there are leases. A lease ends at most this much later than its time.
 const INTERVAL: Duration = Duration::from_secs(1);
 /// Time between two ticks while there is more work. Writes are applied in the meantime.
 const PAUSE: Duration = Duration::from_millis(5);

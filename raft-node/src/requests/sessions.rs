@@ -148,7 +148,11 @@ fn of_minutes(minutes: u16) -> Duration {
 
 fn log_time_ms(lifecycle: &Lifecycle) -> u64 {
     let applied_ms = lifecycle.host.applied().time_ms;
-    if lifecycle.host.level() > 0 { applied_ms } else { lifecycle.runtime.wall_ms().max(applied_ms) }
+    if lifecycle.host.level() > 0 {
+        lifecycle.estimate_clock_ms()
+    } else {
+        lifecycle.runtime.wall_ms().max(applied_ms)
+    }
 }
 
 /// Log time at earlier times of this node's monotonic clock. If the last use of a session is before the log

@@ -11,7 +11,7 @@ use crate::command::SESSION_LIFETIME_MS_DEFAULT;
 use crate::state::cluster_size::ClusterSize;
 use crate::state::hash::hash_all;
 use crate::state::history_limits::HistoryLimits;
-use crate::state::levels::LINEAGE_LEVEL;
+use crate::state::levels::{LINEAGE_LEVEL, LONG_STEPS_LEVEL};
 use crate::state::registry::{Registration, Registry};
 use crate::state::retention::Retention;
 use crate::types::{LogId, StoredMembership};
@@ -185,10 +185,13 @@ impl StateHead {
         changed <= seen
     }
 
-    /// Sets the cluster clock to that of a leader. One call adds at most [`CLOCK_STEP_MAX_MS`], so that a
-    /// leader whose machine was suspended ends no lease before its holder could renew it.
+    /// Sets the cluster clock to that of a leader. Before format level 10, one call adds at most [`CLOCK_STEP_MAX_MS`].
+    ///
+    /// Since then, [the leader](crate::consensus::clock) takes longer steps while there are no leases. They must count at once:
+    /// a clock that caught up over the next entries would run too fast for a new lease.
     pub(crate) fn set_clock(&mut self, clock_ms: u64) {
-        let latest = self.time_ms.saturating_add(CLOCK_STEP_MAX_MS);
+        let step_max = if self.level() < LONG_STEPS_LEVEL { CLOCK_STEP_MAX_MS } else { u64::MAX };
+        let latest = self.time_ms.saturating_add(step_max);
         self.time_ms = self.time_ms.max(clock_ms.min(latest));
     }
 
@@ -214,7 +217,7 @@ impl StateHead {
 /// which revisions were skipped ([`VersionsRead::next_kept`](crate::machine::VersionsRead::next_kept)).
 pub const REVISION_STEP: u64 = 1_000_000_000_000;
 
-/// Maximum time in milliseconds that one entry adds to the cluster clock.
+/// Maximum time in milliseconds that one entry adds to the cluster clock while there are leases.
 pub(crate) const CLOCK_STEP_MAX_MS: u64 = 2_000;
 
 #[cfg(test)]
@@ -252,6 +255,11 @@ mod tests {
         for (clock_ms, expected) in [(0, 10_000), (10_500, 10_500), (10_400, 10_500), (900_000, 12_500)] {
             head.set_clock(clock_ms);
             assert_eq!(head.time_ms, expected, "{clock_ms}");
+        }
+        for (level, expected) in [(LONG_STEPS_LEVEL - 1, 14_500), (LONG_STEPS_LEVEL, 900_000)] {
+            head.raise(level, 1);
+            head.set_clock(900_000);
+            assert_eq!(head.time_ms, expected, "level {level}");
         }
     }
 

@@ -427,6 +427,13 @@ impl<S: StateMachine> Host<S> {
         self.core.replica().versions.changes_after(0).next().is_some()
     }
 
+    /// Returns the cluster clock after which the oldest change is too old for the history, if there is one.
+    pub(crate) fn history_expiry_ms(&self) -> Option<u64> {
+        let replica = self.core.replica();
+        let limits = writer::history_limits(&replica.head, &*self.machine);
+        replica.versions.oldest_change().map(|change| change.clock_ms.saturating_add(limits.age_ms_max))
+    }
+
     /// Returns whether the history exceeds its limits, so that the next entries shorten it.
     pub(crate) fn has_excess_history(&self) -> bool {
         let replica = self.core.replica();

@@ -15,7 +15,7 @@
 /// - Level 8: ids of sessions are drawn, the state head has the lineage of the log, and notes are saved. Long
 ///   keys leave the history in smaller steps.
 /// - Level 9: sequences may have stamps. Witnesses confirm the leader for reads.
-/// - Level 10: nothing new in this crate, as level 2.
+/// - Level 10: one entry can advance the cluster clock by any time.
 pub(crate) const LEVEL: u8 = 10;
 
 /// Format level from which on versions share rows of the database.
@@ -53,3 +53,6 @@ pub(crate) const HUGE_LEVEL: u8 = 8;
 pub(crate) const STAMPS_LEVEL: u8 = 9;
 /// Level from which on every member can be a witness for reads.
 pub(crate) const WITNESS_LEVEL: u8 = 9;
+
+/// Format level from which on only the leader limits the steps of the cluster clock.
+pub(crate) const LONG_STEPS_LEVEL: u8 = 10;
