@@ -18,10 +18,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use crate::real::system::seams::{Access, File, Folder, Scheduler};
-use crate::{damaged, seal, unseal};
+use crate::{STALL_TIME, damaged, seal, unseal};
 
 /// Maximum time for which the file stays unsynced while the store is being synced.
 const SYNC_PAUSE: Duration = Duration::from_millis(100);
+/// Time between two probes that write a page.
+const PAGE_PROBE_PAUSE: Duration = Duration::from_secs(10);
 /// Name of the file.
 pub(crate) const FILE: &str = "SYNCED";
 const MAGIC: &[u8; 8] = b"raftmrk\x01";
@@ -36,6 +38,8 @@ pub(crate) struct Mark {
     /// The file has a record that was not synced.
     is_behind: bool,
     synced_at: Option<Duration>,
+    /// Time from which on a probe writes a page.
+    next_page_probe: Duration,
 }
 
 impl Mark {
@@ -54,7 +58,7 @@ impl Mark {
             ))),
             // The file is durable before the first sync is numbered.
             None if number > 0 => Err(damaged(format!("the file {FILE} {problem}"))),
-            _ => Ok(Self { file, clock, is_behind: false, synced_at: None }),
+            _ => Ok(Self { file, clock, is_behind: false, synced_at: None, next_page_probe: Duration::ZERO }),
         }
     }
 
@@ -69,6 +73,8 @@ impl Mark {
     /// Records that sync `number` of the store has completed. [`Mark::sync`] makes the record durable.
     pub(crate) fn advance(&mut self, number: u64) -> io::Result<()> {
         self.is_behind = true;
+        // That sync may have been stalled.
+        self.next_page_probe = Duration::ZERO;
         self.write(number % 2, number)
     }
 
@@ -82,9 +88,24 @@ impl Mark {
         Ok(())
     }
 
-    /// Writes the record of the last sync, `number`, again and syncs it. That tests the disk, and lets no file grow.
-    pub(crate) fn probe(&self, number: u64) -> io::Result<()> {
-        match self.write(number % 2, number).and_then(|()| self.file.sync_data()) {
+    /// Tests the disk with a write and a sync. It lets no file grow: the write is the record of the last sync, `number`.
+    ///
+    /// Most of these writes are empty, because a page each second would be 337 MiB a day. An empty one still waits for a frozen
+    /// file system, and its sync for a device with a cache.
+    pub(crate) fn probe(&mut self, number: u64) -> io::Result<()> {
+        let now = self.clock.now();
+        let written = if now >= self.next_page_probe {
+            self.next_page_probe = now + PAGE_PROBE_PAUSE;
+            self.write(number % 2, number)
+        } else {
+            self.file.write_nothing()
+        };
+        let probed = written.and_then(|()| self.file.sync_data());
+        if self.clock.now() >= now + STALL_TIME {
+            // Only a real write shows that the stall is over.
+            self.next_page_probe = now;
+        }
+        match probed {
             // A copy-on-write file system needs space even for this. It has answered, and nothing is lost.
             Err(error)
                 if matches!(error.kind(), io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded) =>

@@ -106,6 +106,10 @@ impl File for OsFile {
         self.0.write_all_at(bytes, offset)
     }
 
+    fn write_nothing(&self) -> io::Result<()> {
+        self.0.write_at(&[], 0).map(drop)
+    }
+
     fn set_len(&self, size: u64) -> io::Result<()> {
         self.0.set_len(size)
     }

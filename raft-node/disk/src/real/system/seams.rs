@@ -63,6 +63,11 @@ pub(crate) trait File: Send + Sync {
 
     fn write_all_at(&self, bytes: &[u8], offset: u64) -> io::Result<()>;
 
+    /// Makes a write of no bytes, which changes nothing, but waits while the file system takes no writes.
+    fn write_nothing(&self) -> io::Result<()> {
+        Ok(())
+    }
+
     fn set_len(&self, size: u64) -> io::Result<()>;
 
     /// Extends the file to at least `size` bytes, so that writes do not change its size. On a file system
