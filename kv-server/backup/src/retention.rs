@@ -8,12 +8,12 @@ use crate::archive::Archive;
 use crate::chains::artifact::Artifact;
 use crate::chains::catalogue::Catalogue;
 use crate::error::Error;
-use crate::format::name::{HOUR_MS, Kind, Position, hour_of};
+use crate::format::name::{HOUR_MS, Kind, Position};
 use crate::hold::Holds;
 use crate::notice::Notice;
 
-/// Numbers of hours, days and weeks whose first full snapshot is kept. Only periods that have one count, so neither a
-/// pause of the backups nor a wrong clock makes old ones go.
+/// Numbers of hours, days and weeks whose first full snapshot is kept. The time between two snapshots counts only up to
+/// their schedule's interval, so neither a pause of the backups nor a wrong clock makes old ones go.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Keep {
     /// Hours, at least one. All changes since the first of these snapshots are kept too.
@@ -42,16 +42,27 @@ pub enum Pruned {
 /// Retention of one series, as one leader runs it.
 #[derive(Debug)]
 pub struct Pruner {
-    keep: Keep,
+    policy: Policy,
     holds: Holds,
     /// Position up to which the segments that stand in for removed snapshots were read.
     checked_until: Position,
 }
 
+#[derive(Clone, Copy, Debug)]
+struct Policy {
+    keep: Keep,
+    /// Scheduled time between two full snapshots.
+    interval: Duration,
+}
+
 impl Pruner {
-    /// Creates a retention that has seen nothing yet.
-    pub fn new(keep: Keep) -> Self {
-        Self { keep, holds: Holds::default(), checked_until: Position::default() }
+    /// Creates a retention that has seen nothing yet, for a full snapshot every `interval`.
+    pub fn new(keep: Keep, interval: Duration) -> Self {
+        Self {
+            policy: Policy { keep, interval },
+            holds: Holds::default(),
+            checked_until: Position::default(),
+        }
     }
 
     /// Removes the pieces that are not kept, and what failed uploads have left. The newest full snapshot always stays with its
@@ -64,15 +75,15 @@ impl Pruner {
     pub async fn prune(&mut self, archive: &Archive, mut catalogue: Catalogue) -> Result<Pruned, Error> {
         remove_leftovers(archive, &catalogue).await?;
         let Some(newest) = catalogue.fulls.last().cloned() else { return Ok(Pruned::Done) };
-        if outdated(&catalogue, self.keep).is_empty() || !catalogue.is_intact(archive, &newest).await? {
+        if outdated(&catalogue, self.policy).is_empty() || !catalogue.is_intact(archive, &newest).await? {
             return Ok(Pruned::Done);
         }
-        let spared = check_keepers(archive, &mut catalogue, self.keep).await;
+        let spared = check_keepers(archive, &mut catalogue, self.policy).await;
         self.check_bridges(archive, &mut catalogue).await?;
 
         let mut next_look = archive.runtime.now();
         for artifact in
-            outdated(&catalogue, self.keep).into_iter().filter(|artifact| !spared.contains(artifact))
+            outdated(&catalogue, self.policy).into_iter().filter(|artifact| !spared.contains(artifact))
         {
             assert!(
                 artifact.end <= newest.end && *artifact != newest,
@@ -94,7 +105,8 @@ impl Pruner {
     /// Reads the segments that lead from a snapshot that stays to a later one that goes, and reports those that are damaged.
     /// The later snapshot is then the only way to the changes after it, and stays too.
     async fn check_bridges(&mut self, archive: &Archive, catalogue: &mut Catalogue) -> Result<(), Error> {
-        let outdated: BTreeSet<&str> = outdated(catalogue, self.keep).iter().map(|it| &it.path[..]).collect();
+        let outdated: BTreeSet<&str> =
+            outdated(catalogue, self.policy).iter().map(|it| &it.path[..]).collect();
         let stays = |artifact: &Artifact| !outdated.contains(&artifact.path[..]);
         let mut damaged = Vec::new();
         let mut kept = None;
@@ -157,10 +169,10 @@ fn abandoned(catalogue: &Catalogue) -> Vec<&Artifact> {
 
 /// Reads the end of each snapshot that is kept in the place of the next one, and excludes those that are damaged. Returns
 /// the snapshots that must stay too, because the one in their place cannot be read.
-async fn check_keepers(archive: &Archive, catalogue: &mut Catalogue, keep: Keep) -> Vec<Artifact> {
+async fn check_keepers(archive: &Archive, catalogue: &mut Catalogue, policy: Policy) -> Vec<Artifact> {
     let (mut checked, mut spared) = (Vec::new(), Vec::new());
     while let Some((keeper, next)) =
-        keepers(catalogue, keep).into_iter().find(|(it, _)| !checked.contains(it))
+        keepers(catalogue, policy).into_iter().find(|(it, _)| !checked.contains(it))
     {
         // One whose key was dropped is kept for whoever still has that key.
         if archive.keys().has(&keeper.key_id) {
@@ -183,8 +195,8 @@ async fn is_still_damaged(archive: &Archive, catalogue: &Catalogue, artifact: &A
 }
 
 /// Returns each snapshot that stays while the next one goes, with that one.
-fn keepers(catalogue: &Catalogue, keep: Keep) -> Vec<(Artifact, Artifact)> {
-    let outdated = outdated(catalogue, keep);
+fn keepers(catalogue: &Catalogue, policy: Policy) -> Vec<(Artifact, Artifact)> {
+    let outdated = outdated(catalogue, policy);
     let pairs = catalogue.fulls.iter().zip(catalogue.fulls.iter().skip(1));
     pairs
         .filter(|(full, next)| !outdated.contains(full) && outdated.contains(next))
@@ -193,18 +205,18 @@ fn keepers(catalogue: &Catalogue, keep: Keep) -> Vec<(Artifact, Artifact)> {
 }
 
 /// Returns the pieces to remove.
-fn outdated(catalogue: &Catalogue, keep: Keep) -> Vec<&Artifact> {
+fn outdated(catalogue: &Catalogue, policy: Policy) -> Vec<&Artifact> {
     let Some(newest) = catalogue.fulls.last() else { return Vec::new() };
-    let hourly = first_of_periods(catalogue, keep.hours.max(1), hour_of);
-    let daily = first_of_periods(catalogue, keep.days, |time_ms| time_ms / DAY_MS);
-    // The Unix epoch was a Thursday.
-    let weekly = first_of_periods(catalogue, keep.weeks, |time_ms| (time_ms / DAY_MS + 3) / 7);
+    let Policy { keep, interval } = policy;
+    let hourly = first_of_periods(catalogue, keep.hours.max(1), HOUR_MS, interval);
+    let daily = first_of_periods(catalogue, keep.days, DAY_MS, interval);
+    let weekly = first_of_periods(catalogue, keep.weeks, 7 * DAY_MS, interval);
     // From here on, every moment stays restorable.
-    let window = hourly.iter().map(|full| full.end).fold(newest.end, Ord::min);
+    let window = hourly.fulls.iter().map(|full| full.end).fold(newest.end, Ord::min);
     let mut outdated = Vec::new();
     let mut reached = None;
     for full in &catalogue.fulls {
-        let is_scheduled = [&hourly, &daily, &weekly].iter().any(|kept| kept.contains(&full));
+        let is_scheduled = [&hourly, &daily, &weekly].iter().any(|kept| kept.fulls.contains(&full));
         // The changes after a gap are of no use without the snapshot that follows it.
         let follows_gap = full.end >= window && reached < Some(full.end);
         if !is_scheduled && !follows_gap && full != newest {
@@ -218,23 +230,44 @@ fn outdated(catalogue: &Catalogue, keep: Keep) -> Vec<&Artifact> {
     let broken = catalogue.broken.iter().map(|(artifact, _)| artifact);
     outdated.extend(broken.filter(|artifact| artifact.end <= window));
     // With fewer hours, earlier changes belong to a snapshot that is missing, and that may be put back.
-    if hourly.len() >= keep.hours {
+    if hourly.is_complete {
         outdated.extend(catalogue.segments.iter().filter(|artifact| artifact.end <= window));
     }
     outdated
 }
 
-/// Returns the first full snapshot in each of the last `count` periods that have one.
-fn first_of_periods(catalogue: &Catalogue, count: usize, period_of: impl Fn(u64) -> u64) -> Vec<&Artifact> {
+/// Full snapshots that are kept for the last hours, days or weeks.
+struct Kept<'a> {
+    fulls: Vec<&'a Artifact>,
+    /// They reach as far back as they should.
+    is_complete: bool,
+}
+
+/// Returns the first full snapshot in each of the last `count` periods. If `interval` is longer than a period, a snapshot also
+/// stands for the periods until the next one was due.
+fn first_of_periods(catalogue: &Catalogue, count: usize, period_ms: u64, interval: Duration) -> Kept<'_> {
     let mut firsts = BTreeMap::new();
     for full in &catalogue.fulls {
-        firsts.entry(period_of(full.time_ms)).or_insert(full);
+        // The Unix epoch was a Thursday.
+        firsts.entry(full.time_ms.saturating_add(3 * DAY_MS) / period_ms).or_insert(full);
     }
     // The log decides which are the last ones: a clock may have been ahead.
-    let mut firsts: Vec<&Artifact> = firsts.into_values().collect();
-    firsts.sort_by_key(|full| std::cmp::Reverse(full.end));
-    firsts.truncate(count);
-    firsts
+    let mut firsts: Vec<(u64, &Artifact)> = firsts.into_iter().collect();
+    firsts.sort_by_key(|(_, full)| std::cmp::Reverse(full.end));
+
+    let periods_max = (interval.as_millis() as u64).div_ceil(period_ms).max(1);
+    let mut periods_left = count as u64;
+    let mut next_period = 0u64;
+    let mut fulls = Vec::new();
+    for (period, full) in firsts {
+        if periods_left == 0 {
+            break;
+        }
+        periods_left = periods_left.saturating_sub(next_period.saturating_sub(period).clamp(1, periods_max));
+        next_period = period;
+        fulls.push(full);
+    }
+    Kept { fulls, is_complete: periods_left == 0 }
 }
 
 const DAY_MS: u64 = 24 * HOUR_MS;

@@ -59,7 +59,7 @@ impl Site {
     }
 
     async fn prune(&self, keep: Keep) -> Pruned {
-        Pruner::new(keep).prune(&self.archive, self.catalogue().await).await.unwrap()
+        Pruner::new(keep, HOUR).prune(&self.archive, self.catalogue().await).await.unwrap()
     }
 
     async fn full(&self, revision: u64) {
@@ -401,6 +401,23 @@ fn retention_keeps_hours_with_their_changes_and_days_and_weeks() {
         for revision in [last, 1_001, 2_001, 3_001] {
             site.prove(Until::Revision(revision)).await.unwrap();
         }
+    });
+}
+
+#[test]
+fn daily_snapshots_keep_a_day_of_changes_and_extra_ones_do_not_shorten_it() {
+    on_site(async |site| {
+        let mut pruner = Pruner::new(Keep::default(), 24 * HOUR);
+        site.full(1).await;
+        for revision in 2..=15 {
+            site.segment(revision - 1, revision).await;
+            site.archive.runtime.sleep(if revision <= 12 { 24 * HOUR } else { HOUR }).await;
+            site.full(revision).await;
+            pruner.prune(&site.archive, site.catalogue().await).await.unwrap();
+        }
+        let catalogue = site.catalogue().await;
+        assert_eq!(catalogue.segments.iter().map(|it| it.end.revision).collect::<Vec<_>>(), [12, 13, 14, 15]);
+        assert!((7..=12).all(|day| catalogue.fulls.iter().any(|full| full.end.revision == day)));
     });
 }
 

@@ -590,7 +590,10 @@ fn an_empty_cluster_reports_and_keeps_earlier_backups_and_a_restored_one_is_quie
         let new = archive.series().await.unwrap().into_iter().find(|series| *series != site.series).unwrap();
         assert!(choose(&[earlier, Catalogue::load(&archive, new).await.unwrap()], Until::Latest).is_none());
         let catalogue = Catalogue::load(&archive, new).await.unwrap();
-        Pruner::new(Keep { hours: 1, days: 0, weeks: 0 }).prune(&archive, catalogue).await.unwrap();
+        Pruner::new(Keep { hours: 1, days: 0, weeks: 0 }, Schedule::default().full)
+            .prune(&archive, catalogue)
+            .await
+            .unwrap();
 
         site.restore(Until::Latest).await;
         assert_eq!(site.cluster.get(1, "k").await, Some(key("v")));

@@ -136,7 +136,7 @@ fn retention_waits_for_a_reader_but_not_for_one_that_was_killed() {
             site.full(revision).await;
             site.segment(revision, revision + 1).await;
         }
-        let mut pruner = Pruner::new(Keep::default());
+        let mut pruner = Pruner::new(Keep::default(), HOUR);
         let mut prune = async || pruner.prune(&site.archive, site.catalogue().await).await.unwrap();
         let reading = async {
             for _ in 0..3 {

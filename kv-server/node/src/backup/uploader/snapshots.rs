@@ -34,7 +34,7 @@ impl Snapshots<'_> {
     pub(super) async fn run(&self) {
         let Shared { inspector, progress, .. } = self.shared;
         let mut retries = Backoff::new(RETRY_PAUSE_MIN, UPLOAD_PAUSE_MAX);
-        let mut pruner = Pruner::new(self.keep);
+        let mut pruner = Pruner::new(self.keep, self.interval);
         let mut refusal_count = 0;
         loop {
             let checked = if refusal_count < REFUSALS_MAX {
