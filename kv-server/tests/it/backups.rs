@@ -1,5 +1,7 @@
 //! Backups of three nodes in a simulated world, with a target that is slow, fails and hangs.
 
+mod month;
+
 use std::collections::BTreeMap;
 use std::fmt;
 use std::io;
@@ -30,6 +32,7 @@ use crate::cluster::{ALL, CALL, Cluster, address, key, on_cluster, on_idle_clust
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Mood {
+    Prompt,
     Slow,
     /// A third of the operations fail, some after their effect, and some uploads are stored wrongly.
     Flaky,
@@ -70,7 +73,9 @@ impl Moody {
             if *self.mood.lock().unwrap() == Mood::Dead {
                 std::future::pending::<()>().await;
             }
-            self.clock.sleep(Duration::from_millis(self.clock.random_u64() % 200)).await;
+            if *self.mood.lock().unwrap() != Mood::Prompt {
+                self.clock.sleep(Duration::from_millis(self.clock.random_u64() % 200)).await;
+            }
             if self.is_unlucky() {
                 return Err(io::Error::other("refused"));
             }

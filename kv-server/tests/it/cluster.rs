@@ -216,6 +216,11 @@ impl Cluster {
         self.disks[&node].set_free(bytes);
     }
 
+    /// Returns a copy of all that is on a node's disk. The node keeps running.
+    pub(crate) fn disk_image(&self, node: u64) -> Disk {
+        self.disks[&node].copy().open(&self.clock)
+    }
+
     pub(crate) fn server(&self, node: u64) -> Server {
         self.servers.lock().unwrap()[&node].0.clone()
     }
