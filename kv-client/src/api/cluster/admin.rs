@@ -99,8 +99,8 @@ impl From<KvError> for ChangeError {
     }
 }
 
-/// Snapshot of the whole state. It can be read in parts from the node that wrote it, until two newer ones
-/// have been written.
+/// Snapshot of the whole state. It can be read in parts from the node that wrote it. The node removes it when it is no
+/// longer being read.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SnapshotOffer {
     /// Name of the snapshot on this node.
