@@ -32,9 +32,9 @@ use serde::de::DeserializeOwned;
 use self::lobbies::Lobbies;
 use self::waiting::Waiting;
 use crate::api::{
-    self, ADDRESS, Caller, ChangeError, Changed, CloseRequest, Consistency, Denial, Expect, GetReply,
-    GetRequest, Hint, KvClient, KvError, KvRosterClient, Login, MemberChange, OpenRequest, ResolveRequest,
-    Resolved, Roster, RosterChange, RosterError, Version, WriteAnswer, WriteOp, WriteReply, WriteRequest,
+    self, ADDRESS, Caller, ChangeError, Changed, Consistency, Denial, Expect, GetReply, GetRequest, Hint,
+    KvClient, KvError, KvRosterClient, Login, MemberChange, OpenRequest, ResolveRequest, Resolved, Roster,
+    RosterChange, RosterError, Version, WriteAnswer, WriteOp, WriteReply, WriteRequest,
 };
 use crate::compat::local::{Attempt, LocalAnswer, LocalCall, LocalNode};
 use crate::endpoint::{Endpoint, NoNames};
@@ -330,11 +330,13 @@ impl Client {
 
     /// Closes the client's sessions on the servers, except for those with a write of unknown outcome, whose
     /// tokens must stay valid. Waits for the answers for at most `patience`. Later writes use new sessions.
+    ///
+    /// A client that is dropped does this in the background, unless it has handed out a token. Call this before the runtime ends.
     pub async fn close(&self, patience: Duration) {
         let sessions = self.inner.sessions().take_settled();
         let deadline = self.inner.runtime().now() + patience;
         for id in sessions {
-            self.end(id, deadline).await;
+            self.inner.close_session(id, deadline).await;
         }
     }
 
@@ -342,17 +344,7 @@ impl Client {
     /// resolved afterwards. Waits for the answer for at most `patience`.
     pub async fn close_session(&self, token: Token, patience: Duration) {
         let id = SessionId { cluster: token.cluster, session: token.session };
-        self.end(id, self.inner.runtime().now() + patience).await;
-    }
-
-    async fn end(&self, id: SessionId, deadline: Instant) {
-        let SessionId { cluster, session } = id;
-        let address = self.inner.router().choose(self.inner.runtime().now(), &[]);
-        if let Some(address) = address {
-            let request = CloseRequest { cluster, session };
-            // A session that is not closed expires.
-            let _ = self.node(address).close_session(request).deadline(deadline).once().await;
-        }
+        self.inner.close_session(id, self.inner.runtime().now() + patience).await;
     }
 
     /// Waits until a node answers.
@@ -767,6 +759,9 @@ pub(crate) struct Names {
 impl Drop for Write {
     fn drop(&mut self) {
         let inner = &self.client.inner;
+        if *self.is_token_shared.get_mut() || self.end == WriteEnd::Unknown {
+            inner.sessions().note_shared_token(self.id);
+        }
         inner.sessions().end(self.id, self.token.sequence, self.end);
         inner.room.notify_waiters();
     }

@@ -9,7 +9,7 @@ import os
 import weakref
 from typing import Any, Awaitable, Callable, Iterable, Mapping, Optional, Sequence, Tuple, TypeVar, Union
 
-from . import contract, increments, settings
+from . import contract, increments, leftovers, settings
 from .boot_timer import BootTimer
 from .candidates import Holder, Leaders, Queue
 from .contract import Bytes, Change, Condition, Conditions, Entry, Found, Values
@@ -57,7 +57,6 @@ from .waiting import Cursor, Waiters
 
 ROOM_PAUSE = 0.005  # seconds between looks at whether the session has room: only if 960 writes have overtaken one
 BACKGROUND_MAX = 64  # requests of flows at the same time: with thousands, none would be answered in its time
-GOODBYE = 0.1  # seconds that it may take to close the session: what the nodes do not hear, they let expire
 WIND_DOWN = 1.0  # seconds for which `close` waits until the writes of other tasks have raised their errors
 SESSION_GONE = ("session_expired", "foreign_cluster")
 
@@ -129,11 +128,12 @@ class AsyncClient:
         session, self._session = self._session, None
         try:
             if session and session.is_settled():
-                await self._ask("close_session", {"c": session.cluster, "s": session.id}, _now() + GOODBYE)
+                await self._ask("close_session", {"c": session.cluster, "s": session.id}, _now() + leftovers.GOODBYE)
         except Unavailable:
             pass
         finally:
             self._nodes.close()
+        leftovers.untrack(self)
         # They end at once. If `asyncio.run` had to cancel them, it would print a traceback for each.
         await self._lanes.end_writes(_now() + WIND_DOWN)
 
@@ -472,6 +472,7 @@ class AsyncClient:
             return idle
         if not idle:
             self._nonce = None
+        leftovers.track(self, session, self._nodes)
         return session
 
     # --- reads --------------------------------------------------------------------------------------------------------

@@ -36,6 +36,8 @@ class Session:
         self.has_stamps = self.id in STAMPED_SESSIONS
         self.open: dict[int, bool] = {}  # numbers without an answer, ascending; whether its caller still waits
         self.unused: list[int] = []  # heap of those among them that go to the next writes
+        self.has_shared_token = False  # whether a token has left the client
+        self.is_retired = False
 
     def floor(self) -> int:
         return self._sequence(self._floor_number(), 0)
@@ -51,6 +53,8 @@ class Session:
 
     def reserve(self) -> Optional[Token]:
         """Names the next write; `None` if the window is full."""
+        if self.is_retired:
+            return None
         if self.unused:
             number = heapq.heappop(self.unused)
         elif self.next - self._floor_number() < SEQUENCE_WINDOW and self.next <= NUMBER_MAX:
@@ -80,8 +84,13 @@ class Session:
 
     def give_up(self, sequence: int) -> None:
         """The caller has stopped waiting, and the outcome is not known."""
+        self.has_shared_token = True
         if self._number(sequence) in self.open:
             self.open[self._number(sequence)] = False
+
+    def retire(self) -> None:
+        """The session is being closed, so the next write needs another one."""
+        self.is_retired = True
 
     def is_settled(self) -> bool:
         """Whether no token of the session can still be asked for."""
@@ -89,11 +98,11 @@ class Session:
 
     def is_idle(self) -> bool:
         """Whether the session must be renewed before its next use."""
-        return boot_ms() - self.used_ms > max(self.lifetime_ms / 2, IDLE_MIN_MS)
+        return not self.is_retired and boot_ms() - self.used_ms > max(self.lifetime_ms / 2, IDLE_MIN_MS)
 
     def is_held_back(self) -> bool:
         """Whether a write of unknown outcome keeps the window full, or the numbers are used up."""
-        return self.next > NUMBER_MAX or not next(iter(self.open.values()), True)
+        return self.is_retired or self.next > NUMBER_MAX or not next(iter(self.open.values()), True)
 
 
 def boot_ms() -> int:

@@ -3,6 +3,7 @@
 import asyncio
 from unittest import mock
 
+from kv_client import leftovers
 from kv_client.contract import SEQUENCE_WINDOW
 from kv_client.rpc.errors import Code, MethodError, Outcome, RpcError
 from kv_client.rpc.params import Params
@@ -19,6 +20,9 @@ class Nodes:
         patched = mock.patch("kv_client.nodes.Peer", lambda key: self)
         patched.start()
         test.addCleanup(patched.stop)
+        # Sessions of other nodes must not be closed here, nor these elsewhere.
+        leftovers.OWNERS.clear()
+        test.addCleanup(leftovers.OWNERS.clear)
 
     async def bind(self, address, family):
         return self

@@ -100,6 +100,31 @@ class Processes(WithPrograms):
         """
         self.assertEqual(self.output(code), "False None\n")
 
+    def test_clients_that_are_not_closed_leave_only_the_sessions_of_their_tokens(self) -> None:
+        code = """
+            import asyncio, atexit
+            atexit.register(lambda: (kv.put("late", ""), kv.close()))
+            from kv_client import AsyncClient, Client
+            from kv_client.token import Token
+            kv, other = Client(), Client()
+            kv.put("left", "")
+            asyncio.run(AsyncClient().put("left", ""))
+            token = other.new_token()
+            other.put("left", "", token=token)
+            other.resolve(token)
+            print(Token.parse(token).session)
+            Client().put("left", "")
+        """
+
+        def sessions() -> set[int]:
+            # The write follows all earlier closes through the log, but its own session may still be listed.
+            self.cluster.command("delete", "left")
+            return {it["session"] for it in self.cluster.command("admin", "sessions")["sessions"]["longest_unused"]}
+
+        before = sessions()
+        kept = int(self.output(code))
+        self.assertEqual((sessions() & sessions()) - before, {kept})
+
     def test_a_destructor_at_the_exit_does_not_hang(self) -> None:
         code = """
             from kv_client import Client

@@ -13,8 +13,8 @@ use rpc_core::runtime::{Instant, Runtime};
 use tokio::sync::Notify;
 
 use super::router::{Router, SUSPICION};
-use super::session::Sessions;
-use crate::api::{Hint, KvClient, KvQuorumClient};
+use super::session::{SessionId, Sessions};
+use crate::api::{CloseRequest, Hint, KvClient, KvQuorumClient};
 use crate::compat::local::LocalNode;
 use crate::endpoint::Endpoint;
 
@@ -29,6 +29,8 @@ const NAMES_LOOK: Duration = Duration::from_secs(1);
 const NAMES_AGE_MAX: Duration = Duration::from_secs(30);
 /// Maximum number of probes at the same time.
 const PROBES_MAX: usize = 8;
+/// Time limit for closing the sessions of a client that was dropped.
+const CLOSE_PATIENCE: Duration = Duration::from_secs(1);
 
 pub(crate) struct Inner {
     parts: Parts,
@@ -113,6 +115,18 @@ impl Inner {
     /// Returns any service of the node at `address`.
     pub(crate) fn service<C: From<Remote>>(&self, address: SocketAddr) -> C {
         C::from(self.parts.peer.copy_safe_remote(address))
+    }
+
+    /// Asks a node once to close a session. A session that is not closed expires.
+    pub(crate) fn close_session(&self, id: SessionId, deadline: Instant) -> impl Future<Output = ()> + use<> {
+        let address = self.router().choose(self.runtime().now(), &[]);
+        let node = address.map(|address| self.service::<KvClient>(address));
+        let request = CloseRequest { cluster: id.cluster, session: id.session };
+        async move {
+            if let Some(node) = node {
+                let _ = node.close_session(request).deadline(deadline).once().await;
+            }
+        }
     }
 
     /// Returns the node at `address`, if it runs in this process.
@@ -266,10 +280,22 @@ impl Inner {
 
 impl Drop for Inner {
     fn drop(&mut self) {
-        if self.parts.owns_peer {
-            let peer = self.parts.peer.clone();
-            self.parts.runtime.spawn("client close", async move { peer.close().await });
+        let sessions = self.sessions().take_private();
+        let own_peer = self.parts.owns_peer.then(|| self.parts.peer.clone());
+        if sessions.is_empty() && own_peer.is_none() {
+            return;
         }
+
+        let deadline = self.runtime().now() + CLOSE_PATIENCE;
+        let closes: Vec<_> = sessions.into_iter().map(|id| self.close_session(id, deadline)).collect();
+        self.runtime().spawn("client close", async move {
+            for close in closes {
+                close.await;
+            }
+            if let Some(peer) = own_peer {
+                peer.close().await;
+            }
+        });
     }
 }
 

@@ -44,6 +44,8 @@ struct Session {
     /// Start time of the last use that the servers confirmed.
     used: BootTime,
     sequences: Sequences,
+    /// A token has left the client, so another process may still ask for the outcome.
+    has_shared_token: bool,
 }
 
 /// Permanent identification of a session. Ids are unique only within one cluster.
@@ -127,6 +129,7 @@ impl Sessions {
             lifetime,
             used: asked,
             sequences: Sequences::new(Numbering::of(id.session)),
+            has_shared_token: false,
         });
     }
 
@@ -167,6 +170,19 @@ impl Sessions {
         let sessions = std::mem::take(&mut self.open);
         let settled = sessions.into_iter().filter(|session| session.sequences.is_settled());
         settled.map(|session| session.id).collect()
+    }
+
+    /// Records that a token of a session has left the client.
+    pub(crate) fn note_shared_token(&mut self, id: SessionId) {
+        if let Some(session) = self.find_mut(id) {
+            session.has_shared_token = true;
+        }
+    }
+
+    /// As [`Sessions::take_settled`], without the sessions whose tokens have left the client.
+    pub(crate) fn take_private(&mut self) -> Vec<SessionId> {
+        self.open.retain(|session| !session.has_shared_token);
+        self.take_settled()
     }
 
     fn find_mut(&mut self, id: SessionId) -> Option<&mut Session> {

@@ -256,7 +256,7 @@ async fn the_log_shows_calls_where_it_is_asked_to() {
     assert_eq!(real.run(&["put", "k", "v"]).await.stderr, "", "nothing unless it is asked for");
 }
 
-/// The command waits only a few milliseconds for the session to be closed. On a busy machine, this may fail
+/// The command waits only a second for the session to be closed. On a stalled machine, this may fail
 /// once, but not many times in a row.
 #[tokio::test]
 async fn a_session_without_unknown_writes_is_closed() {

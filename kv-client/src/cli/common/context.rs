@@ -262,12 +262,11 @@ impl Context {
         let _ = self.kept.set(previous);
     }
 
-    /// Closes the connections, and sessions that are no longer needed. Waits at most for a short round trip:
-    /// sessions that the servers do not close expire.
+    /// Closes the connections, and sessions that are no longer needed. Sessions that the servers do not close expire.
     pub(crate) async fn leave(&self) {
         match self.kept.get() {
-            None => self.client.close(GOODBYE).await,
-            Some(Some(previous)) => self.client.close_session(*previous, GOODBYE).await,
+            None => self.client.close(CLOSE_PATIENCE).await,
+            Some(Some(previous)) => self.client.close_session(*previous, CLOSE_PATIENCE).await,
             Some(None) => {}
         }
         let _ = self.runtime.timeout(GOODBYE, self.peer.close()).await;
@@ -302,5 +301,8 @@ fn connect(
 /// Time for a node to answer the first packet. It is less than the timeout of a command, so that the command
 /// can report it.
 const SETUP_TIMEOUT: Duration = Duration::from_secs(2);
-/// Time limit for each part of the shutdown.
+/// Time limit for a node to take over the closing of the session. That takes one round trip, but a busy node drops a request whose
+/// time is over, and the session would stay for a day.
+const CLOSE_PATIENCE: Duration = Duration::from_secs(1);
+/// Time limit for closing the connections.
 const GOODBYE: Duration = Duration::from_millis(5);
