@@ -110,9 +110,16 @@ impl<S: StateMachine> Boot<S> {
     ) -> Result<Self, StartError> {
         check(&config)?;
         let (runtime, panics) = Supervisor::over(runtime);
-        let storage =
-            Storage::open(&runtime, &disk, machine, config.id, config.host.clone(), settings.home.clone())
-                .await?;
+        let storage = Storage::open(
+            &runtime,
+            &disk,
+            machine,
+            config.id,
+            config.host.clone(),
+            settings.memory,
+            settings.home.clone(),
+        )
+        .await?;
         let lifecycle = Arc::new(Lifecycle::new(runtime, config, settings, disk, storage));
         let watched = Arc::downgrade(&lifecycle);
         panics.report_to(move |what| {
@@ -429,6 +436,9 @@ impl<S: StateMachine> Node<S> {
 
     /// Opens a session. Repeated calls with the same `nonce` return the same session.
     pub async fn open_session(&self, nonce: u128, deadline: Instant) -> OpenOutcome {
+        if !sessions::has_memory_for(&self.lifecycle.host, nonce) {
+            return OpenOutcome::SessionsFull;
+        }
         match self.settle(ClientCommand::Open { nonce }, deadline).await {
             Ok(Reply::Opened { session }) => OpenOutcome::Opened { session },
             Ok(Reply::SessionsFull) => OpenOutcome::SessionsFull,

@@ -12,6 +12,7 @@ pub(crate) mod history_limits;
 pub mod host;
 pub(crate) mod levels;
 pub mod machine;
+pub(crate) mod memory;
 pub(crate) mod registry;
 pub(crate) mod retention;
 pub(crate) mod session;

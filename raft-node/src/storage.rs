@@ -13,7 +13,7 @@ use self::identity::{Home, Identity, IdentityError, Transit};
 use self::log::LogStore;
 use self::log::record::{decode_meta, encode_meta};
 use crate::disk::Disk;
-use crate::host::{Host, HostConfig};
+use crate::host::{Host, HostConfig, MemoryLimits};
 use crate::machine::StateMachine;
 use crate::state::any_machine::{AnyHost, AnyMachine};
 
@@ -44,6 +44,7 @@ impl Storage {
         machine: Arc<dyn StateMachine>,
         configured: u64,
         host: HostConfig,
+        memory: MemoryLimits,
         home: Option<Home>,
     ) -> Result<Self, StartError> {
         let identity = match Self::identity(disk)? {
@@ -60,7 +61,9 @@ impl Storage {
         }
         check_not_refused(disk).map_err(StartError::from_io)?;
         let log = LogStore::open(disk.clone(), runtime).map_err(StartError::from_io)?;
-        let host = Host::open_on_threads(disk.clone(), AnyMachine::new(machine), runtime.clone(), host).await;
+        let host =
+            Host::open_on_threads(disk.clone(), AnyMachine::new(machine), runtime.clone(), host, memory)
+                .await;
         Self::of(identity, log, host.map_err(StartError::from_io)?)
     }
 

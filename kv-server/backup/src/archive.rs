@@ -21,12 +21,34 @@ pub struct Archive {
     target: Arc<dyn Target>,
     keys: Arc<Keys>,
     uploaded_size: Arc<AtomicU64>,
+    charge: Arc<dyn Fn(u64) -> Option<MemoryCharge> + Send + Sync>,
 }
+
+/// Memory of a listing, which is given back when this is dropped.
+pub type MemoryCharge = Arc<dyn fmt::Debug + Send + Sync>;
 
 impl Archive {
     /// Creates the archive. It does not contact the target yet.
     pub fn new(runtime: Runtime, target: Arc<dyn Target>, keys: Keys) -> Self {
-        Self { runtime, target, keys: Arc::new(keys), uploaded_size: Arc::default() }
+        Self {
+            runtime,
+            target,
+            keys: Arc::new(keys),
+            uploaded_size: Arc::default(),
+            charge: Arc::new(|_| Some(Arc::new(()))),
+        }
+    }
+
+    /// Lets `charge` account for the bytes of memory that catalogues take. It returns `None` to refuse them.
+    pub fn charging(self, charge: impl Fn(u64) -> Option<MemoryCharge> + Send + Sync + 'static) -> Self {
+        Self { charge: Arc::new(charge), ..self }
+    }
+
+    pub(crate) fn charge(&self, size: usize) -> io::Result<MemoryCharge> {
+        let refusal = || {
+            io::Error::new(io::ErrorKind::OutOfMemory, "this node has too little memory to list the backups")
+        };
+        (self.charge)(size as u64).ok_or_else(refusal)
     }
 
     /// Returns the keys.

@@ -26,7 +26,7 @@ mod target;
 mod tests;
 mod writer;
 
-pub use archive::Archive;
+pub use archive::{Archive, MemoryCharge};
 pub use chains::artifact::Artifact;
 pub use chains::catalogue::{Catalogue, Chain, Until};
 pub use chains::choice::choose;

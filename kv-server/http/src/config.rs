@@ -51,6 +51,10 @@ pub struct Config {
     /// Memory in bytes for connections, requests and their bodies. Less than 128 MiB count as that. Default:
     /// 768 MiB.
     pub memory: usize,
+    /// Gets the number of bytes that the port holds, and returns the number that the node can spare. Default: none, and the
+    /// port has all of `memory`.
+    #[doc(hidden)]
+    pub settle_memory: Option<Arc<dyn Fn(usize) -> usize + Send + Sync>>,
     /// Maximum length of each list in a transaction of etcd's API, as etcd's setting of this name. More than
     /// [`Config::MAX_TXN_OPS_MAX`] count as that. Default: 128.
     pub max_txn_ops: usize,
@@ -158,6 +162,7 @@ impl Config {
             client_authorities: None,
             connections: 512,
             memory: MEMORY_DEFAULT,
+            settle_memory: None,
             max_txn_ops: TXN_OPS_DEFAULT,
             max_request_bytes: REQUEST_SIZE_DEFAULT,
             url: None,

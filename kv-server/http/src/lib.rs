@@ -38,7 +38,7 @@ pub use etcd::ETCD_VERSION;
 pub use etcd::call::short_id;
 #[doc(hidden)]
 pub use kv_x509::{Restrictions, Revoked};
-pub use server::{Serving, serve_node};
+pub use server::{Serving, further_descriptors, serve_node};
 #[doc(hidden)]
 pub use source::etcd_source;
 pub use tls::clients::ClientAuthorities;

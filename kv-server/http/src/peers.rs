@@ -32,6 +32,7 @@ use rpc_core::security::Directory;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpSocket, TcpStream};
 
+pub use self::door::DESCRIPTORS_MAX;
 use self::known::{Known, RecordingNames};
 use self::links::Links;
 pub use self::links::Plain;

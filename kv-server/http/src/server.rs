@@ -69,6 +69,8 @@ const PROBE_INTERVAL: Duration = Duration::from_secs(20);
 const REFUSED_CONNECTIONS_MAX: usize = 32;
 /// Pause after a connection could not be accepted, for example because the process has too many open files.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
+/// Time between two reports to the memory budget of the node.
+const SETTLE_INTERVAL: Duration = Duration::from_millis(250);
 
 /// Open HTTP port.
 #[derive(Debug)]
@@ -117,6 +119,17 @@ impl Serving {
 pub fn serve_node(config: Config, node: Arc<dyn Node>, shutdown: BoxFuture<()>) -> io::Result<Serving> {
     let limits = limits_of(&config);
     open(config, limits, node, shutdown)
+}
+
+/// Returns the number of descriptors that a port may take besides those of [`Config::connections`].
+#[doc(hidden)]
+pub fn further_descriptors(config: &Config) -> usize {
+    let of_unix = config.unix_addresses.iter().map(|address| address.access);
+    let listeners: Vec<Access> =
+        config.all_addresses().iter().map(|address| address.access).chain(of_unix).collect();
+    let has_monitoring = listeners.iter().any(|access| access.is_monitoring());
+    let monitoring = if has_monitoring { MONITORING_CONNECTIONS_MAX + REFUSED_CONNECTIONS_MAX } else { 0 };
+    listeners.len() + REFUSED_CONNECTIONS_MAX + monitoring
 }
 
 pub(crate) fn limits_of(config: &Config) -> Limits {
@@ -204,6 +217,14 @@ fn start(
         let has_leader = || watched.has_leader();
         watched.leader.watch(&watched.runtime, has_leader, watched.closing()).await;
     });
+    if let Some(settle) = config.settle_memory {
+        let watched = Arc::clone(&gateway);
+        runtime.spawn("http memory", async move {
+            while watched.runtime.timeout(SETTLE_INTERVAL, watched.closing()).await.is_err() {
+                watched.budget.set_room(settle(watched.budget.used()));
+            }
+        });
+    }
     let router = Arc::new(Router::new(Arc::clone(&gateway)));
     let connections = |budget, slots_max| Connections {
         runtime: runtime.clone(),
@@ -368,6 +389,7 @@ impl Connections {
             () = link.reader.evicted() => {
                 tracing::info!(%address, "HTTP connection closed: it takes no answers, and others need their memory");
             }
+            () = self.budget.recalled() => tracing::info!(%address, "HTTP connection closed: the node needs its memory"),
             () = self.node.removed(), if !self.node.is_removed() => {}
         }
     }

@@ -1,48 +1,70 @@
-//! Division of a node's memory into limits for waiting, incoming and stored data.
+//! Division of a node's memory into shares, which add up to less than the whole (docs/reference/kv-server.md).
 //!
-//! Most of a node's memory is not divided. The buffers of the database, the journal and the end of the log
-//! need about the same space on every node. For this reason there is a [`MEMORY_MIN`]. The index of the keys
-//! grows with their number and may take [half](index_share) of the memory.
+//! The buffers get fixed sizes. The rest is for the state and the clients, who may borrow what the state does not use.
+
+use raft_node::host::MemoryLimits;
+
+const MIB: u64 = 1 << 20;
 
 /// Minimum memory of a node in bytes.
 pub const MEMORY_MIN: u64 = 256 << 20;
-/// Memory in bytes at which a node has its default limits. More memory changes only the shares of the index,
-/// the history, the cache and the HTTP port.
+/// Memory in bytes at which a node has its default limits for messages.
 pub const MEMORY_FULL: u64 = 1 << 30;
+/// Memory in bytes at which it also has them for snapshots and for the values in its index.
+pub(crate) const MEMORY_AMPLE: u64 = 4 << 30;
 /// Maximum size of a message in bytes. It exceeds the largest message of the store.
 pub(crate) const MESSAGE_SIZE_MAX: usize = 16 << 20;
+/// Memory in bytes for the process itself, the buffers and the cache of sled, and the end of the log.
+const PROCESS_SIZE: u64 = 56 * MIB;
 
 /// Returns the maximum size in bytes of the index of the keys on a node that may use `memory` bytes.
 pub fn index_share(memory: u64) -> usize {
-    usize::try_from(memory / 2).unwrap_or(usize::MAX)
+    to_usize(Shares::of(memory).keys)
 }
 
-/// Returns the memory in bytes for the last minutes of the history on a node that may use `memory` bytes. The
-/// maximum holds about 1.9 million versions.
-#[doc(hidden)]
-pub fn history_share(memory: u64) -> u64 {
-    (memory / 8).min(256 << 20)
-}
-
-/// Returns the memory in bytes for values that were read from the disk on a node that may use `memory` bytes.
-#[doc(hidden)]
-pub fn cache_share(memory: u64) -> usize {
-    // The smallest node needs half of its memory for itself.
-    ((memory.max(MEMORY_MIN) - MEMORY_MIN / 2) / 16).min(1 << 30) as usize
-}
-
-/// Returns the size in bytes of the HTTP port's budget on a node that may use `memory` bytes. Most of it can
-/// be used only by open connections and streams.
+/// Returns the size in bytes of the HTTP port's budget on a node that may use `memory` bytes. It decides the largest request of
+/// each kind. The port of `kv-server` gets only as much of it as the data leaves free.
 pub fn http_share(memory: u64) -> usize {
     let memory = memory.max(MEMORY_MIN);
-    // The smallest node needs half of its memory for itself.
-    let share = (memory / 4 * 3).min(memory - MEMORY_MIN / 2);
-    usize::try_from(share).unwrap_or(usize::MAX)
+    to_usize((memory / 4 * 3).min(memory - MEMORY_MIN / 2))
 }
 
-/// Shares of the divided memory, in bytes.
+/// Returns the maximum size in bytes of a journal file on a node that may use `memory` bytes.
+#[doc(hidden)]
+pub fn journal_file_size(memory: u64) -> u64 {
+    (memory / 64 / MIB).clamp(4, 16) * MIB
+}
+
+/// Returns the memory in MiB with which a node has `keys_size` bytes for its keys.
+pub(crate) fn mebibytes_for(keys_size: u64) -> u64 {
+    let mut memory = keys_size.next_multiple_of(64 * MIB).max(MEMORY_MIN);
+    while Shares::of(memory).keys < keys_size {
+        memory += 64 * MIB;
+    }
+    memory / MIB
+}
+
+fn to_usize(size: u64) -> usize {
+    usize::try_from(size).unwrap_or(usize::MAX)
+}
+
+/// Shares of a node's memory, in bytes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Shares {
+    pub(crate) whole: u64,
+    pub(crate) buffers: Buffers,
+    /// Keys and leases.
+    pub(crate) keys: u64,
+    /// Earlier versions and deleted keys. They may also take what the keys leave.
+    pub(crate) history: u64,
+    pub(crate) sessions: u64,
+    /// The HTTP port, connections and watches of the native protocol, and listings of backups.
+    pub(crate) clients: u64,
+}
+
+/// Limits of the buffers, in bytes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Buffers {
     /// Writes held by the node.
     pub(crate) writes: u64,
     /// Large messages that are being received.
@@ -51,17 +73,72 @@ pub(crate) struct Shares {
     pub(crate) answers: u64,
     /// Old versions of rows that change while a snapshot is written.
     pub(crate) snapshot_undo: u64,
+    /// Values that were read from the disk.
+    pub(crate) cache: u64,
+    /// Changes of two journal files, which take about twice their size.
+    memtables: u64,
+}
+
+impl Buffers {
+    fn of(memory: u64) -> Self {
+        let writes = memory.min(MEMORY_FULL) / 16;
+        Self {
+            writes,
+            // When a quarter of the share for writes is in use, further writes wait at their senders. The rest is
+            // for the writes that are already being received.
+            incoming: (writes / 4 * 3).max(MESSAGE_SIZE_MAX as u64),
+            answers: writes,
+            snapshot_undo: memory.min(MEMORY_AMPLE) / 16,
+            cache: ((memory - MEMORY_MIN / 2) / 32).min(1 << 30),
+            memtables: 4 * journal_file_size(memory),
+        }
+    }
+
+    /// Returns the memory that a node without clients needs besides its index.
+    fn idle_size(&self) -> u64 {
+        // The host takes half of `snapshot_undo` again for values, and a quarter for slow readers.
+        PROCESS_SIZE + self.memtables + self.snapshot_undo / 2
+    }
+
+    fn size(&self) -> u64 {
+        // Further writes are those that were incoming, or bodies that the HTTP port is charged for.
+        let messages = self.writes / 4 + self.incoming + self.answers;
+        self.idle_size() + self.snapshot_undo + self.snapshot_undo / 4 + self.cache + messages
+    }
 }
 
 impl Shares {
     /// Returns the shares of a node that may use `memory` bytes.
     pub(crate) fn of(memory: u64) -> Self {
-        let share = |full: u64| full * memory.clamp(MEMORY_MIN, MEMORY_FULL) / MEMORY_FULL;
-        let writes = share(64 << 20);
-        // When a quarter of the share for writes is in use, further writes wait at their senders. The rest is
-        // for the writes that are already being received.
-        let incoming = (writes / 4 * 3).max(MESSAGE_SIZE_MAX as u64);
-        Self { writes, incoming, answers: writes, snapshot_undo: share(256 << 20) }
+        let whole = memory.max(MEMORY_MIN);
+        let buffers = Buffers::of(whole);
+        let unassigned = whole / 64;
+        let rest = whole - buffers.size() - unassigned;
+
+        let history = rest / 8;
+        let sessions = (rest / 12).min(64 * MIB);
+        let clients = (rest / 10).max(20 * MIB);
+        // What this leaves of a large node is for the page cache.
+        let keys = (rest - history - sessions - clients).min(whole / 8 * 5);
+        Self { whole, buffers, keys, history, sessions, clients }
+    }
+
+    /// Returns the memory in bytes up to which the last minutes of the history stay beyond its size. The maximum holds about 1.9
+    /// million versions.
+    pub(crate) fn retention(&self) -> u64 {
+        (self.whole / 8).min(256 * MIB)
+    }
+
+    /// Returns the limits of the state in a process that the system ends at `system_limit` bytes.
+    pub(crate) fn of_state(&self, system_limit: Option<u64>) -> MemoryLimits {
+        let both_indexes = self.keys + self.history;
+        // Data that was stored under a higher limit opens whenever it can, so that keys can be deleted.
+        let index = system_limit.unwrap_or(u64::MAX).saturating_sub(self.buffers.idle_size() + self.clients);
+        MemoryLimits {
+            index: to_usize(index.max(both_indexes)),
+            both_indexes: to_usize(both_indexes),
+            sessions: to_usize(self.sessions),
+        }
     }
 }
 
@@ -70,17 +147,24 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_http_port_leaves_memory_for_the_node() {
-        let shares = [0, 256, 512, 4_096].map(|mebibytes| http_share(mebibytes << 20) >> 20);
-        assert_eq!(shares, [128, 128, 384, 3_072]);
+    fn the_shares_add_up_to_less_than_the_whole() {
+        for memory in (256..20_000).step_by(64).map(|mebibytes| mebibytes * MIB) {
+            let Shares { buffers, keys, history, sessions, clients, .. } = Shares::of(memory);
+            assert!(buffers.size() + keys + history + sessions + clients < memory, "{memory}");
+            assert!(buffers.incoming >= MESSAGE_SIZE_MAX as u64);
+            assert_eq!(mebibytes_for(keys), memory / MIB);
+        }
     }
 
     #[test]
-    fn shares_shrink_with_the_memory_and_hold_a_message_of_the_largest_size() {
-        let (full, least) = (Shares::of(MEMORY_FULL), Shares::of(MEMORY_MIN));
-        assert_eq!((full.writes, full.incoming, full.snapshot_undo), (64 << 20, 48 << 20, 256 << 20));
-        assert_eq!((Shares::of(u64::MAX / 2), Shares::of(0)), (full, least));
-        assert_eq!(least.writes, full.writes / 4);
-        assert!(least.incoming >= MESSAGE_SIZE_MAX as u64);
+    fn the_manual_has_the_shares() {
+        let manual = include_str!("../../../docs/reference/kv-server.md");
+        let rows: [fn(Shares) -> u64; 5] =
+            [|it| it.buffers.size(), |it| it.keys, |it| it.history, |it| it.sessions, |it| it.clients];
+        for share in rows {
+            let cells =
+                [256, 512, 1_024, 4_096].map(|memory| (share(Shares::of(memory * MIB)) / MIB).to_string());
+            assert!(manual.contains(&cells.join(" | ")), "{cells:?}");
+        }
     }
 }

@@ -2,7 +2,7 @@
 //! It admits no request, and knows no API.
 
 pub(crate) mod in_flight;
-pub(crate) mod index_limit;
+pub(crate) mod memory_budget;
 pub(crate) mod proposal;
 pub(crate) mod quotas;
 pub(crate) mod readiness;

@@ -28,12 +28,13 @@ use crate::follow::Follow;
 use crate::follow::cluster::MEMBER_LABEL;
 use crate::machine::KvMachine;
 use crate::measure::Measures;
-use crate::memory::{MEMORY_FULL, MESSAGE_SIZE_MAX, Shares};
+use crate::memory::{Buffers, MEMORY_AMPLE, MESSAGE_SIZE_MAX, Shares};
 use crate::service::admit::access::tell_changes;
 use crate::service::cluster::silence::Silence;
 use crate::service::{Running, Service, ServiceConfig, services};
 
 mod backup;
+mod budget;
 mod follow;
 #[doc(hidden)]
 pub mod method_class;
@@ -86,13 +87,13 @@ impl ServerConfig {
         // Also for the other sockets of the node, which are created from this field.
         let security = security.labelled(MEMBER_LABEL);
         let mut config = Self { node, security, enable_faults: false, requests_max: 16_384, transport };
-        config.set_memory(MEMORY_FULL);
+        config.set_memory(MEMORY_AMPLE);
         config
     }
 
-    /// Sets the limits for a node that may use `memory` bytes. Default: [`MEMORY_FULL`].
+    /// Sets the limits for a node that may use `memory` bytes. Default: the highest limits, as with 4 GiB.
     pub fn set_memory(&mut self, memory: u64) {
-        let Shares { writes, incoming, answers, snapshot_undo } = Shares::of(memory);
+        let Buffers { writes, incoming, answers, snapshot_undo, .. } = Shares::of(memory).buffers;
         self.node.limits.proposal_bytes_max = writes as usize;
         self.node.host.snapshot_undo_bytes_max = snapshot_undo as usize;
         self.transport.reassembly_bytes_max = incoming;
@@ -175,8 +176,9 @@ impl Server {
             let others = others.map(|(_, address)| address.clone()).collect();
             let files = Arc::clone(&disk.files);
             let boot =
-                Boot::open_with(runtime.clone(), disk, Arc::new(KvMachine), node, options.startup.clone())
-                    .await?;
+                Boot::open_with(runtime.clone(), disk, Arc::new(KvMachine), node, options.startup_settings())
+                    .await
+                    .map_err(budget::explain_shortage)?;
             if let Some(level) = options.level_max {
                 boot.hold_level(level);
             }
@@ -199,13 +201,13 @@ impl Server {
             }?;
             let node = boot.start(peer.clone(), Arc::clone(&resolver));
             options.apply_to_node(&node);
-            let index_limit = Arc::clone(&service.keys.index_limit);
+            let memory = Arc::clone(&service.memory);
             let follow = Arc::new(Follow::new(
                 runtime.clone(),
                 node.clone(),
                 peer.clone(),
                 Arc::clone(&resolver),
-                index_limit,
+                memory,
                 files,
             ));
             let server = Self {
@@ -218,6 +220,9 @@ impl Server {
                 local_caller: None,
             };
 
+            if let Some(memory) = options.memory {
+                server.keep_budget(Shares::of(memory), options.usage);
+            }
             server.set_prefix_quotas(options.prefix_quotas);
             if let Some(log) = options.audit {
                 server.report_removals(log);
@@ -275,7 +280,7 @@ impl Server {
     /// larger than `size_max` bytes, new keys are refused except for a few locks, and a standby pauses. Default:
     /// unlimited.
     pub fn limit_index(&self, size_max: usize) {
-        self.service.keys.index_limit.set(size_max);
+        self.service.memory.limit_keys(size_max as u64);
     }
 
     /// Sets the life of the tokens that this node makes and extends. Only the first call has an effect. Default: a day after

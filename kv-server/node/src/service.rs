@@ -42,6 +42,7 @@ use crate::backup::Backups;
 use crate::follow::Follow;
 use crate::machine::KvMachine;
 use crate::machine::levels::LEVEL_VERSIONS;
+use crate::replica::memory_budget::MemoryBudget;
 use crate::replica::workers::{WhileAwaited, Workers};
 use crate::replica::{readiness, refusal};
 
@@ -80,6 +81,7 @@ pub(crate) struct Service {
     /// Not set if the node makes none.
     pub(crate) backups: OnceLock<Arc<Backups>>,
     pub(crate) admission: AdmissionState,
+    pub(crate) memory: Arc<MemoryBudget>,
     pub(crate) keys: KeysState,
     leases: LeasesState,
     watches: WatchesState,
@@ -98,15 +100,17 @@ pub(crate) struct Running {
 
 impl Service {
     pub(crate) fn new(config: ServiceConfig, runtime: Runtime, faults: Option<LinkFaults>) -> Self {
+        let memory = Arc::default();
         Self {
             workers: Workers::new(runtime.clone()),
             running: SetOnce::new(),
             draining: SetOnce::new(),
             backups: OnceLock::new(),
             admission: AdmissionState::new(&runtime, &config),
+            memory: Arc::clone(&memory),
             keys: KeysState::new(),
             leases: LeasesState::default(),
-            watches: WatchesState::default(),
+            watches: WatchesState::new(&memory),
             users: UsersState::default(),
             cluster: ClusterState::new(runtime.now(), faults),
             config,

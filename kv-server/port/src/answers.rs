@@ -61,6 +61,11 @@ impl AnswerMemory {
         self.ledger().used()
     }
 
+    /// Lowers the memory to `room` bytes, or raises it again up to its size. The largest answer stays the same.
+    pub fn set_room(&self, room: usize) {
+        self.update(|ledger| ledger.set_room(room));
+    }
+
     /// Changes the ledger, and then serves the waiters that fit.
     fn update<T>(&self, change: impl FnOnce(&mut Ledger<Waiter>) -> T) -> T {
         let mut ledger = self.ledger();

@@ -51,7 +51,7 @@ pub use self::system::error::OpenError;
 use self::system::folder::{missing_folders, parent, space, sync_new};
 use self::system::lock::Lock;
 #[doc(hidden)]
-pub use self::system::os::with_descriptor;
+pub use self::system::os::{journal_descriptors, with_descriptor};
 use self::system::seams::{Db, Folder, Scheduler};
 use self::system::sizes;
 use super::{Disk, Files, Store};
@@ -61,7 +61,7 @@ use super::{Disk, Files, Store};
 /// # Errors
 /// See [`OpenError`]. On an error, at most the leftovers of an earlier crash were changed.
 pub fn open(folder: &Path) -> Result<Disk, OpenError> {
-    open_folder(folder, None)
+    open_within(folder, u64::MAX)
 }
 
 /// As [`open`], but with journal files of `journal_size` bytes. A full file is saved to the database.
@@ -69,16 +69,27 @@ pub fn open(folder: &Path) -> Result<Disk, OpenError> {
 /// # Errors
 /// See [`OpenError`].
 pub fn open_with(folder: &Path, journal_size: u64) -> Result<Disk, OpenError> {
-    open_folder(folder, Some(journal_size))
+    open_folder(folder, &|_| journal_size)
 }
 
-fn open_folder(folder: &Path, journal_size: Option<u64>) -> Result<Disk, OpenError> {
+/// As [`open`], with journal files of at most `journal_size_max` bytes. The changes of two of them are held in memory.
+///
+/// # Errors
+/// See [`OpenError`].
+#[doc(hidden)]
+pub fn open_within(folder: &Path, journal_size_max: u64) -> Result<Disk, OpenError> {
+    open_folder(folder, &|usual| usual.min(journal_size_max))
+}
+
+/// `journal_size` chooses the size of the journal files, given the usual one for this disk.
+fn open_folder(folder: &Path, journal_size: &dyn Fn(u64) -> u64) -> Result<Disk, OpenError> {
     let unusable = |error: io::Error| OpenError::Unusable { folder: folder.to_owned(), error };
     let made = missing_folders(folder);
     fs::create_dir_all(folder).map_err(unusable)?;
     let lock = Lock::take(folder)?;
     new_folder::check_complete(folder)?;
-    let disk = open_locked(folder, lock, journal_size)?;
+    let usual = sizes::journal(space(folder).map_err(|error| OpenError::of(folder, error))?);
+    let disk = open_locked(folder, lock, Some(journal_size(usual)))?;
     for folder in made {
         sync_new(&[parent(folder)]).map_err(unusable)?;
     }

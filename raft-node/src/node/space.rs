@@ -1,12 +1,33 @@
 //! Methods with which a service reports and limits the space of versioned rows. None may be called inside a read.
 
 use bytes::Bytes;
+use rpc_core::runtime::Instant;
 
 use super::Node;
-use crate::host::{Amount, Compacted, RowSpace};
+use crate::command::Reply;
+use crate::host::{Amount, Compacted, MemoryUse, RowSpace};
 use crate::machine::StateMachine;
+use crate::state::entry::Order;
 
 impl<S: StateMachine> Node<S> {
+    /// Returns the memory that the state is charged.
+    #[doc(hidden)]
+    pub fn memory_use(&self) -> MemoryUse {
+        self.lifecycle.host.memory_use()
+    }
+
+    /// Makes all members drop some of the oldest history, as on a full disk, if this node is the leader. The last seconds stay.
+    /// Returns whether another call may drop more.
+    #[doc(hidden)]
+    pub async fn shorten_history(&self, deadline: Instant) -> bool {
+        let Some(running) = self.lifecycle.running().filter(|running| running.leads() && self.level() > 0)
+        else {
+            return false;
+        };
+        let order = Order::Tick { wall_ms: self.lifecycle.runtime.wall_ms(), frees_space: true };
+        matches!(self.proposals.order(running, &order, deadline).await, Some(Reply::Expired { count: 1.. }))
+    }
+
     /// Returns the total of the existing rows with a prefix, or `None` while it needs [`Node::count_total`].
     #[doc(hidden)]
     pub fn total(&self, prefix: &[u8]) -> Option<Amount> {

@@ -21,6 +21,7 @@ use crate::host::HostConfig;
 use crate::machine::{RowsRead, StateMachine};
 use crate::observe::status::{LogPosition, Vote};
 use crate::snapshot::meta_of;
+use crate::state::memory::MemoryLimits;
 use crate::storage::{StartError, Storage};
 use crate::types::{Proposal, TypeConfig};
 
@@ -57,7 +58,9 @@ impl<S: StateMachine> StorageProbe<S> {
     /// # Errors
     /// As [`crate::Boot::open`].
     pub async fn open(runtime: Runtime, disk: Disk, machine: Arc<S>) -> Result<Self, StartError> {
-        let storage = Storage::open(&runtime, &disk, machine, 1, HostConfig::default(), None).await?;
+        let storage =
+            Storage::open(&runtime, &disk, machine, 1, HostConfig::default(), MemoryLimits::default(), None)
+                .await?;
         Ok(Self { storage, runtime, machine: PhantomData })
     }
 

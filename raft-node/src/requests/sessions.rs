@@ -23,9 +23,19 @@ use crate::state::any_machine::AnyHost;
 use crate::state::client_command::ClientCommand;
 use crate::state::session::{SessionUse, lifetime};
 
+/// Returns the number of sessions at which the table is full, by the machine's limit or this node's memory.
+fn capacity(host: &AnyHost) -> usize {
+    host.machine.sessions_max().min(host.sessions().sessions + host.room_for_sessions())
+}
+
+/// Returns whether this node has the memory for the session of `nonce`. A renewal needs none.
+pub(crate) fn has_memory_for(host: &AnyHost, nonce: u128) -> bool {
+    host.room_for_sessions() > 0 || host.look_at_sessions(|table| table.find_opener([nonce]).is_some())
+}
+
 /// Returns the nonce with which to open a session for a client's `nonce`, and the lifetime of that session.
 pub(crate) fn place(host: &AnyHost, nonce: u128) -> (u128, Duration) {
-    let Some(minutes) = lifetime::shortened(host.sessions().sessions, host.machine.sessions_max()) else {
+    let Some(minutes) = lifetime::shortened(host.sessions().sessions, capacity(host)) else {
         return (nonce, longest(host));
     };
     // A client that repeats the request must get the session that it already has.
@@ -41,9 +51,7 @@ pub(crate) async fn keep(lifecycle: Arc<Lifecycle>, running: Running, proposals:
     while lifecycle.pause(LOOK_INTERVAL).await {
         let (host, now) = (&lifecycle.host, lifecycle.runtime.now());
         times.note(now, host.applied().time_ms);
-        if !running.leads()
-            || lifetime::shortened(host.sessions().sessions, host.machine.sessions_max()).is_none()
-        {
+        if !running.leads() || lifetime::shortened(host.sessions().sessions, capacity(host)).is_none() {
             continue;
         }
         let is_over = |session: &SessionUse| {
@@ -70,7 +78,7 @@ pub(crate) fn list(lifecycle: &Lifecycle, count: usize) -> SessionTable {
         outcomes: session.records as u64,
     };
     let longest_unused = host.look_at_sessions(|table| table.by_use().take(count).map(listed).collect());
-    let (sessions, sessions_max) = (host.sessions().sessions, host.machine.sessions_max());
+    let (sessions, sessions_max) = (host.sessions().sessions, capacity(host));
     let lifetime = lifetime::shortened(sessions, sessions_max).map_or(longest, of_minutes).min(longest);
     SessionTable {
         sessions: sessions as u64,

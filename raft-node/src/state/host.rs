@@ -52,7 +52,7 @@ use self::rows::loads::Loads;
 pub use self::rows::notes::Note;
 use self::snapshots::Snapshots;
 #[doc(hidden)]
-pub use self::versions::index_size_of;
+pub use self::versions::charges::index_size_of;
 #[doc(hidden)]
 pub use self::versions::space::{Amount, RowSpace};
 use self::view::View;
@@ -66,10 +66,12 @@ use crate::observe::timings::Timings;
 use crate::snapshot::{SnapshotOffer, SnapshotReceiver, on_thread};
 use crate::state::cluster_size::ClusterSize;
 use crate::state::head::StateHead;
+#[doc(hidden)]
+pub use crate::state::memory::{IndexTooLarge, MemoryLimits, MemoryUse};
 use crate::state::registry::Registry;
 use crate::state::retention::Retention;
 pub use crate::state::retention::{HistoryBudget, HistoryUse};
-use crate::state::session::Sessions;
+use crate::state::session::{RECORD_MEMORY, SESSION_MEMORY, Sessions};
 use crate::types::{LogId, StoredMembership};
 
 /// Host of one state machine: implements openraft's state machine interface, and serves reads. Cheap to
@@ -105,6 +107,11 @@ impl HostConfig {
     /// Returns the memory in bytes for the index of pinned versions.
     fn pinned_size_max(&self) -> usize {
         self.snapshot_undo_bytes_max / 4
+    }
+
+    /// Returns the size in bytes after which the rows of a snapshot are synced. Until then, the store has them in memory.
+    fn unsynced_size_max(&self) -> usize {
+        (self.snapshot_undo_bytes_max / 16).max(1 << 20)
     }
 }
 
@@ -153,6 +160,13 @@ pub struct SessionsSummary {
     pub lifetime_ms: u64,
 }
 
+impl SessionsSummary {
+    /// Returns the memory in bytes that the table is charged.
+    fn memory_size(&self) -> usize {
+        self.sessions * SESSION_MEMORY + self.records * RECORD_MEMORY
+    }
+}
+
 /// Error of waiting for an applied index.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum WaitError {
@@ -188,8 +202,18 @@ impl<S: StateMachine> Host<S> {
     /// # Errors
     /// If the disk fails, or its data is damaged (`InvalidData`).
     pub fn open(disk: Disk, machine: Arc<S>, runtime: Runtime, config: HostConfig) -> io::Result<Self> {
-        let state = Opening::begin(&disk, &config)?.read()?;
-        Ok(Self::of(Core::new(disk, runtime, config, state)?, machine))
+        Self::open_within(disk, machine, runtime, config, MemoryLimits::default())
+    }
+
+    fn open_within(
+        disk: Disk,
+        machine: Arc<S>,
+        runtime: Runtime,
+        config: HostConfig,
+        memory: MemoryLimits,
+    ) -> io::Result<Self> {
+        let state = Opening::begin(&disk, &config, memory.index)?.read()?;
+        Ok(Self::of(Core::new(disk, runtime, config, memory, state)?, machine))
     }
 
     /// As [`Host::open`], on several threads.
@@ -198,9 +222,10 @@ impl<S: StateMachine> Host<S> {
         machine: Arc<S>,
         runtime: Runtime,
         config: HostConfig,
+        memory: MemoryLimits,
     ) -> io::Result<Self> {
-        let state = Opening::begin(&disk, &config)?.read_on_threads(&runtime).await?;
-        Ok(Self::of(Core::new(disk, runtime, config, state)?, machine))
+        let state = Opening::begin(&disk, &config, memory.index)?.read_on_threads(&runtime).await?;
+        Ok(Self::of(Core::new(disk, runtime, config, memory, state)?, machine))
     }
 
     fn of(core: Core, machine: Arc<S>) -> Self {
@@ -341,8 +366,20 @@ impl<S: StateMachine> Host<S> {
     /// Returns the approximate memory use in bytes of the index of versioned rows, which grows with their
     /// keys.
     pub fn index_size(&self) -> usize {
-        let versions = &self.core.replica().versions;
-        versions.memory_size() + versions.key_copies_size()
+        let MemoryUse { rows, history, .. } = self.memory_use();
+        rows + history
+    }
+
+    /// Returns the memory that the state is charged.
+    pub(crate) fn memory_use(&self) -> MemoryUse {
+        let replica = self.core.replica();
+        MemoryUse { sessions: replica.sessions.memory_size(), ..replica.versions.memory_use() }
+    }
+
+    /// Returns the number of further sessions for which this node has memory.
+    pub(crate) fn room_for_sessions(&self) -> usize {
+        self.core.memory.sessions.saturating_sub(self.sessions().memory_size())
+            / (SESSION_MEMORY + RECORD_MEMORY)
     }
 
     /// Returns the size in bytes of the keys and values of the versioned rows that exist.

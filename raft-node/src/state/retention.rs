@@ -32,8 +32,6 @@ pub struct HistoryUse {
     pub size: u64,
     /// Approximate memory use in the index, in bytes.
     pub memory_size: u64,
-    /// Part of that memory which the removal of rows has added.
-    pub removals_memory_size: u64,
     /// Budget for the last minutes; `None` if only the limits apply.
     pub budget: Option<HistoryBudget>,
     /// Time in milliseconds that the history reaches back, if the budget or a full disk has cut it short.

@@ -30,6 +30,10 @@ pub(crate) mod lifetime;
 /// Ids that are drawn at format level 8. They are above all log indexes, and still exact in every JSON parser.
 const PLAIN_SESSIONS: Range<u64> = 1 << 52..1 << 53;
 
+/// Memory in bytes that a session is charged, and each of its records with a usual detail.
+pub(crate) const SESSION_MEMORY: usize = 464;
+pub(crate) const RECORD_MEMORY: usize = 192;
+
 /// All open sessions.
 ///
 /// `by_nonce` and `by_use` have one entry for each session in `table`, and `record_count` is the number of
@@ -58,8 +62,8 @@ struct Session {
     last_use_ms: u64,
     /// Part of the state hash for the row of this session. Nearly every write replaces it.
     hash: u128,
-    /// Records by sequence, all at or above the floor.
-    records: BTreeMap<u64, HashedRecord>,
+    /// Records by sequence, all at or above the floor. Boxed, because most sessions have one, and a map has eleven slots.
+    records: BTreeMap<u64, Box<HashedRecord>>,
 }
 
 /// Record with its part of the state hash, which its removal subtracts again.
@@ -155,7 +159,7 @@ impl Sessions {
         debug_assert!(self.changed.contains(&session), "no save comes between admission and outcome");
         let hash = record.hash(session, sequence);
         self.hash = self.hash.wrapping_add(hash);
-        match found.records.insert(sequence, HashedRecord { record, hash, is_saved: false }) {
+        match found.records.insert(sequence, Box::new(HashedRecord { record, hash, is_saved: false })) {
             Some(replaced) => {
                 self.hash = self.hash.wrapping_sub(replaced.hash);
                 self.removed.push(RowName { session, sequence: Some(sequence) });
@@ -318,7 +322,7 @@ impl Sessions {
         if record.verdict == Verdict::RolledBack && plant::SNAPSHOT_WITHOUT_TOMBSTONES.is_planted() {
             return Ok(());
         }
-        session.records.insert(sequence, HashedRecord { record, hash, is_saved: true });
+        session.records.insert(sequence, Box::new(HashedRecord { record, hash, is_saved: true }));
         self.record_count += 1;
         Ok(())
     }
@@ -348,8 +352,9 @@ impl Sessions {
     }
 
     /// Counts records of a session as removed.
-    fn forget(&mut self, session: u64, records: impl IntoIterator<Item = (u64, HashedRecord)>) {
-        for (sequence, HashedRecord { hash, is_saved, .. }) in records {
+    fn forget(&mut self, session: u64, records: impl IntoIterator<Item = (u64, Box<HashedRecord>)>) {
+        for (sequence, record) in records {
+            let HashedRecord { hash, is_saved, .. } = *record;
             self.record_count -= 1;
             self.hash = self.hash.wrapping_sub(hash);
             if is_saved {

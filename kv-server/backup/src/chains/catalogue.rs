@@ -4,12 +4,15 @@ use std::collections::BTreeMap;
 use std::io;
 
 use super::artifact::Artifact;
-use crate::archive::Archive;
+use crate::archive::{Archive, MemoryCharge};
 use crate::error::Error;
 use crate::format::name::{Kind, Label, Position, Series};
 use crate::format::origin::Beginning;
 use crate::format::seal::Keys;
 use crate::notice::Notice;
+
+/// Memory in bytes for an object besides its name: its piece in a list that doubles, its suffix, and the name of its key.
+const OBJECT_MEMORY: usize = 2 * size_of::<Artifact>() + 64;
 
 /// State that is asked for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -69,6 +72,7 @@ pub struct Catalogue {
     pub fork: Option<u64>,
     /// Way in which the cluster began, if [`histories`](crate::histories) has read it.
     pub beginning: Option<Beginning>,
+    memory: Vec<MemoryCharge>,
 }
 
 impl Catalogue {
@@ -84,6 +88,7 @@ impl Catalogue {
             hour_min: 0,
             fork: None,
             beginning: None,
+            memory: Vec::new(),
         }
     }
 
@@ -141,17 +146,24 @@ impl Catalogue {
 
     async fn add_folder(&mut self, archive: &Archive, folder: &str) -> io::Result<()> {
         let listing = archive.list(folder).await?;
+        let names_size: usize = listing.objects.iter().map(|object| folder.len() + object.name.len()).sum();
+        self.memory.push(archive.charge(names_size + listing.objects.len() * OBJECT_MEMORY)?);
+
         let mut artifacts: BTreeMap<&str, Vec<(String, u64)>> = BTreeMap::new();
         for object in &listing.objects {
             if let Some((name, suffix)) = object.name.split_once('.') {
-                artifacts.entry(name).or_default().push((suffix.to_owned(), object.size));
+                // Most pieces have one object.
+                artifacts
+                    .entry(name)
+                    .or_insert_with(|| Vec::with_capacity(1))
+                    .push((suffix.to_owned(), object.size));
             }
         }
         for (name, objects) in artifacts {
             // Other files are not ours, and are left alone.
             let Some(Label { kind, end, time_ms, key_id, tip }) = Label::parse(name) else { continue };
             let artifact =
-                Artifact { path: format!("{folder}/{name}"), kind, end, time_ms, key_id, tip, objects };
+                Artifact { path: [folder, name].join("/"), kind, end, time_ms, key_id, tip, objects };
             if artifact.last_part().is_none() {
                 self.unfinished.push(artifact);
             } else if let Err(missing) = artifact.parts() {
@@ -191,6 +203,7 @@ impl Catalogue {
         self.fulls.extend(other.fulls);
         self.segments.extend(other.segments);
         self.broken.extend(other.broken);
+        self.memory.extend(other.memory);
         self.sort();
     }
 

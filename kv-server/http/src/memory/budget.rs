@@ -6,6 +6,8 @@
 //! - A charge that can wait ([`Budget::reserve`]) is granted first to the host that holds least, and among its
 //!   connections to the one that holds least.
 //! - While a share is nearly full, holders that make no progress give way ([`Budget::stalled`]).
+//!
+//! The port borrows most of its size from the node, which may have less room for it ([`Budget::set_room`]).
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -45,6 +47,9 @@ const BACKLOG_SIZE_MAX: usize = 1 << 30;
 const STALL_STEP: Duration = Duration::from_millis(250);
 const STALL_STEPS: usize = 6;
 
+/// Number of overdrawn bytes for which one more connection is closed at a time. Most hold less, so it takes several steps.
+const OVERDRAFT_PER_RECALL: usize = 128 << 10;
+
 /// Returns the bytes for answers in a budget of `size` bytes.
 fn answers_size(size: usize) -> usize {
     size / 6
@@ -72,6 +77,8 @@ struct Inner {
     answers: AnswerMemory,
     /// Signals by share that it is nearly full.
     shortages: [Notify; Share::ALL.len()],
+    /// Signal that one connection must give its memory back.
+    recall: Notify,
 }
 
 /// Bytes of a share that a client holds until this is dropped.
@@ -85,9 +92,35 @@ pub(crate) struct Charge {
 impl Budget {
     /// Creates a budget of `size` bytes.
     pub(crate) fn new(runtime: Runtime, size: usize) -> Self {
-        let ledger = Ledger { size, shares: Default::default(), next_ticket: 0 };
+        let ledger = Ledger { size, room: size, shares: Default::default(), next_ticket: 0 };
         let answers = AnswerMemory::new(runtime.clone(), answers_size(size));
-        Self(Arc::new(Inner { runtime, ledger: Mutex::new(ledger), answers, shortages: Default::default() }))
+        Self(Arc::new(Inner {
+            runtime,
+            ledger: Mutex::new(ledger),
+            answers,
+            shortages: Default::default(),
+            recall: Notify::new(),
+        }))
+    }
+
+    /// Sets the number of bytes that the node can spare. All shares shrink to fit, and connections beyond it are recalled.
+    pub(crate) fn set_room(&self, room: usize) {
+        let mut ledger = self.ledger();
+        ledger.room = room.min(ledger.size);
+        let answers = ledger.scaled(answers_size(ledger.size));
+        let overdraft = ledger.shares[Share::Connections as usize].used.saturating_sub(ledger.room / 8 * 7);
+        drop(ledger);
+
+        self.0.answers.set_room(answers);
+        self.grant();
+        for _ in 0..overdraft.div_ceil(OVERDRAFT_PER_RECALL) {
+            self.0.recall.notify_one();
+        }
+    }
+
+    /// Completes when the caller's connection must close, because the node needs its memory back.
+    pub(crate) async fn recalled(&self) {
+        self.0.recall.notified().await;
     }
 
     /// Returns the receiver of the answers on a new connection.
@@ -104,7 +137,7 @@ impl Budget {
         self.0.answers.used() + self.ledger().shares.iter().map(|share| share.used).sum::<usize>()
     }
 
-    /// Returns the present size of a share in bytes.
+    /// Returns the size of a share in bytes while the node has room for it.
     pub(crate) fn limit(&self, share: Share) -> usize {
         self.ledger().limit(share)
     }
@@ -302,6 +335,8 @@ struct Waiter {
 /// Use of all shares.
 struct Ledger {
     size: usize,
+    /// Part of the size that the node can spare now.
+    room: usize,
     shares: [Holdings; Share::ALL.len()],
     next_ticket: u64,
 }
@@ -341,9 +376,28 @@ impl Ledger {
         }
     }
 
+    /// Returns the part of a share for which the node has room.
+    fn room_of(&self, share: Share) -> usize {
+        match share {
+            Share::Connections => self.limit(share).min(self.room / 4 * 3),
+            _ => self.scaled(self.limit(share)),
+        }
+    }
+
+    /// Shrinks a share for requests or answers, so that all of them fit into the room that the connections leave.
+    fn scaled(&self, limit: usize) -> usize {
+        let connections = self.shares[Share::Connections as usize].used;
+        let left = self.room.saturating_sub(connections).max(self.room / 8);
+        // These shares have two thirds of the size at most.
+        let wanted = (self.size / 3 * 2).min(self.size - connections);
+        if left >= wanted { limit } else { (limit as u128 * left as u128 / wanted as u128) as usize }
+    }
+
     fn fits(&self, share: Share, client: SocketAddr, size: usize) -> bool {
         let holdings = &self.shares[share as usize];
-        let limit = self.limit(share);
+        let room = self.room_of(share);
+        // One request may exceed the room, or the largest ones would never be served.
+        let limit = if holdings.used <= room / 2 { self.limit(share) } else { room };
         let (for_hosts, for_connections) = (limit / 8, limit / 16);
         let Some(free) = limit.checked_sub(holdings.used.saturating_add(size)) else { return false };
         free >= for_hosts + for_connections
@@ -353,7 +407,7 @@ impl Ledger {
 
     fn is_short(&self, share: Share) -> bool {
         let holdings = &self.shares[share as usize];
-        !holdings.waiting.is_empty() || holdings.used > self.limit(share) / 4 * 3
+        !holdings.waiting.is_empty() || holdings.used > self.room_of(share) / 4 * 3
     }
 
     /// Adds a waiter, and returns its ticket.
@@ -477,6 +531,25 @@ mod tests {
             assert!(budget.take(Share::Requests, GREEDY, 1).is_ok(), "other shares are not concerned");
             drop((most, some, rest));
             assert_eq!(budget.used(), 0);
+        });
+    }
+
+    #[test]
+    fn with_less_room_connections_are_recalled_and_large_bodies_come_one_by_one() {
+        run(|budget| async move {
+            let connections = budget.take(Share::Connections, GREEDY, 6_000).unwrap();
+            budget.set_room(9_000);
+            assert!(budget.recalled().now_or_never().is_none());
+
+            budget.set_room(4_000);
+            assert!(budget.recalled().now_or_never().is_some());
+            assert!(budget.take(Share::Connections, MODEST, 1).is_err());
+
+            drop(connections);
+            let _body = budget.take(Share::Bodies, GREEDY, 3_000).unwrap();
+            assert!(budget.take(Share::Bodies, MODEST, 100).is_err());
+            budget.set_room(usize::MAX);
+            assert!(budget.take(Share::Bodies, MODEST, 100).is_ok());
         });
     }
 

@@ -143,6 +143,8 @@ const BACKLOG: u32 = 128;
 /// Maximum numbers of connections before and after their admission.
 const STRANGERS_MAX: usize = 128;
 const MEMBERS_MAX: usize = 64;
+/// Number of descriptors that the peer port may take.
+pub const DESCRIPTORS_MAX: usize = 1 + STRANGERS_MAX + MEMBERS_MAX;
 /// Time limit of a handshake with the lookups for its certificate.
 const ADMISSION_TIME_MAX: Duration = Duration::from_secs(3);
 /// The part of it for those lookups, so that a refusal still reaches the member.

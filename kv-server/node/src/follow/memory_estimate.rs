@@ -11,7 +11,7 @@ pub(super) fn index_size(keys: KeyTotals) -> u64 {
 /// Returns a sentence if this node has too little memory for these keys.
 pub(super) fn memory_shortage(follow: &Follow, keys: KeyTotals) -> Option<String> {
     let needed = index_size(keys);
-    let max = follow.index_limit.size_max().filter(|max| needed > *max as u64)?;
+    let max = follow.memory.keys_max().filter(|max| needed > *max)?;
     Some(format!(
         "the keys need about {} MiB of memory, and this node has {} MiB for them: start the nodes with more --memory",
         needed.div_ceil(1 << 20),

@@ -26,14 +26,14 @@ use super::vault::Vault;
 use crate::machine::follow::{self, Fence, Follower, OldSite, Relations};
 use crate::machine::{KvMachine, rows_of};
 use crate::plant;
-use crate::replica::index_limit::IndexLimit;
+use crate::replica::memory_budget::MemoryBudget;
 
 /// Part of a node that follows. It does nothing while the cluster has no source.
 pub(crate) struct Follow {
     pub(super) runtime: Runtime,
     pub(super) node: Node<KvMachine>,
     pub(super) links: Links,
-    pub(super) index_limit: Arc<IndexLimit>,
+    pub(super) memory: Arc<MemoryBudget>,
     pub(super) permit: FencePermit,
     pub(super) fence_monitor: FenceMonitor,
     pub(super) vault: Vault,
@@ -54,7 +54,7 @@ impl Follow {
         node: Node<KvMachine>,
         peer: Peer,
         addresses: Arc<dyn KnownAddresses>,
-        index_limit: Arc<IndexLimit>,
+        memory: Arc<MemoryBudget>,
         files: Arc<dyn Files>,
     ) -> Self {
         Self {
@@ -64,7 +64,7 @@ impl Follow {
             links: Links::new(runtime.clone(), peer, addresses),
             runtime,
             node,
-            index_limit,
+            memory,
             permit: FencePermit::default(),
             gauge: Mutex::default(),
             begun_rounds: AtomicU64::new(0),

@@ -116,6 +116,11 @@ impl Summary {
     }
 }
 
+/// Returns the number of leases.
+pub(crate) fn count(rows: &dyn VersionsRead) -> io::Result<u64> {
+    Ok(Summary::read(rows)?.count)
+}
+
 /// Returns a lease, if it has not ended.
 ///
 /// # Errors

@@ -119,6 +119,12 @@ impl PortNode {
         self.0.started.get()
     }
 
+    /// Tells the node's budget that the port holds `size` bytes. Returns the number that it may hold.
+    pub fn settle_memory(&self, size: usize) -> usize {
+        let room = self.service().map(|service| service.memory.settle_with_port(size as u64));
+        room.and_then(|room| usize::try_from(room).ok()).unwrap_or(usize::MAX)
+    }
+
     /// Returns the service of the node if it has started.
     pub(super) fn service(&self) -> Option<&Service> {
         Some(self.started()?.server.service())

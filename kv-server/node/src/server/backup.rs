@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use kv_backup::{Archive, Keep, Keys, Target};
+use kv_backup::{Archive, Keep, Keys, MemoryCharge, Target};
 
 use super::Server;
 use crate::backup::{Backups, Schedule};
@@ -18,7 +18,11 @@ impl Server {
         schedule: Schedule,
         keep: Keep,
     ) -> Arc<Backups> {
-        let archive = Archive::new(self.runtime.clone(), target, keys);
+        // Backups matter more than clients, so a listing is refused only if it would end the process.
+        let budget = Arc::clone(&self.service.memory);
+        let charge =
+            move |size| (!budget.is_process_full()).then(|| Arc::new(budget.charge(size)) as MemoryCharge);
+        let archive = Archive::new(self.runtime.clone(), target, keys).charging(charge);
         let new = || {
             Arc::new(Backups::new(
                 self.runtime.clone(),

@@ -14,7 +14,7 @@ use crate::audit::AuditLog;
 use crate::backup::Schedule;
 use crate::follow::Outside;
 use crate::machine::KvMachine;
-use crate::memory;
+use crate::memory::Shares;
 use crate::replica::quotas::PrefixQuota;
 use crate::service::Service;
 use crate::service::users::tokens::TokenTtl;
@@ -47,8 +47,10 @@ pub struct Options {
     pub quota: Option<u64>,
     /// Limits of the keys below prefixes.
     pub prefix_quotas: Vec<PrefixQuota>,
-    /// Memory of the node in bytes, of which the index, the history and the cache get their shares.
+    /// Memory of the node in bytes, which its budget divides.
     pub memory: Option<u64>,
+    /// Memory in bytes at which the system ends the process.
+    pub system_memory: Option<u64>,
     /// Maximum size of the history in bytes. It also applies to the last minutes.
     pub history_size_max: Option<u64>,
     /// Maximum age of the history.
@@ -59,7 +61,7 @@ pub struct Options {
     pub workers: Option<Runtime>,
     /// Means to follow etcd, and clusters with another key.
     pub sources: Option<Arc<dyn Outside>>,
-    /// Processor time and memory of the process, for the status.
+    /// Processor time and memory of the process, for the status and as the backstop of the memory budget.
     pub usage: Option<fn() -> Option<Usage>>,
 }
 
@@ -77,6 +79,12 @@ pub struct BackupOptions {
 }
 
 impl Options {
+    /// Returns the settings with which the Raft node is opened.
+    pub(super) fn startup_settings(&self) -> StartupSettings {
+        let memory = self.memory.map(|memory| Shares::of(memory).of_state(self.system_memory));
+        StartupSettings { memory: memory.unwrap_or(self.startup.memory), ..self.startup.clone() }
+    }
+
     /// Configures the service, which has no socket yet.
     pub(super) fn apply_to_service(&self, service: &Service) {
         if self.members_only {
@@ -99,7 +107,7 @@ impl Options {
             service.cluster.quota.set(size_max);
         }
         if let Some(memory) = self.memory {
-            service.keys.index_limit.set(memory::index_share(memory));
+            service.memory.divide(Shares::of(memory));
         }
         if let Some(workers) = &self.workers {
             service.workers.set(workers.clone());
@@ -115,9 +123,9 @@ impl Options {
 
     /// Configures the Raft node, which the service does not use yet.
     pub(super) fn apply_to_node(&self, node: &Node<KvMachine>) {
-        if let Some(memory) = self.memory {
-            node.limit_history_memory(memory::history_share(memory));
-            node.limit_cache(memory::cache_share(memory));
+        if let Some(shares) = self.memory.map(Shares::of) {
+            node.limit_history_memory(shares.retention());
+            node.limit_cache(shares.buffers.cache as usize);
         }
         if let Some(size_max) = self.history_size_max {
             let age_ms_max = self.history_age_ms_max.unwrap_or(HistoryLimits::DEFAULT.age_ms_max);

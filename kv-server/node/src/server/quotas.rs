@@ -29,7 +29,7 @@ impl Server {
     /// Returns the used share of the memory for the index, if that is limited.
     #[doc(hidden)]
     pub fn index_use(&self) -> Option<f64> {
-        self.service.keys.index_limit.used_ratio(&self.node)
+        self.service.memory.used_ratio(&self.node)
     }
 
     /// Returns the quotas with their use, except for those that are still being counted.

@@ -21,7 +21,6 @@ use std::sync::atomic::AtomicUsize;
 
 use tokio::sync::Semaphore;
 
-use crate::replica::index_limit::IndexLimit;
 use crate::replica::quotas::PrefixQuotas;
 
 /// Sessions, readers and limits of space.
@@ -34,7 +33,6 @@ pub(crate) struct KeysState {
     owners: owners::Owners,
     readings: Arc<txn::Readings>,
     lock_reserve: lock_reserve::LockReserve,
-    pub(crate) index_limit: Arc<IndexLimit>,
     pub(crate) prefix_quotas: Arc<PrefixQuotas>,
 }
 
@@ -46,7 +44,6 @@ impl KeysState {
             owners: owners::Owners::default(),
             readings: Arc::default(),
             lock_reserve: lock_reserve::LockReserve::default(),
-            index_limit: Arc::default(),
             prefix_quotas: Arc::default(),
         }
     }

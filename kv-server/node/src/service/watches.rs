@@ -10,8 +10,9 @@ use std::sync::{Arc, OnceLock};
 
 use kv_client::api::ClientLoad;
 
+use crate::replica::memory_budget::MemoryBudget;
+
 /// Open watches of both ports.
-#[derive(Default)]
 pub(super) struct WatchesState {
     /// Made for the first watch, when the workers are known.
     hub: OnceLock<Arc<subscriptions::Hub>>,
@@ -21,6 +22,14 @@ pub(super) struct WatchesState {
 }
 
 impl WatchesState {
+    pub(super) fn new(memory: &Arc<MemoryBudget>) -> Self {
+        Self {
+            hub: OnceLock::new(),
+            long_polls: watch_budget::WatchBudget::new(memory),
+            wait_sets: Arc::new(wait_sets::WaitSets::new(watch_budget::WatchBudget::new(memory))),
+        }
+    }
+
     /// Returns a function that counts the watches of each client. It visits all of them, so a worker should call it.
     pub(super) fn counter(&self) -> impl FnOnce() -> Vec<ClientLoad> + Send + use<> {
         let hub = self.hub.get().cloned();

@@ -14,6 +14,8 @@ use super::{SMALL_SIZE_MAX, Signals};
 /// `used` is the sum of all holdings, and `order` has the rank of each reader with a waiter.
 pub(super) struct Ledger<W> {
     size: usize,
+    /// Part of the size that the node can spare now.
+    room: usize,
     used: usize,
     readers: BTreeMap<u64, Holding<W>>,
     order: BTreeSet<Rank>,
@@ -72,6 +74,7 @@ impl<W> Ledger<W> {
     pub(super) fn new(size: usize) -> Self {
         Self {
             size,
+            room: size,
             used: 0,
             readers: BTreeMap::new(),
             order: BTreeSet::new(),
@@ -83,6 +86,10 @@ impl<W> Ledger<W> {
 
     pub(super) fn used(&self) -> usize {
         self.used
+    }
+
+    pub(super) fn set_room(&mut self, room: usize) {
+        self.room = room.min(self.size);
     }
 
     /// Returns the number of bytes that large answers may use.
@@ -184,7 +191,13 @@ impl<W> Ledger<W> {
 
     /// Returns whether a reader that holds `held` bytes may have `size` more.
     fn fits(&self, held: usize, size: usize, is_large: bool) -> bool {
-        let limit = if is_large { self.size_max() } else { self.size };
+        // One answer may exceed the room, or the largest ones would never be sent. Other readers still get a small one.
+        let limit = match is_large {
+            true if self.used <= self.room / 2 => self.size_max(),
+            true => self.room / 4 * 3,
+            false if held == 0 => self.size,
+            false => self.room,
+        };
         let Some(free) = limit.checked_sub(self.used.saturating_add(size)) else { return false };
         !is_large || held <= MODEST_SIZE_MAX || held + size <= free
     }
@@ -217,7 +230,7 @@ impl<W> Ledger<W> {
     }
 
     fn is_short(&self) -> bool {
-        !self.order.is_empty() || self.used > self.size / 2
+        !self.order.is_empty() || self.used > self.room / 2
     }
 
     /// Changes a holding, and with it the sum and the order.

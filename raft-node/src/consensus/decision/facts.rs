@@ -6,6 +6,7 @@ use std::time::Duration;
 use super::report::Report;
 use crate::consensus::introduction::MemberInfo;
 use crate::plant;
+use crate::state::memory::MemoryLimits;
 use crate::storage::ancestry::Predecessor;
 use crate::storage::identity::{Home, Restore, Transit};
 
@@ -31,6 +32,8 @@ pub struct StartupSettings {
     /// A restored cluster serves clients only once most listed members are voters, as etcd's does. Until then, the loss of
     /// one disk would lose writes.
     pub needs_majority: bool,
+    /// Limits that apply from the moment at which the state is opened.
+    pub memory: MemoryLimits,
 }
 
 /// All that a node knows at one moment.

@@ -22,6 +22,7 @@ use crate::network::Network;
 use crate::network::client::Clients;
 use crate::resolver::Literal;
 use crate::snapshot::meta_of;
+use crate::state::memory::MemoryLimits;
 use crate::storage::Storage;
 use crate::types::{LogId, TypeConfig};
 
@@ -59,8 +60,16 @@ impl Follower {
         let socket = world.bind(id, SocketAddr::from(([10, 0, 0, id as u8], 7301)));
         let started = runtime.clone().spawn("start", async move {
             let config = NodeConfig::new(id, Vec::new());
-            let storage =
-                Storage::open(&runtime, &disk, Arc::new(Nothing), id, config.host.clone(), None).await;
+            let storage = Storage::open(
+                &runtime,
+                &disk,
+                Arc::new(Nothing),
+                id,
+                config.host.clone(),
+                MemoryLimits::default(),
+                None,
+            )
+            .await;
             let Storage { log, host, .. } = storage.unwrap();
             let peer = Peer::builder(runtime.clone()).start_insecure(socket).unwrap();
             let timers = config.timers.clone();

@@ -16,8 +16,8 @@ use rpc_core::runtime::{Instant, Runtime};
 
 use super::cut::Cuts;
 use super::marks::Marks;
-use super::replica::Replica;
 use super::replica::state_lock::{ReadGuard, StateLock, Summary, WriteGuard};
+use super::replica::{Loaded, Replica};
 use super::rows::loads::Loader;
 use super::rows::row::{CLASS_HEAD, CLASS_SESSION, Origin, Row, encode_head, key_of};
 use super::waiting::waiters::Waiters;
@@ -32,6 +32,7 @@ use crate::observe::timings::Timings;
 use crate::plant;
 use crate::snapshot;
 use crate::state::levels::LINEAGE_LEVEL;
+use crate::state::memory::MemoryLimits;
 use crate::state::session::Sessions;
 use crate::state::thread_pool::ThreadPool;
 use crate::types::{LogId, TypeConfig};
@@ -50,6 +51,7 @@ pub(super) struct Core {
     pub(super) disk: Disk,
     pub(super) runtime: Runtime,
     pub(super) config: HostConfig,
+    pub(super) memory: MemoryLimits,
     pub(super) loader: Arc<Loader>,
     pub(super) sessions: Mutex<Sessions>,
     pub(super) cuts: Mutex<Cuts>,
@@ -79,6 +81,7 @@ impl Core {
         disk: Disk,
         runtime: Runtime,
         config: HostConfig,
+        mut memory: MemoryLimits,
         (replica, sessions): (Replica, Sessions),
     ) -> io::Result<Self> {
         // This also removes the copy of the index, which is outdated soon.
@@ -86,6 +89,8 @@ impl Core {
         if config.verify {
             replica.verify(&sessions)?;
         }
+        // A table that was filled under a higher limit would lock all new clients out for a day.
+        memory.sessions = memory.sessions.max(replica.sessions.memory_size() + memory.sessions / 8);
         let (saved, sessions, replica) =
             (Arc::new(entry_count(&replica).into()), sessions.into(), StateLock::new(replica));
         let (cuts, waiters, watchers, marks, committed) = Default::default();
@@ -96,6 +101,7 @@ impl Core {
             loader: Arc::new(Loader::new(runtime.clone())),
             runtime,
             config,
+            memory,
             sessions,
             cuts,
             waiters,
@@ -232,12 +238,16 @@ impl Core {
     pub(super) fn replace(
         &self,
         last: Option<LogId>,
-        (mut new, table): (Replica, Sessions),
+        Loaded { replica: mut new, sessions: table, has_index }: Loaded,
     ) -> io::Result<()> {
         let (mut sessions, revision) = (locked(&self.sessions), new.applied.revision);
         locked(&self.cuts).clear();
         let mut replica = self.replica_mut();
         assert!(replica.head.last_applied == last, "an entry was applied while a snapshot was installed");
+        if !has_index {
+            replica.drop_index();
+            new.read_index(&self.config, self.memory.index)?;
+        }
         if plant::WATCH_OVER_SNAPSHOT.is_planted() {
             mem::swap(&mut new.history, &mut replica.history);
             new.versions.swap_changes(&mut replica.versions);

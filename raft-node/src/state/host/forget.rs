@@ -65,7 +65,6 @@ impl Replica {
         HistoryUse {
             size: self.versions.history_size(),
             memory_size: self.versions.history_memory_size(),
-            removals_memory_size: self.versions.removals_memory_size(),
             budget: retention.map(|retention| retention.budget),
             cut_to_ms: reach_ms.filter(is_short),
         }

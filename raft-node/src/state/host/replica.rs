@@ -13,7 +13,10 @@ use bytes::Bytes;
 use self::loading::Loading;
 use super::pinned::Pinned;
 use super::rows::notes::Notes;
-use super::rows::row::{CLASS_HEAD, CLASS_SESSION, CLASSES_END, Origin, Row, damaged, encode_head, key_of};
+use super::rows::row::{
+    CLASS_HEAD, CLASS_SESSION, CLASS_VERSION, CLASS_VERSION_VALUE, CLASSES_END, Origin, Row, damaged,
+    encode_head, key_of,
+};
 use super::rows::tree::{BATCH_ROWS_MAX, Tree};
 use super::versions::Versions;
 use super::waiting::history::{History, RowChange};
@@ -54,17 +57,28 @@ pub(crate) struct Replica {
     pub(super) is_torn: bool,
 }
 
+/// State of a snapshot.
+pub(super) struct Loaded {
+    pub(super) replica: Replica,
+    pub(super) sessions: Sessions,
+    /// Unset if it still needs [`Replica::read_index`].
+    pub(super) has_index: bool,
+}
+
 impl Replica {
-    /// Loads a snapshot into an empty `tree`, and saves it. `progress` counts the bytes read.
+    /// Loads a snapshot into an empty `tree`, and saves it. `progress` counts the bytes read. An index of more than
+    /// `index_size_max` bytes is left out.
     pub(super) async fn load(
         mut tree: Tree,
         pinned: Pinned,
         mut reader: SnapshotReader,
         head: StateHead,
         config: &HostConfig,
+        index_size_max: usize,
         progress: &AtomicU64,
-    ) -> io::Result<(Self, Sessions)> {
-        let (mut loading, mut sum, mut count) = (Loading::new(&head, config), 0u128, 0u64);
+    ) -> io::Result<Loaded> {
+        let mut unsynced_size = 0;
+        let (mut loading, mut sum, mut count) = (Loading::new(&head, config, index_size_max), 0u128, 0u64);
         while let Some(SnapshotRow { key, index, n, value }) = reader.next_row()? {
             let row = Row::of(&key, Origin { index, n }, &value);
             let hash = row.hash(&key);
@@ -74,7 +88,12 @@ impl Replica {
             count += 1;
             if count.is_multiple_of(ROWS_PER_YIELD) || tree.unsaved_size >= config.unsaved_size_max {
                 tree.write(&[], head.level())?;
+                unsynced_size += tree.unsaved_size;
                 tree = tree.saved();
+                if unsynced_size >= config.unsynced_size_max() {
+                    tree.sync().await?;
+                    unsynced_size = 0;
+                }
                 progress.store(reader.offset(), Ordering::Relaxed);
                 breathe().await;
             }
@@ -87,7 +106,33 @@ impl Replica {
             sessions = Sessions::default();
         }
         tree.write(&[(key_of(CLASS_HEAD, &[]), Some(encode_head(&head)?))], head.level())?;
-        Ok((Self::new(tree.saved(), versions.finish(), pinned, head, &sessions)?, sessions))
+        let versions = versions.finish();
+        let has_index = versions.is_ok();
+        let replica = Self::new(tree.saved(), versions.unwrap_or_default(), pinned, head, &sessions)?;
+        Ok(Loaded { replica, sessions, has_index })
+    }
+
+    /// Builds the index from the saved rows.
+    pub(super) fn read_index(&mut self, config: &HostConfig, size_max: usize) -> io::Result<()> {
+        let mut loading = Loading::new(&self.head, config, size_max);
+        for row in self.tree.rows(&[CLASS_VERSION], &[CLASS_VERSION_VALUE], BATCH_ROWS_MAX) {
+            let (key, (row, value)) = row?;
+            loading.add(&key, &row, &value, row.hash(&key))?;
+        }
+        self.versions = loading.versions.finish()?;
+        Ok(())
+    }
+
+    /// Frees the index of a state that is about to be replaced.
+    pub(super) fn drop_index(&mut self) {
+        self.versions = Versions::default();
+        // If the replacement fails, no reader may take the state for empty. Without a timeline it has no history and only
+        // plain rows, and those of a torn state cannot be read.
+        self.head.timeline = None;
+        self.history = History::new(self.applied.revision);
+        self.pinned.give_up();
+        self.memo = Memo::default();
+        self.is_torn = true;
     }
 
     pub(super) fn new(

@@ -200,14 +200,15 @@ impl Snapshots {
         }
         let tree = core.replica().tree.next()?;
         let pinned = core.replica().pinned.successor();
-        let (replica, sessions) =
-            Replica::load(tree, pinned, reader, head.clone(), &core.config, &self.installed).await?;
+        let room = core.memory.both_indexes.saturating_sub(core.replica().versions.memory_size());
+        let loaded =
+            Replica::load(tree, pinned, reader, head.clone(), &core.config, room, &self.installed).await?;
         core.disk.store.sync().await?;
-        replica.tree.switch()?;
+        loaded.replica.tree.switch()?;
         if !plant::INSTALL_NOT_SYNCED.is_planted() {
             core.disk.store.sync().await?;
         }
-        core.replace(old.last_applied, (replica, sessions)).map(|()| head)
+        core.replace(old.last_applied, loaded).map(|()| head)
     }
 
     /// Returns the newest file that this process wrote or installed, if it contains the entry at `index`.

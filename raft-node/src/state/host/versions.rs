@@ -2,23 +2,23 @@
 //!
 //! The values are in the tree, one row per version, ordered by revision. A write therefore reads nothing from
 //! the disk and adds rows at the end of the tree. The index is built when the state is opened: from its copy
-//! in a file ([`copy`]), or from the rows ([`Loader`]). It also keeps small values, up to a limit.
+//! in a file ([`copy`]), or from the rows ([`loader`]). It also keeps small values, up to a limit.
 
 mod bulk;
 mod bulk_loader;
 pub(super) mod chain;
+pub(super) mod charges;
 pub(super) mod chunked;
 mod copy;
+pub(super) mod loader;
 pub(super) mod space;
 mod tags;
 
 use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::hint::black_box;
-use std::io;
 use std::mem;
 use std::ops::{Bound, RangeBounds};
-use std::sync::Arc;
 
 use bytes::Bytes;
 use itertools::{Either, Itertools};
@@ -26,19 +26,15 @@ use smallvec::SmallVec;
 
 pub(super) use self::bulk::BulkEnds;
 use self::bulk::Unsettled;
-use self::bulk_loader::BulkLoader;
 use self::chain::{Chain, Kept, Record};
 use self::chunked::Chunked;
 use self::space::Totals;
 use self::tags::Tags;
-use super::rows::row::{Row, damaged};
-use super::rows::version_row::{VersionRow, parts_of_key};
 use crate::disk::MapKey;
 use crate::machine::{Version, VersionVisitor};
-use crate::state::head::Timeline;
 
 /// Key of a row. The index has one for each row and each change, so it is small.
-pub(super) type RowKey = MapKey<22>;
+pub(super) type RowKey = MapKey<SHORT_KEY_SIZE_MAX>;
 
 /// All kept versions of all versioned rows.
 #[derive(Debug, Default)]
@@ -60,8 +56,9 @@ pub(super) struct Versions {
     /// Size of all values in memory, and its limit.
     values_size: usize,
     values_size_max: usize,
-    /// Size of all keys.
-    keys_size: usize,
+    /// Memory of the long keys: of all rows, and of those that exist.
+    keys_memory: usize,
+    current_keys_memory: usize,
     /// Number of versions besides the newest ones.
     older_count: usize,
     tags: Tags,
@@ -204,39 +201,9 @@ impl Versions {
         self.current_size
     }
 
-    /// Returns the approximate memory use of the index in bytes.
-    pub(super) fn memory_size(&self) -> usize {
-        let rows = self.rows.len() + self.removed.len();
-        self.keys_size
-            + self.values_size
-            + rows * ROW_MEMORY
-            + self.removed.len() * FOLDED_MEMORY
-            + self.older_count.saturating_sub(self.removed.len()) * OLDER_MEMORY
-            + self.tags.memory_size()
-            + self.changes.len() * mem::size_of::<ChangedRow>()
-    }
-
-    /// Returns the memory in bytes that long keys need outside of the index.
-    pub(super) fn key_copies_size(&self) -> usize {
-        key_copies_size(self.rows.len() + self.removed.len(), self.keys_size)
-    }
-
     /// Builds the index of the tags from the rows.
     fn index_tags(&mut self) {
         self.tags = Tags::of(self.rows.iter().map(|(key, chain)| (key, chain.version().tag)));
-    }
-
-    /// Lets the changes of a row share the memory of its long key.
-    fn share_keys(&mut self) {
-        let Self { rows, removed, changes, .. } = self;
-        for ChangedRow { key, .. } in changes.iter_mut() {
-            // The first version of a row shares it already.
-            if matches!(key, RowKey::Long(bytes) if Arc::strong_count(bytes) == 1)
-                && let Some((known, _)) = rows.get_key_value(key).or_else(|| removed.get_key_value(key))
-            {
-                *key = known.clone();
-            }
-        }
     }
 
     /// Adds a version, with the cluster clock if it is a change. Its value is copied unless it `is_shared`.
@@ -248,7 +215,7 @@ impl Versions {
         (value, is_shared): (&Bytes, bool),
         clock_ms: Option<u64>,
     ) -> Option<u128> {
-        let fits = value.len() <= VALUE_SIZE_KEPT && self.values_size + value.len() <= self.values_size_max;
+        let fits = self.has_room_for(value);
         self.values_size += if fits { value.len() } else { 0 };
         let shared = if fits && is_shared { value.clone() } else { Bytes::new() };
         let (record, revision) =
@@ -265,7 +232,7 @@ impl Versions {
             Entry::Vacant(place) => match other.remove(&key) {
                 Some(chain) => Some(place.insert(chain).push(record, shared)),
                 None => {
-                    self.keys_size += key.len();
+                    self.keys_memory += charges::of_key(key.len());
                     place.insert(Chain::new(record, shared, VecDeque::new()));
                     None
                 }
@@ -288,12 +255,19 @@ impl Versions {
         first
     }
 
+    /// Returns whether a value is kept in memory.
+    fn has_room_for(&self, value: &[u8]) -> bool {
+        value.len() <= VALUE_SIZE_KEPT && self.values_size + value.len() <= self.values_size_max
+    }
+
     /// Counts a new version of a row, and returns whether it is a removal.
     fn count_version(&mut self, key: &[u8], version: &Version) -> bool {
         if version.is_removal() {
             self.old_size += size_of(key, version);
             self.removal_keys_size += key.len() as u64;
             self.last_removal = self.last_removal.max(version.revision);
+        } else {
+            self.current_keys_memory += charges::of_key(key.len());
         }
         self.current_size += content_size(key, version);
         self.totals.add(key, version);
@@ -306,6 +280,9 @@ impl Versions {
         self.values_size -= value_size;
         self.current_size -= content_size(key, &version);
         self.totals.subtract(key, &version);
+        if !version.is_removal() {
+            self.current_keys_memory -= charges::of_key(key.len());
+        }
         if version.revision == revision {
             if version.is_removal() {
                 self.old_size -= size_of(key, &version);
@@ -326,17 +303,8 @@ impl Versions {
     /// Returns the approximate memory use of the history in bytes, as its budget counts it. This decides what
     /// entries remove, so the numbers are a part of the format.
     pub(super) fn history_memory_size(&self) -> u64 {
-        self.history_memory_of(self.changes.len(), self.older_count)
-    }
-
-    /// Returns the part of that memory which removed rows have added: each has a change and an earlier version.
-    pub(super) fn removals_memory_size(&self) -> u64 {
-        self.history_memory_of(self.removed.len(), self.removed.len())
-    }
-
-    fn history_memory_of(&self, change_count: usize, older_count: usize) -> u64 {
-        let changes = 40 * change_count as u64;
-        let versions = 100 * older_count as u64;
+        let changes = 40 * self.changes.len() as u64;
+        let versions = 100 * self.older_count as u64;
         let removed_rows = 50 * self.removed.len() as u64 + self.removal_keys_size;
         changes + versions + removed_rows
     }
@@ -363,7 +331,8 @@ impl Versions {
         let (key, chain) = self.rows.remove_entry(key)?;
         let (kept, _) = chain.newest().parts();
         self.tags.change(&key, kept.version.tag, 0);
-        self.keys_size -= key.len();
+        self.keys_memory -= charges::of_key(key.len());
+        self.current_keys_memory -= charges::of_key(key.len());
         self.values_size -= chain.value_size();
         self.current_size -= content_size(&key, &kept.version);
         self.totals.subtract(&key, &kept.version);
@@ -382,7 +351,7 @@ impl Versions {
             && newest.version.revision == revision
         {
             self.removed.remove(&key);
-            self.keys_size -= key.len();
+            self.keys_memory -= charges::of_key(key.len());
             versions.push(newest);
         }
         versions.sort_unstable_by_key(|kept| kept.version.revision);
@@ -392,112 +361,6 @@ impl Versions {
         }
         Some(Forgotten { revision, key, versions })
     }
-}
-
-/// Index of saved rows, which is built at once: that takes less time than to add each version to the maps,
-/// and leaves no free space in their nodes.
-pub(super) struct Loader {
-    /// Changes of the last revision that was added, each with its place in the log entry.
-    last: Vec<(u32, ChangedRow)>,
-    /// Versions in the order of their keys in the tree, each with the key of its row.
-    found: Vec<(RowKey, Chain)>,
-    /// Number of versions, beginning with the first, whose values were removed from memory.
-    valueless: usize,
-    bulk: BulkLoader,
-    versions: Versions,
-    timeline: Timeline,
-}
-
-impl Loader {
-    /// `timeline` tells which changes are a part of the history. Values are kept in memory up to
-    /// `values_size_max` bytes.
-    pub(super) fn new(timeline: &Timeline, values_size_max: usize) -> Self {
-        let versions = Versions { values_size_max, ..Versions::default() };
-        let bulk = BulkLoader::default();
-        Self { last: Vec::new(), found: Vec::new(), valueless: 0, bulk, versions, timeline: *timeline }
-    }
-
-    /// Adds a version that was saved, with its row in the tree, which has this `value` and `hash`. Versions must be
-    /// added in the order of their keys in the tree.
-    pub(super) fn add(&mut self, key: &[u8], value: &Bytes, row: &Row, hash: u128) -> io::Result<()> {
-        let (VersionRow { version, clock_ms, bulk, .. }, value) = VersionRow::decode(key, value)?;
-        let (revision, key) = parts_of_key(key).ok_or_else(|| damaged(key, "key of a version"))?;
-        let key = RowKey::from(key);
-        if let Some(bulk) = bulk {
-            self.bulk.add(&bulk, key.clone(), revision, row.origin().n);
-        }
-        let Timeline { oldest, unforgotten, .. } = self.timeline;
-        if revision > oldest || revision == oldest && unforgotten > 0 {
-            if self.last.first().is_some_and(|(_, last)| last.revision != revision) {
-                self.end_revision();
-            }
-            self.last.push((row.origin().n, ChangedRow { revision, key: key.clone(), clock_ms }));
-        }
-        let versions = &mut self.versions;
-        versions.count_version(&key, &version);
-        let value = value.filter(|value| value.len() <= VALUE_SIZE_KEPT).unwrap_or_default();
-        versions.values_size += value.len();
-        self.found.push((key, Chain::One(Record::new(Kept { version, hash }, &value))));
-        // The newest values stay, because old ones may have been replaced.
-        while versions.values_size > versions.values_size_max
-            && let Some((_, chain)) = self.found.get_mut(self.valueless)
-        {
-            versions.values_size -= chain.newest_mut().drop_value();
-            self.valueless += 1;
-        }
-        Ok(())
-    }
-
-    /// Adds the changes of the last revision in the order in which they were made.
-    fn end_revision(&mut self) {
-        self.last.sort_unstable_by_key(|(place, _)| *place);
-        self.versions.changes.extend(self.last.drain(..).map(|(_, change)| change));
-    }
-
-    /// Returns the complete index.
-    pub(super) fn finish(mut self) -> Versions {
-        self.end_revision();
-        let Self { mut found, mut versions, mut bulk, timeline, .. } = self;
-        // The versions of a row stay in their order.
-        found.sort_by(|(one, _), (other, _)| one.cmp(other));
-        found.dedup_by(|(key, later), (known, chain)| {
-            let is_same = key == known;
-            let revision = later.version().revision;
-            bulk.apply(&mut versions, known, chain, is_same.then_some(revision));
-            if is_same {
-                let later = mem::take(later.newest_mut());
-                versions.count_replaced(known, chain.push(later, Bytes::new()), revision);
-            }
-            is_same
-        });
-        if let Some((key, chain)) = found.last_mut() {
-            bulk.apply(&mut versions, key, chain, None);
-        }
-        bulk.insert_changes(&mut versions.changes);
-        // Rows that the oldest revision has set stay after their changes have left the history.
-        let forgotten = versions.count_up_to(timeline.oldest).saturating_sub(timeline.unforgotten as usize);
-        for _ in 0..forgotten {
-            versions.changes.pop_front();
-        }
-        versions.keys_size = found.iter().map(|(key, _)| key.len()).sum();
-        let is_removed = |(_, chain): &mut (RowKey, Chain)| chain.newest().parts().0.version.is_removal();
-        versions.removed = found.extract_if(.., is_removed).collect();
-        versions.rows = found.into_iter().collect();
-        versions.share_keys();
-        versions.index_tags();
-        versions
-    }
-}
-
-/// Returns about the index size in bytes of a node that has only `count` rows, whose keys have `keys_size` bytes.
-#[doc(hidden)]
-pub fn index_size_of(count: usize, keys_size: usize) -> usize {
-    keys_size + count * ROW_MEMORY + key_copies_size(count, keys_size)
-}
-
-/// The buffers of the store share a value with its log entry, but each has a copy of the key.
-fn key_copies_size(count: usize, keys_size: usize) -> usize {
-    keys_size.saturating_sub(count * KEY_SIZE_USUAL).min(KEY_COPIES_SIZE_MAX)
 }
 
 /// Returns the size of a version, as the limit of the history counts it.
@@ -520,40 +383,5 @@ const RECENT_COUNT_MAX: usize = 4_096;
 const ROWS_FETCHED: usize = 32;
 /// Maximum size in bytes of a value that is kept in memory.
 const VALUE_SIZE_KEPT: usize = 4096;
-/// Approximate memory use of a row in the index besides its key and value, in bytes.
-const ROW_MEMORY: usize = 110;
-/// Approximate memory use of an earlier version in bytes.
-const OLDER_MEMORY: usize = 100;
-/// Approximate memory use in bytes of an earlier version in the record of a removal.
-const FOLDED_MEMORY: usize = 32;
-/// Mean size in bytes up to which the copies of keys are a part of every node's fixed memory.
-const KEY_SIZE_USUAL: usize = 256;
-/// Maximum memory use of those copies in bytes. The buffers have fixed sizes.
-const KEY_COPIES_SIZE_MAX: usize = 64 << 20;
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::state::host::rows::row::{CLASS_VERSION, Origin};
-    use crate::state::host::rows::version_row::version_key;
-
-    #[test]
-    fn a_loaded_index_has_the_newest_values_that_fit_and_each_long_key_once() {
-        let long = [b'b'; 100];
-        let rows = [(2, &b"a"[..]), (3, &long), (4, b"c"), (5, &long)];
-        let mut loader = Loader::new(&Timeline::default(), 250);
-        for (revision, key) in rows {
-            let version = Version { revision, created: revision, number: 1, tag: 0, size: 100 };
-            let row = VersionRow { version, clock_ms: 0, wall_ms: 0, writer: Bytes::new(), bulk: None };
-            let key = version_key(CLASS_VERSION, revision, key);
-            let row = row.encode(&key, Origin { index: revision, n: 0 }, &vec![revision as u8; 100].into());
-            loader.add(&key, &row.value(&key, |_| Ok(None)).unwrap(), &row, 0).unwrap();
-        }
-        let versions = loader.finish();
-        let first_byte = |(revision, key)| Some(versions.find(key)?.value(revision)?[0]);
-        assert_eq!(rows.map(first_byte), [None, None, Some(4), Some(5)]);
-        assert_eq!((versions.values_size, versions.older_count), (200, 1));
-        let is_shared = |key: &RowKey| matches!(key, RowKey::Long(key) if Arc::strong_count(key) == 3);
-        assert!([1, 3].iter().all(|at| is_shared(&versions.changes.get(*at).unwrap().key)));
-    }
-}
+/// Maximum size in bytes of a key that needs no allocation.
+const SHORT_KEY_SIZE_MAX: usize = 22;

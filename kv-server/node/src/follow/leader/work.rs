@@ -149,13 +149,16 @@ impl Work<'_> {
 
     /// Waits while this node has no memory for more keys. The source has its own limit, which may be higher.
     pub(crate) async fn wait_for_memory(&self) {
-        let Follow { runtime, node, index_limit, .. } = self.follow;
-        while let Some(max) = index_limit.exceeded(node) {
+        let Follow { runtime, node, memory, .. } = self.follow;
+        while let Some(max) = memory.exceeded(node) {
             self.follow.set_work_error(Some(format!(
                 "the keys take more than the {} MiB of memory that this node has for them: restart the nodes with more \
                  --memory",
                 max >> 20
             )));
+            runtime.sleep(MEMORY_CHECK_INTERVAL).await;
+        }
+        while memory.is_history_full(node) {
             runtime.sleep(MEMORY_CHECK_INTERVAL).await;
         }
     }

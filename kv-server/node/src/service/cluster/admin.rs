@@ -61,9 +61,9 @@ pub(crate) fn status(service: &Service, running: &Running) -> Status {
     }
     counters.extend(retention_counters(running));
     // Rounded up, so that it is above 100 whenever new keys are refused.
-    let index_percent =
-        service.keys.index_limit.used_ratio(&running.node).map(|ratio| (ratio * 100.0).ceil() as u64);
+    let index_percent = service.memory.used_ratio(&running.node).map(|ratio| (ratio * 100.0).ceil() as u64);
     counters.extend(index_percent.map(|percent| (survey::INDEX_PERCENT.to_owned(), percent)));
+    counters.extend(service.memory.counters(&running.node));
     counters.extend(level_counters(running));
     counters.extend(condition_counters(running));
     counters.extend(service.audit_fault().map(audit_counter));

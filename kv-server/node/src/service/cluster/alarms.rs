@@ -112,7 +112,7 @@ impl Service {
         let Some(running) = self.running() else { return Vec::new() };
         let mut members =
             Vec::from_iter(running.node.full_leader(self.runtime.now() + ANSWER_TIME_MAX).await);
-        if self.keys.index_limit.exceeded(&running.node).is_some() {
+        if self.memory.exceeded(&running.node).is_some() {
             members.extend(running.node.id_and_led_term().map(|(id, _)| id));
         }
         members.dedup();

@@ -9,7 +9,7 @@ use rpc_core::runtime::Instant;
 
 use super::growth::{Effects, Proposed};
 use crate::replica::in_flight::{InFlight, Usage};
-use crate::replica::index_limit;
+use crate::replica::memory_budget;
 use crate::replica::quotas::{ActiveQuota, PrefixQuota, QuotaUse};
 use crate::service::{Running, Service};
 
@@ -62,7 +62,7 @@ impl<'a> Limit<'a> {
             Self::Prefix { active, unit: Unit::Keys, .. } => &active.keys_in_flight,
             Self::Prefix { active, unit: Unit::Bytes, .. } => &active.bytes_in_flight,
             Self::Store => &service.cluster.quota.in_flight,
-            Self::Index => &service.keys.index_limit.in_flight,
+            Self::Index => &service.memory.in_flight,
         }
     }
 
@@ -78,7 +78,7 @@ impl<'a> Limit<'a> {
                 Ok(Usage { included, used, max })
             }
             Self::Store => Ok(service.cluster.quota.usage(&running.node)),
-            Self::Index => Ok(service.keys.index_limit.usage(&running.node)),
+            Self::Index => Ok(service.memory.usage(&running.node)),
         }
     }
 
@@ -113,11 +113,7 @@ impl<'a> Limit<'a> {
                 )
             }
             Self::Store => return service.cluster.quota.raise_alarm(running, deadline).await,
-            Self::Index => format!(
-                "the keys take more than the {} MiB of memory that this node has for them: remove some \
-                 (see `kv-client du`), or start the nodes with more --memory",
-                usage.max >> 20
-            ),
+            Self::Index => return service.no_memory(usage),
         };
         KvError::Denied { reason }
     }
@@ -164,9 +160,8 @@ impl Demand {
     fn on_index(effects: &Effects) -> Self {
         let mut charge = 0;
         for (key, effect) in effects {
-            if let (None, Some(size)) = (effect.before, effect.after) {
-                let key_size = key.len() as u64;
-                charge += index_limit::size_of_put(key_size, size - key_size);
+            if effect.before.is_none() && effect.after.is_some() {
+                charge += memory_budget::charge_of_key(key);
             }
         }
         Self { needed: (charge > 0).then_some(0), charge }
@@ -177,7 +172,21 @@ impl Demand {
     }
 }
 
+/// Refusal for memory that becomes free by itself.
+pub(super) const MEMORY_BUSY: KvError = KvError::Busy { retry_after_ms: 250 };
+
 impl Service {
+    /// Returns the error for a key or a lease that does not fit into the memory.
+    pub(super) fn no_memory(&self, usage: Usage) -> KvError {
+        let Some(max) = self.memory.keys_max().filter(|max| usage.used > *max) else { return MEMORY_BUSY };
+        let reason = format!(
+            "the keys take more than the {} MiB of memory that this node has for them: remove some \
+             (see `kv-client du`), or start the nodes with more --memory",
+            max >> 20
+        );
+        KvError::Denied { reason }
+    }
+
     /// Returns the use of a quota. A worker counts a new prefix, because this may be the thread of consensus.
     pub(super) async fn quota_use(
         &self,

@@ -12,10 +12,10 @@ use rpc_core::runtime::Instant;
 
 use super::growth::Effects;
 pub(crate) use super::growth::Proposed;
-use super::limits::{Demand, Limit};
+use super::limits::{Demand, Limit, MEMORY_BUSY};
 use crate::plant;
 use crate::replica::in_flight::Charge;
-use crate::replica::{index_limit, refusal};
+use crate::replica::{memory_budget, refusal};
 use crate::service::admit::access;
 use crate::service::admit::origin::WriteId;
 use crate::service::{Running, Service};
@@ -61,6 +61,13 @@ impl Service {
             self.require_level(running, level, deadline).await?;
         }
 
+        // The log answers a retry with the recorded outcome.
+        if let Some(refusal) = self.lack_of_memory(running, write)
+            && !running.node.has_outcome(id.session, id.sequence)
+        {
+            return Err(refusal.into());
+        }
+
         let mut reservation = match self.reserve_roughly(running, write) {
             Some(reservation) => reservation,
             None => {
@@ -71,6 +78,15 @@ impl Service {
         };
         reservation.set_unknown(true);
         Ok(reservation)
+    }
+
+    /// Returns the refusal of a write whose lease or whose history has no memory. New keys are a [`Limit`].
+    fn lack_of_memory(&self, running: &Running, write: Proposed<'_>) -> Option<KvError> {
+        let grants_lease = matches!(write, Proposed::Native(transaction) if transaction.grant_ms.is_some());
+        if grants_lease && self.memory.refuses_leases() {
+            return Some(self.no_memory(self.memory.usage(&running.node)));
+        }
+        (self.memory.is_history_full(&running.node) && write.size().is_some()).then_some(MEMORY_BUSY)
     }
 
     /// Reserves room as if all keys of a write were new. Returns `None` if it needs an exact check.
@@ -90,12 +106,9 @@ impl Service {
         }
 
         let mut size = 0;
-        write.each_put(|key, value_size| {
-            size += index_limit::size_of_put(key.len() as u64, value_size as u64)
-        });
+        write.each_put(|key, _| size += memory_budget::charge_of_key(key));
         if size > 0 {
-            reservation.index =
-                Some(self.keys.index_limit.in_flight.charge(size, self.keys.index_limit.usage(node))?);
+            reservation.index = Some(self.memory.in_flight.charge(size, self.memory.usage(node))?);
         }
         Some(reservation)
     }

@@ -34,9 +34,10 @@ const IDLE_MAX: Duration = Duration::from_secs(30);
 const CALLS_MAX: usize = 4;
 /// Size in bytes of the bounds of a range for which it takes a further slot.
 const SLOT_SIZE: usize = 256;
+/// Memory of a range in bytes, besides the copies of its bounds.
+const RANGE_MEMORY: usize = 1_280;
 
 /// All sets of a node.
-#[derive(Default)]
 pub(crate) struct WaitSets {
     handles: Mutex<BTreeMap<SetName, SetHandle>>,
     budget: WatchBudget,
@@ -52,6 +53,10 @@ struct SetHandle {
 }
 
 impl WaitSets {
+    pub(super) fn new(budget: WatchBudget) -> Self {
+        Self { handles: Mutex::default(), budget, range_count: AtomicU64::new(0) }
+    }
+
     fn handles(&self) -> MutexGuard<'_, BTreeMap<SetName, SetHandle>> {
         self.handles.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -201,6 +206,10 @@ impl WaitSet {
                 next = runtime.timeout(IDLE_MAX, calls.recv()).await.ok().flatten();
             }
             let Some(Call { request, end, mut reply }) = next.take() else { return };
+            if self.sets.budget.is_overdrawn() && !self.ranges.is_empty() {
+                // The client builds a new set with the ranges that still fit.
+                return;
+            }
             if request.version != self.version {
                 continue;
             }
@@ -265,7 +274,7 @@ impl WaitSet {
 
     fn take_slots(&self, keys: &KeyRange) -> Option<Slots> {
         let size = keys.from.len() + keys.to.as_ref().map_or(0, Bytes::len);
-        self.sets.budget.take(self.client, 1 + size / SLOT_SIZE)
+        self.sets.budget.take(self.client, 1 + size / SLOT_SIZE, RANGE_MEMORY + 3 * size)
     }
 
     fn watch(&mut self, Awaited { id, keys, after }: &Awaited) -> Result<(), Error> {

@@ -5,6 +5,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use raft_node::host::WATCHES_MAX;
 
+use crate::replica::memory_budget::{ClientCharge, MemoryBudget};
 use crate::service::admit::admission::Client;
 
 /// Number of slots that a client may hold for each one that stays free. Unlike a fixed share, this gives most of the budget
@@ -12,8 +13,11 @@ use crate::service::admit::admission::Client;
 const HELD_PER_FREE: usize = 7;
 
 /// Budget of [`WATCHES_MAX`] slots.
-#[derive(Clone, Default)]
-pub(crate) struct WatchBudget(Arc<Mutex<Usage>>);
+#[derive(Clone)]
+pub(crate) struct WatchBudget {
+    usage: Arc<Mutex<Usage>>,
+    memory: Arc<MemoryBudget>,
+}
 
 #[derive(Default)]
 struct Usage {
@@ -27,24 +31,36 @@ pub(super) struct Slots {
     budget: WatchBudget,
     client: Client,
     pub(super) count: usize,
+    _memory: ClientCharge,
 }
 
 impl WatchBudget {
-    /// Takes `count` slots, unless the client would exceed its share.
-    pub(super) fn take(&self, client: Client, count: usize) -> Option<Slots> {
+    pub(super) fn new(memory: &Arc<MemoryBudget>) -> Self {
+        Self { usage: Arc::default(), memory: Arc::clone(memory) }
+    }
+
+    /// Returns whether the watches hold memory that the node needs back.
+    pub(super) fn is_overdrawn(&self) -> bool {
+        !self.memory.has_room(0)
+    }
+
+    /// Takes `count` slots and `size` bytes of memory, unless the client would exceed its share.
+    pub(super) fn take(&self, client: Client, count: usize, size: usize) -> Option<Slots> {
         let mut usage = self.usage();
         let free = WATCHES_MAX.checked_sub(usage.total + count)?;
         let held = usage.held.get(&client).unwrap_or(&0) + count;
-        if held > free * HELD_PER_FREE {
+        // The same part of the memory stays free as of the slots.
+        let kept_free = held / HELD_PER_FREE * size / count;
+        if held > free * HELD_PER_FREE || !self.memory.has_room((size + kept_free) as u64) {
             return None;
         }
         usage.held.insert(client, held);
         usage.total += count;
-        Some(Slots { budget: self.clone(), client, count })
+        Some(Slots { budget: self.clone(), client, count, _memory: self.memory.charge(size as u64) })
     }
 
     fn usage(&self) -> MutexGuard<'_, Usage> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.usage.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -66,8 +82,8 @@ mod tests {
 
     #[test]
     fn each_greedy_client_leaves_room_and_returns_its_slots() {
-        let budget = WatchBudget::default();
-        let fill = |user| Vec::from_iter(std::iter::from_fn(|| budget.take(Client::User(user), 1)));
+        let budget = WatchBudget::new(&Arc::default());
+        let fill = |user| Vec::from_iter(std::iter::from_fn(|| budget.take(Client::User(user), 1, 0)));
         let held = [1, 2, 3].map(fill);
         assert_eq!(held.each_ref().map(Vec::len), [57_344, 7_168, 896]);
         drop(held);

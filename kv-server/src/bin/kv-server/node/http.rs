@@ -3,6 +3,7 @@
 //! The port runs on the workers of the node, so that its work cannot delay consensus. It answers as soon as
 //! the process runs, with errors while the node cannot serve.
 
+mod descriptors;
 mod metrics;
 
 use std::io;
@@ -20,7 +21,6 @@ use rpc_core::endpoint;
 use rpc_core::peer::Peer;
 use rpc_core::runtime::Runtime;
 use rpc_core::security::Security;
-use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use tokio::sync::oneshot;
 
 use crate::config::http::{HttpConfig, has_credentials};
@@ -55,17 +55,20 @@ impl HttpPort {
         listen: SocketAddr,
         security: Security,
         memory: Option<u64>,
+        has_peer_port: bool,
     ) -> Result<Self, Exit> {
         let HttpConfig { port: mut config, tls: files, client_ca, .. } = config;
         let failed = |error: io::Error| Exit::Fatal(format!("the HTTP port cannot be served: {error}"));
         let (close, closing) = oneshot::channel();
-        config.connections = connections();
+        config.connections = descriptors::for_connections(&config, has_peer_port);
         if let Some(memory) = memory {
             config.memory = kv_server::memory::http_share(memory);
         }
         let client = client(runtime.clone(), listen, security).map_err(failed)?;
         let node =
             PortNode::new(runtime.clone(), Some(Box::new(ThisProcess { data, client: client.clone() })));
+        let lender = node.clone();
+        config.settle_memory = Some(Arc::new(move |size| lender.settle_memory(size)));
         let tls = config.tls.clone();
         let unix_addresses = config.unix_addresses.clone();
         let is_guarded = has_credentials(&config);
@@ -149,25 +152,6 @@ impl Process for ThisProcess {
         self.client.clone()
     }
 }
-
-/// Returns the maximum number of connections. Each takes an open file, of which a process may have 1,024
-/// until it asks for more.
-fn connections() -> usize {
-    let limit = getrlimit(Resource::Nofile);
-    let wanted = limit.maximum.unwrap_or(FILES_MAX).min(FILES_MAX);
-    let present = limit.current.unwrap_or(u64::MAX);
-    let raised =
-        present < wanted && setrlimit(Resource::Nofile, Rlimit { current: Some(wanted), ..limit }).is_ok();
-    let files = if raised { wanted } else { present.min(FILES_MAX) };
-    usize::try_from(files.saturating_sub(FILES_KEPT)).unwrap_or_default().max(CONNECTIONS_MIN)
-}
-
-/// Maximum number of open files that the port asks for.
-const FILES_MAX: u64 = 8_192 + FILES_KEPT;
-/// Number of files that are left for the storage and the sockets of the node.
-const FILES_KEPT: u64 = 512;
-/// Number of connections that are allowed in any case.
-const CONNECTIONS_MIN: usize = 512;
 
 /// Creates a client of the node that listens on `node`, for the flows. It connects when it is first used.
 fn client(runtime: Runtime, node: SocketAddr, security: Security) -> io::Result<Client> {

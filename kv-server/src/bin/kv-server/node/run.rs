@@ -106,7 +106,15 @@ pub(crate) fn serve(mut config: RunConfig, plan: Plan, mut launch: Launch) -> Re
     let open = |http| {
         let _entered = worker_threads.enter();
         let security = config.server.security.clone();
-        HttpPort::open(workers.clone(), http, config.data.clone(), config.listen, security, config.memory)
+        HttpPort::open(
+            workers.clone(),
+            http,
+            config.data.clone(),
+            config.listen,
+            security,
+            config.memory,
+            peer_port.is_some(),
+        )
     };
     let http = config.http.take().map(open).transpose()?;
 
@@ -251,6 +259,7 @@ fn options_of(runtime: &Runtime, config: &RunConfig, console: &Console, http: Op
         is_port_guarded: http.is_some_and(HttpPort::is_guarded),
         http_url,
         memory: config.memory,
+        system_memory: kv_client::memory::available(),
         prefix_quotas: config.quota_file.as_ref().map(|file| file.quotas.clone()).unwrap_or_default(),
         slow_request: config.slow_request,
         history_size_max: config.history.size_max,
@@ -275,7 +284,7 @@ async fn start(
         let socket = UdpSocket::bind(listen).map_err(|error| Exit::Listen { address: listen, error })?;
         let disk = tokio::select! {
             biased;
-            disk = open_disk(&startup.runtime, data) => disk,
+            disk = open_disk(&startup.runtime, data, startup.options.memory) => disk,
             signal = signals.next() => {
                 tracing::info!(%signal, "stopped while waiting for space");
                 return Ok(None);
@@ -372,10 +381,11 @@ pub(crate) fn force(has_flag: bool) -> Force {
 const FORCE_CONFIRMED: &str = "_KV_FORCE_CONFIRMED";
 
 /// Opens the data folder. Waits while there is too little space to open it safely.
-async fn open_disk(runtime: &Runtime, folder: &Path) -> Result<Disk, Exit> {
+async fn open_disk(runtime: &Runtime, folder: &Path, memory: Option<u64>) -> Result<Disk, Exit> {
+    let journal_size_max = memory.map_or(u64::MAX, kv_server::memory::journal_file_size);
     let mut is_logged = false;
     loop {
-        match disk::real::open(folder) {
+        match disk::real::open_within(folder, journal_size_max) {
             Err(error @ OpenError::NoSpace { .. }) => {
                 if !std::mem::replace(&mut is_logged, true) {
                     tracing::error!(%error, "waiting for space");

@@ -73,9 +73,13 @@ impl Folder for OsFolder {
     }
 
     fn open_files_max(&self) -> NonZeroUsize {
-        let share = getrlimit(Resource::Nofile).current.map_or(u64::MAX, |limit| limit / 8);
-        NonZeroUsize::new(share.min(OPEN_FILES_MAX) as usize).unwrap_or(NonZeroUsize::MIN)
+        NonZeroUsize::new(journal_descriptors() as usize).unwrap_or(NonZeroUsize::MIN)
     }
+}
+
+/// Returns the maximum number of journal files that stay open for readers.
+pub fn journal_descriptors() -> u64 {
+    getrlimit(Resource::Nofile).current.map_or(u64::MAX, |limit| limit / 8).min(OPEN_FILES_MAX)
 }
 
 /// Runs `work`, which opens a file, again while the process has no free descriptor. It is for work whose

@@ -7,7 +7,7 @@ use bytes::Bytes;
 use crate::state::head::StateHead;
 use crate::state::host::HostConfig;
 use crate::state::host::rows::row::{CLASS_SESSION, CLASS_VERSION, Row, damaged};
-use crate::state::host::versions::Loader;
+use crate::state::host::versions::loader::Loader;
 use crate::state::session::Sessions;
 
 /// Sessions and index of the rows that were read so far.
@@ -17,9 +17,12 @@ pub(super) struct Loading {
 }
 
 impl Loading {
-    pub(super) fn new(head: &StateHead, config: &HostConfig) -> Self {
+    pub(super) fn new(head: &StateHead, config: &HostConfig, index_size_max: usize) -> Self {
         let timeline = head.timeline.unwrap_or_default();
-        Self { sessions: Sessions::default(), versions: Loader::new(&timeline, config.values_size_max()) }
+        Self {
+            sessions: Sessions::default(),
+            versions: Loader::new(&timeline, config.values_size_max(), index_size_max),
+        }
     }
 
     /// Adds a row with its `hash`. Rows must be added in the order of their keys.

@@ -41,7 +41,7 @@ pub(crate) struct Opening {
 }
 
 impl Opening {
-    pub(crate) fn begin(disk: &Disk, config: &HostConfig) -> io::Result<Self> {
+    pub(crate) fn begin(disk: &Disk, config: &HostConfig, index_size_max: usize) -> io::Result<Self> {
         let tree = Tree::open(&disk.store)?;
         let item = tree.get(&[CLASS_HEAD])?;
         let head = match (&item, tree.stored(&[], &[u8::MAX], 1)?.first()) {
@@ -53,7 +53,7 @@ impl Opening {
         // values into its database then.
         tree.allow_formats(head.level());
         let copy = item.filter(|_| head.timeline.is_some() && !config.verify).and_then(|item| {
-            let copy = Versions::read_copy(&*disk.files, &item, config.values_size_max());
+            let copy = Versions::read_copy(&*disk.files, &item, config.values_size_max(), index_size_max);
             if let Some(error) = copy.as_ref().err().filter(|error| error.kind() != io::ErrorKind::NotFound) {
                 tracing::warn!(%error, "all keys are read instead");
             }
@@ -62,7 +62,7 @@ impl Opening {
         let end = if copy.is_some() { CLASS_HEAD } else { CLASS_VERSION_VALUE };
         Ok(Self {
             rows: SavedRows { tree: Arc::new(tree), end },
-            loading: Loading::new(&head, config),
+            loading: Loading::new(&head, config, index_size_max),
             pinned: Pinned::new(Arc::clone(&disk.files), config),
             head,
             copy,
@@ -111,7 +111,7 @@ impl Opening {
 
     fn finish(self) -> io::Result<(Replica, Sessions)> {
         let Self { rows, head, copy, loading: Loading { sessions, versions }, pinned } = self;
-        let versions = copy.unwrap_or_else(|| versions.finish());
+        let versions = copy.map_or_else(|| versions.finish(), Ok)?;
         let mut replica = Replica::new(rows.tree.saved(), versions, pinned, head, &sessions)?;
         if let Some(notes) = Notes::load(&replica.tree)? {
             replica.notes = notes;

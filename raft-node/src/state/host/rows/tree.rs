@@ -156,6 +156,11 @@ impl Tree {
         self.read(|store| store.range(&self.names[0], from, Some(to), limit))
     }
 
+    /// Makes all that was written durable.
+    pub(crate) async fn sync(&self) -> io::Result<()> {
+        self.store.sync().await
+    }
+
     /// Returns the rows of a range without the state head and pieces, ascending: each key with its row and
     /// value. The store is asked for `count` rows at first, and for twice as many each time.
     pub(crate) fn rows<'a>(

@@ -1,6 +1,7 @@
 //! Versioned rows: earlier states, changes, the limits of the history, restarts and snapshots.
 
 mod bulk;
+mod memory;
 mod pins;
 mod retention;
 
@@ -11,7 +12,7 @@ use std::time::Duration;
 use openraft::storage::RaftStateMachine;
 use rpc_core::random::SeededRandom;
 
-use super::super::Export;
+use super::super::{Export, MemoryLimits};
 use super::*;
 use crate::machine::{HistoryLimits, Memo, Moment, RowSet, VersionedRows};
 use crate::snapshot::on_thread;
@@ -437,6 +438,15 @@ fn a_crash_loses_no_version_that_was_saved() {
 
 #[test]
 fn an_installed_snapshot_has_the_whole_history() {
+    check_installation(MemoryLimits::default());
+}
+
+#[test]
+fn a_snapshot_is_installed_without_memory_for_two_indexes() {
+    check_installation(MemoryLimits { both_indexes: 0, ..MemoryLimits::default() });
+}
+
+fn check_installation(memory: MemoryLimits) {
     let limits = HistoryLimits { size_max: 100_000, ..ALL };
     let (entries, model) = random_writes(4, 1, 200);
     let (from, to) = (TestDisk::default(), TestDisk::default());
@@ -444,9 +454,11 @@ fn an_installed_snapshot_has_the_whole_history() {
     let runtime = world.start(1);
     let machine = Arc::new(Steps { limits });
     let open = |disk: &TestDisk| {
-        Host::open(disk.handle(), Arc::clone(&machine), runtime.clone(), HostConfig::default()).unwrap()
+        Host::open_within(disk.handle(), Arc::clone(&machine), runtime.clone(), HostConfig::default(), memory)
+            .unwrap()
     };
     let (sender, receiver) = (open(&from), open(&to));
+    receiver.run(entries[..20].to_vec(), 50);
     sender.run(entries, 50);
     let applied = sender.applied();
     let installed = {

@@ -86,15 +86,6 @@ impl Record {
         let (kept, rest) = take_kept(&self.0);
         (kept.version.is_removal() && !rest.is_empty()).then(|| take_kept(rest).0)
     }
-
-    /// Removes the value from memory. Returns its size.
-    pub(crate) fn drop_value(&mut self) -> usize {
-        let size = self.parts().1.len();
-        if size > 0 {
-            self.0 = self.0[..self.0.len() - size].into();
-        }
-        size
-    }
 }
 
 /// Returns the version at the front of `bytes`, and the bytes after it.
@@ -160,7 +151,7 @@ impl Chain {
         }
     }
 
-    pub(crate) fn newest_mut(&mut self) -> &mut Record {
+    fn newest_mut(&mut self) -> &mut Record {
         match self {
             Self::One(newest) => newest,
             Self::Many(many) => &mut many.newest,
@@ -176,6 +167,13 @@ impl Chain {
     fn listed(&self) -> &VecDeque<Kept> {
         static NONE: VecDeque<Kept> = VecDeque::new();
         if let Self::Many(many) = self { &many.older } else { &NONE }
+    }
+
+    /// Takes all versions, ascending. The chain must be replaced afterwards.
+    pub(crate) fn take_records(&mut self) -> impl Iterator<Item = Record> {
+        self.unfold();
+        let newest = mem::take(self.newest_mut());
+        self.listed().iter().map(|kept| Record::new(*kept, &[])).chain([newest])
     }
 
     /// Moves an earlier version out of the record of the newest one.
@@ -238,7 +236,7 @@ impl Chain {
             return (kept, value.len());
         };
         // Most rows have few earlier versions, and a deque would grow to four at once, and then double.
-        if many.older.len() == many.older.capacity() {
+        if older.is_some() && many.older.len() == many.older.capacity() {
             many.older.reserve_exact(1 + many.older.len() / 4);
         }
         many.older.extend(older);
@@ -258,6 +256,12 @@ impl Chain {
                 at.filter(|at| many.older.get(*at).is_some_and(|it| it.version.is_removal() == is_removal));
             many.older.remove(at?)
         });
+        // Otherwise a row that always has some history would keep the memory of its busiest time.
+        let count = many.older.len();
+        if many.older.capacity() > count + count / 2 {
+            // A new allocation, because the allocator does not move a block that shrinks by less than half.
+            many.older = many.older.iter().copied().collect::<Vec<_>>().into();
+        }
         self.shrink();
         taken.into_iter().flatten()
     }
@@ -273,11 +277,9 @@ mod tests {
         for (revision, created) in numbers.into_iter().flat_map(|one| numbers.map(|other| (one, other))) {
             let version = Version { revision, created, number: created.max(1), tag: revision, size: 3 };
             let kept = Kept { version, hash: u128::MAX - u128::from(created) };
-            let mut chain = Chain::One(Record::new(kept, b"abc"));
+            let chain = Chain::One(Record::new(kept, b"abc"));
             assert_eq!((chain.newest().parts().0, chain.value(revision)), (kept, Some("abc".into())));
             assert_eq!(chain.value(revision ^ 1), None);
-            assert_eq!((chain.newest_mut().drop_value(), chain.newest_mut().drop_value()), (3, 0));
-            assert_eq!((chain.newest().parts().0, chain.value(revision)), (kept, None));
         }
     }
 }

@@ -42,10 +42,6 @@ impl<T> Chunked<T> {
         self.chunks.iter().flatten()
     }
 
-    pub(crate) fn iter_mut(&mut self) -> impl Iterator<Item = &mut T> {
-        self.chunks.iter_mut().flatten()
-    }
-
     /// Returns the items from `index` on, which may be behind the end.
     pub(crate) fn iter_from(&self, index: usize) -> impl Iterator<Item = &T> {
         let (chunk, offset) = self.place_of(index.min(self.count));

@@ -12,7 +12,7 @@
 //! The state head contains the hash of all rows. Therefore a copy with the same head belongs to the same
 //! rows, however old it is. The file is never synced: a copy that a crash has torn is not used.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 use std::io;
 use std::iter;
 use std::mem;
@@ -21,7 +21,7 @@ use bytes::{Buf, Bytes};
 use itertools::Itertools;
 
 use super::chain::{Chain, Record};
-use super::{ChangedRow, RowKey, Versions};
+use super::{ChangedRow, RowKey, Versions, charges};
 use crate::disk::{self, Files};
 use crate::machine::Version;
 
@@ -52,7 +52,8 @@ impl Versions {
         let Self { rows, removed, changes, .. } = self;
         let mut copy = Output { files, is_late, offset: 0, crc: 0, block: vec![0; BLOCK_HEAD_SIZE] };
         let counts = [FORMAT, self.values_size_max, rows.len(), removed.len(), changes.len()];
-        let sizes = [self.values_size, self.keys_size, self.older_count];
+        let keys_size = rows.keys().chain(removed.keys()).map(|key| key.len()).sum();
+        let sizes = [self.values_size, keys_size, self.older_count];
         let numbers = counts.into_iter().chain(sizes).map(|number| number as u64);
         copy.block.extend(numbers.chain([self.last_removal, self.old_size]).flat_map(u64::to_be_bytes));
         copy.block.extend(head);
@@ -73,12 +74,13 @@ impl Versions {
         copy.end_block()
     }
 
-    /// Reads the copy in `files`. Returns `None` if it belongs to another state or limit. The error is
-    /// `NotFound` if there is no copy, and `InvalidData` if it is damaged.
+    /// Reads the copy in `files`. Returns `None` if it belongs to another state or limit, or may need more than
+    /// `index_size_max` bytes. The error is `NotFound` if there is no copy, and `InvalidData` if it is damaged.
     pub(in super::super) fn read_copy(
         files: &dyn Files,
         head: &[u8],
         values_size_max: usize,
+        index_size_max: usize,
     ) -> io::Result<Option<Self>> {
         let mut copy = Input { files, offset: 0, crc: 0, block: Bytes::new() };
         let numbers = copy
@@ -100,29 +102,47 @@ impl Versions {
         {
             return Ok(None);
         }
+        let rows_size = charges::index_size_of((rows + removed) as usize, keys_size as usize);
+        if rows_size + older_count as usize * charges::VERSION > index_size_max {
+            return Ok(None);
+        }
+
         let mut versions = Self {
-            rows: (0..rows).map(|_| copy.item(take_row)).collect::<io::Result<_>>()?,
-            removed: (0..removed).map(|_| copy.item(take_row)).collect::<io::Result<_>>()?,
-            changes: (0..changes).map(|_| copy.item(take_change)).collect::<io::Result<_>>()?,
+            rows: copy.rows(rows)?,
+            removed: copy.rows(removed)?,
             last_removal,
             old_size,
             removal_keys_size: 0,
             values_size: values_size as usize,
             values_size_max,
-            keys_size: keys_size as usize,
             older_count: older_count as usize,
             ..Self::default()
         };
+        for _ in 0..changes {
+            let change = copy.item(take_change)?;
+            versions.changes.push_back(ChangedRow { key: versions.shared(change.key), ..change });
+        }
+
         // The copy has the format of earlier programs, which did not count these.
         for (key, chain) in versions.rows.iter().chain(&versions.removed) {
+            versions.keys_memory += charges::of_key(key.len());
             versions.removal_keys_size +=
                 (key.len() * chain.since(0).filter(Version::is_removal).count()) as u64;
         }
         versions.current_size =
             versions.rows.iter().map(|(key, chain)| super::content_size(key, &chain.version())).sum();
-        versions.share_keys();
+        versions.current_keys_memory = versions.rows.keys().map(|key| charges::of_key(key.len())).sum();
         versions.index_tags();
         Ok(Some(versions))
+    }
+
+    /// Returns an equal key that shares the memory of its row.
+    fn shared(&self, key: RowKey) -> RowKey {
+        if matches!(key, RowKey::Short { .. }) {
+            return key;
+        }
+        let row = self.rows.get_key_value(&key).or_else(|| self.removed.get_key_value(&key));
+        row.map_or(key, |(known, _)| known.clone())
     }
 }
 
@@ -195,6 +215,16 @@ struct Input<'a> {
 }
 
 impl Input<'_> {
+    /// Takes the next `count` rows.
+    fn rows(&mut self, count: u64) -> io::Result<BTreeMap<RowKey, Chain>> {
+        // A list that grows would need its memory twice.
+        let mut rows = Vec::with_capacity(count as usize);
+        for _ in 0..count {
+            rows.push(self.item(take_row)?);
+        }
+        Ok(rows.into_iter().collect())
+    }
+
     /// Takes the next item.
     fn item<T>(&mut self, take: impl FnOnce(&mut &[u8]) -> Option<T>) -> io::Result<T> {
         if self.block.is_empty() {

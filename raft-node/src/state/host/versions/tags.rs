@@ -42,12 +42,4 @@ impl Tags {
         };
         self.0.range((Bound::Included((tag, RowKey::from(from))), end)).map(|(_, key)| key)
     }
-
-    /// Returns the approximate memory use in bytes.
-    pub(super) fn memory_size(&self) -> usize {
-        self.0.len() * ITEM_MEMORY
-    }
 }
-
-/// Approximate memory use of an item in bytes. It shares a long key with its row.
-const ITEM_MEMORY: usize = 56;

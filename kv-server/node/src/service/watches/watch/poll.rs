@@ -83,7 +83,9 @@ impl LongPoll<'_> {
 
     async fn plan(&self) -> Result<Planned, Error> {
         let Self { service, running, .. } = *self;
-        let _slot = service.watches.long_polls.take(self.client, 1).ok_or(FULL)?;
+        let bounds_size = self.keys.from.len() + self.keys.to.as_ref().map_or(0, |to| to.len());
+        let _slot =
+            service.watches.long_polls.take(self.client, 1, POLL_MEMORY + 3 * bounds_size).ok_or(FULL)?;
         let hub = service.hub(running);
         let mut subscriber = Subscriber::of_call(Arc::clone(hub), self.client, self.sender);
         let selection = Selection { previous: self.previous, ..Selection::default() };
@@ -144,3 +146,5 @@ const ID: i64 = 0;
 pub(crate) const FULL: KvError = KvError::Busy { retry_after_ms: 1_000 };
 /// Maximum size in bytes of the previous values in an answer. One revision can remove thousands of large values.
 const PREVIOUS_SIZE_MAX: usize = 4 << 20;
+/// Memory in bytes of a waiting call with its task, besides the copies of its bounds.
+const POLL_MEMORY: usize = 11 << 10;

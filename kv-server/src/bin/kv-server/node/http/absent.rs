@@ -21,6 +21,7 @@ impl HttpPort {
         _: SocketAddr,
         _: Security,
         _: Option<u64>,
+        _: bool,
     ) -> Result<Self, Exit> {
         match config {}
     }
