@@ -1,0 +1,1 @@
+"""Nodes in control groups with little memory."""
