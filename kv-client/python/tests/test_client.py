@@ -237,7 +237,7 @@ class Outcomes(unittest.TestCase):
 
     def test_a_write_of_a_closed_session_is_lost(self):
         # A client waits only briefly for its session to be closed.
-        with mock.patch("kv_client.asynchronous.GOODBYE", 20), cluster.client() as other:
+        with mock.patch("kv_client.leftovers.GOODBYE", 20), cluster.client() as other:
             other.put("lost", "1")
             session = other._client._session
         token = str(Token(session.cluster, session.id, 1, 0))
