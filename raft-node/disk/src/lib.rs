@@ -12,6 +12,7 @@
 //! It knows neither openraft nor the meaning of a row.
 
 mod cut_point;
+mod flipped_bit;
 mod map_key;
 mod merge;
 #[doc(hidden)]
@@ -31,6 +32,8 @@ use rpc_core::runtime::BoxFuture;
 use rustix::io::Errno;
 
 pub use self::cut_point::CutPoint;
+#[doc(hidden)]
+pub use self::flipped_bit::FlippedBit;
 #[doc(hidden)]
 pub use self::map_key::MapKey;
 #[doc(hidden)]
@@ -143,6 +146,19 @@ pub trait Store: Send + Sync + 'static {
         self.sync()
     }
 
+    /// Fails with `InvalidData` if one of the store's files was deleted. Open files would hide that until the next start.
+    #[doc(hidden)]
+    fn check_files(&self) -> io::Result<()> {
+        Ok(())
+    }
+
+    /// Checks what the store's file at `position` has besides items, and makes the next reads of its items reach the disk.
+    /// Positions count from 0. Returns `None` after the last file. Blocks the thread.
+    #[doc(hidden)]
+    fn scrub_file(&self, _position: usize) -> io::Result<Option<ScrubbedFile>> {
+        Ok(None)
+    }
+
     /// Announces the next operation. A simulation can cut the power at `point`, and then returns an error.
     fn reach(&self, _point: CutPoint) -> io::Result<()> {
         Ok(())
@@ -181,6 +197,16 @@ pub trait Store: Send + Sync + 'static {
     fn growth(&self) -> u64 {
         0
     }
+}
+
+/// Result of [`Store::scrub_file`].
+#[doc(hidden)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct ScrubbedFile {
+    /// Descriptions of the damaged parts that were written again.
+    pub rewritten: Vec<String>,
+    /// Changes that are not saved yet are damaged in the file. [`Store::save_removals`] saves them from memory.
+    pub needs_save: bool,
 }
 
 /// Space in the files in which a store keeps values. Recent changes may not be counted yet.
@@ -239,6 +265,11 @@ pub fn log_piece_key(index: u64, piece: u32) -> [u8; 12] {
 /// long run.
 fn is_queue(tree: &str) -> bool {
     tree.starts_with(LOG_TREE)
+}
+
+/// Returns whether the readers of a tree check each value, and can deal with a damaged one.
+fn has_checksums(tree: &str) -> bool {
+    tree.starts_with(LOG_TREE) || tree.starts_with("sm.") || tree == "meta"
 }
 
 /// Name of [`StoreChange`] in version 0.1.0.

@@ -8,6 +8,7 @@ mod files;
 mod handle;
 mod journaled;
 mod journaled_handle;
+mod rot;
 mod store;
 #[cfg(test)]
 mod tests;

@@ -24,6 +24,7 @@ pub(super) mod journal_files;
 pub(super) mod mark;
 
 use std::cmp::Reverse;
+use std::collections::BTreeSet;
 use std::io;
 use std::ops::{Range, RangeInclusive};
 use std::sync::Arc;
@@ -31,7 +32,7 @@ use std::sync::Arc;
 use bytes::{Buf, Bytes};
 
 use self::journal_files::{JournalFile, JournalFiles, Kind, Position, Reader};
-use super::super::{damaged, plant};
+use super::super::{FlippedBit, damaged, plant};
 
 /// Size of a group's header in bytes. The buffer of a group begins with space for it.
 pub(super) const GROUP_HEAD_SIZE: usize = 4 + 4 + 8;
@@ -62,13 +63,15 @@ pub(super) struct UnsavedGroup {
     pub(super) begin: Position,
     /// Encoded operations, which follow its header.
     pub(super) operations: Bytes,
+    /// Position in them of a byte with a flipped bit, which is not corrected.
+    pub(super) damaged_at: Option<usize>,
 }
 
 impl Journal {
     /// Opens or creates the journal, and returns the groups after number `saved`. The next group is written
     /// after the last of them, which is durable only after [`Journal::renew`]. If there is none, it is
     /// written at the beginning of a file: one that was never written, if rows may refer to the others
-    /// (`is_kept`).
+    /// (`is_kept`). The groups up to number `synced` are known to have been complete.
     ///
     /// # Errors
     /// `InvalidData` if a header cannot be read or a group between two others is missing; otherwise the error
@@ -76,9 +79,10 @@ impl Journal {
     pub(super) fn open(
         files: Arc<JournalFiles>,
         saved: u64,
+        synced: u64,
         is_kept: bool,
     ) -> io::Result<(Self, Vec<UnsavedGroup>)> {
-        let found = find_unsaved(&files, saved)?;
+        let found = find_unsaved(&files, saved, synced)?;
         let (active, position) = match found.last() {
             Some(UnsavedGroup { begin, operations, .. }) => {
                 (files.open(begin.file)?, begin.offset + pages(&files, GROUP_HEAD_SIZE + operations.len()))
@@ -187,7 +191,7 @@ fn newest_first(files: &JournalFiles) -> io::Result<Vec<FirstGroup>> {
 }
 
 /// Returns the groups after number `saved`, in order.
-fn find_unsaved(files: &JournalFiles, saved: u64) -> io::Result<Vec<UnsavedGroup>> {
+fn find_unsaved(files: &JournalFiles, saved: u64, synced: u64) -> io::Result<Vec<UnsavedGroup>> {
     let firsts = newest_first(files)?;
     // Each crash in the first write of a file leaves one more that seems to begin with an unsaved group. So
     // all of these are searched, however many they are.
@@ -198,6 +202,11 @@ fn find_unsaved(files: &JournalFiles, saved: u64) -> io::Result<Vec<UnsavedGroup
     for first in firsts.iter().take(searched) {
         found.extend(scan(files, first.file, saved + 1..=number_max)?);
     }
+    // A group with a wrong checksum counts only if it cannot be a torn one, and was not written again.
+    let intact: BTreeSet<u64> =
+        found.iter().filter(|it| it.damaged_at.is_none()).map(|it| it.number).collect();
+    let synced = synced.max(intact.last().copied().unwrap_or(0));
+    found.retain(|it| it.damaged_at.is_none() || it.number <= synced && !intact.contains(&it.number));
     found.sort_by_key(|group| group.number);
     for (expected, UnsavedGroup { number, .. }) in (saved + 1..).zip(&found) {
         if *number != expected {
@@ -236,27 +245,60 @@ fn number_at(JournalFile { file, .. }: &JournalFile, position: u64) -> io::Resul
     }
 }
 
-/// Returns the groups with these numbers in a file. Groups begin at page boundaries, so the search continues
-/// at the next page if there is none.
+/// Returns the groups with these numbers in a file, including those with one flipped bit. Groups begin at page boundaries, so
+/// the search continues at the next page if there is none.
 fn scan(files: &JournalFiles, file: u32, numbers: RangeInclusive<u64>) -> io::Result<Vec<UnsavedGroup>> {
-    let (file, mut reader, mut found) = (files.open(file)?, Reader::new(files), Vec::new());
-    let (size, mut begin) = (file.file.size()?, file.begin());
-    while let Some(remaining) = size.checked_sub(begin.offset + GROUP_HEAD_SIZE as u64) {
-        let mut head = reader.part(begin.extent(0, GROUP_HEAD_SIZE))?;
-        let head_crc = crc32c::crc32c_append(crc32c::crc32c(&file.salt.to_be_bytes()), &head[4..]);
-        let (crc, length, number) = (head.get_u32(), head.get_u32() as usize, head.get_u64());
-        let mut taken = GROUP_HEAD_SIZE;
-        // A group is never empty. A length of zero means that the page was never written.
-        if (1..=remaining).contains(&(length as u64)) && numbers.contains(&number) {
-            let operations = reader.read(&[begin.extent(GROUP_HEAD_SIZE, length)])?;
-            if crc32c::crc32c_append(head_crc, &operations) == crc {
-                found.push(UnsavedGroup { number, begin, operations });
-                taken += length;
-            }
-        }
-        begin.offset += pages(files, taken);
+    let file = files.open(file)?;
+    let size = file.file.size()?;
+    let mut reader = Reader::new(files);
+    let mut begin = file.begin();
+    let mut found = Vec::new();
+    while begin.offset < size {
+        let group = read_group(&mut reader, file.salt, begin, size, &numbers)?;
+        let intact = group.as_ref().filter(|group| group.damaged_at.is_none());
+        begin.offset += pages(files, GROUP_HEAD_SIZE + intact.map_or(0, |group| group.operations.len()));
+        found.extend(group);
     }
     Ok(found)
+}
+
+/// Returns whether a file has only intact groups before `end`.
+pub(super) fn is_intact(files: &JournalFiles, end: Position) -> io::Result<bool> {
+    let file = files.open(end.file)?;
+    let mut reader = Reader::new(files);
+    let mut begin = file.begin();
+    while begin.offset < end.offset {
+        let group = read_group(&mut reader, file.salt, begin, end.offset, &(1..=u64::MAX))?;
+        let Some(group) = group.filter(|group| group.damaged_at.is_none()) else { return Ok(false) };
+        begin.offset += pages(files, GROUP_HEAD_SIZE + group.operations.len());
+    }
+    Ok(true)
+}
+
+/// Returns the group at `begin`, if it has one of these numbers and does not reach beyond the offset `end`.
+fn read_group(
+    reader: &mut Reader<'_>,
+    salt: u64,
+    begin: Position,
+    end: u64,
+    numbers: &RangeInclusive<u64>,
+) -> io::Result<Option<UnsavedGroup>> {
+    let Some(remaining) = end.checked_sub(begin.offset + GROUP_HEAD_SIZE as u64) else { return Ok(None) };
+    let mut head = reader.part(begin.extent(0, GROUP_HEAD_SIZE))?;
+    let head_crc = crc32c::crc32c_append(crc32c::crc32c(&salt.to_be_bytes()), &head[4..]);
+    let (crc, length, number) = (head.get_u32(), head.get_u32() as usize, head.get_u64());
+    // A group is never empty. A length of zero means that the page was never written.
+    if !(1..=remaining).contains(&(length as u64)) || !numbers.contains(&number) {
+        return Ok(None);
+    }
+
+    let operations = reader.read(&[begin.extent(GROUP_HEAD_SIZE, length)])?;
+    let difference = crc32c::crc32c_append(head_crc, &operations) ^ crc;
+    let group = UnsavedGroup { number, begin, operations, damaged_at: None };
+    if difference == 0 {
+        return Ok(Some(group));
+    }
+    Ok(FlippedBit::find(length, difference).map(|bit| UnsavedGroup { damaged_at: Some(bit.offset), ..group }))
 }
 
 /// Returns the size in bytes of the pages that `length` bytes occupy.

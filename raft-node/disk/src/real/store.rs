@@ -6,6 +6,7 @@
 mod group;
 mod layers;
 mod readers;
+mod scrub;
 mod sync_gate;
 mod syncer;
 
@@ -22,7 +23,7 @@ use self::readers::Readers;
 use self::sync_gate::SyncGate;
 use self::syncer::{FROZEN_TIME_MAX, Frozen, Purpose, Syncer};
 use super::super::{
-    LOG_PIECES_TREE, LOG_TREE, LogSource, Store, StoreChange, ValueSpace, check_item, locked,
+    LOG_PIECES_TREE, LOG_TREE, LogSource, ScrubbedFile, Store, StoreChange, ValueSpace, check_item, locked,
 };
 use super::database::Database;
 use super::database::engine::Engine;
@@ -70,7 +71,8 @@ impl JournaledStore {
         let database = Database::new(engine, JournalFiles::find(Arc::clone(&folder), file_size)?)?;
         let (saved, format) = database.saved()?;
         let can_refer = format == Format::Values;
-        let (journal, groups) = Journal::open(Arc::clone(&database.journal), saved, can_refer)?;
+        let (journal, groups) =
+            Journal::open(Arc::clone(&database.journal), saved, Mark::peek(&*folder), can_refer)?;
         let mark = Mark::open(&*folder, Arc::clone(&scheduler), journal.number)?;
 
         // Writing continues in the file of the newest group. The groups of earlier files are frozen again.
@@ -216,6 +218,14 @@ impl Store for JournaledStore {
     fn probe(&self) -> BoxFuture<io::Result<()>> {
         let store = self.clone();
         Box::pin(async move { store.with_syncer(Syncer::probe) })
+    }
+
+    fn check_files(&self) -> io::Result<()> {
+        self.check_names()
+    }
+
+    fn scrub_file(&self, position: usize) -> io::Result<Option<ScrubbedFile>> {
+        self.scrub(position as u32)
     }
 
     fn pack(&self, tree: &str, first: u8) {

@@ -18,6 +18,7 @@ use rpc_core::random::SeededRandom;
 
 use self::medium::{Fault, Medium, Process};
 use self::scheduler::SimScheduler;
+use super::files::FilesState;
 use super::store::TreeMap;
 use crate::{Store, locked, real};
 
@@ -125,6 +126,11 @@ impl JournaledDisk {
     pub(super) fn copy(&self) -> Self {
         let medium = Arc::new(Mutex::new(locked(&self.medium).copy()));
         Self { medium, file_size: self.file_size, opened: None }
+    }
+
+    /// Lets `change` reach the files behind the back of the store.
+    pub(super) fn change_files(&self, change: impl FnOnce(&mut FilesState)) {
+        change(&mut locked(&self.medium).files);
     }
 
     /// Lets `change` replace values, and makes the new ones durable.

@@ -9,7 +9,7 @@ use rpc_core::runtime::{BoxFuture, Instant};
 
 use super::handle::Handle;
 use super::journaled::{JournaledDisk, Opened};
-use crate::{CutPoint, LogSource, Store, StoreChange, ValueSpace};
+use crate::{CutPoint, LogSource, ScrubbedFile, Store, StoreChange, ValueSpace};
 
 /// Maximum time between the beginning of a save and its effect.
 const SAVE_TIME_MAX: Duration = Duration::from_millis(50);
@@ -124,6 +124,14 @@ impl Store for JournaledHandle {
 
     fn reach(&self, point: CutPoint) -> io::Result<()> {
         Store::reach(&self.handle, point)
+    }
+
+    fn check_files(&self) -> io::Result<()> {
+        self.opened()?.store.check_files()
+    }
+
+    fn scrub_file(&self, position: usize) -> io::Result<Option<ScrubbedFile>> {
+        self.opened()?.store.scrub_file(position)
     }
 
     fn pack(&self, tree: &str, first: u8) {

@@ -12,7 +12,7 @@ use crate::real::system::seams::{Db, Trees};
 
 /// Open database.
 pub(crate) struct Engine {
-    db: Box<dyn Db>,
+    pub(crate) db: Box<dyn Db>,
     /// First error, here or in the journal. Every later call fails with it.
     poison: OnceLock<(io::ErrorKind, String)>,
 }

@@ -8,6 +8,7 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, Once};
 use std::time::Duration;
 
+use rustix::fs::{Advice, fadvise};
 use sled::IVec;
 
 use crate::real::rows::limits::SEGMENT_SIZE;
@@ -101,6 +102,15 @@ impl Db for SledDb {
 
     fn file_size(&self) -> io::Result<u64> {
         Ok(self.file.metadata()?.len())
+    }
+
+    fn is_deleted(&self) -> bool {
+        matches!(self.blobs.with_file_name("db").try_exists(), Ok(false))
+    }
+
+    fn drop_cache(&self) {
+        // It is only a hint.
+        let _ = fadvise(&self.file, 0, None, Advice::DontNeed);
     }
 
     fn record_failure(&self) {

@@ -99,8 +99,8 @@ pub(crate) struct JournalFiles {
     pub(crate) page_size: u64,
     /// Size in bytes at which a file with groups is full. Its last group may extend beyond it.
     pub(crate) file_size: u64,
-    /// Kinds of the files, by number.
-    kinds: Mutex<BTreeMap<u32, Kind>>,
+    /// Kinds and salts of the files, by number.
+    heads: Mutex<BTreeMap<u32, (Kind, u64)>>,
     /// Files that are open for reading, by number.
     readable: Mutex<LruCache<u32, Arc<dyn File>>>,
 }
@@ -108,11 +108,11 @@ pub(crate) struct JournalFiles {
 impl JournalFiles {
     /// Finds the journal files in `folder`. The error is `InvalidData` if the head of one cannot be read.
     pub(crate) fn find(folder: Arc<dyn Folder>, file_size: u64) -> io::Result<Self> {
-        let mut kinds = BTreeMap::new();
+        let mut heads = BTreeMap::new();
         for name in folder.names()? {
             // Another ending belongs to a file that was not finished.
             if let Some(number) = name.strip_prefix(PREFIX).and_then(|number| number.parse().ok()) {
-                kinds.insert(number, read_head(&*folder.open(&name, Access::Read)?, number)?.0);
+                heads.insert(number, read_head(&*folder.open(&name, Access::Read)?, number)?);
             }
         }
         Ok(Self {
@@ -120,7 +120,7 @@ impl JournalFiles {
             readable: Mutex::new(LruCache::new(folder.open_files_max())),
             folder,
             file_size: file_size.min(FILE_SIZE_MAX),
-            kinds: Mutex::new(kinds),
+            heads: Mutex::new(heads),
         })
     }
 
@@ -131,13 +131,17 @@ impl JournalFiles {
 
     /// Returns the numbers of all files of this kind, ascending.
     pub(crate) fn numbers(&self, kind: Kind) -> Vec<u32> {
-        locked(&self.kinds).iter().filter(|(_, found)| **found == kind).map(|(number, _)| *number).collect()
+        locked(&self.heads)
+            .iter()
+            .filter(|(_, (found, _))| *found == kind)
+            .map(|(number, _)| *number)
+            .collect()
     }
 
     /// Returns the sizes of all files in bytes, by number.
     pub(crate) fn sizes(&self) -> io::Result<BTreeMap<u32, u64>> {
         let size = |number: &u32| Ok((*number, self.folder.size(&name(*number))?));
-        locked(&self.kinds).keys().map(size).collect()
+        locked(&self.heads).keys().map(size).collect()
     }
 
     /// Opens a file for writing.
@@ -160,8 +164,8 @@ impl JournalFiles {
     /// Creates a file. It gets its name only after its head is durable, because a file without a head counts
     /// as damaged.
     pub(crate) fn create(&self, kind: Kind) -> io::Result<JournalFile> {
-        let mut kinds = locked(&self.kinds);
-        let number = (0..).find(|number| !kinds.contains_key(number)).unwrap_or(u32::MAX);
+        let mut heads = locked(&self.heads);
+        let number = (0..).find(|number| !heads.contains_key(number)).unwrap_or(u32::MAX);
         let unfinished = format!("{PREFIX}new");
         let file = self.folder.open(&unfinished, Access::Replace)?;
         if kind == Kind::Groups {
@@ -172,7 +176,7 @@ impl JournalFiles {
         file.sync_all()?;
         self.folder.rename(&unfinished, &name(number))?;
         self.folder.sync()?;
-        kinds.insert(number, kind);
+        heads.insert(number, (kind, salt));
         Ok(JournalFile { number, file, salt, page_size: self.page_size })
     }
 
@@ -185,9 +189,40 @@ impl JournalFiles {
     pub(crate) fn remove(&self, number: u32) -> io::Result<()> {
         // Its space is free only once it is closed, and the next file may get its number.
         locked(&self.readable).pop(&number);
+        // Under the lock, so that no check takes the file for a lost one.
+        let mut heads = locked(&self.heads);
         self.folder.remove(&name(number))?;
-        locked(&self.kinds).remove(&number);
+        heads.remove(&number);
         Ok(())
+    }
+
+    /// Fails with `InvalidData` if one of the files is gone, or the file `other` beside them.
+    pub(crate) fn check_names(&self, other: &str) -> io::Result<()> {
+        for name in locked(&self.heads).keys().copied().map(name).chain([other.to_owned()]) {
+            if self.folder.size(&name).is_err_and(|error| error.kind() == io::ErrorKind::NotFound) {
+                return Err(damaged(format!("the file {name} was deleted")));
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns the number after the highest one of a file.
+    pub(crate) fn numbers_end(&self) -> u32 {
+        locked(&self.heads).last_key_value().map_or(0, |(last, _)| last + 1)
+    }
+
+    /// Drops a file from the kernel's cache, if it exists. Returns whether its head was damaged, and is written again.
+    pub(crate) fn scrub(&self, number: u32) -> io::Result<bool> {
+        let heads = locked(&self.heads);
+        let Some((kind, salt)) = heads.get(&number) else { return Ok(false) };
+        let file = self.folder.open(&name(number), Access::Write)?;
+        file.drop_cache(0);
+        if read_head(&*file, number).is_ok() {
+            return Ok(false);
+        }
+        file.write_all_at(&seal(&kind.magic(), *salt), 0)?;
+        file.sync_data()?;
+        Ok(true)
     }
 }
 

@@ -48,11 +48,7 @@ impl Mark {
     pub(crate) fn open(folder: &dyn Folder, clock: Arc<dyn Scheduler>, number: u64) -> io::Result<Self> {
         let problem = if folder.size(FILE).is_ok() { "cannot be read" } else { "is missing" };
         let file = folder.open(FILE, Access::Create)?;
-        let read = |slot: u64| {
-            let mut record = [0; RECORD_SIZE];
-            file.read_exact_at(&mut record, slot * SLOT_SIZE).ok().and_then(|()| unseal(MAGIC, &record))
-        };
-        match read(0).max(read(1)) {
+        match read(&*file, 0).max(read(&*file, 1)) {
             Some(marked) if marked > number => Err(damaged(format!(
                 "the store ends at sync {number}, but sync {marked} was done: what came after is lost"
             ))),
@@ -60,6 +56,18 @@ impl Mark {
             None if number > 0 => Err(damaged(format!("the file {FILE} {problem}"))),
             _ => Ok(Self { file, clock, is_behind: false, synced_at: None, next_page_probe: Duration::ZERO }),
         }
+    }
+
+    /// Returns the number in the file in `folder`, or 0 if there is none.
+    pub(crate) fn peek(folder: &dyn Folder) -> u64 {
+        let file = folder.open(FILE, Access::Read).ok();
+        file.and_then(|file| read(&*file, 0).max(read(&*file, 1))).unwrap_or(0)
+    }
+
+    /// Returns whether the disk has both records.
+    pub(crate) fn is_intact(&self) -> bool {
+        self.file.drop_cache(0);
+        read(&*self.file, 0).is_some() && read(&*self.file, 1).is_some()
     }
 
     /// Writes `number` to both records and makes it durable. After the file was created, the folder must be
@@ -119,4 +127,10 @@ impl Mark {
     fn write(&self, slot: u64, number: u64) -> io::Result<()> {
         self.file.write_all_at(&seal(MAGIC, number), slot * SLOT_SIZE)
     }
+}
+
+fn read(file: &dyn File, slot: u64) -> Option<u64> {
+    let mut record = [0; RECORD_SIZE];
+    file.read_exact_at(&mut record, slot * SLOT_SIZE).ok()?;
+    unseal(MAGIC, &record)
 }

@@ -16,10 +16,10 @@ use std::io;
 
 use bytes::{Buf, BufMut, Bytes};
 
-use crate::damaged;
 use crate::real::journal::journal_files::{Extent, Extents, Position, Reader};
 use crate::real::journal::{GROUP_HEAD_SIZE, UnsavedGroup};
 use crate::real::rows::memory::{Memory, Value};
+use crate::{damaged, has_checksums};
 
 const INSERT: u8 = 0;
 const REMOVE: u8 = 1;
@@ -115,14 +115,19 @@ impl Group {
 }
 
 /// Applies the changes of a group to `memory`. Their values share its memory.
+///
+/// A flipped bit must be within a value that has its own checksum. Then only that item is damaged, and can be repaired.
 pub(super) fn replay(group: &UnsavedGroup, memory: &mut Memory, reader: &mut Reader<'_>) -> io::Result<()> {
     let mut decoder = Decoder { group, remaining: &group.operations };
+    let mut unexplained = group.damaged_at.map(|at| group.begin.extent(GROUP_HEAD_SIZE + at, 1).offset);
     while !decoder.remaining.is_empty() {
         let Some((tree, operation)) = decoder.operation() else {
             return Err(damaged("a group of the journal holds no changes"));
         };
         match operation {
             Operation::Insert { key, head, written, in_log } => {
+                let value = written.offset..written.offset + written.length;
+                unexplained.take_if(|offset| value.contains(offset) && has_checksums(tree));
                 let tail = reader.read(&in_log)?;
                 let mut extents = in_log;
                 extents.insert(0, written);
@@ -131,6 +136,9 @@ pub(super) fn replay(group: &UnsavedGroup, memory: &mut Memory, reader: &mut Rea
             Operation::Remove { key } => memory.remove(tree, key),
             Operation::RemoveRange { from, to } => memory.remove_range(tree, from, to),
         }
+    }
+    if unexplained.is_some() {
+        return Err(damaged(format!("group {} of the journal has a wrong checksum", group.number)));
     }
     Ok(())
 }

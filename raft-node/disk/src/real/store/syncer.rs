@@ -39,7 +39,7 @@ const BUFFER_SIZE_MAX: usize = 256 * 1024;
 pub(super) struct Syncer {
     layers: Arc<Layers>,
     scheduler: Arc<dyn Scheduler>,
-    journal: Journal,
+    pub(super) journal: Journal,
     pub(super) mark: Mark,
     /// Empty buffer for the next group.
     spare: Vec<u8>,

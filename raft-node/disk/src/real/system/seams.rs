@@ -96,6 +96,14 @@ pub(crate) trait Db: Send + Sync {
     /// Returns the size of its file in bytes.
     fn file_size(&self) -> io::Result<u64>;
 
+    /// Returns whether its file has no name any more.
+    fn is_deleted(&self) -> bool {
+        false
+    }
+
+    /// Makes the next reads of its file reach the disk.
+    fn drop_cache(&self) {}
+
     /// Records what the next process must know, after the first error of the store.
     fn record_failure(&self) {}
 }
