@@ -241,6 +241,21 @@ tests:
         exp_samples:
           - { labels: '{alertname="KvDiskStalled", job="kv-etcd", instance="b"}', value: 1 }
 
+  - name: a disk returns damaged data
+    interval: 1m
+    input_series:
+      - { series: 'up{job="kv-etcd", instance="a"}', values: '1x10' }
+      - { series: 'kv_ready{job="kv-etcd", instance="a"}', values: '1x10' }
+      - { series: 'kv_disk_repairs_total{job="kv-etcd", instance="a"}', values: '0x10' }
+      - { series: 'kv_disk_damaged_items{job="kv-etcd", instance="a"}', values: '0x10' }
+      - { series: 'kv_disk_repairs_total{job="kv-etcd", instance="b"}', values: '1x10' }
+      - { series: 'kv_disk_damaged_items{job="kv-etcd", instance="b"}', values: '0x10' }
+    promql_expr_test:
+      - expr: *firing
+        eval_time: 3m
+        exp_samples:
+          - { labels: '{alertname="KvDiskDamage", job="kv-etcd", instance="b"}', value: 1 }
+
   - name: a disk fills up
     interval: 1m
     input_series:

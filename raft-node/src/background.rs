@@ -23,12 +23,14 @@ use crate::state::entry::Order;
 use crate::state::levels::FOUNDING_LEVEL;
 use crate::types::LogId;
 
+pub(crate) mod damage;
 pub(crate) mod level;
 mod member_records;
 mod pins;
 mod redundancy;
 mod retention;
 mod roster;
+mod scrub;
 mod space;
 mod stall;
 mod state_check;
@@ -71,6 +73,8 @@ pub(crate) fn start(lifecycle: &Arc<Lifecycle>, proposals: &Arc<Proposals>) {
         runtime.spawn("roster", roster::pursue(Arc::clone(&lifecycle)));
         runtime.spawn("due index", redundancy::track_due_index(Arc::clone(&lifecycle), running.clone()));
         runtime.spawn("followers", redundancy::call_followers(Arc::clone(&lifecycle), running.clone()));
+        runtime.spawn("files", scrub::watch_files(Arc::clone(&lifecycle)));
+        runtime.spawn("scrub", scrub::keep_scrubbing(Arc::clone(&lifecycle)));
         runtime.spawn("watches", end_watches(Arc::clone(&lifecycle)));
         runtime.spawn("agreement", state_check::watch(Arc::clone(&lifecycle), running.clone()));
         runtime.spawn("shorten the log", shorten_log(Arc::clone(&lifecycle), running));

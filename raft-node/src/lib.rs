@@ -6,7 +6,7 @@
 //! - `state`: the interface that users implement ([`machine`]), its [`host`], sessions and [`snapshot`]s
 //! - `storage`, `offline`, `probe`: log, identity, and all data of a node; the same for a stopped node, and for tests
 //! - `consensus`, `startup`: rules that this crate adds to those of openraft, and the decision at a start
-//! - `network`: calls to other nodes
+//! - `network`, `repair`: calls to other nodes, and the repair of damaged data from their copies
 //! - `lifecycle`: from an empty folder to a running Raft
 //! - `requests`: writes, reads, [`backup`]s, and changes of the members
 //! - `service`, `background`: methods for other nodes, and tasks of a running node
@@ -28,6 +28,7 @@ pub mod offline;
 pub mod outcome;
 pub mod plant;
 pub mod probe;
+mod repair;
 mod requests;
 mod service;
 #[doc(hidden)]
@@ -39,6 +40,8 @@ mod types;
 pub use compat::Change;
 pub use config::NodeConfig;
 pub use network::resolver;
+#[doc(hidden)]
+pub use node::rescue::Rescue;
 pub use node::{Boot, Node};
 pub use observe::{measure, spans, status};
 #[doc(hidden)]

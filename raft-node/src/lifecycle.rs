@@ -53,11 +53,13 @@ use crate::observe::spans::Spans;
 use crate::observe::status::{Phase, StopReason};
 use crate::outcome::{Age, Hint};
 use crate::plant;
+use crate::repair::Repairer;
 use crate::state::any_machine::AnyHost;
 use crate::state::levels::LONG_STEPS_LEVEL;
 use crate::storage::Storage;
 use crate::storage::identity::{Identity, NodeName};
 use crate::storage::log::LogStore;
+use crate::storage::log::stored::StoredLog;
 use crate::storage::space::DiskSpace;
 use crate::types::runtime::watch;
 use crate::types::{LogId, Member, TypeConfig};
@@ -81,6 +83,9 @@ pub(crate) struct Lifecycle {
     pub(crate) spans: Spans,
     pub(crate) contacts: Contacts,
     pub(crate) findings: Findings,
+    pub(crate) repairer: Repairer,
+    /// Time between the beginnings of two passes of the scrubber, if it is not the default.
+    pub(crate) scrub_interval: Mutex<Option<Duration>>,
     /// Last membership change that this node completed, and its result. Locked during a change.
     pub(crate) changed: tokio::sync::Mutex<Option<(MemberChange, u64)>>,
     pub(crate) history: HistorySettings,
@@ -226,6 +231,13 @@ impl Lifecycle {
             guard: RestartGuard::new(&runtime, log.vote_saved(), &config.timers),
             contacts: Contacts::load(&*disk.store, identity.incarnation),
             findings: Findings::default(),
+            repairer: Repairer::new(
+                &runtime,
+                host.stored_rows(),
+                StoredLog::of(&log),
+                Arc::clone(host.damage()),
+            ),
+            scrub_interval: Mutex::new(None),
             clock: ClusterClock::default(),
             started: runtime.now(),
             runtime,
@@ -384,12 +396,15 @@ impl Lifecycle {
 
     /// Stops the node because its disk or its state failed.
     pub(crate) fn fail(&self, reason: impl fmt::Display) {
+        // An error that has passed through openraft is only a text, but its cause was reported or has poisoned the store.
+        let damage = self.host.damage();
+        if let Err(error) = self.disk.store.value_space() {
+            damage.report(&error);
+        }
+        if damage.has_reports() && damage.has_repairer() {
+            return damage.give_up(reason);
+        }
         self.set_phase(Phase::Stopped(StopReason::Fatal(reason.to_string())));
-    }
-
-    /// Stops the node because its data is damaged.
-    pub(crate) fn fail_damaged(&self, what: impl fmt::Display) {
-        self.set_phase(Phase::Stopped(StopReason::Damaged(format!("the data is damaged: {what}"))));
     }
 
     /// Returns the greatest possible age of a state that holds everything up to `applied`.

@@ -92,12 +92,13 @@ pub(crate) mod method {
     pub(crate) const LEVEL: &str = "level";
     pub(crate) const SPACE: &str = "space";
     pub(crate) const HISTORY_BUDGET: &str = "history_budget";
+    pub(crate) const COPY: &str = "copy";
     pub(crate) const WATCHED: &str = "watched";
 
     /// Ids of [`ASK`] and [`ASK_ALL`].
     pub(crate) const PROPOSALS: [MethodId; 2] = [MethodId::of("raft.ask"), MethodId::of("raft.ask_all")];
     /// Ids of all other methods. They carry no proposals of clients.
-    pub(crate) const BESIDE_PROPOSALS: [MethodId; 21] = [
+    pub(crate) const BESIDE_PROPOSALS: [MethodId; 22] = [
         MethodId::of("raft.hello"),
         MethodId::of("raft.assign"),
         MethodId::of("raft.append"),
@@ -119,6 +120,7 @@ pub(crate) mod method {
         MethodId::of("raft.space"),
         MethodId::of("raft.history_budget"),
         MethodId::of("raft.watched"),
+        MethodId::of("raft.copy"),
     ];
 
     /// Returns whether a repeated call has no further effect.

@@ -9,6 +9,7 @@
 
 mod loading;
 mod notes;
+pub(crate) mod rescue;
 mod size;
 mod space;
 mod startup;
@@ -18,7 +19,6 @@ mod watched;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::future::Future;
-use std::io::ErrorKind;
 use std::marker::PhantomData;
 use std::net::SocketAddr;
 use std::ops::ControlFlow;
@@ -38,7 +38,7 @@ use crate::background::level;
 use crate::backup::{self, Backup};
 use crate::command::Reply;
 use crate::config::{CONFIGURED_ID_MAX, NodeConfig};
-use crate::disk::{Disk, Space};
+use crate::disk::{Disk, Space, locked};
 use crate::host::{
     Applied, Compacted, Export, HistoryUse, Pin, PinError, RowChange, RowRange, WaitError, Watch,
 };
@@ -58,6 +58,7 @@ use crate::outcome::{
 };
 use crate::plant;
 use crate::probe::{self, Probe, ProbedEntry};
+use crate::repair::donors::Dialer;
 use crate::requests::defragment;
 use crate::requests::learners;
 use crate::requests::membership::{self, transfer_deadline, transfer_leadership};
@@ -124,7 +125,7 @@ impl<S: StateMachine> Boot<S> {
         let watched = Arc::downgrade(&lifecycle);
         panics.report_to(move |what| {
             if let Some(lifecycle) = watched.upgrade() {
-                lifecycle.fail(what);
+                lifecycle.set_phase(Phase::Stopped(StopReason::Fatal(what)));
             }
         });
         let proposals = Arc::new(Proposals::new(Arc::clone(&lifecycle)));
@@ -135,6 +136,12 @@ impl<S: StateMachine> Boot<S> {
     /// only that level can still read its data. It cannot lower the level. Only the first call has an effect.
     pub fn hold_level(&self, level: u8) {
         let _ = self.lifecycle.level_hold.set(level);
+    }
+
+    /// Counts repairs that were made before this start.
+    #[doc(hidden)]
+    pub fn count_repairs(&self, count: u64) {
+        self.lifecycle.host.damage().count_repairs(count);
     }
 
     /// Returns the methods for other nodes, below `raft`, which must be merged into the services of the
@@ -161,6 +168,12 @@ impl<S: StateMachine> Boot<S> {
         let (timers, freshness) = (lifecycle.config.timers.clone(), Arc::clone(&lifecycle.freshness));
         let lease = lifecycle.config.lease_reads.then(|| timers.lease());
         let log = lifecycle.log.clone();
+        let dialer = Dialer {
+            runtime: lifecycle.runtime.clone(),
+            peer: peer.clone(),
+            resolver: Arc::clone(&resolver),
+        };
+        background::damage::start(&lifecycle, dialer);
         let network = Network::new(lifecycle.runtime.clone(), timers, peer, resolver, freshness, log, lease);
         background::start(&lifecycle, &proposals);
         lifecycle.begin(Arc::new(network));
@@ -350,6 +363,12 @@ impl<S: StateMachine> Node<S> {
     /// Fails if the disk fails.
     pub async fn defragment(&self) -> std::io::Result<()> {
         defragment::run(&self.lifecycle).await
+    }
+
+    /// Sets the time between the beginnings of two passes in which the node reads all its data again. Default: a day.
+    #[doc(hidden)]
+    pub fn set_scrub_interval(&self, interval: Duration) {
+        *locked(&self.lifecycle.scrub_interval) = Some(interval);
     }
 
     /// Returns the steps of traced requests on this node.
@@ -637,7 +656,7 @@ impl<S: StateMachine> Node<S> {
     ///
     /// # Errors
     /// Fails if no quorum confirmed the read in time, or if the disk failed. If a row on the disk is damaged,
-    /// the node stops.
+    /// this read fails, and the node repairs the row or stops.
     pub async fn read<T: Send>(
         &self,
         consistency: Consistency,
@@ -659,7 +678,8 @@ impl<S: StateMachine> Node<S> {
     ) -> Result<Read<T>, ReadError> {
         let torn = self.prepare_read(consistency, deadline).await?;
         let (value, applied) = self.lifecycle.host.read_versions(|rows, applied| (read(rows), *applied));
-        let value = value.inspect_err(|error| self.stop_if_damaged(error)).map_err(ReadError::Disk)?;
+        let value =
+            value.inspect_err(|error| self.lifecycle.host.damage().report(error)).map_err(ReadError::Disk)?;
         Ok(self.finish_read(consistency, value, torn.unwrap_or(applied)))
     }
 
@@ -689,13 +709,6 @@ impl<S: StateMachine> Node<S> {
         Read { value, revision: applied.revision, age }
     }
 
-    /// Stops the node if a read has found a damaged row, because others may be damaged too.
-    fn stop_if_damaged(&self, error: &std::io::Error) {
-        if error.kind() == ErrorKind::InvalidData {
-            self.lifecycle.fail_damaged(error);
-        }
-    }
-
     /// Calls `look` with the rows and the watermark of the state that this node has applied. No entry is
     /// applied in the meantime, so keep it short.
     pub fn look<R>(&self, look: impl FnOnce(&dyn VersionsRead, &Applied) -> R) -> R {
@@ -720,7 +733,7 @@ impl<S: StateMachine> Node<S> {
     /// As [`Node::look`], with a history that reaches back to `pin` at least.
     ///
     /// # Errors
-    /// Fails if the pin is lost, or if the disk failed. If a row on the disk is damaged, the node stops.
+    /// Fails if the pin is lost, or if the disk failed. If a row on the disk is damaged, the node repairs it or stops.
     #[doc(hidden)]
     pub fn read_pinned<T>(
         &self,
@@ -729,7 +742,7 @@ impl<S: StateMachine> Node<S> {
     ) -> Result<T, PinError> {
         let found = self.lifecycle.host.read_pinned(pin, read);
         if let Err(PinError::Disk(error)) = &found {
-            self.stop_if_damaged(error);
+            self.lifecycle.host.damage().report(error);
         }
         found
     }

@@ -7,6 +7,8 @@
 //! least [`REVISION_STEP`] above the last one known to the founder, because the old cluster may have assigned
 //! higher ones. Those in between cannot be read, and no changes after them are told.
 
+mod salvage;
+
 use std::fmt;
 use std::io;
 use std::sync::Arc;
@@ -19,6 +21,8 @@ use openraft::entry::RaftEntry;
 use openraft::storage::{RaftLogReader, RaftStateMachine};
 use rpc_core::runtime::Runtime;
 
+#[doc(hidden)]
+pub use self::salvage::{Losses, salvage};
 use crate::disk::{Disk, Files};
 use crate::host::{Host, HostConfig};
 use crate::machine::StateMachine;
@@ -421,9 +425,7 @@ pub async fn recover<S: StateMachine>(
     let old = Storage::open_existing(runtime, old, Arc::clone(&machine))?;
     let mut host = empty(runtime, disk, machine)?;
     let copied = async {
-        let file = old.host.snapshots.cut()?.write(&disk.files).await?;
-        host.snapshots.load(file.clone().into()).await?;
-        disk.files.remove(&file.offer().name)?;
+        copy_state(&old.host, &host, disk).await?;
         apply(&mut host, &old.log, old.log.bounds().committed_end()).await?;
         let committed = host.applied().revision;
         apply(&mut host, &old.log, u64::MAX).await?;
@@ -432,6 +434,13 @@ pub async fn recover<S: StateMachine>(
     };
     let keeps_history = copied.await.map_err(StartError::from_io)?;
     establish(runtime, disk, host, founder, &[], keeps_history).await.map_err(StartError::from_io)
+}
+
+/// Copies the state of `old` to the empty `host`, which is on `disk`.
+async fn copy_state(old: &AnyHost, host: &AnyHost, disk: &Disk) -> io::Result<()> {
+    let file = old.snapshots.cut()?.write(&disk.files).await?;
+    host.snapshots.load(file.clone().into()).await?;
+    disk.files.remove(&file.offer().name)
 }
 
 /// Turns the state in `host` into that of a new cluster, and the disk into that of its founder. Both are

@@ -53,6 +53,22 @@ pub const LIFECYCLE_BUGS: &[Bug] = &[
 pub const HEALTH_BUGS: &[Bug] =
     &[STALL_UNNOTICED, IDLE_DISK_UNPROBED, STALLED_LEADER_STAYS, LED_WITHOUT_QUORUM, VOTERS_UNCHECKED];
 
+/// Bugs in the handling of damaged data.
+#[doc(hidden)]
+pub const DAMAGE_BUGS: &[Bug] =
+    &[COLD_DATA_UNREAD, DAMAGE_FORGOTTEN, SNAPSHOT_HIDES_DAMAGE, START_UNREPAIRED, DELETION_UNNOTICED];
+
+pub(crate) const COLD_DATA_UNREAD: Bug =
+    Bug::new("cold-data-unread", "damage is found only by a client's read");
+pub(crate) const DAMAGE_FORGOTTEN: Bug =
+    Bug::new("damage-forgotten", "a node that has stopped as damaged is healthy after a restart");
+pub(crate) const SNAPSHOT_HIDES_DAMAGE: Bug =
+    Bug::new("snapshot-hides-damage", "a snapshot fails at a damaged value, and reports it to nothing");
+pub(crate) const START_UNREPAIRED: Bug =
+    Bug::new("start-unrepaired", "a node with a damaged value does not start, although others have a copy");
+pub(crate) const DELETION_UNNOTICED: Bug =
+    Bug::new("deletion-unnoticed", "a node is healthy although its files were deleted");
+
 /// Bugs in the confirmation of reads.
 #[doc(hidden)]
 pub const WITNESS_BUGS: &[Bug] =

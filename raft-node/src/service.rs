@@ -40,6 +40,8 @@ use crate::network::messages::{
 use crate::network::{SERVICE, method};
 use crate::observe::spans::TraceStep;
 use crate::plant;
+use crate::repair::Repairer;
+use crate::repair::donors::CopyRequest;
 use crate::requests::defragment;
 use crate::requests::learners::learners_here;
 use crate::requests::membership::change_here;
@@ -53,10 +55,50 @@ use crate::types::{LogId, TypeConfig};
 /// Returns this crate's methods, below [`SERVICE`]. They hold weak references, so they do not keep the node
 /// alive.
 pub(crate) fn services(lifecycle: &Arc<Lifecycle>, proposals: &Arc<Proposals>) -> Services {
-    let (lifecycle, proposals) = (Arc::downgrade(lifecycle), Arc::downgrade(proposals));
+    let donor = Arc::downgrade(lifecycle);
+    let copies = Services::new().method(method::COPY, move |_, CopyRequest { cluster, from, item }| {
+        let lifecycle = donor.upgrade();
+        async move {
+            let lifecycle = lifecycle.ok_or(Denied::NotRunning)?;
+            check_cluster(lifecycle.identity().cluster, cluster)?;
+            // Before Raft runs, the members are not known.
+            let is_listed = |running: &Running| {
+                running.member(from.id).is_some_and(|it| it.incarnation == from.incarnation)
+            };
+            if !lifecycle.running().is_none_or(is_listed) {
+                return Err(Denied::Cluster(Some(cluster)));
+            }
+            lifecycle.repairer.copy(item).await.map_err(|error| Denied::Disk(error.to_string()))
+        }
+    });
+    services_beside(copies, Arc::downgrade(lifecycle), Arc::downgrade(proposals))
+}
+
+/// Returns the same methods for a node that repairs its data before its start. If it lacked some, the other members would take
+/// it for an earlier version.
+pub(crate) fn services_of_rescue(own_cluster: u128, repairer: Weak<Repairer>) -> Services {
+    let copies = Services::new().method(method::COPY, move |_, CopyRequest { cluster, item, .. }| {
+        let repairer = repairer.upgrade();
+        async move {
+            check_cluster(Some(own_cluster), cluster)?;
+            repairer
+                .ok_or(Denied::NotRunning)?
+                .copy(item)
+                .await
+                .map_err(|error| Denied::Disk(error.to_string()))
+        }
+    });
+    services_beside(copies, Weak::new(), Weak::new())
+}
+
+fn check_cluster(own: Option<u128>, named: u128) -> Result<(), Denied> {
+    if own == Some(named) { Ok(()) } else { Err(Denied::Cluster(own)) }
+}
+
+fn services_beside(copies: Services, lifecycle: Weak<Lifecycle>, proposals: Weak<Proposals>) -> Services {
     let (streams, incoming) = (Arc::new(Streams::default()), Arc::new(Incoming::default()));
     let (served, asked) = (Served { lifecycle: lifecycle.clone() }, lifecycle.clone());
-    let methods = Services::new()
+    let methods = copies
         .method(method::HELLO, {
             let lifecycle = lifecycle.clone();
             move |_, other: Introduction| {

@@ -18,12 +18,14 @@ use crate::machine::StateMachine;
 use crate::state::any_machine::{AnyHost, AnyMachine};
 
 pub(crate) mod ancestry;
+pub(crate) mod damage_mark;
 mod delete_pace;
 pub(crate) mod identity;
 pub(crate) mod log;
 pub(crate) mod space;
 #[cfg(test)]
 mod suite;
+pub(crate) mod survey;
 
 /// Identity, log and state of one node, verified against each other.
 pub(crate) struct Storage {
@@ -43,7 +45,7 @@ impl Storage {
         disk: &Disk,
         machine: Arc<dyn StateMachine>,
         configured: u64,
-        host: HostConfig,
+        mut host: HostConfig,
         memory: MemoryLimits,
         home: Option<Home>,
     ) -> Result<Self, StartError> {
@@ -60,11 +62,17 @@ impl Storage {
             return Err(StartError::Foreign { found: identity.configured, configured });
         }
         check_not_refused(disk).map_err(StartError::from_io)?;
+        let was_damaged = damage_mark::is_set(&*disk.files);
+        host.verify |= was_damaged;
         let log = LogStore::open(disk.clone(), runtime).map_err(StartError::from_io)?;
         let host =
             Host::open_on_threads(disk.clone(), AnyMachine::new(machine), runtime.clone(), host, memory)
                 .await;
-        Self::of(identity, log, host.map_err(StartError::from_io)?)
+        let storage = Self::of(identity, log, host.map_err(StartError::from_io)?)?;
+        if was_damaged {
+            damage_mark::clear(&*disk.files).map_err(StartError::Disk)?;
+        }
+        Ok(storage)
     }
 
     /// Opens the data on `disk`, whichever node it belongs to.
@@ -94,6 +102,7 @@ impl Storage {
 
     fn of(identity: Identity, log: LogStore, host: AnyHost) -> Result<Self, StartError> {
         log.follow(host.follow(log.committed()));
+        log.report_to(Arc::clone(host.damage()));
         host.time_rounds(Arc::clone(log.timings()));
         if host.cluster().is_some_and(|cluster| Some(cluster) != identity.cluster) {
             return Err(StartError::Damaged("state and identity belong to different clusters".to_owned()));
@@ -109,7 +118,7 @@ pub(crate) async fn refuse(disk: &Disk, index: u64) -> io::Result<()> {
     disk.store.sync().await
 }
 
-fn check_not_refused(disk: &Disk) -> io::Result<()> {
+pub(crate) fn check_not_refused(disk: &Disk) -> io::Result<()> {
     match decode_meta::<u64>(&*disk.store, REFUSED)? {
         Some(index) => Err(io::Error::new(io::ErrorKind::InvalidData, other_state(index))),
         None => Ok(()),

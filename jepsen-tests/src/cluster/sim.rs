@@ -308,6 +308,9 @@ impl SimCluster {
             server.limit_history(SMALL_HISTORY);
         }
         let mut state = self.state();
+        if server.node().condition().repair_count > 0 {
+            *state.hits.entry(FaultKind::Flip).or_default() += 1;
+        }
         if let Some(port) = state.ports.get(&node) {
             port.started(server);
         }

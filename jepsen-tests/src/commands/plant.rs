@@ -37,6 +37,7 @@ fn bugs() -> Vec<Bug> {
         raft_node::plant::JOURNAL_BUGS,
         raft_node::plant::LIFECYCLE_BUGS,
         raft_node::plant::HEALTH_BUGS,
+        raft_node::plant::DAMAGE_BUGS,
         raft_node::plant::WITNESS_BUGS,
     ]
     .concat();
@@ -146,6 +147,7 @@ fn workload_for(bug: &Bug) -> Option<&'static str> {
         _ if kv_server::plant::accident_bugs().contains(bug) => Some("operator"),
         _ if raft_node::plant::LIFECYCLE_BUGS.contains(bug) => Some("operator"),
         _ if raft_node::plant::HEALTH_BUGS.contains(bug) => Some("health"),
+        _ if raft_node::plant::DAMAGE_BUGS.contains(bug) => Some("rot"),
         _ => None,
     }
 }

@@ -167,6 +167,7 @@ fn every_bug_that_can_be_planted_is_listed_and_has_its_line() {
         raft_node::plant::BUGS.len(),
         raft_node::plant::LIFECYCLE_BUGS.len(),
         raft_node::plant::HEALTH_BUGS.len(),
+        raft_node::plant::DAMAGE_BUGS.len(),
         raft_node::plant::WITNESS_BUGS.len(),
         kv_client::plant::BUGS.len(),
         kv_client::plant::CLONE_BUGS.len(),

@@ -227,6 +227,9 @@ pub fn disk_problem(status: &Status) -> Option<String> {
     if let Some(ms) = counter(status, DISK_STALLED_MS) {
         return Some(format!("has had a stalled disk for {} s", ms / 1_000));
     }
+    if counter(status, DAMAGED).is_some() {
+        return Some("has damaged data that is not repaired yet".to_owned());
+    }
     if counter(status, DISK_FULL).is_some() {
         return Some("has a full disk".to_owned());
     }
@@ -243,6 +246,12 @@ pub fn unreached_voter(id: u64) -> String {
 
 /// Counter with the duration of a stall of the disk, while there is one.
 pub const DISK_STALLED_MS: &str = "disk_stalled_ms";
+/// Counter with the number of damaged items that wait for a repair, while there are any.
+pub const DAMAGED: &str = "damaged_items";
+/// Counter with the number of repairs since the node's start, once there was one.
+pub const REPAIRS: &str = "disk_repairs";
+/// Counter with the Unix time in milliseconds at which the last complete scrub has ended.
+pub const SCRUBBED_MS: &str = "scrubbed_ms";
 /// Counter that a node has while its disk is full.
 pub const DISK_FULL: &str = "disk_full";
 /// Counter with the time for which the audit file has been blocked, while it is.

@@ -107,6 +107,15 @@ groups:
           summary: "The disk of {{ $labels.instance }} does not complete its syncs."
           description: The node stores nothing and counts for no quorum. Repair its volume before you restart another member.
 
+      - alert: KvDiskDamage
+        # A start counts its repairs before the first scrape, so `increase` would miss them.
+        expr: kv_disk_repairs_total{job=~".*kv-etcd.*"} + kv_disk_damaged_items{job=~".*kv-etcd.*"} > 0
+        for: 1m
+        labels: { severity: warning }
+        annotations:
+          summary: "The disk of {{ $labels.instance }} has returned damaged data."
+          description: The node's log names each repair. Check or replace the disk. A restart of the node ends this alert.
+
       - alert: KvDiskLow
         expr: kv_disk_free_bytes{job=~".*kv-etcd.*"} < 2 * kv_disk_reserve_bytes{job=~".*kv-etcd.*"}
         for: 5m

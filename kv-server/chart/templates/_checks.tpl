@@ -67,7 +67,7 @@
   "backup_to" "backup_key_file" "backup_credentials_file" "allow_etcd_rollback" -}}
 {{/* The server ignores a variable that it does not know, so a misspelt setting would have no effect. */}}
 {{- $others := list "peer_advertise" "lease_reads" "round_trip" "enable_faults" "insecure" "members_only" "memory" "threads"
-  "cluster_token" "history_size" "history_age" "slow_request" "format_level_max" "http_token_file" "http_progress_interval" "max_txn_ops"
+  "cluster_token" "history_size" "history_age" "slow_request" "scrub_interval" "format_level_max" "http_token_file" "http_progress_interval" "max_txn_ops"
   "max_request_bytes" "audit_file" "log" "log_format" "strict_auth" "backup_every" "backup_full_every" "backup_keep" -}}
 {{- range $setting, $_ := .Values.settings -}}
   {{- if has $setting $own -}}

@@ -26,6 +26,9 @@ pub struct Measures {
     /// Time for which the disk has not completed a sync in time, if it is stalled.
     #[doc(hidden)]
     pub stalled_for: Option<Duration>,
+    /// Damage, repairs, and the last pass of the scrubber.
+    #[doc(hidden)]
+    pub condition: raft_node::status::Condition,
     /// Size in bytes of the keys and values that exist.
     #[doc(hidden)]
     pub content_size: u64,
@@ -109,12 +112,13 @@ impl Measures {
         for member in status.members.iter().filter(|member| member.id != status.id) {
             members.entry(member.id).or_default();
         }
-        // A row that cannot be read stops the node.
+        // A row that cannot be read is repaired, or stops the node.
         let stuck = node
             .look(|rows, applied| keys::count(rows, STUCK_FROM, Some(STUCK_TO), applied.revision, STUCK_MAX));
         let has_plain_keys = node.look(|rows, _| keys::has_plain(rows, b"", None));
         Self {
             is_ready: readiness::is_ready(node, &status),
+            condition: node.condition(),
             stalled_for: node.condition().stalled_for,
             content_size: node.content_size(),
             quota,

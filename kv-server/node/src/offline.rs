@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use kv_backup::{Batch, Reader, Record};
 use raft_node::disk::{Disk, Files};
-use raft_node::offline::{self, Founded, Founder, Importer, Inspection, SnapshotStream};
+use raft_node::offline::{self, Founded, Founder, Importer, Inspection, Losses, SnapshotStream};
 use rpc_core::runtime::Runtime;
 
 pub use crate::etcd_snapshot::EtcdUsers;
@@ -108,4 +108,23 @@ pub fn recover<'a>(
     founder: &'a Founder,
 ) -> Operation<'a, Founded> {
     Box::pin(offline::recover(runtime, old, disk, Arc::new(KvMachine), founder))
+}
+
+/// As [`recover`], without what is damaged, as [`offline::salvage`]. The losses name keys of the store.
+#[doc(hidden)]
+pub fn salvage<'a>(
+    runtime: &'a Runtime,
+    old: &'a Disk,
+    disk: &'a Disk,
+    founder: &'a Founder,
+) -> Operation<'a, (Founded, Losses)> {
+    Box::pin(async move {
+        let (founded, mut losses) =
+            offline::salvage(runtime, old, disk, Arc::new(KvMachine), founder).await?;
+        // Only keys have versions, and their rows begin with one byte for the class.
+        for row in losses.rows.iter_mut().chain(losses.versions.iter_mut().map(|version| &mut version.key)) {
+            *row = row.slice(1..);
+        }
+        Ok((founded, losses))
+    })
 }

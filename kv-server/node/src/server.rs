@@ -12,17 +12,18 @@ use raft_node::disk::Disk;
 use raft_node::machine::HistoryLimits;
 use raft_node::resolver::KnownAddresses;
 use raft_node::status::{Phase, StopReason};
-use raft_node::{Boot, Node, NodeConfig};
+use raft_node::{Node, NodeConfig};
 use rpc_core::driver::DatagramSocket;
 use rpc_core::driver::fault::{FaultySocket, LinkFaults};
 use rpc_core::driver::usage::Usage;
 use rpc_core::endpoint::Config;
-use rpc_core::peer::{Builder, Peer};
-use rpc_core::rpc::context;
+use rpc_core::peer::Peer;
+use rpc_core::rpc::{Services, context};
 use rpc_core::runtime::{BoxFuture, Runtime};
 use rpc_core::security::Security;
 use tokio::sync::SetOnce;
 
+use self::opening::Opening;
 use crate::audit::AuditLog;
 use crate::follow::Follow;
 use crate::follow::cluster::MEMBER_LABEL;
@@ -38,6 +39,7 @@ mod budget;
 mod follow;
 #[doc(hidden)]
 pub mod method_class;
+mod opening;
 mod options;
 mod quotas;
 mod removals;
@@ -136,7 +138,7 @@ impl Server {
     }
 
     /// As [`Server::start`]. With `level_max`, the node keeps its cluster from going above that format level, as
-    /// [`Boot::hold_level`] does.
+    /// [`raft_node::Boot::hold_level`] does.
     ///
     /// # Errors
     /// As [`Server::start`].
@@ -175,30 +177,33 @@ impl Server {
             let others = node.members.iter().filter(|(id, _)| *id != node.id);
             let others = others.map(|(_, address)| address.clone()).collect();
             let files = Arc::clone(&disk.files);
-            let boot =
-                Boot::open_with(runtime.clone(), disk, Arc::new(KvMachine), node, options.startup_settings())
-                    .await
-                    .map_err(budget::explain_shortage)?;
+            let users = Arc::clone(&service);
+            let security = security.labelled(MEMBER_LABEL).accept_clients(move |key| users.knows_key(key));
+            let start_peer = |of_raft: Services, socket: Box<dyn DatagramSocket>| {
+                let shown_keys = Arc::clone(&service.cluster.shown_keys);
+                let builder = Peer::builder(runtime.clone())
+                    .on_connect(move |connection| {
+                        shown_keys.record(connection);
+                        Ok(())
+                    })
+                    .services(of_raft.merge(services(&service)))
+                    .security(security.clone())
+                    .open_to_node_keys(|method| method.starts_with("kv."))
+                    .vital(method_class::is_vital)
+                    .config(transport.clone());
+                let started = match faults.clone() {
+                    Some(faults) => builder.start(FaultySocket::new(socket, faults, runtime.clone())),
+                    None => builder.start(socket),
+                };
+                started.map_err(|error| StartError::Config(error.to_string()))
+            };
+            let opening =
+                Opening { runtime: &runtime, disk, config: node, options: &options, resolver: &resolver };
+            let (boot, socket) = opening.open(socket, &start_peer).await.map_err(budget::explain_shortage)?;
             if let Some(level) = options.level_max {
                 boot.hold_level(level);
             }
-            let users = Arc::clone(&service);
-            let security = security.labelled(MEMBER_LABEL).accept_clients(move |key| users.knows_key(key));
-            let shown_keys = Arc::clone(&service.cluster.shown_keys);
-            let builder = Peer::builder(runtime.clone())
-                .on_connect(move |connection| {
-                    shown_keys.record(connection);
-                    Ok(())
-                })
-                .services(boot.services().merge(services(&service)))
-                .security(security)
-                .open_to_node_keys(|method| method.starts_with("kv."))
-                .vital(method_class::is_vital)
-                .config(transport);
-            let peer = match faults {
-                Some(faults) => start_peer(builder, FaultySocket::new(socket, faults, runtime.clone())),
-                None => start_peer(builder, socket),
-            }?;
+            let peer = start_peer(boot.services(), socket)?;
             let node = boot.start(peer.clone(), Arc::clone(&resolver));
             options.apply_to_node(&node);
             let memory = Arc::clone(&service.memory);
@@ -442,10 +447,6 @@ pub struct Refused {
 const DECISION_CHECK: Duration = Duration::from_secs(3_600);
 /// Minimum time for sending the last answers, even if `grace` is over.
 const ANSWERS: Duration = Duration::from_millis(100);
-
-fn start_peer(builder: Builder, socket: impl DatagramSocket) -> Result<Peer, StartError> {
-    builder.start(socket).map_err(|error| StartError::Config(error.to_string()))
-}
 
 impl fmt::Debug for Server {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {

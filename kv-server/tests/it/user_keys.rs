@@ -56,7 +56,9 @@ fn a_user_has_its_rights_and_sessions_and_no_others() {
         assert_eq!(history.writers, [Some("alice".to_owned())]);
 
         // The methods of Raft are closed for users, whatever their arguments.
-        for method in ["raft.append", "raft.vote", "raft.ask", "raft.level", "rpc.describe", "@notify"] {
+        for method in
+            ["raft.append", "raft.vote", "raft.ask", "raft.level", "raft.copy", "rpc.describe", "@notify"]
+        {
             for node in ALL {
                 let answer = peer.remote(address(node)).call::<_, (), Never>(method, &()).once().await;
                 let Err(CallError::Rpc(error)) = answer else { panic!("{method}: {answer:?}") };

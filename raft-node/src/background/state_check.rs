@@ -46,7 +46,7 @@ pub(crate) async fn watch(lifecycle: Arc<Lifecycle>, running: Running) {
         if let Err(error) = refused {
             tracing::error!(%error, "the data could not be marked as damaged");
         }
-        lifecycle.fail_damaged(storage::other_state(index));
+        lifecycle.host.damage().give_up(storage::other_state(index));
         return;
     }
 }

@@ -13,6 +13,8 @@ use crate::plant;
 #[derive(Default)]
 pub(crate) struct Findings {
     pub(crate) due_index: AtomicU64,
+    pub(crate) damaged_count: AtomicU64,
+    pub(crate) scrubbed_ms: Mutex<Option<u64>>,
     pub(crate) unreached_voters: Mutex<Vec<u64>>,
 }
 
@@ -21,6 +23,9 @@ impl Lifecycle {
     pub(crate) fn condition(&self) -> Condition {
         Condition {
             stalled_for: self.log.stall().stalled_for(),
+            damaged_count: self.findings.damaged_count.load(Ordering::Relaxed),
+            repair_count: self.host.damage().repair_count(),
+            scrubbed_ms: *locked(&self.findings.scrubbed_ms),
             is_disk_full: self.space.shortage().is_some(),
             due_index: self.findings.due_index.load(Ordering::Relaxed),
             unreached_voters: locked(&self.findings.unreached_voters).clone(),

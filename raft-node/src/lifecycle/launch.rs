@@ -11,10 +11,11 @@ use rpc_core::runtime::Task;
 
 use super::{Lifecycle, RaftHandle, Running};
 use crate::config::NodeConfig;
+use crate::disk;
 use crate::network::Roles;
 use crate::network::client::{APPEND_COUNT_MAX, Clients};
 use crate::observe::status::Phase;
-use crate::storage::identity::Identity;
+use crate::storage::identity::{Identity, IdentityError};
 use crate::types::Member;
 
 impl Lifecycle {
@@ -60,6 +61,22 @@ impl Lifecycle {
                 lifecycle.fail(error);
             }
         })
+    }
+
+    /// Reads the file with the identity, and writes it again if it is damaged. The error is `InvalidData` if it is gone.
+    pub(crate) async fn scrub_identity(&self) -> io::Result<()> {
+        let disk = self.disk.clone();
+        match self.repairer.run(move |_, _| Ok(Identity::load(&disk))).await? {
+            Ok(Some(_)) => Ok(()),
+            Ok(None) => Err(disk::damaged("the file files/identity was deleted")),
+            Err(IdentityError::Disk(error)) => Err(error),
+            Err(IdentityError::Damaged(_)) => {
+                let _guard = self.identity_lock.lock().await;
+                self.identity().store(&self.disk).await?;
+                self.host.damage().note_repair("the file files/identity", "memory");
+                Ok(())
+            }
+        }
     }
 
     async fn store_identity(&self, identity: &Identity) -> io::Result<()> {

@@ -306,8 +306,12 @@ impl Client {
         }
         let finish = messages::SnapshotFinish { name: offer.name.clone(), vote: vote.into() };
         let sent = network.acks.send(vote.leader_id.term, network.runtime.boot_time());
-        let vote: messages::Ballot =
-            self.snapshot(method::SNAPSHOT_FINISH, SNAPSHOT_INSTALL_TIMEOUT, finish).await?;
+        let finished = self.snapshot(method::SNAPSHOT_FINISH, SNAPSHOT_INSTALL_TIMEOUT, finish).await;
+        if finished.is_err() {
+            // The follower would refuse a damaged file at each further attempt, too.
+            file.check(&network.runtime).await;
+        }
+        let vote: messages::Ballot = finished?;
         if !network.acks.proves_log(target.name.id, sent) {
             // openraft offers a snapshot again. If the follower still has this one, no part is sent twice.
             return Err(Unreachable::from_string("the follower may have lost the snapshot again").into());

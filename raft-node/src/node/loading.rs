@@ -29,16 +29,16 @@ impl<S: StateMachine> Node<S> {
         let read = self.lifecycle.host.load(None, |rows, applied: &Applied| Ok((read(rows)?, *applied)));
         let read =
             self.lifecycle.runtime.timeout_at(deadline, read).await.map_err(|_| ReadError::Deadline)?;
-        let (value, applied) = read.map_err(|error| ReadError::Disk(self.disk_error(error)))?;
+        let (value, applied) = read.map_err(|error| ReadError::Disk(disk_error(error)))?;
         Ok(self.finish_read(consistency, value, torn.unwrap_or(applied)))
     }
 
     /// As [`Node::look`].
     ///
     /// # Errors
-    /// Fails if `read` does. If a row on the disk is damaged, the node stops.
+    /// Fails if `read` does. If a row on the disk is damaged, it waits for the repair.
     pub async fn load<T>(&self, mut read: impl FnMut(&dyn VersionsRead) -> io::Result<T>) -> io::Result<T> {
-        self.lifecycle.host.load(None, |rows, _| read(rows)).await.map_err(|error| self.disk_error(error))
+        self.lifecycle.host.load(None, |rows, _| read(rows)).await.map_err(disk_error)
     }
 
     /// As [`Node::read_pinned`].
@@ -50,11 +50,7 @@ impl<S: StateMachine> Node<S> {
         pin: &Pin,
         mut read: impl FnMut(&dyn VersionsRead) -> io::Result<T>,
     ) -> Result<T, PinError> {
-        let found = self.lifecycle.host.load(Some(pin), |rows, _| read(rows)).await;
-        if let Err(PinError::Disk(error)) = &found {
-            self.stop_if_damaged(error);
-        }
-        found
+        self.lifecycle.host.load(Some(pin), |rows, _| read(rows)).await
     }
 
     /// As [`Node::read_backup`].
@@ -69,11 +65,10 @@ impl<S: StateMachine> Node<S> {
     pub fn limit_cache(&self, size_max: usize) {
         self.lifecycle.host.limit_cache(size_max);
     }
+}
 
-    /// Returns the error of a read without a pin.
-    fn disk_error(&self, error: PinError) -> io::Error {
-        let PinError::Disk(error) = error else { unreachable!("only a pin can be lost") };
-        self.stop_if_damaged(&error);
-        error
-    }
+/// Returns the error of a read without a pin.
+fn disk_error(error: PinError) -> io::Error {
+    let PinError::Disk(error) = error else { unreachable!("only a pin can be lost") };
+    error
 }

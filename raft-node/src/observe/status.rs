@@ -78,6 +78,12 @@ const QUORUM_ACK_AGE_MAX: Duration = Duration::from_secs(1);
 pub struct Condition {
     /// Time for which the disk has not completed a sync in time, if it is stalled.
     pub stalled_for: Option<Duration>,
+    /// Number of damaged rows and log entries whose repair has failed so far.
+    pub damaged_count: u64,
+    /// Number of repairs since the process began.
+    pub repair_count: u64,
+    /// Wall clock in milliseconds at the end of the scrubber's last complete pass.
+    pub scrubbed_ms: Option<u64>,
     /// The free space is below the reserve.
     pub is_disk_full: bool,
     /// Log index that the cluster had reached five seconds ago, or 0. A member that lacks it does not keep up.

@@ -19,7 +19,9 @@ mod pinned;
 mod raft;
 mod replica;
 mod rows;
+mod salvage;
 mod snapshots;
+mod stored_rows;
 #[cfg(test)]
 mod tests;
 mod versions;
@@ -50,7 +52,9 @@ pub use self::raft::{SnapshotBuilder, SnapshotSource};
 use self::replica::opening::Opening;
 use self::rows::loads::Loads;
 pub use self::rows::notes::Note;
+pub use self::salvage::LostVersion;
 use self::snapshots::Snapshots;
+pub(crate) use self::stored_rows::{DamagedRow, Items, StoredRows};
 #[doc(hidden)]
 pub use self::versions::charges::index_size_of;
 #[doc(hidden)]
@@ -65,6 +69,7 @@ use crate::observe::measure::Histogram;
 use crate::observe::timings::Timings;
 use crate::snapshot::{SnapshotOffer, SnapshotReceiver, on_thread};
 use crate::state::cluster_size::ClusterSize;
+use crate::state::damage::DamageReports;
 use crate::state::head::StateHead;
 #[doc(hidden)]
 pub use crate::state::memory::{IndexTooLarge, MemoryLimits, MemoryUse};
@@ -245,6 +250,16 @@ impl<S: StateMachine> Host<S> {
         reader(&View::of(&replica), &replica.applied)
     }
 
+    /// Returns the reports of damage on this node's disk.
+    pub(crate) fn damage(&self) -> &Arc<DamageReports> {
+        &self.core.damage
+    }
+
+    /// Returns the saved rows, to check and repair them.
+    pub(crate) fn stored_rows(&self) -> StoredRows {
+        StoredRows::of(&self.core)
+    }
+
     /// Pins the revision of the present state.
     pub(crate) fn pin(&self) -> Pin {
         let replica = self.core.replica();
@@ -281,7 +296,7 @@ impl<S: StateMachine> Host<S> {
         let mut loads = Some(Loads::new(&self.core.loader));
         let mut pass_count = 0;
         loop {
-            let mut missing = {
+            let unfinished = {
                 let replica = self.core.replica();
                 let mut view = View::of(&replica);
                 view.loads = loads.take().map(RefCell::new);
@@ -291,8 +306,19 @@ impl<S: StateMachine> Host<S> {
                     None => read(&view).map_err(PinError::Disk),
                 };
                 match view.loads.map(RefCell::into_inner) {
-                    Some(missing) if !missing.is_complete() => missing,
-                    _ => return found,
+                    Some(missing) if !missing.is_complete() => Ok(missing),
+                    _ => match found {
+                        Err(PinError::Disk(error)) => Err(error),
+                        found => return found,
+                    },
+                }
+            };
+            let mut missing = match unfinished {
+                Ok(missing) => missing,
+                Err(error) => {
+                    Box::pin(self.core.damage.recover_from(error)).await.map_err(PinError::Disk)?;
+                    loads = Some(Loads::new(&self.core.loader));
+                    continue;
                 }
             };
             // Boxed so that the frequent reads are small.

@@ -153,6 +153,30 @@ impl Sessions {
         Admission::Apply
     }
 
+    /// Returns true only if [`Sessions::admit`] would let a write be applied. Changes nothing.
+    pub(crate) fn is_new(&self, session: u64, sequence: u64, floor: u64) -> bool {
+        let Some(found) = self.table.get(&session) else { return false };
+        let numbering = Numbering::of(session);
+        sequence >= floor
+            && found.known(sequence).is_none()
+            && found.rival(numbering, sequence).is_none()
+            && numbering.distance(found.floor.max(floor), sequence) < SEQUENCE_WINDOW
+    }
+
+    /// Admits a write that [is new](Sessions::is_new), and records its outcome.
+    pub(crate) fn settle_new(
+        &mut self,
+        session: u64,
+        sequence: u64,
+        floor: u64,
+        time_ms: u64,
+        record: Record,
+    ) {
+        self.touch(session, floor, time_ms);
+        debug_assert!(matches!(self.admit(session, sequence, floor, time_ms), Admission::Apply));
+        self.settle(session, sequence, record);
+    }
+
     /// Records the outcome of a write that was just admitted.
     pub(crate) fn settle(&mut self, session: u64, sequence: u64, record: Record) {
         let Some(found) = self.table.get_mut(&session) else { return };

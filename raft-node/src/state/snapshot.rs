@@ -12,6 +12,7 @@ use std::fmt;
 use std::future::Future;
 use std::io;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::task::Poll;
 
 use bytes::Bytes;
@@ -33,8 +34,8 @@ use crate::types::{LogId, SnapshotMeta};
 pub struct SnapshotFile {
     files: Arc<dyn Files>,
     offer: SnapshotOffer,
-    /// Shared by all handles of the file, to count them.
-    handles: Arc<()>,
+    /// Shared by all handles of the file, which it also counts.
+    is_damaged: Arc<AtomicBool>,
 }
 
 /// Description of a snapshot, sent to the receiver before the first part. The answer is the number of bytes
@@ -54,12 +55,12 @@ pub struct SnapshotOffer {
 
 impl SnapshotFile {
     pub(crate) fn new(files: Arc<dyn Files>, offer: SnapshotOffer) -> Self {
-        Self { files, offer, handles: Arc::default() }
+        Self { files, offer, is_damaged: Arc::default() }
     }
 
     /// Returns whether there are other handles of this file.
     pub(crate) fn is_shared(&self) -> bool {
-        Arc::strong_count(&self.handles) > 1
+        Arc::strong_count(&self.is_damaged) > 1
     }
 
     /// Opens the finished file with this name. Reads it to determine its size and checksum.
@@ -74,6 +75,21 @@ impl SnapshotFile {
             offer.size += bytes.len() as u64;
             breathe().await;
         }
+    }
+
+    /// Reads the file again on another thread, and notes if it has changed or is gone.
+    pub(crate) async fn check(&self, runtime: &Runtime) {
+        let reading = Self::find(Arc::clone(&self.files), self.offer.name.clone());
+        let is_damaged = match on_thread(runtime, "snapshot-check", reading).await {
+            Ok(found) => found.offer != self.offer,
+            Err(error) => !disk::is_out_of_descriptors(&error),
+        };
+        self.is_damaged.fetch_or(is_damaged, Ordering::Relaxed);
+    }
+
+    /// Returns whether a check has failed.
+    pub(crate) fn is_damaged(&self) -> bool {
+        self.is_damaged.load(Ordering::Relaxed)
     }
 
     /// Copies the file to another directory, durably.

@@ -10,11 +10,12 @@
 
 pub(crate) mod record;
 pub(crate) mod stall;
+pub(crate) mod stored;
 mod vote;
 
 use std::collections::VecDeque;
 use std::io;
-use std::ops::{Bound, RangeBounds};
+use std::ops::{Bound, Range, RangeBounds};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::Duration;
@@ -36,6 +37,7 @@ use crate::observe::measure::Events;
 use crate::observe::status::Vote;
 use crate::observe::timings::Timings;
 use crate::plant;
+use crate::state::damage::{DamageReports, Suspect};
 use crate::types::TypeConfig;
 
 /// Maximum size in bytes of the entries kept in memory for replication and apply. Older ones are read from
@@ -73,6 +75,7 @@ struct Shared {
     /// Notified after every sync.
     synced: Notify,
     stall: StallDetector,
+    damage: OnceLock<Arc<DamageReports>>,
     timings: Arc<Timings>,
 }
 
@@ -174,6 +177,7 @@ impl LogStore {
             committed,
             synced,
             stall: StallDetector::default(),
+            damage: OnceLock::new(),
             timings,
         });
         runtime.spawn_thread("log writer", write(Arc::clone(&shared), runtime.clone(), work));
@@ -302,6 +306,26 @@ impl LogStore {
         self.shared.log()
     }
 
+    /// Sends the reports of damaged entries to `damage`. Call it before the first read.
+    pub(crate) fn report_to(&self, damage: Arc<DamageReports>) {
+        let _ = self.shared.damage.set(damage);
+    }
+
+    fn damage(&self) -> &DamageReports {
+        self.shared.damage.get_or_init(Arc::default)
+    }
+
+    /// As [`LogStore::entries`], but waits for the repair of a damaged one.
+    async fn load_entries(&self, range: Range<u64>, size_max: usize) -> io::Result<Vec<EntryOf<TypeConfig>>> {
+        loop {
+            match self.entries(&range, size_max) {
+                // Boxed so that the frequent reads are small.
+                Err(error) => Box::pin(self.damage().recover_from(error)).await?,
+                entries => return entries,
+            }
+        }
+    }
+
     /// Returns the existing entries of `range`, ascending. Stops after `size_max` bytes of payload, but
     /// returns at least one entry. Holds the lock, so that all entries are from the same state of the log.
     pub(crate) fn entries(
@@ -322,7 +346,8 @@ impl LogStore {
             let (entry, payload_size) = match index.checked_sub(tail_first) {
                 Some(position) => log.tail[position as usize].clone(),
                 // openraft stops at any error.
-                None => with_descriptor(|| record::read(&*self.shared.disk.store, index))?,
+                None => with_descriptor(|| record::read(&*self.shared.disk.store, index))
+                    .map_err(|error| self.damage().suspect(Suspect::Entry(index), error))?,
             };
             size += payload_size;
             if size > size_max && !entries.is_empty() {
@@ -516,7 +541,8 @@ impl RaftLogReader<TypeConfig> for LogStore {
         &mut self,
         range: RB,
     ) -> io::Result<Vec<EntryOf<TypeConfig>>> {
-        self.entries(&range, usize::MAX)
+        let (start, stop) = ends(&range);
+        self.load_entries(start..stop, usize::MAX).await
     }
 
     /// Returns the vote. A vote from before the start is reported as uncommitted.
@@ -539,7 +565,7 @@ impl RaftLogReader<TypeConfig> for LogStore {
         start: u64,
         end: u64,
     ) -> io::Result<Vec<EntryOf<TypeConfig>>> {
-        let entries = self.entries(&(start..end), READ_SIZE_MAX)?;
+        let entries = self.load_entries(start..end, READ_SIZE_MAX).await?;
         // openraft assumes that the first returned entry is at `start`. If a purge removed it in the
         // meantime, a later first entry would cause a gap in a follower's log. With an empty result, openraft
         // sends a snapshot instead.
@@ -561,7 +587,10 @@ impl RaftLogReader<TypeConfig> for LogStore {
             (log, start, chunk),
             move |(log, mut next, mut chunk)| async move {
                 if chunk.is_empty() && next < stop {
-                    match log.entries(&(next..stop.min(next.saturating_add(CHUNK_COUNT))), READ_SIZE_MAX) {
+                    match log
+                        .load_entries(next..stop.min(next.saturating_add(CHUNK_COUNT)), READ_SIZE_MAX)
+                        .await
+                    {
                         Ok(entries) => chunk.extend(entries),
                         Err(error) => return Some((Err(error), (log, stop, chunk))),
                     }

@@ -145,18 +145,30 @@ fn with_a_damaged_row(verifies: bool) -> (Cluster, u64) {
 }
 
 #[test]
-fn a_node_stops_when_it_reads_a_damaged_row() {
+fn a_row_is_repaired_although_its_reader_drops_the_error() {
     let (mut cluster, damaged) = with_a_damaged_row(false);
     cluster.start(damaged);
     cluster.agree();
-    let read = cluster.ask(damaged, PATIENCE, async |node, deadline| {
-        node.read(Consistency::Stale, deadline, |rows| counter::value(rows, "rare")).await
-    });
-    assert!(read.is_err());
-    let Phase::Stopped(StopReason::Damaged(reason)) = cluster.status(damaged).phase else {
-        panic!("it goes on")
-    };
-    assert!(reason.contains("the data is damaged"), "{reason}");
+    let read =
+        |cluster: &Cluster, number| cluster.nodes[&number].look(|rows, _| counter::value(rows, "rare").ok());
+    assert_eq!(read(&cluster, damaged), None);
+    cluster.until("it is repaired", |cluster| cluster.nodes[&damaged].condition().repair_count == 1);
+    assert_eq!(read(&cluster, damaged), read(&cluster, cluster.other_than(damaged)));
+    assert_eq!(cluster.status(damaged).phase, Phase::Running);
+}
+
+#[test]
+fn a_newer_row_of_a_member_is_no_copy_and_the_damage_is_not_forgotten() {
+    let (mut cluster, damaged) = with_a_damaged_row(false);
+    let other = cluster.other_than(damaged);
+    let mut session = cluster.open(other, 8);
+    cluster.add_row(other, &mut session, "rare");
+    cluster.start(damaged);
+    cluster
+        .until("it stops", |it| matches!(it.status(damaged).phase, Phase::Stopped(StopReason::Damaged(_))));
+    assert_eq!(cluster.nodes[&damaged].condition().repair_count, 0);
+    cluster.crash(damaged);
+    assert!(matches!(cluster.try_start(damaged), Err(StartError::Damaged(_))));
 }
 
 #[test]

@@ -17,7 +17,7 @@ use kv_client::api::{self, Learner, QuotaStatus, Role, Roster, Unreachable};
 use kv_client::calendar::rfc3339;
 use kv_client::shell::quote;
 use kv_client::survey::counter;
-use kv_client::survey::{Survey, disk_problem};
+use kv_client::survey::{REPAIRS, SCRUBBED_MS, Survey, disk_problem};
 use serde::Serialize;
 
 use self::backup::{BackupObject, Backups};
@@ -126,6 +126,11 @@ fn text(
                     ));
                 }
                 notes.extend(disk_problem(status).map(|problem| format!("{label} {problem}")));
+                if let Some(count) = counter(status, REPAIRS) {
+                    notes.push(format!(
+                        "{label} has repaired damaged data (repairs: {count}): check its disk"
+                    ));
+                }
                 if status.phase.contains(' ') {
                     notes.push(format!("{label}: {}", status.phase));
                 }
@@ -178,10 +183,18 @@ fn text(
     notes.extend(full_index(asked));
     notes.extend(history(asked));
     notes.extend(short_history(asked));
+    notes.extend(last_scrub(asked));
     notes.extend(roster::without_vote(roster, learners));
     let disagreement = survey(asked).disagreement(&|id| names::node(roster, id));
     notes.extend(disagreement.map(|text| format!("WARNING: {text}")));
     format!("{}\n\n {}", table.trim_fmt(), notes.join("\n "))
+}
+
+/// Returns a line with the oldest of the nodes' last complete scrubs, once there is one.
+fn last_scrub(asked: &[NodeAnswer<api::Status>]) -> Option<String> {
+    let ends: Vec<u64> = answered(asked).filter_map(|status| counter(status, SCRUBBED_MS)).collect();
+    let oldest = rfc3339(*ends.iter().min()?);
+    Some(format!("scrub: complete on {} of {} nodes, the oldest at {oldest}", ends.len(), asked.len()))
 }
 
 /// Returns a warning if users are on, but a node has no key file.

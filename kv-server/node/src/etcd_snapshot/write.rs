@@ -13,10 +13,14 @@ use crate::machine::export::{AuthRows, Exported};
 
 /// Writes the file in `folder`, and returns it at its beginning. It has no name, so it is gone when it is closed.
 /// Blocks on the disk, and ends early once `is_wanted` returns false.
-pub(crate) fn write(mut export: Export, folder: &Path, is_wanted: &dyn Fn() -> bool) -> io::Result<File> {
+pub(crate) async fn write(
+    mut export: Export,
+    folder: &Path,
+    is_wanted: &(dyn Fn() -> bool + Sync),
+) -> io::Result<File> {
     let mut writer = Writer::new(tempfile::tempfile_in(folder)?);
     let mut auth_rows = AuthRows::default();
-    while let Some(rows) = export.next_rows()? {
+    while let Some(rows) = export.load_rows().await? {
         if !is_wanted() {
             return Err(io::ErrorKind::BrokenPipe.into());
         }

@@ -27,7 +27,7 @@ pub(super) async fn write(node: PortNode, context: RequestContext) -> Result<Sna
     let revision = export.revision();
     let (sender, written) = oneshot::channel();
     node.0.runtime.spawn_thread("etcd snapshot", async move {
-        let file = etcd_snapshot::write(export, &folder, &|| !sender.is_closed());
+        let file = etcd_snapshot::write(export, &folder, &|| !sender.is_closed()).await;
         // The client may have disconnected.
         let _ = sender.send(file);
     });

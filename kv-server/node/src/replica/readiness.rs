@@ -43,9 +43,13 @@ pub(crate) fn reported_status(node: &Node<KvMachine>) -> Status {
     status
 }
 
-/// Returns whether the node with this status can serve: it has a leader, and keeps up with that leader's log.
+/// Returns whether the node with this status can serve: it has a leader, keeps up with that leader's log, and has no
+/// damage that waits for a repair.
 pub(crate) fn is_ready(node: &Node<KvMachine>, status: &Status) -> bool {
-    status.is_ready() && status.last_log_index.unwrap_or_default() >= node.condition().due_index
+    let condition = node.condition();
+    status.is_ready()
+        && status.last_log_index.unwrap_or_default() >= condition.due_index
+        && condition.damaged_count == 0
 }
 
 /// Returns a sentence while the disk does not complete its syncs.

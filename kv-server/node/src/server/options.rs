@@ -9,6 +9,7 @@ use raft_node::startup::StartupSettings;
 use raft_node::{Node, Profile};
 use rpc_core::driver::usage::Usage;
 use rpc_core::runtime::Runtime;
+use tokio::sync::Notify;
 
 use crate::audit::AuditLog;
 use crate::backup::Schedule;
@@ -41,6 +42,10 @@ pub struct Options {
     pub token_ttl: Option<TokenTtl>,
     /// Time above which a read or write is logged. Default: 500 ms.
     pub slow_request: Option<Duration>,
+    /// Time between two passes of the scrubber. Default: a day.
+    pub scrub_interval: Option<Duration>,
+    /// Notified if the start repairs damaged data. The other members must be able to reach the node from then on.
+    pub repairing: Arc<Notify>,
     /// Log of changes and denied requests.
     pub audit: Option<Arc<dyn AuditLog>>,
     /// Size in bytes of all keys and values above which the alarm NOSPACE is raised.
@@ -132,6 +137,9 @@ impl Options {
             node.limit_history(HistoryLimits { size_max, age_ms_max });
         } else if let Some(age_ms_max) = self.history_age_ms_max {
             node.limit_history_age(age_ms_max);
+        }
+        if let Some(interval) = self.scrub_interval {
+            node.set_scrub_interval(interval);
         }
         if let Some(profile) = &self.profile {
             node.publish(profile.clone());

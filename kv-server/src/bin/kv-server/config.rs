@@ -224,6 +224,9 @@ pub(crate) struct RunArgs {
     /// Log reads and writes that take longer than this, at most one per second [default: 500ms]
     #[arg(long, value_name = "TIME")]
     pub(crate) slow_request: Option<String>,
+    /// Read all data again this often, to find and repair damage [default: 24h]
+    #[arg(long, value_name = "TIME")]
+    pub(crate) scrub_interval: Option<String>,
     /// Hold the cluster at this format level, so that an upgrade can be rolled back
     #[arg(long, value_name = "N", allow_negative_numbers = true)]
     pub(crate) format_level_max: Option<String>,
@@ -294,6 +297,7 @@ pub(crate) struct RunConfig {
     pub(crate) threads: NonZeroUsize,
     pub(crate) history: HistoryConfig,
     pub(crate) slow_request: Option<Duration>,
+    pub(crate) scrub_interval: Option<Duration>,
     pub(crate) backup: Option<BackupConfig>,
     /// Set if the members come from a pattern.
     pub(crate) size: Option<SizeConfig>,
@@ -419,6 +423,7 @@ impl RunConfig {
             threads: settings.threads.get()?.unwrap_or_else(|| threads::available(memory)),
             history,
             slow_request: settings.slow_request.get()?,
+            scrub_interval: settings.scrub_interval.get()?,
             backup,
             size,
             format_level_max,

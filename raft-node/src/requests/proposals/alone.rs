@@ -12,6 +12,7 @@ use crate::machine::VersionsRead;
 use crate::outcome::NodeRefusal;
 use crate::requests::propose_error::ProposeError;
 use crate::state::client_command::ClientCommand;
+use crate::state::damage::is_repairable;
 
 impl Proposals {
     /// Proposes the write (session, sequence, floor) on this leader, once. `make` creates its body from the
@@ -36,11 +37,11 @@ impl Proposals {
         let blank = self.lifecycle.runtime.timeout_at(deadline, blank).await;
         let term = blank.map_err(|_| NodeRefusal::Deadline)?.map_err(|_| not_leader())?.log_id.leader_id;
         let body = self.lifecycle.host.read_versions(|rows, _| make(rows)).map_err(|error| {
-            if crate::disk::is_out_of_descriptors(&error) {
+            if crate::disk::is_out_of_descriptors(&error) || is_repairable(&error) {
                 return NodeRefusal::Busy;
             }
             match error.kind() {
-                io::ErrorKind::InvalidData => self.lifecycle.fail_damaged(error),
+                io::ErrorKind::InvalidData => self.lifecycle.host.damage().give_up(error),
                 _ => self.lifecycle.fail(error),
             }
             NodeRefusal::NotMember

@@ -31,6 +31,7 @@ use crate::observe::measure::Histogram;
 use crate::observe::timings::Timings;
 use crate::plant;
 use crate::snapshot;
+use crate::state::damage::DamageReports;
 use crate::state::levels::LINEAGE_LEVEL;
 use crate::state::memory::MemoryLimits;
 use crate::state::session::Sessions;
@@ -52,6 +53,7 @@ pub(super) struct Core {
     pub(super) runtime: Runtime,
     pub(super) config: HostConfig,
     pub(super) memory: MemoryLimits,
+    pub(super) damage: Arc<DamageReports>,
     pub(super) loader: Arc<Loader>,
     pub(super) sessions: Mutex<Sessions>,
     pub(super) cuts: Mutex<Cuts>,
@@ -91,11 +93,13 @@ impl Core {
         }
         // A table that was filled under a higher limit would lock all new clients out for a day.
         memory.sessions = memory.sessions.max(replica.sessions.memory_size() + memory.sessions / 8);
+        let damage = Arc::clone(&replica.tree.damage);
         let (saved, sessions, replica) =
             (Arc::new(entry_count(&replica).into()), sessions.into(), StateLock::new(replica));
         let (cuts, waiters, watchers, marks, committed) = Default::default();
         Ok(Self {
             disk,
+            damage,
             applier: ThreadPool::new(runtime.clone(), "apply", 1),
             large_round: tokio::sync::Mutex::new(()),
             loader: Arc::new(Loader::new(runtime.clone())),
@@ -116,7 +120,8 @@ impl Core {
         })
     }
 
-    /// Applies one round of entries from the front of `entries`. Returns their replies in order.
+    /// Applies one round of entries from the front of `entries`. Returns their replies in order: none if the
+    /// first one must wait for a repair.
     pub(super) fn apply_round<S: StateMachine>(
         &self,
         machine: &S,
@@ -126,7 +131,7 @@ impl Core {
             if plant::CLOCK_IN_APPLY.is_planted() {
                 replica.head.time_ms = replica.head.time_ms.max(self.runtime.wall_ms());
             }
-            Writer { machine, replica, sessions }.apply(entries)
+            Writer { machine, replica, sessions, can_repeat: false }.apply(entries)
         })
     }
 

@@ -13,7 +13,9 @@ use super::export::ExportCursor;
 use super::rows::row::{CLASS_HEAD, CLASSES_END, Origin, successor};
 use super::rows::tree::Tree;
 use crate::disk::merge;
+use crate::plant;
 use crate::snapshot::SnapshotRow;
+use crate::state::damage::is_repairable;
 
 /// All cuts and exports that are being read.
 #[derive(Default)]
@@ -63,28 +65,47 @@ impl Cuts {
         keys: impl Iterator<Item = &'a [u8]> + Clone,
         size_max: usize,
     ) -> io::Result<()> {
-        for cut in self.open.values_mut() {
-            for key in keys.clone() {
-                if *key >= *cut.cursor && !cut.undo.contains_key(key) {
-                    let key = Bytes::copy_from_slice(key);
-                    let row = cut.tree.get(&key)?.map(|item| cut.whole(key.clone(), item)).transpose()?;
-                    cut.undo_size += undo_size((&key, &row));
-                    cut.undo.insert(key, row);
-                }
+        let mut lost = Vec::new();
+        for (id, cut) in &mut self.open {
+            if has_met_damage(keys.clone().try_for_each(|key| cut.keep(key)))? || cut.undo_size > size_max {
+                lost.push(*id);
             }
         }
-        self.open.retain(|_, cut| cut.undo_size <= size_max);
-        for export in self.exports.values_mut() {
-            for key in keys.clone() {
-                export.keep(key)?;
+        for (id, export) in &mut self.exports {
+            if has_met_damage(keys.clone().try_for_each(|key| export.keep(key)))?
+                || export.queue_size() > size_max
+            {
+                lost.push(*id);
             }
         }
-        self.exports.retain(|_, export| export.queue_size() <= size_max);
+        for id in lost {
+            self.open.remove(&id);
+            self.exports.remove(&id);
+        }
         Ok(())
     }
 }
 
+/// Returns whether a copy has failed at a damaged row. The save replaces that row, so a later snapshot does not need it.
+fn has_met_damage(copied: io::Result<()>) -> io::Result<bool> {
+    match copied {
+        Err(error) if is_repairable(&error) => Ok(true),
+        copied => copied.map(|()| false),
+    }
+}
+
 impl Cut {
+    /// Copies a row that is about to change, if it was not read yet.
+    fn keep(&mut self, key: &[u8]) -> io::Result<()> {
+        if *key >= *self.cursor && !self.undo.contains_key(key) {
+            let key = Bytes::copy_from_slice(key);
+            let row = self.tree.get(&key)?.map(|item| self.whole(key.clone(), item)).transpose()?;
+            self.undo_size += undo_size((&key, &row));
+            self.undo.insert(key, row);
+        }
+        Ok(())
+    }
+
     /// Returns the next rows in ascending order, and whether they are the last.
     pub(super) fn chunk(&mut self) -> io::Result<(Vec<SnapshotRow>, bool)> {
         let batch = self.tree.stored(&self.cursor, &[CLASSES_END], CHUNK_ROWS)?;
@@ -114,6 +135,9 @@ impl Cut {
 
     /// Returns a row with its value.
     fn whole(&self, key: Bytes, item: Bytes) -> io::Result<SnapshotRow> {
+        if plant::SNAPSHOT_HIDES_DAMAGE.is_planted() {
+            self.tree.decode_unreported(&key, item.clone()).map_err(io::Error::other)?;
+        }
         let (row, value) = self.tree.decode(&key, item)?;
         let Origin { index, n } = row.origin();
         Ok(SnapshotRow { key, index, n, value })

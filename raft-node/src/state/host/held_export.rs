@@ -46,6 +46,19 @@ impl Export {
         self.revision
     }
 
+    /// As [`Export::next_rows`], but waits for the repair of a damaged row.
+    ///
+    /// # Errors
+    /// As [`Export::next_rows`].
+    pub async fn load_rows(&mut self) -> io::Result<Option<Vec<ExportedRow>>> {
+        loop {
+            match self.next_rows() {
+                Err(error) => self.core.damage.recover_from(error).await?,
+                rows => return rows,
+            }
+        }
+    }
+
     /// Returns some rows, possibly none, or `None` after the last one. Each row comes once, in no particular
     /// order. Blocks on the disk.
     ///

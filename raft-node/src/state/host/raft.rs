@@ -15,6 +15,7 @@ use openraft::type_config::alias::{EntryOf, SnapshotOf};
 use super::Host;
 use super::snapshots::{HeldCut, Snapshots};
 use crate::command::Reply;
+use crate::disk;
 use crate::machine::StateMachine;
 use crate::observe::timings::Stage;
 use crate::snapshot::{SnapshotFile, breathe, meta_of, on_thread};
@@ -52,12 +53,16 @@ impl<S: StateMachine> RaftStateMachine<TypeConfig> for Host<S> {
             assert!(last < committed, "entry {last} is applied, but only {committed} entries are committed");
             while !batch.entries.is_empty() {
                 let begun = self.core.runtime.now();
+                let count_before = batch.entries.len();
                 if self.core.is_quick(batch.entries.len(), size) {
                     batch.apply_round(self)?;
                 } else {
                     let _round = self.core.large_round.lock().await;
                     let host = self.clone();
                     batch = self.core.applier.run(move || batch.apply_round(&host).map(|()| batch)).await?;
+                }
+                if batch.entries.len() == count_before && !self.core.damage.all_repaired().await {
+                    return Err(disk::damaged("an entry needs a damaged row"));
                 }
                 // Its steps run here, where the other tasks get their turns between them.
                 self.core.settle().await?;
@@ -115,7 +120,8 @@ struct Batch {
 impl Batch {
     /// Applies the next round, and answers if readers see all of it.
     fn apply_round<S: StateMachine>(&mut self, host: &Host<S>) -> io::Result<()> {
-        self.replies = host.core.apply_round(host.machine.as_ref(), &mut self.entries)?;
+        let replies = host.core.apply_round(host.machine.as_ref(), &mut self.entries);
+        self.replies = replies.inspect_err(|error| host.core.damage.report(error))?;
         if !host.core.is_unsettled() {
             self.answer();
         }

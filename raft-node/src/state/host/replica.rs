@@ -192,7 +192,8 @@ impl Replica {
 
     /// Sets or removes a row by its key in the tree.
     pub(super) fn set(&mut self, key: &[u8], after: Option<(Origin, &Bytes)>) -> io::Result<()> {
-        let before = self.tree.get(key)?.map(|item| Row::decode(key, item)).transpose()?;
+        let before = self.tree.get(key)?.map(|item| Row::decode(key, item)).transpose();
+        let before = before.map_err(|error| self.tree.suspect(key, error))?;
         if let Some(row) = &before {
             self.machine_hash = self.machine_hash.wrapping_sub(row.hash(key));
             row.piece_keys().for_each(|piece| self.tree.change(&piece, true, None));

@@ -89,6 +89,10 @@ impl Snapshots {
 
     /// Returns a file that contains the applied entry at `index`. Writes one if necessary.
     pub(crate) async fn file(self: &Arc<Self>, index: Option<u64>) -> io::Result<Current> {
+        if let Some((_, earlier)) = self.current_since(index) {
+            earlier.check(&self.core.runtime).await;
+            self.forget_damaged();
+        }
         let mut backoff = Backoff::new(RETRY_PAUSE_MIN, RETRY_PAUSE_MAX);
         loop {
             if let Some(current) = self.current_since(index) {
@@ -109,9 +113,18 @@ impl Snapshots {
     /// than the state.
     pub(super) async fn useful(&self) -> io::Result<Option<Current>> {
         let applied = self.core.replica().applied.index();
+        self.forget_damaged();
         match self.current_since(Some(self.log_purged.load(Ordering::Relaxed))) {
             None => self.find(applied).await,
             current => Ok(current),
+        }
+    }
+
+    /// Gives up the newest file if a check has failed, so that another one is written.
+    fn forget_damaged(&self) {
+        if let Some((_, file)) = self.current_since(None).filter(|(_, file)| file.is_damaged()) {
+            *locked(&self.current) = None;
+            self.core.damage.note_repair(&format!("the snapshot {}", file.offer().name), "the state");
         }
     }
 
@@ -274,9 +287,12 @@ impl HeldCut {
         let Snapshots { core, written, .. } = &*self.snapshots;
         let mut writer = SnapshotWriter::create(Arc::clone(files), name, &self.head)?;
         loop {
-            let Some((rows, is_last)) =
-                locked(&core.cuts).open.get_mut(&self.id).map(Cut::chunk).transpose()?
-            else {
+            let chunk = locked(&core.cuts).open.get_mut(&self.id).map(Cut::chunk);
+            if let Some(Err(error)) = chunk {
+                core.damage.recover_from(error).await?;
+                continue;
+            }
+            let Some(Ok((rows, is_last))) = chunk else {
                 let lost = "the state was overwritten too fast, or replaced, while its snapshot was written";
                 return Err(io::Error::new(io::ErrorKind::Interrupted, lost));
             };

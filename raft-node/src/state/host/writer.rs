@@ -16,6 +16,7 @@ use crate::disk::damaged;
 use crate::machine::{ApplyContext, HistoryLimits, Moment, StateMachine};
 use crate::plant;
 use crate::state::cluster_size::ClusterSize;
+use crate::state::damage::is_repairable;
 use crate::state::entry::{Action, EntryContent, Order};
 use crate::state::head::StateHead;
 use crate::state::levels::{DRAWN_IDS_LEVEL, LARGE_LEVEL};
@@ -27,6 +28,8 @@ pub(super) struct Writer<'a, S> {
     pub(super) machine: &'a S,
     pub(super) replica: &'a mut Replica,
     pub(super) sessions: &'a mut Sessions,
+    /// The last entry has met a damaged row before it changed anything but the clock.
+    pub(super) can_repeat: bool,
 }
 
 impl<S: StateMachine> Writer<'_, S> {
@@ -37,7 +40,15 @@ impl<S: StateMachine> Writer<'_, S> {
             (Vec::with_capacity(entries.len()), self.replica.tree.changed_size + SIZE_FULL);
         while let Some(entry) = entries.pop_front() {
             let index = entry.log_id.index;
-            replies.push(self.apply_entry(entry)?);
+            let time_ms = self.replica.head.time_ms;
+            match self.apply_entry(&entry) {
+                Err(_) if self.can_repeat => {
+                    self.replica.head.time_ms = time_ms;
+                    entries.push_front(entry);
+                    break;
+                }
+                reply => replies.push(reply?),
+            }
             let is_unsettled = self.replica.versions.unsettled_revision().is_some();
             if self.replica.tree.changed_size >= full || is_common_end(index) || is_unsettled {
                 break;
@@ -46,7 +57,7 @@ impl<S: StateMachine> Writer<'_, S> {
         Ok(replies)
     }
 
-    fn apply_entry(&mut self, entry: EntryOf<TypeConfig>) -> io::Result<Reply> {
+    fn apply_entry(&mut self, entry: &EntryOf<TypeConfig>) -> io::Result<Reply> {
         let (head, log_id, mut reply) = (&mut self.replica.head, entry.log_id, Reply::None);
         if head.last_applied.is_some_and(|last| last.index >= log_id.index) {
             return Err(io::Error::other(format!("entry {} was applied before", log_id.index)));
@@ -54,20 +65,20 @@ impl<S: StateMachine> Writer<'_, S> {
         if head.last_applied.is_some_and(|last| last.leader_id != log_id.leader_id) {
             head.lineage.end_branch();
         }
-        match entry.payload {
+        match &entry.payload {
             EntryPayload::Blank if plant::LEASE_FROM_ELECTION.is_planted() => {
                 head.timeline.iter_mut().for_each(|it| it.restored_ms = head.time_ms);
             }
             EntryPayload::Blank => {}
             EntryPayload::Membership(membership) => {
-                head.set_membership(StoredMembership::new(Some(log_id), membership));
+                head.set_membership(StoredMembership::new(Some(log_id), membership.clone()));
             }
             EntryPayload::Normal(Proposal(bytes)) => {
                 // The node must stop: if it skipped the entry, its state would differ from the others.
                 let unreadable =
                     |error| damaged(format!("log entry {} cannot be applied: {error}", log_id.index));
-                reply = self.apply_action(log_id.index, EntryContent::decode(&bytes).map_err(unreadable)?)?;
-                self.replica.head.extend_lineage(log_id, &bytes);
+                reply = self.apply_action(log_id.index, EntryContent::decode(bytes).map_err(unreadable)?)?;
+                self.replica.head.extend_lineage(log_id, bytes);
             }
         }
         self.replica.head.last_applied = Some(log_id);
@@ -110,6 +121,14 @@ impl<S: StateMachine> Writer<'_, S> {
                 let is_drawn = head.level() >= DRAWN_IDS_LEVEL && !plant::SESSION_ID_REPEATS.is_planted();
                 let id = if is_drawn { sessions.draw_id(index, nonce, head.level()) } else { index };
                 sessions.open(id, nonce, time_ms, self.machine.sessions_max())
+            }
+            // The session changes last, so that the write can be repeated after a repair.
+            Command::Write { session, sequence, floor, body, time_ms: wall_ms }
+                if sessions.is_new(session, sequence, floor) =>
+            {
+                let record = self.apply_repeatable(index, wall_ms, &body)?;
+                self.sessions.settle_new(session, sequence, floor, time_ms, record.clone());
+                Reply::Settled(record)
             }
             Command::Write { session, sequence, floor, body, time_ms: wall_ms } => {
                 match sessions.admit(session, sequence, floor, time_ms) {
@@ -168,7 +187,7 @@ impl<S: StateMachine> Writer<'_, S> {
             Order::Tick { .. } if head.timeline.is_none() => {}
             Order::Tick { wall_ms, frees_space } => return self.tick(index, wall_ms, frees_space),
             Order::Submit { wall_ms, body } => {
-                return self.apply_body(index, wall_ms, &body).map(Reply::Settled);
+                return self.apply_repeatable(index, wall_ms, &body).map(Reply::Settled);
             }
             Order::LimitHistory(limits) => head.timeline.iter_mut().for_each(|it| it.history = Some(limits)),
         }
@@ -193,6 +212,21 @@ impl<S: StateMachine> Writer<'_, S> {
         let is_unfinished = self.replica.forget(Some(limits), FORGOTTEN_PER_TICK)? >= FORGOTTEN_PER_TICK;
         let sessions = if let Reply::Expired { count } = expired { count } else { 0 };
         Ok(Reply::Expired { count: sessions + done + u64::from(is_unfinished) })
+    }
+
+    /// As [`Writer::apply_body`], for an entry that has only set the clock so far.
+    fn apply_repeatable(&mut self, index: u64, wall_ms: u64, body: &Bytes) -> io::Result<Record> {
+        let progress = |replica: &Replica| {
+            (replica.tree.changed_size, replica.head.timeline.as_ref().map(|timeline| timeline.oldest))
+        };
+        let before = progress(self.replica);
+        self.apply_body(index, wall_ms, body).inspect_err(|error| {
+            let replica = &*self.replica;
+            let is_unchanged = progress(replica) == before
+                && replica.versions.unsettled_revision().is_none()
+                && replica.notes.after(index.saturating_sub(1)).is_some_and(|notes| notes.is_empty());
+            self.can_repeat = is_unchanged && is_repairable(error) && replica.tree.damage.has_repairer();
+        })
     }
 
     /// Applies a command of the machine. Returns the record of its outcome.

@@ -24,13 +24,15 @@ use rpc_core::rpc::codec;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-use crate::disk::{CutPoint, LOG_PIECES_TREE, LOG_TREE, PIECE_SIZE_MAX, Store, StoreChange, log_piece_key};
+use crate::disk::{
+    CutPoint, FlippedBit, LOG_PIECES_TREE, LOG_TREE, PIECE_SIZE_MAX, Store, StoreChange, log_piece_key,
+};
 use crate::types::{Proposal, TypeConfig};
 
 /// Tree of whole entries, and of the heads of entries in pieces.
 const HEAD_KEYS: &str = LOG_TREE;
 const PIECES: &str = LOG_PIECES_TREE;
-const META: &str = "meta";
+pub(super) const META: &str = "meta";
 /// Last vote.
 pub(crate) const VOTE: &str = "vote";
 /// Last log id known to be committed.
@@ -124,10 +126,62 @@ pub(crate) fn read_from(store: &dyn Store, first: u64) -> io::Result<Vec<(EntryO
 }
 
 /// Verifies the item of an entry, and reads its pieces if it has any.
-fn decode(store: &dyn Store, index: u64, record: &Bytes) -> io::Result<(EntryOf<TypeConfig>, usize)> {
+pub(super) fn decode(
+    store: &dyn Store,
+    index: u64,
+    record: &Bytes,
+) -> io::Result<(EntryOf<TypeConfig>, usize)> {
+    decode_with(&|piece| store.get(PIECES, &log_piece_key(index, piece)), index, record)
+}
+
+/// Returns the item of a piece of one entry.
+type PieceSource<'a> = dyn Fn(u32) -> io::Result<Option<Bytes>> + 'a;
+
+/// Returns the number of pieces of an entry, unless its item is damaged.
+pub(crate) fn piece_count(index: u64, record: &Bytes) -> Option<u32> {
+    let head = Head::open(index, record).ok()?;
+    if head.kind == IN_PIECES { head.payload.first_chunk().copied().map(u32::from_be_bytes) } else { Some(0) }
+}
+
+/// Returns whether a damaged item has the checksum of a valid one, or all that follows it.
+pub(crate) fn is_same_entry(damaged: &[u8], valid: &[u8]) -> bool {
+    damaged.len() == valid.len() && (damaged[..4] == valid[..4] || damaged[4..] == valid[4..])
+}
+
+/// Returns what a damaged entry was if a single bit has flipped. Nothing confirms that.
+pub(crate) fn guess_original(store: &dyn Store, index: u64, record: &Bytes) -> Option<EntryOf<TypeConfig>> {
+    let correct = |bytes: &mut [u8], difference| {
+        FlippedBit::find(bytes.len(), difference).map(|bit| bytes[bit.offset] ^= bit.mask)
+    };
+    let Some(count) = piece_count(index, record) else {
+        let mut guess = record.to_vec();
+        let (crc, covered) = guess.split_first_chunk_mut()?;
+        let difference = u32::from_be_bytes(*crc) ^ checksum(index, covered);
+        correct(covered, difference)?;
+        return Some(decode(store, index, &guess.into()).ok()?.0);
+    };
+
+    let mut payload = Vec::new();
+    for piece in 0..count {
+        payload.extend_from_slice(&store.get(PIECES, &log_piece_key(index, piece)).ok()??);
+    }
+    let difference =
+        u32::from_be_bytes(*record.get(HEADER_SIZE + 8..)?.first_chunk()?) ^ crc32c::crc32c(&payload);
+    correct(&mut payload, difference)?;
+    let pieces =
+        |piece: u32| Ok(payload.chunks(PIECE_SIZE_MAX).nth(piece as usize).map(Bytes::copy_from_slice));
+    Some(decode_with(&pieces, index, record).ok()?.0)
+}
+
+/// As [`decode`], with pieces from anywhere.
+pub(crate) fn decode_with(
+    pieces: &PieceSource<'_>,
+    index: u64,
+    record: &Bytes,
+) -> io::Result<(EntryOf<TypeConfig>, usize)> {
     let head = Head::open(index, record)?;
     let (kind, payload) = match head.kind {
-        IN_PIECES => read_pieces(store, index, &head.payload)?,
+        IN_PIECES => read_pieces(pieces, index, &head.payload)?,
         kind => (kind, head.payload),
     };
     let size = payload.len();
@@ -243,15 +297,14 @@ fn checksum(index: u64, remaining: &[u8]) -> u32 {
     crc32c::crc32c_append(crc32c::crc32c(&index.to_be_bytes()), remaining)
 }
 
-fn read_pieces(store: &dyn Store, index: u64, head: &[u8]) -> io::Result<(u8, Bytes)> {
+fn read_pieces(pieces: &PieceSource<'_>, index: u64, head: &[u8]) -> io::Result<(u8, Bytes)> {
     let Ok(head) = <[u8; PIECES_SIZE]>::try_from(head) else { return Err(damaged(index, "its head is cut")) };
     let number = |at: usize| u32::from_be_bytes(std::array::from_fn(|byte| head[at + byte]));
     let (count, length, crc) = (number(0), number(4) as usize, number(8));
     let mut payload = BytesMut::new();
     for piece in 0..count {
-        let bytes = store
-            .get(PIECES, &log_piece_key(index, piece))?
-            .ok_or_else(|| damaged(index, &format!("piece {piece} of {count} is missing")))?;
+        let bytes =
+            pieces(piece)?.ok_or_else(|| damaged(index, &format!("piece {piece} of {count} is missing")))?;
         payload.put_slice(&bytes);
     }
     if payload.len() != length || crc32c::crc32c(&payload) != crc {
@@ -260,7 +313,7 @@ fn read_pieces(store: &dyn Store, index: u64, head: &[u8]) -> io::Result<(u8, By
     Ok((head[12], payload.freeze()))
 }
 
-fn index_of(key: &[u8]) -> io::Result<u64> {
+pub(super) fn index_of(key: &[u8]) -> io::Result<u64> {
     let key = <[u8; 8]>::try_from(key)
         .map_err(|_| io::Error::new(io::ErrorKind::InvalidData, "a key of the log is not an index"))?;
     Ok(u64::from_be_bytes(key))

@@ -195,7 +195,7 @@ impl Snapshots<'_> {
 }
 
 async fn add_rows(writer: &mut ArtifactWriter<'_>, mut rows: Export) -> io::Result<()> {
-    while let Some(rows) = rows.next_rows()? {
+    while let Some(rows) = rows.load_rows().await? {
         for row in rows {
             if let Some(record) = export::record(row)? {
                 writer.add(&record).await?;

@@ -288,6 +288,9 @@ fn condition_counters(running: &Running) -> impl Iterator<Item = (String, u64)> 
     let own = present([
         (survey::DISK_STALLED_MS, condition.stalled_for.map(milliseconds)),
         (survey::DISK_FULL, condition.is_disk_full.then_some(1)),
+        (survey::DAMAGED, Some(condition.damaged_count).filter(|count| *count > 0)),
+        (survey::REPAIRS, Some(condition.repair_count).filter(|count| *count > 0)),
+        (survey::SCRUBBED_MS, condition.scrubbed_ms),
         (survey::DUE_INDEX, Some(condition.due_index)),
     ]);
     own.chain(condition.unreached_voters.into_iter().map(|id| (survey::unreached_voter(id), 1)))

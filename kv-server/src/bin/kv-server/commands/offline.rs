@@ -6,6 +6,7 @@ use std::path::{Path, PathBuf};
 
 use clap::Args;
 use kv_server::offline;
+use kv_server::server::StartError;
 use raft_node::offline::{Inspection, SnapshotStream, SnapshotSummary, describe_restore, verify_stream};
 
 use self::from_backups::ChainArgs;
@@ -86,6 +87,9 @@ pub(crate) struct RecoverArgs {
     /// Only show what would be recovered and what may be lost
     #[arg(long)]
     dry_run: bool,
+    /// Recover a damaged folder: leave out the keys whose values cannot be read, and list them. Drops the history
+    #[arg(long, conflicts_with = "dry_run")]
+    salvage: bool,
     #[command(flatten)]
     new: FounderArgs,
     /// Output format; docs/reference/kv-server.md describes the JSON
@@ -210,7 +214,7 @@ pub(crate) fn restore(args: RestoreArgs) -> Result<(), Exit> {
 
 /// Creates the data folder of the first member of a new cluster from that of a member of a lost cluster.
 pub(crate) fn recover(args: RecoverArgs) -> Result<(), Exit> {
-    let RecoverArgs { from, dry_run, new, output } = args;
+    let RecoverArgs { from, dry_run, salvage, new, output } = args;
     if dry_run {
         let inspection = look(&from)?;
         set_aside::check_source(&from, None)?;
@@ -225,18 +229,31 @@ pub(crate) fn recover(args: RecoverArgs) -> Result<(), Exit> {
     } else {
         owner::act_for_with_all_rights(&from)?;
     }
+    let mut notes = Vec::new();
     let founded = read_only::with_copy(&from, async |runtime, old| {
         let folder = data_folder::at(&data);
         let disk = folder.begin_restore().map_err(|error| data_folder::failed(&data, error))?;
-        let recovered = offline::recover(runtime, old, &disk, &founder).await;
-        let founded = recovered.map_err(|error| Exit::Start { folder: from.clone(), error })?;
+        let recovered = if salvage {
+            offline::salvage(runtime, old, &disk, &founder).await.map(|(founded, losses)| {
+                notes = report::loss_notes(&losses);
+                founded
+            })
+        } else {
+            offline::recover(runtime, old, &disk, &founder).await
+        };
+        let founded = recovered.map_err(|error| match error {
+            StartError::Damaged(what) if salvage => {
+                Exit::Fatal(format!("{} cannot be salvaged: {what}. Restore a backup", from.display()))
+            }
+            error => Exit::Start { folder: from.clone(), error },
+        })?;
         folder.finish_restore().map_err(|error| data_folder::failed(&data, error))?;
         Ok(founded)
     })?;
 
     // The recovery is complete, even if this look fails.
     let old = look(&from).ok();
-    let notes = Vec::from_iter(old.and_then(|old| report::other_members(&old, &founder.address, &others)));
+    notes.extend(old.and_then(|old| report::other_members(&old, &founder.address, &others)));
     report::founded(&data, &NewCluster { founded, founder, others, key_file, notes }, output)
 }
 

@@ -100,6 +100,7 @@ settings! {
     history_age: Duration = values::age,
     quota_file: PathBuf = path,
     slow_request: Duration = values::duration,
+    scrub_interval: Duration = values::duration,
     format_level_max: u8 = values::format_level,
     http: Vec<ListenUrl> = |text| ListenUrl::parse_list(text, "127.0.0.1:2379"),
     http_advertise: Vec<ClientUrl> = |text| urls::list(text, ClientUrl::parse),

@@ -60,11 +60,16 @@ impl PeerPort {
     }
 
     /// Answers from now on. Before the node runs, an answer over TCP alone would look like a firewall that blocks UDP.
-    pub(crate) fn started(self, server: &Server) {
-        let Self { runtime, peers, socket } = self;
-        if let Some(socket) = socket {
-            peers.serve(socket);
+    pub(crate) fn answer(&mut self) {
+        if let Some(socket) = self.socket.take() {
+            self.peers.serve(socket);
         }
+    }
+
+    /// Answers, and follows the members of the node's cluster.
+    pub(crate) fn started(mut self, server: &Server) {
+        self.answer();
+        let Self { runtime, peers, .. } = self;
         if peers.directory().is_none() {
             return;
         }

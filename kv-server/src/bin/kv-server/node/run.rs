@@ -143,7 +143,7 @@ async fn run_node(
     mut config: RunConfig,
     standing: Standing,
     http: Option<HttpPort>,
-    peer_port: Option<PeerPort>,
+    mut peer_port: Option<PeerPort>,
     launch: Launch,
 ) -> Result<(), Exit> {
     let mut signals = Signals::new().map_err(|error| Exit::Fatal(format!("no signal handlers: {error}")))?;
@@ -184,7 +184,19 @@ async fn run_node(
         allows_etcd_rollback: allow_etcd_rollback,
     };
     drop(launch.reserved);
-    let Some(server) = start(&startup, listen, &console, &mut signals).await? else { return Ok(()) };
+    let answer_during_repair = async {
+        startup.options.repairing.notified().await;
+        if let Some(port) = &mut peer_port {
+            port.answer();
+        }
+        std::future::pending().await
+    };
+    let started = tokio::select! {
+        biased;
+        started = start(&startup, listen, &console, &mut signals) => started,
+        never = answer_during_repair => never,
+    };
+    let Some(server) = started? else { return Ok(()) };
 
     if let Some(port) = peer_port {
         port.started(&server);
@@ -262,6 +274,7 @@ fn options_of(runtime: &Runtime, config: &RunConfig, console: &Console, http: Op
         system_memory: kv_client::memory::available(),
         prefix_quotas: config.quota_file.as_ref().map(|file| file.quotas.clone()).unwrap_or_default(),
         slow_request: config.slow_request,
+        scrub_interval: config.scrub_interval,
         history_size_max: config.history.size_max,
         history_age_ms_max: config.history.age_ms_max,
         sources: Some(Arc::new(Machine { runtime: runtime.clone(), folder: config.data.clone() })),

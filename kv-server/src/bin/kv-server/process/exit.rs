@@ -133,7 +133,7 @@ impl fmt::Display for Exit {
             ),
             Self::Disk(error) => error.fmt(f),
             Self::Start { folder, error: error @ StartError::Damaged(_) } => {
-                write!(f, "{error} ({})\n{REBUILD}", folder.display())
+                write!(f, "{error} ({})\n{SALVAGE}\n{REBUILD}", folder.display())
             }
             Self::Start { folder, error: error @ StartError::Disk(cause) } => {
                 write!(f, "{error} ({}){}", folder.display(), remedy(folder, cause))
@@ -141,7 +141,7 @@ impl fmt::Display for Exit {
             Self::Start { folder, error } => write!(f, "{error} ({})", folder.display()),
             Self::Foreign(reason) => write!(f, "refused: {reason}"),
             Self::Fatal(reason) => write!(f, "stopped: {reason}"),
-            Self::Damaged(reason) => write!(f, "stopped: {reason}\n{REBUILD}"),
+            Self::Damaged(reason) => write!(f, "stopped: {reason}\n{RESTART}\n{REBUILD}"),
             Self::Interrupted(signal) => write!(f, "second {signal}: ended before the stop was complete"),
         }
     }
@@ -185,6 +185,10 @@ pub(crate) fn hide_panics_of_sled() {
     }));
 }
 
+/// Advice for a node that has found damage while it ran.
+const RESTART: &str = "  The next start checks all data, and repairs what it can. If it fails too:";
+/// Advice for damaged values.
+const SALVAGE: &str = "  If this is the last copy, `kv-server recover --salvage` saves the intact keys.";
 /// Advice for a damaged data folder.
 const REBUILD: &str =
     "  This node serves nothing. To copy the data from the other members, start it once more with --rebuild";

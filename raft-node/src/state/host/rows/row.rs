@@ -29,7 +29,7 @@ use bytes::{Buf, Bytes};
 use smallvec::SmallVec;
 
 use crate::command::HUGE_COMMAND_SIZE_MAX;
-use crate::disk::{self, KEY_SIZE_MAX, LogSource, PIECE_SIZE_MAX, TAIL_SIZE_MIN, join};
+use crate::disk::{self, FlippedBit, KEY_SIZE_MAX, LogSource, PIECE_SIZE_MAX, TAIL_SIZE_MIN, join};
 use crate::machine::ROW_KEY_SIZE_MAX;
 use crate::state::hash;
 use crate::state::head::StateHead;
@@ -209,8 +209,9 @@ impl Row {
         let mut value = Vec::with_capacity(size.min(HUGE_COMMAND_SIZE_MAX));
         for piece in self.piece_keys() {
             let item = get(&piece)?.ok_or_else(|| damaged(key, "a piece is missing"))?;
-            let checked = item.split_first_chunk().filter(|(crc, bytes)| **crc == piece_crc(&piece, bytes));
-            value.extend_from_slice(checked.ok_or_else(|| damaged(key, "checksum of a piece"))?.1);
+            value.extend_from_slice(
+                piece_bytes(&piece, &item).ok_or_else(|| damaged(key, "checksum of a piece"))?,
+            );
         }
         if value.len() == size { Ok(value.into()) } else { Err(damaged(key, "length of the pieces")) }
     }
@@ -222,6 +223,40 @@ pub(crate) fn source_of(key: &[u8], (head, tail): &Parts) -> LogSource {
     let piece = key.last_chunk().filter(|_| key[0] == CLASS_PIECE).map(|piece| u32::from_be_bytes(*piece));
     let mut origin = if piece.is_some() { &key[1..] } else { &head[ORIGIN_AT..] };
     LogSource { tail: tail.clone(), index: origin.get_u64(), piece }
+}
+
+/// Returns the bytes in the item of a piece, unless it is damaged.
+pub(crate) fn piece_bytes<'a>(key: &[u8], item: &'a [u8]) -> Option<&'a [u8]> {
+    let (crc, bytes) = item.split_first_chunk()?;
+    (*crc == piece_crc(key, bytes)).then_some(bytes)
+}
+
+/// Returns whether a damaged item has the checksum of a valid one, or all that follows it.
+pub(crate) fn is_same_row(damaged: &[u8], valid: &[u8]) -> bool {
+    damaged.len() == valid.len()
+        && (damaged[2..ORIGIN_AT] == valid[2..ORIGIN_AT] || damaged[ORIGIN_AT..] == valid[ORIGIN_AT..])
+}
+
+/// Returns what a damaged row or piece was if a single bit has flipped. Only a hash can confirm that.
+pub(crate) fn guess_original(key: &[u8], item: &[u8]) -> Option<Bytes> {
+    let is_piece = key[0] == CLASS_PIECE;
+    let crc_at = if is_piece { 0 } else { 2 };
+    let mut guess = item.to_vec();
+    let (stored, covered) = guess.get_mut(crc_at..)?.split_first_chunk_mut()?;
+    let computed = if is_piece { u32::from_be_bytes(piece_crc(key, covered)) } else { item_crc(key, item) };
+    let difference = computed ^ u32::from_be_bytes(*stored);
+    if difference.is_power_of_two() {
+        *stored = computed.to_be_bytes();
+    } else {
+        let FlippedBit { offset, mask } = FlippedBit::find(covered.len(), difference)?;
+        covered[offset] ^= mask;
+    }
+    Some(guess.into())
+}
+
+/// Returns the value in a damaged item, which must not be served.
+pub(crate) fn unverified_value(item: &Bytes) -> Bytes {
+    item.slice(HEADER_SIZE.min(item.len())..)
 }
 
 /// Returns the checksum of a row item. It covers the key, the kind, and everything after the checksum.

@@ -18,6 +18,7 @@ use super::row::{CLASS_HEAD, CLASS_PIECE, CLASS_VERSION, Key, Parts, Row, damage
 use crate::disk::real::with_descriptor;
 use crate::disk::{CutPoint, MapKey, Store, StoreChange, join, merge, seal, unseal};
 use crate::plant;
+use crate::state::damage::{DamageReports, Suspect};
 use crate::state::levels::{LARGE_LEVEL, PACKED_LEVEL};
 
 /// Prefix of the names of all state trees. The generation follows.
@@ -32,6 +33,8 @@ pub(crate) const BATCH_ROWS_MAX: usize = 1_024;
 /// One generation of the state.
 pub(crate) struct Tree {
     store: Arc<dyn Store>,
+    /// Shared by all generations.
+    pub(crate) damage: Arc<DamageReports>,
     generation: u64,
     /// Names of the store's trees for rows and for pieces.
     names: Arc<[String; 2]>,
@@ -61,7 +64,8 @@ impl Tree {
     /// Opens the valid generation, and removes what a crash has left of others.
     pub(crate) fn open(store: &Arc<dyn Store>) -> io::Result<Self> {
         let generation = store.get(GENERATION.0, GENERATION.1)?.map_or(Some(0), |item| unseal(&[], &item));
-        let tree = Self::new(store, generation.ok_or_else(|| damaged(GENERATION.1, "checksum"))?);
+        let tree =
+            Self::new(store, &Arc::default(), generation.ok_or_else(|| damaged(GENERATION.1, "checksum"))?);
         for other in
             store.trees()?.iter().filter(|name| name.starts_with(PREFIX) && !tree.names.contains(name))
         {
@@ -70,14 +74,20 @@ impl Tree {
         Ok(tree)
     }
 
-    fn new(store: &Arc<dyn Store>, generation: u64) -> Self {
+    fn new(store: &Arc<dyn Store>, damage: &Arc<DamageReports>, generation: u64) -> Self {
         let names = ["", ".pieces"].map(|end| format!("{PREFIX}{generation}{end}"));
-        Self::named(store, generation, Arc::new(names))
+        Self::named(store, damage, generation, Arc::new(names))
     }
 
-    fn named(store: &Arc<dyn Store>, generation: u64, names: Arc<[String; 2]>) -> Self {
+    fn named(
+        store: &Arc<dyn Store>,
+        damage: &Arc<DamageReports>,
+        generation: u64,
+        names: Arc<[String; 2]>,
+    ) -> Self {
         Self {
             store: Arc::clone(store),
+            damage: Arc::clone(damage),
             generation,
             names,
             unsaved: BTreeMap::new(),
@@ -89,12 +99,12 @@ impl Tree {
 
     /// Returns this generation without its unsaved changes.
     pub(crate) fn saved(&self) -> Self {
-        Self::named(&self.store, self.generation, Arc::clone(&self.names))
+        Self::named(&self.store, &self.damage, self.generation, Arc::clone(&self.names))
     }
 
     /// Returns the next generation, empty. A failed installation may have left a part of it.
     pub(crate) fn next(&self) -> io::Result<Self> {
-        let next = Self::new(&self.store, self.generation + 1);
+        let next = Self::new(&self.store, &self.damage, self.generation + 1);
         next.remove_all().map(|()| next)
     }
 
@@ -112,6 +122,11 @@ impl Tree {
     pub(crate) fn switch(&self) -> io::Result<()> {
         self.store.reach(CutPoint::Switch)?;
         self.store.insert(GENERATION.0, GENERATION.1, &seal(&[], self.generation))
+    }
+
+    /// Removes all saved rows of a class.
+    pub(crate) fn remove_class(&self, class: u8) -> io::Result<()> {
+        self.store.remove_range(&self.names[0], &[class], Some(&[class + 1]))
     }
 
     /// Removes this generation from the store.
@@ -142,11 +157,22 @@ impl Tree {
             Some(change) => Ok(change.item()),
             None => self.store.get_from_memory(self.name_of(key), key),
         };
-        get(key)?.map(|item| Row::decode(key, item)?.value(key, get)).transpose()
+        let value = get(key)?.map(|item| Row::decode(key, item)?.value(key, get));
+        value.transpose().map_err(|error| self.suspect(key, error))
     }
 
     /// Checks the item of a row. Returns the row and its value.
     pub(crate) fn decode(&self, key: &[u8], item: Bytes) -> io::Result<(Row, Bytes)> {
+        self.decode_unreported(key, item).map_err(|error| self.suspect(key, error))
+    }
+
+    /// Reports a row if the error of reading it means damage. Returns the error for the caller.
+    pub(crate) fn suspect(&self, key: &[u8], error: io::Error) -> io::Error {
+        self.damage.suspect(Suspect::Row(Bytes::copy_from_slice(key)), error)
+    }
+
+    /// As [`Tree::decode`], for callers that look for damage.
+    pub(crate) fn decode_unreported(&self, key: &[u8], item: Bytes) -> io::Result<(Row, Bytes)> {
         let row = Row::decode(key, item)?;
         row.value(key, |piece| self.get(piece)).map(|value| (row, value))
     }

@@ -116,6 +116,21 @@ struct FoundedObject<'a> {
     notes: &'a [String],
 }
 
+/// Returns a line for each key that a salvage has lost, or may have brought back.
+pub(super) fn loss_notes(losses: &offline::Losses) -> Vec<String> {
+    let mut notes =
+        vec![format!("the salvage has lost {} and the history", count(losses.rows.len() as u64, "key"))];
+    notes.extend(losses.rows.iter().map(|key| format!("lost key: {}", key.escape_ascii())));
+    for version in losses.versions.iter().filter(|version| version.may_be_removal) {
+        notes.push(format!(
+            "WARNING: revision {} cannot be read. If it deleted a range or a lease whose last key was {}, the other keys are back",
+            version.revision,
+            version.key.escape_ascii()
+        ));
+    }
+    notes
+}
+
 pub(super) fn inspection(data: &Path, inspection: &Inspection, format: Format) -> Result<(), Exit> {
     match format {
         Format::Json => print_json(&object(data, inspection)),

@@ -213,6 +213,22 @@ impl Sheet {
              second",
             flag(self.node.stalled_for.is_some()),
         )?;
+        let condition = &self.node.condition;
+        writer.counter(
+            "kv_disk_repairs",
+            "Damaged values, log entries and files that were repaired",
+            condition.repair_count,
+        )?;
+        writer.gauge(
+            "kv_disk_damaged_items",
+            "Damaged values and log entries that wait for a member's copy",
+            condition.damaged_count,
+        )?;
+        writer.gauge(
+            "kv_scrub_completed_timestamp_seconds",
+            "End of the last pass in which the node read all its data again; 0 before the first one",
+            condition.scrubbed_ms.unwrap_or(0) / 1_000,
+        )?;
         let others = || status.members.iter().filter(|member| member.id != status.id);
         let lags = others().filter_map(|member| Some((member.id, last.saturating_sub(member.matched?))));
         writer.gauges(

@@ -27,6 +27,10 @@ impl PeerPort {
         match *self {}
     }
 
+    pub(crate) fn answer(&mut self) {
+        match *self {}
+    }
+
     pub(crate) fn started(self, _: &Server) {
         match self {}
     }

@@ -1,0 +1,112 @@
+//! The one path of all damage that a running node finds: it is repaired, or recorded durably before the node stops.
+
+use std::io;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use openraft::async_runtime::watch::WatchReceiver;
+
+use crate::disk::{self, is_out_of_descriptors};
+use crate::lifecycle::Lifecycle;
+use crate::observe::status::{Phase, StopReason};
+use crate::repair::donors::{Dialer, Donors};
+use crate::repair::{ROUND_PAUSE, addresses_at_start};
+use crate::snapshot::on_thread;
+use crate::storage::damage_mark;
+
+/// Time for which members that answer may lack a copy. They may be behind, or this node may be about to drop the item too.
+const LAG_TIME_MAX: Duration = Duration::from_secs(3);
+/// The same while further members do not answer.
+const PATIENCE: Duration = Duration::from_secs(30);
+
+/// Starts the task. It does not wait for Raft, whose start applies entries.
+pub(crate) fn start(lifecycle: &Arc<Lifecycle>, dialer: Dialer) {
+    lifecycle.host.damage().set_repairer(true);
+    let lifecycle = Arc::clone(lifecycle);
+    lifecycle.runtime.clone().spawn("repair", async move {
+        let mut phase = lifecycle.phase();
+        let failure = tokio::select! {
+            biased;
+            error = keep_repairing(&lifecycle, &dialer) => Some(error),
+            _ = phase.wait_until(|phase| matches!(phase, Phase::Draining | Phase::Stopped(_))) => None,
+        };
+        if let Some(error) = failure {
+            let what = lifecycle.host.damage().fatal().unwrap_or_else(|| error.to_string());
+            record(&lifecycle, what.clone()).await;
+            lifecycle.set_phase(Phase::Stopped(StopReason::Damaged(format!("the data is damaged: {what}"))));
+        }
+        lifecycle.host.damage().set_repairer(false);
+    });
+}
+
+/// Returns the reason once the node must stop.
+async fn keep_repairing(lifecycle: &Lifecycle, dialer: &Dialer) -> io::Error {
+    loop {
+        lifecycle.host.damage().reported().await;
+        match repair_reported(lifecycle, dialer).await {
+            Ok(()) => {}
+            Err(error) if is_out_of_descriptors(&error) => lifecycle.runtime.sleep(ROUND_PAUSE).await,
+            Err(error) => return error,
+        }
+    }
+}
+
+/// Repeats rounds until one leaves no damage.
+async fn repair_reported(lifecycle: &Lifecycle, dialer: &Dialer) -> io::Result<()> {
+    let damaged_count = &lifecycle.findings.damaged_count;
+    let mut asking_since = lifecycle.runtime.now();
+    loop {
+        if let Some(what) = lifecycle.host.damage().fatal() {
+            return Err(disk::damaged(what));
+        }
+        let mut donors = donors(lifecycle, dialer);
+        let left = lifecycle.repairer.round(&mut donors).await?;
+        lifecycle.log.sync().await?;
+        let is_recorded = damaged_count.swap(left.names.len() as u64, Ordering::Relaxed) > 0;
+        let Some(what) = left.describe() else {
+            return if is_recorded { damage_mark::clear(&*lifecycle.disk.files) } else { Ok(()) };
+        };
+        if !is_recorded {
+            tracing::error!(%what, silent = ?donors.silent, "the data is damaged: asking the other members again");
+            record(lifecycle, what.clone()).await;
+        }
+
+        let now = lifecycle.runtime.now();
+        if !donors.silent.is_empty() && donors.addresses().is_empty() {
+            // A node that is cut off holds up no other, and can wait.
+            asking_since = now;
+        }
+        if now - asking_since >= if donors.silent.is_empty() { LAG_TIME_MAX } else { PATIENCE } {
+            return Err(disk::damaged(what));
+        }
+        lifecycle.runtime.sleep(ROUND_PAUSE).await;
+    }
+}
+
+fn donors(lifecycle: &Lifecycle, dialer: &Dialer) -> Donors {
+    let identity = lifecycle.identity();
+    let addresses = match lifecycle.running() {
+        Some(running) => {
+            // A read may be waiting, so the members that probably answer come first.
+            let leader = running.leader().map(|leader| leader.name.id);
+            let followers = running.network.fastest_followers();
+            let mut others = running.others();
+            others.sort_by_key(|it| {
+                (Some(it.name.id) != leader, followers.iter().all(|(_, id)| *id != it.name.id))
+            });
+            others.iter().map(|it| running.network.addresses.of(it.name.incarnation, &it.address)).collect()
+        }
+        None => addresses_at_start(&lifecycle.config, &lifecycle.host.membership(), identity.name()),
+    };
+    Donors::new(dialer.clone(), identity.cluster.unwrap_or_default(), identity.name(), addresses)
+}
+
+async fn record(lifecycle: &Lifecycle, what: String) {
+    let files = Arc::clone(&lifecycle.disk.files);
+    let written =
+        on_thread(&lifecycle.runtime, "damage", async move { damage_mark::set(&*files, &what).await });
+    if let Err(error) = written.await {
+        tracing::error!(%error, "the data could not be marked as damaged");
+    }
+}

@@ -1,0 +1,174 @@
+//! Reports of damaged data, from the readers that find it to the one task that repairs it or stops the node.
+//!
+//! A failed checksum is reported where it is computed, so a caller that drops the error cannot hide it.
+
+use std::collections::BTreeSet;
+use std::sync::Mutex;
+use std::{fmt, io};
+
+use bytes::Bytes;
+use tokio::sync::Notify;
+
+use crate::disk::locked;
+
+/// Maximum number of suspects that are known at once. Further ones are found again afterwards.
+pub(crate) const SUSPECTS_MAX: usize = 16_384;
+
+/// Data that a reader could not verify. It may also have been removed during the read.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Suspect {
+    /// Row of the state, by its key in the tree.
+    Row(Bytes),
+    /// Log entry, by its index.
+    Entry(u64),
+}
+
+/// Reports of one node.
+#[derive(Default)]
+pub(crate) struct DamageReports {
+    state: Mutex<State>,
+    changed: Notify,
+}
+
+#[derive(Default)]
+struct State {
+    suspects: BTreeSet<Suspect>,
+    /// First damage for which the node must stop.
+    fatal: Option<String>,
+    /// A task takes care of the reports. The commands for stopped nodes have none.
+    has_repairer: bool,
+    repair_count: u64,
+}
+
+/// Error of a read whose suspect was reported.
+#[derive(Debug)]
+struct Reported(io::Error);
+
+/// Returns whether a read may succeed after a repair.
+pub(crate) fn is_repairable(error: &io::Error) -> bool {
+    error.get_ref().is_some_and(|inner| inner.is::<Reported>())
+}
+
+impl DamageReports {
+    /// Reports the error of a read if it means damage. Returns the error for the caller.
+    #[cold]
+    pub(crate) fn suspect(&self, suspect: Suspect, error: io::Error) -> io::Error {
+        if error.kind() != io::ErrorKind::InvalidData {
+            return error;
+        }
+        self.add([suspect]);
+        io::Error::new(error.kind(), Reported(error))
+    }
+
+    pub(crate) fn add(&self, suspects: impl IntoIterator<Item = Suspect>) {
+        self.change(|state| {
+            let room = SUSPECTS_MAX - state.suspects.len();
+            state.suspects.extend(suspects.into_iter().take(room));
+        });
+    }
+
+    /// Stops the node if an error means damage for which there is no repair.
+    pub(crate) fn report(&self, error: &io::Error) {
+        if error.kind() == io::ErrorKind::InvalidData && !is_repairable(error) {
+            self.give_up(error);
+        }
+    }
+
+    /// Stops the node because its data is damaged.
+    pub(crate) fn give_up(&self, what: impl fmt::Display) {
+        self.change(|state| _ = state.fatal.get_or_insert_with(|| what.to_string()));
+    }
+
+    /// Waits until a read that has failed with `error` can be repeated. Returns that error if it never can.
+    pub(crate) async fn recover_from(&self, error: io::Error) -> io::Result<()> {
+        self.report(&error);
+        if is_repairable(&error) && self.all_repaired().await { Ok(()) } else { Err(error) }
+    }
+
+    /// Waits until no suspect is left. Returns false if that will not happen.
+    pub(crate) async fn all_repaired(&self) -> bool {
+        self.wait_until(|state| state.suspects.is_empty() || !state.has_repairer).await;
+        self.has_repairer()
+    }
+
+    /// Waits for a report.
+    pub(crate) async fn reported(&self) {
+        self.wait_until(State::has_reports).await;
+    }
+
+    pub(crate) fn has_reports(&self) -> bool {
+        locked(&self.state).has_reports()
+    }
+
+    pub(crate) fn suspects(&self) -> Vec<Suspect> {
+        locked(&self.state).suspects.iter().cloned().collect()
+    }
+
+    pub(crate) fn fatal(&self) -> Option<String> {
+        locked(&self.state).fatal.clone()
+    }
+
+    /// Removes a suspect that is intact or gone.
+    pub(crate) fn dismiss(&self, suspect: &Suspect) {
+        self.change(|state| _ = state.suspects.remove(suspect));
+    }
+
+    pub(crate) fn has_repairer(&self) -> bool {
+        locked(&self.state).has_repairer
+    }
+
+    pub(crate) fn set_repairer(&self, has_repairer: bool) {
+        self.change(|state| state.has_repairer = has_repairer);
+    }
+
+    /// Logs and counts a repair.
+    pub(crate) fn note_repair(&self, what: &str, source: &str) {
+        tracing::warn!(%what, %source, "damaged data was repaired: check this node's disk");
+        self.count_repairs(1);
+    }
+
+    pub(crate) fn count_repairs(&self, count: u64) {
+        locked(&self.state).repair_count += count;
+    }
+
+    pub(crate) fn repair_count(&self) -> u64 {
+        locked(&self.state).repair_count
+    }
+
+    fn change(&self, change: impl FnOnce(&mut State)) {
+        change(&mut locked(&self.state));
+        self.changed.notify_waiters();
+    }
+
+    async fn wait_until(&self, is_reached: fn(&State) -> bool) {
+        loop {
+            // Created before the check, so that a change in between is not missed.
+            let changed = self.changed.notified();
+            if is_reached(&locked(&self.state)) {
+                return;
+            }
+            changed.await;
+        }
+    }
+}
+
+impl State {
+    fn has_reports(&self) -> bool {
+        !self.suspects.is_empty() || self.fatal.is_some()
+    }
+}
+
+impl fmt::Display for Reported {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.0.fmt(f)
+    }
+}
+
+impl std::error::Error for Reported {}
+
+/// Result of one step through the saved rows or the log.
+pub(crate) struct Scanned<P> {
+    pub(crate) suspects: Vec<Suspect>,
+    /// Position of the next step, unless this was the last one.
+    pub(crate) next: Option<P>,
+}
